@@ -9,20 +9,19 @@ use serde_json::{Value, json};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Logs each command, but traps if it begins with `!`.
+/// Logs each command and query, but traps if it begins with `!`.
 const LOUD: &str = r#"(module
     (@custom "raftkv" "name=loud\nversion=1.0.0\nabi=1\n")
     (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
     (import "raftkv_v1" "log" (func $log (param i32 i32 i32)))
     (memory (export "memory") 1)
-    (func (export "apply") (local $bytes i32)
+    (func (export "apply") (export "query") (local $bytes i32)
         (loop $again
             (local.set $bytes (i32.wrap_i64 (call $next (i32.const 0) (i32.const 4096))))
             (if (i32.lt_s (local.get $bytes) (i32.const 0)) (then (return)))
             (if (i32.eq (i32.load8_u (i32.const 0)) (i32.const 33)) (then (unreachable)))
             (call $log (i32.const 2) (i32.const 0) (local.get $bytes))
-            (br $again)))
-    (func (export "query")))"#;
+            (br $again))))"#;
 
 #[test]
 fn the_built_console_is_not_stale() {
@@ -104,6 +103,49 @@ fn one_node_gives_the_counters_and_the_plugin_log_of_all_and_names_those_that_ar
     let without = activity(&cluster);
     assert!(without["missing"]["node3"].is_string() && without["nodes"]["node3"].is_null());
     assert_eq!(texts(&cluster, "/admin/plugin-log"), lines);
+
+    // Only the node that runs a query has its line.
+    for (place, query) in [(0, "first"), (1, "second")] {
+        let target = "/query/k?stale=true";
+        assert_eq!(cluster.request(place, "POST", target, query).status, 200);
+    }
+    wait_for("the lines of both nodes", PATIENCE, || {
+        let lines = texts(&cluster, "/admin/plugin-log");
+        ["first", "second"].iter().all(|query| lines.iter().any(|line| line == query)).then_some(())
+    });
+}
+
+#[test]
+fn the_console_offers_every_shipped_plugin() {
+    let text = fs::read_to_string(workspace().join("host/console/src/shipped.json")).unwrap();
+    let offered: BTreeSet<String> = serde_json::from_str(&text).unwrap();
+    let shipped = fs::read_dir(workspace().join("plugins/dist")).unwrap().filter_map(|file| {
+        let file = file.unwrap().file_name().into_string().unwrap();
+        Some(file.strip_suffix(".wasm")?.split('-').next()?.to_owned())
+    });
+    assert_eq!(offered, shipped.collect(), "edit host/console/src/shipped.json, and rebuild");
+}
+
+/// Fails each command with the SDK's code `UNREADABLE`.
+const ILLITERATE: &str = r#"(module
+    (@custom "raftkv" "name=illiterate\nversion=1.0.0\nabi=1\n")
+    (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
+    (import "raftkv_v1" "fail" (func $fail (param i32 i32 i32)))
+    (memory (export "memory") 1)
+    (func (export "apply") (export "query")
+        (loop $again
+            (if (i32.lt_s (i32.wrap_i64 (call $next (i32.const 0) (i32.const 4096))) (i32.const 0))
+                (then (return)))
+            (call $fail (i32.const 1000002) (i32.const 0) (i32.const 0))
+            (br $again))))"#;
+
+#[test]
+fn unreadable_data_has_the_cause_on_which_the_alerts_fire() {
+    let node = NodeOptions::new().plugin_module(wat::parse_str(ILLITERATE).unwrap()).start();
+    assert_ne!(node.http().request("POST", "/apply/k", b"x").unwrap().status, 200);
+    let errors =
+        Metrics::of(&node).sum("raftkv_operation_errors_total", &[r#"cause="plugin_fault""#]);
+    assert_eq!(errors, 1.0);
 }
 
 /// The names of metrics in a text: its words with the prefix of one.

@@ -18,7 +18,7 @@ import { Plugins } from "./pages/plugins/list";
 import { Shards } from "./pages/shards/list";
 import { ShardPage } from "./pages/shards/shard";
 import { SignIn } from "./pages/sign-in";
-import { DialogHost } from "./ui/dialog";
+import { DialogHost, LateFailure } from "./ui/dialog";
 import { Badge, Button, Empty, Failure, Loading, NeedsRole, Notice, Page } from "./ui/parts";
 import { Text } from "./ui/text";
 
@@ -107,6 +107,7 @@ function Frame({ me, theme, switchTheme }: { me: Whoami; theme: string; switchTh
       </aside>
       <main ref={main} tabIndex={-1}>
         {error && <LostContact error={error} view={view} />}
+        <LateFailure />
         <Content key={`${section}/${name}`} section={section} at={at} me={me} view={view} isLoading={!view && !error} />
       </main>
       <DialogHost />

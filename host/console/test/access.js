@@ -21,6 +21,20 @@ export function accessTests() {
     assert.deepEqual(await page.evaluate(() => [...Object.values(sessionStorage), document.cookie].join("")), "");
   });
 
+  test("a token is not sent to another cluster behind the same proxy", async (t) => {
+    const page = await visit(t, "operations");
+    await sees(page, "No operations yet");
+    const tokens = [];
+    await page.route("**/other/**", async (route) => {
+      tokens.push(route.request().headers().authorization);
+      await route.fulfill({ response: await route.fetch({ url: route.request().url().replace("/other/", "/") }) });
+    });
+    await page.goto(new URL("/other/console/", page.url()).href);
+    await page.getByLabel("Token").waitFor();
+    assert.deepEqual([...new Set(tokens)], [undefined]);
+    await page.unrouteAll({ behavior: "wait" });
+  });
+
   test("a token that is revoked closes the pages", async (t) => {
     const page = await visit(t, "overview", { user: "leaver" });
     await sees(region(page, "Health"), "Healthy");

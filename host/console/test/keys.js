@@ -3,7 +3,20 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { button, carryOut, cluster, region, row, screenshot, sees, until, visit } from "./support.js";
+import {
+  button,
+  carryOut,
+  cluster,
+  counting,
+  loseAnswer,
+  region,
+  row,
+  screenshot,
+  secondClick,
+  sees,
+  until,
+  visit,
+} from "./support.js";
 
 const MARKUP = '<img src=x onerror="alert(1)"><script>alert(2)</script>';
 
@@ -40,6 +53,13 @@ export function keyTests() {
     await search(page, "user:");
     await button(page, "Next").click();
     await button(page, "user:159").click();
+    await page.getByLabel("Value").fill("draft");
+    for (const cancel of [() => button(page, "Cancel").click(), () => page.keyboard.press("Escape")]) {
+      await button(page, "Delete…").click();
+      await sees(page, "This cannot be undone");
+      await cancel();
+      assert.equal(await page.getByLabel("Value").inputValue(), "draft");
+    }
     await button(page, "Delete…").click();
     await sees(page, "This cannot be undone");
     assert.equal((await cluster.ask("GET /ks/sessions/kv/user:159")).status, 200);
@@ -87,6 +107,13 @@ export function keyTests() {
     await page.getByLabel("Time to live").fill("1d");
     await submit(page);
     assert.ok((await valueOf("/kv/long")).equals(value));
+
+    await button(page, "long").click();
+    await page.getByLabel("Time to live").fill("2d");
+    await cluster.json("PUT /kv/long", "newer");
+    await button(page, "Save").click();
+    await submit(page, "Set its time to live");
+    assert.equal(`${await valueOf("/kv/long")}`, "newer");
   });
 
   test("an edit does not overwrite another writer unasked, also with versions beyond 2^53", async (t) => {
@@ -107,6 +134,60 @@ export function keyTests() {
     await screenshot(page, "conflict");
     await submit(page, "Overwrite");
     assert.equal(`${await valueOf(path)}`, "mine");
+  });
+
+  test("a second Enter or click does not overwrite a key", async (t) => {
+    await cluster.json("PUT /kv/taken", "precious");
+    const page = await visit(t, "keyspaces/default");
+    const sent = await counting(page, "PUT");
+    await button(page, "New key…").click();
+    await page.getByRole("dialog").getByLabel("Key", { exact: true }).fill("taken");
+    await page.keyboard.press("Enter");
+    await button(page, "Overwrite").waitFor();
+    await page.keyboard.press("Enter");
+    await secondClick(button(page, "Overwrite"));
+    assert.equal(await sent(), 1);
+    assert.equal(`${await valueOf("/kv/taken")}`, "precious");
+  });
+
+  test("a write whose answer is lost is not taken for another writer's", async (t) => {
+    await cluster.json("PUT /kv/lost", "old");
+    const page = await visit(t, "keyspaces/default");
+    await search(page, "lost");
+    await button(page, "lost").click();
+    await page.getByLabel("Value").fill("new");
+    await loseAnswer(page, /if_version/);
+    await button(page, "Save").click();
+    await sees(page, "may have taken effect");
+    await button(page, "Save").click();
+    await sees(page, "Your earlier attempt may have done this");
+    await button(page, "Delete…").click();
+    await loseAnswer(page, /if_version/);
+    await button(page, "Delete").click();
+    await sees(page, "may have taken effect");
+    await submit(page, "Delete");
+    assert.equal((await cluster.ask("GET /kv/lost")).status, 404);
+  });
+
+  test("a write that ends after its dialog was closed keeps the next draft, and reports its failure", async (t) => {
+    const page = await visit(t, "keyspaces/default");
+    await search(page, "late");
+    const held = [];
+    await page.route(/if_version/, (route) => void held.push(route));
+    const key = page.getByRole("dialog").getByLabel("Key", { exact: true });
+    for (const count of [1, 2]) {
+      await button(page, "New key…").click();
+      await button(page, "Save").click();
+      await button(page, "Close").click();
+      await until("the request", () => held.length === count);
+    }
+    await button(page, "New key…").click();
+    await key.fill("draft");
+    await held[0].continue();
+    await page.locator("tbody button", { hasText: "late" }).waitFor();
+    await held[1].continue();
+    await sees(page, "A request failed after its dialog was closed");
+    assert.equal(await key.inputValue(), "draft");
   });
 
   test("events appear as they happen, and only the last 500 are kept", async (t) => {

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { echoModule } from "./echo.js";
-import { button, cluster, region, row, screenshot, sees, visit } from "./support.js";
+import { button, cluster, counting, loseAnswer, region, row, screenshot, secondClick, sees, visit } from "./support.js";
 
 const answer = (page) => page.getByRole("status", { name: "Answer" }).locator("pre").innerText();
 
@@ -34,8 +34,18 @@ export function objectTests() {
     await screenshot(page, "objects");
     await row(events, /hamlet\/<i>1\?.*"held"/).waitFor();
 
-    await button(page, "Run command").click();
-    await sees(page.getByRole("alert"), /^taken: /);
+    // A refusal ends the retries of a command.
+    const ids = [];
+    page.on("request", (request) => request.url().endsWith("/hold") && ids.push(request.headers()["idempotency-key"]));
+    await loseAnswer(page, "**/hold");
+    for (const outcome of ["may have taken effect", /^taken: /, /^taken: /]) {
+      await Promise.all([page.waitForRequest("**/hold"), button(page, "Run command").click()]);
+      await sees(page.getByRole("alert"), outcome);
+    }
+    assert.deepEqual(
+      ids.map((id) => id === ids[0]),
+      [true, true, false],
+    );
     await page.getByLabel("Method").selectOption("taken");
     await button(page, "Run query").click();
     assert.deepEqual(JSON.parse(await answer(page)), ["A1"]);
@@ -66,12 +76,31 @@ export function objectTests() {
     await page.getByLabel("Key", { exact: true }).fill("mail");
     await page.getByLabel("Request").fill('{"op": "send", "body": "hello"}');
     await page.getByLabel("Send it as a command").check();
-    await page.route("**/apply/", async (route) => (await route.fetch(), route.abort()), { times: 1 });
+    await loseAnswer(page, "**/apply/");
     await button(page, "Run command").click();
     await sees(page.getByRole("alert"), "may have taken effect");
+    // A look in between, and another form.
+    await page.getByRole("link", { name: "Events" }).click();
+    await page.getByRole("link", { name: "Call" }).click();
+    await page.getByLabel("Key", { exact: true }).fill("mail");
+    await page.getByLabel("Request").fill('{"op": "status"}');
+    await button(page, "Run query").click();
+    assert.match(await answer(page), /"messages":1/);
+    await page.getByLabel("Request").fill('{"op": "send", "body": "hello"}');
+    await page.getByLabel("Send it as a command").check();
     await button(page, "Run command").click();
     assert.match(await answer(page), /^\{"id":/);
     await screenshot(page, "call");
     assert.equal((await cluster.json("POST /ks/jobs/query/mail", { op: "status" })).messages, 1);
+
+    const sent = await counting(page, "POST");
+    await secondClick(button(page, "Run command"));
+    assert.equal(await sent(), 0);
+    await page.getByLabel("Key", { exact: true }).focus();
+    await page.keyboard.down("Enter");
+    await answer(page);
+    await page.keyboard.down("Enter");
+    assert.equal(await sent(), 1);
+    assert.equal((await cluster.json("POST /ks/jobs/query/mail", { op: "status" })).messages, 2);
   });
 }

@@ -48,6 +48,10 @@ export function pluginTests() {
     await screenshot(page, "canary");
     await button(dialog, "Close").click();
     assert.deepEqual(await versionsIn("trial"), ["1.0.0", "1.0.0"]);
+    await row(region(page, "Modules"), /echo 1.1.0.*panic/).waitFor();
+    await button(page, "Activate echo 1.1.0").click();
+    await sees(dialog, "This version has failed before");
+    await button(dialog, "Cancel").click();
 
     // A second upload of a module changes nothing.
     await cluster.json("POST /admin/plugin", echoModule("1.2.0"));
@@ -65,6 +69,47 @@ export function pluginTests() {
     await button(page, "Delete echo 1.1.0").waitFor({ state: "detached" });
   });
 
+  test("an activation keeps the limits, and a rollback acts only on the version that it names", async (t) => {
+    for (const version of ["1.3.0", "1.4.0", "1.5.0"]) await cluster.json("POST /admin/plugin", echoModule(version));
+    const limits = { fuel: 2_000_000_000, memory_bytes: 1 << 27 };
+    await cluster.json("POST /admin/keyspace", {
+      keyspace: "heavy",
+      plugin: "echo",
+      version: "1.3.0",
+      shards: 2,
+      ...limits,
+    });
+    const page = await visit(t, "plugins/heavy");
+    const activate = async (label) => {
+      await button(page, "Activate…").click();
+      await page.getByRole("dialog").getByLabel("Version").selectOption({ label });
+    };
+    await activate("echo 1.4.0");
+    await carryOut(page, "Activate");
+    const { plugins } = await cluster.json("GET /admin/plugin");
+    const { active } = plugins.find(({ version }) => version === "1.4.0");
+    assert.deepEqual(
+      active.map(({ fuel, memory_bytes }) => ({ fuel, memory_bytes })),
+      [limits, limits],
+    );
+
+    await button(page, "Roll back 1.4.0…").click();
+    await cluster.json("POST /ks/heavy/admin/plugin/echo/activate", { version: "1.5.0" });
+    await button(page, "Roll back").click();
+    await sees(page.getByRole("alert"), "have changed meanwhile");
+    await button(page, "Cancel").click();
+
+    await cluster.json("POST /ks/heavy/admin/plugin/echo/activate", {
+      version: "1.5.0",
+      shards: ["heavy.0"],
+      ...limits,
+    });
+    await activate("echo 1.3.0");
+    await button(page, "Activate").click();
+    await sees(page.getByRole("alert"), "different limits");
+    assert.deepEqual(await versionsIn("heavy"), ["1.5.0", "1.5.0"]);
+  });
+
   test("a running operation shows its step, and is cancelled after a question", async (t) => {
     await echoKeyspace(t, "slow", "1.8.0");
     await cluster.json("POST /admin/plugin", echoModule("1.9.0"));
@@ -76,7 +121,7 @@ export function pluginTests() {
     await sees(page.locator("[aria-current=step]"), "Watch the canary");
     await screenshot(page, "steps");
     await button(page, "Close").click();
-    await button(running, "Cancel…").click();
+    await button(running, "Roll back…").click();
     await carryOut(page, "Roll back", /^Rolled back/);
     assert.deepEqual(await versionsIn("slow"), ["1.8.0", "1.8.0"]);
   });

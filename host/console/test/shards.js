@@ -13,7 +13,8 @@ export function shardTests() {
     for (let count = 0; count < 20; count++) await cluster.json("PUT /kv/{hot}", "v");
     const hot = (await indexes()).find((one, place) => one.applied_index >= before[place].applied_index + 20).shard_id;
     // The page's own node gets only a third of it.
-    cluster.load(t, (count) => (count % 10 ? [`GET /kv/{hot}`] : [`PUT /kv/cold/${count % 40}`, "v"]), 5);
+    for (let caller = 0; caller < 4; caller++)
+      cluster.load(t, (count) => (count % 10 ? [`GET /kv/{hot}`] : [`PUT /kv/cold/${count % 40}`, "v"]), 40);
 
     const page = await visit(t, "");
     await sees(region(page, "Health"), "Healthy");
@@ -36,6 +37,8 @@ export function shardTests() {
     await button(dialog, "Split").click();
     await dialog.getByRole("alert").waitFor();
     await screenshot(page, "split");
+    await dialog.getByLabel("Name of the new shard").fill("..");
+    await button(dialog, "Split").and(page.locator("[aria-disabled=true]")).waitFor();
     await dialog.getByLabel("Name of the new shard").fill("half");
     await button(dialog, "Split").click();
     await sees(dialog, /^Done in/);
@@ -45,7 +48,7 @@ export function shardTests() {
     await page.getByRole("link", { name: "half" }).waitFor();
     assert.equal((await shard("half")).keyspace, "default");
     await page.getByRole("link", { name: hot }).click();
-    await row(region(page, "Operations"), "done").waitFor();
+    await row(region(page, "Changes"), "done").waitFor();
     await screenshot(page, "shard");
   });
 
@@ -58,12 +61,13 @@ export function shardTests() {
 
     await cluster.json("DELETE /admin/shard/guest/replica/node3");
     await page.reload();
+    await sees(page.getByRole("complementary"), "Degraded");
     await button(row(region(page, "Replicas"), "node2"), "Move…").click();
     await carryOut(page, "Move");
     assert.deepEqual((await shard("guest")).replicas.sort(), ["node1", "node3"]);
 
     await row(region(page, "Replicas"), "node2").waitFor({ state: "detached" });
-    await sees(page.locator(".page-head"), "serving");
+    await sees(page.locator(".page-head"), "degraded");
     const follower = row(region(page, "Replicas"), "follower");
     const name = await follower.locator("td").first().innerText();
     await button(follower, "Make leader…").click();

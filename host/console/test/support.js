@@ -34,6 +34,19 @@ export async function until(what, check) {
   assert.fail(`timed out waiting for ${what}`);
 }
 
+/** Below the ports of outgoing connections, one of which could take that of a stopped node. */
+async function freeAddresses(count) {
+  const found = new Set();
+  await until("free ports", async () => {
+    const holder = createServer().listen(31_001 + Math.floor(Math.random() * 1000), "127.0.0.1");
+    if (!(await once(holder, "listening").catch(() => false))) return false;
+    found.add(`127.0.0.1:${holder.address().port}`);
+    await once(holder.close(), "close");
+    return found.size === count;
+  });
+  return [...found];
+}
+
 class Cluster {
   nodes = [];
   tokens = {};
@@ -43,10 +56,7 @@ class Cluster {
     process.on("exit", () => this.nodes.forEach((node) => node.kill("SIGKILL")));
     for (const [name, roles] of Object.entries(USERS))
       this.tokens[name] = (await this.cli(`user add ${name} ${roles}`)).trim();
-    const holders = [1, 2, 3].map(() => createServer().listen(0, "127.0.0.1"));
-    await Promise.all(holders.map((holder) => once(holder, "listening")));
-    this.addresses = holders.map((holder) => `127.0.0.1:${holder.address().port}`);
-    await Promise.all(holders.map((holder) => once(holder.close(), "close")));
+    this.addresses = await freeAddresses(3);
     const members = this.addresses.map((address, place) => `node${place + 1}=${address}`).join();
     this.flags = [
       "--cluster",
@@ -77,7 +87,11 @@ class Cluster {
         ({ ok }) => ok,
         () => false,
       );
-    await until(`node${number} to be ready`, isReady);
+    await until(`node${number} to be ready`, () => {
+      const { exitCode, signalCode } = this.nodes[number - 1];
+      assert.equal(exitCode ?? signalCode, null, `node${number} has exited`);
+      return isReady();
+    });
   }
 
   whole() {
@@ -111,7 +125,8 @@ class Cluster {
   }
 
   async json(call, body) {
-    const response = await this.ask(call, body?.constructor === Object ? JSON.stringify(body) : body);
+    const wait = /^(POST|DELETE) [^?]*\/admin\/[^?]*$/.test(call) ? `?timeout=${PATIENCE_MS}ms` : "";
+    const response = await this.ask(call + wait, body?.constructor === Object ? JSON.stringify(body) : body);
     const answer = await response.json();
     assert.equal(response.status, 200, JSON.stringify(answer));
     return answer;
@@ -174,6 +189,24 @@ export const region = (page, name) => page.getByRole("region", { name, exact: ty
 export const row = (scope, hasText) => scope.locator("tbody tr").filter({ hasText });
 export const sees = (scope, text) => scope.getByText(text).first().waitFor();
 export const go = (page, name) => page.getByRole("navigation").getByRole("link", { name }).click();
+
+/** The next matching request takes effect, and its answer is lost. */
+export const loseAnswer = (page, url) =>
+  page.route(url, async (route) => (await route.fetch(), route.abort()), { times: 1 });
+
+/** Only the second click of a double click, so that the test decides what happens before it. */
+export const secondClick = (target) =>
+  target.evaluate((one) => one.dispatchEvent(new MouseEvent("click", { bubbles: true, cancelable: true, detail: 2 })));
+
+/** A function that gives the number of the page's requests with this method, from now on. */
+export async function counting(page, method) {
+  await page.evaluate((method) => {
+    const original = fetch;
+    window.sent = 0;
+    window.fetch = (url, call) => ((window.sent += call.method === method), original(url, call));
+  }, method);
+  return () => page.evaluate(() => window.sent);
+}
 
 /** Submits the dialog of an operation, waits for its end, and closes it. */
 export async function carryOut(page, verb, end = /^Done in/) {

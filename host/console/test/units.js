@@ -36,6 +36,7 @@ export function bytesTests() {
       for (const word of words.filter((_, place) => length < 4 || place % 7 === 0)) {
         const text = escaped(Uint8Array.from(word));
         assert.deepEqual([...unescaped(text)], word);
+        assert.deepEqual([...unescaped(pieces(decoded(Uint8Array.from(word)), false, true).join(""))], word);
         assert.ok(text.isWellFormed() && !/[\r\n]/.test(text), text);
       }
     }

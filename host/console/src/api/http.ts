@@ -4,9 +4,10 @@ import { Cell } from "../lib/cell";
 
 /** The node answers within 30 s, unless a call says otherwise. */
 const TIMEOUT_MS = 40_000;
-const TOKEN = "raftkv-token";
 /** Relative, so that the console also works below a proxy's prefix. */
 const ROOT = new URL("..", location.href);
+/** Clusters behind one proxy share the storage, and must not get each other's token. */
+const TOKEN = `raftkv-token ${ROOT.pathname}`;
 
 /** The node's error, or `unreachable` if no answer came. */
 export class ApiError extends Error {
@@ -87,6 +88,9 @@ export async function json<T>(path: string, call?: Call): Promise<T> {
 
 /** A template whose values are path segments. */
 export function path(parts: TemplateStringsArray, ...values: (string | number)[]): string {
+  // A browser resolves these, also if they are encoded.
+  const dots = values.find((value) => value === "." || value === "..");
+  if (dots) throw new Error(`the console cannot send “${dots}” in a URL: use raft-kv-client`);
   return String.raw(parts, ...values.map(encodeURIComponent));
 }
 

@@ -88,7 +88,8 @@ export interface Plugin extends PluginName {
   uploaded_unix_ms: number;
   nodes: string[];
   refusals?: Record<string, string>;
-  active: { shard_id: string; fuel: number }[];
+  /** `keyspace` is absent for `default`. */
+  active: { shard_id: string; keyspace?: string; fuel: number; memory_bytes: number }[];
   previous: string[];
 }
 

@@ -8,6 +8,8 @@ export type Bytes = Uint8Array<ArrayBuffer>;
 
 /** Characters that are invisible, look like a space, or reorder the text around them. */
 const HIDDEN = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]|[^\P{Zs} ]/gu;
+/** With these, a key can be typed as it is shown. */
+const HIDDEN_IN_KEY = new RegExp(`${HIDDEN.source}|\\\\|^ | $`, "gu");
 /** A byte that is not UTF-8 is decoded as this plus its value: a lone surrogate, which UTF-8 cannot hold. */
 const RAW_BYTE = 0xdc00;
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -53,6 +55,7 @@ export function decoded(bytes: Bytes): string {
 }
 
 function escapeOf(character: string): string {
+  if (character === "\\") return "\\\\";
   const raw = character.charCodeAt(0) - RAW_BYTE;
   const bytes = raw >= 0 && raw < 256 ? [raw] : [...toBytes(character)];
   return bytes.map((byte) => `\\x${hex(byte)}`).join("");
@@ -81,10 +84,10 @@ export function plainText(bytes: Bytes): string | null {
 }
 
 /** A text in pieces for display. Those at odd places stand for hidden characters. */
-export function pieces(text: string, keepsLines: boolean): string[] {
+export function pieces(text: string, keepsLines: boolean, isKey = false): string[] {
   const found: string[] = [];
   let end = 0;
-  for (const { 0: character, index } of text.matchAll(HIDDEN)) {
+  for (const { 0: character, index } of text.matchAll(isKey ? HIDDEN_IN_KEY : HIDDEN)) {
     if (keepsLines && isLayout(character)) continue;
     if (index === end && found.length > 0) found[found.length - 1] += escapeOf(character);
     else found.push(text.slice(end, index), escapeOf(character));

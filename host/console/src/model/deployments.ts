@@ -1,7 +1,7 @@
 /** Which version of a plugin runs where, and how it fares. */
 
 import type { Plugin, PluginName, ReplicaActivity, Shard } from "../api/types";
-import { byName, sum } from "../lib/format";
+import { DASH, byName, percent, sum, versionOf } from "../lib/format";
 import { member } from "../lib/json";
 import type { Reading } from "./monitor";
 import type { Rates } from "./rates";
@@ -58,4 +58,26 @@ export function deployments({ cluster, activity, plugins }: Reading, rates?: Rat
     return { keyspace, plugin, runs, calls, faults, isFailing, firstFault: runs.find((run) => run.faults)?.firstFault };
   };
   return [...groups.values()].map(deploymentOf).sort((one, other) => byName(one.keyspace, other.keyspace));
+}
+
+/** A version's commands on all nodes. Each replica counts a command, so only ratios mean something. */
+export function commandsOf({ activity }: Reading, plugin: PluginName) {
+  const all = Object.values(activity.nodes).flatMap((node) =>
+    node.plugins.filter((one) => versionOf(one) === versionOf(plugin)),
+  );
+  const results = new Map<string, number>();
+  for (const [result, times] of all.flatMap((one) => Object.entries(one.commands))) {
+    results.set(result, (results.get(result) ?? 0) + times);
+  }
+  const total = sum([...results.values()]);
+  const name = (result: string): string => (result === "failed" ? "refused" : result.replaceAll("_", " "));
+  const failures = [...results]
+    .filter(([result]) => result !== "ok")
+    .map(([result, times]) => `${percent(times / total)} ${name(result)}`);
+  const hasFaults = [...results.keys()].some((result) => result !== "ok" && result !== "failed");
+  return {
+    hasFaults,
+    failures: failures.join(", ") || (total ? "none" : DASH),
+    fuel: sum(all.map((one) => one.fuel)) / total,
+  };
 }

@@ -1,6 +1,6 @@
 /** The reasons why a cluster is not healthy, each with the page that shows more. */
 
-import type { Node, Shard } from "../api/types";
+import type { Cluster, Node, Shard } from "../api/types";
 import { count, percent, plural, slotCount, some, versionOf } from "../lib/format";
 import { member } from "../lib/json";
 import { link } from "../lib/route";
@@ -9,7 +9,8 @@ import type { Reading } from "./monitor";
 import type { Rates } from "./rates";
 
 /** The share of failed operations that counts as a problem, as in the alert rules. */
-const FAILURE_SHARE = 0.01;
+export const FAILURE_SHARE = 0.01;
+const REPLICAS = 3;
 
 export interface Problem {
   /** `bad` if requests fail, `warn` if they may soon. */
@@ -22,15 +23,19 @@ export interface Problem {
 /** The worst first. */
 export function problemsOf(reading: Reading, rates: Rates | undefined, deployments: Deployment[]): Problem[] {
   const problems = [
-    ...ofShards(reading.cluster.shards),
+    ...ofShards(reading.cluster),
     ...reading.cluster.nodes.flatMap((node) => [...ofNode(node, reading, rates)]),
     ...ofKeyspaces(reading, deployments),
-    ...ofOperations(rates),
+    ...ofOperations(rates, deployments),
   ];
   return problems.sort((one, other) => Number(other.tone === "bad") - Number(one.tone === "bad"));
 }
 
-function* ofShards(shards: Shard[]): Generator<Problem> {
+export const lacksReplica = (shard: Shard, { nodes }: Cluster): boolean =>
+  !shard.operation && shard.replicas.length < Math.min(REPLICAS, nodes.length);
+
+function* ofShards(cluster: Cluster): Generator<Problem> {
+  const { shards } = cluster;
   const about = (found: Shard[]): string =>
     found.length === 1 ? link(["shards", found[0]!.shard_id]) : link(["shards"], { unwell: "" });
   // A merge freezes a shard for a moment, and requests wait for it.
@@ -42,6 +47,11 @@ function* ofShards(shards: Shard[]): Generator<Problem> {
       detail: lost[0].reason ?? "",
       link: about(lost),
     };
+  }
+  const short = shards.filter((shard) => lacksReplica(shard, cluster));
+  if (short.length) {
+    const detail = "Stop no node. Turn the balancer on, or run raft-kv-client shard add-replica.";
+    yield { tone: "warn", title: `Too few replicas in ${plural(short.length, "shard")}`, detail, link: about(short) };
   }
   const damaged = shards.filter((shard) => shard.failed?.length);
   const first = damaged[0]?.failed?.[0];
@@ -80,7 +90,7 @@ function* ofNode(node: Node, { activity }: Reading, rates?: Rates): Generator<Pr
 
 function* ofKeyspaces({ keyspaces }: Reading, deployments: Deployment[]): Generator<Problem> {
   for (const { keyspace, plugin, calls, faults, firstFault } of deployments.filter((one) => one.isFailing)) {
-    const detail = `${count(faults)} of ${plural(calls, "call")} failed. The first: ${firstFault ?? ""}`;
+    const detail = `${count(faults)} of ${plural(calls, "call")} failed.${firstFault ? ` The first: ${firstFault}` : ""}`;
     yield {
       tone: "bad",
       title: `${versionOf(plugin)} fails in ${keyspace}`,
@@ -105,14 +115,15 @@ function* ofKeyspaces({ keyspaces }: Reading, deployments: Deployment[]): Genera
   }
 }
 
-function* ofOperations(rates?: Rates): Generator<Problem> {
+function* ofOperations(rates: Rates | undefined, deployments: Deployment[]): Generator<Problem> {
   const causes = [...(rates?.cluster.errors ?? [])].filter(([, rate]) => rate > 0).sort(([, a], [, b]) => b - a);
-  // A plugin's faults have their own reason.
-  if (!rates || causes.every(([cause]) => cause === "plugin_fault")) return;
+  // A failing version has its own reason.
+  const isExplained = deployments.some((one) => one.isFailing) && causes.every(([cause]) => cause === "plugin_fault");
+  if (!rates || isExplained) return;
   const share = Math.min(1, rates.cluster.failures / rates.cluster.total);
   if (share <= FAILURE_SHARE) return;
   const detail = `Causes: ${some(causes.map(([cause]) => cause.replaceAll("_", " ")))}.`;
-  yield { tone: "warn", title: `${percent(share)} of the operations fail`, detail, link: link(["shards"]) };
+  yield { tone: "warn", title: `${percent(share)} of the latest operations failed`, detail, link: link(["shards"]) };
 }
 
 export function verdict(problems: Problem[]): { tone: "good" | "warn" | "bad"; word: string } {

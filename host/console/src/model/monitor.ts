@@ -24,6 +24,8 @@ const QUICK_READINGS = 8;
 const HISTORY_MS = 15 * 60_000;
 /** The busiest shards, whose load the history keeps. */
 const HISTORY_SHARDS = 200;
+/** Keyspaces and plugins are read again after each change of the cluster, and after this time for their sizes. */
+const LIST_AGE_MS = 30_000;
 const CALL = { timeoutMs: 15_000 };
 
 /** A point of the charts. One without figures is a gap. */
@@ -45,6 +47,8 @@ export interface Reading {
   at: number;
   cluster: Cluster;
   activity: Activity;
+  /** When `keyspaces` and `plugins` were read, by `performance.now()`. */
+  listedAt: number;
   keyspaces: Keyspace[];
   plugins: Plugin[];
 }
@@ -107,7 +111,10 @@ async function read(last?: Reading): Promise<Reading> {
     json<Cluster>("admin/cluster", CALL),
     json<Activity>("admin/activity", CALL),
   ]);
-  const isKnown = last?.cluster.version === cluster.version && last.cluster.cluster_id === cluster.cluster_id;
+  const isKnown =
+    last?.cluster.version === cluster.version &&
+    last.cluster.cluster_id === cluster.cluster_id &&
+    performance.now() - last.listedAt < LIST_AGE_MS;
   const [{ keyspaces }, { plugins }] = isKnown
     ? [last, last]
     : await Promise.all([
@@ -115,7 +122,14 @@ async function read(last?: Reading): Promise<Reading> {
         json<{ plugins: Plugin[] }>("admin/plugin", CALL),
       ]);
   cluster.operations = cluster.operations.map((operation) => withNames(operation, keyspaces));
-  return { at: Date.now(), cluster, activity, keyspaces, plugins };
+  return {
+    at: Date.now(),
+    cluster,
+    activity,
+    listedAt: isKnown ? last.listedAt : performance.now(),
+    keyspaces,
+    plugins,
+  };
 }
 
 /** The node describes an activation by the id of its keyspace. */

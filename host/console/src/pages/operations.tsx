@@ -47,7 +47,7 @@ const COLUMNS: Column<Operation>[] = [
     ),
   },
   { title: "State", cell: (operation) => <State of={operation} />, sort: ({ state }) => state },
-  { title: "Reason", cell: ({ reason }) => <Text of={reason} limit={40} /> },
+  { title: "Begun by", cell: ({ reason }) => <Text of={reason} limit={40} /> },
   { title: "Began", cell: (operation) => moment(operation.started_unix_ms) },
   { title: "Took", kind: "number", cell: (one) => duration((one.ended_unix_ms ?? NaN) - one.started_unix_ms) },
   {
@@ -57,7 +57,7 @@ const COLUMNS: Column<Operation>[] = [
       <>
         {operation.state === "running" && (
           <Button kind="small" refusal={unlessAdmin()} onClick={() => openDialog(<Cancel operation={operation} />)}>
-            Cancel…
+            Roll back…
           </Button>
         )}
         <Button kind="small" onClick={() => openDialog(<Progress of={operation} />)}>

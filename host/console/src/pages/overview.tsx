@@ -4,13 +4,13 @@ import type { Node } from "../api/types";
 import { DASH, amount, clock, count, duration, millis, percent, plural, size, sum } from "../lib/format";
 import { member } from "../lib/json";
 import { link } from "../lib/route";
-import { verdict } from "../model/health";
+import { FAILURE_SHARE, verdict } from "../model/health";
 import type { Point, View } from "../model/monitor";
 import { COLOURS, Chart, RED, type Series } from "../ui/chart";
 import { Badge, Card, Empty, Meter, Page, Stat } from "../ui/parts";
 import { type Column, Table } from "../ui/table";
 import { Text } from "../ui/text";
-import { shardColumns } from "./shards/columns";
+import { isUnwell, shardColumns } from "./shards/columns";
 
 const SHOWN_PROBLEMS = 8;
 const SHOWN_SHARDS = 5;
@@ -29,19 +29,30 @@ export function Overview({ view }: { view: View }) {
   const load = rates?.cluster;
   const up = cluster.nodes.filter((node) => node.state === "up");
   const serving = cluster.shards.filter((shard) => shard.state === "serving");
+  const degraded = serving.filter((shard) => isUnwell(shard, cluster)).length;
+  const hasLost = cluster.shards.some((shard) => shard.state === "no_leader");
+  const failed = load?.total ? Math.min(1, load.failures / load.total) : 0;
   const about = `Cluster ${cluster.cluster_id} · feature level ${cluster.level.level} · read at ${clock(view.at)}`;
   return (
     <Page title="Overview" about={about}>
       <Health view={view} />
       <div class="stats">
-        <Stat label="Nodes up" value={`${up.length} of ${cluster.nodes.length}`}>
+        <Stat
+          tone={up.length === cluster.nodes.length ? undefined : hasLost ? "bad" : "warn"}
+          label="Nodes up"
+          value={`${up.length} of ${cluster.nodes.length}`}
+        >
           balancer {cluster.balancer ? "on" : "off"}
         </Stat>
-        <Stat label="Shards serving" value={`${count(serving.length)} of ${count(cluster.shards.length)}`}>
-          in {plural(view.keyspaces.length, "keyspace")}
+        <Stat
+          tone={hasLost ? "bad" : degraded ? "warn" : undefined}
+          label="Shards serving"
+          value={`${count(serving.length)} of ${count(cluster.shards.length)}`}
+        >
+          {degraded ? `${count(degraded)} degraded` : `in ${plural(view.keyspaces.length, "keyspace")}`}
         </Stat>
-        <Stat label="Operations a second" value={amount(load?.total)}>
-          {load?.total ? `${percent(Math.min(1, load.failures / load.total))} failed` : load ? "idle" : "measuring…"}
+        <Stat tone={failed > FAILURE_SHARE ? "bad" : undefined} label="Operations a second" value={amount(load?.total)}>
+          {load?.total ? `${percent(failed)} failed` : !load ? "measuring…" : hasLost ? "none answered" : "idle"}
         </Stat>
         <Stat label="Latency, p99" value={millis(load?.latency(0.99))}>
           {load?.total ? `median ${millis(load.latency(0.5))}` : "no operations"}
@@ -82,7 +93,8 @@ function Health({ view: { problems, cluster } }: { view: View }) {
             <li>
               <a href={problem.link}>
                 <Text of={problem.title} />
-              </a>{" "}
+              </a>
+              {problem.detail && " – "}
               <Text of={problem.detail} limit={400} />
             </li>
           ))}
@@ -137,7 +149,7 @@ function nodeColumns({ rates, lag, activity }: View): Column<Node>[] {
     { title: "Address", cell: (node) => <Text of={node.address} /> },
     figure("Replicas", (node) => node.replicas),
     figure("Leads", (node) => node.leaders),
-    figure("Ops/s", (node) => rates?.nodes.get(node.node_id)?.total, amount),
+    figure("Ops/s received", (node) => rates?.nodes.get(node.node_id)?.total, amount),
     figure("p99", (node) => rates?.nodes.get(node.node_id)?.latency(0.99), millis),
     figure("Lag", (node) => lag.get(node.node_id)),
     { title: "Disk", cell: disk, sort: (node) => node.disk_usage_bytes },
@@ -148,8 +160,9 @@ function nodeColumns({ rates, lag, activity }: View): Column<Node>[] {
 
 function Busiest({ view }: { view: View }) {
   const rates = view.rates?.shards ?? new Map<string, number>();
-  const busy = view.cluster.shards.filter((shard) => rates.has(shard.shard_id));
-  busy.sort((one, other) => rates.get(other.shard_id)! - rates.get(one.shard_id)!);
+  // A shard without a leader answers nothing, however many requests wait for it.
+  const busy = view.cluster.shards.filter((shard) => rates.has(shard.shard_id) || shard.state === "no_leader");
+  busy.sort((one, other) => (rates.get(other.shard_id) ?? 0) - (rates.get(one.shard_id) ?? 0));
   return (
     <Card title="Busiest shards" actions={<a href={link(["shards"])}>All shards</a>}>
       <Table

@@ -64,7 +64,8 @@ function optionsOf({ series, format, floor = 1, isBytes }: Props, onPoint: (plac
       {
         ...axis,
         size: 26,
-        space: 90,
+        space: 70,
+        incrs: [5, 10, 15, 30, 60, 120, 180, 300, 600],
         grid: { show: false },
         values: (_, ticks) => ticks.map((tick) => clock(tick * 1000)),
       },

@@ -6,13 +6,41 @@ import { Cell, useCell } from "../lib/cell";
 import type { Action } from "../lib/hooks";
 import { route } from "../lib/route";
 import { Form } from "./form";
-import { Button, Failure, type Parent } from "./parts";
+import { Button, Failure, Notice, type Parent } from "./parts";
 
 const content = new Cell<VNode | null>(null);
 
 export const openDialog = (dialog: VNode): void => content.set(dialog);
-export const closeDialog = (): void => content.set(null);
+const closeDialog = (): void => content.set(null);
 route.subscribe(closeDialog);
+
+/** The dialog that shows the caller. A request can end after it was closed, and when another one is open. */
+export function useDialog(): { isOpen: () => boolean; close: () => void } {
+  const own = useRef(content.value);
+  const isOpen = (): boolean => content.value === own.current;
+  return { isOpen, close: () => void (isOpen() && closeDialog()) };
+}
+
+const lateFailure = new Cell<{ title: ComponentChildren; error: Error } | null>(null);
+
+/** The failure of a request whose dialog was closed. */
+export function LateFailure() {
+  const late = useCell(lateFailure);
+  if (!late) return null;
+  return (
+    <div class="stack tight">
+      <Notice tone="warn">
+        <span>
+          A request failed after its dialog was closed: <strong>{late.title}</strong>
+        </span>
+        <Button kind="small" onClick={() => lateFailure.set(null)}>
+          Dismiss
+        </Button>
+      </Notice>
+      <Failure error={late.error} isWrite />
+    </div>
+  );
+}
 
 export function DialogHost() {
   const shown = useCell(content);
@@ -32,31 +60,59 @@ interface Props extends Parent {
   title: ComponentChildren;
   action?: Action;
   /** Without it the dialog can only be closed. */
-  submit?: { text: string; work: () => unknown; isDestructive?: boolean; refusal?: string };
+  submit?: {
+    text: string;
+    work: () => unknown;
+    isDestructive?: boolean;
+    refusal?: string;
+    /** Enter in a field does nothing, and a button that changes to this loses the focus. */
+    ignoresEnter?: boolean;
+  };
   /** Further buttons. */
   extra?: ComponentChildren;
+  /** Cancel and Escape call this instead of closing the dialog. */
+  back?: () => void;
 }
 
 /** The focus begins in the first field, or else on the button that does nothing. */
-export function Dialog({ title, action, submit, extra, children }: Props) {
+export function Dialog({ title, action, submit, extra, back, children }: Props) {
   const root = useRef<HTMLDivElement>(null);
+  const dialog = useDialog();
+  const run = (work: () => unknown): void =>
+    action?.run(async () => {
+      try {
+        await work();
+      } catch (error) {
+        if (!dialog.isOpen()) lateFailure.set({ title, error: error as Error });
+        throw error;
+      }
+    });
   useLayoutEffect(() => {
     const first = ":is(input, textarea, select):not([readonly]), .dismiss button";
     root.current?.querySelector<HTMLElement>(first)?.focus();
   }, []);
+  const goBack = action?.isBusy ? undefined : back;
+  const onKeyDown = (event: KeyboardEvent): void => {
+    if (event.key !== "Escape" || !goBack) return;
+    event.preventDefault();
+    goBack();
+  };
   return (
-    <div ref={root}>
-      <Form onSubmit={() => submit && action?.run(submit.work)}>
+    <div ref={root} onKeyDown={onKeyDown}>
+      <Form onSubmit={() => submit && !submit.ignoresEnter && run(submit.work)}>
         <h2 id="dialog-title">{title}</h2>
         {children}
         <Failure error={action?.error} isWrite />
+        {action?.isBusy && <p class="muted">It continues if you close this.</p>}
         <footer class="row">
           <span class="row extra">{extra}</span>
           <span class="dismiss">
-            <Button onClick={closeDialog}>{submit ? "Cancel" : "Close"}</Button>
+            <Button onClick={goBack ?? closeDialog}>{submit && !action?.isBusy ? "Cancel" : "Close"}</Button>
           </span>
           {submit && (
             <Button
+              key={Boolean(submit.ignoresEnter)}
+              onClick={submit.ignoresEnter ? () => run(submit.work) : undefined}
               kind={submit.isDestructive ? "danger" : "primary"}
               refusal={action?.isBusy ? "Under way" : submit.refusal}
             >

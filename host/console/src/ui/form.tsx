@@ -16,8 +16,12 @@ export function Form({ onSubmit, inline, children }: Parent & { onSubmit: () => 
     event.preventDefault();
     onSubmit();
   };
+  // A held Enter would submit again, or confirm the dialog that it has just opened.
+  const onKeyDown = (event: KeyboardEvent): void => {
+    if (event.repeat && event.key === "Enter" && !(event.target instanceof HTMLTextAreaElement)) event.preventDefault();
+  };
   return (
-    <form class={inline ? "row inline" : "form"} onSubmit={submit}>
+    <form class={inline ? "row inline" : "form"} onSubmit={submit} onKeyDown={onKeyDown}>
       {children}
     </form>
   );

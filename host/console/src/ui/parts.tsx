@@ -59,11 +59,11 @@ export function Badge({ tone = "plain", children }: Parent & { tone?: Tone }) {
   return <span class={`badge ${tone}`}>{children}</span>;
 }
 
-export function Stat({ label, value, children }: Parent & { label: string; value: string }) {
+export function Stat({ label, value, tone, children }: Parent & { label: string; value: string; tone?: Tone }) {
   return (
     <div class="stat" role="group" aria-label={label}>
       <span class="muted">{label}</span>
-      <strong>{value}</strong>
+      <strong class={tone && `toned ${tone}`}>{value}</strong>
       <small class="muted">{children}</small>
     </div>
   );
@@ -91,6 +91,12 @@ interface ButtonProps extends Parent {
 
 /** Without `onClick` it submits its form. A disabled one keeps its place in the tab order, and tells why. */
 export function Button({ onClick, kind, refusal, label, children }: ButtonProps) {
+  // A node can answer before the second click of a double click, which would then repeat or confirm a change.
+  const click = (event: MouseEvent): void => {
+    const isRepeated = event.detail > 1 && (!onClick || kind === "danger" || kind === "primary");
+    if (refusal !== undefined || isRepeated) event.preventDefault();
+    else onClick?.();
+  };
   return (
     <button
       type={onClick ? "button" : "submit"}
@@ -98,7 +104,7 @@ export function Button({ onClick, kind, refusal, label, children }: ButtonProps)
       title={refusal}
       aria-label={label}
       aria-disabled={refusal !== undefined}
-      onClick={(event) => (refusal === undefined ? onClick?.() : event.preventDefault())}
+      onClick={click}
     >
       {children}
     </button>
@@ -140,6 +146,10 @@ const ADVICE: Record<string, string> = {
   unknown_keyspace: "Choose one from the list of keyspaces.",
 };
 
+/** The forms' words for the API's fields, with which an error begins. */
+const inOwnWords = (message: string): string =>
+  message.replace(/^ttl:/, "Time to live:").replace(/^canary_time:/, "Watch it for:");
+
 export function Failure({ error, retry, isWrite }: { error?: Error; retry?: () => void; isWrite?: boolean }) {
   if (!error) return null;
   const known = error instanceof ApiError ? error : undefined;
@@ -147,7 +157,7 @@ export function Failure({ error, retry, isWrite }: { error?: Error; retry?: () =
   return (
     <Notice tone="bad">
       <span>
-        <Text of={error.message} />
+        <Text of={inOwnWords(error.message)} />
         {advice && <small>{advice}</small>}
       </span>
       {retry && (

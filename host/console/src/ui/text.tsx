@@ -7,15 +7,18 @@ interface Props {
   /** The most characters shown. */
   limit?: number;
   keepsLines?: boolean;
+  isKey?: boolean;
 }
 
-export function Text({ of, limit = 1200, keepsLines = false }: Props) {
+export function Text({ of, limit = 1200, keepsLines = false, isKey = false }: Props) {
   // A character has at most four bytes.
   const text = typeof of === "string" ? of : decoded(of.subarray(0, 4 * limit + 4));
   const shown = text.length > limit ? text.slice(0, limit).replace(/[\ud800-\udbff]$/, "") : text;
   return (
     <bdi class="text">
-      {pieces(shown, keepsLines).map((piece, place) => (place % 2 ? <span class="escape">{piece}</span> : piece))}
+      {pieces(shown, keepsLines, isKey).map((piece, place) =>
+        place % 2 ? <span class="escape">{piece}</span> : piece,
+      )}
       {shown !== text && <span class="muted">…</span>}
     </bdi>
   );

@@ -1,9 +1,9 @@
 /** Calls of a plugin: an object's methods from forms, or any plugin with bytes. */
 
-import { useMemo, useRef, useState } from "preact/hooks";
-import { ApiError, bytesOf, path, request } from "../../api/http";
-import { keyHeader } from "../../api/keys";
-import { type Bytes, decoded, percentEncoded, toBytes, unescaped } from "../../lib/bytes";
+import { useMemo, useState } from "preact/hooks";
+import { type Call, send } from "../../api/calls";
+import { path } from "../../api/http";
+import { type Bytes, decoded, toBytes, unescaped } from "../../lib/bytes";
 import { millis } from "../../lib/format";
 import { useAction } from "../../lib/hooks";
 import { parseExact } from "../../lib/json";
@@ -13,36 +13,17 @@ import { Check, Form, Input, Select } from "../../ui/form";
 import { Badge, Button, Card, Empty, Failure } from "../../ui/parts";
 import { Block, Prose, Text } from "../../ui/text";
 
-interface Call {
-  target: string;
-  key: Bytes;
-  body: Bytes;
-  isCommand: boolean;
-}
-
-/** Sending a command again whose outcome is unknown repeats its `Idempotency-Key`, so it takes effect once. */
 function useCall(keyspace: string, format: (answer: Bytes) => string | Bytes) {
   const action = useAction();
   const [answer, setAnswer] = useState<{ text: string | Bytes; ms: number }>();
-  const open = useRef<{ call: string; id: string } | null>(null);
-  const send = async ({ target, key, body, isCommand }: Call): Promise<void> => {
-    const call = [target, percentEncoded(key), decoded(body)].join(" ");
-    const id = open.current?.call === call ? open.current.id : crypto.getRandomValues(new Uint32Array(4)).join("-");
-    const headers = { ...keyHeader(key), ...(isCommand && { "idempotency-key": id }) };
-    const start = performance.now();
-    try {
-      const bytes = await bytesOf(await request(path`ks/${keyspace}/` + target, { method: "POST", headers, body }));
-      open.current = null;
-      setAnswer({ text: format(bytes), ms: performance.now() - start });
-    } catch (error) {
-      if (isCommand && error instanceof ApiError && error.leavesOutcomeOpen) open.current = { call, id };
-      throw error;
-    }
-  };
+  const [wasCommand, setWasCommand] = useState(false);
   const run = (make: () => Call, then?: () => void): void =>
     action.run(async () => {
       setAnswer(undefined);
-      await send(make());
+      const [call, start] = [make(), performance.now()];
+      setWasCommand(call.isCommand);
+      const bytes = await send(keyspace, call);
+      setAnswer({ text: format(bytes), ms: performance.now() - start });
       then?.();
     });
   const submit = (isCommand: boolean) => {
@@ -61,7 +42,7 @@ function useCall(keyspace: string, format: (answer: Bytes) => string | Bytes) {
   };
   const outcome = (
     <>
-      <Failure error={action.error} isWrite={open.current !== null} />
+      <Failure error={action.error} isWrite={wasCommand} />
       {answer && (
         <div class="stack tight" role="status" aria-label="Answer">
           <span>
@@ -156,7 +137,15 @@ function MethodForm({ keyspace, object, method, onChange }: Props & { method: Me
   );
 }
 
-export function RawCall({ keyspace }: { keyspace: string }) {
+/** For each shipped plugin, a command and a query on the key `a`. */
+const EXAMPLES = new Map([
+  ["lock", ['{"op": "acquire", "lock": "a", "owner": "ann", "ttl_ms": 30000}', '{"op": "holder", "lock": "a"}']],
+  ["queue", ['{"op": "send", "body": "hello"}', '{"op": "status"}']],
+  ["ledger", ['{"op": "open", "account": "ann", "deposit": 100}', '{"op": "balance", "account": "ann"}']],
+]);
+
+export function RawCall({ keyspace, plugin = "" }: { keyspace: string; plugin?: string }) {
+  const [command, query] = EXAMPLES.get(plugin) ?? [];
   const [key, setKey] = useState("");
   const [body, setBody] = useState("");
   const [isCommand, setCommand] = useState(false);
@@ -168,9 +157,24 @@ export function RawCall({ keyspace }: { keyspace: string }) {
     <Card title="Call the plugin">
       <div class="padded">
         <Form onSubmit={() => run(call)}>
-          <p class="muted">This plugin describes no methods, so a request is in its own format.</p>
+          <p class="muted">
+            This plugin describes no methods, so a request is in its own format. Commands and queries are different
+            requests: tick the box below for a command.
+          </p>
           <Input label="Key" value={key} onChange={setKey} required hint="It selects the shard." />
-          <Input label="Request" rows={4} value={body} onChange={setBody} />
+          <Input
+            label="Request"
+            rows={4}
+            value={body}
+            onChange={setBody}
+            hint={
+              command && (
+                <>
+                  With the key <code>a</code>, try the command <code>{command}</code> or the query <code>{query}</code>.
+                </>
+              )
+            }
+          />
           <Check label="Use escapes: \xNN is a byte, and \\ a backslash." value={isEscaped} onChange={setEscaped} />
           <Check label="Send it as a command, which may write" value={isCommand} onChange={setCommand} />
           {submit(isCommand)}

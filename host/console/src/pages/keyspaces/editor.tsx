@@ -5,14 +5,14 @@
  * edited as escapes, and a TTL is kept unless it is changed.
  */
 
-import { useState } from "preact/hooks";
-import { hasCode } from "../../api/http";
+import { useRef, useState } from "preact/hooks";
+import { ApiError, hasCode } from "../../api/http";
 import { type Stored, get, put, remove } from "../../api/keys";
 import { type Bytes, decoded, escaped, plainText, toBytes, unescaped } from "../../lib/bytes";
 import { size } from "../../lib/format";
 import { useAction, useLoad } from "../../lib/hooks";
 import { prefixes } from "../../model/session";
-import { Dialog, closeDialog } from "../../ui/dialog";
+import { Dialog, useDialog } from "../../ui/dialog";
 import { Check, Input } from "../../ui/form";
 import { Await, Button, Notice } from "../../ui/parts";
 import { Block, Text } from "../../ui/text";
@@ -61,38 +61,49 @@ export function Editor({ keyspace, name, onChange, stored }: Props & { stored: S
   const [shownTtl, setShownTtl] = useState(() => ttlText(stored));
   const [ttl, setTtl] = useState(shownTtl);
   /** What another writer has stored meanwhile, and under which key. Null is a deletion. */
-  const [conflict, setConflict] = useState<{ keyText: string; stored: Stored | null }>();
+  const [conflict, setConflict] = useState<{ keyText: string; stored: Stored | null; mayBeOwn: boolean }>();
   const [isDeleting, setDeleting] = useState(false);
   const action = useAction();
+  const dialog = useDialog();
+  /** Whether an attempt since the last conflict may have taken effect. */
+  const isUncertain = useRef(false);
   const newer = conflict?.keyText === keyText ? conflict.stored : undefined;
   const base = newer === undefined ? stored : newer;
   const key = stored ? name : unescaped(keyText);
   const mayWrite = prefixes(keyspace, "write").some((prefix) => !stored || decoded(name).startsWith(prefix));
   const refusal = mayWrite ? undefined : "Requires the role write on this key";
 
+  const showConflict = (now: Stored | null): void => {
+    setConflict({ keyText, stored: now, mayBeOwn: isUncertain.current });
+    isUncertain.current = false;
+    if (stored && now && ttl === shownTtl) {
+      const left = ttlText(now);
+      setShownTtl(left);
+      setTtl(left);
+    }
+    setDeleting(false);
+  };
   const write = async (change: (version: string) => Promise<void>): Promise<void> => {
     try {
       await change(base?.version ?? "0");
     } catch (error) {
-      if (!hasCode(error, "version_mismatch")) throw error;
+      isUncertain.current ||= error instanceof ApiError && error.leavesOutcomeOpen;
+      if (!hasCode(error, "version_mismatch") || !dialog.isOpen()) throw error;
       const now = await get(keyspace, key);
-      setConflict({ keyText, stored: now });
-      if (stored && now && ttl === shownTtl) {
-        const left = ttlText(now);
-        setShownTtl(left);
-        setTtl(left);
-      }
-      return setDeleting(false);
+      if (!dialog.isOpen()) throw error;
+      // A key that is gone needs no deletion, whoever has deleted it.
+      if (now || !isDeleting) return showConflict(now);
     }
     onChange();
-    closeDialog();
+    dialog.close();
   };
   const save = (): Promise<void> => {
     const kept = stored && ttl === shownTtl ? (base ?? stored).expiresAt : undefined;
     if (kept && kept <= performance.now()) throw new Error("the key has expired: enter a new time to live, or none");
     const lasting =
       kept === undefined ? ttl.replaceAll(" ", "") : kept ? `${Math.ceil(kept - performance.now())}ms` : "";
-    return write((version) => put(keyspace, key, isLong ? stored!.value : bytesOf(draft), { version, ttl: lasting }));
+    const value = isLong ? (base ?? stored!).value : bytesOf(draft);
+    return write((version) => put(keyspace, key, value, { version, ttl: lasting }));
   };
 
   if (isDeleting) {
@@ -100,11 +111,14 @@ export function Editor({ keyspace, name, onChange, stored }: Props & { stored: S
     return (
       <Dialog
         key="delete"
+        back={() => setDeleting(false)}
         title="Delete this key?"
         action={action}
         submit={{ text: "Delete", work, isDestructive: true }}
       >
-        <Block of={key} />
+        <p class="mono">
+          <Text of={key} isKey />
+        </p>
         <p>This cannot be undone.</p>
       </Dialog>
     );
@@ -117,13 +131,15 @@ export function Editor({ keyspace, name, onChange, stored }: Props & { stored: S
       <Button onClick={() => download(stored.value)}>Download</Button>
     </>
   );
-  const submit = { text: newer ? "Overwrite" : "Save", work: save, refusal, isDestructive: Boolean(newer) };
+  const hasConflict = newer !== undefined;
+  const text = !hasConflict ? "Save" : !newer ? "Create again" : isLong ? "Set its time to live" : "Overwrite";
+  const submit = { text, work: save, refusal, isDestructive: hasConflict, ignoresEnter: hasConflict };
   return (
     <Dialog
       title={
         stored ? (
           <span class="mono">
-            <Text of={name} limit={300} />
+            <Text of={name} limit={300} isKey />
           </span>
         ) : (
           "New key"
@@ -149,7 +165,7 @@ export function Editor({ keyspace, name, onChange, stored }: Props & { stored: S
         placeholder="none"
         hint="Such as 30s, 5m, 2h or 7d."
       />
-      {newer !== undefined && <Conflict newer={newer} />}
+      {hasConflict && <Conflict newer={newer} mayBeOwn={conflict!.mayBeOwn} isNew={!stored} />}
     </Dialog>
   );
 }
@@ -189,13 +205,14 @@ function LongValue({ value }: { value: Bytes }) {
   );
 }
 
-function Conflict({ newer }: { newer: Stored | null }) {
+function Conflict({ newer, mayBeOwn, isNew }: { newer: Stored | null; mayBeOwn: boolean; isNew: boolean }) {
   return (
     <>
       <Notice tone="warn">
+        {mayBeOwn ? "Your earlier attempt may have done this: " : "Nothing was written: "}
         {newer
-          ? `Nothing was written: the key now has version ${newer.version}, with the value below.`
-          : "Nothing was written: the key has been deleted, or has expired. Saving again creates it."}
+          ? `the key ${isNew ? "exists already" : `now has version ${newer.version}`}, with the value below.`
+          : "the key has been deleted, or has expired."}
       </Notice>
       {newer && <Block of={newer.value} />}
     </>

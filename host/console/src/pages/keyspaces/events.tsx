@@ -106,7 +106,7 @@ export function Events({ keyspace, ofKeys }: { keyspace: string; ofKeys: boolean
       title: ofKeys ? "Key" : "Topic",
       cell: ({ subject }) => (
         <span class="mono">
-          <Text of={subject} limit={50} />
+          <Text of={subject} limit={50} isKey />
         </span>
       ),
     },

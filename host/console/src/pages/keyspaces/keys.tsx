@@ -23,7 +23,7 @@ export function Keys({ keyspace }: { keyspace: string }) {
       title: "Key",
       cell: ({ key }) => (
         <button type="button" class="link mono" onClick={() => openDialog(<OpenKey {...shared} name={key} />)}>
-          <Text of={key} limit={60} />
+          <Text of={key} limit={60} isKey />
         </button>
       ),
     },

@@ -9,7 +9,7 @@ import { type Route, link } from "../../lib/route";
 import type { Description } from "../../model/interface";
 import type { View } from "../../model/monitor";
 import { prefixes } from "../../model/session";
-import { Await, NeedsRole, Page } from "../../ui/parts";
+import { Await, Empty, NeedsRole, Page } from "../../ui/parts";
 import { Text } from "../../ui/text";
 import { RawCall } from "./call";
 import { Events } from "./events";
@@ -40,11 +40,17 @@ export function KeyspacePage({ name, at, view }: { name: string; at: Route; view
       · {plural(known.shards.length, "shard")} · {plural(known.slots, "slot")}
     </>
   );
-  const contents = useLoad(`${name} ${known?.plugin.sha256}`, (signal) => contentsOf(name, known?.plugin.name, signal));
+  const contents = useLoad(`${name} ${known?.plugin.sha256} ${known?.state}`, (signal) =>
+    contentsOf(name, known?.plugin.name, signal),
+  );
   return (
     <Page title={name} above={["Keyspaces", link(["keyspaces"])]} about={about}>
-      {prefixes(name, "read").length ? (
-        <Await on={contents}>{(found) => <Tabs keyspace={name} at={at} contents={found} />}</Await>
+      {known?.state === "creating" ? (
+        <Empty title="This keyspace is being created">It opens here when its shards serve.</Empty>
+      ) : prefixes(name, "read").length ? (
+        <Await on={contents}>
+          {(found) => <Tabs keyspace={name} at={at} contents={found} plugin={known?.plugin.name} />}
+        </Await>
       ) : (
         <NeedsRole role="read" what="Browsing this keyspace" />
       )}
@@ -52,11 +58,21 @@ export function KeyspacePage({ name, at, view }: { name: string; at: Route; view
   );
 }
 
-function Tabs({ keyspace, at, contents }: { keyspace: string; at: Route; contents: Contents }) {
+function Tabs({
+  keyspace,
+  at,
+  contents,
+  plugin,
+}: {
+  keyspace: string;
+  at: Route;
+  contents: Contents;
+  plugin?: string;
+}) {
   const showsEvents = at.segments[2] === "events";
   const data = () => {
     if (contents === "keys") return <Keys keyspace={keyspace} />;
-    if (contents === "bytes") return <RawCall keyspace={keyspace} />;
+    if (contents === "bytes") return <RawCall keyspace={keyspace} plugin={plugin} />;
     return <Objects keyspace={keyspace} description={contents} chosen={at.query.get("key")} />;
   };
   return (

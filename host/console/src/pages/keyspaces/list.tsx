@@ -7,6 +7,7 @@ import { amount, count, max, size, some, sum, versionOf } from "../../lib/format
 import { link } from "../../lib/route";
 import { type View, loadOf } from "../../model/monitor";
 import { prefixes, unlessAdmin } from "../../model/session";
+import SHIPPED_PLUGINS from "../../shipped.json";
 import { openDialog } from "../../ui/dialog";
 import { Input, Select, optionsOf } from "../../ui/form";
 import { OperationDialog } from "../../ui/operation";
@@ -14,7 +15,6 @@ import { Badge, Button, Card, Meter, NeedsRole, Page } from "../../ui/parts";
 import { type Column, Table } from "../../ui/table";
 import { Text } from "../../ui/text";
 
-const SHIPPED_PLUGINS = ["kv", "lock", "queue", "ledger"];
 const ABOUT = "Each keyspace has its own keys, shards and plugin.";
 
 const nameLink = (name: string) => <a href={link(["keyspaces", name])}>{name}</a>;

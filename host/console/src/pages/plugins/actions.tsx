@@ -2,13 +2,14 @@
 
 import { useRef, useState } from "preact/hooks";
 import { begin, json, path } from "../../api/http";
+import { shardsToRollBack } from "../../api/plugins";
 import type { Operation, Plugin, PluginName } from "../../api/types";
 import { byName, plural, some, versionOf } from "../../lib/format";
 import { useAction } from "../../lib/hooks";
 import type { Deployment, ShardRun } from "../../model/deployments";
 import { refresh } from "../../model/monitor";
 import { unlessAdmin } from "../../model/session";
-import { Dialog, closeDialog, openDialog } from "../../ui/dialog";
+import { Dialog, openDialog, useDialog } from "../../ui/dialog";
 import { Labelled } from "../../ui/form";
 import { OperationDialog } from "../../ui/operation";
 import { Button, Notice } from "../../ui/parts";
@@ -23,7 +24,7 @@ interface Uploaded {
   breaks?: string[];
 }
 
-export function Upload() {
+export function Upload({ down }: { down: string[] }) {
   const input = useRef<HTMLInputElement>(null);
   const [uploaded, setUploaded] = useState<Uploaded>();
   const upload = async (): Promise<Operation> => {
@@ -53,6 +54,7 @@ export function Upload() {
       <Labelled label="Module" hint={hint}>
         {(ids) => <input {...ids} ref={input} type="file" accept=".wasm" required />}
       </Labelled>
+      {down.length > 0 && <Notice tone="warn">An upload waits for the nodes that are down: {some(down)}.</Notice>}
     </OperationDialog>
   );
 }
@@ -78,19 +80,18 @@ export function RollBackButton({ of, kind }: { of: Deployment; kind?: "small" | 
 }
 
 function RollBack({ of: { keyspace, plugin, runs } }: { of: Deployment }) {
-  const shards = runs.filter(canRollBack).map((run) => run.shard.shard_id);
-  const targets = new Set(runs.filter(canRollBack).map(({ previous }) => versionOf(previous!)));
+  const shards = runs.filter(canRollBack);
+  const targets = new Map(shards.map(({ previous }) => [previous!.sha256, versionOf(previous!)]));
+  const rollBack = async (): Promise<Operation> =>
+    begin(path`ks/${keyspace}/admin/plugin/${plugin.name}/rollback`, {
+      shards: await shardsToRollBack(keyspace, plugin.sha256, [...targets.keys()]),
+    });
   return (
-    <OperationDialog
-      title={`Roll ${versionOf(plugin)} back?`}
-      verb="Roll back"
-      isDestructive
-      begin={() => begin(path`ks/${keyspace}/admin/plugin/${plugin.name}/rollback`, { shards })}
-    >
+    <OperationDialog title={`Roll ${versionOf(plugin)} back?`} verb="Roll back" isDestructive begin={rollBack}>
       <p>
         In {keyspace}, {plural(shards.length, "shard")} will run{" "}
         <strong>
-          <Text of={some([...targets])} />
+          <Text of={some([...targets.values()])} />
         </strong>{" "}
         again, with its limits and configuration. Data is converted back if the layouts differ.
       </p>
@@ -100,10 +101,11 @@ function RollBack({ of: { keyspace, plugin, runs } }: { of: Deployment }) {
 
 export function Delete({ plugin }: { plugin: Plugin }) {
   const action = useAction();
+  const dialog = useDialog();
   const work = async (): Promise<void> => {
     await json(path`admin/plugin/${plugin.name}/${plugin.version}`, { method: "DELETE" });
     refresh();
-    closeDialog();
+    dialog.close();
   };
   return (
     <Dialog

@@ -2,9 +2,11 @@
 
 import { useState } from "preact/hooks";
 import { json, path } from "../../api/http";
+import { limitsOf } from "../../api/plugins";
 import type { Operation, PluginName, Trial } from "../../api/types";
 import { amount, count, plural, size, versionOf } from "../../lib/format";
 import { useAction } from "../../lib/hooks";
+import { commandsOf } from "../../model/deployments";
 import { type View, loadOf } from "../../model/monitor";
 import { isAdminOf } from "../../model/session";
 import { Input, Select, optionsOf } from "../../ui/form";
@@ -33,14 +35,15 @@ export function Activate({ view, ...given }: { view: View; plugin: PluginName; k
   // A canary without requests is rolled back, so only a busy shard is proposed.
   const canary = chosenCanary === "" || names.includes(chosenCanary ?? "") ? chosenCanary! : (names.find(load) ?? "");
   const refusal = !keyspace ? "Choose a keyspace" : names.length ? undefined : "All its shards run this version";
-  const send = <T,>(terms: object): Promise<T> => {
-    const body = JSON.stringify({ version: plugin.version, ...terms });
+  const send = async <T,>(terms: object): Promise<T> => {
+    const body = JSON.stringify({ version: plugin.version, ...(await limitsOf(keyspace)), ...terms });
     return json(path`ks/${keyspace}/admin/plugin/${plugin.name}/activate?timeout=50ms`, {
       method: "POST",
       body,
       timeoutMs: TRIAL_MS,
     });
   };
+  const past = commandsOf(view, plugin);
   const choice = `${keyspace} ${sha256}`;
   const tryIt = async (): Promise<void> =>
     setTried({ of: choice, ...(await send<{ trials: Trial[] }>({ dry_run: true })) });
@@ -86,7 +89,7 @@ export function Activate({ view, ...given }: { view: View; plugin: PluginName; k
           {names.length
             ? `${plural(names.length, "shard")} will switch to `
             : "All shards of this keyspace already run "}
-          <Text of={versionOf(plugin)} />.
+          <Text of={versionOf(plugin)} />. Their limits and configuration stay.
         </p>
       )}
       {changing.some((shard) => shard.plugin.name !== plugin.name) && (
@@ -94,10 +97,14 @@ export function Activate({ view, ...given }: { view: View; plugin: PluginName; k
           This keyspace runs another plugin. Taking over its data cannot be undone: make a backup first.
         </Notice>
       )}
+      {past.hasFaults && <Notice tone="warn">This version has failed before. Of its commands: {past.failures}.</Notice>}
       <Failure error={dryRun.error} />
       {tried?.of === choice && (
         <section class="card" aria-label="Dry run">
           <Table rows={tried.trials} columns={TRIALS} keyOf={(trial) => trial.shard_id} sortedBy="Dry run" />
+          <p class="padded muted">
+            A dry run tries the switch and the migration, and no command. A canary tries those.
+          </p>
         </section>
       )}
     </OperationDialog>

@@ -64,7 +64,7 @@ export function KeyspacePlugin({ keyspace, view }: { keyspace: string; view: Vie
               <strong>
                 <Text of={versionOf(one.plugin)} /> failed {count(one.faults)} of {plural(one.calls, "call")}.
               </strong>{" "}
-              The first: <Text of={one.firstFault ?? ""} />
+              {one.firstFault && <Text of={`The first: ${one.firstFault}`} />}
             </span>
           </Notice>
         ))}

@@ -1,21 +1,22 @@
 /** The versions that run, and all modules that the cluster has. */
 
 import type { Plugin } from "../../api/types";
-import { DASH, amount, count, moment, percent, size, sum, versionOf } from "../../lib/format";
+import { DASH, amount, count, moment, size, sum, versionOf } from "../../lib/format";
 import { link } from "../../lib/route";
-import type { Deployment } from "../../model/deployments";
+import { type Deployment, commandsOf } from "../../model/deployments";
 import { type View, loadOf } from "../../model/monitor";
 import { isAdminOf, unlessAdmin } from "../../model/session";
 import { openDialog } from "../../ui/dialog";
 import { Badge, Button, Card, Page } from "../../ui/parts";
 import { type Column, Table } from "../../ui/table";
 import { Text } from "../../ui/text";
+import { downNodes } from "../shards/columns";
 import { Activate } from "./activate";
 import { Delete, RollBackButton, Upload } from "./actions";
 
 export function Plugins({ view }: { view: View }) {
   const upload = (
-    <Button kind="primary" refusal={unlessAdmin()} onClick={() => openDialog(<Upload />)}>
+    <Button kind="primary" refusal={unlessAdmin()} onClick={() => openDialog(<Upload down={[...downNodes(view)]} />)}>
       Upload…
     </Button>
   );
@@ -36,6 +37,9 @@ export function Plugins({ view }: { view: View }) {
   );
 }
 
+const stateOf = ({ isFailing, runs }: Deployment): string =>
+  isFailing ? "failing" : runs.some(({ shard }) => shard.state === "no_leader") ? "unavailable" : "working";
+
 function deploymentColumns(view: View): Column<Deployment>[] {
   const load = ({ runs }: Deployment): number => sum(runs.map(({ shard }) => loadOf(view, shard.shard_id) ?? 0));
   return [
@@ -51,8 +55,8 @@ function deploymentColumns(view: View): Column<Deployment>[] {
     },
     {
       title: "State",
-      sort: ({ isFailing }) => Number(isFailing),
-      cell: ({ isFailing }) => <Badge tone={isFailing ? "bad" : "good"}>{isFailing ? "failing" : "working"}</Badge>,
+      sort: (one) => Number(stateOf(one) !== "working"),
+      cell: (one) => <Badge tone={stateOf(one) === "working" ? "good" : "bad"}>{stateOf(one)}</Badge>,
     },
     { title: "Shards", kind: "number", cell: ({ runs }) => count(runs.length), sort: ({ runs }) => runs.length },
     { title: "Ops/s", kind: "number", cell: (one) => amount(view.rates && load(one)), sort: load },
@@ -76,28 +80,11 @@ function deploymentColumns(view: View): Column<Deployment>[] {
   ];
 }
 
-/** A version's commands on all nodes. Each replica counts a command, so only ratios mean something. */
-function commandsOf({ activity }: View, plugin: Plugin) {
-  const all = Object.values(activity.nodes).flatMap((node) =>
-    node.plugins.filter((one) => versionOf(one) === versionOf(plugin)),
-  );
-  const results = new Map<string, number>();
-  for (const [result, times] of all.flatMap((one) => Object.entries(one.commands))) {
-    results.set(result, (results.get(result) ?? 0) + times);
-  }
-  const total = sum([...results.values()]);
-  const name = (result: string): string => (result === "failed" ? "refused" : result.replaceAll("_", " "));
-  const failures = [...results]
-    .filter(([result]) => result !== "ok")
-    .map(([result, times]) => `${percent(times / total)} ${name(result)}`);
-  return { failures: failures.join(", ") || (total ? "none" : DASH), fuel: sum(all.map((one) => one.fuel)) / total };
-}
-
 function moduleColumns(view: View): Column<Plugin>[] {
   const mayActivate = view.keyspaces.some(({ keyspace }) => isAdminOf(keyspace));
   const nodes = ({ nodes, refusals = {} }: Plugin) => (
     <>
-      {nodes.length} of {view.cluster.nodes.length}
+      {nodes.length} of {view.cluster.nodes.length} nodes
       {Object.entries(refusals)
         .slice(0, 3)
         .map(([node, reason]) => (
@@ -141,7 +128,7 @@ function moduleColumns(view: View): Column<Plugin>[] {
     { title: "Failed commands", kind: "wide", cell: (plugin) => commandsOf(view, plugin).failures },
     { title: "Fuel a command", kind: "number", cell: (plugin) => amount(commandsOf(view, plugin).fuel) },
     { title: "Size", kind: "number", cell: ({ bytes }) => size(bytes) },
-    { title: "On nodes", cell: nodes },
+    { title: "Stored on", cell: nodes },
     {
       title: "Uploaded",
       cell: (plugin) => moment(plugin.uploaded_unix_ms || null),

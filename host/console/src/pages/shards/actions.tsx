@@ -7,7 +7,7 @@ import { amount, byName, plural, size, slotCount } from "../../lib/format";
 import { useAction } from "../../lib/hooks";
 import { type View, loadOf, refresh } from "../../model/monitor";
 import { unlessAdmin } from "../../model/session";
-import { Dialog, closeDialog, openDialog } from "../../ui/dialog";
+import { Dialog, openDialog, useDialog } from "../../ui/dialog";
 import { Input, Select } from "../../ui/form";
 import { OperationDialog } from "../../ui/operation";
 
@@ -40,6 +40,7 @@ function Split(props: Props) {
     <OperationDialog
       title={`Split ${name}`}
       verb="Split"
+      refusal={/^\.+$/.test(other.trim()) ? "A name needs more than dots" : undefined}
       begin={() => begin(path`admin/shard/${name}/split`, { new_shards: [name, other.trim()] })}
     >
       <p>
@@ -51,7 +52,7 @@ function Split(props: Props) {
         value={other}
         onChange={setOther}
         required
-        hint="Letters, digits, dots, hyphens and underscores."
+        hint="Letters, digits, dots, hyphens and underscores, but not only dots."
       />
     </OperationDialog>
   );
@@ -71,7 +72,7 @@ export function Merge({ shard, view }: Props) {
   }
   const option = ({ shard_id, bytes }: Shard): [string, string] => [
     shard_id,
-    `${shard_id} (${size(bytes)}, ${amount(loadOf(view, shard_id))} ops/s)`,
+    `${shard_id} (${size(bytes)} in files, ${amount(loadOf(view, shard_id))} ops/s)`,
   ];
   return (
     <OperationDialog
@@ -131,10 +132,11 @@ export function Move({ shard, from, view }: Props & { from: string }) {
 
 export function Lead({ shard: { shard_id: name }, node }: { shard: Shard; node: string }) {
   const action = useAction();
+  const dialog = useDialog();
   const work = async (): Promise<void> => {
     await json(path`admin/shard/${name}/transfer-leader`, { method: "POST", body: JSON.stringify({ to: node }) });
     refresh();
-    closeDialog();
+    dialog.close();
   };
   return (
     <Dialog title={`Make ${node} the leader of ${name}?`} action={action} submit={{ text: "Transfer", work }}>

@@ -1,8 +1,9 @@
 /** The columns of a table of shards. */
 
-import type { Shard } from "../../api/types";
+import type { Cluster, Shard } from "../../api/types";
 import { amount, count, max, size, slotCount, sum, versionOf } from "../../lib/format";
 import { link } from "../../lib/route";
+import { lacksReplica } from "../../model/health";
 import { type View, loadOf } from "../../model/monitor";
 import { Badge, Button, Meter } from "../../ui/parts";
 import type { Column } from "../../ui/table";
@@ -16,14 +17,17 @@ const HOT_FACTOR = 3;
 export const downNodes = ({ cluster }: View): Set<string> =>
   new Set(cluster.nodes.filter((node) => node.state === "down").map((node) => node.node_id));
 
-export const isUnwell = (shard: Shard, down: Set<string>): boolean =>
-  shard.state !== "serving" || Boolean(shard.failed?.length) || shard.replicas.some((node) => down.has(node));
+export const isUnwell = (shard: Shard, cluster: Cluster): boolean =>
+  shard.state !== "serving" ||
+  Boolean(shard.failed?.length) ||
+  lacksReplica(shard, cluster) ||
+  cluster.nodes.some((node) => node.state === "down" && shard.replicas.includes(node.node_id));
 
-export function ShardState({ of, down }: { of: Shard; down: Set<string> }) {
+export function ShardState({ of, cluster }: { of: Shard; cluster: Cluster }) {
   if (of.state !== "serving")
     return <Badge tone={of.state === "frozen" ? "warn" : "bad"}>{of.state.replace("_", " ")}</Badge>;
   if (of.operation) return <Badge tone="info">changing</Badge>;
-  return isUnwell(of, down) ? <Badge tone="warn">degraded</Badge> : <Badge tone="good">serving</Badge>;
+  return isUnwell(of, cluster) ? <Badge tone="warn">degraded</Badge> : <Badge tone="good">serving</Badge>;
 }
 
 export function roleOf(shard: Shard, node: string, down: Set<string>): string {
@@ -62,8 +66,8 @@ export function shardColumns(view: View): Column<Shard>[] {
     { title: "Keyspace", cell: (shard) => shard.keyspace, sort: (shard) => shard.keyspace },
     {
       title: "State",
-      cell: (shard) => <ShardState of={shard} down={down} />,
-      sort: (shard) => Number(isUnwell(shard, down)),
+      cell: (shard) => <ShardState of={shard} cluster={view.cluster} />,
+      sort: (shard) => Number(isUnwell(shard, view.cluster)),
     },
     {
       title: "Ops/s",

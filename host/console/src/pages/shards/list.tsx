@@ -23,11 +23,10 @@ export function Shards({ view, query }: { view: View; query: URLSearchParams }) 
   const [node, setNode] = useState(query.get("node") ?? "");
   const [onlyUnwell, setOnlyUnwell] = useState(query.has("unwell"));
   const { shards, nodes, operations, balancer } = view.cluster;
-  const down = downNodes(view);
   const matches = (shard: Shard): boolean =>
     `${shard.shard_id} ${shard.keyspace} ${shard.plugin.name}`.toLowerCase().includes(text.trim().toLowerCase()) &&
     (!node || nodesOf(shard).includes(node)) &&
-    (!onlyUnwell || isUnwell(shard, down));
+    (!onlyUnwell || isUnwell(shard, view.cluster));
   const rows = shards.filter(matches).sort((one, other) => byName(one.shard_id, other.shard_id));
   const running = operations.filter((operation) => operation.state === "running");
   const filters = (

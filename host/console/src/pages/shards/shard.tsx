@@ -37,7 +37,7 @@ export function ShardPage({ name, view }: { name: string; view: View }) {
   );
   const about = (
     <>
-      <ShardState of={shard} down={downNodes(view)} /> in{" "}
+      <ShardState of={shard} cluster={view.cluster} /> in{" "}
       <a href={link(["keyspaces", shard.keyspace])}>{shard.keyspace}</a>, running{" "}
       <a href={link(["plugins", shard.keyspace])}>
         <Text of={versionOf(shard.plugin)} />
@@ -89,7 +89,7 @@ export function ShardPage({ name, view }: { name: string; view: View }) {
         />
       </Card>
       {operations.length > 0 && (
-        <Card title="Operations">
+        <Card title="Changes">
           <OperationTable operations={operations} />
         </Card>
       )}

@@ -1,0 +1,31 @@
+/** Readings just before a switch of plugins. A dialog shows the cluster as it was when it opened. */
+
+import { json } from "./http";
+import type { Plugin } from "./types";
+
+const read = async (): Promise<Plugin[]> => (await json<{ plugins: Plugin[] }>("admin/plugin")).plugins;
+
+const activeIn = (keyspace: string, plugins: Plugin[]): Plugin["active"] =>
+  plugins.flatMap(({ active }) => active).filter((shard) => (shard.keyspace ?? "default") === keyspace);
+
+/** An activation has to repeat the limits, or the shards get the defaults. */
+export async function limitsOf(keyspace: string): Promise<{ fuel?: number; memory_bytes?: number }> {
+  const shards = activeIn(keyspace, await read());
+  const { fuel, memory_bytes } = shards[0] ?? {};
+  if (shards.some((shard) => shard.fuel !== fuel || shard.memory_bytes !== memory_bytes))
+    throw new Error(`the shards of ${keyspace} have different limits: use raft-kv-client plugin activate`);
+  return { fuel, memory_bytes };
+}
+
+/** The shards that run the module `from`, and would return to one of `to`. */
+export async function shardsToRollBack(keyspace: string, from: string, to: string[]): Promise<string[]> {
+  const plugins = await read();
+  const returning = new Set(plugins.filter(({ sha256 }) => to.includes(sha256)).flatMap(({ previous }) => previous));
+  const running = activeIn(
+    keyspace,
+    plugins.filter(({ sha256 }) => sha256 === from),
+  );
+  const shards = running.map(({ shard_id }) => shard_id).filter((shard) => returning.has(shard));
+  if (!shards.length) throw new Error(`the versions in ${keyspace} have changed meanwhile: close this, and look again`);
+  return shards;
+}
