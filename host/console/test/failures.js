@@ -7,6 +7,7 @@ export function failureTests() {
   test("killed nodes are named with their effect, on another node and on their own page", async (t) => {
     const page = await visit(t, "overview");
     const health = region(page, "Health");
+    await sees(page.getByRole("group", { name: "Operations a second" }), "idle");
     await sees(health, "Healthy");
     const own = await visit(t, "keyspaces/default/events", { node: 3 });
     await sees(own, /^live$/);

@@ -119,7 +119,7 @@ function* ofOperations(rates: Rates | undefined, deployments: Deployment[]): Gen
   const causes = [...(rates?.cluster.errors ?? [])].filter(([, rate]) => rate > 0).sort(([, a], [, b]) => b - a);
   // A failing version has its own reason.
   const isExplained = deployments.some((one) => one.isFailing) && causes.every(([cause]) => cause === "plugin_fault");
-  if (!rates || isExplained) return;
+  if (!rates || !causes.length || isExplained) return;
   const share = Math.min(1, rates.cluster.failures / rates.cluster.total);
   if (share <= FAILURE_SHARE) return;
   const detail = `Causes: ${some(causes.map(([cause]) => cause.replaceAll("_", " ")))}.`;
