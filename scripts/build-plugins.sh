@@ -16,7 +16,7 @@ set -eu
 
 cd "$(dirname "$0")/.."
 root=$PWD
-shipped='kv lock queue ledger'
+shipped='kv lock queue ledger etcd'
 out=
 all=
 plugins=

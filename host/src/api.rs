@@ -3,6 +3,7 @@
 //! Both translate to and from the [`Parts`] of the service and add nothing to what they do. The calls of
 //! other nodes go to the [`Network`].
 
+mod etcd;
 mod grpc;
 mod http;
 mod idempotency;
@@ -12,6 +13,7 @@ mod watch;
 
 use std::{io, sync::Arc};
 
+use raft_kv_etcd::EtcdFront;
 use tonic_health::pb::health_server::{Health, HealthServer};
 
 use crate::{
@@ -39,6 +41,7 @@ pub struct Parts {
     pub objects: Arc<ObjectFront>,
     pub watches: Arc<WatchFront>,
     pub waits: Arc<WaitFront>,
+    pub etcd: Arc<EtcdFront>,
     pub outbox: Outbox,
     pub plugins: Arc<PluginKeeper>,
     pub agent: Arc<NodeAgent>,
@@ -82,8 +85,9 @@ pub(crate) fn handlers(
 ) -> io::Result<Shortcut> {
     let (parts, silence) = (Arc::clone(&doors.parts), doors.limits.silence);
     let kv = Arc::clone(&parts.kv);
+    let etcd = etcd::EtcdApi { parts: Arc::clone(&parts), silence };
     let router = grpc::router(doors, health, paused)?.merge(http::router(parts));
-    Ok(Shortcut::new(router.fallback(http::not_found), Some(kv), silence))
+    Ok(Shortcut::new(router.fallback(http::not_found), Some(kv), silence).with_etcd(etcd))
 }
 
 /// The handlers of a node that waits for its cluster.

@@ -24,7 +24,7 @@ mod traced;
 pub use auth::Auth;
 pub(crate) use auth::Pass;
 pub(crate) use class::{acts_on_keyspace, is_grpc};
-pub(crate) use connection::{Claim, Listener, accept};
+pub(crate) use connection::{Claim, EtcdPort, Listener, accept};
 pub(crate) use keyspace::{KeyspaceInPath, call_of};
 pub use limits::{
     ServerLimits,
@@ -35,8 +35,9 @@ pub(crate) use limits::{
     throttle::{Account, REFUSAL_DELAY, Throttle},
     turns::Paused,
 };
-pub(crate) use refusal::{error, status};
+pub(crate) use refusal::{error, etcd::etcd_refusal, status};
 pub(crate) use same_site::Hosts;
+pub(crate) use screen::EtcdArrival;
 pub(crate) use stack::{Entrance, Handlers, Member, Stage};
 pub use tls::{NodeTls, TlsMode};
 pub(crate) use traced::parent_of;

@@ -87,6 +87,8 @@ pub struct NodeConfig {
     pub initial: InitialShards,
     /// Further names under which HTTP is served. If there are any, no other name is.
     pub allowed_hosts: Vec<String>,
+    /// Further ports on `host`, and the keyspace that each serves to clients of etcd.
+    pub etcd_ports: BTreeMap<u16, String>,
     /// The users, and the audit log.
     pub auth: Auth,
     /// The limits of requests, connections and callers.

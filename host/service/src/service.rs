@@ -69,7 +69,7 @@ pub use raft_kv_topology::KeyspaceId;
 pub use router::{
     Request, RequestKind, RequestRouter, RequestTerms, ShardRequests, propose_together,
 };
-pub use routing::{KeyspaceRoute, LeaderRoute, Routing, RoutingTable};
+pub use routing::{ClusterMember, KeyspaceRoute, LeaderRoute, Routing, RoutingTable, ShardRoute};
 pub use waiting::*;
 pub use wakes::*;
 pub use watch::{

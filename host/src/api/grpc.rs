@@ -2,7 +2,7 @@
 
 mod admin;
 mod atomic;
-mod framing;
+pub(super) mod framing;
 mod kv;
 mod objects;
 mod pipeline;
@@ -179,7 +179,7 @@ fn call_of<T>(request: &tonic::Request<T>) -> CallOptions {
 }
 
 /// What a call's metadata asks for.
-fn options(metadata: &MetadataMap) -> CallOptions {
+pub(super) fn options(metadata: &MetadataMap) -> CallOptions {
     let timeout =
         metadata.get("grpc-timeout").and_then(|timeout| timeout_of(timeout.to_str().ok()?));
     let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));

@@ -25,7 +25,7 @@ use crate::{
 };
 pub(crate) use outbox::Outbox;
 use outbox::Reservation;
-use outlet::{Outlet, PIECE_BYTES};
+pub(super) use outlet::{Outlet, PIECE_BYTES};
 
 /// The reason that clients are given for [`End::Stopping`].
 pub(super) const STOPPING: &str =

@@ -14,13 +14,14 @@ mod users;
 
 use std::{path::PathBuf, sync::Arc};
 
-use http::Request;
+use http::{HeaderMap, HeaderValue, Request, header};
+use raft_kv_users::TokenHash;
 
 use super::{
     audit::AuditLog,
     class::{Class, Kind, Need},
     keyspace::Selection,
-    refusal::Refusal,
+    refusal::{Reason, Refusal},
     stack::Answering,
 };
 use crate::service::{Caller, ServiceError};
@@ -80,7 +81,36 @@ impl Auth {
         keyspace: &mut Selection,
     ) -> Result<Option<Pass>, Refusal> {
         let Some(users) = &self.users else { return Ok(None) };
-        Ok(admit(users, class, head, keyspace).inspect_err(counters::count_refusal)?)
+        if class.etcd.is_some() {
+            restate_etcd_token(head.headers_mut());
+        }
+        admit(users, class, head, keyspace).map_err(|error| {
+            counters::count_refusal(&error);
+            // Clients of etcd take this error as the request to authenticate.
+            match class.etcd.is_some() && Credential::of(head.headers(), head.extensions()).is_err()
+            {
+                true => Refusal::new(Reason::Grpc(raft_kv_etcd::error::no_user())),
+                false => error.into(),
+            }
+        })
+    }
+
+    /// Whether a token is this user's; none if the node has no users.
+    pub(crate) fn is_token_of(&self, user: &str, token: &str) -> Option<bool> {
+        let credential = Credential::Token(TokenHash::of(token.as_bytes().trim_ascii()));
+        let caller = self.users.as_ref()?.authenticate(&credential);
+        Some(caller.inspect_err(counters::count_refusal).is_ok_and(|caller| caller.name() == user))
+    }
+}
+
+/// Clients of etcd send a token as `token`, or as `authorization` without a scheme.
+fn restate_etcd_token(headers: &mut HeaderMap) {
+    let sent = headers.get("token").or_else(|| headers.get(header::AUTHORIZATION));
+    let token = sent.map(HeaderValue::as_bytes).filter(|token| !token.contains(&b' '));
+    if let Some(Ok(value)) =
+        token.map(|token| HeaderValue::from_bytes(&[b"Bearer ", token].concat()))
+    {
+        headers.insert(header::AUTHORIZATION, value);
     }
 }
 

@@ -5,6 +5,7 @@
 
 use http::{HeaderMap, Method, Request, header};
 use percent_encoding::percent_decode_str;
+use raft_kv_etcd::{Method as EtcdMethod, Path as EtcdPath};
 use raft_kv_users::Role;
 
 const GRPC_TYPE: &[u8] = b"application/grpc";
@@ -21,6 +22,8 @@ pub(super) struct Class {
     pub(super) framing: Framing,
     pub(super) audit: Option<Audit>,
     pub(super) trace: Option<Trace>,
+    /// Set for etcd's API, whose clients have their own credentials and errors.
+    pub(super) etcd: Option<EtcdPath>,
 }
 
 /// What the gate demands of a request.
@@ -42,6 +45,8 @@ pub(super) enum Need {
 pub(super) enum Scope {
     Cluster,
     Keyspace,
+    /// It may name a keyspace, which makes no difference. A stranger thus learns of none.
+    Any,
 }
 
 /// Selects the limits that apply.
@@ -103,14 +108,21 @@ impl Class {
             framing: Framing::Bytes,
             audit: None,
             trace: None,
+            etcd: None,
         };
         if let Some((_, path)) = split_keyspace(request.uri().path()) {
+            if let Some(path) = EtcdPath::of(path) {
+                return unlisted.etcd(path);
+            }
             if path == "/openapi.json" {
                 return unlisted.role_in_keyspace(Role::Read);
             }
             let class =
                 segments(path).map(|(first, rest)| unlisted.http(method, first, rest, query));
             return class.filter(|class| class.scope == Scope::Keyspace).unwrap_or(unlisted);
+        }
+        if let Some(path) = EtcdPath::of(request.uri().path()) {
+            return unlisted.etcd(path);
         }
         let Some((first, rest)) = segments(request.uri().path()) else { return unlisted };
         if first.starts_with("raftkv.v1.") {
@@ -125,6 +137,31 @@ impl Class {
     /// Whether this has to be answered whatever clients do: a busy node must not be taken for a broken one.
     pub(super) fn is_of_operator(self) -> bool {
         matches!(self.kind, Kind::Probe | Kind::Metrics)
+    }
+
+    /// Whether there may be any time between two messages of its body.
+    pub(super) fn rests(self) -> bool {
+        self.framing == Framing::Messages && matches!(self.kind, Kind::Pipeline | Kind::Watch)
+    }
+
+    fn etcd(self, path: EtcdPath) -> Self {
+        let (framing, trace) = match path {
+            EtcdPath::Grpc(Some(method)) if !method.is_stream() => {
+                (Framing::OneMessage, Trace::GrpcMethod)
+            }
+            EtcdPath::Grpc(_) => (Framing::Messages, Trace::GrpcMethod),
+            _ => (Framing::Bytes, Trace::Route("/v3/{call}")),
+        };
+        let class = Class { framing, etcd: Some(path), ..self };
+        let open = |kind| Class { kind, need: Need::Nothing, scope: Scope::Any, ..class };
+        match (path, path.method()) {
+            (EtcdPath::Version | EtcdPath::Health, _) => open(Kind::Probe),
+            // It has its credentials in its body, so it gets the small places of health checks.
+            (_, Some(EtcdMethod::Authenticate)) => open(Kind::HealthCheck),
+            (_, Some(method)) if method.is_stream() => class.lasting(Kind::Watch),
+            (_, Some(_)) => Class { trace: Some(trace), ..class }.role_in_keyspace(Role::Read),
+            (_, None) => Class { need: Need::User, scope: Scope::Any, ..class },
+        }
     }
 
     fn http(self, method: &Method, first: &str, rest: Option<&str>, query: Option<&str>) -> Self {

@@ -47,7 +47,7 @@ use crate::{
     network::{ByteStream, Coalesced, LINK_PREFACE, refuse_link},
 };
 use bare_errors::{Explained, Unanswered};
-pub(crate) use listener::{Listener, Port};
+pub(crate) use listener::{EtcdPort, Listener, Port};
 use places::Places;
 pub(crate) use places::{Claim, Guest};
 use replay::Replayed;

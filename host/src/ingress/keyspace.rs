@@ -56,6 +56,9 @@ impl Selection {
             return Ok(Self::default());
         }
         let in_path = take_prefix(head)?;
+        if class.scope == Scope::Any {
+            return Ok(Self::default());
+        }
         let name = match (in_path, single(head.headers(), &NAME)?) {
             (Some(path), Some(header)) if *path != *header => {
                 return Err(invalid(&NAME, "absent, or the keyspace that the path names"));
@@ -75,9 +78,18 @@ impl Selection {
         Ok(Selection { name, id })
     }
 
+    /// Takes the keyspace that the request's port is bound to.
+    pub(super) fn bind(&mut self, class: Class, bound: &Arc<str>) -> Result<(), ServiceError> {
+        if self.name.as_ref().is_some_and(|name| name != bound) {
+            return Err(invalid(&NAME, "absent, or the keyspace that this port serves"));
+        }
+        self.name = (class.scope == Scope::Keyspace).then(|| Arc::clone(bound));
+        Ok(())
+    }
+
     /// Takes the user's home keyspace, if the request needs a keyspace and names none.
     pub(super) fn or_home_of(&mut self, class: Class, caller: Caller) {
-        if self.name.is_none() && class.scope != Scope::Cluster {
+        if self.name.is_none() && class.scope == Scope::Keyspace {
             self.name = caller.home();
         }
     }

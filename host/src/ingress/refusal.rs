@@ -3,6 +3,7 @@
 //! Many clients read the answer only after they have sent the body, and would otherwise see a reset.
 
 pub(crate) mod error;
+pub(crate) mod etcd;
 pub(crate) mod status;
 
 use std::time::Duration;
@@ -44,7 +45,7 @@ pub(super) enum Reason {
     Either(ApiError, Status),
     /// For browsers and for malformed gRPC calls, whatever their content type.
     Json(ApiError),
-    /// For nodes, whatever their content type.
+    /// For nodes, whatever their content type, and for clients of etcd.
     Grpc(Status),
 }
 
@@ -102,12 +103,20 @@ impl Refusal {
     /// The answer alone, for a request whose body a handler has.
     pub(super) fn into_response(self, class: Class) -> Response {
         let mut response = match (*self.reason, class.is_grpc) {
+            (Reason::Service(error), is_grpc) if class.etcd.is_some() => {
+                etcd::etcd_refusal(raft_kv_etcd::error::status_of(error), !is_grpc)
+            }
+            (Reason::Either(_, status) | Reason::Grpc(status), is_grpc) if class.etcd.is_some() => {
+                etcd::etcd_refusal(status, !is_grpc)
+            }
             (Reason::Service(error), true) => status::status_of(error).into_http(),
             (Reason::Service(error), false) => ApiError::from(error).into_response(),
             (Reason::Either(_, status), true) | (Reason::Grpc(status), _) => status.into_http(),
             (Reason::Either(error, _), false) | (Reason::Json(error), _) => error.into_response(),
         };
-        status::complete(response.headers_mut());
+        if class.etcd.is_none() {
+            status::complete(response.headers_mut());
+        }
         if let Some((name, value)) = self.header {
             response.headers_mut().insert(name, HeaderValue::from_static(value));
         }

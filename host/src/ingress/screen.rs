@@ -10,13 +10,14 @@
 use std::{net::IpAddr, sync::Arc};
 
 use http::{Request, StatusCode};
+use raft_kv_etcd::{Method, Path};
 use raft_kv_tls::{Identity, Presented};
 use tonic::Status;
 
 use super::{
     NodeTls, TlsMode,
     class::{Class, Kind},
-    connection::Port,
+    connection::{EtcdPort, Port},
     refusal::{Reason, Refusal, error::ApiError},
 };
 
@@ -29,10 +30,19 @@ pub(super) struct Arrival {
     pub(super) presented: Option<Presented>,
 }
 
+/// How a call of etcd's API arrived. Its list of members has to lead the same way.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct EtcdArrival {
+    pub(crate) is_tls: bool,
+    /// None on the main port.
+    pub(crate) port_distance: Option<u16>,
+}
+
 /// Why a client's request is refused.
 #[derive(Clone, Copy)]
 enum Fault<'a> {
     PeerPort,
+    EtcdPort,
     PlainText,
     Certificate(&'a str),
 }
@@ -47,7 +57,17 @@ impl Arrival {
         if let Some(Presented::Valid(identity)) = &self.presented {
             head.extensions_mut().insert(identity.clone());
         }
+        if class.etcd.and_then(Path::method) == Some(Method::MemberList) {
+            let port_distance = self.etcd_port().map(|port| port.distance);
+            head.extensions_mut()
+                .insert(EtcdArrival { is_tls: self.presented.is_some(), port_distance });
+        }
         Ok(())
+    }
+
+    pub(super) fn etcd_port(&self) -> Option<&EtcdPort> {
+        let Port::Etcd(port) = &self.port else { return None };
+        Some(port)
     }
 
     /// The node that the caller's certificate names.
@@ -62,6 +82,7 @@ impl Arrival {
     pub(super) fn admit_node(&self) -> Result<(), Status> {
         let is_strict = self.tls.mode == TlsMode::Require;
         let reason = match &self.presented {
+            _ if self.etcd_port().is_some() => "this port serves only clients of etcd",
             _ if self.port == Port::Clients && is_strict => {
                 "this port serves only clients: give all nodes the same peers.port-offset"
             }
@@ -80,6 +101,7 @@ impl Arrival {
     fn admit_client(&self, class: Class) -> Result<(), Fault<'_>> {
         match &self.presented {
             _ if self.port == Port::Peers => Err(Fault::PeerPort),
+            _ if self.etcd_port().is_some() && class.etcd.is_none() => Err(Fault::EtcdPort),
             None if self.tls.clients.is_some() && self.tls.mode == TlsMode::Require => {
                 Err(Fault::PlainText)
             }
@@ -100,6 +122,11 @@ impl Arrival {
                 "unknown_path",
                 "this port serves only other nodes: use the port that the node advertises",
             ),
+            Fault::EtcdPort => (
+                StatusCode::NOT_FOUND,
+                "unknown_path",
+                "this port serves only etcd's v3 API: use the port that the node advertises",
+            ),
             Fault::PlainText => (
                 StatusCode::BAD_REQUEST,
                 "tls_required",
@@ -109,7 +136,7 @@ impl Arrival {
         };
         self.tls.note_refusal(self.from, message);
         let grpc = match fault {
-            Fault::PeerPort => Status::unimplemented(message),
+            Fault::PeerPort | Fault::EtcdPort => Status::unimplemented(message),
             _ => Status::unauthenticated(message),
         };
         Reason::Either(ApiError::new(status, code, message), grpc)

@@ -181,6 +181,7 @@ impl Visitor {
         hosts.check(class, head)?;
         stage.member().map_or(Ok(()), |member| same_cluster::check(&member.routing, head))?;
         *keyspace = Selection::of(class, head)?;
+        self.arrival.etcd_port().map_or(Ok(()), |port| keyspace.bind(class, &port.keyspace))?;
         let pass = auth.check(class, head, keyspace)?;
         self.guest.note_admitted(class);
         let charge = self.throttle.check(class, head)?;

@@ -7,7 +7,7 @@ use tokio::net::TcpListener;
 
 use super::{NodeConfig, NodeError, identity::DataFolder, stored_copy, tls};
 use crate::{
-    ingress::Listener,
+    ingress::{EtcdPort, Listener},
     network::{Address, host_and_port, is_loopback},
 };
 
@@ -37,6 +37,7 @@ async fn bind(
         address: host_and_port(host, port),
         advice: match (source.kind(), option) {
             (_, Setting::PortOffset) => "choose another peers.port-offset, the same on all nodes",
+            (_, Setting::EtcdPorts) => "choose another port in --etcd-ports, or stop what uses it",
             (ErrorKind::AddrInUse, _) => "choose another port with --port, or stop what uses it",
             (ErrorKind::PermissionDenied, _) => "choose a port above 1023 with --port",
             _ => "--host must be an address or a name of this machine",
@@ -53,6 +54,7 @@ async fn bind(
 enum Setting {
     Port,
     PortOffset,
+    EtcdPorts,
 }
 
 /// Binds the port for other nodes, if they have one of their own.
@@ -85,8 +87,15 @@ pub(super) async fn listen(config: &mut NodeConfig) -> Result<(Listener, SocketA
     }
     let tls = tls::load(config, &advertised)?;
     let peers = bind_for_peers(bound, config.tls.peer_port_offset).await?;
+    let mut etcd = Vec::new();
+    for (port, keyspace) in &config.etcd_ports {
+        let (listener, at) = bind(&bound.ip().to_string(), *port, Setting::EtcdPorts).await?;
+        tracing::info!("clients of etcd reach keyspace {keyspace} on {at}");
+        let (keyspace, distance) = (keyspace.as_str().into(), port.wrapping_sub(bound.port()));
+        etcd.push((listener, EtcdPort { keyspace, distance }));
+    }
     config.advertise = Some(advertised);
-    Ok((Listener { clients, peers, tls }, bound))
+    Ok((Listener::new(clients, peers, etcd, tls), bound))
 }
 
 /// `--advertise`, else this node's entry in `--cluster`, else the listen address.

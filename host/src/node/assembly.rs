@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raft_kv_etcd::EtcdFront;
 use tokio::task::JoinSet;
 
 use super::NodeConfig;
@@ -34,6 +35,9 @@ pub(super) fn construct(node: &LocalNode, copy: MetaState, config: &NodeConfig) 
     );
     let objects = Arc::new(ObjectFront::new(node, Arc::clone(&router)));
     let waits = Arc::new(WaitFront::new(Arc::clone(&router)));
+    let max_watches = config.limits.server.watches;
+    let etcd =
+        EtcdFront::new(Arc::clone(&router), Arc::clone(&routing), Arc::clone(&waits), max_watches);
     let plugins = Arc::new(PluginKeeper::new(node, Arc::clone(&router)));
     let agent = Arc::new(NodeAgent::new(node, Arc::clone(&router), config.balancer));
     let admin =
@@ -49,6 +53,7 @@ pub(super) fn construct(node: &LocalNode, copy: MetaState, config: &NodeConfig) 
         objects,
         watches,
         waits,
+        etcd,
         outbox: Outbox::new(config.limits.requests.answer_bytes, config.limits.server.silence),
         plugins,
         agent,

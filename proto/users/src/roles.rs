@@ -121,6 +121,12 @@ impl Roles {
         let roles = self.keyspaces.get(keyspace);
         self.admin || roles.is_some_and(|roles| roles.admin || !roles.readable.0.is_empty())
     }
+
+    /// Whether a keyspace has a key that the user may write.
+    pub fn allow_some_write(&self, keyspace: &str) -> bool {
+        let roles = self.keyspaces.get(keyspace);
+        self.admin || roles.is_some_and(|roles| roles.admin || !roles.writable.0.is_empty())
+    }
 }
 
 /// Sorted prefixes, none of which begins with another. So only the last one up to a key can cover it.

@@ -67,7 +67,7 @@ fn an_invalid_request_changes_nothing_and_a_valid_one_uploads_its_shipped_plugin
     for (field, value, refusal) in [
         ("keyspace", json!("Jobs\n"), (400, "lower-case")),
         ("keyspace", json!("default"), (409, "default")),
-        ("plugin", json!("locks"), (400, "kv, ledger, lock, queue")),
+        ("plugin", json!("locks"), (400, "etcd, kv, ledger, lock, queue")),
         ("version", json!("9.9.9"), (400, "one of 0.")),
         ("slots", json!(16_385), (400, "16384")),
         ("shards", json!(5), (400, "shards")),

@@ -47,14 +47,14 @@ pub enum KeyspaceCommand {
 pub struct CreateKeyspace {
     /// The keyspace's name: up to 48 lower-case letters, digits, `-` and `_`.
     pub name: String,
-    /// An uploaded plugin, or one that ships with the node: kv, lock, queue or ledger.
+    /// An uploaded plugin, or one that ships with the node: kv, lock, queue, ledger or etcd.
     #[arg(long, default_value = "kv", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub plugin: String,
     /// The plugin's version (default: the highest).
     #[arg(long)]
     pub version: Option<String>,
     /// The number of slots, which never changes; with 1, an atomic batch takes any keys (default:
-    /// 16, or --shards if that is more).
+    /// 16, or 1 for etcd, or --shards if that is more).
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=16_384))]
     pub slots: Option<u32>,
     /// The initial number of shards.

@@ -11,12 +11,13 @@ pub static DEFAULT_PLUGIN: &[u8] = include_bytes!("../../../../plugins/dist/kv.w
 pub static BASE_PLUGIN: &[u8] = include_bytes!("../../../../plugins/dist/kv-0.4.0.wasm");
 
 /// The name and the module of each, a plugin's newest version first.
-pub static SHIPPED_PLUGINS: [(&str, &[u8]); 5] = [
+pub static SHIPPED_PLUGINS: [(&str, &[u8]); 6] = [
     ("kv", DEFAULT_PLUGIN),
     ("kv", BASE_PLUGIN),
     ("lock", include_bytes!("../../../../plugins/dist/lock.wasm")),
     ("queue", include_bytes!("../../../../plugins/dist/queue.wasm")),
     ("ledger", include_bytes!("../../../../plugins/dist/ledger.wasm")),
+    ("etcd", include_bytes!("../../../../plugins/dist/etcd.wasm")),
 ];
 
 /// The shipped module with this hash.

@@ -92,12 +92,16 @@ impl Caller {
         }
     }
 
-    pub(super) fn check_key(
-        self,
-        keyspace: &str,
-        role: Role,
-        key: &[u8],
-    ) -> Result<(), ServiceError> {
+    /// Whether the user may write any key of a keyspace.
+    pub fn may_write_in(self, keyspace: &str) -> bool {
+        self.0.roles.load().allow_some_write(keyspace)
+    }
+
+    /// Checks a role on a key, and so on every key that begins with it.
+    ///
+    /// # Errors
+    /// [`ServiceError::PermissionDenied`].
+    pub fn check_key(self, keyspace: &str, role: Role, key: &[u8]) -> Result<(), ServiceError> {
         self.check(keyspace, role, key, || format!("on the key \"{}\"", shown(key)))
     }
 

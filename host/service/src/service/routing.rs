@@ -4,6 +4,7 @@
 //! own replicas, which are often newer. It is rebuilt when a shard or a keyspace changes, or a shard's module is loaded;
 //! requests keep the one they began with.
 
+mod fronts;
 mod fuel_window;
 mod keyspaces;
 mod leaders;
@@ -30,6 +31,7 @@ use crate::{
     storage::{PluginId, ShardDescriptor, Slot, SlotRange},
 };
 
+pub use fronts::ClusterMember;
 pub(super) use fuel_window::EXPENSIVE_FUEL;
 use fuel_window::FuelWindow;
 pub use keyspaces::KeyspaceRoute;

@@ -34,21 +34,46 @@ const GROWTH: usize = 8;
 const FRAME_BYTES: usize = 16 << 10;
 
 /// The decoded messages of a request's body. It must not be polled after an error.
-pub(super) struct Messages<U> {
+pub(in crate::api) struct Messages<U> {
     body: BodyDataStream,
     /// The unread rest of the newest piece of the body.
     piece: Bytes,
     /// The beginning of a message that spans pieces, with its prefix.
     partial: Vec<u8>,
     limit: usize,
+    /// The refusal of a longer message.
+    oversized: fn(usize) -> Status,
     decoded: PhantomData<fn() -> U>,
 }
 
 impl<U> Messages<U> {
     /// Reads messages of at most `limit` bytes.
-    pub(super) fn new(body: Body, limit: usize) -> Self {
+    pub(in crate::api) fn new(body: Body, limit: usize) -> Self {
         let body = body.into_data_stream();
-        Messages { body, piece: Bytes::new(), partial: Vec::new(), limit, decoded: PhantomData }
+        let (piece, partial, oversized) = (Bytes::new(), Vec::new(), oversized_message);
+        Messages { body, piece, partial, limit, oversized, decoded: PhantomData }
+    }
+
+    /// Replaces the refusal of a message above the limit.
+    pub(in crate::api) fn refusing_with(self, oversized: fn(usize) -> Status) -> Self {
+        Messages { oversized, ..self }
+    }
+
+    /// The next message, not decoded.
+    pub(in crate::api) fn poll_bytes(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Status>>> {
+        loop {
+            if let Some(message) = self.take_message()? {
+                return Poll::Ready(Some(Ok(message)));
+            }
+            self.piece = match ready!(self.body.poll_next_unpin(context)) {
+                Some(piece) => piece.map_err(|error| Status::from_error(error.into_inner()))?,
+                None if self.partial.is_empty() => return Poll::Ready(None),
+                None => Err(Status::internal("the stream ends within a message"))?,
+            };
+        }
     }
 
     /// The length of the message that `bytes` begin with, prefix included. None until the prefix is whole.
@@ -58,7 +83,7 @@ impl<U> Messages<U> {
         };
         match message_length(prefix) {
             _ if prefix[0] != 0 => Err(Status::unimplemented("send messages uncompressed")),
-            length if length > self.limit => Err(oversized_message(self.limit)),
+            length if length > self.limit => Err((self.oversized)(self.limit)),
             length => Ok(Some(PREFIX_BYTES + length)),
         }
     }
@@ -94,16 +119,7 @@ impl<U: Message + Default + 'static> Stream for Messages<U> {
     type Item = Result<U, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        loop {
-            if let Some(message) = self.take_message()? {
-                return Poll::Ready(Some(decode_message(message)));
-            }
-            self.piece = match ready!(self.body.poll_next_unpin(context)) {
-                Some(piece) => piece.map_err(|error| Status::from_error(error.into_inner()))?,
-                None if self.partial.is_empty() => return Poll::Ready(None),
-                None => Err(Status::internal("the stream ends within a message"))?,
-            };
-        }
+        self.poll_bytes(context).map(|message| Some(message?.and_then(decode_message)))
     }
 }
 
@@ -130,7 +146,7 @@ pub(super) fn frame<'a, T: Message + 'a>(
 }
 
 /// The response of a stream. It ends with the first error among the frames, else with OK.
-pub(super) fn response(
+pub(in crate::api) fn response(
     frames: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
 ) -> Response {
     let frames = frames.chain(stream::iter([Err(Status::ok(""))]));
@@ -143,7 +159,7 @@ pub(super) fn response(
 }
 
 /// The response of a unary call that succeeded.
-pub(super) fn unary_response(frame: Bytes) -> Response {
+pub(in crate::api) fn unary_response(frame: Bytes) -> Response {
     let mut trailers = HeaderMap::new();
     trailers.insert("grpc-status", HeaderValue::from_static("0"));
     let frames = [Frame::data(frame), Frame::trailers(trailers)].map(Ok::<_, Infallible>);

@@ -19,18 +19,20 @@ use std::{
 use axum::{Router, body::Body, response::Response, routing::future::RouteFuture};
 use bytes::Bytes;
 use futures::{
-    StreamExt, TryStreamExt,
+    FutureExt, StreamExt, TryStreamExt,
     future::{BoxFuture, Either},
     stream,
 };
 use http::{Method, Request};
 use prost::Message;
+use raft_kv_etcd::Path as EtcdPath;
 use raft_kv_proto::{decode_message, v1::kv_server::Kv};
 use tonic::Status;
 use tower::Service;
 
 use super::{framing, kv::KvApi};
 use crate::{
+    api::etcd::EtcdApi,
     ingress::{Handlers, PREFIX_BYTES, message_length},
     service::{Answers, KvFront},
 };
@@ -49,13 +51,19 @@ pub(crate) struct Shortcut {
     router: Router,
     /// None if all requests go to the router.
     api: Option<Arc<KvApi>>,
+    /// Takes all calls of etcd's API, which the router does not know.
+    etcd: Option<EtcdApi>,
 }
 
 impl Shortcut {
     /// `kv` is the store that `router` serves; none until the node serves.
     pub(in crate::api) fn new(router: Router, kv: Option<Arc<KvFront>>, silence: Duration) -> Self {
         let api = kv.map(|kv| Arc::new(KvApi { kv, silence }));
-        Shortcut { router, api }
+        Shortcut { router, api, etcd: None }
+    }
+
+    pub(in crate::api) fn with_etcd(self, etcd: EtcdApi) -> Self {
+        Shortcut { etcd: Some(etcd), ..self }
     }
 }
 
@@ -71,6 +79,9 @@ impl Service<Request<Body>> for Shortcut {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
+        if let Some((etcd, path)) = self.etcd.as_ref().zip(EtcdPath::of(request.uri().path())) {
+            return Either::Right(etcd.clone().serve(path, request).map(Ok).boxed());
+        }
         let router = &mut self.router;
         let Some(api) = self.api.as_ref().filter(|_| is_plain(&request)) else {
             return Either::Left(router.call(request));

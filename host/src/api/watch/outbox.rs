@@ -44,7 +44,7 @@ impl Outbox {
     }
 
     /// Takes room out of `held` if that is enough, or else out of the free room.
-    pub(super) fn try_reserve(
+    pub(in crate::api) fn try_reserve(
         &self,
         bytes: usize,
         held: Option<Reservation>,
@@ -54,7 +54,7 @@ impl Outbox {
         kept.or_else(|| Arc::clone(&self.room).try_acquire_many_owned(permits).ok())
     }
 
-    pub(super) async fn reserve(&self, bytes: usize) -> Reservation {
+    pub(in crate::api) async fn reserve(&self, bytes: usize) -> Reservation {
         Bound::WatchBytes.reached();
         let room = Arc::clone(&self.room).acquire_many_owned(self.permits(bytes));
         room.await.expect("the semaphore is never closed")

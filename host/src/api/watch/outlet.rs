@@ -13,13 +13,13 @@ use super::Outbox;
 use crate::{bounds::Bound, service::ServiceError};
 
 /// HTTP/2's default size of a frame.
-pub(super) const PIECE_BYTES: usize = 16 << 10;
+pub(in crate::api) const PIECE_BYTES: usize = 16 << 10;
 /// The time for a piece at the least pace, 256 KiB a second.
 const PIECE_TIME: Duration = Duration::from_micros(62_500);
 /// How often a watch that is behind looks whether its room is needed.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-pub(super) struct Outlet(mpsc::Sender<Bytes>);
+pub(in crate::api) struct Outlet(mpsc::Sender<Bytes>);
 
 /// The connection drops it once it is written.
 struct Piece {
@@ -34,13 +34,13 @@ impl AsRef<[u8]> for Piece {
 }
 
 impl Outlet {
-    pub(super) fn new() -> (Self, mpsc::Receiver<Bytes>) {
+    pub(in crate::api) fn new() -> (Self, mpsc::Receiver<Bytes>) {
         let (sender, pieces) = mpsc::channel(1);
         (Outlet(sender), pieces)
     }
 
     /// Returns once the connection has written `data`.
-    pub(super) async fn send(&mut self, data: Bytes) {
+    pub(in crate::api) async fn send(&mut self, data: Bytes) {
         let (_unsent, sent) = oneshot::channel();
         // The channel is empty, so this fails only if the client has left, which ends the task.
         if self.0.try_send(Bytes::from_owner(Piece { data, _unsent })).is_err() {
@@ -50,7 +50,7 @@ impl Outlet {
     }
 
     /// Sends a message in pieces. Fails if the client is too slow while `outbox` is full.
-    pub(super) async fn send_at_pace(
+    pub(in crate::api) async fn send_at_pace(
         &mut self,
         message: &[u8],
         outbox: &Outbox,

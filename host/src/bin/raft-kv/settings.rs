@@ -4,6 +4,7 @@ mod addresses;
 mod auth;
 mod caller_limits;
 mod environment;
+mod etcd;
 mod file;
 mod joining;
 mod sources;
@@ -108,6 +109,9 @@ pub struct Arguments {
     /// DNS rebinding
     #[arg(long, value_name = "NAME,...")]
     allowed_hosts: Option<String>,
+    /// Further ports, each of which serves one keyspace to clients of etcd: k8s=2379,...
+    #[arg(long, value_name = "KEYSPACE=PORT,...")]
+    etcd_ports: Option<String>,
     #[command(flatten)]
     auth: auth::AuthArguments,
     /// All nodes of a new cluster, the same on each: node1=127.0.0.1:5001,node2=...
@@ -208,6 +212,7 @@ impl Settings {
             join: joining::read(&mut sources, arguments.joining, join, &auth)?,
             tls,
             allowed_hosts: allowed_hosts(&mut sources, arguments.allowed_hosts)?,
+            etcd_ports: etcd::ports(&mut sources, arguments.etcd_ports)?,
             auth,
             data_dir: data_dir.clone(),
             folder_moved: folder_moved.unwrap_or(false),

@@ -1,6 +1,14 @@
 //! The ports that a node listens on.
 
-use std::{io, sync::Arc};
+use std::{
+    future::poll_fn,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    task::Poll,
+};
 
 use tokio::net::{TcpListener, TcpStream};
 
@@ -12,28 +20,64 @@ pub struct Listener {
     pub clients: TcpListener,
     /// For other nodes only.
     pub peers: Option<TcpListener>,
-    /// For both.
+    /// For clients of etcd only.
+    etcd: Vec<(TcpListener, EtcdPort)>,
+    /// The one of these that is asked first, so that a busy one does not keep the others waiting.
+    turn: AtomicUsize,
+    /// For all.
     pub tls: Arc<NodeTls>,
 }
 
+/// A port that is bound to a keyspace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct EtcdPort {
+    pub(crate) keyspace: Arc<str>,
+    /// Its number less that of the main port, wrapping.
+    pub(crate) distance: u16,
+}
+
 /// The port on which a connection arrived.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Port {
-    /// The node has only one.
+    /// The main port, which other nodes use too.
     Shared,
     Clients,
     Peers,
+    Etcd(EtcdPort),
 }
 
 impl Listener {
+    pub(crate) fn new(
+        clients: TcpListener,
+        peers: Option<TcpListener>,
+        etcd: Vec<(TcpListener, EtcdPort)>,
+        tls: Arc<NodeTls>,
+    ) -> Self {
+        Listener { clients, peers, etcd, turn: AtomicUsize::new(0), tls }
+    }
+
     /// The next connection on any port. It is cancel safe.
     pub(crate) async fn accept(&self) -> io::Result<(TcpStream, Port)> {
-        let Some(peers) = &self.peers else {
-            return Ok((self.clients.accept().await?.0, Port::Shared));
-        };
+        let main = if self.peers.is_some() { Port::Clients } else { Port::Shared };
+        let of_peer = async { Some(self.peers.as_ref()?.accept().await) };
         tokio::select! {
-            accepted = peers.accept() => Ok((accepted?.0, Port::Peers)),
-            accepted = self.clients.accept() => Ok((accepted?.0, Port::Clients)),
+            Some(accepted) = of_peer => Ok((accepted?.0, Port::Peers)),
+            accepted = self.clients.accept() => Ok((accepted?.0, main)),
+            accepted = self.accept_etcd() => accepted,
         }
+    }
+
+    async fn accept_etcd(&self) -> io::Result<(TcpStream, Port)> {
+        let (earlier, later) =
+            self.etcd.split_at(self.turn.fetch_add(1, Relaxed) % (self.etcd.len() + 1));
+        poll_fn(|context| {
+            for (listener, port) in later.iter().chain(earlier) {
+                if let Poll::Ready(accepted) = listener.poll_accept(context) {
+                    return Poll::Ready(Ok((accepted?.0, Port::Etcd(port.clone()))));
+                }
+            }
+            Poll::Pending
+        })
+        .await
     }
 }

@@ -171,7 +171,7 @@ impl Room {
             },
             has_message: false,
             free_bytes: if place.is_some() { 0 } else { FREE_BYTES },
-            is_stream: class.kind == Kind::Pipeline,
+            is_stream: class.rests(),
             held: 0,
             turn: None,
             come: 0,

@@ -9,7 +9,7 @@ const ADVICE: &str = "run `make plugins` and commit plugins/dist";
 
 /// The SHA-256 of each version's module. A cluster refuses a second module under a version that it has,
 /// so the line of a released version never changes.
-const MODULES: [(&str, &str); 7] = [
+const MODULES: [(&str, &str); 8] = [
     // Released with commit fc02a1d.
     ("kv 0.3.0", "8accf5b66043e4abcd8bc7ee50109705958ff3372a5544e750f2b316b5476d2b"),
     // Released with commit 0d2f02e8.
@@ -19,6 +19,7 @@ const MODULES: [(&str, &str); 7] = [
     ("lock 0.1.2", "ddfd67b14bb9bc78080db17c0a236ff022be6258bd888ad0e5c5a72d1a20267d"),
     ("queue 0.1.2", "17d9b40102bdfc35d0842e69ee68996660d36afbb904d6fca99244178e5e1d5a"),
     ("ledger 0.1.1", "b31e9d12fbf6639f7428b3a792d6984de55b780e3d6840b25c48fc2b8540d608"),
+    ("etcd 0.1.0", "7f82ac80b2488e7dded9bc888e3d96a1b7738e1eb10dcf311058ae3191cb5ab9"),
 ];
 
 #[test]

@@ -9,7 +9,7 @@ use crate::{service::ServiceError, storage::node_number};
 
 impl Routing {
     /// The node that leads a shard, as far as known here.
-    pub(in crate::service) fn leader_of(&self, route: &ShardRoute) -> Option<NodeId> {
+    pub fn leader_of(&self, route: &ShardRoute) -> Option<NodeId> {
         let known = self.raft.leader(route.group);
         let is_here = known.is_some() || self.machine.shard(route.group).is_some();
         if is_here && !self.is_halted(route) {

@@ -17,7 +17,7 @@ impl Routing {
 
     /// The time by which a shard's writes are judged that are to take effect once, as far as
     /// this node knows: the cluster's, unless the shard or its sessions are ahead of that.
-    pub(in crate::service) fn time_of(&self, route: &ShardRoute) -> u64 {
+    pub fn time_of(&self, route: &ShardRoute) -> u64 {
         let of_cluster = self.unix_ms().saturating_add(route.session_ahead_ms);
         of_cluster.max(self.own_time_of(route).unwrap_or(0))
     }

@@ -14,7 +14,7 @@ use super::{
 const ROUTES: &str = "peers";
 
 /// The settings that are lists. The file takes them as arrays too.
-const LISTS: [&str; 2] = ["cluster", "allowed-hosts"];
+const LISTS: [&str; 3] = ["cluster", "allowed-hosts", "etcd-ports"];
 
 /// The options that the file cannot hold.
 const NOT_IN_FILE: [&str; 3] = ["config", "folder-moved", "print-config"];

@@ -1,0 +1,74 @@
+//! Members, status and alarms. Every node is a member, since every node serves every keyspace.
+
+use raft_kv_plugin_etcd::protocol::{Alarm, Reply, Request};
+use raft_kv_service::service::{ClusterMember, Consistency};
+use raft_kv_users::Role;
+use tonic::Status;
+
+use crate::{
+    Door,
+    api::{self, AlarmType, alarm_request::AlarmAction},
+    error,
+    store::{Effect, Store},
+};
+
+/// The version of etcd that is reported. From this one on, Kubernetes relies on progress requests.
+pub const VERSION: &str = "3.5.13";
+
+impl Store {
+    pub fn members(&self, door: &dyn Door) -> api::MemberListResponse {
+        let member = |node: ClusterMember| {
+            let urls = vec![door.client_url(&node.address)];
+            let (id, name) = (node.number.0, node.node_id);
+            api::Member { id, name, peer_ur_ls: urls.clone(), client_ur_ls: urls }
+        };
+        let members = self.front.routing.members().into_iter().map(member).collect();
+        api::MemberListResponse { header: self.header(0), members }
+    }
+
+    /// The only alarm is `NOSPACE`. That of the byte quota is this node's, and ends by itself.
+    pub async fn alarms(&self, request: api::AlarmRequest) -> Result<api::AlarmResponse, Status> {
+        let reply = match (request.action(), request.alarm()) {
+            (AlarmAction::Activate, AlarmType::Corrupt) => return Err(error::unimplemented()),
+            (AlarmAction::Get, AlarmType::None | AlarmType::Nospace) => {
+                let mut reply = self.query(&Request::Status(()), Consistency::Linearizable).await?;
+                let own = self.front.routing.node_number().0;
+                if self.space.is_full() && !reply.alarms.contains(&own) {
+                    reply.alarms.push(own);
+                }
+                reply
+            }
+            (action, AlarmType::Nospace) => {
+                self.check_all_keys(Role::Write)?;
+                let alarm =
+                    Alarm { member: request.member_id, is_raised: action == AlarmAction::Activate };
+                self.apply(&Request::Alarm(alarm), Effect::MakesRoom).await?
+            }
+            _ => Reply::default(),
+        };
+        let alarm = |member_id| api::AlarmMember { member_id, alarm: AlarmType::Nospace.into() };
+        let alarms = reply.alarms.into_iter().map(alarm).collect();
+        Ok(api::AlarmResponse { header: self.header(reply.revision), alarms })
+    }
+
+    /// As in etcd, this needs no leader.
+    pub async fn status(&self) -> Result<api::StatusResponse, Status> {
+        let reply = self.query(&Request::Status(()), Consistency::Stale).await?;
+        let routing = &self.front.routing;
+        let (raft_term, index) = routing.term_and_index(&self.route).unwrap_or_default();
+        let leader = routing.leader_of(&self.route).map_or(0, |node| node.0);
+        let no_leader = (leader == 0).then(|| error::no_leader().message().to_owned());
+        let bad_config = Some(reply.config_error).filter(|error| !error.is_empty());
+        Ok(api::StatusResponse {
+            header: self.header(reply.revision),
+            version: VERSION.to_owned(),
+            db_size: reply.bytes.cast_signed(),
+            db_size_in_use: reply.bytes.cast_signed(),
+            leader,
+            raft_index: index,
+            raft_applied_index: index,
+            raft_term,
+            errors: no_leader.into_iter().chain(bad_config).collect(),
+        })
+    }
+}

@@ -1,0 +1,263 @@
+//! etcd's API over gRPC and JSON: frames the messages of the [`EtcdFront`], and delivers those of its streams.
+
+use std::{
+    convert::Infallible,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use axum::{
+    Json,
+    body::Body,
+    extract::Request,
+    response::{IntoResponse, Response},
+};
+use bytes::{BufMut, Bytes};
+use futures::{FutureExt, Stream, StreamExt, stream};
+use http::{HeaderMap, StatusCode, header, request};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use raft_kv_etcd::{Door, MAX_REQUEST_BYTES, Method, Path, Sink, VERSION, error, json};
+use raft_kv_proto::keyspace::KEYSPACE_METADATA;
+use serde_json::json;
+use tokio::{
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
+use tonic::{Status, metadata::MetadataMap};
+
+use super::{
+    Parts,
+    grpc::{framing, framing::Messages, options},
+    watch::{Outlet, PIECE_BYTES},
+};
+use crate::{
+    bounds::Bound,
+    ingress::{self, Account, EtcdArrival, KeyspaceInPath, PREFIX_BYTES, Pass, etcd_refusal},
+    network::{Address, host_and_port},
+    service::{Answers, CallOptions, ServiceError},
+};
+
+/// A longer message becomes JSON off the threads that serve.
+const INLINE_BYTES: usize = 256 << 10;
+/// The longest message of a stream: a watch with the longest key and end, and room for the rest.
+const STREAM_MESSAGE_BYTES: usize = 129 << 10;
+/// The longest request of a caller who has not shown credentials.
+const LOGIN_BYTES: usize = 4 << 10;
+const JSON_TYPE: [(header::HeaderName, &str); 1] = [(header::CONTENT_TYPE, "application/json")];
+
+#[derive(Clone)]
+pub(super) struct EtcdApi {
+    pub(super) parts: Arc<Parts>,
+    pub(super) silence: Duration,
+}
+
+/// A method, and how its messages travel.
+#[derive(Clone, Copy)]
+struct Wire {
+    method: Method,
+    is_json: bool,
+}
+
+impl EtcdApi {
+    pub(super) async fn serve(self, path: Path, request: Request) -> Response {
+        let is_json = !matches!(path, Path::Grpc(_));
+        let answered = match (path, path.method()) {
+            (Path::Version, _) => {
+                let cluster = VERSION.rsplit_once('.').map(|(minor, _)| format!("{minor}.0"));
+                Ok(Json(json!({ "etcdserver": VERSION, "etcdcluster": cluster })).into_response())
+            }
+            (Path::Health, _) => Ok(self.health()),
+            (_, None) => Err(error::unimplemented()),
+            (_, Some(_)) if request.method() != http::Method::POST => {
+                let refusal =
+                    etcd_refusal(Status::unimplemented("this path takes only POST"), true);
+                Ok((StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, "POST")], refusal)
+                    .into_response())
+            }
+            (_, Some(method)) if method.is_stream() => {
+                Box::pin(self.stream(Wire { method, is_json }, request)).await
+            }
+            (_, Some(method)) => self.call(Wire { method, is_json }, request).await,
+        };
+        answered.unwrap_or_else(|status| etcd_refusal(status, is_json))
+    }
+
+    fn health(&self) -> Response {
+        let is_ready = self.parts.admin.readiness().is_ok();
+        let status = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        (status, Json(json!({ "health": is_ready.to_string() }))).into_response()
+    }
+
+    async fn call(&self, wire: Wire, request: Request) -> Result<Response, Status> {
+        let (mut head, body) = request.into_parts();
+        let is_named = head.headers.contains_key(KEYSPACE_METADATA)
+            || head.extensions.get::<KeyspaceInPath>().is_some();
+        let options = call_of(&mut head);
+        let limit =
+            if wire.method == Method::Authenticate { LOGIN_BYTES } else { MAX_REQUEST_BYTES };
+        let first = wire.requests(body, limit).await?.next().await;
+        let request =
+            first.ok_or_else(|| Status::invalid_argument("the call has no message"))??;
+        let arrival = head.extensions.get().copied().unwrap_or_default();
+        let door = Way { parts: &self.parts, arrival, options, has_path: is_named && wire.is_json };
+        let response = self.parts.etcd.call(wire.method, request, options, &door).await?;
+        let response = wire.frame(response, self.parts.admission.answers()).await?;
+        Ok(match wire.is_json {
+            true => (JSON_TYPE, response).into_response(),
+            false => framing::unary_response(response),
+        })
+    }
+
+    /// A stream is a task, because hyper does not poll the body of a client that does not read.
+    async fn stream(&self, wire: Wire, request: Request) -> Result<Response, Status> {
+        let (mut head, body) = request.into_parts();
+        let needs_leader = has_leader_metadata(&head.headers);
+        let terms = (call_of(&mut head), needs_leader);
+        let requests = wire.requests(body, STREAM_MESSAGE_BYTES).await?;
+        let requests = charged(requests, head.extensions.remove());
+        let ((outlet, pieces), pass) = (Outlet::new(), head.extensions.remove());
+        let mut delivery = Delivery { api: self.clone(), wire, outlet, pass };
+        let serving = async move {
+            let front = Arc::clone(&delivery.api.parts.etcd);
+            front.stream(wire.method, requests, terms, &mut delivery).await
+        };
+        let (serving, end) = serving.remote_handle();
+        tokio::spawn(serving);
+        let end = end.into_stream().filter_map(async |end| end.err().map(Err));
+        let mut pieces = Box::pin(pieces.map(Ok).chain(end));
+        if !wire.is_json {
+            return Ok(framing::response(pieces));
+        }
+        // A failure before the first response gets its HTTP status.
+        let first = pieces.next().await.transpose()?;
+        let rest = pieces.map(|piece| piece.unwrap_or_else(|status| json::stream_error(&status)));
+        let lines = stream::iter(first).chain(rest).map(Ok::<_, Infallible>);
+        Ok((JSON_TYPE, Body::from_stream(lines)).into_response())
+    }
+}
+
+fn call_of(head: &mut request::Parts) -> CallOptions {
+    let metadata = MetadataMap::from_headers(std::mem::take(&mut head.headers));
+    CallOptions { deadline: options(&metadata).deadline, ..ingress::call_of(&head.extensions) }
+}
+
+fn has_leader_metadata(headers: &HeaderMap) -> bool {
+    let says_so = |name: &&str| headers.get(*name).is_some_and(|value| value == "true");
+    ["hasleader", "grpc-metadata-hasleader"].iter().any(says_so)
+}
+
+/// Counts each message after the first as a request of its caller, and slows the stream at the limit.
+fn charged(
+    requests: impl Stream<Item = Result<Bytes, Status>> + Send,
+    account: Option<Arc<Account>>,
+) -> impl Stream<Item = Result<Bytes, Status>> + Send {
+    requests.enumerate().then(move |(place, request)| {
+        let account = account.clone().filter(|_| place > 0);
+        async move {
+            while let Some(Err(ServiceError::CallerLimit { retry_after_ms, .. })) =
+                account.as_ref().map(|account| account.admit(0, Instant::now()))
+            {
+                sleep(Duration::from_millis(retry_after_ms)).await;
+            }
+            request
+        }
+    })
+}
+
+impl Wire {
+    /// The encoded requests of a body. Those in JSON are read only once the body has ended.
+    async fn requests(
+        self,
+        body: Body,
+        limit: usize,
+    ) -> Result<impl Stream<Item = Result<Bytes, Status>> + Send + Unpin + use<>, Status> {
+        if !self.is_json {
+            let mut messages =
+                Messages::<()>::new(body, limit).refusing_with(|_| error::too_large());
+            return Ok(stream::poll_fn(move |context| messages.poll_bytes(context)).left_stream());
+        }
+        // Base64 and the fields' names make JSON longer.
+        let collected = Limited::new(body, 2 * limit).collect().await;
+        let body = collected.map_err(|failure| match failure.is::<LengthLimitError>() {
+            true => error::too_large(),
+            false => Status::from_error(failure),
+        })?;
+        Ok(stream::iter(json::requests(self.method, &body.to_bytes())?).map(Ok).right_stream())
+    }
+
+    /// An encoded response as it is sent.
+    async fn frame(self, response: Bytes, answers: &Answers) -> Result<Bytes, Status> {
+        let is_long = response.len() > INLINE_BYTES;
+        let frame = move || match self.is_json {
+            true => json::response(self.method, response),
+            false => {
+                let mut frame = Vec::with_capacity(PREFIX_BYTES + response.len());
+                frame.put_u8(0);
+                frame.put_u32(u32::try_from(response.len()).unwrap_or(u32::MAX));
+                frame.put_slice(&response);
+                frame.into()
+            }
+        };
+        let failed = |error: tokio::task::JoinError| Status::internal(error.to_string());
+        Ok(answers.hold(if is_long {
+            spawn_blocking(frame).await.map_err(failed)?
+        } else {
+            frame()
+        }))
+    }
+}
+
+/// Hands a stream's responses to its connection, within the bounds of other watches.
+struct Delivery {
+    api: EtcdApi,
+    wire: Wire,
+    outlet: Outlet,
+    pass: Option<Pass>,
+}
+
+impl Sink for Delivery {
+    async fn send(&mut self, response: Bytes) -> Result<(), Status> {
+        self.pass.as_mut().map_or(Ok(()), Pass::renew).map_err(error::status_of)?;
+        let EtcdApi { parts, silence } = &self.api;
+        let message = self.wire.frame(response, parts.admission.answers()).await?;
+        let unread = |_| Status::unavailable(Bound::Silence.refusal("the stream was not read"));
+        if message.len() <= PIECE_BYTES {
+            return timeout(*silence, self.outlet.send(message)).await.map_err(unread);
+        }
+        let _room = match parts.outbox.try_reserve(message.len(), None) {
+            Some(room) => room,
+            None => parts.outbox.reserve(message.len()).await,
+        };
+        self.outlet.send_at_pace(&message, &parts.outbox).await.map_err(error::status_of)
+    }
+}
+
+/// How a call has reached its keyspace.
+struct Way<'a> {
+    parts: &'a Parts,
+    arrival: EtcdArrival,
+    options: CallOptions,
+    /// Whether a URL has to name the keyspace.
+    has_path: bool,
+}
+
+impl Door for Way<'_> {
+    /// Nodes do not know each other's etcd ports. They are taken to be as far from the main port as here.
+    fn client_url(&self, address: &str) -> String {
+        let scheme = if self.arrival.is_tls { "https" } else { "http" };
+        let shifted = self.arrival.port_distance.and_then(|distance| {
+            let address: Address = address.parse().ok()?;
+            Some(host_and_port(address.host(), address.port().wrapping_add(distance)))
+        });
+        let table = self.parts.routing.table();
+        match (shifted, table.keyspace(self.options.keyspace)) {
+            (Some(address), _) => format!("{scheme}://{address}"),
+            (None, Ok(space)) if self.has_path => format!("{scheme}://{address}/ks/{}", space.name),
+            (None, _) => format!("{scheme}://{address}"),
+        }
+    }
+
+    fn is_token_of(&self, user: &str, token: &str) -> Option<bool> {
+        self.parts.auth.is_token_of(user, token)
+    }
+}
