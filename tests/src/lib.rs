@@ -27,6 +27,7 @@ pub mod cli;
 mod cluster;
 mod compiled;
 pub mod docs;
+mod etcd;
 pub mod files;
 pub mod grpc;
 mod history;
@@ -46,6 +47,7 @@ mod wall_clock;
 
 pub use binaries::binary;
 pub use cluster::{Cluster, ClusterOptions};
+pub use etcd::{Etcd, etcdctl};
 pub use history::History;
 pub use load::{Load, LoadOptions, Tally};
 pub use metrics::Metrics;

@@ -5,71 +5,23 @@ use std::{
     ffi::OsStr,
     fs::{self, File},
     os::unix::ffi::OsStrExt,
-    process::{Child, Command, Stdio},
-    time::Duration,
 };
 
-use raft_kv_tests::{Node, ReservedPort, cli, wait_for};
-use tempfile::TempDir;
+use raft_kv_tests::{Etcd, Node, cli};
+use tempfile::NamedTempFile;
 
 use crate::stdout_of;
 
-const STARTS_WITHIN: Duration = Duration::from_secs(90);
-
-/// An etcd of one member. Dropping it ends the process.
-struct Etcd {
-    process: Child,
-    ports: [ReservedPort; 2],
-    folder: TempDir,
-}
-
-impl Etcd {
-    fn start() -> Self {
-        let (ports, folder) =
-            ([ReservedPort::take(), ReservedPort::take()], TempDir::new().unwrap());
-        let [clients, peers] = ports.each_ref().map(|port| format!("http://{}", port.address()));
-        let process = Command::new("etcd")
-            .current_dir(folder.path())
-            .arg(format!("--listen-client-urls={clients}"))
-            .arg(format!("--advertise-client-urls={clients}"))
-            .arg(format!("--listen-peer-urls={peers}"))
-            .arg(format!("--initial-advertise-peer-urls={peers}"))
-            .arg(format!("--initial-cluster=default={peers}"))
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("etcd is on the PATH");
-        let etcd = Etcd { process, ports, folder };
-        wait_for("etcd to serve", STARTS_WITHIN, || {
-            etcd.command(&["get", "k"]).output().unwrap().status.success().then_some(())
-        });
-        etcd
-    }
-
-    fn command(&self, words: &[&str]) -> Command {
-        let mut command = Command::new("etcdctl");
-        command.arg(format!("--endpoints={}", self.ports[0].address()));
-        command.args(["--dial-timeout=30s", "--command-timeout=30s"]).args(words);
-        command
-    }
-
-    fn put(&self, key: &[u8], value: &[u8]) {
-        let mut put = self.command(&["put", "--"]);
-        put.arg(OsStr::from_bytes(key));
-        // Only stdin can carry a NUL, and only an argument can be empty.
-        let file = self.folder.path().join("value");
-        fs::write(&file, value).unwrap();
-        match value.is_empty() {
-            true => stdout_of(put.arg("")),
-            false => stdout_of(put.stdin(File::open(file).unwrap())),
-        };
-    }
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
+fn put(etcd: &Etcd, key: &[u8], value: &[u8]) {
+    let mut put = etcd.command(&["put", "--"]);
+    put.arg(OsStr::from_bytes(key));
+    // Only stdin can carry a NUL, and only an argument can be empty.
+    let file = NamedTempFile::new().unwrap();
+    fs::write(&file, value).unwrap();
+    match value.is_empty() {
+        true => stdout_of(put.arg("")),
+        false => stdout_of(put.stdin(File::open(&file).unwrap())),
+    };
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,7 +37,7 @@ async fn keys_exported_from_etcd_are_imported_byte_for_byte() {
         ("large".into(), (0..=250).cycle().take(1 << 20).collect()),
     ]);
     for (key, value) in &keys {
-        etcd.put(key, value);
+        put(&etcd, key, value);
     }
     let granted = stdout_of(&mut etcd.command(&["lease", "grant", "3600"]));
     let lease = granted.split(' ').nth(1).unwrap();
