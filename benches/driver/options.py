@@ -21,6 +21,7 @@ FIGURES = {
     **dict.fromkeys(["batches", "idle-shards", "many-shards", "failover", "idle-node"], "figures"),
     "cpu": "shards",
     "watch": "watch",
+    "etcd-api": "etcd-api",
 }
 SYSTEMS = ("raftkv", "etcd")
 WORKLOADS = ("c", "b", "a", "e", "e-one-slot", "large-values")
@@ -88,7 +89,8 @@ class Options:
     figures: Sequence[str] = option((), names(list(FIGURES)), "measure only these single figures, or all of them")
     transfer_callers: int = option(64, count, "peers: callers of transfers")
     accounts: int = option(100_000, count, "peers: accounts of transfers")
-    idle_seconds: int = option(15, count, "figures, watch: how long idle shards and watches are measured")
+    idle_seconds: int = option(15, count, "figures, watch, etcd-api: how long idle states are measured")
+    keyspaces: int = option(300, count, "etcd-api: active keyspaces")
     kills: int = option(10, count, "figures: leaders to kill")
     shards: Sequence[int] = option((1, 10), counts, "base, shards: numbers of shards")
     trials: int = option(30, count, "tls: sets of new clusters; a confidence interval requires 10")
