@@ -47,6 +47,7 @@ run_pages! {
     the_examples_of_backups_work: "docs/operate/backup.md",
     the_examples_of_concepts_work: "docs/concepts.md",
     a_lost_majority_is_recovered_by_the_words_of_its_page: "docs/operate/disaster.md",
+    the_examples_of_etcd_work: "docs/etcd.md",
     the_examples_of_health_work: "docs/health.md",
     the_examples_of_http_work: "docs/http.md",
     the_examples_of_imports_work: "docs/operate/import.md",
