@@ -190,7 +190,7 @@ def describe(results: Results) -> Section:
     pattern = (
         f"Each tenant replays an idle kube-apiserver through the JSON gateway, for {options.idle_seconds} s: "
         f"{KEYS} keys of 1 kB,\n{WATCHES} watches on connections of their own, and {WRITES} puts and {READS} ranges "
-        f"in {PERIOD_SECONDS} s. The figures are sums over three nodes."
+        f"in {PERIOD_SECONDS} s. It has no leases and does not compact.\nThe figures are sums over three nodes."
     )
     return [
         f"The crate `etcd-client` calls three nodes, with values of {options.value_size} bytes.\n{method(results)}",

@@ -1,11 +1,14 @@
 //! The checks of a call against its caller's roles. The entrance has checked that it may read some key.
 
-use raft_kv_plugin_etcd::protocol::{LeaseQuery, NO_END, Operation, Request, TxnRequest};
+use raft_kv_plugin_etcd::protocol::{LeaseQuery, NO_END, Operation, Refusal, Request, TxnRequest};
 use raft_kv_service::service::Consistency;
 use raft_kv_users::Role;
 use tonic::Status;
 
 use crate::{error, store::Store};
+
+/// Each lease of a transaction costs a query.
+const MAX_LEASES: usize = 128;
 
 impl Store {
     /// Whether one of the caller's prefixes covers a whole range.
@@ -43,6 +46,9 @@ impl Store {
         require(may_compare(txn) && !is_refused)?;
         leases.sort_unstable();
         leases.dedup();
+        if leases.len() > MAX_LEASES {
+            return Err(Status::invalid_argument(Refusal::TooManyOperations.status().1));
+        }
         for id in leases {
             self.check_lease(id).await?;
         }

@@ -1,6 +1,11 @@
 //! The front's entry points: decodes a request, and gives it to its handler.
 
-use std::{collections::HashMap, pin::pin, sync::Arc, time::Instant};
+use std::{
+    collections::HashMap,
+    pin::pin,
+    sync::{Arc, atomic::AtomicU64},
+    time::Instant,
+};
 
 use bytes::Bytes;
 use futures::Stream;
@@ -32,8 +37,13 @@ pub trait Door: Sync {
 
 /// Takes the responses of a stream.
 pub trait Sink: Send {
-    /// Returns once the connection has taken the encoded response. An error ends the stream.
-    fn send(&mut self, response: Bytes) -> impl Future<Output = Result<(), Status>> + Send;
+    /// Returns once the connection has taken the response. An error ends the stream.
+    ///
+    /// Many streams can share a response's values, so it must be encoded only once it has room.
+    fn send(
+        &mut self,
+        response: impl Message + 'static,
+    ) -> impl Future<Output = Result<(), Status>> + Send;
 }
 
 /// A node's etcd front.
@@ -51,6 +61,10 @@ pub struct EtcdFront {
 pub(crate) struct Tenant {
     pub session: Session,
     pub feed: FeedSlot,
+    /// The newest generation that the plugin is known to have taken note of.
+    pub generation: AtomicU64,
+    /// When Kubernetes' mark of a compaction last passed the quota.
+    pub marked: Mutex<Option<Instant>>,
 }
 
 impl EtcdFront {
@@ -132,8 +146,10 @@ impl EtcdFront {
             }
         };
         let ended = tokio::select! {
-            ended = serving => ended.map_err(|status| resumable(status, needs_leader)),
+            // First, or the failed read of a stopping node would pass for a lost leader.
+            biased;
             () = self.router.admission().stopped() => Err(error::stopping()),
+            ended = serving => ended.map_err(|status| resumable(status, needs_leader)),
         };
         counters::count(method, ended)
     }

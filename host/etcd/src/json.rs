@@ -1,13 +1,13 @@
 //! The JSON gateway's messages: protocol buffers in their JSON mapping, with the fields' own names.
 
-use std::sync::LazyLock;
+use std::{slice, sync::LazyLock};
 
 use bytes::Bytes;
 use prost::Message;
 use prost_reflect::{
-    DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions,
+    DescriptorPool, DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, SerializeOptions,
 };
-use serde_json::{Deserializer, Serializer, json};
+use serde_json::{Deserializer, Serializer, Value, json};
 use tonic::{Code, Status};
 
 use crate::{Method, error};
@@ -30,17 +30,45 @@ pub fn requests(method: Method, body: &[u8]) -> Result<Vec<Bytes>, Status> {
         return Err(error::too_large());
     }
     let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let kind = descriptor(method.row().messages[0]);
+    for request in Deserializer::from_slice(body).into_iter::<Value>().map_while(Result::ok) {
+        check_names(&kind, &request)?;
+    }
     let (mut reader, mut requests) = (Deserializer::from_slice(body), Vec::new());
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     while reader.end().is_err() {
-        let kind = descriptor(method.row().messages[0]);
-        let request = DynamicMessage::deserialize_with_options(kind, &mut reader, &options);
+        let request = DynamicMessage::deserialize_with_options(kind.clone(), &mut reader, &options);
         requests.push(request.map_err(error::malformed)?.encode_to_vec().into());
     }
     if requests.is_empty() {
         requests.push(Bytes::new());
     }
     Ok(requests)
+}
+
+/// Refuses an unknown name for an enum's value. The decoder skips those along with unknown fields.
+fn check_names(message: &MessageDescriptor, request: &Value) -> Result<(), Status> {
+    for (name, value) in request.as_object().into_iter().flatten() {
+        let field =
+            message.get_field_by_name(name).or_else(|| message.get_field_by_json_name(name));
+        let Some(kind) = field.map(|field| field.kind()) else { continue };
+        for item in value.as_array().map_or(slice::from_ref(value), Vec::as_slice) {
+            match (&kind, item) {
+                (Kind::Message(inner), _) => check_names(inner, item)?,
+                (Kind::Enum(known), Value::String(text))
+                    if known.get_value_by_name(text).is_none() =>
+                {
+                    let names = Vec::from_iter(known.values().map(|one| one.name().to_owned()));
+                    return Err(error::malformed(format!(
+                        "{name} has to be one of {}",
+                        names.join(", ")
+                    )));
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(())
 }
 
 /// An encoded response as JSON. That of a stream is one line, with the response under `result`.

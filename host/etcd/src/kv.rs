@@ -1,7 +1,11 @@
 //! The service `KV`. Every call is a transaction of the plugin, whose ranges are completed here: their
 //! further pages are read in the same state, and then filtered, sorted and cut.
 
-use std::{cmp::Ordering, vec};
+use std::{
+    cmp::Ordering,
+    time::{Duration, Instant},
+    vec,
+};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -11,10 +15,10 @@ use prost::{
 };
 use raft_kv_common::bounds::Bound;
 use raft_kv_plugin_etcd::protocol::{
-    KeyValue, Operation, RangeRequest, Refusal, Reply, Request, SortOrder, SortTarget, Step,
-    TxnRequest,
+    KeyValue, Operation, Page, PutRequest, RangeRequest, Read, Refusal, Reply, Request, SortOrder,
+    SortTarget, Step, TxnRequest,
 };
-use raft_kv_service::service::{Consistency, Share};
+use raft_kv_service::service::{Consistency, ServiceError, Share};
 use raft_kv_users::Role;
 use tonic::{Code, Status};
 
@@ -29,6 +33,9 @@ const MAX_ITEMS: usize = 4096;
 /// Kubernetes writes a revision to this key before it compacts.
 const COMPACTION_KEY: &[u8] = b"compact_rev_key";
 const REVISION_DIGITS: usize = 20;
+const MARK_EVERY: Duration = Duration::from_secs(10);
+/// A response of this size is refused while `answer-bytes` is half full, or long ones would wait for each other.
+const GREEDY_BYTES: usize = 16 << 20;
 /// A response may take `answer-bytes` divided by this.
 const SHARE_OF_ANSWERS: usize = 2;
 
@@ -49,9 +56,10 @@ impl Store {
 
     pub async fn txn(&self, txn: TxnRequest) -> Result<api::TxnResponse, Status> {
         self.check_txn(&txn).await?;
-        let (may_write, consistency, effect) = (txn.may_write(), consistency(&txn), effect(&txn));
+        let (may_write, consistency, effect) =
+            (txn.may_write(), consistency(&txn), self.effect(&txn));
         let request = Request::Txn(txn);
-        let Reply { revision, branches, steps, .. } = match may_write {
+        let Reply { revision, branches, steps, has_written, .. } = match may_write {
             true => self.apply(&request, effect).await?,
             false => self.query(&request, consistency).await?,
         };
@@ -61,7 +69,7 @@ impl Store {
         let mut results = Results { store: self, consistency, branches, steps, bytes: 0, room };
         match results.of_txn(txn).await {
             Ok(response) => Ok(api::TxnResponse { header: self.header(revision), ..response }),
-            Err(status) if may_write && status.code() != Code::Unavailable => {
+            Err(status) if has_written && status.code() != Code::Unavailable => {
                 Err(Status::data_loss(format!(
                     "the write took effect, but has no response: {}",
                     status.message()
@@ -69,6 +77,24 @@ impl Store {
             }
             Err(status) => Err(status),
         }
+    }
+
+    /// Kubernetes' mark passes the quota, but seldom: each one adds to the history.
+    fn effect(&self, txn: &TxnRequest) -> Effect {
+        let is_mark = |put: &PutRequest| {
+            put.key == COMPACTION_KEY && put.value.len() <= REVISION_DIGITS && !put.ignore_value
+        };
+        if txn.any(&mut |one| matches!(one, Operation::Put(put) if !is_mark(put))) {
+            return Effect::MayGrow;
+        }
+        if txn.any(&mut |one| matches!(one, Operation::Put(_))) {
+            let mut marked = self.tenant.marked.lock();
+            if marked.is_some_and(|at| at.elapsed() < MARK_EVERY) {
+                return Effect::MayGrow;
+            }
+            *marked = Some(Instant::now());
+        }
+        Effect::MakesRoom
     }
 
     pub async fn compact(
@@ -90,14 +116,6 @@ fn consistency(txn: &TxnRequest) -> Consistency {
     } else {
         Consistency::Stale
     }
-}
-
-fn effect(txn: &TxnRequest) -> Effect {
-    let grows = txn.any(&mut |one| {
-        matches!(one, Operation::Put(put)
-            if put.key != COMPACTION_KEY || put.value.len() > REVISION_DIGITS || put.ignore_value)
-    });
-    if grows { Effect::MayGrow } else { Effect::MakesRoom }
 }
 
 /// Refuses a transaction with too many items before it is decoded: each takes far more memory than bytes.
@@ -196,21 +214,24 @@ impl Results<'_> {
         while !read.key.is_empty() {
             let mut page = match first.take() {
                 Some(page) => page,
-                None => {
-                    let request = Request::Read(read.clone());
-                    let reply = Box::pin(self.store.query_on(&request, self.consistency)).await?;
-                    reply.page.ok_or_else(error::foreign_reply)?
-                }
+                None => Box::pin(self.further_page(read.clone())).await?,
             };
             (read.key, read.take) = (page.next, read.take.saturating_sub(page.kvs.len() as u64));
             found.count += page.count;
+            let read_pairs = page.kvs.len();
             page.kvs.retain(|kv| passes(range, kv));
+            if page.kvs.len() < read_pairs && !read.key.is_empty() {
+                release_pages(&mut page.kvs);
+            }
             bytes += size_of_pairs(&page.kvs);
             found.kvs.append(&mut page.kvs);
             if read.key.is_empty() || found.kvs.len() / 2 > limit {
                 sort(range, &mut found.kvs);
                 found.more |= found.kvs.len() > limit;
                 found.kvs.truncate(limit);
+                if !read.key.is_empty() {
+                    release_pages(&mut found.kvs);
+                }
                 bytes = size_of_pairs(&found.kvs);
             }
             self.check_room(bytes, found.kvs.len())?;
@@ -228,10 +249,34 @@ impl Results<'_> {
             let message = format!("the response has more than {most} bytes: read it with a limit");
             return Err(Status::resource_exhausted(Bound::AnswerBytes.refusal(&message)));
         }
+        if self.bytes + bytes >= GREEDY_BYTES && self.store.admission().answers().are_many() {
+            return Err(error::status_of(ServiceError::of_bound(Bound::AnswerBytes)));
+        }
         if pairs > 1 {
-            self.room.set(self.bytes + pairs * size_of::<KeyValue>());
+            self.room.set(pairs * size_of::<KeyValue>());
         }
         Ok(())
+    }
+
+    /// Waits for the turn of a heavy read first.
+    async fn further_page(&self, read: Read) -> Result<Page, Status> {
+        let (store, request) = (self.store, Request::Read(read));
+        store.admission().go_on(store.deadline()).await.map_err(error::status_of)?;
+        let reply = match store.query_on(&request, self.consistency).await {
+            // A stale read can reach a replica that is behind that of the first page.
+            Err(status) if status.code() == Code::OutOfRange => {
+                store.query_on(&request, Consistency::Linearizable).await
+            }
+            reply => reply,
+        };
+        reply?.page.ok_or_else(error::foreign_reply)
+    }
+}
+
+/// Copies pairs, so that a few do not keep their whole pages.
+fn release_pages(kvs: &mut [KeyValue]) {
+    for kv in kvs {
+        (kv.key, kv.value) = (Bytes::copy_from_slice(&kv.key), Bytes::copy_from_slice(&kv.value));
     }
 }
 

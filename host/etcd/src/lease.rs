@@ -46,10 +46,10 @@ impl Store {
         while let Some(ids) = batches.next().await {
             let ids = ids.into_iter().collect::<Result<_, Status>>()?;
             self.check_writer()?;
-            let reply = self.apply(&Request::Renew(LeaseIds { ids }), Effect::MakesRoom).await?;
+            let reply = self.apply(&Request::Renew(LeaseIds { ids }), Effect::KeepsAlive).await?;
             let header = self.header(reply.revision);
             for Lease { id, ttl, .. } in reply.leases {
-                sink.send(self.encode(api::LeaseResponse { header, id, ttl })).await?;
+                sink.send(api::LeaseResponse { header, id, ttl }).await?;
             }
         }
         Ok(())

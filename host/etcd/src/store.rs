@@ -4,13 +4,14 @@
 //! the roles itself ([`access`](crate::access)) before it sends anything.
 
 use std::{
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use prost::Message;
-use raft_kv_plugin_etcd::protocol::{ROUTING_KEY, Reply, Request};
+use raft_kv_plugin_etcd::protocol::{LeaseIds, ROUTING_KEY, Reply, Request};
+use raft_kv_proto::encode_message;
 use raft_kv_service::service::{
     Admission, CallOptions, Caller, Consistency, KeyspaceRoute, ServiceError, ShardRoute,
     WriteOptions,
@@ -22,6 +23,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::{
     EtcdFront, api,
     error::{self, status_of},
+    front::Tenant,
 };
 
 const PLUGIN: &str = "etcd";
@@ -33,6 +35,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub(crate) struct Store {
     pub front: Arc<EtcdFront>,
+    pub tenant: Arc<Tenant>,
     pub space: Arc<KeyspaceRoute>,
     /// The keyspace's shard when the call began.
     pub route: Arc<ShardRoute>,
@@ -40,11 +43,14 @@ pub(crate) struct Store {
     pub options: CallOptions,
 }
 
-/// Whether a command passes the byte quota and a nearly full disk.
+/// Decides which quotas a command passes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
     MayGrow,
+    /// It passes the byte quota and a nearly full disk.
     MakesRoom,
+    /// It passes the rate quota too.
+    KeepsAlive,
 }
 
 impl Store {
@@ -53,7 +59,14 @@ impl Store {
         let CallOptions { caller, keyspace, deadline, .. } = options;
         let options = CallOptions { keyspace, deadline, ..CallOptions::default() };
         let (space, route) = locate(front, options).map_err(status_of)?;
-        Ok(Store { front: Arc::clone(front), space, route, caller, options })
+        Ok(Store {
+            front: Arc::clone(front),
+            tenant: front.tenant(keyspace),
+            space,
+            route,
+            caller,
+            options,
+        })
     }
 
     pub fn admission(&self) -> &Admission {
@@ -73,20 +86,22 @@ impl Store {
 
     /// Encodes a response, which counts towards `answer-bytes` until it is sent.
     pub fn encode(&self, response: impl Message) -> Bytes {
-        self.admission().answers().hold(response.encode_to_vec().into())
+        let length = response.encoded_len();
+        let mut bytes = Vec::with_capacity(length);
+        encode_message(&response, length, &mut bytes);
+        self.admission().answers().hold(bytes.into())
     }
 
     /// Runs a command once, and sends it again while its outcome is unknown.
     pub async fn apply(&self, request: &Request, effect: Effect) -> Result<Reply, Status> {
         let (_, route) = locate(&self.front, self.options).map_err(status_of)?;
         let (command, deadline) = (request.to_bytes(), self.deadline());
-        let makes_room = effect == Effect::MakesRoom;
-        let call = CallOptions { makes_room, deadline: Some(deadline), ..self.options };
+        let (makes_room, is_exempt) = (effect != Effect::MayGrow, effect == Effect::KeepsAlive);
+        let call = CallOptions { makes_room, is_exempt, deadline: Some(deadline), ..self.options };
         let open =
             (deadline.saturating_duration_since(Instant::now()) + OPEN_BEYOND).min(LONGEST_OPEN);
         let not_after_ms = self.front.routing.time_of(&route) + open.as_millis() as u64;
-        let tenant = self.front.tenant(self.options.keyspace);
-        let (write, mut is_unknown) = (tenant.session.begin(), false);
+        let (write, mut is_unknown) = (self.tenant.session.begin(), false);
         loop {
             let options = WriteOptions { call, once: Some(write.once(not_after_ms)) };
             match self.front.router.apply(ROUTING_KEY, command.clone(), options).await {
@@ -114,6 +129,7 @@ impl Store {
         request: &Request,
         consistency: Consistency,
     ) -> Result<Reply, Status> {
+        self.settle().await?;
         self.ask(request.to_bytes(), consistency).await.map_err(status_of)
     }
 
@@ -123,6 +139,7 @@ impl Store {
         request: &Request,
         consistency: Consistency,
     ) -> Result<Reply, Status> {
+        self.settle().await?;
         let (request, deadline) = (request.to_bytes(), self.deadline());
         loop {
             match self.ask(request.clone(), consistency).await {
@@ -145,12 +162,26 @@ impl Store {
         Ok((decode(reply)?, index))
     }
 
+    /// After lost writes, has the plugin skip its revision before anything is read. A query cannot do that.
+    async fn settle(&self) -> Result<(), Status> {
+        let generation = self.route.generation;
+        if self.tenant.generation.load(Relaxed) >= generation {
+            return Ok(());
+        }
+        let status = Box::pin(self.ask(Request::Status(()).to_bytes(), Consistency::Stale)).await;
+        if status.map_err(status_of)?.generation.is_some_and(|stored| stored < generation) {
+            Box::pin(self.apply(&Request::Renew(LeaseIds::default()), Effect::KeepsAlive)).await?;
+        }
+        self.tenant.generation.fetch_max(generation, Relaxed);
+        Ok(())
+    }
+
     async fn ask(&self, request: Bytes, consistency: Consistency) -> Result<Reply, ServiceError> {
         locate(&self.front, self.options)?;
         decode(self.front.router.query(ROUTING_KEY, request, consistency, self.options).await?)
     }
 
-    fn deadline(&self) -> Instant {
+    pub fn deadline(&self) -> Instant {
         self.options.deadline.unwrap_or_else(|| Instant::now() + self.admission().limits().timeout)
     }
 }

@@ -23,7 +23,7 @@ use raft_kv_users::Role;
 use raft_lite::Tenant;
 use tokio::{
     sync::watch::Receiver,
-    time::{Instant, MissedTickBehavior, interval_at},
+    time::{Instant, MissedTickBehavior, interval_at, sleep},
 };
 use tonic::Status;
 
@@ -44,6 +44,7 @@ const MAX_WATCHES: usize = 8192;
 /// A watch takes one more place of `max-watches` for each so many bytes of its range.
 const PLACE_BYTES: usize = 1024;
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+const ROOM_PAUSE: Duration = Duration::from_millis(100);
 /// The events of unfinished revisions that a stream may hold while `answer-bytes` is half full.
 const SCARCE_PARTIAL_BYTES: usize = 4 << 20;
 /// The reason as etcd gives it, with the code in front.
@@ -55,7 +56,7 @@ pub(crate) async fn serve(
     mut requests: impl Stream<Item = Result<Bytes, Status>> + Unpin,
     sink: &mut impl Sink,
 ) -> Result<(), Status> {
-    let feed = store.front.tenant(store.options.keyspace).feed.join(&store);
+    let feed = store.tenant.feed.join(&store);
     let mut stream = Watches {
         partial: store.admission().answers().share(0),
         store,
@@ -64,6 +65,7 @@ pub(crate) async fn serve(
         watchers: BTreeMap::new(),
         next_id: 0,
         asked_progress: None,
+        asked_again: None,
         serves_oldest: false,
     };
     let mut ticks = interval_at(Instant::now() + PROGRESS_EVERY, PROGRESS_EVERY);
@@ -71,7 +73,7 @@ pub(crate) async fn serve(
     let mut has_requests = true;
     loop {
         let was_behind = stream.catch_up().await?;
-        stream.answer_progress().await?;
+        while stream.answer_progress().await? {}
         tokio::select! {
             biased;
             request = requests.next(), if has_requests => match request {
@@ -93,6 +95,8 @@ struct Watches<'a, S> {
     next_id: i64,
     /// A progress request waits until all watches have come this far.
     asked_progress: Option<Position>,
+    /// The newest of the later requests. It does not replace the first, which might then never be reached.
+    asked_again: Option<Position>,
     /// Turns go to the oldest and the newest position alternately, so that neither holds up the other.
     serves_oldest: bool,
     /// The room of the watchers' unfinished revisions.
@@ -108,7 +112,9 @@ impl<S: Sink> Watches<'_, S> {
             }
             Some(RequestUnion::ProgressRequest(_)) => {
                 let status = self.store.query_on(&Request::Status(()), Consistency::Linearizable);
-                self.asked_progress = Some(Position::after(status.await?.revision));
+                let asked = Position::after(status.await?.revision);
+                self.asked_again = self.asked_progress.and(Some(asked));
+                self.asked_progress.get_or_insert(asked);
                 Ok(())
             }
             None => Ok(()),
@@ -193,6 +199,11 @@ impl<S: Sink> Watches<'_, S> {
         if let Some(batch) = kept {
             return self.deliver(&batch).await.map(|()| true);
         }
+        // A batch of its own stays in `answer-bytes` until the client has read it.
+        if self.store.admission().answers().are_many() {
+            sleep(ROOM_PAUSE).await;
+            return Ok(true);
+        }
         let request = Request::Changes(from);
         let reply = Box::pin(self.store.query_on(&request, Consistency::Linearizable)).await?;
         let compacted = reply.compacted;
@@ -266,16 +277,17 @@ impl<S: Sink> Watches<'_, S> {
     }
 
     /// Answers a progress request once all watches are at one revision, which the store has reached.
-    async fn answer_progress(&mut self) -> Result<(), Status> {
-        let Some(asked) = self.asked_progress else { return Ok(()) };
+    /// Says whether it did.
+    async fn answer_progress(&mut self) -> Result<bool, Status> {
+        let Some(asked) = self.asked_progress else { return Ok(false) };
         let mut positions = self.watchers.values().map(|watcher| watcher.next);
         let reached = positions.next().unwrap_or(asked);
         let is_real = reached == asked || (asked..=self.tail.borrow().end).contains(&reached);
         if !is_real || reached.ordinal != 0 || positions.any(|other| other != reached) {
-            return Ok(());
+            return Ok(false);
         }
-        self.asked_progress = None;
-        self.send(self.response(NO_WATCH, reached.revision - 1)).await
+        self.asked_progress = self.asked_again.take().filter(|again| *again > reached);
+        self.send(self.response(NO_WATCH, reached.revision - 1)).await.map(|()| true)
     }
 
     /// Tells the watches that ask for it, and had no event since the last time, how far they are.
@@ -300,6 +312,6 @@ impl<S: Sink> Watches<'_, S> {
     }
 
     async fn send(&mut self, response: WatchResponse) -> Result<(), Status> {
-        self.sink.send(self.store.encode(response)).await
+        self.sink.send(response).await
     }
 }

@@ -102,6 +102,8 @@ pub struct CallOptions {
     pub keyspace: KeyspaceId,
     /// The caller says that its commands free space, so they pass the byte quota and a nearly full disk.
     pub makes_room: bool,
+    /// A front of the node exempts this from the keyspace's quotas. No request can set it.
+    pub is_exempt: bool,
 }
 
 /// How a write is to be dealt with.

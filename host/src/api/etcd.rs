@@ -16,6 +16,7 @@ use bytes::{BufMut, Bytes};
 use futures::{FutureExt, Stream, StreamExt, stream};
 use http::{HeaderMap, StatusCode, header, request};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
+use prost::Message;
 use raft_kv_etcd::{Door, MAX_REQUEST_BYTES, Method, Path, Sink, VERSION, error, json};
 use raft_kv_proto::keyspace::KEYSPACE_METADATA;
 use serde_json::json;
@@ -34,7 +35,7 @@ use crate::{
     bounds::Bound,
     ingress::{self, Account, EtcdArrival, KeyspaceInPath, PREFIX_BYTES, Pass, etcd_refusal},
     network::{Address, host_and_port},
-    service::{Answers, CallOptions, ServiceError},
+    service::{CallOptions, ServiceError},
 };
 
 /// A longer message becomes JSON off the threads that serve.
@@ -43,6 +44,8 @@ const INLINE_BYTES: usize = 256 << 10;
 const STREAM_MESSAGE_BYTES: usize = 129 << 10;
 /// The longest request of a caller who has not shown credentials.
 const LOGIN_BYTES: usize = 4 << 10;
+/// Base64 and the fields' names make a message about this many times as long.
+const JSON_GROWTH: usize = 2;
 const JSON_TYPE: [(header::HeaderName, &str); 1] = [(header::CONTENT_TYPE, "application/json")];
 
 #[derive(Clone)]
@@ -101,7 +104,7 @@ impl EtcdApi {
         let arrival = head.extensions.get().copied().unwrap_or_default();
         let door = Way { parts: &self.parts, arrival, options, has_path: is_named && wire.is_json };
         let response = self.parts.etcd.call(wire.method, request, options, &door).await?;
-        let response = wire.frame(response, self.parts.admission.answers()).await?;
+        let response = self.parts.admission.answers().hold(wire.frame(response).await?);
         Ok(match wire.is_json {
             true => (JSON_TYPE, response).into_response(),
             false => framing::unary_response(response),
@@ -176,8 +179,7 @@ impl Wire {
                 Messages::<()>::new(body, limit).refusing_with(|_| error::too_large());
             return Ok(stream::poll_fn(move |context| messages.poll_bytes(context)).left_stream());
         }
-        // Base64 and the fields' names make JSON longer.
-        let collected = Limited::new(body, 2 * limit).collect().await;
+        let collected = Limited::new(body, JSON_GROWTH * limit).collect().await;
         let body = collected.map_err(|failure| match failure.is::<LengthLimitError>() {
             true => error::too_large(),
             false => Status::from_error(failure),
@@ -186,7 +188,7 @@ impl Wire {
     }
 
     /// An encoded response as it is sent.
-    async fn frame(self, response: Bytes, answers: &Answers) -> Result<Bytes, Status> {
+    async fn frame(self, response: Bytes) -> Result<Bytes, Status> {
         let is_long = response.len() > INLINE_BYTES;
         let frame = move || match self.is_json {
             true => json::response(self.method, response),
@@ -199,11 +201,7 @@ impl Wire {
             }
         };
         let failed = |error: tokio::task::JoinError| Status::internal(error.to_string());
-        Ok(answers.hold(if is_long {
-            spawn_blocking(frame).await.map_err(failed)?
-        } else {
-            frame()
-        }))
+        if is_long { spawn_blocking(frame).await.map_err(failed) } else { Ok(frame()) }
     }
 }
 
@@ -216,19 +214,29 @@ struct Delivery {
 }
 
 impl Sink for Delivery {
-    async fn send(&mut self, response: Bytes) -> Result<(), Status> {
-        self.pass.as_mut().map_or(Ok(()), Pass::renew).map_err(error::status_of)?;
+    async fn send(&mut self, response: impl Message + 'static) -> Result<(), Status> {
         let EtcdApi { parts, silence } = &self.api;
-        let message = self.wire.frame(response, parts.admission.answers()).await?;
-        let unread = |_| Status::unavailable(Bound::Silence.refusal("the stream was not read"));
-        if message.len() <= PIECE_BYTES {
-            return timeout(*silence, self.outlet.send(message)).await.map_err(unread);
-        }
-        let _room = match parts.outbox.try_reserve(message.len(), None) {
-            Some(room) => room,
-            None => parts.outbox.reserve(message.len()).await,
+        let bytes = response.encoded_len() * if self.wire.is_json { JSON_GROWTH } else { 1 };
+        let room = match bytes > PIECE_BYTES {
+            true => match parts.outbox.try_reserve(bytes, None) {
+                None => Some(parts.outbox.reserve(bytes).await),
+                room => room,
+            },
+            false => None,
         };
-        self.outlet.send_at_pace(&message, &parts.outbox).await.map_err(error::status_of)
+        self.pass.as_mut().map_or(Ok(()), Pass::renew).map_err(error::status_of)?;
+        let encoded = response.encode_to_vec().into();
+        drop(response);
+        let message = self.wire.frame(encoded).await?;
+        if room.is_some() {
+            return self
+                .outlet
+                .send_at_pace(&message, &parts.outbox)
+                .await
+                .map_err(error::status_of);
+        }
+        let unread = |_| Status::unavailable(Bound::Silence.refusal("the stream was not read"));
+        timeout(*silence, self.outlet.send(message)).await.map_err(unread)
     }
 }
 

@@ -144,6 +144,10 @@ impl Class {
         self.framing == Framing::Messages && matches!(self.kind, Kind::Pipeline | Kind::Watch)
     }
 
+    pub(super) fn renews_leases(self) -> bool {
+        self.etcd.and_then(EtcdPath::method) == Some(EtcdMethod::LeaseKeepAlive)
+    }
+
     fn etcd(self, path: EtcdPath) -> Self {
         let (framing, trace) = match path {
             EtcdPath::Grpc(Some(method)) if !method.is_stream() => {

@@ -18,9 +18,9 @@ use tokio::{
     sync::Semaphore,
     time::{sleep, timeout},
 };
-use tonic::Status;
+use tonic::{Code, Status};
 
-use super::class::{Class, Framing};
+use super::class::{Class, Framing, Kind};
 use crate::{bounds::Bound, service::ServiceError};
 use error::ApiError;
 
@@ -104,7 +104,12 @@ impl Refusal {
     pub(super) fn into_response(self, class: Class) -> Response {
         let mut response = match (*self.reason, class.is_grpc) {
             (Reason::Service(error), is_grpc) if class.etcd.is_some() => {
-                etcd::etcd_refusal(raft_kv_etcd::error::status_of(error), !is_grpc)
+                let mut status = raft_kv_etcd::error::status_of(error);
+                // etcd's Go client opens a stream again only after this code.
+                if class.kind == Kind::Watch && status.code() == Code::ResourceExhausted {
+                    status = Status::unavailable(status.message());
+                }
+                etcd::etcd_refusal(status, !is_grpc)
             }
             (Reason::Either(_, status) | Reason::Grpc(status), is_grpc) if class.etcd.is_some() => {
                 etcd::etcd_refusal(status, !is_grpc)

@@ -48,7 +48,9 @@ impl StateMachine for Etcd {
     }
 
     fn query(context: &QueryContext<'_>, request: &[u8]) -> Result<Response, Failure> {
-        let state = State::load(context)
+        let saved = State::load(context);
+        let generation = saved.as_ref().map(|state| state.generation);
+        let state = saved
             .unwrap_or_else(|| State::new(&Config::parse(&context.config()).unwrap_or_default()));
         let mut reply = Reply::default();
         match Request::from_bytes(request)? {
@@ -59,6 +61,7 @@ impl StateMachine for Etcd {
             Request::Changes(from) => reply = history::changes(context, &state, from),
             Request::Status(()) => {
                 (reply.bytes, reply.alarms) = (state.bytes, state.alarms.clone());
+                reply.generation = generation;
                 let error = Config::parse(&context.config()).err();
                 reply.config_error = error.map(|error| error.message).unwrap_or_default();
             }
@@ -75,7 +78,7 @@ impl Wake for Etcd {
         let mut store = Store::open(context)?;
         store.configure();
         history::compact_if_due(&mut store);
-        // The last lease can take half of the fuel beyond this.
+        // The last lease can take three quarters of the fuel beyond this.
         let mut fuel = context.fuel_limit() / 8;
         leases::expire(&mut store, &mut fuel)?;
         history::sweep(&mut store, fuel);
@@ -86,7 +89,12 @@ impl Wake for Etcd {
     /// A lease can be too large to delete if the fuel was lowered. It must not hold up the others.
     fn wake_after_failure(context: &Context<'_>) -> Result<(), Failure> {
         context.wake_at(context.time_ms());
-        leases::postpone_first(context)
+        if !leases::postpone_if_too_large(context)? {
+            let mut store = Store::open(context)?;
+            leases::expire(&mut store, &mut 1)?;
+            store.save();
+        }
+        Ok(())
     }
 }
 

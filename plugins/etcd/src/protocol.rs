@@ -39,7 +39,7 @@ pub enum Request {
     /// A query for the `events` from this position on, and the `next` position.
     #[prost(message, tag = "7")]
     Changes(Position),
-    /// A query for `bytes`, `config_error` and `alarms`.
+    /// A query for `bytes`, `config_error`, `alarms` and `generation`.
     #[prost(message, tag = "8")]
     Status(()),
     /// A query for one lease. The reply has none if it does not exist.
@@ -107,6 +107,12 @@ pub struct Reply {
     /// Their members.
     #[prost(uint64, repeated, tag = "11")]
     pub alarms: Vec<u64>,
+    /// Whether the transaction has changed a key.
+    #[prost(bool, tag = "12")]
+    pub has_written: bool,
+    /// The shard's generation at the last command; none if the store is empty.
+    #[prost(uint64, optional, tag = "13")]
+    pub generation: Option<u64>,
 }
 
 /// The place of a change in the history. As a state, it stands for all changes before that place.

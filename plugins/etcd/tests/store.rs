@@ -77,7 +77,7 @@ fn a_write_answers_briefly_and_its_long_results_are_read_from_the_history() {
     assert!(reply.encoded_len() < 16 << 10);
     assert_eq!((reply.steps[1].deleted, store.pairs()), (7, vec![]));
     let (pairs, pages) = store.read(reply.steps[1].at).unwrap();
-    assert_eq!((pairs.len(), pairs[6].as_str(), pages), (7, "6=new", 3));
+    assert_eq!((pairs.len(), pairs[6].as_str(), pages), (7, "6=new", 2));
 }
 
 #[test]
@@ -164,6 +164,17 @@ fn an_outage_gives_a_lease_its_ttl_again_even_if_it_ends_just_before_the_deadlin
         store.0.run_for_ms(1).unwrap();
         assert_eq!(store.pairs().len(), 0, "{before_ms}");
     }
+}
+
+#[test]
+fn a_lease_expires_although_every_wake_is_late() {
+    let mut store = Store::new();
+    store.grant(7, 10);
+    for _ in 0..20 {
+        store.0.advance_ms(3_000);
+        store.0.wake().unwrap();
+    }
+    assert_eq!(store.query(Request::Leases(())).unwrap().leases, []);
 }
 
 #[test]

@@ -50,6 +50,8 @@ async fn a_keyspace_is_chosen_by_its_port_its_header_or_its_path() {
         [404, 404, 405]
     );
     assert_eq!(post(bound, "/v3/auth/user/add", &[], &json!({})).0, 501);
+    let misspelt = json!({ "new": 1, "compare": [{ "key": "aw==", "result": "not_equal" }] });
+    assert_eq!(post(bound, "/v3/kv/txn", &[], &misspelt).0, 400);
     let mut client = connect(bound).await;
     assert_eq!(refusal(client.snapshot().await).0, Code::Unimplemented);
     let too_large = (Code::InvalidArgument, "etcdserver: request is too large".to_owned());
@@ -152,4 +154,16 @@ async fn a_full_keyspace_takes_deletes_and_compactions_and_then_puts_again() {
         client.put("k", "", None).await.ok()
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn renewals_pass_the_rate_quota() {
+    let node = node();
+    let mut client = connect(etcd_address(&node)).await;
+    let lease = client.lease_grant(3600, None).await.unwrap().id();
+    run(&node, "keyspace quota one --max-rate 1");
+    eventually("the quota", PATIENCE, async || client.get("k", None).await.err()).await;
+    for _ in 0..20 {
+        client.lease_keep_alive(lease).await.unwrap();
+    }
 }

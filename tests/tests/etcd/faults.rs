@@ -20,10 +20,16 @@ async fn writes_take_effect_once_and_a_watch_has_no_gap_when_the_leader_is_kille
     let mut stream = client.watch("k", None).await.unwrap();
     assert!(next(&mut stream).await.created());
     let (written, is_over) = (AtomicI64::new(0), AtomicBool::new(false));
+    let unknown = AtomicI64::new(0);
     let writer = async |mut client: etcd_client::Client| {
         while !is_over.load(Relaxed) {
-            client.put("k", "", None).await.unwrap();
-            written.fetch_add(1, Relaxed);
+            let began = std::time::Instant::now();
+            match client.put("k", "", None).await {
+                Ok(_) => written.fetch_add(1, Relaxed),
+                // Only an election that outlasts the request's timeout may leave an outcome unknown.
+                Err(_) if began.elapsed().as_secs() >= 9 => unknown.fetch_add(1, Relaxed),
+                Err(error) => panic!("{error}"),
+            };
         }
     };
     let faults = async {
@@ -37,8 +43,9 @@ async fn writes_take_effect_once_and_a_watch_has_no_gap_when_the_leader_is_kille
         is_over.store(true, Relaxed);
     };
     tokio::join!(join_all((0..16).map(|_| writer(client.clone()))), faults);
-    let written = written.into_inner();
-    assert_eq!(client.get("k", None).await.unwrap().kvs()[0].version(), written);
+    let acknowledged = written.into_inner();
+    let written = client.get("k", None).await.unwrap().kvs()[0].version();
+    assert!((acknowledged..=acknowledged + unknown.into_inner()).contains(&written));
     let mut versions = Vec::new();
     while versions.last() != Some(&written) {
         let response = next(&mut stream).await;

@@ -57,7 +57,7 @@ impl ApiServer {
              --cert-dir=. --token-auth-file=tokens --authorization-mode=RBAC \
              --service-account-key-file=public --service-account-signing-key-file=key \
              --service-account-issuer=https://127.0.0.1 --service-cluster-ip-range=10.0.0.0/24 \
-             --event-ttl=10s --lease-reuse-duration-seconds=1",
+             --event-ttl=20s --lease-reuse-duration-seconds=1",
             port.number()
         );
         let mut command = Command::new("kube-apiserver");
@@ -192,10 +192,14 @@ async fn two_apiservers_serve_while_the_leader_is_killed_and_their_shards_move()
     for shard in ["one.0", "two.0"] {
         run(cluster.node(0), &format!("shard transfer-leader {shard} node1"));
     }
+    let before_events = Instant::now();
     servers.iter_mut().for_each(ApiServer::create_event);
     cluster.kill(0);
     servers.iter_mut().for_each(|server| server.create(2));
-    servers.iter_mut().for_each(ApiServer::check);
+    for server in &mut servers {
+        assert!(server.events() == 1 || before_events.elapsed().as_secs() >= 20, "it ended early");
+        server.check();
+    }
     cluster.restart(0);
 
     // The apiservers then also talk to a node without a replica.

@@ -1,7 +1,12 @@
 //! The watch stream's protocol. The differential test compares the events themselves.
 
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+};
+
 use etcd_client::{DeleteOptions, PutOptions, WatchOptions};
-use raft_kv_tests::NodeOptions;
+use raft_kv_tests::{Metrics, NodeOptions, wait_for};
 
 use crate::support::*;
 
@@ -82,10 +87,30 @@ async fn a_long_revision_comes_whole_or_in_fragments_and_a_lease_ends_in_one() {
         assert_eq!(next(&mut streams[1]).await.events().len(), 2);
     }
 
-    let lease = client.lease_grant(5, None).await.unwrap().id();
+    let lease = client.lease_grant(10, None).await.unwrap().id();
     let put = |key| etcd_client::TxnOp::put(key, "", Some(PutOptions::new().with_lease(lease)));
     client.txn(etcd_client::Txn::new().and_then([put("kb"), put("ka")])).await.unwrap();
     assert_eq!(next(&mut streams[0]).await.events().len(), 2);
     let expired = next(&mut streams[0]).await;
     assert!(expired.events().iter().map(|event| event.kv().unwrap().key()).eq([b"ka", b"kb"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn streams_that_are_not_read_share_one_copy_of_an_event() {
+    let node = node();
+    let body = r#"{"create_request": {"key": "aw=="}}"#;
+    let open = |_| {
+        let mut stream = TcpStream::connect(etcd_address(&node)).unwrap();
+        let head =
+            format!("POST /v3/watch HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}", body.len());
+        stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
+        stream.read_exact(&mut [0]).unwrap();
+        stream
+    };
+    let _streams = Vec::from_iter((0..60).map(open));
+    connect(etcd_address(&node)).await.put("k", vec![7; 1 << 20], None).await.unwrap();
+    let metrics = wait_for("a full outbox", PATIENCE, || {
+        Some(Metrics::of(&node)).filter(|all| all.sum("raftkv_watch_bytes", &[]) > 60e6)
+    });
+    assert!(metrics.sum("raftkv_answer_bytes", &[]) < 10e6);
 }

@@ -120,7 +120,7 @@ impl Admission {
     }
 
     /// Waits for the turn of a read that was too much for one job.
-    pub(super) async fn go_on(&self, deadline: Instant) -> Result<(), ServiceError> {
+    pub async fn go_on(&self, deadline: Instant) -> Result<(), ServiceError> {
         if Instant::now() >= deadline {
             return Err(ServiceError::of_bound(Bound::RequestTimeout));
         }

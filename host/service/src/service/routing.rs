@@ -68,6 +68,8 @@ pub struct ShardRoute {
     pub nodes: Arc<[NodeId]>,
     /// How far the time that sessions go by is ahead of the shard's, in milliseconds.
     pub session_ahead_ms: u64,
+    /// The generation of its data.
+    pub generation: u64,
     /// Whether a backup is being restored into it.
     pub is_restoring: bool,
     /// What its plugin calls itself; empty if it is not known here.
@@ -240,6 +242,7 @@ impl Routing {
                 slots: record.slots.as_slice().into(),
                 nodes: record.nodes.keys().copied().collect(),
                 session_ahead_ms: record.session_ahead_ms,
+                generation: record.lineage.generation.0,
                 is_restoring: record.is_restoring(),
                 metrics: self.metrics.shard(name, &plugin),
                 hint: known.map(|route| Arc::clone(&route.hint)).unwrap_or_default(),
@@ -456,6 +459,7 @@ mod tests {
             slots: Arc::new([SlotRange { start: Slot(0), end: Slot(1) }]),
             nodes: Vec::new().into(),
             session_ahead_ms: 0,
+            generation: 0,
             is_restoring: false,
             plugin: plugin.into(),
             module: PluginId::default(),

@@ -123,6 +123,8 @@ impl Room {
                 let watch = self.watches.begin(Source::of(from));
                 return Ok(Ticket::Watch(watch.ok_or(self.watches.bound)?));
             }
+            // Watches must not keep a lease from being renewed.
+            Kind::Watch if class.renews_leases() => (&self.pipelines, Bound::MaxConnections),
             Kind::Watch | Kind::Wait => {
                 let place = self.lasting.take_for(tenant(), 1).ok_or(Bound::MaxWatches)?;
                 return Ok(Ticket::Place(Arc::new(place)));

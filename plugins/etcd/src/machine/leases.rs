@@ -26,6 +26,8 @@ const TICK_MS: u64 = 1_000;
 const LATE_MS: u64 = 1_500;
 /// After an outage a lease lasts for its TTL again, but for no longer than this.
 const LONGEST_GRACE_MS: u64 = 60_000;
+/// On an overloaded node every wake is late, and leases have to end all the same.
+const MOST_PROLONGATIONS: u32 = 3;
 /// The delay of a lease whose expiry has failed.
 const RETRY_MS: u64 = 60_000;
 /// The most leases that one wake looks at.
@@ -51,6 +53,9 @@ impl LeaseRow {
     }
 
     fn ends_ms(&self, state: &State) -> u64 {
+        if self.prolongations >= MOST_PROLONGATIONS {
+            return self.deadline_ms;
+        }
         self.deadline_ms.max(state.resumed_ms + self.ttl_ms().min(LONGEST_GRACE_MS))
     }
 
@@ -90,7 +95,7 @@ pub(super) fn renew(context: &Context<'_>, id: i64) -> Lease {
     let Some(mut row) = LeaseRow::load(context, id) else {
         return Lease { id, ..Lease::default() };
     };
-    row.deadline_ms = context.time_ms() + row.ttl_ms();
+    (row.deadline_ms, row.prolongations) = (context.time_ms() + row.ttl_ms(), 0);
     row.save(context, id);
     Lease { id, ttl: row.ttl, ..Lease::default() }
 }
@@ -122,6 +127,10 @@ fn fuel_of(key: &[u8]) -> u64 {
     KEY_FUEL + KEY_BYTE_FUEL * key.len() as u64
 }
 
+fn most_fuel(context: &Context<'_>) -> u64 {
+    (context.fuel_limit() / 4 * 3).min(MOST_KEY_FUEL)
+}
+
 /// Attaches a key, unless `id` is 0. The lease's expiry has to fit into one wake.
 pub(super) fn attach(context: &Context<'_>, id: i64, key: &[u8]) -> Result<(), Refusal> {
     if id == 0 {
@@ -129,7 +138,7 @@ pub(super) fn attach(context: &Context<'_>, id: i64, key: &[u8]) -> Result<(), R
     }
     let mut row = LeaseRow::load(context, id).ok_or(Refusal::LeaseNotFound)?;
     row.fuel += fuel_of(key);
-    if row.fuel > (context.fuel_limit() / 4 * 3).min(MOST_KEY_FUEL) {
+    if row.fuel > most_fuel(context) {
         return Err(Refusal::LeaseFull);
     }
     row.save(context, id);
@@ -173,13 +182,15 @@ pub(super) fn expire(store: &mut Store<'_, '_>, fuel: &mut u64) -> Result<(), Fa
             break;
         }
         *fuel = fuel.saturating_sub(LEASE_FUEL);
-        let row = LeaseRow::load(context, id).expect("a lease in the agenda exists");
+        let mut row = LeaseRow::load(context, id).expect("a lease in the agenda exists");
         let (alert_ms, ends_ms) = (row.alert_ms(&store.state), row.ends_ms(&store.state));
         if ends_ms <= now_ms {
             *fuel = fuel.saturating_sub(row.fuel);
             revoke(store, id)?;
             continue;
         }
+        row.prolongations += u32::from(ends_ms > row.deadline_ms);
+        row.deadline_ms = ends_ms;
         if alert_ms <= now_ms {
             store.state.alert_until_ms = store.state.alert_until_ms.max(ends_ms);
         }
@@ -205,11 +216,14 @@ fn note_wake(state: &mut State, now_ms: u64, first_due_ms: Option<u64>) {
     state.woken_ms = now_ms;
 }
 
-/// Postpones the first lease that is due.
-pub(super) fn postpone_first(context: &Context<'_>) -> Result<(), Failure> {
-    let Some((due_ms, id)) = AGENDA.peek_due(context, 1)?.pop() else { return Ok(()) };
+/// Postpones the first lease that is due, if its keys take too much fuel, and says whether they do.
+pub(super) fn postpone_if_too_large(context: &Context<'_>) -> Result<bool, Failure> {
+    let Some((due_ms, id)) = AGENDA.peek_due(context, 1)?.pop() else { return Ok(false) };
+    let row = LeaseRow::load(context, id).expect("a lease in the agenda exists");
+    if row.fuel <= most_fuel(context) {
+        return Ok(false);
+    }
     raft_kv_sdk::error!(context, "lease {id:x} did not expire: raise the keyspace's fuel");
     AGENDA.remove(context, due_ms, &id)?;
-    let row = LeaseRow::load(context, id).expect("a lease in the agenda exists");
-    row.schedule(context, id, context.time_ms() + RETRY_MS)
+    row.schedule(context, id, context.time_ms() + RETRY_MS).map(|()| true)
 }

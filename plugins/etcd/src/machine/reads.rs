@@ -24,7 +24,12 @@ pub(super) struct Budget {
 impl Budget {
     /// Sessions keep 16 KiB of a reply for retries.
     pub const COMMAND: Self = Budget { bytes: 12 << 10, work: 200_000, is_first: false };
-    pub const QUERY: Self = Budget { bytes: 1 << 20, work: 10_000_000, is_first: true };
+
+    /// A full page counts as a heavy read in the node. Less fuel makes pages shorter.
+    pub fn of_query(context: &QueryContext<'_>) -> Self {
+        let fuel = context.fuel_limit();
+        Budget { bytes: (fuel / 32).min(2 << 20), work: (fuel / 4).min(10_000_000), is_first: true }
+    }
 
     pub fn is_spent(&self) -> bool {
         self.bytes == 0 || self.work == 0
@@ -113,6 +118,6 @@ pub(super) fn further_page(
     } else if read.at > Position::after(state.revision) {
         Err(Refusal::FutureRevision)
     } else {
-        Ok(page(context, read, &mut { Budget::QUERY }))
+        Ok(page(context, read, &mut Budget::of_query(context)))
     }
 }

@@ -148,6 +148,9 @@ pub(super) struct LeaseRow {
     /// An upper bound on the fuel that deleting its keys takes.
     #[prost(uint64, tag = "4")]
     pub fuel: u64,
+    /// How often an outage has moved its deadline since its last renewal.
+    #[prost(uint32, tag = "5")]
+    pub prolongations: u32,
 }
 
 /// A key in one of the SDK's buffers, which are reused.

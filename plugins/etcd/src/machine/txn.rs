@@ -13,6 +13,8 @@ use crate::protocol::{
     Compare, CompareResult, CompareTarget, Operation, Position, Refusal, Reply, Step, TxnRequest,
 };
 
+const LONGEST_NEXT_KEY: usize = 2 << 10;
+
 pub(super) fn apply(store: &mut Store<'_, '_>, txn: &TxnRequest) -> Result<Reply, Refusal> {
     let Path { branches, operations } = Path::of(store.context, &store.state, txn)?;
     let (mut steps, mut budget) = (Vec::with_capacity(operations.len()), Budget::COMMAND);
@@ -25,8 +27,9 @@ pub(super) fn apply(store: &mut Store<'_, '_>, txn: &TxnRequest) -> Result<Reply
         }
         steps.push(Step { revision: store.revision(), ..step });
     }
+    let has_written = store.position().ordinal > 0;
     store.commit();
-    Ok(Reply { branches, steps, ..Reply::default() })
+    Ok(Reply { branches, steps, has_written, ..Reply::default() })
 }
 
 pub(super) fn query(
@@ -35,7 +38,7 @@ pub(super) fn query(
     txn: &TxnRequest,
 ) -> Result<Reply, Refusal> {
     let Path { branches, operations } = Path::of(context, state, txn)?;
-    let (revision, mut budget) = (state.revision, Budget::QUERY);
+    let (revision, mut budget) = (state.revision, Budget::of_query(context));
     let step =
         |one| Step { revision, ..read(context, one, Position::after(revision), &mut budget) };
     Ok(Reply { branches, steps: operations.into_iter().map(step).collect(), ..Reply::default() })
@@ -46,6 +49,8 @@ fn read(context: &QueryContext<'_>, one: &Operation, now: Position, budget: &mut
     let Some(range) = one.range() else { return Step::default() };
     let at = if range.revision > 0 { Position::after(range.revision) } else { now };
     let page = (!budget.is_spent()).then(|| reads::page(context, &range.read(at), budget));
+    // Only the page that spends the budget has a next key, which the budget does not count.
+    let page = page.filter(|page| page.next.len() <= LONGEST_NEXT_KEY);
     Step { at, page, ..Step::default() }
 }
 

@@ -19,7 +19,7 @@ const MODULES: [(&str, &str); 8] = [
     ("lock 0.1.2", "ddfd67b14bb9bc78080db17c0a236ff022be6258bd888ad0e5c5a72d1a20267d"),
     ("queue 0.1.2", "17d9b40102bdfc35d0842e69ee68996660d36afbb904d6fca99244178e5e1d5a"),
     ("ledger 0.1.1", "b31e9d12fbf6639f7428b3a792d6984de55b780e3d6840b25c48fc2b8540d608"),
-    ("etcd 0.1.0", "7f82ac80b2488e7dded9bc888e3d96a1b7738e1eb10dcf311058ae3191cb5ab9"),
+    ("etcd 0.1.0", "cea899479860f4554e1d77bfe20f0c3d9bbb9df90c7b33f18e0da3feecbb92d6"),
 ];
 
 #[test]

@@ -448,7 +448,9 @@ fn route_request<'a>(
     let slot = space.keyspace.slot_of(key);
     let route = table.owner_for(options.keyspace, slot, terms.operation)?;
     let makes_room = options.makes_room || removes(&terms.operation);
-    space.admit(terms.kind == RequestKind::Apply && !makes_room, now)?;
+    if !options.is_exempt {
+        space.admit(terms.kind == RequestKind::Apply && !makes_room, now)?;
+    }
     Ok((terms, slot, route))
 }
 
