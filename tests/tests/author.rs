@@ -187,7 +187,7 @@ fn what_a_node_would_refuse_is_refused_with_the_reason() {
     file("kv.wasm", &module);
     file("cut.wasm", &module[..module.len() / 2]);
     let wasi = r#"(module (@custom "raftkv" "name=x\nversion=0.1.0\nabi=1\n")
-        (import "wasi_snapshot_preview1" "fd_write" (func (param i32 i32 i32 i32) (result i32)))
+        (import "wasi_unstable" "fd_write" (func (param i32 i32 i32 i32) (result i32)))
         (memory (export "memory") 1) (func (export "apply")) (func (export "query")))"#;
     file("wasi.wasm", &wat::parse_str(wasi).unwrap());
     file("bare.wasm", &wat::parse_str("(module)").unwrap());
@@ -204,7 +204,7 @@ fn what_a_node_would_refuse_is_refused_with_the_reason() {
     assert!(said.contains("--memory-bytes 67174400"), "{said}");
     for (name, code, reason) in [
         ("cut.wasm", 1, "was the upload cut short?"),
-        ("wasi.wasm", 1, "wasi_snapshot_preview1.fd_write"),
+        ("wasi.wasm", 1, "wasi_unstable.fd_write"),
         ("bare.wasm", 1, "no custom section `raftkv`"),
         ("bare.wasm", 1, "`query`"),
         ("absent.wasm", 2, "cannot read the module absent.wasm"),

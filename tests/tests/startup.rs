@@ -212,7 +212,7 @@ fn a_plugin_that_cannot_be_run_is_refused_with_the_reason() {
     let manifest = r#"(@custom "raftkv" "name=x\nversion=1.0.0\nabi=1\n")"#;
     let body = r#"(memory (export "memory") 1) (func (export "apply")) (func (export "query"))"#;
     let module = |parts: &[&str]| wat::parse_str(format!("(module {})", parts.concat())).unwrap();
-    let wasi = r#"(import "wasi_snapshot_preview1" "fd_write" (func))"#;
+    let wasi = r#"(import "wasi_unstable" "fd_write" (func))"#;
     let newer = r#"(@custom "raftkv" "name=x\nversion=1.0.0\nabi=2\n")"#;
     let cases = [
         (b"not wasm at all".to_vec(), "WebAssembly"),

@@ -16,12 +16,15 @@
 
 use super::check::shown;
 use super::error::ModuleError;
+use super::limits::{MAX_DEEP_RECURSION_BYTES, MAX_RECURSION_BYTES};
 
 /// A version of the rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Accounting {
     /// The rules in `docs/plugin-abi.md`.
     V1,
+    /// The same with room for deeper recursion, for interpreters.
+    V2,
 }
 
 impl Accounting {
@@ -29,10 +32,19 @@ impl Accounting {
     pub(super) fn parse(value: Option<&str>) -> Result<Accounting, ModuleError> {
         match value {
             None | Some("1") => Ok(Accounting::V1),
+            Some("2") => Ok(Accounting::V2),
             Some(other) => Err(ModuleError::Manifest(format!(
-                "it requires accounting {:?}, and this node supports only 1: upgrade the node",
+                "it requires accounting {:?}, and this node supports only 1 and 2: upgrade the node",
                 shown(other)
             ))),
+        }
+    }
+
+    /// What the frames of recursive functions may take together, in bytes.
+    pub(super) fn recursion_bytes(self) -> u32 {
+        match self {
+            Accounting::V1 => MAX_RECURSION_BYTES,
+            Accounting::V2 => MAX_DEEP_RECURSION_BYTES,
         }
     }
 }

@@ -18,6 +18,7 @@ use super::manifest::Manifest;
 use super::outline::Outline;
 use super::startup::Startup;
 use super::validate::{Halt, validate};
+use super::wasi;
 
 /// The largest module that can be uploaded.
 pub const MAX_MODULE_BYTES: usize = 16 << 20;
@@ -66,6 +67,8 @@ pub struct ModuleInfo {
     pub emits: bool,
     /// Whether it imports `fuel_limit`.
     pub takes_fuel_limit: bool,
+    /// Whether it imports any function of WASI.
+    pub uses_wasi: bool,
 }
 
 /// Checks a module without compiling it.
@@ -134,7 +137,7 @@ fn examine_wanted<'a>(
     check_counts(&outline)?;
     check_segments(&outline)?;
     check_functions(&outline)?;
-    let Accounting::V1 = manifest.accounting;
+    let (Accounting::V1 | Accounting::V2) = manifest.accounting;
     let stack = StackPlan::of(bytes, &outline, is_wanted).map_err(|halt| match halt {
         Halt::Invalid(error) => invalid(error),
         Halt::Refused(error) => error,
@@ -153,6 +156,7 @@ fn examine_wanted<'a>(
         detects_wakes: imports(&outline, abi::IS_WAKE),
         emits: imports(&outline, abi::EMIT),
         takes_fuel_limit: imports(&outline, abi::FUEL_LIMIT),
+        uses_wasi: outline.imports.iter().any(|import| import.0 == wasi::MODULE),
     };
     Ok(Examined { info, outline, stack })
 }
@@ -234,15 +238,22 @@ fn check_import(
     outline: &Outline<'_>,
     (module, name, ty): (&str, &str, TypeRef),
 ) -> Result<(), ModuleError> {
-    let allowed = abi::IMPORTS.iter().find(|import| import.name == name);
-    let (Some(allowed), true) = (allowed, module == abi::IMPORT_MODULE) else {
+    let expected = match module {
+        abi::IMPORT_MODULE => {
+            abi::IMPORTS.iter().find(|import| import.name == name).map(|import| {
+                FuncType::new(import.params.iter().copied(), import.results.iter().copied())
+            })
+        }
+        wasi::MODULE => wasi::type_of(name),
+        _ => None,
+    };
+    let Some(expected) = expected else {
         return Err(ModuleError::Import {
             module: shown(module),
             name: shown(name),
             help: import_help(module).to_owned(),
         });
     };
-    let expected = FuncType::new(allowed.params.iter().copied(), allowed.results.iter().copied());
     let found = match ty {
         TypeRef::Func(ty) => outline.type_at(ty),
         _ => None,
@@ -279,13 +290,12 @@ pub(super) fn shown(name: &str) -> String {
 /// How modules usually come to import from there, and how to get rid of it.
 fn import_help(module: &str) -> &'static str {
     if module.starts_with("wasi") {
-        "there is no WASI here: build for `wasm32-unknown-unknown` rather than a `wasip1` target, \
-         and leave out what needs files, clocks, randomness or the network"
+        "there is no WASI here but preview 1: build for `wasip1` or `wasm32-unknown-unknown`"
     } else if module.starts_with("__wbindgen") || module == "wbg" {
         "it is made by wasm-bindgen for browsers: find the dependency that pulls it in with `cargo \
          tree -i wasm-bindgen` and switch off its `js` feature"
     } else if module == "gojs" {
-        "it is Go's runtime for browsers: build with TinyGo and `-target=wasm-unknown`"
+        "it is Go's runtime for browsers: build with `GOOS=wasip1` and `-buildmode=c-shared`"
     } else if module == "env" {
         "it is an undefined symbol: link its definition in (AssemblyScript: `--use abort=`), or \
          declare it in the module `raftkv_v1`"

@@ -15,10 +15,8 @@ use wasmtime::{
 use super::check::MAX_TABLES;
 use super::error::HostError;
 use super::executor::{LEAST_KEPT_BYTES, MAX_KEPT_BYTES};
-use super::limits::{
-    MAX_FRAME_BYTES, MAX_LOG_LINES_PER_SECOND, MAX_RECURSION_BYTES, MAX_STRAIGHT_STACK_BYTES,
-    MAX_TABLE_ELEMENTS,
-};
+use super::limits::{MAX_LOG_LINES_PER_SECOND, MAX_TABLE_ELEMENTS};
+use super::stack::MAX_WASM_STACK_BYTES;
 use super::state::GuestState;
 use super::{fuel, host_calls};
 
@@ -34,13 +32,6 @@ pub(super) const FEATURES: WasmFeatures = WasmFeatures::FLOATS
     .union(WasmFeatures::BULK_MEMORY)
     .union(WasmFeatures::REFERENCE_TYPES)
     .union(WasmFeatures::SIMD);
-
-/// Native stack for plugin code: all that the reckoned limits on frames allow, and a little for
-/// getting in. So the limits, which are the same everywhere, are always reached first. A thread that
-/// runs plugins needs this and 256 KiB for the host's own frames on top, so 4 MiB.
-const MAX_WASM_STACK_BYTES: usize = MAX_RECURSION_BYTES as usize
-    + (MAX_STRAIGHT_STACK_BYTES + MAX_FRAME_BYTES) as usize
-    + (64 << 10);
 
 /// Address space per linear memory. With 4 GiB and a guard, no 32-bit address can leave it, so that
 /// compiled code needs no bounds checks.

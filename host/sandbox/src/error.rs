@@ -123,7 +123,7 @@ pub enum HostError {
     /// Memory that the limits allow could not be had from the operating system.
     #[error("the operating system refused {what} that a plugin may have: {source}")]
     OutOfMemory {
-        /// `memory` or `table`.
+        /// `memory`, `table` or `stack`.
         what: &'static str,
         /// The refusal.
         source: wasmtime::Error,
@@ -179,7 +179,7 @@ pub enum ModuleError {
     /// The `raftkv` section is missing.
     #[error(
         "the module has no custom section `raftkv`: declare the plugin with the SDK's macro, or add \
-         the section with the lines `name=`, `version=` and `abi=1`"
+         the section with `raft-kv-plugin manifest MODULE name=NAME version=0.1.0`"
     )]
     NoManifest,
     /// The `raftkv` section cannot be read.

@@ -88,7 +88,7 @@ pub enum Reuse {
     Never,
 }
 
-/// Runs plugins on one thread, which needs at least 4 MiB of stack.
+/// Runs plugins on one thread at a time.
 pub struct Executor {
     seat: Seat,
     reuse: Reuse,

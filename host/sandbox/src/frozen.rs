@@ -4,7 +4,7 @@
 use super::{abi, events, frame, fuel, limits, read_cost};
 
 #[test]
-fn the_constants_of_version_1_of_the_rules_are_unchanged() {
+fn the_constants_of_the_rules_are_unchanged() {
     assert_eq!(abi::MAX_OPEN_SCANS, 16);
     assert_eq!(abi::MAX_KEY_BYTES, 65_535 + 32);
     assert_eq!(abi::MAX_VALUE_BYTES, 9 << 20);
@@ -34,6 +34,8 @@ fn the_constants_of_version_1_of_the_rules_are_unchanged() {
     assert_eq!(limits::MAX_MESSAGE_BYTES, 4 << 10);
     assert_eq!(limits::MAX_TABLE_ELEMENTS, 100_000);
     assert_eq!(limits::MAX_RECURSION_BYTES, 2 << 20);
+    assert_eq!(limits::MAX_DEEP_RECURSION_BYTES, 64 << 20);
+    assert_eq!(fuel::RANDOM_BLOCK, 200);
     let limits::Limits { fuel_per_command, memory_bytes, fresh_instances } = Default::default();
     assert_eq!((fuel_per_command, memory_bytes, fresh_instances), (100_000_000, 64 << 20, false));
 }

@@ -19,6 +19,8 @@ pub(super) const SEEK: u64 = 2000;
 pub(super) const COPY: u64 = 20;
 /// `put` and `delete`: a write that all replicas store.
 pub(super) const WRITE: u64 = 400;
+/// `random_get`, for each 32 bytes: a hash.
+pub(super) const RANDOM_BLOCK: u64 = 200;
 /// Calling a function whose frame is larger costs more,
 pub(super) const FREE_FRAME_BYTES: u64 = 4 << 10;
 /// a unit for so many of its bytes.

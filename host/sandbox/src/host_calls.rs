@@ -1,4 +1,4 @@
-//! The imports of `raftkv_v1`: the only way out of the sandbox.
+//! The imports of `raftkv_v1` and of WASI: the only way out of the sandbox.
 //!
 //! Every call follows one order: check that it is allowed now, check its buffers, charge for it and
 //! for the bytes that its arguments move, act. So a length that makes no sense is told as such, not
@@ -8,6 +8,7 @@
 //! bytes once, because they outlive the instance.
 
 mod notices;
+mod system;
 
 use std::ops::{ControlFlow, Range};
 
@@ -55,7 +56,7 @@ pub(super) fn link(linker: &mut Linker<GuestState>, slots: SlotRule) -> wasmtime
         .func_wrap(module, abi::FUEL_LIMIT, fuel_limit)?
         .func_wrap(module, "log", log)?
         .func_wrap(module, "abort", abort)?;
-    Ok(())
+    system::link(linker)
 }
 
 /// The plugin's memory and the host's state, side by side.
@@ -106,7 +107,7 @@ fn deliver(buffer: &mut [u8], bytes: &[u8]) -> i64 {
 }
 
 /// At most `limit` bytes of `text` as a string, cut at a character.
-fn clip(text: &[u8], limit: usize) -> String {
+pub(super) fn clip(text: &[u8], limit: usize) -> String {
     let mut out = String::from_utf8_lossy(&text[..text.len().min(limit)]).into_owned();
     let cut = text.len() > limit;
     // The cut may have split a character, and what replaces stray bytes is longer than they are.

@@ -74,6 +74,16 @@ impl Image {
         Ok(())
     }
 
+    /// The blocks that are not all zeros, each with its address.
+    pub(super) fn data(&self) -> impl Iterator<Item = (usize, &[u8])> {
+        let blocks = self.blocks.iter().enumerate();
+        blocks.filter_map(|(place, block)| Some((place * BLOCK_BYTES, &block.as_ref()?.0[..])))
+    }
+
+    pub(super) fn has_globals_of(&self, other: &Image) -> bool {
+        self.global_bits().eq(other.global_bits())
+    }
+
     fn global_bits(&self) -> impl Iterator<Item = u128> {
         self.globals.iter().map(|(_, value)| match *value {
             Val::I32(value) => value.cast_unsigned().into(),
@@ -88,7 +98,7 @@ impl Image {
 
 impl PartialEq for Image {
     fn eq(&self, other: &Image) -> bool {
-        self.blocks == other.blocks && self.global_bits().eq(other.global_bits())
+        self.blocks == other.blocks && self.has_globals_of(other)
     }
 }
 

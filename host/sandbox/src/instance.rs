@@ -7,9 +7,10 @@ use super::accounting::Accounting;
 use super::error::{FailureKind, HostError, PluginFailure, Stop};
 use super::fuel;
 use super::image::Image;
-use super::limits::{INITIALISER_FUEL, Limits, MAX_MESSAGE_BYTES, MAX_RECURSION_BYTES};
+use super::limits::{INITIALISER_FUEL, Limits, MAX_MESSAGE_BYTES};
 use super::module::PluginModule;
 use super::origin::Origin;
+use super::stack;
 use super::startup;
 use super::state::{Entry, GuestState, Job, Phase};
 
@@ -62,7 +63,7 @@ impl Instance {
     /// for the stack.
     pub(super) fn to_keep(module: &PluginModule, limits: Limits) -> Result<Instance, Ended> {
         let mut instance = Instance::alone(module, limits)?;
-        let half = Val::I32(MAX_RECURSION_BYTES as i32 / 2);
+        let half = Val::I32(module.info().manifest.accounting.recursion_bytes() as i32 / 2);
         let set = instance.stack_left.set(&mut instance.store, half);
         set.map_err(|error| Ended::Host(HostError::Wasmtime(error)))?;
         Ok(instance)
@@ -70,7 +71,7 @@ impl Instance {
 
     /// One in which no code has run.
     pub(super) fn bare(module: &PluginModule, limits: Limits) -> Result<Instance, Ended> {
-        let Accounting::V1 = module.info().manifest.accounting;
+        let (Accounting::V1 | Accounting::V2) = module.info().manifest.accounting;
         let pre = module.pre();
         let state = GuestState::new(module.log().clone(), limits);
         let mut store = Store::new(pre.module().engine(), state);
@@ -93,7 +94,10 @@ impl Instance {
         let stack_left = instance.get_global(&mut store, abi::STACK_LEFT);
         let stack_left = stack_left.expect("the host adds the counter to every module");
         // Once is enough: a visit that returns has put back all that it took.
-        stack_left.set(&mut store, Val::I32(MAX_RECURSION_BYTES as i32))?;
+        stack_left.set(
+            &mut store,
+            Val::I32(module.info().manifest.accounting.recursion_bytes() as i32),
+        )?;
         Ok(Instance { store, exports: instance, apply, query, migrate, stack_left })
     }
 
@@ -104,7 +108,10 @@ impl Instance {
         self.store.set_fuel(INITIALISER_FUEL).map_err(defect)?;
         for export in &module.info().startup.initialisers {
             let function = self.exports.get_typed_func::<(), ()>(&mut self.store, export);
-            if let Err(error) = function.map_err(defect)?.call(&mut self.store, ()) {
+            let function = function.map_err(defect)?;
+            let outcome = stack::run(|| function.call(&mut self.store, ()));
+            self.store.data_mut().flush();
+            if let Err(error) = outcome {
                 let mut ended = self.blame(error);
                 if let Ended::Plugin(PluginFailure { message, .. }) = &mut ended {
                     *message = format!("initialising, in {}: {message}", startup::shown(export));
@@ -156,16 +163,18 @@ impl Instance {
     fn enter(&mut self) -> wasmtime::Result<()> {
         let state = self.store.data_mut();
         state.phase = Phase::Idle;
+        state.random_blocks = 0;
         let (entry, fuel) = (state.job.entry, state.fuel_per_command);
         self.store.set_fuel(fuel)?;
-        match entry {
-            Entry::Apply => self.apply.call(&mut self.store, ()),
-            Entry::Query => self.query.call(&mut self.store, ()),
-            Entry::Migrate => match &self.migrate {
-                None => Err(Stop::bad_call("the module has no `migrate`")),
-                Some(migrate) => migrate.call(&mut self.store, ()),
-            },
-        }
+        let export = match (entry, &self.migrate) {
+            (Entry::Apply, _) => &self.apply,
+            (Entry::Query, _) => &self.query,
+            (Entry::Migrate, Some(migrate)) => migrate,
+            (Entry::Migrate, None) => return Err(Stop::bad_call("the module has no `migrate`")),
+        };
+        let outcome = stack::run(|| export.call(&mut self.store, ()));
+        self.store.data_mut().flush();
+        outcome
     }
 
     /// Whose fault an error was. A counter below zero means a guard's trap: nothing runs on after that.

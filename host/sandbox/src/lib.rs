@@ -51,7 +51,7 @@
 //! dry run can compare; the shards' rolling hash finds the rest.
 //!
 //! How deep calls may nest is counted by the code itself (`instrument`), so that it is the same on
-//! every architecture, and the native stack is larger than all that this allows.
+//! every architecture, and the native stack (`stack`) is larger than all that this allows.
 //!
 //! # What stops a replica
 //!
@@ -86,10 +86,12 @@ mod memory;
 mod module;
 mod origin;
 mod outline;
+mod preload;
 mod read_cost;
 mod recent;
 mod sections;
 mod seed;
+mod stack;
 mod stand_in;
 mod startup;
 mod state;
@@ -97,6 +99,7 @@ mod storage;
 #[cfg(test)]
 mod tests;
 mod validate;
+mod wasi;
 
 pub use accounting::Accounting;
 pub use artifact::ArtifactError;
@@ -116,6 +119,7 @@ pub use limits::{
 pub use manifest::{Manifest, is_plugin_name};
 pub use memory::{MemoryStorage, Sealed, Writes};
 pub use module::{ModuleHash, PluginModule, instrumentation_fault};
+pub use preload::Preloaded;
 pub use recent::{LogLine, RecentLines};
 pub use sections::{custom_section, takes_caller, with_custom_section, with_version};
 pub use seed::Seed;

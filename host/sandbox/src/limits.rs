@@ -39,6 +39,8 @@ pub(super) const INITIALISER_GROWTH_BYTES: usize = 64 << 20;
 /// What the frames of functions that can come to call themselves may take of the native stack, as
 /// the host reckons it, in bytes. A small function is reckoned at 280, an ordinary one at 1,000.
 pub(super) const MAX_RECURSION_BYTES: u32 = 2 << 20;
+/// The same with accounting 2. An interpreter's main loop is reckoned at some 100,000.
+pub(super) const MAX_DEEP_RECURSION_BYTES: u32 = 64 << 20;
 /// What all other functions on the stack may take together.
 pub(super) const MAX_STRAIGHT_STACK_BYTES: u64 = 512 << 10;
 /// What one function may take: the last one before recursion ends is on the stack already.

@@ -71,7 +71,7 @@ impl PluginModule {
     /// [`ModuleError`] says what is the matter with the module and how to get rid of it.
     pub fn compile(engine: &PluginEngine, bytes: &[u8]) -> Result<PluginModule, ModuleError> {
         let check::Examined { info, outline, stack } = check::examine(bytes)?;
-        let Accounting::V1 = info.manifest.accounting;
+        let (Accounting::V1 | Accounting::V2) = info.manifest.accounting;
         let limited = instrument(bytes, &outline, &stack)
             .map_err(|error| ModuleError::Invalid(error.message().to_owned()))?;
         let module =

@@ -6,6 +6,7 @@
 //! image of such a module is taken after empty batches, provided that a further one changes nothing. The
 //! work before a pull is not charged to a command, so fuel is that of a new instance too.
 
+use super::accounting::Accounting;
 use super::error::{HostError, PluginFailure};
 use super::image::Image;
 use super::instance::{Ended, Instance, Visit};
@@ -16,6 +17,8 @@ use super::state::Job;
 /// What an empty batch may use. With more memory, a new copy-on-write instance is cheaper than a reset.
 const WARM_UP: Limits =
     Limits { fuel_per_command: 100_000, memory_bytes: 2 << 20, fresh_instances: false };
+/// The same for an interpreter, whose calls touch pages all over its heap: each would be a fault.
+const WARM_UP_OF_INTERPRETER: Limits = Limits { memory_bytes: 8 << 20, ..WARM_UP };
 /// Bytes of an image that are restored in about the time of one unit of fuel.
 const BYTES_PER_UNIT: usize = 16;
 
@@ -87,7 +90,11 @@ fn initialised(module: &PluginModule) -> Result<Origin, Ended> {
 }
 
 fn shortcut(module: &PluginModule) -> Result<Origin, Ended> {
-    let mut instance = Instance::bare(module, WARM_UP)?;
+    let limits = match module.info().manifest.accounting {
+        Accounting::V1 => WARM_UP,
+        Accounting::V2 => WARM_UP_OF_INTERPRETER,
+    };
+    let mut instance = Instance::bare(module, limits)?;
     let declared = instance.image();
     // The first batch leaves other remains on the stack than the later ones.
     let mut images = Vec::new();

@@ -5,7 +5,7 @@ use wasmparser::{Parser, Payload};
 
 use super::abi;
 
-fn payloads(module: &[u8]) -> impl Iterator<Item = Payload<'_>> {
+pub(super) fn payloads(module: &[u8]) -> impl Iterator<Item = Payload<'_>> {
     Parser::new(0).parse_all(module).map_while(Result::ok)
 }
 

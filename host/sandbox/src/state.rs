@@ -19,8 +19,8 @@ use super::environment::Environment;
 use super::error::{FailureKind, HostError, PluginFailure, PluginResult, Stop, StorageError};
 use super::events::{Event, Events, HEADER_LEN};
 use super::limits::{
-    Limits, MAX_EMITTED_BYTES, MAX_ENTRY_COST, MAX_OUTPUT_BYTES, MAX_TABLE_ELEMENTS, MAX_WRITES,
-    MAX_WRITTEN_BYTES, WRITE_OVERHEAD_BYTES,
+    Limits, MAX_EMITTED_BYTES, MAX_ENTRY_COST, MAX_LOG_LINE_BYTES, MAX_OUTPUT_BYTES,
+    MAX_TABLE_ELEMENTS, MAX_WRITES, MAX_WRITTEN_BYTES, WRITE_OVERHEAD_BYTES,
 };
 use super::log::PluginLog;
 use super::read_cost::ReadCost;
@@ -264,6 +264,10 @@ pub(super) struct GuestState {
     /// The earliest time that it has given to `wake_at`.
     wake_ms: Option<u64>,
     pub(super) reads: ReadCost,
+    /// The blocks that `random_get` has given since the command or the visit began.
+    pub(super) random_blocks: u64,
+    /// The level and the beginning of a line of standard output that has no end yet.
+    printed: (u32, Vec<u8>),
 }
 
 impl GuestState {
@@ -284,6 +288,31 @@ impl GuestState {
             emitted_bytes: 0,
             wake_ms: None,
             reads: ReadCost::default(),
+            random_blocks: 0,
+            printed: (0, Vec::new()),
+        }
+    }
+
+    /// Takes standard output, and logs each line that it ends.
+    pub(super) fn print(&mut self, level: u32, text: &[u8]) {
+        for piece in text.split_inclusive(|byte| *byte == b'\n') {
+            let (line_level, line) = &mut self.printed;
+            let (content, room) = (piece.strip_suffix(b"\n"), MAX_LOG_LINE_BYTES + 1 - line.len());
+            *line_level = level;
+            line.extend(content.unwrap_or(piece).iter().take(room));
+            if content.is_some() {
+                self.flush();
+            }
+        }
+    }
+
+    /// Logs what is left of standard output.
+    #[inline]
+    pub(super) fn flush(&mut self) {
+        if !self.printed.1.is_empty() {
+            let (level, line) = std::mem::take(&mut self.printed);
+            let call = self.call().map(|call| (self.job.entry, call));
+            self.log.write(level, call, &super::host_calls::clip(&line, MAX_LOG_LINE_BYTES));
         }
     }
 
@@ -320,6 +349,7 @@ impl GuestState {
         self.emitted_bytes = 0;
         self.wake_ms = None;
         self.reads.reset();
+        self.random_blocks = 0;
         self.phase = Phase::Running;
         if is_wake { self.job.storage.clear_wake() } else { Ok(()) }
     }
@@ -383,6 +413,7 @@ impl GuestState {
             self.response = Bytes::new();
         }
         self.close_scans();
+        self.flush();
         let result = match self.failure.take() {
             Some(failure) => Err(failure),
             None => Ok(response),

@@ -15,7 +15,7 @@ async fn modules_that_cannot_run_are_refused_with_the_reason() {
     let cluster = three_nodes(&one, 1);
     let wat = |text: &str| wat::parse_str(text).unwrap();
     let wasi = wat(r#"(module (@custom "raftkv" "name=w\nversion=1.0.0\nabi=1\n")
-        (import "wasi_snapshot_preview1" "fd_write" (func (param i32 i32 i32 i32) (result i32)))
+        (import "wasi_unstable" "fd_write" (func (param i32 i32 i32 i32) (result i32)))
         (memory (export "memory") 1) (func (export "apply")) (func (export "query")))"#);
     let plain = wat("(module)");
     let large = vec![0; 17 << 20];

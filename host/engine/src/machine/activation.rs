@@ -356,7 +356,7 @@ impl Switch<'_> {
         }
         let Some(migration) = migration else { return Ok(Ok(done)) };
         // The limits of a switch are part of the numbered rules.
-        let Accounting::V1 = migration.module.info().manifest.accounting;
+        let (Accounting::V1 | Accounting::V2) = migration.module.info().manifest.accounting;
         let advice = if migration.is_upgrade { UPGRADE_GRADUALLY } else { ROLL_BACK_GRADUALLY };
         for (position, slot) in slots_with_data(self.record, view).enumerate() {
             let slot = slot?;

@@ -72,7 +72,7 @@ struct Needs {
 impl Needs {
     fn of(info: &ModuleInfo) -> Self {
         // Admission, sessions and the limits of an entry are part of the numbered rules.
-        let Accounting::V1 = info.manifest.accounting;
+        let (Accounting::V1 | Accounting::V2) = info.manifest.accounting;
         let is_kv = info.manifest.name == KV_PLUGIN;
         let protocols = Protocols { is_kv, takes_wakes: info.takes_wakes };
         Needs { takes_key: info.takes_key, takes_caller: info.takes_caller, protocols }

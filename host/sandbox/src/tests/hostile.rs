@@ -84,11 +84,7 @@ fn wrong_imports() -> Vec<Case> {
     use Refused::*;
     let import = |fields: &str| module_bytes(&format!("{fields} {ENTRIES} {MEMORY}"));
     vec![
-        (
-            "WASI",
-            import(r#"(import "wasi_snapshot_preview1" "clock_time_get" (func))"#),
-            Import("no WASI"),
-        ),
+        ("WASI", import(r#"(import "wasi_unstable" "clock_time_get" (func))"#), Import("no WASI")),
         ("unknown env", import(r#"(import "env" "system" (func))"#), Import("undefined symbol")),
         (
             "right name, wrong type",

@@ -246,3 +246,27 @@ fn a_long_setup_before_each_call_counts_for_scheduling() {
     let outcome = executor().apply(&module, &limits(), vec![call(""); 2], storage).unwrap();
     assert!(outcome.fuel > 1_000_000, "{}", outcome.fuel);
 }
+
+#[test]
+fn a_preloaded_module_begins_with_the_memory_that_a_command_left() {
+    let preload = |more: &str| {
+        let body = format!(
+            "(if (i32.eq (memory.size) (i32.const 1)) (then (drop (memory.grow (i32.const 1)))))
+             (i32.store8 (i32.const 70000) (i32.add (i32.load8_u (i32.const 70000)) (i32.load8_u (i32.const 9))))
+             (call $respond (i32.const 70000) (i32.const 1)) {more}"
+        );
+        let fields =
+            format!(r#"{MEMORY} (global $g (mut i32) (i32.const 0)) (data (i32.const 9) "\07")"#);
+        let bytes =
+            wat::parse_str(format!("(module {MANIFEST} {IMPORTS} {})", pulling(&fields, &body)));
+        let bytes = bytes.unwrap();
+        let module = PluginModule::compile(engine(), &bytes).unwrap();
+        module.preload(engine(), &bytes, (call(""), limits())).unwrap()
+    };
+    let preloaded = preload("").unwrap();
+    assert_eq!(preloaded.response, [7][..]);
+    assert_always(&PluginModule::compile(engine(), &preloaded.module).unwrap(), 14);
+    for more in ["unreachable", "(global.set $g (i32.const 1))"] {
+        assert!(preload(more).is_err(), "{more}");
+    }
+}

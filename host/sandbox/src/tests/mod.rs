@@ -11,3 +11,4 @@ mod notices;
 mod recursion;
 mod refusals;
 mod support;
+mod wasi;

@@ -13,7 +13,17 @@ use crate::{
 
 /// A module whose command answers, as 4 bytes, with what `$start` gives for the number in its payload.
 fn recursive(functions: &str) -> PluginModule {
-    each_with(
+    module(&recursive_fields(functions))
+}
+
+/// The same with accounting 2, whose limit is the one that the native stack is sized for.
+fn deep(functions: &str) -> PluginModule {
+    let manifest = MANIFEST.replace("abi=1", r"abi=1\naccounting=2\ninstances=reuse");
+    compiled(&manifest, &recursive_fields(functions))
+}
+
+fn recursive_fields(functions: &str) -> String {
+    pulling(
         &format!(r#"(memory (export "memory") 1) {functions}"#),
         "(i32.store (i32.const 0) (call $start (i32.load (i32.const 4096))))
          (call $respond (i32.const 0) (i32.const 4))",
@@ -22,15 +32,16 @@ fn recursive(functions: &str) -> PluginModule {
 
 /// What it comes to with so many calls nested, on an instance of its own or one that is kept.
 fn nest(module: &PluginModule, calls: u32, reuse: Reuse) -> Result<u32, PluginFailure> {
-    let (module, limits) = (module.clone(), Limits::default());
-    // The stack that threads of a node have.
+    let (module, limits) =
+        (module.clone(), Limits { fuel_per_command: 1 << 32, ..Limits::default() });
+    // Plugins have a stack of their own, so the thread's does not matter.
     let run = move || {
         let mut executor = Executor::new(engine(), reuse).unwrap();
         let storage = Box::new(TestStorage::default());
         let command = vec![call(calls.to_le_bytes())];
         executor.apply(&module, &limits, command, storage).unwrap().results[0].clone()
     };
-    let thread = thread::Builder::new().stack_size(4 << 20).spawn(run).unwrap();
+    let thread = thread::Builder::new().stack_size(256 << 10).spawn(run).unwrap();
     let response = thread.join().unwrap()?;
     Ok(u32::from_le_bytes(response[..].try_into().unwrap()))
 }
@@ -134,6 +145,15 @@ fn recursion_too_deep_is_a_failed_command_in_whatever_way_it_goes() {
 fn depth_is_to_the_call_the_same_for_ever() {
     let depths = [DIRECT, MUTUAL, BY_TABLE, MANY_RESULTS].map(|f| depth(&recursive(f)));
     assert_eq!(depths, [7488, 7709, 7488, 7083]);
+}
+
+#[test]
+fn accounting_2_nests_32_times_as_deep_for_ever() {
+    let module = deep(DIRECT);
+    for reuse in [Reuse::Keep, Reuse::Never] {
+        assert_eq!(nest(&module, 239_673, reuse), Ok(239_673));
+        assert_eq!(kind(&nest(&module, 239_674, reuse)), Some(FailureKind::CallDepth));
+    }
 }
 
 #[test]
@@ -292,7 +312,7 @@ const CALL: &str = "(call $start (local.get 0))";
 #[test]
 fn native_stack_never_ends_before_the_limit_does() {
     for (name, functions) in large_frames() {
-        let module = recursive(&functions);
+        let module = deep(&functions);
         // On the native stack's end this would be an error of the node, and panic.
         let came = nest(&module, 1, Reuse::Never);
         assert_eq!(kind(&came), Some(FailureKind::CallDepth), "{name}: {came:?}");
@@ -350,7 +370,7 @@ fn merged_inputs() -> Vec<(&'static str, String)> {
 #[test]
 fn values_that_merge_do_not_overflow_the_native_stack() {
     let overflows = |(_, functions): &(&str, String)| {
-        let module = recursive(functions);
+        let module = deep(functions);
         // The end of the native stack is an error of the node, on which `nest` panics.
         let came = catch_unwind(AssertUnwindSafe(|| nest(&module, 1, Reuse::Never)));
         !came.is_ok_and(|came| kind(&came) == Some(FailureKind::CallDepth))

@@ -114,12 +114,12 @@ fn manifest_may_have_all_of_semver_a_source_hash_and_unknown_keys() {
 #[test]
 fn imports_are_those_of_the_abi_with_its_types() {
     refused_with(
-        &format!(r#"(import "wasi_snapshot_preview1" "fd_write" (func)) {EXPORTS}"#),
+        &format!(r#"(import "wasi_unstable" "fd_write" (func)) {EXPORTS}"#),
         "there is no WASI here",
     );
     refused_with(&format!(r#"(import "env" "abort" (func)) {EXPORTS}"#), "undefined symbol");
     refused_with(&format!(r#"(import "wbg" "now" (func)) {EXPORTS}"#), "wasm-bindgen");
-    refused_with(&format!(r#"(import "gojs" "runtime.ticks" (func)) {EXPORTS}"#), "wasm-unknown");
+    refused_with(&format!(r#"(import "gojs" "runtime.ticks" (func)) {EXPORTS}"#), "GOOS=wasip1");
     refused_with(
         &format!(r#"(import "raftkv_v1" "clock" (func)) {EXPORTS}"#),
         "ABI 1 does not have it",
@@ -244,8 +244,8 @@ fn a_module_keeps_its_accounting_and_an_unknown_one_is_refused() {
         let loaded = PluginModule::load(engine(), &bytes, &artifact).unwrap();
         assert_eq!(loaded.info().manifest.accounting, Accounting::V1);
     }
-    let message = refused(&text("accounting=2\\n"));
-    assert!(message.contains("requires accounting \"2\""), "{message}");
+    let message = refused(&text("accounting=3\\n"));
+    assert!(message.contains("requires accounting \"3\""), "{message}");
 }
 
 #[test]

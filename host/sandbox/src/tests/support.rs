@@ -61,7 +61,7 @@ pub(super) fn clean_module(fields: &str) -> PluginModule {
     compiled(MANIFEST, fields)
 }
 
-fn compiled(manifest: &str, fields: &str) -> PluginModule {
+pub(super) fn compiled(manifest: &str, fields: &str) -> PluginModule {
     let text = format!("(module {manifest} {IMPORTS} {fields})");
     PluginModule::compile(engine(), &wat::parse_str(text).unwrap()).unwrap()
 }

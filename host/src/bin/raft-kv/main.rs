@@ -31,8 +31,8 @@ use traces::Export;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Stack of a thread that serves requests: short queries run on it, and the
-/// plugin's own stack limit must be reached first.
+/// Stack of a thread that serves requests: short queries run on it, though their
+/// plugins have another.
 const THREAD_STACK_BYTES: usize = 4 << 20;
 
 /// Time for reads that still run on threads of their own when the node stops.

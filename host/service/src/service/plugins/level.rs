@@ -2,10 +2,11 @@
 
 use raft_kv_proto::FeatureLevel;
 
-use crate::wasm::ModuleInfo;
+use crate::wasm::{Accounting, ModuleInfo};
 
 /// The lowest level at which a cluster may know a module, and the kind of plugin that requires it.
 pub fn level_of_module(info: &ModuleInfo) -> (FeatureLevel, &'static str) {
+    let is_deep = info.manifest.accounting == Accounting::V2;
     let features = [
         // Whether the module uses it, its level, and its name in a refusal.
         (info.manifest.layout.is_some(), FeatureLevel::PLATFORM, "a plugin with a layout number"),
@@ -16,6 +17,8 @@ pub fn level_of_module(info: &ModuleInfo) -> (FeatureLevel, &'static str) {
         (info.emits, FeatureLevel::PLATFORM, "a plugin that imports `emit`"),
         (info.takes_fuel_limit, FeatureLevel::PLATFORM, "a plugin that imports `fuel_limit`"),
         (info.startup.has_initialisers(), FeatureLevel::PLATFORM, "a plugin with an initialiser"),
+        (info.uses_wasi, FeatureLevel::PLATFORM, "a plugin that imports WASI"),
+        (is_deep, FeatureLevel::PLATFORM, "a plugin with accounting 2"),
         (info.takes_caller, FeatureLevel::TRUST, "a plugin that imports `caller`"),
     ];
     let used = features.into_iter().filter_map(|(used, level, name)| used.then_some((level, name)));
@@ -28,13 +31,17 @@ mod tests {
     use crate::wasm::{check_module, idle_module};
 
     #[test]
-    fn each_import_for_timers_and_events_requires_level_3() {
+    fn each_newer_import_and_rule_requires_level_3() {
         let plain = check_module(&idle_module()).unwrap();
         assert_eq!(level_of_module(&plain).0, FeatureLevel::BASE);
+        let mut deep = plain.clone();
+        deep.manifest.accounting = Accounting::V2;
         for (info, import) in [
             (ModuleInfo { takes_wakes: true, detects_wakes: true, ..plain.clone() }, "`wake_at`"),
             (ModuleInfo { detects_wakes: true, ..plain.clone() }, "`is_wake`"),
             (ModuleInfo { emits: true, ..plain.clone() }, "`emit`"),
+            (ModuleInfo { uses_wasi: true, ..plain.clone() }, "WASI"),
+            (deep, "accounting 2"),
             (ModuleInfo { takes_fuel_limit: true, ..plain }, "`fuel_limit`"),
         ] {
             let (level, feature) = level_of_module(&info);
