@@ -5,7 +5,7 @@
 mod interleave;
 mod native;
 mod replicas;
-mod stand_in;
+pub mod stand_in;
 
 use std::{path::Path, sync::Arc};
 
@@ -59,9 +59,14 @@ impl Fixture {
 
     /// The same, with the plugin's code compiled natively in place of its module.
     pub fn without_webassembly() -> Self {
-        let fixture = Fixture::new();
+        Fixture::with_stand_in(DEFAULT_PLUGIN, stand_in::of::<raft_kv_plugin_kv::KeyValue>())
+    }
+
+    /// One with native code in place of this module.
+    pub fn with_stand_in(module: &[u8], stand_in: raft_kv_sandbox::StandIn) -> Self {
+        let fixture = Fixture::with_module(module);
         let shard = fixture.machine.shard(GROUP).expect("it has the shard");
-        shard.module().expect("the shard has a plugin").set_stand_in(stand_in::KEY_VALUE);
+        shard.module().expect("the shard has a plugin").set_stand_in(stand_in);
         fixture
     }
 

@@ -1,25 +1,33 @@
-//! The key-value state machine compiled natively, behind the node's executor: all of the node's
+//! A state machine compiled natively, behind the node's executor: all of the node's
 //! path, and none of WebAssembly.
 
 use bytes::Bytes;
-use raft_kv_plugin_kv::KeyValue;
 use raft_kv_sandbox::{Call, Event, Events, PluginResult, PluginStorage, ScanId, StandIn};
-use raft_kv_sdk::{Level, Place, ScanRange, native};
+use raft_kv_sdk::{Level, Place, ScanRange, StateMachine, native};
 
 use crate::native::rows_up_to;
 
-pub(crate) const KEY_VALUE: StandIn = StandIn { apply, query };
+/// The machine in place of its module.
+pub const fn of<M: StateMachine>() -> StandIn {
+    StandIn { apply: apply::<M>, query: query::<M> }
+}
 
 // Responses are copied as the sandbox copies them, so that their buffers are used again.
-fn apply(call: &Call, storage: &mut dyn PluginStorage, events: &mut Events) -> PluginResult {
-    let response =
-        native::apply::<KeyValue>(&mut CallHost { call, storage, events }, &call.payload);
+fn apply<M: StateMachine>(
+    call: &Call,
+    storage: &mut dyn PluginStorage,
+    events: &mut Events,
+) -> PluginResult {
+    let response = native::apply::<M>(&mut CallHost { call, storage, events }, &call.payload);
     Ok(Bytes::copy_from_slice(response.expect("the command is well-formed").as_bytes()))
 }
 
-fn query(call: &Call, storage: &mut dyn PluginStorage, events: &mut Events) -> PluginResult {
-    let response =
-        native::query::<KeyValue>(&mut CallHost { call, storage, events }, &call.payload);
+fn query<M: StateMachine>(
+    call: &Call,
+    storage: &mut dyn PluginStorage,
+    events: &mut Events,
+) -> PluginResult {
+    let response = native::query::<M>(&mut CallHost { call, storage, events }, &call.payload);
     Ok(Bytes::copy_from_slice(response.expect("the query is well-formed").as_bytes()))
 }
 

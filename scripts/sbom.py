@@ -150,6 +150,9 @@ def system_library(name, package, licence, text):
 def runtimes(rust_version, is_static):
     source = f"pkg:github/rust-lang/rust@{rust_version}"
     yield Component("Rust standard library", rust_version, "MIT OR Apache-2.0", source, [COMMON / "Apache-2.0"])
+    engine = "pkg:generic/raft-kv-typescript-engine"
+    notice = ROOT / "sdk/typescript/engine/NOTICE"
+    yield Component("RaftKV's engine for TypeScript, with QuickJS-ng", "0.1.0", "MIT AND Zlib", engine, [notice])
     if is_static:
         yield system_library("glibc", "libc6", "LGPL-2.1-or-later", "LGPL-2.1")
         yield system_library("libstdc++ and libgcc", "libstdc++6", "GPL-3.0-or-later WITH GCC-exception-3.1", "GPL-3")

@@ -1,41 +1,43 @@
-//! A method call beside the same logic on the byte-level trait: the counters of the two templates, each
-//! built as `raft-kv-plugin build` does, and applied as a node does. It needs a compiler for wasm32.
+//! A method call in native code, in a Rust plugin and in a TypeScript plugin, and beside the same logic on the
+//! byte-level trait. Modules are built as `raft-kv-plugin build` does, and applied as a node does. It needs a
+//! compiler for wasm32, and Node.js.
 
 use std::{fs, hint::black_box, path::Path};
 
 use bytes::Bytes;
-use raft_kv_benches::{Fixture, PutLog, Row, SLOTS, apply, compare, seconds};
+use raft_kv_benches::{Fixture, PutLog, Row, SLOTS, apply, compare, seconds, stand_in};
 use raft_kv_engine::Query;
 use raft_kv_plugin_tool::{
     project::{Template, own_sdk},
     toolchain,
 };
+use raft_kv_sandbox::{PluginEngine, PluginModule, StandIn};
+use raft_kv_sdk::object::Objects;
 use raft_kv_storage::slot_of;
 use raft_lite::Command;
 
-const KEYS: u64 = 10_000;
-const ROUNDS: usize = 51;
-const CALLS: usize = 1280;
+#[path = "../../host/plugin-tool/src/template/objects/lib.rs.txt"]
+mod counter;
+#[path = "../../plugins/seats/src/lib.rs"]
+mod seats;
 
-struct Counter {
+const KEYS: u64 = 10_000;
+/// Rounds, and the calls of each run.
+const SIZE: (usize, usize) = (51, 256);
+
+/// A plugin's command, in which `#` stands for a new number, and its query.
+type Calls = (&'static str, &'static str);
+
+struct Subject {
     fixture: Fixture,
     log: PutLog,
-    add: &'static str,
+    calls: Calls,
+    sent: u64,
 }
 
-impl Counter {
-    fn new(template: Template, add: &'static str) -> Self {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{template:?}"));
-        // What was compiled stays for the next run.
-        let fresh =
-            tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder can be made");
-        let project = fresh.path().join("counter");
-        template.make("counter", &project, Some(&own_sdk())).expect("a project can be made");
-        fs::create_dir_all(&folder).expect("a folder can be made");
-        std::os::unix::fs::symlink(folder, project.join("target")).expect("a link can be made");
-        let module = toolchain::build(&project).unwrap_or_else(|error| panic!("{error}"));
-        let fixture = Fixture::with_module(&fs::read(module).expect("it was just built"));
-        Counter { fixture, log: PutLog::new(KEYS, 0), add }
+impl Subject {
+    fn new(fixture: Fixture, calls: Calls) -> Self {
+        Subject { fixture, log: PutLog::new(KEYS, 0), calls, sent: 0 }
     }
 
     fn commands(&mut self, batch: usize) -> f64 {
@@ -43,28 +45,81 @@ impl Counter {
             let command = |_| {
                 let key = Bytes::from(self.log.next_key());
                 let slot = slot_of(&key, SLOTS).0;
-                Command { slot, key: Some(key), payload: self.add.into(), ..Command::default() }
+                self.sent += 1;
+                let payload = self.calls.0.replace('#', &self.sent.to_string()).into();
+                Command { slot, key: Some(key), payload, ..Command::default() }
             };
             let commands = (0..batch).map(command).collect();
             self.log.entry_of(commands)
         };
-        let entries: Vec<_> = (0..CALLS / batch).map(|_| entry()).collect();
+        let entries: Vec<_> = (0..SIZE.1 / batch).map(|_| entry()).collect();
         seconds(|| entries.iter().for_each(|entry| apply(&*self.fixture.machine, entry)))
     }
 
     fn queries(&mut self) -> f64 {
         let query = |_| {
             let key = Bytes::from(self.log.next_key());
-            Query {
-                slot: slot_of(&key, SLOTS),
-                request: "total".into(),
-                key: Some(key),
-                caller: None,
-            }
+            let (slot, request) = (slot_of(&key, SLOTS), self.calls.1.into());
+            Query { slot, request, key: Some(key), caller: None }
         };
-        let queries: Vec<_> = (0..CALLS).map(query).collect();
+        let queries: Vec<_> = (0..SIZE.1).map(query).collect();
         seconds(|| queries.into_iter().for_each(|query| _ = black_box(self.fixture.answer(query))))
     }
+
+    fn against(&mut self, other: &mut Self) -> [Row; 3] {
+        [
+            compare("command, batches of 64", SIZE, || self.commands(64), || other.commands(64)),
+            compare("command, one a batch", SIZE, || self.commands(1), || other.commands(1)),
+            compare("query", SIZE, || self.queries(), || other.queries()),
+        ]
+    }
+}
+
+fn built(project: &Path) -> Vec<u8> {
+    let module = toolchain::build(project).unwrap_or_else(|error| panic!("{error}"));
+    fs::read(module).expect("it was just built")
+}
+
+fn counter_of(template: Template) -> Vec<u8> {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{template:?}"));
+    let fresh = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder can be made");
+    let project = fresh.path().join("counter");
+    template.make("counter", &project, Some(&own_sdk())).expect("a project can be made");
+    if !project.join("target").exists() {
+        // What was compiled stays for the next run.
+        fs::create_dir_all(&folder).expect("a folder can be made");
+        std::os::unix::fs::symlink(folder, project.join("target")).expect("a link can be made");
+    }
+    built(&project)
+}
+
+/// Prints the rows of one plugin.
+fn languages(name: &str, native: StandIn, [rust, script]: [&[u8]; 2], calls: Calls) {
+    let subject = |module| Subject::new(Fixture::with_module(module), calls);
+    let mut native = Subject::new(Fixture::with_stand_in(rust, native), calls);
+    let (first, second) =
+        (subject(rust).against(&mut native), subject(script).against(&mut subject(rust)));
+    for (rust, script) in first.into_iter().zip(second) {
+        let [native, in_rust, in_script] =
+            [rust.native, rust.plugin, script.plugin].map(|ns| ns / 1e3);
+        let (what, ratio) = (rust.what, script.ratio);
+        println!(
+            "| {name}: {what} | {native:.1} µs | {in_rust:.1} µs | {in_script:.1} µs | {ratio:.1} |"
+        );
+    }
+    let [in_rust, in_script] = [rust, script].map(|module| module.len() as f64 / 1e3);
+    let ratio = in_script / in_rust;
+    println!("| {name}: module | | {in_rust:.0} kB | {in_script:.0} kB | {ratio:.1} |");
+    // A node's share of an upload. The transfer and meta's entry take milliseconds.
+    let engine = PluginEngine::for_compiling().expect("the engine can be set up");
+    let upload =
+        |module| PluginModule::compile(&engine, module).and_then(|module| module.artifact());
+    let [in_rust, in_script] =
+        [rust, script].map(|module| seconds(|| _ = upload(module).expect("it is valid")));
+    let ratio = in_script / in_rust;
+    println!(
+        "| {name}: upload (check and compile) | | {in_rust:.2} s | {in_script:.2} s | {ratio:.1} |"
+    );
 }
 
 // The node's allocator.
@@ -75,16 +130,21 @@ fn main() {
     if !std::env::args().any(|argument| argument == "--bench") {
         return;
     }
-    let mut object = Counter::new(Template::Objects, r#"add {"amount":2}"#);
-    let mut bytes = Counter::new(Template::Bytes, "add 2");
-    let size = (ROUNDS, CALLS);
-    let rows = [
-        compare("command, batches of 64", size, || object.commands(64), || bytes.commands(64)),
-        compare("command, one a batch", size, || object.commands(1), || bytes.commands(1)),
-        compare("query", size, || object.queries(), || bytes.queries()),
-    ];
+    let [object, bytes, script] =
+        [Template::Objects, Template::Bytes, Template::TypeScript].map(counter_of);
+    let [shows, scripted_shows] = ["plugins/seats", "plugins/seats-ts"]
+        .map(|folder| built(&own_sdk().with_file_name(folder)));
+
+    let add = (r#"add {"amount":2}"#, "total");
+    let mut on_bytes = Subject::new(Fixture::with_module(&bytes), ("add 2", "total"));
     println!("| a counter | object | byte-level trait | ratio |\n|---|---|---|---|");
-    for Row { what, plugin, native, ratio } in rows {
+    for row in Subject::new(Fixture::with_module(&object), add).against(&mut on_bytes) {
+        let Row { what, plugin, native, ratio } = row;
         println!("| {what} | {:.2} µs | {:.2} µs | {ratio:.2} |", plugin / 1e3, native / 1e3);
     }
+
+    println!("\n| | native | Rust | TypeScript | TypeScript / Rust |\n|---|---|---|---|---|");
+    languages("counter", stand_in::of::<Objects<counter::Counter>>(), [&object, &script], add);
+    let hold = (r##"hold {"seat":"#","who":"ada"}"##, r#"guest {"seat":"1"}"#);
+    languages("seats", stand_in::of::<Objects<seats::Show>>(), [&shows, &scripted_shows], hold);
 }

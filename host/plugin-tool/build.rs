@@ -1,28 +1,32 @@
-//! Lists the SDK's files, which the tool embeds, as an array of paths and texts.
+//! Lists the files of the two SDKs, which the tool embeds, as arrays of paths and texts.
 
 use std::{env, error::Error, fs, io, path::Path};
 
-const SDK: &str = "../../sdk";
-
 fn main() -> Result<(), Box<dyn Error>> {
+    let rust = ["Cargo.toml", "c", "src", "macros/Cargo.toml", "macros/src"];
+    embed("../../sdk", &rust, "sdk_files.rs")?;
+    embed("../../sdk/typescript", &["src", "builder"], "typescript_files.rs")
+}
+
+fn embed(root: &str, parts: &[&str], name: &str) -> Result<(), Box<dyn Error>> {
     let mut rows = Vec::new();
-    for part in ["Cargo.toml", "c", "src", "macros/Cargo.toml", "macros/src"] {
-        println!("cargo:rerun-if-changed={SDK}/{part}");
-        list(Path::new(part), &mut rows)?;
+    for part in parts {
+        println!("cargo:rerun-if-changed={root}/{part}");
+        list(Path::new(root), Path::new(part), &mut rows)?;
     }
     rows.sort();
-    let out = Path::new(&env::var("OUT_DIR")?).join("sdk_files.rs");
+    let out = Path::new(&env::var("OUT_DIR")?).join(name);
     Ok(fs::write(out, format!("[{}]", rows.join(",\n")))?)
 }
 
-fn list(path: &Path, rows: &mut Vec<String>) -> io::Result<()> {
-    let source = Path::new(SDK).join(path);
+fn list(root: &Path, path: &Path, rows: &mut Vec<String>) -> io::Result<()> {
+    let source = root.join(path);
     let kind = path.extension().and_then(|kind| kind.to_str());
     if source.is_dir() {
         for entry in fs::read_dir(source)? {
-            list(&path.join(entry?.file_name()), rows)?;
+            list(root, &path.join(entry?.file_name()), rows)?;
         }
-    } else if source.is_file() && matches!(kind, Some("rs" | "h" | "toml")) {
+    } else if source.is_file() && matches!(kind, Some("rs" | "h" | "toml" | "ts")) {
         rows.push(format!("({path:?}, {:?})", fs::read_to_string(source)?));
     }
     Ok(())

@@ -44,6 +44,7 @@
 mod call;
 mod cx;
 mod describe;
+mod dynamic;
 mod error;
 mod inspect;
 mod json;
@@ -67,6 +68,9 @@ pub mod __private {
 
     pub use super::cx::Scheduled;
     pub use super::describe::Description;
+    #[cfg(target_arch = "wasm32")]
+    pub use super::dynamic::exports;
+    pub use super::dynamic::{CX, Dynamic, method, row_parts, table};
     pub use super::inspect::Inspection;
     pub use super::json::{Members, Writer};
     pub use super::machine::{Call, Data, Field, Kind, Method, Outcome};

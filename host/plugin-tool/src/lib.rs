@@ -22,3 +22,4 @@ pub mod project;
 #[cfg(test)]
 mod testing;
 pub mod toolchain;
+mod typescript;

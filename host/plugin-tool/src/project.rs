@@ -7,13 +7,15 @@ use std::{
 
 use raft_kv_sandbox::is_plugin_name;
 
-/// The plugin that a new project begins with: a counter, in either form.
+/// The plugin that a new project begins with: a counter, in one of its forms.
 #[derive(Clone, Copy, Debug)]
 pub enum Template {
     /// An object.
     Objects,
     /// The byte-level trait.
     Bytes,
+    /// An object in TypeScript. Its library is always the tool's own.
+    TypeScript,
 }
 
 macro_rules! files {
@@ -28,6 +30,15 @@ macro_rules! files {
         ]
     };
 }
+
+const TYPESCRIPT_FILES: [(&str, &str); 6] = [
+    ("package.json", include_str!("template/typescript/package.json.txt")),
+    ("tsconfig.json", include_str!("template/typescript/tsconfig.json.txt")),
+    ("src/index.ts", include_str!("template/typescript/index.ts.txt")),
+    ("commands.txt", include_str!("template/objects/commands.txt")),
+    ("README.md", include_str!("template/typescript/README.md")),
+    (".gitignore", "/target\n/data\n/node_modules\n"),
+];
 
 /// The end of the SDK's line in the manifest of objects, and the crates that need other than their defaults.
 const OBJECTS_NEED: &str = r#", features = ["objects"] }
@@ -98,6 +109,13 @@ impl Template {
     pub fn make(self, name: &str, folder: &Path, sdk: Option<&Path>) -> Result<(), ProjectError> {
         check_name(name)?;
         check_absent(folder)?;
+        if matches!(self, Self::TypeScript) {
+            self.write(name, folder, Path::new(""))?;
+            return crate::typescript::write_sdk(folder).map_err(|source| ProjectError::Write {
+                path: folder.display().to_string(),
+                source,
+            });
+        }
         let Some(sdk) = sdk else {
             write_sdk(&folder.join(SDK_FOLDER))?;
             return self.write(name, folder, Path::new(SDK_FOLDER));
@@ -116,6 +134,7 @@ impl Template {
         let (files, needs, call) = match self {
             Self::Objects => (files!("objects"), OBJECTS_NEED, "object call visits add amount=2"),
             Self::Bytes => (files!("bytes"), " }", "call visits 'add 2'"),
+            Self::TypeScript => (TYPESCRIPT_FILES, "", ""),
         };
         let sdk = sdk.display().to_string().replace('\\', "\\\\").replace('"', "\\\"");
         let fill = |text: &str| {

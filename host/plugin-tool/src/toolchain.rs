@@ -1,4 +1,4 @@
-//! Makes a module of a project, with whichever compiler for WebAssembly there is.
+//! Makes a module of a project, with whichever compiler for WebAssembly there is, or of one in TypeScript.
 
 use std::{
     env, fs, io,
@@ -9,7 +9,7 @@ use std::{
 
 use sha2::{Digest, Sha256};
 
-use super::compare::RECORD_FOLDER;
+use super::{compare::RECORD_FOLDER, typescript};
 
 const TARGET: &str = "wasm32-unknown-unknown";
 const DEBIAN_RUSTC: &str = "/usr/bin/rustc";
@@ -54,7 +54,9 @@ impl Profile {
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
     /// The folder holds no project.
-    #[error("{0} holds no Cargo.toml: go to the plugin's folder, or make one with `new`")]
+    #[error(
+        "{0} holds no Cargo.toml and no package.json: go to the plugin's folder, or make one with `new`"
+    )]
     NoProject(String),
     /// The project cannot be read.
     #[error("cannot read {path}: {problem}")]
@@ -81,6 +83,20 @@ pub enum BuildError {
          target add wasm32-unknown-unknown\n    apt-get install rustc-web cargo-web rust-web-src lld"
     )]
     NoToolchain,
+    /// No Node.js.
+    #[error(
+        "there is no `{0}` on the PATH: a plugin in TypeScript requires Node.js 18 or later, and npm"
+    )]
+    NoNode(String),
+    /// A program in TypeScript has a fault that its builder has not reported.
+    #[error("{0}")]
+    Script(String),
+    /// This machine cannot run the engine for TypeScript.
+    #[error("{0}")]
+    Sandbox(String),
+    /// It has no tests in Rust.
+    #[error("{0} is in TypeScript, and only the tests of a project in Rust can be compared")]
+    NotRust(String),
     /// The compiler cannot be run.
     #[error("cannot run {program}: {source}")]
     Run {
@@ -204,10 +220,7 @@ pub fn publish(path: &Path, module: &[u8]) -> Result<(), BuildError> {
 /// As [`build`].
 pub fn compile(folder: &Path, profile: Profile) -> Result<(PathBuf, Vec<u8>), BuildError> {
     let folder = project_in(folder)?;
-    let (manifest, work) = (folder.join("Cargo.toml"), work_folder(&folder));
-    let (package, library) = names(&manifest)?;
-    let toolchain = Toolchain::find().ok_or(BuildError::NoToolchain)?;
-    let mut command = toolchain.build(&folder, profile, &source_hash(&folder)?);
+    let (work, source_hash) = (work_folder(&folder), source_hash(&folder)?);
     // Another project of the same name must not replace the module before it is read.
     let _lock = [&work, &folder.join("target")]
         .into_iter()
@@ -215,26 +228,50 @@ pub fn compile(folder: &Path, profile: Profile) -> Result<(PathBuf, Vec<u8>), Bu
         .and_then(|()| fs::File::create(work.join("raftkv.lock")))
         .and_then(|file| file.lock().map(|()| file))
         .map_err(|source| BuildError::Write { path: work.display().to_string(), source })?;
+    let (name, bytes) = match is_rust(&folder) {
+        true => compile_rust(&folder, profile, &source_hash)?,
+        false => typescript::compile(&folder, &work, &source_hash)?,
+    };
+    let mark = if profile == Profile::Dev { ".dev" } else { "" };
+    Ok((folder.join("target").join(format!("{name}{mark}.wasm")), bytes))
+}
+
+/// Gives the package's name and its module.
+fn compile_rust(
+    folder: &Path,
+    profile: Profile,
+    source_hash: &str,
+) -> Result<(String, Vec<u8>), BuildError> {
+    let manifest = folder.join("Cargo.toml");
+    let (package, library) = names(&manifest)?;
+    let toolchain = Toolchain::find().ok_or(BuildError::NoToolchain)?;
+    let mut command = toolchain.build(folder, profile, source_hash);
     let program = toolchain.cargo.display().to_string();
     let status = command.status().map_err(|source| BuildError::Run { program, source })?;
     if !status.success() {
         return Err(BuildError::Failed);
     }
-    let built = work.join(TARGET).join(profile.name()).join(format!("{library}.wasm"));
-    let mark = if profile == Profile::Dev { ".dev" } else { "" };
-    let module = folder.join("target").join(format!("{package}{mark}.wasm"));
-    let bytes =
-        fs::read(built).map_err(|_| BuildError::NoModule(manifest.display().to_string()))?;
-    Ok((module, bytes))
+    let built = work_folder(folder).join(TARGET).join(profile.name());
+    let bytes = fs::read(built.join(format!("{library}.wasm")))
+        .map_err(|_| BuildError::NoModule(manifest.display().to_string()))?;
+    Ok((package, bytes))
+}
+
+fn is_rust(project: &Path) -> bool {
+    project.join("Cargo.toml").is_file()
 }
 
 fn project_in(folder: &Path) -> Result<PathBuf, BuildError> {
-    let found = folder.canonicalize().ok().filter(|found| found.join("Cargo.toml").is_file());
+    let is_project = |found: &PathBuf| is_rust(found) || found.join("package.json").is_file();
+    let found = folder.canonicalize().ok().filter(is_project);
     found.ok_or_else(|| BuildError::NoProject(folder.display().to_string()))
 }
 
 /// The crates of a project's module, each with its features; none if cargo cannot tell.
 pub fn dependencies(folder: &Path) -> Vec<(String, Vec<String>)> {
+    if !is_rust(folder) {
+        return Vec::new();
+    }
     let mut tree = Command::new(Toolchain::find().map_or("cargo".into(), |found| found.cargo));
     tree.current_dir(folder).args(["tree", "--offline", "--target", TARGET, "--prefix", "none"]);
     let output = tree.args(["--edges", "normal,no-proc-macro", "--format", "{f} {p}"]).output();
@@ -263,8 +300,11 @@ pub fn sources_changed_at(folder: &Path) -> Result<Vec<(PathBuf, SystemTime)>, B
 /// # Errors
 /// If the folder holds no project, there is no cargo, or a test fails; it is told then.
 pub fn test(folder: &Path, records: &Path) -> Result<(), BuildError> {
+    if !is_rust(&project_in(folder)?) {
+        return Err(BuildError::NotRust(folder.display().to_string()));
+    }
     let status = Command::new("cargo")
-        .current_dir(project_in(folder)?)
+        .current_dir(folder)
         .arg("test")
         .env(RECORD_FOLDER, records)
         .status()
@@ -297,9 +337,11 @@ fn source_hash(folder: &Path) -> Result<String, BuildError> {
     Ok(format!("{:x}", Sha256::digest(lines)))
 }
 
-/// The manifest and the files in `src`, sorted.
+/// The manifests and the files in `src`, sorted.
 fn sources(folder: &Path) -> Result<Vec<PathBuf>, BuildError> {
-    let mut files = vec![folder.join("Cargo.toml")];
+    let manifests =
+        if is_rust(folder) { &["Cargo.toml"][..] } else { &["package.json", "tsconfig.json"] };
+    let mut files = Vec::from_iter(manifests.iter().map(|name| folder.join(name)));
     gather(&folder.join("src"), &mut files)?;
     files.sort();
     Ok(files)

@@ -15,8 +15,7 @@ pub(super) struct Running<'c, 'h> {
     /// None in a query.
     writer: Option<&'c Context<'h>>,
     pub(super) key: &'c str,
-    #[cfg_attr(not(target_arch = "wasm32"), expect(dead_code, reason = "for a module's panics"))]
-    method: &'c str,
+    pub(super) method: &'c str,
     /// The first failure of a function that cannot return one. It becomes the call's result.
     failure: RefCell<Option<Failure>>,
     pub(super) is_deleted: Cell<bool>,

@@ -38,6 +38,10 @@ pub trait Object: Sized {
 pub trait Methods: Object + 'static {
     #[doc(hidden)]
     const METHODS: &[Method<Self>];
+    #[doc(hidden)]
+    fn methods() -> &'static [Method<Self>] {
+        Self::METHODS
+    }
     /// What [`TestObjects::at`](crate::testing::TestObjects::at) gives.
     #[cfg(not(target_arch = "wasm32"))]
     type Handle<'a>: From<crate::testing::TestObject<'a, Self>>;
@@ -201,7 +205,7 @@ impl<O: Methods> Timers for Objects<O> {
         let Some(command) = context.get(&key) else { return Ok(()) };
         context.delete(&key);
         let (name, arguments) = split(&command);
-        let mut commands = O::METHODS.iter().filter(|method| method.kind != Kind::Query);
+        let mut commands = O::methods().iter().filter(|method| method.kind != Kind::Query);
         let method = commands.find(|method| method.name.as_bytes() == name).ok_or_else(|| {
             let message = format!("its method {} no longer exists", name.escape_ascii());
             Failure::new(codes::UNREADABLE, message)
@@ -234,7 +238,7 @@ pub(super) fn split(message: &[u8]) -> (&[u8], &[u8]) {
 
 fn public<O: Methods>(message: &[u8]) -> Result<(&'static Method<O>, &[u8]), Failure> {
     let (name, arguments) = split(message);
-    let methods = || O::METHODS.iter().filter(|method| method.kind != Kind::Timer);
+    let methods = || O::methods().iter().filter(|method| method.kind != Kind::Timer);
     let method = methods().find(|method| method.name.as_bytes() == name).ok_or_else(|| {
         let known = methods().map(|method| method.name).collect::<Vec<_>>().join(", ");
         let name = String::from_utf8_lossy(name);

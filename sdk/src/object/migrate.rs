@@ -31,8 +31,8 @@ use crate::{Context, Failure, Row, gradual};
 pub struct StoredRow {
     object: String,
     /// None for the plain fields.
-    table: Option<String>,
-    value: Vec<u8>,
+    pub(super) table: Option<String>,
+    pub(super) value: Vec<u8>,
     /// The object type's stored names. An older step may name a table that is gone, and has none.
     names: Option<&'static [&'static str]>,
 }

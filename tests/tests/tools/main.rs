@@ -5,6 +5,7 @@
 
 mod certificates;
 mod etcd;
+mod go;
 mod grpc_clients;
 mod load;
 mod machines;
@@ -16,6 +17,7 @@ mod proxies;
 mod readme;
 mod seats;
 mod terminal;
+mod typescript;
 mod unity;
 mod volumes;
 

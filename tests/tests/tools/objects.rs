@@ -3,30 +3,46 @@
 mod author;
 mod serving;
 #[path = "../../../proto/interface/tests/stubs/seats.rs"]
-mod stub;
+pub mod stub;
 
 use std::{path::Path, process::Command};
 
 use raft_kv_tests::{binary, cli};
 
-use crate::stdout_of;
+pub use self::author::{Running, edit, refusal};
+use crate::{stdout_of, typescript};
 
 /// `raft-kv-plugin` with these words, in a folder.
-fn tool(folder: &Path, words: &str) -> Command {
+pub fn tool(folder: &Path, words: &str) -> Command {
     let mut command = Command::new(binary("raft-kv-plugin"));
     command.current_dir(folder).args(words.split(' '));
     command
 }
 
 /// The output of `raft-kv-client` with these words, which has to succeed.
-fn client(endpoint: &str, words: &str) -> String {
+pub fn client(endpoint: &str, words: &str) -> String {
     let ran = cli::run(endpoint, words.split(' '));
     assert_eq!(ran.code, 0, "{words}: {}", ran.stderr);
     ran.text()
 }
 
-/// Deploys the example `seats` to the keyspace `seats`.
-fn deploy_seats(endpoint: &str) {
-    let folder = raft_kv_tests::workspace().join("plugins/seats");
-    stdout_of(&mut tool(&folder, &format!("deploy --endpoints {endpoint}")));
+/// The example `seats` exists in both.
+#[derive(Clone, Copy)]
+pub enum Language {
+    Rust,
+    TypeScript,
+}
+
+/// `raft-kv-plugin` with these words, and the example as its last argument.
+fn with_seats(language: Language, words: &str) -> Command {
+    let mut command = tool(&raft_kv_tests::workspace().join("plugins/seats"), words);
+    if matches!(language, Language::TypeScript) {
+        command.arg(typescript::seats_module());
+    }
+    command
+}
+
+/// Deploys the example to the keyspace `seats`.
+pub fn deploy_seats(language: Language, endpoint: &str) {
+    stdout_of(&mut with_seats(language, &format!("deploy --endpoints {endpoint}")));
 }

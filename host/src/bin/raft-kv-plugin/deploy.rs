@@ -121,7 +121,7 @@ impl Deploy {
         let has_objects = describe::interface_of(&module).is_ok_and(|found| found.is_some());
         let upload = client.admin().upload(module).await.map_err(|error| match error {
             Error::Conflict { message } if message.contains("version") => {
-                Failure::Plugin(format!("{message} (the version is in Cargo.toml)"))
+                Failure::Plugin(format!("{message} (the version is in Cargo.toml or package.json)"))
             }
             other => other.into(),
         })?;

@@ -30,7 +30,7 @@ const READY_WITHIN: Duration = Duration::from_secs(120);
 const CHECKED_OBJECTS: u32 = 20;
 const STEP_ADVICE: &str = "a step runs once: to repair the data, add a further layout, or stop and \
      delete the data folder";
-/// A build's version is the crate's with this and the time.
+/// A build's version is the project's with this and the time.
 const BUILD_MARK: &str = "+dev.";
 
 #[derive(Debug, Args)]

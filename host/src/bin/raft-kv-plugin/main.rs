@@ -7,6 +7,7 @@ mod config;
 mod deploy;
 mod dev;
 mod generate;
+mod manifest;
 mod report;
 mod trial;
 
@@ -78,7 +79,7 @@ enum Action {
         #[arg(long)]
         sdk: Option<PathBuf>,
         /// The project's language
-        #[arg(long, value_parser = ["rust"], default_value = "rust")]
+        #[arg(long, value_parser = ["rust", "typescript"], default_value = "rust")]
         lang: String,
         /// Begin with the byte-level trait instead of an object
         #[arg(long)]
@@ -105,6 +106,8 @@ enum Action {
         #[command(flatten)]
         config: Configuration,
     },
+    /// Give a module of another toolchain, such as Go's, its name and version
+    Manifest(manifest::Manifest),
     /// Say whether a node would take a module, and if not why and what to do
     Check {
         /// The module
@@ -212,10 +215,14 @@ impl From<HostError> for Failure {
 impl From<BuildError> for Failure {
     fn from(error: BuildError) -> Self {
         match error {
-            BuildError::Failed | BuildError::TestsFail => Failure::Plugin(error.to_string()),
-            BuildError::NoToolchain | BuildError::Run { .. } | BuildError::Write { .. } => {
-                Failure::Here(error.to_string())
+            BuildError::Failed | BuildError::TestsFail | BuildError::Script(_) => {
+                Failure::Plugin(error.to_string())
             }
+            BuildError::NoToolchain
+            | BuildError::NoNode(_)
+            | BuildError::Sandbox(_)
+            | BuildError::Run { .. }
+            | BuildError::Write { .. } => Failure::Here(error.to_string()),
             _ => Failure::Usage(error.to_string()),
         }
     }
@@ -264,9 +271,14 @@ fn read_arguments() -> Result<Action, clap::Error> {
 
 fn run(action: Action) -> Result<(), Failure> {
     match action {
-        Action::New { name, dir, sdk, bytes, lang: _ } => {
-            new(&name, dir, sdk, if bytes { Template::Bytes } else { Template::Objects })
-        }
+        Action::New { name, dir, sdk, bytes, lang } => match &*lang {
+            "rust" => new(&name, dir, sdk, if bytes { Template::Bytes } else { Template::Objects }),
+            _ if bytes || sdk.is_some() => {
+                Err(Failure::Usage("--bytes and --sdk are for --lang rust".to_owned()))
+            }
+            _ => new(&name, dir, None, Template::TypeScript),
+        },
+        Action::Manifest(manifest) => manifest::run(manifest),
         Action::Dev(dev) => dev::run(dev),
         Action::Deploy(deploy) => deploy::run(deploy),
         Action::Generate(generate) => generate::run(generate),
@@ -294,8 +306,9 @@ fn new(
 ) -> Result<(), Failure> {
     let folder = dir.unwrap_or_else(|| name.into());
     template.make(name, &folder, sdk.as_deref())?;
+    let first = if matches!(template, Template::TypeScript) { "npm install" } else { "cargo test" };
     say(&format!(
-        "made {}; next:\n    cd {}\n    cargo test\n    raft-kv-plugin dev",
+        "made {}; next:\n    cd {}\n    {first}\n    raft-kv-plugin dev",
         folder.display(),
         folder.display()
     ))
@@ -352,6 +365,7 @@ fn check(path: &Path, is_brief: bool) -> Result<PluginModule, Failure> {
         ("config", used(info.takes_config)),
         ("timers", used(info.takes_wakes)),
         ("events", used(info.emits)),
+        ("WASI", used(info.uses_wasi)),
         ("cluster", level),
         ("source hash", sources),
         ("module hash", module.hash().to_string()),

@@ -32,14 +32,14 @@ fn project() -> (TempDir, PathBuf) {
     (folder, project)
 }
 
-fn edit(project: &Path, file: &str, from: &str, to: &str) {
+pub fn edit(project: &Path, file: &str, from: &str, to: &str) {
     let text = fs::read_to_string(project.join(file)).unwrap();
     assert!(text.contains(from), "{from}");
     fs::write(project.join(file), text.replacen(from, to, 1)).unwrap();
 }
 
 /// The output of a run that has to end with exit code 1.
-fn refusal(command: &mut Command) -> String {
+pub fn refusal(command: &mut Command) -> String {
     let output = command.output().unwrap();
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert_eq!(output.status.code(), Some(1), "{said}");
@@ -47,15 +47,15 @@ fn refusal(command: &mut Command) -> String {
 }
 
 /// A program that runs until it is dropped, with its output in a file.
-struct Running(Child, PathBuf);
+pub struct Running(Child, PathBuf);
 
 impl Running {
-    fn start(command: &mut Command, log: PathBuf) -> Self {
+    pub fn start(command: &mut Command, log: PathBuf) -> Self {
         let file = File::create(&log).unwrap();
         Running(command.stdout(file.try_clone().unwrap()).stderr(file).spawn().unwrap(), log)
     }
 
-    fn wait_for(&mut self, text: &str, count: usize) -> String {
+    pub fn wait_for(&mut self, text: &str, count: usize) -> String {
         wait_for(text, WITHIN, || {
             let said = fs::read_to_string(&self.1).unwrap();
             assert!(self.0.try_wait().unwrap().is_none(), "{said}");

@@ -4,12 +4,38 @@ use std::{fs, process::Command, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use raft_kv_proto::v1::{self, objects_client::ObjectsClient};
-use raft_kv_tests::{Cluster, ClusterOptions, Node, cli, wait_for, workspace};
+use raft_kv_tests::{Cluster, ClusterOptions, Node, cli, wait_for};
 use serde_json::{Value, json};
 use tonic::Code;
 
-use super::{client, deploy_seats, stub, tool};
+use super::{Language, client, deploy_seats, stub, with_seats};
 use crate::stdout_of;
+
+/// Makes each function a test of the example in either language.
+macro_rules! in_both_languages {
+    ($($test:ident,)*) => {$(
+        mod $test {
+            #[tokio::test(flavor = "multi_thread")]
+            #[ignore = "needs other tools: make test-tools"]
+            async fn in_rust() {
+                super::$test(super::Language::Rust).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            #[ignore = "needs other tools: make test-tools"]
+            async fn in_typescript() {
+                super::$test(super::Language::TypeScript).await;
+            }
+        }
+    )*};
+}
+
+in_both_languages! {
+    each_api_calls_methods_and_gives_errors_their_statuses,
+    the_rust_stub_is_the_modules_and_a_hold_times_out_after_its_leader_is_killed,
+    lists_tables_and_rows_are_paged_in_full_through_a_node_without_a_replica,
+    generated_calls_get_the_answers_that_the_keyspaces_openapi_promises,
+}
 
 fn in_seats<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
@@ -17,11 +43,9 @@ fn in_seats<T>(message: T) -> tonic::Request<T> {
     request
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs other tools: make test-tools"]
-async fn each_api_calls_methods_and_gives_errors_their_statuses() {
+async fn each_api_calls_methods_and_gives_errors_their_statuses(language: Language) {
     let node = Node::start();
-    deploy_seats(&node.endpoint());
+    deploy_seats(language, &node.endpoint());
     let send = |method: &str, path: &str, body: &[u8]| {
         let answer =
             node.http().request(method, &format!("/ks/seats/objects{path}"), body).unwrap();
@@ -73,14 +97,24 @@ async fn each_api_calls_methods_and_gives_errors_their_statuses() {
     assert_eq!(send("GET", "", b"").1, json!({"keys": ["..", "a/b"], "cursor": null}));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs other tools: make test-tools"]
-async fn the_rust_stub_is_the_modules_and_a_hold_times_out_after_its_leader_is_killed() {
+async fn the_rust_stub_is_the_modules_and_a_hold_times_out_after_its_leader_is_killed(
+    language: Language,
+) {
     let mut cluster = Cluster::start();
-    deploy_seats(&cluster.node(0).endpoint());
-    let generated =
-        stdout_of(&mut tool(&workspace().join("plugins/seats"), "generate --lang rust"));
-    assert_eq!(generated, include_str!("../../../../proto/interface/tests/stubs/seats.rs"));
+    deploy_seats(language, &cluster.node(0).endpoint());
+    let generated = stdout_of(&mut with_seats(language, "generate --lang rust"));
+    let mut expected = include_str!("../../../../proto/interface/tests/stubs/seats.rs").to_owned();
+    if matches!(language, Language::TypeScript) {
+        // A method in Rust lists all errors of its enum, and one in TypeScript those that it throws.
+        for own in ["`taken`", "`not_held`, `wrong_token`"] {
+            expected = expected.replacen(
+                "Errors: `taken`, `not_held`, `wrong_token`",
+                &format!("Errors: {own}"),
+                1,
+            );
+        }
+    }
+    assert_eq!(generated, expected);
 
     let connected = cluster.client().await;
     let shows = stub::Objects::new(&connected.keyspace("seats"));
@@ -101,12 +135,12 @@ async fn the_rust_stub_is_the_modules_and_a_hold_times_out_after_its_leader_is_k
     assert_eq!(client(&cluster.endpoints().join(","), "plugin logs"), "");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs other tools: make test-tools"]
-async fn lists_tables_and_rows_are_paged_in_full_through_a_node_without_a_replica() {
+async fn lists_tables_and_rows_are_paged_in_full_through_a_node_without_a_replica(
+    language: Language,
+) {
     let mut cluster = ClusterOptions::new().start();
     cluster.stop_balancer();
-    deploy_seats(&cluster.node(0).endpoint());
+    deploy_seats(language, &cluster.node(0).endpoint());
     let connected = cluster.client().await;
     let shard = connected.admin().keyspace("seats").await.unwrap().shards.remove(0);
     client(&cluster.node(0).endpoint(), &format!("shard split {shard} --into {shard},half"));
@@ -159,11 +193,9 @@ async fn lists_tables_and_rows_are_paged_in_full_through_a_node_without_a_replic
     assert!(client(&cluster.node(0).endpoint(), "plugin rows greeting").contains("hello"));
 }
 
-#[test]
-#[ignore = "needs other tools: make test-tools"]
-fn generated_calls_get_the_answers_that_the_keyspaces_openapi_promises() {
+async fn generated_calls_get_the_answers_that_the_keyspaces_openapi_promises(language: Language) {
     let node = Node::start();
-    deploy_seats(&node.endpoint());
+    deploy_seats(language, &node.endpoint());
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("schemathesis.toml"), "[parameters]\n\"path.key\" = \"hamlet\"")
         .unwrap();

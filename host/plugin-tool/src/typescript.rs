@@ -1,0 +1,193 @@
+//! Makes a module of a project in TypeScript, with Node.js and no compiler for WebAssembly.
+//!
+//! The builder in `sdk/typescript` checks the types and bundles the code. The prebuilt engine then loads
+//! the bundle in the sandbox, and the memory that this leaves becomes the module's.
+
+use std::{
+    fs, io,
+    path::Path,
+    process::{Command, Stdio},
+};
+
+use bytes::Bytes;
+use raft_kv_interface::{Interface, SECTION};
+use raft_kv_sandbox::{
+    Executor, HostError, Limits, MemoryStorage, PluginEngine, PluginFailure, PluginModule,
+    Preloaded, QueryResult, Reuse, with_custom_section,
+};
+use raft_kv_text::{escape_lines, to_stderr};
+
+use crate::commands;
+use crate::toolchain::{BuildError, publish};
+
+/// QuickJS under the SDK's objects, without a program.
+const ENGINE: &[u8] = include_bytes!("../../../sdk/typescript/engine/engine.wasm");
+/// The licences of the code in it.
+const NOTICE: &[u8] = include_bytes!("../../../sdk/typescript/engine/NOTICE");
+/// The sources of the library and of the builder.
+const FILES: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/typescript_files.rs"));
+/// Where a project has them. They must fit the engine, so each build writes them.
+const SDK_FOLDER: &str = "target/sdk";
+/// The builder's exit code after a mistake of the author.
+const FAULT: i32 = 10;
+/// The packages that the builder imports from the project.
+const TOOLS: [&str; 3] = ["typescript", "esbuild", "@jridgewell/sourcemap-codec"];
+/// For compiling, and for the top level of the program: a few seconds each.
+const LOADING: Limits =
+    Limits { fuel_per_command: 10_000_000_000, memory_bytes: 256 << 20, fresh_instances: true };
+
+/// Writes the library into a project, where it differs.
+pub(crate) fn write_sdk(project: &Path) -> io::Result<()> {
+    FILES.iter().try_for_each(|(name, text)| {
+        let path = project.join(SDK_FOLDER).join(name);
+        if fs::read(&path).is_ok_and(|found| found == text.as_bytes()) {
+            return Ok(());
+        }
+        path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&path, text))
+    })
+}
+
+/// Gives the plugin's name and its module. `work` keeps the engine's machine code between builds.
+pub(crate) fn compile(
+    project: &Path,
+    work: &Path,
+    source_hash: &str,
+) -> Result<(String, Vec<u8>), BuildError> {
+    let built = bundle(project)?;
+    let [name, version, has_caller, source] = Vec::from_iter(built.splitn(4, '\n'))[..] else {
+        return Err(BuildError::Script("the builder has written no bundle".to_owned()));
+    };
+    let Preloaded { mut module, response } = load(source, work)?
+        .map_err(|failure| BuildError::Script(format!("it does not load: {}", failure.message)))?;
+    let response = String::from_utf8_lossy(&response);
+    let (interface, log) = response.split_once('\n').unwrap_or((&response, ""));
+    log.lines().for_each(|line| to_stderr(&format_args!("loading: {}", escape_lines(line))));
+    let layout = Interface::parse(interface.as_bytes()).map_err(BuildError::Script)?.layout;
+    if has_caller != "true" {
+        drop_caller(&mut module);
+    }
+    let manifest = format!(
+        "name={name}\nversion={version}\nabi=1.1\nlayout={layout}\naccounting=2\n\
+         source-hash={source_hash}\n"
+    );
+    raft_kv_sandbox::Manifest::parse(manifest.as_bytes()).map_err(|error| {
+        BuildError::Script(format!("package.json does not suit a plugin: {error}"))
+    })?;
+    for (section, data) in
+        [("raftkv", manifest.as_bytes()), (SECTION, interface.as_bytes()), ("licences", NOTICE)]
+    {
+        module = with_custom_section(&module, section, data);
+    }
+    Ok((name.to_owned(), module))
+}
+
+/// Runs the builder, which reports the author's mistakes itself.
+fn bundle(project: &Path) -> Result<String, BuildError> {
+    write_sdk(project).map_err(|source| BuildError::Write { path: SDK_FOLDER.into(), source })?;
+    let has =
+        |tool: &&str| project.ancestors().any(|in_| in_.join("node_modules").join(tool).is_dir());
+    if !TOOLS.iter().all(has) {
+        let install = ["install", "--include=dev", "--no-audit", "--no-fund", "--loglevel=error"];
+        to_stderr(&run(project, "npm", &install)?.trim());
+    }
+    if let Some(tool) = TOOLS.iter().find(|tool| !has(tool)) {
+        let advice = format!("the build needs a package: run `npm install --save-dev {tool}`");
+        return Err(BuildError::Script(advice));
+    }
+    // Node.js 18 runs no TypeScript.
+    let start = format!(
+        "const outfile = require('node:path').resolve('{SDK_FOLDER}/builder.mjs');
+         require('esbuild').buildSync({{ entryPoints: ['{SDK_FOLDER}/builder/main.ts'], outfile, bundle: true,
+           format: 'esm', platform: 'node', packages: 'external', tsconfigRaw: {{}}, logLevel: 'silent' }});
+         import(require('node:url').pathToFileURL(outfile));"
+    );
+    run(project, "node", &["--eval", &start, &format!("{SDK_FOLDER}/src")])
+}
+
+/// The standard output of a program of Node.js.
+fn run(project: &Path, program: &str, arguments: &[&str]) -> Result<String, BuildError> {
+    let mut command = Command::new(program);
+    let output = command.current_dir(project).args(arguments).stderr(Stdio::inherit()).output();
+    let failed = |source| BuildError::Run { program: program.to_owned(), source };
+    let output = output.map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => BuildError::NoNode(program.to_owned()),
+        _ => failed(error),
+    })?;
+    match output.status.code() {
+        Some(0) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        Some(FAULT) => Err(BuildError::Failed),
+        _ => Err(failed(io::Error::other(format!("it ended with {}", output.status)))),
+    }
+}
+
+/// Has the engine compile the bundle to bytecode, and load that.
+fn load(source: &str, work: &Path) -> Result<Result<Preloaded, PluginFailure>, BuildError> {
+    let sandbox = PluginEngine::new(1)?;
+    let engine = compiled_engine(&sandbox, &work.join("typescript-engine.compiled"))?;
+    let call = |payload| commands::Command::new(payload).call(0);
+    let (source, storage) = (Bytes::copy_from_slice(source.as_bytes()), MemoryStorage::default());
+    let compiled = Executor::new(&sandbox, Reuse::Never)?.query_one(
+        &engine,
+        &LOADING,
+        None,
+        call(source),
+        Box::new(storage),
+    )?;
+    match compiled.result {
+        QueryResult::Done(Ok(bytecode)) => {
+            Ok(engine.preload(&sandbox, ENGINE, (call(bytecode), LOADING))?)
+        }
+        QueryResult::Done(Err(failure)) => Ok(Err(failure)),
+        QueryResult::OverBudget => unreachable!("it has no inline budget"),
+    }
+}
+
+fn compiled_engine(sandbox: &PluginEngine, kept: &Path) -> Result<PluginModule, BuildError> {
+    if let Some(engine) =
+        fs::read(kept).ok().and_then(|code| PluginModule::load(sandbox, ENGINE, &code).ok())
+    {
+        return Ok(engine);
+    }
+    let refused = |error: raft_kv_sandbox::ModuleError| BuildError::Sandbox(error.to_string());
+    let engine = PluginModule::compile(sandbox, ENGINE).map_err(refused)?;
+    publish(kept, &engine.artifact().map_err(refused)?)?;
+    Ok(engine)
+}
+
+impl From<HostError> for BuildError {
+    fn from(error: HostError) -> Self {
+        BuildError::Sandbox(error.to_string())
+    }
+}
+
+/// A module that imports `caller` has its callers in the log, and hides its states from readers. One that
+/// never asks imports `config` in its place, which has the same type and a name of the same length.
+fn drop_caller(module: &mut [u8]) {
+    const IMPORT: &[u8] = b"\x09raftkv_v1\x06caller";
+    let start = module.windows(IMPORT.len()).position(|bytes| bytes == IMPORT);
+    let end = start.expect("the engine imports `caller`") + IMPORT.len();
+    module[end - 6..end].copy_from_slice(b"config");
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_kv_sandbox::check_module;
+
+    use super::*;
+
+    #[test]
+    fn the_engine_was_built_from_the_present_sources() {
+        let script = crate::project::own_sdk().with_file_name("scripts/typescript.sh");
+        let sources = String::from_utf8(Command::new(script).arg("hash").output().unwrap().stdout);
+        let built = check_module(ENGINE).unwrap().manifest.source_hash.map(hex::encode);
+        assert_eq!(built.unwrap(), sources.unwrap().trim(), "run `make plugins`");
+    }
+
+    #[test]
+    fn a_plugin_that_never_asks_for_its_caller_does_not_import_it() {
+        let mut module = ENGINE.to_vec();
+        drop_caller(&mut module);
+        assert!(check_module(ENGINE).unwrap().takes_caller);
+        assert!(!check_module(&module).unwrap().takes_caller);
+    }
+}

@@ -1,0 +1,110 @@
+//! Objects whose methods, tables and layout are known only at run time, as those of an interpreter are.
+
+use super::machine::Data;
+use super::{Cx, Methods, StoredRow, Table, call};
+use crate::Layout;
+use crate::storage::Key;
+
+/// An object type that is declared at run time. It overrides `Methods::methods`.
+pub trait Dynamic: Methods {
+    /// Replaces `Object::LAYOUT`.
+    fn layout() -> Layout;
+    /// Its interface as JSON.
+    fn interface() -> &'static str;
+}
+
+/// The context of whichever call is running.
+pub const CX: Cx = Cx::new();
+
+/// The running call's table of this name.
+pub const fn table<K: Key, V: Data>(name: &'static str) -> Table<K, V> {
+    Table::new(name)
+}
+
+/// Gives `work` the name of the running method.
+pub fn method<R>(work: impl FnOnce(&str) -> R) -> R {
+    call::with(|call| work(call.method))
+}
+
+/// A row's table, or none for the plain fields, and its JSON.
+pub fn row_parts(row: &mut StoredRow) -> (Option<&str>, &mut Vec<u8>) {
+    (row.table.as_deref(), &mut row.value)
+}
+
+/// The bodies of a module's exports.
+#[cfg(target_arch = "wasm32")]
+pub mod exports {
+    use std::marker::PhantomData;
+
+    use super::{Dynamic, call};
+    use crate::batch::{self, Options};
+    use crate::imports::{self, Backend};
+    use crate::object::Objects;
+    use crate::wake::AFTER_FAILURE;
+    use crate::{Context, Failure, Layout, QueryContext, Response, StateMachine, Wake};
+
+    /// For a machine that has no constant layout.
+    pub struct NoLayout;
+
+    impl Options for NoLayout {
+        const LAYOUT: Option<Layout> = None;
+    }
+
+    /// Does for each call what `batch` does with a constant layout.
+    struct Machine<O>(PhantomData<O>);
+
+    fn prepared<O: Dynamic>() -> Result<Context<'static>, Failure> {
+        let mut context = Context::new(Backend::new(), None);
+        O::layout().prepare(&mut context).map(|()| context)
+    }
+
+    fn wake<O: Dynamic>(payload: &[u8]) -> Result<(), Failure> {
+        O::layout().wake::<Objects<O>>(&mut Context::new(Backend::new(), None), payload)
+    }
+
+    impl<O: Dynamic> StateMachine for Machine<O> {
+        fn apply(_: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
+            Objects::<O>::apply(&prepared::<O>()?, command)
+        }
+
+        fn query(context: &QueryContext<'_>, request: &[u8]) -> Result<Response, Failure> {
+            if request.starts_with(b"$describe") && context.key().is_empty() {
+                return Ok(O::interface().into());
+            }
+            Objects::<O>::query(&*prepared::<O>()?, request)
+        }
+    }
+
+    impl<O: Dynamic> Wake for Machine<O> {
+        fn wake(_: &Context<'_>) -> Result<(), Failure> {
+            wake::<O>(&[])
+        }
+
+        fn wake_after_failure(_: &Context<'_>) -> Result<(), Failure> {
+            wake::<O>(AFTER_FAILURE)
+        }
+    }
+
+    /// The export `apply`.
+    pub fn apply<O: Dynamic>() {
+        batch::apply_or_wake::<Machine<O>, NoLayout>();
+    }
+
+    /// The export `query`.
+    pub fn query<O: Dynamic>() {
+        batch::query::<Machine<O>, NoLayout>();
+    }
+
+    /// Ends the call as a panic does, with its key and method before the text.
+    pub fn abort(text: &str) -> ! {
+        match call::describe() {
+            Some(call) => imports::abort(&format!("{call}, {text}")),
+            None => imports::abort(text),
+        }
+    }
+
+    /// Writes a line to the plugin's log, also outside a method.
+    pub fn log(level: crate::Level, line: &str) {
+        Context::new(Backend::new(), None).log(level, line);
+    }
+}

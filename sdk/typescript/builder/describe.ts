@@ -1,0 +1,182 @@
+/** Reads the object's fields, tables, methods, errors and events from its class. */
+
+import ts from "typescript";
+
+import { type Description, type MethodDescription, type Schema, errorName, keyParts } from "../src/description.js";
+import { ENTRY, Fault, type Project, fault, walk } from "./project.js";
+import { Schemas, isRequired } from "./schemas.js";
+
+const KEY_PARTS = ["string", "boolean", "int64", "uint32", "uuid", "date-time"];
+/** The names that the SDK gives its own errors, and that nodes and clients act on. */
+const RESERVED_ERRORS = ["invalid_argument", "unknown_method", "not_a_query"];
+
+export class Describer {
+  private readonly checker: ts.TypeChecker;
+  private readonly schemas: Schemas;
+  /** The declarations that the source gives to a timer. */
+  private readonly timers = new Set<ts.Node>();
+  private events: ts.Type | undefined;
+  private hasCaller = false;
+
+  constructor(private readonly project: Project) {
+    this.checker = project.checker;
+    this.schemas = new Schemas(project);
+  }
+
+  describe(): Description {
+    const [symbol, declaration] = this.objectClass();
+    for (const file of this.project.files()) walk(file, this.survey.bind(this));
+    const description: Description = {
+      name: declaration.name?.text ?? "Object",
+      description: this.project.about(symbol),
+      methods: [],
+      fields: {},
+      tables: {},
+      events: this.events ? this.schemas.of(this.events, declaration) : null,
+      $defs: this.schemas.definitions,
+      $caller: this.hasCaller,
+    };
+    for (const member of this.checker.getDeclaredTypeOfSymbol(symbol).getProperties()) {
+      const node = member.valueDeclaration;
+      if (node && ts.isMethodDeclaration(node)) description.methods.push(...this.method(member, node));
+      else if (node && !ts.isAccessor(node)) this.field(member, node, description);
+    }
+    return description;
+  }
+
+  private objectClass(): [ts.Symbol, ts.ClassDeclaration] {
+    const file = this.project.program.getSourceFile(ENTRY);
+    const module = file && this.checker.getSymbolAtLocation(file);
+    const exported = module && this.checker.tryGetMemberInModuleExports("default", module);
+    const symbol = exported && this.resolved(exported);
+    const declaration = symbol?.declarations?.find(ts.isClassDeclaration);
+    if (!symbol || !declaration)
+      throw new Fault(`${ENTRY}: error: export the object's class: \`export default class Name {…}\``);
+    if (declaration.typeParameters) fault(declaration, "an object cannot be generic");
+    if (
+      this.checker
+        .getTypeOfSymbol(symbol)
+        .getConstructSignatures()
+        .some(({ parameters }) => parameters.length > 0)
+    ) {
+      fault(declaration, "an object's constructor takes no parameters: each call makes the object anew");
+    }
+    return [symbol, declaration];
+  }
+
+  private resolved(symbol: ts.Symbol): ts.Symbol {
+    return symbol.flags & ts.SymbolFlags.Alias ? this.checker.getAliasedSymbol(symbol) : symbol;
+  }
+
+  private declarationOf(node: ts.Node): ts.Declaration | undefined {
+    const symbol = this.checker.getSymbolAtLocation(node);
+    return symbol && this.resolved(symbol).valueDeclaration;
+  }
+
+  /** Notes the type of events, the methods of timers, and any mention of the caller. */
+  private survey(node: ts.Node): void {
+    if (ts.isIdentifier(node) && node.text === "caller") this.hasCaller = true;
+    if (ts.isParameter(node) && node.type) {
+      const type = this.checker.getTypeFromTypeNode(node.type);
+      const [events] = this.project.is(type, "Cx") ? this.checker.getTypeArguments(type as ts.TypeReference) : [];
+      if (!events || events.flags & (ts.TypeFlags.Never | ts.TypeFlags.TypeParameter)) return;
+      if (!this.events || this.checker.isTypeAssignableTo(this.events, events)) this.events = events;
+      else if (!this.checker.isTypeAssignableTo(events, this.events))
+        fault(node, "an object has one type of events: use a union");
+    }
+    if (ts.isCallExpression(node) && ts.isPropertyAccessExpression(node.expression) && node.arguments[1]) {
+      if (!this.project.is(this.checker.getTypeAtLocation(node.expression.expression), "Timer")) return;
+      const method = this.declarationOf(node.arguments[1]);
+      if (!method || !ts.isMethodDeclaration(method))
+        fault(node.arguments[1], "a timer calls a method: write `this.method`");
+      this.timers.add(method);
+    }
+  }
+
+  private field(member: ts.Symbol, node: ts.Declaration, description: Description): void {
+    if (member.name.startsWith("#")) fault(node, "a field with # cannot be stored: declare it `private`");
+    const type = this.checker.getTypeOfSymbol(member);
+    const [key, value] = this.project.is(type, "Table") ? this.checker.getTypeArguments(type as ts.TypeReference) : [];
+    if (!key || !value) {
+      description.fields[member.name] = this.schemas.of(type, node);
+      return;
+    }
+    if (key.flags & (ts.TypeFlags.Any | ts.TypeFlags.Unknown))
+      fault(node, "name the table's types: `new Table<string, Value>()`");
+    const schema = wholeNumbers(this.schemas.inline(key, node));
+    if (!keyParts(schema).every((part) => KEY_PARTS.includes(part ?? "")) || schema.prefixItems?.length === 1) {
+      fault(node, "a table's key is a string, a whole number, a boolean, a Date, or a tuple of two or more of those");
+    }
+    description.tables[member.name] = { key: schema, value: this.schemas.of(value, node) };
+  }
+
+  /** None for a helper: a method that is neither public nor a timer's. */
+  private method(member: ts.Symbol, node: ts.MethodDeclaration): MethodDescription[] {
+    const isHidden = ts.getCombinedModifierFlags(node) & ts.ModifierFlags.NonPublicAccessibilityModifier;
+    const isPublic = !isHidden && !ts.isPrivateIdentifier(node.name);
+    const timer = this.timers.has(node) || member.getJsDocTags().some((tag) => tag.name === "timer");
+    if (!isPublic && !timer) return [];
+    if (!/^[A-Za-z_]\w*$/.test(member.name))
+      fault(node, "a method's name has ASCII letters, digits and _; mark a helper `private`");
+    const [signature, overload] = this.checker.getTypeOfSymbol(member).getCallSignatures();
+    if (!signature || overload || node.typeParameters) fault(node, "a method can be neither generic nor overloaded");
+    const first = signature.parameters[0] && this.checker.getTypeOfSymbol(signature.parameters[0]);
+    const writes = first !== undefined && this.project.is(first, "Cx");
+    const $context = writes || (first !== undefined && this.project.is(first, "QueryCx"));
+    if (timer && !writes) fault(node, "a timer's method is a command: give it a first parameter `cx: Cx`");
+    const method: MethodDescription = {
+      name: member.name,
+      kind: !isPublic ? "timer" : writes ? "command" : "query",
+      timer,
+      description: this.project.about(member),
+      arguments: signature.parameters.slice($context ? 1 : 0).map((parameter) => this.argument(parameter)),
+      result: this.schemas.of(signature.getReturnType(), node),
+      errors: this.errors(node),
+      $context,
+    };
+    return [method];
+  }
+
+  private argument(parameter: ts.Symbol): MethodDescription["arguments"][number] {
+    const node = parameter.valueDeclaration as ts.ParameterDeclaration;
+    if (!ts.isIdentifier(node.name) || node.dotDotDotToken)
+      fault(node, "an argument needs a name, by which callers pass it");
+    const isOptional = node.initializer !== undefined || node.questionToken !== undefined;
+    const schema = this.schemas.of(this.checker.getTypeOfSymbol(parameter), node, isOptional);
+    // An argument that is no longer used keeps its name for callers.
+    return { name: parameter.name.replace(/^_(?=.)/, ""), schema, required: isRequired(schema) };
+  }
+
+  /** The author's errors that a method makes, itself or in the project's functions that it calls. */
+  private errors(method: ts.Node): MethodDescription["errors"] {
+    const errors = new Map<string, MethodDescription["errors"][number]>();
+    const bodies = new Set([method]);
+    const visit = (node: ts.Node): void => {
+      const target =
+        ts.isCallExpression(node) || ts.isNewExpression(node) ? this.declarationOf(node.expression) : undefined;
+      if (!target || !this.project.files().includes(target.getSourceFile())) return;
+      const type = this.checker.getTypeAtLocation(node);
+      const status = ts.isNewExpression(node) ? type.getProperty("status") : undefined;
+      const number =
+        status?.valueDeclaration &&
+        this.project.isLibrary(status.valueDeclaration) &&
+        this.checker.getTypeOfSymbol(status);
+      if (!number || !number.isNumberLiteral()) {
+        bodies.add(target);
+        return;
+      }
+      const name = errorName(type.symbol.name);
+      if (RESERVED_ERRORS.includes(name)) fault(target, "the SDK has an error of this name: choose another");
+      errors.set(name, { name, status: number.value, description: this.project.about(type.symbol) });
+    };
+    for (const body of bodies) walk(body, visit);
+    return [...errors.values()];
+  }
+}
+
+/** A `number` in a key is a whole one. */
+function wholeNumbers(key: Exclude<Schema, true>): Exclude<Schema, true> {
+  if (key.prefixItems)
+    return { ...key, prefixItems: key.prefixItems.map((part) => (part === true ? part : wholeNumbers(part))) };
+  return key.type === "number" ? { type: "integer", format: "int64" } : key;
+}

@@ -1,0 +1,43 @@
+/**
+ * Checks and bundles the project in the current folder, for `raft-kv-plugin`. Its argument is the library's folder.
+ *
+ * It prints four parts, each on a new line: the name, the version, whether the plugin uses its callers, and the
+ * bundle. After a mistake of the author it exits with 10.
+ */
+
+import { readFileSync, realpathSync } from "node:fs";
+import ts from "typescript";
+
+import { bundle } from "./bundle.js";
+import { Describer } from "./describe.js";
+import { Fault, Project } from "./project.js";
+
+function nameAndVersion(): [string, string] {
+  const { name, version } = JSON.parse(readFileSync("package.json", "utf8").replace(/^\uFEFF/, "")) as Record<
+    string,
+    unknown
+  >;
+  if (typeof name !== "string" || typeof version !== "string" || /\s/.test(name + version)) {
+    throw new Fault('package.json: error: a plugin needs a "name" and a "version"');
+  }
+  return [name.replace(/^@.*\//, ""), version];
+}
+
+try {
+  if (!ts.version.startsWith("5.")) {
+    throw new Fault(
+      `error: the builder cannot use TypeScript ${ts.version}: run \`npm install --save-dev typescript@5\``,
+    );
+  }
+  const library = realpathSync(process.argv.at(-1) ?? "");
+  const project = new Project(library);
+  project.check();
+  const description = new Describer(project).describe();
+  process.stdout.write(
+    [...nameAndVersion(), String(description.$caller), await bundle(library, description)].join("\n"),
+  );
+} catch (error) {
+  if (!(error instanceof Fault || error instanceof SyntaxError)) throw error;
+  console.error(error instanceof Fault ? error.message : `package.json: error: ${error.message}`);
+  process.exitCode = 10;
+}

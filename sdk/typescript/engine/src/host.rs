@@ -1,0 +1,175 @@
+//! The functions that the library calls: `Host` in `../src/host.ts`. The library checks beforehand that
+//! the running call may use them.
+
+use std::cell::{Cell, RefCell};
+use std::ops::Bound;
+
+use chacha20::ChaCha20Rng;
+use chacha20::rand_core::{Rng, SeedableRng};
+use raft_kv_sdk::Level;
+use raft_kv_sdk::object::__private::CX;
+use raft_kv_sdk::prelude::{DateTime, Utc, Uuid};
+use rquickjs::{Ctx, Exception, Function, Object, Result};
+
+use crate::object::{Json, TableKey, table};
+use crate::program;
+
+/// A page of a table ends once it has this many bytes.
+const PAGE_BYTES: usize = 64 * 1024;
+const LEVELS: [Level; 4] = [Level::Error, Level::Warn, Level::Info, Level::Debug];
+
+/// What the program is running for.
+#[derive(Clone, Copy)]
+pub enum Phase {
+    /// QuickJS is being set up.
+    Setup,
+    /// The top level of its modules, in the plugin tool.
+    Load,
+    Call,
+    Step,
+}
+
+thread_local! {
+    static PHASE: Cell<Phase> = const { Cell::new(Phase::Call) };
+    /// The lines that were logged while loading, for the plugin tool.
+    pub static LOADING_LOG: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+    /// The image has none, so each call seeds its own.
+    static GENERATOR: RefCell<Option<ChaCha20Rng>> = const { RefCell::new(None) };
+}
+
+pub fn during<R>(phase: Phase, work: impl FnOnce() -> R) -> R {
+    let before = PHASE.replace(phase);
+    let result = work();
+    PHASE.set(before);
+    result
+}
+
+/// Whether the log's time or entropy is there. `what` names it for the author.
+fn is_in_call(what: &str) -> bool {
+    match PHASE.get() {
+        Phase::Call => return true,
+        Phase::Setup => {}
+        Phase::Load => {
+            log(1, format!("{what} is used while the plugin loads, where it is constant"))
+        }
+        Phase::Step => {
+            crate::abort(&format!("a step depends on its row alone: it cannot use {what}"))
+        }
+    }
+    false
+}
+
+pub fn now_ms() -> f64 {
+    if is_in_call("the time") { CX.now().timestamp_millis() as f64 } else { 0.0 }
+}
+
+/// 53 random bits, as a number from 0 to below 1.
+fn random() -> f64 {
+    let has_entropy = is_in_call("Math.random()");
+    GENERATOR.with_borrow_mut(|generator| {
+        let generator = generator.get_or_insert_with(|| {
+            let mut seed = [0; 32];
+            if has_entropy {
+                getrandom::fill(&mut seed).expect("the SDK gives the log's entropy");
+            }
+            ChaCha20Rng::from_seed(seed)
+        });
+        (generator.next_u64() >> 11) as f64 / (1_u64 << 53) as f64
+    })
+}
+
+/// Forgets the constant numbers of loading.
+pub fn forget_generator() {
+    GENERATOR.take();
+}
+
+fn log(level: usize, line: String) {
+    match PHASE.get() {
+        Phase::Load => LOADING_LOG.with_borrow_mut(|lines| {
+            if !lines.contains(&line) {
+                lines.push(line);
+            }
+        }),
+        _ => crate::log(LEVELS[level], &line),
+    }
+}
+
+fn key(ctx: &Ctx<'_>, table: usize, json: &str) -> Result<TableKey> {
+    let refusal = || Exception::throw_type(ctx, &format!("{json:.100} cannot be a table's key"));
+    TableKey::new(table, json).ok_or_else(refusal)
+}
+
+/// A bound is a key after `[` if it is included, or after `(`. It is empty if there is none.
+fn bound(ctx: &Ctx<'_>, table: usize, text: &str) -> Result<Bound<TableKey>> {
+    Ok(match text.split_at_checked(1) {
+        Some(("[", json)) => Bound::Included(key(ctx, table, json)?),
+        Some((_, json)) => Bound::Excluded(key(ctx, table, json)?),
+        None => Bound::Unbounded,
+    })
+}
+
+/// Up to `limit` rows as a JSON array of pairs, from the end if the limit is negative. A `null` follows
+/// them if there may be more.
+fn page(ctx: Ctx<'_>, place: usize, start: String, end: String, limit: i32) -> Result<String> {
+    let (range, table) = ((bound(&ctx, place, &start)?, bound(&ctx, place, &end)?), table(place));
+    let (mut rows, mut page, mut bytes) = (table.range::<TableKey>(range), Vec::new(), 0);
+    while let Some(row) = if limit < 0 { rows.next_back() } else { rows.next() } {
+        bytes += row.1.0.get().len();
+        page.push(Some(row));
+        if page.len() >= limit.unsigned_abs() as usize || bytes >= PAGE_BYTES {
+            page.push(None);
+            break;
+        }
+    }
+    Ok(serde_json::to_string(&page).expect("they are JSON"))
+}
+
+fn set_timer(name: String, time_ms: f64, method: usize, values: Vec<String>) {
+    let method = &program::get().methods[method];
+    let time = DateTime::from_timestamp_millis(time_ms as i64).unwrap_or(DateTime::<Utc>::MAX_UTC);
+    CX.timer(name).at(time).__call(method.name, |writer| {
+        let mut arguments = method.arguments.iter().zip(values);
+        arguments.try_for_each(|(name, value)| writer.stored(name, &Json::new(value)))
+    });
+}
+
+pub fn functions<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>> {
+    let host = Object::new(ctx.clone())?;
+    macro_rules! add {
+        ($($name:literal => $function:expr,)*) => {
+            $(host.set($name, Function::new(ctx.clone(), $function)?)?;)*
+        };
+    }
+    add! {
+        "declare" => |json: String| program::declare(&json),
+        "log" => log,
+        "random" => random,
+        "uuid" => || CX.uuid().to_string(),
+        "parseUuid" => |text: String| Uuid::try_parse(&text).ok().map(|uuid| uuid.to_string()),
+        "parseTime" => |text: String| text.parse().ok().map(|time: DateTime<Utc>| time.timestamp_millis() as f64),
+        "key" => || CX.key(),
+        "caller" => || CX.caller(),
+        "config" => || String::from_utf8_lossy(&CX.config()).into_owned(),
+        "emit" => |json: String| CX.emit(Json::new(json)),
+        "deleteObject" => || CX.delete(),
+        "setTimer" => set_timer,
+        "cancelTimer" => |name: String| CX.timer(name).cancel(),
+        "due" => |name: String| CX.due(&name).map(|time| time.timestamp_millis() as f64),
+        "get" => |ctx: Ctx<'js>, place: usize, json: String| -> Result<_> {
+            Ok(table(place).get(&key(&ctx, place, &json)?).map(|row| row.0.get().to_owned()))
+        },
+        "has" => |ctx: Ctx<'js>, place: usize, json: String| -> Result<_> {
+            Ok(table(place).contains(&key(&ctx, place, &json)?))
+        },
+        "set" => |ctx: Ctx<'js>, place: usize, json: String, value: String| -> Result<_> {
+            key(&ctx, place, &json).map(|key| table(place).insert(&key, Json::new(value)))
+        },
+        "delete" => |ctx: Ctx<'js>, place: usize, json: String| -> Result<_> {
+            Ok(table(place).remove(&key(&ctx, place, &json)?))
+        },
+        "clear" => |place: usize| table(place).clear(),
+        "count" => |place: usize| table(place).len(),
+        "page" => page,
+    }
+    Ok(host)
+}

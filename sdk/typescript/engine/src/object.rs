@@ -1,0 +1,179 @@
+//! The author's class as an object of the SDK.
+
+use std::borrow::Cow;
+use std::cell::Cell;
+
+use raft_kv_sdk::object::__private::schemars::{JsonSchema, Schema, SchemaGenerator};
+use raft_kv_sdk::object::__private::{
+    self as sdk, Description, Dynamic, Field, Inspection, Members, Method, Writer,
+};
+use raft_kv_sdk::object::{Cx, Methods, Object, ObjectEvent, Table};
+use raft_kv_sdk::storage::{Key, KeyBytes};
+use raft_kv_sdk::{Failure, Layout, Response};
+use serde::{Deserialize, Deserializer, Serialize, de::Error};
+use serde_json::{Value, value::RawValue};
+
+use crate::{key, program, script};
+
+thread_local! {
+    /// The table whose keys and rows are being read. The SDK reads them by their types alone.
+    static TABLE: Cell<usize> = const { Cell::new(0) };
+}
+
+/// A value of any type.
+#[derive(Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Json(pub Box<RawValue>);
+
+impl Json {
+    pub fn new(text: String) -> Self {
+        Self(RawValue::from_string(text).expect("the library writes JSON"))
+    }
+}
+
+impl ObjectEvent for Json {}
+
+/// A key of the table that is being read.
+#[derive(Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct TableKey(Value, #[serde(skip)] Vec<u8>);
+
+impl TableKey {
+    /// `None` if the JSON is no such key, nor the beginning of one.
+    pub fn new(table: usize, json: &str) -> Option<Self> {
+        Some(Self(Value::Null, key::encode(&program::get().tables[table].key, json)?))
+    }
+}
+
+impl KeyBytes for TableKey {
+    fn encode_key(&self, bytes: &mut Vec<u8>) {
+        bytes.extend_from_slice(&self.1);
+    }
+}
+
+impl Key for TableKey {
+    type First = Self;
+
+    fn decode_key(bytes: &mut &[u8]) -> Option<Self> {
+        Some(Self(key::decode(&program::get().tables[TABLE.get()].key, bytes)?, Vec::new()))
+    }
+}
+
+/// A row that has the type of the table that is being read.
+#[derive(Serialize)]
+struct Checked;
+
+impl<'de> Deserialize<'de> for Checked {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let Json(row) = Json::deserialize(deserializer)?;
+        let problem: Option<String> = script::hook("checkRow", (TABLE.get(), row.get()));
+        problem.map_or(Ok(Self), |problem| Err(D::Error::custom(problem)))
+    }
+}
+
+/// The SDK requires schemas, but the interface comes from the TypeScript types.
+macro_rules! without_schema {
+    ($($name:ident),*) => {$(
+        impl JsonSchema for $name {
+            fn schema_name() -> Cow<'static, str> {
+                stringify!($name).into()
+            }
+
+            fn json_schema(_: &mut SchemaGenerator) -> Schema {
+                true.into()
+            }
+        }
+    )*};
+}
+
+without_schema!(Json, TableKey, Checked);
+
+/// The running call's table at this place of the declaration.
+pub fn table(place: usize) -> Table<TableKey, Json> {
+    TABLE.set(place);
+    sdk::table(&program::get().tables[place].name)
+}
+
+/// The plain fields, in the order of the declaration. One that was never stored is `None`.
+pub struct Scripted(Vec<Option<Json>>);
+
+impl Scripted {
+    /// A JSON array with an array for each field, which is empty or has its value.
+    fn fields(&self) -> String {
+        let fields = Vec::from_iter(self.0.iter().map(Option::as_slice));
+        serde_json::to_string(&fields).expect("they are JSON")
+    }
+}
+
+/// A hook's answer is its values, or a failure's code and message.
+fn answer(values: Vec<String>) -> Result<impl Iterator<Item = String>, Failure> {
+    let mut values = values.into_iter();
+    match values.next().and_then(|code| code.parse().ok()) {
+        Some(code) => Err(Failure::new(code, values.next().unwrap_or_default())),
+        None => Ok(values),
+    }
+}
+
+/// The code of every method.
+pub fn call(object: &mut Scripted, _: &Cx, given: &mut Members<'_>) -> Result<Response, Failure> {
+    let methods = &program::get().methods;
+    let place = sdk::method(|name| methods.iter().position(|method| method.name == name));
+    let place = place.expect("the SDK calls a declared method");
+    let arguments = methods[place].arguments.iter().map(|name| given.argument::<Json>(name));
+    let arguments = serde_json::to_string(&arguments.collect::<Result<Vec<_>, _>>()?);
+    let arguments = arguments.expect("they are JSON");
+    let mut values = answer(script::hook("call", (place, object.fields(), arguments)))?;
+    let result = values.next().expect("the result comes first");
+    object.0 = values.map(|field| Some(Json::new(field))).collect();
+    Ok(result.into())
+}
+
+impl Object for Scripted {
+    const PLUGIN: &str = "typescript";
+    const LAYOUT: Layout = Layout::new(1, &[]);
+
+    fn load(stored: &mut Members<'_>) -> Result<Self, Failure> {
+        let fields = program::get().fields.iter().map(|name| Json::load(name, stored));
+        let object = Self(fields.collect::<Result<_, _>>()?);
+        if sdk::method(|name| name == "$check") {
+            answer(script::hook("checkFields", (object.fields(),))).map(drop)?;
+        }
+        Ok(object)
+    }
+
+    fn save(&self, stored: &mut Writer) -> Result<(), Failure> {
+        let mut fields = program::get().fields.iter().zip(self.0.iter().flatten());
+        fields.try_for_each(|(name, value)| value.save(name, stored))
+    }
+
+    fn inspect(inspection: &mut Inspection<'_, '_>) -> Result<(), Failure> {
+        program::get().tables.iter().enumerate().try_for_each(|(place, table)| {
+            TABLE.set(place);
+            Table::<TableKey, Checked>::inspect(&table.name, inspection)
+        })
+    }
+
+    fn describe(_: &mut Description) {}
+}
+
+impl Methods for Scripted {
+    const METHODS: &[Method<Self>] = &[];
+    #[cfg(not(target_arch = "wasm32"))]
+    type Handle<'a> = raft_kv_sdk::testing::TestObject<'a, Self>;
+
+    fn methods() -> &'static [Method<Self>] {
+        &program::get().methods
+    }
+
+    fn describe_methods(_: &mut Description) {}
+}
+
+impl Dynamic for Scripted {
+    fn layout() -> Layout {
+        program::get().layout
+    }
+
+    fn interface() -> &'static str {
+        &program::get().interface
+    }
+}

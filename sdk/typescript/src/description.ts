@@ -1,0 +1,85 @@
+/** What the builder reads from the author's types, for the interface and for the checks at run time. */
+
+/** The JSON Schema that the builder writes. `true` allows any value. */
+export type Schema = true | Keywords;
+
+export interface Keywords {
+  description?: string;
+  $ref?: string;
+  type?: string | string[];
+  format?: string;
+  minimum?: number;
+  const?: unknown;
+  enum?: unknown[];
+  anyOf?: Schema[];
+  oneOf?: Schema[];
+  items?: Schema;
+  prefixItems?: Schema[];
+  minItems?: number;
+  maxItems?: number;
+  properties?: Record<string, Schema>;
+  required?: string[];
+  additionalProperties?: Schema;
+  /** The type has `undefined`, in place of `null` or beside it. The interface leaves this out. */
+  $undefined?: "only" | "also";
+}
+
+export type Kind = "query" | "command" | "timer";
+
+export interface MethodDescription {
+  name: string;
+  kind: Kind;
+  timer: boolean;
+  description: string;
+  arguments: { name: string; schema: Schema; required: boolean }[];
+  result: Schema;
+  errors: { name: string; status: number; description: string }[];
+  /** Whether its first parameter is the context. The interface leaves this out. */
+  $context: boolean;
+}
+
+export interface Description {
+  name: string;
+  description: string;
+  methods: MethodDescription[];
+  fields: Record<string, Schema>;
+  tables: Record<string, { key: Schema; value: Schema }>;
+  events: Schema | null;
+  $defs: Record<string, Schema>;
+  /** Whether the module imports `caller`. The interface leaves this out. */
+  $caller: boolean;
+}
+
+/** The name by which callers know a class of errors. */
+export function errorName(className: string): string {
+  return className
+    .replace(/^_+/, "")
+    .replace(/(?<=[a-z0-9])(?=[A-Z])/g, "_")
+    .toLowerCase();
+}
+
+/** The only value of an object's member, if it has but one. */
+export function constantOf(object: Keywords, member: string): unknown {
+  return (object.properties?.[member] as Keywords | undefined)?.const;
+}
+
+/** The member that has another constant in each alternative. */
+export function tagOf(alternatives: Keywords[]): string | undefined {
+  const constants = (name: string): unknown[] => alternatives.map((one) => constantOf(one, name));
+  const isTag = (name: string): boolean => new Set([...constants(name), undefined]).size === alternatives.length + 1;
+  return Object.keys(alternatives[0]?.properties ?? {}).find(isTag);
+}
+
+/** The types of a table's key, or of its elements, as the engine names them. */
+export function keyParts(key: Schema): (string | undefined)[] {
+  if (key === true) return [undefined];
+  const type = key.format ?? key.type;
+  return key.prefixItems?.flatMap(keyParts) ?? [typeof type === "string" ? type : undefined];
+}
+
+/** Places in the bundle, in order, from each of which on the code stems from one line of one file. */
+export interface Lines {
+  files: string[];
+  /** The bundle's line and column, the file, and its line: 0 in a package. This library has no file. */
+  marks: [line: number, column: number, file: number, sourceLine: number][];
+}

@@ -1,0 +1,79 @@
+/** The engine's functions, and the state of the running call. Values cross as JSON. */
+
+import type { Kind } from "./description.js";
+
+/** `program.rs` in the engine reads this. */
+export interface Declaration {
+  methods: { name: string; kind: Kind; arguments: string[] }[];
+  fields: string[];
+  tables: { name: string; key: (string | undefined)[] }[];
+  layout: number;
+  steps: { layout: number; gradual: boolean }[];
+  interface: string;
+}
+
+/** Tables and methods are named by their places in the declaration. */
+interface Host {
+  /** `Lines` as JSON. */
+  lines: string;
+  declare(declaration: string): void;
+  log(level: number, line: string): void;
+  random(): number;
+  uuid(): string;
+  /** These two are far faster than regular expressions, and accept what a Rust plugin does. */
+  parseUuid(text: string): string | undefined;
+  parseTime(text: string): number | undefined;
+  key(): string;
+  caller(): string | undefined;
+  config(): string;
+  emit(event: string): void;
+  deleteObject(): void;
+  setTimer(name: string, timeMs: number, method: number, values: string[]): void;
+  cancelTimer(name: string): boolean;
+  due(name: string): number | undefined;
+  get(table: number, key: string): string | undefined;
+  has(table: number, key: string): boolean;
+  set(table: number, key: string, value: string): void;
+  delete(table: number, key: string): boolean;
+  clear(table: number): void;
+  count(table: number): number;
+  page(table: number, start: string, end: string, limit: number): string;
+  runJobs(): boolean;
+}
+
+/** The engine calls these. An answer is `["", ...values]`, or a failure's code and message. */
+interface Hooks {
+  explain: (thrown: unknown) => string;
+  call: (method: number, fields: string, values: string) => string[];
+  checkFields: (fields: string) => string[];
+  checkRow: (table: number, row: string) => string | undefined;
+  step: (place: number, isUp: boolean, key: string, table: string | undefined, value: string) => string[];
+}
+
+export const host = (globalThis as unknown as { __raftkv: Host & Hooks }).__raftkv;
+
+export const running: {
+  /** None while the plugin loads, and in a step. */
+  kind?: Kind | undefined;
+  /** Why stored data could not be read. It fails the call even if the method catches the exception. */
+  unreadable?: string | undefined;
+} = {};
+
+/** Throws unless a method is running. */
+export function requireCall(what: string): void {
+  if (!running.kind) throw new TypeError(`${what} works only in a method, not while the plugin loads or in a step`);
+}
+
+/** Throws unless the running method may write. */
+export function requireCommand(what: string): void {
+  requireCall(what);
+  if (running.kind === "query") {
+    throw new TypeError(`a query cannot ${what}: give the method a first parameter \`cx: Cx\` to make it a command`);
+  }
+}
+
+/** Fails the call for stored data that is not of its type. */
+export function unreadable(what: string, problem: string): never {
+  const advice = "a changed type needs a new layout with a step that converts it";
+  throw new TypeError((running.unreadable ??= `${what} cannot be read: ${problem}; ${advice}`));
+}

@@ -1,0 +1,113 @@
+/** An object's layout, and the steps between layouts, which see one stored row at a time. */
+
+import { Refusal } from "./errors.js";
+import { explain } from "./explain.js";
+import { running } from "./host.js";
+
+/** The length of `STEPS` in the engine. */
+const MAX_STEPS = 16;
+
+/** The class's `static options`. */
+export interface Options {
+  /** The number of the stored form; 1 by default. */
+  layout?: number;
+  /** The steps that lead to it, in rising order. The oldest may be left out once no shard needs them. */
+  steps?: Step[];
+  /** The names that fields and tables are stored under, where these differ from their own. */
+  storedAs?: Record<string, string>;
+}
+
+/** The change between a layout and the one before it. */
+export interface Step {
+  layout: number;
+  up: (row: StoredRow) => void;
+  /** Without it the step cannot be rolled back. */
+  down?: (row: StoredRow) => void;
+  /** Converts in the background, for any amount of data. */
+  gradual?: boolean;
+}
+
+/**
+ * An object's plain fields, or a row of one of its tables. Each function acts only on the rows that it names, so a
+ * step is a list of such calls. Values are as JSON has them: a `Date` is a string.
+ */
+export interface StoredRow {
+  /** The key of the row's object. */
+  readonly key: string;
+  /** Changes the value of a table's row. */
+  table(name: string, change: (value: never) => unknown): void;
+  /** Changes the value of a plain field, in the objects that have stored it. */
+  field(name: string, change: (value: never) => unknown): void;
+  renameField(from: string, to: string): void;
+  removeField(name: string): void;
+}
+
+export function checkLayout(layout: number, steps: Step[]): void {
+  if (layout >>> 0 !== layout || layout < 1) throw new RangeError("the layout is a whole number from 1");
+  if (steps.length > MAX_STEPS) throw new RangeError(`there may be ${String(MAX_STEPS)} steps: leave out the oldest`);
+  const first = layout - steps.length + 1;
+  if (first < 2 || (layout > 1 && steps.length === 0) || steps.some((step, place) => step.layout !== first + place)) {
+    throw new RangeError(`steps count from 2, rise by one, and end at the object's layout, which is ${String(layout)}`);
+  }
+}
+
+/** The stored form of a step's result, which must be readable. */
+function json(value: unknown): string {
+  if (value === undefined) throw new TypeError("the function that changes a value must return the new one");
+  return JSON.stringify(value, (_, part: unknown) => {
+    if (typeof part === "number" && !Number.isFinite(part)) throw new TypeError(`${String(part)} cannot be stored`);
+    return part;
+  });
+}
+
+class Row implements StoredRow {
+  constructor(
+    readonly key: string,
+    private readonly tableName: string | undefined,
+    public value: string,
+    /** The object's tables. An older step may name one that is gone, and has none. */
+    private readonly known: string[] | undefined,
+  ) {}
+
+  table(name: string, change: (value: never) => unknown): void {
+    if (this.known?.includes(name) === false) throw new TypeError(`the object has no table ${JSON.stringify(name)}`);
+    if (name === this.tableName) this.value = json(change(JSON.parse(this.value) as never));
+  }
+
+  field(name: string, change: (value: never) => unknown): void {
+    this.replace(name, (value) => ({ [name]: JSON.parse(json(change(value as never))) as unknown }));
+  }
+
+  renameField(from: string, to: string): void {
+    this.replace(from, (value) => ({ [to]: value }));
+  }
+
+  removeField(name: string): void {
+    this.replace(name, () => ({}));
+  }
+
+  private replace(name: string, replacement: (value: unknown) => Record<string, unknown>): void {
+    if (this.tableName !== undefined) return;
+    const { [name]: value, ...others } = JSON.parse(this.value) as Record<string, unknown>;
+    if (value !== undefined) this.value = json({ ...others, ...replacement(value) });
+  }
+}
+
+/** The engine's hook. It answers a problem, which is empty if there is none, and the row's new value. */
+export function stepper(steps: Step[], tables: string[]) {
+  return (place: number, isUp: boolean, key: string, table: string | undefined, value: string): string[] => {
+    const step = isUp ? steps[place]?.up : steps[place]?.down;
+    if (!step) return ["the step has no `down`, so it cannot be undone", ""];
+    const row = new Row(key, table, value, place === steps.length - 1 ? tables : undefined);
+    const { kind } = running;
+    running.kind = undefined;
+    try {
+      step(row);
+      return ["", row.value];
+    } catch (thrown) {
+      return [thrown instanceof Refusal && thrown.message ? thrown.message.toWellFormed() : explain(thrown), ""];
+    } finally {
+      running.kind = kind;
+    }
+  };
+}

@@ -1,0 +1,75 @@
+//! Plugins in TypeScript, made on a PATH that has Node.js and no compiler.
+
+mod cluster;
+mod language;
+
+use std::{env, fs, os::unix::fs::symlink, path::PathBuf, process::Command, sync::OnceLock};
+
+use raft_kv_tests::workspace;
+use tempfile::TempDir;
+
+use crate::{objects::tool, stdout_of};
+
+/// A project as `new` makes it.
+pub struct Project {
+    parent: TempDir,
+    folder: PathBuf,
+}
+
+impl Project {
+    fn new(name: &str) -> Self {
+        let parent = tempfile::Builder::new().prefix("my plugins ü ").tempdir().unwrap();
+        let path = env::var_os("PATH").unwrap();
+        for program in ["node", "npm", "sh"] {
+            let found = env::split_paths(&path)
+                .map(|folder| folder.join(program))
+                .find(|one| one.is_file());
+            symlink(found.expect(program), parent.path().join(program)).unwrap();
+        }
+        stdout_of(&mut tool(parent.path(), &format!("new {name} --lang typescript")));
+        Project { folder: parent.path().join(name), parent }
+    }
+
+    /// One with the source of the example, whose package is added as a user would.
+    fn seats() -> Self {
+        let project = Project::new("seats");
+        let mut npm = Command::new("npm");
+        stdout_of(npm.current_dir(&project.folder).args([
+            "install",
+            "--no-audit",
+            "--prefer-offline",
+            "zod@4.6.7",
+        ]));
+        project
+            .write(&fs::read_to_string(workspace().join("plugins/seats-ts/src/index.ts")).unwrap());
+        project
+    }
+
+    fn tool(&self, words: &str) -> Command {
+        let mut command = tool(&self.folder, words);
+        command.env("PATH", self.parent.path()).env("npm_config_prefer_offline", "true");
+        command
+    }
+
+    fn write(&self, source: &str) {
+        fs::write(self.folder.join("src/index.ts"), source).unwrap();
+    }
+
+    fn edit(&self, file: &str, from: &str, to: &str) {
+        crate::objects::edit(&self.folder, file, from, to);
+    }
+}
+
+/// The module of the example `seats-ts`, built once.
+pub fn seats_module() -> &'static PathBuf {
+    static MODULE: OnceLock<PathBuf> = OnceLock::new();
+    MODULE.get_or_init(|| {
+        let project = Project::seats();
+        stdout_of(&mut project.tool("generate --lang rust"));
+        let kept = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("seats-ts.wasm");
+        let unfinished = kept.with_extension(std::process::id().to_string());
+        fs::copy(project.folder.join("target/seats.wasm"), &unfinished).unwrap();
+        fs::rename(unfinished, &kept).unwrap();
+        kept
+    })
+}
