@@ -32,7 +32,8 @@ export function explain(thrown: unknown): string {
 /** A value for the log. */
 export function text(value: unknown): string {
   if (value instanceof Error) return explain(value);
-  if (typeof value !== "object") return String(value as string);
+  // eslint-disable-next-line @typescript-eslint/no-base-to-string -- it is no object
+  if (typeof value !== "object") return String(value);
   try {
     return JSON.stringify(value, (_, part: unknown) =>
       part instanceof Map || part instanceof Set ? [...part] : typeof part === "bigint" ? String(part) : part,

@@ -27,7 +27,7 @@ const crypto = {
   },
 };
 
-/* eslint-disable @typescript-eslint/no-deprecated -- `escape` and `unescape` are the engine's way to UTF-8 */
+// `escape` and `unescape` are the language's only way between text and UTF-8.
 class TextEncoder {
   encode(input = ""): Uint8Array {
     return Uint8Array.from(unescape(encodeURIComponent(input.toWellFormed())), (byte) => byte.charCodeAt(0));
@@ -42,7 +42,6 @@ class TextDecoder {
     return decodeURIComponent(escape(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")));
   }
 }
-/* eslint-enable @typescript-eslint/no-deprecated */
 
 const console = {
   error: logger(ERROR),

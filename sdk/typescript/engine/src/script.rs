@@ -14,7 +14,7 @@ use crate::host::{self, Phase};
 use crate::program;
 
 /// The stack in linear memory, as `build.rs` sets it.
-const STACK_BYTES: usize = 128 << 10;
+const STACK_BYTES: usize = 160 << 10;
 /// QuickJS throws a `RangeError`, which names its line, when only this much of it is left. That is before the
 /// host's limit on recursion.
 const STACK_RESERVE_BYTES: usize = 16 << 10;
