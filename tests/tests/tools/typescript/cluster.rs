@@ -93,7 +93,7 @@ async fn seats_go_from_rust_to_typescript_and_a_new_layout_through_restarts_with
     office.roll(&mut cluster, Cluster::kill).await;
     let shown = client(&endpoints, "--output json --keyspace seats object show early");
     assert!(shown.contains(r#""who":{"name":"ada"}"#) && shown.contains("release"), "{shown}");
-    client(&endpoints, "--keyspace seats plugin rollback");
+    client(&endpoints, "--keyspace seats plugin rollback seats");
     office.sells_more().await;
 
     office.is_closed.store(true, Ordering::Relaxed);
