@@ -158,6 +158,11 @@ fn examine_wanted<'a>(
         takes_fuel_limit: imports(&outline, abi::FUEL_LIMIT),
         uses_wasi: outline.imports.iter().any(|import| import.0 == wasi::MODULE),
     };
+    if info.uses_wasi && info.manifest.reuse_instances {
+        let reason = "`instances=reuse` cannot be used with WASI, because a runtime keeps random \
+                      bytes between commands, and replicas would diverge: remove that line";
+        return Err(ModuleError::Manifest(reason.to_owned()));
+    }
     Ok(Examined { info, outline, stack })
 }
 

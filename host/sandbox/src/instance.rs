@@ -182,6 +182,7 @@ impl Instance {
         let is_too_deep = matches!(self.stack_left.get(&mut self.store), Val::I32(..0));
         match classify(error, self.store.data().fuel_per_command) {
             Ended::Plugin(_) if is_too_deep => {
+                stack::release();
                 let message = "the call stack is exhausted";
                 Ended::Plugin(PluginFailure::of(FailureKind::CallDepth, message))
             }

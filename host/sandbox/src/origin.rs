@@ -72,6 +72,9 @@ impl Origin {
     pub(super) fn effort(&self) -> u64 {
         match self {
             Origin::Initialised(image) => (image.memory_bytes() / BYTES_PER_UNIT) as u64,
+            Origin::Shortcut(image) => {
+                (image.memory_bytes().saturating_sub(WARM_UP.memory_bytes) / BYTES_PER_UNIT) as u64
+            }
             Origin::Repeated(fuel) => *fuel,
             _ => 0,
         }

@@ -34,3 +34,8 @@ pub(super) fn run(call: impl FnOnce() -> wasmtime::Result<()>) -> wasmtime::Resu
     STACK.set(Some(stack));
     outcome
 }
+
+/// Gives back the pages that a deep recursion has touched.
+pub(super) fn release() {
+    STACK.take();
+}
