@@ -51,7 +51,10 @@ pub fn too_large() -> Status {
 
 /// The method is not served.
 pub fn unimplemented() -> Status {
-    Status::unimplemented("RaftKV does not serve this part of etcd's API: see \"Coming from etcd\"")
+    Status::unimplemented(
+        "RaftKV does not serve this part of etcd's API. docs/etcd.md lists the replacements, \
+         such as `raft-kv-client --keyspace NAME backup create` for a snapshot",
+    )
 }
 
 /// The node stops. Clients resume a stream on another node.

@@ -131,7 +131,8 @@ pub enum ServiceError {
     /// happened.
     #[error(
         "shard {shard} runs the plugin {plugin}, not the key-value store: \
-         use the StateMachine service (`call`, /apply, /query), or a keyspace that runs kv"
+         use {}, or a keyspace that runs kv",
+        way_to(.plugin)
     )]
     OtherPlugin {
         /// The shard.
@@ -230,6 +231,14 @@ fn not_open(unix_ms: &u64, is_over: bool) -> String {
             "not_after_ms is out of bounds: it has to be a time within the next hour, and it is \
              {unix_ms} ms since 1970 by the cluster's clock"
         )
+    }
+}
+
+/// How a plugin other than the key-value store is called.
+fn way_to(plugin: &str) -> &'static str {
+    match plugin {
+        "etcd" => "a client of etcd, such as etcdctl",
+        _ => "the StateMachine service (`call`, /apply, /query)",
     }
 }
 
