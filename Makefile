@@ -22,8 +22,8 @@ PORT ?= 5001
 ROCKSDB ?= auto
 
 .DEFAULT_GOAL := help
-.PHONY: help deps programs run cluster build check lint sim balancer-scale hostile fuzz fmt bench bench-keyspaces compare measure profile plugins dist clean-data
-.PHONY: test test-unit test-integration test-doc test-sim test-long test-tools test-clients upgrade-test check-api check-packages lint-scripts
+.PHONY: help deps programs run cluster build check lint sim balancer-scale hostile fuzz fmt bench bench-keyspaces compare measure profile plugins console dist clean-data
+.PHONY: test test-unit test-integration test-doc test-sim test-long test-tools test-clients test-console test-etcd upgrade-test check-api check-packages lint-scripts lint-typescript
 # Cargo uses all cores, and some tests measure.
 .NOTPARALLEL:
 
@@ -76,6 +76,7 @@ TOOLS := $(abspath $(TARGET_DIR))/tools
 test-tools: build ## Run the tests that need other tools: Python, Node.js, Prometheus, network namespaces; TESTS filters them
 	@scripts/install-deps.sh plugins
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
+	@$(if $(if $(TESTS),$(filter go::,$(firstword $(TESTS))),all),CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/typescript.sh go)
 	PATH='$(TOOLS)/bin:$(TOOLS)/venv/bin:$(TOOLS)/node_modules/.bin':"$$PATH":/usr/sbin \
 		CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' NODE_PATH='$(TOOLS)/node_modules' RAFTKV_TEST_BINARIES='$(abspath $(TARGET_DIR))/release' \
 		$(CARGO) test $(RELEASE) --test tools -- --ignored $(TESTS)
@@ -86,6 +87,14 @@ test-clients: build ## Lint and pack the Python and TypeScript clients, and test
 		client/$$language/check.sh lint '$(TOOLS)'/client-$$language && \
 		client/$$language/check.sh test '$(TOOLS)'/client-$$language '$(abspath $(TARGET_DIR))/release' || exit; \
 	done
+
+test-console: build ## Drive the web console with Chromium against three nodes
+	@scripts/install-deps.sh plugins
+	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
+	CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' host/console/check.sh test '$(TOOLS)' '$(TARGET_DIR)/release'
+
+test-etcd: build ## Run etcd, its clients, Kubernetes and Patroni against etcd's API; TESTS filters them; requires micromamba
+	CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' scripts/test-etcd.sh $(TESTS)
 
 upgrade-test: build ## Roll three nodes from the commit FROM to this build, back and forward again, under load
 	$(PROFILE_ENV) scripts/build-base.sh '$(FROM)' '$(abspath $(TARGET_DIR))' release
@@ -111,6 +120,11 @@ check-packages: ## Check that the SDK and the client pass `cargo package`
 
 lint-scripts: ## Run ShellCheck, ruff and mypy on the scripts that were added after commit 0d2f02e8
 	scripts/lint-scripts.sh
+
+lint-typescript: ## Run the linters and the type checker on the console, and on the parts of plugins in TypeScript
+	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
+	host/console/check.sh lint '$(TOOLS)'
+	CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/typescript.sh lint
 
 SIM_SEEDS ?= 2000
 SIM_FROM ?= 0
@@ -170,6 +184,7 @@ dist: ## Build static programs, and pack them into ./dist: tarball, Debian packa
 
 bench: deps ## Run the benchmarks; the table of what plugins cost goes into docs/benchmarks.md
 	@scripts/install-deps.sh plugins
+	@scripts/install-deps.sh node
 	RAFTKV_TABLE='$(CURDIR)/docs/benchmarks.md' $(PROFILE_CARGO) bench $(WORKSPACE) --bench '*'
 	if command -v python3 >/dev/null; then $(DRIVER) plugin-chart --page docs/benchmarks.md; \
 	else echo 'The chart of that table is not redrawn: it requires python3.'; fi
@@ -193,10 +208,10 @@ else
 		$(PROFILE_CARGO) build -p raft-kv-load --no-default-features --features nats $(CARGO_FLAGS) && \
 		cp -f '$(MEASURED)/raft-kv-benchmark' '$(MEASURED)/raft-kv-benchmark-nats'; \
 	fi
-	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv-benchmark --bin $(if $(WITH_PGO),raft-kv-client,raft-kv)
+	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv-benchmark --bin raft-kv-client $(if $(WITH_PGO),,--bin raft-kv)
 	$(if $(WITH_PGO),$(BUILD_WITH_PGO))
 	scripts/build-plugins.sh --out '$(MEASURED)' ledger
-	$(DRIVER) peers shards figures watch --profile '$(PROFILE)$(if $(WITH_PGO), PGO=yes)' \
+	$(DRIVER) peers shards figures watch $(if $(FIGURES),,etcd-api) --profile '$(PROFILE)$(if $(WITH_PGO), PGO=yes)' \
 		$(if $(FIGURES),--figures '$(FIGURES)',--page docs/benchmarks.md)
 endif
 
@@ -219,9 +234,14 @@ profile: deps ## Profile three nodes under load into target/profile; takes SHARD
 		PROFILE_CALLERS='$(CALLERS)' PROFILE_SECONDS='$(SECONDS)' \
 		benches/scripts/profile.sh '$(TARGET_DIR)/release' '$(TARGET_DIR)/profile'
 
-plugins: ## Build the WebAssembly modules that ship with the node, in plugins/dist
+plugins: ## Build the WebAssembly modules that ship with the node, in plugins/dist, and the engine for TypeScript
 	@scripts/install-deps.sh plugins
 	scripts/build-plugins.sh
+	CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/typescript.sh engine
+
+console: ## Build the web console's files, in host/console/dist
+	@scripts/install-deps.sh node
+	host/console/check.sh build '$(TOOLS)'
 
 clean-data: ## Delete the data of what `make run` and `make cluster` start
 	rm -rf -- '$(DATA_DIR)' ./data/cluster

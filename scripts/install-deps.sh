@@ -1,13 +1,14 @@
 #!/bin/sh
 # Installs what building RaftKV needs and this machine lacks; nothing if nothing is missing.
 #
-# Usage: scripts/install-deps.sh [build|lint|plugins|compare|profile|dist|tools|api|shell-lint|python-lint]     (default build)
+# Usage: scripts/install-deps.sh [build|lint|plugins|node|compare|profile|dist|tools|api|shell-lint|python-lint]     (default build)
 #
 #   build    what `make run` and `make test` need: a C++ compiler and make for RocksDB, libclang for
 #            the bindings to it;
 #            protoc for etcd's client, which the load generator has; curl for the documentation's examples
 #   lint     that, and cargo-deny
 #   plugins  a compiler for wasm32-unknown-unknown
+#   node     Node.js and npm
 #   compare  what building needs, etcd's server, and Python
 #   profile  what building needs, perf, Python and Perl; and flamegraph.pl, in the same folder as the tools below
 #   dist     what building needs, Python, git, and Debian's tools for packages
@@ -109,12 +110,16 @@ check_dist() {
     has dpkg-shlibdeps || need "the Debian package is made by dpkg's tools" dpkg-dev
 }
 
+check_node() {
+    has node || need "the console, a client and some plugins are in TypeScript" nodejs
+    has npm || need "their packages are installed by npm" npm
+}
+
 check_tools() {
     check_dist
     has systemd-analyze || need "the Debian package's unit is checked by systemd's programs" systemd
     python3 -c 'import ensurepip, venv' 2>/dev/null || need "some test clients are in Python" python3-venv
-    has node || need "a test client is in TypeScript" nodejs
-    has npm || need "its packages are installed by npm" npm
+    check_node
     has curl || need "the documentation's examples use it" curl
     has openssl || need "tests make certificates with it" openssl
     has ip || [ -x /usr/sbin/ip ] || need "tests create network namespaces" iproute2
@@ -294,13 +299,14 @@ case $purpose in
     build | api) check_cargo; check_build ;;
     lint) check_cargo; check_build; check_lint ;;
     plugins) check_plugins ;;
+    node) check_node ;;
     compare) check_cargo; check_build; check_compare ;;
     profile) check_cargo; check_build; check_profile ;;
     dist) check_cargo; check_build; check_dist ;;
     tools) check_tools ;;
     shell-lint) has shellcheck || need "shell scripts are linted" shellcheck ;;
     python-lint) python3 -c 'import ensurepip, venv' 2>/dev/null || need "pip installs ruff and mypy" python3-venv ;;
-    *) echo "usage: scripts/install-deps.sh [build|lint|plugins|compare|profile|dist|tools|api|shell-lint|python-lint]" >&2; exit 2 ;;
+    *) echo "usage: scripts/install-deps.sh [build|lint|plugins|node|compare|profile|dist|tools|api|shell-lint|python-lint]" >&2; exit 2 ;;
 esac
 [ -z "$packages" ] || install_packages
 [ "$purpose" != lint ] || install_cargo_deny
