@@ -17,6 +17,7 @@ export class Describer {
   private readonly timers = new Set<ts.Node>();
   private events: ts.Type | undefined;
   private hasCaller = false;
+  private readonly faults = new Set<string>();
 
   constructor(private readonly project: Project) {
     this.checker = project.checker;
@@ -25,23 +26,37 @@ export class Describer {
 
   describe(): Description {
     const [symbol, declaration] = this.objectClass();
-    for (const file of this.project.files()) walk(file, this.survey.bind(this));
+    for (const file of this.project.files()) walk(file, (node) => this.attempt(() => this.survey(node)));
     const description: Description = {
       name: declaration.name?.text ?? "Object",
       description: this.project.about(symbol),
       methods: [],
       fields: {},
       tables: {},
-      events: this.events ? this.schemas.of(this.events, declaration) : null,
+      events: this.attempt(() => this.events && this.schemas.of(this.events, declaration)) ?? null,
       $defs: this.schemas.definitions,
       $caller: this.hasCaller,
     };
     for (const member of this.checker.getDeclaredTypeOfSymbol(symbol).getProperties()) {
       const node = member.valueDeclaration;
-      if (node && ts.isMethodDeclaration(node)) description.methods.push(...this.method(member, node));
-      else if (node && !ts.isAccessor(node)) this.field(member, node, description);
+      this.attempt(() => {
+        if (node && ts.isMethodDeclaration(node)) description.methods.push(...this.method(member, node));
+        else if (node && !ts.isAccessor(node)) this.field(member, node, description);
+      });
     }
+    if (this.faults.size > 0) throw new Fault([...this.faults].join("\n"));
     return description;
+  }
+
+  /** Notes a mistake and goes on, so that one build names them all. */
+  private attempt<T>(work: () => T): T | undefined {
+    try {
+      return work();
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error;
+      this.faults.add(error.message);
+      return undefined;
+    }
   }
 
   private objectClass(): [ts.Symbol, ts.ClassDeclaration] {
@@ -73,9 +88,20 @@ export class Describer {
     return symbol && this.resolved(symbol).valueDeclaration;
   }
 
-  /** Notes the type of events, the methods of timers, and any mention of the caller. */
+  /** Whether a node names the context's `caller`, after a dot, in brackets or in a pattern. */
+  private isCaller(node: ts.Node): boolean {
+    if (!(ts.isIdentifier(node) || ts.isStringLiteralLike(node)) || node.text !== "caller") return false;
+    const symbol = ts.isBindingElement(node.parent)
+      ? this.checker.getTypeAtLocation(node.parent.parent).getProperty("caller")
+      : this.checker.getSymbolAtLocation(node);
+    return symbol?.declarations?.some((declaration) => this.project.isLibrary(declaration)) === true;
+  }
+
+  /** Notes the type of events, the methods of timers, and any use of the caller. */
   private survey(node: ts.Node): void {
-    if (ts.isIdentifier(node) && node.text === "caller") this.hasCaller = true;
+    if (this.isCaller(node)) this.hasCaller = true;
+    if (node.kind === ts.SyntaxKind.AsyncKeyword)
+      fault(node, "a function or a method cannot be async: use a timer to go on later");
     if (ts.isParameter(node) && node.type) {
       const type = this.checker.getTypeFromTypeNode(node.type);
       const [events] = this.project.is(type, "Cx") ? this.checker.getTypeArguments(type as ts.TypeReference) : [];

@@ -97,7 +97,9 @@ function describe({ file, start = 0, length = 0, messageText }: ts.Diagnostic): 
   let remedy: string | undefined;
   if (message.startsWith("Cannot find name") && Object.hasOwn(REFUSED_GLOBALS, word)) remedy = REFUSED_GLOBALS[word];
   else if (message.startsWith("Cannot find") && (isBuiltin(word) || word === "Buffer")) remedy = remedyForModule(word);
-  return `${file ? `${place(file, start)}: ` : ""}error: ${remedy ? `${word}: ${remedy}` : message}`;
+  const isChange = /read-only property|only permits reading|'never' has no call signatures/.test(message);
+  const hint = isChange ? " If this is a table's value, `set` a changed copy, such as `{ ...value, count: 1 }`." : "";
+  return `${file ? `${place(file, start)}: ` : ""}error: ${remedy ? `${word}: ${remedy}` : message}${hint}`;
 }
 
 /** Calls `visit` for a node and all below it. */

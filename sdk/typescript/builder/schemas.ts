@@ -14,7 +14,7 @@ const FORMATS: Record<string, Keywords> = {
   uuid: { type: "string", format: "uuid" },
 };
 const REMEDIES: Record<string, string> = {
-  Map: "use a `Record`, or a `Table` as a field",
+  Map: "use a `Table` as a field, or a `Record` if callers do not choose the keys",
   Set: "use an array, or a `Table` as a field",
   Promise: "a method cannot be async: use a timer to go on later",
   Table: "a `Table` must be a field by itself",
@@ -65,8 +65,13 @@ export class Schemas {
       if (this.open.length > MAX_DEPTH) fault(place, "this type nests too deeply");
       if (symbol) this.name(type, symbol.name);
       this.open.push(type);
-      const [schema, description] = [this.unnamed(type, place), this.project.about(symbol)];
-      this.open.pop();
+      let schema: Keywords;
+      try {
+        schema = this.unnamed(type, place);
+      } finally {
+        this.open.pop();
+      }
+      const description = this.project.about(symbol);
       const name = this.names.get(type);
       if (name === undefined) return schema;
       this.definitions[name] = description ? { description, ...schema } : schema;
@@ -105,7 +110,8 @@ export class Schemas {
       return { type: "string", format: "date-time" };
     const items = (): Schema[] =>
       this.checker.getTypeArguments(type as ts.TypeReference).map((item) => this.of(item, place));
-    if (this.checker.isArrayType(type)) return { type: "array", items: items()[0] ?? true };
+    if (this.checker.isArrayType(type) || this.project.is(type, "CopiedArray"))
+      return { type: "array", items: items()[0] ?? true };
     if (!this.checker.isTupleType(type)) return this.object(type, place);
     const { elementFlags } = (type as ts.TupleTypeReference).target;
     if (elementFlags.some((flags) => flags !== ts.ElementFlags.Required))
@@ -131,6 +137,9 @@ export class Schemas {
       ...(isBoolean ? [{ type: "boolean" }] : []),
       ...others.map((type) => this.unnamed(type, place)),
     ];
+    const isText = (one: Keywords): boolean => one.type === "string" && !one.format && !one.enum;
+    if (alternatives.some(isText) && alternatives.some((one) => one.format === "date-time"))
+      fault(place, "JSON cannot tell a Date from a string: use one of the two");
     if (alternatives.length === 1 && alternatives[0]) return alternatives[0];
     return tagOf(alternatives) === undefined ? { anyOf: alternatives } : { oneOf: alternatives };
   }
@@ -150,7 +159,7 @@ export class Schemas {
       properties[member.name] = description && schema !== true ? { description, ...schema } : schema;
       if (isRequired(schema)) required.push(member.name);
     }
-    const others = type.getStringIndexType() ?? type.getNumberIndexType();
+    const others = type.getStringIndexType() ?? this.checker.getIndexInfosOfType(type)[0]?.type;
     return {
       type: "object",
       ...(members.length > 0 && { properties, required }),

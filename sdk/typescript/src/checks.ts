@@ -43,12 +43,12 @@ export function encode(check: Check, value: unknown, what: string): string {
 
 function shown(value: unknown): string {
   if (typeof value === "string") return JSON.stringify(value.slice(0, 60));
+  if (typeof value === "function" || typeof value === "bigint") return `a ${typeof value}`;
   if (typeof value !== "object" || value === null) return String(value);
-  return Array.isArray(value)
-    ? "an array"
-    : value instanceof Date
-      ? `the date ${String(value.getTime())}`
-      : "an object";
+  if (Array.isArray(value)) return "an array";
+  if (Object.prototype.toString.call(value) === "[object Date]") return `the date ${String(Number(value))}`;
+  if (isPlain(value)) return "an object";
+  return value.constructor === Object ? "an object with a prototype" : `an instance of ${value.constructor.name}`;
 }
 
 /** The engine reads strings as UTF-8. */
@@ -75,8 +75,16 @@ const SCALARS: Record<string, Check> = {
       : new Mismatch("a whole number from 0 to 4294967295", value),
 };
 
+/** Whether its own members are all that it holds. */
+function isPlain(value: object): boolean {
+  const prototype: unknown = Object.getPrototypeOf(value);
+  return prototype === Object.prototype || prototype === null;
+}
+
+/** An instance of the author's class counts. One of the language's, such as a `Map` or an array, does not. */
 function isObject(value: unknown): value is Record<string, unknown> {
-  return typeof value === "object" && value !== null && !Array.isArray(value) && !(value instanceof Date);
+  if (typeof value !== "object" || value === null) return false;
+  return isPlain(value) || Object.prototype.toString.call(value) === "[object Object]";
 }
 
 /** Of several alternatives that fit, the one that drops the least counts. */
@@ -98,12 +106,23 @@ function union(alternatives: Check[]): Check {
 export class Checks {
   private readonly named = new Map<string, Check>();
 
+  /** Allows what JSON can hold, and dates. */
+  readonly any: Check = (value) => {
+    if (value === undefined || value === null || typeof value === "boolean") return value;
+    if (isText(value) || Number.isFinite(value)) return value;
+    if (value instanceof Date) return time(value);
+    if (Array.isArray(value)) return this.anyArray(value);
+    return isObject(value) ? this.anyObject(value) : new Mismatch("a value that JSON can hold", value);
+  };
+  private readonly anyArray: Check = this.array({});
+  private readonly anyObject: Check = this.object({ additionalProperties: true });
+
   constructor(definitions: Record<string, Schema>) {
     for (const [name, schema] of Object.entries(definitions)) this.named.set(`#/$defs/${name}`, this.of(schema));
   }
 
   of(schema: Schema): Check {
-    if (schema === true) return (value) => value;
+    if (schema === true) return this.any;
     const isNull = (other: Schema): boolean => other !== true && other.type === "null";
     const types = [schema.type ?? []].flat();
     const alternatives = schema.anyOf;
@@ -168,6 +187,7 @@ export class Checks {
     const other = additionalProperties && this.of(additionalProperties);
     return (value) => {
       if (!isObject(value)) return new Mismatch("an object", value);
+      if (declared.length === 0 && !isPlain(value)) return new Mismatch("a plain object", value);
       const names = other ? [...new Set([...declared, ...Object.keys(value)])] : declared;
       const copy: Record<string, unknown> = {};
       for (let place = 0; place < names.length; place++) {

@@ -51,6 +51,12 @@ export const days = (count: number): number => hours(count * 24);
 /** The methods that timers can call, each with its place in the declaration and its arguments. */
 export type TimerMethods = Map<unknown, { place: number; parameters: { name: string; check: Check }[] }>;
 
+/** An undefined argument is left out, so that it does not arrive as `null`. */
+function encodeArgument(check: Check, value: unknown, name: string): string | undefined {
+  const json = encode(check, value, `the argument ${name}`);
+  return value === undefined ? undefined : json;
+}
+
 class NamedTimer implements Timer {
   constructor(
     private readonly name: string,
@@ -76,9 +82,7 @@ class NamedTimer implements Timer {
     if (!found)
       throw new TypeError("a timer calls a command of its object: write `this.method` in the call of `after` or `at`");
     if (!Number.isFinite(timeMs)) throw new RangeError(`the time of the timer is ${String(timeMs)}`);
-    const encoded = found.parameters.map(({ name, check }, place) =>
-      encode(check, values[place], `the argument ${name}`),
-    );
+    const encoded = found.parameters.map(({ name, check }, place) => encodeArgument(check, values[place], name));
     host.setTimer(this.name, Math.max(timeMs, 0), found.place, encoded);
   }
 }

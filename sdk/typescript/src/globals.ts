@@ -2,7 +2,7 @@
 
 import { explain, text } from "./explain.js";
 import { host, requireCall } from "./host.js";
-import { REFUSED_GLOBALS } from "./remedies.js";
+import { NO_LOCALES, REFUSED_GLOBALS } from "./remedies.js";
 
 const [ERROR, WARN, INFO, DEBUG] = [0, 1, 2, 3];
 /** Enough to reach the author's code from the depths of a package. */
@@ -59,6 +59,17 @@ for (const [name, remedy] of Object.entries(REFUSED_GLOBALS)) {
     host.log(WARN, explain(error));
     throw error;
   });
+}
+// The engine would ignore a locale and its options.
+for (const { prototype } of [Number, BigInt, Date, String, Array]) {
+  for (const name of Object.getOwnPropertyNames(prototype).filter((name) => /^(toL|l)ocale/.test(name))) {
+    const plain = Reflect.get(prototype, name) as (...values: unknown[]) => unknown;
+    Reflect.set(prototype, name, function withoutLocale(this: unknown, ...values: unknown[]): unknown {
+      const locale = values.slice(name === "localeCompare" ? 1 : 0);
+      if (locale.some((value) => value !== undefined)) throw new TypeError(`${name}: ${NO_LOCALES}`);
+      return plain.apply(this, values);
+    });
+  }
 }
 Reflect.set(Error, "stackTraceLimit", TRACED_FRAMES);
 Math.random = host.random.bind(host);

@@ -28,7 +28,7 @@ interface Host {
   config(): string;
   emit(event: string): void;
   deleteObject(): void;
-  setTimer(name: string, timeMs: number, method: number, values: string[]): void;
+  setTimer(name: string, timeMs: number, method: number, values: (string | undefined)[]): void;
   cancelTimer(name: string): boolean;
   due(name: string): number | undefined;
   get(table: number, key: string): string | undefined;
@@ -38,7 +38,8 @@ interface Host {
   clear(table: number): void;
   count(table: number): number;
   page(table: number, start: string, end: string, limit: number): string;
-  runJobs(): boolean;
+  /** Runs the callbacks of promises, and throws what none of them has caught. */
+  runJobs(): void;
 }
 
 /** The engine calls these. An answer is `["", ...values]`, or a failure's code and message. */
@@ -58,6 +59,15 @@ export const running: {
   /** Why stored data could not be read. It fails the call even if the method catches the exception. */
   unreadable?: string | undefined;
 } = {};
+
+/** Ends the promises of work that has failed. The timers of one wake share a memory, so the next would run them. */
+export function abandonJobs(): void {
+  try {
+    host.runJobs();
+  } catch {
+    // The first failure counts.
+  }
+}
 
 /** Throws unless a method is running. */
 export function requireCall(what: string): void {

@@ -5,7 +5,7 @@ export type { Cx, QueryCx, Timer } from "./cx.js";
 export { Conflict, Forbidden, Internal, Invalid, NotFound, Precondition, Refusal } from "./errors.js";
 export type { Options, Step, StoredRow } from "./steps.js";
 export { Table } from "./table.js";
-export type { Range } from "./table.js";
+export type { Copy, Range } from "./table.js";
 
 /** A whole number that JavaScript holds exactly: up to 2^53 - 1, of either sign. */
 export type Int = number & { readonly raftkvFormat?: "int64" };

@@ -4,7 +4,7 @@ import { type Check, Checks, checked, encode } from "./checks.js";
 import { type Cx, type TimerMethods, context } from "./cx.js";
 import { type Description, type Kind, keyParts } from "./description.js";
 import { InvalidArgument, failureOf } from "./errors.js";
-import { type Declaration, host, requireCommand, running, unreadable } from "./host.js";
+import { type Declaration, abandonJobs, host, requireCommand, running, unreadable } from "./host.js";
 import { type Options, checkLayout, stepper } from "./steps.js";
 import { type Binding, bind } from "./table.js";
 
@@ -52,7 +52,16 @@ class Plugin {
       return { property, what: `the field ${property}`, check: checks.of(schema) };
     });
     this.tables = Object.entries(description.tables).map(([property, { key, value }], place) => {
-      return { property, name: property, place, key: checks.of(key), value: checks.of(value), writes: 0 };
+      return {
+        property,
+        name: property,
+        place,
+        key: checks.of(key),
+        hasDateKey: keyParts(key).includes("date-time"),
+        refuseKey: (problem) => unreadable(`a key of the table ${property}`, problem),
+        value: checks.of(value),
+        writes: 0,
+      };
     });
     this.cx = context(timers, description.events ? checks.of(description.events) : undefined, description.$caller);
   }
@@ -94,14 +103,13 @@ class Plugin {
   }
 
   private arguments(method: Method, json: string): unknown[] {
-    const values = JSON.parse(json) as unknown[];
-    const given = method.parameters.map(({ name, check }, place) =>
-      checked(check, values[place], (problem) => {
-        throw new InvalidArgument(
-          `the argument "${name}" is ${values[place] === null ? "missing" : `wrong: ${problem}`}`,
-        );
-      }),
-    );
+    const values = JSON.parse(json) as unknown[][];
+    const given = method.parameters.map(({ name, check }, place) => {
+      const value = values[place]?.[0];
+      return checked(check, value, (problem) => {
+        throw new InvalidArgument(`the argument "${name}" is ${value === undefined ? "missing" : `wrong: ${problem}`}`);
+      });
+    });
     return method.takesContext ? [this.cx, ...given] : given;
   }
 
@@ -129,6 +137,7 @@ function answer({ kind, errors }: Pick<Method, "kind" | "errors">, work: () => s
   try {
     answered = work();
   } catch (thrown) {
+    abandonJobs();
     answered = failureOf(thrown, errors);
     if (!answered && running.unreadable === undefined) throw thrown;
   }
@@ -181,5 +190,5 @@ export function start(type: Class, json: string): void {
   host.call = plugin.call.bind(plugin);
   host.checkFields = plugin.checkFields.bind(plugin);
   host.checkRow = plugin.checkRow.bind(plugin);
-  host.step = stepper(steps, Object.keys(stored.tables));
+  host.step = stepper(steps, stored);
 }

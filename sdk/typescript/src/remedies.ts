@@ -2,6 +2,7 @@
 
 export const NO_NETWORK = "a plugin has no network: emit an event, and let a client do that work";
 export const NO_FILES = "a plugin has no files: keep data in fields and tables, import a JSON file, or use `cx.config`";
+export const NO_LOCALES = "a plugin has no locales: return the plain value, and let a client format or sort it";
 const NO_WAITING = "a plugin cannot wait: use `cx.timer(name).after(milliseconds, this.method)`";
 
 /** Globals that are defined, and throw when they are called. */

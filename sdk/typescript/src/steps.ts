@@ -1,8 +1,10 @@
 /** An object's layout, and the steps between layouts, which see one stored row at a time. */
 
+import { type Check, Checks, checked, encode } from "./checks.js";
+import type { Description } from "./description.js";
 import { Refusal } from "./errors.js";
 import { explain } from "./explain.js";
-import { running } from "./host.js";
+import { abandonJobs, host, running } from "./host.js";
 
 /** The length of `STEPS` in the engine. */
 const MAX_STEPS = 16;
@@ -51,13 +53,12 @@ export function checkLayout(layout: number, steps: Step[]): void {
   }
 }
 
-/** The stored form of a step's result, which must be readable. */
+const { any } = new Checks({});
+
+/** The stored form of a step's result. */
 function json(value: unknown): string {
   if (value === undefined) throw new TypeError("the function that changes a value must return the new one");
-  return JSON.stringify(value, (_, part: unknown) => {
-    if (typeof part === "number" && !Number.isFinite(part)) throw new TypeError(`${String(part)} cannot be stored`);
-    return part;
-  });
+  return encode(any, value, "the new value");
 }
 
 class Row implements StoredRow {
@@ -93,8 +94,27 @@ class Row implements StoredRow {
   }
 }
 
+/** Gives a function that throws unless a row has the object's present types. */
+function verifier({ $defs, fields, tables }: Description): (table: string | undefined, row: string) => void {
+  const checks = new Checks($defs);
+  const ofFields = new Map(Object.entries(fields).map(([name, schema]) => [name, checks.of(schema)]));
+  const ofTables = new Map(Object.entries(tables).map(([name, { value }]) => [name, checks.of(value)]));
+  const verify = (check: Check | undefined, value: unknown, what: string): void => {
+    if (!check) return;
+    checked(check, value, (problem) => {
+      throw new TypeError(`after the steps, ${what} is not of its type: ${problem}`);
+    });
+  };
+  return (table, row) => {
+    const value = JSON.parse(row) as object;
+    if (table !== undefined) verify(ofTables.get(table), value, `a row of the table ${table}`);
+    else for (const [name, field] of Object.entries(value)) verify(ofFields.get(name), field, `the field ${name}`);
+  };
+}
+
 /** The engine's hook. It answers a problem, which is empty if there is none, and the row's new value. */
-export function stepper(steps: Step[], tables: string[]) {
+export function stepper(steps: Step[], stored: Description) {
+  const [tables, verify] = [Object.keys(stored.tables), verifier(stored)];
   return (place: number, isUp: boolean, key: string, table: string | undefined, value: string): string[] => {
     const step = isUp ? steps[place]?.up : steps[place]?.down;
     if (!step) return ["the step has no `down`, so it cannot be undone", ""];
@@ -103,8 +123,17 @@ export function stepper(steps: Step[], tables: string[]) {
     running.kind = undefined;
     try {
       step(row);
+      // Within a method, the promises are that method's.
+      if (!kind) host.runJobs();
+      if (isUp && row.value !== value) {
+        // Only the last layout has types, so a copy goes on to that.
+        const copy = new Row(key, table, row.value, undefined);
+        for (const later of steps.slice(place + 1)) later.up(copy);
+        verify(table, copy.value);
+      }
       return ["", row.value];
     } catch (thrown) {
+      if (!kind) abandonJobs();
       return [thrown instanceof Refusal && thrown.message ? thrown.message.toWellFormed() : explain(thrown), ""];
     } finally {
       running.kind = kind;

@@ -10,6 +10,27 @@ const MAX_PAGE_ROWS = 512;
 /** A key, or the first elements of a tuple, which stand for all keys that begin with them. */
 type Bound<K> = K extends readonly [...infer First, unknown] ? K | (First extends [] ? never : Bound<First>) : K;
 
+/** A value that was read from a table. It is a copy, so the compiler refuses changes that would not be stored. */
+export type Copy<V> = unknown extends V
+  ? V
+  : V extends string | number | boolean | Date | null | undefined
+    ? V
+    : V extends readonly unknown[]
+      ? number extends V["length"]
+        ? CopiedArray<Copy<V[number]>>
+        : { [Place in keyof V]: Copy<V[Place]> }
+      : { readonly [Name in keyof V]: Copy<V[Name]> };
+
+/** Unlike a `readonly` array, it can be returned and stored as the array that it was. */
+interface CopiedArray<T> extends Array<T> {
+  readonly [place: number]: T;
+  push: never;
+  pop: never;
+  shift: never;
+  unshift: never;
+  splice: never;
+}
+
 /** A range of keys: greater than, at least, less than, at most. */
 export interface Range<K> {
   gt?: Bound<K>;
@@ -25,6 +46,8 @@ export interface Binding {
   place: number;
   name: string;
   key: Check;
+  hasDateKey: boolean;
+  refuseKey: (problem: string) => never;
   value: Check;
   /** Counts writes, so that an iterator can tell that its page is out of date. */
   writes: number;
@@ -33,18 +56,18 @@ export interface Binding {
 /**
  * A sorted map in an object, as in `seats = new Table<string, Seat>()`. A call pays only for the rows that it touches.
  *
- * Keys are strings, whole numbers, booleans, dates, or tuples of those. A value that was read is a copy: `set` it
- * after a change.
+ * Keys are strings, whole numbers, booleans, dates, or tuples of those. A value that was read is a read-only copy:
+ * `set` a changed one, such as `{ ...seat, isSold: true }`.
  */
 export class Table<K, V> {
   /** Set after the object's constructor has run. */
   private binding: Binding | undefined;
 
   /** The value of a key, if it has one. */
-  get(key: K): V | undefined {
+  get(key: K): Copy<V> | undefined {
     const table = this.bound();
     const row = host.get(table.place, encodeKey(table, key));
-    return row === undefined ? undefined : (read(table, JSON.parse(row)) as V);
+    return row === undefined ? undefined : (read(table, JSON.parse(row)) as Copy<V>);
   }
 
   /** Whether a key has a value. */
@@ -81,24 +104,24 @@ export class Table<K, V> {
   }
 
   /** The keys and values in a range, in the order of the keys. The table may be changed meanwhile. */
-  *entries(range?: Range<K>): Generator<[K, V], void> {
+  *entries(range?: Range<K>): Generator<[K, Copy<V>], void> {
     const table = this.bound();
-    for (const [key, value] of rows(table, range)) yield [table.key(key) as K, read(table, value) as V];
+    for (const [key, value] of rows(table, range)) yield [readKey(table, key) as K, read(table, value) as Copy<V>];
   }
 
   /** The keys in a range, in order. */
   *keys(range?: Range<K>): Generator<K, void> {
     const table = this.bound();
-    for (const [key] of rows(table, range)) yield table.key(key) as K;
+    for (const [key] of rows(table, range)) yield readKey(table, key) as K;
   }
 
   /** The values in a range, in the order of their keys. */
-  *values(range?: Range<K>): Generator<V, void> {
-    const table = this.bound();
-    for (const [, value] of rows(table, range)) yield read(table, value) as V;
+  *values(range?: Range<K>): Generator<Copy<V>, void> {
+    // The keys are read too, since the next page must not start from a rounded one.
+    for (const entry of this.entries(range)) yield entry[1];
   }
 
-  [Symbol.iterator](): Generator<[K, V], void> {
+  [Symbol.iterator](): Generator<[K, Copy<V>], void> {
     return this.entries();
   }
 
@@ -124,6 +147,15 @@ export function bind(table: unknown, binding: Binding): void {
 
 function encodeKey(table: Binding, key: unknown): string {
   return encode(table.key, key, `the key for ${table.name}`);
+}
+
+/** A plugin in Rust can store keys that JavaScript would round, and then not find again. */
+function readKey(table: Binding, stored: unknown): unknown {
+  const key = checked(table.key, stored, table.refuseKey);
+  if (!table.hasDateKey) return key;
+  const [parts, texts] = (Array.isArray(key) ? [key, stored] : [[key], [stored]]) as [unknown[], string[]];
+  const finer = texts.find((text, place) => parts[place] instanceof Date && /\.\d{4}/.test(text));
+  return finer === undefined ? key : table.refuseKey(`expected whole milliseconds, found ${finer}`);
 }
 
 function read(table: Binding, value: unknown): unknown {

@@ -1,28 +1,39 @@
 //! A module of Go's own compiler runs on real nodes, with the log's time and entropy.
 
-use std::{process::Command, time::SystemTime};
+use std::{fs, process::Command, time::SystemTime};
 
 use raft_kv_sdk::prelude::{DateTime, Utc};
 use raft_kv_tests::{Cluster, workspace};
 use serde_json::Value;
 
-use crate::objects::{client, tool};
+use crate::objects::{client, edit, tool};
 use crate::stdout_of;
+
+/// Each command leaves 20 MiB of garbage, which starts Go's collector.
+const GARBAGE: &str = "var garbage []byte
+
+func add(key string, state *counter, command string) error {
+	for range 20 {
+		garbage = make([]byte, 1<<20)
+	}";
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs other tools: make test-tools"]
 async fn a_counter_in_go_keeps_three_replicas_equal() {
     let folder = tempfile::tempdir().unwrap();
+    for file in ["go.mod", "main.go"] {
+        let example = workspace().join("plugins/go-counter");
+        fs::copy(example.join(file), folder.path().join(file)).unwrap();
+    }
+    let add = "func add(key string, state *counter, command string) error {";
+    edit(folder.path(), "main.go", add, GARBAGE);
     let mut go = Command::new("go");
-    go.current_dir(workspace().join("plugins/go-counter"))
-        .env("GOOS", "wasip1")
-        .env("GOARCH", "wasm");
+    go.current_dir(folder.path()).env("GOOS", "wasip1").env("GOARCH", "wasm");
     go.args(["build", "-buildmode=c-shared", "-buildvcs=false", "-ldflags=-s", "-o"]);
     stdout_of(go.arg(folder.path().join("counter.wasm")));
-    stdout_of(&mut tool(
-        folder.path(),
-        "manifest counter.wasm name=counter version=0.1.0 accounting=2",
-    ));
+    for lines in ["name=counter version=0.0.1 accounting=2", "version=0.1.0"] {
+        stdout_of(&mut tool(folder.path(), &format!("manifest counter.wasm {lines}")));
+    }
 
     let mut cluster = Cluster::start();
     let endpoints = cluster.endpoints().join(",");

@@ -166,8 +166,8 @@ impl Deploy {
             (true, _) => Ok(()),
             (false, true) => say(&format!("warning: this version breaks:{lines}")),
             (false, false) => Err(Failure::Plugin(format!(
-                "nothing was activated, because this version breaks:{lines}\n\
-                 stored data needs a new layout with a step; raise the version, or add --allow-breaking"
+                "nothing was activated, because this version breaks:{lines}\n{}",
+                remedies(&lines)
             ))),
         }
     }
@@ -191,6 +191,17 @@ impl Deploy {
             never = probe(client, &keys) => match never {},
         }
     }
+}
+
+/// What to do about breaks, which are on a line each. Steps do not change timers.
+fn remedies(breaks: &str) -> String {
+    const TIMERS: &str = "keep a method while timers may call it, marked `#[timer]` in Rust or \
+                          `/** @timer */` in TypeScript, and raise the version";
+    const OTHERS: &str =
+        "stored data needs a new layout with a step; raise the version, or add --allow-breaking";
+    let remedy = |line: &str| if line.contains("timers that are set") { TIMERS } else { OTHERS };
+    let is_needed = |one: &&str| breaks.trim().lines().any(|line| remedy(line) == *one);
+    Vec::from_iter([TIMERS, OTHERS].into_iter().filter(is_needed)).join("\n")
 }
 
 async fn dry_run(client: &RaftKVClient, activation: Activation) -> Result<(), Failure> {

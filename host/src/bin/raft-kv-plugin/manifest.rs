@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use raft_kv::{
     author::toolchain,
-    wasm::{ModuleError, check_module, with_custom_section},
+    wasm::{ModuleError, check_module, custom_section, with_custom_section},
 };
 
 use super::{Failure, build, say};
@@ -17,7 +17,7 @@ const KEYS: [&str; 8] =
 pub(super) struct Manifest {
     /// The module, which is changed in place
     module: PathBuf,
-    /// The section's lines, such as name=counter version=0.1.0; `abi` follows from the others
+    /// Lines to set, such as name=counter version=0.1.0; KEY= removes one, and `abi` follows from the others
     #[arg(value_name = "KEY=VALUE", required = true, value_parser = line)]
     lines: Vec<String>,
 }
@@ -31,13 +31,24 @@ fn line(text: &str) -> Result<String, String> {
     }
 }
 
-pub(super) fn run(Manifest { module: path, mut lines }: Manifest) -> Result<(), Failure> {
-    let has = |key| lines.iter().any(|line| line.starts_with(key));
-    if !has("abi=") {
-        lines.push(
-            if has("layout=") || has("takes-over=") { "abi=1.1\n" } else { "abi=1\n" }.into(),
-        );
+/// The section with the given lines, and those that it had for other keys.
+fn merged(before: &str, mut lines: Vec<String>) -> String {
+    let has =
+        |lines: &[String], key: &str| lines.iter().any(|line| line.starts_with(&format!("{key}=")));
+    for (key, value) in before.lines().filter_map(|line| line.split_once('=')) {
+        if key != "abi" && !has(&lines, key) {
+            lines.push(format!("{key}={value}\n"));
+        }
     }
+    lines.retain(|line| !line.ends_with("=\n"));
+    if !has(&lines, "abi") {
+        let has_layout = has(&lines, "layout") || has(&lines, "takes-over");
+        lines.push(if has_layout { "abi=1.1\n" } else { "abi=1\n" }.into());
+    }
+    lines.concat()
+}
+
+pub(super) fn run(Manifest { module: path, lines }: Manifest) -> Result<(), Failure> {
     let refused = |error| format!("{}: a node would refuse it: {error}", path.display());
     let module = build::read(&path)?;
     // Only a valid module can be copied section by section. Its section is checked next.
@@ -46,7 +57,8 @@ pub(super) fn run(Manifest { module: path, mut lines }: Manifest) -> Result<(), 
         | Err(ModuleError::NoManifest | ModuleError::Manifest(_) | ModuleError::Abi { .. }) => {}
         Err(error) => return Err(Failure::Plugin(refused(error))),
     }
-    let module = with_custom_section(&module, "raftkv", lines.concat().as_bytes());
+    let before = String::from_utf8_lossy(custom_section(&module, "raftkv").unwrap_or_default());
+    let module = with_custom_section(&module, "raftkv", merged(&before, lines).as_bytes());
     let manifest = match check_module(&module) {
         Ok(info) => info.manifest,
         Err(error @ ModuleError::Manifest(_)) => return Err(Failure::Usage(error.to_string())),

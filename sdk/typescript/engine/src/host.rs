@@ -124,12 +124,13 @@ fn page(ctx: Ctx<'_>, place: usize, start: String, end: String, limit: i32) -> R
     Ok(serde_json::to_string(&page).expect("they are JSON"))
 }
 
-fn set_timer(name: String, time_ms: f64, method: usize, values: Vec<String>) {
+fn set_timer(name: String, time_ms: f64, method: usize, values: Vec<Option<String>>) {
     let method = &program::get().methods[method];
     let time = DateTime::from_timestamp_millis(time_ms as i64).unwrap_or(DateTime::<Utc>::MAX_UTC);
     CX.timer(name).at(time).__call(method.name, |writer| {
-        let mut arguments = method.arguments.iter().zip(values);
-        arguments.try_for_each(|(name, value)| writer.stored(name, &Json::new(value)))
+        let arguments = method.arguments.iter().zip(values);
+        let mut given = arguments.filter_map(|(name, value)| Some((name, value?)));
+        given.try_for_each(|(name, value)| writer.stored(name, &Json::new(value)))
     });
 }
 

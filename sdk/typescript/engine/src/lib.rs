@@ -12,6 +12,7 @@
 #![cfg_attr(not(target_arch = "wasm32"), allow(dead_code))]
 
 mod host;
+mod jobs;
 mod key;
 mod object;
 mod program;

@@ -97,12 +97,10 @@ pub fn table(place: usize) -> Table<TableKey, Json> {
 /// The plain fields, in the order of the declaration. One that was never stored is `None`.
 pub struct Scripted(Vec<Option<Json>>);
 
-impl Scripted {
-    /// A JSON array with an array for each field, which is empty or has its value.
-    fn fields(&self) -> String {
-        let fields = Vec::from_iter(self.0.iter().map(Option::as_slice));
-        serde_json::to_string(&fields).expect("they are JSON")
-    }
+/// A JSON array with an array for each field or argument, which is empty or has its value.
+fn listed(values: &[Option<Json>]) -> String {
+    let values = Vec::from_iter(values.iter().map(Option::as_slice));
+    serde_json::to_string(&values).expect("they are JSON")
 }
 
 /// A hook's answer is its values, or a failure's code and message.
@@ -119,10 +117,9 @@ pub fn call(object: &mut Scripted, _: &Cx, given: &mut Members<'_>) -> Result<Re
     let methods = &program::get().methods;
     let place = sdk::method(|name| methods.iter().position(|method| method.name == name));
     let place = place.expect("the SDK calls a declared method");
-    let arguments = methods[place].arguments.iter().map(|name| given.argument::<Json>(name));
-    let arguments = serde_json::to_string(&arguments.collect::<Result<Vec<_>, _>>()?);
-    let arguments = arguments.expect("they are JSON");
-    let mut values = answer(script::hook("call", (place, object.fields(), arguments)))?;
+    let arguments = methods[place].arguments.iter().map(|name| Json::load(name, given));
+    let arguments = listed(&arguments.collect::<Result<Vec<_>, _>>()?);
+    let mut values = answer(script::hook("call", (place, listed(&object.0), arguments)))?;
     let result = values.next().expect("the result comes first");
     object.0 = values.map(|field| Some(Json::new(field))).collect();
     Ok(result.into())
@@ -136,7 +133,7 @@ impl Object for Scripted {
         let fields = program::get().fields.iter().map(|name| Json::load(name, stored));
         let object = Self(fields.collect::<Result<_, _>>()?);
         if sdk::method(|name| name == "$check") {
-            answer(script::hook("checkFields", (object.fields(),))).map(drop)?;
+            answer(script::hook("checkFields", (listed(&object.0),))).map(drop)?;
         }
         Ok(object)
     }

@@ -11,7 +11,7 @@ use rquickjs::function::IntoArgs;
 use rquickjs::{CaughtError, Ctx, FromJs, Function, Module, Object, Runtime, WriteOptions};
 
 use crate::host::{self, Phase};
-use crate::program;
+use crate::{jobs, program};
 
 /// The stack in linear memory, as `build.rs` sets it.
 const STACK_BYTES: usize = 160 << 10;
@@ -64,7 +64,8 @@ impl StateMachine for Builder {
         let loaded = host::during(Phase::Load, || {
             // SAFETY: the plugin tool passes on what `query` answered.
             let module = unsafe { Module::load(shared.ctx().clone(), bytecode) }?;
-            module.eval()?.1.finish::<()>()
+            module.eval()?.1.finish::<()>()?;
+            jobs::run(shared.ctx().clone())
         });
         loaded.map_err(|error| failure(explain(&shared, error)))?;
         host::forget_generator();
@@ -105,6 +106,7 @@ fn runtime() -> rquickjs::Result<Runtime> {
 
 fn start() -> rquickjs::Result<(Runtime, Object<'static>)> {
     let runtime = runtime()?;
+    runtime.set_host_promise_rejection_tracker(Some(Box::new(jobs::track)));
     let context = rquickjs::Context::custom::<Language>(&runtime)?;
     // SAFETY: the context is never dropped, and a module has one thread. Its lock is not taken, since a
     // gradual step enters it again from within a method.
@@ -114,8 +116,7 @@ fn start() -> rquickjs::Result<(Runtime, Object<'static>)> {
     };
     mem::forget(context);
     let shared = host::functions(&ctx)?;
-    // A method has ended only when the callbacks of its promises have run.
-    shared.set("runJobs", Function::new(ctx.clone(), |ctx: Ctx<'_>| ctx.drain_jobs().is_ok())?)?;
+    shared.set("runJobs", Function::new(ctx.clone(), jobs::run)?)?;
     ctx.globals().set(HOST, shared.clone())?;
     Ok((runtime, shared))
 }

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -10,6 +10,7 @@ use std::{
 
 use raft_kv_client::RaftKVClient;
 use raft_kv_tests::{Cluster, ReservedPort, cli, eventually};
+use tokio::task::AbortHandle;
 
 use super::Project;
 use crate::objects::{Language, Running, client, deploy_seats, refusal, stub};
@@ -27,6 +28,7 @@ struct BoxOffice {
     /// The show and the seat of each acknowledged sale. The guest is named after the seat.
     sales: Mutex<Vec<(String, String)>>,
     is_closed: AtomicBool,
+    seller: OnceLock<AbortHandle>,
 }
 
 impl BoxOffice {
@@ -45,7 +47,11 @@ impl BoxOffice {
     async fn sells_more(&self) {
         let sold = || self.sales.lock().unwrap().len();
         let goal = sold() + 15;
-        eventually("more sales", WITHIN, async || (sold() >= goal).then_some(())).await;
+        eventually("more sales", WITHIN, async || {
+            assert!(!self.seller.get().unwrap().is_finished(), "a sale has failed");
+            (sold() >= goal).then_some(())
+        })
+        .await;
     }
 
     async fn roll(&self, cluster: &mut Cluster, end: fn(&mut Cluster, usize)) {
@@ -70,6 +76,7 @@ async fn seats_go_from_rust_to_typescript_and_a_new_layout_through_restarts_with
     deploy_seats(Language::Rust, &endpoints);
     let (connected, office) = (cluster.client().await, Arc::<BoxOffice>::default());
     let selling = tokio::spawn(Arc::clone(&office).sell(connected.clone()));
+    office.seller.set(selling.abort_handle()).unwrap();
     let shows = stub::Objects::new(&connected.keyspace("seats"));
     let held_in_rust = shows.at("early").hold("A1", "ada", Some(3600)).await.unwrap();
     office.sells_more().await;
@@ -139,4 +146,12 @@ fn dev_swaps_after_each_save_and_deploy_stops_a_changed_type() {
     project.edit("package.json", "0.1.0", "0.2.0");
     let said = refusal(&mut project.tool(&format!("{words} {}", node.endpoint())));
     assert!(said.contains("the result of total has changed"), "{said}");
+
+    client(&node.endpoint(), "--keyspace visits object call a add amount=1");
+    let steps = "static options = { layout: 3, steps: [{ layout: 3, up: (row: StoredRow) => row.field('sum', (sum: Int) => sum / 3) }] };";
+    project.edit("src/index.ts", step, steps);
+    project.edit("src/index.ts", "total(): number", "total(): Int");
+    project.edit("package.json", "0.2.0", "0.3.0");
+    let said = refusal(&mut project.tool(&format!("{words} {}", node.endpoint())));
+    assert!(said.contains("after the steps, the field sum is not of its type"), "{said}");
 }

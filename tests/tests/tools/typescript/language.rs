@@ -9,7 +9,7 @@ use crate::stdout_of;
 const PROBE: &str = include_str!("probe.ts");
 
 /// Calls of the probe, each with a part of its outcome.
-const CALLS: [(&str, &str); 28] = [
+const CALLS: [(&str, &str); 38] = [
     ("bump", "answers [1,1]"),
     ("bump", r#"answers [2,1]; writes \x08key = {count:2,last:2023-11-14T22:13:22.000Z}"#),
     ("lastYear", "answers 2023"),
@@ -51,6 +51,16 @@ const CALLS: [(&str, &str); 28] = [
     (r#"fail {"how":"nan"}"#, "the field count is not of its type"),
     (r#"fail {"how":"fetch"}"#, "fetch: a plugin has no network: emit an event"),
     (r#"fail {"how":"wait"}"#, "setTimeout: a plugin cannot wait: use `cx.timer"),
+    (r#"lose {"how":"promise"}"#, "too_early: in a promise"),
+    (r#"lose {"how":"caught"}"#, "answers null"),
+    (r#"lose {"how":"set"}"#, "at tags, found an instance of Set"),
+    (r#"lose {"how":"nan"}"#, "at 0, found NaN"),
+    (r#"lose {"how":"map"}"#, "at until, found an instance of Map"),
+    (r#"lose {"how":"prototype"}"#, "expected a plain object at until"),
+    (r#"lose {"how":"locale"}"#, "toLocaleString: a plugin has no locales"),
+    ("hold", "answers {time:7,tags:[x,y]}"),
+    ("patch", "answers [true,10,1]"),
+    (r#"patch {"note":null,"limit":null,"other":null}"#, "answers [false,null,null]"),
     ("bump", "answers [3,1]"),
     ("later", "asks for a wake in 2s"),
 ];
@@ -84,6 +94,11 @@ fn types_are_checked_and_each_fault_fails_its_call_alone() {
 #[ignore = "needs other tools: make test-tools"]
 fn the_template_runs_and_the_builder_names_each_mistake_with_its_line_and_remedy() {
     let project = Project::new("fresh");
+    project.edit(
+        "src/index.ts",
+        "this.sum;\n  }\n}",
+        "this.sum;\n  }\n  dial(caller: string) {}\n}",
+    );
     let said = stdout_of(&mut project.tool("build"));
     assert!(
         said.contains("caller       not used") && said.contains("add(amount: integer) -> integer"),
@@ -122,6 +137,26 @@ fn the_template_runs_and_the_builder_names_each_mistake_with_its_line_and_remedy
         project.write(&source.replacen(from, to, 1));
         let said = refusal(&mut project.tool("build"));
         assert!(said.contains(expected), "{said}");
+    }
+    for (members, expected) in [
+        (
+            "private async pay() {} seen = new Map<string, Int>(); at: string | Date = '';",
+            [
+                "5:11: error: a function or a method",
+                "Map<string, Int> cannot",
+                "a Date from a string",
+            ],
+        ),
+        (
+            "rows = new Table<string, { n: Int; all: Int[] }>(); \
+             edit(cx: Cx) { this.rows.get('')!.n = 1; this.rows.get('')!.all.push(1); }",
+            ["Cannot assign to 'n'", "not callable", "`set` a changed copy"],
+        ),
+    ] {
+        let source = source.replacen("Invalid }", "Invalid, Table }", 1);
+        project.write(&source.replacen("private sum", &format!("{members} private sum"), 1));
+        let said = refusal(&mut project.tool("build"));
+        assert!(expected.iter().all(|part| said.contains(part)), "{said}");
     }
     let output = project.tool("build").env("PATH", "").output().unwrap();
     assert_eq!(output.status.code(), Some(3));

@@ -1,4 +1,4 @@
-import { type Cx, type Int, type Options, Precondition, type QueryCx, Table, seconds } from "raftkv-plugin";
+import { type Cx, type Int, type Options, Precondition, type QueryCx, Table, type Uuid, seconds } from "raftkv-plugin";
 
 interface Tree {
   name: string;
@@ -93,5 +93,34 @@ export default class Probe {
     if (how === "nan") this.count = NaN;
     if (how === "fetch") globals["fetch"]?.();
     if (how === "wait") globals["setTimeout"]?.();
+  }
+
+  private loose = new Table<string, unknown>();
+  private holds = new Table<string, { tags: string[]; until: Record<Uuid, Date> }>();
+
+  lose(cx: Cx, how: "promise" | "caught" | "set" | "nan" | "map" | "prototype" | "locale"): void {
+    const refuse = (): never => {
+      throw new TooEarly("in a promise");
+    };
+    const until: Record<string, Date> = {};
+    if (how === "promise") void Promise.resolve().then(refuse);
+    if (how === "caught") Promise.reject(new Error()).catch(() => undefined);
+    if (how === "set") this.loose.set("a", { tags: new Set(["a"]) });
+    if (how === "nan") this.loose.set("a", [NaN]);
+    if (how === "map") this.holds.set("a", { tags: [], until: new Map() as never });
+    if (how === "prototype") until["__proto__"] = new Date();
+    if (how === "prototype") this.holds.set("a", { tags: [], until });
+    if (how === "locale") (1.5).toLocaleString("de");
+  }
+
+  hold(cx: Cx) {
+    this.holds.set("a", { tags: ["x"], until: { id: new Date(7) } });
+    const held = this.holds.get("a");
+    if (held) this.holds.set("b", { ...held, tags: [...held.tags, "y"] });
+    return { time: held?.until["id"]?.getTime(), tags: this.holds.get("b")?.tags };
+  }
+
+  patch(note?: string | null, limit: Int | null = 10, other: unknown = 1): unknown[] {
+    return [note === undefined, limit, other];
   }
 }
