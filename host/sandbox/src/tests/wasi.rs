@@ -97,7 +97,8 @@ fn files_fail_softly_and_sleep_exit_and_bad_buffers_fail_the_command() {
 fn a_module_with_wasi_cannot_reuse_instances() {
     let manifest = MANIFEST.replace("abi=1", r"abi=1\ninstances=reuse");
     let import = format!(r#"(import "{}" "sched_yield" (func (result i32)))"#, wasi::MODULE);
-    let text = format!("(module {manifest} {IMPORTS} {import} {})", pulling(MEMORY, ""));
+    let fields = pulling(r#"(memory (export "memory") 1)"#, "");
+    let text = format!("(module {manifest} {IMPORTS} {import} {fields})");
     let refusal = PluginModule::compile(engine(), &wat::parse_str(text).unwrap()).err().unwrap();
     assert!(refusal.to_string().contains("cannot be used with WASI"), "{refusal}");
 }
