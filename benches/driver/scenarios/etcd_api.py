@@ -125,8 +125,9 @@ def active(cluster: Cluster, bases: Sequence[str], seconds: float) -> Figures:
 def measure_tenants(bench: Bench) -> None:
     names = [f"tenant{place}" for place in range(bench.options.keyspaces)]
     with raftkv.start(bench, raftkv.Setup(shards=1)) as ours:
-        for name in names:
-            run(raftkv.client(bench, ours, "keyspace", "create", name, "--plugin", "etcd"))
+        with ThreadPoolExecutor(THREADS) as pool:
+            creations = [raftkv.client(bench, ours, "keyspace", "create", name, "--plugin", "etcd") for name in names]
+            list(pool.map(run, creations))
         raftkv.wait_until_serving(ours)
         bench.record((TENANTS, OURS), active(ours, [f"/ks/{name}" for name in names], bench.options.idle_seconds))
     if peer := bench.optional(THEIRS, etcd.start):
