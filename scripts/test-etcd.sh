@@ -21,13 +21,14 @@ if [[ ! -x $tools/kube/bin/kube-apiserver || ! -x $tools/kube/bin/initdb ]]; the
         exit 3
     fi
     micromamba create --quiet --yes --prefix "$tools/kube" --override-channels --channel conda-forge \
-        kubernetes-server=1.34 postgresql
+        kubernetes-server=1.34 postgresql=18
 fi
 
 if [[ ! -f $clients/installed ]]; then
     export PIP_DISABLE_PIP_VERSION_CHECK=1
     python3 -m venv "$clients/venv"
-    "$clients/venv/bin/pip" install --quiet "${suites[@]}" 'patroni[etcd3]==4.1.6' psycopg2-binary \
+    "$clients/venv/bin/pip" install --quiet --constraint scripts/tools/etcd-constraints.txt \
+        "${suites[@]}" 'patroni[etcd3]==4.1.6' psycopg2-binary \
         pytest pytest-asyncio pytest-cov pytest-mock oslotest testtools
     # Only the source packages have the tests.
     "$clients/venv/bin/pip" download --quiet --no-deps --no-binary aetcd,etcd3gw --dest "$clients/sdist" "${suites[@]}"
@@ -39,4 +40,4 @@ fi
 
 [[ ${1-} != install ]] || exit 0
 export PATH=$tools/bin:$PATH:$tools/kube/bin RAFTKV_TEST_ETCD_CLIENTS=$clients RAFTKV_TEST_BINARIES=$target/release
-exec cargo test --release --workspace --exclude raft-lite-sim --test etcd -- --ignored --test-threads 2 "$@"
+exec cargo test --release --locked --workspace --exclude raft-lite-sim --test etcd -- --ignored --test-threads 2 "$@"

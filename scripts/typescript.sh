@@ -70,7 +70,7 @@ install_go() {
             echo "typescript: the tests need Go 1.24 or later on the PATH, or micromamba to install it" >&2
             exit 3
         }
-        "$conda" create --yes --quiet --prefix "$work/tools/go" --channel conda-forge --override-channels go-nocgo
+        "$conda" create --yes --quiet --prefix "$work/tools/go" --channel conda-forge --override-channels go-nocgo=1.26
     fi
     mkdir -p "$work/tools/bin"
     ln -sf "$work/tools/go/bin/go" "$work/tools/bin/go"
