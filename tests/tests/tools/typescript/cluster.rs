@@ -148,7 +148,7 @@ fn dev_swaps_after_each_save_and_deploy_stops_a_changed_type() {
     assert!(said.contains("the result of total has changed"), "{said}");
 
     client(&node.endpoint(), "--keyspace visits object call a add amount=1");
-    let steps = "static options = { layout: 3, steps: [{ layout: 3, up: (row: StoredRow) => row.field('sum', (sum: Int) => sum / 3) }] };";
+    let steps = "static options = { layout: 3, steps: [{ layout: 3, up: (row: StoredRow) => row.field('sum', (sum: Int) => sum / 3), down: (row: StoredRow) => row.field('sum', (sum: Int) => sum * 3) }] };";
     project.edit("src/index.ts", step, steps);
     project.edit("src/index.ts", "total(): number", "total(): Int");
     project.edit("package.json", "0.2.0", "0.3.0");
