@@ -41,7 +41,7 @@ use watcher::Watcher;
 /// The id in a response that concerns no single watch.
 const NO_WATCH: i64 = -1;
 const MAX_WATCHES: usize = 8192;
-/// A watch takes one more place of `max-watches` for each so many bytes of its range.
+/// The bytes of a range that cost its watch one more place of `max-watches`.
 const PLACE_BYTES: usize = 1024;
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 const ROOM_PAUSE: Duration = Duration::from_millis(100);
