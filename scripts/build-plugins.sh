@@ -129,8 +129,8 @@ build_rust() { # build_rust PLUGIN
     RAFTKV_SOURCE_HASH=$(scripts/plugin-source-hash.sh "plugins/$1")
     export RAFTKV_SOURCE_HASH
     # shellcheck disable=SC2086 # the options are words
-    "$cargo" build --release --locked --target "$target" --target-dir target/plugins \
-        -p "raft-kv-plugin-$1" $build_std
+    "$cargo" rustc --release --locked --target "$target" --target-dir target/plugins \
+        -p "raft-kv-plugin-$1" --lib --crate-type cdylib,rlib $build_std
     install -m 644 "target/plugins/$target/release/raft_kv_plugin_$1.wasm" "$out/$1.wasm"
     echo "$out/$1.wasm: $(wc -c <"$out/$1.wasm") bytes, source hash $RAFTKV_SOURCE_HASH"
 }

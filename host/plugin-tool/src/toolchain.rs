@@ -143,10 +143,19 @@ impl Toolchain {
     }
 
     /// The command that builds the project in `folder`.
-    fn build(&self, folder: &Path, profile: Profile, source_hash: &str) -> Command {
+    fn build(
+        &self,
+        folder: &Path,
+        profile: Profile,
+        source_hash: &str,
+        is_cdylib: bool,
+    ) -> Command {
         let mut command = Command::new(&self.cargo);
         command.current_dir(folder).args(["rustc", "--lib", "--target", TARGET]);
         command.args(["--profile", profile.name(), "--target-dir"]).arg(work_folder(folder));
+        if !is_cdylib {
+            command.args(["--crate-type", "cdylib,rlib"]);
+        }
         if profile == Profile::Dev {
             command.args(DEV_PROFILE.map(|setting| format!("--config=profile.{DEV}.{setting}")));
         }
@@ -243,9 +252,9 @@ fn compile_rust(
     source_hash: &str,
 ) -> Result<(String, Vec<u8>), BuildError> {
     let manifest = folder.join("Cargo.toml");
-    let (package, library) = names(&manifest)?;
+    let Crate { package, library, is_cdylib } = read_crate(&manifest)?;
     let toolchain = Toolchain::find().ok_or(BuildError::NoToolchain)?;
-    let mut command = toolchain.build(folder, profile, source_hash);
+    let mut command = toolchain.build(folder, profile, source_hash, is_cdylib);
     let program = toolchain.cargo.display().to_string();
     let status = command.status().map_err(|source| BuildError::Run { program, source })?;
     if !status.success() {
@@ -312,8 +321,13 @@ pub fn test(folder: &Path, records: &Path) -> Result<(), BuildError> {
     if status.success() { Ok(()) } else { Err(BuildError::TestsFail) }
 }
 
-/// The names of a project's package and of its library.
-fn names(manifest: &Path) -> Result<(String, String), BuildError> {
+struct Crate {
+    package: String,
+    library: String,
+    is_cdylib: bool,
+}
+
+fn read_crate(manifest: &Path) -> Result<Crate, BuildError> {
     let path = manifest.display().to_string();
     let wrong = |problem: String| BuildError::Read { path: path.clone(), problem };
     let text = raft_kv_text::read(manifest).map_err(|error| wrong(error.to_string()))?;
@@ -323,7 +337,9 @@ fn names(manifest: &Path) -> Result<(String, String), BuildError> {
     let package =
         name_in("package").ok_or_else(|| wrong("there is no package in it".to_owned()))?;
     let library = name_in("lib").unwrap_or_else(|| package.replace('-', "_"));
-    Ok((package, library))
+    let types = table.get("lib").and_then(|lib| lib.get("crate-type")?.as_array());
+    let is_cdylib = types.is_some_and(|types| types.contains(&"cdylib".into()));
+    Ok(Crate { package, library, is_cdylib })
 }
 
 /// SHA-256 of the project's manifest and sources, in hex: of the lines "hash  path", sorted.
