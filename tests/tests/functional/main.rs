@@ -13,6 +13,7 @@ mod bounds;
 mod command_line;
 mod compare_and_put;
 mod conformance;
+mod console;
 mod doors;
 mod escapes;
 mod expiry;

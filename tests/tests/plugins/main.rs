@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod author;
 mod entropy;
 mod failures;
 mod foreign;

@@ -9,8 +9,9 @@ use crate::small_disks::SmallDisks;
 const WITHIN: Duration = Duration::from_secs(60);
 
 #[test]
+#[ignore = "needs user namespaces: make test runs it if they are allowed"]
 fn a_node_whose_disk_was_filled_says_so_and_starts_again_once_there_is_space() {
-    let Some(small) = SmallDisks::new() else { return };
+    let small = SmallDisks::new();
     let mut node = small.node().create();
     let disk = small.mount(node.data_dir(), 384);
     node.restart();

@@ -14,6 +14,7 @@ mod mistakes;
 mod program;
 mod settings;
 mod small_disks;
+mod startup;
 mod stderr;
 mod strangers;
 mod stream_ends;

@@ -27,17 +27,14 @@ pub struct SmallDisks {
 }
 
 impl SmallDisks {
-    /// None, with a note, if the system does not allow it.
-    pub fn new() -> Option<Self> {
+    pub fn new() -> Self {
         let (folder, program) = (TempDir::new().unwrap(), binary("raft-kv"));
         let mut command = Command::new("unshare");
         command.args(["-rm", "sh", "-c", HOLD]).arg(fs::canonicalize(program).unwrap());
         let holder = command.current_dir(&folder).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut disks = holder.spawn().ok().map(|holder| SmallDisks { holder, folder });
-        disks.take_if(|disks| disks.holder.stdout.as_mut().unwrap().read_exact(&mut [0]).is_err());
-        if disks.is_none() {
-            eprintln!("skipped: this test requires user namespaces, unshare and nsenter");
-        }
+        let mut disks = SmallDisks { holder: holder.spawn().unwrap(), folder };
+        let ready = disks.holder.stdout.as_mut().unwrap().read_exact(&mut [0]);
+        ready.expect("this test requires user namespaces, unshare and nsenter");
         disks
     }
 

@@ -8,8 +8,8 @@ const LIMIT: Duration = Duration::from_secs(300);
 /// The rows of one call, well within its fuel.
 const PAGE: u64 = 5000;
 
-/// Versions 1.0.0 to 3.0.0 of `fixtures/prices.rs`; none without a compiler for wasm32.
-fn build_versions() -> Option<Vec<Vec<u8>>> {
+/// Versions 1.0.0 to 3.0.0 of `fixtures/prices.rs`. The manifest leaves the crate type to the tool.
+fn build_versions() -> Vec<Vec<u8>> {
     // The project stays, because a new one may have to compile the standard library.
     let project = Path::new(env!("CARGO_TARGET_TMPDIR")).join("prices");
     fs::create_dir_all(project.join("src")).unwrap();
@@ -18,7 +18,7 @@ fn build_versions() -> Option<Vec<Vec<u8>>> {
     let build = |layout: u32, options: &str| {
         let manifest = format!(
             "package = {{ name = 'prices', version = '{layout}.0.0', edition = '2024' }}\n\
-             lib.crate-type = ['cdylib']\ndependencies.raft-kv-sdk.path = '{}'\n[workspace]\n",
+             dependencies.raft-kv-sdk.path = '{}'\n[workspace]\n",
             workspace().join("sdk").display()
         );
         fs::write(project.join("Cargo.toml"), manifest).unwrap();
@@ -30,17 +30,13 @@ fn build_versions() -> Option<Vec<Vec<u8>>> {
         (output.status.code().unwrap(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     let (code, error) = build(1, "");
-    if code == 3 {
-        assert!(error.contains("rustup target add wasm32-unknown-unknown"), "{error}");
-        return None;
-    }
     assert!(code == 1 && error.contains("plugin!(Machine, wake)"), "{error}");
     let modules = (1..=3).map(|layout| {
         let (code, error) = build(layout, "wake,");
         assert_eq!(code, 0, "{error}");
         fs::read(project.join("target/prices.wasm")).unwrap()
     });
-    Some(modules.collect())
+    modules.collect()
 }
 
 fn client(node: &Node, line: &str) -> Result<(), String> {
@@ -109,17 +105,17 @@ fn convert_with_a_restart(versions: &[Vec<u8>], items: u64) -> Node {
 }
 
 #[test]
+#[ignore = "needs a compiler for wasm32: make test runs it if there is one"]
 fn a_gradual_step_serves_survives_a_kill_and_is_rolled_back() {
-    let Some(versions) = build_versions() else { return };
-    let node = convert_with_a_restart(&versions, 4096);
+    let node = convert_with_a_restart(&build_versions(), 4096);
     client(&node, "plugin rollback prices").unwrap();
     assert_eq!([3, 5, 7].map(|euros| count(&node, 0..4096, euros)), [4094, 1, 1]);
 }
 
 #[test]
-#[ignore = "long: converts 600,000 rows"]
+#[ignore = "converts 600,000 rows: make test-large"]
 fn a_gradual_step_converts_a_slot_above_the_limit_of_a_switch() {
-    let node = convert_with_a_restart(&build_versions().unwrap(), 600_000);
+    let node = convert_with_a_restart(&build_versions(), 600_000);
     let refusal = client(&node, "plugin rollback prices").unwrap_err();
     assert!(refusal.contains("release the old form as a new layout"), "{refusal}");
     client(&node, "plugin activate prices 3.0.0").unwrap();

@@ -40,8 +40,9 @@ fn a_failed_flush_ends_the_node_and_a_restart_loses_nothing() {
 }
 
 #[test]
+#[ignore = "needs user namespaces: make test runs it if they are allowed"]
 fn a_flush_that_finds_no_room_ends_the_node_which_starts_again_only_with_room() {
-    let Some(small) = SmallDisks::new() else { return };
+    let small = SmallDisks::new();
     let mut node = small.node().start();
     let state = node.data_dir().join("state");
     let disk = small.move_folder(&mut node, "state", 256);

@@ -21,8 +21,9 @@ fn wait_for_less_room(node: &Node, mebibytes: u64) {
 }
 
 #[test]
+#[ignore = "needs user namespaces: make test runs it if they are allowed"]
 fn a_backup_is_restored_only_if_it_fits_once_compressed() {
-    let Some(small) = SmallDisks::new() else { return };
+    let small = SmallDisks::new();
     let (old, folder) = (Node::start(), tempfile::tempdir().unwrap());
     let run = |node: &Node, words: &[&str], name: &str| {
         let backup = folder.path().join(name);
@@ -93,8 +94,9 @@ fn assert_rolled_back(sender: &Node, begun: &Response, words: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs user namespaces: make test runs it if they are allowed"]
 fn a_move_whose_snapshot_finds_no_room_is_rolled_back_and_succeeds_with_room() {
-    let Some(small) = SmallDisks::new() else { return };
+    let small = SmallDisks::new();
     for (on_sender, name, words) in [
         (false, "state", "node node2 cannot store the shard's snapshot: it has 11 MiB"),
         (false, "snapshots", "node node2 cannot store the shard's snapshot: it has 11 MiB"),

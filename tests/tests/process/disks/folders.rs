@@ -11,8 +11,9 @@ use super::*;
 use crate::small_disks::SmallDisks;
 
 #[test]
+#[ignore = "needs user namespaces: make test runs it if they are allowed"]
 fn any_folder_that_is_nearly_full_on_a_disk_of_its_own_ends_writes() {
-    let Some(small) = SmallDisks::new() else { return };
+    let small = SmallDisks::new();
     let mut node = small.node().start();
     let module = fs::read(workspace().join("plugins/dist/kv.wasm")).unwrap();
     for name in ["state", "raft", "snapshots", "plugins"] {

@@ -15,8 +15,9 @@ fn bytes_of(data_dir: &Path, name: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs user namespaces: make test runs it if they are allowed"]
 async fn a_cluster_that_filled_its_disks_takes_writes_again_once_its_keys_are_deleted() {
-    let Some(small) = SmallDisks::new() else { return };
+    let small = SmallDisks::new();
     let mut cluster = ClusterOptions::new().node(small.node()).create();
     let disks = [0, 1, 2].map(|place| small.mount(cluster.node(place).data_dir(), 128));
     cluster.launch_all();

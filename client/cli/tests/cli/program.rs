@@ -1,7 +1,5 @@
 //! Runs of the command line.
 
-#![allow(dead_code, reason = "each test binary uses a part of it")]
-
 use std::{ffi::OsStr, process::Output};
 
 use serde_json::Value;

@@ -1,13 +1,9 @@
 //! Watches, against nodes in this process whose responses the tests choose.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::time::Duration;
 
+use crate::common::{Running, eventually};
 use bytes::Bytes;
-use common::{Running, eventually};
 use futures::{FutureExt, future::try_join_all};
 use raft_kv_client::{Error, EventKind, LockOptions, RaftKVClient, WatchOptions};
 use raft_kv_proto::{

@@ -1,15 +1,11 @@
 //! Operations on the cluster, against nodes in this process.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::{
     sync::{Arc, Mutex, Once},
     time::Duration,
 };
 
-use common::{Course, Node, Running, Store};
+use crate::common::{Course, Node, Running, Store};
 use raft_kv_client::{Change, Error, OperationState, RaftKVClient};
 use tonic::Status;
 

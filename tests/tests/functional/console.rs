@@ -1,7 +1,5 @@
 //! The console's files, and the endpoints that it has of its own. `host/console/check.sh` drives the page.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::{collections::BTreeSet, fs, process::Command, time::Duration};
 
 use raft_kv_tests::{Cluster, ClusterOptions, Metrics, Node, NodeOptions, wait_for, workspace};

@@ -1,12 +1,8 @@
 //! A write takes effect once, however often it is sent.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::time::Duration;
 
-use common::{BATCH_KEY, CLUSTER_TIME_MS, Proxy, Running, eventually, not_leader};
+use crate::common::{BATCH_KEY, CLUSTER_TIME_MS, Proxy, Running, eventually, not_leader};
 use futures::future::join_all;
 use raft_kv_client::{Error, Operation, Outcome, RaftKVClient, Version};
 use raft_kv_proto::{

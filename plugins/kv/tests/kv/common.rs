@@ -1,7 +1,5 @@
 //! A store without a cluster, and what is asked of it.
 
-#![allow(dead_code, reason = "each test program uses some of it")]
-
 use raft_kv_plugin_kv::KeyValue;
 use raft_kv_plugin_kv::protocol::{
     Command, Put, Query, Scan, ScanPage, decode_delete, decode_get, decode_put,

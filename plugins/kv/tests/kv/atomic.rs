@@ -1,8 +1,6 @@
 //! Atomic commands: conditions, and operations that all take effect or none.
 
-mod common;
-
-use common::{Store, get, keys, put, put_for};
+use crate::common::{Store, get, keys, put, put_for};
 use raft_kv_plugin_kv::protocol::{
     Atomic, AtomicOperation, AtomicOutcome, Command, Compare, Condition, Put, decode_atomic,
     decode_delete, decode_get, decode_increment, decode_put, failure, version,

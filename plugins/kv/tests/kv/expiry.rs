@@ -1,10 +1,8 @@
 //! Values with a time to live: when they are gone, and how they go.
 
-mod common;
-
 use std::collections::BTreeSet;
 
-use common::{
+use crate::common::{
     ALL, Store, activate, delete, entry, get, keys, put, put_command, put_expecting, put_for,
     run_for, scan_page,
 };

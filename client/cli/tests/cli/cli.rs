@@ -1,19 +1,13 @@
 //! The command line against a node in this process.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-#[path = "../../tests/common/mod.rs"]
-mod common;
-mod program;
-
 use std::{
     ffi::{OsStr, OsString},
     os::unix::ffi::OsStringExt,
     process::Stdio,
 };
 
-use common::{HANGING_KEY, Running, dead_endpoint};
-use program::{Ran, command, run};
+use crate::common::{HANGING_KEY, Running, dead_endpoint};
+use crate::program::{Ran, command, run};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tonic::Status;

@@ -1,7 +1,5 @@
 //! The author's side: `raft-kv-plugin` makes, builds and tries plugins.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::{fs, path::Path, process::Command};
 
 use raft_kv_tests::{NodeOptions, binary, cli, workspace};
@@ -18,6 +16,20 @@ fn run(folder: &Path, arguments: &[&str]) -> (i32, String, String) {
 }
 
 #[test]
+fn a_build_without_a_compiler_says_how_to_get_one() {
+    let folder = tempfile::tempdir().unwrap();
+    assert_eq!(run(folder.path(), &["new", "my-counter", "--bytes"]).0, 0);
+    let mut tool = Command::new(binary("raft-kv-plugin"));
+    tool.current_dir(&folder).env("PATH", folder.path()).args(["build", "my-counter"]);
+    let output = tool.output().unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(3), "{error}");
+    assert!(error.contains("rustup target add wasm32-unknown-unknown"), "{error}");
+    assert!(error.contains("apt-get install rustc-web"), "{error}");
+}
+
+#[test]
+#[ignore = "needs a compiler for wasm32: make test runs it if there is one"]
 fn a_new_project_builds_and_its_module_passes() {
     let folder = tempfile::tempdir().unwrap();
     let (code, said, error) = run(folder.path(), &["new", "my-counter", "--bytes"]);
@@ -36,12 +48,6 @@ fn a_new_project_builds_and_its_module_passes() {
     assert!(passes && said.contains("what_fails_changes_nothing ... ok"), "{said}");
 
     let (code, said, error) = run(&project, &["build"]);
-    if code == 3 {
-        // Where there is no compiler for wasm32 it says how to get one.
-        assert!(error.contains("rustup target add wasm32-unknown-unknown"), "{error}");
-        assert!(error.contains("apt-get install rustc-web"), "{error}");
-        return;
-    }
     assert_eq!(code, 0, "{error}");
     assert!(said.contains("a node would take it"), "{said}");
     assert!(said.contains("plugin       my-counter 0.1.0"), "{said}");
@@ -96,7 +102,7 @@ fn common_mistakes_are_caught(project: &Path) {
     let manifest = fs::read_to_string(project.join("Cargo.toml")).unwrap();
     let manifest = manifest.replace("overflow-checks = true", "");
     let build = |version: &str, options: &str| {
-        let source = include_str!("../fixtures/pitfalls.rs");
+        let source = include_str!("../../fixtures/pitfalls.rs");
         let source = format!("{source}raft_kv_sdk::plugin!(Bank, {options});");
         fs::write(project.join("src/lib.rs"), source).unwrap();
         fs::write(project.join("Cargo.toml"), manifest.replace("0.1.0", version)).unwrap();

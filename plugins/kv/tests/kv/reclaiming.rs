@@ -1,10 +1,8 @@
 //! Rows grow with keys, not with writes, and none is left when the keys are gone.
 
-mod common;
-
 use std::collections::BTreeMap;
 
-use common::{Store, activate, delete, entry, get, keys, put, put_for, run_for};
+use crate::common::{Store, activate, delete, entry, get, keys, put, put_for, run_for};
 use raft_kv_plugin_kv::protocol::{Atomic, AtomicOperation, Command, Put};
 
 const MONTH: u64 = 30 * 24 * 3_600_000;

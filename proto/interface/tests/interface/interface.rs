@@ -1,7 +1,5 @@
 //! Reading interfaces, arguments as text, and breaking changes.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use raft_kv_interface::Interface;
 use serde_json::{Value, json};
 

@@ -1,8 +1,6 @@
 //! Increments.
 
-mod common;
-
-use common::{Store, delete, get, put, put_for, run_for};
+use crate::common::{Store, delete, get, put, put_for, run_for};
 use raft_kv_plugin_kv::protocol::{
     Command, Incremented, Query, decode_get, decode_increment, failure,
 };

@@ -1,8 +1,6 @@
 //! Puts with a TTL remove expired values when wakes fall behind.
 
-mod common;
-
-use common::{Store, entry, put, put_for};
+use crate::common::{Store, entry, put, put_for};
 use raft_kv_plugin_kv::protocol::{Atomic, AtomicOperation, Command, EventKind, Put};
 
 const SECOND: u64 = 1_000;

@@ -1,16 +1,12 @@
 //! Requests find the leaders of their shards, and go on when those change.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::{
     pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use common::{
+use crate::common::{
     BATCH_KEY, BlackHole, DRY_RUN_KEY, Node, Proxy, ROUTING_KEY, Running, SLOTS, Store, UPLOAD_KEY,
     dead_endpoint, eventually, not_leader,
 };

@@ -1,11 +1,9 @@
 //! What the store promises, on the SDK's test host.
 
-mod common;
-
 use raft_kv_plugin_kv::protocol::{Command, Query, Scan, ScanPage, decode_put, failure, version};
 use raft_kv_sdk::{Failure, MAX_KEY_LEN, MAX_VALUE_LEN};
 
-use common::{ALL, Store, delete, get, put, put_command, put_expecting, scan_page};
+use crate::common::{ALL, Store, delete, get, put, put_command, put_expecting, scan_page};
 
 #[test]
 fn a_value_is_there_from_its_put_to_its_delete() {

@@ -1,7 +1,5 @@
 //! Gradual steps: the plugin sees only the new layout, and each row is converted exactly once.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use raft_kv_sdk::storage::{Counter, Map, Queue};
 use raft_kv_sdk::testing::{KeySpace, TestHost};
 use raft_kv_sdk::{

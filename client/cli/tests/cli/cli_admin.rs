@@ -1,13 +1,7 @@
 //! The command line's shards, nodes and operations, against a node in this process.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-#[path = "../../tests/common/mod.rs"]
-mod common;
-mod program;
-
-use common::{Course, Running, dead_endpoint};
-use program::run;
+use crate::common::{Course, Running, dead_endpoint};
+use crate::program::run;
 use serde_json::{Value, json};
 
 /// A node whose first operation takes this course.

@@ -1,8 +1,6 @@
 //! Starting and stopping: what stands in the way is named in one line, and what
 //! was there before stays as it was.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::{fs, net::TcpListener, path::Path, time::Duration};
 
 use raft_kv_tests::{

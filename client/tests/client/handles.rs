@@ -1,12 +1,8 @@
 //! Clients of keyspaces, against nodes in this process.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
-use common::Running;
+use crate::common::Running;
 use futures::future::try_join_all;
 use raft_kv_client::{Activation, Change, Error, NewKeyspace, Operation, RaftKVClient};
 use raft_kv_proto::{

@@ -1,10 +1,8 @@
 //! The events of writes and of expiry.
 
-mod common;
-
 use std::collections::BTreeMap;
 
-use common::{Store, delete, get, keys, put, put_expecting, put_for, run_for};
+use crate::common::{Store, delete, get, keys, put, put_expecting, put_for, run_for};
 use raft_kv_plugin_kv::protocol::{Command, EventKind, decode_event};
 use raft_kv_sdk::Random;
 

@@ -1,13 +1,9 @@
 //! The client library against a node in this process.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::time::Duration;
 
+use crate::common::{HANGING_KEY, Running, dead_endpoint, not_leader};
 use bytes::Bytes;
-use common::{HANGING_KEY, Running, dead_endpoint, not_leader};
 use futures::{TryStreamExt, future::try_join_all};
 use raft_kv_client::{Error, Operation, Outcome, PluginErrorKind, RaftKVClient, Version};
 use tokio::{io::AsyncReadExt, net::TcpListener};

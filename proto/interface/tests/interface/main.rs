@@ -1,0 +1,7 @@
+//! Interfaces of objects, and the stubs that are generated from them.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+mod generate;
+mod interface;
+mod rust_stub;

@@ -1,0 +1,14 @@
+//! The SDK on its test host.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+mod agenda;
+mod caller;
+mod config;
+mod gradual;
+mod host;
+mod layouts;
+mod objects;
+mod storage;
+mod timers;
+mod typed;
