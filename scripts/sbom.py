@@ -147,12 +147,12 @@ def system_library(name, package, licence, text):
     return Component(name, version, licence, f"pkg:deb/{system}/{package}@{quote(version)}", texts)
 
 
-def runtimes(rust_version, is_static):
+def runtimes(version, rust_version, is_static):
     source = f"pkg:github/rust-lang/rust@{rust_version}"
     yield Component("Rust standard library", rust_version, "MIT OR Apache-2.0", source, [COMMON / "Apache-2.0"])
     engine = "pkg:generic/raft-kv-typescript-engine"
     notice = ROOT / "sdk/typescript/engine/NOTICE"
-    yield Component("RaftKV's engine for TypeScript, with QuickJS-ng", "0.1.0", "MIT AND Zlib", engine, [notice])
+    yield Component("RaftKV's engine for TypeScript, with QuickJS-ng", version, "MIT AND Zlib", engine, [notice])
     if is_static:
         yield system_library("glibc", "libc6", "LGPL-2.1-or-later", "LGPL-2.1")
         yield system_library("libstdc++ and libgcc", "libstdc++6", "GPL-3.0-or-later WITH GCC-exception-3.1", "GPL-3")
@@ -206,12 +206,14 @@ def main(arguments):
     if len(arguments) != 2 + is_static or "SOURCE_DATE_EPOCH" not in os.environ:
         sys.exit("usage: SOURCE_DATE_EPOCH=SECONDS scripts/sbom.py [--static] SBOM.json LICENCES.txt")
     rustc = dict(line.split(": ", 1) for line in run("rustc", "-vV").splitlines()[1:])
-    below = [*runtimes(rustc["release"], is_static), *console_libraries()]
-    components = sorted([*crates(rustc["host"]), *below], key=lambda component: component.purl)
+    packages = list(crates(rustc["host"]))
+    version = next(package.version for package in packages if package.name in PROGRAMS)
+    below = [*runtimes(version, rustc["release"], is_static), *console_libraries()]
+    components = sorted([*packages, *below], key=lambda component: component.purl)
     if bare := [component.name for component in components if not component.texts]:
         sys.exit(f"sbom: no licence text was found for {', '.join(bare)}")
     programs = [component for component in components if component.name in PROGRAMS]
-    document = sbom(components, programs[0].version, {component.purl for component in programs + below})
+    document = sbom(components, version, {component.purl for component in programs + below})
     Path(arguments[-2]).write_text(json.dumps(document, indent=1) + "\n")
     Path(arguments[-1]).write_text(licences(components))
 

@@ -38,7 +38,9 @@ mod exports {
     use crate::{object::Scripted, program, script::Builder};
 
     const MANIFEST: &[u8] = concat!(
-        "name=typescript\nversion=0.1.0\nabi=1\naccounting=2\nsource-hash=",
+        "name=typescript\nversion=",
+        env!("CARGO_PKG_VERSION"),
+        "\nabi=1\naccounting=2\nsource-hash=",
         env!("RAFTKV_SOURCE_HASH"),
         "\n"
     )
