@@ -1,9 +1,9 @@
 //! The allocator that the feature `small-allocator` gives a module: some hundred bytes of code instead of
 //! the standard library's nine thousand.
 //!
-//! Blocks have sizes that are powers of two; each size has a list of those that are free. Nothing is
-//! split, joined or given back. So a module needs up to twice the memory it asks for, and more if it
-//! uses many sizes one after the other: it is for plugins whose messages are small.
+//! Block sizes are powers of two, and each size has a free list. Blocks are never split, coalesced
+//! or returned. So a module needs up to twice the memory it asks for, and more if it uses many
+//! sizes in turn: the allocator suits plugins with small messages.
 
 use std::alloc::Layout;
 use std::ptr::{self, NonNull};
@@ -14,13 +14,13 @@ const MIN_BLOCK: usize = 16;
 /// Blocks that must be aligned to more than this, in bytes, are not used again.
 const MAX_ALIGN: usize = 16;
 
-/// Where memory comes from.
+/// A source of memory.
 pub trait Source {
     /// Gives at least `bytes` more bytes, aligned to [`MAX_ALIGN`]; `None` if there are no more.
     fn grow(&mut self, bytes: usize) -> Option<Fresh>;
 }
 
-/// Memory that nobody uses yet.
+/// A region of unused memory.
 pub struct Fresh {
     pub start: NonNull<u8>,
     pub len: usize,
@@ -69,8 +69,8 @@ impl Blocks {
         }
     }
 
-    /// Cuts a block off the memory that was never used. What is left of it when it is too short is
-    /// given up.
+    /// Cuts a block off the unused region. A remainder that is too short is abandoned, unless the
+    /// new memory directly follows it.
     fn cut(&mut self, size: usize, align: usize, source: &mut impl Source) -> *mut u8 {
         let mut skipped = self.unused.align_offset(align);
         if skipped.saturating_add(size) > self.unused_len {

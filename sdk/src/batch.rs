@@ -1,4 +1,4 @@
-//! The module's entry points: pull commands, carry them out, respond, until there are none.
+//! The module's entry points: loops that fetch a command, execute it and respond.
 
 use std::sync::Once;
 
@@ -14,7 +14,7 @@ pub trait Options {
     const LAYOUT: Option<Layout>;
 }
 
-/// What the export `apply` does.
+/// The body of the export `apply`.
 pub fn apply<M: StateMachine, O: Options>() {
     run_batch(imports::exchange_placed, |command, place| {
         let mut context = Context::new(Backend::new(), Some(place));
@@ -27,7 +27,7 @@ pub fn apply<M: StateMachine, O: Options>() {
 pub fn apply_or_wake<M: StateMachine + Wake, O: Options>() {
     run_batch(imports::exchange_placed, |command, place| {
         let mut context = Context::new(Backend::new(), Some(place));
-        // The length spares nearly all commands a call of the host.
+        // Checking the length first saves nearly all commands a host call.
         if command.len() <= AFTER_FAILURE.len() && imports::is_wake() {
             match O::LAYOUT {
                 Some(layout) => layout.wake::<M>(&mut context, command)?,
@@ -45,8 +45,8 @@ fn prepare<O: Options>(context: &mut Context<'_>) -> Result<(), Failure> {
     O::LAYOUT.map_or(Ok(()), |layout| layout.prepare(context))
 }
 
-/// What the export `query` does. Where a query stands is asked for when it matters, because the host
-/// takes it that the answer then depends on the time.
+/// The body of the export `query`. A query's `Place` is fetched lazily, because fetching it makes
+/// the host treat the answer as time-dependent.
 pub fn query<M: StateMachine, O: Options>() {
     let next =
         |answer: &[u8], request: &mut Vec<u8>| imports::exchange(answer, request).then_some(());
@@ -57,7 +57,7 @@ pub fn query<M: StateMachine, O: Options>() {
     });
 }
 
-/// What the export `migrate` does.
+/// The body of the export `migrate`.
 pub fn migrate<M: Migrate>() {
     run_batch(imports::exchange_placed, |command, place| match Migration::parse(command) {
         Some(migration) => {

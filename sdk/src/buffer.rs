@@ -1,4 +1,4 @@
-//! Byte buffers that are used again: a [`Buffer`] gives its memory back to a small pool when it is
+//! Reusable byte buffers: a [`Buffer`] returns its memory to a small pool when it is
 //! dropped, so that a batch of commands of ordinary size allocates nothing once it is under way.
 //!
 //! With `instances: reuse` the pool outlives a command, and no result may depend on it. It holds no
@@ -7,7 +7,7 @@
 //! [`KEPT_BUFFERS`] buffers growing a few times each, some ten thousand units of fuel, far below the
 //! half of the limit that the host keeps in reserve for a fresh instance.
 //!
-//! Making and dropping one is part of each function that does it, except in modules that are to be small.
+//! Creating and dropping a buffer are inlined, except in modules that are built for size.
 
 use std::cell::RefCell;
 use std::ops::{Deref, DerefMut};
@@ -46,7 +46,7 @@ impl Pool {
     #[inline]
     fn keep(&mut self, buffer: Vec<u8>) {
         if let Some(place) = self.buffers.get_mut(self.count) {
-            // What was there has no memory.
+            // The replaced vector has no allocation, so this does not leak.
             std::mem::forget(std::mem::replace(place, buffer));
             self.count += 1;
         }
@@ -60,7 +60,7 @@ impl Pool {
 pub struct Buffer(Vec<u8>);
 
 impl Buffer {
-    /// An empty buffer, with some room.
+    /// An empty buffer with some capacity.
     #[must_use]
     #[cfg_attr(all(target_arch = "wasm32", feature = "small-allocator"), inline(never))]
     #[cfg_attr(not(all(target_arch = "wasm32", feature = "small-allocator")), inline)]
@@ -70,7 +70,7 @@ impl Buffer {
         Self(kept.ok().flatten().unwrap_or_else(Self::fresh))
     }
 
-    /// Memory for one more buffer. Rare, and not to be part of each function that wants a buffer.
+    /// Allocates a new buffer. This is rare, so it is kept out of line.
     #[cold]
     #[inline(never)]
     fn fresh() -> Vec<u8> {

@@ -15,8 +15,7 @@ pub const OVERFLOW: u32 = 1_000_003;
 /// [`MAX_VALUE_LEN`](crate::MAX_VALUE_LEN), prefix included.
 pub const TOO_LONG: u32 = 1_000_004;
 
-/// A reply or a value has no form in the format it is to be written in, such as a map in JSON whose
-/// keys are no strings.
+/// A reply or value cannot be encoded in its format, such as a JSON map with non-string keys.
 pub const UNWRITABLE: u32 = 1_000_005;
 
 /// The [`Layout`](crate::Layout) has no step or takeover for the stored data.

@@ -1,10 +1,10 @@
-//! What a command or a query may do: storage, and where in the log it stands.
+//! The context of a command or query: its storage, and its position in the log.
 //!
 //! [`QueryContext`] is the read half; [`Context`] derefs to it and adds writing. So a function that
 //! takes a `&QueryContext` serves commands and queries alike, and a query that writes does not
 //! compile. Both are handles: their methods take `&self`, so that a command can write while it scans.
 //!
-//! Where the calls go is the matter of the backend: the ABI's imports in WebAssembly, a
+//! The backend handles the calls: the ABI's imports in WebAssembly, a
 //! [`native::Host`](crate::native::Host) elsewhere.
 
 use std::cell::{Cell, OnceCell};
@@ -17,7 +17,7 @@ pub(crate) use crate::imports::Backend;
 pub(crate) use crate::native::Backend;
 use crate::{Buffer, Random, Scan, Values, values};
 
-/// Where a command stands in its shard's log, the same on every replica.
+/// A command's position in its shard's log, the same on every replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     /// Index of the entry in its shard's log; in a query, of the last entry applied.
@@ -31,15 +31,15 @@ pub struct Place {
     pub position: u32,
 }
 
-/// How much a log line matters.
+/// The severity of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Level {
     /// Something is broken.
     Error = 0,
-    /// Something is odd.
+    /// Something is unexpected.
     Warn = 1,
-    /// Worth knowing.
+    /// Routine information.
     Info = 2,
     /// For the plugin's author.
     Debug = 3,
@@ -185,7 +185,7 @@ impl<'h> QueryContext<'h> {
         }
     }
 
-    /// Whether `key` has a value. Cheaper than [`get`](Self::get): the value is not moved.
+    /// Whether `key` has a value. Cheaper than [`get`](Self::get): the value is not copied.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         let is_marker = key.is_empty() && self.view.is_some();
@@ -268,7 +268,7 @@ impl<'h> QueryContext<'h> {
         self.generators.replace(self.generators.get().wrapping_add(1))
     }
 
-    /// A line for the log of the node. Each replica writes its own; it is no part of the result.
+    /// Writes a line to the node's log. Each replica writes its own; it is not part of the result.
     pub fn log(&self, level: Level, message: &str) {
         self.backend.log(level, message);
     }
@@ -279,7 +279,7 @@ impl<'h> QueryContext<'h> {
     }
 }
 
-/// What a command may do: everything a query may, and write.
+/// The context of a command: everything that a query can do, plus writes.
 ///
 /// A command sees its own writes and those of all commands before it.
 pub struct Context<'h>(QueryContext<'h>);
@@ -315,7 +315,7 @@ impl<'h> Context<'h> {
     }
 
     /// Asks for a [wake](crate::Wake) of the slot at this replicated time, unless an earlier one is
-    /// pending: a slot has one wake time. [`Timers`](crate::Timers) make many of it.
+    /// pending: a slot has one wake time. [`Timers`](crate::Timers) multiplex it.
     ///
     /// A node refuses a module that calls this without `plugin!(Machine, wake)`.
     #[inline]

@@ -11,9 +11,8 @@ mod json {
     /// JSON, by serde: as the [`Format`](crate::TypedMachine::Format) of a machine, and, around a
     /// value, as the layout it is stored in: `Map<String, Json<Account>>`. Needs the feature `json`.
     ///
-    /// Written without white space, fields in the order they are declared in. A message with anything
-    /// behind it is refused; whether one with unknown fields is, is the type's matter
-    /// (`#[serde(deny_unknown_fields)]`).
+    /// Written without white space, with fields in declaration order. Trailing data is rejected.
+    /// The type decides whether unknown fields are (`#[serde(deny_unknown_fields)]`).
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct Json<T = ()>(
         /// The value itself.

@@ -1,8 +1,8 @@
 //! The ABI's imports, and the backend of a context in WebAssembly: it has no data, each of its
 //! methods is one call of the host.
 //!
-//! Two rules of the ABI are kept here: a pointer goes with the number of bytes that may be read or
-//! written there, and a size beyond the room that was given means that nothing was written.
+//! Two rules of the ABI apply here: every pointer comes with the number of bytes that may be read
+//! or written, and a returned size above the given capacity means that nothing was written.
 
 use std::marker::PhantomData;
 
@@ -51,7 +51,7 @@ mod raw {
 /// `end_len` of a scan without an upper bound.
 const NO_END: isize = -1;
 
-/// Size of the context record, and of the part of it that says where a command stands.
+/// The size of the context record, and of its prefix that holds the `Place`.
 const CONTEXT_LEN: usize = 64;
 const PLACE_LEN: usize = 24;
 
@@ -110,8 +110,8 @@ impl Backend<'_> {
 
     /// Appends whole rows of at most `max_bytes` in all, or a single one that has more.
     ///
-    /// The room offered does not hang on how much the buffer happens to have, so that the rows read
-    /// ahead, and their fuel, are the same in every instance.
+    /// The capacity offered does not depend on the buffer's actual capacity, so that the read-ahead
+    /// and its fuel are the same in every instance.
     pub fn scan_next(&self, handle: u32, max_bytes: usize, rows: &mut Vec<u8>) {
         let mut cap = max_bytes;
         loop {
@@ -200,7 +200,7 @@ fn context() -> [u8; CONTEXT_LEN] {
 }
 
 impl Place {
-    /// Reads what the first bytes of the context record say.
+    /// Parses the start of the context record.
     #[inline]
     fn read(record: &[u8]) -> Self {
         Self {
@@ -222,7 +222,7 @@ pub fn exchange(response: &[u8], command: &mut Vec<u8>) -> bool {
     turn(response, command, std::ptr::null_mut())
 }
 
-/// The same, and says where the next one stands.
+/// Like `exchange`, and returns the next command's `Place`.
 #[inline]
 pub fn exchange_placed(response: &[u8], command: &mut Vec<u8>) -> Option<Place> {
     let mut record = [0; PLACE_LEN];
@@ -235,7 +235,7 @@ pub fn exchange_placed(response: &[u8], command: &mut Vec<u8>) -> Option<Place> 
 fn turn(mut response: &[u8], command: &mut Vec<u8>, place: *mut u8) -> bool {
     command.clear();
     append(command, |buf, cap| {
-        // It is taken by the first call, whether the command fits or not.
+        // The first call consumes the response, whether or not the command fits.
         let response = std::mem::take(&mut response);
         // SAFETY: `response` is a slice, and `append` gives a buffer of `cap` bytes; the caller vouches
         // for `place`.
@@ -260,8 +260,8 @@ pub fn abort(text: &str) -> ! {
     unsafe { raw::abort(text.as_ptr(), text.len()) }
 }
 
-/// Lets `call` write into the spare room of `bytes`, twice if it was too small, and says whether there
-/// was anything (an empty value is something).
+/// Lets `call` write into the spare capacity of `bytes`, and retries with more if that was too
+/// small. Returns whether there was a value, even an empty one.
 fn append(bytes: &mut Vec<u8>, mut call: impl FnMut(*mut u8, usize) -> i64) -> bool {
     loop {
         let room = bytes.spare_capacity_mut();

@@ -154,7 +154,7 @@ impl Layout {
         Self { takeovers, ..self }
     }
 
-    /// Carries one slot over as the host's request to `migrate` says.
+    /// Migrates one slot according to the host's `migrate` request.
     pub(crate) fn migrate(&self, context: &Context<'_>, request: &[u8]) -> Result<(), Failure> {
         let unknown = || Failure::new(codes::MALFORMED, "the host's request to migrate is unknown");
         let migration = Migration::parse(request).ok_or_else(unknown)?;

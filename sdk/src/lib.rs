@@ -122,7 +122,7 @@ pub use typed::{Decode, Encode, Typed, TypedMachine};
 pub use values::Values;
 pub use wake::Wake;
 
-/// What the [`plugin!`] macro expands to. Not for use by hand; it may change with every release.
+/// Support for the [`plugin!`] macro. Not a public API: it may change with every release.
 #[doc(hidden)]
 pub mod __private {
     #[cfg(target_arch = "wasm32")]

@@ -1,9 +1,9 @@
 //! Lines for the log of the node, with the arguments of `format!`.
 //!
-//! The text is put together on every replica, also where the node does not keep lines of that level;
-//! what that costs in fuel is the same everywhere.
+//! Every replica formats the text, even if its node filters out that level, so the fuel cost is the
+//! same everywhere.
 
-/// Logs that something is broken: `error!(context, "no account {name}")`.
+/// Logs an error: `error!(context, "no account {name}")`.
 #[macro_export]
 macro_rules! error {
     ($context:expr, $($text:tt)+) => {
@@ -11,7 +11,7 @@ macro_rules! error {
     };
 }
 
-/// Logs that something is odd: `warn!(context, "{count} rows are left over")`.
+/// Logs a warning: `warn!(context, "{count} rows are left over")`.
 #[macro_export]
 macro_rules! warn {
     ($context:expr, $($text:tt)+) => {
@@ -19,7 +19,7 @@ macro_rules! warn {
     };
 }
 
-/// Logs what is worth knowing: `info!(context, "{name} begins")`.
+/// Logs at the info level: `info!(context, "{name} begins")`.
 #[macro_export]
 macro_rules! info {
     ($context:expr, $($text:tt)+) => {
@@ -27,7 +27,7 @@ macro_rules! info {
     };
 }
 
-/// Logs what helps the plugin's author: `debug!(context, "found {value:?}")`.
+/// Logs at the debug level: `debug!(context, "found {value:?}")`.
 #[macro_export]
 macro_rules! debug {
     ($context:expr, $($text:tt)+) => {

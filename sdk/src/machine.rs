@@ -1,4 +1,4 @@
-//! What a plugin is: a [`StateMachine`] that turns commands into [`Response`]s or [`Failure`]s.
+//! A plugin is a [`StateMachine`] that turns commands into [`Response`]s or [`Failure`]s.
 
 use crate::{Buffer, Context, QueryContext};
 
@@ -16,7 +16,7 @@ use crate::{Buffer, Context, QueryContext};
 ///   routing key falls into the same slot. Many routing keys share a slot;
 ///   [`key`](QueryContext::key) tells them apart.
 pub trait StateMachine {
-    /// Carries out one command of the log.
+    /// Executes one command of the log.
     fn apply(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure>;
 
     /// Answers a read. It cannot write: [`QueryContext`] has no way to.
@@ -29,8 +29,8 @@ pub trait StateMachine {
 /// and an older one, in both directions. It must therefore check the versions in the [`Migration`]. It
 /// also runs when an activation is forced on the data of another plugin.
 ///
-/// All slots of a shard are carried over at one index of its log, with the switch itself, or the shard
-/// stays as it is. There is a limit on the rows, bytes and fuel of one switch (see the ABI).
+/// All slots of a shard migrate atomically with the switch, at one log index. There is a limit on
+/// the rows, bytes and fuel of one switch (see the ABI).
 ///
 /// ```
 /// use raft_kv_sdk::{Context, Failure, Migrate, Migration};
@@ -52,23 +52,23 @@ pub trait StateMachine {
 /// }
 /// ```
 pub trait Migrate {
-    /// Carries one slot over.
+    /// Migrates one slot.
     ///
     /// # Errors
-    /// Why it cannot be: the whole shard then stays with the version that it has.
+    /// On a failure, the whole shard keeps its current version.
     fn migrate(context: &Context<'_>, migration: &Migration<'_>) -> Result<(), Failure>;
 }
 
-/// Between which versions state is carried over.
+/// The source and target of a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Migration<'a> {
-    /// Whether the state is to become this version's, as against an older one's.
+    /// Whether the state migrates to this version, rather than back to an older one.
     pub is_upgrade: bool,
-    /// Name of the plugin that the state is of.
+    /// The name of the source plugin.
     pub from_name: &'a str,
     /// Its version.
     pub from_version: &'a str,
-    /// Name of the plugin that it is to be of.
+    /// The name of the target plugin.
     pub to_name: &'a str,
     /// Its version.
     pub to_version: &'a str,
@@ -110,13 +110,13 @@ pub(crate) fn request_value<'a>(request: &'a [u8], key: &str) -> Option<&'a str>
     lines.find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
 }
 
-/// The answer to a command or a query: any bytes, made from what one has with `into()`.
+/// The response to a command or query: arbitrary bytes, created with `into()`.
 ///
 /// A [`Buffer`] that came from the context becomes the response without a copy.
 #[derive(Debug)]
 pub struct Response(Bytes);
 
-/// Most bytes of a response that are kept without a buffer: a few numbers.
+/// The longest response that is stored inline: enough for a few numbers.
 const SHORT_LEN: usize = 24;
 
 #[derive(Debug)]
@@ -206,13 +206,13 @@ impl From<&str> for Response {
 /// Why a command or a query was refused. It reaches the caller as it is; the command's writes are
 /// dropped.
 ///
-/// A failure is an ordinary outcome, recorded on every replica. For what cannot happen, panic: the
-/// text of the panic reaches the caller too.
+/// A failure is an ordinary outcome, recorded on every replica. Panic on a broken invariant: the
+/// panic's message reaches the caller too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// The plugin's own code, for programs.
     pub code: u32,
-    /// What is the matter, for people.
+    /// A human-readable description.
     pub message: String,
 }
 

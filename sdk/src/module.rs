@@ -1,5 +1,5 @@
-//! What makes a crate a module the host accepts: the exports `apply`, `query` and perhaps `migrate`, and
-//! the custom section `raftkv`. All of it is put together at compile time.
+//! The parts that the host requires of a module: the exports `apply`, `query` and optionally
+//! `migrate`, and the custom section `raftkv`. All are generated at compile time.
 
 use crate::Layout;
 

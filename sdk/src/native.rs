@@ -1,5 +1,5 @@
-//! Running a plugin natively, on a host of one's own: how plugins are tested without a cluster, and
-//! how the cost of WebAssembly is measured.
+//! Runs a plugin natively on a custom host, to test it without a cluster or to measure the cost of
+//! WebAssembly.
 
 use std::cell::RefCell;
 
@@ -12,12 +12,12 @@ use crate::{
 /// The fuel of one command on a shard that sets no limit.
 pub(crate) const DEFAULT_FUEL_LIMIT: u64 = 100_000_000;
 
-/// What a command is given when it runs natively: the ABI's imports as a trait.
+/// The host of a native command: the ABI's imports as a trait.
 ///
 /// The methods cannot fail, because a plugin could do nothing about it. A host whose storage fails
-/// remembers that, answers anything, and throws the outcome of the command away afterwards.
+/// records the error, returns an arbitrary result, and discards the command's outcome afterwards.
 pub trait Host {
-    /// Where the running command stands in the log.
+    /// The running command's position in the log.
     fn place(&self) -> Place;
 
     /// The generation of the shard; 0 for a host that never loses writes.
@@ -86,7 +86,7 @@ pub trait Host {
     fn log(&mut self, level: Level, message: &str);
 }
 
-/// Runs one command. What it wrote is the host's to keep or, if it failed, to drop.
+/// Runs one command. The host must discard its writes if it fails.
 pub fn apply<M: StateMachine>(host: &mut dyn Host, command: &[u8]) -> Result<Response, Failure> {
     M::apply(&Context::new(Backend::new(host), None), command)
 }
@@ -102,7 +102,7 @@ pub fn query<M: StateMachine>(host: &mut dyn Host, request: &[u8]) -> Result<Res
     M::query(&QueryContext::new(Backend::new(host), None), request)
 }
 
-/// Carries a slot over. What it wrote is the host's to keep or, if it failed, to drop.
+/// Migrates one slot. The host must discard the writes if it fails.
 pub fn migrate<M: Migrate>(
     host: &mut dyn Host,
     migration: &Migration<'_>,

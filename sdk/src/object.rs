@@ -61,7 +61,7 @@ pub use self::machine::{Methods, Object, ObjectEvent, Objects};
 pub use self::migrate::StoredRow;
 pub use self::table::{Edit, Iter, Table};
 
-/// What the macros expand to. It may change with every release.
+/// Support for the macros. It may change with every release.
 #[doc(hidden)]
 pub mod __private {
     pub use {schemars, serde};

@@ -2,9 +2,8 @@
 
 /// Random numbers from a seed: xoshiro256++ of Blackman and Vigna, <https://prng.di.unimi.it>.
 ///
-/// The same seed gives the same numbers on every replica and in every version of this crate, so that
-/// what a command decides by them is part of its result. They are not fit for secrets: whoever knows
-/// the seed knows them all.
+/// The same seed gives the same numbers on every replica and in every version of this crate, so a
+/// command's result may depend on them. They are unsuitable for secrets: the seed reveals them all.
 ///
 /// ```
 /// # use raft_kv_sdk::{Context, Random};

@@ -1,18 +1,17 @@
-//! Scans: a [`Scan`] says which rows, [`Rows`] walks through them.
+//! Scans: a [`Scan`] selects rows, and [`Rows`] iterates over them.
 //!
-//! Rows cross from the host to the plugin many at a time, into one buffer. The first crossing asks
-//! for few and each further one for twice as many, so that a scan that stops early reads little
-//! ahead, and a long one crosses seldom. A scan that [expects](Scan::expect_rows) a number of rows
-//! asks for no more bytes than these are likely to have.
+//! Rows are fetched from the host in chunks, into one buffer. The chunk size starts small and
+//! doubles, so that a short scan reads little ahead and a long one makes few host calls. A scan
+//! that [expects](Scan::expect_rows) a number of rows requests only their estimated size.
 
 use std::cmp::Ordering;
 
 use crate::{Buffer, MAX_KEY_LEN, QueryContext};
 
-/// Bytes asked for at the first crossing.
+/// The size of the first chunk, in bytes.
 const FIRST_CHUNK: usize = 4 * 1024;
 
-/// Most bytes asked for at one crossing, unless a single row has more.
+/// The maximum size of a chunk, unless a single row is larger.
 const LAST_CHUNK: usize = 64 * 1024;
 
 /// Bytes assumed for an expected row until the first rows were read.
@@ -21,7 +20,7 @@ const ASSUMED_ROW: usize = 512;
 /// Bytes of a row before its key: the lengths of key and value.
 pub(crate) const ROW_HEADER: usize = 8;
 
-/// A scan about to begin. Each limit narrows it: `scan().prefix(p).after(k)` gives the keys that
+/// A builder for a scan. Each limit narrows it: `scan().prefix(p).after(k)` gives the keys that
 /// begin with `p` and come after `k`.
 #[must_use = "a scan does nothing until `rows` opens it"]
 pub struct Scan<'c, 'h> {
@@ -55,14 +54,14 @@ impl<'c, 'h> Scan<'c, 'h> {
         self
     }
 
-    /// Only keys after `key`, as for going on where an earlier scan ended.
+    /// Only keys after `key`, for example to resume an earlier scan.
     pub fn after(self, key: &[u8]) -> Self {
         if key.len() < MAX_KEY_LEN {
             let mut next = Buffer::from(key);
             next.push(0);
             return self.start(&next);
         }
-        // No key is longer, so that the next one cannot begin with this one.
+        // The key has the maximum length, so it is not a prefix of the next key.
         match successor(key) {
             Some(next) => self.start(&next),
             None => self.end(&[]),
@@ -116,7 +115,7 @@ impl<'c, 'h> Scan<'c, 'h> {
     }
 }
 
-/// Which rows a scan covers, as the host is told.
+/// The range of a scan, as passed to the host.
 #[derive(Clone, Copy, Debug)]
 pub struct ScanRange<'a> {
     /// First key, included.
@@ -163,7 +162,7 @@ pub struct Rows<'c, 'h> {
     taken: usize,
     /// Rows that are expected from the beginning of `chunk` on; 0 if that is not known.
     expected: usize,
-    /// Most bytes to ask for next.
+    /// The maximum size of the next chunk.
     ask: usize,
 }
 

@@ -1,10 +1,10 @@
 //! A host for tests: runs a plugin natively, on data in memory, without a cluster.
 //!
-//! It keeps the rules of the real one: a command sees its own slot only; one that fails leaves no
-//! trace; a scan does not see what is written after it was opened; what the ABI forbids panics. It
-//! does not count fuel, and a panic of the plugin is a panic of the test.
+//! It follows the real host's rules: a command sees only its own slot; a failed command leaves no
+//! trace; a scan does not see later writes; an ABI violation panics. It does not count fuel, and a
+//! panic of the plugin is a panic of the test.
 //!
-//! `raft-kv-plugin test --compare` runs the same tests and then all that they did again, with the built
+//! `raft-kv-plugin test --compare` runs the same tests, and then replays their calls on the built
 //! module in the real sandbox: both must give the same results.
 
 mod command;
@@ -36,8 +36,7 @@ pub type KeySpace = BTreeMap<Vec<u8>, Vec<u8>>;
 const UNNAMED: Migration<'static> =
     Migration { is_upgrade: true, from_name: "", from_version: "", to_name: "", to_version: "" };
 
-/// A shard in memory, with a log index that goes up by one an entry and a time that goes on only when
-/// told to.
+/// An in-memory shard. Its log index rises by one per entry, and only the test advances its time.
 ///
 /// ```
 /// # use raft_kv_sdk::{Context, Failure, QueryContext, Response, StateMachine, testing::TestHost};
@@ -69,7 +68,7 @@ pub struct TestHost<M> {
     wake_times: BTreeMap<u32, u64>,
     /// For each slot whose last wake failed, the time of the next attempt.
     retry_times: BTreeMap<u32, u64>,
-    /// That of the last migration that succeeded.
+    /// The layout of the last successful migration.
     layout: Layout,
     record: Option<Record>,
     machine: PhantomData<fn() -> M>,
@@ -166,7 +165,7 @@ impl<M: StateMachine> TestHost<M> {
         }
     }
 
-    /// Sends what follows to another slot.
+    /// Selects the slot for the calls that follow.
     pub fn set_slot(&mut self, slot: u32) {
         self.slot = slot;
     }
@@ -176,7 +175,7 @@ impl<M: StateMachine> TestHost<M> {
         self.time_ms = time_ms;
     }
 
-    /// Lets the replicated time go on by `ms` milliseconds. Wakes are left waiting, as on a busy node;
+    /// Advances the replicated time by `ms` milliseconds. Wakes stay pending, as on a busy node;
     /// [`run_for_ms`](Self::run_for_ms) sends them.
     pub fn advance_ms(&mut self, ms: u64) {
         self.time_ms += ms;
@@ -207,13 +206,13 @@ impl<M: StateMachine> TestHost<M> {
         self.log_index
     }
 
-    /// What is stored in the slot in use. Tests may change it, to play a state that an older version
-    /// of the plugin left behind.
+    /// The rows of the current slot. Tests may change them, to simulate the state of an older
+    /// version of the plugin.
     pub fn stored(&mut self) -> &mut KeySpace {
         self.slots.entry(self.slot).or_default()
     }
 
-    /// What the plugin logged so far.
+    /// The lines that the plugin has logged so far.
     #[must_use]
     pub fn logs(&self) -> &[(Level, String)] {
         &self.logs
@@ -304,8 +303,8 @@ impl<M: StateMachine> TestHost<M> {
 }
 
 impl<M: StateMachine + Migrate> TestHost<M> {
-    /// Carries the slot in use over, as the host does with each slot that has data. A failure leaves
-    /// it as it was.
+    /// Migrates the current slot, as the host does each slot that has data. A failure leaves it
+    /// unchanged.
     pub fn migrate(&mut self, migration: &Migration<'_>) -> Result<(), Failure> {
         self.log_index += 1;
         let request = migration.request();

@@ -1,7 +1,7 @@
 //! State machines whose commands are types instead of bytes.
 //!
-//! A [`TypedMachine`] says what a command means, its [`Format`](TypedMachine::Format) how it is written.
-//! [`Typed`] makes a [`StateMachine`] of the two.
+//! A [`TypedMachine`] executes commands, and its [`Format`](TypedMachine::Format) encodes them.
+//! [`Typed`] combines the two into a [`StateMachine`].
 //!
 //! A `HashMap` in a reply has the same order on every replica, but another one in native tests: a
 //! `BTreeMap` is easier to test.
@@ -17,7 +17,7 @@ pub trait Decode<T> {
     /// Reads a whole message.
     ///
     /// # Errors
-    /// What is the matter with it, in words for people.
+    /// A human-readable reason why the message is invalid.
     fn decode(bytes: &[u8]) -> Result<T, String>;
 }
 
@@ -26,13 +26,13 @@ pub trait Encode<T> {
     /// Appends a whole message to `bytes`.
     ///
     /// # Errors
-    /// Why it has no form in this format, in words for people.
+    /// A human-readable reason why it cannot be encoded in this format.
     fn encode(message: &T, bytes: &mut Vec<u8>) -> Result<(), String>;
 }
 
 /// A replicated state machine with typed commands and queries; [`Typed`] makes a plugin of it.
 ///
-/// All that is said of a [`StateMachine`] holds here too.
+/// The rules of a [`StateMachine`] apply here too.
 ///
 /// ```
 /// # #[cfg(feature = "json")]
@@ -74,22 +74,21 @@ pub trait Encode<T> {
 /// # }
 /// ```
 pub trait TypedMachine {
-    /// How messages are written: `Json`, `Prost`, or a format of one's
-    /// own.
+    /// The message encoding: `Json`, `Prost`, or a custom format.
     type Format: Decode<Self::Command>
         + Decode<Self::Query>
         + Encode<Self::Reply>
         + Encode<Self::Answer>;
-    /// What changes the state.
+    /// A request that changes the state.
     type Command;
-    /// What a command answers.
+    /// The reply to a command.
     type Reply;
-    /// What is asked.
+    /// A read-only request.
     type Query;
-    /// What a query answers.
+    /// The answer to a query.
     type Answer;
 
-    /// Carries out one command of the log.
+    /// Executes one command of the log.
     ///
     /// # Errors
     /// Why it was refused; its writes are dropped.

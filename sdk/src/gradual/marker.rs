@@ -5,7 +5,7 @@ use super::{ConvertFn, ROWS_PER_WAKE, convert};
 use crate::storage::{Key, KeyBytes};
 use crate::{Buffer, Context, Failure, QueryContext, Row, codes};
 
-/// Tells a marker from a plugin's own row under the same key.
+/// Distinguishes a marker from a plugin's own row under the same key.
 const MAGIC: &[u8] = b"raftkv:gradual\x01";
 
 pub(crate) struct Marker {

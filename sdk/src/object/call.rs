@@ -21,7 +21,7 @@ pub(super) struct Running<'c, 'h> {
     pub(super) is_deleted: Cell<bool>,
 }
 
-/// Ends the call's visibility, also on a panic.
+/// Restores the previous `CURRENT` on drop, also on a panic.
 struct Restore(*const ());
 
 impl Drop for Restore {

@@ -1,4 +1,4 @@
-//! What a method may do besides reading and changing its object.
+//! The context of a method: time, caller, timers, events and logging.
 
 use std::marker::PhantomData;
 use std::ops::Deref;

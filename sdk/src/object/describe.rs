@@ -17,7 +17,7 @@ pub struct Description {
     events: Option<Value>,
     irreversible: &'static [u32],
     methods: Vec<Value>,
-    /// Those of the next method.
+    /// The arguments of the next method.
     arguments: Vec<Value>,
 }
 
@@ -26,7 +26,7 @@ impl Description {
         self.schemas.subschema_for::<T>().to_value()
     }
 
-    /// Names the type, and the layouts whose steps have no way down.
+    /// Names the type, and the layouts whose steps are irreversible.
     pub fn object(
         &mut self,
         name: &'static str,

@@ -92,7 +92,7 @@ impl<'a> Members<'a> {
     }
 }
 
-/// The parser's message without its place, which is that within one value.
+/// The parser's message without its position, which is relative to a single value.
 pub(super) fn problem(error: &serde_json::Error) -> String {
     let text = error.to_string();
     text.rsplit_once(" at line ").map_or(&*text, |(problem, _)| problem).to_owned()
@@ -118,7 +118,7 @@ pub(super) fn write(
         .map_err(|error| Failure::new(codes::UNWRITABLE, format!("{what} is no JSON: {error}")))
 }
 
-/// Appends a value that is to be read back, and tries that. Otherwise it would fail every later call.
+/// Appends a value and checks that it parses again. An unreadable one would fail every later call.
 pub(super) fn write_stored<T: Data>(
     bytes: &mut Vec<u8>,
     what: &str,

@@ -42,7 +42,7 @@ pub trait Methods: Object + 'static {
     fn methods() -> &'static [Method<Self>] {
         Self::METHODS
     }
-    /// What [`TestObjects::at`](crate::testing::TestObjects::at) gives.
+    /// The result of [`TestObjects::at`](crate::testing::TestObjects::at).
     #[cfg(not(target_arch = "wasm32"))]
     type Handle<'a>: From<crate::testing::TestObject<'a, Self>>;
     #[doc(hidden)]
@@ -150,7 +150,7 @@ impl<T: Data, E: Refusal> Outcome for Result<T, E> {
     }
 }
 
-/// Who may call a method, and whether it writes.
+/// A method's visibility, and whether it writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// `pub`, with `&self`.

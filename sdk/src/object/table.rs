@@ -52,7 +52,7 @@ impl<K: Key, V: Data> Table<K, V> {
         let mut encoded = Buffer::new();
         key.encode_key(&mut encoded);
         self.at(key, |call, key| {
-            // A slice is written unlike the array that it is borrowed from.
+            // A slice is encoded differently from the array that it is borrowed from.
             read_key::<K>(self.name, &encoded)?;
             write(call, self.name, key, &value)
         });

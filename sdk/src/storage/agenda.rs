@@ -1,4 +1,4 @@
-//! What is due when.
+//! Items ordered by their due time.
 
 use std::borrow::Borrow;
 use std::marker::PhantomData;
@@ -7,15 +7,15 @@ use super::space::{Kind, Space};
 use super::{Key, KeyBytes, Range};
 use crate::{Buffer, Context, Failure, QueryContext};
 
-/// How far the beginning is written down to have moved, at the least, in milliseconds.
+/// The minimum advance, in milliseconds, for which the stored beginning is updated.
 const STEP_MS: u64 = 100;
 
-/// Items of type `T` by a time in milliseconds, to be taken when it has come: deadlines, leases, messages
-/// that become visible.
+/// Items of type `T` ordered by a due time in milliseconds: deadlines, leases, messages that become
+/// visible.
 ///
-/// An [`Index`](super::Index) would do the same, and get slower and slower: what is taken from its
-/// beginning leaves marks in the store that each scan from there has to pass. An agenda remembers where it
-/// begins. Its layout and its failures are those of [`storage`](crate::storage).
+/// An [`Index`](super::Index) would slow down over time: removals from its front leave tombstones
+/// that every scan must skip. An agenda remembers where it begins. Its layout and its failures are
+/// those of [`storage`](crate::storage).
 ///
 /// To move an item, remove it from its old time: otherwise each move leaves a row until that time.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl<T: Key> Agenda<T> {
         Ok(())
     }
 
-    /// Takes `item` from a time; nothing happens if it is not there.
+    /// Removes `item` from a time; nothing happens if it is not there.
     pub fn remove<U>(&self, context: &Context<'_>, time_ms: u64, item: &U) -> Result<(), Failure>
     where
         T: Borrow<U>,
@@ -61,11 +61,10 @@ impl<T: Key> Agenda<T> {
         Ok(())
     }
 
-    /// The first items whose time has come, `max` at most, each with its time. They stay until they are
-    /// removed.
+    /// The first due items, at most `max`, each with its time. They stay until they are removed.
     pub fn due(&self, context: &Context<'_>, max: usize) -> Result<Vec<(u64, T)>, Failure> {
         if max == 0 {
-            // Whoever takes none learns nothing of where the first one is.
+            // An empty result would not locate the first item, so the beginning must not move.
             return Ok(Vec::new());
         }
         let (now_ms, beginning) = (context.time_ms(), self.beginning(context)?);
@@ -125,7 +124,7 @@ impl<T: Key> Agenda<T> {
         Ok(())
     }
 
-    /// The first item and its time, whether or not it has come.
+    /// The first item and its time, whether or not it is due.
     pub fn first(&self, context: &QueryContext<'_>) -> Result<Option<(u64, T)>, Failure> {
         self.scan_from(context, &self.beginning(context)?).keys().next().transpose()
     }
@@ -150,8 +149,8 @@ impl<T: Key> Agenda<T> {
         Range::new(self.space, context).at_or_after_stored(key)
     }
 
-    /// The stored key before which there is nothing. A time alone would not do: any number of items may
-    /// have the same.
+    /// A lower bound on the items' stored keys. A time alone is not enough, because any number of
+    /// items may share it.
     fn beginning(&self, context: &QueryContext<'_>) -> Result<Buffer, Failure> {
         let head = self.space.head(context)?;
         let mut key = head.clone();

@@ -1,4 +1,4 @@
-//! A number.
+//! A stored counter.
 
 use super::space::{Kind, Space};
 use crate::{Context, Failure, QueryContext, Row, codes};
@@ -39,7 +39,7 @@ impl Counter {
     /// Adds `amount` and gives the sum.
     ///
     /// # Errors
-    /// [`codes::OVERFLOW`] if the sum is no `u64`; the number stays as it is.
+    /// [`codes::OVERFLOW`] if the sum exceeds `u64::MAX`; the number is unchanged.
     pub fn add(&self, context: &Context<'_>, amount: u64) -> Result<u64, Failure> {
         self.change(context, |number| number.checked_add(amount))
     }
@@ -59,7 +59,7 @@ impl Counter {
         self.change(context, |number| number.max(least).checked_add(1))
     }
 
-    /// Takes `amount` away and gives the difference.
+    /// Subtracts `amount` and returns the difference.
     ///
     /// # Errors
     /// [`codes::OVERFLOW`] if the difference is below 0; the number stays as it is.

@@ -7,9 +7,9 @@ use super::space::{Kind, Space};
 use super::{Key, KeyBytes, Range};
 use crate::{Context, Failure, QueryContext};
 
-/// Items of type `T` sorted by a key `K`, then by themselves: a set of pairs, of which an item may
-/// have several. It knows nothing of the map it belongs to; whoever changes one changes the other.
-/// For what is taken from the beginning as time goes on there is [`Agenda`](super::Agenda).
+/// Items of type `T` sorted by a key `K`, then by item: a set of pairs, in which an item may occur
+/// several times. The plugin must keep it in sync with the map that it indexes. For items that are
+/// removed from the front over time, use [`Agenda`](super::Agenda).
 ///
 /// Scans are narrowed by the whole sort key. So the part that they select by is the sort key, and the
 /// rest of the order goes into the item. A `&str` can stand for a `String` only outside of tuples.
@@ -61,7 +61,7 @@ impl<K: Key, T: Key> Index<K, T> {
         Ok(())
     }
 
-    /// Takes `item` from `key`; nothing happens if it is not there.
+    /// Removes `item` from `key`; nothing happens if it is not there.
     pub fn remove<Q, U>(&self, context: &Context<'_>, key: &Q, item: &U) -> Result<(), Failure>
     where
         K: Borrow<Q>,

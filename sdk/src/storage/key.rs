@@ -1,15 +1,15 @@
-//! How keys are written: so that the order of the bytes is the order of the keys, and no key is the
-//! beginning of another, which lets one stand before the next in a tuple.
+//! The key encoding. It preserves order and is prefix-free, so the elements of a tuple can be
+//! concatenated.
 
 use std::cmp::Reverse;
 
 /// Ends a string or bytes within a key.
 pub(super) const END: [u8; 2] = [0x00, 0x01];
 
-/// Stands for a zero byte of a string or bytes, which so stays above [`END`].
+/// The escape for a zero byte in a string or bytes. It sorts after [`END`].
 const ZERO: [u8; 2] = [0x00, 0xFF];
 
-/// What can be written as a key, borrowed forms such as `str` included.
+/// A type that can be encoded as a key, including borrowed forms such as `str`.
 ///
 /// | type | bytes |
 /// |---|---|
@@ -21,8 +21,7 @@ const ZERO: [u8; 2] = [0x00, 0xFF];
 /// | tuples of two to four | one element after the other |
 /// | [`Reverse`] of a key | that key, all bits flipped: descending order |
 ///
-/// An implementation of one's own must write different keys differently, none of them the beginning
-/// of another.
+/// A custom implementation must give distinct keys distinct encodings, none a prefix of another.
 pub trait KeyBytes {
     /// Appends the key to `bytes`.
     fn encode_key(&self, bytes: &mut Vec<u8>);
@@ -204,8 +203,7 @@ mod tests {
 
     use super::{Key, Reverse};
 
-    /// Checks that `keys`, which ascend, do so as bytes, can be read back, and that none begins with
-    /// another.
+    /// Checks that the encodings of ascending `keys` ascend, round-trip and are prefix-free.
     fn check<K: Key + PartialEq + Debug>(keys: &[K]) {
         let encoded: Vec<Vec<u8>> = keys.iter().map(encode).collect();
         for (key, bytes) in keys.iter().zip(&encoded) {

@@ -1,6 +1,6 @@
 //! Typed collections in the storage of a slot: [`Map`], [`Index`], [`Agenda`], [`Queue`] and [`Counter`].
 //!
-//! A collection is a constant with a name; what it holds is in the host's storage:
+//! A collection is a named constant; its data is in the host's storage:
 //!
 //! ```
 //! use raft_kv_sdk::storage::{Index, Map};
@@ -41,7 +41,7 @@
 //!
 //! # Layout
 //!
-//! The layouts are part of what a plugin leaves behind for its next version, so they never change:
+//! Later versions of a plugin read these layouts, so they never change:
 //!
 //! | collection | key | value |
 //! |---|---|---|
@@ -58,10 +58,10 @@
 //! | `Timers` | `0x07`, `raftkv:timers` | after a failure, the `u8` number of timers to fire one by one |
 //! | an object's plain fields | `0x08`, routing key as it is | a JSON object |
 //!
-//! Names and routing keys are encoded as [`Key`]s, so that none is the beginning of another.
-//! Two collections of one kind must have different names; of different kinds, they may share one. A
-//! plugin that also writes keys by itself keeps out of the way by not beginning them with these bytes.
-//! Numbers are big-endian; [`Key`] and [`Value`] say how the rest is written.
+//! Names and routing keys are encoded as [`Key`]s, so that none is a prefix of another. Two
+//! collections of one kind must have different names; different kinds may share one. A plugin's raw
+//! keys must not begin with these bytes. Numbers are big-endian; [`Key`] and [`Value`] define the
+//! other encodings.
 //!
 //! # Failures
 //!

@@ -1,4 +1,4 @@
-//! A queue: what went in first comes out first.
+//! A FIFO queue.
 
 use std::marker::PhantomData;
 
@@ -6,17 +6,15 @@ use super::Value;
 use super::space::{Kind, Space};
 use crate::{Buffer, Context, Failure, QueryContext, Row};
 
-/// A queue of `V`: what went in first comes out first. Each call reads and writes a fixed number of
-/// rows, however long the queue is. Its layout and its failures are those of
-/// [`storage`](crate::storage).
+/// A FIFO queue of `V`. Each call reads and writes a fixed number of rows, however long the queue
+/// is. Its layout and its failures are those of [`storage`](crate::storage).
 #[derive(Debug)]
 pub struct Queue<V> {
     space: Space,
     types: PhantomData<fn() -> V>,
 }
 
-/// Where the items are: at the positions from `first` to `end`, which is not among them. Positions
-/// go up and are not used again.
+/// The items' positions, `first..end`. Positions increase and are never reused.
 #[derive(Clone, Copy)]
 struct Span {
     first: u64,
@@ -36,7 +34,7 @@ impl<V: Value> Queue<V> {
         Self { space: Space::per_key(Kind::Queue, name), types: PhantomData }
     }
 
-    /// Puts `item` behind all others.
+    /// Appends `item`.
     pub fn push(&self, context: &Context<'_>, item: &V) -> Result<(), Failure> {
         let Span { first, end } = self.span(context)?;
         self.space.put(context, &self.key(context, end)?, item)?;
@@ -56,7 +54,7 @@ impl<V: Value> Queue<V> {
         Ok(Some(item))
     }
 
-    /// The first item, which stays; `None` if there is none.
+    /// The first item, without removing it; `None` if there is none.
     pub fn peek(&self, context: &QueryContext<'_>) -> Result<Option<V>, Failure> {
         let Span { first, end } = self.span(context)?;
         (first < end).then(|| self.item(context, first)).transpose()

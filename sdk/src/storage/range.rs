@@ -8,7 +8,7 @@ use super::space::Space;
 use super::{Key, KeyBytes, Value};
 use crate::{Buffer, Failure, QueryContext, Rows, Scan};
 
-/// A scan over a collection about to begin. Each limit narrows it.
+/// A builder for a scan over a collection. Each limit narrows it.
 ///
 /// The limits compare the first element of a tuple, or else the whole key. So `up_to(&5)` on keys
 /// `(u64, String)` gives all those whose number is at most 5.
@@ -90,7 +90,7 @@ impl<'c, 'h, K: Key, V: Value> Range<'c, 'h, K, V> {
         self.narrow(text, |scan, key| scan.prefix(&key[..key.len() - END.len()]))
     }
 
-    /// Only keys above the whole of `key`, as for going on where an earlier scan ended.
+    /// Only keys above the whole of `key`, for example to resume an earlier scan.
     pub fn after<Q: KeyBytes + ?Sized>(self, key: &Q) -> Self
     where
         K: Borrow<Q>,
@@ -130,8 +130,7 @@ impl<'c, 'h, K: Key, V: Value> Range<'c, 'h, K, V> {
     }
 }
 
-/// The bytes behind all keys that begin with `key`. There are such, because a key begins with the
-/// small byte of its kind.
+/// The exclusive upper bound of the prefix `key`. It exists, because the first byte is never 0xFF.
 fn behind(key: &[u8]) -> Buffer {
     crate::scan::successor(key).expect("a key does not begin with 0xFF")
 }

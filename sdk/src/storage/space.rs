@@ -1,4 +1,4 @@
-//! Where a collection keeps its rows: the keys that begin with its kind and its name.
+//! A collection's key range: the keys that begin with its kind and its name.
 
 use super::{Key, KeyBytes, Value};
 use crate::{Buffer, Context, Failure, MAX_KEY_LEN, MAX_VALUE_LEN, QueryContext, Row, codes};

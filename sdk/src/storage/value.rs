@@ -1,9 +1,9 @@
-//! How values are written.
+//! The value encoding.
 
 use super::{Key, KeyBytes};
 use crate::Buffer;
 
-/// What can be stored as a value. The whole of the stored bytes is the value.
+/// A type that can be stored as a value. Its encoding occupies all of the stored bytes.
 ///
 /// | type | bytes |
 /// |---|---|
@@ -17,13 +17,13 @@ pub trait Value: Sized {
     /// Appends the value to `bytes`.
     ///
     /// # Errors
-    /// Why it cannot be written, in words for people.
+    /// A human-readable reason why it cannot be encoded.
     fn encode_value(&self, bytes: &mut Vec<u8>) -> Result<(), String>;
 
     /// Reads the value.
     ///
     /// # Errors
-    /// What is the matter with the bytes, in words for people.
+    /// A human-readable reason why the bytes are invalid.
     fn decode_value(bytes: &[u8]) -> Result<Self, String>;
 }
 

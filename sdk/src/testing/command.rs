@@ -30,7 +30,7 @@ pub(super) fn seed(Place { slot, log_index, position, .. }: Place) -> [u8; 32] {
     bytes
 }
 
-/// One running command: it writes in place and keeps what it needs to take that back.
+/// A running command. It writes in place and keeps an undo log.
 pub(super) struct Command<'a> {
     ran: &'a Ran<'a>,
     stored: &'a mut KeySpace,

@@ -1,4 +1,4 @@
-//! What a test host did, written down, so that `raft-kv-plugin test --compare` can do it again with the
+//! Records a test host's calls, so that `raft-kv-plugin test --compare` can replay them on the
 //! module in the real sandbox.
 //!
 //! A file is text, numbers in decimal, bytes in hex; `.` is no bytes, `-` that there is no value:
@@ -33,11 +33,11 @@ const FOLDER: &str = "RAFTKV_TEST_RECORD";
 /// A record that is being written.
 pub(super) struct Record {
     file: File,
-    /// What is stored, as far as it is written down.
+    /// The stored rows, as recorded so far.
     known: BTreeMap<u32, KeySpace>,
 }
 
-/// What ran.
+/// A call and its inputs.
 pub(super) struct Ran<'a> {
     pub(super) what: &'static str,
     pub(super) place: Place,
@@ -51,7 +51,7 @@ pub(super) struct Ran<'a> {
 }
 
 impl Record {
-    /// Begins one, if records are asked for.
+    /// Starts a record, if recording is enabled.
     pub(super) fn begin(machine: &str) -> Option<Self> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let folder = PathBuf::from(std::env::var_os(FOLDER)?);
@@ -85,7 +85,7 @@ impl Record {
         self.write(&format!("fuel {fuel}\n"));
     }
 
-    /// Notes what ran, its result and its effects.
+    /// Records a call, its result and its effects.
     pub(super) fn ran(
         &mut self,
         ran: &Ran<'_>,
@@ -136,7 +136,7 @@ fn hex(bytes: &[u8]) -> String {
         return ".".to_owned();
     }
     bytes.iter().fold(String::new(), |mut digits, byte| {
-        // A string takes everything.
+        // Writing to a `String` cannot fail.
         let _ = write!(digits, "{byte:02x}");
         digits
     })

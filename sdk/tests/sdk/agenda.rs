@@ -1,4 +1,4 @@
-//! An agenda gives what is due, and begins where the last look ended.
+//! An agenda returns the due items, and resumes where the last scan ended.
 
 use raft_kv_sdk::storage::Agenda;
 use raft_kv_sdk::testing::TestHost;
@@ -41,7 +41,7 @@ impl TypedMachine for Diary {
     }
 }
 
-/// Where the next look begins.
+/// The time at which the next scan begins.
 fn beginning(host: &mut Host) -> u64 {
     let stored = host.stored().get(&b"\x05a\x00\x01"[..]);
     stored.map_or(0, |time| u64::from_be_bytes(time[..8].try_into().expect("a number")))
@@ -70,7 +70,7 @@ fn what_is_due_comes_in_the_order_of_time_and_stays_until_removed() {
     run(&mut host, Do::Remove(30, "30".into()));
     assert_eq!(run(&mut host, Do::Due(9)), []);
     assert_eq!(beginning(&mut host), 400, "there is nothing before");
-    // What comes before the beginning moves it back.
+    // Inserting an earlier item moves the beginning back.
     run(&mut host, Do::Insert(5, "5".into()));
     assert_eq!(host.ask(&()).expect("it succeeds"), Some(pair(5)));
     assert_eq!(run(&mut host, Do::Due(9)), [pair(5)]);
@@ -85,7 +85,7 @@ fn whoever_takes_none_loses_none() {
     assert_eq!(run(&mut host, Do::Due(1)), [(10, "10".to_owned())]);
 }
 
-/// What is taken leaves marks in a real store, which a scan has to pass until that is compacted.
+/// In a real store, removals leave tombstones, which scans must skip until compaction.
 #[test]
 fn what_was_taken_is_behind_the_beginning_however_much_has_the_same_time() {
     let mut host = Host::new();

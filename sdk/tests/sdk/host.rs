@@ -1,4 +1,4 @@
-//! What the test host, and with it the native backend, promises to plugins.
+//! The guarantees that the test host and the native backend give to plugins.
 
 use raft_kv_sdk::testing::TestHost;
 use raft_kv_sdk::{

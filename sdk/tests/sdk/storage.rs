@@ -50,7 +50,7 @@ enum Ask {
     Count,
 }
 
-/// A machine that does as it is told and answers in words.
+/// A machine that runs the given collection operations and answers in text.
 struct Told;
 
 impl TypedMachine for Told {

@@ -18,7 +18,7 @@ use crate::program;
 const PAGE_BYTES: usize = 64 * 1024;
 const LEVELS: [Level; 4] = [Level::Error, Level::Warn, Level::Info, Level::Debug];
 
-/// What the program is running for.
+/// The phase in which the program is running.
 #[derive(Clone, Copy)]
 pub enum Phase {
     /// QuickJS is being set up.
@@ -44,7 +44,7 @@ pub fn during<R>(phase: Phase, work: impl FnOnce() -> R) -> R {
     result
 }
 
-/// Whether the log's time or entropy is there. `what` names it for the author.
+/// Whether the log's time and entropy are available. `what` names the caller in messages.
 fn is_in_call(what: &str) -> bool {
     match PHASE.get() {
         Phase::Call => return true,
@@ -78,7 +78,7 @@ fn random() -> f64 {
     })
 }
 
-/// Forgets the constant numbers of loading.
+/// Discards the constant-seeded generator that was used during loading.
 pub fn forget_generator() {
     GENERATOR.take();
 }

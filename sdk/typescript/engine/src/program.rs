@@ -1,4 +1,4 @@
-//! What the loaded program has declared: `Declaration` in `../src/host.ts`.
+//! The loaded program's declaration: `Declaration` in `../src/host.ts`.
 
 use std::sync::OnceLock;
 
