@@ -6,7 +6,7 @@
 
 use raft_kv_sdk::{Context, Failure, QueryContext, Response, StateMachine, codes};
 
-/// The code of the failure when a command is no number.
+/// The failure code for a command that is not a number.
 pub const NO_NUMBER: u32 = 1;
 
 /// The state machine.

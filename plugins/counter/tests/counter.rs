@@ -1,4 +1,4 @@
-//! What the counter promises, without a node.
+//! The counter's guarantees, tested without a node.
 
 use raft_kv_plugin_counter::{Counter, NO_NUMBER};
 use raft_kv_sdk::testing::TestHost;

@@ -104,7 +104,7 @@ pub struct Reply {
     /// Why the configuration is ignored, if it is.
     #[prost(string, tag = "10")]
     pub config_error: String,
-    /// Their members.
+    /// The members that have an alarm.
     #[prost(uint64, repeated, tag = "11")]
     pub alarms: Vec<u64>,
     /// Whether the transaction has changed a key.

@@ -1,7 +1,7 @@
-//! The key-value store: RaftKV's default plugin, and the format it is spoken to in.
+//! The key-value store: RaftKV's default plugin, and its wire format.
 //!
-//! [`protocol`] is pure encoding, used by this plugin and by whoever talks to it. [`KeyValue`] is the
-//! state machine, written with the SDK alone. See `README.md` for what the store promises.
+//! [`protocol`] is pure encoding, shared by this plugin and its callers. [`KeyValue`] is the state
+//! machine, written with the SDK alone. See `README.md` for the store's guarantees.
 
 mod machine;
 pub mod protocol;

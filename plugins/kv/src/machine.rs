@@ -1,29 +1,27 @@
-//! What the commands and queries of [`protocol`](crate::protocol) mean.
+//! Executes the commands and queries of [`protocol`](crate::protocol).
 //!
-//! Stored under each key: its version, a little-endian `u64`, and the raw value ([`row`]). So the
-//! answer to a get is what is stored, as it is. A value with a time to live has the time of its end
-//! between the two, and from that replicated time on it is not there, whether it still takes up room
-//! or not ([`expiry`]).
+//! Each key stores its version, a little-endian `u64`, and the raw value ([`row`]), so a get
+//! returns the stored bytes unchanged. A value with a TTL has its deadline between the two. From
+//! that replicated time on it counts as absent, even before it is reclaimed ([`expiry`]).
 //!
 //! # Versions
 //!
-//! The version of a value says which put wrote it, and compare-and-put rests on that: a value still
-//! has the version that the caller knows only if nobody wrote the key since. The bare log index would
-//! not do, because the host merges commands into entries. Of two puts of one key in one entry the
-//! first caller would be told the index N, the second would overwrite the value, again with N, and a
-//! compare-and-put of the first caller, expecting N, would wipe out a value nobody compared. Telling
-//! the two puts apart when the second one comes would cost every put a read of the old value.
-//! Therefore a version is the log index and the position within the entry, packed by
-//! [`version::pack`](crate::protocol::version::pack): unique within a log, and growing with it. The
-//! writes of one atomic command share a version: nobody sees what lies between them.
+//! A value's version identifies the put that wrote it. Compare-and-set relies on that: the version
+//! is unchanged only if the key has not been written since. The log index alone is not enough,
+//! because the host merges commands into entries. Two puts of one key in entry N would both get
+//! version N, and the first caller's compare-and-set could then overwrite a value that it never
+//! saw. Detecting this in the second put would cost every put a read of the old value. A version is
+//! therefore the log index and the position within the entry, packed by
+//! [`version::pack`](crate::protocol::version::pack): unique and increasing within a log. The
+//! writes of one atomic command share a version, since its intermediate states are invisible.
 //!
-//! Version 0 belongs to no value and stands for "no value": expecting it puts only an absent key.
+//! Version 0 stands for "no value": expecting it makes a put-if-absent.
 //!
 //! # Speed
 //!
-//! A call in WebAssembly checks the stack and saves the fuel, and a function with much in it is slow
-//! to enter. So the usual cases make no calls (`inline(always)`), and all other cases are kept out of
-//! their functions (`inline(never)`, `cold`).
+//! A call in WebAssembly checks the stack and saves the fuel, and a large function is slow to
+//! enter. So the common cases make no calls (`inline(always)`), and all other cases are kept out of
+//! line (`inline(never)`, `cold`).
 
 mod atomic;
 mod expiry;
@@ -41,10 +39,10 @@ use crate::protocol::{
 use expiry::Expiry;
 use row::{MAX_HEADER_LEN, Row, Value};
 
-/// Bytes of what one page of a scan may leave out, because it is over or no value: so that the page
-/// comes to an end, and the scan goes on behind it.
+/// The maximum bytes of expired values and index rows that one scan page skips. The page then ends,
+/// and the next one resumes after them.
 const MAX_LEFT_OUT: usize = 1 << 20;
-/// What a row counts for besides its bytes.
+/// The fixed cost of a skipped row, in addition to its bytes.
 const LEFT_OUT_ROW: usize = 1 << 10;
 
 /// The key-value state machine.
@@ -88,7 +86,7 @@ fn apply_any(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure>
     Ok(response)
 }
 
-/// Carries out a command that writes one key.
+/// Executes a command that writes one key.
 #[inline(always)]
 fn write(
     context: &Context<'_>,
@@ -128,13 +126,13 @@ fn deadline(context: &Context<'_>, put: &Put<'_>) -> Option<u64> {
     put.ttl_ms.map(|ttl_ms| context.time_ms().saturating_add(ttl_ms))
 }
 
-/// The version of what this command writes.
+/// The version of this command's writes.
 #[inline(always)]
 fn next_version(context: &Context<'_>) -> Result<u64, Failure> {
     version::pack(context.log_index(), context.position()).ok_or_else(entry_too_long)
 }
 
-/// Stores a value and emits it, and leaves alone what else is stored under its key.
+/// Stores a value and emits its event. Keeps an expiry index entry that shares the row.
 #[inline(always)]
 fn store(context: &Context<'_>, key: &[u8], value: &Value<'_>) {
     let mut stored = Buffer::new();
@@ -158,8 +156,7 @@ fn emit(context: &Context<'_>, key: &[u8], data: &[u8]) {
     }
 }
 
-/// Removes a key's value, and leaves alone what else is stored under the key. `row` is what is
-/// stored.
+/// Removes a key's value. Keeps an expiry index entry that shares the stored `row`.
 fn remove(context: &Context<'_>, key: &[u8], row: &Row<'_>) {
     match row.is_entry {
         true => {
@@ -181,7 +178,7 @@ fn check_version(context: &QueryContext<'_>, key: &[u8], expected: u64) -> Resul
     Err(Failure::new(failure::VERSION_MISMATCH, message))
 }
 
-/// The version of a key's value, or the one that stands for none.
+/// The version of a key's value, or `version::NONE`.
 fn found_version(context: &QueryContext<'_>, key: &[u8]) -> Result<u64, Failure> {
     let Some(stored) = context.get(key) else { return Ok(version::NONE) };
     Ok(live_value(context, &stored)?.map_or(version::NONE, |value| value.version))
@@ -217,7 +214,7 @@ fn delete(
             value.is_there(context)
         }
         (None, _) if stored.is_some() => {
-            // Whoever wrote it: it is to go.
+            // Delete the row even if another plugin wrote it.
             context.delete(key);
             true
         }
@@ -274,7 +271,7 @@ fn scan(context: &QueryContext<'_>, scan: &Scan<'_>) -> Result<Response, Failure
     Ok(page.into())
 }
 
-/// A longer key would end the command as a bad call; this way the caller learns what is the matter.
+/// Rejects an oversized key with a clear message. The host would only report a bad call.
 #[inline(always)]
 fn check_key(key: &[u8]) -> Result<(), Failure> {
     if key.len() <= MAX_KEY_LEN {

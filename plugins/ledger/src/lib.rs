@@ -1,8 +1,8 @@
 //! A ledger: accounts, and transfers between them that neither make nor lose money, overdraw no
 //! account, and happen once however often they are sent.
 //!
-//! [`protocol`] has the commands and queries, which are JSON; [`Ledger`] is what they mean. See
-//! `README.md` for what is promised.
+//! [`protocol`] has the commands and queries, which are JSON; [`Ledger`] executes them. See
+//! `README.md` for the guarantees.
 
 mod machine;
 pub mod protocol;

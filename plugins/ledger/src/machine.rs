@@ -1,4 +1,4 @@
-//! What the commands and queries of [`protocol`](crate::protocol) mean.
+//! Executes the commands and queries of [`protocol`](crate::protocol).
 //!
 //! # Invariants
 //!
@@ -13,7 +13,7 @@ use raft_kv_sdk::{Context, Failure, Json, QueryContext, TypedMachine};
 
 use crate::protocol::{Answer, Command, MAX_NAME_LEN, Query, Reply, Transfer, failure};
 
-/// What each account holds.
+/// The balance of each account.
 const BALANCES: Map<String, u64> = Map::new("balances");
 /// All transfers that were made, by their ids.
 const TRANSFERS: Map<String, Json<Transfer>> = Map::new("transfers");
@@ -65,7 +65,7 @@ fn open(context: &Context<'_>, account: &str, deposit: u64) -> Result<Reply, Fai
     Ok(Reply::Opened { balance: deposit })
 }
 
-/// What a transfer is to do.
+/// A requested transfer.
 struct Order {
     from: String,
     to: String,
@@ -73,7 +73,7 @@ struct Order {
 }
 
 impl Order {
-    /// Whether `transfer` did it.
+    /// Whether `transfer` has the same accounts and amount.
     fn is_that_of(&self, transfer: &Transfer) -> bool {
         let Transfer { from, to, amount, .. } = transfer;
         (&self.from, &self.to, &self.amount) == (from, to, amount)

@@ -1,9 +1,9 @@
-//! Commands, queries and what they answer, as JSON. Amounts are whole numbers of the smallest unit,
+//! Commands, queries and their responses, as JSON. Amounts are whole numbers of the smallest unit,
 //! such as cents; times are milliseconds since 1970-01-01 UTC.
 
 use serde::{Deserialize, Serialize};
 
-/// What changes the ledger. In JSON, `{"op": "open", …}` or `{"op": "transfer", …}`.
+/// A change to the ledger. In JSON, `{"op": "open", …}` or `{"op": "transfer", …}`.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Command {
@@ -11,19 +11,19 @@ pub enum Command {
     Open {
         /// The account's name.
         account: String,
-        /// What it holds at first; 0 unless given.
+        /// The opening balance; 0 by default.
         #[serde(default)]
         deposit: u64,
     },
     /// Moves money from one account to another.
     Transfer {
-        /// The caller's name for this transfer. Sent again, the same transfer is not made again.
+        /// An idempotency key chosen by the caller: a retry does not repeat the transfer.
         id: String,
-        /// Who pays.
+        /// The account to debit.
         from: String,
-        /// Who is paid.
+        /// The account to credit.
         to: String,
-        /// How much, at least 1.
+        /// The amount, at least 1.
         amount: u64,
     },
 }
@@ -31,57 +31,57 @@ pub enum Command {
 /// A transfer that was made.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 pub struct Transfer {
-    /// Who paid.
+    /// The debited account.
     pub from: String,
-    /// Who was paid.
+    /// The credited account.
     pub to: String,
-    /// How much.
+    /// The amount.
     pub amount: u64,
-    /// When.
+    /// The time of the transfer.
     pub time_ms: u64,
-    /// What the paying account held afterwards.
+    /// The debited account's balance afterwards.
     pub from_balance: u64,
-    /// What the paid account held afterwards.
+    /// The credited account's balance afterwards.
     pub to_balance: u64,
 }
 
-/// What a command answers.
+/// The reply to a command.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(untagged)]
 pub enum Reply {
     /// To `transfer`.
     Transferred {
-        /// Whether it had been made before; nothing happened this time.
+        /// Whether this was a duplicate, which changed nothing.
         repeated: bool,
-        /// The transfer as it was made, then or now.
+        /// The transfer as it was first executed.
         transfer: Transfer,
     },
     /// To `open`.
     Opened {
-        /// What the account holds.
+        /// The account's balance.
         balance: u64,
     },
 }
 
-/// What is asked. In JSON, `{"op": "balance", …}` and so on.
+/// A read of the ledger. In JSON, `{"op": "balance", …}` and so on.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Query {
-    /// What an account holds.
+    /// An account's balance.
     Balance {
         /// The account's name.
         account: String,
     },
     /// A transfer by its id.
     Transfer {
-        /// The caller's name for it.
+        /// The id that the caller chose.
         id: String,
     },
     /// Adds all balances up.
     Audit,
 }
 
-/// What a query answers.
+/// The answer to a query.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(untagged)]
 pub enum Answer {
@@ -91,12 +91,12 @@ pub enum Answer {
         accounts: u64,
         /// The sum of their balances.
         sum: u64,
-        /// The sum of all first deposits; the same number, or something is wrong.
+        /// The sum of all opening balances, which must equal `sum`.
         deposited: u64,
     },
     /// To `balance`.
     Balance {
-        /// What the account holds.
+        /// The account's balance.
         balance: u64,
     },
     /// To `transfer`.

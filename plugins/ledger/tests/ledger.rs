@@ -1,4 +1,4 @@
-//! What the ledger promises, without a node.
+//! The ledger's guarantees, tested without a node.
 
 use std::collections::BTreeMap;
 
@@ -183,8 +183,8 @@ fn a_person_can_type_it() {
     assert_eq!(host.query(br#"{"op": "audit"}"#), Ok(expected.to_vec()));
 }
 
-/// Any transfers at all, many of them repeated or impossible, several in one log entry: the sum never
-/// changes, and each account holds what a model says.
+/// Random transfers, many of them duplicate or invalid, several per log entry: the sum never
+/// changes, and each balance matches a model.
 #[test]
 fn the_sum_never_changes_and_no_transfer_is_made_twice() {
     let names = ["ann", "bob", "cid", "dot"];
@@ -225,7 +225,7 @@ fn json(order: &Command) -> Vec<u8> {
         .into()
 }
 
-/// Does to the model what `order` asks, and says whether it is to succeed.
+/// Applies `order` to the model, and returns whether it should succeed.
 fn expect(
     model: &mut BTreeMap<String, u64>,
     made: &mut BTreeMap<String, Command>,

@@ -1,7 +1,7 @@
 //! Locks: leases on replicated time, each with a fencing token.
 //!
-//! [`protocol`] has the commands and queries, which are JSON; [`Locks`] is what they mean. See `README.md`
-//! for what is promised.
+//! [`protocol`] has the commands and queries, which are JSON; [`Locks`] executes them. See
+//! `README.md` for the guarantees.
 
 mod machine;
 pub mod protocol;

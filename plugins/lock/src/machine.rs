@@ -1,6 +1,6 @@
-//! What the commands and queries of [`protocol`](crate::protocol) mean.
+//! Executes the commands and queries of [`protocol`](crate::protocol).
 //!
-//! A lease that has ended is as good as none. A wake at its end removes it, and that write wakes the
+//! An expired lease counts as absent. A wake at its deadline removes it, and that write wakes the
 //! queries that wait for the lock.
 //!
 //! The leases form an array without gaps, so `held` reads them by position. A scan by name would have
@@ -112,7 +112,7 @@ fn held(context: &QueryContext<'_>, after: Option<u64>, limit: usize) -> Result<
     let end = COUNT.get(context)?.min(after.unwrap_or(u64::MAX));
     let (mut held, mut last) = (Vec::new(), Some(end));
     for (looked_at, position) in (0..end).rev().enumerate() {
-        // Leases that have ended may be many.
+        // Bound the work too: many leases may have expired.
         if held.len() == limit || looked_at == MAX_LOOKED_AT {
             return Ok(Answer::Held { held, after: last });
         }

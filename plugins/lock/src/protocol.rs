@@ -1,9 +1,9 @@
-//! Commands, queries and what they answer, as JSON. All times are in milliseconds; points in time
+//! Commands, queries and their responses, as JSON. All times are in milliseconds; points in time
 //! count from 1970-01-01 UTC.
 
 use serde::{Deserialize, Serialize};
 
-/// What changes a lock. In JSON, `{"op": "acquire", …}` and so on.
+/// A change to a lock. In JSON, `{"op": "acquire", …}` and so on.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Command {
@@ -11,12 +11,12 @@ pub enum Command {
     Acquire {
         /// The lock's name.
         lock: String,
-        /// Who takes it, for people to read.
+        /// The owner's human-readable name.
         owner: String,
         /// How long to hold it unless renewed.
         ttl_ms: u64,
     },
-    /// Lets a held lease end later, or earlier: `ttl_ms` from now on.
+    /// Sets a held lease to expire `ttl_ms` from now, which may also shorten it.
     Renew {
         /// The lock's name.
         lock: String,
@@ -25,7 +25,7 @@ pub enum Command {
         /// How long to hold it from now on.
         ttl_ms: u64,
     },
-    /// Gives a held lock back.
+    /// Releases a held lock.
     Release {
         /// The lock's name.
         lock: String,
@@ -34,11 +34,11 @@ pub enum Command {
     },
 }
 
-/// What is asked. In JSON, `{"op": "holder", …}` or `{"op": "held", …}`.
+/// A read of the locks. In JSON, `{"op": "holder", …}` or `{"op": "held", …}`.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Query {
-    /// Who holds a lock.
+    /// The holder of a lock.
     Holder {
         /// The lock's name.
         lock: String,
@@ -48,7 +48,7 @@ pub enum Query {
         /// The cursor from the previous page; none for the first page.
         #[serde(default)]
         after: Option<u64>,
-        /// At most so many; 100 unless given.
+        /// The maximum number of locks; 100 by default.
         #[serde(default = "default_limit")]
         limit: usize,
     },
@@ -61,7 +61,7 @@ fn default_limit() -> usize {
 /// A lease: somebody holds a lock until a point in time.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 pub struct Lease {
-    /// Who holds it.
+    /// The holder's name.
     pub owner: String,
     /// The fencing token: higher than that of every earlier lease of the slot.
     pub token: u64,
@@ -74,11 +74,11 @@ pub struct Lease {
 pub struct Held {
     /// Its name.
     pub lock: String,
-    /// Who holds it.
+    /// Its lease.
     pub lease: Lease,
 }
 
-/// What a query answers.
+/// The answer to a query.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(untagged)]
 pub enum Answer {
@@ -86,7 +86,7 @@ pub enum Answer {
     Held {
         /// The locks.
         held: Vec<Held>,
-        /// Ask again with this `after`: there may be more. None at the end.
+        /// The cursor for the next page; `None` at the end.
         after: Option<u64>,
     },
     /// To `holder`: the lease, if there is one.
@@ -116,7 +116,7 @@ impl raft_kv_sdk::Event for Change {
 pub mod failure {
     /// Somebody holds the lock; the message says who and until when.
     pub const HELD: u32 = 1;
-    /// The lease of this token has ended, or was given back.
+    /// The lease of this token has expired or was released.
     pub const NOT_HELD: u32 = 2;
     /// A name is empty or too long, or the time is 0 or too long.
     pub const OUT_OF_RANGE: u32 = 3;

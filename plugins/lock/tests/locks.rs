@@ -1,4 +1,4 @@
-//! What the locks promise, without a node.
+//! The locks' guarantees, tested without a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -195,7 +195,7 @@ fn ended_leases_do_not_stay() {
     assert_eq!(host.wake_time_ms(), None);
 }
 
-/// Any commands at all, against a model: who holds a lock is whom the model says, and tokens go up.
+/// Random commands: each lock's holder matches a model, and tokens increase.
 #[test]
 fn a_lock_never_has_two_holders_and_tokens_go_up() {
     for seed in 0..20 {

@@ -1,8 +1,8 @@
-//! A message queue: a message that was received is hidden until a deadline, and comes again unless it
-//! was acknowledged by then.
+//! A message queue: a received message is hidden until a deadline, and is redelivered unless it was
+//! acknowledged by then.
 //!
-//! [`protocol`] has the commands and queries, which are JSON; [`Messages`] is what they mean. See
-//! `README.md` for what is promised.
+//! [`protocol`] has the commands and queries, which are JSON; [`Messages`] executes them. See
+//! `README.md` for the guarantees.
 
 mod heap;
 mod machine;

@@ -1,7 +1,7 @@
-//! What the commands and queries of [`protocol`](crate::protocol) mean.
+//! Executes the commands and queries of [`protocol`](crate::protocol).
 //!
-//! Every message is in the heap by the time it becomes visible at, a new one by the time it was sent.
-//! So the first entry is the next message to deliver, whether it is new or comes again.
+//! The heap orders all messages by the time they become visible. So its first entry is the next
+//! message to deliver or redeliver.
 //!
 //! While all of a queue's messages are hidden, it has a timer for the first. The timer's removal is the
 //! write that wakes waiting queries.
@@ -154,8 +154,8 @@ fn load(context: &Context<'_>, id: u64) -> Result<Stored, Failure> {
     Ok(message)
 }
 
-/// Checks that `delivery` is the latest one of a message. Past its deadline that may well be so:
-/// as long as nobody else received it, the work that was done on it counts.
+/// Checks that `delivery` is the message's latest. A delivery stays valid past its deadline, until
+/// the message is redelivered.
 fn check_delivery(context: &Context<'_>, id: u64, delivery: u32) -> Result<(), Failure> {
     let message = load(context, id)?;
     if message.deliveries == delivery && delivery > 0 {

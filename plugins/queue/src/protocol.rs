@@ -1,9 +1,9 @@
-//! Commands, queries and what they answer, as JSON. All times are in milliseconds; points in time
+//! Commands, queries and their responses, as JSON. All times are in milliseconds; points in time
 //! count from 1970-01-01 UTC.
 
 use serde::{Deserialize, Serialize};
 
-/// What changes the queue. In JSON, `{"op": "send", …}` and so on.
+/// A change to the queue. In JSON, `{"op": "send", …}` and so on.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Command {
@@ -19,7 +19,7 @@ pub enum Command {
     Receive {
         /// How long to hide them.
         visibility_ms: u64,
-        /// At most so many; 1 unless given.
+        /// The maximum number of messages; 1 by default.
         #[serde(default = "one")]
         max: usize,
     },
@@ -27,14 +27,14 @@ pub enum Command {
     Ack {
         /// The message.
         id: u64,
-        /// Which of its deliveries is acknowledged: the latest one.
+        /// The delivery to acknowledge, which must be the latest.
         delivery: u32,
     },
-    /// Hides a message that was received until `visibility_ms` from now on; 0 gives it back.
+    /// Hides a received message until `visibility_ms` from now; 0 makes it visible at once.
     Extend {
         /// The message.
         id: u64,
-        /// Which of its deliveries: the latest one.
+        /// The delivery to extend, which must be the latest.
         delivery: u32,
         /// How long to hide it from now on.
         visibility_ms: u64,
@@ -59,7 +59,7 @@ pub struct Message {
     pub body: String,
 }
 
-/// What a command answers.
+/// The reply to a command.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(untagged)]
 pub enum Reply {
@@ -80,7 +80,7 @@ pub enum Reply {
     },
 }
 
-/// What is asked. In JSON, `{"op": "status"}`.
+/// A read of the queue. In JSON, `{"op": "status"}`.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Query {
@@ -115,7 +115,7 @@ impl raft_kv_sdk::Event for Change {
 pub mod failure {
     /// The message is not there: it was acknowledged, or never sent.
     pub const NO_MESSAGE: u32 = 1;
-    /// The message was delivered again since, or never was; it is somebody else's now.
+    /// The delivery is not the latest: the message was redelivered since, or never delivered.
     pub const OTHER_DELIVERY: u32 = 2;
     /// A time, a number of messages or a body is too long, or is 0.
     pub const OUT_OF_RANGE: u32 = 3;
@@ -127,6 +127,6 @@ pub const MAX_VISIBILITY_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 /// How many messages can be received at once.
 pub const MAX_RECEIVED: usize = 32;
 
-/// The longest body, in bytes: 64 KiB, so that as many as can be received at once fit into a response,
-/// even if JSON takes six bytes for each of theirs.
+/// The longest body, in bytes: 64 KiB, so that a full `receive` fits into a response even if JSON
+/// escapes every byte as six.
 pub const MAX_BODY_LEN: usize = 64 * 1_024;

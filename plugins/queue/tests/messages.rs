@@ -1,4 +1,4 @@
-//! What the queue promises, without a node.
+//! The queue's guarantees, tested without a node.
 
 use std::collections::BTreeMap;
 
@@ -207,14 +207,14 @@ fn what_is_out_of_range_is_refused() {
     assert_eq!(*host.stored(), before);
 }
 
-/// What a message must be like.
+/// A message in the model.
 struct Expected {
     body: String,
     visible_ms: u64,
     deliveries: u32,
 }
 
-/// Any commands at all, against a model: no message is lost, none is received while it is hidden,
+/// Random commands, against a model: no message is lost, none is received while it is hidden,
 /// and each delivery has the next number.
 #[test]
 fn no_message_is_lost_and_none_is_received_by_two_at_a_time() {

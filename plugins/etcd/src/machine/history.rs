@@ -13,9 +13,9 @@ use super::{
 };
 use crate::protocol::{Event, KeyValue, Position, Refusal, Reply};
 
-/// The least time from a compaction until its rows go: the default timeout of a request.
+/// The minimum delay between a compaction and the removal of its rows: the default request timeout.
 const FLOOR_DELAY_MS: u64 = 10_000;
-/// A reply takes no further event once it has this size. Each counts some bytes more than it has.
+/// A reply takes no further event once it has this size. Each event counts a fixed overhead too.
 const REPLY_BYTES: usize = 128 << 10;
 const EVENT_BYTES: usize = 128;
 /// The fuel for sweeping a change, and for each of its bytes.

@@ -36,7 +36,7 @@ const LEASES_AT_ONCE: usize = 128;
 const LEASE_FUEL: u64 = 30_000;
 const KEY_FUEL: u64 = 8_000;
 const KEY_BYTE_FUEL: u64 = 12;
-/// The keys of a lease that takes more could exceed the bytes that one command may write.
+/// Deleting the keys of a costlier lease could exceed the bytes that one command may write.
 const MOST_KEY_FUEL: u64 = 150_000_000;
 
 impl LeaseRow {
@@ -172,7 +172,7 @@ pub(super) fn list(context: &QueryContext<'_>) -> Vec<Lease> {
     leases
 }
 
-/// Ends the leases whose time is over, while there is fuel, and asks for the next wake.
+/// Revokes expired leases while there is fuel, and requests the next wake.
 pub(super) fn expire(store: &mut Store<'_, '_>, fuel: &mut u64) -> Result<(), Failure> {
     let (context, now_ms) = (store.context, store.context.time_ms());
     let due = AGENDA.peek_due(context, LEASES_AT_ONCE)?;

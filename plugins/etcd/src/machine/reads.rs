@@ -17,7 +17,7 @@ pub(super) struct Budget {
     bytes: u64,
     /// In units of roughly one fuel.
     work: u64,
-    /// Whether the next pair is taken however long it is, so that a reader gets on.
+    /// Whether the next pair is accepted at any size, so that a reader always makes progress.
     is_first: bool,
 }
 

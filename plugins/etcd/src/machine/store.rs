@@ -47,7 +47,7 @@ impl<'c, 'h> Store<'c, 'h> {
         Ok(store)
     }
 
-    /// Takes the configuration over. Each change of it is followed by a wake.
+    /// Applies the configuration. Each configuration change is followed by a wake.
     pub fn configure(&mut self) {
         // The query for the status reports an invalid one.
         let Ok(config) = Config::parse(&self.context.config()) else { return };
@@ -124,7 +124,7 @@ impl<'c, 'h> Store<'c, 'h> {
         (self.changes - before).into()
     }
 
-    /// Deletes a key whose lease has already let it go.
+    /// Deletes a key that is already detached from its lease.
     pub fn delete(&mut self, key: &[u8], old: Version) {
         let (key, mod_revision) = (Bytes::copy_from_slice(key), self.position().revision);
         self.record(&KeyValue { key, mod_revision, ..KeyValue::default() }, Some(old));

@@ -54,7 +54,7 @@ fn read(context: &QueryContext<'_>, one: &Operation, now: Position, budget: &mut
     Step { at, page, ..Step::default() }
 }
 
-/// The way that a transaction takes.
+/// The branches and operations that a transaction executes.
 #[derive(Default)]
 struct Path<'a> {
     branches: Vec<bool>,

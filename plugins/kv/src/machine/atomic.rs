@@ -1,5 +1,4 @@
-//! Atomic commands. That all or nothing takes effect is the host's doing: a command that fails leaves
-//! no trace.
+//! Atomic commands. The host provides the atomicity: it discards the writes of a failed command.
 
 use raft_kv_sdk::{Buffer, Context, Failure, Response};
 
@@ -8,10 +7,10 @@ use crate::protocol::{
     Atomic, AtomicOperation, AtomicOutcome, Compare, Condition, failure, version,
 };
 
-/// Most bytes of a response; the host takes little more.
+/// The maximum size of a response, slightly below the host's limit.
 const MAX_RESPONSE_LEN: usize = 16 << 20;
 
-/// Carries out all operations if all conditions hold.
+/// Executes all operations if all conditions hold.
 #[inline(never)]
 pub(super) fn run(
     context: &Context<'_>,

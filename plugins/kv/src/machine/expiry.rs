@@ -1,14 +1,15 @@
-//! Which values end when: an index in the slot's own storage, by which expired ones are removed.
+//! The expiry index: deadlines in the slot's own storage, used to remove expired values.
 //!
-//! An expired value is absent for everybody ([`Value::is_there`](super::Value::is_there)), so removing it
-//! only gives room back and tells watchers. Wakes do that ([`sweep()`]), and puts help with a [`backlog`].
+//! An expired value already counts as absent ([`Value::is_there`](super::Value::is_there)), so
+//! removing it only reclaims space and notifies watchers. Wakes do that ([`sweep()`]), and puts
+//! help with a [`backlog`].
 //!
 //! Invariants:
 //! - Each value with a TTL has an entry at its deadline.
 //! - A key has at most one entry, which its pointer names ([`rows`]). The value could not name it: a put
 //!   without a TTL does not read what it replaces. Such a put leaves both rows until their deadline, or
 //!   until the key is deleted or gets a TTL again.
-//! - The last entry takes the [`head`] along.
+//! - The [`head`] is removed with the last entry.
 //! - A wake is set for the first entry, or earlier. The host sets one after an activation or a restore.
 
 mod backlog;
@@ -153,7 +154,7 @@ fn wake_after(context: &Context<'_>, time_ms: u64) {
     }
 }
 
-/// Whether a value may end after the present time and not after `until_ms`.
+/// Whether a value may expire after now and no later than `until_ms`.
 #[inline(never)]
 pub(super) fn is_due(context: &QueryContext<'_>, until_ms: u64) -> bool {
     let Some(from_ms) = context.time_ms().checked_add(1) else { return false };

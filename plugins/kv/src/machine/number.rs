@@ -1,5 +1,5 @@
-//! Values that are numbers: decimal text of a signed 64-bit number, so that who puts `5` or gets the
-//! value needs to know of nothing.
+//! Numeric values: signed 64-bit integers as decimal text, so that puts and gets need no special
+//! encoding.
 
 use std::io::Write as _;
 
@@ -11,10 +11,10 @@ use crate::protocol::failure;
 /// Longest decimal text of a number: nineteen digits and a sign.
 const MAX_TEXT_LEN: usize = 20;
 
-/// Most bytes of a value that a message repeats.
+/// The maximum bytes of a value that an error message quotes.
 const SHOWN_BYTES: usize = 40;
 
-/// Adds to the number that is a key's value, 0 if it has none. How long it lives stays as it was.
+/// Adds to a key's numeric value, which is 0 if absent. The deadline is kept.
 #[inline(never)]
 pub(super) fn increment(
     context: &Context<'_>,
@@ -36,13 +36,12 @@ pub(super) fn increment(
     text.reserve(MAX_TEXT_LEN);
     write!(*text, "{after}").expect("a vector takes what is written");
     let version = super::next_version(context)?;
-    // The index has its time already.
+    // The expiry index already has this deadline.
     let ends_ms = found.and_then(|value| value.ends_ms);
     super::store(context, key, &Value { version, ends_ms, bytes: &text });
     Ok([version.to_le_bytes(), after.to_le_bytes()].as_flattened().into())
 }
 
-/// The number that a value is.
 fn parse(value: &[u8]) -> Result<i64, Failure> {
     let number = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
     number.ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! What is stored under a key: a user's value, an entry of the index of times, or both.
+//! The row stored under a key: a user's value, an expiry index entry, or both.
 //!
 //! | stored | bytes |
 //! |---|---|
@@ -7,31 +7,30 @@
 //! | an entry of the index | `0 u64` |
 //! | both | `0 u64`, then the value as above |
 //!
-//! Version 0.1.0 wrote the first kind alone, and no value has version 0: whatever it wrote reads as
-//! what it was.
+//! Version 0.1.0 wrote only the first kind, and no value has version 0, so its rows stay readable.
 
 use raft_kv_sdk::{Buffer, Failure, QueryContext, Response};
 
 use crate::protocol::{failure, version};
 
-/// Flag of a stored version: the time of the value's end follows.
+/// Flag in a stored version: the value's deadline follows.
 const HAS_END: u64 = crate::protocol::HAS_TIME;
 
-/// Version of a value that is there for nobody. No put makes it: logs do not begin at index 0.
+/// The version of the expiry index's hidden values. No put produces it: logs have no index 0.
 pub(super) const NOBODYS: u64 = 1;
 
 /// Bytes of a version, and of a time.
 const WORD_LEN: usize = 8;
 
-/// Most bytes of a row before the user's.
+/// The maximum bytes of a row before the user's value.
 pub(super) const MAX_HEADER_LEN: usize = 3 * WORD_LEN;
 
-/// What is stored under a key.
+/// A parsed row.
 #[derive(Clone, Copy)]
 pub(super) struct Row<'a> {
-    /// The key is one of the index of times, too.
+    /// Whether the row is also an expiry index entry.
     pub(super) is_entry: bool,
-    /// The user's value, which may be over.
+    /// The user's value, which may have expired.
     pub(super) value: Option<Value<'a>>,
 }
 
@@ -39,7 +38,7 @@ pub(super) struct Row<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct Value<'a> {
     pub(super) version: u64,
-    /// From this replicated time on it is not there.
+    /// The replicated time at which it expires.
     pub(super) ends_ms: Option<u64>,
     pub(super) bytes: &'a [u8],
 }
@@ -50,7 +49,6 @@ impl<'a> Row<'a> {
         self.value.filter(|value| value.version != NOBODYS)
     }
 
-    /// Reads what is stored.
     pub(super) fn parse(stored: &'a [u8]) -> Result<Self, Failure> {
         match take_word(stored)? {
             (version::NONE, []) => Ok(Self { is_entry: true, value: None }),
@@ -90,20 +88,20 @@ impl<'a> Value<'a> {
         stored.extend_from_slice(self.bytes);
     }
 
-    /// Whether the value's time is not over. The time is asked for only where it matters: of a query
-    /// that asks, the host takes it that its answer changes as time goes on.
+    /// Whether the value is live. The time is read only for a value with a TTL, because the host
+    /// treats a query that reads it as time-dependent.
     pub(super) fn is_there(&self, context: &QueryContext<'_>) -> bool {
         let is_there = |ends_ms| ends_ms > context.time_ms() && self.version != NOBODYS;
         self.ends_ms.is_none_or(is_there)
     }
 }
 
-/// Appends what makes a row an entry of the index.
+/// Appends the marker of an index entry.
 pub(super) fn write_entry(stored: &mut Vec<u8>) {
     stored.extend_from_slice(&version::NONE.to_le_bytes());
 }
 
-/// The answer to a get that found `stored`: mostly just that.
+/// The response to a get that found `stored`: usually the same bytes.
 #[inline(never)]
 pub(super) fn into_answer(
     context: &QueryContext<'_>,

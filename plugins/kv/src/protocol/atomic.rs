@@ -10,16 +10,16 @@ use super::{Command, Malformed, Query};
 const EXISTS: u8 = 0;
 const HAS_VERSION: u8 = 1;
 
-/// What an atomic command demands of a key.
+/// A precondition of an atomic command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compare<'a> {
     /// The key.
     pub key: &'a [u8],
-    /// What has to be true of it.
+    /// The condition that the key must meet.
     pub condition: Condition,
 }
 
-/// What has to be true of a key.
+/// A condition on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// It has a value.
@@ -48,8 +48,8 @@ pub struct Atomic<'a> {
 }
 
 impl<'a> Atomic<'a> {
-    /// A command of what [`push_compare`](Self::push_compare) and
-    /// [`push_operation`](Self::push_operation) wrote.
+    /// Builds a command from the output of [`push_compare`](Self::push_compare) and
+    /// [`push_operation`](Self::push_operation).
     pub fn new(compares: &'a [u8], operations: &'a [u8]) -> Result<Self, Malformed> {
         let atomic = Self { compares, operations };
         let mut rest = Reader::new(compares);
@@ -143,14 +143,14 @@ fn operation<'a>(reader: &mut Reader<'a>) -> Result<AtomicOperation<'a>, Malform
     }
 }
 
-/// What became of an atomic command.
+/// The outcome of an atomic command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AtomicOutcome {
-    /// All conditions held: where in the response the response to each operation is.
+    /// All conditions held. Contains the byte range of each operation's response.
     Held(Vec<Range<usize>>),
     /// A condition did not hold; nothing was done.
     Failed {
-        /// Its place among the conditions, from 0.
+        /// Its index among the conditions, from 0.
         compare: u32,
         /// The version of the key's value; [`NONE`](super::version::NONE) if it has none.
         version: u64,
@@ -169,7 +169,7 @@ impl AtomicOutcome {
     }
 }
 
-/// What became of an atomic command.
+/// Decodes the response to an atomic command.
 pub fn decode_atomic(response: &[u8]) -> Result<AtomicOutcome, Malformed> {
     let mut reader = Reader::new(response);
     if !bool(&mut reader, "flag of conditions")? {

@@ -1,6 +1,6 @@
 //! Events: the topic is the key, and the data a kind byte, followed by the value of a put.
 
-/// What happened to a key.
+/// The kind of change to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum EventKind {

@@ -1,4 +1,4 @@
-//! What can be wrong with encoded bytes.
+//! Decoding errors.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ pub enum Malformed {
     UnknownTag(u8),
     /// Flags are set that this version does not know.
     UnknownFlags(u8),
-    /// The bytes go on after the end of this.
+    /// Unexpected bytes follow this part.
     Trailing(&'static str),
     /// A byte that must be 0 or 1 is neither.
     NotABool(u8),

@@ -25,9 +25,9 @@
 //! | scan | `more u8`, then for each row `key_len u32`, `value_len u32`, `version u64`, key, value; a last row of version 0 is no pair: the next page begins behind its key |
 //! | expiring | `u8` |
 //!
-//! Commands and queries are in the log and on the wire between nodes of different ages: a tag or a
-//! flag never changes its meaning. Version 0.1.0 of the plugin knows the tags 1, 2, 16 and 17, the
-//! first flag of each, and no version whose highest bit is set.
+//! Commands and queries are in the log and on the wire between nodes of different versions, so a
+//! tag or flag never changes its meaning. Version 0.1.0 of the plugin knows the tags 1, 2, 16 and
+//! 17, the first flag of each, and no version whose highest bit is set.
 
 mod atomic;
 mod event;
@@ -57,14 +57,14 @@ pub mod failure {
     pub const MALFORMED: u32 = 2;
     /// The slot holds data that this plugin did not write.
     pub const FOREIGN_VALUE: u32 = 3;
-    /// The put stands too far back in its entry to get a version of its own; the host merged too many
-    /// commands. Nothing was written.
+    /// The put's position in its log entry does not fit into a version, because the host merged too
+    /// many commands. Nothing was written.
     pub const ENTRY_TOO_LONG: u32 = 4;
     /// The value to be incremented is not the decimal text of a signed 64-bit number. Nothing was
     /// written.
     pub const NOT_A_NUMBER: u32 = 5;
     /// The incremented number would not fit into 64 bits. Nothing was written.
     pub const OVERFLOW: u32 = 6;
-    /// What the gets of an atomic command found is too much for one response. Nothing was written.
+    /// The results of an atomic command's gets exceed the response limit. Nothing was written.
     pub const RESPONSE_TOO_LARGE: u32 = 7;
 }

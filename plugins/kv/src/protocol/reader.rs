@@ -2,7 +2,7 @@
 
 use super::Malformed;
 
-/// Takes parts off the front of the bytes, each by the name that an error would give it.
+/// Reads fields from the front of a slice. Each read takes the field's name, for errors.
 pub(super) struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {

@@ -21,7 +21,7 @@ const HAS_TTL: u8 = 2;
 /// Flag of a scan: the rest is the key to begin after.
 const HAS_AFTER: u8 = 1;
 
-/// What goes through the log.
+/// A write, replicated through the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command<'a> {
     /// Sets a key.
@@ -33,18 +33,18 @@ pub enum Command<'a> {
         /// The version that the key must have now.
         expected: Option<u64>,
     },
-    /// Adds to the number that is a key's value.
+    /// Adds to a key's numeric value.
     Increment {
         /// The key.
         key: &'a [u8],
-        /// What to add.
+        /// The amount to add.
         delta: i64,
     },
-    /// Many operations, all or none of them.
+    /// An atomic batch of operations.
     Atomic(Atomic<'a>),
 }
 
-/// Sets a key, whatever it was or only if it has the expected version.
+/// Sets a key, unconditionally or only if it has the expected version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Put<'a> {
     /// The key to set.
@@ -53,13 +53,13 @@ pub struct Put<'a> {
     pub value: &'a [u8],
     /// The version that the key must have now; [`NONE`](super::version::NONE): it must have no value.
     pub expected: Option<u64>,
-    /// The value is gone this many milliseconds after the replicated time of the put.
+    /// The value expires this many milliseconds after the replicated time of the put.
     pub ttl_ms: Option<u64>,
 }
 
 impl<'a> Put<'a> {
-    /// What [`Command::decode`] gives for a put without an expected version and a time to live. None
-    /// for all other bytes.
+    /// The fast path of [`Command::decode`], for a put with neither an expected version nor a TTL.
+    /// Returns `None` for any other input.
     #[inline(always)]
     pub(crate) fn decode_plain(bytes: &'a [u8]) -> Option<Self> {
         let [PUT, 0, rest @ ..] = bytes else { return None };
@@ -69,7 +69,7 @@ impl<'a> Put<'a> {
     }
 }
 
-/// What is read.
+/// A read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Query<'a> {
     /// Reads a key's value.
@@ -79,24 +79,24 @@ pub enum Query<'a> {
     },
     /// Reads a page of keys and values.
     Scan(Scan<'a>),
-    /// Asks whether a value may be gone at a time, in milliseconds since 1970, that is there now.
+    /// Asks whether a live value may expire by a given time.
     Expiring {
-        /// The time.
+        /// The time, in milliseconds since 1970.
         until_ms: u64,
     },
 }
 
-/// Reads the rows of a prefix in key order, as many as the limits let through.
+/// Reads the rows of a prefix in key order, up to the limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scan<'a> {
-    /// What the keys begin with.
+    /// The key prefix.
     pub prefix: &'a [u8],
     /// The keys come after this one: the last key of the page before.
     pub after: Option<&'a [u8]>,
-    /// Most rows in the page.
+    /// The maximum number of rows in the page.
     pub max_rows: u32,
-    /// Most bytes of the whole response. A first row that has more is returned all the same, so that
-    /// every page makes progress.
+    /// The maximum size of the whole response. The first row is returned even if it is larger, so
+    /// that every page makes progress.
     pub max_bytes: u32,
 }
 
@@ -156,7 +156,7 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// The command as bytes of their own.
+    /// Encodes the command into a new vector.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
@@ -164,7 +164,7 @@ impl<'a> Command<'a> {
         bytes
     }
 
-    /// The command that `bytes` stand for.
+    /// Decodes a command.
     #[inline]
     pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         match bytes {
@@ -250,7 +250,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// The query as bytes of their own.
+    /// Encodes the query into a new vector.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
@@ -258,7 +258,7 @@ impl<'a> Query<'a> {
         bytes
     }
 
-    /// The query that `bytes` stand for.
+    /// Decodes a query.
     #[inline(always)]
     pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);

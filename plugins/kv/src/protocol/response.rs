@@ -12,12 +12,12 @@ const ROW_HEADER: usize = 4 + 4 + 8;
 /// Flag of a version: a time of 8 bytes follows it.
 pub(crate) const HAS_TIME: u64 = 1 << 63;
 
-/// What a get found: a version, and where in the response the value is.
+/// The result of a get: a version, and the value's range in the response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     /// The value's version.
     pub version: u64,
-    /// In how many milliseconds the value is gone, by replicated time; none if it stays.
+    /// The remaining TTL in milliseconds of replicated time; `None` if the value does not expire.
     pub ttl_ms: Option<u64>,
     /// The value's bytes in the response.
     pub value: Range<usize>,
@@ -42,7 +42,7 @@ pub fn decode_put(response: &[u8]) -> Result<u64, Malformed> {
     Ok(version)
 }
 
-/// Whether the key that a delete removed was there.
+/// Whether the deleted key existed.
 pub fn decode_delete(response: &[u8]) -> Result<bool, Malformed> {
     let mut reader = Reader::new(response);
     let existed = bool(&mut reader, "flag of existence")?;
@@ -50,16 +50,16 @@ pub fn decode_delete(response: &[u8]) -> Result<bool, Malformed> {
     Ok(existed)
 }
 
-/// What an increment made of a number.
+/// The result of an increment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Incremented {
-    /// The number now.
+    /// The new value.
     pub value: i64,
     /// Its version.
     pub version: u64,
 }
 
-/// What an increment did.
+/// Decodes the response to an increment.
 pub fn decode_increment(response: &[u8]) -> Result<Incremented, Malformed> {
     let mut reader = Reader::new(response);
     let version = reader.u64("version")?;
@@ -68,7 +68,7 @@ pub fn decode_increment(response: &[u8]) -> Result<Incremented, Malformed> {
     Ok(Incremented { value, version })
 }
 
-/// What a get found, if the key has a value.
+/// Decodes the response to a get; `None` if the key has no value.
 pub fn decode_get(response: &[u8]) -> Result<Option<Found>, Malformed> {
     if response.is_empty() {
         return Ok(None);
@@ -83,7 +83,7 @@ pub fn decode_get(response: &[u8]) -> Result<Option<Found>, Malformed> {
     Ok(Some(Found { version: word & !HAS_TIME, ttl_ms, value: start..response.len() }))
 }
 
-/// Whether a value may be gone by the time asked for.
+/// Whether a value may expire by the requested time.
 pub fn decode_expiring(response: &[u8]) -> Result<bool, Malformed> {
     let mut reader = Reader::new(response);
     let expiring = bool(&mut reader, "flag")?;
@@ -96,7 +96,7 @@ pub fn decode_expiring(response: &[u8]) -> Result<bool, Malformed> {
 pub struct ScanPage<'a> {
     response: &'a [u8],
     more: bool,
-    /// The bytes of the last key that was looked at.
+    /// The byte range of the last key scanned.
     last_key: (usize, usize),
 }
 
@@ -114,8 +114,8 @@ impl<'a> ScanPage<'a> {
         Ok(Self { response, more, last_key })
     }
 
-    /// The last key that was looked at, whether or not it has a value: the next page begins behind it.
-    /// Empty if there was none.
+    /// The last key scanned, whether or not it has a value. The next page begins after it. Empty if
+    /// there was none.
     #[must_use]
     pub fn last_key(&self) -> &'a [u8] {
         &self.response[self.last_key.0..self.last_key.1]
@@ -173,7 +173,7 @@ impl<'a> PageWriter<'a> {
         true
     }
 
-    /// Ends the page here, with more to come behind `key`, which has no value.
+    /// Ends the page early. The scan resumes after `key`, which has no value.
     #[inline]
     pub fn pause(&mut self, key: &[u8]) {
         self.page[0] = u8::from(true);

@@ -7,7 +7,7 @@ use raft_kv_plugin_kv::protocol::{
 };
 use raft_kv_sdk::Failure;
 
-/// What became of a command, and the responses to its operations.
+/// A command's outcome, and the responses to its operations.
 type Done = (AtomicOutcome, Vec<Vec<u8>>);
 
 fn run(

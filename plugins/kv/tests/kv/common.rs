@@ -1,4 +1,4 @@
-//! A store without a cluster, and what is asked of it.
+//! A store without a cluster, and request helpers.
 
 use raft_kv_plugin_kv::KeyValue;
 use raft_kv_plugin_kv::protocol::{
@@ -58,7 +58,7 @@ pub fn keys(store: &mut Store) -> Vec<Vec<u8>> {
     scan_page(store, ALL).0
 }
 
-/// The key of the index that notes when a value ends.
+/// The key of an expiry index entry.
 pub fn entry(ends_ms: u64, key: &[u8]) -> Vec<u8> {
     [&[0xff; 8], &ends_ms.to_be_bytes()[..], key].concat()
 }

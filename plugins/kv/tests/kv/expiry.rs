@@ -1,4 +1,4 @@
-//! Values with a time to live: when they are gone, and how they go.
+//! Values with a TTL: their expiry and removal.
 
 use std::collections::BTreeSet;
 
@@ -120,7 +120,7 @@ fn a_wake_is_bounded_by_rows_bytes_and_fuel_and_removes_at_least_one_value() {
     }
 }
 
-/// What is removed leaves marks in a real store, which a scan has to pass until that is compacted.
+/// In a real store, removals leave tombstones, which scans must skip until compaction.
 #[test]
 fn no_wake_passes_what_those_before_it_removed_however_many_end_at_once() {
     let mut store = Store::new();
@@ -151,7 +151,8 @@ fn no_wake_passes_what_those_before_it_removed_however_many_end_at_once() {
 fn any_number_of_users_values_in_the_index_does_not_hold_it_up() {
     let mut store = Store::new();
     store.set_fuel_limit(1);
-    // More than one wake looks at, then one whose key is too short for an entry, and many at one time.
+    // More rows than one wake checks, then a key too short for an entry, then many with one
+    // deadline.
     for number in 0..64 {
         put(&mut store, &entry(0, &[number]), b"mine");
     }
@@ -238,7 +239,7 @@ fn a_delete_takes_the_entry_along() {
 fn a_user_may_have_the_very_keys_of_the_index() {
     let mut store = Store::new();
     let key = entry(SECOND, b"k");
-    // Before and after the value whose entry it is, with and without an end of its own.
+    // The user's key collides with an entry: put before and after it, with and without a TTL.
     let before = put(&mut store, &key, b"mine");
     put_for(&mut store, b"k", b"v", SECOND);
     assert_eq!(get(&mut store, &key), Some((before, b"mine".to_vec())));

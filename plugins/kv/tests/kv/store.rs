@@ -1,4 +1,4 @@
-//! What the store promises, on the SDK's test host.
+//! The store's guarantees, on the SDK's test host.
 
 use raft_kv_plugin_kv::protocol::{Command, Query, Scan, ScanPage, decode_put, failure, version};
 use raft_kv_sdk::{Failure, MAX_KEY_LEN, MAX_VALUE_LEN};

@@ -1,6 +1,7 @@
 //! Puts with a TTL take over some of the wakes' work once those fall behind.
 //!
-//! Wakes have a fixed share of a node's time, so clients could otherwise add values faster than they go.
+//! Wakes have a fixed share of a node's time, so clients could otherwise add values faster than
+//! they are reclaimed.
 
 use raft_kv_sdk::{Context, Failure};
 
@@ -11,7 +12,7 @@ use super::{
     sweep::{Budget, LAST_DEADLINE_MS, ROW_FUEL, Stop},
 };
 
-/// The age of the first deadline from which puts remove values.
+/// Puts start removing values once the first deadline is this far overdue.
 const OVERDUE_MS: u64 = 2_000;
 /// More than the one entry that a put adds.
 const ROWS_PER_PUT: usize = 2;

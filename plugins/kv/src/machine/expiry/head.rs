@@ -31,7 +31,7 @@ pub(super) enum Census {
 pub(super) enum Found {
     Head(Head),
     Nothing,
-    /// No head can be stored while it is there.
+    /// A user's value occupies the row, so no head can be stored.
     UsersValue,
 }
 

@@ -18,16 +18,16 @@ use crate::machine::{
 
 const PREFIX: [u8; 8] = [0xff; 8];
 
-/// Bytes of an entry's key before the key it is about.
+/// The bytes of an entry's key that precede the user's key.
 pub(super) const HEADER_LEN: usize = PREFIX.len() + 8;
 
-/// Comes before all others.
+/// Sorts before all other keys.
 pub(super) const FIRST_KEY: &[u8] = b"";
 
-/// Where an entry lies in the index: its time, and the key that it is about.
+/// An entry's position in the index: its deadline and the user's key.
 pub(super) type Place<'a> = (u64, &'a [u8]);
 
-/// Whether a key is one of the index, besides what it is to users.
+/// Whether the row at `key` holds an index entry. It may hold a user's value as well.
 #[inline(always)]
 pub(in crate::machine) fn is_entry(context: &Context<'_>, key: &[u8]) -> bool {
     key.len() >= HEADER_LEN && key.starts_with(&PREFIX) && is_stored_entry(context, key)
@@ -132,8 +132,8 @@ impl Hidden {
     }
 }
 
-/// Where an entry lies, by its key. A user's key may be shorter than any: then it is the place of the
-/// next entry.
+/// Parses an entry's key into its position. A user's key that is too short for an entry yields the
+/// position of the next possible entry.
 pub(super) fn place_of(entry: &[u8]) -> Place<'_> {
     let mut time = [0; 8];
     for (byte, found) in time.iter_mut().zip(entry.get(PREFIX.len()..).unwrap_or_default()) {
@@ -142,13 +142,13 @@ pub(super) fn place_of(entry: &[u8]) -> Place<'_> {
     (u64::from_be_bytes(time), entry.get(HEADER_LEN..).unwrap_or_default())
 }
 
-/// The rows from a place on, up to a time, that included.
+/// The rows from a position up to and including `until_ms`.
 pub(super) fn between<'c, 'h>(
     context: &'c QueryContext<'h>,
     from: Place<'_>,
     until_ms: u64,
 ) -> raft_kv_sdk::Scan<'c, 'h> {
-    // The shortest key about the empty key comes first, and none shorter is an entry.
+    // For each deadline, the empty key's entry sorts first. Shorter keys are not entries.
     let range = context.scan().prefix(&PREFIX).start(&key_at(from));
     match until_ms.checked_add(1) {
         Some(end_ms) => range.end(&key_at((end_ms, FIRST_KEY))),
