@@ -31,11 +31,12 @@ def replace(page: Path, marker: str, section: str) -> None:
 
 
 def origin(options: Options) -> str:
-    build = run([options.programs / "raft-kv", "--version"]).split()[1]
-    # Programs from elsewhere may be of any commit.
+    build = run([options.programs / "raft-kv", "--version"]).strip().partition(" ")[2]
+    # Uncommitted edits concern only the programs that were built here.
     if options.programs.is_relative_to(Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")).resolve()):
         with suppress(RunError):
-            build += f" ({run(['git', '-C', REPOSITORY, 'describe', '--always', '--dirty']).strip()})"
+            if run(["git", "-C", REPOSITORY, "status", "--porcelain", "--untracked-files=no"]):
+                build = build.replace(")", "-dirty)")
     if options.profile:
         build += f", build profile `{options.profile}`"
     system = "Linux"

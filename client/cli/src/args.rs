@@ -85,7 +85,7 @@ is 4. Operations take effect in order, and each prints one line.";
 
 /// Read, write and administer a RaftKV cluster.
 #[derive(Debug, Parser)]
-#[command(name = PROGRAM, version, after_help = AFTER_HELP)]
+#[command(name = PROGRAM, version = raft_kv_version::version!(), after_help = AFTER_HELP)]
 pub struct Args {
     /// Nodes to connect to, separated by commas.
     #[arg(

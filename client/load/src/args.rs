@@ -49,7 +49,7 @@ const WARM_UP: Duration = Duration::from_secs(1);
 
 /// Load generator for a RaftKV cluster.
 #[derive(Debug, Parser)]
-#[command(name = "raft-kv-benchmark", version, after_help = AFTER_HELP)]
+#[command(name = "raft-kv-benchmark", version = raft_kv_version::version!(), after_help = AFTER_HELP)]
 pub struct Args {
     /// Nodes that the callers are spread over, separated by commas.
     #[arg(

@@ -60,7 +60,7 @@ A file of commands has one on each line, as text or as hex:00ff. Other lines:
 
 /// Makes, builds, tries and deploys plugins for RaftKV
 #[derive(Debug, Parser)]
-#[command(name = "raft-kv-plugin", version, after_help = EXIT_CODES)]
+#[command(name = "raft-kv-plugin", version = raft_kv_version::version!(), after_help = EXIT_CODES)]
 struct Arguments {
     #[command(subcommand)]
     command: Action,

@@ -84,7 +84,7 @@ For the data folder of a stopped node: `raft-kv check --help`, `raft-kv recover 
 
 /// A distributed key-value store whose state machine is a WebAssembly plugin.
 #[derive(Debug, Parser)]
-#[command(name = "raft-kv", version, after_help = AFTER_HELP)]
+#[command(name = "raft-kv", version = raft_kv_version::version!(), after_help = AFTER_HELP)]
 pub struct Arguments {
     /// Id of this node; fixed for a data folder [default: node1]
     #[arg(long, value_name = "ID")]
