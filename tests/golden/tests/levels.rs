@@ -1,4 +1,4 @@
-//! The bytes that the last release of each older feature level stored and sent, in `levels/`. They are
+//! The bytes that the last release of each feature level stored and sent, in `levels/`. They are
 //! never written anew: this build reads them, and writes them back as they were.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
@@ -11,7 +11,7 @@ use raft_kv_formats::{
     FeatureLevel,
     peer::{
         JoinRequest, JoinResponse, MeetRequest, MeetResponse, MetaCopy, Order, OrderRequest,
-        OrderResponse, PeerFrame, WatchMetaRequest,
+        OrderResponse, PeerFrame, ReadEventsRequest, ReadEventsResponse, WatchMetaRequest,
     },
     stored::SnapshotData,
 };
@@ -21,10 +21,15 @@ use raft_kv_topology::{
 };
 use raft_lite::{Entry, Index, LogPosition, Term};
 
+/// The level of the last release.
+const RELEASED: FeatureLevel = FeatureLevel::PLATFORM;
+
 /// The named samples of one kind, of all levels that this build has to upgrade from.
 fn recorded(kind: &str) -> Vec<(u32, String, Vec<u8>)> {
     let mut samples = Vec::new();
-    for level in FeatureLevel::OLDEST.number()..FeatureLevel::NEWEST.number() {
+    for level in
+        FeatureLevel::OLDEST.number()..=RELEASED.number().max(FeatureLevel::NEWEST.number() - 1)
+    {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("levels/{level}/{kind}"));
         for line in fs::read_to_string(path).unwrap().lines().skip(1) {
             let (name, hex) = line.rsplit_once(' ').unwrap();
@@ -51,6 +56,7 @@ fn recoded_delta(level: u32, base: &str, delta: &[u8]) -> Vec<u8> {
 fn messages_of_older_levels_are_read_without_loss() {
     for (level, name, bytes) in recorded("sent") {
         let again = match name.as_str() {
+            "events" => recoded::<ReadEventsResponse>(&bytes),
             "frame" => recoded::<PeerFrame>(&bytes),
             "join" => recoded::<JoinRequest>(&bytes),
             "join's response" => recoded::<JoinResponse>(&bytes),
@@ -64,6 +70,7 @@ fn messages_of_older_levels_are_read_without_loss() {
             "meta: watch" => recoded::<WatchMetaRequest>(&bytes),
             "order's response" => recoded::<OrderResponse>(&bytes),
             "order: change" => recoded::<OrderRequest>(&bytes),
+            "read events" => recoded::<ReadEventsRequest>(&bytes),
             _ => recoded::<Order>(&bytes),
         };
         assert_eq!(again, bytes, "level {level}: {name}");

@@ -2,10 +2,12 @@
 
 mod format_2;
 mod keyspaces;
-mod last_release;
+mod level_2;
+mod level_3;
 mod levels;
 mod recorded;
 mod rolling;
+mod superseded;
 
 use std::{fs, process::Command, time::Duration};
 
@@ -34,8 +36,8 @@ fn format_of(node: &Node) -> u64 {
 /// Unpacks an archive of `tests/fixtures`.
 fn unpack(name: &str) -> TempDir {
     let folder = tempfile::tempdir().unwrap();
-    let archive = workspace().join(format!("tests/fixtures/{name}.tar.gz"));
-    let unpacked = Command::new("tar").arg("-xzf").arg(archive).current_dir(folder.path()).status();
+    let archive = workspace().join("tests/fixtures").join(name);
+    let unpacked = Command::new("tar").arg("-xf").arg(archive).current_dir(folder.path()).status();
     assert!(unpacked.unwrap().success());
     folder
 }

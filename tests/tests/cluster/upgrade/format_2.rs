@@ -58,7 +58,7 @@ fn module_in(folder: &Path) -> PathBuf {
 
 #[tokio::test]
 async fn a_recorded_folder_is_migrated_as_its_refusal_says_and_switched_to_todays_store() {
-    let recorded = unpack("format-2");
+    let recorded = unpack("format-2.tar.gz");
     let folder = recorded.path().join("node1");
     let mut refusing = NodeOptions::new().default_plugin().data_dir(&folder).create();
     refusing.launch();
@@ -82,7 +82,7 @@ async fn a_recorded_folder_is_migrated_as_its_refusal_says_and_switched_to_today
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_majority_of_folders_gives_all_plugins_data_with_versions_and_ttls() {
-    let (old, release) = (unpack("format-2"), unpack("level-2"));
+    let (old, release) = (unpack("format-2.tar.gz"), unpack("level-2.tar.gz"));
     let options = holding().plugin(module_in(&old.path().join("node1"))).shards(4);
     let mut cluster = ClusterOptions::new().node(options).start();
     cluster.stop_balancer();
@@ -160,7 +160,7 @@ fn a_shard_that_is_in_none_of_the_folders_is_missed() {
 
 #[test]
 fn folders_that_are_unclean_foreign_running_or_incomplete_are_refused() {
-    let (recorded, killed) = (unpack("format-2"), unpack("level-1"));
+    let (recorded, killed) = (unpack("format-2.tar.gz"), unpack("level-1.tar.gz"));
     let (folder, killed) = (recorded.path().join("node1"), killed.path().join("data"));
     assert_refused(&[&killed], 2, "needs no migration");
     label_as_format_2(&killed);
@@ -180,7 +180,7 @@ fn folders_that_are_unclean_foreign_running_or_incomplete_are_refused() {
 
     files::flip_byte(&folder.join("state/000012.sst"), 100);
     assert_refused(&[&folder], 3, "copy the whole folder again");
-    let recorded = unpack("format-2");
+    let recorded = unpack("format-2.tar.gz");
     let folder = recorded.path().join("node1");
     files::flip_byte(&module_in(&folder), 100);
     assert_refused(&[&folder], 2, "missing or damaged in all folders");

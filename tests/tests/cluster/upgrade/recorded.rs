@@ -1,15 +1,19 @@
 //! The data folders that older releases wrote, as `scripts/record-data-folder.sh` recorded them.
 
-use std::{collections::BTreeSet, fs};
+use std::{
+    collections::BTreeSet,
+    fs,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
-use raft_kv_tests::{Node, NodeOptions, cli, wait_for, workspace};
+use raft_kv_tests::{Node, NodeOptions, WallClock, cli, wait_for, workspace};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{WITHIN, cluster_command, format_of, holding, unpack};
 
 /// The name and state hash of each shard.
-pub(super) fn hashes(status: &Value) -> Vec<[Value; 2]> {
+fn hashes(status: &Value) -> Vec<[Value; 2]> {
     let shards = status["shards"].as_array().unwrap().iter();
     shards.map(|shard| [shard["name"].clone(), shard["state_hash"].clone()]).collect()
 }
@@ -21,9 +25,72 @@ pub(super) fn run(node: &Node, command: &str) -> String {
     ran.text()
 }
 
+/// An unpacked record of level 2 or later.
+pub(super) struct Record(TempDir);
+
+impl Record {
+    pub(super) fn new(archive: &str) -> Self {
+        Record(unpack(archive))
+    }
+
+    pub(super) fn path(&self, name: &str) -> String {
+        self.0.path().join(name).display().to_string()
+    }
+
+    pub(super) fn text(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    /// The end of the recording.
+    pub(super) fn time(&self) -> SystemTime {
+        UNIX_EPOCH + Duration::from_secs(self.text("time").trim().parse::<u64>().unwrap() + 1)
+    }
+
+    /// Checks that the release's idempotency keys still get its answers.
+    pub(super) fn assert_retries_are_answered(&self, node: &Node) {
+        for key in ["flushed", "replayed"] {
+            let headers = [("idempotency-key", key)];
+            let retry =
+                node.http().request_with_headers("POST", "/kv/once/increment", &headers, b"");
+            assert_eq!(retry.unwrap().text(), self.text(&format!("{key}.json")));
+        }
+    }
+
+    /// Starts a node whose clock shows a time this long after the recording.
+    pub(super) fn start(&self, options: NodeOptions, after: Duration) -> Node {
+        let then = (self.time() + after).duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
+        let mut node = options.default_plugin().create();
+        WallClock::of(&mut node).set_ahead(then - UNIX_EPOCH.elapsed().unwrap().as_millis() as i64);
+        node.launch();
+        node.wait_until_ready();
+        node
+    }
+
+    /// Starts a node on a folder, and checks that it replays the log to the release's state hashes.
+    pub(super) fn replay(&self, folder: &str) -> Node {
+        let found = cli::offline("check", self.path(folder).as_ref(), &["--output", "json"]).json();
+        let mut replicas = found[0]["replicas"].as_array().unwrap().iter();
+        assert!(replicas.any(|replica| replica["applied"].as_u64() < replica["last"].as_u64()));
+        let node = self.start(NodeOptions::new().data_dir(self.path(folder)), Duration::ZERO);
+        let status = self.text(&format!("{folder}-status.json"));
+        let expected = hashes(&serde_json::from_str(&status).unwrap());
+        wait_for(format!("{expected:?}"), WITHIN, || {
+            (hashes(&node.status()) == expected).then_some(())
+        });
+        run(&node, &format!("backup compare {}-backup", self.path(folder)));
+        node
+    }
+
+    pub(super) fn restore(&self, backup: &str, after: Duration) -> Node {
+        let node = self.start(NodeOptions::new().shards(1), after);
+        run(&node, &format!("restore {}", self.path(backup)));
+        node
+    }
+}
+
 /// The record of level 1, and a node that runs on its data folder.
 fn start_level_1() -> (TempDir, Node) {
-    let folder = unpack("level-1");
+    let folder = unpack("level-1.tar.gz");
     let node = holding().default_plugin().data_dir(folder.path().join("data")).start();
     (folder, node)
 }

@@ -1,68 +1,19 @@
 //! The data folders, backups and plugin of commit 0d2f02e8, as `scripts/record-data-folder.sh` recorded them.
 
-use std::{
-    fs,
-    time::{Duration, UNIX_EPOCH},
-};
+use std::{fs, time::Duration};
 
-use raft_kv_tests::{Node, NodeOptions, WallClock, cli, wait_for};
+use raft_kv_tests::{Node, NodeOptions, cli, wait_for};
 use serde_json::Value;
-use tempfile::TempDir;
 
 use super::{
     WITHIN, cluster_command, format_of, keyspaces,
-    recorded::{hashes, run},
-    unpack,
+    recorded::{Record, run},
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-struct Record(TempDir);
-
-impl Record {
-    fn new() -> Self {
-        Record(unpack("level-2"))
-    }
-
-    fn path(&self, name: &str) -> String {
-        self.0.path().join(name).display().to_string()
-    }
-
-    fn text(&self, name: &str) -> String {
-        fs::read_to_string(self.path(name)).unwrap()
-    }
-
-    /// Starts a node whose clock shows a time this long after the recording.
-    fn start(&self, options: NodeOptions, after: Duration) -> Node {
-        let then = self.text("time").trim().parse::<i64>().unwrap() + 1 + after.as_secs() as i64;
-        let mut node = options.default_plugin().create();
-        WallClock::of(&mut node)
-            .set_ahead(1000 * then - UNIX_EPOCH.elapsed().unwrap().as_millis() as i64);
-        node.launch();
-        node.wait_until_ready();
-        node
-    }
-
-    /// Starts a node on a folder, and checks that it replays the log to the release's state hashes.
-    fn replay(&self, folder: &str) -> Node {
-        let found = cli::offline("check", self.path(folder).as_ref(), &["--output", "json"]).json();
-        let mut replicas = found[0]["replicas"].as_array().unwrap().iter();
-        assert!(replicas.any(|replica| replica["applied"].as_u64() < replica["last"].as_u64()));
-        let node = self.start(NodeOptions::new().data_dir(self.path(folder)), Duration::ZERO);
-        let status = self.text(&format!("{folder}-status.json"));
-        let expected = hashes(&serde_json::from_str(&status).unwrap());
-        wait_for(format!("{expected:?}"), WITHIN, || {
-            (hashes(&node.status()) == expected).then_some(())
-        });
-        run(&node, &format!("backup compare {}-backup", self.path(folder)));
-        node
-    }
-
-    fn restore(&self, backup: &str, after: Duration) -> Node {
-        let node = self.start(NodeOptions::new().shards(1), after);
-        run(&node, &format!("restore {}", self.path(backup)));
-        node
-    }
+fn record() -> Record {
+    Record::new("level-2.tar.gz")
 }
 
 /// The bodies of the messages that the plugin `queue` hands out.
@@ -74,15 +25,10 @@ fn receive(node: &Node) -> Vec<Value> {
 
 #[test]
 fn a_data_folder_is_replayed_with_its_sessions_raised_and_given_keyspaces() {
-    let record = Record::new();
+    let record = record();
     let mut node = record.replay("data");
     let assert_whole = |node: &Node| {
-        for key in ["flushed", "replayed"] {
-            let headers = [("idempotency-key", key)];
-            let retry =
-                node.http().request_with_headers("POST", "/kv/once/increment", &headers, b"");
-            assert_eq!(retry.unwrap().text(), record.text(&format!("{key}.json")));
-        }
+        record.assert_retries_are_answered(node);
         assert_eq!(run(node, "scan  --output json"), record.text("pairs.json"));
     };
     assert_whole(&node);
@@ -99,7 +45,7 @@ fn a_data_folder_is_replayed_with_its_sessions_raised_and_given_keyspaces() {
 
 #[test]
 fn a_backup_is_restored_with_its_versions_and_switched_to_todays_store() {
-    let record = Record::new();
+    let record = record();
     let node = record.restore("data-backup", Duration::ZERO);
     assert_eq!(run(&node, "scan  --output json"), record.text("pairs.json"));
     let module = fs::read(raft_kv_tests::workspace().join("plugins/dist/kv.wasm")).unwrap();
@@ -110,7 +56,7 @@ fn a_backup_is_restored_with_its_versions_and_switched_to_todays_store() {
 
 #[test]
 fn keys_of_a_folder_and_of_a_backup_expire_at_their_times() {
-    let record = Record::new();
+    let record = record();
     let opened = record.start(NodeOptions::new().data_dir(record.path("data")), 2 * HOUR);
     for node in [opened, record.restore("data-backup", 2 * HOUR)] {
         for prefix in ["flushed", "replayed"] {
@@ -123,7 +69,7 @@ fn keys_of_a_folder_and_of_a_backup_expire_at_their_times() {
 
 #[test]
 fn a_plugin_of_the_sdk_runs_on_its_folder_on_its_backup_and_in_a_new_cluster() {
-    let record = Record::new();
+    let record = record();
     for node in [record.replay("queue"), record.restore("queue-backup", Duration::ZERO)] {
         assert_eq!(receive(&node), ["first", "second"]);
     }
