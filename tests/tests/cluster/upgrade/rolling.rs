@@ -1,7 +1,7 @@
 //! Clusters of this build and the previous release. `make upgrade-test` runs these tests; they take the
 //! folder of that release's programs from `RAFTKV_TEST_PREVIOUS`.
 
-use std::{env, fs, os::unix::fs::symlink, path::PathBuf, sync::LazyLock};
+use std::{env, fs, os::unix::fs::symlink, path::PathBuf, process::Command, sync::LazyLock};
 
 use raft_kv_client::{Change, Error, RaftKVClient};
 use raft_kv_tests::{
@@ -10,8 +10,10 @@ use raft_kv_tests::{
 use tempfile::TempDir;
 
 use super::{
-    HOLD, SETTLE, WITHIN, cluster_command, format_of, keyspaces, restart, strict_load,
-    wait_for_level, wait_for_reason,
+    HOLD, SETTLE, WITHIN, cluster_command, format_of,
+    keyspaces::{self, Shipped},
+    recorded::run,
+    restart, strict_load, wait_for_level, wait_for_reason,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -46,21 +48,61 @@ impl Installed {
     }
 }
 
-/// The format that the previous release gives a new data folder, and its feature level.
-static PREVIOUS: LazyLock<(u64, u64)> = LazyLock::new(|| {
-    let installed = Installed::new(Release::Previous);
-    let node = NodeOptions::new().default_plugin().program(installed.path()).start();
-    (format_of(&node), node.status()["feature_level"].as_u64().unwrap_or(1))
-});
+/// A release's version, its feature level, and the format that it gives a new data folder.
+struct Facts {
+    version: String,
+    level: u32,
+    format: u64,
+}
+
+impl Facts {
+    fn of(release: Release) -> Self {
+        let installed = Installed::new(release);
+        let printed = Command::new(installed.path()).arg("--version").output().unwrap().stdout;
+        let node = NodeOptions::new().default_plugin().program(installed.path()).start();
+        Facts {
+            version: String::from_utf8(printed).unwrap().split_whitespace().nth(1).unwrap().into(),
+            level: node.status()["feature_level"].as_u64().unwrap_or(1) as u32,
+            format: format_of(&node),
+        }
+    }
+}
+
+static PREVIOUS: LazyLock<Facts> = LazyLock::new(|| Facts::of(Release::Previous));
+static THIS: LazyLock<Facts> = LazyLock::new(|| Facts::of(Release::This));
+
+fn adds_a_level() -> bool {
+    PREVIOUS.level < THIS.level
+}
+
+fn previous_has_keyspaces() -> bool {
+    PREVIOUS.level >= 3
+}
+
+/// Waits until `node list` on every node shows these releases' versions.
+fn wait_for_versions(cluster: &Cluster, releases: &[Release]) {
+    for asked in 0..cluster.size() {
+        wait_for(format!("{} to list {releases:?}", id(asked)), WITHIN, || {
+            let list = run(cluster.node(asked), "--no-direct node list");
+            let is_listed = |(place, release): (usize, &Release)| {
+                let facts = if *release == Release::This { &THIS } else { &PREVIOUS };
+                let row = list.lines().find(|row| row.starts_with(&id(place)));
+                row.is_some_and(|row| row.split_whitespace().any(|cell| cell == facts.version))
+            };
+            releases.iter().enumerate().all(is_listed).then_some(())
+        });
+    }
+}
 
 fn id(place: usize) -> String {
     format!("node{}", place + 1)
 }
 
-/// Has a node lead meta and a shard, and drive operations that send snapshots to and from it.
-async fn exercise(cluster: &Cluster, client: &RaftKVClient, place: usize) {
+/// Has a node lead meta, a shard and the keyspaces, and drive operations that send snapshots to and from it.
+async fn exercise(cluster: &Cluster, client: &RaftKVClient, shipped: &mut [Shipped], place: usize) {
     let admin = client.admin();
-    for shard in ["meta", "shard_0"] {
+    let keyspaces = Vec::from_iter(shipped.iter().flat_map(Shipped::shards));
+    for shard in ["meta", "shard_0"].into_iter().chain(keyspaces.iter().map(String::as_str)) {
         // A restarted node is connected before its first sign of life arrives, and only this refusal shows that.
         eventually("the leader to hear the node", WITHIN, async || {
             match admin.transfer_leader(shard, &id(place)).await {
@@ -70,6 +112,7 @@ async fn exercise(cluster: &Cluster, client: &RaftKVClient, place: usize) {
         })
         .await;
     }
+    shipped.iter_mut().for_each(|shipped| shipped.write_and_check(cluster.node(place)));
     let (shard, next) = (|| "shard_0".to_owned(), || id((place + 1) % 3));
     admin.change(Change::RemoveReplica { shard: shard(), node: next() }).await.unwrap();
     admin.change(Change::AddReplica { shard: shard(), node: next() }).await.unwrap();
@@ -97,61 +140,91 @@ fn assert_guard_is_quiet(cluster: &Cluster) {
 }
 
 /// Restarts one node after the other as a release. Each release leads in each mixed cluster.
-async fn roll(cluster: &mut Cluster, load: &Load, installed: &Installed, to: Release) {
+async fn roll(
+    cluster: &mut Cluster,
+    load: &Load,
+    installed: &Installed,
+    shipped: &mut Vec<Shipped>,
+    to: Release,
+) {
+    let mut releases = [if to == Release::This { Release::Previous } else { Release::This }; 3];
     installed.switch_to(to);
     let client = cluster.client().await;
     for place in 0..3 {
         cluster.node_mut(place).stop();
         load.wait_for_acknowledged(100).await;
         restart(cluster, place);
-        exercise(cluster, &client, place).await;
-        exercise(cluster, &client, (place + 1) % 3).await;
+        releases[place] = to;
+        wait_for_versions(cluster, &releases);
+        exercise(cluster, &client, shipped, place).await;
+        if shipped.len() == 1 {
+            // The previous release has to fetch this one's modules, and to run them after the way back.
+            shipped.push(Shipped::create(cluster.node(place), "new"));
+        }
+        exercise(cluster, &client, shipped, (place + 1) % 3).await;
         load.wait_for_acknowledged(300).await;
         assert_guard_is_quiet(cluster);
-        assert_eq!(format_of(cluster.node(place)), PREVIOUS.0);
+        assert_eq!(format_of(cluster.node(place)), PREVIOUS.format);
         println!("{} runs {to:?}; {:?}", id(place), load.tally());
-        if (to, place) == (Release::This, 0) {
+        if adds_a_level() && (to, place) == (Release::This, 0) {
             wait_for_reason(cluster.node(0), "node node2 runs an older release");
             let refused = cluster_command(cluster.node(0), "raise-level");
             assert!(refused.stderr.contains("node node3 runs an older release"), "{refused:?}");
-            keyspaces::assert_refused(cluster.node(0));
+        }
+        if to == Release::This && !previous_has_keyspaces() {
+            keyspaces::assert_refused(cluster.node(place));
         }
     }
+}
+
+/// Checks that the previous release can neither open a folder of the raised cluster nor join it.
+fn assert_no_way_back(cluster: &mut Cluster, installed: &Installed) {
+    installed.switch_to(Release::Previous);
+    cluster.node_mut(2).stop();
+    cluster.restart(2);
+    assert_eq!(cluster.node_mut(2).wait_until_ended(WITHIN).code(), Some(2));
+    let refusal = format!("has format {}, this program knows 9", THIS.format);
+    assert!(cluster.node(2).stderr().contains(&refusal));
+    let at = cluster.node(0).address().to_string();
+    let options = NodeOptions::new().program(installed.path());
+    let mut old = options.arg("--node-id").arg("node4").arg("--join").arg(at).create();
+    old.launch();
+    assert_eq!(old.wait_until_ended(WITHIN).code(), Some(2));
+    let refusal = format!("node4 supports feature level {} at most", PREVIOUS.level);
+    assert!(old.stderr().contains(&refusal), "{}", old.stderr());
+    installed.switch_to(Release::This);
+    restart(cluster, 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the previous release: make upgrade-test"]
 async fn a_cluster_rolls_forward_back_and_forward_under_load_and_is_raised() {
     let installed = Installed::new(Release::Previous);
-    let (_, level) = *PREVIOUS;
+    let level = PREVIOUS.level;
     let held = NodeOptions::new().default_plugin().env(HOLD, level.to_string()).env(SETTLE, "0s");
     let mut cluster = ClusterOptions::new().node(held.program(installed.path())).start();
     cluster.stop_balancer();
+    let mut shipped = Vec::new();
+    if previous_has_keyspaces() {
+        shipped.push(Shipped::create(cluster.node(0), "old"));
+        shipped[0].write_and_check(cluster.node(0));
+    }
     let mut load = strict_load(&cluster).await;
     load.wait_for_acknowledged(300).await;
     for release in [Release::This, Release::Previous, Release::This] {
-        roll(&mut cluster, &load, &installed, release).await;
+        roll(&mut cluster, &load, &installed, &mut shipped, release).await;
     }
-    keyspaces::assert_refused(cluster.node(1));
-    assert_eq!(cluster_command(cluster.node(1), "raise-level").text(), "feature level 3\n");
-    (0..3).for_each(|place| wait_for_level(cluster.node(place), 3));
+    assert_eq!(
+        cluster_command(cluster.node(1), "raise-level").text(),
+        format!("feature level {}\n", THIS.level)
+    );
+    (0..3).for_each(|place| wait_for_level(cluster.node(place), THIS.level));
     let client = cluster.client().await;
-    exercise(&cluster, &client, 0).await;
+    exercise(&cluster, &client, &mut shipped, 0).await;
 
-    installed.switch_to(Release::Previous);
-    cluster.node_mut(2).stop();
-    cluster.restart(2);
-    assert_eq!(cluster.node_mut(2).wait_until_ended(WITHIN).code(), Some(2));
-    assert!(cluster.node(2).stderr().contains("has format 11, this program knows 9"));
-    let at = cluster.node(0).address().to_string();
-    let options = NodeOptions::new().program(installed.path());
-    let mut old = options.arg("--node-id").arg("node4").arg("--join").arg(at).create();
-    old.launch();
-    assert_eq!(old.wait_until_ended(WITHIN).code(), Some(2));
-    let refusal = format!("node4 supports feature level {level} at most");
-    assert!(old.stderr().contains(&refusal), "{}", old.stderr());
-    installed.switch_to(Release::This);
-    restart(&mut cluster, 2);
+    if adds_a_level() {
+        assert_no_way_back(&mut cluster, &installed);
+    }
     // A new node has to fetch the previous release's module of the key-value store.
     let node = id(cluster.join(0));
     cluster.wait_until_ready();
@@ -173,9 +246,11 @@ async fn founders_of_both_releases_make_a_cluster_of_the_older_level_that_both_c
     // The first node is the one that founds the cluster.
     for old in [0, 2] {
         let installed = Installed::new(Release::This);
-        // The releases embed different modules, and founders have to agree on one.
-        let plugin = workspace().join("plugins/dist/kv-0.4.0.wasm");
-        let options = NodeOptions::new().plugin(plugin).program(installed.path());
+        let mut options = NodeOptions::new().default_plugin().program(installed.path());
+        if !previous_has_keyspaces() {
+            // This build does not embed the default module of such a release.
+            options = options.plugin(workspace().join("plugins/dist/kv-0.4.0.wasm"));
+        }
         let mut cluster = ClusterOptions::new().node(options).create();
         for place in 0..3 {
             installed.switch_to(if place == old { Release::Previous } else { Release::This });
@@ -187,9 +262,14 @@ async fn founders_of_both_releases_make_a_cluster_of_the_older_level_that_both_c
             installed.switch_to(release);
             let place = cluster.join(by);
             cluster.wait_until_ready();
-            assert_eq!(format_of(cluster.node(place)), PREVIOUS.0);
+            assert_eq!(format_of(cluster.node(place)), PREVIOUS.format);
         }
-        wait_for_reason(cluster.node(4), "node node4 runs an older release");
+        let mut releases = [Release::This; 5];
+        (releases[old], releases[3]) = (Release::Previous, Release::Previous);
+        wait_for_versions(&cluster, &releases);
+        if adds_a_level() {
+            wait_for_reason(cluster.node(4), "node node4 runs an older release");
+        }
         let mut load = strict_load(&cluster).await;
         load.wait_for_acknowledged(300).await;
         load.stop().await;
