@@ -1,50 +1,65 @@
-#!/bin/sh
-# Checks with cargo-semver-checks that code written against a release's client, backup library or SDK
-# still compiles.
+#!/usr/bin/env bash
+# Checks with cargo-semver-checks that code written against a release's libraries still compiles.
 #
 # Usage: scripts/check-api.sh COMMIT
 #
-# Both sides are documented here, with their own Cargo.lock and in one target folder: the tool would resolve
-# and compile the dependencies anew for each. Exit codes: 0 compatible, 1 not, 2 bad usage or no such commit.
-set -eu
+# Both sides are documented with the dependencies that `make lint` has checked, and the release only once.
+# Exit codes: 0 compatible, 1 not, 2 bad usage, no such commit or no RocksDB.
+set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/helpers.sh
+. scripts/helpers.sh
 
-if [ $# -ne 1 ]; then
-    echo "usage: scripts/check-api.sh COMMIT" >&2
-    exit 2
-fi
-if ! git cat-file -e "$1^{commit}" 2>/dev/null; then
-    echo "check-api: this clone lacks the release $1, so nothing was checked: run git fetch --unshallow" >&2
-    exit 2
-fi
+public=(raft_kv raft_kv_backup raft_kv_client raft_kv_sdk raft_lite)
+# Of these, only the items that a public crate re-exports are checked.
+inner=(raft_kv_{common,controller,engine,formats,peer,plugin_kv,plugin_tool,proto,sandbox,sdk_macros,service,storage,tls,topology})
+
+[[ $# == 1 ]] || quit 2 "usage: scripts/check-api.sh COMMIT"
+commit=$(git rev-parse --verify --quiet "$1^{commit}") ||
+    quit 2 "this clone lacks the release $1, so nothing was checked: run git fetch --unshallow"
+[[ -n ${ROCKSDB_LIB_DIR:-} ]] || grep -qs ROCKSDB_LIB_DIR .cargo/rocksdb.toml ||
+    quit 2 "cargo would compile RocksDB: run make deps first"
 scripts/install-deps.sh api
 target=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")
 work=$target/api
 mkdir -p "$work"
 
-# Writes rustdoc's JSON for the sources in an archive. They get new times, so that cargo reads them again.
-document() { # document SIDE
-    rm -rf -- "$work/source" "$work/target/doc" "${work:?}/$1"
-    mkdir "$work/source"
-    tar -x -m -f "$work/source.tar" -C "$work/source"
-    RUSTC_BOOTSTRAP=1 CARGO_PROFILE_DEV_DEBUG=0 \
+# Only rustdoc may see RUSTC_BOOTSTRAP: build scripts watch it, and cargo would rebuild their crates.
+cat >"$work/rustdoc" <<END
+#!/usr/bin/env bash
+[[ -z \${CARGO_CRATE_NAME:-} || " ${public[*]} ${inner[*]} " == *" \$CARGO_CRATE_NAME "* ]] || exit 0
+RUSTC_BOOTSTRAP=1 exec rustdoc "\$@"
+END
+chmod +x "$work/rustdoc"
+
+# The whole workspace is selected, or cargo would resolve other features and check the dependencies again.
+document() { # document SOURCE OUTPUT
+    rm -rf -- "$work/doc"
+    RUSTDOC=$work/rustdoc CARGO_BUILD_BUILD_DIR=$target \
         RUSTDOCFLAGS='-Zunstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow' \
-        "${CARGO:-cargo}" doc --quiet --locked --lib --no-deps --all-features \
-        --manifest-path "$work/source/Cargo.toml" --target-dir "$work/target" \
-        -p raft-kv-client -p raft-kv-backup -p raft-kv-sdk
-    mv -- "$work/target/doc" "$work/$1"
+        "${CARGO:-cargo}" doc --locked --release --workspace --exclude raft-lite-sim --lib --no-deps \
+        --features raft-kv-sdk/objects,raft-kv-sdk/prost,raft-kv-client/clap,raft-kv-client/lock,raft-kv-client/serde \
+        --manifest-path "$1/Cargo.toml" --target-dir "$work"
+    python3 scripts/merge_rustdoc.py "$work/doc" "${public[@]}" >"$work/merged.json"
+    mv -- "$work/merged.json" "$2"
+    rm -rf -- "$work/doc"
 }
 
-git archive -o "$work/source.tar" "$1"
-document released
-git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - -f "$work/source.tar"
-document current
+recipe=$(rustdoc --version | cat - scripts/check-api.sh scripts/merge_rustdoc.py | sha256sum)
+released=$work/released-$commit-${recipe:0:16}.json
+if [[ ! -f $released ]]; then
+    rm -rf -- "$work/source" "$work"/released-*.json
+    mkdir "$work/source"
+    # New file times make cargo read the sources again, and today's profiles let it share the dependencies.
+    git archive "$commit" | tar -x -m -C "$work/source"
+    sed -i '/^\[profile\./,$d' "$work/source/Cargo.toml"
+    sed -n '/^\[profile\./,$p' Cargo.toml >>"$work/source/Cargo.toml"
+    # Cargo keeps the outputs of each wrapper apart. With ours, it would take the release's crates for today's.
+    RUSTC_WORKSPACE_WRAPPER=/usr/bin/env document "$work/source" "$released"
+    rm -rf -- "$work/source"
+fi
+document . "$work/current.json"
 
-code=0
-for crate in raft_kv_client raft_kv_backup raft_kv_sdk; do
-    echo "check-api: $crate against $1" >&2
-    # Version numbers excuse nothing: every release has to pass as a minor one.
-    "$target/tools/bin/cargo-semver-checks" semver-checks --release-type minor \
-        --baseline-rustdoc "$work/released/$crate.json" --current-rustdoc "$work/current/$crate.json" || code=1
-done
-exit "$code"
+# Version numbers excuse nothing: every release has to pass as a minor one.
+"$target/tools/bin/cargo-semver-checks" semver-checks --release-type minor \
+    --baseline-rustdoc "$released" --current-rustdoc "$work/current.json" || exit 1
