@@ -1,0 +1,85 @@
+#!/usr/bin/env bash
+# Checks that programs written against a release work with this build.
+#
+# Usage: scripts/test-release.sh COMMIT clients   runs its Python and TypeScript clients' tests against this node
+#        scripts/test-release.sh COMMIT plugins   builds its examples and its templates with these SDKs
+#
+# The programs are those in RAFTKV_TEST_BINARIES, or else in the folder `release` of cargo's target directory.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+# shellcheck source=scripts/helpers.sh
+. scripts/helpers.sh
+
+[[ $# == 2 && $2 =~ ^(clients|plugins)$ ]] || quit 2 "usage: scripts/test-release.sh COMMIT clients|plugins"
+commit=$(git rev-parse --verify --quiet "$1^{commit}") ||
+    quit 2 "this clone lacks the release $1, so nothing was tested: run git fetch --unshallow"
+CARGO_TARGET_DIR=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")
+export CARGO_TARGET_DIR npm_config_prefer_offline=true
+programs=$(realpath -m -- "${RAFTKV_TEST_BINARIES:-$CARGO_TARGET_DIR/release}")
+for program in "$programs"/raft-kv{,-client,-plugin}; do
+    [[ -x $program ]] || quit 2 "there is no $program: run make build"
+done
+tool=$programs/raft-kv-plugin
+# Cargo hashes the path of this copy's rustc wrapper, so it shares only the dependencies with other trees.
+source=$CARGO_TARGET_DIR/test-release/$2
+rm -rf -- "$source"
+mkdir -p "$source"
+git archive "$commit" | tar -x -m -C "$source"
+
+clients() {
+    local records=(tests/fixtures/level-*.tar.xz) language code=0
+    mkdir "$source/programs"
+    ln -s -- "$programs"/raft-kv{,-client,-plugin} "$source/programs"
+    # The recorded module spares the tests a build of their own.
+    tar -xf "${records[-1]}" -C "$source/programs" ./seats.wasm
+    for language in python typescript; do
+        "$source/client/$language/check.sh" test "$CARGO_TARGET_DIR/tools/released-clients" "$source/programs" || code=1
+    done
+    return "$code"
+}
+
+# Makes the projects of the release's `raft-kv-plugin new`, which would take minutes to compile.
+fill_templates() {
+    local templates=host/plugin-tool/src/template kind project needs
+    fill() { # fill TEMPLATE FILE
+        local text
+        text=$(sed "s/{name}/new-$kind/g; s|{sdk}|../../sdk|g" "$templates/$1")
+        echo "${text//'{needs}'/$needs}" >"$project/$2"
+    }
+    for kind in bytes objects typescript; do
+        project=plugins/new-$kind needs=' }'
+        mkdir -p "$project/src"
+        fill "${kind/typescript/objects}/commands.txt" commands.txt
+        if [[ $kind == typescript ]]; then
+            fill typescript/package.json.txt package.json
+            fill typescript/tsconfig.json.txt tsconfig.json
+            fill typescript/index.ts.txt src/index.ts
+            continue
+        fi
+        [[ $kind == bytes ]] ||
+            needs=$(sed -n '/^const OBJECTS_NEED/,/"#;$/{s/.* r#"//; s/"#;$//; p}' "$templates/../project.rs")
+        fill Cargo.toml.txt Cargo.toml
+        fill "$kind/lib.rs.txt" src/lib.rs
+        # The examples' versions of the dependencies, which are then compiled once.
+        cp Cargo.lock "$project"
+    done
+}
+
+plugins() {
+    local project
+    cd "$source"
+    rm -r sdk
+    "$tool" sdk sdk
+    fill_templates
+    for project in plugins/*/; do
+        if [[ -f $project/Cargo.toml || -f $project/package.json ]]; then
+            "$tool" build "$project"
+            [[ ! -f $project/commands.txt ]] || (cd "$project" && "$tool" test target/*.wasm)
+        elif [[ -f $project/Makefile ]]; then
+            make --no-print-directory -C "$project"
+            "$tool" check "$project"/build/*.wasm
+        fi
+    done
+}
+
+if [[ $2 == clients ]]; then clients; else plugins; fi
