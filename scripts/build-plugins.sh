@@ -98,15 +98,19 @@ ADVICE
         exit 3
     fi
 
-    # Small and fast modules, whatever the workspace's own profile says.
-    export CARGO_PROFILE_RELEASE_OPT_LEVEL=3
-    export CARGO_PROFILE_RELEASE_LTO=fat
-    export CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1
-    export CARGO_PROFILE_RELEASE_PANIC=abort
-    export CARGO_PROFILE_RELEASE_STRIP=true
-    export CARGO_PROFILE_RELEASE_DEBUG=false
+    # Small and fast modules, whatever the workspace's own profile says. Inheriting from `release` would
+    # bring its overrides for single packages along.
+    export CARGO_PROFILE_MODULE_INHERITS=dev
+    export CARGO_PROFILE_MODULE_DEBUG_ASSERTIONS=false
+    export CARGO_INCREMENTAL=0
+    export CARGO_PROFILE_MODULE_OPT_LEVEL=3
+    export CARGO_PROFILE_MODULE_LTO=fat
+    export CARGO_PROFILE_MODULE_CODEGEN_UNITS=1
+    export CARGO_PROFILE_MODULE_PANIC=abort
+    export CARGO_PROFILE_MODULE_STRIP=true
+    export CARGO_PROFILE_MODULE_DEBUG=false
     # An integer overflow fails the command instead of storing a wrapped number.
-    export CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS=true
+    export CARGO_PROFILE_MODULE_OVERFLOW_CHECKS=true
     unset CARGO_ENCODED_RUSTFLAGS
     # Cargo would hash the wrapper's path into the module's symbols.
     export RUSTC_WORKSPACE_WRAPPER=
@@ -129,9 +133,9 @@ build_rust() { # build_rust PLUGIN
     RAFTKV_SOURCE_HASH=$(scripts/plugin-source-hash.sh "plugins/$1")
     export RAFTKV_SOURCE_HASH
     # shellcheck disable=SC2086 # the options are words
-    "$cargo" rustc --release --locked --target "$target" --target-dir target/plugins \
+    "$cargo" rustc --profile module --locked --target "$target" --target-dir target/plugins \
         -p "raft-kv-plugin-$1" --lib --crate-type cdylib,rlib $build_std
-    install -m 644 "target/plugins/$target/release/raft_kv_plugin_$1.wasm" "$out/$1.wasm"
+    install -m 644 "target/plugins/$target/module/raft_kv_plugin_$1.wasm" "$out/$1.wasm"
     echo "$out/$1.wasm: $(wc -c <"$out/$1.wasm") bytes, source hash $RAFTKV_SOURCE_HASH"
 }
 

@@ -79,3 +79,13 @@ pub fn workspace() -> &'static std::path::Path {
     let tests = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
     tests.parent().expect("the crate is in a folder of the workspace")
 }
+
+/// The newest version of a shipped plugin.
+///
+/// # Panics
+/// If no plugin of this name ships with the node.
+pub fn shipped_version(name: &str) -> String {
+    let module = std::fs::read(workspace().join(format!("plugins/dist/{name}.wasm"))).unwrap();
+    let text = String::from_utf8_lossy(&module);
+    text.rsplit_once("\nversion=").unwrap().1.lines().next().unwrap().to_owned()
+}

@@ -104,7 +104,10 @@ pub use raft_kv_topology::{Refusal, ShardChange};
 use replicas::Replicas;
 use sessions::Sessions;
 pub use sessions::{MAX_KEPT_BYTES, MAX_OUTCOMES, row_after, session_cache_items};
-pub use shipped::{BASE_PLUGIN, DEFAULT_PLUGIN, SHIPPED_PLUGINS, shipped_plugin};
+pub use shipped::{
+    BASE_PLUGIN, DEFAULT_PLUGIN, PREVIOUS_DEFAULT_PLUGIN, SHIPPED_PLUGINS, embedded_plugins,
+    shipped_plugin,
+};
 use signal::Signal;
 use sizes::{Size, Sizes};
 use snapshots::Snapshots;

@@ -15,7 +15,8 @@ use super::{
 use crate::{
     ingress::Listener,
     machine::{
-        BASE_PLUGIN, DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id, shipped_plugin,
+        BASE_PLUGIN, DEFAULT_PLUGIN, PREVIOUS_DEFAULT_PLUGIN, PluginFileError, PluginStore,
+        Threads, plugin_id, shipped_plugin,
     },
     meta::{
         FeatureLevel, FolderId, FolderNoted, META_GROUP, META_NAME, META_REPLICAS, MetaState,
@@ -24,9 +25,7 @@ use crate::{
     network::{Born, Dialer, Founding, Introduction, Member, Route, find_cluster},
     service::{describe_plugin, level_of_module},
     storage::{PluginId, ShardDescriptor, Slot, SlotRange, first_replica, node_number},
-    wasm::{
-        Executor, Limits, ModuleHash, ModuleInfo, PluginEngine, PluginModule, Reuse, check_module,
-    },
+    wasm::{Executor, Limits, ModuleHash, ModuleInfo, Reuse, check_module},
 };
 
 /// Makes sure that the folder belongs to the cluster this node is started for: a
@@ -41,8 +40,11 @@ pub(super) async fn settle(
     if let Some(identity) = folder.identity() {
         refuse_change(config, identity)?;
         let level = FeatureLevel::from_wire(identity.first_level);
-        let differs =
-            |hash: ModuleHash| plugin_at_level(&hash.to_string(), level) != identity.plugin;
+        let differs = |hash: ModuleHash| {
+            let named = plugin_at_level(&hash.to_string(), level);
+            // An upgrade of the package replaces the kv.wasm that `--plugin` may name.
+            named != identity.plugin && !(is_default(&named) && is_default(&identity.plugin))
+        };
         if let Some(named) = plugin.filter(|plugin| differs(plugin.hash())) {
             return Err(NodeError::Config(format!(
                 "--plugin {}: the cluster in {shown} was born with another plugin; leave the \
@@ -61,11 +63,13 @@ pub(super) async fn settle(
     }
     if let Some(plugin) = plugin {
         plugin.check_memory()?;
-        plugin.check_initialisers()?;
         plugin.check_level(config.upgrade.hold_level.unwrap_or(FeatureLevel::NEWEST))?;
+        plugin.check_initialisers(config)?;
     }
     let slots = config.initial.slots.unwrap_or(DEFAULT_SLOTS);
     let plugin = plugin.map_or_else(|| ModuleHash::of(DEFAULT_PLUGIN), PluginFile::hash);
+    let fallback = (plugin == ModuleHash::of(DEFAULT_PLUGIN))
+        .then(|| ModuleHash::of(PREVIOUS_DEFAULT_PLUGIN).to_string());
     let founding = Founding {
         members: members(config),
         slots,
@@ -73,8 +77,9 @@ pub(super) async fn settle(
         plugin: plugin.to_string(),
     };
     let me = me(config, folder.number());
-    let introduction =
-        Introduction::unborn(me.clone(), founding).holding(config.upgrade.hold_level);
+    let introduction = Introduction::unborn(me.clone(), founding)
+        .holding(config.upgrade.hold_level)
+        .with_fallback_plugin(fallback);
     let others = others(config, &me, &tls::dialer(config, listener));
     // Others may meet this node as long as it looks for them.
     let searching = find_cluster(&introduction, &others, |born| join(folder, &me, born));
@@ -181,11 +186,17 @@ fn join(folder: &mut DataFolder, me: &Member, born: &Born) -> Result<(), NodeErr
 /// The hash of a new cluster's plugin. One member's hold lowers the level for all, so they agree on the
 /// default plugin first, and each replaces it once the level is known.
 fn plugin_at_level(agreed: &str, level: FeatureLevel) -> String {
-    let is_default = agreed == ModuleHash::of(DEFAULT_PLUGIN).to_string();
-    if is_default && level < FeatureLevel::PLATFORM {
+    if is_default(agreed) && level < FeatureLevel::PLATFORM {
         return ModuleHash::of(BASE_PLUGIN).to_string();
     }
     agreed.to_owned()
+}
+
+/// Whether this is the hash of the default plugin of this release or the previous one.
+fn is_default(hash: &str) -> bool {
+    [DEFAULT_PLUGIN, PREVIOUS_DEFAULT_PLUGIN]
+        .iter()
+        .any(|module| ModuleHash::of(module).to_string() == hash)
 }
 
 /// How this node introduces itself once it belongs to a cluster.
@@ -289,18 +300,22 @@ impl<'a> PluginFile<'a> {
     }
 
     /// No dry run precedes the first plugin, and a failing initialiser would fail every command.
-    fn check_initialisers(&self) -> Result<(), NodeError> {
+    fn check_initialisers(&self, config: &NodeConfig) -> Result<(), NodeError> {
         if !self.info.startup.has_initialisers() {
             return Ok(());
         }
+        // The store keeps the compiled module on disk, where the node then finds it.
+        let executors = Threads { appliers: 0, servers: 0 }.executors();
+        let folder = config.data_dir.join("plugins");
+        let plugins = PluginStore::open(folder, executors, config.compiler.clone())?;
         let start = || -> Result<(), Box<dyn std::error::Error>> {
-            let engine = PluginEngine::new(1)?;
-            let module = PluginModule::compile(&engine, &self.bytes)?;
-            let started =
-                Executor::new(&engine, Reuse::Never)?.try_start(&module, &Limits::default())?;
+            let module = plugins.module(&plugins.add(&self.bytes, self.path)?)?;
+            let mut executor = Executor::new(plugins.engine(), Reuse::Never)?;
+            let started = executor.try_start(&module, &Limits::default())?;
             started.map_err(|failure| format!("no instance can start: {failure}").into())
         };
         start().map_err(|error| {
+            plugins.remove(&self.hash().0);
             NodeError::Config(format!("--plugin {}: {error}", self.path.display()))
         })
     }

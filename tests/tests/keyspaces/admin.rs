@@ -5,7 +5,9 @@ mod recovery;
 use std::{fs, thread, time::Duration};
 
 use raft_kv_proto::v1;
-use raft_kv_tests::{ClusterOptions, Node, NodeOptions, grpc, http::Response, wait_for, workspace};
+use raft_kv_tests::{
+    ClusterOptions, Node, NodeOptions, grpc, http::Response, shipped_version, wait_for, workspace,
+};
 use serde_json::{Value, json};
 use tonic::{Code, Request};
 
@@ -47,12 +49,6 @@ fn plugin_names(node: &Node) -> Value {
 
 fn shipped(name: &str) -> Vec<u8> {
     fs::read(workspace().join(format!("plugins/dist/{name}.wasm"))).unwrap()
-}
-
-fn shipped_version(name: &str) -> String {
-    let module = shipped(name);
-    let text = String::from_utf8_lossy(&module);
-    text.rsplit_once("\nversion=").unwrap().1.lines().next().unwrap().to_owned()
 }
 
 fn upload(node: &Node, module: &[u8]) -> Value {

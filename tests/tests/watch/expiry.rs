@@ -73,14 +73,15 @@ async fn rows_of_kv_0_4_expire_after_an_activation_with_little_fuel_and_again_af
     let node = node.env("RAFT_KV_UPGRADE_HOLD_LEVEL", "2").start();
     let client = node.client().await;
     client.put_with_ttl("{t}stays", "v", HOUR).await.unwrap();
-    let refused = cli::run(&node.endpoint(), ["plugin", "activate", "kv", "0.5.0"]);
+    let newest = raft_kv_tests::shipped_version("kv");
+    let refused = cli::run(&node.endpoint(), ["plugin", "activate", "kv", &newest]);
     assert!(refused.stderr.contains("requires feature level 3"), "{refused:?}");
     run(&node, "cluster raise-level");
     for _ in 0..2 {
         assert_eq!(node.status()["shards"][0]["plugin"]["version"], "0.4.0");
         put_many(&client, 100, BRIEF).await;
         assert_eq!(rows(&client).await, 304);
-        run(&node, "plugin activate kv 0.5.0 --fuel 50000");
+        run(&node, &format!("plugin activate kv {newest} --fuel 50000"));
         wait_for_rows(&client, 4).await;
         run(&node, "plugin rollback kv");
     }

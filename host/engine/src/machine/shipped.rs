@@ -20,15 +20,35 @@ pub static SHIPPED_PLUGINS: [(&str, &[u8]); 6] = [
     ("etcd", include_bytes!("../../../../plugins/dist/etcd.wasm")),
 ];
 
+/// The default plugin of release 089484e1.
+pub static PREVIOUS_DEFAULT_PLUGIN: &[u8] =
+    include_bytes!("../../../../plugins/dist/kv-0.5.0.wasm");
+
+/// Released modules that a later version has replaced. Scripts and backups still name them.
+static SUPERSEDED_PLUGINS: [(&str, &[u8]); 5] = [
+    ("kv", PREVIOUS_DEFAULT_PLUGIN),
+    ("lock", include_bytes!("../../../../plugins/dist/lock-0.1.2.wasm")),
+    ("queue", include_bytes!("../../../../plugins/dist/queue-0.1.2.wasm")),
+    ("ledger", include_bytes!("../../../../plugins/dist/ledger-0.1.1.wasm")),
+    ("etcd", include_bytes!("../../../../plugins/dist/etcd-0.1.0.wasm")),
+];
+
+/// The name and module of [`SHIPPED_PLUGINS`], followed by their superseded versions.
+pub fn embedded_plugins() -> impl Iterator<Item = (&'static str, &'static [u8])> {
+    SHIPPED_PLUGINS.into_iter().chain(SUPERSEDED_PLUGINS)
+}
+
 /// The shipped module with this hash.
 pub fn shipped_plugin(id: &PluginId) -> Option<&'static [u8]> {
-    SHIPPED_PLUGINS.iter().map(|(_, module)| *module).find(|module| ModuleHash::of(module).0 == *id)
+    embedded_plugins().map(|(_, module)| module).find(|module| ModuleHash::of(module).0 == *id)
 }
 
 /// Whether this is a shipped key-value store. Those keep each value in the row of its key; another plugin of
 /// that name may not.
 pub(super) fn is_shipped_kv(id: &PluginId) -> bool {
-    static IDS: LazyLock<[PluginId; 2]> =
-        LazyLock::new(|| [DEFAULT_PLUGIN, BASE_PLUGIN].map(|module| ModuleHash::of(module).0));
+    static IDS: LazyLock<Vec<PluginId>> = LazyLock::new(|| {
+        let stores = embedded_plugins().filter(|(name, _)| *name == "kv");
+        stores.map(|(_, module)| ModuleHash::of(module).0).collect()
+    });
     IDS.contains(id)
 }

@@ -165,6 +165,8 @@ pub struct Introduction {
 struct State {
     me: Member,
     founding: Founding,
+    /// See [`Introduction::with_fallback_plugin`].
+    fallback_plugin: Option<String>,
     cluster_id: Option<String>,
     /// The level that the cluster was born with; before, the highest that this node accepts.
     level: FeatureLevel,
@@ -176,6 +178,21 @@ struct State {
     refusal: Option<String>,
 }
 
+impl State {
+    /// Switches to the fallback plugin if another initial member proposes it.
+    fn consider_fallback(&mut self, proposed: Option<&v1::Founding>) {
+        let (None, Some(plugin), Some(proposed)) =
+            (&self.cluster_id, &self.fallback_plugin, proposed)
+        else {
+            return;
+        };
+        let fallback = Founding { plugin: plugin.clone(), ..self.founding.clone() };
+        if fallback.agrees_with(&Founding::from_wire(proposed.clone())) {
+            self.founding = fallback;
+        }
+    }
+}
+
 impl Introduction {
     /// A node that belongs to no cluster yet.
     pub fn unborn(me: Member, founding: Founding) -> Self {
@@ -184,6 +201,7 @@ impl Introduction {
         let state = State {
             me,
             founding,
+            fallback_plugin: None,
             cluster_id: None,
             level,
             hindrance,
@@ -197,6 +215,14 @@ impl Introduction {
     #[must_use]
     pub fn holding(self, hold: Option<FeatureLevel>) -> Self {
         self.state.lock().level = hold.unwrap_or(FeatureLevel::NEWEST).max(FeatureLevel::OLDEST);
+        self
+    }
+
+    /// Sets the hash of a plugin that replaces this node's own if another initial member proposes it.
+    /// Nodes of two releases can thus bootstrap a cluster with the older default plugin.
+    #[must_use]
+    pub fn with_fallback_plugin(self, plugin: Option<String>) -> Self {
+        self.state.lock().fallback_plugin = plugin;
         self
     }
 
@@ -230,7 +256,8 @@ impl Introduction {
             let error = BirthError::Protocol { other, found: request.protocol };
             return Err(Status::failed_precondition(error.to_string()));
         }
-        let state = self.state.lock();
+        let mut state = self.state.lock();
+        state.consider_fallback(request.founding.as_ref());
         if state.founding.members.is_empty() {
             return Err(Status::unavailable("the node is about to join a cluster"));
         }
@@ -316,7 +343,7 @@ pub async fn find_cluster<E: From<BirthError>>(
     others: &[(Member, Route)],
     mut found: impl FnMut(&Born) -> Result<(), E>,
 ) -> Result<Born, E> {
-    let (me, founding, accepted) = {
+    let (me, mut founding, accepted) = {
         let state = introduction.state.lock();
         (state.me.clone(), state.founding.clone(), state.level)
     };
@@ -325,9 +352,21 @@ pub async fn find_cluster<E: From<BirthError>>(
     loop {
         let request = introduction.request();
         let asked = others.iter().map(|(member, dial)| ask(member, dial, request.clone()));
+        let answers = join_all(asked).await;
+        {
+            let mut state = introduction.state.lock();
+            for answer in answers.iter().flatten() {
+                state.consider_fallback(answer.founding.as_ref());
+            }
+            if state.founding.plugin != founding.plugin {
+                // Some answers may predate the switch. The next request makes those members switch too.
+                founding = state.founding.clone();
+                continue;
+            }
+        }
         let mut missing = BTreeSet::new();
         let (mut members, mut level) = (vec![me.clone()], accepted);
-        for ((expected, _), answer) in others.iter().zip(join_all(asked).await) {
+        for ((expected, _), answer) in others.iter().zip(answers) {
             match answer {
                 Ok(answer) => match check(&me, &founding, expected, answer)? {
                     Met::Born(born) => {

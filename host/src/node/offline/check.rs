@@ -18,7 +18,7 @@ use serde::Serialize;
 
 use super::{Logs, OfflineError, own_slots_text, slots_text};
 use crate::{
-    machine::SHIPPED_PLUGINS,
+    machine::embedded_plugins,
     meta::{META_GROUP, MetaState},
     node::{
         IdentityError,
@@ -276,7 +276,8 @@ impl Inspection {
         for record in records.iter().filter(|record| record.group != META_GROUP) {
             modules.insert(ModuleHash(record.plugin).to_string(), Some(&record.name));
         }
-        let embedded = SHIPPED_PLUGINS.map(|(_, module)| ModuleHash::of(module).to_string());
+        let embedded: Vec<String> =
+            embedded_plugins().map(|(_, module)| ModuleHash::of(module).to_string()).collect();
         for (hash, shard) in modules {
             let fault = match fs::read(folder.join(format!("{hash}.wasm"))) {
                 Ok(bytes) if ModuleHash::of(&bytes).to_string() == hash => continue,

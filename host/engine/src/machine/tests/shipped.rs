@@ -9,17 +9,24 @@ const ADVICE: &str = "run `make plugins` and commit plugins/dist";
 
 /// The SHA-256 of each version's module. A cluster refuses a second module under a version that it has,
 /// so the line of a released version never changes.
-const MODULES: [(&str, &str); 8] = [
+const MODULES: [(&str, &str); 13] = [
     // Released with commit fc02a1d.
     ("kv 0.3.0", "8accf5b66043e4abcd8bc7ee50109705958ff3372a5544e750f2b316b5476d2b"),
     // Released with commit 0d2f02e8.
     ("kv 0.3.1", "fd01d4719f4bab0e17e9771a55fcecef605fa3973c11f5d93a50e7a89a54f847"),
+    // Released with commit 089484e1.
     ("kv 0.4.0", "9dffa358608eb85c53e5c2af317960d6d01fc32a6fc2ac1d39ea97741ff7ead3"),
     ("kv 0.5.0", "7282b9dc6c27816a4ab1daa473d337dee4f8449134611bdf27d4e34560337f31"),
     ("lock 0.1.2", "ddfd67b14bb9bc78080db17c0a236ff022be6258bd888ad0e5c5a72d1a20267d"),
     ("queue 0.1.2", "17d9b40102bdfc35d0842e69ee68996660d36afbb904d6fca99244178e5e1d5a"),
     ("ledger 0.1.1", "b31e9d12fbf6639f7428b3a792d6984de55b780e3d6840b25c48fc2b8540d608"),
     ("etcd 0.1.0", "cea899479860f4554e1d77bfe20f0c3d9bbb9df90c7b33f18e0da3feecbb92d6"),
+    // Version 0.2.0.
+    ("kv 0.5.1", "ea0a503ad8885fa788b37de1d1997142ea8e7d19935808566529552398ce69b2"),
+    ("lock 0.1.3", "80136701f9934dcb254087219b04eec2c9c85454a5ace22e86bb34bfff82a65f"),
+    ("queue 0.1.3", "c9a828b6d1cdb8f60a5a4f12ebb93305c4c4c655ecd5a3b2f85dfbb344047132"),
+    ("ledger 0.1.2", "0cc255229431dde664b63230877c4f38d466e7d4e0b11d383aea66bcfbbcf5cf"),
+    ("etcd 0.1.1", "521115de84cd699ed79b00dde5519e3bb930acebe7f9c5f21b9e48c6193e0bf5"),
 ];
 
 #[test]
@@ -40,14 +47,15 @@ fn each_shipped_module_is_built_from_these_sources() {
 
 #[test]
 fn a_version_has_only_one_module() {
-    for (name, module) in SHIPPED_PLUGINS {
+    for (name, module) in embedded_plugins() {
         let version = format!("{name} {}", check_module(module).unwrap().manifest.version);
         let listed: Vec<_> = MODULES.into_iter().filter(|(listed, _)| *listed == version).collect();
         assert_eq!(
             listed,
             [(&*version, &*ModuleHash::of(module).to_string())],
             "the module has changed: raise the version in plugins/{name}/Cargo.toml, {ADVICE}, and \
-             add a line to MODULES; replace a line only if its version was never released"
+             add a line to MODULES; replace a line only if its version was never released, and \
+             keep a released module in SUPERSEDED_PLUGINS"
         );
     }
 }

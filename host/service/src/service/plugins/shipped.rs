@@ -10,7 +10,7 @@ use semver::Version;
 
 use super::{PluginKeeper, describe_module, level_of_module};
 use crate::{
-    machine::SHIPPED_PLUGINS,
+    machine::embedded_plugins,
     meta::PluginDescription,
     service::ServiceError,
     wasm::{ModuleHash, check_module},
@@ -22,12 +22,12 @@ const MOST_LISTED: usize = 32;
 const MOST_SHOWN: usize = 80;
 
 static SHIPPED: LazyLock<Vec<Shipped>> = LazyLock::new(|| {
-    let read = |(_, module): &(&str, &'static [u8])| {
+    let read = |(_, module): (&str, &'static [u8])| {
         let info = check_module(module).expect("a shipped module is valid");
         let description = describe_module(ModuleHash::of(module), &info, module.len());
         Shipped { description, level: level_of_module(&info), module: Bytes::from_static(module) }
     };
-    tokio::task::block_in_place(|| SHIPPED_PLUGINS.iter().map(read).collect())
+    tokio::task::block_in_place(|| embedded_plugins().map(read).collect())
 });
 
 /// A module in the node's program.
@@ -64,7 +64,9 @@ impl PluginKeeper {
         let shipped = &SHIPPED.iter().find(|one| one.description.name == name)?.description.version;
         let Version { major, minor, patch, .. } = Version::parse(shipped).ok()?;
         let is_later = (major, minor) == (asked.major, asked.minor) && patch > asked.patch;
-        (is_later && self.meta.copy().plugin_named(name, version).is_err()).then_some(shipped)
+        let exists = self.shipped_only(name, version).is_some()
+            || self.meta.copy().plugin_named(name, version).is_ok();
+        (is_later && !exists).then_some(shipped)
     }
 
     /// Checks that a plugin is uploaded or shipped. Returns `version` or its [`Self::later_patch`], or
