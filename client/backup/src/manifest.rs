@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, fs, io::ErrorKind, path::Path};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use raft_kv_client::RaftKVClient;
 use raft_kv_proto::{
-    keyspace::{DEFAULT_KEYSPACE, MAX_CONFIG_BYTES, check_keyspace_name},
+    keyspace::{DEFAULT_KEYSPACE, MAX_CONFIG_BYTES, MAX_KEYSPACE_SLOTS, check_keyspace_name},
     rows::Digest,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -23,8 +23,6 @@ pub const FORMAT: u32 = 1;
 pub const KEYSPACE_FORMAT: u32 = 2;
 
 const FILE: &str = "manifest.json";
-/// The most slots that a keyspace can have.
-const MAX_SLOTS: u32 = 16_384;
 
 /// The digests of the slots that have rows.
 pub(crate) type Digests = BTreeMap<u32, Digest>;
@@ -223,7 +221,7 @@ impl Manifest {
         let follows =
             |next: u32, [start, end]: &[u32; 2]| (*start == next && start < end).then_some(*end);
         let is_covered = ranges.iter().try_fold(0, follows) == Some(self.slots);
-        if !is_covered || !(1..=MAX_SLOTS).contains(&self.slots) {
+        if !is_covered || !(1..=MAX_KEYSPACE_SLOTS).contains(&self.slots) {
             return Err(format!("does not have each of {} slots exactly once", self.slots));
         }
         check_keyspace_name(&self.keyspace.name).map_err(|rule| format!("names {rule}"))?;

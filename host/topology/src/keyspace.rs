@@ -5,10 +5,9 @@
 
 use std::fmt;
 
-use crate::slots::{MAX_SLOTS, Slot, SlotRange, normalized, slot_of};
+pub use raft_kv_formats::keyspace::MAX_KEYSPACE_SLOTS;
 
-/// The most slots of one keyspace.
-pub const MAX_KEYSPACE_SLOTS: u32 = 16_384;
+use crate::slots::{MAX_SLOTS, Slot, SlotRange, normalized, slot_of};
 
 /// The number of a keyspace. Names and slots are reused, and ids are not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -12,6 +12,8 @@ pub const KEYSPACE_ID_METADATA: &str = "raftkv-keyspace-id";
 pub const MAKES_ROOM_METADATA: &str = "raftkv-makes-room";
 /// The longest configuration of a plugin. Every copy of meta holds one for each shard.
 pub const MAX_CONFIG_BYTES: usize = 4096;
+/// The most slots of one keyspace.
+pub const MAX_KEYSPACE_SLOTS: u32 = 16_384;
 
 /// Leaves room for a number in the names of the keyspace's shards.
 const MAX_NAME_BYTES: usize = 48;

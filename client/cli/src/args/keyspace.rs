@@ -5,6 +5,7 @@ use std::{ffi::OsString, path::PathBuf};
 
 use clap::Subcommand;
 use raft_kv_client::{EventMode, size};
+use raft_kv_proto::keyspace::MAX_KEYSPACE_SLOTS;
 
 #[derive(Debug, Subcommand)]
 pub enum KeyspaceCommand {
@@ -55,7 +56,11 @@ pub struct CreateKeyspace {
     pub version: Option<String>,
     /// The number of slots, which never changes; with 1, an atomic batch takes any keys (default:
     /// 16, or 1 for etcd, or --shards if that is more).
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=16_384))]
+    #[arg(
+        long,
+        value_name = "N",
+        value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_KEYSPACE_SLOTS))
+    )]
     pub slots: Option<u32>,
     /// The initial number of shards.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
