@@ -73,8 +73,6 @@ pub struct Doors {
     pub introduction: Introduction,
     /// What may come in at once.
     pub limits: ServerLimits,
-    /// The users, and the audit log.
-    pub auth: Auth,
 }
 
 /// All handlers of a node that belongs to a cluster.

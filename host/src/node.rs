@@ -27,8 +27,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::{FutureExt, future::BoxFuture};
 use raft_lite::{EngineLogStore, EngineOptions, Entropy, GroupId, MultiRaft, Parts, SystemClock};
-use tokio::{runtime::Handle, task::JoinSet};
+use tokio::{runtime::Handle, sync::oneshot, task::JoinSet};
 
 use crate::{
     api,
@@ -167,14 +168,24 @@ pub struct Node {
     address: SocketAddr,
     folder: DataFolder,
     limits: ServerLimits,
-    auth: Auth,
     allowed_hosts: Vec<String>,
 }
 
 impl Node {
     /// Starts a node from its data folder. A new folder makes a cluster of one
     /// node, or waits for the other nodes of the cluster it is told of.
-    pub async fn start(mut config: NodeConfig) -> Result<Node, NodeError> {
+    pub async fn start(config: NodeConfig) -> Result<Node, NodeError> {
+        Self::start_boxed(config).await
+    }
+
+    /// An async function is compiled in each crate that awaits it. Boxed here, the server is compiled
+    /// once, and with this crate's optimisation.
+    #[inline(never)]
+    fn start_boxed(config: NodeConfig) -> BoxFuture<'static, Result<Node, NodeError>> {
+        Box::pin(Self::open(config))
+    }
+
+    async fn open(mut config: NodeConfig) -> Result<Node, NodeError> {
         checks::check(&config)?;
         config
             .auth
@@ -252,7 +263,6 @@ impl Node {
             address,
             folder,
             limits: config.limits.server,
-            auth: config.auth,
             allowed_hosts: config.allowed_hosts,
         })
     }
@@ -270,6 +280,23 @@ impl Node {
     /// Serves until `stop` resolves, or until the node is removed from the cluster; then
     /// answers what is under way and brings everything to the disk.
     pub async fn serve(self, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
+        // `stop` stays outside the box, since it need not be `Send`.
+        let (running, stopped) = oneshot::channel();
+        let mut serving = self.serve_boxed(stopped);
+        tokio::select! {
+            served = &mut serving => return served,
+            () = stop => drop(running),
+        }
+        serving.await
+    }
+
+    /// Boxed for the same reason as `start_boxed`.
+    #[inline(never)]
+    fn serve_boxed(self, stop: oneshot::Receiver<()>) -> BoxFuture<'static, Result<(), NodeError>> {
+        Box::pin(self.run(stop.map(drop)))
+    }
+
+    async fn run(self, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
         let Node { raft, network, storage, parts, introduction, disk_watch, listener, .. } = self;
         let (mut following, mut folder) = (self.following, self.folder);
         let _background_work = StopsBackgroundWork(Arc::clone(&storage));
@@ -300,7 +327,7 @@ impl Node {
             });
         };
         let (peers, limits) = (Arc::clone(&network), self.limits);
-        let doors = api::Doors { parts, network: peers, introduction, limits, auth: self.auth };
+        let doors = api::Doors { parts, network: peers, introduction, limits };
         tokio::select! {
             served = server::serve(doors, listener, &self.allowed_hosts, stop) => {
                 served.map_err(|error| NodeError::Server(error.to_string()))?;
@@ -346,8 +373,7 @@ fn open_machine(
 ) -> Result<(Arc<Machine>, PluginId, MetaState), NodeError> {
     // Each costs address space. Long queries may also use the cores of Raft's threads.
     let threads = Handle::current().metrics().num_workers() + config.raft.workers;
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let servers = cores.min(threads + config.raft.appliers);
+    let servers = Resources::detect_cores().min(threads + config.raft.appliers);
     let threads = Threads { appliers: config.raft.appliers, servers };
     let folder = config.data_dir.join("plugins");
     let plugins = PluginStore::open(folder, threads.executors(), config.compiler.clone())?;

@@ -39,6 +39,14 @@ pub fn status_of(error: ServiceError) -> Status {
     }
 }
 
+/// Reports an exceeded limit as `Unavailable`: etcd's Go client reopens a stream only after that code.
+pub fn for_stream(status: Status) -> Status {
+    match status.code() {
+        Code::ResourceExhausted => Status::unavailable(status.message()),
+        _ => status,
+    }
+}
+
 /// The request has no credentials, and the node has users.
 pub fn no_user() -> Status {
     Status::invalid_argument("etcdserver: user name is empty")

@@ -14,7 +14,7 @@ use prost::Message;
 use raft_kv_plugin_etcd::protocol::Operation;
 use raft_kv_service::service::{CallOptions, KeyspaceId, RequestRouter, Routing, WaitFront};
 use raft_lite::Budget;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::{
     Method, api, counters, error, kv,
@@ -88,8 +88,7 @@ impl EtcdFront {
         options: CallOptions,
         door: &dyn Door,
     ) -> Result<Bytes, Status> {
-        let latest = Instant::now() + self.router.admission().limits().timeout;
-        let deadline = Some(options.deadline.map_or(latest, |own| own.min(latest)));
+        let deadline = Some(self.router.admission().deadline(options));
         let answered = self.answer(method, request, CallOptions { deadline, ..options }, door);
         counters::count(method, answered.await)
     }
@@ -169,11 +168,10 @@ fn resumable(status: Status, needs_leader: bool) -> Status {
     let is_leaderless = [error::no_leader(), error::timed_out()]
         .iter()
         .any(|one| one.message() == status.message());
-    match status.code() {
-        _ if is_leaderless && needs_leader => error::no_leader(),
-        _ if is_leaderless => error::timed_out(),
-        Code::ResourceExhausted => Status::unavailable(status.message()),
-        _ => status,
+    match is_leaderless {
+        true if needs_leader => error::no_leader(),
+        true => error::timed_out(),
+        false => error::for_stream(status),
     }
 }
 

@@ -13,8 +13,8 @@ use prost::Message;
 use raft_kv_plugin_etcd::protocol::{LeaseIds, ROUTING_KEY, Reply, Request};
 use raft_kv_proto::encode_message;
 use raft_kv_service::service::{
-    Admission, CallOptions, Caller, Consistency, KeyspaceRoute, ServiceError, ShardRoute,
-    WriteOptions,
+    Admission, CallOptions, Caller, Consistency, ETCD_PLUGIN, KeyspaceRoute, ServiceError,
+    ShardRoute, WriteOptions,
 };
 use tokio::time::sleep;
 use tonic::Status;
@@ -26,7 +26,6 @@ use crate::{
     front::Tenant,
 };
 
-const PLUGIN: &str = "etcd";
 /// A write stays open for this long beyond its deadline, and its result is kept until then.
 const OPEN_BEYOND: Duration = Duration::from_secs(30);
 const LONGEST_OPEN: Duration = Duration::from_secs(1800);
@@ -77,7 +76,7 @@ impl Store {
     pub fn header(&self, revision: i64) -> Option<api::ResponseHeader> {
         let routing = &self.front.routing;
         Some(api::ResponseHeader {
-            cluster_id: xxh3_64_with_seed(routing.cluster().0.as_bytes(), self.route.group.0),
+            cluster_id: xxh3_64_with_seed(routing.cluster_id().as_bytes(), self.route.group.0),
             member_id: routing.node_number().0,
             revision,
             raft_term: routing.term_and_index(&self.route).map_or(0, |(term, _)| term),
@@ -195,7 +194,7 @@ fn locate(
     let space = table.keyspace(options.keyspace)?;
     let (_, route) = table.route(options.keyspace, ROUTING_KEY)?;
     match &*route.plugin {
-        PLUGIN => Ok((Arc::clone(space), Arc::clone(route))),
+        ETCD_PLUGIN => Ok((Arc::clone(space), Arc::clone(route))),
         "" => Err(ServiceError::ShardUnavailable {
             shard: route.name.to_string(),
             reason: "this node does not have its plugin yet".to_owned(),

@@ -65,7 +65,7 @@ pub use plugins::{
     ActiveShard, Plugin, PluginKeeper, PluginView, describe_plugin, level_of_module,
 };
 pub use raft_kv_controller::BalancerConfig;
-pub use raft_kv_topology::KeyspaceId;
+pub use raft_kv_topology::{ETCD_PLUGIN, KeyspaceId};
 pub use router::{
     Request, RequestKind, RequestRouter, RequestTerms, ShardRequests, propose_together,
 };

@@ -70,7 +70,7 @@ pub(super) fn router(
     paused: Arc<Paused>,
 ) -> io::Result<Router> {
     pipeline::register_counters();
-    let Doors { parts, network, introduction, limits, .. } = doors;
+    let Doors { parts, network, introduction, limits } = doors;
     // What exceeds the service's own limits is refused by it, with a detail; the
     // decoder's limit only bounds memory and must lie above.
     let limit = parts.admission.limits().message_bytes();

@@ -18,7 +18,7 @@ use tokio::{
     sync::Semaphore,
     time::{sleep, timeout},
 };
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::class::{Class, Framing, Kind};
 use crate::{bounds::Bound, service::ServiceError};
@@ -105,9 +105,8 @@ impl Refusal {
         let mut response = match (*self.reason, class.is_grpc) {
             (Reason::Service(error), is_grpc) if class.etcd.is_some() => {
                 let mut status = raft_kv_etcd::error::status_of(error);
-                // etcd's Go client opens a stream again only after this code.
-                if class.kind == Kind::Watch && status.code() == Code::ResourceExhausted {
-                    status = Status::unavailable(status.message());
+                if class.kind == Kind::Watch {
+                    status = raft_kv_etcd::error::for_stream(status);
                 }
                 etcd::etcd_refusal(status, !is_grpc)
             }

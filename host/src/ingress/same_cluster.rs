@@ -15,7 +15,7 @@ use super::refusal::{Reason, Refusal, error::ApiError};
 use crate::service::Routing;
 
 pub(super) fn check(routing: &Routing, head: &Request<()>) -> Result<(), Refusal> {
-    let (cluster_id, node_id) = (routing.cluster().0, routing.node_id());
+    let (cluster_id, node_id) = (routing.cluster_id(), routing.node_id());
     let wanted = head.headers().get(CLUSTER_METADATA);
     let Some(wanted) = wanted.filter(|wanted| *wanted != cluster_id) else { return Ok(()) };
     // What was sent may be of any length, and this goes into a header.

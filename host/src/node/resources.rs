@@ -21,9 +21,14 @@ impl Resources {
     /// Asks the system.
     pub fn detect() -> Self {
         Resources {
-            cores: thread::available_parallelism().map_or(1, usize::from),
+            cores: Self::detect_cores(),
             memory_bytes: memory_bytes(Path::new("/")).unwrap_or(USUAL_MEMORY_BYTES),
         }
+    }
+
+    /// Detects only [`cores`](Self::cores).
+    pub fn detect_cores() -> usize {
+        thread::available_parallelism().map_or(1, usize::from)
     }
 
     /// The defaults of the Raft groups. Workers share one fsync, and each batches less with fewer groups, so

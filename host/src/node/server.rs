@@ -40,7 +40,7 @@ pub(super) async fn serve(
     stop: impl Future<Output = ()>,
 ) -> io::Result<()> {
     let (parts, limits) = (Arc::clone(&doors.parts), doors.limits);
-    let auth = doors.auth.clone();
+    let auth = parts.auth.clone();
     let (health, health_service) = tonic_health::server::health_reporter();
     // The names must be known before anybody can ask for them.
     let ready = parts.admin.readiness().is_ok();

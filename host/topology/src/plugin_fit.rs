@@ -11,6 +11,8 @@ use crate::slots::Slot;
 
 /// The name in the key-value store's manifest.
 pub const KV_PLUGIN: &str = "kv";
+/// The name in the manifest of the plugin that serves etcd's API. It keeps all its data in one slot.
+pub const ETCD_PLUGIN: &str = "etcd";
 /// The `protocol` of a [`Command`] that a node encoded for the key-value store.
 pub const KV_PROTOCOL: u32 = 1;
 /// The `protocol` of a wake. No request has this field, so a client cannot make one.

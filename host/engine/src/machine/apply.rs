@@ -85,7 +85,7 @@ impl Machine {
         }
         if turn.is_some() {
             // Its record would bring back a replica that went with another shard's change meanwhile.
-            progress.iter().try_for_each(|progress| check_is_here(self, &progress.shard))?;
+            progress.iter().try_for_each(|progress| self.check_is_here(&progress.shard))?;
         }
         for Progress { shard, state, plugin, .. } in &progress {
             shard.visible.store(state.applied.index.0, Ordering::Release);
@@ -379,13 +379,13 @@ impl Machine {
         };
         Ok(Part { progress, entries, bytes })
     }
-}
 
-fn check_is_here(machine: &Machine, shard: &Shard) -> Result<(), ApplyError> {
-    let (group, replica) = (shard.record.group, shard.record.local.replica);
-    match machine.shard(group).is_some_and(|here| here.record.local.replica == replica) {
-        true => Ok(()),
-        false => Err(ApplyError { group, message: "its replica here was removed".to_owned() }),
+    fn check_is_here(&self, shard: &Shard) -> Result<(), ApplyError> {
+        let (group, replica) = (shard.record.group, shard.record.local.replica);
+        match self.shard(group).is_some_and(|here| here.record.local.replica == replica) {
+            true => Ok(()),
+            false => Err(ApplyError { group, message: "its replica here was removed".to_owned() }),
+        }
     }
 }
 

@@ -103,7 +103,7 @@ impl Admission {
     }
 
     /// Until when a request is worked on that comes now.
-    pub(super) fn deadline(&self, options: CallOptions) -> Instant {
+    pub fn deadline(&self, options: CallOptions) -> Instant {
         let latest = Instant::now() + self.limits.timeout;
         options.deadline.map_or(latest, |deadline| deadline.min(latest))
     }

@@ -1,6 +1,7 @@
 //! The one vocabulary of errors that clients are given. It is mapped to gRPC and
 //! to HTTP in one place each, under `api`.
 
+use raft_kv_topology::ETCD_PLUGIN;
 use raft_kv_users::Role;
 use raft_lite::{CommandFailure, Rejection, RequestError};
 
@@ -237,7 +238,7 @@ fn not_open(unix_ms: &u64, is_over: bool) -> String {
 /// How a plugin other than the key-value store is called.
 fn way_to(plugin: &str) -> &'static str {
     match plugin {
-        "etcd" => "a client of etcd, such as etcdctl",
+        ETCD_PLUGIN => "a client of etcd, such as etcdctl",
         _ => "the StateMachine service (`call`, /apply, /query)",
     }
 }

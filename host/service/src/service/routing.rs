@@ -45,6 +45,8 @@ pub struct RoutingTable {
     by_slot: Vec<Option<u32>>,
     /// In the order of their groups.
     shards: Vec<Arc<ShardRoute>>,
+    /// Each shard's keyspace and its index in `shards`, sorted.
+    by_keyspace: Vec<(KeyspaceId, usize)>,
     meta: Option<Arc<ShardRoute>>,
     keyspaces: Arc<Keyspaces>,
     /// Whether every shard runs the key-value store.
@@ -160,8 +162,7 @@ impl Routing {
                 session_ahead_ms: route.session_ahead_ms,
             }
         };
-        let shards = table.shards().iter().filter(|route| route.keyspace == id);
-        Ok((table.version(), Arc::clone(space), shards.map(leader).collect()))
+        Ok((table.version(), Arc::clone(space), table.shards_of(id).map(leader).collect()))
     }
 
     /// The keyspace that serves under a name, as far as this node knows.
@@ -177,6 +178,11 @@ impl Routing {
     /// The cluster's id, and the number of slots of `default`.
     pub fn cluster(&self) -> (&str, u32) {
         (&self.info.cluster_id, self.info.slots)
+    }
+
+    /// The cluster's id.
+    pub fn cluster_id(&self) -> &str {
+        &self.info.cluster_id
     }
 
     /// This node's id.
@@ -330,11 +336,14 @@ impl RoutingTable {
                 }
             }
         }
+        let mut by_keyspace: Vec<_> = shards.iter().map(|route| route.keyspace).zip(0..).collect();
+        by_keyspace.sort();
         let is_all_kv = shards.iter().all(|route| route.check_is_kv().is_ok());
         RoutingTable {
             is_all_kv,
             version: AtomicU64::new(version),
             by_slot,
+            by_keyspace,
             shards,
             meta,
             keyspaces,
@@ -363,6 +372,13 @@ impl RoutingTable {
     /// All shards, in the order of their groups.
     pub fn shards(&self) -> &[Arc<ShardRoute>] {
         &self.shards
+    }
+
+    /// The shards of one keyspace, in the order of their groups.
+    fn shards_of(&self, id: KeyspaceId) -> impl Iterator<Item = &Arc<ShardRoute>> {
+        let first = self.by_keyspace.partition_point(|(keyspace, _)| *keyspace < id);
+        let own = self.by_keyspace[first..].iter().take_while(move |(keyspace, _)| *keyspace == id);
+        own.map(|(_, index)| &self.shards[*index])
     }
 
     /// A shard by its group; the cluster's own group is found, too.
@@ -472,6 +488,18 @@ mod tests {
             moved_on_ms: Arc::default(),
         };
         RoutingTable::new(1, Arc::new(Keyspaces::new(1)), vec![Arc::new(route)], None)
+    }
+
+    #[test]
+    fn the_shards_of_a_keyspace_are_found_among_those_of_others() {
+        let model = ShardRoute::clone(&table(KV_PLUGIN).shards[0]);
+        let shards = (1..).map(GroupId).zip([3, 0, 3, 1, 0].map(KeyspaceId));
+        let shards = shards
+            .map(|(group, keyspace)| Arc::new(ShardRoute { group, keyspace, ..model.clone() }));
+        let table = RoutingTable::new(1, Arc::new(Keyspaces::new(1)), shards.collect(), None);
+        let groups =
+            |id| Vec::from_iter(table.shards_of(KeyspaceId(id)).map(|route| route.group.0));
+        assert_eq!([0, 1, 2, 3, 4].map(groups), [vec![2, 5], vec![4], vec![], vec![1, 3], vec![]]);
     }
 
     #[test]

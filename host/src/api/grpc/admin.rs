@@ -27,7 +27,8 @@ use crate::{
     meta::{RebuildShardRequest, RollBackRequest},
     service::{
         AdminFront, BackupFront, Caller, MAX_MODULE_BYTES, NewJoinToken, OperationId,
-        OperationRequest, TimeChange, current_keyspace, with_deadline, with_request_id,
+        OperationRequest, PluginLogLine, TimeChange, current_keyspace, with_deadline,
+        with_request_id,
     },
 };
 
@@ -270,7 +271,8 @@ impl Admin for AdminApi {
         request: Request<v1::PluginLogsRequest>,
     ) -> Answer<v1::PluginLogsResponse> {
         let (keyspace, after) = (super::call_of(&request).keyspace, request.get_ref().after);
-        let lines = self.admin.plugins().log_lines(keyspace, after).into_iter().map(wire::log_line);
+        let lines = self.admin.plugins().log_lines(keyspace, after);
+        let lines = lines.into_iter().map(PluginLogLine::message_of);
         let node_id = self.admin.node_id().to_owned();
         Ok(Response::new(v1::PluginLogsResponse { node_id, lines: lines.collect() }))
     }

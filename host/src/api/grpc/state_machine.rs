@@ -84,7 +84,7 @@ impl StateMachine for StateMachineApi {
             // Clients ask for this to see whether a node that is slow is worth waiting for.
             return Err(node_unavailable("the node stands still".to_owned()));
         }
-        let (cluster_id, _) = self.routing.cluster();
+        let cluster_id = self.routing.cluster_id();
         let (version, space, leaders) =
             self.routing.leaders(call_of(&request).keyspace).map_err(status_of)?;
         Ok(Response::new(v1::RoutingResponse {

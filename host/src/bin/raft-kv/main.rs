@@ -121,7 +121,7 @@ fn run() -> ExitCode {
 fn share_malloc_arenas() {
     #[cfg(target_env = "gnu")]
     {
-        let arenas = (Resources::detect().cores / 4).clamp(1, 8);
+        let arenas = (Resources::detect_cores() / 4).clamp(1, 8);
         // SAFETY: the call only sets a number of the allocator, and no other thread runs yet.
         unsafe { libc::mallopt(libc::M_ARENA_MAX, arenas as i32) };
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use prost::Message;
 use raft_kv_proto::{FeatureLevel, keyspace::check_keyspace_name};
-use raft_kv_topology::{EventMode, KeyspaceId};
+use raft_kv_topology::{ETCD_PLUGIN, EventMode, KeyspaceId};
 use raft_lite::GroupId;
 use tokio::time::timeout;
 
@@ -23,8 +23,6 @@ use crate::{
 const DEFAULT_PLUGIN_NAME: &str = "kv";
 /// Leaves a keyspace room to split, and the cluster room for about 4,000 keyspaces.
 const DEFAULT_SLOTS: u32 = 16;
-/// It keeps all its data in one slot.
-const ONE_SLOT_PLUGIN: &str = "etcd";
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(2);
 
 pub(super) fn check_name(name: &str) -> Result<(), ServiceError> {
@@ -77,7 +75,7 @@ impl AdminFront {
         creation.version = self.plugins.resolve_version(&creation.plugin, &creation.version)?;
         creation.shards = creation.shards.max(1);
         if creation.slots == 0 {
-            let usual = if creation.plugin == ONE_SLOT_PLUGIN { 1 } else { DEFAULT_SLOTS };
+            let usual = if creation.plugin == ETCD_PLUGIN { 1 } else { DEFAULT_SLOTS };
             creation.slots = usual.max(creation.shards);
         }
         creation.nodes = self.nodes_of_keyspace().await?;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use raft_kv_proto::v1::PluginLogOrder;
+use raft_kv_proto::v1::{self, PluginLogOrder};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -64,6 +64,13 @@ impl PluginLogLine {
     /// The name of a line's level.
     pub fn level_of(line: &LogLine) -> &'static str {
         ["error", "warn", "info", "debug"][line.level.min(3) as usize]
+    }
+
+    /// The gRPC message for a line, which adds its sequence number on this node.
+    pub fn message_of(line: LogLine) -> v1::PluginLogLine {
+        let sequence = line.sequence;
+        let Self { unix_ms, level, plugin, slot, text, index, position } = line.into();
+        v1::PluginLogLine { sequence, unix_ms, level, plugin, slot, text, index, position }
     }
 }
 

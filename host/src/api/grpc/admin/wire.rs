@@ -3,7 +3,7 @@
 use raft_kv_proto::v1;
 
 use crate::service::{
-    Activation, PluginLogLine, PluginView, RebuildPreview, ShardTrial, canary_of, current_keyspace,
+    Activation, PluginView, RebuildPreview, ShardTrial, canary_of, current_keyspace,
 };
 
 pub(super) fn preview(preview: RebuildPreview) -> v1::RebuildShardResponse {
@@ -50,17 +50,4 @@ pub(super) fn dry_run(trials: Vec<ShardTrial>) -> v1::PluginResponse {
         response.trials.push(v1::ShardTrial { shard, refusal, slots, rows, bytes, fuel, micros });
     }
     response
-}
-
-pub(super) fn log_line(line: crate::wasm::LogLine) -> v1::PluginLogLine {
-    v1::PluginLogLine {
-        sequence: line.sequence,
-        unix_ms: line.time_ms,
-        level: PluginLogLine::level_of(&line).to_owned(),
-        plugin: line.plugin.to_string(),
-        text: line.text,
-        slot: line.slot,
-        index: line.place.map(|(index, _)| index),
-        position: line.place.map_or(0, |(_, position)| position),
-    }
 }

@@ -155,13 +155,7 @@ impl Sources {
         default: T,
         range: RangeInclusive<T>,
     ) -> Result<T, String> {
-        let Some((value, source)) = self.find::<T>(key, None)? else {
-            return Ok(self.take(key, default, "default"));
-        };
-        match range.contains(&value) {
-            true => Ok(self.take(key, value, &source)),
-            false => Err(out_of_range(key, &value, &source, &range)),
-        }
+        self.ranged(key, default, &range, |_, _, fault| Err(fault))
     }
 
     /// Like [`within`](Self::within), for a setting with which earlier releases ran outside the range:
@@ -172,15 +166,29 @@ impl Sources {
         default: T,
         range: RangeInclusive<T>,
     ) -> Result<T, String> {
-        let Some((value, source)) = self.find::<T>(key, None)? else {
+        self.ranged(key, default, &range, |sources, value, fault| {
+            let used = value.clamp(*range.start(), *range.end());
+            sources.warn(format!("{fault}; the node uses {}", used.to_toml()));
+            Ok(used)
+        })
+    }
+
+    /// `outside` replaces or refuses a configured value that is out of range. The default is not checked.
+    fn ranged<T: Setting + Ord>(
+        &mut self,
+        key: &str,
+        default: T,
+        range: &RangeInclusive<T>,
+        outside: impl FnOnce(&mut Self, T, String) -> Result<T, String>,
+    ) -> Result<T, String> {
+        let Some((mut value, source)) = self.find::<T>(key, None)? else {
             return Ok(self.take(key, default, "default"));
         };
-        let used = value.clamp(*range.start(), *range.end());
-        if used != value {
-            let fault = out_of_range(key, &value, &source, &range);
-            self.warn(format!("{fault}; the node uses {}", used.to_toml()));
+        if !range.contains(&value) {
+            let fault = out_of_range(key, &value, &source, range);
+            value = outside(self, value, fault)?;
         }
-        Ok(self.take(key, used, &source))
+        Ok(self.take(key, value, &source))
     }
 
     pub fn warn(&mut self, warning: String) {
