@@ -240,6 +240,25 @@ fn a_plugin_that_cannot_be_run_is_refused_with_the_reason() {
 }
 
 #[test]
+fn a_first_plugin_with_an_initialiser_is_compiled_once_before_the_bootstrap() {
+    let folder = TempDir::new().unwrap();
+    let file = folder.path().join("plugin.wasm");
+    let module = r#"(module
+        (@custom "raftkv" "name=x\nversion=1.0.0\nabi=1\n")
+        (memory (export "memory") 1)
+        (func (export "_initialize"))
+        (func (export "apply"))
+        (func (export "query")))"#;
+    fs::write(&file, wat::parse_str(module).unwrap()).unwrap();
+    let mut node = NodeOptions::new().plugin(&file).start();
+    node.stop();
+    let log = node.stderr();
+    let (before, after) = log.split_once("bootstrapped the new cluster").expect(&log);
+    let compilations = [before, after].map(|part| part.matches("compiled plugin x").count());
+    assert_eq!(compilations, [1, 0], "{log}");
+}
+
+#[test]
 fn fewer_slots_than_the_usual_shards_are_enough() {
     let node = NodeOptions::new().arg("--slots").arg("2").start();
     let status = node.status();

@@ -153,7 +153,8 @@ impl PluginStore {
         self
     }
 
-    pub(super) fn engine(&self) -> &PluginEngine {
+    /// The engine that the store's modules run on.
+    pub fn engine(&self) -> &PluginEngine {
         &self.engine
     }
 
