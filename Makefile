@@ -9,9 +9,24 @@
 CARGO ?= cargo
 # More for cargo, for example --locked.
 CARGO_FLAGS ?=
-RELEASE := --release --workspace --exclude raft-lite-sim $(CARGO_FLAGS)
-SIMULATOR := --release --workspace --bin raft-lite-sim $(CARGO_FLAGS)
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
+TOOLS := $(abspath $(TARGET_DIR))/tools
+LAST_RELEASE ?= 089484e1
+
+# With QUICK=yes, the commands that build, run and test use the development build (scripts/rustc-quick.sh).
+QUICK ?= no
+ifneq ($(filter-out yes no,$(QUICK)),)
+$(error QUICK has to be yes or no)
+endif
+ifeq ($(QUICK),yes)
+# Its programs get a folder of their own, while cargo's intermediate files stay where the dependencies are.
+QUICK_FLAGS := --config $(TARGET_DIR)/quick/cargo.toml --target-dir $(TARGET_DIR)/quick
+endif
+PROGRAMS := $(abspath $(TARGET_DIR))/$(if $(QUICK_FLAGS),quick/)release
+RELEASE := --release --workspace --exclude raft-lite-sim $(QUICK_FLAGS) $(CARGO_FLAGS)
+SIMULATOR := --release --workspace --bin raft-lite-sim $(CARGO_FLAGS)
+TEST_ENV := CARGO='$(CARGO)' CARGO_OPTIONS='$(RELEASE)' RAFTKV_TEST_BINARIES='$(PROGRAMS)'
+RUN_TESTS := $(TEST_ENV) scripts/run-tests.sh
 
 # What `make run` starts.
 NODE_ID ?= node1
@@ -24,25 +39,34 @@ ROCKSDB ?= auto
 .DEFAULT_GOAL := help
 .PHONY: help deps programs run cluster build check lint sim balancer-scale hostile fuzz fmt bench bench-keyspaces compare measure profile plugins console dist clean-data
 .PHONY: test test-unit test-integration test-doc test-sim test-long test-tools test-clients test-console test-etcd upgrade-test check-api check-packages lint-scripts lint-typescript
+.PHONY: node-deps testable quick test-suites test-large test-release left-out
 # Cargo uses all cores, and some tests measure.
 .NOTPARALLEL:
 
 help: ## List these commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-deps: ## Install what a build needs, and find, fetch or compile RocksDB; takes ROCKSDB=prebuilt or source
-	@scripts/install-deps.sh build
+node-deps:
+	@scripts/install-deps.sh run
 	@$(PROFILE_ENV) scripts/rocksdb.sh '$(ROCKSDB)'
+ifdef QUICK_FLAGS
+	@mkdir -p '$(TARGET_DIR)/quick'
+	@printf '[build]\nbuild-dir = "%s"\nrustc-workspace-wrapper = "%s"\n' \
+		'$(abspath $(TARGET_DIR))' '$(CURDIR)/scripts/rustc-quick.sh' >'$(TARGET_DIR)/quick/cargo.toml'
+endif
 
-programs: deps
+deps: node-deps ## Install what a build needs, and find, fetch or compile RocksDB; takes ROCKSDB=prebuilt or source
+	@scripts/install-deps.sh build
+
+programs: node-deps
 	$(CARGO) build $(RELEASE) --bin raft-kv --bin raft-kv-client --bin raft-kv-plugin
-	@printf '\nTo use the command line, in another terminal:\n    export PATH="%s:$$PATH"\n\n' "$$(realpath '$(TARGET_DIR)/release')"
+	@printf '\nTo use the command line, in another terminal:\n    export PATH="%s:$$PATH"\n\n' '$(PROGRAMS)'
 
 run: programs ## Build the node and the command line, and start one node on port 5001, its data in ./data/node1
-	exec '$(TARGET_DIR)/release/raft-kv' --node-id '$(NODE_ID)' --data-dir '$(DATA_DIR)' --port '$(PORT)'
+	exec '$(PROGRAMS)/raft-kv' --node-id '$(NODE_ID)' --data-dir '$(DATA_DIR)' --port '$(PORT)'
 
 cluster: programs ## Build and start three nodes on ports 5001 to 5003, their data in ./data/cluster
-	exec scripts/run-cluster.sh '$(TARGET_DIR)/release/raft-kv'
+	exec scripts/run-cluster.sh '$(PROGRAMS)/raft-kv'
 
 build: deps ## Build all libraries and programs
 	$(CARGO) build $(RELEASE)
@@ -54,52 +78,73 @@ check: deps ## Check without starting nodes: format, lints, unit tests, 100 seed
 	$(CARGO) test $(RELEASE) --lib --bins
 	@$(MAKE) --no-print-directory sim SIM_SEEDS=100
 
-test: ## Run the next four stages in turn, also after one has failed
-	@$(MAKE) --no-print-directory --keep-going test-unit test-integration test-doc test-sim
+testable: deps
+	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh test
+	$(CARGO) build $(RELEASE) --bins
 
-test-unit: build ## Run the tests inside libraries and programs
-	@scripts/run-tests.sh unit '$(TARGET_DIR)/release' $(RELEASE)
+quick: ## Build the programs for development, and run TESTS='SUITE [FILTER...]' on them, such as TESTS='functional scan::'
+	@$(MAKE) --no-print-directory QUICK=yes $(if $(TESTS),test-suites,programs)
 
-test-integration: build ## Run the crates' test suites, which includes all tests on real processes
-	@scripts/run-tests.sh integration '$(TARGET_DIR)/release' $(RELEASE)
+test: ## Run the next four stages, also after one has failed; or only TESTS='SUITE [FILTER...]'
+	@$(MAKE) --no-print-directory --keep-going test-suites $(if $(TESTS),,test-doc test-sim)
 
-test-doc: build ## Run the examples in rustdoc
-	@scripts/run-tests.sh doc '$(TARGET_DIR)/release' $(RELEASE)
+test-suites: testable
+	@$(RUN_TESTS) $(if $(TESTS),some $(TESTS),all)
 
-test-sim: build ## Run the simulator's own tests
+test-unit: testable ## Run the tests inside libraries and programs
+	@$(RUN_TESTS) unit
+
+test-integration: testable ## Run the crates' test suites, which includes all tests on real processes
+	@$(RUN_TESTS) integration
+
+test-doc: testable ## Run the examples in rustdoc
+	@$(RUN_TESTS) doc
+
+test-sim: deps ## Run the simulator's own tests
 	$(CARGO) test $(SIMULATOR) --no-fail-fast
 
-test-long: build ## Run the long form of one random test for under two minutes; the commit's hash chooses it
-	@scripts/run-tests.sh long '$(TARGET_DIR)/release' $(RELEASE)
+test-long: testable ## Run the long forms of the random tests, or those in TESTS: chaos, keyspaces, watch, hostile
+	@$(RUN_TESTS) long $(TESTS)
 
-TOOLS := $(abspath $(TARGET_DIR))/tools
+test-large: testable ## Run the tests with much data or many simulated nodes
+	@scripts/install-deps.sh plugins
+	@$(RUN_TESTS) large
+
+left-out:
+	@$(RUN_TESTS) left-out
+
 test-tools: build ## Run the tests that need other tools: Python, Node.js, Prometheus, network namespaces; TESTS filters them
 	@scripts/install-deps.sh plugins
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	@$(if $(if $(TESTS),$(filter go::,$(firstword $(TESTS))),all),CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/typescript.sh go)
 	PATH='$(TOOLS)/bin:$(TOOLS)/venv/bin:$(TOOLS)/node_modules/.bin':"$$PATH":/usr/sbin \
-		CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' NODE_PATH='$(TOOLS)/node_modules' RAFTKV_TEST_BINARIES='$(abspath $(TARGET_DIR))/release' \
-		$(CARGO) test $(RELEASE) --test tools -- --ignored $(TESTS)
+		CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' NODE_PATH='$(TOOLS)/node_modules' $(RUN_TESTS) ignored tools $(TESTS)
 
 test-clients: build ## Lint and pack the Python and TypeScript clients, and test the packages against three nodes
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	export CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))'; for language in python typescript; do \
 		client/$$language/check.sh lint '$(TOOLS)'/client-$$language && \
-		client/$$language/check.sh test '$(TOOLS)'/client-$$language '$(abspath $(TARGET_DIR))/release' || exit; \
+		client/$$language/check.sh test '$(TOOLS)'/client-$$language '$(PROGRAMS)' || exit; \
 	done
 
 test-console: build ## Drive the web console with Chromium against three nodes
 	@scripts/install-deps.sh plugins
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
-	CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' host/console/check.sh test '$(TOOLS)' '$(TARGET_DIR)/release'
+	CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' host/console/check.sh test '$(TOOLS)' '$(PROGRAMS)'
 
 test-etcd: build ## Run etcd, its clients, Kubernetes and Patroni against etcd's API; TESTS filters them; requires micromamba
-	CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' scripts/test-etcd.sh $(TESTS)
+	CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' $(TEST_ENV) scripts/test-etcd.sh $(TESTS)
 
-upgrade-test: build ## Roll three nodes from the commit FROM to this build, back and forward again, under load
-	$(PROFILE_ENV) scripts/build-base.sh '$(FROM)' '$(abspath $(TARGET_DIR))' release
-	RAFTKV_TEST_PREVIOUS='$(abspath $(TARGET_DIR))/base/bin' RAFTKV_TEST_BINARIES='$(abspath $(TARGET_DIR))/release' \
-		$(CARGO) test $(RELEASE) --test cluster -- --ignored --nocapture --test-threads 1 upgrade::rolling
+FROM ?= $(LAST_RELEASE)
+upgrade-test: build ## Roll three nodes from the last release, or the commit FROM, to this build, back and forward again, under load
+	$(PROFILE_ENV) scripts/build-base.sh '$(FROM)' '$(abspath $(TARGET_DIR))' quick
+	RAFTKV_TEST_PREVIOUS='$(abspath $(TARGET_DIR))/base/bin' $(RUN_TESTS) ignored cluster --test-threads 1 upgrade::rolling::
+
+test-release: build ## Run the last release's clients against this node, and build its plugins with these SDKs
+	@scripts/install-deps.sh plugins
+	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
+	$(TEST_ENV) scripts/test-release.sh '$(FROM)' clients
+	$(TEST_ENV) scripts/test-release.sh '$(FROM)' plugins
 
 lint: deps ## Check format, lints, documentation, and the crates depended on
 	@scripts/install-deps.sh lint
@@ -111,8 +156,7 @@ lint: deps ## Check format, lints, documentation, and the crates depended on
 	RUSTDOCFLAGS='-D warnings' $(CARGO) doc $(RELEASE) --no-deps
 	@PATH="$$PATH":'$(TOOLS)/bin' scripts/check-dependencies.sh
 
-LAST_RELEASE ?= 0d2f02e8
-check-api: ## Check the public API of the client, the backup library and the SDK against the commit LAST_RELEASE
+check-api: deps ## Check the public API of the libraries against the commit LAST_RELEASE
 	CARGO='$(CARGO)' scripts/check-api.sh '$(LAST_RELEASE)'
 
 check-packages: ## Check that the SDK and the client pass `cargo package`

@@ -4,6 +4,7 @@
 # Usage: scripts/build-base.sh COMMIT TARGET_DIR [PROFILE]
 #
 # PROFILE is release (the default) or dist. The commit gets today's definition of dist, also if it has none.
+# With `quick`, only its node is built, as `make quick` does and with today's profiles, which spares the dependencies.
 #
 # The commit is checked out to TARGET_DIR/base/source, its programs go to TARGET_DIR/base/bin. It is built in a
 # copy of the target folder: dependencies with unchanged versions and features are reused, and cargo can not take
@@ -22,7 +23,12 @@ programs=$folder/base/bin
 profile=${3:-release}
 dist=$(sed -n '/^\[profile\.dist\]$/,/^$/p' Cargo.toml)
 stamp=$commit
-[ "$profile" = release ] || stamp="$commit $dist"
+[ "$profile" != dist ] || stamp="$commit $dist"
+names='raft-kv raft-kv-benchmark'
+if [ "$profile" = quick ]; then
+    stamp="$commit quick" profile=release names=raft-kv
+    export RUSTC_WORKSPACE_WRAPPER="$PWD/scripts/rustc-quick.sh"
+fi
 if [ "$(cat "$programs/COMMIT" 2>/dev/null)" = "$stamp" ]; then exit 0; fi
 
 target=$folder/base/target
@@ -34,6 +40,10 @@ done
 # Cargo goes by the files' times: they have to be newer than what was built.
 git archive "$commit" | tar -x -m -C "$source"
 echo "$dist" >"$folder/base/dist.toml"
+if [ "${3:-}" = quick ]; then
+    sed -i '/^\[profile\./,$d' "$source/Cargo.toml"
+    sed -n '/^\[profile\./,$p' Cargo.toml >>"$source/Cargo.toml"
+fi
 
 # Today's library fits only the same version of RocksDB with the same features.
 rocksdb_of() { grep -A 1 '^name = "librocksdb-sys"$' "$1/Cargo.lock"; grep '^rocksdb = ' "$1/Cargo.toml"; }
@@ -42,8 +52,9 @@ if [ "$(rocksdb_of .)" = "$(rocksdb_of "$source")" ]; then
 else
     set -- env ROCKSDB_COMPILE=1 "${CARGO:-cargo}" build --profile "$profile"
 fi
+for name in $names; do set -- "$@" --bin "$name"; done
 (cd "$source" && CARGO_TARGET_DIR=$folder "$@" --config "$folder/base/dist.toml" --workspace --exclude raft-lite-sim \
-    --locked --bin raft-kv --bin raft-kv-benchmark --target-dir "$target")
-cp -- "$target/$profile/raft-kv" "$target/$profile/raft-kv-benchmark" "$programs/"
+    --locked --target-dir "$target")
+for name in $names; do cp -- "$target/$profile/$name" "$programs/"; done
 rm -rf -- "$target"
 echo "$stamp" >"$programs/COMMIT"

@@ -1,13 +1,13 @@
 #!/bin/sh
 # Installs what building RaftKV needs and this machine lacks; nothing if nothing is missing.
 #
-# Usage: scripts/install-deps.sh [build|lint|plugins|node|compare|profile|dist|tools|api|shell-lint|python-lint]     (default build)
+# Usage: scripts/install-deps.sh [run|build|test|lint|plugins|node|compare|profile|dist|tools|api|shell-lint|python-lint]     (default build)
 #
-#   build    what `make run` and `make test` need: a C++ compiler and make for RocksDB, libclang for
-#            the bindings to it;
-#            protoc for etcd's client, which the load generator has; curl for the documentation's examples
-#   lint     that, and cargo-deny
-#   plugins  a compiler for wasm32-unknown-unknown
+#   run      what `make run` needs: a C++ compiler and make for RocksDB, libclang for the bindings to it
+#   build    that, and protoc for etcd's client, which the load generator and the tests have
+#   test     that, cargo-nextest, and curl for the documentation's examples
+#   lint     what building needs, and cargo-deny
+#   plugins  a compiler for wasm32-unknown-unknown; `has-plugins` only tells by its exit code whether there is one
 #   node     Node.js and npm
 #   compare  what building needs, etcd's server, and Python
 #   profile  what building needs, perf, Python and Perl; and flamegraph.pl, in the same folder as the tools below
@@ -25,6 +25,7 @@ set -eu
 cd "$(dirname "$0")/.."
 purpose=${1:-build}
 cargo_deny_version=0.20.2
+nextest_version=0.9.132
 semver_checks_version=0.51.0
 ruff_version=0.17.8
 mypy_version=2.5.0
@@ -32,6 +33,7 @@ tools=${CARGO_TARGET_DIR:-target}/tools
 
 say() { echo "install-deps: $*" >&2; }
 has() { command -v "$1" >/dev/null 2>&1; }
+is_at_least() { printf '%s\n' "$1" "$2" | sort -C -V; } # is_at_least WANTED FOUND
 
 # Packages to install, and why.
 packages=
@@ -56,8 +58,7 @@ check_cargo() {
     fi
     wanted=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
     found=$(rustc --version | cut -d ' ' -f 2)
-    oldest=$(printf '%s\n%s\n' "$wanted" "${found%%-*}" | sort -V | head -n 1)
-    if [ "$oldest" != "$wanted" ]; then
+    if ! is_at_least "$wanted" "${found%%-*}"; then
         say "rustc is $found, RaftKV needs $wanted or later: rustup update stable"
         exit 3
     fi
@@ -83,12 +84,19 @@ has_protoc() {
         [ -f "$(dirname "$(command -v protoc)")/../include/google/protobuf/descriptor.proto" ]
 }
 
-check_build() {
+check_run() {
     has c++ && has cc && has make || need "RocksDB is C++" build-essential
     has_libclang || need "the bindings to RocksDB are made by bindgen, with libclang" clang libclang-dev
+}
+
+check_build() {
+    check_run
     # The compiler's own messages, which it finds beside itself, are in a package of their own.
     has_protoc || need "the load generator's client of etcd is made by protoc" \
         protobuf-compiler libprotobuf-dev
+}
+
+check_test() {
     has curl || need "the documentation's examples, which the tests run, use curl" curl
 }
 
@@ -139,12 +147,15 @@ has_rustup_wasm() {
     has rustc && [ -d "$(rustc --print sysroot)/lib/rustlib/wasm32-unknown-unknown" ]
 }
 
-check_plugins() {
+has_wasm_compiler() {
     has_rustup_wasm && return
     # Debian's own compiler, beside rustup's: it brings the source of the standard library.
     [ -x /usr/bin/rustc ] && [ -x /usr/bin/cargo ] && has wasm-ld &&
-        [ -f "$(/usr/bin/rustc --print sysroot)/lib/rustlib/src/rust/library/Cargo.toml" ] && return
-    need "plugins are compiled to WebAssembly" rustc-web cargo-web rust-web-src lld
+        [ -f "$(/usr/bin/rustc --print sysroot)/lib/rustlib/src/rust/library/Cargo.toml" ]
+}
+
+check_plugins() {
+    has_wasm_compiler || need "plugins are compiled to WebAssembly" rustc-web cargo-web rust-web-src lld
 }
 
 as_root() {
@@ -185,15 +196,25 @@ install_crate() { # install_crate NAME VERSION
         cargo install --quiet --locked --version "$2" --root "$tools" "$1" >&2 || give_up "cargo could not install $1 $2"
 }
 
-install_cargo_deny() {
-    if PATH=$PATH:$tools/bin cargo deny --version >/dev/null 2>&1; then return; fi
+install_cargo_tool() { # install_cargo_tool NAME CONDA-VERSIONS CRATE-VERSION
     mkdir -p "$tools/bin"
-    if has micromamba && micromamba create --yes --quiet --prefix "$(realpath "$tools")/deny" \
-        --override-channels --channel conda-forge 'cargo-deny>=0.19,<0.21' >&2; then
-        ln -sf ../deny/bin/cargo-deny "$tools/bin/"
+    rm -f "$tools/bin/$1"
+    if has micromamba && say "fetching $1 from conda-forge" &&
+        micromamba create --yes --quiet --prefix "$(realpath "$tools")/$1" --override-channels --channel conda-forge "$1$2" >&2; then
+        ln -s "../$1/bin/$1" "$tools/bin/"
     else
-        install_crate cargo-deny "$cargo_deny_version"
+        install_crate "$1" "$3"
     fi
+}
+
+install_cargo_deny() {
+    PATH=$PATH:$tools/bin cargo deny --version >/dev/null 2>&1 ||
+        install_cargo_tool cargo-deny '>=0.19,<0.21' "$cargo_deny_version"
+}
+
+install_nextest() {
+    found=$(PATH=$tools/bin:$PATH cargo-nextest --version 2>/dev/null | sed -n '1s/^[^ ]* \([^ ]*\).*/\1/p')
+    is_at_least "$nextest_version" "$found" || install_cargo_tool cargo-nextest ">=$nextest_version" "$nextest_version"
 }
 
 give_up() { say "$*"; exit 3; }
@@ -296,6 +317,9 @@ install_tools() {
 
 case $purpose in plugins | *-lint) ;; *) check_linux ;; esac
 case $purpose in
+    run) check_cargo; check_run ;;
+    test) check_cargo; check_build; check_test ;;
+    has-plugins) has_wasm_compiler; exit ;;
     build | api) check_cargo; check_build ;;
     lint) check_cargo; check_build; check_lint ;;
     plugins) check_plugins ;;
@@ -306,9 +330,10 @@ case $purpose in
     tools) check_tools ;;
     shell-lint) has shellcheck || need "shell scripts are linted" shellcheck ;;
     python-lint) python3 -c 'import ensurepip, venv' 2>/dev/null || need "pip installs ruff and mypy" python3-venv ;;
-    *) echo "usage: scripts/install-deps.sh [build|lint|plugins|node|compare|profile|dist|tools|api|shell-lint|python-lint]" >&2; exit 2 ;;
+    *) echo "usage: scripts/install-deps.sh [run|build|test|lint|plugins|node|compare|profile|dist|tools|api|shell-lint|python-lint]" >&2; exit 2 ;;
 esac
 [ -z "$packages" ] || install_packages
+[ "$purpose" != test ] || install_nextest
 [ "$purpose" != lint ] || install_cargo_deny
 [ "$purpose" != profile ] || install_flamegraph
 [ "$purpose" != tools ] || install_tools

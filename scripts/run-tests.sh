@@ -1,71 +1,110 @@
-#!/bin/sh
-# Runs one stage of the tests; the programs have to be built.
+#!/usr/bin/env bash
+# Runs one stage of the tests; the Makefile builds the programs first.
 #
-# Usage: scripts/run-tests.sh STAGE PROGRAMS CARGO-OPTION...
+# Usage: scripts/run-tests.sh STAGE [WORD...]
 #
-#   unit         the tests inside libraries and programs
-#   integration  the tests in the crates' `tests` folders, which includes all on real processes
-#   doc          the examples in rustdoc
-#   long         the long form of one random test, for under two minutes; the commit's hash chooses it
+#   all, unit, integration   the tests that are not ignored, and those whose tool this machine has
+#   some SUITE [FILTER...]   the same, of one test program; the suite `unit` is the tests inside all crates
+#   doc                      the examples in rustdoc
+#   ignored SUITE [WORD...]  the ignored tests of one program, in one process; the words go to that program
+#   large                    the ignored tests that no other make target runs
+#   long [FORM...]           the long forms of the random tests, under two minutes each
+#   left-out                 lists the ignored tests that the file RAFTKV_TEST_RECORD lacks; stages add to it
 #
-# PROGRAMS is the folder of the built programs. All stages need the same cargo options, or cargo resolves
-# other features and compiles again. With cargo-nextest on the PATH tests of all suites run side by side,
-# which takes a third of the time: most of them wait for clusters. Cargo alone does as well.
-# Exit codes: 0 all passed, 1 not all, 2 bad usage.
-set -u
-
-usage() {
-    echo "usage: scripts/run-tests.sh unit|integration|doc|long PROGRAMS CARGO-OPTION..." >&2
-    exit 2
-}
-[ $# -ge 2 ] || usage
-
+# RAFTKV_TEST_BINARIES is the folder of the programs. CARGO_OPTIONS must be those of their build, or cargo
+# resolves other features and compiles again. Exit codes: 0 all passed, 2 bad usage, others failed.
+set -euo pipefail
+shopt -s inherit_errexit
 cd "$(dirname "$0")/.."
+. scripts/helpers.sh
+
 cargo=${CARGO:-cargo}
-stage=$1
-RAFTKV_TEST_BINARIES=$(cd "$2" && pwd) || exit 1
-export RAFTKV_TEST_BINARIES
-shift 2
+read -ra options <<<"${CARGO_OPTIONS:---release --workspace --exclude raft-lite-sim}"
+record=${RAFTKV_TEST_RECORD:-/dev/null}
+runner=${CARGO_TARGET_DIR:-target}/tools/bin/cargo-nextest
+[[ -x $runner ]] || runner=cargo-nextest
+RAFTKV_TEST_SEED=${RAFTKV_TEST_SEED:-$(commit_seed)}
+export RAFTKV_TEST_SEED
 
-has_nextest() {
-    "$cargo" nextest --version >/dev/null 2>&1
+# Groups of ignored tests, as filters of nextest.
+readonly NEED_NAMESPACES='test(/^(disks|full_disk)::/)'
+readonly NEED_WASM='test(/^(author::|migrations::a_gradual_step_serves)/)'
+readonly HAVE_TARGETS='binary(tools) | binary(etcd) | test(/^upgrade::rolling::/)'
+
+ignored_in() { # ignored_in FILTER [WORD...]: the tests' names
+    "$runner" nextest list "${options[@]}" --cargo-quiet --color never --message-format oneline \
+        --run-ignored only -E "$@" | cut -d ' ' -f 2
 }
 
-nextest() { # nextest FILTER CARGO-OPTION...
-    "$cargo" nextest run --test-threads $((2 * $(nproc))) -E "$@"
+nextest() { # nextest FILTER [WORD...]
+    # Most tests wait for clusters.
+    "$runner" nextest run "${options[@]}" --test-threads "${NEXTEST_TEST_THREADS:-$((2 * $(nproc)))}" -E "$@"
 }
 
-long_form() { # long_form CARGO-OPTION...
-    commit=$(git rev-parse HEAD 2>/dev/null | cut -c 1-7)
-    filter=
-    case $((0x${commit:-0} % 4)) in
-        0) name=chaos settings='RAFTKV_TEST_CHAOS=80' ;;
-        1) name=keyspaces filter=chaos:: settings='RAFTKV_TEST_CHAOS=80' ;;
-        2) name=watch filter=chaos:: settings='RAFTKV_TEST_CHAOS=60' ;;
+has_namespaces() { has nsenter && unshare -rm mount -t tmpfs tmpfs /tmp 2>/dev/null; }
+
+ordinary() { # ordinary FILTER [WORD...]
+    local scope=$1 available='none()' filter=$1 names name
+    shift
+    "$runner" nextest run "${options[@]}" --no-run
+    if has_namespaces; then
+        available+=" | $NEED_NAMESPACES"
+    else
+        ignored_in "$scope & $NEED_NAMESPACES" "$@" | sed 's/^/skipped, needs user namespaces: /'
+    fi
+    if scripts/install-deps.sh has-plugins; then
+        available+=" | $NEED_WASM"
+    else
+        ignored_in "$scope & $NEED_WASM" "$@" | sed 's|^|skipped, needs scripts/install-deps.sh plugins: |'
+    fi
+    names=$(ignored_in "not ($available)")
+    for name in $names; do filter+=" - test(=$name)"; done
+    nextest "$filter" --run-ignored all "$@"
+    ignored_in "$scope & ($available)" "$@" >>"$record"
+}
+
+ignored() { # ignored SUITE [WORD...]
+    local names command=("$cargo" test "${options[@]}" --test "$1" -- --ignored "${@:2}")
+    names=$("${command[@]}" --list | sed -n 's/: test$//p')
+    [[ -n $names ]] || quit 2 "the suite $1 has no ignored test that matches '${*:2}'"
+    "${command[@]}"
+    echo "$names" >>"$record"
+}
+
+long_form() {
+    local filter='all()'
+    case $1 in
+        chaos) local -x RAFTKV_TEST_CHAOS=80 ;;
+        keyspaces) local -x RAFTKV_TEST_CHAOS=80 && filter='test(chaos::)' ;;
+        watch) local -x RAFTKV_TEST_CHAOS=60 && filter='test(chaos::)' ;;
         # A minute is too short to compare latencies.
-        *) name=hostile settings='RAFTKV_TEST_HOSTILE_SECONDS=60 RAFTKV_TEST_ANY_LATENCY=1' ;;
+        hostile) local -x RAFTKV_TEST_HOSTILE_SECONDS=60 RAFTKV_TEST_ANY_LATENCY=1 ;;
+        *) quit 2 "'$1' has no long form; chaos, keyspaces, watch and hostile have one" ;;
     esac
-    echo "long form: $name, with $settings"
-    # shellcheck disable=SC2086 # The settings are several words.
-    env $settings "$cargo" test "$@" --test "$name" -- --nocapture $filter
+    nextest "$filter" --test "$1"
 }
 
+stage=${1:-}
+shift || true
 case $stage in
-    unit)
-        if has_nextest; then
-            nextest 'not kind(test)' "$@"
-        else
-            "$cargo" test "$@" --no-fail-fast --lib --bins
-        fi
+    all) ordinary 'all()' ;;
+    unit) ordinary '(not kind(test))' ;;
+    integration) ordinary 'kind(test)' ;;
+    some)
+        if [[ $1 == unit ]]; then options+=(--lib --bins); else options+=(--test "$1"); fi
+        ordinary 'all()' "${@:2}"
         ;;
-    integration)
-        if has_nextest; then
-            nextest 'kind(test)' "$@"
-        else
-            "$cargo" test "$@" --no-fail-fast --test '*'
-        fi
+    doc) "$cargo" test "${options[@]}" --no-fail-fast --doc ;;
+    ignored) ignored "$@" ;;
+    large)
+        filter="not ($HAVE_TARGETS | $NEED_NAMESPACES | $NEED_WASM)"
+        nextest "$filter" --run-ignored only
+        ignored_in "$filter" >>"$record"
         ;;
-    doc) "$cargo" test "$@" --no-fail-fast --doc ;;
-    long) long_form "$@" ;;
-    *) usage ;;
-esac || exit 1
+    long)
+        (($# > 0)) || set -- chaos keyspaces watch hostile
+        for form; do long_form "$form"; done
+        ;;
+    left-out) ignored_in 'all()' | sort | comm -23 - <(sort "$record") ;;
+    *) quit 2 "'$stage' is no stage; the top of this script lists them" ;;
+esac

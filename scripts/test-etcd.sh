@@ -39,5 +39,5 @@ if [[ ! -f $clients/installed ]]; then
 fi
 
 [[ ${1-} != install ]] || exit 0
-export PATH=$tools/bin:$PATH:$tools/kube/bin RAFTKV_TEST_ETCD_CLIENTS=$clients RAFTKV_TEST_BINARIES=$target/release
-exec cargo test --release --locked --workspace --exclude raft-lite-sim --test etcd -- --ignored --test-threads 2 "$@"
+export PATH=$tools/bin:$PATH:$tools/kube/bin RAFTKV_TEST_ETCD_CLIENTS=$clients
+exec scripts/run-tests.sh ignored etcd --test-threads 2 "$@"
