@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod ci;
 mod crates;
 mod programs;
 mod rocksdb;
 mod support;
+mod versions;
