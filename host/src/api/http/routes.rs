@@ -9,9 +9,10 @@ use axum::{
     Router,
     extract::{Request, State},
     handler::Handler,
-    response::IntoResponse,
+    response::{IntoResponse, Response},
     routing::{MethodFilter, on},
 };
+use futures::{FutureExt, future::BoxFuture};
 use http::{HeaderValue, Uri, header};
 use utoipa::openapi::{
     OpenApi,
@@ -24,6 +25,8 @@ use super::{
     extract::{query_pairs, shortened},
 };
 use crate::{api::idempotency, service::with_request_id};
+
+type AnyHandler = Arc<dyn Fn(Request, Fronts) -> BoxFuture<'static, Response> + Send + Sync>;
 
 /// Endpoints and their description.
 pub(in crate::api) struct Routes {
@@ -62,7 +65,7 @@ impl Routes {
 
     /// Adds an endpoint. `{key}` stands for the rest of the path, which may be empty.
     pub(in crate::api) fn serve<H, T>(
-        mut self,
+        self,
         method: HttpMethod,
         path: &'static str,
         handler: H,
@@ -71,6 +74,12 @@ impl Routes {
         H: Handler<T, Fronts>,
         T: 'static,
     {
+        let erased = move |request, fronts| handler.clone().call(request, fronts).boxed();
+        self.add(method, path, Arc::new(erased))
+    }
+
+    /// Not generic, or axum's layers would be compiled again for each endpoint.
+    fn add(mut self, method: HttpMethod, path: &'static str, handler: AnyHandler) -> Self {
         #[cfg(test)]
         self.served.push((method.clone(), path));
         let filter = match method {
@@ -90,7 +99,7 @@ impl Routes {
             let answer = accepted.check(&request).and_then(|()| {
                 let request_id =
                     if is_admin_change { idempotency::request_id(&request)? } else { 0 };
-                Ok((request_id, handler.call(request, fronts)))
+                Ok((request_id, handler(request, fronts)))
             });
             async move {
                 let mut response = match answer {
