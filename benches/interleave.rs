@@ -1,8 +1,8 @@
-//! Two ways of doing the same, measured in turn.
+//! Compares two implementations by interleaving their runs.
 
 use std::time::Instant;
 
-/// Nanoseconds of one operation, and how many times the native one's.
+/// Nanoseconds per operation, and the ratio of plugin to native.
 pub struct Row {
     pub what: String,
     pub plugin: f64,
@@ -15,16 +15,16 @@ fn median(mut of: Vec<f64>) -> f64 {
     of[of.len() / 2]
 }
 
-/// Runs both in turn, in each round one, the other twice, and the one again: what grows or shrinks
-/// meanwhile, and what a run leaves behind for the next, then meets both. Each run of `count`
-/// operations tells how long it took in seconds.
+/// Runs each round in the order plugin, native, native, plugin, so that drift and carry-over
+/// between runs affect both equally. Each closure performs `count` operations and returns the
+/// elapsed seconds.
 pub fn compare(
     what: &str,
     (rounds, count): (usize, usize),
     mut plugin: impl FnMut() -> f64,
     mut native: impl FnMut() -> f64,
 ) -> Row {
-    // Once for nothing: caches fill, code is paged in.
+    // Warm-up: fills caches and pages code in.
     plugin();
     native();
     let (mut plugins, mut natives, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
@@ -44,7 +44,6 @@ pub fn compare(
     }
 }
 
-/// How long some work takes.
 pub fn seconds(work: impl FnOnce()) -> f64 {
     let began = Instant::now();
     work();

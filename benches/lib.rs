@@ -1,6 +1,5 @@
-//! What the benchmarks have in common: a machine with one shard, fed with log
-//! entries as the Raft runtime would, and the same state machine compiled
-//! natively on the same storage.
+//! Shared benchmark fixtures: a machine with one shard that is fed log entries as by the Raft
+//! runtime, and the same state machine compiled natively on the same storage.
 
 mod interleave;
 mod native;
@@ -35,15 +34,13 @@ pub const GROUP: GroupId = GroupId(1);
 
 /// A machine whose one shard owns every slot and runs the default plugin.
 pub struct Fixture {
-    /// The machine.
     pub machine: Arc<Machine>,
-    /// Its snapshots.
     pub snapshots: Arc<SnapshotFolders>,
     _folder: tempfile::TempDir,
 }
 
 impl Fixture {
-    /// One whose shard is empty, in a folder that goes with it.
+    /// A fixture with an empty shard, in a temporary folder.
     pub fn new() -> Self {
         Fixture::with_shard(true, DEFAULT_PLUGIN)
     }
@@ -62,7 +59,7 @@ impl Fixture {
         Fixture::with_stand_in(DEFAULT_PLUGIN, stand_in::of::<raft_kv_plugin_kv::KeyValue>())
     }
 
-    /// One with native code in place of this module.
+    /// A fixture that runs native code in place of `module`.
     pub fn with_stand_in(module: &[u8], stand_in: raft_kv_sandbox::StandIn) -> Self {
         let fixture = Fixture::with_module(module);
         let shard = fixture.machine.shard(GROUP).expect("it has the shard");
@@ -70,17 +67,17 @@ impl Fixture {
         fixture
     }
 
-    /// One whose shard runs another module.
+    /// A fixture whose shard runs `module`.
     pub fn with_module(module: &[u8]) -> Self {
         Fixture::with_shard(true, module)
     }
 
-    /// One without the shard.
+    /// A fixture without a shard.
     pub fn empty() -> Self {
         Fixture::with_shard(false, DEFAULT_PLUGIN)
     }
 
-    /// Answers a query as the node does one that comes alone.
+    /// Runs a query on the node's path for unbatched queries.
     pub fn query(&self, slot: Slot, request: Bytes) -> Bytes {
         self.answer(Query { slot, request, key: None, caller: None })
     }
@@ -150,7 +147,7 @@ pub fn open_storage(path: &Path) -> Arc<Storage> {
     Arc::new(Storage::open(path, options).expect("a new database opens"))
 }
 
-/// Makes entries of put commands with keys drawn from a fixed number.
+/// Generates entries of put commands over a fixed set of keys.
 pub struct PutLog {
     next: Index,
     keys: u64,
@@ -165,7 +162,7 @@ impl PutLog {
         PutLog { next: INITIAL_POSITION.index.next(), keys, state: 1, value }
     }
 
-    /// One entry with so many puts, as a batch for the state machine.
+    /// A batch for the state machine: one entry with `commands` puts.
     pub fn entry(&mut self, commands: usize) -> [GroupEntries; 1] {
         let commands = (0..commands).map(|_| self.command()).collect();
         self.entry_of(commands)
@@ -177,7 +174,7 @@ impl PutLog {
         let entry = Entry { kind, epoch: 1, time_ms: 1, commands, ..Entry::default() };
         let position = LogPosition { index: self.next, term: Term(6) };
         self.next = self.next.next();
-        // As it comes out of the log: the commands are pieces of one buffer.
+        // Decodes it as if read from the log, so the commands are slices of one buffer.
         let entry = Entry::decode(position, entry.encode().into()).expect("it was just made");
         [GroupEntries { group: GROUP, entries: vec![entry] }]
     }

@@ -1,8 +1,7 @@
-//! The key-value state machine compiled natively, on the node's own storage:
-//! the yardstick for plugins. It does for each command what the node does (looks
-//! whether the shard owns the slot, runs it over an overlay, folds what it wrote
-//! and answered into the state hash, keeps its events) but cross into WebAssembly.
-//! What the node does once a batch it leaves out.
+//! The baseline for plugins: the key-value state machine compiled natively, on the node's storage.
+//! It does the node's per-command work except for entering WebAssembly: it checks slot ownership,
+//! runs the command over an overlay, folds writes and response into the state hash, and stores
+//! events. It omits the node's per-batch work.
 
 use std::{
     ops::{ControlFlow, RangeInclusive},
@@ -39,7 +38,7 @@ pub struct NativeMachine {
 }
 
 impl NativeMachine {
-    /// An empty one, in a folder that goes with it.
+    /// An empty machine in a temporary folder.
     pub fn new() -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
         let storage = open_storage(&folder.path().join("state"));
@@ -216,7 +215,7 @@ impl native::Host for NativeHost {
     }
 
     fn key(&self) -> &[u8] {
-        // The key-value store does not ask.
+        // The key-value store never calls this.
         &[]
     }
 

@@ -1,6 +1,5 @@
-//! Three nodes in one process: real Raft logs with real fsyncs, and a state machine
-//! that does nothing. Messages are handed over without a network, so that what is
-//! measured is the runtime's own cost.
+//! Three nodes in one process, with real Raft logs and fsyncs and a no-op state machine. Messages
+//! bypass the network, so only the runtime's overhead is measured.
 
 use std::{
     collections::BTreeMap,
@@ -32,13 +31,12 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// Starts them with so many groups, whose commands do nothing, and waits until each has a
-    /// leader.
+    /// Starts `groups` groups with a no-op state machine, and waits until each has a leader.
     pub fn start(groups: u64) -> Self {
         Replicas::with(groups, |_| Arc::new(Idle { applied: OnceLock::new(), groups }))
     }
 
-    /// Starts them with one group, which each node, by its place, applies to this.
+    /// Starts one group. `machine` returns the state machine for a node's index.
     pub fn of(machine: impl Fn(usize) -> Arc<dyn StateMachine>) -> Self {
         Replicas::with(1, machine)
     }
@@ -113,8 +111,8 @@ impl Replicas {
         });
     }
 
-    /// Proposes `count` commands of so many bytes, `at_once` of them at any time, to
-    /// all groups in turn, and waits for all.
+    /// Proposes `command` `count` times, round-robin over the groups with `at_once` in flight, and
+    /// waits for all.
     pub fn propose(&self, count: u64, at_once: u64, command: &Bytes) {
         let groups = self.leaders.len() as u64;
         keep_busy(count, at_once, |number, done| {
@@ -141,15 +139,14 @@ pub fn read(node: &MultiRaft, group: GroupId, count: u64, at_once: u64) {
 
 impl Drop for Replicas {
     fn drop(&mut self) {
-        // They hold each other.
+        // The nodes form a reference cycle.
         self.nodes.iter().for_each(|node| node.shutdown());
     }
 }
 
 type Done = Box<dyn FnOnce(bool) + Send>;
 
-/// Starts `count` pieces of work, the next one as soon as less than `at_once` are
-/// under way, and waits for all.
+/// Runs `count` tasks with at most `at_once` in flight, and waits for all.
 fn keep_busy(count: u64, at_once: u64, start: impl Fn(u64, Done)) {
     let (sender, ended) = mpsc::channel::<bool>();
     let await_one = || assert!(ended.recv().expect("all are answered"), "one was refused");
@@ -158,7 +155,7 @@ fn keep_busy(count: u64, at_once: u64, start: impl Fn(u64, Done)) {
             await_one();
         }
         let sender = sender.clone();
-        // Fails only when another was refused.
+        // The send fails only if the receiver has panicked over another task.
         start(number, Box::new(move |succeeded| sender.send(succeeded).unwrap_or_default()));
     }
     (0..count.min(at_once)).for_each(|_| await_one());
@@ -188,12 +185,12 @@ impl Transport for Wire {
     }
 
     fn fetch_snapshot(&self, _from: NodeId, _group: GroupId, _data: Bytes, reply: FetchReply) {
-        // Not on this thread: it is the one that waits for the reply.
+        // Replies from another thread, because this one waits for the reply.
         thread::spawn(|| reply(Err("nobody lags behind".to_owned())));
     }
 }
 
-/// Answers every command with nothing.
+/// A no-op state machine.
 struct Idle {
     groups: u64,
     applied: OnceLock<Vec<AtomicU64>>,

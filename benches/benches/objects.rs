@@ -86,7 +86,7 @@ fn counter_of(template: Template) -> Vec<u8> {
     let project = fresh.path().join("counter");
     template.make("counter", &project, Some(&own_sdk())).expect("a project can be made");
     if !project.join("target").exists() {
-        // What was compiled stays for the next run.
+        // Keeps the build artifacts for the next run.
         fs::create_dir_all(&folder).expect("a folder can be made");
         std::os::unix::fs::symlink(folder, project.join("target")).expect("a link can be made");
     }

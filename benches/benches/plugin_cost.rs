@@ -1,6 +1,6 @@
-//! What a plugin costs beside the same state machine compiled natively, on the same storage, as one
-//! table. Both run in turn within one process, so that what else the machine does meets both; a row
-//! shows medians, and the median of the rounds' ratios.
+//! Compares a plugin with the same state machine compiled natively, on the same storage. The runs
+//! are interleaved in one process, so background load affects both. Each row of the table shows
+//! medians, and the median of the rounds' ratios.
 //!
 //! The fourth figure is the ratio in a second comparison, in which the node's own path runs the native
 //! code. Its distance from 1 is the node's cost; its distance from the plugin's ratio is WebAssembly's.
@@ -24,7 +24,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 256;
 const ROUNDS: usize = 101;
-/// Of what takes longer.
+/// Rounds for the slower benchmarks.
 const FEW_ROUNDS: usize = 15;
 const HEAD: &str = "| 256-byte values | plugin | native | ratio | ratio without WebAssembly | plugin, from a clean image |\n|---|---|---|---|---|---|\n";
 const BEGIN: &str = "<!-- plugin cost: begin -->\n";
@@ -150,7 +150,7 @@ fn write(file: &str, table: &str) -> Result<(), Box<dyn std::error::Error>> {
 }
 
 fn main() {
-    // `cargo test` runs it too, to see that it does; nobody waits for figures then.
+    // `cargo test` also runs this binary, and needs no measurements.
     if !std::env::args().any(|argument| argument == "--bench") {
         return;
     }

@@ -1,5 +1,5 @@
-//! What the Raft runtime itself costs on three nodes: proposals to one, ten and a
-//! thousand groups, and the three kinds of linearizable read.
+//! The overhead of the Raft runtime on three nodes: proposals to 1, 10 and 1,000 groups, and the
+//! three kinds of linearizable read.
 
 use std::{hint::black_box, time::Instant};
 
@@ -13,7 +13,7 @@ use raft_lite::GroupId;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const COMMAND_BYTES: usize = 256;
-/// Requests under way at any time, as of so many clients.
+/// Numbers of concurrent requests.
 const AT_ONCE: [u64; 2] = [1, 256];
 const GROUP: GroupId = GroupId(1);
 
@@ -44,7 +44,7 @@ fn reads(criterion: &mut Criterion) {
     group.bench_function("by the lease", |bencher| {
         bencher.iter(|| {
             if !black_box(leader.could_read(GROUP)) {
-                // The lease lapsed: a busy machine. A round of the others renews it.
+                // The lease can expire on a busy machine. A quorum read renews it.
                 read(leader, GROUP, 1, 1);
             }
         });

@@ -1,5 +1,5 @@
-//! How fast a shard's state becomes files, and files become a shard's state, with
-//! everything synced. What lies between, the network, is held to a rate on purpose.
+//! The speed of creating and installing a shard's snapshot, including fsync. The network transfer
+//! is left out because it is rate-limited.
 
 use std::{fs, sync::mpsc, time::Instant};
 
@@ -15,7 +15,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const ROWS: usize = 256 << 10;
 const VALUE_BYTES: usize = 1024;
 
-/// Makes a snapshot and reads what it is called.
+/// Creates a snapshot and decodes its metadata.
 fn make(source: &Fixture) -> (SnapshotMeta, SnapshotData) {
     let (sender, made) = mpsc::channel();
     source.machine.make_snapshot(GROUP, Box::new(move |result| drop(sender.send(result))));

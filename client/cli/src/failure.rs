@@ -14,7 +14,7 @@ use crate::text;
 pub enum Failure {
     #[error("the key {0} does not exist")]
     NoSuchKey(String),
-    /// Of a command on keys, where it must not pass for a missing key.
+    /// A key command named a missing keyspace. Scripts must not mistake this for a missing key.
     #[error("{0}")]
     NoKeyspace(String),
     #[error("there is no shard {0}")]
@@ -35,7 +35,7 @@ pub enum Failure {
         .0.id, .0.description, text::cluster::current_step(.0), .0.id
     )]
     StillRunning(Box<ClusterOperation>),
-    /// With advice that fits the command.
+    /// The keyspace runs another plugin. The message has advice for the specific command.
     #[error("{0}")]
     OtherPlugin(String),
     #[error(
@@ -68,7 +68,7 @@ pub enum Exit {
     NotServed = 3,
     Refused = 4,
     Denied = 5,
-    /// This and the next are those of shells, for the command of `lock`.
+    /// 126 and 127 follow the shell's convention, for the command that `lock` runs.
     CannotRun = 126,
     NoSuchProgram = 127,
 }

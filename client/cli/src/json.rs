@@ -78,7 +78,7 @@ pub fn leader(shard: &str, node: &str, replica: u64) -> Value {
     json!({ "shard_id": shard, "leader": node, "replica": replica })
 }
 
-/// All that a node knows.
+/// A node's own status.
 pub fn status(status: &StatusResponse) -> Value {
     let mut object = json!(status);
     // A release without levels sends 0.

@@ -24,7 +24,7 @@ pub fn unescape(text: &str) -> Option<Vec<u8>> {
     let mut bytes = parts.next()?.as_bytes().to_vec();
     while let Some(part) = parts.next() {
         let rest = match part.as_bytes() {
-            // Two backslashes: what lies between them is nothing.
+            // An empty part lies between the two characters of an escaped backslash.
             [] => {
                 bytes.push(b'\\');
                 parts.next()?.as_bytes()
@@ -48,7 +48,7 @@ fn push<'a>(bytes: &mut Vec<u8>, byte: u8, rest: &'a [u8]) -> &'a [u8] {
     rest
 }
 
-/// What a node knows, as a few lines and a table of its shards.
+/// A node's own status: a few fields and a table of its shards.
 pub fn status(status: &StatusResponse) -> String {
     // A release without levels sends 0.
     let level = Some(status.feature_level).filter(|level| *level > 0);
@@ -97,7 +97,7 @@ pub fn status(status: &StatusResponse) -> String {
     text
 }
 
-/// What is the matter with a node's clock; empty if nothing is.
+/// A warning about a node's clock skew; empty if the clock is fine.
 fn clock(clock: Option<ClockStatus>) -> String {
     let Some(ClockStatus { ahead_ms, is_off: true, .. }) = clock else { return String::new() };
     let which = if ahead_ms > 0 { "ahead of" } else { "behind" };
@@ -105,7 +105,7 @@ fn clock(clock: Option<ClockStatus>) -> String {
     format!("{by} {which} most nodes' clocks, and ignored: correct this node's clock")
 }
 
-/// What is the matter with its time since boot; empty if nothing is.
+/// A warning about a slow boot clock; empty if the clock is fine.
 fn boot_clock(clock: Option<ClockStatus>) -> String {
     match clock {
         Some(ClockStatus { is_slow: true, .. }) => {
@@ -142,7 +142,6 @@ fn slots(slots: &[SlotRange]) -> String {
     ranges.collect::<Vec<_>>().join(",")
 }
 
-/// `on` or `off`.
 pub fn on_or_off(on: bool) -> &'static str {
     if on { "on" } else { "off" }
 }

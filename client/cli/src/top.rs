@@ -13,7 +13,7 @@ use raft_kv_client::{ClusterShard, ClusterState};
 pub use load::Load;
 pub use scrape::{Round, Scraper};
 
-/// What `top` shows at one time.
+/// The data of one refresh of `top`.
 pub struct Frame<'a> {
     pub cluster: &'a ClusterState,
     /// The sum over `nodes`; `None` if no node was measured.

@@ -1,4 +1,4 @@
-//! What can be asked for on the command line.
+//! The command-line options.
 
 mod watching;
 
@@ -37,8 +37,8 @@ const MAX_VALUE_BYTES: usize = 8 << 20;
 /// The default size of a value, and that of a YCSB record: ten fields of 100 bytes.
 const VALUE_BYTES: usize = 256;
 const RECORD_BYTES: usize = 1000;
-/// Bounds on what this program holds in memory: callers and operations of a call, each; then the
-/// bytes of all calls in flight.
+/// Memory bounds: the most callers, which is also the most operations per call, and the most bytes
+/// in flight.
 const MAX_AT_ONCE: usize = 1_000_000;
 const MAX_BYTES_IN_FLIGHT: u128 = 64 << 30;
 /// The memory of an operation in flight, without its value.
@@ -109,7 +109,7 @@ pub struct Args {
     #[command(flatten)]
     skew: Skew,
 
-    /// Send so many operations in each call; without it, calls are Put and Get.
+    /// Send N operations in each call; without it, calls are Put and Get.
     #[arg(long, value_name = "N", value_parser = at_once)]
     pub batch: Option<usize>,
 
@@ -134,7 +134,7 @@ pub struct Args {
     #[arg(long, value_name = "N", default_value_t)]
     pub seed: u64,
 
-    /// What serves the calls.
+    /// The system under test.
     #[arg(long, value_enum, default_value_t)]
     pub target: Target,
 
@@ -204,7 +204,7 @@ struct Skew {
 }
 
 impl Args {
-    /// Why these arguments make no sense together, if so.
+    /// Rejects invalid combinations of arguments.
     pub fn check(&self) -> Result<(), String> {
         self.watching.check(self)?;
         if self.target == Target::Nats {
@@ -351,7 +351,7 @@ impl Args {
     }
 }
 
-/// What serves the calls.
+/// The system under test.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Target {
     /// A RaftKV cluster with the default plugin.
@@ -428,7 +428,7 @@ fn keyspace_name(text: &str) -> Result<String, String> {
     check_keyspace_name(text).map(|()| text.to_owned())
 }
 
-/// Reads a number of things of which there must be one.
+/// Parses a positive count.
 fn count(text: &str) -> Result<usize, String> {
     at_most(text, 1, 1_000_000_000)
 }
@@ -453,7 +453,7 @@ fn at_most(text: &str, least: usize, most: usize) -> Result<usize, String> {
     }
 }
 
-/// Reads a share of the whole.
+/// Parses a fraction from 0 to 1.
 fn share(text: &str) -> Result<f64, String> {
     match text.parse() {
         Ok(share) if (0.0..=1.0).contains(&share) => Ok(share),

@@ -1,10 +1,8 @@
-//! What is under load: connections to a cluster of RaftKV, etcd or NATS, and calls over
-//! them.
+//! Connections and calls to the system under test: RaftKV, etcd or NATS.
 //!
-//! Calls go out as those of any gRPC client (`unary` to any node of RaftKV,
-//! `leaders` to the one that leads the key's shard, both over connections that
-//! `channels` makes; `etcd`), through RaftKV's own client library (`library`), or through the
-//! client of NATS (`nats`). Whatever the kind, an [`Answer`] says what became of a call.
+//! `unary` sends plain gRPC calls to any RaftKV node and `leaders` to the leader of the key's
+//! shard, both over connections from `channels`. `library` uses RaftKV's client library, and `etcd`
+//! and `nats` use those systems' clients. Each returns a call's outcome as an [`Answer`].
 
 mod channels;
 #[cfg(feature = "etcd")]
@@ -45,7 +43,7 @@ use library::Library;
 use nats::Nats;
 use unary::Unary;
 
-/// The keys to be read could not be written.
+/// Preloading the keys failed.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot load the keys: {0} (--no-load skips this step)")]
 pub struct CannotLoad(pub String);
@@ -53,18 +51,18 @@ pub struct CannotLoad(pub String);
 /// The nodes that answer, and connections to them.
 #[derive(Debug)]
 pub struct Cluster {
-    /// The endpoints that answer; all of them if the client library sees to that.
+    /// The reachable endpoints; all endpoints if the client library manages the connections.
     pub endpoints: Vec<Endpoint>,
     /// The endpoints that do not answer, and why.
     pub unreachable: Vec<(Endpoint, String)>,
-    /// What callers take turns in.
+    /// Assigned to callers round-robin.
     connections: Vec<Connection>,
-    /// What they use instead, if each call goes to its key's leader.
+    /// Used instead of `connections` with `--route leader`.
     leaders: Option<Leaders>,
 }
 
 impl Cluster {
-    /// Connects to the nodes; later on, a broken connection is made anew.
+    /// Connects to the nodes. A connection that breaks later is re-established.
     ///
     /// # Errors
     /// If no endpoint answers within the timeout of a call.
@@ -90,7 +88,7 @@ impl Cluster {
         Ok(Self { endpoints: answering, unreachable, connections, leaders })
     }
 
-    /// Connects to etcd or NATS: as many connections to each endpoint, the endpoints taking turns.
+    /// Connects to etcd or NATS, spreading the connections round-robin over the endpoints.
     async fn connect_to_peer(args: &Args) -> Result<Self, Unreachable> {
         let wanted = args.concurrency.min(args.endpoints.len() * args.connections);
         let mut connections = Vec::new();
@@ -105,7 +103,7 @@ impl Cluster {
         Ok(Self { endpoints, unreachable: Vec::new(), connections, leaders: None })
     }
 
-    /// Finds the leaders that calls are to be sent to, if they are.
+    /// Looks up the shards' leaders, if calls are routed to them.
     ///
     /// # Errors
     /// If a shard has no leader, or one that cannot be reached.
@@ -124,7 +122,7 @@ impl Cluster {
         }
     }
 
-    /// A connection that takes batches of whatever keys.
+    /// A connection that accepts batches of arbitrary keys.
     pub fn any_connection(&self, turn: usize) -> Connection {
         self.connections[turn % self.connections.len()].clone()
     }
@@ -135,7 +133,7 @@ impl Cluster {
     }
 }
 
-/// A way to send calls, which its clones share.
+/// A connection of any kind. Clones share it.
 #[derive(Clone, Debug)]
 pub enum Connection {
     Unary(Unary),
@@ -191,12 +189,12 @@ impl Connection {
     }
 }
 
-/// What a call did.
+/// The outcome of a call.
 #[derive(Debug, Default)]
 pub struct Answer {
     /// Operations that succeeded.
     pub done: u64,
-    /// Gets among them of keys that do not exist.
+    /// Successful gets that found no key.
     pub missing: u64,
     pub failures: Vec<Failure>,
 }
@@ -207,7 +205,7 @@ pub struct Failure {
     /// The detail's name, the gRPC code, `Timeout`, or `Connection`.
     pub kind: String,
     pub message: String,
-    /// How many failed so.
+    /// The number of operations with this failure.
     pub operations: u64,
 }
 
@@ -239,8 +237,8 @@ impl Answer {
     }
 }
 
-/// Why a whole call failed, or one of its operations; each kind of connection
-/// makes it of its own errors.
+/// The error of a whole call or of one operation. Each kind of connection converts its errors to
+/// this.
 #[derive(Debug)]
 struct Broken {
     kind: String,
@@ -278,7 +276,7 @@ async fn within(
     answer_of(operations, in_time.unwrap_or_else(|_| late()))
 }
 
-/// What the first cause of an error says.
+/// The message of an error's root cause.
 fn root(error: &(dyn Error + 'static)) -> String {
     let mut error = error;
     while let Some(source) = error.source() {

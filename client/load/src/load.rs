@@ -40,16 +40,15 @@ const LOAD_CALL_OPERATIONS: usize = 128;
 const LOAD_CALL_BYTES: usize = 1 << 20;
 const LOAD_ATTEMPTS: usize = 5;
 
-/// When operations count: those that begin from `start` on and before `end`. As
-/// many are in flight at one edge as at the other, so that their number over the
-/// time between is the throughput.
+/// The measurement window: an operation counts if it starts in `start..end`. Equally many are in
+/// flight at both edges, so the count divided by the window's length is the throughput.
 #[derive(Clone, Copy, Debug)]
 struct Window {
     start: Instant,
     end: Instant,
 }
 
-/// One of the loops.
+/// One loop that sends calls.
 struct Caller {
     connection: Connection,
     calls: Calls,
@@ -65,7 +64,7 @@ struct Caller {
     watchers: Option<Arc<Watchers>>,
 }
 
-/// Runs all callers through a phase; gives what they counted together.
+/// Runs all callers through a phase, and returns their merged tally.
 pub async fn run_phase(
     args: &Args,
     phase: Phase,
@@ -74,8 +73,8 @@ pub async fn run_phase(
     watches: Vec<Watch>,
 ) -> Tally {
     let workload = Workload::new(args, phase, population);
-    // One for all callers of a connection: a histogram for each would crowd the
-    // caches, and one for all would be fought over.
+    // One tally per connection: a histogram per caller would thrash the CPU caches, and a single
+    // one would be contended.
     let tallies: Vec<Arc<Mutex<Tally>>> =
         (0..cluster.connections()).map(|_| Arc::new(Mutex::new(Tally::new()))).collect();
     let recorder = args
@@ -244,7 +243,7 @@ impl Caller {
 /// Writes every key of the phase's data set once.
 ///
 /// # Errors
-/// If a part of them fails again and again.
+/// If a batch fails on every attempt.
 pub async fn load_keys(args: &Args, phase: Phase, cluster: &Cluster) -> Result<(), CannotLoad> {
     let keys = args.keys as u64;
     let mut source = Workload::new(args, phase, &Population::new(keys)).of_caller(0);
@@ -259,7 +258,7 @@ pub async fn load_keys(args: &Args, phase: Phase, cluster: &Cluster) -> Result<(
     stream::iter(calls).try_buffer_unordered(LOAD_CALLS).try_collect().await
 }
 
-/// Carries out all of `puts`.
+/// Writes `puts` as one batch, with retries.
 async fn load_some(mut connection: Connection, puts: Vec<Operation>) -> Result<(), CannotLoad> {
     let mut attempt = 1;
     loop {

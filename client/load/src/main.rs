@@ -1,11 +1,11 @@
 //! `raft-kv-benchmark`: how much a cluster serves, and how fast.
 //!
-//! A number of callers send calls for a while: each one after the other (a closed loop), or when
-//! a `schedule` says (an open loop). `args` says what can be asked for, `phase` defines the
-//! workloads, `workload` and `keys` choose the calls, `cluster` sends them, `load` runs the
-//! callers, `tally` counts the outcomes and `report` writes the figures. `timeline` counts them
-//! by interval for the charts of `--report`. `ledger` prepares and audits the transfer workload,
-//! and `watchers` time the events of puts. Figures go to stdout, everything else to stderr.
+//! Concurrent callers send calls back to back (a closed loop) or on a `schedule` (an open loop).
+//! `args` defines the options and `phase` the workloads; `workload` and `keys` choose the calls,
+//! `cluster` sends them, `load` runs the callers, `tally` counts the outcomes and `report` writes
+//! the figures. `timeline` counts them by interval for the charts of `--report`. `ledger` prepares
+//! and audits the transfer workload, and `watchers` time the events of puts. Figures go to stdout,
+//! everything else to stderr.
 //!
 //! Every call has a deadline, so that a run ends whatever the cluster does.
 
@@ -44,7 +44,7 @@ use report::{Figures, Setup, file::CannotWrite};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The exit code of arguments that do not go together.
+/// The exit code for invalid arguments.
 const BAD_USAGE: u8 = 2;
 /// The exit code of a run without useful figures.
 const FAILED: u8 = 3;
@@ -79,7 +79,7 @@ enum Failure {
 }
 
 impl Failure {
-    /// Whether the reader of stdout has seen enough.
+    /// Whether the reader closed stdout.
     fn is_broken_pipe(&self) -> bool {
         matches!(self, Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe)
     }
@@ -217,7 +217,7 @@ fn verdict(all: &[Figures], audit: Option<Audit>) -> Result<(), Failure> {
     }
 }
 
-/// Tells the person who runs this.
+/// Prints a message to stderr.
 fn say(message: &str) {
     to_stderr(&escape(message));
 }

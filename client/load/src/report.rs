@@ -1,4 +1,4 @@
-//! The figures of a run, for people and for programs.
+//! The figures of a run as text, JSON and HTML.
 //!
 //! This file has the text and the JSON. `page` makes the HTML of `--report` with `charts`, which
 //! draws with `svg`, and `file` stores it.
@@ -24,13 +24,12 @@ use crate::{
     watchers::Deliveries,
 };
 
-/// The columns of the table. They have a fixed width, for rows to be written as
-/// phases end.
+/// The table's columns. Their widths are fixed, so each row can be printed when its phase ends.
 const COLUMNS: [&str; 10] =
     ["PHASE", "OPS", "OPS/S", "ERRORS", "MEAN", "P50", "P90", "P99", "P99.9", "MAX"];
 const WIDTHS: [usize; 10] = [8, 11, 10, 8, 9, 9, 9, 9, 9, 9];
 
-/// What was asked for, as far as it bears on the figures.
+/// The settings that affect the figures.
 #[derive(Debug)]
 pub struct Setup<'a> {
     args: &'a Args,
@@ -40,7 +39,6 @@ pub struct Setup<'a> {
 }
 
 impl<'a> Setup<'a> {
-    /// What `args` make of `cluster`.
     pub fn new(args: &'a Args, cluster: &Cluster) -> Self {
         let endpoints = cluster.endpoints.iter().map(Endpoint::to_string).collect();
         Self { args, endpoints, connections: cluster.connections() }
@@ -101,7 +99,7 @@ impl Latency {
 }
 
 impl Figures {
-    /// The figures of what was counted in a phase that was measured for `time`.
+    /// Computes the figures of a phase that was measured for `time`.
     pub fn new(phase: Phase, time: Duration, tally: Tally) -> Self {
         Self {
             phase,
@@ -126,7 +124,7 @@ fn milliseconds(micros: f64) -> f64 {
     micros.round() / 1000.0
 }
 
-/// How calls get there, if in a way of its own.
+/// The heading's phrase for non-default routing.
 fn way(args: &Args) -> &'static str {
     match (args.via, args.route) {
         (Via::Client, _) => " through the client library",
@@ -135,7 +133,7 @@ fn way(args: &Args) -> &'static str {
     }
 }
 
-/// What comes before the figures: what they are of, and the head of the table.
+/// A description of the run, and the table's header.
 pub fn heading(setup: &Setup<'_>) -> String {
     let args = setup.args;
     let call = match args.batch {

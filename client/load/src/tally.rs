@@ -1,4 +1,4 @@
-//! What became of the calls: counts, latencies and failures.
+//! The outcomes of calls: counts, latencies and failures.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,9 +6,9 @@ use hdrhistogram::Histogram;
 
 use crate::{cluster::Answer, phase::Kind, timeline::Timeline, watchers::Deliveries};
 
-/// Longer latencies count as this one, in microseconds.
+/// Latencies are capped at this value.
 const LONGEST_MICROS: u64 = 3600 * 1_000_000;
-/// Latencies are kept to so many decimal digits.
+/// The histograms' precision, in significant decimal digits.
 const DIGITS: u8 = 3;
 
 /// The outcomes of calls so far.
@@ -25,11 +25,11 @@ pub struct Tally {
     pub server_cpu: Option<Duration>,
     /// The events of the calls, if there were watchers.
     pub deliveries: Option<Deliveries>,
-    /// The course of the phase, with `--report`.
+    /// Counts per interval, with `--report`.
     pub timeline: Option<Timeline>,
     /// Operations that succeeded.
     pub operations: u64,
-    /// Gets among them of keys that do not exist.
+    /// Successful gets that found no key.
     pub missing: u64,
     /// Operations that failed, by the kind of failure.
     pub errors: BTreeMap<String, Errors>,
@@ -46,14 +46,12 @@ pub struct OfKind {
 /// Failures of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Errors {
-    /// Operations that failed so.
     pub operations: u64,
-    /// What the first one said.
+    /// The message of the first failure.
     pub message: String,
 }
 
 impl Tally {
-    /// Nothing yet.
     pub fn new() -> Self {
         Self {
             latencies: histogram(),
@@ -101,7 +99,6 @@ impl Tally {
         self.unsent += calls;
     }
 
-    /// Adds the calls that another has counted.
     pub fn merge(&mut self, other: Self) {
         self.latencies.add(other.latencies).expect("all histograms have the same bounds");
         self.unsent += other.unsent;

@@ -24,7 +24,7 @@ use crate::{
 pub const STAMP_BYTES: usize = 16;
 /// The acknowledgements of this many puts are kept. A watcher that is further behind reads a later one.
 const KEPT_ACKNOWLEDGEMENTS: u64 = 1 << 22;
-/// The time between two looks at whether the last events have arrived.
+/// The polling interval while waiting for the last events.
 const POLL: Duration = Duration::from_millis(10);
 
 /// The number of a put, and when it was sent.
@@ -42,7 +42,7 @@ impl Stamp {
     }
 }
 
-/// What all watchers received together.
+/// Event statistics, summed over all watchers.
 #[derive(Clone, Debug)]
 pub struct Deliveries {
     /// Events that arrived in the measured time.

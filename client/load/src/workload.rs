@@ -70,7 +70,7 @@ impl Call {
     }
 }
 
-/// What all callers of a phase have in common.
+/// The settings and data that all callers of a phase share.
 #[derive(Clone, Debug)]
 pub struct Workload {
     seed: u64,
@@ -119,7 +119,7 @@ impl Workload {
     }
 }
 
-/// The calls of one caller, without an end.
+/// One caller's endless sequence of calls.
 #[derive(Debug)]
 pub struct Calls {
     workload: Workload,

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use tokio::{net::TcpListener, process::Command, time::timeout};
 use tonic::{Code, Status};
 
-/// However the cluster behaves, a run of the tests here is over by then.
+/// The deadline for a run, however the cluster behaves.
 const LONGEST_RUN: Duration = Duration::from_secs(30);
 
 /// Runs the program for 900 ms a phase with these arguments, separated by blanks.
@@ -127,8 +127,7 @@ async fn gets_of_keys_that_were_not_loaded_are_said_to_be_missing() {
 #[tokio::test]
 async fn errors_are_counted_by_kind() {
     let node = Running::start().await;
-    // More than the warm-up takes, and fewer than the phase: after a failure a
-    // caller pauses.
+    // Callers pause after a failure, so these faults outlast the warm-up but not the phase.
     let faults = (0..25).flat_map(|_| [not_leader(""), Status::internal("the disk is gone")]);
     node.node.fail_next(faults);
     let ran = run(&node.endpoint(), "--ops put --output json").await;
@@ -180,7 +179,7 @@ async fn endpoints_that_do_not_answer_are_left_out() {
 
 #[tokio::test]
 async fn a_node_that_never_answers_does_not_hold_the_run_up() {
-    // Connections are taken by the kernel and then left alone.
+    // The kernel accepts connections, but nothing serves them.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = silent.local_addr().unwrap().to_string();
     let ran = run(&endpoint, "--ops put --timeout 50ms --output json").await;

@@ -79,7 +79,6 @@ fn add(request: Atomic, line: Line) -> Atomic {
     }
 }
 
-/// What an operation did.
 fn in_words(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Put(version) => format!("version {version}"),

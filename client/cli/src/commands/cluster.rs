@@ -122,7 +122,7 @@ impl<W: Write> Session<'_, W> {
         if let Some(name) = &self.keyspace {
             shards.retain(|shard| text::keyspace::of(shard) == name);
             if shards.is_empty() {
-                // Tells a missing keyspace from one without shards.
+                // Distinguishes a missing keyspace from one without shards.
                 admin.keyspace(name).await?;
             }
         }
@@ -170,7 +170,7 @@ impl<W: Write> Session<'_, W> {
         self.ended(ended)
     }
 
-    /// Writes how an operation ended, or that it did not.
+    /// Prints an operation's outcome, or that it is still running.
     pub(super) fn ended(self, ended: Result<ClusterOperation, Error>) -> Result<(), Failure> {
         let (operation, failure) = match ended {
             Ok(operation) => {

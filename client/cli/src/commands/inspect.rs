@@ -1,4 +1,4 @@
-//! `plugin logs` and `plugin rows`: what any plugin has said and stored.
+//! `plugin logs` and `plugin rows`: the log lines and stored rows of any plugin.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -78,7 +78,7 @@ impl Sources {
     }
 }
 
-/// Whether asking again is of no use.
+/// Whether the error is not retryable.
 fn is_refusal(error: &Error) -> bool {
     matches!(
         error,
@@ -87,7 +87,7 @@ fn is_refusal(error: &Error) -> bool {
 }
 
 impl<W: Write> Session<'_, W> {
-    /// `builder` has no endpoints. `endpoints` are the given ones, which are all that is asked unless `direct`.
+    /// `builder` has no endpoints. Only `endpoints` are queried unless `direct` is set.
     pub(super) async fn plugin_logs(
         mut self,
         logs: Logs,

@@ -50,7 +50,7 @@ impl Need {
     }
 }
 
-/// The message of a refusal for a role.
+/// The message of a failure that a missing role caused.
 fn refusal_in(failure: &mut Failure) -> Option<&mut String> {
     let error = match failure {
         Failure::Client(error) => error,

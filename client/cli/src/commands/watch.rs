@@ -51,7 +51,7 @@ impl<W: Write> Session<'_, W> {
             for Event { kind, key, value, version, .. } in
                 self.next_batch(&mut watch, asked).await?
             {
-                // A token stands for its whole batch.
+                // A resume token covers its whole batch, so the batch is printed in full.
                 if left > 0 || asked.print_tokens {
                     self.write_event(asked, Some(kind), &KeyValue { key, value, version })?;
                 }

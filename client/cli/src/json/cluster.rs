@@ -17,7 +17,7 @@ fn unavailable(shard: &ClusterShard) -> Option<Value> {
     Some(json!({"shard_id": shard.shard_id, "state": shard.state, "reason": reason}))
 }
 
-/// What a shard would be rebuilt from.
+/// The result of `shard rebuild --dry-run`.
 pub fn rebuild_preview(shard: &str, from: &str, preview: &RebuildPreview) -> Value {
     let mut object = json!(preview);
     object["shard_id"] = shard.into();
@@ -25,7 +25,7 @@ pub fn rebuild_preview(shard: &str, from: &str, preview: &RebuildPreview) -> Val
     object
 }
 
-/// What a shard's time is set to.
+/// A shard's old and new time.
 pub fn time_change(shard: &str, change: &TimeChange) -> Value {
     let unix_ms = |time: SystemTime| {
         time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |time| time.as_millis() as u64)

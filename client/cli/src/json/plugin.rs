@@ -1,4 +1,4 @@
-//! Plugins and their answers, for programs.
+//! Plugins and their responses as JSON.
 
 use raft_kv_client::{ClusterOperation, PluginDetails, PluginInfo, RowSample, ShardTrial};
 use serde_json::{Value, json};
@@ -19,12 +19,11 @@ pub fn uploaded(plugin: &PluginInfo, operation: &ClusterOperation) -> Value {
     json!({ "plugin": plugin, "operation": operation })
 }
 
-/// A plugin that was deleted.
 pub fn deleted(name: &str, version: &str) -> Value {
     json!({ "name": name, "version": version, "deleted": true })
 }
 
-/// What switching a shard would do.
+/// One shard's result in a dry run of an activation.
 pub fn trial(trial: &ShardTrial, samples: &[RowSample]) -> Value {
     let mut object = json!(trial);
     object["samples"] = samples.iter().filter(|row| row.shard == trial.shard).map(of).collect();

@@ -1,4 +1,4 @@
-//! The cluster's nodes, shards and operations for people.
+//! The cluster's nodes, shards and operations as text.
 
 use std::{
     cmp::Reverse,
@@ -21,12 +21,12 @@ use super::{
     time,
 };
 
-/// Operations that have ended, in the overview.
+/// The most finished operations that the overview shows.
 const ENDED_SHOWN: usize = 5;
-/// Shards whose reason for not serving is in the overview.
+/// The most unavailable shards that the overview explains.
 const REASONS_SHOWN: usize = 10;
 
-/// The cluster in a line, its nodes, its shards, and what is or was done to it.
+/// A summary line, the nodes, the shards, and running and recent operations.
 pub fn overview(cluster: &ClusterState, now: Duration) -> String {
     let ClusterState { cluster_id, version, slots: count, .. } = cluster;
     let balancer = on_or_off(cluster.balancer);
@@ -145,7 +145,7 @@ pub fn shards(shards: &[ClusterShard]) -> String {
     table(&keyspace::optional_column(rows, shards))
 }
 
-/// The nodes with a replica; a plus before those without a vote.
+/// The nodes with a replica; learners are prefixed with `+`.
 fn replicas(shard: &ClusterShard) -> String {
     let learners = shard.learners.iter().map(|node| format!("+{node}"));
     shard.replicas.iter().cloned().chain(learners).collect::<Vec<_>>().join(",")
@@ -183,10 +183,10 @@ pub fn rebuild_preview(preview: &RebuildPreview) -> String {
     format!("{}\n{lost}", table(&rows))
 }
 
-/// What a shard's time is or would be set to, and what that means for keys with a time to live.
+/// A shard's new time, and its effect on keys with a TTL.
 pub fn time_change(shard: &str, change: &TimeChange, dry_run: bool) -> String {
     let TimeChange { from, to, .. } = *change;
-    // Later than that there is no way to write it.
+    // RFC 3339 ends with the year 9999.
     let last = UNIX_EPOCH + Duration::from_secs(253_402_300_799);
     let utc = |time: SystemTime| humantime::format_rfc3339_seconds(time.min(last));
     let verb = if dry_run { "would be" } else { "was" };
@@ -201,7 +201,7 @@ pub fn time_change(shard: &str, change: &TimeChange, dry_run: bool) -> String {
     )
 }
 
-/// A replica that does not work, in a line.
+/// The row for a failed replica.
 fn failed(replica: &FailedReplica) -> [String; 2] {
     let FailedReplica { node_id, reason, rebuilds, .. } = replica;
     let again = match rebuilds {
@@ -211,7 +211,7 @@ fn failed(replica: &FailedReplica) -> [String; 2] {
     [format!("failed on {node_id}"), format!("{reason}{again}")]
 }
 
-/// All about a shard.
+/// The details of a shard.
 pub fn shard(shard: &ClusterShard) -> String {
     let plugin = shard.plugin.as_ref();
     let plugin = plugin.map(|plugin| format!("{} {}", plugin.name, plugin.version));
@@ -254,7 +254,7 @@ pub fn operations(operations: &[ClusterOperation], now: Duration) -> String {
     table(&rows)
 }
 
-/// All about an operation.
+/// The details of an operation.
 pub fn operation(operation: &ClusterOperation, now: Duration) -> String {
     fields(&[
         ["operation".to_owned(), operation.id.to_string()],
@@ -271,7 +271,7 @@ pub fn operation(operation: &ClusterOperation, now: Duration) -> String {
 pub fn end(operation: &ClusterOperation) -> String {
     let ClusterOperation { id, description, state, message, .. } = operation;
     let mut text = format!("{description}: {state}");
-    // What was done at once has no number. Writing to a string cannot fail.
+    // An operation that completed immediately has no id. Writing to a string cannot fail.
     if *id != 0 {
         let _ = write!(text, " (operation {id})");
     }

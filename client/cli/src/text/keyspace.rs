@@ -1,4 +1,4 @@
-//! Keyspaces for people.
+//! Keyspaces as text.
 
 use raft_kv_client::{ClusterKeyspace, ClusterShard};
 use raft_kv_proto::keyspace::DEFAULT_KEYSPACE;
@@ -28,7 +28,6 @@ pub fn list(keyspaces: &[ClusterKeyspace]) -> String {
     table(&rows)
 }
 
-/// All about a keyspace.
 pub fn details(keyspace: &ClusterKeyspace) -> String {
     let config = match str::from_utf8(&keyspace.config) {
         Ok(text) => text.to_owned(),

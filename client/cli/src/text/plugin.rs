@@ -1,4 +1,4 @@
-//! Plugins for people.
+//! Plugins as text.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -125,7 +125,7 @@ fn limits(plugin: &PluginView) -> Vec<[String; 2]> {
         .collect()
 }
 
-/// What an activation would do.
+/// The results of an activation's dry run.
 pub fn trials(trials: &[ShardTrial]) -> String {
     let columns = ["SHARD", "SLOTS", "ROWS WRITTEN", "BYTES", "FUEL", "TOOK", "RESULT"];
     let mut rows = vec![columns.map(str::to_owned)];

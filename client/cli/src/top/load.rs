@@ -11,7 +11,7 @@ const DURATIONS: &str = "raftkv_operation_duration_seconds_bucket";
 /// The bound of the histogram's last bucket, `+Inf`.
 const UNBOUNDED: u64 = u64::MAX;
 
-/// What a series counts.
+/// The parsed name and labels of a series.
 #[derive(Debug, PartialEq)]
 pub struct Series {
     /// The label `op`.

@@ -39,7 +39,7 @@ pub struct Round {
     pub(super) warnings: Vec<String>,
 }
 
-/// Where and how patiently nodes are scraped.
+/// The addresses, timeout and credentials for scraping nodes.
 pub struct Scraper {
     pub endpoints: Vec<Endpoint>,
     /// Whether the nodes' own addresses may be used.

@@ -4,7 +4,7 @@ use crate::common::{Course, Running, dead_endpoint};
 use crate::program::run;
 use serde_json::{Value, json};
 
-/// A node whose first operation takes this course.
+/// A mock node whose first operation follows `course`.
 async fn node(course: Course) -> (Running, String) {
     let node = Running::start().await;
     node.node.store.operations.next(course);

@@ -1,11 +1,11 @@
-//! Runs of the command line.
+//! Helpers that run `raft-kv-client`.
 
 use std::{ffi::OsStr, process::Output};
 
 use serde_json::Value;
 use tokio::process::Command;
 
-/// The program, asking this node.
+/// A command that connects to `endpoint`.
 pub fn command(endpoint: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv-client"));
     command.env("RAFT_KV_ENDPOINTS", endpoint).kill_on_drop(true);
@@ -17,7 +17,7 @@ pub async fn run<A: AsRef<OsStr>>(endpoint: &str, arguments: impl IntoIterator<I
     command(endpoint).args(arguments).output().await.unwrap().into()
 }
 
-/// What a run of the program left.
+/// The exit code and output of a run.
 #[derive(Debug)]
 pub struct Ran {
     pub code: Option<i32>,

@@ -8,7 +8,7 @@ use tonic::transport::{Channel, Endpoint as Transport};
 use super::root;
 use crate::args::Args;
 
-/// Room for many calls in flight before the sender waits for the receiver.
+/// Flow-control windows, large enough for many calls in flight.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 
@@ -29,8 +29,7 @@ impl Unreachable {
 
 /// Connections to the nodes that answer.
 pub(super) struct Channels {
-    /// As many to each endpoint as asked for, the endpoints taking turns; never
-    /// more than callers.
+    /// `--connections` per endpoint, in round-robin order; never more than there are callers.
     pub channels: Vec<Channel>,
     pub answering: Vec<Endpoint>,
     /// The endpoints that do not answer, and why.
@@ -74,7 +73,7 @@ impl Channels {
     }
 }
 
-/// A connection that is made anew when it breaks, or why there is none.
+/// Opens a channel that reconnects automatically.
 pub(super) async fn connect(endpoint: &Endpoint, connector: &Connector) -> Result<Channel, String> {
     let transport = Transport::from_shared(format!("http://{endpoint}"));
     let transport = transport

@@ -1,5 +1,5 @@
-//! etcd doing the same work: puts, and gets that are linearizable unless asked
-//! otherwise, as RaftKV's are. A batch is a transaction without a condition.
+//! The etcd target. Gets are linearizable by default, as in RaftKV. A batch is an unconditional
+//! transaction.
 
 use std::{error::Error as _, pin::pin, time::Duration};
 
@@ -14,8 +14,7 @@ use raft_kv_client::{Endpoint, duration};
 use super::{Answer, Broken, Watch, channels::Unreachable, root, within};
 use crate::{args::Args, keys::RECORD_PREFIX, watchers::Stamp, workload::Operation};
 
-/// Operations in a transaction at most, unless etcd is configured otherwise
-/// (`--max-txn-ops`).
+/// etcd's default limit on operations per transaction (`--max-txn-ops`).
 pub const MAX_TXN_OPERATIONS: usize = 128;
 
 /// An HTTP/2 connection to a node, which its clones share.
@@ -135,7 +134,7 @@ impl Etcd {
 impl From<Error> for Broken {
     fn from(error: Error) -> Self {
         match error {
-            // A node's status has no source: this one was made on this side.
+            // Only a status created on the client side has a source.
             Error::GRpcStatus(status) => match status.source() {
                 Some(source) => Self::new("Connection", root(source)),
                 None => Self::new(format!("{:?}", status.code()), status.message()),

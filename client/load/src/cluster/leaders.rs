@@ -1,7 +1,7 @@
 //! Unary calls that go to the node which leads the key's shard.
 //!
-//! Who leads is asked once, before each phase: a leader that changes meanwhile
-//! forwards what it is asked, like any node.
+//! Leaders are looked up once before each phase. A node that loses leadership during the phase
+//! forwards its requests, like any other node.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -29,7 +29,7 @@ pub struct NoLeaders(String);
 /// The leaders of all shards, and connections to them.
 #[derive(Debug)]
 pub struct Leaders {
-    /// To any node, for asking who leads.
+    /// A channel to any node, for fetching the routing table.
     channel: Channel,
     heading: Heading,
     timeout: Duration,
@@ -42,7 +42,7 @@ pub struct Leaders {
 }
 
 impl Leaders {
-    /// Nothing known yet; one of `channels` is asked. There is at least one.
+    /// Starts without known leaders. `channels` must not be empty: lookups use the first.
     pub fn new(channels: &[Channel], args: &Args) -> Self {
         Self {
             channel: channels[0].clone(),

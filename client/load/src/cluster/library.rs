@@ -1,5 +1,5 @@
-//! RaftKV as a user of its client library has it: one client that all callers
-//! share, with its routing, coalescing, sessions and retries.
+//! Calls through RaftKV's client library. All callers share one client, with its routing,
+//! coalescing, sessions and retries.
 
 use bytes::Bytes;
 use raft_kv_client::{Error, Operation as Call, Outcome, RaftKVClient};

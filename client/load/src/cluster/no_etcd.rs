@@ -1,4 +1,4 @@
-//! What stands in for etcd's client where this program was built without it.
+//! The stand-in for the etcd client in a build without the feature `etcd`.
 
 use std::convert::Infallible;
 
@@ -8,7 +8,6 @@ use raft_kv_client::Endpoint;
 use super::{Answer, Watch, channels::Unreachable};
 use crate::{args::Args, workload::Operation};
 
-/// Operations in a transaction at most.
 pub const MAX_TXN_OPERATIONS: usize = 128;
 
 /// A connection that cannot be made.

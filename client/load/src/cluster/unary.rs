@@ -1,5 +1,5 @@
-//! RaftKV as any gRPC client has it, without retries, redirects or coalescing:
-//! what a node answers is what is counted.
+//! Plain gRPC calls to RaftKV, without retries, redirects or coalescing, so every response is
+//! counted as the node sent it.
 
 use std::{error::Error, pin::pin, time::Duration};
 
@@ -62,7 +62,7 @@ pub struct Unary {
 }
 
 impl Unary {
-    /// Calls over a connection to a node, each of which may take `timeout`.
+    /// `timeout` applies to each call.
     pub fn new(channel: Channel, timeout: Duration, heading: Heading) -> Self {
         let machine =
             Box::new(StateMachineClient::with_interceptor(channel.clone(), heading.clone()));
@@ -192,7 +192,7 @@ fn from_results(count: usize, results: Vec<v1::OperationResult>) -> Result<Answe
 impl From<Status> for Broken {
     fn from(status: Status) -> Self {
         match status.source() {
-            // A node's status has no source: this one was made on this side.
+            // Only a status created on the client side has a source.
             Some(source) => Self::new("Connection", root(source)),
             None => Self::new(kind(status.code(), detail_of(&status).as_ref()), status.message()),
         }
