@@ -1,4 +1,4 @@
-//! The command line door.
+//! Runs the command-line programs.
 
 use std::{
     ffi::OsStr,
@@ -12,14 +12,11 @@ use serde_json::Value;
 
 use crate::binaries::binary;
 
-/// What a run of the program came to.
+/// The exit code and output of a run.
 #[derive(Clone, Debug)]
 pub struct Ran {
-    /// The exit code.
     pub code: i32,
-    /// What it wrote to stdout.
     pub stdout: Vec<u8>,
-    /// What it wrote to stderr.
     pub stderr: String,
 }
 
@@ -84,7 +81,7 @@ pub fn run_with_stdin<A: AsRef<OsStr>>(
         .expect("the program can be run");
     let mut input = child.stdin.take().expect("stdin is piped");
     let output = thread::scope(|scope| {
-        // A program that does not read all of it is none of our business.
+        // The program may exit without reading all input.
         scope.spawn(move || input.write_all(stdin));
         child.wait_with_output().expect("a child can be waited for")
     });

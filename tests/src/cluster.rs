@@ -1,4 +1,4 @@
-//! Several nodes that make a cluster: those that it was born with, and others that join.
+//! A cluster of node processes: the initial members, and nodes that join later.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,11 +17,10 @@ use crate::{
     wait::{eventually, wait_for},
 };
 
-/// Within this all replicas of a cluster that is left alone are the same.
+/// The deadline for the replicas of an idle cluster to converge.
 const SETTLED_WITHIN: Duration = Duration::from_secs(30);
-/// Within this all nodes of a cluster are ready.
+/// The deadline for all nodes to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(60);
-/// Client requests of tests may take so long.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How to start a cluster.
@@ -39,13 +38,13 @@ impl ClusterOptions {
         Self { nodes: 3, node: NodeOptions::new(), proxies: false }
     }
 
-    /// So many nodes.
+    /// Sets the number of nodes.
     pub fn nodes(mut self, nodes: usize) -> Self {
         self.nodes = nodes;
         self
     }
 
-    /// Starts each node like this.
+    /// Sets the options of every node.
     pub fn node(mut self, node: NodeOptions) -> Self {
         self.node = node;
         self
@@ -77,7 +76,7 @@ impl ClusterOptions {
     /// The cluster, with no node started.
     ///
     /// # Panics
-    /// If the system has no room for it.
+    /// If a port or temporary folder cannot be allocated.
     pub fn create(self) -> Cluster {
         let mut nodes: Vec<Node> = (0..self.nodes).map(|_| self.node.clone().create()).collect();
         let list: Vec<String> = nodes
@@ -114,20 +113,20 @@ impl Default for ClusterOptions {
     }
 }
 
-/// The id of the node at a place.
+/// The id of the node with this index.
 fn id(place: usize) -> String {
     format!("node{}", place + 1)
 }
 
-/// A cluster. Its nodes have places from 0 on.
+/// A cluster. Nodes are addressed by their index (`place`), from 0.
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Vec<Node>,
-    /// The members that it is born with, as `--cluster` lists them.
+    /// The initial members, as `--cluster` lists them.
     list: Vec<String>,
     /// How each node is started.
     options: NodeOptions,
-    /// The proxies, by from where to where.
+    /// The proxies, by source and destination.
     links: BTreeMap<(usize, usize), Proxy>,
 }
 
@@ -140,27 +139,24 @@ impl Cluster {
         ClusterOptions::new().start()
     }
 
-    /// What `--cluster` says.
+    /// The value of `--cluster`.
     pub fn list(&self) -> String {
         self.list.join(",")
     }
 
-    /// A node.
     pub fn node(&self, place: usize) -> &Node {
         &self.nodes[place]
     }
 
-    /// A node, to do something to it.
     pub fn node_mut(&mut self, place: usize) -> &mut Node {
         &mut self.nodes[place]
     }
 
-    /// How many nodes there are.
     pub fn size(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Starts a node and waits for nothing.
+    /// Starts a node without waiting for it.
     pub fn launch(&mut self, place: usize) {
         let list = self.list();
         self.launch_with(place, &list);
@@ -230,13 +226,13 @@ impl Cluster {
         self.nodes[place].kill();
     }
 
-    /// Starts a node again, which belongs to the cluster, and waits for nothing.
+    /// Restarts a member without waiting for it.
     pub fn restart(&mut self, place: usize) {
         self.nodes[place].launch();
     }
 
-    /// Starts a new node that joins by way of another; gives its place and waits for
-    /// nothing. It has the id that comes next, and no proxies.
+    /// Starts a new node that joins through node `by`, and returns its index without waiting. It
+    /// has the next id, and no proxies.
     pub fn join(&mut self, by: usize) -> usize {
         let (place, mut node) = (self.nodes.len(), self.options.clone().create());
         node.add_argument("--node-id");
@@ -246,8 +242,7 @@ impl Cluster {
         place
     }
 
-    /// Starts a node that has lost its folder, or never had one, to join by way of
-    /// another, and waits for nothing.
+    /// Starts a node without a data folder, to join through node `by`. Does not wait.
     pub fn join_again(&mut self, place: usize, by: usize) {
         let at = self.nodes[by].address().to_string();
         let node = &mut self.nodes[place];
@@ -258,7 +253,7 @@ impl Cluster {
         node.remove_last_arguments(2);
     }
 
-    /// Sends a request without any header to a node's HTTP door.
+    /// Sends an HTTP request without extra headers to a node.
     ///
     /// # Panics
     /// If it does not answer.
@@ -267,7 +262,7 @@ impl Cluster {
         answer.unwrap_or_else(|error| panic!("{method} {target} at {}: {error}", id(place)))
     }
 
-    /// From now on the cluster moves and replaces nothing by itself.
+    /// Turns off automatic rebalancing and replacement of replicas.
     ///
     /// # Panics
     /// If the first node refuses.
@@ -289,7 +284,7 @@ impl Cluster {
         assert_eq!(answer.status, 200, "{}", answer.text());
     }
 
-    /// What a node says of the whole cluster.
+    /// One node's view of the cluster.
     ///
     /// # Panics
     /// If it does not answer.
@@ -297,7 +292,7 @@ impl Cluster {
         ClusterView::of(&self.request(place, "GET", "/admin/cluster", ""))
     }
 
-    /// What the first running node says of the whole cluster.
+    /// The first running node's view of the cluster.
     ///
     /// # Panics
     /// If it does not answer.
@@ -334,7 +329,7 @@ impl Cluster {
         self.nodes.iter().map(Node::endpoint).collect()
     }
 
-    /// A client of the whole cluster, which waits long.
+    /// A client of all nodes, with a long timeout.
     ///
     /// # Panics
     /// If no node takes connections.
@@ -344,7 +339,7 @@ impl Cluster {
         client.expect("a node that is ready takes connections")
     }
 
-    /// What a node says of itself and its shards.
+    /// A node's own status.
     ///
     /// # Panics
     /// If it does not answer.
@@ -353,8 +348,8 @@ impl Cluster {
         admin.status(StatusRequest {}).await.expect("a node answers").into_inner()
     }
 
-    /// The place of the node that leads a shard, as soon as all running nodes with a
-    /// replica agree on one.
+    /// Waits until all running nodes with a replica agree on a shard's leader, and returns its
+    /// index.
     ///
     /// # Panics
     /// If they do not in time.
@@ -374,7 +369,7 @@ impl Cluster {
         .await
     }
 
-    /// The place of a node by its id.
+    /// The index of the node with this id.
     pub fn place_of(&self, node: &str) -> Option<usize> {
         (0..self.size()).find(|place| id(*place) == node)
     }
@@ -396,16 +391,15 @@ impl Cluster {
         }
     }
 
-    /// Mends all links.
+    /// Restores all links.
     pub fn heal(&self) {
         for proxy in self.links.values() {
             proxy.mend();
         }
     }
 
-    /// Waits until all replicas of each shard have applied the same, and compares
-    /// what they hold. The shards, and the nodes with a replica of each, are those that
-    /// the cluster names.
+    /// Waits until each shard's replicas have the same applied index, and compares their state. The
+    /// cluster view provides the shards and their replicas.
     ///
     /// # Panics
     /// If they differ, or one does not catch up in time.
@@ -424,7 +418,7 @@ impl Cluster {
         }
     }
 
-    /// What all replicas of a shard hold, if all have a vote and have applied the same.
+    /// The state of each replica, if all are voters and have the same applied index.
     async fn held_by_all(
         &self,
         view: &ClusterView,
@@ -442,8 +436,8 @@ impl Cluster {
         held.iter().all(|replica| replica.0 == index).then_some(held)
     }
 
-    /// Waits until the replicas on all running nodes, and what the cluster says of them,
-    /// agree that each slot has an owner, and no second.
+    /// Waits until the running nodes' replicas and the cluster view agree that each slot has
+    /// exactly one owner.
     ///
     /// # Panics
     /// If they do not in time.
@@ -481,8 +475,7 @@ impl Cluster {
         view.owned_once()
     }
 
-    /// Applied index, checksum and state hash of a shard on a node, if they are of
-    /// one state.
+    /// A replica's applied index, checksum and state hash, if all three describe the same state.
     async fn held(&self, place: usize, shard: &str) -> Option<(u64, String, String)> {
         let mut admin = grpc::admin(self.nodes[place].channel().await);
         let request = ChecksumRequest { shard: shard.to_owned() };

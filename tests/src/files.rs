@@ -1,4 +1,4 @@
-//! Looking at data folders, copying and damaging them.
+//! Inspects, copies and corrupts data folders.
 
 use std::{
     collections::BTreeMap,
@@ -58,7 +58,7 @@ pub fn copy_folder(from: &Path, to: &Path) {
     }
 }
 
-/// The file of Raft log that was begun last.
+/// The newest Raft log file.
 ///
 /// # Panics
 /// If there is none.
@@ -78,7 +78,7 @@ pub fn files_with_suffix(folder: &Path, suffix: &str) -> Vec<PathBuf> {
     files.map(|file| folder.join(file)).collect()
 }
 
-/// How much of a file is used: what comes after is zeros, set aside for later.
+/// A file's length without its preallocated trailing zeros.
 ///
 /// # Panics
 /// If it cannot be read.
@@ -98,7 +98,7 @@ pub fn flip_byte(file: &Path, offset: usize) {
     fs::write(file, bytes).expect("the file can be written");
 }
 
-/// Cuts a file to a length.
+/// Truncates a file.
 ///
 /// # Panics
 /// If it cannot be cut.

@@ -1,4 +1,4 @@
-//! The gRPC door, without the client library.
+//! Plain gRPC clients, without the client library.
 
 use raft_kv_proto::v1::{
     admin_client::AdminClient, error_detail::Detail, kv_client::KvClient,

@@ -1,13 +1,12 @@
-//! What clients saw of keys, each of which one writer overwrites with growing
-//! numbers, and whether that is linearizable.
+//! A linearizability checker for single-writer registers with increasing values.
 //!
-//! For such a register that is easy to tell (Herlihy and Wing, "Linearizability",
-//! 1990): a read gives at least what was acknowledged before it began, at most what
-//! was sent before it ended, and no less than any read that ended before it began.
+//! For such a register the check is simple (Herlihy and Wing, "Linearizability", 1990). A read
+//! returns at least the last value acknowledged before it began, at most the last value sent before
+//! it ended, and no less than any read that ended before it began.
 
 use std::{sync::Mutex, time::Instant};
 
-/// What clients saw of some keys.
+/// The recorded reads and writes of a set of keys.
 #[derive(Debug)]
 pub struct History {
     registers: Vec<Mutex<Register>>,
@@ -30,12 +29,12 @@ struct Read {
 }
 
 impl History {
-    /// Of so many keys, numbered from 0 on, which are not there yet.
+    /// An empty history of `keys` keys, numbered from 0.
     pub fn new(keys: usize) -> Self {
         History { registers: (0..keys).map(|_| Mutex::default()).collect() }
     }
 
-    /// The writer of a key sends its next number: this one.
+    /// Records the start of a key's next write, and returns the number to write.
     pub fn send(&self, key: usize) -> u64 {
         let mut register = self.registers[key].lock().unwrap();
         register.sent.push(Instant::now());
@@ -47,7 +46,7 @@ impl History {
         self.registers[key].lock().unwrap().acknowledged.push(Instant::now());
     }
 
-    /// A read that began then gave this number just now; 0 for no value.
+    /// Records a read that has just returned `number`; 0 means no value.
     pub fn read(&self, key: usize, began: Instant, number: u64) {
         let read = Read { began, ended: Instant::now(), number };
         self.registers[key].lock().unwrap().reads.push(read);

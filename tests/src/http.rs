@@ -1,5 +1,5 @@
-//! The HTTP door: blocking HTTP/1.1 connections that neither pool nor retry, so that tests decide
-//! what goes over which connection.
+//! Blocking HTTP/1.1 connections without pooling or retries, so that tests control which connection
+//! carries each request.
 //!
 //! [`Connection`] is hyper's client. [`RawConnection`] is for requests that hyper would not send:
 //! malformed, unfinished or abandoned ones.
@@ -33,7 +33,7 @@ use tokio::{
     time::timeout,
 };
 
-/// No answer takes longer.
+/// The timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Watches the sockets and timers. A test may have no runtime, or block the only thread of its own.
@@ -42,10 +42,8 @@ static REACTOR: LazyLock<Runtime> = LazyLock::new(|| {
     runtime.expect("a thread can be started")
 });
 
-/// An answer.
 #[derive(Clone, Debug)]
 pub struct Response {
-    /// The status code.
     pub status: u16,
     /// Names in lower case, and values.
     pub headers: Vec<(String, String)>,
@@ -103,7 +101,7 @@ impl Connection {
     /// Connects.
     ///
     /// # Errors
-    /// If nobody listens.
+    /// If the connection fails.
     pub fn open(address: SocketAddr) -> io::Result<Self> {
         let stream = connect(address)?;
         stream.set_nonblocking(true)?;
@@ -116,7 +114,7 @@ impl Connection {
     /// Asks for a target: a path, and a query if any.
     ///
     /// # Errors
-    /// If the connection breaks or what comes back is no HTTP.
+    /// If the connection breaks or the response is not HTTP.
     pub fn get(&mut self, target: &str) -> io::Result<Response> {
         self.request("GET", target, b"")
     }
@@ -124,16 +122,15 @@ impl Connection {
     /// Sends a request with a body and reads the answer.
     ///
     /// # Errors
-    /// If the connection breaks or what comes back is no HTTP.
+    /// If the connection breaks or the response is not HTTP.
     pub fn request(&mut self, method: &str, target: &str, body: &[u8]) -> io::Result<Response> {
         self.request_with_headers(method, target, &[], body)
     }
 
-    /// Sends a request with headers of its own besides those that have to be. The host is
-    /// `localhost` unless it is among them.
+    /// Sends a request with extra headers. `Host` defaults to `localhost`.
     ///
     /// # Errors
-    /// If the connection breaks or what comes back is no HTTP.
+    /// If the connection breaks or the response is not HTTP.
     pub fn request_with_headers(
         &mut self,
         method: &str,

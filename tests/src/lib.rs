@@ -1,12 +1,11 @@
-//! What the behaviour tests share: nodes as real processes, and the doors to them.
+//! The harness of the behaviour tests: nodes as real processes, and clients for them.
 //!
-//! [`Node`] is a `raft-kv` process with a data folder and a port of its own. It
-//! can be killed, stopped and started again on the same folder, and never
-//! outlives the test. [`http`], [`grpc`] and [`cli`] are the doors besides the
-//! client library. [`Cluster`] is several nodes, perhaps with a [`Proxy`] in each
-//! link between two of them. A [`WallClock`] makes a node's time wrong, and a [`Resolver`] its DNS
-//! slow. [`Load`] writes without pause and knows afterwards what must be there; [`History`] knows whether what clients saw is
-//! linearizable, and [`Registers`] are clients that see much. [`docs`] runs the examples of the
+//! [`Node`] is a `raft-kv` process with its own data folder and port. It can be killed, stopped and
+//! restarted on the same folder, and never outlives the test. [`http`], [`grpc`] and [`cli`] reach
+//! it without the client library. [`Cluster`] is several nodes, optionally with a [`Proxy`] in each
+//! link. A [`WallClock`] skews a node's time, and a [`Resolver`] slows its DNS. [`Load`] writes
+//! continuously and verifies the data afterwards. [`History`] checks linearizability, and
+//! [`Registers`] are clients that record such a history. [`docs`] runs the examples of the
 //! documentation, and [`chaos`] injects random faults.
 //!
 //! The programs are built once for each test process, with the profile of the
@@ -66,7 +65,7 @@ pub use wall_clock::WallClock;
 /// from the environment if it is given there.
 ///
 /// # Panics
-/// If what is given there is no number.
+/// If `RAFTKV_TEST_SEED` is not a number.
 pub fn generator() -> rand::rngs::StdRng {
     let given = std::env::var("RAFTKV_TEST_SEED").ok();
     let seed = given.map_or_else(rand::random, |seed| seed.parse().expect("the seed is a number"));

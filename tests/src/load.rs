@@ -1,8 +1,8 @@
-//! Writers that go on through crashes, and know what must be there afterwards.
+//! A write load that continues through crashes, and verifies the data afterwards.
 //!
-//! Each writer puts keys that nobody has put before, and puts one key again and
-//! again with growing numbers. Counters are incremented by compare-and-put. All
-//! that was acknowledged must be there; nothing may be there that nobody wrote.
+//! Each writer puts new keys, and overwrites one key with increasing numbers. Counters are
+//! incremented by compare-and-put. Every acknowledged write must be present, and every stored value
+//! must have been written.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,16 +18,16 @@ use tokio::task::JoinSet;
 
 use crate::wait::eventually;
 
-/// How much is written, and how patiently.
+/// The concurrency, timeout and error tolerance of a load.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadOptions {
     /// Tasks that put keys of their own.
     pub writers: usize,
     /// Tasks that increment the counter.
     pub counters: usize,
-    /// After so long a task gives up on one request, and goes on with the next.
+    /// After this time a task abandons a request and sends the next.
     pub request_timeout: Duration,
-    /// Whether a crash of a node explains an error.
+    /// Whether to tolerate errors that a node crash can cause.
     pub errors_allowed: bool,
 }
 
@@ -38,7 +38,7 @@ impl Default for LoadOptions {
         Self { writers: 6, counters: 3, request_timeout, errors_allowed: true }
     }
 }
-/// Within this a node that is ready acknowledges more writes.
+/// The deadline for a ready node to acknowledge more writes.
 const PROGRESS_WITHIN: Duration = Duration::from_secs(20);
 
 /// The prefix of all keys that are written.
@@ -51,7 +51,7 @@ pub struct Load {
     tasks: JoinSet<()>,
 }
 
-/// How much was asked for and acknowledged.
+/// Counts of writes.
 #[derive(Clone, Copy, Debug)]
 pub struct Tally {
     /// Writes sent.
@@ -72,7 +72,7 @@ struct Shared {
     failures: Mutex<Vec<String>>,
 }
 
-/// What one writer did.
+/// One writer's progress.
 #[derive(Debug, Default)]
 struct Writer {
     /// The last number sent, for a new key and for the overwritten one.
@@ -83,12 +83,11 @@ struct Writer {
     overwritten: AtomicU64,
 }
 
-/// What happened to the counter.
+/// The outcomes of the counter's increments.
 #[derive(Debug, Default)]
 struct Counter {
     acknowledged: AtomicU64,
-    /// Increments that may take effect, or have: those under way, and those of
-    /// which nothing more was heard.
+    /// Increments with an unknown outcome: in flight, or never answered.
     unknown: AtomicU64,
 }
 
@@ -132,7 +131,6 @@ impl Load {
         Self { shared, tasks }
     }
 
-    /// How much was done so far.
     pub fn tally(&self) -> Tally {
         Tally {
             attempted: self.shared.attempted.load(SeqCst),
@@ -140,7 +138,7 @@ impl Load {
         }
     }
 
-    /// Waits until so many more writes are acknowledged.
+    /// Waits until `more` additional writes are acknowledged.
     ///
     /// # Panics
     /// If that takes too long.
@@ -165,20 +163,19 @@ impl Load {
         assert!(failures.is_empty(), "unexpected errors: {failures:#?}");
     }
 
-    /// Reads everything and compares it with what was done. May run while the
-    /// load goes on.
+    /// Reads all keys and compares them with the recorded writes. May run during the load.
     ///
     /// # Panics
     /// If something acknowledged is missing, or something is there that was
     /// never written.
     pub async fn check(&self, client: &RaftKVClient) {
         let shared = &*self.shared;
-        // What was acknowledged before the read began has to be seen.
+        // Writes acknowledged before the read began must be visible.
         let due: Vec<(BTreeSet<u64>, u64)> = shared.writers.iter().map(Writer::due).collect();
         let counted = shared.counter.acknowledged.load(SeqCst);
         let pairs = client.scan(PREFIX).collect().await;
         let pairs = pairs.expect("a node that is ready answers");
-        // What was sent before the read ended may be seen.
+        // Writes sent before the read ended may be visible.
         let sent = shared.writers.iter().map(|w| w.attempted.load(SeqCst));
         let sent: Vec<u64> = sent.collect();
         let counter = &shared.counter;
@@ -335,7 +332,7 @@ async fn count(client: RaftKVClient, shared: Arc<Shared>) {
                 counter.unknown.fetch_sub(1, SeqCst);
             }
             Err(error) => {
-                // Of these two it is certain that nothing was written.
+                // These two errors guarantee that nothing was written.
                 if matches!(error, Error::Connect { .. } | Error::NotLeader { .. }) {
                     counter.unknown.fetch_sub(1, SeqCst);
                 }

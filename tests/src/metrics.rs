@@ -1,4 +1,4 @@
-//! What a node answers at `/metrics`.
+//! Reads a node's `/metrics`.
 
 use crate::node::Node;
 

@@ -19,11 +19,11 @@ use tonic::transport::Channel;
 
 use crate::{binaries::binary, grpc, http, port::ReservedPort, wait::wait_for};
 
-/// Within this a node is ready, even one without optimisation on a busy machine.
+/// The deadline for readiness; enough for a debug build on a busy machine.
 const READY_WITHIN: Duration = Duration::from_secs(60);
-/// Within this a process is gone after a signal that it cannot ignore.
+/// The deadline for a process to exit after SIGKILL.
 const GONE_WITHIN: Duration = Duration::from_secs(20);
-/// Within this a node that was asked to stops. It gives itself 8 s.
+/// The deadline for a graceful shutdown. The node's own limit is 8 s.
 const STOPPED_WITHIN: Duration = Duration::from_secs(15);
 /// Lines of a node's stderr that a failing test shows.
 const SHOWN_LINES: usize = 60;
@@ -76,18 +76,18 @@ impl NodeOptions {
         self
     }
 
-    /// Gives the cluster so many shards at its birth.
+    /// Sets the number of shards at bootstrap.
     pub fn shards(self, shards: u32) -> Self {
         self.arg("--shards").arg(shards.to_string())
     }
 
-    /// Gives the cluster this plugin at its birth.
+    /// Bootstraps the cluster with this plugin file.
     pub fn plugin(mut self, file: impl Into<PathBuf>) -> Self {
         self.plugin = Some(Plugin::File(file.into()));
         self
     }
 
-    /// Gives the cluster the plugin in these bytes at its birth.
+    /// Bootstraps the cluster with this plugin module.
     pub fn plugin_module(mut self, module: Vec<u8>) -> Self {
         self.plugin = Some(Plugin::Module(module));
         self
@@ -117,7 +117,7 @@ impl NodeOptions {
         self
     }
 
-    /// Lets the process have so many files and connections, and no more.
+    /// Sets the hard and soft limits on open files.
     pub fn open_files(mut self, limit: u32) -> Self {
         self.open_files = Some(format!("-n {limit}"));
         self
@@ -154,7 +154,7 @@ impl NodeOptions {
     /// The node, not started yet.
     ///
     /// # Panics
-    /// If the system has no room for it.
+    /// If a port or temporary folder cannot be allocated.
     pub fn create(self) -> Node {
         let folder = TempDir::with_prefix("raft-kv-test-").expect("a temporary folder can be made");
         let port = ReservedPort::take();
@@ -177,7 +177,7 @@ pub struct Node {
     address: SocketAddr,
     /// The port that it was created with stays reserved when it moves.
     _port: ReservedPort,
-    /// Holds what the process writes, and its data unless that has another place.
+    /// Holds the process's output, and by default its data folder.
     folder: TempDir,
     child: Option<Child>,
 }
@@ -196,22 +196,19 @@ impl Node {
         format!("http://{}", self.address())
     }
 
-    /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Has it listen at another address from the next start on. The caller keeps the port reserved.
+    /// Changes the listen address from the next start on. The caller keeps the port reserved.
     pub fn set_address(&mut self, address: SocketAddr) {
         self.address = address;
     }
 
-    /// Its data folder.
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 
-    /// Its process id.
     pub fn process_id(&self) -> u32 {
         self.child.as_ref().expect("the node runs").id()
     }
@@ -227,8 +224,7 @@ impl Node {
         self.options.arguments.truncate(left);
     }
 
-    /// Leaves out of the command line, from the next start on, what only the birth of a
-    /// cluster can be told.
+    /// Drops the bootstrap-only options from the next start on.
     pub fn forget_birth(&mut self) {
         self.options.plugin = None;
         let arguments = &mut self.options.arguments;
@@ -247,7 +243,7 @@ impl Node {
         self.options.environment.retain(|(known, _)| *known != name);
     }
 
-    /// Where the node keeps what belongs to the test alone.
+    /// The node's temporary folder, for the test's own files.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
@@ -326,7 +322,7 @@ impl Node {
         });
     }
 
-    /// Whether it takes connections, be it ready or not.
+    /// Whether it accepts connections, even if it is not ready.
     pub fn is_listening(&self) -> bool {
         http::Connection::open(self.address()).is_ok()
     }
@@ -418,7 +414,7 @@ impl Node {
         connection.expect("a node that is ready takes connections")
     }
 
-    /// What `GET /status` answers.
+    /// The response to `GET /status`.
     ///
     /// # Panics
     /// If it is not JSON.
@@ -428,7 +424,7 @@ impl Node {
         answer.json()
     }
 
-    /// Memory of the process that is in use, in bytes.
+    /// The process's resident set size.
     ///
     /// # Panics
     /// If the process does not run.
@@ -441,7 +437,7 @@ impl Node {
         kibibytes * 1024
     }
 
-    /// What the process wrote to stderr since it was started last.
+    /// The process's stderr since its last start.
     pub fn stderr(&self) -> String {
         let bytes = fs::read(self.stderr_path()).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()

@@ -7,18 +7,16 @@ use std::{
     sync::atomic::{AtomicU16, Ordering},
 };
 
-/// Below the range from which systems take the ports of outgoing connections: a
-/// client that connects to a node which is down could else be given the node's
-/// own port, and keep it from starting again.
+/// Below the ephemeral port range. Otherwise a client that connects to a stopped node could be
+/// assigned the node's own port, and block its restart.
 const FIRST: u16 = 21_000;
 const LAST: u16 = 31_000;
 
-/// A port of 127.0.0.1 that is this test's as long as this value lives, whether
-/// or not anyone listens on it.
+/// A port on 127.0.0.1 that is reserved until this value is dropped, even without a listener.
 #[derive(Debug)]
 pub struct ReservedPort {
     number: u16,
-    /// Locked; the lock goes with the process, however it ends.
+    /// A file lock, which the system releases however the process exits.
     _lock: File,
 }
 
@@ -31,7 +29,7 @@ impl ReservedPort {
         static NEXT: AtomicU16 = AtomicU16::new(0);
         let folder = env::temp_dir().join("raft-kv-test-ports");
         fs::create_dir_all(&folder).expect("the folder for temporary files is writable");
-        // Processes begin at different places, to seldom meet.
+        // Processes start at different offsets to avoid collisions.
         let begin = (std::process::id() % 100) as u16 * 100;
         for _ in FIRST..LAST {
             let offset = begin.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
@@ -48,12 +46,10 @@ impl ReservedPort {
         panic!("no port from {FIRST} to {LAST} is free");
     }
 
-    /// Its number.
     pub fn number(&self) -> u16 {
         self.number
     }
 
-    /// Its address.
     pub fn address(&self) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.number).into()
     }

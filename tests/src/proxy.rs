@@ -1,7 +1,7 @@
-//! A TCP proxy that stands in a link and can be cut.
+//! A TCP proxy for simulating partitions.
 //!
-//! A link that is cut passes nothing on and closes nothing, like a network that
-//! loses every packet: what was sent arrives when the link is mended.
+//! A cut link forwards nothing and closes nothing, like a network that drops every packet. Data
+//! sent meanwhile arrives when the link is restored.
 
 use std::{
     io::{self, ErrorKind, Read, Write},
@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-/// Between two looks at whether the proxy is over.
+/// The interval between checks for shutdown.
 const POLL: Duration = Duration::from_millis(20);
 
 /// See the module. Dropping it closes all its connections.
@@ -33,7 +33,7 @@ struct Shared {
 }
 
 impl Proxy {
-    /// A proxy before `target`, on a port of its own.
+    /// A proxy in front of `target`, on its own port.
     ///
     /// # Panics
     /// If the system has no port left.
@@ -52,17 +52,16 @@ impl Proxy {
         Self { address, shared }
     }
 
-    /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Passes nothing on from now on.
+    /// Stops forwarding.
     pub fn cut(&self) {
         *self.shared.lock() = true;
     }
 
-    /// Passes everything on again.
+    /// Resumes forwarding.
     pub fn mend(&self) {
         *self.shared.lock() = false;
         self.shared.mended.notify_all();

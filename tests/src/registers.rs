@@ -1,5 +1,5 @@
-//! Clients that overwrite some keys and read them, without pause and with much patience: none of
-//! them may see an error, whatever becomes of the nodes.
+//! Clients that continuously overwrite and read keys, with long timeouts. No node fault may cause
+//! them an error.
 
 use std::{
     str,
@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use crate::history::History;
 
-/// The clients and what they see.
+/// The clients and their history.
 #[derive(Debug)]
 pub struct Registers {
     shared: Arc<Shared>,
@@ -32,8 +32,7 @@ struct Shared {
 }
 
 impl Registers {
-    /// Starts a writer for each of so many keys, and so many readers of them all, each with a
-    /// client of its own.
+    /// Starts one writer per key, and `readers` readers of all keys, each with its own client.
     ///
     /// # Panics
     /// If the nodes take no connections.
@@ -64,7 +63,7 @@ impl Registers {
         Registers { shared, tasks }
     }
 
-    /// Looks whether all clients are well.
+    /// Checks that no client has failed.
     ///
     /// # Panics
     /// If one has seen an error.
@@ -74,10 +73,10 @@ impl Registers {
         }
     }
 
-    /// Ends the clients and checks what they saw.
+    /// Stops the clients and checks their history.
     ///
     /// # Panics
-    /// If that was an error, or is not linearizable.
+    /// If a client failed, or the history is not linearizable.
     pub async fn finish(mut self) {
         self.shared.stop.store(true, SeqCst);
         while let Some(ended) = self.tasks.join_next().await {

@@ -1,4 +1,4 @@
-//! One node for all tests of a process that get along with each other.
+//! One node that is shared by the non-interfering tests of a process.
 
 use std::{
     ops::Deref,
@@ -8,8 +8,8 @@ use std::{
 
 use crate::node::Node;
 
-/// A node that others use at the same time: a test keeps to keys of its own.
-/// Shows what the node wrote if the test fails.
+/// A node that tests use concurrently, so each must use its own keys. Prints the node's stderr if
+/// the test fails.
 #[derive(Debug)]
 pub struct SharedNode(Arc<Node>);
 
@@ -36,7 +36,7 @@ impl Deref for SharedNode {
 
 impl Drop for SharedNode {
     fn drop(&mut self) {
-        // The last user's node shows it by itself.
+        // For the last user, dropping the node prints stderr.
         if thread::panicking() && Arc::strong_count(&self.0) > 1 {
             self.0.show_stderr();
         }

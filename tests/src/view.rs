@@ -1,4 +1,4 @@
-//! What `GET /admin/cluster` says of a cluster.
+//! The response to `GET /admin/cluster`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +11,10 @@ use crate::http::Response;
 pub struct ClusterView(Value);
 
 impl ClusterView {
-    /// What a node answered.
+    /// Parses a node's response.
     ///
     /// # Panics
-    /// If it is not the cluster.
+    /// If the status is not 200 or the body is not JSON.
     pub fn of(answer: &Response) -> Self {
         assert_eq!(answer.status, 200, "{}", answer.text());
         Self(answer.json())
@@ -43,12 +43,10 @@ impl ClusterView {
         strings(self.list("nodes").iter().map(|node| &node["node_id"]))
     }
 
-    /// A shard.
     pub fn shard(&self, shard: &str) -> Option<&Value> {
         self.list("shards").iter().find(|found| found["shard_id"] == shard)
     }
 
-    /// A node.
     pub fn node(&self, node: &str) -> Option<&Value> {
         self.list("nodes").iter().find(|found| found["node_id"] == node)
     }
@@ -71,7 +69,7 @@ impl ClusterView {
         operations.filter(|operation| operation["state"] == "running").collect()
     }
 
-    /// The slots of each shard by its group: starts, and the slots after the ends.
+    /// Each group's slots, as half-open ranges.
     pub fn slots_of_groups(&self) -> BTreeMap<u64, Vec<(u32, u32)>> {
         let group = |shard: &Value| (number(&shard["group"]), ranges(&shard["slots"]));
         self.list("shards").iter().map(group).collect()
@@ -86,7 +84,7 @@ impl ClusterView {
         owner["shard_id"].as_str().map(str::to_owned)
     }
 
-    /// Whether each slot has one owner; else what is wrong.
+    /// Checks that each slot has exactly one owner.
     pub fn owned_once(&self) -> Result<(), String> {
         let mut owned = BTreeSet::new();
         for (start, end) in self.slots_of_groups().into_values().flatten() {

@@ -6,10 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Between two looks at a condition.
+/// The polling interval.
 const POLL: Duration = Duration::from_millis(2);
 
-/// Blocks until `condition` gives something.
+/// Blocks until `condition` returns `Some`.
 ///
 /// # Panics
 /// If it has not done so after `limit`.

@@ -29,13 +29,13 @@ impl WallClock {
         clock
     }
 
-    /// From now on the clock is so many milliseconds ahead of the right time.
+    /// Sets the clock `ms` milliseconds ahead of real time.
     ///
     /// # Panics
     /// If the node's folder is gone.
     pub fn set_ahead(&self, ms: i64) {
         use std::os::unix::fs::FileExt;
-        // The node has mapped the file: it must stay the same one.
+        // Writes in place, because the node has mapped the file.
         let file = fs::File::options().write(true).open(&self.file);
         let written = file.and_then(|file| file.write_all_at(&ms.to_ne_bytes(), 0));
         written.expect("the node's folder is there");

@@ -44,7 +44,7 @@ pub(crate) fn parts(input: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Checks that whatever `recode` decodes and encodes is accepted again, and then stays the same.
+/// Checks that `recode` accepts its own output and leaves it unchanged.
 #[track_caller]
 pub(crate) fn check_round_trip(input: &[u8], recode: impl Fn(&[u8]) -> Option<Vec<u8>>) {
     if let Some(encoded) = recode(input) {

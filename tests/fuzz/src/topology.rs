@@ -1,4 +1,4 @@
-//! Shard records and the cluster's state, and what decoded changes make of decoded states.
+//! Decodes shard records and meta's state, and applies decoded changes to them.
 
 use bytes::Bytes;
 use prost::Message;

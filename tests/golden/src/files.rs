@@ -11,7 +11,7 @@ fn is_updating() -> bool {
     env::var("UPDATE_GOLDEN").is_ok_and(|update| update == "1")
 }
 
-/// Runs a script, and panics unless it prints what it says.
+/// Runs a script, and panics if its output differs from the expected one.
 pub fn check_script(runner: &mut impl goldenscript::Runner, path: &Path) {
     println!("{}", path.display());
     if is_updating() {

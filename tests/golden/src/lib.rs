@@ -1,10 +1,9 @@
-//! Golden scripts that every state machine of shards must pass: the one that serves and the one of
-//! the simulator run the same, in `shards/`.
+//! Golden scripts in `shards/`, which both the production state machine and the simulator's must
+//! pass.
 //!
-//! A script is a plain text file: commands, a line `---`, and what they print. With
-//! `UPDATE_GOLDEN=1` the tests write that themselves; what changed is for a person to judge.
-//! So a new case needs no Rust. The nodes `a` and `b` each begin with a replica of shard 1, which
-//! owns slots 0 to 9. What each command does stands in `src/script.rs`.
+//! A script is a text file of commands, a line `---`, and the expected output, so a new case needs
+//! no Rust. `UPDATE_GOLDEN=1` rewrites the output; review the diff. Nodes `a` and `b` each start
+//! with a replica of shard 1, which owns slots 0 to 9. `src/script.rs` documents the commands.
 //!
 //! ```text
 //! # A split hands slots over with their data.
@@ -14,7 +13,7 @@
 //! ---
 //! ```
 //!
-//! Each script runs a second time with a crash after each command: nothing may come out different.
+//! Each script runs again with a crash after every command, and must produce the same output.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::missing_panics_doc, reason = "it is a test")]
@@ -35,33 +34,32 @@ pub use files::{Samples, check_script, check_sent, check_stored};
 
 /// A node's state machine under test.
 pub trait Subject {
-    /// A node that has put one shard on record.
+    /// A node that has stored one shard record.
     fn new(record: ShardRecord) -> Self;
 
-    /// The state machine.
     fn machine(&self) -> &dyn StateMachine;
 
-    /// Ends as a crash does, and begins again with what is on the disk.
+    /// Crashes, and restarts from the state on disk.
     fn crash(self) -> Self;
 
-    /// All replicas, in the order of their groups, and how far they got.
+    /// All replicas with their apply states, ordered by group.
     fn replicas(&self) -> Vec<(ShardRecord, ApplyState)>;
 
     /// A command that stores something in a slot.
     fn put(&self, slot: u32) -> Command;
 
-    /// Whether something is stored in a slot, whoever owns it.
+    /// Whether a slot holds data, regardless of its owner.
     fn has_data(&self, slot: u32) -> bool;
 
-    /// Makes a snapshot of a shard, and brings its data to another node. Gives what the fetch gives
-    /// there.
+    /// Creates a snapshot of a shard and copies its data to another node. Returns the metadata and
+    /// the result of that node's fetch.
     fn snapshot(&self, group: GroupId, to: &Self) -> (SnapshotMeta, Vec<u8>);
 }
 
 /// Runs all scripts.
 ///
 /// # Panics
-/// If one prints something else than it says.
+/// If a script's output differs from the expected one.
 pub fn run_all<S: Subject>() {
     for path in scripts() {
         check_script(&mut script::Runner::<S>::new(false), &path);
@@ -69,7 +67,7 @@ pub fn run_all<S: Subject>() {
     }
 }
 
-/// Whether all scripts print what they say. Writes nothing, whatever the environment asks for.
+/// Whether all scripts pass. Ignores `UPDATE_GOLDEN`.
 pub fn all_hold<S: Subject>() -> bool {
     scripts().into_iter().all(|path| {
         let script = fs::read_to_string(path).unwrap();

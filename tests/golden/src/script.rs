@@ -1,4 +1,4 @@
-//! What a script can say, and how that is done.
+//! The script commands and their implementation.
 
 use std::{collections::BTreeMap, error::Error, fmt::Write, str::FromStr};
 
@@ -30,9 +30,9 @@ impl FromStr for Range {
     }
 }
 
-/// The commands. Shards and merges go by their numbers. A prefix, as in `b: show`, names the node,
-/// which is `a` otherwise. What changes a shard is its next log entry there; `epoch=` says for which
-/// version of the shard it is meant, if not for the present one.
+/// Shards and merges are named by number. A prefix, as in `b: show`, selects the node (default:
+/// `a`). A command that changes a shard becomes its next log entry on that node; `epoch=` gives the
+/// epoch of the proposal (default: the current one).
 #[derive(goldenscript::Command)]
 pub(crate) enum Command {
     /// Stores something in a slot: `put 1 7`. `time=` is the entry's, and `until=` the time after
@@ -71,7 +71,7 @@ pub(crate) enum Command {
         #[arg(key)]
         epoch: Option<u64>,
     },
-    /// `absorb 1 source=2 merge=7`: shard 1 takes shard 2 in.
+    /// `absorb 1 source=2 merge=7`: shard 1 absorbs shard 2.
     Absorb {
         shard: u64,
         #[arg(key)]
@@ -107,7 +107,7 @@ pub(crate) enum Command {
         #[arg(key, optional)]
         force: bool,
     },
-    /// `limit 1 fuel=1000000`: each command may use so much from now on.
+    /// `limit 1 fuel=1000000`: sets the fuel limit per command.
     Limit {
         shard: u64,
         #[arg(key)]
@@ -194,7 +194,7 @@ impl<S: Subject> Node<S> {
         Ok(effects)
     }
 
-    /// Applies a group's next entry. Gives what came of it.
+    /// Applies a group's next entry, and returns the outcome as text.
     fn next(&mut self, group: GroupId, entry: Entry) -> Result<String, String> {
         self.record(group)?;
         let position = LogPosition { index: self.applied(group).next(), term: Term(6) };
@@ -222,7 +222,7 @@ impl<S: Subject> Node<S> {
         self.next(GroupId(shard), Entry { kind, epoch, membership, ..Entry::default() })
     }
 
-    /// What was not on the disk is in the logs still.
+    /// Crashes, and replays unflushed entries from the logs.
     fn crash(&mut self) {
         let shards = |subject: &S| -> Vec<String> {
             subject.replicas().iter().map(|(record, _)| show::record(record)).collect()
@@ -342,7 +342,7 @@ impl<S: Subject> Node<S> {
 }
 
 impl<S: Subject> Runner<S> {
-    /// Has a node take in a snapshot of another, as the replica that it has or would get.
+    /// Installs another node's snapshot into a node's existing or future replica.
     fn snapshot(&mut self, on: &str, shard: u64, from: &str) -> Result<String, String> {
         let group = GroupId(shard);
         let source = self.nodes.get(from).ok_or("there is no such node")?;

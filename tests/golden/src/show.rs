@@ -5,7 +5,7 @@ use std::fmt::Write;
 use raft_kv_topology::{Phase, Refusal, ShardDescriptor};
 use raft_lite::{CommandOutcome, Effects, GroupId, Rejection, ReplicaId};
 
-/// What came of an entry.
+/// An entry's outcome as text.
 pub(crate) fn effects(effects: &Effects) -> String {
     let mut shown = match &effects.outcomes[..] {
         [CommandOutcome::Applied(_)] => "applied".to_owned(),

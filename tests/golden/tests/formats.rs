@@ -1,8 +1,8 @@
-//! Golden bytes of what nodes store and send, in `formats/`. What is on disks already has to be read
-//! for ever, and nodes of different versions may meet.
+//! Golden bytes of the storage and wire formats, in `formats/`. Existing data must stay readable,
+//! and nodes of different versions must interoperate.
 //!
-//! With `UPDATE_GOLDEN=1` the test writes them anew, new samples included. Bytes that were there
-//! before change only together with the format's number, in `raft-kv-formats`.
+//! `UPDATE_GOLDEN=1` rewrites the files and adds new samples. Existing bytes may change only
+//! together with the format's number in `raft-kv-formats`.
 
 #[path = "formats/level_2.rs"]
 mod level_2;
@@ -410,7 +410,7 @@ fn what_is_stored_stays_as_it_is() {
     samples.extend(changes().map(|(name, change)| (name, change.encode().to_vec())));
     samples.extend(meta_commands().map(|(name, change)| (name, change.to_bytes().to_vec())));
     check_stored("stored", &samples);
-    // And it is read as it was meant.
+    // The samples decode to the original values.
     assert_eq!(ShardRecord::decode(&samples["record"]), Ok(record()));
     assert_eq!(ApplyState::decode(&samples["apply state"]), Some(state));
     assert_eq!(MetaState::decode(&samples["meta"]), Ok(meta()));

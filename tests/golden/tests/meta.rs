@@ -1,6 +1,5 @@
-//! Golden scripts of what the cluster knows of itself, in `meta/`: what it is told, and what it
-//! makes of that. Each begins with the nodes `a`, `b` and `c`, and the shards `s1` and `s2`, which
-//! own slots 0 to 4 and 5 to 9.
+//! Golden scripts for meta's state machine, in `meta/`. Each starts with the nodes `a`, `b` and
+//! `c`, and the shards `s1` and `s2`, which own slots 0 to 4 and 5 to 9.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -17,10 +16,9 @@ use raft_kv_topology::{
 };
 use raft_lite::{Epoch, GroupId};
 
-/// The commands.
 #[derive(goldenscript::Command)]
 enum Command {
-    /// `observe 1 epoch=2 start=0 end=3`: a leader tells of its shard, as it is now.
+    /// `observe 1 epoch=2 start=0 end=3`: a leader reports its shard's current record.
     Observe {
         group: u64,
         #[arg(key)]
@@ -41,9 +39,10 @@ enum Command {
     Create { new: String, nodes: Vec<String> },
     /// `delete s1`
     Delete { shard: String },
-    /// `cancel 1`: somebody wants operation 1 undone.
+    /// `cancel 1`: requests a rollback of operation 1.
     Cancel { operation: u64 },
-    /// `step 1 freeze`: operation 1 goes on. `after=` says how many steps its controller knows of.
+    /// `step 1 freeze`: advances operation 1. `after=` is the number of steps that its controller
+    /// knows of.
     Step {
         operation: u64,
         to: String,
@@ -66,7 +65,7 @@ enum Command {
     Node { id: String },
     /// `drop_node d`
     DropNode { id: String },
-    /// Shows the shards, the slots that nobody owns, and the operations.
+    /// Shows the shards, unowned slots and operations.
     Show,
 }
 

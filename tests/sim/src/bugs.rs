@@ -1,9 +1,9 @@
-//! Bugs that can be planted, to show that the simulator finds them. Each is where its name stands
-//! in the code.
+//! Bugs that can be planted to show that the simulator finds them. Search for a bug's name to find
+//! its code.
 
 pub use raft_lite::simulation::plant;
 
-/// The name of a bug, and what is wrong with it.
+/// A bug's name and description.
 pub type Bug = (&'static str, &'static str);
 
 /// Broken rules of shards, in `raft-kv-topology`.
@@ -55,7 +55,7 @@ pub const RAFT: &[Bug] = &[
     ("return unnoticed", "a group sleeps on when the dead node of a member is heard again"),
 ];
 
-/// Breaches of what raft-lite asks of a node: they are in the simulated one.
+/// Violations of raft-lite's contract, planted in the simulated node.
 pub const NODE: &[Bug] = &[
     ("lease kept through pause", "the clock that leases go by stands still with the process"),
     ("applied ahead of data", "the applied position reaches the disk before the data does"),
@@ -66,7 +66,6 @@ pub const NODE: &[Bug] = &[
     ("read index on frozen source", "a frozen shard is read, if the others confirmed the index"),
 ];
 
-/// The bug of this name.
 pub fn find(name: &str) -> Option<&'static str> {
     let mut all = [RULES, RAFT, NODE].into_iter().flatten();
     all.find(|bug| bug.0 == name).map(|bug| bug.0)

@@ -22,7 +22,7 @@ use crate::{
 pub(crate) struct Clients {
     pub(crate) history: Arc<Mutex<History>>,
     looks: Arc<Mutex<Vec<Look>>>,
-    /// Commands that are sent once more at a true time, whatever came of them.
+    /// Commands to resend at a given true time, regardless of their outcome.
     again: Vec<(Duration, Write)>,
     /// Commands that were rejected for lack of their keys, and are sent again with them.
     keyless: Arc<Mutex<Vec<Write>>>,
@@ -32,7 +32,7 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Whether nobody waits for anything.
+    /// Whether no request or retry is pending.
     pub(crate) fn are_idle(&self) -> bool {
         self.again.is_empty()
             && self.keyless.lock().is_empty()
@@ -40,23 +40,22 @@ impl Clients {
     }
 }
 
-/// A read that is half done.
+/// A read in progress.
 struct Look {
     operation: Operation,
-    /// Which start of the node it belongs to.
+    /// The node's start count when the read began.
     start: u64,
     how: How,
-    /// What it saw, if the lease is still to be looked at; else the state is.
+    /// The result, if only the lease check remains; `None` if the state is still to be read.
     place: Option<Place>,
 }
 
-/// A command on its way.
+/// A command in flight.
 #[derive(Clone, Copy)]
 struct Write {
     number: u64,
     operation: Operation,
-    /// When it must not take effect any more, by the shard's time; 0 for a command that is sent
-    /// only once.
+    /// The deadline in the shard's time; 0 for a command that is never retried.
     not_after_ms: u64,
     /// Whether it carries its key, whatever the node knows of the plugin.
     needs_key: bool,
@@ -71,7 +70,7 @@ impl Sim {
         *pick(&mut self.rng, &self.groups)
     }
 
-    /// A group that a slot belongs to, as some node knows.
+    /// The slot's owner according to some node; it may be stale.
     fn believed_owner(&mut self, slot: KeyspaceSlot) -> GroupId {
         let owners = self.nodes.values().filter_map(|node| node.machine.owner(slot.1));
         let owners: BTreeSet<GroupId> = owners.collect();
@@ -88,7 +87,7 @@ impl Sim {
         record.map(|record| record.keyspace.id).unwrap_or_default() == keyspace
     }
 
-    /// Where a command of a slot is sent to: mostly to the leader.
+    /// Chooses the group and node for a command, usually the leader.
     fn address(&mut self, slot: KeyspaceSlot) -> (GroupId, NodeId) {
         let group = self.believed_owner(slot);
         match self.leader(group) {
@@ -97,7 +96,7 @@ impl Sim {
         }
     }
 
-    /// Proposes a command with a number of its own. Some may come too late, and are sent again.
+    /// Proposes a uniquely numbered command. Some commands get a deadline and are retried.
     pub(crate) fn propose(&mut self) {
         let slot = self.random_slot();
         let (group, node) = self.address(slot);
@@ -200,7 +199,7 @@ impl Sim {
         let Some((status, reads_locally)) = node.status(group) else { return };
         let start = node.starts;
         if reads_locally {
-            // The state is taken first, and the clock looked at some time after.
+            // Reads the state first, and checks the lease in a later step.
             if let Some(place) = node.machine.look(group, slot.1, false) {
                 let look = Look { operation, start, how: How::Lease, place: Some(place) };
                 self.clients.looks.lock().push(look);
@@ -217,7 +216,7 @@ impl Sim {
         self.ask(group, id, reply);
     }
 
-    /// Asks a node from when on its state may be read.
+    /// Requests a read index from a node.
     pub(crate) fn ask(&mut self, group: GroupId, node: NodeId, reply: ReadReply) {
         if !self.nodes[&node].is_at_work() {
             return;
@@ -231,7 +230,7 @@ impl Sim {
         self.with_raft(node, |raft| raft.read(group, reply));
     }
 
-    /// Goes on with reads, some of them: with the clock, or with the state.
+    /// Continues some of the pending reads, by checking the lease or reading the state.
     pub(crate) fn look(&mut self) {
         let looks = std::mem::take(&mut *self.clients.looks.lock());
         for look in looks {

@@ -1,12 +1,11 @@
-//! What a storm is like. Seeds differ in it on purpose: faults that hide each
-//! other when they all come at once are found where some of them are left out
-//! (Groce et al., "Swarm Testing", 2012).
+//! The fault mix ("climate") of a run. It varies by seed, because faults can mask each other when
+//! all are enabled (Groce et al., "Swarm Testing", 2012).
 
 use rand::rngs::SmallRng;
 
 use crate::pick;
 
-/// How likely each thing is, in a step.
+/// The per-step probability of each event, and the run's settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Climate {
     /// Nodes that have a replica at the beginning.
@@ -15,28 +14,27 @@ pub(crate) struct Climate {
     pub(crate) read: f64,
     pub(crate) change_members: f64,
     pub(crate) transfer: f64,
-    /// An operation is begun: a shard is split, merged into another, deleted, or made of what
-    /// nobody owns.
+    /// An operation begins: a shard is split, merged, deleted, or created from unowned slots.
     pub(crate) split: f64,
     pub(crate) merge: f64,
     pub(crate) delete: f64,
     pub(crate) create: f64,
     /// A keyspace is created or deleted.
     pub(crate) keyspaces: f64,
-    /// A shard runs another plugin; its time is set.
+    /// A plugin is activated on a shard, or its time is set.
     pub(crate) activate: f64,
     pub(crate) set_time: f64,
-    /// A replica fails for good.
+    /// A replica fails permanently.
     pub(crate) fail_replica: f64,
     /// A node loses its disk, and comes back with an empty one.
     pub(crate) wipe: f64,
-    /// A command has a time after which it must not take effect, and is sent again.
+    /// A command gets a deadline and is retried.
     pub(crate) send_again: f64,
-    /// A node looks after its replicas.
+    /// A node runs its background duties.
     pub(crate) duties: f64,
     /// The controllers run.
     pub(crate) control: f64,
-    /// Meta gets another leader, although its leader is well.
+    /// Meta's leader is replaced although it is healthy.
     pub(crate) control_deposed: f64,
     /// A deposed controller gets meta's newest state.
     pub(crate) control_reads: f64,
@@ -46,58 +44,58 @@ pub(crate) struct Climate {
     pub(crate) control_wavers: f64,
     /// How likely a controller's call is to be reported as lost, and to take effect later.
     pub(crate) control_late: f64,
-    /// What an operation that is over once asked of a shard is asked again, of the shard as it is now.
+    /// A change from a finished operation is proposed again, at the shard's current epoch.
     pub(crate) order_late: f64,
-    /// What was sent to a shard's leader comes again, much later.
+    /// A change sent to a shard's leader is delivered again much later.
     pub(crate) orders_again: f64,
     /// A node goes down, and stays there for a while.
     pub(crate) crash: f64,
     /// A node goes down and comes up at once.
     pub(crate) reboot: f64,
-    /// A node that a request for its vote is about to reach reboots.
+    /// A node reboots just before a vote request reaches it.
     pub(crate) reboot_asked: f64,
     pub(crate) cut: f64,
     pub(crate) mend: f64,
-    /// How likely a leader is to be struck soon after it was elected.
+    /// A leader suffers a fault soon after its election.
     pub(crate) strike_elected: f64,
     pub(crate) pause: f64,
-    /// Leaders answer reads by themselves. If not, the time since boot stands still while
-    /// a node does, as where machines are moved while they run.
+    /// Enables lease reads. Without them, a node's boot clock stops while the node is paused, as in
+    /// a live migration of a VM.
     pub(crate) lease_reads: bool,
     /// Nodes whose wall clocks jump: those with the lowest numbers.
     pub(crate) lying_clocks: u64,
     pub(crate) disturb: f64,
-    /// How likely a slow node is to come to what it put aside in a step.
+    /// The probability that a slow node runs its deferred work in a step.
     pub(crate) slowest_aside: f64,
-    /// The worst loss of messages.
+    /// The highest message loss rate.
     pub(crate) loss: f64,
-    /// How likely a node is to crash at a given point of a round, at the worst.
+    /// The highest probability of a crash at each crash point of a round.
     pub(crate) crash_in_round: f64,
     /// Bytes of entries in one message, unless a single one has more.
     pub(crate) max_message_bytes: u64,
     /// Bytes of entries under way to a follower.
     pub(crate) max_in_flight_bytes: u64,
-    /// Bytes that all groups of a node may take up, of each kind.
+    /// The limit of each byte budget that a node's groups share.
     pub(crate) node_bytes: u64,
-    /// Ticks after which an idle group falls asleep; 0 for never.
+    /// Ticks after which an idle group quiesces; 0 for never.
     pub(crate) quiesce_after_ticks: usize,
     /// How likely a message is to come after several election timeouts.
     pub(crate) late: f64,
-    /// An applier stands still for a while.
+    /// An applier stalls for a while.
     pub(crate) rest_applier: f64,
     /// How likely a write to the log is to take as long as an election timeout.
     pub(crate) slow_writes: f64,
-    /// An applier stays between storing a batch and publishing it.
+    /// An applier stalls between storing a batch and publishing it.
     pub(crate) slow_publish: f64,
-    /// After how many writes a node's state reaches the disk by itself.
+    /// The number of writes between automatic flushes of a node's state.
     pub(crate) writes_per_flush: u64,
     /// Bytes of entries that a replica keeps in memory although they are not applied.
     pub(crate) log_cache_bytes: u64,
-    /// A node that the groups can do without does not come back after the storm.
+    /// A node that no group needs for a quorum stays down after the storm.
     pub(crate) lose_node: bool,
 }
 
-/// Half of the seeds have some of everything.
+/// Scales a rate randomly: usually unchanged, sometimes zero, lower or higher.
 fn usual(rng: &mut SmallRng, rate: f64) -> f64 {
     rate * pick(rng, &[0.0, 0.3, 1.0, 1.0, 1.0, 1.0, 4.0])
 }
@@ -105,7 +103,7 @@ fn usual(rng: &mut SmallRng, rate: f64) -> f64 {
 impl Climate {
     /// The climate of a seed.
     pub(crate) fn draw(rng: &mut SmallRng) -> Self {
-        // In some, shards change all the time, and members hardly.
+        // Some seeds change shards constantly and membership rarely.
         let (shards, members) = *pick(rng, &[(0.0, 1.0), (1.0, 1.0), (5.0, 0.05)]);
         Climate {
             propose: usual(rng, 0.3).max(0.02),

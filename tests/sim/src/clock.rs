@@ -1,5 +1,5 @@
-//! Each node's clocks: the time since boot runs a little fast or slow, and on while
-//! the process stands still; the wall clock may jump.
+//! Each node's clocks. The boot clock drifts, and keeps running while the process is paused. The
+//! wall clock may jump.
 
 use std::{
     sync::atomic::{AtomicI64, AtomicU64, Ordering},
@@ -8,18 +8,18 @@ use std::{
 
 use raft_lite::{BootTime, Clock};
 
-/// Parts per million that a node's clock may be fast or slow. Two nodes' clocks may
-/// differ by twice as much, which is well within what a lease keeps back.
+/// The maximum drift of a clock. Two clocks may differ by twice this, which is well within a
+/// lease's safety margin.
 pub(crate) const MOST_DRIFT_PPM: i64 = 30_000;
 
-/// What all wall clocks show at first.
+/// The initial time of all wall clocks.
 pub(crate) const FIRST_UNIX_MILLIS: u64 = 1_000_000_000;
 
 #[derive(Debug)]
 pub(crate) struct SimClock {
     /// Time since boot, in nanoseconds.
     nanos: AtomicU64,
-    /// What it was at first.
+    /// The initial time since boot.
     first: Duration,
     drift_ppm: i64,
     /// How far the wall clock is off, in milliseconds.
@@ -34,7 +34,7 @@ impl SimClock {
         SimClock { nanos, first, drift_ppm, wall_off_millis: AtomicI64::new(0) }
     }
 
-    /// So much true time passes.
+    /// Advances the clock by `time` of true time, plus its drift.
     pub(crate) fn advance(&self, time: Duration) {
         let nanos = time.as_nanos() as i64;
         let drifted = nanos + nanos * self.drift_ppm / 1_000_000;

@@ -1,7 +1,7 @@
-//! Storms from many seeds, on all processors.
+//! Runs many seeds in parallel.
 //!
-//! A seed that breaks something ends the run with exit code 101 and is named; run
-//! with `--seeds 1 --from SEED`, it does so again.
+//! A failing seed is printed and ends the run with exit code 101. Reproduce it with `--seeds 1
+//! --from SEED`.
 
 use std::{
     num::ParseIntError,
@@ -18,7 +18,7 @@ use clap::Parser;
 
 use crate::{Options, Summary, bugs};
 
-/// So many seeds have some of everything: else the storms are not what they should be.
+/// A run of this many seeds must cover every kind of event.
 const SEEDS_FOR_ALL: u64 = 2000;
 
 /// Runs simulated clusters under faults, one for each seed, and checks their invariants.
@@ -48,7 +48,7 @@ fn seconds_from_now(text: &str) -> Result<Instant, ParseIntError> {
     Ok(Instant::now() + Duration::from_secs(text.parse::<u32>()?.into()))
 }
 
-/// Runs one seed after the other until one fails, or none is left. Gives the one that failed.
+/// Runs seeds until one fails or none is left. Returns the failing seed.
 fn work(next: &AtomicU64, end: u64, arguments: &Arguments, sum: &Mutex<Summary>) -> Option<u64> {
     let (options, bug) = (arguments.options, arguments.bug);
     loop {
@@ -64,7 +64,7 @@ fn work(next: &AtomicU64, end: u64, arguments: &Arguments, sum: &Mutex<Summary>)
         match thread.expect("a thread can be started").join() {
             Ok(summary) => *sum.lock().expect("nobody panics with it") += summary,
             Err(_) => {
-                // The others need not go on.
+                // Stops the other threads.
                 next.store(end, Ordering::Relaxed);
                 return Some(seed);
             }
@@ -72,7 +72,6 @@ fn work(next: &AtomicU64, end: u64, arguments: &Arguments, sum: &Mutex<Summary>)
     }
 }
 
-/// Does what the program was started for.
 pub(crate) fn run() -> ExitCode {
     let arguments = Arguments::parse();
     let seeds = arguments.seeds.unwrap_or(arguments.until.map_or(100, |_| u32::MAX.into()));

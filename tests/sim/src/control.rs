@@ -63,7 +63,7 @@ struct Sent {
 type Reply = (Ticket, NodeId, CallResult);
 
 pub(crate) struct Control {
-    /// Its own, so that an idle controller does not change the course of a storm.
+    /// A separate generator, so that an idle controller does not change the course of a run.
     rng: SmallRng,
     /// The controllers' clock. It starts at a real instant, but only differences reach a decision.
     instant: Instant,
@@ -182,7 +182,7 @@ fn may_lead(sim: &Sim, id: NodeId) -> bool {
     sim.nodes[&id].is_at_work() && 2 * links(sim, id).len() > sim.nodes.len()
 }
 
-/// Gives meta another leader if the present one is unfit, and now and then without a reason.
+/// Replaces meta's leader if it is unfit, and occasionally at random.
 fn elect(sim: &mut Sim) {
     let (nodes, time) = (&sim.nodes, sim.now);
     sim.control.drivers.retain(|driver| driver.is_alive(&nodes[&driver.node], time));
@@ -272,7 +272,7 @@ fn addressee(sim: &mut Sim, caller: NodeId, call: &Call) -> Option<NodeId> {
     }
 }
 
-/// One of the nodes that take themselves for a group's leader. It may have been deposed.
+/// A node that believes it leads the group. It may have been deposed.
 fn any_leader(sim: &mut Sim, group: GroupId) -> Option<NodeId> {
     let leads =
         |node: &&SimNode| node.status(group).is_some_and(|(status, _)| status.role == Role::Leader);

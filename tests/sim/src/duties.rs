@@ -1,6 +1,5 @@
-//! What each node does by itself to keep up with the cluster, as in the node that serves: it
-//! follows the cluster's own state, tells it what its shards' logs decided, removes replicas that
-//! are no more, and ends merges that hold its shards up.
+//! A node's background duties, as in production: it follows meta's state, reports committed shard
+//! changes to meta, removes orphaned replicas, and ends merges that block its shards.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,7 +11,7 @@ use raft_lite::{GroupId, NodeId};
 
 use crate::{Sim, orders::Answer};
 
-/// A shard may be frozen for so long, in true time.
+/// The longest time that a shard may stay frozen, in true time.
 const MERGE_WITHIN: Duration = Duration::from_millis(1500);
 
 impl Sim {
@@ -30,7 +29,7 @@ impl Sim {
         }
     }
 
-    /// Tells the cluster what the logs of the shards that a node leads decided.
+    /// Reports committed changes of the shards that a node leads to meta.
     fn announce(&mut self, id: NodeId) {
         let node = &self.nodes[&id];
         let is_halted =
@@ -42,7 +41,7 @@ impl Sim {
                 && !is_halted(record.group)
         };
         let news: Vec<_> = node.machine.records().into_iter().filter(is_news).collect();
-        // A split's child may have no leader yet: its parent's speaks for it.
+        // A split's child may have no leader yet, so the parent's leader reports it.
         if news.iter().any(|record| node.leads_settled(record.group)) {
             let records = news.iter().map(|record| record.encode().into()).collect();
             let _ = self.tell_meta(Change::Observe(Observe { records }));
@@ -65,7 +64,7 @@ impl Sim {
         }
     }
 
-    /// Removes replicas that the cluster knows to be no more.
+    /// Destroys replicas that have been removed according to meta.
     fn remove_orphans(&mut self, id: NodeId) {
         let (records, copy) = (self.nodes[&id].machine.records(), self.nodes[&id].copy.clone());
         for record in &records {
@@ -111,14 +110,14 @@ impl Sim {
     fn end_frozen(&mut self, id: NodeId, group: GroupId, frozen: Frozen) {
         let Frozen { merge, target, .. } = frozen;
         let now = self.now;
-        // The most delicate moment: the controller may be about to carry the merge out.
+        // Races with the controller, which may be about to commit the merge.
         let wavers = self.chance(self.climate.control_wavers);
         let node = self.nodes.get_mut(&id).unwrap();
         let until = if wavers { now } else { now + MERGE_WITHIN };
         if now < *node.frozen_until.entry(merge).or_insert(until) {
             return;
         }
-        // A target that is gone, while this shard is not, has not taken it in.
+        // If the target has ended and this shard has not, the target did not absorb it.
         if node.copy.has_ended(target) && !node.copy.has_ended(group) {
             self.change_now(id, group, &ShardChange::Unfreeze { merge });
         } else if self.nodes[&id].copy.shards.contains_key(&target) {
@@ -126,12 +125,13 @@ impl Sim {
         }
     }
 
-    /// Takes a step towards undoing a merge: the target's log ends it, and only then the source goes on.
+    /// Takes one step of a merge's rollback. The source unfreezes only after the target's log has
+    /// cancelled the merge.
     fn undo_merge(&mut self, id: NodeId, merge: MergeId, source: GroupId, target: GroupId) {
         let cancel = ShardChange::Cancel { merge, source };
         match self.orders.answer(id, target, &cancel) {
             Some(Answer::Refused(Refusal::Absorbed)) => {}
-            // A target that takes part in something else by now is through with this merge.
+            // A target that is busy with another change has already left this merge.
             Some(Answer::Applied | Answer::Refused(Refusal::Busy)) => {
                 self.change_now(id, source, &ShardChange::Unfreeze { merge });
             }

@@ -1,9 +1,9 @@
-//! What clients did and were told, checked for linearizability.
+//! The history of client operations, checked for linearizability.
 //!
-//! What a slot holds is a list of writes, whichever groups own it, so each operation has
-//! a place: a write its own in the list, a read the end of the list that it saw. A
-//! history is linearizable if and only if this order agrees with real time: an operation
-//! that begins after another was answered comes after it (Herlihy and Wing, 1990).
+//! A slot's data is a list of writes, whichever groups own it, so each operation has a position
+//! ("place"): a write has its index in the list, and a read the end of the list that it saw. A
+//! history is linearizable if and only if this order agrees with real time: an operation that
+//! begins after another was answered is ordered after it (Herlihy and Wing, 1990).
 
 use std::collections::BTreeMap;
 
@@ -16,14 +16,13 @@ use crate::{keyspaces::KeyspaceSlot, machine::Place};
 pub(crate) enum How {
     /// By the leader within its lease.
     Lease,
-    /// By the leader after asking the others.
+    /// By the leader, after a quorum confirmed its leadership.
     Leader,
-    /// By a follower after asking the leader.
+    /// By a follower, with the leader's read index.
     Follower,
 }
 
-/// An operation of a client: of which slot, through which group and node, and what it
-/// must come after.
+/// A client operation: its slot, its route, and the position that it must be ordered after.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Operation {
     pub(crate) slot: KeyspaceSlot,
@@ -42,9 +41,8 @@ pub(crate) struct History {
     pub(crate) lease_reads: usize,
     pub(crate) follower_reads: usize,
     pub(crate) refused: usize,
-    /// Requests that nobody answered yet.
     pub(crate) unanswered: usize,
-    /// Commands that found their group without the slot, or frozen.
+    /// Commands rejected because their group did not own the slot or was frozen.
     pub(crate) rejected: usize,
 }
 

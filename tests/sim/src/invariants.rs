@@ -1,4 +1,4 @@
-//! What must hold after every step, one rule a file.
+//! The invariants that are checked after every step, one per file.
 
 use raft_lite::{GroupId, NodeId};
 
@@ -50,7 +50,7 @@ pub(crate) use time_is_agreed::check_time;
 pub(crate) use time_stays_set::TimeStaysSet;
 pub(crate) use voters_hold_the_log::check_promoted;
 
-/// All of them, with what each has seen so far.
+/// The state of all invariant checkers.
 #[derive(Default)]
 pub(crate) struct Invariants {
     pub(crate) elections: ElectionSafety,
@@ -71,7 +71,7 @@ pub(crate) struct Invariants {
 }
 
 impl Invariants {
-    /// Something happened to a node's state.
+    /// Checks an event from a node's state machine.
     pub(crate) fn check_event(&mut self, node: (NodeId, &SimMachine), event: Event) {
         match event {
             Event::Applied(entry, state) => {
@@ -101,7 +101,7 @@ impl Invariants {
         }
     }
 
-    /// Looks at a replica at work. Returns whether it is a leader that was not seen before.
+    /// Checks a running replica. Returns whether it is a newly seen leader.
     pub(crate) fn check_running(&mut self, id: NodeId, node: &SimNode, group: GroupId) -> bool {
         let Some((status, reads_locally)) = node.status(group) else {
             return false;

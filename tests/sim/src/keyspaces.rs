@@ -1,4 +1,5 @@
-//! Keyspaces that come and go. They are small, so a new one mostly gets the slots of a deleted one.
+//! Creates and deletes keyspaces. They are small, so a new one usually reuses a deleted one's
+//! slots.
 
 use std::sync::Arc;
 
@@ -58,7 +59,7 @@ impl Sim {
             return (KeyspaceId::DEFAULT, self.rng.random_range(0..self.meta.slots));
         }
         let node = self.random_node();
-        // Some keyspaces get few writes, so that their first may meet their deletion.
+        // Some keyspaces get few writes, so that the first write can race with their deletion.
         let takes_any = self.chance(0.1);
         let known = self.nodes[&node].copy.all_keyspaces();
         let serving = known.filter(|row| row.state == KeyspaceState::Serving).map(|it| it.keyspace);

@@ -1,4 +1,4 @@
-//! The log store of a simulated node: it can crash, and tells what is appended.
+//! The log store of a simulated node. It can crash, and records appends for the invariants.
 
 use std::sync::{
     Mutex,
@@ -18,7 +18,7 @@ pub(crate) struct Appended {
     pub(crate) entries: Vec<LogEntry>,
 }
 
-/// A log that was begun anew after an entry that it held.
+/// A log that was reset to start after an entry that it contained.
 pub(crate) struct Replaced {
     pub(crate) group: GroupId,
     pub(crate) start: LogPosition,
@@ -41,7 +41,7 @@ impl SimLog {
         self.appended.lock().unwrap().clear();
     }
 
-    /// What is on the disk now, for a test that puts it back.
+    /// Captures the disk's contents, and returns a function that restores them.
     #[cfg(test)]
     pub(crate) fn image(&self) -> impl Fn(&SimLog) + use<> {
         let image: Vec<_> = self.store.groups().into_iter().map(|group| self.copy(group)).collect();
@@ -107,8 +107,7 @@ impl SimLog {
         std::mem::take(&mut *self.replaced.lock().unwrap())
     }
 
-    /// The term of the entry at `index`, or of what the log begins after; `None` if
-    /// the log does not reach there.
+    /// The term at `index`, which may be the compaction point; `None` outside the log.
     pub(crate) fn term_at(&self, group: GroupId, index: Index) -> Option<Term> {
         let state = self.store.state(group).unwrap()?;
         if index == state.start.index {

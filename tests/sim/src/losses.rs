@@ -1,4 +1,4 @@
-//! Replicas, disks and nodes that are lost for good. Each loss leaves every group a majority.
+//! Permanent losses of replicas, disks and nodes. Each loss leaves every group a majority.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use raft_lite::{GroupId, Membership, NodeId, ReplicaId};
 use crate::{Sim, pick};
 
 impl Sim {
-    /// A random replica fails for good, if its group can do without.
+    /// Fails a random replica permanently, if its group keeps a quorum.
     pub(crate) fn fail_replica(&mut self) {
         let group = self.random_group();
         let Some((_, record)) = self.inspect(group) else { return };
@@ -24,7 +24,7 @@ impl Sim {
         }
     }
 
-    /// Takes a node away for good, if the groups can do without one.
+    /// Stops a node permanently, if all groups keep a quorum.
     pub(crate) fn lose_node(&mut self) {
         let Some(node) = self.spare_node() else { return };
         self.crash(node);
@@ -35,7 +35,7 @@ impl Sim {
         self.find_groups();
     }
 
-    /// Takes a node's disk away, if the groups can do without one and the cluster knows all their members.
+    /// Wipes a node's disk, if all groups keep a quorum and meta knows all their members.
     pub(crate) fn lose_disk(&mut self) {
         let mut records = self.nodes.values().flat_map(|node| node.machine.records());
         let are_known = records.all(|record| {
@@ -105,7 +105,7 @@ impl Sim {
             })
     }
 
-    /// Has failed replicas leave their groups, one after the other: their nodes remove them then.
+    /// Removes failed replicas from their groups, one at a time. Their nodes then destroy them.
     pub(crate) fn expel_failed(&mut self) {
         for (group, replica) in self.failed() {
             let Some((leader, status)) = self.leader(group) else { continue };

@@ -1,6 +1,6 @@
-//! A node's state machine in memory. It carries out what the rules of `raft-kv-topology` make of
-//! each entry, and crashes as RocksDB does without a write-ahead log: what is left is all that was
-//! written up to some moment, of all groups alike, and nothing after it.
+//! An in-memory state machine that applies entries by the rules of `raft-kv-topology`. It crashes
+//! like RocksDB without a write-ahead log: a prefix of the writes survives, consistent across all
+//! groups.
 
 mod stored;
 
@@ -21,7 +21,7 @@ use crate::keyspaces::KeyspaceSlot;
 pub(crate) use stored::{Content, Place, after_write, takes_key};
 use stored::{Outcome, Stored, no_replica};
 
-/// It stops after each so many entries of a log, and has to be given the rest anew.
+/// Applying stops at this interval of entries, and the rest must be submitted again.
 const STOPS_AFTER: u64 = 7;
 
 /// An entry of a shard's log.
@@ -33,7 +33,7 @@ pub(crate) struct EntryId {
     pub(crate) epoch: Option<Epoch>,
 }
 
-/// Something that invariants look at.
+/// An event for the invariant checkers.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     /// An entry was applied; the state after it.
@@ -45,9 +45,9 @@ pub(crate) enum Event {
     Changed(EntryId, ShardChange),
     /// A change of members took effect.
     Moved(EntryId, MembershipChange),
-    /// A replica went with a snapshot of the shard that had taken its own in.
+    /// A merge source's replica was removed by a snapshot of the target that absorbed it.
     WentWithSnapshot,
-    /// A replica was destroyed, other than by an absorb; what it was.
+    /// A replica was destroyed other than by an absorb. Holds its last record.
     Destroyed(Arc<ShardRecord>),
 }
 
@@ -82,28 +82,27 @@ fn number_of(bytes: &Bytes) -> u64 {
 #[derive(Default)]
 struct State {
     now: Stored,
-    /// What a crash would leave.
+    /// The state that survives a crash.
     flushed: Stored,
     writes: u64,
-    /// After how many writes one reaches the disk by itself; 0 for never.
+    /// The number of writes between automatic flushes; 0 for never.
     writes_per_flush: u64,
-    /// How often it was asked whether something is here that is needed, and how often it
-    /// has to be.
+    /// The number of polls for a prerequisite so far, and the number needed for one to succeed.
     asked: u64,
     asks: u64,
     /// How many snapshots were installed.
     installed: u64,
-    /// How many were made and not released.
+    /// The number of snapshots created and not yet released.
     held: u64,
     /// Snapshots asked for and not made yet.
     wanted: Vec<(GroupId, SnapshotReply)>,
     events: Vec<Event>,
-    /// How often a replica came or went, or a record changed.
+    /// Incremented when a replica is added or removed, or a record changes.
     version: u64,
 }
 
 impl State {
-    /// Stores what a step made of all there is, in one write.
+    /// Stores the new state atomically.
     fn write(&mut self, after: Stored) {
         self.now = after;
         self.writes += 1;
@@ -112,7 +111,7 @@ impl State {
         }
     }
 
-    /// Stores what others rely on as soon as it is said.
+    /// Stores and flushes a state that others rely on as soon as it is reported.
     fn write_durably(&mut self, after: Stored) {
         self.now = after;
         self.version += 1;
@@ -147,8 +146,8 @@ impl SimMachine {
         self.state.lock().unwrap()
     }
 
-    /// Puts a replica on record whose group no split made, with the time that its log goes on from; 0
-    /// for none. `None` if it can not be, or was.
+    /// Stores the record of a new replica that no split created. `time_ms` is its initial time, or
+    /// 0 for none. Returns `None` if it conflicts with a present or removed replica.
     pub(crate) fn found(&self, record: ShardRecord, time_ms: u64) -> Option<GroupDescriptor> {
         let state = &mut *self.state();
         let mut after = state.now.clone();
@@ -157,7 +156,7 @@ impl SimMachine {
         Some(descriptor)
     }
 
-    /// All replicas on record, for a start of the node. They have logs from then on.
+    /// Returns all stored replicas when the node starts, and marks them as having logs.
     pub(crate) fn start(&self) -> Vec<GroupDescriptor> {
         let state = &mut *self.state();
         let descriptors = state.now.descriptors();
@@ -168,7 +167,7 @@ impl SimMachine {
         descriptors
     }
 
-    /// Loses what was not on disk, and all that was asked.
+    /// Drops unflushed state and pending requests.
     pub(crate) fn crash(&self) {
         let state = &mut *self.state();
         state.version += 1;
@@ -184,7 +183,7 @@ impl SimMachine {
         }
     }
 
-    /// Puts on record that a replica is out of service for good.
+    /// Marks a replica as permanently out of service (quarantined).
     pub(crate) fn fence(&self, group: GroupId, reason: &str) {
         let state = &mut *self.state();
         let mut after = state.now.clone();
@@ -194,7 +193,7 @@ impl SimMachine {
         state.write_durably(after);
     }
 
-    /// The groups whose replicas here are out of service for good, also while the node is down.
+    /// The groups with a quarantined replica here. Also works while the node is down.
     pub(crate) fn fenced(&self) -> Vec<GroupId> {
         let replicas = self.state().now.descriptors().into_iter();
         replicas.filter(|replica| replica.halted.is_some()).map(|replica| replica.group).collect()
@@ -204,7 +203,7 @@ impl SimMachine {
         self.state().now.replicas.get(&group).map(|replica| Arc::clone(&replica.record))
     }
 
-    /// How far a group's replica got; nowhere if it is not here.
+    /// The apply state of a group's replica; the initial state if there is none here.
     pub(crate) fn applied(&self, group: GroupId) -> ApplyState {
         let state = self.state();
         state.now.replicas.get(&group).map_or(ApplyState::INITIAL, |replica| replica.state)
@@ -232,7 +231,7 @@ impl SimMachine {
         owner.map(|record| record.group)
     }
 
-    /// How far a slot has come, if the group's replica here owns it and can be read.
+    /// A slot's current position, if the group's local replica owns it and is readable.
     pub(crate) fn look(&self, group: GroupId, slot: u32, by_index: bool) -> Option<Place> {
         let state = self.state();
         let record = &state.now.replicas.get(&group)?.record;
@@ -241,7 +240,6 @@ impl SimMachine {
         serves.then(|| state.now.data.get(&slot).map_or_else(Place::default, |data| data.place))
     }
 
-    /// What is stored in a slot, if anything is.
     pub(crate) fn content(&self, slot: u32) -> Option<Arc<Content>> {
         self.state().now.data.get(&slot).map(Arc::clone)
     }
@@ -250,7 +248,7 @@ impl SimMachine {
         mem::take(&mut self.state().events)
     }
 
-    /// How often a replica came or went here, or a record changed.
+    /// Incremented when a replica is added or removed, or a record changes.
     pub(crate) fn version(&self) -> u64 {
         self.state().version
     }
@@ -265,7 +263,7 @@ impl SimMachine {
         self.state().held
     }
 
-    /// What is on the disk, for [`SimMachine::restore`].
+    /// Captures the state, and returns a function that restores it.
     #[cfg(test)]
     pub(crate) fn image(&self) -> impl Fn(&SimMachine) + use<> {
         let image = self.state().now.clone();
@@ -276,7 +274,7 @@ impl SimMachine {
         }
     }
 
-    /// Gives a replica another state than its log leads to, on the disk too.
+    /// Corrupts a replica's state hash, in memory and on disk.
     #[cfg(test)]
     pub(crate) fn diverge(&self, group: GroupId) {
         let state = &mut *self.state();
@@ -284,17 +282,17 @@ impl SimMachine {
         state.flush();
     }
 
-    /// After how many writes one reaches the disk by itself; 0 for never.
+    /// Sets the number of writes between automatic flushes; 0 for never.
     pub(crate) fn set_writes_per_flush(&self, writes: u64) {
         self.state().writes_per_flush = writes;
     }
 
-    /// How often it has to be asked for something before it is there.
+    /// Sets the number of polls until a prerequisite is available.
     pub(crate) fn set_asks(&self, asks: u64) {
         self.state().asks = asks;
     }
 
-    /// Whether a change or a snapshot lacks something that is on its way.
+    /// Simulates a prerequisite of a change or snapshot that has not arrived yet.
     fn lacks(&self) -> Option<String> {
         let mut state = self.state();
         state.asked += 1;
@@ -329,7 +327,7 @@ impl SimMachine {
 impl StateMachine for SimMachine {
     fn apply(&self, batch: &[GroupEntries], effects: &mut Effects) -> Result<(), ApplyError> {
         let state = &mut *self.state();
-        // What is applied of a batch is stored as a whole or not at all.
+        // The applied part of a batch is stored atomically.
         let mut after = state.now.clone();
         let mut outcome = Outcome::default();
         'batch: for (place, group) in batch.iter().enumerate() {

@@ -1,15 +1,17 @@
-//! A cluster in one thread, everything of which is decided by one seed.
+//! A deterministic simulation of a cluster: one thread, driven by one seed.
 //!
-//! It drives the very workers and appliers that the threads of a node drive, the very rules of
-//! shards and of the cluster's own state that serve (`raft-kv-topology`), and the very controller
-//! (`raft-kv-controller`): on in-memory disks that lose what was not synced, over a network that
-//! loses, delays, reorders and duplicates messages, with clocks that drift and processes that stand
-//! still, while replicas come and go, shards are split, merged, created and deleted, and clients
-//! write and read. After each step the invariants in `invariants/` are checked. A failing seed
-//! fails again in the same way.
+//! It runs the production workers and appliers, the rules of shards and meta (`raft-kv-topology`),
+//! and the controller (`raft-kv-controller`). In-memory disks lose unsynced writes; the network
+//! drops, delays, reorders and duplicates messages; clocks drift and processes pause. Meanwhile
+//! replicas are added and removed, shards are split, merged, created and deleted, and clients write
+//! and read. The invariants in `invariants/` are checked after each step. A failing seed always
+//! fails in the same way.
 //!
-//! *Architecture invariant:* what raft-lite, the rules and the controller do is decided there; here is
-//! only what they run on, and who asks them for what.
+//! A run has a fault phase (the *storm*) and a recovery phase (the *peace*). *True time* is the
+//! simulation's global time, as opposed to a node's clocks.
+//!
+//! *Architecture invariant:* the decisions of raft-lite, the rules and the controller stay in those
+//! crates. This crate provides only their environment and workload.
 //!
 //! ```text
 //! make sim SIM_SEEDS=1000 SIM_FROM=1
@@ -75,7 +77,7 @@ fn main() -> ExitCode {
     command_line::run()
 }
 
-/// How a storm goes.
+/// The size of a run.
 #[derive(Clone, Copy, Debug, clap::Args)]
 struct Options {
     /// Nodes, some of which have replicas at the beginning.
@@ -95,7 +97,7 @@ impl Default for Options {
     }
 }
 
-/// Lets a storm loose on a cluster, then heals it and waits for it to settle.
+/// Injects faults into a cluster, then heals it and waits for it to converge.
 ///
 /// # Panics
 /// If an invariant is broken, a history is not linearizable, or the cluster makes
@@ -114,10 +116,10 @@ fn run_in(climate: Climate, seed: u64, options: Options) -> Summary {
     sim.summary()
 }
 
-/// Slots there are, at the least; at least one for each group at the beginning.
+/// The minimum number of slots. Each initial group gets at least one.
 const FEWEST_SLOTS: u32 = 12;
 
-/// So much true time passes in a step, at most.
+/// The most true time that passes in a step.
 const LONGEST_STEP: Duration = Duration::from_millis(10);
 
 struct Sim {
@@ -128,9 +130,9 @@ struct Sim {
     nodes: BTreeMap<NodeId, SimNode>,
     /// The groups that have a replica somewhere.
     groups: Vec<GroupId>,
-    /// What `groups` was found from.
+    /// The machine versions from which `groups` was computed.
     versions: BTreeMap<NodeId, u64>,
-    /// The state of the cluster's own group, which never fails here.
+    /// Meta's state. The meta group never fails in the simulation.
     meta: Arc<MetaState>,
     control: Control,
     orders: Orders,
@@ -142,13 +144,13 @@ struct Sim {
     invariants: Invariants,
     starts: u64,
     climate: Climate,
-    /// Clients write.
+    /// Whether clients are writing.
     is_busy: bool,
-    /// A node that is gone for good.
+    /// A permanently lost node.
     lost: Option<NodeId>,
     /// Voters that were lost with their disks.
     wiped: Vec<(GroupId, ReplicaId)>,
-    /// The node that came to lead last, if it is to be struck, and the step.
+    /// A newly elected leader that is due for a fault, and the step of that fault.
     doomed: Option<(NodeId, u64)>,
     /// How likely a node is to crash at a given point of a round.
     crashes: f64,
@@ -156,7 +158,7 @@ struct Sim {
     summary: Summary,
 }
 
-/// The name of a node; its number is made of it.
+/// A node's name, from which its `NodeId` is derived.
 fn name_of(node: u64) -> String {
     format!("node{node}")
 }
@@ -178,7 +180,7 @@ fn first_record(group: u64, groups: u64, slots: u32, founders: u64) -> ShardDesc
     }
 }
 
-/// The state of a cluster that was just born.
+/// Meta's state right after bootstrap.
 fn first_meta(nodes: u64, slots: u32, records: &[ShardDescriptor]) -> MetaState {
     let entry = |node| {
         let entry = NodeEntry {
@@ -267,7 +269,7 @@ impl Sim {
             node_cache_bytes: self.climate.node_bytes,
             node_apply_backlog_bytes: self.climate.node_bytes,
             promotion_lag_entries: 8,
-            // An entry or two a message, for more states in between.
+            // Small messages expose more intermediate states.
             max_message_bytes: self.climate.max_message_bytes,
             max_in_flight_bytes: self.climate.max_in_flight_bytes,
             max_uncommitted_bytes: 4096,
@@ -287,8 +289,7 @@ impl Sim {
         self.nodes.get_mut(&id).unwrap().start(config, Arc::clone(&self.network));
     }
 
-    /// Stops a node as a power failure would: what was not synced is lost, from
-    /// some point on.
+    /// Simulates a power failure: a suffix of the unsynced writes is lost.
     fn crash(&mut self, id: NodeId) {
         let node = self.nodes.get_mut(&id).unwrap();
         self.summary.crashes += u64::from(node.crash(&mut self.rng));
@@ -300,8 +301,7 @@ impl Sim {
         self.rng.random_bool(probability.min(1.0))
     }
 
-    /// Advances time a little, lets every node that is up run a round, and looks at
-    /// what came of it.
+    /// Advances time, runs a round on every live node, and checks the invariants.
     fn step(&mut self) {
         self.advance();
         self.deliver_orders();
@@ -352,7 +352,7 @@ impl Sim {
         }
     }
 
-    /// Tells the cluster's own group something.
+    /// Applies a change to meta.
     fn tell_meta(&mut self, change: Change) -> Result<MetaReply, MetaError> {
         let now_ms = FIRST_UNIX_MILLIS + self.now.as_millis() as u64;
         let reply = Arc::make_mut(&mut self.meta).apply(&change.to_bytes(), now_ms).checked()?;
@@ -422,7 +422,7 @@ impl Sim {
         if let Some(leader) = elected
             && self.chance(self.climate.strike_elected)
         {
-            // At once, or while its followers are brought in line.
+            // Immediately, or while its followers catch up.
             let steps = if self.chance(0.5) { 0 } else { self.rng.random_range(1..8) };
             self.doomed = Some((leader, self.summary.steps + steps));
         }
@@ -432,7 +432,7 @@ impl Sim {
         self.nodes.keys().copied().collect()
     }
 
-    /// The nodes that are not gone for good.
+    /// The nodes that are not permanently lost.
     fn nodes_left(&self) -> impl Iterator<Item = (&NodeId, &SimNode)> {
         self.nodes.iter().filter(|(id, _)| Some(**id) != self.lost)
     }
@@ -466,7 +466,7 @@ impl Sim {
     }
 }
 
-/// One of several, each as likely.
+/// A uniformly random choice.
 fn pick<'a, T>(rng: &mut SmallRng, choices: &'a [T]) -> &'a T {
     &choices[rng.random_range(0..choices.len())]
 }

@@ -1,4 +1,4 @@
-//! Whoever changes the members of groups, and moves their leaders.
+//! Membership changes and leader transfers.
 
 use std::{
     collections::BTreeSet,
@@ -19,7 +19,7 @@ fn promote(replica: ReplicaId) -> MembershipChange {
 }
 
 impl Sim {
-    /// Has something done by a node's groups, if it is at work.
+    /// Calls `act` on a node's Raft runtime, if the node is running.
     pub(crate) fn with_raft(&mut self, node: NodeId, act: impl FnOnce(&mut SteppedRaft)) {
         let node = self.nodes.get_mut(&node).unwrap();
         if node.is_at_work()
@@ -29,20 +29,20 @@ impl Sim {
         }
     }
 
-    /// A node that takes itself for the leader.
+    /// The running node that claims leadership in the highest term.
     pub(crate) fn leader(&self, group: GroupId) -> Option<(NodeId, GroupStatus)> {
         let at_work = self.nodes.iter().filter(|(_, node)| node.is_at_work());
         let statuses = at_work.filter_map(|(id, node)| Some((*id, node.status(group)?.0)));
         statuses.filter(|(_, status)| status.role == Role::Leader).max_by_key(|(_, s)| s.term)
     }
 
-    /// How far the members have come, as the leader says.
+    /// The members' replication progress, according to the leader.
     pub(crate) fn progress(&mut self, group: GroupId) -> Vec<MemberProgress> {
         let Some((leader, _)) = self.leader(group) else { return Vec::new() };
         self.progress_at(leader, group)
     }
 
-    /// The same as one node says; empty unless it takes itself for the leader.
+    /// The progress according to one node; empty unless it believes it is the leader.
     pub(crate) fn progress_at(&mut self, leader: NodeId, group: GroupId) -> Vec<MemberProgress> {
         let progress = Arc::new(Mutex::new(Vec::new()));
         let answer = Arc::clone(&progress);
@@ -61,8 +61,8 @@ impl Sim {
         self.with_raft(leader, |raft| raft.transfer_leader(group, to));
     }
 
-    /// Proposes a change of a group's members, at its leader. Nobody else goes as long as one has
-    /// failed: those that stay could not go on.
+    /// Proposes a membership change at the leader. While a replica has failed, no healthy one is
+    /// removed, since the group could lose its quorum.
     pub(crate) fn change(&mut self, group: GroupId, leader: NodeId, change: MembershipChange) {
         let is_failed = |replica: &u64| self.failed().contains(&(group, ReplicaId(*replica)));
         if self.has_failed(group) && !change.remove.iter().all(is_failed) {
@@ -134,7 +134,7 @@ impl Sim {
         self.change(group, leader, change);
     }
 
-    /// Proposes a vote for one of a group's learners. The leader refuses unless that has caught up.
+    /// Proposes to promote a learner. The leader refuses unless the learner has caught up.
     pub(crate) fn promote_learner(&mut self, group: GroupId) {
         if let Some((leader, status)) = self.leader(group)
             && !status.membership.is_joint()

@@ -15,7 +15,7 @@ use rand::{Rng, rngs::SmallRng};
 /// The longest delay of a message that comes late: ten election timeouts.
 const LATEST: Duration = Duration::from_secs(2);
 
-/// A message that has left.
+/// A message in flight.
 struct Travelling {
     arrives: Duration,
     from: NodeId,
@@ -23,7 +23,7 @@ struct Travelling {
     bytes: Vec<u8>,
 }
 
-/// Data on its way.
+/// Snapshot data in flight.
 struct Fetch {
     arrives: Duration,
     from: NodeId,
@@ -61,7 +61,7 @@ impl Network {
         Network { nodes, ..Default::default() }
     }
 
-    /// Takes in what was sent and gives out what arrives by `now`, true time.
+    /// Schedules newly sent messages, and returns those that arrive by the true time `now`.
     pub(crate) fn due(
         &mut self,
         now: Duration,
@@ -89,7 +89,7 @@ impl Network {
             .collect()
     }
 
-    /// Ends the fetches whose data arrives by `now`, or does not.
+    /// Completes or fails the snapshot fetches that are due by `now`.
     pub(crate) fn end_fetches(&mut self, now: Duration, rng: &mut SmallRng) {
         for (from, to, data, reply) in std::mem::take(&mut self.asked) {
             let arrives = now + 5 * self.most_delay.mul_f64(rng.random::<f64>());
@@ -108,7 +108,7 @@ impl Network {
         }
     }
 
-    /// Loses what a node has just sent.
+    /// Drops the messages that a node has just sent.
     pub(crate) fn drop_sent_by(&mut self, node: NodeId) {
         self.sent.retain(|(from, ..)| *from != node);
     }
@@ -129,12 +129,12 @@ impl Network {
         }
     }
 
-    /// Mends what was cut.
+    /// Ends all partitions.
     pub(crate) fn mend(&mut self) {
         self.cut.clear();
     }
 
-    /// Mends everything.
+    /// Ends all network faults.
     pub(crate) fn heal(&mut self) {
         self.cut.clear();
         self.loss = 0.0;
@@ -144,7 +144,6 @@ impl Network {
     }
 }
 
-/// A node's way into the network.
 pub(crate) struct SimTransport {
     from: NodeId,
     others: Vec<NodeId>,

@@ -1,4 +1,4 @@
-//! A node: what survives its crashes, and the running rest if it is up.
+//! A simulated node: its durable state, and its runtime while it is up.
 
 use std::{
     collections::BTreeMap,
@@ -26,26 +26,26 @@ pub(crate) struct SimNode {
     pub(crate) machine: Arc<SimMachine>,
     pub(crate) clock: Arc<SimClock>,
     pub(crate) raft: Option<SteppedRaft>,
-    /// The cluster's state as the node last heard of it.
+    /// The node's copy of meta, which may be stale.
     pub(crate) copy: Arc<MetaState>,
-    /// The true time at which it ends each merge that freezes a shard which it leads.
+    /// For each merge that freezes a shard led here, the true time at which the node aborts it.
     pub(crate) frozen_until: BTreeMap<MergeId, Duration>,
     /// When the write of the round that is under way is durable, in true time.
     written_at: Duration,
-    /// The process stands still until this true time.
+    /// The process is paused until this true time.
     paused_until: Duration,
     is_paused: bool,
-    /// Its clock stands still while the process does.
+    /// Whether the clock stops during a pause.
     pub(crate) clock_stops: bool,
-    /// How likely the node is to come to a round in a step.
+    /// The probability that the node runs a round in a step.
     pub(crate) speed: f64,
-    /// How likely it is to come to what was put aside.
+    /// The probability that it runs deferred work.
     pub(crate) aside_speed: f64,
     /// How likely a write to the log is to take long.
     pub(crate) slow_writes: f64,
-    /// How likely the applier is to stay between storing a batch and publishing it.
+    /// The probability that the applier stalls between storing a batch and publishing it.
     pub(crate) slow_publish: f64,
-    /// The applier stands still until this true time, and so does what was put aside.
+    /// The applier and deferred work stall until this true time.
     applier_rests_until: Duration,
     /// True time.
     now: Duration,
@@ -112,7 +112,7 @@ impl SimNode {
         true
     }
 
-    /// A replica fails for good, as if its state were damaged.
+    /// Fails a replica permanently, as if its state were corrupt.
     pub(crate) fn fail(&mut self, group: GroupId) {
         self.machine.fence(group, BY_FAILURE);
         if let Some(raft) = &mut self.raft {
@@ -181,7 +181,7 @@ impl SimNode {
         let Some(raft) = &mut self.raft else { return Ok(()) };
         if !raft.is_in_round() {
             self.log.fail_writes(rng.random_bool(crashes));
-            // The most delicate point: a vote is on its way to the disk.
+            // Crashes more often at the riskiest point: while a vote is being persisted.
             self.log.fail_ballots(rng.random_bool(20.0 * crashes));
             let begun = raft.begin_round();
             self.log.fail_writes(false);
@@ -212,7 +212,7 @@ impl SimNode {
         }
     }
 
-    /// A replica's status, and whether it would answer a read by itself now.
+    /// A replica's status, and whether it would serve a lease read now.
     pub(crate) fn status(&self, group: GroupId) -> Option<(GroupStatus, bool)> {
         self.status_at(group, self.clock.now())
     }
@@ -226,7 +226,7 @@ impl SimNode {
         self.raft.as_ref().is_some_and(|raft| raft.leads_settled(group))
     }
 
-    /// The groups that have a replica at work here.
+    /// The groups with a running replica on this node.
     pub(crate) fn groups(&self) -> Vec<GroupId> {
         self.raft.as_ref().map_or(Vec::new(), SteppedRaft::groups)
     }
@@ -240,5 +240,5 @@ impl SimNode {
     }
 }
 
-/// Why a replica is out of service that failed on purpose.
+/// The halt reason of an injected replica failure.
 pub(crate) const BY_FAILURE: &str = "it failed on purpose";

@@ -17,7 +17,7 @@ use rand::Rng;
 
 use crate::{Sim, pick};
 
-/// Shards there may be at a time, and groups ever, before no more are split off.
+/// Splits stop at these limits on current shards and on groups ever created.
 const MOST_SHARDS: usize = 6;
 const MOST_GROUPS_EVER: u64 = 24;
 
@@ -52,8 +52,8 @@ pub(crate) fn attend(sim: &mut Sim) {
 }
 
 impl Sim {
-    /// Asks for an operation. It is refused while another one is under way with the same shards, and
-    /// then mostly not asked for: some storms would ask in nearly every step.
+    /// Requests an operation. Requests that conflict with a running operation would be refused, and
+    /// most are skipped: some runs would send one in nearly every step.
     pub(crate) fn begin(&mut self, request: Request) {
         let sources = match &request {
             Request::Merge(MergeRequest { sources, .. }) => sources.as_slice(),
@@ -86,7 +86,7 @@ impl Sim {
         }
     }
 
-    /// Sends what was sent for an operation that is over: whoever did may have been behind.
+    /// Resends a change of a finished operation, as a lagging sender might.
     pub(crate) fn order_late(&mut self) {
         let is_over = |operation: &&Operation| !operation.is_running();
         let over: Vec<Operation> = self.meta.operations.values().filter(is_over).cloned().collect();
@@ -109,7 +109,8 @@ impl Sim {
         };
         let (group, change) = pick(&mut self.rng, &changes).clone();
         let Some((leader, record)) = self.inspect(group) else { return };
-        // A late `Prepare` may stand. An absorb then counts, and relies on a source that is frozen.
+        // A late `Prepare` may be in effect. An absorb would then apply, and requires a frozen
+        // source.
         if let ShardChange::Absorb { merge, .. } = change
             && record.phase == (Phase::Prepared { merge })
         {
@@ -118,7 +119,7 @@ impl Sim {
         self.order(None, leader, &record, &change);
     }
 
-    /// What a merge that is over asked for, with the number that it had then.
+    /// The changes of a finished merge, with its original id.
     fn changes_of_merge(
         &self,
         operation: OperationId,
@@ -127,7 +128,7 @@ impl Sim {
         let (merge, target) = (MergeId::new(operation, 0, merging.attempt), merging.target);
         let nodes = self.meta.shards.get(&target).map(nodes_of).unwrap_or_default();
         let mut changes = vec![(target, ShardChange::Prepare { merge, nodes: nodes.clone() })];
-        // One that was taken in is not there any more.
+        // An absorbed source no longer exists.
         if let Some(source) = merging.sources.first().and_then(|group| self.meta.shards.get(group))
         {
             // A forced deletion ends a merge that its target may not have decided, so no unfreeze was sent.
@@ -156,7 +157,7 @@ impl Sim {
         }
     }
 
-    /// Begins to delete a shard, whatever is in it if `force`.
+    /// Begins to delete a shard, usually with `force`.
     pub(crate) fn begin_delete(&mut self) {
         let force = self.chance(0.8);
         if let Some(shard) = self.random_shard().filter(|_| self.has_room()) {
@@ -164,7 +165,7 @@ impl Sim {
         }
     }
 
-    /// Begins to make a shard of the slots that nobody owns, if there are such.
+    /// Begins to create a shard from unowned slots, if there are any.
     pub(crate) fn begin_create(&mut self) {
         let Some(keyspace) = self.keyspace_with_gap() else { return };
         let (shard, nodes) = (format!("s{}", self.meta.next_group), self.random_nodes());

@@ -1,5 +1,5 @@
-//! Changes that nodes and the operator send to the shards' leaders. They may come late, and again. The
-//! sender learns what came of one from the answer, if one comes, or by looking at the shard.
+//! Changes that nodes and the operator send to shard leaders. They may be delayed and duplicated.
+//! The sender learns the outcome from the answer, if one arrives, or by inspecting the shard.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -11,7 +11,7 @@ use rand::Rng;
 
 use crate::Sim;
 
-/// What came of a change.
+/// The outcome of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     Applied,
@@ -28,14 +28,14 @@ struct Order {
     sender: Option<NodeId>,
 }
 
-/// What was answered last, by who asked, the shard's group, and the change as it is sent.
+/// The latest answers, by sender, group and encoded change.
 type Answers = BTreeMap<(NodeId, GroupId, Bytes), Answer>;
 
 #[derive(Default)]
 pub(crate) struct Orders {
     under_way: Vec<Order>,
     answers: Arc<Mutex<Answers>>,
-    /// Leaders that the others confirmed, and which start of the node that was.
+    /// Leaders confirmed by a quorum, with the node's start count at that time.
     confirmed: Arc<Mutex<BTreeMap<GroupId, (NodeId, u64)>>>,
 }
 
@@ -44,7 +44,7 @@ impl Orders {
         self.under_way.is_empty()
     }
 
-    /// What a sender was answered last when it wanted a shard changed like this.
+    /// The latest answer that `sender` received for this change.
     pub(crate) fn answer(
         &self,
         sender: NodeId,
@@ -54,7 +54,7 @@ impl Orders {
         self.answers.lock().get(&(sender, group, change.encode())).copied()
     }
 
-    /// Whoever it is has crashed, and remembers nothing.
+    /// Drops the answers of a sender that has crashed.
     pub(crate) fn forget(&self, sender: NodeId) {
         self.answers.lock().retain(|(by, ..), _| *by != sender);
     }
@@ -66,14 +66,14 @@ fn answer_of(result: Result<Vec<CommandOutcome>, RequestError>) -> Option<Answer
         Ok([CommandOutcome::Failed(failure)]) => {
             Some(Answer::Refused(Refusal::from_number(failure.code).unwrap()))
         }
-        // The shard has changed meanwhile, or nobody knows: it is looked at again.
+        // The shard has changed or the outcome is unknown, so the sender inspects it again.
         _ => None,
     }
 }
 
 impl Sim {
-    /// What a shard is, as its leader knows, and where that is: at once if it holds a
-    /// lease, else once the others have confirmed that it leads.
+    /// A shard's leader and its record: immediately if the leader holds a lease, otherwise once a
+    /// quorum has confirmed it.
     pub(crate) fn inspect(&mut self, group: GroupId) -> Option<(NodeId, Arc<ShardRecord>)> {
         let found = self.nodes.iter().find_map(|(id, node)| {
             let (_, reads_locally) = node.status(group)?;
@@ -102,15 +102,14 @@ impl Sim {
         None
     }
 
-    /// Has a shard changed as it is now.
+    /// Sends a change for the shard's current epoch.
     pub(crate) fn change_now(&mut self, sender: NodeId, group: GroupId, change: &ShardChange) {
         if let Some((leader, record)) = self.inspect(group) {
             self.order(Some(sender), leader, &record, change);
         }
     }
 
-    /// Sends a change to where a shard's leader was, and now and then twice. It is meant for the
-    /// shard as `record` says.
+    /// Sends a change for the epoch of `record` to the last known leader, occasionally twice.
     pub(crate) fn order(
         &mut self,
         sender: Option<NodeId>,

@@ -1,4 +1,4 @@
-//! After the storm: the cluster heals, settles, and is found to hold what it should.
+//! The recovery phase: the cluster heals and converges, and its final state is checked.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -86,9 +86,9 @@ impl Sim {
         picture
     }
 
-    /// Waits until all groups sleep, if they are to. If a node was lost, it comes back: the
-    /// others wake and bring it in line. Then takes a leader away from a group: the others
-    /// wake and elect another.
+    /// Waits until all groups quiesce, if that is enabled. A lost node then returns, and the groups
+    /// must wake and catch it up. Finally a group loses its leader, and must wake and elect
+    /// another.
     pub(crate) fn rest(&mut self) {
         if self.climate.quiesce_after_ticks == 0 {
             return;
@@ -171,7 +171,7 @@ impl Sim {
             })
     }
 
-    /// What was acknowledged took effect once, and every member applied the same.
+    /// Checks that acknowledged writes took effect once, and that all members applied the same.
     pub(crate) fn check_history(&self) {
         let history = self.clients.history.lock();
         let mut places: BTreeMap<u64, Vec<(KeyspaceSlot, Place)>> = BTreeMap::new();
@@ -180,8 +180,8 @@ impl Sim {
         }
         for (slot, acknowledged) in &history.acknowledged {
             for (number, place) in acknowledged {
-                // A shard that is deleted takes with it what it knew of clients: in its successor a
-                // command that is sent again is a new one.
+                // Deleting a shard drops its sessions, so its successor treats a retry as a new
+                // command.
                 let created_then =
                     |(_, other): &&(KeyspaceSlot, Place)| other.created == place.created;
                 let took_effect: Vec<_> =
@@ -197,8 +197,8 @@ impl Sim {
         }
     }
 
-    /// Every slot has one owner, whose replicas all hold the same, and nobody else holds
-    /// anything of it. What it holds is what took effect.
+    /// Checks that every slot has one owner, that the owner's replicas hold exactly the applied
+    /// writes, and that no other node has data for the slot.
     pub(crate) fn check_slots(&self) {
         let known: Vec<GroupId> = self.meta.shards.keys().copied().collect();
         assert_eq!(known, self.groups, "the shards that the cluster knows of, and those there are");

@@ -1,4 +1,4 @@
-//! What befalls the cluster while clients are at work.
+//! The fault phase: random faults and admin operations under client load.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,7 +9,7 @@ use rand::Rng;
 use crate::{Climate, Sim, clock::FIRST_UNIX_MILLIS, name_of, pick};
 
 impl Sim {
-    /// A random storm, of a random kind, around clients at work.
+    /// Runs `steps` steps with random faults and client requests.
     pub(crate) fn storm(&mut self, steps: u64) {
         self.disturb();
         let climate = self.climate;
@@ -134,7 +134,7 @@ impl Sim {
         }
     }
 
-    /// Makes the network and the disks as bad as chance will have it.
+    /// Draws new fault rates for the network and the disks.
     pub(crate) fn disturb(&mut self) {
         let Climate { loss, late, crash_in_round, slowest_aside, slow_writes, .. } = self.climate;
         self.crashes = crash_in_round * pick(&mut self.rng, &[0.0, 0.25, 1.0]);
@@ -154,7 +154,7 @@ impl Sim {
         }
     }
 
-    /// Takes a leader away before its first entry is everywhere, or anywhere.
+    /// Disrupts a new leader before its first entry reaches all followers, or any.
     pub(crate) fn strike(&mut self, leader: NodeId) {
         self.doomed = None;
         self.network.lock().unwrap().drop_sent_by(leader);
@@ -170,8 +170,8 @@ impl Sim {
         self.network.lock().unwrap().isolate(leader, others.into_iter());
     }
 
-    /// Cuts a node off, more likely one that leads: from all others, or from a voter
-    /// of a group of its, one way or both.
+    /// Partitions a node, usually a leader, from all others or from one voter of its group, in one
+    /// direction or both.
     pub(crate) fn cut(&mut self) {
         let group = self.random_group();
         let at_leader = self.chance(0.7);

@@ -1,4 +1,4 @@
-//! What happened, so that a run in which nothing did is seen to be one.
+//! Event counts, which reveal a run that exercised nothing.
 
 use std::{fmt, ops::AddAssign};
 
@@ -8,7 +8,7 @@ use raft_lite::MembershipChange;
 /// Declares the counts, which are added up and printed alike.
 macro_rules! counts {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// What happened in a storm and the peace after it.
+        /// The event counts of the fault and recovery phases.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct Summary { $($(#[$doc])* pub $name: u64,)* }
 
@@ -34,7 +34,8 @@ counts! {
     steps,
     /// Commands acknowledged.
     acknowledged,
-    /// Commands that found their shard without the slot, or frozen, or came too late.
+    /// Commands rejected because the shard lacked the slot or was frozen, or the deadline had
+    /// passed.
     rejected,
     /// Reads answered.
     reads,
@@ -46,29 +47,29 @@ counts! {
     elections,
     /// Nodes that crashed.
     crashes,
-    /// Nodes that were gone for good.
+    /// Nodes lost permanently.
     deaths,
     /// Disks with voters on them that were lost.
     wiped_disks,
-    /// Replicas that failed for good.
+    /// Replicas that failed permanently.
     failures,
-    /// Replicas that came to a shard, and that left one.
+    /// Replicas added.
     joined,
-    /// See above.
+    /// Replicas removed.
     left,
     /// Snapshots installed.
     snapshots,
-    /// Shards made, deleted, split, merged.
+    /// Shards created.
     creations,
-    /// See above.
+    /// Shards deleted.
     deletions,
-    /// See above.
+    /// Shards split.
     splits,
-    /// See above.
+    /// Shards merged.
     merges,
     /// Merges begun and cancelled.
     cancelled,
-    /// Replicas of merged shards that went with a snapshot.
+    /// Replicas of merge sources that a snapshot of the target removed.
     went_with_snapshot,
     /// Plugins activated.
     activations,
@@ -89,8 +90,8 @@ impl fmt::Display for Summary {
 }
 
 impl Summary {
-    /// The events that never happened. Replicas go with a snapshot in one seed of a thousand, too
-    /// seldom to ask for: a test of its own brings that about.
+    /// The events that never happened. `went_with_snapshot` is exempt: it occurs in one seed of a
+    /// thousand, and has its own test.
     pub(crate) fn missing(&self) -> Vec<String> {
         let usual = Summary { went_with_snapshot: 1, ..*self };
         usual.counts().filter(|(_, count)| *count == 0).map(|(name, _)| name).collect()

@@ -26,7 +26,7 @@ fn node(number: u64) -> NodeId {
     node_number(&name_of(number))
 }
 
-/// Nothing happens that a test does not do itself.
+/// No random faults or load.
 const CALM: Climate = Climate {
     founders: 3,
     propose: 0.0,
@@ -109,8 +109,7 @@ fn storms_break_nothing() {
     assert!(sum.deaths > 5 && sum.failures > 5 && sum.wiped_disks > 5, "{sum:?}");
 }
 
-/// A storm of leaders that are struck as soon as they lead, as in figure 8 of the
-/// Raft paper.
+/// A run in which leaders fail right after their election, as in figure 8 of the Raft paper.
 fn strike_leaders(seed: u64) {
     let climate = Climate {
         mend: 0.005,
@@ -156,7 +155,7 @@ fn replicas_that_come_and_go_break_nothing() {
     (0..50).for_each(churn_members);
 }
 
-/// The usual storm of a seed, with something in it for certain.
+/// A seed's usual run, with its fault mix adjusted by `with`.
 fn storm_in(seed: u64, with: impl FnOnce(&mut Climate)) {
     let mut climate = Climate::draw(&mut SmallRng::seed_from_u64(seed));
     with(&mut climate);
@@ -191,7 +190,7 @@ fn a_follower_that_is_cut_off_with_its_leader_answers_no_stale_read() {
     (0..40).for_each(read_in_a_minority);
 }
 
-/// In this run all followers seemed to need the snapshot for ever, and their groups never slept again.
+/// With this seed, a snapshot that is never released would keep groups from quiescing.
 #[test]
 fn a_snapshot_is_released_although_the_log_was_longer_when_a_generation_ended() {
     run(703_977, Options::default());
@@ -267,7 +266,7 @@ fn a_leader_that_can_not_commit_refuses_what_is_too_much_and_recovers() {
     let others: Vec<NodeId> = sim.nodes.keys().copied().filter(|node| *node != leader).collect();
     sim.network.lock().unwrap().isolate(leader, others.into_iter());
     let mut proposed = 0;
-    // Well before it notices that it is alone.
+    // The limit is reached well before the leader notices that it is isolated.
     while sim.clients.history.lock().refused == 0 {
         assert!(proposed < 1000, "there is no bound");
         (0..20).for_each(|_| sim.write_to(group, leader));
@@ -283,8 +282,8 @@ fn a_leader_that_can_not_commit_refuses_what_is_too_much_and_recovers() {
     assert_eq!(sim.clients.history.lock().refused, refused, "it refuses still");
 }
 
-/// Three nodes, of which one was away while more was written than is kept for it. Gives
-/// the leader and the one that was away.
+/// Three nodes, one of which missed more entries than the log retains. Returns the leader and the
+/// lagging node.
 fn far_behind(seed: u64) -> (Sim, NodeId, NodeId) {
     let mut sim = Sim::new(seed, Climate { quiesce_after_ticks: 0, ..CALM }, 3, 1);
     sim.settle();
@@ -296,7 +295,7 @@ fn far_behind(seed: u64) -> (Sim, NodeId, NodeId) {
     (sim, leader, away)
 }
 
-/// Waits until a leader has a snapshot for one that is far behind.
+/// Waits until the leader has created a snapshot for the lagging follower.
 fn await_snapshot(sim: &mut Sim, leader: NodeId) {
     sim.await_steps("made a snapshot", |sim| sim.nodes[&leader].machine.held() > 0);
 }
@@ -318,7 +317,7 @@ fn a_leader_that_goes_out_of_service_is_replaced_although_nobody_hears_it_at_fir
         let group = sim.groups[0];
         let (leader, _) = sim.leader(group).unwrap();
         sim.nodes.get_mut(&leader).unwrap().raft.as_mut().unwrap().halt(group, "a test wants it");
-        // The invariants forbid that a replica halts: it is not looked at them.
+        // Skips the invariant checks, which forbid a halted replica.
         for _ in 0..4 {
             sim.advance();
             sim.network.lock().unwrap().drop_sent_by(leader);
@@ -337,8 +336,8 @@ fn a_leader_that_goes_out_of_service_is_replaced_although_nobody_hears_it_at_fir
     }
 }
 
-/// One of two replicas that hold what is committed gets an older state back, and leads with the
-/// third: the other one finds out.
+/// One of the two replicas with the committed entries is restored to an older state, and forms a
+/// majority with the third. The other one detects the conflict.
 #[test]
 fn a_group_whose_logs_contradict_each_other_stops_and_says_who_knows_what() {
     for seed in 0..30 {
@@ -356,7 +355,7 @@ fn a_group_whose_logs_contradict_each_other_stops_and_says_who_knows_what() {
             applied(leader) > before.commit.next() && applied(leader) == applied(older)
         });
         [leader, older].into_iter().for_each(|node| sim.crash(node));
-        // What is on its way would tell the one that it lost something.
+        // Drains messages in flight, which would reveal the data loss to the restored replica.
         (0..20).for_each(|_| sim.advance());
         log(&sim.nodes[&older].log);
         restore(&sim.nodes[&older].machine);
@@ -390,7 +389,7 @@ fn a_group_whose_logs_contradict_each_other_stops_and_says_who_knows_what() {
     }
 }
 
-/// A replica that is being given a snapshot has promised its vote to nobody but the leader.
+/// A replica that installs a snapshot keeps its lease promise not to vote for another leader.
 #[test]
 fn a_snapshot_does_not_end_what_its_receiver_promised() {
     for seed in 0..100 {
@@ -402,7 +401,7 @@ fn a_snapshot_does_not_end_what_its_receiver_promised() {
         });
         sim.start(away);
         await_snapshot(&mut sim, leader);
-        // It wants to lead as soon as it can, and holds all there is.
+        // The third node has a complete log, and campaigns as soon as it can.
         sim.network.lock().unwrap().isolate(leader, [third].into_iter());
         (0..400).for_each(|_| sim.step());
         sim.settle();

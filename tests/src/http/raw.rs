@@ -22,7 +22,7 @@ impl RawConnection {
     /// Connects.
     ///
     /// # Errors
-    /// If nobody listens.
+    /// If the connection fails.
     pub fn open(address: SocketAddr) -> io::Result<Self> {
         let stream = connect(address)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
@@ -41,16 +41,16 @@ impl RawConnection {
     /// Sends a plain GET, to see whether the connection works, and reads the answer.
     ///
     /// # Errors
-    /// If the connection breaks or what comes back is no HTTP.
+    /// If the connection breaks or the response is not HTTP.
     pub fn get(&mut self, target: &str) -> io::Result<Response> {
         self.send(format!("GET {target} HTTP/1.1\r\nhost: localhost\r\n\r\n").as_bytes())?;
         self.receive()
     }
 
-    /// Reads an answer; one that only announces another (1xx) is read as such.
+    /// Reads one response, which may be informational (1xx).
     ///
     /// # Errors
-    /// If the connection breaks or what comes back is no HTTP.
+    /// If the connection breaks or the response is not HTTP.
     pub fn receive(&mut self) -> io::Result<Response> {
         let mut response = self.head()?;
         if let Some(length) = response.header("content-length") {

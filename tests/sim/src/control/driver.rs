@@ -1,4 +1,4 @@
-//! The controller of one term: what its node has seen, and its open calls.
+//! The controller of one term, with its node's view of the cluster and its pending calls.
 
 use std::{collections::BTreeMap, mem, sync::Arc, time::Duration};
 
@@ -17,7 +17,7 @@ const LOST_AFTER: Duration = Duration::from_secs(1);
 /// comes back, so an operation that is stuck must show as such.
 const SETTLE: Duration = Duration::from_secs(3600);
 
-/// How a call is going to end.
+/// The scheduled outcome of a call.
 struct Ending {
     /// In true time.
     due: Duration,
@@ -28,14 +28,14 @@ struct Ending {
 pub(super) struct Driver {
     pub(super) term: u64,
     pub(super) node: NodeId,
-    /// The start of the node that it belongs to.
+    /// The node's start count when this controller began.
     start: u64,
     /// Once it is deposed, the true time at which it notices.
     stops_at: Option<Duration>,
     controller: Controller,
     copy: Arc<MetaState>,
     links: Vec<NodeId>,
-    /// The controller has not been told of `copy` and `links` as they are.
+    /// The controller has not yet seen the current `copy` and `links`.
     has_news: bool,
     open: BTreeMap<CallId, Ending>,
 }
@@ -86,7 +86,7 @@ impl Driver {
         self.links = links;
     }
 
-    /// Has a call end at `due`, if it is still open. It is lost if there is no result.
+    /// Schedules a pending call to complete at `due`. Without a result, the call is lost.
     pub(super) fn end(&mut self, id: CallId, due: Duration, result: Option<CallResult>) {
         if let Some(ending) = self.open.get_mut(&id) {
             *ending = Ending { due, result };

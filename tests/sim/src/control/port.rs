@@ -27,8 +27,8 @@ type Proposed = Result<Vec<CommandOutcome>, RequestError>;
 
 const NOT_LEADER: RequestError = RequestError::NotLeader { leader: None };
 
-/// The node is at work. `reply` is called once the outcome is known, or with an error if the node
-/// crashes first.
+/// The node must be running. `reply` is called once the outcome is known, or with an error if the
+/// node crashes first.
 pub(super) fn perform(
     sim: &mut Sim,
     id: NodeId,
@@ -128,7 +128,7 @@ fn report(node: &SimNode, record: &ShardRecord) -> ReplicaReport {
     }
 }
 
-/// The shard as its leader has it. As on a real node, no other replica confirms that it still leads.
+/// The leader's view of the shard. As on a real node, leadership is not confirmed by a quorum.
 fn look(sim: &mut Sim, id: NodeId, group: GroupId) -> Result<Look, RequestError> {
     let members = sim.progress_at(id, group).into_iter().map(|member| MemberReport {
         replica: member.replica.0,

@@ -11,7 +11,7 @@ pub(crate) struct Ballots {
 }
 
 impl Ballots {
-    /// `replica` is the one that is here; a node may have voted for one that is not.
+    /// `replica` is the local replica. A node can also vote on behalf of one that it does not have.
     pub(crate) fn check(
         &mut self,
         node: NodeId,

@@ -1,6 +1,5 @@
-//! A merge that was cancelled in the target's log is never carried out after: its source
-//! goes on by itself as soon as it was (tikv#8034 is what happens otherwise). Nor is a deletion
-//! that was cancelled.
+//! A merge that was cancelled in the target's log never commits later, because its source resumes
+//! serving after the cancellation (see tikv#8034). Nor does a cancelled deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +43,7 @@ impl CancelIsFinal {
         self.cancelled.contains(&merge)
     }
 
-    /// Whether its absorb did, on some replica.
+    /// Whether any replica has applied the merge's absorb.
     pub(crate) fn is_absorbed(&self, merge: MergeId) -> bool {
         self.absorbed.contains_key(&merge)
     }

@@ -1,5 +1,4 @@
-//! What one replica knows to be committed at an index, every other that commits it
-//! knows, too, and for ever (Raft paper, section 5.4).
+//! All replicas commit the same entry at an index, and it never changes (Raft paper, section 5.4).
 
 use std::collections::BTreeMap;
 
@@ -10,7 +9,7 @@ use crate::log::SimLog;
 #[derive(Default)]
 pub(crate) struct CommittedStays {
     pub(crate) terms: BTreeMap<(GroupId, Index), Term>,
-    /// Up to where each replica was looked at.
+    /// The last index checked on each replica.
     seen: BTreeMap<(NodeId, GroupId, ReplicaId), Index>,
 }
 
@@ -22,7 +21,7 @@ impl CommittedStays {
             return;
         }
         for index in (seen.0 + 1..=status.commit.0).map(Index) {
-            // Truncated entries were looked at, or came as a snapshot.
+            // Compacted entries were checked earlier, or are covered by a snapshot.
             let Some(term) = log.term_at(status.group, index) else { continue };
             let first = *self.terms.entry((status.group, index)).or_insert(term);
             assert_eq!(

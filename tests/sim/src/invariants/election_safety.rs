@@ -10,7 +10,7 @@ pub(crate) struct ElectionSafety {
 }
 
 impl ElectionSafety {
-    /// Leaders there were.
+    /// The number of leaders elected.
     pub(crate) fn count(&self) -> u64 {
         self.leaders.len() as u64
     }

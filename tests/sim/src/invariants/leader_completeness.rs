@@ -14,7 +14,7 @@ impl CommittedStays {
         let earlier = |(_, term): &(_, &_)| **term < status.term;
         let Some(((_, index), term)) = self.terms.range(all).rev().find(earlier) else { return };
         let held = log.term_at(group, *index);
-        // What a log no longer holds was applied.
+        // Only applied entries may have been compacted.
         let is_truncated = held.is_none() && status.applied >= *index;
         assert!(
             held == Some(*term) || is_truncated,

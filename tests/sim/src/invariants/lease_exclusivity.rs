@@ -7,7 +7,7 @@ use raft_lite::{GroupId, GroupStatus, NodeId, Role, Term};
 
 #[derive(Default)]
 pub(crate) struct LeaseExclusivity {
-    /// Of the present moment: who holds a lease, and the newest leader.
+    /// Each group's lease holder and newest leader in the current step.
     holders: BTreeMap<GroupId, (NodeId, Term)>,
     leaders: BTreeMap<GroupId, (NodeId, Term)>,
 }
@@ -32,7 +32,7 @@ impl LeaseExclusivity {
         }
     }
 
-    /// All nodes were looked at.
+    /// Call this after all nodes have been noted.
     pub(crate) fn check(&mut self) {
         for (group, (holder, term)) in std::mem::take(&mut self.holders) {
             if let Some((leader, newest)) = self.leaders.get(&group) {

@@ -1,9 +1,9 @@
-//! Of all shards that ever owned a slot the one with the highest epoch owns it, so that the order in
-//! which records are heard of makes no difference: a split's child begins beyond its parent, and a
-//! shard that takes another in goes beyond that one.
+//! Among all shards that ever owned a slot, the current owner has the highest epoch, so records may
+//! arrive in any order. A split's child starts above its parent's epoch, and a merge's target moves
+//! above its source's.
 //!
-//! A shard that was made of unowned slots begins empty. That is allowed only where the owner before
-//! was deleted: else data are lost that nobody deleted.
+//! A shard created from unowned slots starts empty. This requires that the previous owner was
+//! deleted; otherwise data would be lost.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +17,7 @@ use crate::machine::EntryId;
 
 #[derive(Default)]
 pub(crate) struct NewestOwner {
-    /// The split that made each group which a split made.
+    /// The split entry that created each child group.
     born: BTreeMap<GroupId, (GroupId, Index)>,
     deleted: BTreeSet<GroupId>,
     /// The highest epoch that was seen of each shard.
@@ -44,7 +44,7 @@ impl NewestOwner {
 
     /// To be called with all replicas of a node when a record changed.
     pub(crate) fn check(&mut self, records: &[Arc<ShardRecord>]) {
-        // One that is closed has taken no command, and may never be opened.
+        // A closed shard has accepted no command, and may never open.
         for record in records.iter().filter(|record| !record.is_closed()) {
             let (group, epoch) = (record.group, record.epoch);
             let seen = self.epochs.entry(group).or_default();

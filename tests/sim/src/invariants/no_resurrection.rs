@@ -1,5 +1,5 @@
-//! A replica that was destroyed is never there again: it would not know what it
-//! voted for and acknowledged (TiKV keeps tombstones for that).
+//! A destroyed replica is never recreated: it would have forgotten its votes and acknowledgements
+//! (TiKV keeps tombstones for this).
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -8,7 +8,7 @@ use raft_lite::{GroupId, Index};
 
 use crate::machine::EntryId;
 
-/// What a shard takes part in.
+/// A shard's role in a merge or deletion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Part {
     #[default]
@@ -21,13 +21,13 @@ enum Part {
 
 #[derive(Default)]
 pub(crate) struct OneMergeAtATime {
-    /// For each shard its newest change that was seen, and what it takes part in since.
+    /// The index of each shard's latest change, and its role since then.
     parts: BTreeMap<GroupId, (Index, Part)>,
     ended: BTreeSet<(GroupId, MergeId)>,
 }
 
 impl OneMergeAtATime {
-    /// A change of a shard took effect; `None` is one of its members.
+    /// Checks an applied shard change; `None` stands for a membership change.
     pub(crate) fn check(&mut self, entry: EntryId, change: Option<&ShardChange>) {
         let EntryId { group, index, .. } = entry;
         let (seen, part) = self.parts.entry(group).or_default();
@@ -48,7 +48,7 @@ impl OneMergeAtATime {
     }
 }
 
-/// What a shard takes part in after a change; `None` if the change must not take effect.
+/// A shard's role after a change; `None` if the change must not take effect.
 fn after(before: Part, change: Option<&ShardChange>) -> Option<Part> {
     use ShardChange::{Absorb, Cancel, Close, Freeze, Prepare, Retire, Unfreeze};
     match (before, change) {

@@ -1,8 +1,7 @@
-//! Of all replicas in the cluster one at most would answer a read of a slot by its lease:
-//! else one of them does not see what another acknowledged. For a split that means that
-//! the parent's leader has given the slots up before the child's serves them, and for a
-//! merge that every replica of the source was frozen before (CockroachDB, "Range merges",
-//! section "Subsumption").
+//! At most one replica in the cluster serves lease reads of a slot; otherwise one could miss writes
+//! that another acknowledged. In a split, the parent's leader must release the slots before the
+//! child's leader serves them. In a merge, every replica of the source must be frozen first
+//! (CockroachDB, "Range merges", section "Subsumption").
 
 use std::collections::BTreeMap;
 
@@ -11,7 +10,7 @@ use raft_lite::{GroupId, NodeId};
 
 #[derive(Default)]
 pub(crate) struct ServingExclusivity {
-    /// Who would serve a slot now.
+    /// The replica that would serve each slot now.
     servers: BTreeMap<(KeyspaceId, Slot), (NodeId, GroupId)>,
 }
 
@@ -31,7 +30,7 @@ impl ServingExclusivity {
         }
     }
 
-    /// All nodes were looked at.
+    /// Call this after all nodes have been noted.
     pub(crate) fn end(&mut self) {
         self.servers.clear();
     }

@@ -1,9 +1,9 @@
-//! Each place of a slot's data has one write, whichever group and node it came through:
-//! two groups that took writes for a slot at the same time would both fill it. This is
-//! state machine safety (Raft paper, figure 3) across groups.
+//! Each position in a slot's history holds one write, whichever group and node applied it. Two
+//! groups that accepted writes for a slot concurrently would fill the same position. This is state
+//! machine safety (Raft paper, figure 3) across groups.
 //!
-//! And the index that plugins are shown never goes back for a slot, whatever shard it comes to
-//! belong to: they make versions of it.
+//! The index that plugins see never decreases for a slot, even across shards, because plugins
+//! derive versions from it.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,12 @@
-//! A snapshot replaces no log that holds its entry: what comes after it there was acknowledged, and
-//! may be committed because of that (etcd's `raft` fast-forwards the commit index instead).
+//! A snapshot never replaces a log that contains its last entry: the later entries were
+//! acknowledged, and may be committed as a result (etcd's `raft` fast-forwards the commit index
+//! instead).
 
 use raft_lite::NodeId;
 
 use crate::log::Replaced;
 
-/// A replica's log was begun anew.
+/// Checks a reset of a replica's log.
 pub(crate) fn check_replaced(node: NodeId, replaced: &Replaced) {
     let Replaced { group, start, last } = replaced;
     assert!(

@@ -10,14 +10,14 @@ use super::CancelIsFinal;
 use crate::machine::SimMachine;
 
 impl CancelIsFinal {
-    /// A replica was destroyed, other than by an absorb; `record` is what it was.
+    /// Checks a replica that was destroyed other than by an absorb; `record` is its last record.
     pub(crate) fn check_destroyed(
         &self,
         (node, machine): (NodeId, &SimMachine),
         record: &ShardRecord,
     ) {
         let (group, Phase::Frozen(frozen)) = (record.group, record.phase) else { return };
-        // One that lags behind may not know that it goes on.
+        // A lagging replica may not know that the merge was cancelled.
         if self.is_cancelled(frozen.merge) {
             return;
         }

@@ -1,6 +1,6 @@
-//! No two replicas ever apply different entries at the same index, and what was applied stays
-//! (Raft paper, figure 3): after each index all have the same time and the same state hash, which
-//! covers what came of each entry and what the shard is.
+//! No two replicas apply different entries at the same index, and applied entries never change
+//! (Raft paper, figure 3). At each index all replicas have the same time and state hash. The hash
+//! covers each entry's outcome and the shard's record.
 
 use std::collections::BTreeMap;
 

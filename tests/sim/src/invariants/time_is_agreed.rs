@@ -1,5 +1,5 @@
-//! As long as most nodes' wall clocks are right, no group's replicated time is ahead of
-//! the true one by more than clocks may be apart that agree: values never end early.
+//! While a majority of wall clocks is correct, no group's replicated time is ahead of true time by
+//! more than the tolerated skew, so values never expire early.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use raft_lite::{GroupId, NodeId};
 
 use crate::clock::{FIRST_UNIX_MILLIS, MOST_DRIFT_PPM};
 
-/// Two clocks agree that are half a second apart, each read with such an error at most.
+/// Clocks agree if they are within 500 ms, and each reading may be off by another 500 ms.
 const MOST_AHEAD_MILLIS: u64 = 1500;
 
 /// `now` is the true time since the beginning.

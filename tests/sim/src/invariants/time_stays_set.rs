@@ -1,5 +1,5 @@
-//! Once a shard's time was set, entries that were proposed before do not move it: else it would be
-//! back at once where it was. `raft_lite::StateMachine::time_ms` asks for that.
+//! Entries proposed before a shard's time was set do not advance that time, or they would undo the
+//! reset. `raft_lite::StateMachine::time_ms` requires this.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! A replica becomes a voter only once it holds something: else a group that waits for its vote
-//! could not commit before the whole log has come to it (Raft dissertation, section 4.2.1).
+//! An empty replica is never promoted to voter: a group that needs it for a quorum could not commit
+//! until it has received the whole log (Raft dissertation, section 4.2.1).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! What a node has stored: the record and state of each replica, and the data of the slots, which
-//! belong to whoever owns the slot. What becomes of them the rules of `raft-kv-topology` say.
+//! A node's stored state: each replica's record and apply state, and each slot's data, which
+//! belongs to the slot's current owner. The rules of `raft-kv-topology` decide all transitions.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,8 +16,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{EntryId, Event, number_of};
 
-/// How far a slot's data has come: from which index on it was there, and how many writes it has
-/// had since.
+/// A position in a slot's history: the index at which its data was created, and the number of
+/// writes since.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place {
     pub(crate) created: u64,
@@ -42,7 +42,7 @@ pub(crate) struct Content {
     pub(crate) place: Place,
     /// Over the numbers of all its commands, in their order.
     pub(crate) hash: u64,
-    /// What was answered to commands that may be sent again, and until when they may.
+    /// The response and deadline of each retryable command, for deduplication.
     answered: BTreeMap<u64, (Place, u64)>,
 }
 
@@ -71,10 +71,10 @@ impl Replica {
 #[derive(Clone, Default)]
 pub(super) struct Stored {
     pub(super) replicas: BTreeMap<GroupId, Replica>,
-    /// The newest replica of each group that was removed.
+    /// Tombstones: the newest removed replica of each group.
     pub(super) removed: BTreeMap<GroupId, ReplicaId>,
     pub(super) data: BTreeMap<u32, Arc<Content>>,
-    /// Replicas that are out of service for good.
+    /// Quarantined replicas.
     pub(super) fenced: BTreeMap<GroupId, (ReplicaId, String)>,
 }
 
@@ -93,7 +93,7 @@ impl Surroundings for Stored {
     }
 }
 
-/// What came of an entry beside what is stored.
+/// The results of an entry other than stored state.
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) effects: Effects,
@@ -115,7 +115,7 @@ impl Stored {
         self.replicas.values().map(descriptor).collect()
     }
 
-    /// Removes what is stored in those of these slots that no replica here owns.
+    /// Deletes the data of those `slots` that no local replica owns.
     fn wipe(&mut self, slots: &[SlotRange]) {
         for range in unowned(slots.iter().copied(), self.records()) {
             self.data.retain(|slot, _| !range.contains(Slot(*slot)));
@@ -183,7 +183,7 @@ impl Stored {
         Ok(())
     }
 
-    /// Carries out a command, unless it was before. Gives its place.
+    /// Executes a command unless it is a duplicate. Returns its position.
     fn write(
         &mut self,
         record: &ShardRecord,
@@ -213,7 +213,7 @@ impl Stored {
         Ok(place)
     }
 
-    /// Changes a shard itself, if it may be. Gives what it is then.
+    /// Applies a shard change if it is allowed. Returns the new record.
     fn change(
         &mut self,
         record: &ShardRecord,
@@ -241,14 +241,14 @@ impl Stored {
             self.replicas.insert(child.0.group, Replica::new(child));
         }
         let answer = record.encode().into();
-        // For what is unowned now the record counts as it is from here on.
+        // Stores the new record first, because `wipe` uses it to find unowned slots.
         self.replicas.insert(group, Replica::new((record.clone(), state)));
         self.wipe(&lost);
         outcome.events.push(Event::Changed(id, change));
         Ok((Some((record, state)), CommandOutcome::Applied(answer)))
     }
 
-    /// Puts a shard on record that is made of slots nobody owned. What is stored in them goes.
+    /// Stores a new shard made of unowned slots, and deletes leftover data in them.
     pub(super) fn found(&mut self, record: ShardRecord, time_ms: u64) -> Option<GroupDescriptor> {
         let was_here =
             self.removed.get(&record.group).is_some_and(|last| record.local.replica <= *last);
@@ -265,12 +265,11 @@ impl Stored {
         Some(descriptor)
     }
 
-    /// What a snapshot makes of the replicas here; none if another one owns its slots.
+    /// A snapshot's effect on the local replicas; `None` if another replica owns its slots.
     pub(super) fn installed(&self, record: &ShardRecord, replica: ReplicaId) -> Option<Installed> {
         install(record.shard.clone(), replica, self.records()).ok()
     }
 
-    /// Takes in a snapshot.
     pub(super) fn install(
         &mut self,
         installed: Installed,
@@ -287,7 +286,7 @@ impl Stored {
         descriptor
     }
 
-    /// Removes a replica and what only it had. Gives its record, if it was here.
+    /// Removes a replica and the data that only it owns. Returns its record if it existed.
     pub(super) fn destroy(
         &mut self,
         group: GroupId,

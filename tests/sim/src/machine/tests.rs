@@ -1,4 +1,4 @@
-//! The simulated state machine does what the one that serves does.
+//! The simulated state machine behaves like the production one.
 
 use raft_kv_golden::{Subject, run_all};
 use raft_lite::Command;

@@ -19,7 +19,7 @@ use crate::{
 /// Seeds within which each bug must be found.
 const SEEDS: u64 = 2000;
 
-/// The storm that finds a bug: the usual one, unless it takes a rare moment.
+/// Runs the scenario that finds a bug: the usual one, unless the bug needs rare timing.
 fn storm(bug: &str, seed: u64) {
     match bug {
         "old term committed by counting" => strike_leaders(seed),
@@ -34,7 +34,7 @@ fn storm(bug: &str, seed: u64) {
         "removed replica goes at once" => members::lose_the_one_who_knows(seed),
         "lost voter comes back" => members::lose_a_disk(seed),
         "absorbed shard outlives a snapshot" => shards::go_with_snapshot(seed),
-        // It takes a snapshot that is older than a replica which has come and gone since.
+        // This needs a snapshot that predates a replica's creation and removal.
         "removed child is born again" => assert!(all_hold::<SimMachine>()),
         "vote right after restart" => storm_in(seed, |climate| climate.reboot_asked = 1.0),
         "return unnoticed" => sleep::come_back(seed),
@@ -47,7 +47,7 @@ fn storm(bug: &str, seed: u64) {
     }
 }
 
-/// Whether a bug is found, and nothing else.
+/// Whether some seed fails with the bug and passes without it.
 fn is_found(bug: &'static str) -> bool {
     plant(Some(bug));
     let breaks = |seed: &u64| catch_unwind(AssertUnwindSafe(|| storm(bug, *seed))).is_err();
@@ -87,7 +87,7 @@ fn broken_rules_of_shards_are_found() {
     assert_eq!(missed(RULES), [""; 0], "not found within {SEEDS} seeds");
 }
 
-/// What is planted in the code below a folder.
+/// Collects the names of the bugs planted in a folder's source files.
 fn planted_in(folder: &Path, found: &mut BTreeSet<String>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();

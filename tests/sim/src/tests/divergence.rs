@@ -19,7 +19,7 @@ fn serves(sim: &mut Sim, node: NodeId) -> bool {
     by_lease || answer.try_recv().unwrap().is_ok()
 }
 
-/// A group that sleeps, and its nodes, the leader first.
+/// A quiesced group and its nodes, the leader first.
 fn idle(seed: u64) -> (Sim, [NodeId; 3]) {
     let mut sim = Sim::new(seed, CALM, 3, 1);
     sim.settle();

@@ -1,4 +1,4 @@
-//! Leaders that answer reads by themselves, and clocks that let them down.
+//! Lease reads with faulty clocks.
 
 use raft_lite::Clock;
 
@@ -25,7 +25,7 @@ fn a_lease_reaches_no_further_than_from_the_present_on() {
     assert!(held > 1000);
 }
 
-/// Clocks that stand still while their nodes do would let two leaders answer reads.
+/// With leases, clocks that stop during a pause would let two leaders serve reads.
 #[test]
 fn without_leases_clocks_may_stand_still() {
     let mut sum = Summary::default();
@@ -49,7 +49,7 @@ fn without_leases_clocks_may_stand_still() {
     assert_eq!(sum.lease_reads, 0, "{sum:?}");
 }
 
-/// A node whose clock stands still while it does is cut off now and then, and leads.
+/// A node whose clock stops during pauses leads, and is occasionally partitioned.
 #[test]
 fn a_node_that_stood_still_uses_no_lease_when_it_does_so_again() {
     let stops = node(1);
@@ -79,7 +79,7 @@ fn a_node_that_stood_still_uses_no_lease_when_it_does_so_again() {
     assert!(sum.lease_reads > 1000, "{sum:?}");
 }
 
-/// The round in which a leader asks another to take over takes long to reach the disk.
+/// The round that starts a leader transfer has a slow log write.
 #[test]
 fn a_leader_that_hands_over_has_no_lease_from_then_on() {
     let mut sim = Sim::new(41, Climate { quiesce_after_ticks: 0, ..CALM }, 3, 1);
@@ -92,7 +92,7 @@ fn a_leader_that_hands_over_has_no_lease_from_then_on() {
         let other = voters.find(|voter| *voter != status.replica).unwrap();
         sim.nodes.get_mut(&leader).unwrap().slow_writes = 1.0;
         sim.with_raft(leader, |raft| raft.transfer_leader(group, other));
-        // Each step checks that nobody leads beside a lease.
+        // Each step checks that no other node leads while a lease is held.
         (0..60).for_each(|_| sim.step());
         handed_over += u32::from(sim.leader(group).is_some_and(|(now, _)| now != leader));
     }

@@ -4,7 +4,7 @@ use raft_lite::{GroupId, Membership, MembershipChange, ReplicaId};
 
 use super::*;
 
-/// The replica of the first group on `node1`, `node2` and so on, as it was founded.
+/// The first group's initial replica on the node with this number.
 fn replica(sim: &Sim, number: u64) -> ReplicaId {
     sim.meta.shards[&GroupId(1)].membership.replica_on(node(number)).unwrap()
 }
@@ -17,7 +17,7 @@ fn cluster(seed: u64, nodes: u64, founders: u64) -> (Sim, GroupId) {
     (sim, group)
 }
 
-/// Proposes a change of members again and again, until the leader has applied it.
+/// Retries a membership change until the leader has applied it.
 fn change(sim: &mut Sim, group: GroupId, change: &MembershipChange) {
     let before = members(sim, group).unwrap();
     let after = before.after(change).unwrap();
@@ -75,7 +75,7 @@ fn a_change_of_members_from_an_earlier_epoch_is_refused() {
     assert_eq!(members(&sim, group), Some(before));
 }
 
-/// Has a replica lead.
+/// Transfers leadership to a replica.
 fn hand_over(sim: &mut Sim, group: GroupId, to: ReplicaId) {
     for step in 0..8000 {
         match sim.leader(group) {
@@ -90,8 +90,8 @@ fn hand_over(sim: &mut Sim, group: GroupId, to: ReplicaId) {
     panic!("the leadership was not handed over:\n{}", sim.picture());
 }
 
-/// One of three voters is replaced, and as soon as that has begun another old one is gone for
-/// good. `removes_leader`: the replaced one leads; else the leader is the one that is lost.
+/// One of three voters is replaced, and another old voter is lost as soon as the change begins. The
+/// leader is the replaced voter if `removes_leader`, and otherwise the lost one.
 fn lose_an_old_voter(seed: u64, removes_leader: bool) {
     let (mut sim, group) = cluster(seed, 4, 3);
     let new = add_learner(&mut sim, group, node(4));
@@ -112,8 +112,8 @@ fn two_new_voters_of_three_have_a_leader_although_an_old_one_is_gone_for_good() 
     (0..40).for_each(|seed| lose_an_old_voter(seed, seed % 2 == 0));
 }
 
-/// One of three voters is replaced. The leader says so to the replaced one, and is gone for
-/// good before any of the new voters knows it.
+/// One of three voters is replaced. The leader informs the replaced voter, and is lost before any
+/// of the new voters knows.
 pub(super) fn lose_the_one_who_knows(seed: u64) {
     let (mut sim, group) = cluster(seed, 4, 3);
     let new = add_learner(&mut sim, group, node(4));
@@ -217,7 +217,7 @@ fn a_leader_whose_heir_does_not_take_over_has_a_lease_again() {
         };
         sim.with_raft(leader, |raft| raft.transfer_leader(group, *heir));
         sim.await_steps("gave the lease up", |sim| !holds_lease(sim));
-        // The heir never hears of it.
+        // The transfer's target never gets the message.
         sim.network.lock().unwrap().drop_sent_by(leader);
         let until = sim.now + 3 * sim.config().election_timeout();
         while !holds_lease(&sim) {
@@ -232,15 +232,15 @@ fn a_leader_whose_heir_does_not_take_over_has_a_lease_again() {
     }
 }
 
-/// A voter that is far behind loses its disk, and with it what it voted for and acknowledged, about
-/// when the leader offers it a snapshot. That must not make the voter anew.
+/// A lagging voter loses its disk, with its votes and acknowledgements, around the time the leader
+/// offers it a snapshot. The snapshot must not recreate the voter.
 pub(super) fn lose_a_disk(seed: u64) {
     let (mut sim, leader, lost) = far_behind(seed);
     let group = sim.groups[0];
     sim.network.lock().unwrap().most_delay = Duration::from_millis(150);
     sim.start(lost);
     await_snapshot(&mut sim, leader);
-    // From here on the offer leaves, is on its way, or has arrived.
+    // Depending on the seed, the offer is unsent, in flight or delivered.
     (0..seed % 40).for_each(|_| sim.step());
     sim.wipe(lost);
     sim.start(lost);

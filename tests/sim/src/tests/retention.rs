@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Bytes of the entries in all logs of a node, and what the worker takes them for.
+/// The actual size of a node's log entries, and the size that the worker has accounted for.
 fn log_bytes(node: &SimNode) -> (u64, u64) {
     let bytes = |group| {
         let LogState { start, last, .. } = node.log.state(group).unwrap().unwrap();
@@ -18,12 +18,12 @@ fn log_bytes(node: &SimNode) -> (u64, u64) {
 fn a_replica_catches_up_from_the_log_after_a_snapshot_despite_many_writes_meanwhile() {
     for seed in 0..20 {
         let (mut sim, leader, away) = far_behind(seed);
-        // All takes its time: the data, and catching up after it.
+        // Slows down both the snapshot transfer and the catch-up after it.
         sim.network.lock().unwrap().most_delay = Duration::from_millis(150);
         sim.start(away);
         await_snapshot(&mut sim, leader);
-        // More than is kept for those that lag, and less than for those that get a
-        // snapshot: it lacks too much for a while after that.
+        // More entries than are retained for a lagging follower, but fewer than for one that
+        // receives a snapshot. The follower is still far behind after installing it.
         write_slowly(&mut sim, leader, 110);
         sim.await_steps("caught up", |sim| {
             let applied = |node: NodeId| sim.nodes[&node].statuses(&sim.groups)[0].applied;
@@ -117,7 +117,8 @@ fn what_all_groups_keep_for_a_dead_node_is_bounded_together() {
     let node_bytes = 40_000;
     let mut sim = with_a_dead_node(node_bytes);
     let groups = sim.groups.clone();
-    // In the end each log has more than is kept for one that lags. A start forgets the age of entries.
+    // Each log grows beyond the retention for lagging followers. A restart resets the age of
+    // entries.
     for _ in 0..10 {
         for node in [node(1), node(2)] {
             sim.crash(node);
@@ -126,7 +127,7 @@ fn what_all_groups_keep_for_a_dead_node_is_bounded_together() {
         (0..300).for_each(|_| sim.step());
         write_in_turn(&mut sim, &groups, 200);
     }
-    // The second time one of them has started anew, and found its logs.
+    // In the second pass, one node has restarted and recovered its logs.
     for _ in 0..2 {
         (0..300).for_each(|_| sim.step());
         for node in [node(1), node(2)] {

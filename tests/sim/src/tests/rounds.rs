@@ -1,10 +1,10 @@
-//! What a worker's rounds carry. The tests run each round themselves, and time stands still.
+//! Batching in a worker's rounds. The tests run each round explicitly, with time stopped.
 
 use raft_lite::Work;
 
 use super::*;
 
-/// Three nodes that have nothing under way, of which one leads two groups.
+/// Three idle nodes, one of which leads two groups.
 struct Scene {
     sim: Sim,
     leader: NodeId,
@@ -26,7 +26,7 @@ impl Scene {
         let followers = sim.node_ids().into_iter().filter(|node| *node != leader).collect();
         let mut scene = Scene { sim, leader, followers, groups };
         for group in scene.groups.clone() {
-            // It wakes.
+            // Wakes the group.
             scene.write(group);
             (0..4).for_each(|_| scene.exchange());
         }
@@ -37,7 +37,7 @@ impl Scene {
         self.sim.write_to(group, self.leader);
     }
 
-    /// One round of a node, with all that was sent to it. Gives what it did.
+    /// Delivers pending messages and runs one round of a node. Returns the work done.
     fn round(&mut self, node: NodeId) -> Work {
         self.sim.deliver();
         let raft = self.sim.nodes.get_mut(&node).unwrap().raft.as_mut().unwrap();

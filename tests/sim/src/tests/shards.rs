@@ -46,8 +46,8 @@ pub(super) fn shuffle_shards(seed: u64) -> Summary {
     sim.summary()
 }
 
-/// The source's plugin changed between prepare and freeze. The absorb was refused and the merge undone; a replica
-/// that applied the absorb after that halted.
+/// The source's plugin changes between prepare and freeze. An absorb would be refused and the merge
+/// rolled back, and a replica that applied the absorb after that would halt.
 #[test]
 fn no_absorb_is_proposed_for_a_source_whose_plugin_changed_meanwhile() {
     let (mut sim, _, _) = three(1);
@@ -58,7 +58,7 @@ fn no_absorb_is_proposed_for_a_source_whose_plugin_changed_meanwhile() {
     let begin = Change::Begin(Begin::new(request, 0, &Origin::Operator));
     let id = sim.tell_meta(begin).unwrap().begun();
     sim.await_steps("aligned", |sim| sim.meta.operations[&id].kind.step_name() == "prepare");
-    // The controller stands still, and then finds the target prepared.
+    // The controller pauses, and then finds the target prepared.
     sim.climate.control = 0.0;
     let (merge, nodes) =
         (sim.meta.operations[&id].merge(), sim.meta.nodes.keys().cloned().collect());
@@ -87,7 +87,7 @@ fn no_absorb_is_proposed_for_a_source_whose_plugin_changed_meanwhile() {
     });
 }
 
-/// A deposed leader of a target that was still prepared had the finished merge cancelled.
+/// A deposed leader that still sees the target as prepared must not cancel the finished merge.
 #[test]
 fn a_target_is_released_only_at_the_epoch_at_which_it_was_seen_prepared() {
     let (mut sim, _, _) = three(1);
@@ -163,7 +163,7 @@ fn three(seed: u64) -> (Sim, NodeId, NodeId) {
     (sim, leader, other)
 }
 
-/// Has a shard changed, by its leader.
+/// Proposes a shard change at the leader.
 fn change(sim: &mut Sim, group: GroupId, change: &ShardChange) {
     let (leader, _) = sim.leader(group).unwrap();
     let record = sim.nodes[&leader].machine.record(group).unwrap();
@@ -191,7 +191,7 @@ fn a_child_has_a_leader_a_few_round_trips_after_its_parent_was_split() {
         let began = sim.now;
         sim.await_steps("split", |sim| sim.nodes[&leader].leads_settled(child));
         let took = sim.now - began;
-        // Nobody waits for an election timeout: the steps are what it takes.
+        // The child elects a leader without waiting for an election timeout.
         assert!(took < sim.config().election_timeout(), "seed {seed}: it took {took:?}");
         sim.settle();
         sim.check_slots();
@@ -207,7 +207,7 @@ fn a_replica_that_is_born_after_the_others_needs_no_snapshot() {
         let child = split(&mut sim);
         sim.nodes.get_mut(&slow).unwrap().aside_speed = 0.0;
         sim.await_steps("split", |sim| sim.nodes[&leader].leads_settled(child));
-        // The leader has sent it what it has, and looks at what it answers.
+        // Lets the leader send its entries to the slow node and process the responses.
         (0..15).for_each(|_| sim.step());
         assert_eq!(sim.nodes[&slow].machine.replica(child), None);
         sim.settle();
@@ -225,7 +225,7 @@ fn a_voter_that_no_split_will_make_here_votes_and_gets_a_snapshot() {
         sim.crash(away);
         let child = split(&mut sim);
         sim.await_steps("split", |sim| sim.nodes[&leader].leads_settled(child));
-        // So much that whoever was away is given a snapshot: it never sees the split.
+        // Enough writes that the absent node needs a snapshot, and never applies the split.
         for written in 0..300 {
             sim.write_to(group, leader);
             if written % 3 == 0 {
@@ -257,7 +257,7 @@ fn ready_to_absorb(sim: &mut Sim) -> (GroupId, ShardChange) {
     sim.await_steps("split", |sim| sim.nodes[&leader].leads_settled(source));
     sim.settle();
     let nodes: BTreeSet<String> = sim.meta.nodes.keys().cloned().collect();
-    // Nobody undoes what no operation is about.
+    // Background duties would roll back a merge that has no operation.
     sim.climate.duties = 0.0;
     change(sim, target, &ShardChange::Prepare { merge, nodes: nodes.clone() });
     change(sim, source, &ShardChange::Freeze { merge, target, nodes });

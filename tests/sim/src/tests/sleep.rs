@@ -1,10 +1,10 @@
-//! Groups that sleep, and what wakes them.
+//! Quiesced groups, and the events that wake them.
 
 use raft_lite::GroupStatus;
 
 use super::*;
 
-/// Three nodes with 20 groups that sleep.
+/// Three nodes with 20 quiesced groups.
 pub(super) fn asleep(seed: u64) -> Sim {
     let mut sim = Sim::new(seed, CALM, 3, 20);
     sim.settle();
@@ -29,7 +29,7 @@ fn a_group_that_sleeps_sends_nothing_and_wakes_within_a_round_trip() {
         let group = sim.groups[0];
         let (leader, before) = sim.leader(group).unwrap();
         sim.write_to(group, leader);
-        // The append leaves, is answered, and the answer is taken in: a step each.
+        // One step each to send the append, answer it and process the answer.
         (0..3).for_each(|_| sim.step());
         let (_, after) = sim.leader(group).unwrap();
         assert_eq!(after.commit, before.commit.next(), "seed {seed}");
@@ -64,7 +64,7 @@ fn groups_wake_when_a_member_starts_anew_or_falls_silent() {
     });
     sim.start(node);
     sim.await_steps("fell asleep again", Sim::all_sleep);
-    // So short that nobody notices the silence: only the start tells.
+    // The outage is too short to detect, so only the restart itself reveals it.
     sim.crash(node);
     sim.start(node);
     let timeout = sim.config().election_timeout();
@@ -77,8 +77,8 @@ fn groups_wake_when_a_member_starts_anew_or_falls_silent() {
     assert!(!led.is_empty(), "the leaders did not make themselves known before elections");
 }
 
-/// A follower's node is away while something is written, and comes back to a group that
-/// sleeps: it is brought in line at once, and needs no election for that.
+/// A follower misses writes and returns to a quiesced group. It catches up immediately, without an
+/// election.
 pub(super) fn come_back(seed: u64) {
     let mut sim = asleep(seed);
     let group = sim.groups[0];
