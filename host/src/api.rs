@@ -1,7 +1,7 @@
 //! The handlers of gRPC and HTTP. Requests reach them through [`ingress`](crate::ingress).
 //!
-//! Both translate to and from the [`Parts`] of the service and add nothing to what they do. The calls of
-//! other nodes go to the [`Network`].
+//! Both only translate to and from the [`Parts`] of the service. Calls from other nodes go to the
+//! [`Network`].
 
 mod etcd;
 mod grpc;
@@ -63,15 +63,13 @@ impl Parts {
     }
 }
 
-/// What is behind the ways in.
+/// The dependencies of the handlers.
 pub struct Doors {
-    /// What carries requests out.
     pub parts: Arc<Parts>,
-    /// For other nodes of the cluster.
+    /// Serves calls from other nodes.
     pub network: Arc<Network>,
-    /// For nodes that look for their cluster.
+    /// Answers nodes that are bootstrapping.
     pub introduction: Introduction,
-    /// What may come in at once.
     pub limits: ServerLimits,
 }
 
@@ -88,7 +86,7 @@ pub(crate) fn handlers(
     Ok(Shortcut::new(router.fallback(http::not_found), Some(kv), silence).with_etcd(etcd))
 }
 
-/// The handlers of a node that waits for its cluster.
+/// The handlers during bootstrap.
 pub(crate) async fn birth_handlers(
     introduction: Introduction,
     closing: Closing,

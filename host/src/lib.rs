@@ -32,5 +32,5 @@ pub use raft_kv_storage as storage;
 
 /// The client library.
 pub use raft_kv_client as client;
-/// What the cluster knows of itself.
+/// The cluster's metadata.
 pub use raft_kv_topology::meta;

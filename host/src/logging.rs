@@ -1,8 +1,8 @@
-//! The way of log lines to stderr, which nobody waits for.
+//! Non-blocking logging to stderr.
 //!
-//! Whoever logs puts a line into a bounded queue; one thread writes them. So a reader of stderr
-//! that stands still, or is gone, holds up nothing and fails nothing: lines that find no room,
-//! or that stderr refuses, are dropped and counted. Only the end of the process waits for the queue, and not for long.
+//! Log lines go into a bounded queue, and one thread writes them. A stalled or closed stderr
+//! therefore blocks and fails nothing: lines are dropped and counted when the queue is full or the
+//! write fails. Only process exit and panics wait for the queue, briefly.
 
 mod filter;
 mod format;
@@ -25,13 +25,12 @@ use format::unfiltered_line;
 pub use format::{EscapedFields, LogFormat, subscribe};
 pub use levels::{Levels, levels, override_levels};
 
-/// Bytes of lines that may wait.
 const QUEUE_BYTES: usize = 1 << 20;
-/// For so long the end of the process waits for stderr to take what was logged.
+/// Flush timeout at process exit.
 const LAST_WORDS_WITHIN: Duration = Duration::from_millis(500);
-/// For so long a thread that panics does: it may be the last that is heard of the process.
+/// Flush timeout after a panic, whose message may be the last output of the process.
 const PANIC_WITHIN: Duration = Duration::from_millis(50);
-/// Between two attempts to write to a stderr that others have made non-blocking.
+/// Retry interval for a stderr that another process has made non-blocking.
 const PAUSE: Duration = Duration::from_millis(10);
 
 static QUEUE: Queue = Queue::new();
@@ -42,13 +41,13 @@ static DROPPED: LazyLock<IntCounter> = LazyLock::new(|| {
         .expect("the name is valid and used once")
 });
 
-/// Starts the thread that writes, and has panics and the last words of `raft-lite` go the same
-/// way. To be called once, before anything is logged.
+/// Starts the writer thread, and routes panics and `raft-lite`'s abort messages through it. Call it
+/// once, before anything is logged.
 ///
 /// # Errors
 /// If the thread can not be started.
 pub fn start() -> io::Result<()> {
-    // So that it is shown before the first line is dropped.
+    // Export the counter before the first line is dropped.
     LazyLock::force(&DROPPED);
     thread::Builder::new().name("log".to_owned()).spawn(|| QUEUE.write_to(io::stderr()))?;
     std::panic::set_hook(Box::new(report_panic));
@@ -56,8 +55,7 @@ pub fn start() -> io::Result<()> {
     Ok(())
 }
 
-/// Says why the process ends, after all that was logged. Returns when that is written, or soon
-/// if stderr does not take it.
+/// Logs the reason for exiting as the final line, and flushes with a short timeout.
 pub fn last_words(line: &str) {
     QUEUE.push_always(unfiltered_line(Level::ERROR, line).as_bytes());
     flush();
@@ -69,7 +67,7 @@ pub fn abort(line: &str) -> ! {
     std::process::abort()
 }
 
-/// Waits until what was logged is written, but not for long.
+/// Waits until the queued lines are written, with a short timeout.
 pub fn flush() {
     QUEUE.flush(LAST_WORDS_WITHIN);
 }
@@ -107,7 +105,7 @@ impl Write for LogWriter {
     }
 }
 
-/// Lines between those who log and the thread that writes.
+/// Lines waiting for the writer thread.
 struct Queue {
     state: Mutex<State>,
     changed: Condvar,
@@ -115,9 +113,9 @@ struct Queue {
 
 struct State {
     waiting: Vec<u8>,
-    /// Lines that were dropped, and that the log has not told of yet.
+    /// Dropped lines that the log has not reported yet.
     dropped: u64,
-    /// Whether the thread is writing what it took.
+    /// Whether the writer thread is writing a batch.
     writing: bool,
 }
 
@@ -127,7 +125,7 @@ impl Queue {
         Queue { state: Mutex::new(state), changed: Condvar::new() }
     }
 
-    /// Puts a line in if there is room; tells whether there was.
+    /// Enqueues a line. Returns false if the queue is full.
     fn push(&self, line: &[u8]) -> bool {
         let mut state = self.state.lock();
         let has_room = state.waiting.len() + line.len() <= QUEUE_BYTES;
@@ -140,20 +138,20 @@ impl Queue {
         has_room
     }
 
-    /// Puts a line in, room or not.
+    /// Enqueues a line even if the queue is full.
     fn push_always(&self, line: &[u8]) {
         self.state.lock().append(line);
         self.changed.notify_all();
     }
 
-    /// Waits until all that is in is written, but no longer than `limit`.
+    /// Waits up to `limit` until all queued lines are written.
     fn flush(&self, limit: Duration) {
         let mut state = self.state.lock();
         let is_busy = |state: &mut State| state.writing || !state.waiting.is_empty();
         self.changed.wait_while_for(&mut state, is_busy, limit);
     }
 
-    /// Writes what comes in, as long as the process lives.
+    /// The writer thread's loop. It never returns.
     fn write_to(&self, mut output: impl Write) {
         let mut lines = Vec::new();
         loop {
@@ -220,7 +218,7 @@ mod tests {
 
     use super::*;
 
-    /// Takes a write when it is let, and hands on what it was.
+    /// A writer that blocks until released, and forwards the bytes to the test.
     struct Gate {
         let_in: Receiver<()>,
         written: Sender<Vec<u8>>,
@@ -246,7 +244,7 @@ mod tests {
         thread::spawn(move || writer.write_to(Gate { let_in, written }));
         let line = [&[b'x'; 1023][..], b"\n"].concat();
         let taken = (0..5000).filter(|_| queue.push(&line)).count();
-        // What the thread took before it came to stand still has left the queue.
+        // The batch that the thread took before it blocked has left the queue.
         assert!((1024..=2048).contains(&taken), "{taken}");
         queue.flush(Duration::from_millis(1));
         queue.push_always(b"last words\n");

@@ -1,4 +1,4 @@
-//! A node: everything constructed and joined. Nothing else constructs.
+//! Constructs a node's parts and wires them together. No other module does.
 
 mod addresses;
 mod aside;
@@ -59,12 +59,12 @@ pub use joining::{JoinSecret, Joining};
 pub use resources::Resources;
 pub use tls::TlsSettings;
 
-/// What a node is started with.
+/// A node's startup configuration.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// The node's id; fixed for a data folder.
     pub node_id: String,
-    /// Where its data is.
+    /// The data folder.
     pub data_dir: PathBuf,
     /// Name or IP address to listen on, without brackets.
     pub host: String,
@@ -75,14 +75,14 @@ pub struct NodeConfig {
     pub advertise: Option<Address>,
     /// Certificates, and the port for other nodes.
     pub tls: TlsSettings,
-    /// All nodes of a new cluster, this one among them, by their ids: `host:port`
-    /// that each is reached at. A cluster of one node unless given.
+    /// The `host:port` of each initial member by id, including this node. The default is a
+    /// single-node cluster.
     pub cluster: Option<BTreeMap<String, String>>,
     /// How this node joins a running cluster, and how others do.
     pub join: Joining,
     /// The data folder was moved by its operator, and is to be used as it is.
     pub folder_moved: bool,
-    /// Its traffic with other nodes.
+    /// Settings of peer traffic.
     pub peers: PeerSettings,
     /// The shards of a new cluster.
     pub initial: InitialShards,
@@ -96,12 +96,11 @@ pub struct NodeConfig {
     pub limits: NodeLimits,
     /// Settings of the database.
     pub storage: StorageOptions,
-    /// Bytes that have to stay free on each disk, for writes to be taken; by the disk's size
-    /// unless given.
+    /// Free bytes that each disk needs for writes to be accepted. The default depends on its size.
     pub disk_reserve_bytes: Option<u64>,
-    /// When the balancer does what.
+    /// Settings of the balancer.
     pub balancer: BalancerConfig,
-    /// When the feature level rises by itself.
+    /// Settings of automatic feature level upgrades.
     pub upgrade: UpgradeConfig,
     /// Where modules of plugins are compiled.
     pub compiler: Compiler,
@@ -112,9 +111,9 @@ pub struct NodeConfig {
 /// A node's limits.
 #[derive(Clone, Debug)]
 pub struct NodeLimits {
-    /// What clients may ask for.
+    /// Limits on request sizes and resources.
     pub requests: RequestLimits,
-    /// What may come in at once.
+    /// Limits on concurrent connections and requests.
     pub server: ServerLimits,
     /// The limits per caller.
     pub callers: CallerLimits,
@@ -142,17 +141,17 @@ pub struct InitialShards {
     pub plugin: Option<PathBuf>,
 }
 
-/// Shards of a new cluster unless said otherwise.
+/// Default number of shards of a new cluster.
 pub const DEFAULT_SHARDS: u32 = 4;
-/// Slots of a new cluster unless said otherwise.
+/// Default number of slots of a new cluster.
 pub const DEFAULT_SLOTS: u32 = 256;
 
-/// Bytes of snapshots that a node sends in a second unless said otherwise.
+/// Default limit on outgoing snapshot bytes per second.
 pub const DEFAULT_SNAPSHOT_RATE: u64 = 64 << 20;
 
-/// For so long the other nodes' calls are kept when the node stops.
+/// How long peer connections stay open after shutdown begins.
 const PEERS_STAY: Duration = Duration::from_millis(200);
-/// For so long a node that was removed goes on, so that whoever asked it for that hears of it.
+/// How long a removed node keeps running, so that it can answer the request that removed it.
 const REMOVED_STAYS: Duration = Duration::from_secs(1);
 
 /// A running node.
@@ -230,7 +229,8 @@ impl Node {
         let raft = Arc::new(MultiRaft::start(raft, parts, machine.descriptors()?)?);
         machine.note_started()?;
         folder.note_begun()?;
-        // Not before: a start that failed has not used the folder, and --folder-moved holds for one.
+        // Mark it only now: a failed start has not used the folder, and `--folder-moved` applies to
+        // one start only.
         origin::mark(&config.data_dir).map_err(|source| folder.error(source))?;
         network.start(Arc::clone(&raft));
         let metrics = Arc::new(Metrics::default());
@@ -277,8 +277,8 @@ impl Node {
         self.parts.routing.published_address()
     }
 
-    /// Serves until `stop` resolves, or until the node is removed from the cluster; then
-    /// answers what is under way and brings everything to the disk.
+    /// Serves until `stop` resolves or the node is removed from the cluster. Then drains in-flight
+    /// requests and flushes to disk.
     pub async fn serve(self, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
         // `stop` stays outside the box, since it need not be `Send`.
         let (running, stopped) = oneshot::channel();
@@ -334,7 +334,7 @@ impl Node {
             }
             reason = network.outdated() => {
                 folder.doubt(&reason)?;
-                // At once: any vote may be the second one in its term.
+                // Stop immediately: with a stale folder, a replica could vote twice in one term.
                 raft.shutdown();
                 let folder = folder.path().display().to_string();
                 return Err(NodeError::Outdated { folder, reason });
@@ -362,8 +362,8 @@ impl Drop for StopsBackgroundWork {
     }
 }
 
-/// The shards on record, those of a new cluster are put there first; the plugin that the
-/// cluster was born with; and what is known of the cluster at first.
+/// Opens the state machine, and writes the initial shard records of a new cluster. Also returns the
+/// bootstrap plugin and the initial copy of the cluster's state.
 fn open_machine(
     config: &NodeConfig,
     identity: &Identity,
@@ -380,7 +380,7 @@ fn open_machine(
     let plugins = plugins.with_slots(identity.slots);
     let plugins = Arc::new(plugins.with_log_lines(config.limits.requests.plugin_log_lines));
     let (store, folders) = (Arc::clone(&plugins), Arc::clone(folders));
-    // Nothing starts before the cluster has taken note of the folder.
+    // No group starts before the cluster has registered the folder.
     let fresh_from = GroupId(identity.noted.map_or(u64::MAX, |noted| noted.fresh_from));
     let machine = Machine::open(Arc::clone(storage), store, folders, threads, fresh_from)?;
     let machine = Arc::new(machine.with_scan_time(config.limits.requests.scan_time));
@@ -404,7 +404,7 @@ fn open_machine(
         machine.create(own, keeps_meta.then(|| first.clone()))?;
     }
     let copy = stored_copy(&config.data_dir);
-    // What a node knows that begins empty is whom to ask.
+    // A node that starts empty knows the members to contact, but no shards.
     let known = if begins_empty {
         MetaState { version: 0, shards: Table::default(), ..first }
     } else {
@@ -413,7 +413,7 @@ fn open_machine(
     Ok((machine, plugin, copy.unwrap_or(known)))
 }
 
-/// What the node last knew of the cluster.
+/// The last persisted copy of the cluster's state.
 fn stored_copy(data_dir: &Path) -> Option<MetaState> {
     let stored = std::fs::read(data_dir.join(COPY_FILE)).ok()?;
     MetaState::decode(&stored).ok()

@@ -38,7 +38,7 @@ use crate::{
     service::{CallOptions, ServiceError},
 };
 
-/// A longer message becomes JSON off the threads that serve.
+/// A longer message is converted to JSON on a blocking thread.
 const INLINE_BYTES: usize = 256 << 10;
 /// The longest message of a stream: a watch with the longest key and end, and room for the rest.
 const STREAM_MESSAGE_BYTES: usize = 129 << 10;
@@ -54,7 +54,7 @@ pub(super) struct EtcdApi {
     pub(super) silence: Duration,
 }
 
-/// A method, and how its messages travel.
+/// A method and its wire format.
 #[derive(Clone, Copy)]
 struct Wire {
     method: Method,
@@ -250,7 +250,8 @@ struct Way<'a> {
 }
 
 impl Door for Way<'_> {
-    /// Nodes do not know each other's etcd ports. They are taken to be as far from the main port as here.
+    /// Nodes do not know each other's etcd ports, so this assumes the same offset from the main
+    /// port.
     fn client_url(&self, address: &str) -> String {
         let scheme = if self.arrival.is_tls { "https" } else { "http" };
         let shifted = self.arrival.port_distance.and_then(|distance| {

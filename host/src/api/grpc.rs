@@ -58,7 +58,7 @@ pub(super) use standard::Closing;
 /// The names that health is reported for; the empty one is the whole node.
 const HEALTH_NAMES: [&str; 5] =
     ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine", "raftkv.v1.Objects", "raftkv.v1.Admin"];
-/// The stream that clients keep open for requests to come.
+/// The long-lived stream on which clients pipeline requests.
 const PIPELINE: &str = "/raftkv.v1.StateMachine/Pipeline";
 /// The stream of changes of the node's health.
 const HEALTH_WATCH: &str = "/grpc.health.v1.Health/Watch";
@@ -150,7 +150,7 @@ impl HttpBody for Counted {
     }
 }
 
-/// What is served before the cluster is born.
+/// The services available during bootstrap.
 pub(super) async fn birth_router(
     introduction: Introduction,
     closing: Closing,
@@ -172,13 +172,13 @@ fn raft_server(api: raft::RaftApi) -> RaftServer<raft::RaftApi> {
         .max_encoding_message_size(MAX_FRAME_BYTES)
 }
 
-/// What a call's metadata asks for, with the options that the entrance has attached.
+/// The options in a call's metadata, combined with those that ingress attached.
 fn call_of<T>(request: &tonic::Request<T>) -> CallOptions {
     let CallOptions { direct, deadline, .. } = options(request.metadata());
     CallOptions { direct, deadline, ..ingress::call_of(request.extensions()) }
 }
 
-/// What a call's metadata asks for.
+/// Parses the options in a call's metadata.
 pub(super) fn options(metadata: &MetadataMap) -> CallOptions {
     let timeout =
         metadata.get("grpc-timeout").and_then(|timeout| timeout_of(timeout.to_str().ok()?));
@@ -200,7 +200,7 @@ fn past_deadline() -> Status {
     Status::deadline_exceeded(Bound::RequestTimeout.refusal("the caller's deadline has passed"))
 }
 
-/// How long a caller waits, as gRPC writes it: at most eight digits and a unit.
+/// Parses a `grpc-timeout` value: at most eight digits and a unit.
 fn timeout_of(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let number: u32 = digits.parse().ok()?;

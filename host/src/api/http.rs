@@ -104,7 +104,7 @@ fn routes() -> Routes {
     modules.into_iter().fold(log_level::add_to(routes), |routes, add_to| add_to(routes))
 }
 
-/// What is served before the cluster is born.
+/// The endpoints served during bootstrap.
 pub(super) fn birth_router(introduction: Introduction) -> Router {
     let not_ready = |State(introduction): State<Introduction>| async move {
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_ready", introduction.waits_for())
@@ -145,7 +145,7 @@ pub(super) async fn not_found(request: Request) -> Response {
     ApiError::new(StatusCode::NOT_FOUND, "unknown_path", message).into_response()
 }
 
-/// For whatever is not served before the cluster is born.
+/// Fallback for all other paths during bootstrap.
 pub(super) async fn not_born(introduction: Introduction, request: Request) -> Response {
     match is_grpc(request.headers()) {
         true => node_unavailable(introduction.waits_for()).into_http(),

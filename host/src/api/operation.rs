@@ -1,4 +1,4 @@
-//! Operations as both ways in carry them out: begun, and then waited for.
+//! Starts admin operations and waits for them, for both gRPC and HTTP.
 
 pub(super) mod keyspace;
 mod row;
@@ -13,20 +13,20 @@ use crate::service::{
     AdminFront, OperationId, OperationRequest, OperationView, Plugin, ServiceError,
 };
 
-/// How long to wait for an operation's end unless said otherwise.
+/// Default time to wait for an operation to finish.
 pub(super) const DEFAULT_WAIT: Duration = Duration::from_secs(30);
-/// Nobody waits longer for one answer.
+/// Maximum wait of one request.
 pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Begins an operation; gives it as it is at its end, or when the time is up. A request that is
-/// sent again is known by its `request_id`, unless that is 0.
+/// Starts an operation, and returns its state when it finishes or `within` elapses. Retries are
+/// deduplicated by `request_id`, unless that is 0.
 pub(super) async fn carry_out(
     admin: &AdminFront,
     request: OperationRequest,
     request_id: u64,
     within: Duration,
 ) -> Result<OperationView, ServiceError> {
-    // For a request that is refused, and so gets no operation.
+    // A rejected request gets no operation, so audit the request itself first.
     audit::describe(&request.to_string());
     let id = admin.begin(request, known_by(request_id)).await?;
     ended(admin, id, within).await
@@ -42,7 +42,7 @@ pub(super) async fn add_node(
     admin.add_node(node, address).await
 }
 
-/// Brings a plugin to all nodes; gives the operation as above, what the plugin is, and what it breaks.
+/// Uploads a plugin to all nodes. Returns the operation, the plugin and its breaking changes.
 pub(super) async fn upload(
     admin: &AdminFront,
     module: Bytes,
@@ -61,7 +61,7 @@ fn known_by(request_id: u64) -> u64 {
     }
 }
 
-/// An operation that was begun, as it is at its end, or when the time is up.
+/// Returns an operation's state when it finishes or `within` elapses.
 async fn ended(
     admin: &AdminFront,
     id: OperationId,
@@ -69,13 +69,13 @@ async fn ended(
 ) -> Result<OperationView, ServiceError> {
     audit::describe(&format!("operation {id}"));
     let operation = admin.await_operation(id, within).await.inspect(describe);
-    // Whoever asked must learn that there is an operation.
+    // The caller must learn that the operation has started.
     operation.map_err(|error| ServiceError::OutcomeUnknown {
         reason: format!("operation {id} has begun, and what it does now can not be told: {error}"),
     })
 }
 
-/// Has an operation rolled back; gives it as it is at its end, or when the time is up.
+/// Requests a rollback, and returns the operation's state when it finishes or `within` elapses.
 pub(super) async fn cancel(
     admin: &AdminFront,
     id: OperationId,

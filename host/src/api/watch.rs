@@ -30,7 +30,7 @@ pub(super) use outlet::{Outlet, PIECE_BYTES};
 /// The reason that clients are given for [`End::Stopping`].
 pub(super) const STOPPING: &str =
     "the node is stopping: resume on another node with the last token";
-/// A longer message is encoded off the threads that serve.
+/// A longer message is encoded on a blocking thread.
 const INLINE_BYTES: usize = 1 << 20;
 /// A batch that is read again can have grown, so it waits for this much more room.
 const GROWTH_BYTES: usize = 512 << 10;

@@ -37,7 +37,7 @@ tokio::task_local! {
     static DETAIL: Arc<Mutex<Detail>>;
 }
 
-/// What a handler has said about its call.
+/// Details that a handler adds to its call's line.
 #[derive(Default)]
 struct Detail {
     text: String,
@@ -45,7 +45,7 @@ struct Detail {
     block: Option<(u64, u64)>,
 }
 
-/// Adds to the line of the call that this task serves what its path does not say.
+/// Adds details that the path lacks to the audit line of this task's call.
 pub(crate) fn describe(detail: &str) {
     // Not every call has a line.
     let _ = DETAIL.try_with(|known| known.lock().text = cut(detail));

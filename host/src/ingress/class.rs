@@ -26,7 +26,7 @@ pub(super) struct Class {
     pub(super) etcd: Option<EtcdPath>,
 }
 
-/// What the gate demands of a request.
+/// The authorization that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Need {
     /// Health probes, the console's files, and the peer protocol, which knows nodes by their certificates.
@@ -45,7 +45,7 @@ pub(super) enum Need {
 pub(super) enum Scope {
     Cluster,
     Keyspace,
-    /// It may name a keyspace, which makes no difference. A stranger thus learns of none.
+    /// A named keyspace is ignored, so that unauthenticated callers cannot probe for keyspaces.
     Any,
 }
 
@@ -53,7 +53,7 @@ pub(super) enum Scope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Ordinary,
-    /// The stream that clients keep open for requests to come.
+    /// The long-lived stream on which clients pipeline requests.
     Pipeline,
     /// A stream of events.
     Watch,
@@ -134,12 +134,12 @@ impl Class {
         }
     }
 
-    /// Whether this has to be answered whatever clients do: a busy node must not be taken for a broken one.
+    /// Whether this must be answered under any client load, so that a busy node does not look dead.
     pub(super) fn is_of_operator(self) -> bool {
         matches!(self.kind, Kind::Probe | Kind::Metrics)
     }
 
-    /// Whether there may be any time between two messages of its body.
+    /// Whether its body may be idle indefinitely between messages.
     pub(super) fn rests(self) -> bool {
         self.framing == Framing::Messages && matches!(self.kind, Kind::Pipeline | Kind::Watch)
     }
@@ -160,7 +160,7 @@ impl Class {
         let open = |kind| Class { kind, need: Need::Nothing, scope: Scope::Any, ..class };
         match (path, path.method()) {
             (EtcdPath::Version | EtcdPath::Health, _) => open(Kind::Probe),
-            // It has its credentials in its body, so it gets the small places of health checks.
+            // Its credentials are in the body, so it gets the tight limits of health checks.
             (_, Some(EtcdMethod::Authenticate)) => open(Kind::HealthCheck),
             (_, Some(method)) if method.is_stream() => class.lasting(Kind::Watch),
             (_, Some(_)) => Class { trace: Some(trace), ..class }.role_in_keyspace(Role::Read),

@@ -1,4 +1,4 @@
-//! Refuses requests whose body would be taken for something that it is not.
+//! Rejects requests whose body would be misinterpreted.
 //!
 //! - gRPC's paths take only `POST` with gRPC's content type (gRPC over HTTP2, "Requests").
 //! - A body is stored or run as it arrives. It therefore has to be whole (RFC 9110, 14.5) and

@@ -1,9 +1,9 @@
-//! Taking connections, no more than there are file handles for.
+//! Accepts connections, within the file descriptor limit.
 //!
-//! The database and the log need file handles too, and a node that can not open a file of its
-//! log has to end. So connections get a share of them. One that says nothing, or stops in the
-//! first bytes from which HTTP/1, HTTP/2 and a node's link are told apart, is closed soon. So is one
-//! whose client takes nothing, once others need the room that its answers have.
+//! The database and the log need descriptors too, and a node that cannot open a log file must exit.
+//! So connections get only a share. A connection is closed soon if it is silent, or stalls in the
+//! preface that distinguishes HTTP/1, HTTP/2 and peer links. One whose client reads nothing is
+//! closed when others need the memory of its responses.
 
 mod bare_errors;
 mod listener;
@@ -53,10 +53,10 @@ pub(crate) use places::{Claim, Guest};
 use replay::Replayed;
 use untaken::Untaken;
 
-/// Bytes a client may send ahead on one HTTP/2 stream, and on one connection.
+/// HTTP/2 flow-control windows.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// Bytes that the kernel takes beyond those it can send. A client that reads nothing would cost megabytes otherwise.
+/// Limit of unsent bytes in the kernel. Without it, a client that reads nothing costs megabytes.
 const UNSENT_BYTES: u32 = 128 << 10;
 /// The kernel probes a connection that is idle for this long, and then at this interval. It closes the
 /// connection once the client's machine has not answered for the time `silence`.
@@ -64,33 +64,33 @@ const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(15);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Bytes of a request's headers: room for the longest key, percent-encoded.
 const MAX_HEADER_BYTES: u32 = 256 << 10;
-/// One connection can have one in so many of the places for requests,
+/// One connection may use 1/N of the limit of concurrent requests.
 const SHARE_OF_REQUESTS: usize = 64;
-/// but these in any case: clients begin with a hundred before they are told.
+/// Minimum stream limit: clients assume 100 until they receive the server's settings.
 const LEAST_STREAMS: usize = 128;
-/// Requests on one connection that were given up before the node has looked at them. While it stands
-/// still, callers whose time is over make room for others time and again.
+/// Streams per connection that were reset before the node accepted them. While the node stalls,
+/// clients keep replacing timed-out requests with new ones.
 const MAX_GIVEN_UP_STREAMS: usize = 16 << 10;
 /// Resets by the node over the life of a connection. One is due when the body of a request arrives after its
 /// refusal, so honest callers cause them too; without a limit they would pile up for a client that reads nothing.
 const MAX_LOCAL_RESETS: usize = 16 << 10;
 /// How an HTTP/2 connection begins.
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Within this a client has done its TLS handshake and said so much, or something else.
+/// Timeout for the TLS handshake and the preface.
 const PREFACE_WITHIN: Duration = Duration::from_secs(5);
 /// When the node stops, a client has this long to read the end of its watches.
 const WATCHES_END_WITHIN: Duration = Duration::from_millis(500);
 /// The pause after a connection could not be accepted.
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(50);
-/// Connections get one in so many of the process's file handles.
+/// Connections get 1/N of the process's file descriptors.
 const SHARE: u64 = 2;
-/// The same trouble is told again after so long.
+/// Minimum interval between warnings.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
 /// A client's stream, with its first bytes and its unsent ones.
 type Buffered<T> = Coalesced<Replayed<T>>;
 
-/// What all connections have in common.
+/// State shared by all connections.
 struct Server {
     builder: auto::Builder<TokioExecutor>,
     /// None once the node stops.
@@ -110,14 +110,14 @@ impl Connections {
     }
 }
 
-/// What a connection begins with.
+/// A connection's protocol, detected from its first bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Speech {
     Http,
     Link,
 }
 
-/// Takes connections until `stop` resolves. Returns those there are then.
+/// Accepts connections until `stop` resolves, and returns those still open.
 pub(crate) async fn accept(
     entrance: Entrance,
     handlers: impl Handlers,
@@ -148,7 +148,7 @@ pub(crate) async fn accept(
                 "clients have all the connections that they can have (max-connections)".to_owned()
             }
             Err(error) => {
-                // Out of file handles, most likely: the next one may go better.
+                // Probably out of file descriptors, so a later attempt may succeed.
                 sleep(ACCEPT_AGAIN_AFTER).await;
                 format!("cannot accept a connection: {error}")
             }
@@ -261,8 +261,8 @@ fn half_of_file_handles() -> usize {
     usize::try_from(handles / SHARE).unwrap_or(usize::MAX)
 }
 
-/// What the client speaks, and the bytes that were read to find that out. Hyper would wait without a limit to
-/// know which HTTP it is.
+/// Detects the protocol, and returns it with the bytes read. Hyper's own detection of the HTTP
+/// version has no timeout.
 async fn speech_of(stream: &mut (impl AsyncRead + Unpin)) -> Option<(Speech, Vec<u8>)> {
     let (mut first, mut length) = ([0; PREFACE.len()], 0);
     loop {
@@ -293,8 +293,8 @@ fn http_stream<T: AsyncWrite + Unpin>(
 fn prepare(stream: &TcpStream, silence: Duration) {
     let keep_alive =
         TcpKeepalive::new().with_time(KEEP_ALIVE_AFTER).with_interval(KEEP_ALIVE_INTERVAL);
-    // Without the first small answers wait for the client's acknowledgement; without the second large
-    // ones wait for ever for a client that takes nothing.
+    // Without `TCP_NODELAY`, small responses wait for the client's ACK. Without `TCP_USER_TIMEOUT`,
+    // large ones wait forever for a client that reads nothing.
     let prepared = stream
         .set_nodelay(true)
         .and_then(|()| SockRef::from(stream).set_tcp_user_timeout(Some(silence)))

@@ -1,9 +1,9 @@
-//! Follows files that an operator replaces while the node runs: the users and the certificates.
+//! Reloads files that an operator replaces while the node runs: the users and the certificates.
 //!
-//! The files are polled through their symbolic links, which works for Kubernetes' secrets and for network
-//! file systems. A change is loaded once two looks in a row agree, so that a writer can finish. Most looks
-//! cost one `stat` for each file. The contents are compared now and then, because file times can be too
-//! coarse to show a second edit.
+//! The files are polled through their symbolic links, which works for Kubernetes' secrets and for
+//! network file systems. A change is loaded once two consecutive polls agree, so that a writer can
+//! finish. Most polls cost one `stat` per file. The contents are compared periodically, because
+//! file times can be too coarse to show a second edit.
 
 use std::{
     fs,
@@ -21,16 +21,17 @@ use raft_kv_common::beat::pause_until_beat;
 use crate::supervisor::count_restart;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Looks between two comparisons of the contents: five seconds.
+/// Polls between comparisons of the contents: five seconds.
 const LOOKS_PER_READ: u64 = 25;
-/// Looks between two attempts to load files that were refused: one second.
+/// Polls between attempts to load rejected files: one second.
 const LOOKS_PER_RETRY: u64 = 5;
 
 /// Why files are loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
     Change,
-    /// The last attempt failed. That can pass without a change, as when a certificate becomes valid.
+    /// The last attempt failed. A retry can succeed without a change, as when a certificate becomes
+    /// valid.
     Retry,
 }
 
@@ -42,7 +43,7 @@ pub(super) trait Followed: Send + 'static {
     /// Loads the files. Returns false if they are refused and the previous state stays in force.
     fn load(&mut self, target: &Self::Target, cause: Cause) -> bool;
 
-    /// Runs after each look.
+    /// Runs after each poll.
     fn tick(&mut self, _target: &Self::Target) {}
 }
 
@@ -64,12 +65,12 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    /// Its first looks load the files, unless [`Follower::skip_current`] is called.
+    /// Its first polls load the files, unless [`Follower::skip_current`] is called.
     pub(super) fn new(paths: Vec<PathBuf>) -> Self {
         Follower { paths, looks: 0, seen: None, loaded: None, is_refused: false }
     }
 
-    /// Takes the files as they are for loaded. The caller loads them afterwards, so no change is missed.
+    /// Marks the current files as loaded. The caller loads them afterwards, so no change is missed.
     pub(super) fn skip_current(&mut self) {
         self.seen = Some(Version { metadata: self.metadata(), contents: self.contents() });
         self.loaded = self.seen;
@@ -99,7 +100,7 @@ impl Follower {
         started.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
     }
 
-    /// Looks at the files once, and calls `load` if that is due.
+    /// Polls the files once, and calls `load` if that is due.
     fn look(&mut self, load: impl FnOnce(Cause) -> bool) {
         self.looks += 1;
         let metadata = self.metadata();

@@ -1,4 +1,4 @@
-//! What strangers may take up before a node knows what they want.
+//! Limits on the resources that clients can hold before their requests reach a handler.
 
 pub(super) mod intake;
 pub(super) mod throttle;
@@ -12,18 +12,17 @@ use prometheus::{IntGauge, register_int_gauge};
 /// Settings of the server.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerLimits {
-    /// Connections at once. Whatever it is, they get no more than half of the process's file handles.
+    /// Concurrent connections, capped at half of the process's file descriptors.
     pub connections: usize,
-    /// Requests at once, those of other nodes not counted.
+    /// Concurrent requests, excluding those from other nodes.
     pub requests: usize,
-    /// Watches and waiting queries at once. They do not count as requests.
+    /// Concurrent watches and waiting queries. They do not count as requests.
     pub watches: usize,
-    /// Bytes of requests that have not come whole.
+    /// Total bytes of partly received requests.
     pub incoming_bytes: usize,
-    /// Pipelines that are not read for now. Each can hold the bytes of an HTTP/2 stream's window.
+    /// Pipelines whose reading is paused. Each can buffer one HTTP/2 stream window.
     pub paused_pipelines: usize,
-    /// A request of which nothing comes for so long is given up, and so is a connection whose client
-    /// takes nothing of what it asked for.
+    /// Timeout for a request that stops arriving, and for a client that stops reading responses.
     pub silence: Duration,
     /// An HTTP/1 connection is closed if the head of its next request has not come in this time.
     pub idle_timeout: Duration,

@@ -24,9 +24,9 @@ use super::class::{Class, Framing, Kind};
 use crate::{bounds::Bound, service::ServiceError};
 use error::ApiError;
 
-/// The body of a refused request is drained for at most this time,
+/// Time limit for draining the body of a refused request.
 const DRAINED_WITHIN: Duration = Duration::from_secs(2);
-/// and up to the length of the longest request.
+/// Byte limit of that drain: the length of the longest request.
 const DRAINED_BYTES: usize = 64 << 20;
 /// Bounds the drains over HTTP/2, where a caller without credentials can open many streams on a connection.
 static HTTP2_DRAINS: Semaphore = Semaphore::const_new(1024);

@@ -1,8 +1,8 @@
-//! Refuses what is meant for another cluster.
+//! Rejects requests that are addressed to another cluster.
 //!
-//! Clients go by the addresses in a routing table, and where addresses are translated these can
-//! lead to a node of another cluster. A request that names its cluster is served by that one's
-//! nodes only; one that names none is served as ever.
+//! Clients use the addresses in a routing table, which behind NAT can lead to a node of another
+//! cluster. A request that names a cluster is served only by that cluster's nodes. A request that
+//! names none is not checked.
 
 use http::{Request, StatusCode};
 use raft_kv_proto::{
@@ -18,7 +18,7 @@ pub(super) fn check(routing: &Routing, head: &Request<()>) -> Result<(), Refusal
     let (cluster_id, node_id) = (routing.cluster_id(), routing.node_id());
     let wanted = head.headers().get(CLUSTER_METADATA);
     let Some(wanted) = wanted.filter(|wanted| *wanted != cluster_id) else { return Ok(()) };
-    // What was sent may be of any length, and this goes into a header.
+    // Truncate the id: it may have any length, and it goes into a response header.
     let wanted: String = String::from_utf8_lossy(wanted.as_bytes()).chars().take(64).collect();
     let message = format!(
         "the request is meant for cluster {wanted:?}, and {node_id} belongs to {cluster_id}"

@@ -39,7 +39,7 @@ impl Hosts {
 
     /// Admits programs, and pages that come from this node.
     pub(super) fn check(&self, class: Class, head: &Request<()>) -> Result<(), Refusal> {
-        // Browsers speak HTTP/2 only with TLS, and ask before they send this type to another site.
+        // Browsers use HTTP/2 only with TLS, and preflight cross-site requests of this type.
         if head.version() == Version::HTTP_2 && class.is_grpc {
             return Ok(());
         }
@@ -51,7 +51,7 @@ impl Hosts {
         self.names.iter().any(|own| name.eq_ignore_ascii_case(own))
     }
 
-    /// Whether no stranger's name server can have led a browser here under this name.
+    /// Whether this name is safe from DNS rebinding.
     fn includes(&self, name: &str) -> bool {
         let last_label = name.rsplit_once('.').map_or(name, |(_, label)| label);
         self.lists(name)

@@ -30,7 +30,7 @@ pub(super) struct Arrival {
     pub(super) presented: Option<Presented>,
 }
 
-/// How a call of etcd's API arrived. Its list of members has to lead the same way.
+/// How an etcd call arrived. The URLs in its member list must use the same scheme and port offset.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct EtcdArrival {
     pub(crate) is_tls: bool,

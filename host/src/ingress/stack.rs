@@ -77,7 +77,7 @@ pub(crate) struct Entrance {
 }
 
 pub(crate) enum Stage {
-    /// The node takes no part in a cluster yet, and says why.
+    /// The node is not in a cluster yet, and tells callers why.
     Waiting(Introduction),
     Member(Member),
 }

@@ -36,7 +36,7 @@ impl fmt::Display for TlsMode {
     }
 }
 
-/// A node's certificates, and what it demands of callers.
+/// A node's certificates and TLS requirements.
 pub struct NodeTls {
     pub(super) clients: Option<Arc<Certificates>>,
     pub(super) peers: Option<Arc<Certificates>>,

@@ -5,9 +5,8 @@ use std::str::FromStr;
 
 use tracing_subscriber::{EnvFilter, filter::LevelFilter};
 
-/// The Raft log's engine tells at every start what it read, and warns of the end
-/// of its newest file after every kill: of use to few. What matters is found by
-/// the log store and comes as an error.
+/// raft-engine logs its recovery at every start, and warns of a torn tail after every kill. That is
+/// noise: the log store detects real damage and returns an error.
 const DEFAULT: &str = "info,raft_engine=error";
 
 /// Longest override, in bytes.
@@ -61,7 +60,7 @@ impl LogFilter {
         &self.0
     }
 
-    /// The targets that it gives a level, and under which nothing is known to log.
+    /// The filter's targets that match no known logger.
     pub fn unknown_targets(&self) -> impl Iterator<Item = &str> {
         let targets = self.0.split(',').filter_map(|directive| directive.split_once(['=', '[']));
         targets.map(|(target, _)| target).filter(|target| !is_known(target))

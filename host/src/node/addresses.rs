@@ -20,7 +20,7 @@ const BEYOND_LOOPBACK: &str =
 const BACKLOG: i32 = 16_384;
 
 impl NodeConfig {
-    /// The address that peers and clients are told. [`listen`] settles it.
+    /// The address advertised to peers and clients. [`listen`] determines it.
     pub(super) fn advertised(&self) -> String {
         let listening = || host_and_port(&self.host, self.port);
         self.advertise.as_ref().map_or_else(listening, Address::to_string)
@@ -129,7 +129,7 @@ fn choose(config: &NodeConfig, bound: SocketAddr) -> Result<Address, String> {
     listening.map_err(|error| format!("--host: {error}; add --advertise HOST:PORT"))
 }
 
-/// The node that is joined checks this too, and also if it is given by name.
+/// The contacted member repeats this check, which also covers a `--join` by host name.
 fn check_join(config: &NodeConfig, advertised: &Address) -> Result<(), NodeError> {
     let Some(at) = config.join.through.as_ref().and_then(|at| at.parse::<Address>().ok()) else {
         return Ok(());
@@ -143,7 +143,7 @@ fn check_join(config: &NodeConfig, advertised: &Address) -> Result<(), NodeError
     Ok(())
 }
 
-/// Refuses a move to loopback while other nodes are not there: most likely `--host` was forgotten.
+/// Refuses a move to loopback if other nodes are not on loopback: `--host` was probably forgotten.
 pub(super) fn check_move(config: &NodeConfig, folder: &DataFolder) -> Result<(), NodeError> {
     let Some(identity) = folder.identity() else { return Ok(()) };
     let mut nodes: Vec<(String, String)> = match stored_copy(&config.data_dir) {

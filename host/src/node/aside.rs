@@ -1,9 +1,9 @@
-//! What becomes of a data folder that is not what its node last wrote.
+//! Handles a data folder that is not in the state its node last wrote.
 //!
-//! First it is only *doubted*: the node takes part in nothing and asks the cluster, as one
-//! that has lost its folder. If the operator knows better, it is trusted again, and nothing
-//! has changed. Once the cluster has taken note that the node begins anew, the shards' state
-//! and logs are moved into a folder of their own, and nothing uses them any more.
+//! At first the folder is only *doubted* (marked as suspect): the node joins no group and contacts
+//! the cluster as if it had lost its folder. The operator can still trust the folder again, with
+//! nothing changed. Once the cluster has recorded that the node restarts empty, the shards' state
+//! and logs are moved to a separate folder and no longer used.
 
 use std::{
     ffi::OsString,
@@ -22,56 +22,55 @@ use super::{
 };
 use crate::meta::FolderNoted;
 
-/// What is moved: the shards' state, their logs.
+/// The subfolders that are set aside: the shards' state and logs.
 const MOVED: [&str; 2] = ["state", "raft"];
-/// How the names begin of the folders that they are moved to.
+/// Name prefix of the set-aside folders.
 pub(super) const PREFIX: &str = "set-aside-";
-/// Of those that the node has made by itself, the first and this many of the newest are kept.
-/// After repeated doubts, only the first may have data.
+/// Number of recent automatic set-aside folders to keep, besides the first. After repeated doubts,
+/// only the first may have data.
 const KEPT: usize = 2;
 
-/// What a folder was before it was doubted.
+/// A folder's identity before it was doubted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Doubted {
-    /// Why it is.
     pub(super) reason: String,
     before: Box<Identity>,
 }
 
 impl DataFolder {
-    /// What the folder holds is not to be used, unless its operator says so.
+    /// Marks the folder as suspect: its data is not used unless the operator trusts it.
     pub(super) fn doubt(&mut self, reason: &str) -> Result<(), IdentityError> {
         let Some(before) = self.identity().filter(|known| known.noted.is_some()).cloned() else {
             return Ok(());
         };
         let mut identity = Identity { noted: None, ..before.clone() };
-        // Another number: to the cluster it is another folder.
+        // A new folder id makes the cluster treat it as a different folder.
         identity.set_folder(rand::random_range(1..=u64::MAX));
         identity.doubted = Some(Doubted { reason: reason.to_owned(), before: Box::new(before) });
         self.join(identity)
     }
 
-    /// Whatever speaks against the folder, it is to be used as it is, if the node starts.
+    /// Overrides all doubts: if the node starts, it uses the folder as it is.
     pub(super) fn trust(&mut self) {
         let Some(identity) = self.identity().cloned() else { return };
         let identity = match identity.doubted {
             Some(doubted) => *doubted.before,
             None => identity,
         };
-        // Not a count: an older folder that is trusted has to outrank the ones that came after it.
+        // A timestamp, not a counter: a trusted older folder must outrank its successors.
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let moved = u32::try_from(now).unwrap_or(0).max(identity.moved.saturating_add(1));
         self.assume(Identity { moved, ..identity });
     }
 
-    /// The cluster has taken note that the node begins anew with this folder.
+    /// Stores the cluster's confirmation that the node restarts empty with this folder.
     pub(super) fn note(&mut self, noted: FolderNoted) -> Result<(), IdentityError> {
         let Some(mut identity) = self.identity().cloned() else { return Ok(()) };
         identity.noted = Some(noted);
         identity.came_back = true;
         identity.has_begun = false;
         if let Some(doubted) = identity.doubted.take() {
-            // Only people go by it.
+            // The timestamp tells the operator when the data was set aside.
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let name = format!("{PREFIX}{}", now.as_secs());
             let aside = self.path().join(&name);
@@ -85,7 +84,7 @@ impl DataFolder {
         self.set_aside()
     }
 
-    /// Moves what is not used any more out of the way; goes on where a crash broke it off.
+    /// Moves the discarded data aside. Resumes a move that a crash interrupted.
     pub(super) fn set_aside(&mut self) -> Result<(), IdentityError> {
         let Some(mut identity) = self.identity().cloned() else { return Ok(()) };
         let Some(name) = identity.moving_to.take() else { return Ok(()) };
@@ -109,7 +108,7 @@ fn relocate(folder: &Path, aside: &str) -> io::Result<()> {
             false => fs::rename(&content, folder.join(aside).join(name)),
         };
         let moved = match moved {
-            // A link, or a disk that is mounted there: what comes next belongs on it as well.
+            // A symlink or mount point stays in place, so that new data goes to the same disk.
             Err(error) if is_elsewhere(&error) => relocate_within(&content, aside),
             moved => moved,
         };
@@ -147,13 +146,13 @@ fn is_elsewhere(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::CrossesDevices | io::ErrorKind::ResourceBusy)
 }
 
-/// Moves what a folder holds into the folder `aside` within it.
+/// Moves a folder's contents into its subfolder `aside`.
 fn relocate_within(folder: &Path, aside: &str) -> io::Result<()> {
     let names = fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name()));
     let names = names.collect::<io::Result<Vec<_>>>()?;
     let aside = folder.join(aside);
     fs::create_dir_all(&aside)?;
-    // The file system's own folder stays, and so does what was set aside before.
+    // `lost+found` and earlier set-aside folders stay.
     let stays =
         |name: &OsString| name == LOST_AND_FOUND || name.to_string_lossy().starts_with(PREFIX);
     for name in names.into_iter().filter(|name| !stays(name)) {
@@ -192,7 +191,7 @@ mod tests {
         folder.doubt("is a copy").unwrap();
         assert!(folder.identity().is_some_and(|identity| identity.noted.is_none()));
         assert_ne!(Some(folder.number()), before.as_ref().map(|b| b.members[0].folder));
-        // Once more changes nothing.
+        // Doubting is idempotent.
         let doubted = folder.identity().cloned();
         folder.doubt("is a copy").unwrap();
         assert_eq!(folder.identity().cloned(), doubted);
@@ -265,7 +264,7 @@ mod tests {
         let first = set_aside();
         assert_eq!(first.len(), 1, "{first:?}");
         assert_eq!(fs::read_to_string(first[0].join("file")).unwrap(), "state");
-        // As if the node had stopped before it had noted that.
+        // Simulate a crash before the move was recorded as complete.
         let name = first[0].file_name().unwrap().to_string_lossy().into_owned();
         let identity = folder.identity().cloned().unwrap();
         folder.join(Identity { moving_to: Some(name), ..identity }).unwrap();

@@ -17,7 +17,7 @@ use crate::{
     supervisor::supervise,
 };
 
-/// `copy` is what the node knows of the cluster at first.
+/// `copy` is the node's initial copy of the cluster's state.
 pub(super) fn construct(node: &LocalNode, copy: MetaState, config: &NodeConfig) -> Parts {
     let meta = Arc::new(MetaWatch::new(node, copy));
     let routing = Arc::new(Routing::new(node, Arc::clone(&meta)));
@@ -64,7 +64,7 @@ pub(super) fn construct(node: &LocalNode, copy: MetaState, config: &NodeConfig) 
     }
 }
 
-/// Starts what a node does by itself; it ends when the set is dropped.
+/// Starts the node's background tasks. Dropping the set stops them.
 pub(super) fn start_following(node: &LocalNode, parts: &Parts) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     keep(&mut tasks, "meta", &parts.meta, MetaWatch::follow_meta);

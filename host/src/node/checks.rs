@@ -4,7 +4,7 @@ use raft_kv_topology::MAX_KEYSPACE_SLOTS;
 
 use super::{DEFAULT_SHARDS, DEFAULT_SLOTS, NodeConfig, NodeError};
 
-/// Checks what can be checked without touching anything.
+/// Runs the checks that have no side effects.
 ///
 /// # Errors
 /// If [`Node::start`](super::Node::start) would refuse these settings.

@@ -1,7 +1,7 @@
-//! Watches the disks of the node's folders. A disk that is nearly full ends writes in good time: one
-//! that is full would end the node. A database that takes no more writes ends it too.
+//! Monitors the disks of the node's folders. Writes are rejected when a disk is nearly full,
+//! because a full disk would stop the node. A database that takes no more writes also stops it.
 //!
-//! Any folder may be a link or a mount, so each is looked at by itself.
+//! Any folder may be a symlink or mount point, so each is checked separately.
 
 mod collect;
 mod reclaim;
@@ -30,20 +30,20 @@ const LOG: &str = "raft";
 const SNAPSHOTS: &str = "snapshots";
 const PLUGINS: &str = "plugins";
 
-/// Time between two looks.
+/// Interval between checks.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// The same while there is less room than a fast disk takes in that time.
+/// The interval while a fast disk could fill the remaining room within `INTERVAL`.
 const SHORT_INTERVAL: Duration = Duration::from_millis(50);
 const LITTLE_ROOM_BYTES: u64 = 1 << 30;
-/// A node writes before it serves: with less it would stop at once, and leave less behind each time.
+/// Free space needed to start. Startup writes, so with less the node would fail immediately, and
+/// leave less space after each attempt.
 pub(super) const LEAST_BYTES: u64 = 16 << 20;
-/// So much more has to be free for writes to be taken again, or an eighth of the
-/// reserve.
+/// Extra free space needed before writes resume, capped at an eighth of the reserve.
 const RECOVERY_BYTES: u64 = 128 << 20;
-/// The Raft logs may take this part of their disk by default, but at least so much.
+/// By default the Raft logs may use 1/N of their disk, but at least `LEAST_LOG_BYTES`.
 const LOG_SHARE: u64 = 8;
 const LEAST_LOG_BYTES: u64 = 16 << 20;
-/// A small reserve that is set does not shrink the memtables below this.
+/// A small configured reserve does not shrink the memtables below this.
 const SMALL_MEMTABLE_BYTES: usize = 16 << 20;
 
 /// The default of `node-log-bytes` for a data folder.
@@ -68,14 +68,13 @@ struct Space {
 }
 
 impl Space {
-    /// Of the disk that a folder is on.
     fn of(folder: &Path) -> io::Result<Self> {
         let found = rustix::fs::statvfs(folder)?;
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
         Ok(Space { total: bytes(found.f_blocks), free: bytes(found.f_bavail) })
     }
 
-    /// Of the disk that a folder is on, or will be on: it may be new.
+    /// Like `of`, for a folder that may not exist yet.
     fn to_come(folder: &Path) -> Option<Self> {
         let folder = std::path::absolute(folder).ok()?;
         folder.ancestors().find_map(|folder| Space::of(folder).ok())
@@ -118,7 +117,7 @@ pub(super) struct Disks {
     pub(super) compactions: u64,
 }
 
-/// A look at one folder's disk.
+/// A measurement of one folder's disk.
 struct Look {
     folder: PathBuf,
     free: u64,
@@ -137,8 +136,7 @@ impl Look {
         u64::try_from(self.room()).unwrap_or(0)
     }
 
-    /// Whether there is too little room, given whether there was before: so that it
-    /// does not change all the time, some more has to come free first.
+    /// Applies hysteresis: a disk that `was` nearly full needs extra room to recover.
     fn is_nearly_full(&self, was: bool) -> bool {
         self.room() < i128::from(if was { RECOVERY_BYTES.min(self.reserve / 8) } else { 0 })
     }
@@ -152,7 +150,7 @@ impl Disks {
         [self.data_dir.clone(), state, log, snapshots, plugins]
     }
 
-    /// Checks that there is room enough to start at all. What can not be told is no reason to refuse.
+    /// Checks that there is enough free space to start. A disk that cannot be measured passes.
     pub(super) fn check_start(&self) -> Result<(), NodeError> {
         for folder in self.folders() {
             if let Some(Space { free, .. }) = Space::to_come(&folder)
@@ -173,14 +171,14 @@ impl Disks {
     }
 
     fn look(&self, folder: PathBuf) -> io::Result<Look> {
-        // One folder that is gone must not end the watch over the others.
+        // A missing folder must not stop the monitoring of the others.
         let space = Space::of(&folder).or_else(|error| Space::to_come(&folder).ok_or(error))?;
         let reserve = self.reserve_bytes.unwrap_or_else(|| space.reserve_for(self.compactions));
         Ok(Look { folder, free: space.free, pending: 0, reserve })
     }
 }
 
-/// The parts of a node that fill its disks, or are told of them.
+/// The parts of a node that fill its disks or receive the measurements.
 #[derive(Clone)]
 pub(super) struct Watched {
     pub(super) disks: Disks,
@@ -192,7 +190,7 @@ pub(super) struct Watched {
 }
 
 impl Watched {
-    /// Looks at the disks at once. Watching them and reclaiming space go on until the tasks are dropped.
+    /// Checks the disks now, then monitors them and reclaims space until the tasks are dropped.
     pub(super) fn start(self) -> JoinSet<()> {
         let mut guard = Guard { watched: self.clone(), is_blind: false };
         guard.look();
@@ -218,15 +216,15 @@ impl Watched {
     }
 }
 
-/// Ends writes while a disk is nearly full.
+/// Blocks writes while a disk is nearly full.
 struct Guard {
     watched: Watched,
-    /// The last look failed; the same trouble is told once.
+    /// The last check failed. Suppresses repeated warnings.
     is_blind: bool,
 }
 
 impl Guard {
-    /// Looks at all disks; gives the time until the next look.
+    /// Checks all disks, and returns the delay until the next check.
     fn look(&mut self) -> Duration {
         let figures = self.figures().inspect_err(|error| {
             if !self.is_blind {

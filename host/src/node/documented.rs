@@ -1,4 +1,4 @@
-//! `docs/bounds.md` says what the code does.
+//! Checks that `docs/bounds.md` matches the code.
 
 use std::{collections::BTreeMap, fs, path::Path};
 

@@ -28,9 +28,8 @@ pub enum NodeError {
     Listen {
         /// `host:port`.
         address: String,
-        /// What to do about it.
+        /// Advice for the operator.
         advice: &'static str,
-        /// What the system said.
         source: io::Error,
     },
     /// The disk has no room for a node to start.
@@ -39,42 +38,24 @@ pub enum NodeError {
          there, nothing is lost",
         folder.display(), free >> 10, disk::LEAST_BYTES >> 20
     )]
-    DiskFull {
-        /// The folder.
-        folder: PathBuf,
-        /// Bytes that are free.
-        free: u64,
-    },
+    DiskFull { folder: PathBuf, free: u64 },
     /// The database can not be used.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The database takes no more writes.
     #[error("the database in {} takes no more writes: {failure}; {}", folder.display(), failure.advice())]
-    Database {
-        /// Its folder.
-        folder: PathBuf,
-        /// Why.
-        failure: Failure,
-    },
+    Database { folder: PathBuf, failure: Failure },
     /// The folder of snapshots can not be used.
     #[error("cannot use the folder of snapshots: {source}")]
-    Snapshots {
-        /// What the system said.
-        source: io::Error,
-    },
-    /// The data folder went back in time.
+    Snapshots { source: io::Error },
+    /// The data folder is older than the state that the node last wrote.
     #[error(
         "the data folder {folder} {reason}: it was brought back from a backup or an image, or \
          another process has joined with this node's id; started again, the node begins anew and \
          gets its data from the others (if it is to be used as it is, because nothing newer \
          exists, start the node once with --folder-moved)"
     )]
-    Outdated {
-        /// The folder.
-        folder: String,
-        /// What shows it.
-        reason: String,
-    },
+    Outdated { folder: String, reason: String },
     /// The Raft log can not be used.
     #[error(transparent)]
     Log(#[from] LogStoreError),
@@ -100,8 +81,7 @@ impl From<OpenError> for NodeError {
 }
 
 impl NodeError {
-    /// Whether the user asked for something that can not be, as against
-    /// something in the way.
+    /// Whether this is a usage error rather than a runtime failure.
     pub fn is_usage(&self) -> bool {
         match self {
             NodeError::Config(_) | NodeError::Birth(_) => true,

@@ -1,5 +1,5 @@
-//! What a cluster is founded with: its members, its plugin, its first shards; and
-//! how this node comes to belong to it.
+//! Bootstrap: a new cluster's members, plugin and initial shards, and how this node becomes a
+//! member.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -28,8 +28,8 @@ use crate::{
     wasm::{Executor, Limits, ModuleHash, ModuleInfo, Reuse, check_module},
 };
 
-/// Makes sure that the folder belongs to the cluster this node is started for: a
-/// new one founds a cluster of one node, or meets the other members first.
+/// Ensures that the folder belongs to the configured cluster. With a new folder, the node
+/// bootstraps a single-node cluster or first contacts the other members.
 pub(super) async fn settle(
     config: &NodeConfig,
     plugin: Option<&PluginFile<'_>>,
@@ -81,7 +81,7 @@ pub(super) async fn settle(
         .holding(config.upgrade.hold_level)
         .with_fallback_plugin(fallback);
     let others = others(config, &me, &tls::dialer(config, listener));
-    // Others may meet this node as long as it looks for them.
+    // Answer the other members while searching for them.
     let searching = find_cluster(&introduction, &others, |born| join(folder, &me, born));
     let born =
         serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, searching).await;
@@ -114,7 +114,7 @@ fn log_bootstrap(config: &NodeConfig, born: &Born) {
     }
 }
 
-/// All members that this node was told of; itself alone if of none.
+/// The configured initial members, or only this node if there are none.
 fn members(config: &NodeConfig) -> Vec<Member> {
     let member = |(node_id, address): (&String, &String)| Member {
         node_id: node_id.clone(),
@@ -204,7 +204,7 @@ pub(super) fn introduction(folder: &DataFolder, identity: &Identity) -> Introduc
     let member = |m: &MemberRecord| Member {
         node_id: m.node_id.clone(),
         address: m.address.clone(),
-        // A node that joined knows later folders of the others than those of the birth.
+        // A node that joined later may know newer folder ids than those at bootstrap.
         folder: if identity.joined { 0 } else { m.folder },
     };
     let founding = Founding {
@@ -223,7 +223,7 @@ pub(super) fn introduction(folder: &DataFolder, identity: &Identity) -> Introduc
     Introduction::born(me, Born { cluster_id: identity.cluster_id.clone(), founding, level })
 }
 
-/// What was fixed when the cluster was born can be named again, but not changed.
+/// Settings fixed at bootstrap may be repeated, but not changed.
 fn refuse_change(config: &NodeConfig, identity: &Identity) -> Result<(), NodeError> {
     let folder = config.data_dir.display();
     let fixed = [
@@ -337,7 +337,7 @@ pub(super) fn store_plugin(
     Ok(plugins.add(module, path)?)
 }
 
-/// What a new cluster knows of its plugin: every member has it.
+/// Meta's entry for the initial plugin, which every member has.
 pub(super) fn first_plugin(identity: &Identity, plugins: &PluginStore) -> Option<PluginEntry> {
     let module = plugins.loaded(&plugin_id(&identity.plugin))?;
     let bytes = plugins.bytes(&module.hash().0).ok()?.len();
@@ -345,8 +345,8 @@ pub(super) fn first_plugin(identity: &Identity, plugins: &PluginStore) -> Option
     Some(PluginEntry::held_by(describe_plugin(&module, bytes), folders))
 }
 
-/// The shards of a new cluster: the slots cut into even ranges, each shard with a replica
-/// on as many members as there should be, in turn. The cluster's own group comes first.
+/// The shards of a new cluster: even slot ranges, with replicas assigned to members round-robin.
+/// The meta group comes first.
 pub(super) fn first_records(identity: &Identity, plugin: PluginId) -> Vec<ShardDescriptor> {
     let Identity { slots, shards, members, .. } = identity;
     let boundary = |shard: u32| (u64::from(*slots) * u64::from(shard) / u64::from(*shards)) as u32;
@@ -388,7 +388,7 @@ fn ids_from(group: GroupId) -> impl Iterator<Item = ReplicaId> {
     (first_replica(group).0..).map(ReplicaId)
 }
 
-/// What a new cluster knows of itself.
+/// The initial meta state.
 pub(super) fn first_state(
     identity: &Identity,
     records: &[ShardDescriptor],

@@ -1,5 +1,5 @@
-//! Whose data a folder holds. A folder belongs to one node of one cluster for
-//! good, and to one process at a time.
+//! The identity of a data folder. A folder belongs permanently to one node of one cluster, and to
+//! one process at a time.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -22,39 +22,37 @@ const NEWEST_FORMAT: u32 = FeatureLevel::NEWEST.stored_format();
 /// The format that `raft-kv migrate` converts.
 pub(super) const MIGRATED_FORMAT: u32 = 2;
 pub(super) const IDENTITY_FILE: &str = "identity.json";
-/// There until the folder belongs to a cluster.
+/// Exists until the folder belongs to a cluster.
 const UNBORN_FILE: &str = "unborn.json";
 const LOCK_FILE: &str = "lock";
 
-/// What a data folder that belongs to a cluster says of itself.
+/// The stored identity of a folder that belongs to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Identity {
     pub(super) node_id: String,
     pub(super) cluster_id: String,
     /// Number of slots of the cluster.
     pub(super) slots: u32,
-    /// Number of shards it was born with.
+    /// Number of shards at bootstrap.
     pub(super) shards: u32,
-    /// SHA-256 of the plugin it was born with, in hex.
+    /// SHA-256 of the plugin at bootstrap, in hex.
     pub(super) plugin: String,
-    /// The nodes it was born with, in the order of their ids.
+    /// The initial members, sorted by id.
     pub(super) members: Vec<MemberRecord>,
-    /// The cluster's feature level when it was born, or when this node joined; 0 for level 1.
+    /// The cluster's feature level at bootstrap, or when this node joined; 0 for level 1.
     #[serde(default)]
     pub(super) first_level: u32,
-    /// The cluster was born with another folder of this node, which was lost: this
-    /// one began without replicas.
+    /// This folder replaces one that the node lost, and started without replicas.
     #[serde(default)]
     pub(super) came_back: bool,
-    /// It joined a cluster that was running: it began without replicas.
+    /// The node joined a running cluster, and started without replicas.
     #[serde(default)]
     pub(super) joined: bool,
-    /// What the cluster said when it took note of this folder. Until it has, nothing is
-    /// known of what an earlier folder of the node had promised, and no replica that is not
-    /// here has a vote.
+    /// Meta's reply to the registration of this folder. Until then the promises made with an
+    /// earlier folder are unknown, so no replica that is missing here may vote.
     #[serde(default)]
     pub(super) noted: Option<FolderNoted>,
-    /// Its shards were put on record, so that their state must be there.
+    /// The shard records have been written, so the state database must exist.
     #[serde(default)]
     pub(super) has_begun: bool,
     /// A part of the log's identity. Releases without `moved` changed it for `--folder-moved`.
@@ -63,10 +61,10 @@ pub(super) struct Identity {
     /// When `--folder-moved` was last given, in seconds since 1970; it grows each time.
     #[serde(default)]
     pub(super) moved: u32,
-    /// What it was before it was found not to be what the node last wrote.
+    /// Set while the folder is suspected of being stale. Holds its previous identity.
     #[serde(default)]
     pub(super) doubted: Option<Doubted>,
-    /// Where what it held is being moved.
+    /// The set-aside folder that the old data is being moved to.
     #[serde(default)]
     pub(super) moving_to: Option<String>,
     /// The folder that was set aside with a recovered state in it, until that is in place.
@@ -116,73 +114,39 @@ pub(super) struct MemberRecord {
     pub(super) folder: u64,
 }
 
-/// What a folder says of itself before.
+/// The stored identity of a folder before bootstrap.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Unborn {
     node_id: String,
-    /// A random number: tells the folder from another of the same node.
+    /// A random id that distinguishes folders of the same node.
     folder: u64,
 }
 
 /// Why a data folder can not be used.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// It belongs to another node.
     #[error(
         "the data folder {folder} belongs to node {owner}, not {node_id}; \
          start with --node-id {owner} or name another --data-dir"
     )]
-    OtherNode {
-        /// The folder.
-        folder: PathBuf,
-        /// Whose it is.
-        owner: String,
-        /// Who asked for it.
-        node_id: String,
-    },
-    /// A process uses it.
+    OtherNode { folder: PathBuf, owner: String, node_id: String },
     #[error(
         "the data folder {folder} is in use by a running node; stop it or name another --data-dir"
     )]
-    InUse {
-        /// The folder.
-        folder: PathBuf,
-    },
-    /// It was written by a program with another layout.
+    InUse { folder: PathBuf },
     #[error(
         "the data folder {folder} has format {found}, this program knows {OLDEST_FORMAT} to \
          {NEWEST_FORMAT}: {}", advice_on(*.found)
     )]
-    Format {
-        /// The folder.
-        folder: PathBuf,
-        /// Its format.
-        found: u32,
-    },
-    /// Its identity makes no sense.
+    Format { folder: PathBuf, found: u32 },
     #[error("the file {file} is damaged: {reason}")]
-    Damaged {
-        /// The file.
-        file: PathBuf,
-        /// What is the matter.
-        reason: String,
-    },
-    /// There is something in it, but not a node's data.
+    Damaged { file: PathBuf, reason: String },
     #[error(
         "the data folder {folder} holds other files and no node's data; name an empty --data-dir"
     )]
-    NotANode {
-        /// The folder.
-        folder: PathBuf,
-    },
-    /// The system refuses it.
+    NotANode { folder: PathBuf },
     #[error("cannot use the data folder {folder}: {source}{}", advice_on_access(source))]
-    Io {
-        /// The folder.
-        folder: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
+    Io { folder: PathBuf, source: io::Error },
 }
 
 fn advice_on_access(error: &io::Error) -> &'static str {
@@ -228,8 +192,8 @@ enum Content {
 }
 
 impl DataFolder {
-    /// Takes the folder for this process. A new one becomes `node_id`'s, and gets
-    /// a number of its own.
+    /// Locks the folder for this process. A new folder is assigned to `node_id` and gets a random
+    /// id.
     pub(super) fn open(folder: &Path, node_id: &str) -> Result<Self, IdentityError> {
         fs::create_dir_all(folder).map_err(|source| io_error(folder, source))?;
         let lock = lock(folder)?;
@@ -264,17 +228,15 @@ impl DataFolder {
         Ok(folder)
     }
 
-    /// Where it is.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The system refuses the folder.
     pub(super) fn error(&self, source: io::Error) -> IdentityError {
         io_error(&self.path, source)
     }
 
-    /// Whom the folder belongs to, if to any cluster.
+    /// `None` until the folder belongs to a cluster.
     pub(super) fn identity(&self) -> Option<&Identity> {
         match &self.content {
             Content::Born(identity) => Some(identity),
@@ -293,8 +255,8 @@ impl DataFolder {
         }
     }
 
-    /// The shards are on record: from now on their state has to be there. What was assumed for
-    /// this start holds from now on.
+    /// Records that the shard records exist, so later starts require the state database. Also
+    /// persists an identity set by `assume`.
     pub(super) fn note_begun(&mut self) -> Result<(), IdentityError> {
         match self.identity().cloned() {
             Some(identity) => self.join(Identity { has_begun: true, ..identity }),
@@ -302,19 +264,18 @@ impl DataFolder {
         }
     }
 
-    /// Takes this for the folder's identity, and leaves the disk as it is: if the start fails, the
-    /// next one knows nothing of it.
+    /// Sets the identity in memory only, so that a failed start leaves no trace of it.
     pub(super) fn assume(&mut self, identity: Identity) {
         self.content = Content::Born(identity);
     }
 
-    /// The folder belongs to a cluster from now on, whatever happens.
+    /// Persists the identity, which binds the folder to a cluster.
     pub(super) fn join(&mut self, identity: Identity) -> Result<(), IdentityError> {
         let (file, level) =
             (self.path.join(IDENTITY_FILE), FeatureLevel::from_wire(identity.first_level));
         format::write(&file, &identity, level).map_err(|source| self.error(source))?;
         self.content = Content::Born(identity);
-        // What is left of it after a crash does no harm.
+        // The file is harmless if a crash leaves it behind.
         match fs::remove_file(self.path.join(UNBORN_FILE)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(io_error(&self.path, error))
@@ -389,10 +350,10 @@ fn locked(file: File, folder: &Path) -> Result<File, IdentityError> {
     }
 }
 
-/// A folder without an identity must hold nothing that looks like somebody's.
+/// A folder without an identity must not contain unrelated files.
 fn refuse_foreign(folder: &Path) -> Result<(), IdentityError> {
     let io = |source| IdentityError::Io { folder: folder.to_owned(), source };
-    // A start that was interrupted leaves the lock and a file's draft.
+    // An interrupted start leaves the lock and a temporary file.
     let left_over = [folder.join(LOCK_FILE), draft_of(&folder.join(UNBORN_FILE))];
     // These may be volumes of their own, or links to such.
     let is_empty_volume = |path: &Path| {

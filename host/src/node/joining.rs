@@ -22,7 +22,7 @@ use crate::{
     network::{Introduction, PROTOCOL, Route, describe_status, is_loopback, join_cluster},
 };
 
-/// Between two attempts.
+/// Delay between retries.
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// The settings of joins.
@@ -52,8 +52,7 @@ impl Joining {
     }
 }
 
-/// Asks a node of the cluster to be made one of it, until it answers; puts what it says on
-/// disk.
+/// Sends join requests to a member until it answers, and persists the reply.
 pub(super) async fn join(
     config: &NodeConfig,
     at: &str,
@@ -119,7 +118,7 @@ fn identity(config: &NodeConfig, folder: u64, answer: JoinResponse) -> Result<Id
     };
     let mut members: Vec<MemberRecord> = answer.members.into_iter().map(member).collect();
     if !members.iter().any(|member| member.node_id == config.node_id) {
-        // The node that answered has not heard of it yet.
+        // The answering node's member list does not include this node yet.
         let address = config.advertised();
         members.push(MemberRecord { node_id: config.node_id.clone(), address, folder });
     }

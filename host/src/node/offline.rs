@@ -48,16 +48,11 @@ pub enum OfflineError {
     State(#[from] OpenError),
     /// A file or folder cannot be read or written.
     #[error("cannot use {}: {source}", path.display())]
-    Io {
-        /// The file or folder.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
 }
 
 impl OfflineError {
-    /// Whether the command line is wrong, as against something in the way.
+    /// Whether this is a usage error rather than a runtime failure.
     pub fn is_usage(&self) -> bool {
         match self {
             OfflineError::Refused(_) => true,

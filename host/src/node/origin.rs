@@ -1,14 +1,13 @@
-//! Whether a data folder is the one that its node last wrote.
+//! Detects a data folder that is a copy of the one its node last wrote.
 //!
-//! A folder that is brought back from a backup has forgotten votes, and entries that the
-//! node acknowledged. A file in it says when it was made itself: a copy of that file, by
-//! whatever means, was made later. The node makes it anew each second, so a copy that is
-//! written over the folder's files brings an earlier time along. Only the time of birth counts:
-//! not all file systems keep the number of a file, and `chown` changes its other times. A file
-//! system without times of birth tells nothing.
+//! A folder restored from a backup lacks votes and acknowledged entries. A marker file stores its
+//! own creation time, so any copy of it was created later than it says. The node recreates the file
+//! every second, so a backup written over the existing files also brings an earlier time. Only the
+//! creation time is used: not all file systems keep inode numbers stable, and `chown` changes other
+//! timestamps. Nothing is detected on a file system without creation times.
 //!
-//! An image of the whole disk, or an original that takes the place of its copy again, can not be
-//! seen here. Other nodes may remember more (`network/memory.rs`).
+//! This cannot detect a whole-disk image, or an original that replaces its copy again. Other nodes
+//! may notice those (`network/memory.rs`).
 
 use std::{
     fs::{self, File, Metadata},
@@ -28,8 +27,7 @@ use crate::{
 const FILE: &str = "origin";
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 
-/// Looks whether the folder may be used as it is. If not, its node comes back as one that
-/// has lost its data.
+/// Checks whether the folder is safe to use. If not, the node rejoins as if it had lost its data.
 pub(super) fn check(config: &NodeConfig, folder: &mut DataFolder) -> Result<(), NodeError> {
     let path = &config.data_dir;
     let shown = path.display();
@@ -61,10 +59,10 @@ pub(super) fn check(config: &NodeConfig, folder: &mut DataFolder) -> Result<(), 
     Ok(())
 }
 
-/// Why the folder is not what its node last wrote.
+/// The reason to suspect that the folder is stale, if any.
 pub(super) fn doubts(path: &Path, folder: &DataFolder) -> Option<String> {
     let identity = folder.identity()?;
-    // What can not be looked at is not lost: opening it says what is the matter.
+    // An inaccessible database is not lost: opening it reports the real error.
     let is_lost = matches!(path.join("state").join("CURRENT").try_exists(), Ok(false));
     if identity.has_begun && is_lost {
         return Some("lacks the state of its shards".to_owned());
@@ -72,13 +70,13 @@ pub(super) fn doubts(path: &Path, folder: &DataFolder) -> Option<String> {
     is_copy(path).then(|| "is a copy".to_owned())
 }
 
-/// Whether there is no other node that knows more.
+/// Whether this is the cluster's only node.
 fn is_alone(copy: Option<&MetaState>, folder: &DataFolder) -> bool {
     let members = folder.identity().map_or(0, |identity| identity.members.len());
     members.max(copy.map_or(0, |copy| copy.nodes.len())) <= 1
 }
 
-/// When a file was made, in nanoseconds since 1970; 0 if the file system does not tell.
+/// A file's creation time in Unix nanoseconds; 0 if the file system has none.
 fn made_at(metadata: &Metadata) -> u64 {
     let made = metadata.created().ok().and_then(|made| made.duration_since(UNIX_EPOCH).ok());
     made.and_then(|made| u64::try_from(made.as_nanos()).ok()).unwrap_or(0)
@@ -87,7 +85,7 @@ fn made_at(metadata: &Metadata) -> u64 {
 pub(super) fn is_copy(folder: &Path) -> bool {
     let file = folder.join(FILE);
     let made = fs::metadata(&file).map_or(0, |metadata| made_at(&metadata));
-    // Only later: a file system may round the time when it puts it on the disk.
+    // Only a later time counts: a file system may round the time when it persists it.
     said_by(&file).is_some_and(|said| made > said)
 }
 
@@ -96,8 +94,7 @@ fn said_by(file: &Path) -> Option<u64> {
     fs::read_to_string(file).ok()?.trim().parse().ok().filter(|said| *said != 0)
 }
 
-/// Puts a file into the folder that says when it was made: from now on it is the one that
-/// its node last wrote.
+/// Writes the marker file, which makes this folder the node's current one.
 pub(super) fn mark(folder: &Path) -> io::Result<()> {
     stamp(folder)?;
     File::open(folder)?.sync_all()
@@ -106,7 +103,7 @@ pub(super) fn mark(folder: &Path) -> io::Result<()> {
 fn stamp(folder: &Path) -> io::Result<()> {
     let file = folder.join(FILE);
     let made = write(&file, None)?;
-    // Some file systems take the time of the last change for it.
+    // Some file systems report the modification time as the creation time.
     if made_at(&fs::metadata(&file)?) != made {
         write(&file, Some(0))?;
     }
@@ -129,7 +126,7 @@ pub(super) async fn keep_renewing(folder: PathBuf) {
     }
 }
 
-/// Leaves the file alone if it tells nothing, or if a copy was written over it meanwhile.
+/// Leaves the marker alone if it holds no time, or if a copy has overwritten it.
 fn renew(folder: &Path) -> io::Result<()> {
     match said_by(&folder.join(FILE)).is_some() && !is_copy(folder) {
         true => stamp(folder),

@@ -5,20 +5,19 @@ use std::{fs, path::Path, thread};
 use crate::storage::StorageOptions;
 
 const MIB: u64 = 1 << 20;
-/// The memory of a machine that does not tell.
+/// The assumed memory if detection fails.
 const USUAL_MEMORY_BYTES: u64 = 4096 * MIB;
 
 /// The part of a machine that this process may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resources {
-    /// Within its affinity and its cgroup's quota.
+    /// Cores allowed by the process's affinity and its cgroup's quota.
     pub cores: usize,
-    /// Within the limits of its cgroup and those above.
+    /// Memory allowed by its cgroup and that group's ancestors.
     pub memory_bytes: u64,
 }
 
 impl Resources {
-    /// Asks the system.
     pub fn detect() -> Self {
         Resources {
             cores: Self::detect_cores(),
@@ -55,7 +54,7 @@ impl Resources {
         }
     }
 
-    /// A part of the memory, in whole MiB.
+    /// The memory divided by `divisor`, rounded down to whole MiB.
     fn part(self, divisor: u64) -> u64 {
         self.memory_bytes / divisor / MIB * MIB
     }

@@ -1,12 +1,10 @@
-//! How a node comes back that belongs to the cluster, but with a data folder that the
-//! cluster does not know.
+//! Rejoins a member whose data folder the cluster does not know.
 //!
-//! The node may have been a voter with another folder: it has forgotten its votes, and
-//! what it acknowledged. Which groups that concerns only the cluster knows, and only the
-//! answer to the entry that puts the new folder on record tells: what any single node
-//! knows may be older than what was lost. So the node starts no group, gives no vote and
-//! takes no snapshot before it has that answer on disk. There is none without a majority
-//! of the members that still have their data; then the node says whom it waits for.
+//! The node may have been a voter with another folder, and has lost its votes and acknowledged
+//! entries. Only the result of the meta entry that registers the new folder says which groups are
+//! affected: any single node's view may predate the lost state. So the node starts no group, grants
+//! no vote and accepts no snapshot until that result is on disk. This requires a majority of
+//! members with intact data; until then the node reports which nodes it waits for.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,12 +31,12 @@ use crate::{
     network::{Dialer, Introduction, PROTOCOL, describe_status, join_cluster},
 };
 
-/// Between two rounds of asking the others.
+/// Delay between rounds of requests.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Stands for the id of the node that `--join` names, which is not known.
 const SEED: &str = "the node of --join";
 
-/// Waits until the cluster has taken note of the folder, and puts that on disk.
+/// Waits until the cluster has registered the folder, and persists the result.
 pub(super) async fn come_back(
     config: &NodeConfig,
     identity: &Identity,
@@ -56,7 +54,7 @@ pub(super) async fn come_back(
     let (noted, level) = noted?;
     format::raise(folder.path(), level).map_err(|source| folder.error(source))?;
     folder.note(noted)?;
-    // What was copied is set aside.
+    // Any copied data has been set aside.
     origin::mark(folder.path()).map_err(|source| folder.error(source))?;
     tracing::info!("the cluster has taken note of the new data folder of this node");
     Ok(())

@@ -21,18 +21,18 @@ use crate::{
     systemd,
 };
 
-/// Time that requests under way are given when the node stops.
+/// Shutdown grace period for in-flight requests.
 const DRAIN_TIME: Duration = Duration::from_secs(3);
-/// Time that those who look for their cluster are given then.
+/// Grace period for in-flight requests when the bootstrap server stops.
 const BIRTH_DRAIN_TIME: Duration = Duration::from_millis(200);
-/// How often the health service learns whether a node that is not ready can serve.
+/// Health update interval while the node is not ready.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(200);
-/// The same for one that is ready, on the beat of the links. A stop is reported at once.
+/// The interval while it is ready, aligned with link heartbeats. A stop is reported immediately.
 const READY_INTERVAL: Duration = Duration::from_millis(500);
 /// How often systemd learns a new reason why the node is not ready. Some reasons contain a running time.
 const REASON_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Serves on `listener` until `stop` resolves; then lets requests under way end.
+/// Serves on `listener` until `stop` resolves, then drains in-flight requests.
 pub(super) async fn serve(
     doors: Doors,
     listener: Listener,
@@ -42,7 +42,7 @@ pub(super) async fn serve(
     let (parts, limits) = (Arc::clone(&doors.parts), doors.limits);
     let auth = parts.auth.clone();
     let (health, health_service) = tonic_health::server::health_reporter();
-    // The names must be known before anybody can ask for them.
+    // Register the service names before the first health check can arrive.
     let ready = parts.admin.readiness().is_ok();
     api::set_health(&health, ready).await;
     let (reported, reporter) = (Arc::clone(&parts.admin), health.clone());
@@ -70,8 +70,8 @@ pub(super) async fn serve(
     Ok(())
 }
 
-/// Waits for what the node cannot serve without. Meanwhile those who ask are told why it is not ready, and
-/// those who look for their cluster what the node knows of it.
+/// Runs the bootstrap server until `waiting` resolves. It tells clients why the node is not ready,
+/// and answers other bootstrapping nodes.
 pub(super) async fn serve_birth<T>(
     introduction: &Introduction,
     listener: &Listener,
@@ -80,7 +80,7 @@ pub(super) async fn serve_birth<T>(
     waiting: impl Future<Output = T>,
 ) -> io::Result<T> {
     let (found, finding) = oneshot::channel::<()>();
-    // Whether it is sent or dropped, there is nothing more to wait for.
+    // Dropping the sender also ends the wait.
     let closing = finding.map(drop).boxed().shared();
     let handlers = api::birth_handlers(introduction.clone(), closing.clone()).await?;
     let hosts =
@@ -94,7 +94,7 @@ pub(super) async fn serve_birth<T>(
         outcome
     };
     let (outcome, connections) = tokio::join!(waiting, serving);
-    // Whoever is cut off asks again.
+    // Disconnected callers retry.
     let _ = timeout(BIRTH_DRAIN_TIME, connections.shutdown()).await;
     Ok(outcome)
 }
@@ -103,7 +103,7 @@ fn is_on_loopback(listener: &Listener) -> io::Result<bool> {
     Ok(listener.clients.local_addr()?.ip().to_canonical().is_loopback())
 }
 
-/// Keeps `grpc.health.v1` and systemd's status at what `/readyz` says.
+/// Keeps `grpc.health.v1` and systemd's status in sync with `/readyz`.
 async fn report_health(admin: Arc<AdminFront>, health: HealthReporter) {
     let (mut was_ready, mut reported) = (None, Instant::now());
     loop {

@@ -13,9 +13,9 @@ use crate::{
 /// How a node's connections are protected.
 #[derive(Clone, Debug, Default)]
 pub struct TlsSettings {
-    /// The certificate for clients, and the CAs of theirs.
+    /// The certificate presented to clients, and the CAs that verify theirs.
     pub clients: Option<Files>,
-    /// The certificate for other nodes, and the CAs of theirs.
+    /// The certificate presented to other nodes, and the CAs that verify theirs.
     pub peers: Option<Files>,
     /// Whether plain text is still accepted and sent.
     pub mode: TlsMode,

@@ -92,13 +92,13 @@ impl AdminApi {
     }
 }
 
-/// Turns a `request_id` into that of the request's user, so that users cannot meet each other's.
+/// Scopes a `request_id` to the request's user, so that different users' ids cannot collide.
 fn own_ids<T>(request: &Request<T>) -> impl Fn(u64) -> u64 + use<T> {
     let caller = request.extensions().get::<Caller>().copied();
     move |request_id| caller.map_or(request_id, |caller| caller.own_request(request_id))
 }
 
-/// How long a request that says so waits for the end of an operation.
+/// How long to wait for an operation; 0 selects the default.
 fn wait(timeout_ms: u64) -> Duration {
     match timeout_ms {
         0 => DEFAULT_WAIT,
@@ -140,7 +140,7 @@ impl Admin for AdminApi {
     operation::table::grpc_handlers!();
 
     async fn status(&self, _request: Request<v1::StatusRequest>) -> Answer<v1::StatusResponse> {
-        // It reads the data folder: not on a thread that serves.
+        // This reads the data folder, so it runs on a blocking thread.
         let admin = Arc::clone(&self.admin);
         let status = tokio::task::spawn_blocking(move || admin.status()).await;
         let status = status.map_err(|error| Status::internal(error.to_string()))?;

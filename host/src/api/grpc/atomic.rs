@@ -1,11 +1,11 @@
-//! Atomic requests of `raftkv.v1.Kv`, to and from what the service knows.
+//! Converts atomic requests of `raftkv.v1.Kv` to and from the service's types.
 
 use raft_kv_proto::v1::{self, compare::Condition as Proto};
 
 use super::kv::{once, operation, success};
 use crate::service::{AtomicReply, AtomicRequest, Compare, Condition, Once, ServiceError};
 
-/// What is asked, and what makes it take effect once.
+/// Returns the request and its deduplication id.
 pub(super) fn request(
     request: v1::AtomicRequest,
 ) -> Result<(AtomicRequest, Option<Once>), ServiceError> {

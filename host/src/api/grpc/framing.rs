@@ -88,7 +88,7 @@ impl<U> Messages<U> {
         }
     }
 
-    /// Takes the next message out of what has arrived, if it is whole.
+    /// Takes the next message from the received bytes, if it is complete.
     fn take_message(&mut self) -> Result<Option<Bytes>, Status> {
         if self.partial.is_empty()
             && let Some(length) = self.length_of(&self.piece)?

@@ -182,7 +182,7 @@ fn scan_response(page: Vec<Pair>, scanner: &Scanner) -> v1::ScanResponse {
     v1::ScanResponse { pairs: page.into_iter().map(pair).collect(), cursor }
 }
 
-/// How a write is told from itself when it is sent again.
+/// Converts a write's deduplication id.
 pub(super) fn once(once: Option<v1::Once>) -> Option<Once> {
     once.map(|once| Once {
         session: once.session,
@@ -252,7 +252,6 @@ fn operation_result(reply: Result<OperationReply, ServiceError>) -> v1::Operatio
     v1::OperationResult { result: Some(result) }
 }
 
-/// The result of an operation that did what it was to do.
 pub(super) fn success(reply: OperationReply) -> Proto {
     match reply {
         OperationReply::Put(version) => Proto::Put(v1::PutResponse { version }),

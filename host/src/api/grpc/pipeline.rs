@@ -53,17 +53,17 @@ use crate::{
 use charges::Charges;
 pub(super) use counters::register_counters;
 
-/// Requests of a pipeline that are taken together, at most.
+/// Maximum requests per chunk.
 const CHUNK_REQUESTS: usize = 512;
-/// Room is made for this many at first.
+/// Initial capacity of a chunk.
 const USUAL_REQUESTS: usize = 32;
-/// Groups of requests of one shard that may be under way at once in one pipeline.
+/// Limit of in-flight groups per pipeline. A group holds requests for one shard.
 const GROUPS_UNDER_WAY: usize = 64;
-/// If none of them ends for this long their shard may be stuck, and twice as many are allowed,
+/// If no group finishes for this long, a shard may be stuck, and the limit doubles.
 const STUCK_AFTER: Duration = Duration::from_millis(50);
-/// up to this many,
+/// Ceiling of the doubled limit.
 const MOST_GROUPS_UNDER_WAY: usize = 2048;
-/// as long as the additional ones hold less than this.
+/// Byte limit of the groups beyond the initial limit.
 const MAX_EXCESS_BYTES: usize = 16 << 20;
 /// Frames of answers that wait for the client to read them.
 const FRAMES_WAITING: usize = 32;
@@ -73,7 +73,7 @@ type Answers = Vec<v1::PipelineResponse>;
 type FrameSender = mpsc::Sender<Result<Bytes, Status>>;
 type UnderWay = FuturesUnordered<BoxFuture<'static, Answers>>;
 
-/// What all pipelines have in common.
+/// State shared by all pipelines.
 #[derive(Clone)]
 pub(super) struct Pipelines {
     pub(super) front: Arc<KvFront>,
@@ -100,7 +100,7 @@ pub(super) async fn serve(State(pipelines): State<Pipelines>, request: Request) 
     framing::response(ReceiverStream::new(receiver))
 }
 
-/// What all requests of a pipeline have in common.
+/// State shared by the requests of one pipeline.
 struct Pipeline {
     front: Arc<KvFront>,
     options: CallOptions,
@@ -130,7 +130,7 @@ impl Drop for Excess {
     }
 }
 
-/// The way of a pipeline's answers to its client.
+/// Sends a pipeline's responses to its client.
 struct Outlet {
     frames: FrameSender,
     held: service::Answers,
@@ -142,14 +142,14 @@ struct Outlet {
 struct Chunk {
     tags: Vec<(u64, Kind)>,
     requests: Vec<Result<service::Request, ServiceError>>,
-    /// The longest time that one of them is waited for; none if that is unlimited.
+    /// The longest of their timeouts; `None` if any has no timeout.
     timeout_ms: Option<u32>,
-    /// How the stream ended behind them, if it did.
+    /// How the stream ended after them, if it did.
     end: Option<Result<(), Status>>,
 }
 
 impl Chunk {
-    /// Takes the requests that have arrived. Pending if there are none, so nothing is lost by giving up.
+    /// Takes the requests that have arrived. Pending only if there are none, so it is cancel safe.
     fn poll_from(
         stream: &mut Requests,
         pipeline: &Pipeline,
@@ -204,8 +204,8 @@ async fn run_pipeline(pipeline: Pipeline, requests: Requests) {
     }
 }
 
-/// Takes what has arrived, starts it in the order it came, and answers as it
-/// ends. A client that does not read its answers is not read from either.
+/// Starts requests in arrival order, and answers them as they finish. Reading pauses while the
+/// client does not read its responses.
 async fn answer_requests(pipeline: &Pipeline, mut requests: Requests) -> Result<(), Status> {
     let Pipeline { front, outlet, .. } = pipeline;
     let mut under_way = UnderWay::new();
@@ -227,7 +227,7 @@ async fn answer_requests(pipeline: &Pipeline, mut requests: Requests) -> Result<
             poll_fn(|context| Chunk::poll_from(unread, pipeline, context)).await
         };
         let done = tokio::select! {
-            // What is under way is answered still.
+            // In-flight requests are still answered.
             () = &mut stopped => break,
             mut chunk = arrived, if !is_full => {
                 end = chunk.end.take();
@@ -300,8 +300,8 @@ impl Outlet {
     }
 }
 
-/// Starts the requests of a chunk, those of each shard together. Returns the
-/// answers that are there at once; the rest is under way.
+/// Starts the requests of a chunk, grouped by shard. Returns the responses that are ready
+/// immediately, and adds the rest to `under_way`.
 fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> Answers {
     let front = &pipeline.front;
     let Chunk { tags, requests, timeout_ms, .. } = chunk;
@@ -326,8 +326,8 @@ fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> A
             let replies = front.router().run_group(group, options).await;
             charges.answered(replies.map(|(place, reply)| answer(&tags[place], reply)).collect())
         };
-        // The first poll proposes, of all that is in the group: so cheap commands keep
-        // their order. It must not be cut short to be fair to others.
+        // The first poll proposes the whole group, which keeps cheap commands in order. Tokio's
+        // cooperative budget must not interrupt it.
         let mut running = match span {
             None => tokio::task::unconstrained(running).boxed(),
             Some(span) => spans::around(span, running),
@@ -348,7 +348,7 @@ fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> A
     answers
 }
 
-/// What a request of a pipeline asks for, and so how its answer looks.
+/// The kind of a pipelined request, which determines its response type.
 enum Kind {
     Apply,
     Query,

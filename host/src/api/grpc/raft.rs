@@ -20,11 +20,11 @@ use crate::{
     service::{JoinProof, KvFront, Pair, Scanner},
 };
 
-/// Between two signs of life to whoever follows the cluster's state.
+/// Keepalive interval for nodes that follow the cluster's state.
 const SIGN_EVERY: Duration = Duration::from_secs(3);
 
 pub(super) struct RaftApi {
-    /// None before the cluster is born.
+    /// `None` during bootstrap.
     pub(super) network: Option<Arc<Network>>,
     pub(super) parts: Option<Arc<Parts>>,
     pub(super) introduction: Introduction,
@@ -110,7 +110,7 @@ impl Raft for RaftApi {
             (parts.meta.subscribe(), Watcher::new(version, wants_whole), Arc::clone(&parts.meta)),
             |(mut copy, mut watcher, meta)| async move {
                 let version = watcher.version();
-                // Who has lost the others would keep the caller from hearing of anything.
+                // A node cut off from meta ends the stream, or the caller would miss all updates.
                 if copy.borrow().version <= version && !meta.hears_of_changes() {
                     return None;
                 }
@@ -214,7 +214,7 @@ fn check_speaker<T>(request: &Request<T>, hello: Option<&v1::Hello>) -> Result<C
     Ok(Claim::of(request.extensions()))
 }
 
-/// The same check for the calls of nodes that are no members yet.
+/// The same check for nodes that are not members yet.
 fn check_member<T>(request: &Request<T>, from: Option<&v1::Member>) -> Result<(), Status> {
     let claimed = from.map_or("", |from| &from.node_id);
     check_certificate(certified(request).map(|node| &**node), claimed)

@@ -1,7 +1,7 @@
 //! `/admin`: the cluster's nodes, keyspaces, shards, plugins and operations.
 //!
-//! What changes something is answered when it is done, or with 202 when its time is up
-//! and it goes on.
+//! A mutating request is answered when it completes, or with 202 if it is still running at its
+//! timeout.
 
 mod answer;
 mod join_token;
@@ -144,7 +144,7 @@ async fn node(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
     one("node", nodes.into_iter().find(|node| node.node_id == name), name)
 }
 
-/// What was looked for by its name, if it was found.
+/// Responds with the item, or with a not-found error that names it.
 fn one<T: Serialize>(what: &str, found: Option<T>, name: String) -> Answer {
     let missing = || ServiceError::NotFound { what: what.to_owned(), name };
     Ok(Json(found.ok_or_else(missing)?).into_response())
@@ -322,8 +322,7 @@ async fn awaited(
     standing(operation::carry_out(admin, request, request_id, within).await?)
 }
 
-/// An operation that is over or goes on, and the status that says so; one that was rolled back is
-/// an error.
+/// Pairs a finished or running operation with its HTTP status. A rolled-back one is an error.
 fn standing(operation: OperationView) -> Result<(StatusCode, OperationView), ApiError> {
     if operation.state == "rolled_back" {
         let OperationView { id, description, message, .. } = operation;
@@ -340,7 +339,7 @@ fn status_of(operation: &OperationView) -> StatusCode {
     }
 }
 
-/// An operation that has ended, or that goes on.
+/// The response for a finished or running operation.
 fn with_status(operation: OperationView) -> Response {
     (status_of(&operation), Json(operation)).into_response()
 }

@@ -1,7 +1,7 @@
-//! `/kv-atomic`: many operations at once, all of them or none, in JSON.
+//! `/kv-atomic`: atomic batches in JSON.
 //!
-//! A key or value that is no text is given as base64 under `key_base64` or
-//! `value_base64`, as it is in the answers of `/kv`. Versions are strings or numbers.
+//! A binary key or value is given as base64 under `key_base64` or `value_base64`, as in the
+//! responses of `/kv`. Versions are strings or numbers.
 
 use axum::{body::Body, extract::State, response::IntoResponse};
 use base64::{Engine, prelude::BASE64_STANDARD};
@@ -57,7 +57,7 @@ struct AtomicCompare {
     exists: Option<bool>,
 }
 
-/// A version: a number, or its text, for those whose numbers are not that long.
+/// A version: a number, or a decimal string for clients without 64-bit integers.
 #[derive(Deserialize, utoipa::ToSchema)]
 #[serde(untagged, expecting = "a version in digits, such as 7 or \"7\", is expected")]
 enum VersionNumber {
@@ -113,7 +113,7 @@ struct AtomicAnswer {
 /// The first condition that did not hold.
 #[derive(Serialize, utoipa::ToSchema)]
 struct FailedCompare {
-    /// Its place, from 0.
+    /// Its zero-based index.
     compare: u32,
     /// The version of its key; `0` if the key does not exist.
     version: String,
@@ -188,7 +188,7 @@ async fn atomic(State(kv): AtKv, token: IdempotencyKey, body: Body) -> Answer {
     Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
 }
 
-/// About how many values a JSON text has. Parsed, each takes many times its length.
+/// Estimates the number of values in a JSON text. Each takes many times its length once parsed.
 fn count_values(text: &[u8]) -> usize {
     let (mut count, mut is_string, mut is_escaped) = (0, false, false);
     for byte in text {

@@ -27,8 +27,8 @@ impl IntoResponse for RawBytes {
     }
 }
 
-/// Reads a body of at most `limit` bytes, which is called `what`. A longer one is refused in the
-/// name of `bound`: before any of it is read, if its length is declared.
+/// Reads a body of at most `limit` bytes; `what` names it in errors. A longer body is rejected and
+/// attributed to `bound`, before it is read if its length is declared.
 pub(super) async fn read(
     mut body: Body,
     what: &str,
@@ -61,7 +61,7 @@ pub(super) async fn read(
     Ok(kept.freeze())
 }
 
-/// Why a body did not come whole: the node may have had no room or no patience for it.
+/// The error for an incomplete body, which a memory limit or a timeout may have cut off.
 fn broken_off(what: &str, error: BoxError) -> ApiError {
     let error = Status::from_error(error);
     let (status, code) = match error.code() {

@@ -25,7 +25,7 @@ struct InQuery {
     expected_version: Option<u64>,
 }
 
-/// What a put or a delete requires of its key, if anything.
+/// The precondition of a put or delete, if any.
 pub(super) struct Precondition(pub(super) Option<Condition>);
 
 impl<S: Sync> FromRequestParts<S> for Precondition {

@@ -85,7 +85,7 @@ pub(super) fn single_header(
     }
 }
 
-/// Bytes from their percent-encoded form, of whatever encoding they are.
+/// Decodes percent-encoding into bytes, which need not be UTF-8.
 pub(super) fn decode(text: &str, what: &str) -> Result<Bytes, ApiError> {
     let digits =
         |rest: &str| rest.len() >= 2 && rest.as_bytes()[..2].iter().all(u8::is_ascii_hexdigit);
@@ -148,7 +148,7 @@ impl Freshness {
     }
 }
 
-/// The token by which a write is recognised when it is sent again, and the options of its request.
+/// A write's idempotency key, and the options of its request.
 pub(super) struct IdempotencyKey(Option<String>, CallOptions);
 
 impl IdempotencyKey {

@@ -19,14 +19,14 @@ pub(super) fn utf8(body: &[u8]) -> Result<Cow<'_, [u8]>, ApiError> {
 /// Parses the result of [`utf8`].
 pub(super) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, ApiError> {
     match text.trim_ascii_start().first() {
-        // A list of a struct's fields in order would pass for it.
+        // Serde would accept an array of the struct's fields in order.
         Some(b'[') => Err(ApiError::bad_request("the body is a JSON list: send an object")),
         Some(_) => serde_json::from_slice(text).map_err(|error| refusal::<T>(text, &error)),
         None => Err(ApiError::bad_request("the body is empty: send a JSON object")),
     }
 }
 
-/// Parses a wrong body again to name the field, so that a right one does not pay for that.
+/// Parses an invalid body again to name the field, so that valid bodies avoid that cost.
 fn refusal<T: DeserializeOwned>(text: &[u8], error: &serde_json::Error) -> ApiError {
     if str::from_utf8(text).is_err() {
         return ApiError::bad_request("the body is neither UTF-8 nor UTF-16: send it as UTF-8");

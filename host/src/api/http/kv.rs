@@ -30,7 +30,7 @@ use crate::{
 
 /// Carries the version of the value in the body.
 const VERSION_HEADER: HeaderName = HeaderName::from_static("raftkv-version");
-/// Carries in how many milliseconds the value expires, if it does.
+/// Carries the remaining TTL in milliseconds, if the key has one.
 const TTL_HEADER: HeaderName = HeaderName::from_static("raftkv-ttl-ms");
 
 #[derive(utoipa::OpenApi)]

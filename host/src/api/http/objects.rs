@@ -77,7 +77,7 @@ impl utoipa::IntoParams for Target {
 #[derive(Deserialize, utoipa::IntoParams)]
 #[into_params(parameter_in = Query)]
 struct Limit {
-    /// The most keys, or rows of a table; 100 by default, and at most 10,000 whatever is asked for.
+    /// Maximum number of keys or table rows; 100 by default, and capped at 10,000.
     #[param(minimum = 1)]
     limit: Option<u64>,
 }

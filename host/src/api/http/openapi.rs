@@ -52,7 +52,7 @@ pub(super) async fn describe_node() -> Response {
     ([(header::CONTENT_TYPE, "application/json")], TEXT.as_str()).into_response()
 }
 
-/// The generated description, and in it what all endpoints have in common.
+/// The generated description, extended with the parts that all endpoints share.
 fn document() -> Value {
     let mut description = super::routes().description;
     let admin = description.paths.paths.iter_mut().filter(|(path, _)| path.starts_with("/admin/"));

@@ -37,7 +37,7 @@ pub(in crate::api) struct Routes {
     pub(super) served: Vec<(HttpMethod, &'static str)>,
 }
 
-/// What one endpoint takes.
+/// The parameters and conditions that one endpoint accepts.
 #[derive(Default)]
 struct Accepted {
     parameters: Vec<String>,

@@ -28,11 +28,11 @@ use crate::{
 
 pub(super) const PREFIX_HEADER: HeaderName = HeaderName::from_static("raftkv-prefix");
 pub(super) const CURSOR_HEADER: HeaderName = HeaderName::from_static("raftkv-cursor");
-/// Pairs of a page unless said otherwise.
+/// Default number of pairs per page.
 const DEFAULT_LIMIT: u64 = 1000;
 /// Bytes of keys and values after which a page ends, with a cursor.
 const PAGE_BYTES: usize = 16 << 20;
-/// A page that takes more memory is turned into JSON off the threads that serve.
+/// A larger page is converted to JSON on a blocking thread.
 const SMALL_PAGE_BYTES: usize = 64 << 10;
 
 #[derive(utoipa::OpenApi)]
@@ -46,7 +46,7 @@ pub(super) fn add_to(routes: Routes) -> Routes {
 #[derive(Deserialize, utoipa::IntoParams)]
 #[into_params(parameter_in = Query)]
 struct Limit {
-    /// Most pairs in the page; 1,000 by default. A page has at most 10,000, whatever is asked for.
+    /// Maximum number of pairs in the page; 1,000 by default, and capped at 10,000.
     #[param(minimum = 1)]
     limit: Option<u64>,
 }
@@ -165,7 +165,7 @@ fn page_json(pairs: Vec<Pair>, cursor: Option<String>) -> Bytes {
     serde_json::to_vec(&page).expect("strings and lists always serialize").into()
 }
 
-/// UTF-8 that is written into JSON without a copy before.
+/// UTF-8 that is serialized to JSON without an intermediate copy.
 pub(super) struct Text(Bytes);
 
 impl From<String> for Text {

@@ -12,14 +12,14 @@ const SHARE_OF_ANSWERS: usize = 4;
 /// Its patience is `silence` divided by this.
 const SHARE_OF_SILENCE: u32 = 10;
 
-/// Room that is returned when this is dropped.
+/// Reserved bytes, released on drop.
 pub(super) type Reservation = OwnedSemaphorePermit;
 
 /// Gives out room in the order of arrival. A message longer than the limit takes all of it.
 pub struct Outbox {
     room: Arc<Semaphore>,
     limit: u32,
-    /// How far a client may fall behind the least pace while the outbox is full.
+    /// How far a client may fall behind the minimum rate while the outbox is full.
     pub(super) patience: Duration,
 }
 

@@ -14,9 +14,9 @@ use crate::{bounds::Bound, service::ServiceError};
 
 /// HTTP/2's default size of a frame.
 pub(in crate::api) const PIECE_BYTES: usize = 16 << 10;
-/// The time for a piece at the least pace, 256 KiB a second.
+/// The time to send one piece at the minimum rate of 256 KiB/s.
 const PIECE_TIME: Duration = Duration::from_micros(62_500);
-/// How often a watch that is behind looks whether its room is needed.
+/// How often a lagging watch checks whether others need its memory.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 pub(in crate::api) struct Outlet(mpsc::Sender<Bytes>);

@@ -1,4 +1,4 @@
-//! From a project to a module that a node takes.
+//! Builds a project into a module that a node accepts.
 
 use std::{
     fs,

@@ -193,7 +193,7 @@ impl Deploy {
     }
 }
 
-/// What to do about breaks, which are on a line each. Steps do not change timers.
+/// Advice for breaking changes, which are given one per line. Migration steps do not change timers.
 fn remedies(breaks: &str) -> String {
     const TIMERS: &str = "keep a method while timers may call it, marked `#[timer]` in Rust or \
                           `/** @timer */` in TypeScript, and raise the version";

@@ -1,4 +1,4 @@
-//! `dev`: a node of the author's own, which gets a new build after each save.
+//! `dev`: runs a local node, and deploys a new build to it after each save.
 
 use std::{
     env, io,
@@ -30,7 +30,7 @@ const READY_WITHIN: Duration = Duration::from_secs(120);
 const CHECKED_OBJECTS: u32 = 20;
 const STEP_ADVICE: &str = "a step runs once: to repair the data, add a further layout, or stop and \
      delete the data folder";
-/// A build's version is the project's with this and the time.
+/// A dev build's version is the project's, followed by this and a timestamp.
 const BUILD_MARK: &str = "+dev.";
 
 #[derive(Debug, Args)]
@@ -51,7 +51,7 @@ pub(super) struct Dev {
     config: Configuration,
 }
 
-/// The node's process. It ends with this one, however that ends.
+/// The node's process. It stops when this process exits for any reason.
 struct Node(Child);
 
 impl Node {

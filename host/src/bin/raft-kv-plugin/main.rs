@@ -1,4 +1,4 @@
-//! The author's program: makes, builds, tries and deploys plugins.
+//! The plugin author's tool: creates, builds, tests and deploys plugins.
 //!
 //! Exit codes: see [`EXIT_CODES`].
 
@@ -189,7 +189,7 @@ enum Output {
     Json,
 }
 
-/// Why it ends without success.
+/// The kinds of failure, each with its own exit code.
 enum Failure {
     /// The plugin is faulty.
     Plugin(String),
@@ -228,7 +228,7 @@ impl From<BuildError> for Failure {
     }
 }
 
-/// Stack of the thread that runs plugins, in bytes: what an executor needs, and as much again.
+/// Stack size of the thread that runs plugins: twice an executor's need.
 const STACK_BYTES: usize = 8 << 20;
 
 fn main() -> ExitCode {
@@ -240,11 +240,11 @@ fn main() -> ExitCode {
         }
         Err(error) => error.exit(),
     };
-    // A process's first thread has the stack that the shell allows it.
+    // The main thread's stack size depends on the shell's limit.
     let worker = thread::Builder::new().stack_size(STACK_BYTES).spawn(|| run(command));
     let done = match worker.map(thread::JoinHandle::join) {
         Ok(Ok(done)) => done,
-        // It has told what it panicked with.
+        // The panic hook has already printed the message.
         Ok(Err(_)) => return ExitCode::from(101),
         Err(error) => Err(Failure::Here(format!("cannot start a thread: {error}"))),
     };
@@ -401,7 +401,7 @@ fn counted(count: usize, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 
-/// Runs a project's tests, and what they did natively again with the module.
+/// Runs a project's native tests, replays their calls with the module, and compares.
 fn compared(path: &Path, dir: &Path, machine: Option<&str>) -> Result<(), Failure> {
     let engine = engine()?;
     let (_, module) = load(path, &engine)?;
@@ -479,7 +479,7 @@ fn accept(path: &Path, bytes: &[u8], engine: &PluginEngine) -> Result<PluginModu
     PluginModule::compile(engine, bytes).map_err(refused)
 }
 
-/// Writes lines to stdout. Who stops reading has seen enough.
+/// Writes lines to stdout. A closed pipe is not an error.
 fn say(text: &str) -> Result<(), Failure> {
     match writeln!(io::stdout(), "{}", escape_lines(text)) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {

@@ -1,4 +1,4 @@
-//! What `bench` measured, for people and for programs.
+//! Formats the results of `bench` as text or JSON.
 
 use raft_kv::{
     author::bench::{Report, Speed},
@@ -17,7 +17,7 @@ pub fn json(plugin: &Manifest, report: &Report) -> String {
     object.to_string()
 }
 
-/// A table, and what it comes to.
+/// A table, followed by a conclusion.
 pub fn text(plugin: &Manifest, report: &Report) -> String {
     let (fuel, batch) = (&report.fuel, &report.commands[1]);
     let mut lines = vec![
@@ -63,7 +63,7 @@ fn conclusion(report: &Report) -> String {
          is the most it could do; the log and the network come on top.",
         batch.microseconds, batch.per_second
     );
-    // A kept instance gives half of the fuel; who needs more runs twice.
+    // A reused instance gets half of the fuel; a command that needs more runs twice.
     if report.fuel.max_share > 0.5 {
         said += "\nSome commands need more than half of the fuel they may use: they run twice, the second \
                  time on an instance of their own.";

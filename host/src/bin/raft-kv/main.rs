@@ -31,15 +31,14 @@ use traces::Export;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Stack of a thread that serves requests: short queries run on it, though their
-/// plugins have another.
+/// Stack size of a request thread. Short queries run on it, but plugin code has its own stack.
 const THREAD_STACK_BYTES: usize = 4 << 20;
 
-/// Time for reads that still run on threads of their own when the node stops.
+/// Shutdown grace period for reads on blocking threads.
 const LAST_READS: Duration = Duration::from_secs(1);
 
-/// Files and connections that a node has to be able to have open: RocksDB, the Raft log and the other
-/// nodes have some each, and half is for clients.
+/// Minimum file descriptor limit. RocksDB, the Raft log and peer connections each need some, and
+/// half are for clients.
 const LEAST_FILES: u64 = 256;
 
 const USAGE: u8 = 2;
@@ -97,11 +96,11 @@ fn run() -> ExitCode {
         .build();
     match runtime {
         Ok(runtime) => {
-            // A panic here has said so. What it leaves behind must not go on half alive.
+            // The hook has already logged a panic. Abort, so that no half-working node remains.
             let code = catch_unwind(AssertUnwindSafe(|| start(&runtime, settings, stop)));
             let code = code.unwrap_or_else(|_| logging::abort("raft-kv: stopping at once"));
-            // What is left of connections lets go of the database, which must be
-            // closed before the process ends.
+            // Dropping the remaining connections releases the database, which must close before
+            // exit.
             let began = Instant::now();
             runtime.shutdown_timeout(LAST_READS);
             if code == ExitCode::from(FAILED) {
@@ -133,11 +132,10 @@ fn exit_beside_threads(code: u8) -> ! {
     signal_hook::low_level::exit(code.into())
 }
 
-/// Lets the process have as many files and connections as it may: what it starts with is
-/// meant for programs that could not handle more.
+/// Raises the soft limit of open files to the hard limit. The low default is for legacy programs.
 ///
 /// # Errors
-/// If that is too few for a node.
+/// If the limit is still too low for a node.
 fn raise_file_limit() -> Result<(), String> {
     let limit = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
@@ -189,7 +187,7 @@ async fn serve(settings: Settings, stop: Stop) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Says what is the matter in one line.
+/// Logs the error on one line, and returns the exit code.
 fn complain(message: &str, code: u8) -> ExitCode {
     let line: Vec<&str> = message.lines().map(str::trim).collect();
     logging::last_words(&format!("raft-kv: {}", line.join(" ")));

@@ -50,7 +50,7 @@ const LEAST_PROPOSAL_BYTES: usize = 16 << 20;
 /// Long reads must leave some of Tokio's 512 blocking threads to other work.
 const MOST_LONG_READS: usize = 384;
 
-/// The threads of one kind. Far more exhaust the process's memory maps.
+/// Threads per pool. Far more would exhaust the process's memory mappings.
 const THREADS: RangeInclusive<usize> = 1..=4096;
 
 /// RocksDB keeps each of the two memtables between 64 KiB and 64 GiB.
@@ -59,7 +59,7 @@ const MEMTABLE_BYTES: RangeInclusive<usize> = 128 << 10..=128 << 30;
 /// No value is as large as the upper end, which turns blob files off.
 const BLOB_BYTES: RangeInclusive<usize> = LEAST_BLOB_BYTES..=1 << 30;
 
-/// One is for flushes.
+/// One job is reserved for flushes.
 const BACKGROUND_JOBS: RangeInclusive<usize> = 2..=256;
 
 /// The groups share it, and one whose share is 0 applies nothing.
@@ -160,9 +160,7 @@ pub struct Arguments {
 pub struct Settings {
     /// The node's settings.
     pub node: NodeConfig,
-    /// What to log.
     pub log: LogFilter,
-    /// The format of log lines.
     pub log_format: LogFormat,
     /// Threads for connections and requests.
     pub server_threads: usize,
@@ -172,7 +170,7 @@ pub struct Settings {
     pub report: String,
     /// Print the report instead of starting the node.
     pub print_config: bool,
-    /// About settings that have no effect, or another than they seem to have.
+    /// Warnings about settings that have no effect, or a surprising one.
     pub warnings: Vec<String>,
     keys: BTreeSet<String>,
 }
@@ -302,8 +300,8 @@ fn balancer(
     Ok(config)
 }
 
-/// The cores that the groups' own threads leave: more threads than cores cost more in context
-/// switches than they are worth.
+/// The cores left after the Raft workers and appliers. More threads than cores cost more in context
+/// switches than they gain.
 fn spare_cores(resources: Resources, raft: &raft_lite::Config) -> usize {
     resources.cores.saturating_sub(raft.workers + raft.appliers).max(1)
 }
@@ -345,7 +343,7 @@ fn server(sources: &mut Sources) -> Result<ServerLimits, String> {
                 .to_owned(),
         );
     }
-    // The largest request has to come in.
+    // The largest request must fit.
     let least = RequestLimits::default().message_bytes();
     if limits.incoming_bytes < least {
         return Err(format!("server: max-incoming-bytes must be at least {least}"));
@@ -389,7 +387,7 @@ fn limits(sources: &mut Sources) -> Result<RequestLimits, String> {
         let least = 2 * limits.request_bytes;
         return Err(format!("limits: node-request-bytes must be at least {least}"));
     }
-    // What a plugin can be given, see the plugin ABI.
+    // The defaults are the plugin ABI's maximums.
     if limits.key_bytes > default.key_bytes || limits.value_bytes > default.value_bytes {
         return Err(format!(
             "limits: keys can have at most {} bytes, values {}",
@@ -399,7 +397,7 @@ fn limits(sources: &mut Sources) -> Result<RequestLimits, String> {
     Ok(limits)
 }
 
-/// What runs, even if its file was replaced or removed since.
+/// The running executable, even if its file has been replaced or removed.
 const OWN_IMAGE: &str = "/proc/self/exe";
 
 /// This program compiles modules, in a process of its own.
@@ -453,7 +451,7 @@ fn raft(
         return Err(format!("raft: proposal-bytes must be at least {LEAST_PROPOSAL_BYTES}"));
     }
     let election_ticks = default.heartbeat_ticks + 1..=1_000_000;
-    // One group may keep no more than all together.
+    // A group's log limit must not exceed the node's.
     let of_group = |usual: usize| usual.min(node_log_bytes as usize);
     let config = raft_lite::Config {
         workers: sources.within("raft.workers", default.workers, THREADS)?,

@@ -1,11 +1,11 @@
-//! Ends the process when a signal asks for it, whatever it is doing.
+//! Shuts the process down on a signal, in any state.
 //!
-//! A thread of its own waits for signals, so that no stuck thread and no full runtime can keep
-//! it from hearing them. The node is asked to stop in an orderly way; if that takes too long,
-//! the process ends all the same. Nothing acknowledged is lost by that: the log is on the disk.
+//! A dedicated thread waits for signals, so a stuck thread or a saturated runtime cannot block
+//! them. The node is asked to stop gracefully; after a timeout the process exits anyway. No
+//! acknowledged write is lost, because the log is on disk.
 //!
-//! Hooks for log rotation and certificate renewal send SIGHUP, and systemd does not restart a process that
-//! dies of it. So it stops only a node whose terminal was closed.
+//! Hooks for log rotation and certificate renewal send SIGHUP, and systemd does not restart a
+//! process that dies of it. So it stops only a node whose terminal was closed.
 
 use std::{
     io::{self, IsTerminal},
@@ -27,13 +27,13 @@ use tokio::sync::watch;
 
 use crate::FAILED;
 
-/// For so long the process goes on while nothing is served yet: it may be opening its database.
+/// Grace period before the node serves: it may be opening its database.
 const STARTING_WITHIN: Duration = Duration::from_millis(500);
-/// For so long it goes on with requests under way and threads at work.
+/// Grace period of a serving node, for in-flight requests and busy threads.
 const SERVING_WITHIN: Duration = Duration::from_secs(8);
-/// Who sends a signal to a process and to its group sends it twice within this.
+/// A signal sent to both the process and its group arrives twice within this window.
 const SAME_KEYSTROKE: Duration = Duration::from_millis(200);
-/// Between two looks at whether it is time.
+/// Polling interval during the grace period.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// Knows whether the process was asked to stop.
@@ -59,14 +59,14 @@ impl Stop {
         Ok(stop)
     }
 
-    /// From now on requests are served, which take their time to end.
+    /// Switches to the longer grace period of a serving node.
     pub fn now_serving(&self) {
         self.serving.store(true, Ordering::Relaxed);
     }
 
     /// Resolves when the process is asked to stop.
     pub async fn asked(mut self) {
-        // The other side lives as long as the process.
+        // The sender lives as long as the process.
         let _ = self.asked.wait_for(|asked| *asked).await;
         // Not on the thread that keeps the deadline: the message may block.
         systemd::stopping();
@@ -74,7 +74,7 @@ impl Stop {
 }
 
 fn asks_to_stop(signal: i32, had_terminal: bool) -> bool {
-    // A terminal that was closed no longer answers as one.
+    // `is_terminal` is false once the terminal is closed.
     if signal != SIGHUP || (had_terminal && !io::stderr().is_terminal()) {
         return true;
     }
@@ -92,7 +92,7 @@ fn end(mut signals: Signals, ask: &watch::Sender<bool>, serving: &AtomicBool) {
         thread::sleep(LOOK_EVERY);
         let waited = asked.elapsed();
         if signals.pending().any(|signal| signal == SIGINT) && waited >= SAME_KEYSTROKE {
-            // It ends as if nobody had listened. An error leaves the deadlines below.
+            // Exit as if no handler were installed. On an error, the deadlines below apply.
             let _ = low_level::emulate_default_handler(SIGINT);
         }
         if !serving.load(Ordering::Relaxed) {

@@ -1,4 +1,4 @@
-//! Where the lines of the audit log go: to the node's log, and to a file of their own if there is one.
+//! Writes audit lines to the node's log, and to a separate file if one is configured.
 //!
 //! A thread appends to the file and syncs it, so no request waits for that disk. The file is opened for
 //! each batch of lines, so it can be rotated by renaming. The thread also renames a file that reaches its
@@ -27,7 +27,7 @@ use super::blocks::{self, Series, Sum, Windows};
 
 /// Lines that may wait for the disk.
 const QUEUED_LINES: usize = 4096;
-/// The refused calls of one user, and those of all strangers, get this many lines in each window. More
+/// Lines per window for the refused calls of one user, or of all unauthenticated callers. More
 /// could fill the disk, or crowd the lines of served calls out of the queue.
 const REFUSED_LINES: u32 = 100;
 const WINDOW: Duration = Duration::from_secs(10);
@@ -128,7 +128,7 @@ impl AuditLog {
         false
     }
 
-    /// Writes the sums that are open, when the node stops.
+    /// Writes the pending summaries at shutdown.
     pub(crate) fn write_sums(&self) {
         for series in self.blocks.open() {
             self.write_sum(&series);
@@ -177,7 +177,7 @@ fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).mode(0o600).open(path)
 }
 
-/// Renames a file that is full. A link, a pipe or a device is left to whoever set it up.
+/// Renames a full file. Symlinks, pipes and devices are left to the operator.
 fn rotate(path: &Path) -> io::Result<()> {
     if !fs::symlink_metadata(path).is_ok_and(|file| file.is_file() && file.len() >= FILE_BYTES) {
         return Ok(());

@@ -56,7 +56,7 @@ impl Target {
         Some(Target { kind, kept: Arc::default() })
     }
 
-    /// The same body, which leaves its beginning here as it is read.
+    /// Wraps a body so that its first bytes are copied as it is read.
     pub(super) fn watch(&self, body: Body) -> Body {
         let kept = Arc::clone(&self.kept);
         Body::new(body.map_frame(move |frame: Frame<Bytes>| {

@@ -22,9 +22,9 @@ pub struct Listener {
     pub peers: Option<TcpListener>,
     /// For clients of etcd only.
     etcd: Vec<(TcpListener, EtcdPort)>,
-    /// The one of these that is asked first, so that a busy one does not keep the others waiting.
+    /// The etcd port to poll first. It rotates, so that a busy port does not starve the others.
     turn: AtomicUsize,
-    /// For all.
+    /// Shared by all ports.
     pub tls: Arc<NodeTls>,
 }
 
@@ -32,7 +32,7 @@ pub struct Listener {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EtcdPort {
     pub(crate) keyspace: Arc<str>,
-    /// Its number less that of the main port, wrapping.
+    /// Offset from the main port's number, wrapping.
     pub(crate) distance: u16,
 }
 

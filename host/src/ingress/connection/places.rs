@@ -1,16 +1,19 @@
-//! Places for connections. There are only so many, and other nodes always get one.
+//! Connection permits ("places"). Their number is bounded, and other nodes always get one.
 //!
-//! Only an accepted hello on a connection shows that a node has made it. So some places are kept for
-//! nodes: a connection that comes when all others are taken gets one of these, and is served only if
-//! it is a node's or asks how this one is, or once a place for anybody is free again. If these are taken
-//! as well, the oldest one on which no node has spoken is closed.
+//! Only an accepted hello proves that a connection is a node's, so some places are reserved for
+//! nodes. A connection gets a reserved place when all general ones are taken. It is then served
+//! only for peer calls and health or status requests, until a general place is free. If the
+//! reserved places are taken too, the oldest of their connections without an accepted hello is
+//! closed.
 //!
-//! On a node with TLS or users, a connection is a stranger's until the gate admits one of its requests or a
-//! hello is accepted. When all places for anybody are taken, the oldest stranger loses its place to a new
-//! connection. Refused, silent and probing callers therefore cannot keep clients out. The displaced one gets
-//! a place kept for nodes: if clients have nearly all others, it may be a node's that has only just come.
+//! With TLS or users, a connection is unauthenticated (a "stranger") until the gate admits one of
+//! its requests or a hello is accepted. When all general places are taken, a new connection
+//! displaces the oldest stranger. Refused, silent and probing callers therefore cannot keep clients
+//! out. The displaced connection moves to a reserved place, because it may be from a node that has
+//! just connected.
 //!
-//! A connection is closed after a refusal, so that its client's next attempt can displace a stranger.
+//! A connection is closed after a refusal, so that its client's next attempt can displace a
+//! stranger.
 
 use std::{
     collections::VecDeque,
@@ -33,12 +36,11 @@ use crate::{
     },
 };
 
-/// One in so many places is kept for nodes,
+/// 1/N of the places are reserved for nodes.
 const SHARE_OF_NODES: usize = 4;
-/// but no more than these: a node makes a few connections to each other one.
+/// Maximum reserved places. A node opens only a few connections to each peer.
 const MOST_OF_NODES: usize = 256;
 
-/// All places.
 pub(crate) struct Places {
     for_anybody: Arc<Semaphore>,
     most_of_nodes: usize,
@@ -49,21 +51,21 @@ pub(crate) struct Places {
 }
 
 struct Kept {
-    /// Goes with the connection, and the place that it may have by then.
+    /// Dropped with the connection, along with any general place that it has acquired.
     right: Weak<Right>,
 }
 
 impl Kept {
-    /// What entitles the connection, as long as that needs a place kept for nodes.
+    /// The connection's state, while it still needs a reserved place.
     fn right(&self) -> Option<Arc<Right>> {
         self.right.upgrade().filter(|right| right.place.lock().is_none())
     }
 }
 
-/// One connection's place. If that is kept for nodes, nobody else is served.
+/// One connection's place. Clients are not served on a reserved place.
 #[derive(Debug)]
 pub(crate) struct Guest {
-    /// None if it has a place for anybody and cannot lose it.
+    /// `None` if it has a general place that it cannot lose.
     right: Option<Arc<Right>>,
 }
 
@@ -87,7 +89,7 @@ impl Guest {
         Ok(())
     }
 
-    /// The gate has admitted a request. That shows a client, unless anybody may make it.
+    /// Marks the connection as a client's, unless the admitted request needs no credentials.
     pub(in crate::ingress) fn note_admitted(&self, class: Class) {
         if class.need != Need::Nothing && self.right.as_deref().is_some_and(Right::is_stranger) {
             self.claim().confirm_client();
@@ -100,14 +102,14 @@ impl Guest {
     }
 }
 
-/// What entitles a connection to be served and to stay.
+/// The state that decides whether a connection is served and kept open.
 #[derive(Debug)]
 struct Right {
     /// A node's hello was accepted.
     is_node: AtomicBool,
     /// The gate has admitted a request.
     is_client: AtomicBool,
-    /// Its place for anybody; none while it has a place kept for nodes.
+    /// Its general place; `None` while it has a reserved one.
     place: Mutex<Option<OwnedSemaphorePermit>>,
     for_anybody: Arc<Semaphore>,
     /// Closes the connection, whose place went to another.
@@ -117,7 +119,7 @@ struct Right {
 }
 
 impl Right {
-    /// Whether a request is served that is a node's or not.
+    /// Whether to serve a request. A client's request needs a general place.
     fn admits(&self, is_of_node: bool) -> bool {
         if is_of_node || self.is_node.load(Ordering::Relaxed) {
             return true;
@@ -166,7 +168,7 @@ impl Claim {
 }
 
 impl Places {
-    /// So many places in all.
+    /// `most` is the total number of places.
     pub(crate) fn new(most: usize) -> Self {
         let most_of_nodes = (most / SHARE_OF_NODES).clamp(1, MOST_OF_NODES);
         let for_anybody = most.saturating_sub(most_of_nodes).clamp(1, Semaphore::MAX_PERMITS);
@@ -179,7 +181,8 @@ impl Places {
         Places { strangers: can_tell.then(VecDeque::new), ..self }
     }
 
-    /// Runs the connection that `connect` makes, if there is a place. Gives whether clients can have one.
+    /// Runs the connection that `connect` creates, if there is a place. Returns whether it got a
+    /// general place.
     pub(crate) fn give<F>(&mut self, connect: impl FnOnce(Guest) -> F) -> bool
     where
         F: Future<Output = ()> + Send + 'static,
@@ -232,7 +235,7 @@ impl Places {
         right
     }
 
-    /// Takes the oldest stranger's place for anybody. Its connection is closed if nodes have all of theirs.
+    /// Takes the oldest stranger's general place. Closes it if nodes hold all reserved places.
     fn displace_stranger(&mut self) -> Option<OwnedSemaphorePermit> {
         let right = self.oldest_stranger()?;
         match self.make_room() {
@@ -243,7 +246,7 @@ impl Places {
         right.place.lock().take()
     }
 
-    /// The oldest stranger that has a place for anybody.
+    /// The oldest stranger that has a general place.
     fn oldest_stranger(&mut self) -> Option<Arc<Right>> {
         let (strangers, mut at) = (self.strangers.as_mut()?, 0);
         loop {
@@ -255,7 +258,7 @@ impl Places {
             if right.place.lock().is_some() {
                 return Some(right);
             }
-            // It has a place kept for nodes, and may get one for anybody later.
+            // It has a reserved place, and may get a general one later.
             at += 1;
         }
     }
@@ -404,7 +407,7 @@ mod tests {
         was_read.await.expect("the body was dropped unread");
     }
 
-    /// Waits for a place for anybody.
+    /// Waits for a free general place.
     async fn is_free(places: &Places) {
         for _ in 0..1000 {
             if places.for_anybody.available_permits() > 0 {

@@ -1,8 +1,8 @@
-//! Clients that take nothing of what they asked for.
+//! Detects clients that do not read their responses.
 //!
-//! Over HTTP/1 nothing more can be sent to such a client, which the system notices. Over HTTP/2 it may go
-//! on talking, while answers wait in memory until it has room for them. So the pieces of answers are counted
-//! until they are sent, by when they were made.
+//! Over HTTP/1 the socket stalls, which the operating system notices. Over HTTP/2 the connection
+//! can stay active while responses wait in memory for flow-control credit. Unsent response chunks
+//! are therefore counted, in buckets by creation time.
 
 use std::{
     sync::{
@@ -17,18 +17,18 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use tokio::time::sleep;
 
-/// The time that a client has is cut into so many parts.
+/// Number of time buckets that the timeout is divided into.
 const PARTS: usize = 4;
 
-/// What the client of one connection has not taken.
+/// The unsent response chunks of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Untaken {
-    /// How many pieces there are, by the part of the time in which they were made. The parts are used in turn.
+    /// Chunk counts by creation time, as a ring of buckets.
     pieces: [AtomicUsize; PARTS + 1],
     now: AtomicUsize,
 }
 
-/// A piece of an answer, until it is sent.
+/// An unsent response chunk.
 struct Piece {
     data: Bytes,
     part: usize,
@@ -36,7 +36,7 @@ struct Piece {
 }
 
 impl Untaken {
-    /// An answer whose pieces are counted.
+    /// Wraps a response so that its chunks are counted.
     pub(super) fn count(self: &Arc<Self>, answer: Response) -> Response {
         let untaken = Arc::clone(self);
         let count = move |data| untaken.piece(data);
@@ -49,17 +49,16 @@ impl Untaken {
         Bytes::from_owner(Piece { data, part, untaken: Arc::clone(self) })
     }
 
-    /// Whether all pieces of all answers are sent.
     pub(super) fn is_empty(&self) -> bool {
         self.pieces.iter().all(|pieces| pieces.load(Relaxed) == 0)
     }
 
-    /// Resolves when a piece has waited for so long, and `matters` says that this does.
+    /// Resolves when a chunk has been unsent for `silence` and `matters` returns true.
     pub(super) async fn stalls(&self, silence: Duration, matters: impl Fn() -> bool) {
         loop {
             sleep(silence / PARTS as u32).await;
             let next = (self.now.load(Relaxed) + 1) % self.pieces.len();
-            // What is left there was made when it was this part's turn before.
+            // Chunks still in this bucket date from the previous lap of the ring.
             if self.pieces[next].load(Relaxed) > 0 && matters() {
                 return;
             }

@@ -1,11 +1,11 @@
-//! Requests on their way in.
+//! Admission control for requests that are still arriving.
 //!
-//! A request takes up room from its first byte on, long before it is known what it asks for. So there
-//! are only so many at once, and so many bytes of those that have not come whole; and one that stops on
-//! its way, or comes too slowly, is given up. Operators are let in whatever clients do, and so are short
-//! requests of other nodes. Any client can pose as a node, so those have no more time than others.
-//! Calls of the health service need no credentials, so they take none of the clients' places.
-//! Watches and waiting queries last long, so they have places of their own.
+//! A request uses memory from its first byte, long before it is parsed. So concurrent requests and
+//! the bytes of incomplete ones are bounded, and a stalled or slow request is aborted. Probes,
+//! metrics and short peer requests are admitted under any client load. Any client can pose as a
+//! node, so peer requests have the same timeouts. Health calls need no credentials, so they use
+//! none of the clients' permits ("places"). Watches and waiting queries are long-lived, so they
+//! have separate permits.
 
 mod unread;
 
@@ -45,20 +45,20 @@ use crate::{
 };
 use unread::{Declared, Progress, Unread};
 
-/// More of a body that is one message is read only to be dropped.
+/// Bytes of a single-message body beyond this are read only to be discarded.
 const LARGEST_BODY: usize = 48 << 20;
-/// Bytes of a long request that have to come in a second, at least.
+/// Minimum transfer rate of a long request, in bytes per second.
 const LEAST_PACE: usize = 256 << 10;
-/// Between two looks at whether there is room again.
+/// Polling interval while waiting for the byte budget.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Pipelines for each connection that there may be: the client library opens no more.
+/// Pipelines per allowed connection. The client library opens no more.
 const PIPELINES: usize = 2;
-/// Bytes that need no room: enough for a node's hello or order, and for the longest health request.
+/// Bytes exempt from the budget: enough for a node's hello or order, and any health request.
 const FREE_BYTES: usize = 16 << 10;
 /// Health checks at once, and as many watches.
 pub(crate) const MAX_HEALTH_CALLS: usize = 1024;
 
-/// Lets requests in, as far as there is room.
+/// The permits and the byte budget of incoming requests.
 #[derive(Debug)]
 pub(crate) struct Room {
     requests: Arc<Semaphore>,
@@ -68,7 +68,7 @@ pub(crate) struct Room {
     checks: Turns,
     watches: Arc<Watches>,
     bytes: Semaphore,
-    /// Held by the stream that goes on without room.
+    /// Held by the one stream that may exceed the byte budget.
     turn: Arc<Semaphore>,
     pub(crate) paused: Arc<Paused>,
     silence: Duration,
@@ -79,7 +79,7 @@ pub(crate) struct Room {
 /// A permit that a request shares with its body.
 type Place = Arc<dyn Send + Sync>;
 
-/// The room that an admitted request has.
+/// An admitted request's permit.
 pub(crate) enum Ticket {
     /// It takes none of the clients' places.
     Free,
@@ -197,7 +197,7 @@ impl Room {
     }
 }
 
-/// Answers a health check, unless it becomes the oldest of too many.
+/// Answers a health check. At the limit, the oldest check is displaced.
 async fn check_health(
     room: Arc<Room>,
     answer: impl Future<Output = Answer>,
@@ -226,7 +226,7 @@ async fn watch_health(
     Ok(answer.map(|body| watch.guard(body)))
 }
 
-/// The part of a body behind its first message.
+/// The expected content of a body after its first message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Sequel {
     /// More messages, under the same bounds.
@@ -235,7 +235,7 @@ enum Sequel {
     End,
 }
 
-/// A request whose body is on its way.
+/// A request whose body is being received.
 struct Arriving {
     /// None over HTTP/2, where a body that is not read uses up the window of other requests.
     paced_since: Option<Instant>,
@@ -244,24 +244,24 @@ struct Arriving {
     /// None if the body is one message.
     messages: Option<Messages>,
     sequel: Sequel,
-    /// Whether the first message has come whole.
+    /// Whether the first message is complete.
     has_message: bool,
-    /// Bytes of a message that need no room.
+    /// Bytes of a message that are exempt from the budget.
     free_bytes: usize,
-    /// Whether there may be any time between two messages.
+    /// Whether the body may be idle indefinitely between messages.
     is_stream: bool,
-    /// What it has taken of the room for bytes.
+    /// Bytes taken from the budget.
     held: usize,
-    /// It goes on without more of that, until the message is whole that is on its way.
+    /// Lets the stream exceed the budget until its current message is complete.
     turn: Option<OwnedSemaphorePermit>,
-    /// How many bytes have come, and for how long they were waited for; of a stream's current message.
+    /// Bytes received, and time spent waiting for them. For a stream, of its current message only.
     come: usize,
     waited: Duration,
     progress: Progress,
 }
 
 impl Arriving {
-    /// The body, for as long as it goes on and there is room.
+    /// Wraps the body so that it fails if it stalls or exceeds the budget.
     fn watch(self, body: Body) -> Body {
         if body.is_end_stream() {
             return Body::empty();
@@ -272,7 +272,7 @@ impl Arriving {
                 let (this, body) = rest.0.as_mut()?;
                 Some((this.next(body).await?, rest))
             });
-        // It may be asked again after its end.
+        // Fused, because it may be polled again after its end.
         let body = Body::from_stream(pieces.fuse());
         match declared {
             Some(missing) => Body::new(Declared { body, missing }),
@@ -302,12 +302,12 @@ impl Arriving {
         Some(piece)
     }
 
-    /// Whether the first message is whole, and this follows it.
+    /// Whether the first message is complete, and `sequel` is expected after it.
     fn is_at(&self, sequel: Sequel) -> bool {
         self.has_message && self.sequel == sequel
     }
 
-    /// The next piece, if it comes in time and finds room.
+    /// The next chunk, if it arrives in time and fits the budget.
     async fn receive(&mut self, body: &mut BodyDataStream) -> Option<Result<Bytes, BoxError>> {
         if self.progress == Progress::Withheld {
             self.progress = Progress::Coming;
@@ -348,19 +348,19 @@ impl Arriving {
         Some(Ok(data))
     }
 
-    /// Whether there may be nothing to come for now.
+    /// Whether the stream is between messages, where no timeout applies.
     fn rests(&self) -> bool {
         self.is_stream && self.messages.as_ref().is_some_and(Messages::is_between)
     }
 
-    /// How long the next piece of something that has begun may take.
+    /// The timeout for the next chunk of an incomplete message.
     fn patience(&self) -> Duration {
         let silence = self.room.silence;
         let at_least_pace = Duration::from_secs((self.come / LEAST_PACE) as u64);
         (silence + at_least_pace).saturating_sub(self.waited).min(silence)
     }
 
-    /// Some more has come.
+    /// Accounts for a received chunk.
     async fn take(&mut self, data: &[u8]) -> Result<(), Status> {
         self.come += data.len();
         let held = match &mut self.messages {
@@ -392,8 +392,8 @@ impl Arriving {
         Ok(())
     }
 
-    /// Takes room for so many bytes more. A stream waits for it: its end would leave many callers in doubt.
-    /// So that streams do not wait for each other, one of them has its turn instead.
+    /// Takes `more` bytes from the budget. A stream waits for them, because aborting it would leave
+    /// many outcomes unknown. To prevent deadlock, one stream at a time may exceed the budget.
     async fn find_room(&self, more: u32) -> Result<Option<OwnedSemaphorePermit>, Status> {
         let Room { bytes, turn, paused, silence, .. } = &*self.room;
         let looking = async {
@@ -447,21 +447,20 @@ pub(crate) fn message_length([_, length @ ..]: [u8; PREFIX_BYTES]) -> usize {
 #[derive(Default)]
 struct Messages {
     prefix: [u8; PREFIX_BYTES],
-    /// Bytes of the prefix that are here.
+    /// Prefix bytes received.
     filled: usize,
-    /// Bytes of the message that are not.
+    /// Message bytes still to come.
     missing: usize,
-    /// Bytes of it that are.
+    /// Message bytes received.
     held: usize,
 }
 
 impl Messages {
-    /// Whether no message is on its way.
     fn is_between(&self) -> bool {
         self.filled == 0
     }
 
-    /// Takes note of more bytes. Tells whether a message ended with them.
+    /// Advances over `data`. Returns whether a message ended in it.
     fn pass(&mut self, mut data: &[u8]) -> bool {
         let mut has_ended = false;
         while !data.is_empty() {

@@ -102,13 +102,13 @@ impl ApiError {
         ErrorBody { error: ErrorFields { code, message, plugin_code, name } }
     }
 
-    /// The same error, of one of several parts of a request.
+    /// Prefixes the message with the part of the request that failed.
     pub(crate) fn at(mut self, part: &str, place: usize) -> Self {
         self.message = format!("{part} {place}: {}", self.message);
         self
     }
 
-    /// A part of the request that makes no sense.
+    /// The error for a malformed request.
     pub(crate) fn bad_request(message: impl Into<String>) -> Self {
         ApiError::new(StatusCode::BAD_REQUEST, "invalid_argument", message)
     }

@@ -103,7 +103,7 @@ fn with_detail_of_code(status: &Status) -> Status {
         Code::ResourceExhausted => {
             Detail::ResourceExhausted(v1::ResourceExhausted { resource: text(), retry_after_ms: 0 })
         }
-        // Nothing says how far the call had come.
+        // The call may or may not have taken effect.
         Code::DeadlineExceeded | Code::Unavailable | Code::Cancelled => {
             Detail::OutcomeUnknown(v1::OutcomeUnknown { reason: text() })
         }

@@ -1,21 +1,22 @@
-//! Looks after the large values: keeps the sizes of their slots current, and decides when the garbage of their
-//! files is collected.
+//! Maintains large values: keeps their per-slot sizes current, and schedules garbage collection of
+//! their blob files.
 //!
-//! A collection rewrites the live values among the garbage. While writes go on it therefore waits until half
-//! of the files are garbage. It does more once they rest, and all it can on a nearly full disk.
+//! A collection rewrites the live values among the garbage. Under writes it therefore waits until
+//! half of the bytes are garbage. It collects more once writes pause, and all it can on a nearly
+//! full disk.
 
 use std::time::{Duration, Instant};
 
 use super::{Watched, reclaim};
 use crate::storage::{BlobFiles, Census, Garbage, StorageError};
 
-/// The time for the census in each step, and for a collection.
+/// Time budgets per step, for the size census and for a collection.
 const CENSUS_TIME: Duration = Duration::from_millis(50);
 const COLLECTION_TIME: Duration = Duration::from_secs(1);
 /// Garbage that grows is left alone below this size.
 const LEAST_GROWING_BYTES: u64 = 64 << 20;
-/// Each flush of a single value makes a file. They are merged beyond this number, one for each MiB, and one for
-/// each table, whose compaction makes a file again.
+/// Even a flush of one value creates a file. Files are merged when their count exceeds this number,
+/// plus one per MiB, plus one per table (whose compaction creates a file again).
 const MANY_FILES: u64 = 256;
 
 #[derive(Default)]
@@ -23,7 +24,7 @@ pub(super) struct Collector {
     census: Census,
     /// The size of the garbage, and since when it has not grown.
     rest: Option<(u64, Instant)>,
-    /// How long it had rested when the collection under way began.
+    /// How long the garbage had been stable when the current collection began.
     collecting: Option<Duration>,
     /// A lasting error is logged once.
     has_failed: bool,
@@ -51,7 +52,7 @@ impl Collector {
         let since = self.rest.filter(|(bytes, _)| files.garbage_bytes <= *bytes);
         let since = since.map_or(now, |(_, since)| since);
         self.rest = Some((files.garbage_bytes, since));
-        // A collection makes garbage of what it moves, which must not end it.
+        // A collection turns the values it moves into garbage. That growth must not stop it.
         let rested = self.collecting.take().unwrap_or(now - since);
         let room = reclaim::room_beyond(watched, storage.collection_bytes());
         let Some(room) = room.filter(|_| is_due(files, rested, is_full)) else {
@@ -83,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_collection_is_due_by_the_share_of_the_garbage_and_the_number_of_files() {
-        // Files, their MiB and those of garbage, its rest; due on a roomy disk, and on a full one.
+        // Files, total MiB, garbage MiB, stable seconds; due on a normal disk, and on a full one.
         for (count, mebibytes, garbage, seconds, expected) in [
             (0, 0, 0, 1000, (false, false)),
             (500, 32_000, 16_000, 0, (true, true)),

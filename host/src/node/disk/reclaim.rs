@@ -1,8 +1,9 @@
-//! Decides when the space of deleted data is given back: by a sweep of the database, and by trimming the
-//! Raft logs, which still hold the values.
+//! Decides when to reclaim the space of deleted data, by sweeping (compacting) the database and by
+//! trimming the Raft logs, which still hold the values.
 //!
-//! A sweep rewrites the live rows among the deleted ones. So on a roomy disk it waits until it is worth
-//! that, and takes a bounded share of the time. On a nearly full disk nothing else could end the shortage.
+//! A sweep rewrites the live rows among the deleted ones. With enough free space it therefore waits
+//! until it pays off, and takes a bounded share of the time. On a nearly full disk it is the only
+//! way to free space.
 
 use std::time::{Duration, Instant};
 
@@ -13,21 +14,21 @@ use super::{LOG, STATE, Space, Watched, collect::Collector};
 use crate::storage::{Garbage, folder_bytes};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Less garbage is left alone on a roomy disk.
+/// Minimum garbage for a routine sweep.
 const LEAST_GARBAGE_BYTES: u64 = 1 << 20;
-/// There it is swept if it is this part of what would be rewritten, and began this long ago.
+/// A routine sweep is due when garbage is 1/N of the bytes to rewrite, and has the given age.
 const DUE: [(u64, Duration); 2] = [(4, Duration::from_secs(5)), (32, Duration::from_secs(600))];
-/// There a sweep is followed by a pause this many times as long.
+/// The pause before the next routine sweep, as a multiple of the last one's duration.
 const PAUSE_TIMES: u32 = 10;
 /// On a nearly full disk a sweep waits this long at most for the deletes to end: it would miss later ones,
 /// and can take long.
 const DELETES_END_WITHIN: Duration = Duration::from_secs(30);
-/// There this much garbage is worth a sweep, or this part of what would be rewritten.
+/// On a nearly full disk, this much garbage or `1/URGENT_PART` of the bytes to rewrite is swept.
 const URGENT_BYTES: u64 = 16 << 20;
 const URGENT_PART: u64 = 1024;
 /// The logs are trimmed this often while a disk is nearly full.
 const TRIM_EVERY: Duration = Duration::from_secs(20);
-/// Their files are this part of their bound each, and the newest one always stays.
+/// Each log file is 1/N of the logs' size limit, and the newest one is never removed.
 const LOG_FILES: u64 = 16;
 /// Left free by flushes and sweeps that are begun here: the Raft log must not meet a full disk.
 const SPARE_BYTES: u64 = 4 << 20;
@@ -61,7 +62,7 @@ struct Reclaimer {
     garbage_bytes: u64,
     paused_until: Instant,
     trimmed: Option<Instant>,
-    /// The last sweep that was due had no space to work in; that is told once.
+    /// The last due sweep lacked working space. Suppresses repeated warnings.
     is_cramped: bool,
 }
 

@@ -37,10 +37,10 @@ const REBUILD: &str = "start the node: the replica is rebuilt from the others; i
 const PUT_BACK: &str = "start the node, which fetches the module from the others, or copy the file \
                         from another node's plugins folder";
 
-/// What [`check()`] found.
+/// The result of [`check()`].
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Inspection {
-    /// Whose folder it is; empty if its identity cannot be read.
+    /// The folder's node; empty if its identity cannot be read.
     pub node_id: String,
     /// The cluster of that node.
     pub cluster_id: String,
@@ -72,13 +72,10 @@ pub struct ReplicaSummary {
 /// One thing that is wrong or unusual.
 #[derive(Clone, Debug, Serialize)]
 pub struct Finding {
-    /// How bad it is.
     pub severity: Severity,
     /// Where it is: `identity`, `log`, `record`, `state` or `plugin`.
     pub part: &'static str,
-    /// What it is.
     pub message: String,
-    /// What to do.
     pub advice: &'static str,
 }
 

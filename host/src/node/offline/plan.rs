@@ -63,7 +63,7 @@ pub(super) struct Piece<'a> {
 /// Greater is better: not diverged, epoch, position, and the first survivor among equals.
 type Rank = (bool, Epoch, Position, Reverse<usize>);
 
-/// The id of the cluster that these inventories make.
+/// The new cluster's id, derived from the inventories.
 pub(super) fn cluster_id(survivors: &[Survivor]) -> String {
     let all: Vec<u8> = survivors.iter().flat_map(Survivor::to_json).collect();
     format!("{:032x}", xxh3_128(&all))
@@ -110,7 +110,7 @@ impl<'a> Plan<'a> {
         self.survivors.iter().map(|survivor| survivor.clock_ms).min().unwrap_or(0)
     }
 
-    /// Makes the groups, and moves every counter on.
+    /// Assigns new group ids, and advances every counter.
     fn renumber(&mut self) {
         let now_ms = self.now_ms();
         let Plan { survivors, before, after, pieces, .. } = self;
@@ -135,14 +135,14 @@ impl<'a> Plan<'a> {
             let shard = &mut piece.shard;
             (shard.group, shard.epoch, shard.index_base) = (GroupId(group), epoch, index_base);
             shard.lineage.generation = generation;
-            // A part of a backup must not be served as if it were all.
+            // A partly restored backup must not be served as if it were complete.
             let phase = if shard.is_restoring() { shard.phase } else { Phase::Serving };
             (shard.phase, shard.absorbed, shard.rebuilt_from) = (phase, Vec::new(), None);
             place_on(shard, piece.survivor, first_replica(GroupId(group)));
         }
         let name = META_NAME.to_owned();
         let mut meta = ShardDescriptor { group: META_GROUP, name, epoch, ..Default::default() };
-        // Meta keeps its group, so its replicas take the ids of one that is never made.
+        // Meta keeps its group id, so its replica ids come from a group that is never created.
         place_on(&mut meta, &survivors[0], first_replica(first));
         after.shards = [(META_GROUP, meta)].into();
         after.version = before.version + INDEXES_SKIPPED;
@@ -369,7 +369,7 @@ fn is_overtaken(survivors: &[Survivor], survivor: &Survivor, replica: &Replica) 
     others.any(|other| !other.has_diverged && other.reached > own.reached)
 }
 
-/// Whether a merge's source went on elsewhere: then an uncommitted absorb of it was overwritten.
+/// Whether a merge's source resumed on another node, so an uncommitted absorb was overwritten.
 fn was_unfrozen(survivors: &[Survivor], claim: &Claim) -> bool {
     let source = &claim.shard.0;
     let mut others = survivors.iter().filter_map(|other| other.replica(source.group));

@@ -32,14 +32,14 @@ use crate::{
 /// Plugins run on this stack, as on that of a node's appliers.
 const STACK_BYTES: usize = 8 << 20;
 
-/// What [`recover()`] is asked for.
+/// The options of [`recover()`].
 #[derive(Clone, Debug)]
 pub struct RecoverOptions {
     /// The data folder of a survivor.
     pub data_dir: PathBuf,
     /// The inventories of all survivors, this one included; empty if it is the only one.
     pub survivors: Vec<PathBuf>,
-    /// What to do.
+    /// How far to take the recovery.
     pub action: Action,
 }
 
@@ -52,7 +52,7 @@ pub enum Action {
     Export(PathBuf),
     /// Carries the plan out.
     Confirm {
-        /// Even if slots have no surviving replica, or a survivor's log cannot be applied.
+        /// Proceed even if slots have no surviving replica, or a survivor's log cannot be applied.
         force: bool,
     },
 }
@@ -226,7 +226,7 @@ fn new_identity(old: &Identity, plan: &Plan<'_>, cluster_id: String) -> Identity
         members: plan.survivors.iter().map(member).collect(),
         first_level: plan.after.level.to_wire(),
         came_back: false,
-        // Its replicas do not follow from the list of members, as those of a founding node do.
+        // Unlike an initial member's, its replicas cannot be derived from the member list.
         joined: true,
         noted: Some(FolderNoted { since: plan.after.version, ..FolderNoted::AT_BIRTH }),
         has_begun: true,

@@ -115,7 +115,7 @@ fn describe_plugins(store: &PluginStore) -> Vec<Encoded<PluginDescription>> {
     ids.iter().filter_map(describe).collect()
 }
 
-/// Where the node was last known to be.
+/// The node's last known address.
 fn address(identity: &Identity, meta: Option<&MetaState>) -> String {
     let recorded = meta.and_then(|meta| meta.nodes.get(&identity.node_id));
     let first = identity.members.iter().find(|member| member.node_id == identity.node_id);

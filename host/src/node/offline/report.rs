@@ -1,4 +1,4 @@
-//! What a recovery keeps and what may be gone, for people and as JSON.
+//! The report of a recovery, as text and JSON: the data that is kept, and the possible losses.
 
 use std::{
     fmt::{self, Display, Formatter},
@@ -21,7 +21,6 @@ use crate::{
 /// The plan of a recovery, and how far it was carried out.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Recovery {
-    /// What was done.
     #[serde(flatten)]
     pub outcome: Outcome,
     /// The node whose folder this is.
@@ -51,7 +50,7 @@ pub struct Recovery {
     pub needs_force: bool,
 }
 
-/// What a run of the tool did.
+/// The outcome of one run of the tool.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(tag = "outcome", rename_all = "snake_case")]
 pub enum Outcome {
@@ -59,10 +58,7 @@ pub enum Outcome {
     #[default]
     DryRun,
     /// The folder's inventory was written to a file.
-    Exported {
-        /// The file.
-        file: PathBuf,
-    },
+    Exported { file: PathBuf },
     /// The survivors have a majority of the cluster's own group; nothing was changed.
     NotNeeded,
     /// An earlier run has carried this plan out.

@@ -24,7 +24,7 @@ pub(super) struct Survivor {
     pub(super) node_id: String,
     pub(super) address: String,
     pub(super) folder: u64,
-    /// Those of the keyspace `default`.
+    /// Number of slots of the keyspace `default`.
     pub(super) slots: u32,
     /// The feature level that the folder may hold, by its format.
     pub(super) level: u32,
@@ -67,7 +67,7 @@ pub(super) struct Replica {
     pub(super) fault: Option<String>,
     /// Why it may lack entries that its node acknowledged.
     pub(super) doubt: Option<String>,
-    /// The guard found its state to differ from the other replicas'.
+    /// The consistency check found that its state differs from the other replicas'.
     pub(super) has_diverged: bool,
 }
 

@@ -1,8 +1,8 @@
-//! How a data folder changes over to its recovered state.
+//! Switches a data folder to its recovered state.
 //!
 //! The new state is built in a scratch folder within `state/`, on the disk of the SST files that it
-//! shares. Writing the new identity is the one step that decides. After it the old state and logs are
-//! set aside, and the scratch folder with them; then the new state is moved into place. Opening the
+//! shares. Writing the new identity is the commit point. After it the old state and logs are set
+//! aside, and the scratch folder with them; then the new state is moved into place. Opening the
 //! data folder repeats both moves until the identity says that they are done.
 
 use std::{
@@ -114,7 +114,7 @@ fn prepare(folder: &Path, scratch: &Scratch, aside: &Path, meta: &MetaState) -> 
 
 fn arrive(folder: &Path, aside: &str) -> io::Result<()> {
     let state = folder.join("state");
-    // The second place is that of a `state/` which is a link or a disk of its own.
+    // The second path applies if `state/` is a symlink or mount point.
     for moved in [folder.join(aside).join("state"), state.join(aside)] {
         let scratch = moved.join(SCRATCH);
         // The file is removed first, once all else is in place.

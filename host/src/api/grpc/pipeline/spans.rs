@@ -22,7 +22,7 @@ pub(super) fn of_group(parent: Parent, group: &ShardRequests) -> Option<Span> {
     Some(span)
 }
 
-/// Runs a group within its span. Like any group, it is not cut short to be fair to other tasks.
+/// Runs a group within its span. Like any group, it is exempt from Tokio's cooperative budget.
 pub(super) fn around(
     mut span: Span,
     running: impl Future<Output = Answers> + Send + 'static,

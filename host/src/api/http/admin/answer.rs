@@ -29,14 +29,14 @@ pub(super) enum RebuildAnswer {
     Preview(RebuildPreview),
 }
 
-/// A leader transfer that is done.
+/// A completed leader transfer.
 #[derive(Serialize, utoipa::ToSchema)]
 pub(super) struct Transferred {
     pub(super) shard_id: String,
     pub(super) leader: String,
 }
 
-/// A leader transfer that goes on. The shard shows its outcome.
+/// A leader transfer in progress. The shard shows its outcome.
 #[derive(Serialize, utoipa::ToSchema)]
 pub(super) struct Transferring {
     pub(super) shard_id: String,
@@ -59,7 +59,8 @@ pub(super) struct PluginVersions {
 pub(super) struct Uploaded {
     pub(super) plugin: Plugin,
     pub(super) operation: OperationView,
-    /// What it breaks for the callers and the data of the versions that run; missing if nothing.
+    /// Breaking changes for the callers and data of the running versions; omitted if there are
+    /// none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub(super) breaks: Vec<String>,
@@ -73,7 +74,7 @@ pub(super) enum ActivateAnswer {
     DryRun(Trials),
 }
 
-/// What an activation would do on each shard.
+/// The dry-run result of an activation on each shard.
 #[derive(Serialize, utoipa::ToSchema)]
 pub(super) struct Trials {
     pub(super) trials: Vec<ShardTrial>,

@@ -1,4 +1,4 @@
-//! `/admin/plugin`: modules come in, shards are switched to them and back.
+//! `/admin/plugin`: upload, activation and rollback of plugins.
 
 use axum::{Json, body::Body, extract::State, response::IntoResponse};
 use http::Uri;
@@ -107,7 +107,7 @@ struct Activate {
     #[serde(default)]
     #[schema(schema_with = shards_schema)]
     shards: Shards,
-    /// Nothing changes: the answer says what would happen on each shard.
+    /// Only report what would happen on each shard.
     #[serde(default)]
     dry_run: bool,
     /// The shard that is to run it first.
@@ -165,7 +165,7 @@ async fn plugin(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
 #[derive(Deserialize, utoipa::IntoParams)]
 #[into_params(parameter_in = Query)]
 struct Tail {
-    /// The most lines; 100 by default, and at most 1,000 whatever is asked for.
+    /// Maximum number of lines; 100 by default, and capped at 1,000.
     limit: Option<u64>,
 }
 

@@ -1,5 +1,5 @@
-//! What requests to `/admin` say: names in the path, `?timeout=` and `?force=`, and a JSON
-//! object in the body, whatever `Content-Type` says of it.
+//! Extractors for `/admin` requests: path parameters, `?timeout=` and `?force=`, and a JSON body.
+//! `Content-Type` is ignored.
 
 use std::time::Duration;
 
@@ -21,17 +21,16 @@ use crate::api::{
     operation::{DEFAULT_WAIT, LONGEST_WAIT},
 };
 
-/// Longest body.
 const MAX_BODY_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Rebuild {
     pub(super) from: String,
-    /// Nodes that can not be reached are gone for good.
+    /// Treat unreachable nodes as permanently lost.
     #[serde(default)]
     pub(super) force: bool,
-    /// Nothing changes: the answer says what would be lost.
+    /// Only report what would be lost.
     #[serde(default)]
     pub(super) dry_run: bool,
 }
@@ -45,10 +44,10 @@ pub(super) struct Transfer {
 #[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SetTime {
-    /// The cluster's time if there is none.
+    /// Defaults to the cluster's time.
     #[serde(default, deserialize_with = "json::whole")]
     pub(super) to_unix_ms: Option<u64>,
-    /// The time stays as it is, the answer says what would be set.
+    /// Only report the time that would be set.
     #[serde(default)]
     pub(super) dry_run: bool,
 }
@@ -78,7 +77,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Sent<T> {
     }
 }
 
-/// What stands in the path, percent-decoded.
+/// Percent-decoded path parameters.
 pub(in crate::api) struct InPath<T>(pub(in crate::api) T);
 
 impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for InPath<T> {
@@ -129,7 +128,7 @@ impl utoipa::IntoParams for Wait {
     }
 }
 
-/// The terms of a request that begins an operation.
+/// The timeout and idempotency key of a request that starts an operation.
 pub(in crate::api) struct Terms {
     pub(super) within: Duration,
     pub(super) token: IdempotencyKey,

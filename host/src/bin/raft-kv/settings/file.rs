@@ -1,4 +1,4 @@
-//! Reads the file of settings into text by key, and refuses every key that is not a setting where it stands.
+//! Parses the settings file into strings by key, and rejects unknown or misplaced keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,7 +85,7 @@ fn scalar(key: &str, value: Value) -> Result<String, String> {
     match value {
         Value::String(text) => Ok(text),
         Value::Integer(number) => Ok(number.to_string()),
-        // With its point, so that a setting for whole numbers refuses it.
+        // Keep the decimal point, so that an integer setting rejects it.
         Value::Float(number) => Ok(format!("{number:?}")),
         Value::Boolean(switch) => Ok(switch.to_string()),
         _ => Err(format!("{key} must be a string, a number or a boolean")),

@@ -41,14 +41,14 @@ pub struct Sources {
     warnings: Vec<String>,
 }
 
-/// What is left to say when all settings were looked up.
+/// The report and warnings after all settings have been looked up.
 #[derive(Debug)]
 pub struct Summary {
     /// All settings and their sources, as TOML.
     pub report: String,
     /// The keys of all settings.
     pub keys: BTreeSet<String>,
-    /// About settings that have no effect, or another than they seem to have.
+    /// Warnings about settings that have no effect, or a surprising one.
     pub warnings: Vec<String>,
 }
 

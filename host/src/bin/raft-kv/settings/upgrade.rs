@@ -6,7 +6,7 @@ use super::sources::Sources;
 
 pub(super) fn upgrade(sources: &mut Sources) -> Result<UpgradeConfig, String> {
     let hold: Option<u32> = sources.optional("upgrade.hold-level", None, "no hold")?;
-    // A level that the cluster has left has no effect, so it may stay in the settings.
+    // A hold below the cluster's level has no effect, so it may stay in the settings.
     if hold.is_some_and(|hold| hold == 0 || hold > FeatureLevel::NEWEST.number()) {
         return Err(format!("upgrade: hold-level must be between 1 and {}", FeatureLevel::NEWEST));
     }

@@ -1,4 +1,4 @@
-//! Bodies that stall, trickle or find no room.
+//! Bodies that stall, trickle or exceed the byte budget.
 
 use std::convert::Infallible;
 
@@ -84,7 +84,7 @@ async fn what_is_on_its_way_has_only_so_much_room_and_gives_it_back() {
     second.take(&[0, 0, 0, 0, 9]).await.unwrap();
     let refused = second.take(&[0; 8]).await.unwrap_err();
     assert!(refused.message().contains("max-incoming-bytes"), "{refused:?}");
-    // A stream goes on.
+    // A stream waits for the budget instead of failing.
     let mut third = arriving(&room, true, true);
     third.take(&[0, 0, 0, 0, 9]).await.unwrap();
     let (taken, ()) = tokio::join!(third.take(&[0; 8]), async { drop(first) });

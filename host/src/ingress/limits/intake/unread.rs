@@ -24,7 +24,7 @@ pub(super) enum Progress {
     Coming,
     /// The handler has dropped the body, which needs no more room.
     Draining,
-    /// It found no room or came too slowly. Further bytes are dropped.
+    /// The body exceeded the budget or arrived too slowly. Further bytes are dropped.
     Refused,
     Ended,
 }

@@ -18,13 +18,13 @@ use crate::{bounds::Bound, service::ServiceError};
 /// The metric's label for all addresses, and for all users with the default limits.
 pub(super) const ANY_ADDRESS: &str = "(address)";
 pub(super) const ANY_USER: &str = "(user)";
-/// A full bucket holds the allowance of this time.
+/// A bucket's capacity, in refill time.
 const BURST: Duration = Duration::from_secs(1);
-/// A debt beyond the allowance of this time is forgiven.
+/// The maximum debt, in refill time.
 const LONGEST_DEBT: Duration = Duration::from_secs(3600);
 /// Routing tables a second that a caller gets beyond its rates: the client library needs them to find leaders.
 const SPARE_LOOKUPS: u64 = 10;
-/// The advice to a caller with too many connections or streams, whose end cannot be foreseen.
+/// The retry delay suggested at the connection or stream limit, where the wait is unpredictable.
 const RETRY_WITHOUT_PLACE: Duration = Duration::from_millis(100);
 
 static REFUSALS: LazyLock<IntCounterVec> = LazyLock::new(|| {

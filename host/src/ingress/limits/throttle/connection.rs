@@ -1,4 +1,4 @@
-//! The callers that a connection counts for.
+//! Attributes connections to callers, for the per-caller connection limit.
 //!
 //! Only a request shows its caller, so a connection counts for a caller from that caller's first request
 //! on it. A proxy's connection counts for each of its users. A connection that counts for no caller after a
@@ -24,7 +24,7 @@ use super::{
 };
 use crate::service::ServiceError;
 
-/// The time that a connection has to show its caller. A health probe is over by then.
+/// Time for a connection to identify its caller. A health probe finishes sooner.
 const GRACE: Duration = Duration::from_secs(3);
 
 /// See the module.
@@ -36,11 +36,11 @@ pub(crate) struct Connection {
 
 #[derive(Default)]
 struct State {
-    /// By the user's name; the address has none.
+    /// Keyed by user name; `None` stands for the address.
     callers: HashMap<Option<&'static str>, (Arc<Account>, Place)>,
-    /// Its place among the address's connections, while it has no caller.
+    /// Its permit from the address's connection limit, while it has no caller.
     idle: Option<Place>,
-    /// Calls of the nodes' own service that were not refused.
+    /// Peer calls that were not refused.
     node_calls: u64,
 }
 
@@ -70,7 +70,7 @@ impl Connection {
         Ok(account)
     }
 
-    /// Serves a call of the nodes' own service. Unless that is refused, the connection needs no place.
+    /// Serves a peer call. Unless it is refused, the connection is exempt from the limit.
     pub(super) async fn serve_node(
         self: Arc<Self>,
         answer: Answering,
@@ -83,7 +83,7 @@ impl Connection {
         Ok(answer)
     }
 
-    /// Whether the connection may stay open. It takes a place of its address if it needs one.
+    /// Whether the connection may stay open. Takes one of its address's permits if needed.
     pub(super) fn may_stay(&self) -> bool {
         let mut state = self.state.lock();
         if state.node_calls > 0 || !state.callers.is_empty() || state.idle.is_some() {

@@ -19,7 +19,7 @@ use crate::bounds::Bound;
 /// Addresses that have an account of their own at once, and as many users: four times the default of
 /// `max-connections`.
 pub const TRACKED_CALLERS: usize = 65_536;
-/// A full table is searched for unused accounts no more often.
+/// Minimum interval between sweeps of a full table for unused accounts.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 /// All accounts of a node. Users have a table apart, so that a flood of addresses cannot displace them.
@@ -35,7 +35,7 @@ struct Table<K> {
     capacity: usize,
     label: &'static str,
     quota: Quota,
-    /// Shared by the callers that find no room.
+    /// Shared by the callers that arrive while the table is full.
     overflow: Arc<Account>,
     next_sweep: Instant,
 }

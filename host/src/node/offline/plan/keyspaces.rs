@@ -102,7 +102,7 @@ impl Plan<'_> {
         if self.after.level >= FeatureLevel::PLATFORM {
             let last =
                 created(self.survivors).into_keys().fold(self.before.last_keyspace, Ord::max);
-            // By the clock too, so that a second recovery of these folders gives other ids.
+            // Include the clock, so that a second recovery of these folders yields different ids.
             self.after.last_keyspace = KeyspaceId((last.0 + IDS_SKIPPED).max(self.now_ms()));
         }
     }
