@@ -1,5 +1,5 @@
-//! What a node does for its clients and for its cluster. [`service`] admits, routes and answers
-//! requests, and carries out admin operations; [`metrics`] counts them.
+//! The protocol-independent service layer of a node. [`service`] admits, routes and answers
+//! requests, and runs admin operations; [`metrics`] counts them.
 //!
 //! *Architecture invariant:* this crate never knows how a request arrived: it has no server, and no
 //! HTTP type. It calls other nodes only through `raft-kv-peer`, and names tonic only for the stream

@@ -113,12 +113,12 @@ impl Metrics {
         self.operations.errors().filter(|(_, count)| *count > 0)
     }
 
-    /// Notes the latest look at the node's disks.
+    /// Stores the latest disk measurements.
     pub fn set_disks(&self, disks: DiskFigures) {
         *self.disks.lock() = disks;
     }
 
-    /// The latest look at the node's disks.
+    /// The latest disk measurements.
     pub fn disks(&self) -> DiskFigures {
         *self.disks.lock()
     }

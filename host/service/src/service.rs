@@ -1,4 +1,4 @@
-//! What the node does for its clients, whatever way they come in.
+//! The service layer: handles client requests independently of their protocol.
 //!
 //! A request is validated, routed (key → slot → shard), proposed or read through
 //! the shard's Raft group, and answered with one vocabulary of errors. Nothing
@@ -89,10 +89,10 @@ pub enum Consistency {
     Stale,
 }
 
-/// How a request is to be dealt with.
+/// Options of any request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CallOptions {
-    /// If another node leads the shard, say so instead of asking it.
+    /// If another node leads the shard, return an error instead of forwarding.
     pub direct: bool,
     /// The caller waits no longer than this.
     pub deadline: Option<Instant>,
@@ -106,47 +106,41 @@ pub struct CallOptions {
     pub is_exempt: bool,
 }
 
-/// How a write is to be dealt with.
+/// Options of a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WriteOptions {
-    /// As any request.
     pub call: CallOptions,
-    /// Told from itself when it is sent again.
+    /// Identifies the write, so that retries are deduplicated.
     pub once: Option<Once>,
 }
 
-/// What makes a write take effect once, however often it is sent. See `Once` in
-/// `kv.proto`.
+/// A write's deduplication id: it takes effect once despite retries. See `Once` in `kv.proto`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Once {
     /// The client's session; not 0.
     pub session: u64,
     /// Its number within the session.
     pub sequence: u64,
-    /// When it is over, by the cluster's clock; not 0.
+    /// The write's expiry time, by the cluster's clock; not 0.
     pub not_after_ms: u64,
     /// The client needs no results below this sequence number.
     pub acked_below: u64,
 }
 
-/// Who this node is.
+/// This node's identity.
 #[derive(Clone, Debug)]
 pub struct NodeInfo {
-    /// The node's id.
     pub node_id: String,
     /// The number that raft-lite knows it by.
     pub number: NodeId,
-    /// The cluster's id.
     pub cluster_id: String,
-    /// Where it is reached: `host:port`.
+    /// The advertised `host:port`.
     pub address: String,
     /// Number of slots of the keyspace `default`.
     pub slots: u32,
-    /// What the cluster's first shards ran.
+    /// The plugin that the cluster was bootstrapped with.
     pub default_plugin: PluginId,
-    /// Its data folder.
     pub data_folder: PathBuf,
-    /// When it started.
     pub started: Instant,
 }
 
@@ -154,14 +148,11 @@ pub struct NodeInfo {
 pub struct LocalNode {
     /// The node's Raft groups.
     pub raft: Arc<MultiRaft>,
-    /// The way to the other nodes.
     pub network: Arc<Network>,
-    /// What the groups' logs are applied to.
+    /// The state machine of all groups.
     pub machine: Arc<Machine>,
     /// The node's feature levels.
     pub levels: Arc<Levels>,
-    /// Where to count.
     pub metrics: Arc<Metrics>,
-    /// Who the node is.
     pub info: NodeInfo,
 }

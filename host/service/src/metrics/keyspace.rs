@@ -23,7 +23,7 @@ pub struct KeyspaceFigures {
     pub(crate) name: Arc<str>,
     pub(crate) counts: Arc<KeyspaceCounts>,
     pub(crate) shards: Vec<Arc<str>>,
-    /// Of the replicas on this node.
+    /// Size of the replicas on this node.
     pub(crate) bytes: u64,
     pub(crate) max_bytes: u64,
     pub(crate) is_full: bool,

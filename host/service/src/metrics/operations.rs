@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use super::page::Page;
 
-/// The kinds of operation that are told apart.
+/// The kinds of operation that metrics distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OperationKind {
     /// `Kv.Put`.

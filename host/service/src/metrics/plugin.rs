@@ -4,16 +4,13 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::page::{Family, Page};
 
-/// What a version of a plugin has done since the node started.
+/// Statistics of one plugin version since the node started.
 #[derive(Clone, Debug, Default)]
 pub struct PluginFigures {
-    /// What it calls itself.
     pub name: String,
-    /// Its version.
     pub version: String,
-    /// Commands by what became of them.
+    /// Command counts by result.
     pub commands: Vec<(String, u64)>,
-    /// Queries that ran.
     pub queries: u64,
     /// Fuel that commands used.
     pub fuel: u64,

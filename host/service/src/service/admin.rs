@@ -1,4 +1,4 @@
-//! The admin front: owns what operators ask of a node and of the cluster.
+//! The admin front: handles operators' requests about a node and the cluster.
 //!
 //! It validates and begins operations, lets nodes join, and builds the views, readiness and metrics.
 //! It has no durable state of its own.
@@ -73,7 +73,6 @@ pub struct AdminFront {
 }
 
 impl AdminFront {
-    /// A front over these parts.
     pub fn new(
         node: &LocalNode,
         router: Arc<RequestRouter>,
@@ -112,7 +111,7 @@ impl AdminFront {
         LevelKeeper::of(&self.agent)
     }
 
-    /// Has the cluster forget a plugin.
+    /// Deletes a plugin from the cluster.
     ///
     /// # Errors
     /// If there is no such plugin, or a shard or a replica may still need it.

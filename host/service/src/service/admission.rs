@@ -38,7 +38,7 @@ pub(super) const PREFETCHES: usize = 32;
 pub struct Admission {
     pub(super) limits: RequestLimits,
     pub(super) answers: Answers,
-    /// Bytes of requests that may be worked on still.
+    /// The byte budget of in-flight requests.
     pub(super) request_room: Arc<Budget>,
     /// Bounds the reads that have threads of their own.
     pub(super) long_reads: Arc<Budget>,
@@ -51,7 +51,6 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// All budgets are unused at first.
     pub fn new(node: &LocalNode, limits: RequestLimits) -> Self {
         let machine = Arc::clone(&node.machine);
         let pacer = Pacer::new(limits.heavy_cpu_percent, move || machine.light_batches());
@@ -69,7 +68,7 @@ impl Admission {
         }
     }
 
-    /// The node takes no more requests on streams that would go on for ever.
+    /// Begins shutdown: long-lived streams accept no more requests.
     pub fn stop(&self) {
         self.stopping.send_replace(true);
     }
@@ -78,7 +77,7 @@ impl Admission {
     pub fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut stopping = self.stopping.subscribe();
         async move {
-            // Either way there is no more to come.
+            // A dropped sender also means shutdown.
             let _ = stopping.wait_for(|stopping| *stopping).await;
         }
     }
@@ -87,12 +86,11 @@ impl Admission {
         *self.stopping.borrow()
     }
 
-    /// What clients may ask for.
     pub fn limits(&self) -> &RequestLimits {
         &self.limits
     }
 
-    /// What is held of answers that are not sent yet.
+    /// The memory budget of unsent responses.
     pub fn answers(&self) -> &Answers {
         &self.answers
     }
@@ -119,7 +117,7 @@ impl Admission {
         check_length("value", value.len(), self.limits.value_bytes, Bound::ValueBytes)
     }
 
-    /// Waits for the turn of a read that was too much for one job.
+    /// Waits until a read that did not fit in one job may continue.
     pub async fn go_on(&self, deadline: Instant) -> Result<(), ServiceError> {
         if Instant::now() >= deadline {
             return Err(ServiceError::of_bound(Bound::RequestTimeout));
@@ -134,7 +132,7 @@ impl Admission {
         self.pacer.charge_bytes(bytes - *held, 1);
         let are_many = bytes >= LARGE_READ_BYTES;
         let counted = if are_many { bytes } else { longest };
-        // A read that has much already leaves the other half of the room to others.
+        // A read that is already large leaves half of the budget to others.
         let is_greedy = *held >= MAX_OUTPUT_BYTES && self.answers.are_many();
         if is_greedy || !self.answers.admit_read(counted) {
             return None;
@@ -153,8 +151,7 @@ impl Admission {
         Some(part)
     }
 
-    /// Runs a read that may take long where nobody waits behind it, if not too
-    /// many do already.
+    /// Runs a possibly long read on a blocking thread. Fails at the limit of long reads.
     pub(super) async fn run_long<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -162,7 +159,7 @@ impl Admission {
         self.run_long_for(Tenant::DEFAULT, work).await
     }
 
-    /// The same within a keyspace's share of the places.
+    /// Like `run_long`, within a keyspace's share of the permits.
     pub(super) async fn run_long_for<T: Send + 'static>(
         &self,
         tenant: Tenant,
@@ -185,7 +182,7 @@ pub(super) fn check_length(
     Err(ServiceError::invalid(field, &format!("at most {limit} bytes"), &bound.refusal(&message)))
 }
 
-/// Runs `work` on a blocking thread, if one of the places for long reads is free.
+/// Runs `work` on a blocking thread, if a long-read permit is free.
 async fn run_in_place<T: Send + 'static>(
     places: &Arc<Budget>,
     tenant: Tenant,
@@ -195,7 +192,7 @@ async fn run_in_place<T: Send + 'static>(
         return Err(ServiceError::of_bound(Bound::LongReads));
     };
     let run = move || {
-        // It has its place until it is over, though nobody may wait for it any more.
+        // Hold the permit until the work ends, even if the caller has left.
         let _place = place;
         work()
     };

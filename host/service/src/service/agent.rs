@@ -47,7 +47,7 @@ pub struct NodeAgent {
     admission: Arc<Admission>,
     router: Arc<RequestRouter>,
     balancer: BalancerConfig,
-    /// Held while a group is founded: an order may be repeated before its first run has ended.
+    /// Held while a group is created: an order may be retried before its first run has ended.
     founding: Arc<tokio::sync::Mutex<()>>,
     /// Whether the node was removed from the cluster.
     removed: watch::Sender<bool>,

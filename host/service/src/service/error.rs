@@ -17,13 +17,11 @@ pub enum ServiceError {
     InvalidArgument {
         /// The field that is wrong.
         field: String,
-        /// What is allowed.
+        /// The allowed values.
         limit: String,
-        /// What is the matter, for people.
         message: String,
     },
-    /// A write that can be sent again came after its time, or is to stay open for too long.
-    /// Nothing happened.
+    /// A retryable write has expired, or its expiry is too far in the future. Nothing happened.
     #[error("{}", not_open(.unix_ms, *.is_over))]
     NotOpen {
         /// The shard's time, in milliseconds since 1970.
@@ -34,7 +32,6 @@ pub enum ServiceError {
     /// Another node leads the shard, or none does. Nothing happened.
     #[error("this node does not lead shard {shard}{}{lost_majority}", at_leader(.leader))]
     NotLeader {
-        /// The shard.
         shard: String,
         /// The leader's id and address, if known.
         leader: Option<(String, String)>,
@@ -43,12 +40,7 @@ pub enum ServiceError {
     },
     /// The shard can not serve the request now. Nothing happened.
     #[error("{} is unavailable: {reason}", named(.shard))]
-    ShardUnavailable {
-        /// The shard.
-        shard: String,
-        /// Why.
-        reason: String,
-    },
+    ShardUnavailable { shard: String, reason: String },
     /// The shard does not own the key's slot any more. Nothing happened.
     #[error("{} does not own the key's slot any more", named(.shard))]
     StaleRouting {
@@ -64,16 +56,10 @@ pub enum ServiceError {
     /// The shard is about to be merged into another, or deleted, or gets another plugin. Nothing
     /// happened.
     #[error("shard {shard} is frozen for a merge, a deletion, a restore or a change of its plugin")]
-    Frozen {
-        /// The shard.
-        shard: String,
-    },
+    Frozen { shard: String },
     /// The request has no valid token or certificate. Nothing happened.
     #[error("{message}")]
-    Unauthenticated {
-        /// What is wrong with its credentials.
-        message: String,
-    },
+    Unauthenticated { message: String },
     /// The user lacks a role that the request needs. Nothing happened.
     #[error("{message}")]
     PermissionDenied {
@@ -81,15 +67,14 @@ pub enum ServiceError {
         user: &'static str,
         /// The missing role.
         role: Role,
-        /// The same for people, with the key.
+        /// A readable message, which includes the key.
         message: String,
     },
-    /// What is named does not exist.
+    /// The named object does not exist.
     #[error("there is no {what} {name}")]
     NotFound {
         /// `shard`, `node` or `operation`.
         what: String,
-        /// What it would be called.
         name: String,
     },
     /// The request's keyspace does not take requests. Nothing happened.
@@ -106,26 +91,16 @@ pub enum ServiceError {
          deletes: raise the quota with `raft-kv-client keyspace quota`, or remove data, in a plugin \
          with `call --makes-room` (keyspace-bytes)"
     )]
-    KeyspaceFull {
-        /// Its name.
-        name: String,
-        /// Its quota.
-        max_bytes: u64,
-    },
-    /// It can not be as things are. Nothing happened.
+    KeyspaceFull { name: String, max_bytes: u64 },
+    /// A precondition on the cluster's state does not hold. Nothing happened.
     #[error("{message}")]
-    Conflict {
-        /// What stands in the way.
-        message: String,
-    },
+    Conflict { message: String },
     /// The plugin refused or failed the command. Nothing was written.
     #[error("the plugin {}: {message}", verb(.kind))]
     Plugin {
-        /// How it failed.
         kind: FailureKind,
         /// The plugin's own code.
         code: u32,
-        /// What it said.
         message: String,
     },
     /// The shard runs another plugin than the request is meant for. Nothing
@@ -135,42 +110,26 @@ pub enum ServiceError {
          use {}, or a keyspace that runs kv",
         way_to(.plugin)
     )]
-    OtherPlugin {
-        /// The shard.
-        shard: String,
-        /// What its plugin calls itself.
-        plugin: String,
-    },
+    OtherPlugin { shard: String, plugin: String },
     /// A call on objects met a plugin that describes none.
     #[error(
         "shard {shard} runs the plugin {plugin}, which has no objects: name your plugin's keyspace, \
          and build its module with `raft-kv-plugin`"
     )]
-    NoObjects {
-        /// The shard.
-        shard: String,
-        /// What its plugin calls itself.
-        plugin: String,
-    },
+    NoObjects { shard: String, plugin: String },
     /// A watch cannot continue without a gap.
     #[error(
         "the events of {} after the watch's position are no longer kept: watch without a token, \
          and read the state again (compacted)",
         named(.shard)
     )]
-    Compacted {
-        /// The shard.
-        shard: String,
-    },
+    Compacted { shard: String },
     /// The keyspace or its plugin does not provide the events that a watch asks for.
     #[error("{0}")]
     NoEvents(String),
-    /// Too much is waiting. Nothing happened.
+    /// A queue or budget is full. Nothing happened.
     #[error("the node has too much to do: {resource}; try again later")]
-    ResourceExhausted {
-        /// What is used up.
-        resource: String,
-    },
+    ResourceExhausted { resource: String },
     /// The caller is at one of its own limits, or its keyspace at its rate quota. Nothing happened.
     #[error("{limit}, and has to wait {retry_after_ms} ms")]
     CallerLimit {
@@ -184,13 +143,8 @@ pub enum ServiceError {
         "the disk of node {node} is nearly full: shard {shard} takes reads and deletes only; free \
          space there, or move the replica away"
     )]
-    DiskFull {
-        /// The shard.
-        shard: String,
-        /// The node.
-        node: String,
-    },
-    /// The write took effect when it was sent first, and its answer is not there any more.
+    DiskFull { shard: String, node: String },
+    /// An earlier attempt of the write took effect, but its response is not stored.
     #[error(
         "the write took effect when it was sent first; its answer was too long to be kept, or a \
          secret: read what it wrote (kept-answer)"
@@ -198,10 +152,7 @@ pub enum ServiceError {
     AnswerNotKept,
     /// Whether the write took effect is not known.
     #[error("the outcome is unknown: {reason}")]
-    OutcomeUnknown {
-        /// Why.
-        reason: String,
-    },
+    OutcomeUnknown { reason: String },
     /// The node failed.
     #[error("internal error: {0}")]
     Internal(String),
@@ -235,7 +186,7 @@ fn not_open(unix_ms: &u64, is_over: bool) -> String {
     }
 }
 
-/// How a plugin other than the key-value store is called.
+/// The interface to use for a plugin other than the key-value store.
 fn way_to(plugin: &str) -> &'static str {
     match plugin {
         ETCD_PLUGIN => "a client of etcd, such as etcdctl",
@@ -270,8 +221,7 @@ impl ServiceError {
         ServiceError::invalid(field, "what makes sense as things are", message)
     }
 
-    /// What a response that the default plugin should have given, but did not,
-    /// means.
+    /// The error for a response that is not in the key-value store's format.
     pub(super) fn foreign_response(error: impl std::fmt::Display) -> Self {
         ServiceError::Internal(format!(
             "the shard's plugin does not answer like the key-value store ({error}); \
@@ -279,7 +229,7 @@ impl ServiceError {
         ))
     }
 
-    /// A bound was reached, which this counts. Nothing happened.
+    /// Counts that a bound was reached, and returns its error. Nothing happened.
     pub fn of_bound(bound: Bound) -> Self {
         let what = match bound {
             Bound::AnswerBytes => "answers wait to be sent",
@@ -323,8 +273,7 @@ impl ServiceError {
         ServiceError::ResourceExhausted { resource: bound.refusal(what) }
     }
 
-    /// Whether nothing happened, and the same request will do better once the routing table
-    /// is newer, or a merge is over.
+    /// Whether the request had no effect, and is retryable after a routing update or an unfreeze.
     pub(super) fn is_passing(&self) -> bool {
         matches!(self, ServiceError::StaleRouting { .. } | ServiceError::Frozen { .. })
     }
@@ -391,7 +340,7 @@ impl ServiceError {
             }
             Rejection::EntryFull => ServiceError::of_bound(Bound::EntryOutput),
             Rejection::SessionFull => ServiceError::of_bound(Bound::SessionResults),
-            // Whoever knows the shard's time fills it in.
+            // The router fills in the shard's time.
             Rejection::Expired => ServiceError::NotOpen { unix_ms: 0, is_over: true },
             Rejection::TooFarOff => ServiceError::NotOpen { unix_ms: 0, is_over: false },
         }

@@ -1,4 +1,4 @@
-//! The KV front: the default plugin's commands with types.
+//! The KV front: a typed interface to the default plugin.
 //!
 //! It owns their validation and encoding, batches, atomic requests and scans. The request router finds
 //! a command's shard, and refuses the command if another plugin runs there.
@@ -27,18 +27,16 @@ pub use scan::{Pair, ScanRequest, Scanner};
 /// A value and its version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Versioned {
-    /// The value.
     pub value: Bytes,
     /// Its version: grows with each write of the key.
     pub version: u64,
-    /// In how many milliseconds it is gone, by replicated time; none if it stays.
+    /// Remaining TTL by replicated time; `None` if the key does not expire.
     pub ttl_ms: Option<u64>,
 }
 
-/// What a put or a delete expects to find.
+/// The compare-and-set precondition of a put or delete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Expected {
-    /// Anything.
     #[default]
     Any,
     /// A value of this version; 0 means no value.
@@ -54,21 +52,18 @@ impl Expected {
     }
 }
 
-/// On what terms a key is put.
+/// Options of a put.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PutTerms {
-    /// What must be there before.
     pub expected: Expected,
-    /// In how many milliseconds it is gone, not 0; none if it stays.
+    /// Must not be 0; `None` if the key does not expire.
     pub ttl_ms: Option<u64>,
 }
 
 /// A number after an increment, and its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Number {
-    /// The number.
     pub value: i64,
-    /// Its version.
     pub version: u64,
 }
 
@@ -81,7 +76,6 @@ pub struct KvFront {
 }
 
 impl KvFront {
-    /// A front over this router.
     pub fn new(node: &LocalNode, router: Arc<RequestRouter>) -> Self {
         KvFront {
             network: Arc::clone(&node.network),
@@ -113,7 +107,7 @@ impl KvFront {
         read_put(&self.write(key, command, options, OperationKind::Put).await?)
     }
 
-    /// A put as the shard's plugin is asked for it.
+    /// Encodes a put for the shard's plugin.
     pub fn put_request(
         &self,
         key: Bytes,
@@ -150,7 +144,7 @@ impl KvFront {
         read_delete(&self.write(key, command, options, OperationKind::Delete).await?)
     }
 
-    /// Adds to the number that is a key's value.
+    /// Adds to a key's integer value.
     pub async fn increment(
         &self,
         key: &[u8],

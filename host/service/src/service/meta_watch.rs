@@ -26,12 +26,12 @@ use crate::{
     network::{Levels, Network},
 };
 
-/// Between two attempts to follow.
+/// Delay between attempts to follow another node.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Without a word for so long somebody else is followed.
+/// After this long without a message, another node is followed.
 const SILENCE: Duration = Duration::from_secs(10);
-/// After this a node to follow is chosen anew: the last one may itself be cut off from those who
-/// know more, or follow this one.
+/// The source is chosen again after this time: it may be partitioned from nodes with newer state,
+/// or be following this node.
 const FOLLOW_ONE_FOR: Duration = Duration::from_secs(20);
 
 /// A node's copy of the cluster's state. See the module.
@@ -44,17 +44,16 @@ pub struct MetaWatch {
     copy: watch::Sender<Arc<MetaState>>,
     /// Changes when this node's replica of meta begins or ceases to lead, halts, comes or goes.
     standing: watch::Sender<()>,
-    /// Whether another node has told of it since this one was started.
+    /// Whether another node has sent an update since startup.
     was_told: AtomicBool,
-    /// The last copies, for deltas to other nodes. The one that the node started with is not among
-    /// them: it may have been made of the node's settings.
+    /// Recent copies, for deltas to other nodes. The initial copy is excluded, because it may have
+    /// been derived from the node's settings.
     history: Mutex<History>,
-    /// Whether the copy is no base for a delta: at the start, and after a delta that did not apply.
+    /// Whether a full copy is needed: at startup, and after a delta that did not apply.
     wants_whole: AtomicBool,
 }
 
 impl MetaWatch {
-    /// Starts from the state that the node knows at first.
     pub fn new(node: &LocalNode, copy: MetaState) -> Self {
         let standing = watch::Sender::new(());
         let sender = standing.clone();
@@ -77,8 +76,8 @@ impl MetaWatch {
         self.copy.borrow()
     }
 
-    /// The cluster's feature level, as far as this node knows: the true one is never lower. All
-    /// nodes can read whatever this level has. It costs one atomic load.
+    /// A lower bound of the cluster's feature level. All nodes can read this level's formats. It
+    /// costs one atomic load.
     pub fn level(&self) -> FeatureLevel {
         self.levels.cluster()
     }
@@ -88,7 +87,7 @@ impl MetaWatch {
         self.history.lock().clone()
     }
 
-    /// Takes a newer state of the cluster over.
+    /// Replaces the copy if `state` is newer.
     fn take_copy(&self, state: Arc<MetaState>) {
         self.copy.send_if_modified(|copy| {
             let is_newer = state.version > copy.version;
@@ -102,8 +101,8 @@ impl MetaWatch {
         });
     }
 
-    /// Keeps this node's copy of the cluster's state, from its own replica if it has one that
-    /// works, else from a node that has.
+    /// Keeps the copy up to date from the local meta replica, or from another node if there is no
+    /// working local replica.
     pub async fn follow_meta(self: Arc<Self>) {
         let mut own = self.machine.meta();
         let mut standing = self.subscribe_to_standing();
@@ -143,7 +142,7 @@ impl MetaWatch {
         let wants_whole = self.wants_whole.load(Ordering::Relaxed);
         let mut copies = self.network.watch_meta(node, version, wants_whole).await?;
         while let Some(MetaCopy { state, delta }) = timeout(SILENCE, copies.message()).await?? {
-            // An empty one says that nothing has changed.
+            // An empty update means no change.
             if !state.is_empty() {
                 self.take_copy(Arc::new(MetaState::decode(&state)?));
             } else if !delta.is_empty() {
@@ -166,23 +165,22 @@ impl MetaWatch {
         self.standing.subscribe()
     }
 
-    /// Whether this node hears of what happens to the cluster first-hand: it replicates the cluster's
-    /// state, and knows who leads there.
+    /// Whether this node sees cluster changes directly: it has a meta replica that knows its
+    /// leader.
     pub fn hears_of_changes(&self) -> bool {
         self.raft.leader(META_GROUP).is_some()
     }
 
-    /// Whether this node has heard of what happened to the cluster since it was started.
+    /// Whether this node has had a source of cluster changes since startup.
     pub(super) fn has_heard_of_changes(&self) -> bool {
         self.was_told.load(Ordering::Acquire) || self.hears_of_changes()
     }
 
-    /// Waits until this node's copy of the cluster's state is that of a version, for a
-    /// while.
+    /// Waits up to two seconds for the copy to reach `version`.
     pub(super) async fn wait_for_copy(&self, version: u64) {
         let mut copy = self.copy.subscribe();
         let newer = copy.wait_for(|copy| copy.version >= version);
-        // Without the others this node goes on with what it knows.
+        // On a timeout, continue with the older copy.
         let _ = timeout(Duration::from_secs(2), newer).await;
     }
 }

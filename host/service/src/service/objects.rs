@@ -24,7 +24,7 @@ use interfaces::Interfaces;
 pub(super) use interfaces::interface_in;
 pub use list::{KeyPage, ListRequest};
 
-/// The keys or rows of a page, unless the caller says.
+/// Default number of keys or rows per page.
 const DEFAULT_LIMIT: u64 = 100;
 const MAX_NAME_BYTES: usize = 128;
 
@@ -36,7 +36,7 @@ pub struct MethodCall<'a> {
     pub method: &'a str,
     /// A JSON object with the arguments, or nothing.
     pub arguments: &'a [u8],
-    /// For a query.
+    /// Applies only to queries.
     pub consistency: Consistency,
     /// Whether a command is refused.
     pub only_reads: bool,
@@ -63,7 +63,6 @@ pub struct ObjectFront {
 }
 
 impl ObjectFront {
-    /// A front over this router.
     pub fn new(node: &LocalNode, router: Arc<RequestRouter>) -> Self {
         let interfaces = Interfaces::new(Arc::clone(&node.machine), Arc::clone(&router.meta));
         ObjectFront { router, interfaces }

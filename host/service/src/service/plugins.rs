@@ -37,11 +37,11 @@ use upload::Uploads;
 use view::view_of;
 pub use view::{ActiveShard, Plugin, PluginView};
 
-/// Between two looks at which plugins are missing here, if nothing changes.
+/// Interval between checks for missing plugins while nothing changes.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// So long after the start it is known which of the modules here nobody needs any more.
+/// Delay after startup until unused local modules can be identified.
 const LEFT_BEHIND_AFTER: Duration = Duration::from_secs(10);
-/// A module that this node can not run is tried again after so long, or when it is uploaded again.
+/// Retry delay for a module that this node cannot run. A new upload is tried immediately.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(600);
 /// A node that fails to store or compile a module for this long tells the cluster why, and keeps trying.
 const REPORT_FAULT_AFTER: Duration = Duration::from_secs(5);
@@ -76,8 +76,9 @@ impl PluginKeeper {
         }
     }
 
-    /// Tells the cluster of a module of so many bytes that is here, compiled. Only a known module can be
-    /// activated, and the level never falls, so this is the one place that checks a module's level.
+    /// Registers a locally compiled module of size `bytes` with meta. Only a registered module can
+    /// be activated, and the level never falls, so this is the one place that checks a module's
+    /// level.
     async fn make_plugin_known(
         &self,
         module: &PluginModule,
@@ -113,7 +114,7 @@ impl PluginKeeper {
         })
     }
 
-    /// A module as it is stored here, if it is there and whole.
+    /// The stored module, if it is present and intact.
     async fn stored_module(&self, id: PluginId) -> Option<Bytes> {
         let plugins = Arc::clone(self.machine.plugins());
         task::spawn_blocking(move || plugins.bytes(&id)).await.ok()?.map(Bytes::from).ok()
@@ -133,7 +134,7 @@ impl PluginKeeper {
         self.machine.plugins().recent_lines().after(keyspace.0, after)
     }
 
-    /// What each version of a plugin has done here since the node started.
+    /// Statistics of each plugin version on this node since startup.
     pub(super) fn plugin_figures(machine: &Machine) -> Vec<PluginFigures> {
         let figures = |(module, meter): (PluginModule, Arc<PluginMeter>)| {
             let counts = meter.counts();
@@ -154,8 +155,8 @@ impl PluginKeeper {
         machine.plugins().meters().into_iter().map(figures).collect()
     }
 
-    /// Sees to it that this node has the plugins that the cluster knows, that the cluster knows of
-    /// those which shards here run, and that those it has forgotten go.
+    /// Reconciles local modules with meta: fetches missing ones, registers those that local shards
+    /// run, and removes forgotten ones.
     pub async fn keep_plugins(self: Arc<Self>) {
         let mut copies = self.meta.subscribe();
         let (mut known, mut failures) = (BTreeSet::new(), Failures::default());
@@ -168,7 +169,7 @@ impl PluginKeeper {
                 self.remove_unconfirmed().await;
                 let is_time = self.info.started.elapsed() >= LEFT_BEHIND_AFTER;
                 if left_behind.is_none() && is_time && self.meta.has_heard_of_changes() {
-                    // What the cluster forgot while this node was down, and uploads that a crash cut short.
+                    // Plugins forgotten while this node was down, and uploads cut short by a crash.
                     left_behind = self.idle_modules();
                     known.extend(left_behind.iter().flatten());
                 }
@@ -186,8 +187,8 @@ impl PluginKeeper {
         }
     }
 
-    /// Tells the cluster of plugins that shards here run and that it does not know: it was born
-    /// before it kept them.
+    /// Registers plugins that local shards run but meta lacks, as in a cluster bootstrapped by a
+    /// version without a plugin list.
     async fn make_known(&self, copy: &MetaState) {
         for shard in self.machine.shards() {
             let Some(module) = shard.module() else { continue };
@@ -209,7 +210,7 @@ impl PluginKeeper {
         refused.retain(|id, at| copy.plugins.contains_key(id) && at.elapsed() < TRY_AGAIN_AFTER);
         for (id, entry) in &copy.plugins {
             let is_refused = entry.refusals.contains_key(node) && refused.contains_key(id);
-            // Its file is read the first time. Only that is worth handing this thread's tasks over.
+            // Only the first check reads the file, so only it needs `block_in_place`.
             let store = self.machine.plugins();
             let read = || task::block_in_place(|| store.has(id));
             let is_here = || store.known_to_have(id).unwrap_or_else(read);
@@ -232,7 +233,7 @@ impl PluginKeeper {
                     if since.elapsed() < REPORT_FAULT_AFTER || entry.refusals.contains_key(node) {
                         continue;
                     }
-                    // A new upload gets the whole time again.
+                    // A new upload restarts the timer.
                     faulty_since.remove(id);
                     reason
                 }
@@ -284,17 +285,17 @@ impl PluginKeeper {
 /// The modules that this node has failed to get.
 #[derive(Default)]
 struct Failures {
-    /// When it last found that it can not run one: finding out may take a minute of processor time.
+    /// When each module was last found invalid. The check can take a minute of CPU time.
     refused: BTreeMap<PluginId, Instant>,
-    /// Since when it has failed to store or compile one, by a fault of its own.
+    /// Since when a local fault has prevented storing or compiling each module.
     faulty_since: BTreeMap<PluginId, Instant>,
 }
 
-/// Why a module is not here.
+/// Why a module could not be loaded.
 enum Refused {
-    /// It is none that can be run.
+    /// The module is invalid.
     Module(String),
-    /// The node can not have it now.
+    /// A local fault, possibly transient.
     Node(String),
 }
 
@@ -310,7 +311,7 @@ impl From<PluginFileError> for Refused {
     }
 }
 
-/// What a module of so many bytes says of itself, for the cluster to know.
+/// The description that meta stores for a module of size `bytes`.
 pub fn describe_plugin(module: &PluginModule, bytes: usize) -> PluginDescription {
     describe_module(module.hash(), module.info(), bytes)
 }

@@ -43,7 +43,6 @@ pub struct RequestRouter {
 }
 
 impl RequestRouter {
-    /// A router over these parts.
     pub fn new(
         node: &LocalNode,
         meta: Arc<MetaWatch>,

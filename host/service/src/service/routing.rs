@@ -41,7 +41,7 @@ use keyspaces::Keyspaces;
 pub struct RoutingTable {
     /// Rises in place with a change of the cluster's state that leaves the routes as they are.
     version: AtomicU64,
-    /// For each slot the place of its shard in `shards`.
+    /// For each slot, its shard's index in `shards`.
     by_slot: Vec<Option<u32>>,
     /// In the order of their groups.
     shards: Vec<Arc<ShardRoute>>,
@@ -53,28 +53,25 @@ pub struct RoutingTable {
     is_all_kv: bool,
 }
 
-/// A shard, as requests find it.
+/// A shard's entry in the routing table.
 #[derive(Clone, Debug)]
 pub struct ShardRoute {
-    /// Its Raft group.
     pub group: GroupId,
     /// Its keyspace, which never changes.
     pub keyspace: KeyspaceId,
-    /// Its name.
     pub name: Arc<str>,
     /// Its epoch, as far as this node knows.
     pub epoch: Epoch,
-    /// Its slots.
     pub slots: Arc<[SlotRange]>,
     /// The nodes with a replica.
     pub nodes: Arc<[NodeId]>,
-    /// How far the time that sessions go by is ahead of the shard's, in milliseconds.
+    /// How far session time is ahead of the shard's time.
     pub session_ahead_ms: u64,
     /// The generation of its data.
     pub generation: u64,
     /// Whether a backup is being restored into it.
     pub is_restoring: bool,
-    /// What its plugin calls itself; empty if it is not known here.
+    /// Its plugin's name; empty if it is not known here.
     pub plugin: Arc<str>,
     /// Its plugin's module.
     pub module: PluginId,
@@ -82,29 +79,25 @@ pub struct ShardRoute {
     takes_key: Arc<AtomicBool>,
     /// The same for callers.
     takes_caller: Arc<AtomicBool>,
-    /// Where to count.
     pub metrics: Arc<ShardMetrics>,
-    /// The node that was last said to lead it; 0 for none. Of use where this node has no
-    /// replica.
+    /// The last leader hint; 0 for none. Useful when this node has no replica.
     pub hint: Arc<AtomicU64>,
-    /// Bytes that the last commands were answered with, on average, whose answers can have any length.
+    /// Average size of recent variable-length responses.
     pub answer_bytes: Arc<AtomicUsize>,
     pub(super) fuel_window: Arc<FuelWindow>,
-    /// When this node last moved the shard's replicated time on, by the cluster's clock,
-    /// in milliseconds since 1970.
+    /// When this node last advanced the shard's time, in Unix milliseconds by the cluster's clock.
     pub moved_on_ms: Arc<AtomicU64>,
 }
 
-/// A shard and who leads it, for clients that ask the leaders themselves.
+/// A shard and its leader, for clients that route for themselves.
 #[derive(Clone, Debug)]
 pub struct LeaderRoute {
-    /// Its name.
     pub shard: String,
     /// Its slots, counted from the first of its keyspace.
     pub slots: Vec<SlotRange>,
     /// Id and address of the leader's node, if known.
     pub leader: Option<(String, String)>,
-    /// How far the time that sessions go by is ahead of the shard's, in milliseconds.
+    /// How far session time is ahead of the shard's time.
     pub session_ahead_ms: u64,
 }
 
@@ -120,7 +113,7 @@ pub struct Routing {
     sources: Mutex<Sources>,
 }
 
-/// Everything that the table's routes were made of.
+/// The inputs that the routes were built from.
 #[derive(Default)]
 struct Sources {
     records: Table<GroupId, ShardDescriptor>,
@@ -412,8 +405,8 @@ impl RoutingTable {
         Ok((slot, self.owner(id, slot)?))
     }
 
-    /// The shard that carries out a request in a slot. Another plugin would make something else of a
-    /// command of the key-value store, so its shard refuses one.
+    /// The shard that runs a request in a slot. Rejects a key-value operation if the shard runs
+    /// another plugin, which would misread it.
     pub(super) fn owner_for(
         &self,
         id: KeyspaceId,

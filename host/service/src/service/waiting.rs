@@ -35,7 +35,6 @@ pub struct WaitFront {
 }
 
 impl WaitFront {
-    /// A front without waiters.
     pub fn new(router: Arc<RequestRouter>) -> Self {
         let room = Budget::new(router.admission.limits.node_request_bytes / ROOM_DIVISOR);
         WaitFront { router, room, polls: Polls::default() }

@@ -98,7 +98,7 @@ pub struct WatchFront {
     issuer: Issuer,
     /// The hubs of the keyspaces that have watchers.
     hubs: Mutex<BTreeMap<KeyspaceId, Arc<Hub>>>,
-    /// The watched slots have changed.
+    /// Notified when the watched slots change.
     demand: Notify,
     events_sent: AtomicU64,
     compactions: AtomicU64,

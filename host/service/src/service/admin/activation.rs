@@ -22,7 +22,7 @@ pub fn canary_of(shard: String, watch_ms: u64) -> Option<Canary> {
     (!shard.is_empty()).then_some(Canary { shard, watch_ms })
 }
 
-/// What switching a shard would do.
+/// The dry-run result of an activation on one shard.
 #[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct ShardTrial {
     /// The shard.
@@ -90,7 +90,7 @@ impl AdminFront {
         self.plugins.await_plugin(name, version, &Vec::from_iter(nodes)).await
     }
 
-    /// What an activation would do to each shard, tried on its present state.
+    /// Dry-runs an activation on each shard's current state.
     ///
     /// # Errors
     /// If there is no such plugin, or no such shard in the keyspace.

@@ -16,9 +16,9 @@ use crate::service::{Caller, KeyspaceId, agent::ask_all};
 /// The counters of a cluster.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ClusterActivity {
-    /// By the id of each node that has answered.
+    /// The counters of each node that answered, by node id.
     pub nodes: BTreeMap<String, NodeActivity>,
-    /// By the id of each other node, the reason.
+    /// The error of each other node, by node id.
     pub missing: BTreeMap<String, String>,
 }
 

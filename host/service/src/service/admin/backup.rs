@@ -44,7 +44,7 @@ const LEAST_BLOCK_BYTES: u64 = 1 << 10;
 /// from a dead one.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// The messages of `Admin.ReadShard`. It holds a snapshot, and one of the places for long reads.
+/// The messages of `Admin.ReadShard`. It holds a snapshot and a long-read permit.
 pub struct ShardStream {
     shard: String,
     keyspace: Keyspace,
@@ -67,7 +67,6 @@ pub struct BackupFront<'a> {
 }
 
 impl<'a> BackupFront<'a> {
-    /// The calls of this front.
     pub fn of(admin: &'a AdminFront) -> Self {
         BackupFront { admin }
     }

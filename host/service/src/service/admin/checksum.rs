@@ -1,4 +1,4 @@
-//! Checksums over what this node stores of a shard.
+//! Checksums of this node's replicas.
 
 use super::AdminFront;
 use crate::{machine::Freshness, service::ServiceError};
@@ -10,7 +10,7 @@ pub struct Checksum {
     pub applied_index: u64,
     /// XXH3 over the keys and values in order.
     pub checksum: u64,
-    /// How many keys there are, those that the host keeps included.
+    /// Number of keys, including the host's internal ones.
     pub keys: u64,
 }
 

@@ -37,9 +37,9 @@ pub use view::{
     ClusterView, FailedReplica, KeyspaceView, NodeView, OperationView, PluginConfig, ShardView,
 };
 
-/// Within this a node hears of an operation that was begun elsewhere.
+/// Time allowed for a node to learn of an operation started on another node.
 const KNOWN_WITHIN: Duration = Duration::from_secs(2);
-/// How long the leader is looked for that is to hand over.
+/// Timeout for finding the current leader in a leader transfer.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(8);
 
 impl AdminFront {
@@ -50,7 +50,7 @@ impl AdminFront {
         let copy = self.meta.copy().clone();
         let mut replicas: BTreeMap<GroupId, Vec<(NodeId, ReplicaReport)>> = BTreeMap::new();
         let mut leads: BTreeMap<&str, u32> = BTreeMap::new();
-        // The replicas that work, and have applied their logs as far as to know that they vote.
+        // Working replicas that have applied enough of their log to know that they are voters.
         let mut voters = BTreeSet::new();
         for (node, report) in &reports {
             for replica in &report.replicas {
@@ -97,7 +97,7 @@ impl AdminFront {
         Ok(ClusterView {
             cluster_id: self.info.cluster_id.clone(),
             version: copy.version,
-            // Clients that know no keyspaces back `default` up by these two.
+            // Clients that predate keyspaces use these two fields to back up `default`.
             slots: self.info.slots,
             unowned_slots: Slots::within(
                 Keyspace::default(),
@@ -155,7 +155,7 @@ impl AdminFront {
         }
     }
 
-    /// What a plugin calls itself, as far as this node or the cluster knows.
+    /// A plugin's name and version, from meta or the local module.
     pub(super) fn plugin_of(&self, copy: &MetaState, id: &PluginId) -> Plugin {
         let known = copy.plugins.get(id).map(|entry| Plugin {
             name: entry.description.name.clone(),
@@ -166,12 +166,11 @@ impl AdminFront {
         known.or_else(own).unwrap_or_default()
     }
 
-    /// Begins an operation; gives its id. Asked again with the same `request_id`, which is
-    /// not 0, it gives that of the same operation.
+    /// Starts an operation and returns its id. A retry with the same non-zero `request_id` returns
+    /// the same id.
     ///
     /// # Errors
-    /// If what is named does not exist, or it can not be as things are; nothing has changed
-    /// then.
+    /// If a named object does not exist, or a precondition fails. Nothing has changed then.
     pub async fn begin(
         &self,
         request: Request,
@@ -208,7 +207,7 @@ impl AdminFront {
                 .get(&id)
                 .map_or(id < copy.next_operation, |operation| !operation.is_running())
         };
-        // When the time is up it is shown as it is.
+        // On a timeout, return the current state.
         let _ = tokio::time::timeout(caller::in_time(within), copy.wait_for(is_over)).await;
         let copy = copy.borrow().clone();
         let kept =
@@ -238,19 +237,19 @@ impl AdminFront {
         Ok(())
     }
 
-    /// Lets the balancer begin operations by itself, or not.
+    /// Turns the balancer on or off.
     pub async fn set_balancer(&self, on: bool) -> Result<(), ServiceError> {
         let call = AdminCall::new(&self.router, "balancer", &[&[u8::from(on)]]);
         call.apply(Ok(Change::Balancer(on))).await?;
         Ok(())
     }
 
-    /// Whether the balancer begins operations by itself, as far as this node knows.
+    /// Whether the balancer is on, according to this node's copy.
     pub fn is_balancer_on(&self) -> bool {
         self.meta.copy().balancer
     }
 
-    /// Has a node's replica take over a shard's leadership.
+    /// Transfers a shard's leadership to a node's replica.
     ///
     /// # Errors
     /// If the shard or the node does not exist, the node has no vote, or does not take over
@@ -330,7 +329,7 @@ async fn check_begin(
     Ok(Change::Begin(Begin::new(request, request_id, &Origin::Operator)))
 }
 
-/// The nodes that a new shard should be on, of those that answer now.
+/// Chooses reachable nodes for a new shard.
 async fn nodes_of_new(admin: &AdminFront) -> Result<Vec<String>, ServiceError> {
     let now = Instant::now();
     let mut observed = Observed::new(now);
@@ -358,12 +357,11 @@ fn check_new_node(
     Ok(Change::PutNode(PutNode { node, address, joins: true, ..PutNode::default() }))
 }
 
-/// Waits until this node's copy of the cluster's state is new enough to have an
-/// operation, for a while: it may have been begun by way of another node.
+/// Waits briefly until this node's copy includes an operation, which another node may have started.
 async fn wait_for_operation(admin: &AdminFront, id: OperationId) {
     let mut copy = admin.meta.subscribe();
     let knows = copy.wait_for(|copy| id < copy.next_operation);
-    // It is not found then.
+    // After a timeout, the caller reports it as not found.
     let _ = tokio::time::timeout(KNOWN_WITHIN, knows).await;
 }
 

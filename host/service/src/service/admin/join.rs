@@ -1,4 +1,4 @@
-//! Nodes that join: by way of any node of the cluster.
+//! Handles join requests, which any node accepts.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::{
     wasm::ModuleHash,
 };
 
-/// So long the cluster's own group has for its answer.
+/// Timeout for meta's reply.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 impl AdminFront {
@@ -38,7 +38,7 @@ impl AdminFront {
         Ok(())
     }
 
-    /// Makes a node one of the cluster's.
+    /// Adds a node to the cluster.
     ///
     /// # Errors
     /// If it lacks a proof, does not fit, or a node of its id is up; nothing has changed then.
@@ -96,7 +96,7 @@ impl AdminFront {
             let reason = format!("there is no answer from a majority of its members{missing}");
             return Err(ServiceError::ShardUnavailable { shard, reason });
         };
-        // What this node knows may be older than what the other has lost; the answer is not.
+        // This node's copy may predate the state that the joiner lost; meta's reply does not.
         Ok(self.welcome(&answer?))
     }
 

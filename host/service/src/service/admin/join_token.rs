@@ -16,9 +16,9 @@ use crate::{
 
 const DEFAULT_VALIDITY: Duration = Duration::from_secs(3600);
 const LONGEST_VALIDITY: Duration = Duration::from_secs(7 * 86_400);
-/// Tells a join token from a user's, for people and for scanners of secrets.
+/// Distinguishes a join token from a user's token, for people and secret scanners.
 const PREFIX: &str = "rkvjoin_";
-/// Within this a node hears of a token that was just made at another one.
+/// Time allowed for a node to learn of a token just created on another node.
 const KNOWN_WITHIN: Duration = Duration::from_secs(2);
 
 /// A new join token.

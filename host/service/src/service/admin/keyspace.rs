@@ -40,7 +40,7 @@ impl AdminFront {
         let asked = creation.clone();
         let shipped = match self.complete(creation).await {
             Ok(shipped) => shipped,
-            // The refusal may rest on an old copy of meta.
+            // The refusal may be due to a stale copy of meta.
             Err(_) => {
                 self.catch_up_briefly().await;
                 *creation = asked;

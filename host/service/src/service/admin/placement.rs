@@ -45,7 +45,7 @@ impl AdminFront {
         }
         *last = Some((full, at));
         let replicas = copy.replica_counts();
-        // Chance among equals spreads concurrent creations, and the first leaders.
+        // Random tie-breaking spreads concurrent creations, and the initial leaders.
         nodes.sort_by_cached_key(|node| {
             (replicas.get(node.as_str()).copied().unwrap_or(0), rand::random::<u32>())
         });

@@ -22,7 +22,7 @@ pub const MAX_LOG_LINES: u32 = 1000;
 pub struct PluginLog {
     /// The oldest first. A command's lines appear once, although each replica logs them.
     pub lines: Vec<PluginLogLine>,
-    /// By the id of each node that has not answered, the reason.
+    /// The error of each node that did not answer, by node id.
     pub missing: BTreeMap<String, String>,
 }
 

@@ -23,7 +23,7 @@ use crate::{
     storage::{Phase, ShardDescriptor},
 };
 
-/// How long the shard's leader is looked for.
+/// Timeout for finding the shard's leader.
 const FIND_WITHIN: Duration = Duration::from_secs(8);
 
 impl BackupFront<'_> {
@@ -181,7 +181,8 @@ impl BackupFront<'_> {
     }
 }
 
-/// Both ends of a restore leave a shard serving. Refuses the one that did not happen.
+/// Completing and aborting a restore both leave a shard serving. Rejects the step that did not
+/// happen.
 fn check_ended_by(
     step: RestoreStep,
     backup: BackupId,

@@ -1,4 +1,4 @@
-//! Setting a shard's time: the way back for one that is far ahead because clocks were wrong.
+//! Sets a shard's time, to recover a shard that wrong clocks have moved far ahead.
 
 use std::{cmp::Ordering, time::Duration};
 
@@ -12,21 +12,21 @@ use crate::{
     service::{CallOptions, ServiceError, router::AdminCall},
 };
 
-/// How long the shard's leader is looked for.
+/// Timeout for finding the shard's leader.
 const FIND_WITHIN: Duration = Duration::from_secs(8);
-/// The end of the year 2999. A shard's time goes on from there, and must stay one that can be shown.
+/// The end of the year 2999. A shard's time advances from there, and must stay printable.
 pub(super) const LAST_UNIX_MS: u64 = 32_503_679_999_999;
-/// So far behind the cluster's time a shard can be set. The time that sessions go by does not go back
-/// with the shard's, and what they remember would stay as much longer.
+/// How far behind the cluster's time a shard may be set. Session time does not go back with the
+/// shard's, so session records would be kept that much longer.
 const MOST_BEHIND_MS: u64 = 3_600_000;
 
-/// What a shard's time is set to.
+/// A change of a shard's time.
 #[derive(Clone, Copy, prost::Message, Serialize, utoipa::ToSchema)]
 pub struct TimeChange {
-    /// The time of its last entry before, milliseconds since 1970.
+    /// The time of the last entry before the change, in milliseconds since 1970.
     #[prost(uint64, tag = "1")]
     pub from_unix_ms: u64,
-    /// The time that it goes on from.
+    /// The time that the shard continues from.
     #[prost(uint64, tag = "2")]
     pub to_unix_ms: u64,
 }
@@ -47,12 +47,12 @@ fn conflict(message: &str) -> ServiceError {
 }
 
 impl AdminFront {
-    /// Has a shard's time go on from `to_unix_ms`, or from the cluster's time if none is named.
-    /// With `dry_run` only an entry is written that carries the time as it is.
+    /// Sets a shard's time to `to_unix_ms`, or by default to the cluster's time. A dry run only
+    /// writes an entry that carries the current time.
     ///
     /// # Errors
-    /// If no time is named and the nodes' clocks do not agree; if they do and the time is long over;
-    /// or if the shard is changing.
+    /// If no time is given and the nodes' clocks disagree, if they agree and the given time is long
+    /// past, or if the shard is changing.
     pub async fn set_time(
         &self,
         shard: &str,
@@ -85,7 +85,7 @@ async fn plan_time(
     let table = admin.routing.table();
     let route = table.named(shard)?;
     let failed = |error| admin.routing.request_error(error, route);
-    // The leader's count may be ahead of the last entry: only what is in the log can be set back.
+    // The leader's time may be ahead of the last entry, and only a logged time can be set back.
     admin.router.move_time_on(route, CallOptions::default()).await?;
     let look = admin.agent.look(route.group, FIND_WITHIN).await.map_err(failed)?;
     let to_unix_ms = match (to_unix_ms, admin.routing.agreed_unix_ms()) {

@@ -1,4 +1,4 @@
-//! What the node knows of itself and its shards.
+//! The status of this node and its replicas.
 
 use raft_kv_topology::Keyspace;
 use raft_lite::{ClockStatus, Role};
@@ -101,9 +101,9 @@ views! {
         pub plugin: Plugin,
         /// Rolling hash over everything applied, in hex.
         pub state_hash: String,
-        /// How far its time is ahead of the cluster's, in milliseconds, if that is much.
+        /// How far its time is ahead of the cluster's, in milliseconds; 0 if negligible.
         pub time_ahead_ms: u64,
-        /// How far its time is behind the cluster's, in milliseconds, if that is much.
+        /// How far its time is behind the cluster's, in milliseconds; 0 if negligible.
         pub time_behind_ms: u64,
         /// Changes when its slots may have lost writes, as in a restore; in hex.
         pub generation: String,
@@ -130,7 +130,7 @@ impl Slots {
     }
 }
 
-/// Shards whose time is ahead or behind by no more are not worth a word.
+/// A shard's time offset is reported only above this.
 const USUAL_LEAD_MS: u64 = 500;
 
 impl AdminFront {
@@ -151,7 +151,7 @@ impl AdminFront {
         }
     }
 
-    /// How far a shard's time is ahead of the cluster's; 0 unless that is much.
+    /// How far a shard's time is ahead of the cluster's; 0 up to `USUAL_LEAD_MS`.
     fn time_ahead_ms(&self, shard: &Shard) -> u64 {
         let ahead_ms = shard.applied().time_ms.saturating_sub(self.routing.unix_ms());
         if ahead_ms > USUAL_LEAD_MS { ahead_ms } else { 0 }

@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::AdminFront;
 use crate::service::{ServiceError, agent::survey, view::views};
 
-/// What rebuilding a shard from one of its replicas would start from, and what would be lost.
+/// The starting point and possible data loss of rebuilding a shard from one replica.
 #[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct RebuildPreview {
     /// The shard.
@@ -15,7 +15,7 @@ pub struct RebuildPreview {
     pub from: String,
     /// All replicas.
     pub replicas: Vec<ReplicaView>,
-    /// What may be lost, in sentences; nothing as far as the nodes know if there are none.
+    /// Descriptions of the possible losses; empty if the nodes know of none.
     pub may_be_lost: Vec<String>,
 }
 
@@ -42,8 +42,7 @@ views! {
 }
 
 impl AdminFront {
-    /// What rebuilding a shard from a node's replica would start from, and what would be lost.
-    /// Nothing changes.
+    /// Previews rebuilding a shard from a node's replica, without changing anything.
     ///
     /// # Errors
     /// If it can not be rebuilt from there.

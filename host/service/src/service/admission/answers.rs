@@ -1,8 +1,7 @@
-//! How much all answers take up that were made and are not sent yet.
+//! Accounts for the memory of unsent responses.
 //!
-//! An answer can be a thousand times as large as what asked for it, and waits for as long as its
-//! client takes to read it. What is held is counted by the bytes themselves: whoever drops the last
-//! part of an answer gives its room back.
+//! A response can be a thousand times larger than its request, and is held until the client reads
+//! it. The accounting is tied to the buffer: dropping the last reference releases its budget.
 
 use std::{
     cell::RefCell,
@@ -59,17 +58,16 @@ struct Held {
 }
 
 impl Answers {
-    /// No answers yet, and room for so many bytes.
+    /// `limit` is the budget in bytes.
     pub fn new(limit: usize) -> Self {
         Answers(Arc::new(Inner { held: AtomicUsize::new(0), limit, freed: Notify::new() }))
     }
 
-    /// Bytes that are held.
     pub(in crate::service) fn bytes(&self) -> usize {
         self.0.held.load(Relaxed)
     }
 
-    /// Whether there is no room for an answer of so many bytes.
+    /// Whether the budget rejects a response of this size.
     fn lack_room(&self, bytes: usize) -> bool {
         bytes >= COUNTED_BYTES && self.bytes() >= self.0.limit
     }
@@ -80,7 +78,8 @@ impl Answers {
             || (bytes < LARGE_READ_BYTES && self.excess_bytes() < SMALL_READS_BEYOND_BYTES)
     }
 
-    /// Whether a command may be proposed whose answer can have any length and usually has this one.
+    /// Whether to admit a command with a variable-length response that is usually `usual_bytes`
+    /// long.
     pub(in crate::service) fn admit(&self, usual_bytes: usize) -> bool {
         !self.lack_room(usual_bytes) && self.excess_bytes() < CLOSED_BEYOND_BYTES
     }
@@ -118,7 +117,7 @@ impl Answers {
         Bytes::from_owner(Held { bytes, _share: share })
     }
 
-    /// Counts what an answer is made of.
+    /// Counts `bytes` against the budget until the share is dropped.
     pub fn share(&self, bytes: usize) -> Share {
         self.0.held.fetch_add(bytes, Relaxed);
         Share { bytes, answers: self.clone() }
@@ -137,7 +136,7 @@ impl Answers {
         copy()
     }
 
-    /// Waits until there is room. Only for those who hold no answers: others may wait for theirs.
+    /// Waits for free budget. The caller must hold no responses, because others may wait for those.
     pub(in crate::service) async fn room(&self, deadline: Instant) -> Result<(), ServiceError> {
         let room = async {
             loop {
@@ -154,9 +153,9 @@ impl Answers {
 }
 
 impl Share {
-    /// Counts so many bytes from now on.
+    /// Resizes the share.
     pub fn set(&mut self, bytes: usize) {
-        // The new ones first: there is no room in between.
+        // Take the new share before releasing the old, so that no budget appears free in between.
         *self = self.answers.share(bytes);
     }
 }
@@ -169,7 +168,7 @@ impl AsRef<[u8]> for Held {
 
 impl Drop for Share {
     fn drop(&mut self) {
-        // The thread's own values are gone only when it ends, outside any copy.
+        // The thread-local is destroyed only at thread exit, outside any copy.
         let _ = KEPT.try_with(|kept| {
             if let Some(kept) = &mut *kept.borrow_mut() {
                 kept.push(Share {

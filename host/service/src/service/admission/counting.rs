@@ -182,7 +182,7 @@ impl Drop for ScanCounting {
 
 /// A slow request. Keys and values are never logged.
 struct Slow<'a> {
-    /// Of its first operation.
+    /// The kind of its first operation.
     kind: OperationKind,
     shard: &'a str,
     operations: usize,

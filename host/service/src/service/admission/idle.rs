@@ -8,7 +8,7 @@ use std::{
 /// The unit of the kernel's counters.
 const TICK: Duration = Duration::from_millis(10);
 
-/// Returns a function that tells how many cores were idle since its last call; none if the system does not say.
+/// Returns a function that reports the cores idle since its last call, or 0 if that is unknown.
 pub(super) fn idle_cores() -> impl FnMut() -> f64 + Send {
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let mut last = None;
@@ -22,7 +22,7 @@ pub(super) fn idle_cores() -> impl FnMut() -> f64 + Send {
 #[derive(Clone, Copy)]
 struct Sample {
     at: Instant,
-    /// Of all the machine's cores.
+    /// Summed over all cores of the machine.
     idle_ticks: u64,
     own_ticks: u64,
 }
@@ -38,7 +38,7 @@ impl Sample {
             let mut words = text.split_whitespace().skip(place).map(str::parse::<u64>);
             Some(words.next()?.ok()? + words.next()?.ok()?)
         };
-        // Idle and waiting for a disk; in user and in kernel mode.
+        // The machine's idle + iowait, and the process's utime + stime.
         let (idle_ticks, own_ticks) =
             (two_from(machine, 4)?, two_from(process.rsplit_once(')')?.1, 11)?);
         Some(Sample { at, idle_ticks, own_ticks })

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::pacing::default_percent;
 use crate::{machine::MAX_SCAN_TIME, wasm::MAX_LOG_LINES_PER_SECOND};
 
-/// What clients may ask for at most.
+/// Limits on client requests.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestLimits {
     /// Longest key, in bytes.
@@ -22,7 +22,7 @@ pub struct RequestLimits {
     pub node_request_bytes: usize,
     /// Modules of plugins that may be uploaded at once.
     pub uploads: usize,
-    /// Pairs of a scan in an answer that is given as a whole.
+    /// Most pairs in a scan response that is not streamed.
     pub scan_pairs: u64,
     /// Time in scans after which a query may open no further one.
     pub scan_time: Duration,
@@ -60,8 +60,8 @@ impl Default for RequestLimits {
 }
 
 impl RequestLimits {
-    /// Longest message that is decoded at all: what exceeds the limits is refused
-    /// by name, and only what exceeds this by its size alone.
+    /// Longest message that is decoded. Below it, an oversized request gets an error that names the
+    /// exceeded limit; above it, only a size error.
     pub fn message_bytes(&self) -> usize {
         2 * self.request_bytes
     }

@@ -18,29 +18,29 @@ use tokio::time::sleep;
 use super::idle::idle_cores;
 use crate::{bounds::Bound, machine::HEAVY_BYTES, service::ServiceError};
 
-/// An empty page of a scan is heavy by the processor time that it takes beyond this.
+/// An empty scan page is charged for the CPU time beyond this.
 const LIGHT_TIME: Duration = Duration::from_millis(10);
 /// The estimated cost of reading, copying and sending a byte.
 const NANOS_PER_BYTE: u64 = 2;
-/// The bucket holds the allowance of this time, and owes no more than that.
+/// The bucket's capacity and its maximum debt, in refill time.
 const DEPTH: Duration = Duration::from_secs(5);
-/// One step of a request waits no longer, so that heavy requests can not starve each other.
+/// Maximum wait per step of a request, so that heavy requests cannot starve each other.
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 /// With less time left a request goes on only if the debt is paid: its waits would shrink to nothing.
 const LAST_CHANCE: Duration = Duration::from_secs(2);
-/// Bytes of a heavy body that are taken in a second, at least.
+/// Minimum bytes per second at which a heavy body is read.
 const LEAST_BODY_RATE: f64 = (3 << 20) as f64;
 /// Light requests are counted over at least this time.
 const WINDOW: Duration = Duration::from_millis(250);
 /// Fewer batches of light requests a second are not worth pacing for.
 const LEAST_LIGHT_RATE: f64 = 20.0;
-/// Pacing outlasts them by this time: they may only have stopped because heavy work holds them up.
+/// Pacing continues this long after light requests stop, since heavy work may be blocking them.
 const LINGER: Duration = Duration::from_secs(3);
 
 /// Idle cores that are left to light requests.
 const KEPT_IDLE_CORES: f64 = 0.5;
-/// The part of the other idle time that heavy work gets at once. It costs several times its estimate, and would
-/// overshoot.
+/// The fraction of the remaining idle time that heavy work gets per window. It costs several times
+/// its estimate, so more would overshoot.
 const IDLE_PART: f64 = 0.25;
 
 /// The default of `heavy-cpu-percent` on a machine with this many cores.
@@ -74,7 +74,7 @@ struct Allowance {
     paced_until: Instant,
     /// Tells the idle cores since its last call.
     idle_cores: Box<dyn FnMut() -> f64 + Send>,
-    /// Time of those that is free of charge in this window.
+    /// Idle CPU time that is free of charge in this window.
     spare: Duration,
 }
 
@@ -94,7 +94,7 @@ impl Allowance {
             self.window = (now, light);
             self.spare =
                 WINDOW.mul_f64(((self.idle_cores)() - KEPT_IDLE_CORES).max(0.0) * IDLE_PART);
-            // An old count says nothing of now.
+            // An old sample says nothing about the current rate.
             if rate >= LEAST_LIGHT_RATE && now - since <= 2 * DEPTH {
                 self.paced_until = now + LINGER;
             }
@@ -138,8 +138,8 @@ impl Pacer {
         is_heavy
     }
 
-    /// Charges a piece of a body, and delays the next one. `come` bytes have arrived since the request
-    /// `began`, of `total` or more.
+    /// Charges a body chunk, and delays the next one. `come` bytes of at least `total` have arrived
+    /// since the request `began`.
     pub async fn receive(&self, piece: usize, come: usize, total: usize, began: Instant) {
         if total > HEAVY_BYTES {
             self.take(cost_of(piece));
@@ -163,7 +163,7 @@ impl Pacer {
         }
     }
 
-    /// Delays the first step of a heavy request. It keeps half of its time, so it does not fail for this.
+    /// Delays a heavy request's first step by at most half of its remaining time.
     pub(in crate::service) async fn begin(&self, deadline: Instant) {
         self.wait(half_way_to(deadline)).await;
     }
@@ -182,7 +182,7 @@ impl Pacer {
 
     /// Waits while the bucket is in debt. Tells whether the debt is paid.
     async fn wait(&self, longest: Duration) -> bool {
-        // Requests that came together must not go on together.
+        // Jitter keeps requests that arrived together from resuming together.
         let jitter = rand::random_range(0.5..1.0);
         let until = Instant::now() + longest.min(LONGEST_WAIT).mul_f64(jitter);
         let mut debt = self.take(Duration::ZERO);

@@ -23,7 +23,7 @@ use crate::{
     supervisor::{count_restart, supervise},
 };
 
-/// Between two checks of whether a new leader of meta has applied its log.
+/// Polling interval while a new leader of meta applies its log.
 const CHECK_EVERY: Duration = Duration::from_millis(10);
 
 /// A call, and its answer unless it panicked.

@@ -1,5 +1,5 @@
-//! What a node does by itself to keep up with the cluster: it acts on the cluster's state,
-//! tells meta what its shards' logs decided, and removes replicas that are no more.
+//! Background tasks that keep a node in step with the cluster. They act on the cluster's state,
+//! report committed shard changes to meta, and remove obsolete replicas.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,20 +22,19 @@ use crate::{
     storage::{Frozen, Phase, ShardDescriptor, ShardRecord, write_durably},
 };
 
-/// After an announcement that failed.
+/// Retry delay after a failed announcement.
 const PAUSE: Duration = Duration::from_millis(100);
-/// So long a shard's leader waits for an answer.
+/// Timeout for a change that a shard's leader requests.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 impl NodeAgent {
-    /// Updates the routing table whenever it may have changed, and goes by the list of
-    /// nodes.
+    /// Updates the routing table whenever it may have changed, and applies the node list.
     pub async fn keep_table(self: Arc<Self>) {
         let (mut copies, mut records) = (self.meta.subscribe(), self.machine.changes());
         let (mut nodes, mut only_here) = (BTreeMap::new(), BTreeSet::new());
         let (mut level, mut removed) = (FeatureLevel::OLDEST, BTreeMap::<String, u64>::new());
         let mut keyspaces = Table::default();
-        // A copy that was stored is one of a member.
+        // A stored copy implies that the node was a member.
         let mut was_member = self.meta.copy().version > 0;
         loop {
             let copy = copies.borrow_and_update().clone();
@@ -54,7 +53,7 @@ impl NodeAgent {
                 );
             }
             self.routing.update_table();
-            // The next start has to know what would be lost with the data folder.
+            // The next start must know which shards have their only replica in this folder.
             let alone: BTreeSet<GroupId> =
                 copy.only_on(self.info.number).map(|shard| shard.group).collect();
             // Without a replica of meta, only the copy has the keyspaces' names after a restart.
@@ -62,7 +61,7 @@ impl NodeAgent {
                 self.machine.shard(META_GROUP).is_none() && copy.keyspaces != keyspaces;
             if is_news || lacks_names || alone != only_here || copy.level != level {
                 (only_here, level, keyspaces) = (alone, copy.level, copy.keyspaces.clone());
-                // Who has just joined may follow a node that has not heard of it yet.
+                // A newly joined node may follow a node that does not know of it yet.
                 let is_member = copy.version > 0 && copy.nodes.contains_key(&self.info.node_id);
                 if is_member || was_member {
                     self.store_copy(&copy).await;
@@ -77,8 +76,8 @@ impl NodeAgent {
         }
     }
 
-    /// Keeps the copy for the next start, when nobody may be reached at first. The disk may take
-    /// its time, which is not that of a thread that serves.
+    /// Persists the copy for the next start, when no peer may be reachable. The write can be slow,
+    /// so it runs on a blocking thread.
     async fn store_copy(&self, copy: &MetaState) {
         let (path, bytes) = (self.info.data_folder.join(COPY_FILE), copy.encode());
         let name = path.display().to_string();
@@ -88,7 +87,7 @@ impl NodeAgent {
         }
     }
 
-    /// Looks after this node's replicas when something changes, and while something is pending.
+    /// Reconciles this node's replicas on each change, and periodically while work is pending.
     pub async fn keep_shards(self: Arc<Self>) {
         let (mut copies, mut records) = (self.meta.subscribe(), self.machine.changes());
         let mut last_error = String::new();
@@ -106,7 +105,7 @@ impl NodeAgent {
         }
     }
 
-    /// Says where this node is, and which data folder it has, if that is news.
+    /// Reports this node's address and folder id to meta if they have changed.
     async fn introduce(&self, copy: &MetaState, last_error: &mut String, walk: &mut Walk) {
         let (node, folder) = (&self.info.node_id, self.network.folder());
         let Some(known) = copy.nodes.get(node) else { return };
@@ -135,7 +134,7 @@ impl NodeAgent {
         }
     }
 
-    /// Tells the cluster what the logs of the shards that this node leads decided.
+    /// Reports to meta the committed changes of the shards that this node leads.
     async fn announce(&self, copy: &MetaState, walk: &mut Walk) {
         let is_news = |record: &ShardRecord| {
             let known = copy.shards.get(&record.group);
@@ -145,9 +144,9 @@ impl NodeAgent {
         let mut news: Vec<&ShardRecord> =
             replicas.iter().map(|shard| shard.record()).filter(|record| is_news(record)).collect();
         walk.note_pending_if(!news.is_empty());
-        // A halted replica's slots may be with the group that is founded from it, which nobody knows yet.
+        // A halted replica's slots may belong to a group rebuilt from it that is not known yet.
         news.retain(|record| !self.raft.is_halted(record.group));
-        // A split's child may have no leader yet: its parent's speaks for it.
+        // A split's child may have no leader yet, so the parent's leader reports it.
         if !news.iter().any(|record| self.raft.leads_settled(record.group)) {
             return;
         }
@@ -159,7 +158,7 @@ impl NodeAgent {
         }
     }
 
-    /// Tells the cluster of shards that are being deleted by nobody any more: their logs have decided it.
+    /// Reports to meta the retired shards whose deletion no operation drives any more.
     async fn end_retired(&self, copy: &MetaState, walk: &mut Walk) {
         for shard in self.machine.shards() {
             let record = shard.record();
@@ -180,7 +179,7 @@ impl NodeAgent {
         }
     }
 
-    /// Removes replicas that the cluster knows to be no more.
+    /// Removes local replicas that meta records as gone.
     fn remove_orphans(&self, copy: &MetaState, walk: &mut Walk) {
         let replicas = self.machine.replicas();
         let records = || replicas.iter().map(|shard| shard.record());
@@ -204,9 +203,10 @@ impl NodeAgent {
         }
     }
 
-    /// Ends merges that hold up shards which this node leads: those that freeze one for too long, since
-    /// whoever began them may be gone, and those that are over and left their target prepared. Opens
-    /// shards that were left closed. By itself: nothing here may wait for the cluster's own group.
+    /// Ends merges that block shards led by this node: those that keep a shard frozen too long,
+    /// since their initiator may be gone, and finished ones that left their target prepared. Also
+    /// reopens shards that were left closed. It is a separate task because it must never wait for
+    /// meta.
     pub async fn end_merges(self: Arc<Self>) {
         let mut records = self.machine.changes();
         let mut since = BTreeMap::new();
@@ -224,7 +224,7 @@ impl NodeAgent {
         }
     }
 
-    /// The shards that this node leads and that a merge holds up for no good reason.
+    /// The shards led by this node that a stalled or finished merge still blocks.
     fn held_up(
         &self,
         copy: &MetaState,
@@ -287,7 +287,7 @@ impl NodeAgent {
                 "the shard has been frozen for too long: its merge into group {target} is cancelled",
             );
             match change_now(self, target, ShardChange::Cancel { merge, source: group }).await {
-                // It takes part in something else: then this merge is over there.
+                // `Busy` means that the target is in another change, so it has left this merge.
                 Some(ChangeOutcome::Applied(_) | ChangeOutcome::Refused(Refusal::Busy, _)) => {}
                 outcome => {
                     tracing::debug!(group = group.0, "not cancelled: {outcome:?}");

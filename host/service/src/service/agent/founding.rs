@@ -1,5 +1,5 @@
-//! Founding the first replica of a group on this node: of unowned slots, or from the replica of a shard
-//! that is rebuilt.
+//! Creates a group's first replica on this node, for unowned slots or from the replica of a shard
+//! that is being rebuilt.
 
 use std::{io, panic::resume_unwind, sync::Arc, thread, time::Instant};
 
@@ -39,7 +39,7 @@ pub(super) async fn found_here(agent: &NodeAgent, order: FoundOrder) -> Result<(
     }
     let (machine, raft) = (Arc::clone(&agent.machine), Arc::clone(&agent.raft));
     let record = shard.into_record(replica);
-    // In one piece, since the caller may give up: a replica that is on record has to start.
+    // One uncancellable job, since the caller may give up: a persisted replica must be started.
     off_thread(move || {
         let _turn = turn;
         let founded = match record.rebuilt_from {
@@ -62,8 +62,8 @@ pub(super) async fn found_here(agent: &NodeAgent, order: FoundOrder) -> Result<(
     .await
 }
 
-/// The time at which a new group begins. This node's own clock may be wrong: without a majority
-/// the time is that of the cluster's log.
+/// A new group's initial time. The local clock may be wrong, so without an agreed cluster time this
+/// is the operation's start time in meta's log.
 fn founding_ms(agent: &NodeAgent, group: GroupId) -> Result<u64, RequestError> {
     let asked_ms = agent.meta.copy().operation_on(group).map(|operation| operation.started_ms);
     let unknown = || RequestError::Unavailable("the cluster's time is not known yet".to_owned());

@@ -26,7 +26,7 @@ use crate::{
     storage::node_number,
 };
 
-/// Between two checks of whether the level can rise.
+/// Interval between checks of whether the level can rise.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Time for an order that writes to the disk.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(5);

@@ -13,17 +13,16 @@ use tokio::{sync::oneshot, time::sleep};
 use super::NodeAgent;
 use crate::{service::routing::ShardRoute, storage::node_number};
 
-/// Between two looks at how far things have come.
+/// Polling interval during a leader transfer.
 const PAUSE: Duration = Duration::from_millis(20);
-/// A leader that does not take over within this does not at all.
+/// Timeout for a leader transfer.
 const TAKE_OVER_WITHIN: Duration = Duration::from_secs(5);
 
-/// How a move stands after a step.
+/// The state of a move after a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Moved {
-    /// Nothing is left to be done.
     pub done: bool,
-    /// What it waits for, for people.
+    /// A readable description of the condition that the move waits for.
     pub message: String,
 }
 
@@ -66,7 +65,7 @@ impl NodeAgent {
         Ok(Moved { done: false, message })
     }
 
-    /// Has a node's replica take over a shard's leadership, at the leader.
+    /// Transfers a shard's leadership to a node's replica. Runs at the leader.
     pub(super) async fn transfer_here(
         &self,
         route: &ShardRoute,
@@ -116,7 +115,7 @@ impl NodeAgent {
         let reply = Box::new(move |result| drop(sender.send(result)));
         self.raft.change_members(route.group, epoch, change, reply);
         let outcomes = match receiver.await.unwrap_or(Err(RequestError::Stopping)) {
-            // Things have changed since: the next step looks again.
+            // The state has changed meanwhile; the next step re-evaluates it.
             Err(RequestError::Refused(reason)) => {
                 tracing::debug!(group = route.group.0, "a change of replicas is refused: {reason}");
                 return Ok(());
@@ -132,7 +131,7 @@ impl NodeAgent {
         }
     }
 
-    /// How far the members have come, at the leader.
+    /// The members' replication progress. Runs at the leader.
     pub(super) async fn progress(
         &self,
         route: &ShardRoute,

@@ -1,4 +1,4 @@
-//! What this node does for others, and has others do.
+//! Executes orders from other nodes, and sends orders to them.
 
 use std::{
     sync::Arc,
@@ -28,13 +28,13 @@ use crate::{
     storage::{Fence, ShardDescriptor, SnapshotRefusal, folder_bytes},
 };
 
-/// Between two attempts to find who leads.
+/// Delay between attempts to find the leader.
 const PAUSE: Duration = Duration::from_millis(20);
 
 impl NodeAgent {
-    /// Does what another node, or this one, orders.
+    /// Executes an order from any node, including this one.
     pub fn carry_out(&self, order: Order) -> BoxFuture<'_, Result<OrderResponse, RequestError>> {
-        // On the heap: it is a part of much else, and large.
+        // Boxed, because this large future is embedded in many others.
         Box::pin(self.carry_out_kind(order))
     }
 
@@ -89,7 +89,7 @@ impl NodeAgent {
         }
     }
 
-    /// Has a node, perhaps this one, do something.
+    /// Sends an order to a node, which may be this one.
     pub(super) async fn order(
         &self,
         node: NodeId,
@@ -101,8 +101,7 @@ impl NodeAgent {
         self.network.order(node, order).await
     }
 
-    /// Has the node that leads a group do something, whichever that is. Tried again only
-    /// if nothing happened for certain.
+    /// Sends an order to a group's leader. Retries only if the order certainly had no effect.
     pub(in crate::service) async fn call_leader<C: Call>(
         &self,
         group: GroupId,
@@ -163,7 +162,7 @@ impl NodeAgent {
         }
     }
 
-    /// How a shard is, at its leader.
+    /// A shard's state as its leader reports it.
     pub(in crate::service) async fn look(
         &self,
         group: GroupId,
@@ -216,7 +215,7 @@ impl NodeAgent {
         Ok(outcomes.into_iter().next().unwrap_or(none))
     }
 
-    /// Takes a replica out of service, for good: first at once, then on record.
+    /// Quarantines a replica permanently: halts it first, then persists the fence.
     async fn fence_here(&self, order: FenceOrder) -> Result<(), RequestError> {
         let FenceOrder { group, replica, reason, differed_at } = order;
         let (group, replica) = (GroupId(group), ReplicaId(replica));
@@ -251,7 +250,7 @@ impl NodeAgent {
         Ok(ReplicaReport { members: members.collect(), ..self.replica_report(&shard) })
     }
 
-    /// What is here. Reads the data folder: not for a hot path.
+    /// Reports this node's replicas and disks. Reads the data folder: not for a hot path.
     async fn report(&self, order: ReportOrder) -> Result<NodeReport, RequestError> {
         let folder = self.info.data_folder.clone();
         let size = task::spawn_blocking(move || folder_bytes(&folder)).await;

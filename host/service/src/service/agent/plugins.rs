@@ -1,4 +1,4 @@
-//! The work on plugins that concerns replicas: trials of a switch, and deletion.
+//! Plugin tasks that involve replicas: activation dry runs, and deletion checks.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,7 +16,7 @@ use crate::{
 };
 
 impl NodeAgent {
-    /// The command that has the cluster forget a plugin.
+    /// Returns the meta command that deletes a plugin.
     ///
     /// # Errors
     /// If there is no such plugin, a shard runs it or ran it before, or a replica may still have to.
@@ -45,7 +45,7 @@ impl NodeAgent {
         Ok(Change::DropPlugin(Bytes::copy_from_slice(&id)))
     }
 
-    /// Tries a switch at this node, which has to lead the shard.
+    /// Dry-runs a plugin switch. This node must lead the shard.
     pub(super) async fn try_switch_here(
         &self,
         order: TrySwitchOrder,
@@ -88,9 +88,9 @@ impl NodeAgent {
     }
 }
 
-/// Why a plugin must not go, given what the nodes' replicas say of their shards, and what the cluster
-/// knows of them: that is of no node. A replica that has not come to the plugin which its shard runs by
-/// now finds others on its way there, in its log, or in that of a child that it has yet to split off.
+/// The reason why a plugin cannot be deleted, if any. `replicas` holds each node's shard records,
+/// and meta's with `None` as the node. A replica that has not applied its shard's latest activation
+/// may still need other plugins, for its own log or that of a child it has yet to split off.
 fn why_needed(plugin: &PluginId, replicas: &[(Option<&str>, ShardDescriptor)]) -> Option<String> {
     let mut newest: BTreeMap<GroupId, u64> = BTreeMap::new();
     for (_, record) in replicas {
@@ -149,7 +149,7 @@ mod tests {
         for (plugin, is_needed) in [(1, false), (2, false), (3, false), (4, true)] {
             assert_eq!(why_needed(&[plugin; 32], &replicas).is_some(), is_needed, "{plugin}");
         }
-        // The cluster knows of a change that neither node has come to.
+        // Meta knows of a change that neither node has applied.
         replicas.push((None, record(1, 5, 40)));
         assert!(why_needed(&[3; 32], &replicas).is_some());
     }

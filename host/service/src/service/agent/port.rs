@@ -19,7 +19,7 @@ use crate::{
 
 impl NodeAgent {
     pub(super) fn perform(&self, call: Call) -> BoxFuture<'_, Result<Answer, ControlError>> {
-        // On the heap: it is large.
+        // Boxed, because the future is large.
         Box::pin(perform_kind(self, call))
     }
 

@@ -15,10 +15,10 @@ use super::NodeAgent;
 const TRANSFERS_WITHIN: Duration = Duration::from_secs(2);
 /// Transfers under way at once. They share the workers' inboxes with the clients' requests.
 const AT_ONCE: usize = 256;
-/// Between two checks of whether another replica leads.
+/// Polling interval while waiting for the new leader.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Has other nodes lead the groups that this one leads, meta included. The node serves meanwhile.
+/// Transfers all of this node's leaderships, including meta's. The node keeps serving meanwhile.
 pub async fn transfer_leaderships(agent: &NodeAgent) {
     let mut groups: Vec<GroupId> =
         agent.machine.replicas().iter().map(|replica| replica.record().group).collect();
@@ -36,7 +36,7 @@ pub async fn transfer_leaderships(agent: &NodeAgent) {
         }
         while running.next().await.is_some() {}
     };
-    // The count below tells how far it came.
+    // A timeout shows in the count that is logged below.
     let _ = timeout(TRANSFERS_WITHIN, transfers).await;
     let transferred = groups.iter().filter(|group| !leads(agent, **group)).count();
     tracing::info!("transferred {transferred} of {} leaderships", groups.len());
@@ -62,7 +62,7 @@ async fn transfer_away(agent: &NodeAgent, group: GroupId, turn: usize) -> Option
     let (sender, receiver) = oneshot::channel();
     agent.raft.transfer_leader(group, heir.replica, move |result| drop(sender.send(result)));
     receiver.await.ok()?.ok()?;
-    // The heir may be stopping too, and pass the leadership on or back.
+    // The transferee may be stopping too, and pass the leadership on or back.
     let term = agent.raft.status(group)?.term;
     let is_settled = || {
         agent.raft.status(group).is_none_or(|status| {

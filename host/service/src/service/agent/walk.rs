@@ -1,17 +1,17 @@
-//! When a task walks over this node's replicas again.
+//! Schedules a task's passes ("walks") over this node's replicas.
 //!
-//! A change of the local records or of the cluster's state wakes the task. Nothing wakes it for anything
-//! else: leadership, a halt, the passing of time, a peer, a call that failed. So a walk notes as pending
-//! all that the records and the cluster's state leave to be done, **before** it asks whether this node
-//! can do it now. Work that it has just done counts too, until a later walk sees the result.
+//! Only a change of the local records or of the cluster's state wakes the task. Leadership changes,
+//! halts, elapsed time, peers and failed calls do not. So a walk marks all outstanding work as
+//! pending **before** it checks whether this node can do it now. Work that it has just done stays
+//! pending until a later walk sees the result.
 
 use std::time::Duration;
 
 use tokio::{sync::watch::Receiver, time::timeout};
 
-/// Between two walks while something is pending.
+/// Interval between walks while work is pending.
 pub(super) const INTERVAL: Duration = Duration::from_millis(200);
-/// Between two walks while nothing is. Only a safety net: no reaction relies on it.
+/// Interval between walks when idle. Only a safety net: no reaction relies on it.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The findings of one walk over the replicas.
@@ -21,7 +21,6 @@ pub(super) struct Walk {
 }
 
 impl Walk {
-    /// Notes that something is pending.
     pub(super) fn note_pending(&mut self) {
         self.is_pending = true;
     }

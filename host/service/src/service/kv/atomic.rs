@@ -1,7 +1,7 @@
 //! Many key-value operations as one command: all of them take effect, or none.
 //!
-//! A command sees one slot, so all keys have to have the same routing key: then they are
-//! together wherever slots move.
+//! A command sees one slot, so all keys must share a routing key. They then stay together wherever
+//! slots move.
 
 use bytes::Bytes;
 use raft_kv_plugin_kv::protocol;
@@ -22,44 +22,41 @@ use crate::{
     },
 };
 
-/// Most bytes of a key that a message repeats.
+/// Maximum bytes of a key that an error message quotes.
 const SHOWN_BYTES: usize = 64;
 
 /// Conditions, and operations that all take effect if all conditions hold.
 #[derive(Clone, Debug, Default)]
 pub struct AtomicRequest {
-    /// Looked at before anything is done.
+    /// Evaluated before any operation runs.
     pub compares: Vec<Compare>,
     /// In the order they take effect.
     pub operations: Vec<Operation>,
 }
 
-/// What is demanded of a key.
+/// A precondition on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compare {
-    /// The key.
     pub key: Bytes,
-    /// What has to be true of it.
     pub condition: Condition,
 }
 
-/// What has to be true of a key.
+/// The required state of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// It has a value.
     Exists,
-    /// Its value has this version; 0: it has none.
+    /// The key has this version; 0 means that it is absent.
     Version(u64),
 }
 
-/// What became of an atomic request.
+/// The outcome of an atomic request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AtomicReply {
-    /// All conditions held: what each operation came to.
+    /// All conditions held. Contains each operation's result.
     Held(Vec<OperationReply>),
     /// A condition did not hold; nothing was done.
     Failed {
-        /// Its place among the conditions, from 0.
+        /// Zero-based index of the failed condition.
         compare: u32,
         /// The version of the key's value; 0 if it has none.
         version: u64,
@@ -97,7 +94,7 @@ impl AtomicRequest {
     }
 }
 
-/// An operation as the plugin takes it; it has no terms that are those of the whole.
+/// Converts an operation for the plugin. Conditions and `once` are allowed only on the request.
 fn plain(operation: &Operation) -> Result<protocol::AtomicOperation<'_>, ServiceError> {
     use protocol::{AtomicOperation, Command, Put};
     Ok(match operation {
@@ -124,7 +121,7 @@ fn plain(operation: &Operation) -> Result<protocol::AtomicOperation<'_>, Service
 }
 
 impl AtomicReply {
-    /// What the plugin's response says of operations of these kinds.
+    /// Decodes the plugin's response to operations of these kinds.
     pub fn read(response: &Bytes, kinds: &[KvKind]) -> Result<Self, ServiceError> {
         let outcome = protocol::decode_atomic(response).map_err(ServiceError::foreign_response)?;
         let ranges = match outcome {
@@ -144,7 +141,7 @@ impl AtomicReply {
 }
 
 impl KvFront {
-    /// Carries out operations all together, if all conditions hold.
+    /// Applies the operations atomically if all conditions hold.
     pub async fn atomic(
         &self,
         request: AtomicRequest,
@@ -157,7 +154,7 @@ impl KvFront {
         AtomicReply::read(&response, &kinds)
     }
 
-    /// An atomic request as the shard's plugin is asked for it.
+    /// Encodes an atomic request for the shard's plugin.
     pub fn atomic_request(
         &self,
         keyspace: KeyspaceId,
@@ -211,7 +208,7 @@ impl KvFront {
     }
 }
 
-/// Checks that all keys live together for good; gives one of them.
+/// Checks that all keys always share a slot, and returns one of them.
 fn check_together(request: &AtomicRequest, slots: u32) -> Result<Bytes, ServiceError> {
     let mut keys = request.keys();
     let Some(first) = keys.next() else {

@@ -1,9 +1,8 @@
 //! Many key-value operations in one call.
 //!
-//! Operations on the same key take effect in the order given; others at once.
-//! They run in waves: a wave ends where an operation has to see, or must not be
-//! seen by, an earlier one on its key. Writes of one key need no new wave: the
-//! log keeps their order.
+//! Operations on the same key take effect in the given order; others run concurrently. They run in
+//! waves: a wave ends where an operation must see, or must not be seen by, an earlier one on its
+//! key. Writes of one key need no new wave, because the log keeps their order.
 //!
 //! A write that fails with a retryable error may be sent again, or may still take effect. So
 //! the later waves do not run the operations on its key: they would overtake it. On a full
@@ -31,43 +30,35 @@ use crate::{
 pub enum Operation {
     /// Sets a key.
     Put {
-        /// The key.
         key: Bytes,
-        /// Its new value.
         value: Bytes,
-        /// On what terms.
         terms: PutTerms,
-        /// Told from itself when it is sent again.
+        /// Deduplicates retries.
         once: Option<Once>,
     },
     /// Reads a key.
     Get {
-        /// The key.
         key: Bytes,
         /// How fresh the answer must be.
         consistency: Consistency,
     },
     /// Removes a key.
     Delete {
-        /// The key.
         key: Bytes,
-        /// What must be there before.
         expected: Expected,
-        /// Told from itself when it is sent again.
+        /// Deduplicates retries.
         once: Option<Once>,
     },
-    /// Adds to the number that is a key's value.
+    /// Adds to a key's integer value.
     Increment {
-        /// The key.
         key: Bytes,
-        /// What to add.
         delta: i64,
-        /// Told from itself when it is sent again.
+        /// Deduplicates retries.
         once: Option<Once>,
     },
 }
 
-/// What an operation came to.
+/// The result of a successful operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OperationReply {
     /// The version written.
@@ -76,7 +67,7 @@ pub enum OperationReply {
     Get(Option<Versioned>),
     /// Whether the key existed.
     Delete(bool),
-    /// The number now.
+    /// The value after the increment.
     Increment(Number),
 }
 
@@ -94,7 +85,7 @@ pub enum KvKind {
 }
 
 impl KvKind {
-    /// What the plugin's response to an operation of this kind says.
+    /// Decodes the plugin's response to an operation of this kind.
     pub fn reply(self, response: Bytes) -> Result<OperationReply, ServiceError> {
         Ok(match self {
             KvKind::Put => OperationReply::Put(read_put(&response)?),
@@ -115,7 +106,6 @@ impl Operation {
         }
     }
 
-    /// Its kind.
     pub fn kind(&self) -> KvKind {
         match self {
             Operation::Put { .. } => KvKind::Put,
@@ -138,7 +128,7 @@ impl Operation {
 }
 
 impl KvFront {
-    /// Carries out operations; each has a result of its own, in their order.
+    /// Runs the operations, and returns one result for each, in order.
     pub async fn batch(
         &self,
         operations: Vec<Operation>,
@@ -185,7 +175,7 @@ impl KvFront {
                 let bytes = reply.as_ref().map_or(0, Bytes::len);
                 match left.checked_sub(bytes) {
                     Some(rest) => left = rest,
-                    // No client takes messages of any length.
+                    // Clients limit the size of the messages that they accept.
                     None => {
                         *reply = self
                             .admission
@@ -199,7 +189,7 @@ impl KvFront {
         Ok(results)
     }
 
-    /// An operation as the shard's plugin is asked for it.
+    /// Encodes an operation for the shard's plugin.
     pub fn request_of(&self, operation: &Operation) -> Result<Request, ServiceError> {
         let key = operation.key().clone();
         let operation_kind = match operation.kind() {

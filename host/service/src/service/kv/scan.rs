@@ -1,12 +1,10 @@
 //! Scans over all shards of a keyspace, in the order of their keys.
 //!
-//! What this node has replicas of it scans itself (`local`); the pairs of other shards come
-//! from nodes that have them, page by page, and both are merged. A prefix that holds a
-//! whole `{tag}` lies in one slot alone.
+//! Shards with a local replica are scanned here (`local`). Other shards are streamed page by page
+//! from their nodes, and the results are merged. A prefix with a complete `{tag}` covers one slot.
 //!
-//! Each shard is scanned in one snapshot. Where that is lost, because a replica went away
-//! or a node did, the scan goes on from the last key that was given: no key that is there
-//! throughout is left out or given twice.
+//! Each shard is scanned in one snapshot. If that is lost with its replica or node, the scan
+//! resumes after the last returned key. No key that exists throughout is skipped or repeated.
 //!
 //! A long run of expired rows yields empty pages, each of which advances the cursor.
 
@@ -50,20 +48,18 @@ const PAGE_PAIRS: usize = 1024;
 /// Bytes of keys and values of one page, unless a single pair has more.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// What to scan.
+/// The parameters of a scan.
 #[derive(Clone, Debug, Default)]
 pub struct ScanRequest {
-    /// The keyspace.
     pub keyspace: KeyspaceId,
-    /// What the keys begin with.
     pub prefix: Bytes,
     /// Begin after this key; empty for the first.
     pub after: Bytes,
-    /// Most pairs to give; none for all.
+    /// Maximum pairs to return; `None` for all.
     pub limit: Option<u64>,
     /// How fresh the answer must be.
     pub consistency: Consistency,
-    /// When the caller drops the scan. Other nodes that work for it are told.
+    /// The caller's deadline, which is passed on to other nodes.
     pub deadline: Option<Instant>,
     /// The user, whose roles are checked for each page.
     pub caller: Option<Caller>,
@@ -93,11 +89,8 @@ impl ScanRequest {
 /// A key, its value and the value's version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pair {
-    /// The key.
     pub key: Bytes,
-    /// Its value.
     pub value: Bytes,
-    /// The value's version.
     pub version: u64,
 }
 
@@ -113,7 +106,7 @@ type Routed = (Arc<ShardRoute>, Vec<Slot>);
 
 /// A scan in progress.
 pub struct Scanner {
-    /// What is left to scan: `after` is the last key that was given or skipped.
+    /// The remaining range: `after` is the last key returned or skipped.
     request: ScanRequest,
     parts: Vec<Part>,
     left: u64,
@@ -123,9 +116,9 @@ pub struct Scanner {
 /// Some slots' share of a scan.
 struct Part {
     source: Source,
-    /// Pairs that wait for their turn.
+    /// Pairs that were read but not yet merged.
     pairs: VecDeque<Pair>,
-    /// Counts the page that they are of.
+    /// Counts the buffered page against the response budget.
     share: Share,
     /// There may be more to read.
     more: bool,
@@ -134,19 +127,19 @@ struct Part {
 }
 
 enum Source {
-    /// Of shards that have a replica here; none while it is being read.
+    /// Shards with a local replica; `None` while a read is in progress.
     Here(Option<Box<LocalScan>>),
-    /// Of a shard that has one elsewhere.
+    /// A shard that another node streams.
     Elsewhere(Box<Streaming<ScanShardPage>>),
 }
 
 impl Scanner {
-    /// Whether all pairs asked for were given.
+    /// Whether all requested pairs have been returned.
     pub fn is_done(&self) -> bool {
         self.left == 0 || self.is_exhausted()
     }
 
-    /// Whether there is nothing behind the pairs that were given.
+    /// Whether no pairs follow those returned.
     pub fn is_exhausted(&self) -> bool {
         self.parts.iter().all(|part| part.pairs.is_empty() && !part.more)
     }
@@ -162,7 +155,7 @@ impl Scanner {
         dry.map(|part| &part.passed).min().cloned()
     }
 
-    /// The next pairs of all parts in order, as far as it is known which they are.
+    /// Merges the parts' buffered pairs in key order, up to the horizon.
     fn take_page(&mut self, cursor_bytes: usize) -> Vec<Pair> {
         let mut page = Vec::new();
         let mut bytes = 0;
@@ -204,7 +197,7 @@ impl Part {
         Part { source, pairs: VecDeque::new(), share, more: true, passed: Bytes::new() }
     }
 
-    /// Reads the next pairs, if none wait.
+    /// Reads the next pairs if the buffer is empty.
     async fn fill(&mut self, admission: &Admission, deadline: Instant) -> Result<(), ServiceError> {
         if !self.pairs.is_empty() || !self.more {
             return Ok(());
@@ -233,7 +226,7 @@ impl Part {
                     self.pairs.extend(page.pairs.into_iter().map(pair));
                 }
                 Ok(Ok(None)) => self.more = false,
-                // Wherever it was, it is looked for again.
+                // This error makes the scan locate the shard again.
                 Ok(Err(_)) => return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, "")),
                 Err(_) => return Err(ServiceError::of_bound(Bound::RequestTimeout)),
             },
@@ -293,7 +286,7 @@ impl KvFront {
                 if !error.is_passing() || Instant::now() >= deadline {
                     return Err(error);
                 }
-                // They must not hold the room that the new ones wait for.
+                // Release the old parts' budget, which the new ones wait for.
                 scanner.parts.clear();
                 scanner.parts = self.open_parts(&scanner.request, &mut scanner.counting).await?;
                 continue;
@@ -309,8 +302,7 @@ impl KvFront {
         }
     }
 
-    /// Snapshots of all shards that a scan runs over. Those that change meanwhile are looked
-    /// for again.
+    /// Takes snapshots of all scanned shards. Retries if a shard changes meanwhile.
     async fn open_parts(
         &self,
         request: &ScanRequest,
@@ -382,7 +374,7 @@ impl KvFront {
         if request.consistency == Consistency::Linearizable
             && self.router.lags(reader.time_ms(), moved_on).await
         {
-            // Before the first pair is given: a scan keeps its snapshot.
+            // Advance the time before the first pair, because a scan keeps its snapshot.
             let expiring;
             (reader, expiring) = self.is_expiring(route, reader, slots).await?;
             if expiring {
@@ -466,8 +458,8 @@ impl KvFront {
         Ok(Scanner { request, parts, left, counting: ScanCounting::default() })
     }
 
-    /// The next page of [`Self::scan_here`]. What is lost is not looked for again here:
-    /// whoever asked does that.
+    /// The next page of [`Self::scan_here`]. The requesting node handles the retry if the snapshot
+    /// is lost.
     pub async fn page_here(
         &self,
         mut scanner: Scanner,

@@ -33,14 +33,13 @@ pub struct ListRequest<'a> {
 /// Keys in order. It is also the form of a slot's answer.
 #[derive(Default, Deserialize)]
 pub struct KeyPage {
-    /// The keys.
     pub keys: BTreeSet<String>,
     /// Whether there may be keys after the last.
     pub more: bool,
 }
 
 impl KeyPage {
-    /// Adds another page, and keeps the keys before which none is missing.
+    /// Merges another page, and keeps only the leading keys that are known to have no gaps.
     fn merge(&mut self, mut other: KeyPage, limit: usize) {
         if other.keys.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! What an uploaded module would break for the callers of the versions that run.
+//! Finds an uploaded module's breaking changes against the running versions.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ impl PluginKeeper {
         read.map_err(|problem| ServiceError::invalid("module", "a valid interface", &problem))
     }
 
-    /// One line for each thing that a module breaks, which begins with the running version.
+    /// One line per breaking change, prefixed with the running version.
     pub async fn breaks(&self, plugin: &Plugin, module: Bytes) -> Vec<String> {
         let running: BTreeSet<_> =
             self.router.routing.table().shards().iter().map(|route| route.module).collect();

@@ -1,11 +1,12 @@
-//! Modules on their way in.
+//! Module uploads.
 //!
-//! To check and to compile one may take a minute of processor time. So one is dealt with after the other,
-//! and whoever waits for his turn holds up no thread. An upload that its caller gives up is dropped,
-//! wherever it is; and of one that is refused nothing stays.
+//! Validating and compiling a module can take a minute of CPU time, so uploads run one at a time,
+//! and waiting ones block no thread. An upload is cancelled at any stage when its caller gives up.
+//! A rejected upload leaves nothing behind.
 //!
-//! A compiled module whose upload failed may still become known: its entry can be in meta's log. So it
-//! stays until meta has answered whether it knows the module, and no other upload is compiled meanwhile.
+//! A compiled module whose upload failed may still become known: its entry can be in meta's log. So
+//! it stays until meta has answered whether it knows the module, and no other upload is compiled
+//! meanwhile.
 
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 
@@ -31,9 +32,9 @@ use crate::{
 
 /// The uploads of a node.
 pub(super) struct Uploads {
-    /// Held by those that are here, each with its module in memory.
+    /// One permit per pending upload, each of which holds its module in memory.
     places: Semaphore,
-    /// Held by the one that is dealt with, until the cluster knows of it.
+    /// Held by the current upload until meta has registered it.
     turn: Mutex<()>,
     /// Held by the thread that checks a module, which can outlast the upload that it works for.
     checker: Arc<Mutex<()>>,
@@ -42,7 +43,7 @@ pub(super) struct Uploads {
 }
 
 impl Uploads {
-    /// So many may be here at once.
+    /// `most` limits concurrent uploads.
     pub(super) fn new(most: usize) -> Self {
         Uploads {
             places: Semaphore::new(most.min(Semaphore::MAX_PERMITS)),
@@ -54,8 +55,8 @@ impl Uploads {
 }
 
 impl PluginKeeper {
-    /// Checks, compiles and stores a module, makes it known to the cluster, and begins the operation
-    /// that brings it to all nodes; gives its number.
+    /// Validates, compiles, stores and registers a module, and starts the operation that
+    /// distributes it to all nodes. Returns the operation's id and the plugin.
     ///
     /// # Errors
     /// If the module is refused, or another one has its name and version; nothing has changed then.
@@ -170,12 +171,12 @@ impl PluginKeeper {
         made_known
     }
 
-    /// Checks, stores and compiles a module, as long as somebody waits for that.
+    /// Validates, stores and compiles a module. Dropping the future cancels the work.
     pub(super) async fn add_module(&self, module: Bytes) -> Result<PluginModule, Refused> {
         let plugins = Arc::clone(self.machine.plugins());
         let checker = Arc::clone(&self.uploads.checker).lock_owned().await;
         let unconfirmed = Arc::clone(&self.uploads.unconfirmed);
-        // It goes with this future, whether that ends or is dropped.
+        // Dropped with this future, which tells the blocking thread to stop.
         let caller = Arc::new(());
         let waits = Arc::downgrade(&caller);
         let add = move || -> Result<PluginModule, PluginFileError> {
@@ -223,7 +224,7 @@ impl PluginKeeper {
         Ok(())
     }
 
-    /// Removes modules that the cluster has forgotten, unless one is just being uploaded. Tells whether it did.
+    /// Removes modules that meta has forgotten. Returns false if an upload in progress prevents it.
     pub(super) async fn remove_forgotten(&self, modules: Vec<PluginId>) -> bool {
         if modules.is_empty() {
             return true;
@@ -244,7 +245,7 @@ impl PluginKeeper {
                 machine.plugins().remove(id);
             }
         };
-        // A module may be compiled just now, and that waited for.
+        // Removal may block on a compilation in progress.
         if let Err(error) = task::spawn_blocking(remove).await {
             tracing::warn!("cannot remove modules that nobody needs: {error}");
         }

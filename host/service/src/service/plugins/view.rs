@@ -1,4 +1,4 @@
-//! How a plugin is shown.
+//! The admin API's views of plugins.
 
 use std::collections::BTreeMap;
 
@@ -17,20 +17,20 @@ views! {
     /// A plugin, as the cluster knows it.
     #[derive(Clone, Debug)]
     pub struct PluginView as PluginView {
-        /// What it calls itself.
+        /// The name in its manifest.
         pub name: String,
         /// Its version.
         pub version: String,
         /// SHA-256 of the module, in hex.
         pub sha256: String,
-        /// SHA-256 of its sources, in hex, if it says so.
+        /// SHA-256 of its sources, in hex, if the manifest has it.
         #[serde(skip_serializing_if = "String::is_empty")]
         pub source_hash: String,
         /// Bytes of the module.
         pub bytes: u64,
         /// Whether it carries over the state of other versions.
         pub migrates: bool,
-        /// When it was made known, milliseconds since 1970.
+        /// When it was uploaded, in milliseconds since 1970.
         pub uploaded_unix_ms: u64,
         /// The nodes that have it compiled.
         pub nodes: Vec<String>,
@@ -39,7 +39,7 @@ views! {
         pub refusals: BTreeMap<String, String>,
         /// The shards that run it.
         pub active: Vec<ActiveShard>,
-        /// The shards that ran it before what they run now.
+        /// The shards whose previous plugin it is.
         pub previous: Vec<String>,
         not_in_message {
             /// Its declarations, if the answering node has loaded the module.
@@ -68,7 +68,7 @@ pub struct ActiveShard {
     /// The name of its keyspace, unless that is `default`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub keyspace: String,
-    /// The index from which on it does, as plugins see indexes.
+    /// The index of the activation, as plugins see indexes.
     pub index: u64,
     /// Fuel for each command.
     pub fuel: u64,
@@ -138,7 +138,7 @@ views! {
     /// A plugin's name.
     #[derive(Clone, prost::Message)]
     pub struct Plugin as PluginInfo {
-        /// What it calls itself.
+        /// The name in its manifest.
         #[prost(string, tag = "1")]
         pub name: String,
         /// Its version.

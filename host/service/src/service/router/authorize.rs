@@ -10,7 +10,7 @@ use crate::{
     service::{CallOptions, Caller, ServiceError},
 };
 
-/// Checks a request. Returns its terms, in which the session is the caller's own.
+/// Authorizes a request. Returns its terms, with the session id scoped to the caller.
 #[inline]
 pub(super) fn authorize(
     options: &CallOptions,
@@ -20,7 +20,7 @@ pub(super) fn authorize(
 ) -> Result<RequestTerms, ServiceError> {
     let Some(caller) = options.caller else { return Ok(terms) };
     if options.makes_room {
-        // Not a keyspace's own admin, whom the quota is meant to bind.
+        // Require a cluster admin, because the quota must bind the keyspace's own admin.
         caller.check_role(Role::Admin)?;
     }
     let role = if terms.kind == RequestKind::Apply { Role::Write } else { Role::Read };

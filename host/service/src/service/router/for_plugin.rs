@@ -15,12 +15,12 @@ use crate::{
     service::{CallOptions, routing::ShardRoute},
 };
 
-/// The name that a plugin is told; empty if no user asks.
+/// The caller's name as the plugin sees it; empty without a user.
 fn caller_of(options: CallOptions) -> Bytes {
     options.caller.map_or_else(Bytes::new, |caller| Bytes::from_static(caller.name().as_bytes()))
 }
 
-/// Gives queries their caller. They enter no log, so all get it.
+/// Attaches the caller to all queries: unlike commands, they take no log space.
 pub(super) fn name_caller(queries: &mut [Command], options: CallOptions) {
     if options.caller.is_some() {
         queries.iter_mut().for_each(|query| query.caller = Some(caller_of(options)));

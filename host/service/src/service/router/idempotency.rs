@@ -1,4 +1,4 @@
-//! Writes that take effect once, for clients that have a token instead of a session.
+//! Deduplicates writes for clients that have an idempotency key instead of a session.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 

@@ -1,10 +1,9 @@
-//! The time of shards that are idle.
+//! Advances the replicated time of idle shards.
 //!
-//! A shard's replicated time is that of the last entry applied, so it stands still while
-//! nothing is written. A read whose answer depends on the time, because it met a key with
-//! a TTL, must not be answered by a time that has long passed: then an
-//! entry without commands, which carries the time as its leader counts it, moves it on first. What does
-//! not depend on the time never costs an entry, and neither do stale reads.
+//! A shard's time is that of its last applied entry, so it stops while nothing is written. A
+//! time-dependent read, such as one of a key with a TTL, must not use an outdated time. It first
+//! proposes an empty entry, which carries the leader's time. Stale reads and reads that do not
+//! depend on the time never cost an entry.
 
 use std::sync::atomic::Ordering;
 
@@ -18,8 +17,8 @@ use crate::{
 /// How far a shard's time may be behind the cluster's for a read that depends on it.
 const LONGEST_LAG_MS: u64 = 250;
 
-/// When this node last moved a shard's time on, in milliseconds since 1970. A read loads it *before*
-/// it takes its snapshot, because the snapshot lacks later entries.
+/// When this node last advanced a shard's time, in Unix milliseconds. A read loads it *before* it
+/// takes its snapshot, because the snapshot lacks later entries.
 #[derive(Clone, Copy)]
 pub(in crate::service) struct MovedOn(u64);
 
@@ -30,8 +29,8 @@ impl MovedOn {
 }
 
 impl RequestRouter {
-    /// Whether a state with this time is too far behind for a read, and an entry may mend that. A shard's
-    /// time may be behind for long, and is then drawn on slowly: an entry now and then has to do.
+    /// Whether `time_ms` is too old for a read, and an empty entry may help. A shard that is far
+    /// behind catches up only slowly, so these entries are rate-limited.
     pub(in crate::service) async fn lags(&self, time_ms: u64, moved_on: MovedOn) -> bool {
         failpoint::hit("read-time").await;
         let now_ms = self.routing.unix_ms();
@@ -39,13 +38,13 @@ impl RequestRouter {
         is_behind && now_ms.abs_diff(moved_on.0) > LONGEST_LAG_MS
     }
 
-    /// Moves a shard's replicated time on, as far as its leader lets it.
+    /// Advances a shard's replicated time as far as its leader allows.
     pub(in crate::service) async fn move_time_on(
         &self,
         route: &ShardRoute,
         options: CallOptions,
     ) -> Result<(), ServiceError> {
-        // It takes hardly any room, and reads go on while a disk is nearly full.
+        // The entry is tiny, and reads must keep working on a nearly full disk.
         let nothing = Forward {
             group: route.group,
             commands: &[],
@@ -53,7 +52,7 @@ impl RequestRouter {
             output_bytes: 0,
             until: self.admission.deadline(options),
         };
-        // Whoever leads does it, even if the read is for this node alone.
+        // Forward to the leader even if the read is direct.
         let options = CallOptions { direct: false, ..options };
         // The entry gets its time when it is proposed, however long it takes to commit.
         let began_ms = self.routing.unix_ms();
@@ -63,7 +62,7 @@ impl RequestRouter {
                 route.moved_on_ms.store(began_ms, Ordering::Release);
                 Ok(())
             }
-            // Of a read, nothing is left behind.
+            // A read has no effect, so its outcome is never unknown.
             Err(ServiceError::OutcomeUnknown { reason }) => {
                 Err(ServiceError::ShardUnavailable { shard: route.name.to_string(), reason })
             }

@@ -11,13 +11,14 @@ use crate::{
     service::{KeyspaceId, ServiceError},
 };
 
-/// The least time between two questions to meta. Each is an entry in its log.
+/// Minimum interval between lookups in meta. Each costs an entry in its log.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long a client waits for meta before it is bound by what this node knows. Shards serve without meta.
+/// How long binding a client waits for meta before it uses the local table. Shards must serve
+/// without meta.
 const BINDING_PATIENCE: Duration = Duration::from_millis(750);
 
-/// The last question to meta. It answers all requests that arrived before it was asked.
+/// The last lookup in meta. It serves all requests that arrived before it began.
 #[derive(Default)]
 pub(super) struct Question {
     asked: Option<Instant>,

@@ -1,4 +1,4 @@
-//! Commands for meta. An operation is begun also across a change of meta's leader.
+//! Proposes commands to meta, with retries across changes of its leader.
 
 use std::time::{Duration, Instant};
 
@@ -12,11 +12,11 @@ use crate::{
     service::{ServiceError, caller},
 };
 
-/// Between two attempts.
+/// Delay between retries.
 const PAUSE: Duration = Duration::from_millis(50);
 
 impl RequestRouter {
-    /// Gives a command to the cluster's own group.
+    /// Proposes a command to the meta group.
     pub(in crate::service) fn tell_meta(
         &self,
         change: Change,
@@ -34,12 +34,12 @@ impl RequestRouter {
         let reply = <MetaReply as prost::Message>::decode(reply).map_err(strange)?;
         let version = reply.version;
         let checked = reply.checked()?;
-        // Whoever asked sees what it did.
+        // Let the caller read its own write.
         self.meta.wait_for_copy(version).await;
         Ok(checked)
     }
 
-    /// Repeats a command while its outcome is unknown. Meta must recognise it when it comes again.
+    /// Retries a command while its outcome is unknown. Meta must be able to deduplicate it.
     pub(super) async fn tell_meta_persistently(
         &self,
         change: Change,

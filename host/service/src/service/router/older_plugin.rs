@@ -1,7 +1,7 @@
 //! Shards whose key-value store is older than this node.
 //!
-//! A store refuses what it does not know, so nothing is done by halves; but "unknown tag"
-//! says little to whoever asked.
+//! A store rejects a command that it does not know, so nothing is partly applied. Its "unknown tag"
+//! error does not help the caller, though.
 
 use raft_kv_plugin_kv::protocol::failure;
 
@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl RequestRouter {
-    /// Makes of the refusal of an older key-value store an error that says what to do.
+    /// Turns an older key-value store's rejection into an error that says what to do.
     pub(super) fn explain(
         &self,
         error: &mut ServiceError,
@@ -39,7 +39,7 @@ impl RequestRouter {
         };
     }
 
-    /// The name of a slot's shard, and what its plugin is.
+    /// The name of a slot's shard, and a description of its plugin.
     fn store_of(&self, keyspace: KeyspaceId, slot: Slot) -> (String, String) {
         let older = || "an older version of kv".to_owned();
         let Ok(route) = self.routing.table().owner(keyspace, slot).cloned() else {
@@ -61,15 +61,15 @@ fn names_unknown_part(message: &str) -> bool {
     message.starts_with("unknown ")
 }
 
-/// What a store cannot do that refuses a well-formed operation. Puts and deletes are as old
-/// as the store: what is new about them can only be this.
+/// The feature that a store lacks if it rejects a well-formed operation. Every version has puts and
+/// deletes, so only their newer option can be missing.
 fn newer_ability(operation: OperationKind) -> Option<&'static str> {
     match operation {
         OperationKind::Put => Some("keep a value for a time to live"),
         OperationKind::Delete => Some("compare versions before it deletes"),
         OperationKind::Increment => Some("increment numbers"),
         OperationKind::Atomic => Some("carry out atomic requests"),
-        // What any plugin is asked is the caller's own.
+        // Raw commands and queries are encoded by the caller.
         OperationKind::Get | OperationKind::Scan | OperationKind::Apply | OperationKind::Query => {
             None
         }

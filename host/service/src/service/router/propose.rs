@@ -1,11 +1,11 @@
-//! Commands on their way to the shard's leader, wherever it is, and back.
+//! Proposes commands at a shard's leader, local or remote.
 //!
-//! This node's replica is asked first if it leads, else the leader's node is. Who turns out not
-//! to lead names who does; without a leader a new one is waited for. A proposal is made again
-//! only if it certainly had no effect.
+//! A command goes to the local replica if that leads, otherwise to the leader's node. A non-leader
+//! replies with a leader hint; without a leader, the router waits for an election. A proposal is
+//! retried only if it certainly had no effect.
 //!
-//! An attempt that the deadline cuts off has an unknown outcome. So this node's replica gets no
-//! proposal while it knows no leader, and no search for a leader goes on just before the deadline.
+//! An attempt that the deadline cuts off has an unknown outcome. So the local replica gets no
+//! proposal while it knows no leader, and retries stop shortly before the deadline.
 
 mod parts;
 
@@ -36,16 +36,16 @@ use crate::{
 pub(super) use parts::Asked;
 use parts::is_open_ended;
 
-/// Pauses while there is no leader.
+/// Backoff bounds while there is no leader.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
 /// The least time that a write must have left to be proposed again.
 const SHORTEST_ATTEMPT: Duration = Duration::from_millis(50);
 
-/// How fingerprints of commands are made, see [`Command`]. Another way needs another number.
+/// Version tag of the fingerprint algorithm; see [`Command`]. A new algorithm needs a new tag.
 const FINGERPRINT: u32 = 2 << 24;
 
-/// Whether a command only removes, so that it is taken even while a disk is nearly full.
+/// Whether a command only removes data, and so is accepted on a nearly full disk.
 pub(super) fn removes(operation: &OperationKind) -> bool {
     *operation == OperationKind::Delete
 }
@@ -73,7 +73,7 @@ struct Weight {
     fuel: u64,
 }
 
-/// What became of some commands, and why none behind them may take effect, if so.
+/// Replies to some commands, and the error, if any, that stops all later ones.
 struct Answered {
     replies: Vec<Reply>,
     end: Option<ServiceError>,
@@ -136,8 +136,8 @@ impl RequestRouter {
         }
     }
 
-    /// Many or large commands go as several proposals, one after the other, so that no log entry gets
-    /// too large. Once one is to be carried out again, so are all after it.
+    /// Splits many or large commands into sequential proposals, to bound the size of a log entry.
+    /// If one command must be retried, so must all later ones.
     async fn propose_in_parts(
         &self,
         route: &ShardRoute,
@@ -156,7 +156,7 @@ impl RequestRouter {
             let (affordable, _) = all.after(replies.len()).affordable(usual_fuel);
             let (part, output_bytes) = affordable.next_part(usual_bytes, &self.admission.answers);
             if part.commands.is_empty() {
-                // The others need not wait until somebody takes the answers there are.
+                // Reject only this command, so that the others need not wait for response memory.
                 replies.push(Err(ServiceError::of_bound(Bound::AnswerBytes)));
                 continue;
             }
@@ -179,7 +179,7 @@ impl RequestRouter {
             if let Some(error) = end {
                 replies.resize(commands.len(), Err(error));
             } else if is_stuck && !pause_for_retry(&mut pauses, deadline).await {
-                // Others' commands filled the entry.
+                // Other callers' commands filled the entry.
                 let error = ServiceError::of_bound(Bound::EntryOutput);
                 replies.resize(commands.len(), Err(error));
             }
@@ -187,9 +187,9 @@ impl RequestRouter {
         replies
     }
 
-    /// Proposes commands that are no more than one entry should hold, and whose answers are expected to
-    /// come to `output_bytes`. Those that found the entry full, and all behind them, have no reply: they
-    /// can be proposed again.
+    /// Proposes at most one entry's worth of commands, with an expected `output_bytes` of
+    /// responses. Commands from the first that finds the entry full get no reply, and can be
+    /// proposed again.
     async fn propose_part(
         &self,
         route: &ShardRoute,
@@ -216,12 +216,12 @@ impl RequestRouter {
                 let replies = outcomes.into_iter().take(taken).map(|o| self.reply(o, route));
                 Answered { replies: replies.collect(), end: None }
             }
-            // What comes after it must not take effect before it.
+            // Later commands must not overtake these.
             Err(error) => Answered { replies: Vec::new(), end: Some(error) },
         }
     }
 
-    /// Gets one proposal to whoever leads.
+    /// Delivers one proposal to the leader.
     pub(in crate::service) async fn propose_one(
         &self,
         route: &ShardRoute,
@@ -231,7 +231,7 @@ impl RequestRouter {
         let deadline = forward.until;
         let mut pauses = backoff();
         let mut target = self.routing.leader_of(route).or_else(|| self.routing.anybody(route));
-        // The nodes whose replicas do not work, or do not now.
+        // Nodes whose replicas are unavailable, possibly only for now.
         let mut unable = BTreeSet::new();
         loop {
             let asking = self.ask(target, route, &forward, options);
@@ -259,8 +259,8 @@ impl RequestRouter {
             }
             let (next, had_no_effect) = match &error {
                 RequestError::NotLeader { leader } => (*leader, true),
-                // There is no connection to the node that is taken for the leader, or it
-                // has no replica any more, or hands its leadership over.
+                // The presumed leader is unreachable, has no replica any more, or is transferring
+                // leadership.
                 RequestError::Unavailable(_) if !self.routing.is_lost(route, &unable) => {
                     route.hint.store(0, Ordering::Relaxed);
                     (None, true)
@@ -285,7 +285,7 @@ impl RequestRouter {
         }
     }
 
-    /// Gives one command to a group as it is, within the deadline of the admin call, if there is one.
+    /// Proposes one raw command, within the admin call's deadline if there is one.
     pub(super) async fn propose_raw(
         &self,
         route: &ShardRoute,
@@ -296,7 +296,7 @@ impl RequestRouter {
         let forward = Forward {
             group: route.group,
             commands: &commands,
-            // What the cluster knows of itself takes little.
+            // Cluster metadata is small.
             makes_room: true,
             output_bytes: 0,
             until: self.admission.deadline(options),
@@ -306,7 +306,7 @@ impl RequestRouter {
         self.reply(outcomes.into_iter().next().ok_or_else(none)?, route)
     }
 
-    /// What a command's outcome says to whoever asked.
+    /// Converts a command's outcome into the caller's reply.
     fn reply(&self, outcome: CommandOutcome, route: &ShardRoute) -> Reply {
         match outcome {
             CommandOutcome::Applied(response)
@@ -371,12 +371,12 @@ impl RequestRouter {
     }
 }
 
-/// A request of this node, which goes when its caller gives up.
+/// A local request, which is cancelled when its caller gives up.
 pub(in crate::service) struct LocalProposer(pub(in crate::service) oneshot::Sender<Forwarded>);
 
 impl Proposer for LocalProposer {
     fn answer(self: Box<Self>, outcomes: Forwarded) {
-        // It may just have given up.
+        // The caller may have just given up.
         let _ = self.0.send(outcomes);
     }
 
@@ -385,7 +385,7 @@ impl Proposer for LocalProposer {
     }
 }
 
-/// Why a command is to be carried out again, if one is.
+/// The first error that calls for a retry, if any.
 fn first_passing(replies: &[Reply]) -> Option<ServiceError> {
     let mut errors = replies.iter().filter_map(|reply| reply.as_ref().err());
     errors.find(|error| error.is_passing()).cloned()
@@ -408,7 +408,7 @@ fn is_disk_full(reply: &Reply) -> bool {
     matches!(reply, Err(ServiceError::DiskFull { .. }))
 }
 
-/// Remembers how long answers are that can have any length, for the proposals to come.
+/// Records the size of variable-length responses, as an estimate for later proposals.
 fn note_answers(route: &ShardRoute, operations: &[OperationKind], outcomes: &[CommandOutcome]) {
     let bytes_of = |outcome: &CommandOutcome| match outcome {
         CommandOutcome::Applied(response) => response.len(),

@@ -41,7 +41,7 @@ use prefetch::prefetch;
 
 /// Queries that are answered on the thread that received them, if they are short.
 const INLINE_QUERIES: usize = 512;
-/// Other tasks run after this many of them.
+/// An inline read yields to other tasks after this many queries.
 const QUERIES_A_TURN: usize = 64;
 /// After a turn that took longer, the queries count as a long read.
 const LONGEST_TURN: Duration = Duration::from_millis(5);
@@ -200,8 +200,8 @@ impl RequestRouter {
         Ok(answers)
     }
 
-    /// A state of the shard that holds everything acknowledged before now; any
-    /// state, if a stale one will do.
+    /// A snapshot of the shard with all writes acknowledged so far, or any snapshot for a stale
+    /// read.
     pub(in crate::service) async fn reader(
         &self,
         route: &ShardRoute,
@@ -213,8 +213,7 @@ impl RequestRouter {
             return open();
         }
         if self.raft.could_read(route.group) {
-            // The state is taken before the lease is looked at: in between, time may
-            // have passed.
+            // Check the lease after taking the snapshot, because it may have expired meanwhile.
             let reader = open()?;
             if self.raft.could_read(route.group) {
                 return Ok(reader);
@@ -224,7 +223,7 @@ impl RequestRouter {
         open()
     }
 
-    /// Has another node, which has a replica, answer queries: all, or the first ones.
+    /// Forwards queries to a node with a replica, which may answer only the first ones.
     async fn read_elsewhere(
         &self,
         route: &ShardRoute,
@@ -255,7 +254,7 @@ impl RequestRouter {
                     }
                 }
             };
-            // Nothing of a read is left behind: it can be asked elsewhere.
+            // A read has no effect, so it can be retried elsewhere.
             route.hint.store(0, Ordering::Relaxed);
             self.check_retryable(&error, route)?;
             match target {
@@ -276,7 +275,7 @@ impl RequestRouter {
         }
     }
 
-    /// Fails if it is of no use to ask this shard's replicas again after `error`.
+    /// Fails unless `error` is retryable on this shard's replicas.
     fn check_retryable(
         &self,
         error: &RequestError,
@@ -297,7 +296,7 @@ impl RequestRouter {
         Ok(())
     }
 
-    /// Answers queries that another node was asked, from this node's replica.
+    /// Answers forwarded queries from this node's replica.
     pub(in crate::service) async fn answer_queries(
         &self,
         order: QueryOrder,
@@ -322,7 +321,7 @@ impl RequestRouter {
         let options = CallOptions { deadline: Some(deadline), ..CallOptions::default() };
         let replies =
             self.read_here(route, &requests, self.was_large(&requests), consistency, options).await;
-        // It does not wait for room: that would keep a stream from the other node's orders.
+        // Do not wait for budget: that would tie up a stream that the other node's orders need.
         let no_room = || ServiceError::of_bound(Bound::AnswerBytes);
         let replies =
             replies.and_then(|part| self.admission.hold_part(part, &mut 0).ok_or_else(no_room));
@@ -378,19 +377,19 @@ impl RequestRouter {
             };
             match result {
                 Ok(_) => return Ok(()),
-                // A new leader is waited for.
+                // Wait for a new leader.
                 Err(RequestError::NotLeader { .. }) if !options.direct => pauses.wait().await,
                 // The replica went away meanwhile.
                 Err(RequestError::Unavailable(_)) if self.machine.shard(route.group).is_none() => {
                     return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name));
                 }
-                // It is suspended, or going away: its group is gone already, what it stored is not.
+                // The replica is suspended, or being removed: its group is gone, its data not yet.
                 Err(error @ RequestError::Unavailable(_)) if !self.routing.is_halted(route) => {
                     if !pause_for_retry(&mut pauses, deadline).await {
                         return Err(self.routing.request_error(error, route));
                     }
                 }
-                // Nothing of a read is left behind: it can be asked elsewhere.
+                // A read has no effect, so it can be retried elsewhere.
                 Err(RequestError::Stopping) => {
                     return Err(ServiceError::ShardUnavailable {
                         shard: route.name.to_string(),

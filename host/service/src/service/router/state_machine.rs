@@ -33,24 +33,22 @@ use crate::{
 pub struct Request {
     /// The routing key. The router keeps it only if the shard may need it.
     pub key: Bytes,
-    /// What the plugin is given.
+    /// The plugin's input.
     pub payload: Bytes,
-    /// How it is run.
     pub terms: RequestTerms,
 }
 
-/// What the router needs to know of a command or query besides its bytes.
+/// The attributes of a command or query that the router needs.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestTerms {
-    /// Command or query.
     pub kind: RequestKind,
-    /// Of a command: told from itself when it is sent again.
+    /// Deduplicates retries of a command.
     pub once: Option<Once>,
-    /// What it counts as.
+    /// The kind of operation, as counted in metrics.
     pub operation: OperationKind,
 }
 
-/// What a request asks of the plugin.
+/// Command or query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestKind {
     /// Change the state, through the log.
@@ -59,7 +57,7 @@ pub enum RequestKind {
     Query(Consistency),
 }
 
-/// Requests of one kind for one shard, with their places among all.
+/// Requests of one kind for one shard, with their positions in the original list.
 pub struct ShardRequests {
     kind: RequestKind,
     route: Arc<ShardRoute>,
@@ -85,9 +83,9 @@ impl ShardRequests {
     }
 }
 
-/// What a request takes up besides what the plugin is given.
+/// Memory overhead of a request beyond its payload and key.
 const OVERHEAD_BYTES: usize = 256;
-/// The longest time that a write which can be sent again may stay open, in milliseconds.
+/// How far in the future a retryable write's expiry may be.
 const LONGEST_ONCE_MS: u64 = 3_600_000;
 
 impl RequestRouter {
@@ -127,8 +125,7 @@ impl RequestRouter {
         Ok(RequestTerms { kind, once, operation })
     }
 
-    /// One validated request on the shortest way. `key` is copied only if the shard may
-    /// need it.
+    /// The fast path for one validated request. `key` is copied only if the shard may need it.
     pub(in crate::service) async fn run_one(
         &self,
         key: &[u8],
@@ -162,10 +159,9 @@ impl RequestRouter {
         reply
     }
 
-    /// Validated requests (or why they are not valid), grouped by shard. Each has a
-    /// result of its own, in their order. Commands of one shard take effect in the
-    /// order given and share log entries. Queries do not wait for the commands
-    /// beside them.
+    /// Runs validated requests grouped by shard, and passes validation errors through. Returns one
+    /// result per request, in order. Commands of one shard take effect in the given order and share
+    /// log entries. Queries do not wait for the commands beside them.
     pub(in crate::service) async fn run_checked(
         &self,
         requests: Vec<Result<Request, ServiceError>>,
@@ -191,8 +187,8 @@ impl RequestRouter {
         replies.into_iter().map(|reply| reply.unwrap_or_else(lost)).collect()
     }
 
-    /// Groups requests that passed their checks by shard and kind; the other places
-    /// have their error already. Of the groups, those of commands come first.
+    /// Groups valid requests by shard and kind, commands first. Also returns the position and error
+    /// of each rejected request.
     pub fn group_by_shard(
         &self,
         requests: Vec<Result<Request, ServiceError>>,
@@ -202,7 +198,7 @@ impl RequestRouter {
         let mut groups: BTreeMap<(u8, bool, GroupId), ShardRequests> = BTreeMap::new();
         let table = self.routing.table();
         let cluster_ms = LazyCell::new(|| self.routing.unix_ms());
-        // One time for all, so that no request overtakes one that the rate quota has refused.
+        // Use one timestamp, so that no request overtakes one that the rate quota has refused.
         let now = LazyCell::new(Instant::now);
         // A node leads about a third of the shards.
         let usual = requests.len().min(1 + 4 * requests.len() / table.shards().len().max(1));
@@ -245,7 +241,7 @@ impl RequestRouter {
         (refused, groups.into_values().collect())
     }
 
-    /// Carries out the requests of one group. Each place has its reply.
+    /// Runs one group, and returns each request's position and reply.
     pub async fn run_group(
         &self,
         group: ShardRequests,
@@ -266,9 +262,8 @@ impl RequestRouter {
         places.into_iter().zip(replies)
     }
 
-    /// Requests of one kind for one shard. Those that meet a shard which has changed
-    /// meanwhile are carried out by whichever owns their slots now, unless the client
-    /// wants to do that itself.
+    /// Runs requests of one kind on one shard. If the shard has changed, they are retried at their
+    /// slots' new owners, unless the client routes for itself.
     pub(super) async fn run_on_shard(
         &self,
         kind: RequestKind,
@@ -298,7 +293,7 @@ impl RequestRouter {
         for ((command, operation), reply) in commands.iter().zip(operations).zip(&mut replies) {
             match reply {
                 Err(ServiceError::NotOpen { unix_ms, is_over }) => {
-                    // A shard that finds a limit too far off is far behind the cluster's time.
+                    // If the expiry seems too distant, the shard lags the cluster's time.
                     let own = self.routing.own_time_of(route).filter(|_| !*is_over);
                     *unix_ms = own.unwrap_or_else(|| self.routing.time_of(route));
                 }
@@ -309,7 +304,7 @@ impl RequestRouter {
         Ok(replies)
     }
 
-    /// Carries out the requests that met a shard which changed, until none does.
+    /// Retries requests that hit a changed shard, until none does.
     async fn run_again(
         &self,
         kind: RequestKind,
@@ -370,7 +365,7 @@ impl RequestRouter {
         }
     }
 
-    /// Tells clients that go to the leaders themselves where to go.
+    /// Adds the current owner and leader to errors, for clients that route for themselves.
     fn name_owners(&self, keyspace: KeyspaceId, commands: &[Command], replies: &mut [Reply]) {
         let table = self.routing.table();
         for (command, reply) in commands.iter().zip(replies) {
@@ -384,7 +379,7 @@ impl RequestRouter {
         }
     }
 
-    /// Checks what makes a write take effect once. `cluster_ms` gives the cluster's time.
+    /// Validates a write's deduplication id and expiry. `cluster_ms` returns the cluster's time.
     fn check_once(
         &self,
         once: Option<Once>,
@@ -407,7 +402,7 @@ impl RequestRouter {
             return Ok(());
         }
         let unix_ms = self.routing.time_of(route);
-        // A node that has not heard enough of the others' clocks can not judge what is far off.
+        // Without an agreed cluster time, the node cannot judge whether an expiry is too distant.
         let is_far_off = self.routing.agreed_unix_ms().is_some()
             && once.not_after_ms > unix_ms.saturating_add(LONGEST_ONCE_MS);
         if once.not_after_ms == 0 || is_far_off {
@@ -461,7 +456,7 @@ fn memory_of(commands: &[Command]) -> usize {
     commands.iter().map(bytes).sum::<usize>() + commands.len() * OVERHEAD_BYTES
 }
 
-/// Room for requests, which may have to wait for a leader.
+/// Reserves memory for requests, which may have to wait for a leader.
 fn room_for(
     commands: &[Command],
     room: &Arc<Budget>,

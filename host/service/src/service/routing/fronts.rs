@@ -10,7 +10,6 @@ use crate::storage::node_number;
 pub struct ClusterMember {
     /// The number that Raft knows it by.
     pub number: NodeId,
-    /// Its id.
     pub node_id: String,
     /// Where it is reached: `host:port`.
     pub address: String,

@@ -16,15 +16,14 @@ use crate::{
     service::ServiceError,
 };
 
-/// An idle keyspace saves up the operations of this time.
+/// The burst capacity of the rate quota, in refill time.
 const BURST: Duration = Duration::from_secs(1);
 
-/// A keyspace, as requests find it.
+/// A keyspace's entry in the routing table.
 #[derive(Debug)]
 pub struct KeyspaceRoute {
     /// Its id and its slots.
     pub keyspace: Keyspace,
-    /// Its name.
     pub name: Arc<str>,
     /// The part of its events that nodes keep.
     pub events: EventMode,

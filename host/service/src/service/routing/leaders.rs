@@ -15,7 +15,7 @@ impl Routing {
         if is_here && !self.is_halted(route) {
             return known;
         }
-        // What was heard may be from before the shard moved, or of this node itself.
+        // The hint may predate a move of the shard, or name this node.
         let heard = NodeId(route.hint.load(Ordering::Relaxed));
         Some(heard).filter(|node| *node != self.info.number && route.nodes.contains(node))
     }
@@ -28,7 +28,7 @@ impl Routing {
             && self.raft.status(route.group).is_some_and(has_none)
     }
 
-    /// A node that took a request for a shard leads it.
+    /// Records the node that accepted a request as the shard's leader.
     pub(in crate::service) fn note_leader(&self, route: &ShardRoute, node: Option<NodeId>) {
         if let Some(node) = node
             && route.hint.load(Ordering::Relaxed) != node.0
@@ -37,7 +37,7 @@ impl Routing {
         }
     }
 
-    /// Another node, if this one has no replica of the shard that works: it may know more.
+    /// Another node with a replica, if this one has no working replica. It may know the leader.
     pub(in crate::service) fn anybody(&self, route: &ShardRoute) -> Option<NodeId> {
         match self.has_replica(route.group) {
             true => None,
@@ -45,8 +45,8 @@ impl Routing {
         }
     }
 
-    /// Whether this node has a replica of a group that works. One that was taken out of
-    /// service for good counts as none: others are asked, and followed.
+    /// Whether this node has a working replica of a group. A quarantined one does not count, so
+    /// requests go to other nodes.
     pub(in crate::service) fn has_replica(&self, group: GroupId) -> bool {
         self.machine.shard(group).is_some() && !self.raft.is_halted(group)
     }
@@ -56,8 +56,8 @@ impl Routing {
         !self.has_replica(route.group) && route.nodes.iter().any(|node| *node != self.info.number)
     }
 
-    /// Whether neither this node's replica nor any other works, as far as the nodes said that
-    /// were asked: there is nothing to wait for.
+    /// Whether the local replica is halted and all others are in `unable`, so retrying is
+    /// pointless.
     pub(in crate::service) fn is_lost(
         &self,
         route: &ShardRoute,
@@ -112,7 +112,7 @@ impl Routing {
         number == self.info.number || self.network.any_of([number].into_iter()).is_some()
     }
 
-    /// Whether this node can do nothing for its shards for now, and others may.
+    /// Whether this node's Raft threads are stalled. Other nodes may still serve its shards.
     pub fn stands_still(&self) -> bool {
         self.network.stands_still()
     }

@@ -18,7 +18,7 @@ use tokio::{
 use super::counters::COUNTERS;
 use crate::service::KeyspaceId;
 
-/// Work is paid with this many times its length: wakes get half a core.
+/// Work is charged at this multiple of its duration, so wakes get half a core.
 const PRICE: u32 = 2;
 /// A debt of this length causes no wait.
 const BURST: Duration = Duration::from_millis(100);

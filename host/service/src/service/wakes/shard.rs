@@ -24,7 +24,7 @@ use crate::{
     service::{ServiceError, router::LocalProposer},
 };
 
-/// An entry has as many wakes as should take this long, since the shard's clients wait for them.
+/// Target apply time of one entry of wakes, which the shard's clients have to wait for.
 const ENTRY_TIME: Duration = Duration::from_millis(10);
 const MOST_WAKES: usize = 64;
 /// An entry has at most this many times the wakes of the last one.
@@ -46,7 +46,7 @@ const ENTRY_WORK: Duration = Duration::from_micros(500);
 const NANOS_PER_BYTE: u64 = 10;
 /// On a nearly full disk it is 0.5 MB a second, so that sweeps keep up.
 const FULL_DISK_NANOS_PER_BYTE: u64 = 1000;
-/// There a shard's wakes pause once they have added this much more than they freed.
+/// On a nearly full disk, a shard's wakes pause after this much net growth.
 const FULL_DISK_GROWTH_BYTES: i64 = 64 << 10;
 /// Each pause allows this much more, because a plugin may have to add rows before it can free any.
 const GROWTH_BYTES_PER_PAUSE: i64 = 4 << 10;

@@ -32,11 +32,11 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest wait of one read.
 const POLL: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// On average a node wakes one watcher in this time,
+/// Average interval between wake-ups of a node's watchers.
 const WAKE_INTERVAL: Duration = Duration::from_micros(250);
-/// after a burst of this length,
+/// The burst allowed above that rate.
 const WAKE_BURST: Duration = Duration::from_millis(50);
-/// but no feed pauses for longer than this.
+/// Maximum pause of a feed for pacing.
 const LONGEST_PAUSE: Duration = Duration::from_millis(25);
 
 /// Makes batches larger under load, since a message costs far more than an event in it.
@@ -97,7 +97,7 @@ impl Feed {
     }
 
     async fn follow(&self, overdue: &AtomicU64, answers: &AtomicU64) {
-        // No history reaches back to it, so a feed begins with a skip to the head.
+        // No history reaches back to this position, so a feed begins by skipping to the head.
         let mut from = Position::default();
         loop {
             consume_budget().await;

@@ -1,4 +1,4 @@
-//! The place where a keyspace's feeds and watchers meet.
+//! Connects a keyspace's feeds to its watchers.
 //!
 //! Invariant: a parked watcher has no undelivered event below `seen`. It therefore follows `seen` without
 //! doing anything, and is woken with the last value for which that held.
@@ -27,9 +27,9 @@ pub(super) struct Hub(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// How far the feeds have come.
+    /// The position that the feeds have reached.
     seen: Arc<Cursor>,
-    /// By the length of their prefix; none for whole topics.
+    /// Keyed by prefix length; `None` for exact topics.
     parked: BTreeMap<Option<usize>, Parked>,
     tickets: u64,
     /// The number of watchers for each start and end of slots.
@@ -38,7 +38,7 @@ struct State {
     failed: Vec<(SlotRange, ServiceError)>,
 }
 
-/// A parked watcher's place.
+/// A parked watcher's registration.
 pub(super) struct Ticket {
     number: u64,
     pub(super) woken: oneshot::Receiver<Arc<Cursor>>,
@@ -166,7 +166,7 @@ impl Hub {
         woken
     }
 
-    /// Moves on without knowing the events in between: the watchers have to look for themselves.
+    /// Advances past unknown events, and wakes the watchers so that they read them themselves.
     pub(super) fn skip(&self, slots: SlotRange, to: Position) {
         let mut state = self.0.lock();
         state.wake_all(slots);

@@ -34,9 +34,9 @@ pub(super) const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A call is given up this soon after the link to its node has failed.
 const LINK_INTERVAL: Duration = Duration::from_millis(250);
 const LONGEST_WAIT: Duration = Duration::from_secs(2);
-/// A search waits this long for replicas that are unreachable or behind,
+/// How long a search waits for replicas that are unreachable or behind.
 const SEARCH_TIME: Duration = Duration::from_secs(10);
-/// and asks this often, in case this node itself was stalled.
+/// Minimum rounds of a search, in case this node itself was stalled.
 const SEARCH_ROUNDS: u32 = 4;
 /// Searches that wait for pages at once. This bounds their memory.
 const CONCURRENT_SEARCHES: usize = 16;

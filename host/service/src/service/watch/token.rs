@@ -12,7 +12,7 @@ use crate::{
     storage::{Slot, SlotRange},
 };
 
-/// Room for a position of its own in every slot.
+/// Large enough for a distinct position in every slot.
 const MAX_TOKEN_BYTES: usize = 24 * MAX_KEYSPACE_SLOTS as usize;
 
 #[derive(Message)]

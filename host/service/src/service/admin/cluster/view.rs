@@ -1,4 +1,4 @@
-//! How the cluster is shown: nodes, keyspaces, shards and operations.
+//! The admin API's views of nodes, keyspaces, shards and operations.
 
 use bytes::Bytes;
 use serde::Serializer;
@@ -13,7 +13,7 @@ use crate::service::{
 raft_kv_proto::cluster_views!(views);
 
 views! {
-    /// A replica that does not work. It is rebuilt from the others, if they do.
+    /// A failed replica. It is rebuilt from the others if they work.
     #[derive(Clone, Debug)]
     pub struct FailedReplica as FailedReplica {
         /// Its node.

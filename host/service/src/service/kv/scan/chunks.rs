@@ -1,8 +1,8 @@
 //! How much of a slot a scan reads at a time.
 //!
-//! Each chunk costs a query and a seek in every memtable and level, so a long scan needs large chunks. A
-//! short one would read them in vain. Chunks therefore begin small and grow with the pairs that were given:
-//! a scan reads no further ahead than it has come.
+//! Each chunk costs a query and a seek in every memtable and level, so a long scan needs large
+//! chunks, which a short scan would waste. Chunks therefore start small and grow with the pairs
+//! returned: a scan reads ahead no more than it has already returned.
 
 use super::PAGE_PAIRS;
 
@@ -25,7 +25,7 @@ pub(super) struct ChunkSize {
 }
 
 impl ChunkSize {
-    /// For a scan of this number of slots that gives up to `limit` pairs.
+    /// Sizes chunks for a scan over `slots` slots that returns up to `limit` pairs.
     pub(super) fn new(slots: usize, limit: u64) -> Self {
         let slots = slots.max(1);
         // Twice a slot's share, since keys are not spread evenly.
@@ -41,7 +41,7 @@ impl ChunkSize {
         }
     }
 
-    /// Notes a pair that was given, with the length of its key and value.
+    /// Records a returned pair, with the length of its key and value.
     pub(super) fn note(&mut self, bytes: usize) {
         self.given_pairs += 1;
         self.given_bytes += bytes as u64;

@@ -1,4 +1,4 @@
-//! Tells whether a scan has to move an idle shard's time on first.
+//! Checks whether a scan must first advance an idle shard's time.
 
 use raft_kv_plugin_kv::protocol;
 
@@ -37,7 +37,7 @@ impl KvFront {
             answers.map_err(|error| ServiceError::of_query(error, &route.name))?;
         let is_expiring = |reply: QueryReply| match reply {
             QueryReply::Done(Ok(response)) => protocol::decode_expiring(&response).unwrap_or(false),
-            // A plugin too old to know the question has no such values.
+            // A plugin too old to know this query has no keys with a TTL.
             QueryReply::Done(Err(_)) | QueryReply::SlotNotOwned | QueryReply::TooLong => false,
         };
         // A slot that was not asked may have such a value.

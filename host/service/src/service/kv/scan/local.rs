@@ -32,8 +32,8 @@ const SLOW_PAGE: Duration = Duration::from_millis(250);
 const FRUITLESS_CHUNKS: usize = 64;
 /// Slots whose chunks are read together.
 const SLOTS_AT_ONCE: usize = 8;
-/// Longest value that waits in a chunk; longer ones are read when it is their
-/// turn, so that a chunk of each of many slots stays small.
+/// Longest value buffered in a chunk. Longer ones are read when the merge reaches them, so that one
+/// chunk per slot takes little memory.
 const HELD_VALUE_BYTES: usize = 4 << 10;
 
 /// A scan of some slots in progress. It keeps its shards' snapshots until it is dropped.
@@ -48,16 +48,16 @@ pub(super) struct LocalScan {
     left: u64,
     chunk_size: ChunkSize,
     page_began: Instant,
-    /// Bytes of the pairs that wait, and their share of what the node holds.
+    /// Bytes of the buffered pairs, and their share of the response budget.
     waiting_bytes: usize,
     share: Share,
     answers: Answers,
 }
 
-/// A pair that waits for its turn.
+/// A buffered pair that has not been merged yet.
 struct Row {
     key: Bytes,
-    /// None if it is too long to wait with the rest.
+    /// `None` if it is too long to buffer.
     value: Option<Bytes>,
     value_bytes: usize,
     version: u64,
@@ -72,7 +72,7 @@ impl Row {
 /// One slot's part of a scan.
 struct SlotScan {
     slot: Slot,
-    /// Its shard's place in `Scanner::shards`.
+    /// Its shard's index in `LocalScan::shards`.
     shard: usize,
     chunk: VecDeque<Row>,
     /// Last key read so far.
@@ -127,7 +127,7 @@ impl LocalScan {
         self.shards.first().map(ShardReader::tenant).unwrap_or_default()
     }
 
-    /// Whether there is nothing behind the pairs that were given.
+    /// Whether no pairs follow those returned.
     pub(super) fn is_exhausted(&self) -> bool {
         self.slots.iter().all(|slot| slot.chunk.is_empty() && !slot.more)
     }
@@ -143,8 +143,8 @@ impl LocalScan {
         self.horizon().filter(|horizon| next.is_none_or(|key| key > horizon)).unwrap_or_default()
     }
 
-    /// The next pairs, in key order. Empty when there are none left, or when none came up for long:
-    /// keys without values can be many.
+    /// The next pairs, in key order. Empty at the end, or after a long run of rows without live
+    /// values.
     pub(super) fn next_page(&mut self) -> Result<Vec<Pair>, ServiceError> {
         self.page_began = Instant::now();
         if !mem::replace(&mut self.has_begun, true) && self.slots.len() > 1 {
@@ -160,7 +160,7 @@ impl LocalScan {
                 break;
             }
             if chunks > 0 {
-                // A round without a pair: the threads that serve others need the core more.
+                // After a round without a pair, yield the core to request threads.
                 thread::yield_now();
             }
             chunks += dry.len();
@@ -174,7 +174,7 @@ impl LocalScan {
                 break;
             }
             let place = *place;
-            // Also behind the last pair: a scan that has nothing left gives no cursor.
+            // Do this after the last pair too, so that an exhausted scan returns no cursor.
             if mem::take(&mut self.slots[place].waits) {
                 self.waiting_bytes -= key.len();
                 self.heads.pop();
@@ -233,7 +233,7 @@ impl LocalScan {
         Ok(())
     }
 
-    /// Takes the first row of a slot's chunk, and brings the one after it up.
+    /// Pops the first row of a slot's chunk, and pushes the next one onto the heap.
     fn take(&mut self, place: usize) -> Result<Option<Pair>, ServiceError> {
         let slot = &mut self.slots[place];
         let Some(row) = slot.chunk.pop_front() else { return Ok(None) };
@@ -251,7 +251,7 @@ impl LocalScan {
         Ok(Some(Pair { key: row.key, value, version: row.version }))
     }
 
-    /// Reads a value that was too long to wait, from the snapshot it was seen in.
+    /// Reads a value that was too long to buffer, from the same snapshot.
     fn read_value(&self, place: usize, key: &[u8]) -> Result<Bytes, ServiceError> {
         let slot = &self.slots[place];
         let request = protocol::Query::Get { key }.encode().into();
@@ -314,7 +314,7 @@ impl LocalScan {
         }
     }
 
-    /// Keeps a chunk's rows. They are copied, so that the response can go.
+    /// Buffers a chunk's rows. They are copied, so that the response can be freed.
     fn take_chunk(&mut self, place: usize, response: &[u8]) -> Result<(), ServiceError> {
         let chunk = protocol::ScanPage::decode(response).map_err(ServiceError::foreign_response)?;
         let slot = &mut self.slots[place];

@@ -8,9 +8,9 @@ use crate::{
     wasm::{MAX_ENTRY_COST, MAX_OUTPUT_BYTES},
 };
 
-/// Bytes of commands that are proposed as one.
+/// Maximum bytes of commands per proposal.
 const PROPOSAL_BYTES: usize = 1 << 20;
-/// The most that writes of the key-value store are answered with.
+/// Maximum response size of a key-value write.
 const SHORT_ANSWER_BYTES: usize = 64;
 
 /// Commands of one shard, in order, and the kind of each.
@@ -21,8 +21,8 @@ pub(in crate::service::router) struct Asked<'a> {
 }
 
 impl<'a> Asked<'a> {
-    /// Those to be proposed next, so that neither they nor their answers come to too much, and what
-    /// these are expected to come to. A large one goes alone; none goes whose answer finds no room.
+    /// The next commands that fit the request and response size limits, and their expected response
+    /// bytes. An oversized command goes alone. Stops before one that the response budget rejects.
     pub(super) fn next_part(self, usual_bytes: usize, answers: &Answers) -> (Asked<'a>, usize) {
         let (mut count, mut asked, mut answered) = (0, 0, 0);
         for (command, operation) in self.commands.iter().zip(self.operations) {
@@ -59,7 +59,7 @@ impl<'a> Asked<'a> {
         (Asked { commands: &self.commands[..count], operations: &self.operations[..count] }, fuel)
     }
 
-    /// Copies of those at these places.
+    /// Clones the commands at these positions.
     pub(in crate::service::router) fn pick(
         self,
         places: &[usize],
@@ -67,7 +67,7 @@ impl<'a> Asked<'a> {
         places.iter().map(|place| (self.commands[*place].clone(), self.operations[*place])).unzip()
     }
 
-    /// Those behind the first `count`.
+    /// The commands after the first `count`.
     pub(super) fn after(self, count: usize) -> Asked<'a> {
         Asked { commands: &self.commands[count..], operations: &self.operations[count..] }
     }
@@ -78,7 +78,7 @@ pub(super) fn is_open_ended(operation: OperationKind) -> bool {
     matches!(operation, OperationKind::Apply | OperationKind::Atomic)
 }
 
-/// How long the answer to a command is taken to be, where the open-ended ones are usually this long.
+/// A command's expected response size. `usual_bytes` is the estimate for variable-length responses.
 fn expected_bytes(operation: OperationKind, usual_bytes: usize) -> usize {
     if is_open_ended(operation) { usual_bytes } else { SHORT_ANSWER_BYTES }
 }

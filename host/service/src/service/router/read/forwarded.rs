@@ -1,4 +1,4 @@
-//! Queries for another node, and its answers.
+//! Encodes forwarded queries, and decodes their replies.
 
 use std::time::Instant;
 

@@ -30,7 +30,7 @@ pub(super) async fn prefetch(storage: &Arc<Storage>, places: &Arc<Semaphore>, qu
         async move {
             let place = places.acquire_owned().await;
             let fetch = move || {
-                // It is held until the read ends, also if the request was given up.
+                // The permit is held until the read ends, even if the request is cancelled.
                 let _place = place;
                 storage.prefetch(slot, &key)
             };
