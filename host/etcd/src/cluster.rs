@@ -26,7 +26,7 @@ impl Store {
         api::MemberListResponse { header: self.header(0), members }
     }
 
-    /// The only alarm is `NOSPACE`. That of the byte quota is this node's, and ends by itself.
+    /// The only alarm is `NOSPACE`. The byte quota raises it for this node, and clears it again.
     pub async fn alarms(&self, request: api::AlarmRequest) -> Result<api::AlarmResponse, Status> {
         let reply = match (request.action(), request.alarm()) {
             (AlarmAction::Activate, AlarmType::Corrupt) => return Err(error::unimplemented()),

@@ -23,7 +23,7 @@ pub(crate) static WATCHES: LazyLock<IntGauge> = LazyLock::new(|| {
     register_int_gauge!("raftkv_etcd_watches", help).expect("the name is valid and used once")
 });
 
-/// Shows the metrics before their first event.
+/// Exports the metrics before their first event.
 pub(crate) fn register() {
     LazyLock::force(&CALLS);
     LazyLock::force(&WATCHES);

@@ -26,7 +26,7 @@ use crate::{
 /// The longest request, as in etcd.
 pub const MAX_REQUEST_BYTES: usize = 3 << 19;
 
-/// The way that a call came in.
+/// The endpoint on which a call arrived.
 pub trait Door: Sync {
     /// The URL that leads to the same keyspace on the node with this address.
     fn client_url(&self, address: &str) -> String;
@@ -51,7 +51,7 @@ pub struct EtcdFront {
     pub(crate) router: Arc<RequestRouter>,
     pub(crate) routing: Arc<Routing>,
     pub(crate) waits: Arc<WaitFront>,
-    /// The places of all streams' watches.
+    /// The permits for the watches of all streams.
     pub(crate) watches: Arc<Budget>,
     tenants: Mutex<HashMap<KeyspaceId, Arc<Tenant>>>,
 }
@@ -63,7 +63,7 @@ pub(crate) struct Tenant {
     pub feed: FeedSlot,
     /// The newest generation that the plugin is known to have taken note of.
     pub generation: AtomicU64,
-    /// When Kubernetes' mark of a compaction last passed the quota.
+    /// When Kubernetes' compaction marker was last exempted from the quota.
     pub marked: Mutex<Option<Instant>>,
 }
 

@@ -79,7 +79,8 @@ impl Store {
         }
     }
 
-    /// Kubernetes' mark passes the quota, but seldom: each one adds to the history.
+    /// Kubernetes' compaction marker may exceed the quota, but is rate-limited: each adds to the
+    /// history.
     fn effect(&self, txn: &TxnRequest) -> Effect {
         let is_mark = |put: &PutRequest| {
             put.key == COMPACTION_KEY && put.value.len() <= REVISION_DIGITS && !put.ignore_value
@@ -147,7 +148,7 @@ pub(crate) fn check_items(txn: &[u8]) -> Result<(), Status> {
     Ok(())
 }
 
-/// The plugin's reply to a transaction, on its way to becoming the response.
+/// Converts the plugin's reply to a transaction into the response.
 struct Results<'a> {
     store: &'a Store,
     consistency: Consistency,
@@ -155,7 +156,8 @@ struct Results<'a> {
     steps: vec::IntoIter<Step>,
     /// The size of the ranges that are complete.
     bytes: usize,
-    /// The lists of pairs. The router counts the pages that their keys and values lie in.
+    /// Accounts for the lists of pairs. The router counts the pages that hold their keys and
+    /// values.
     room: Share,
 }
 

@@ -1,4 +1,4 @@
-//! One call's way to its keyspace's plugin.
+//! Sends one call's commands and queries to its keyspace's plugin.
 //!
 //! The router sees no caller: it would demand a role on all keys for a plugin's bytes. So each handler checks
 //! the roles itself ([`access`](crate::access)) before it sends anything.
@@ -42,13 +42,13 @@ pub(crate) struct Store {
     pub options: CallOptions,
 }
 
-/// Decides which quotas a command passes.
+/// Selects the quotas that a command is exempt from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
     MayGrow,
-    /// It passes the byte quota and a nearly full disk.
+    /// Exempt from the byte quota, and accepted on a nearly full disk.
     MakesRoom,
-    /// It passes the rate quota too.
+    /// Also exempt from the rate quota.
     KeepsAlive,
 }
 
@@ -91,7 +91,7 @@ impl Store {
         self.admission().answers().hold(bytes.into())
     }
 
-    /// Runs a command once, and sends it again while its outcome is unknown.
+    /// Runs a command at most once, retrying while its outcome is unknown.
     pub async fn apply(&self, request: &Request, effect: Effect) -> Result<Reply, Status> {
         let (_, route) = locate(&self.front, self.options).map_err(status_of)?;
         let (command, deadline) = (request.to_bytes(), self.deadline());
@@ -152,7 +152,8 @@ impl Store {
         }
     }
 
-    /// Answers a query once the data has changed after an index, or after a while. Gives the next index.
+    /// Runs a query once the data has changed after `index`, or on a timeout. Returns the next
+    /// index.
     pub async fn wait(&self, request: &Request, index: u64) -> Result<(Reply, u64), ServiceError> {
         let waiting =
             self.front.waits.wait(ROUTING_KEY, request.to_bytes(), index, None, self.options);
@@ -185,7 +186,7 @@ impl Store {
     }
 }
 
-/// Another plugin would make something else of the requests.
+/// Finds the shard, and rejects any other plugin, which would misread the requests.
 fn locate(
     front: &EtcdFront,
     options: CallOptions,

@@ -41,7 +41,7 @@ use watcher::Watcher;
 /// The id in a response that concerns no single watch.
 const NO_WATCH: i64 = -1;
 const MAX_WATCHES: usize = 8192;
-/// The bytes of a range that cost its watch one more place of `max-watches`.
+/// Bytes of a key range that cost its watch one extra `max-watches` permit.
 const PLACE_BYTES: usize = 1024;
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 const ROOM_PAUSE: Duration = Duration::from_millis(100);
@@ -50,7 +50,7 @@ const SCARCE_PARTIAL_BYTES: usize = 4 << 20;
 /// The reason as etcd gives it, with the code in front.
 const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 
-/// Serves a stream. Its watches go on when its requests end.
+/// Serves a stream. Its watches continue after the client closes its side.
 pub(crate) async fn serve(
     store: Store,
     mut requests: impl Stream<Item = Result<Bytes, Status>> + Unpin,
@@ -99,7 +99,7 @@ struct Watches<'a, S> {
     asked_again: Option<Position>,
     /// Turns go to the oldest and the newest position alternately, so that neither holds up the other.
     serves_oldest: bool,
-    /// The room of the watchers' unfinished revisions.
+    /// The memory budget held for the watchers' unfinished revisions.
     partial: Share,
 }
 
@@ -290,7 +290,8 @@ impl<S: Sink> Watches<'_, S> {
         self.send(self.response(NO_WATCH, reached.revision - 1)).await.map(|()| true)
     }
 
-    /// Tells the watches that ask for it, and had no event since the last time, how far they are.
+    /// Sends progress notifications to the watches that want them and had no event since the last
+    /// round.
     async fn report_progress(&mut self) -> Result<(), Status> {
         let (end, now) = (self.tail.borrow().end, Instant::now().into_std());
         let watchers = self.watchers.iter_mut();

@@ -1,4 +1,4 @@
-//! One watch: its range, its options, and how far it has come.
+//! One watch: its range, options and position.
 
 use std::time::{Duration, Instant};
 
