@@ -1,8 +1,8 @@
-//! A node is down for good while much is written to many shards: what the others keep for it stays within
-//! the bounds of a node, however many shards there are, and no shard changes its leader.
+//! One node stays down during heavy writes to many shards. The logs retained for it stay within the
+//! per-node budgets, whatever the number of shards, and no shard changes its leader.
 //!
-//! `RAFTKV_TEST_SHARDS` is how many shards there are (24 unless set), `RAFTKV_TEST_MIB` how much is written
-//! (192 unless set). With 4096 MiB and more the bounds are those that a node has by default.
+//! `RAFTKV_TEST_SHARDS` sets the number of shards (default: 24) and `RAFTKV_TEST_MIB` the amount
+//! written (default: 192). From 4096 MiB on, the node's default budgets apply.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -19,17 +19,18 @@ use raft_kv_tests::{Cluster, ClusterOptions, Node, NodeOptions, eventually, file
 
 const MIB: u64 = 1 << 20;
 const VALUE_BYTES: u64 = 32 << 10;
-/// What was written last stays: the state does not grow for ever.
+/// Keys are overwritten, so the state stays bounded.
 const KEYS: u64 = 8192;
 const CALLERS: usize = 64;
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Space of logs is given back every few seconds: they are beyond their bound by what comes meanwhile.
+/// Log space is reclaimed periodically, so logs may exceed their budget by the writes of this
+/// interval.
 const GIVEN_BACK_WITHIN: Duration = Duration::from_secs(15);
-/// Within this they are back within it once nothing is written any more.
+/// The deadline for logs to shrink to their budget after the writes stop.
 const SETTLED_WITHIN: Duration = Duration::from_secs(60);
-/// Within this every shard has a leader after one was lost, on a busy machine.
+/// The deadline for every shard to elect a new leader, on a busy machine.
 const LED_WITHIN: Duration = Duration::from_secs(60);
-/// What a node takes up without any logs, caches and memtables.
+/// A node's memory use without logs, caches and memtables.
 const BASE_BYTES: u64 = 512 * MIB;
 
 fn number(name: &str, usual: u64) -> u64 {
@@ -75,7 +76,7 @@ async fn a_node_that_stays_down_costs_the_others_no_more_than_their_bounds() {
     let settings = format!("[raft]\nnode-log-bytes = {log}\nnode-cache-bytes = {cache}\n");
     let node = NodeOptions::new().shards(shards as u32).config(&settings);
     let mut cluster = ClusterOptions::new().node(node.arg("--slots").arg("1024")).start();
-    // Leaders stay where they are.
+    // Prevents leader transfers.
     cluster.stop_balancer();
     cluster.kill(2);
     let client = cluster.client().await;

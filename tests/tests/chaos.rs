@@ -1,10 +1,8 @@
-//! Everything at once: shards split, merge, move and change leaders, nodes are killed, come
-//! back, are drained and replaced, while fifty clients read and write. Nothing that was
-//! acknowledged may be lost, what clients saw must be linearizable, and no client may see an
-//! error.
+//! Fifty clients read and write while shards split, merge, move and change leaders, and nodes are
+//! killed, restarted, drained and replaced. No acknowledged write may be lost, the history must be
+//! linearizable, and no client may see an error.
 //!
-//! `RAFTKV_TEST_CHAOS` is how many seconds it lasts (20 unless set), `RAFTKV_TEST_SEED`
-//! makes the choices.
+//! `RAFTKV_TEST_CHAOS` sets the duration in seconds (default: 20), and `RAFTKV_TEST_SEED` the seed.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -23,7 +21,7 @@ const NODES: usize = 4;
 const KEYS: usize = 20;
 const READERS: usize = 30;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// An operation has ended within this, one way or the other.
+/// The deadline for an operation to complete or roll back.
 const ENDS_WITHIN: Duration = Duration::from_secs(120);
 const MOST_SHARDS: usize = 10;
 
@@ -66,7 +64,7 @@ impl Fleet {
         self.nodes.keys().cloned().collect()
     }
 
-    /// A new node joins by way of another.
+    /// Starts a new node that joins through `by`.
     fn join(&mut self, by: &str) -> String {
         self.born += 1;
         let id = format!("node{}", self.born);
@@ -87,7 +85,7 @@ async fn client(endpoints: &[String]) -> RaftKVClient {
     builder.request_timeout(REQUEST_TIMEOUT).connect().await.unwrap()
 }
 
-/// Something that is done to the cluster.
+/// Applies random faults and admin operations to the cluster.
 struct Chaos {
     rng: StdRng,
     fleet: Fleet,
@@ -172,7 +170,7 @@ impl Chaos {
             _ => {
                 let client = self.client.clone();
                 let to = shard.replicas.choose(&mut self.rng)?.clone();
-                // Whether it comes to lead is up to how things are.
+                // The transfer may fail, depending on the cluster's state.
                 tokio::spawn(async move { drop(client.transfer_leader(&name, &to).await) });
                 return None;
             }
@@ -186,7 +184,7 @@ impl Chaos {
         let admin = self.client.admin();
         let mut operation = match admin.begin(change.clone()).await {
             Ok(operation) => operation,
-            // Things have changed since the choice was made.
+            // The cluster has changed since this operation was chosen.
             Err(error @ (Error::Conflict { .. } | Error::NotFound { .. })) => {
                 println!("{change:?}: {error}");
                 self.done.entry(kind).or_default().1 += 1;
@@ -214,7 +212,7 @@ impl Chaos {
         state == OperationState::Done
     }
 
-    /// Everything is mended, and comes to rest.
+    /// Restarts any stopped node, and waits until the cluster is stable.
     async fn settle(&mut self) -> ClusterState {
         if let Some((node, _)) = self.down.take() {
             self.fleet.nodes.get_mut(&node).unwrap().launch();
@@ -254,7 +252,7 @@ async fn check(fleet: &Fleet, state: &ClusterState) {
     }
 }
 
-/// Applied index, checksum and state hash of a replica, if they are of one state.
+/// A replica's applied index, checksum and state hash, if all three describe the same state.
 async fn held_by(node: &Node, shard: &str) -> Option<(u64, String, String)> {
     let mut admin = grpc::admin(node.channel().await);
     let request = ChecksumRequest { shard: shard.to_owned() };
@@ -295,12 +293,12 @@ async fn shards_drift_and_clients_notice_nothing() {
     check(&chaos.fleet, &state).await;
 }
 
-/// What the nodes said, for whoever looks into a failure.
+/// Saves the nodes' logs for debugging.
 impl Drop for Fleet {
     fn drop(&mut self) {
         let Ok(folder) = std::env::var("RAFTKV_TEST_LOGS") else { return };
         for (id, node) in &self.nodes {
-            // It is for people alone.
+            // Best effort.
             let _ = fs::write(format!("{folder}/{id}.log"), node.stderr());
         }
     }

@@ -1,5 +1,5 @@
-//! Crashes and damaged files: what was acknowledged stays, what was never
-//! written is never read.
+//! Crashes and corrupt files: acknowledged writes survive, and no read returns a value that was
+//! never written.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -21,7 +21,7 @@ use rand::{Rng, rngs::StdRng};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Within this a damaged node has said what is the matter.
+/// The deadline for a damaged node to report its problem.
 const DECIDED_WITHIN: Duration = Duration::from_secs(20);
 
 /// Starts the node, and kills it at some time before it is ready.
@@ -29,7 +29,7 @@ fn crash_while_starting(node: &mut Node, generator: &mut StdRng, usual: Duration
     let after = usual.mul_f64(generator.random());
     let started = Instant::now();
     node.launch();
-    // The moment itself is what is random: there is nothing to wait for.
+    // The crash time is random, so there is no condition to wait for.
     wait_for("the moment to crash", DECIDED_WITHIN, || (started.elapsed() >= after).then_some(()));
     node.kill();
 }
@@ -185,16 +185,15 @@ async fn node_with_keys() -> Node {
     node
 }
 
-/// What became of a node that was started on a damaged folder.
+/// The result of starting a node on a damaged folder.
 enum Outcome {
-    /// It did not start, and said this.
+    /// The node refused to start, with this message.
     Refused(String),
-    /// It serves, but for the shards that it quarantined, for these reasons.
+    /// The node serves all but its quarantined shards, whose reasons are listed.
     Serves { quarantined: Vec<String> },
 }
 
-/// Starts a node that may have reasons not to serve all, and waits until it has
-/// decided.
+/// Starts a damaged node, and waits until it serves or exits.
 fn start_damaged(node: &mut Node) -> Outcome {
     node.launch();
     wait_for("the node to start or to say why not", DECIDED_WITHIN, || {
@@ -223,9 +222,8 @@ fn start_damaged(node: &mut Node) -> Outcome {
     })
 }
 
-/// Reads all keys; none may have a value that nobody wrote. Gives how many were
-/// found, how many were said not to exist, and how many were not answered for.
-/// Reads are given up soon only if some may be refused.
+/// Reads all keys and checks their values. Returns the numbers of found, absent and failed reads.
+/// The timeout is short only if `may_refuse`.
 async fn read_all(node: &Node, may_refuse: bool) -> (usize, usize, usize) {
     let patience = if may_refuse { Duration::from_millis(500) } else { DECIDED_WITHIN };
     let client = RaftKVClient::builder()
@@ -274,7 +272,7 @@ async fn damage_the_log(folder: &Path) {
                 let (found, absent, refused) = read_all(&node, !quarantined.is_empty()).await;
                 println!("damage at {offset} of {used}, quarantined: {quarantined:?}");
                 assert_eq!(absent, 0, "acknowledged writes are said not to exist");
-                // Otherwise it was not needed any more.
+                // Damage to an entry that is no longer needed causes no quarantine.
                 assert!(found == KEYS || !quarantined.is_empty(), "{refused} refused");
             }
         }
@@ -352,7 +350,7 @@ async fn a_damaged_state_file_never_serves_wrong_data() {
     let files = files_with_suffix(node.data_dir(), "sst").into_iter();
     let largest = files.max_by_key(|file| used_length(file));
     let file = largest.expect("an orderly stop brings the state to the disk");
-    // Data comes first in such a file, and what describes it behind.
+    // In these files the data comes before the metadata.
     flip_byte(&file, generator.random_range(0..used_length(&file) / 3));
     match start_damaged(&mut node) {
         Outcome::Refused(line) => println!("refused: {line}"),
@@ -373,7 +371,7 @@ async fn large_values_survive_kills_in_the_middle_of_flushes() {
     let mut written = [0u8; KEYS];
     for round in 1..=4u8 {
         let client = node.client().await;
-        // The state's buffers in memory overflow several times a round.
+        // The memtables fill several times per round.
         for turn in 0..generator.random_range(20..50) {
             let n = turn % KEYS;
             client.put(format!("large/{n}"), vec![round * 50 + turn as u8; SIZE]).await.unwrap();

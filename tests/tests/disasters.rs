@@ -1,9 +1,9 @@
-//! Nodes are killed, stand still, lose their disks, get old ones back and have wrong clocks, in any order,
-//! while clients read and write. As long as the disks of a majority are whole, nothing that was acknowledged may be
-//! lost, what clients saw must be linearizable, and every shard must serve again by itself.
+//! Clients read and write while nodes are killed, paused, wiped, restored from old copies and given
+//! wrong clocks. While a majority of disks is intact, no acknowledged write may be lost, the
+//! history must be linearizable, and every shard must recover unaided.
 //!
-//! `RAFTKV_TEST_DISASTERS` is how many seconds it lasts (15 unless set), `RAFTKV_TEST_SEED` makes the
-//! choices, `RAFTKV_TEST_LOGS` is a folder for what the nodes said.
+//! `RAFTKV_TEST_DISASTERS` sets the duration in seconds (default: 15), `RAFTKV_TEST_SEED` the seed,
+//! and `RAFTKV_TEST_LOGS` a folder for the nodes' logs.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -22,23 +22,23 @@ use rand::{Rng, rngs::StdRng};
 
 const KEYS: usize = 8;
 const READERS: usize = 8;
-/// Longer than any outage here, on a machine that does much else.
+/// Longer than any outage here, even on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Within this everything is as it should be again.
+/// The deadline for full recovery.
 const WHOLE_WITHIN: Duration = Duration::from_secs(120);
-/// Disasters go on for this long after a disk was lost, and then pause until its node is whole. Else it
-/// would hardly ever be, and few disks would be lost.
+/// Faults continue this long after a disk loss, and then pause until the node has recovered.
+/// Otherwise it would rarely recover, and few disks would be lost.
 const STORM_AFTER_LOSS: Duration = Duration::from_secs(12);
 /// By how much a wrong clock is off: a second, two minutes, two hours, a year.
 const SHIFTS_MS: [i64; 4] = [1000, 120_000, 7_200_000, 31_536_000_000];
 
-/// What a node is doing.
+/// A node's process state.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum State {
     Up,
-    /// It stands still until then.
+    /// Paused until this time.
     Paused(Instant),
-    /// It is down until then.
+    /// Down until this time.
     Down(Instant),
 }
 
@@ -54,7 +54,7 @@ struct Disasters {
     /// The node that lost its disk: it counts as lost until all its replicas are voters again.
     lost: Option<usize>,
     lost_at: Instant,
-    /// Its folder is empty, and it has not been a member again since.
+    /// Whether the `lost` node has an empty folder and has not rejoined yet.
     is_new: bool,
     counts: BTreeMap<&'static str, u32>,
 }
@@ -92,7 +92,7 @@ impl Disasters {
         (!places.is_empty()).then(|| places[self.rng.random_range(0..places.len())])
     }
 
-    /// Has those go on whose time has come.
+    /// Resumes or restarts the nodes whose outage is over.
     fn revive(&mut self, now: Instant) {
         for place in 0..self.states.len() {
             match self.states[place] {
@@ -115,7 +115,7 @@ impl Disasters {
         }
     }
 
-    /// Does one harm, or none.
+    /// Injects at most one fault.
     fn strike(&mut self, now: Instant) {
         if let Some(place) = self.lost
             && now >= self.lost_at + STORM_AFTER_LOSS
@@ -127,7 +127,7 @@ impl Disasters {
         // Now and then more than a minority is away for a while.
         let most = if self.rng.random_ratio(1, 5) { self.states.len() } else { self.minority() };
         let up = self.up();
-        // Until it is a member again it could not come back by itself.
+        // Spares a wiped node until it has rejoined, since it could not restart unaided.
         let could: Vec<usize> =
             up.iter().copied().filter(|up| !self.is_new || self.lost != Some(*up)).collect();
         let until = now + Duration::from_millis(self.rng.random_range(100..2500));
@@ -162,7 +162,7 @@ impl Disasters {
         *self.counts.entry(what).or_default() += 1;
     }
 
-    /// Sets a clock wrong, or right if it was not; those of a majority are right.
+    /// Skews a correct clock, or corrects a skewed one. A majority stays correct.
     fn shift_clock(&mut self, place: usize) {
         if self.wrong.remove(&place) {
             self.clocks[place].set_ahead(0);
@@ -196,7 +196,7 @@ impl Disasters {
         self.copied.insert(place);
     }
 
-    /// Takes away all that a node has on its disk, and brings back what was there once if there is a copy.
+    /// Deletes a node's data folder, and sometimes restores an old copy.
     fn lose_disk(&mut self, place: usize, until: Instant) {
         self.kill(place, until);
         let data_dir = self.cluster.node(place).data_dir();
@@ -223,7 +223,7 @@ impl Disasters {
         }
     }
 
-    /// Looks whether the node that lost its disk is whole again.
+    /// Checks whether the node that lost its disk has recovered.
     fn look(&mut self) {
         if let Some(place) = self.lost
             && self.states[place] == State::Up
@@ -236,7 +236,7 @@ impl Disasters {
         }
     }
 
-    /// Whether all nodes are up, and every replica that there should be has a vote and works.
+    /// Whether all nodes are up, and every expected replica is a healthy voter.
     fn is_whole(&self) -> bool {
         if self.up().len() < self.states.len() {
             return false;
@@ -254,7 +254,7 @@ impl Disasters {
             view.node(node)
                 .is_some_and(|node| node["state"] == "up" && node["catching_up"] == false)
         };
-        // An operation may still be bringing the cluster's own group along.
+        // An operation may still be repairing the meta group.
         metas == if nodes.len() < 5 { 3 } else { 5 }
             && nodes.iter().all(is_caught_up)
             && view.running().is_empty()
@@ -262,20 +262,20 @@ impl Disasters {
     }
 }
 
-/// What a node says of the cluster, if it does.
+/// A node's view of the cluster, if it answers.
 fn view_at(cluster: &Cluster, place: usize) -> Option<ClusterView> {
     let mut node = http::Connection::open(cluster.node(place).address()).ok()?;
     let answer = node.get("/admin/cluster").ok()?;
     (answer.status == 200).then(|| ClusterView::of(&answer))
 }
 
-/// What the nodes said, for whoever looks into a failure.
+/// Saves the nodes' logs for debugging.
 impl Drop for Disasters {
     fn drop(&mut self) {
         let Ok(folder) = env::var("RAFTKV_TEST_LOGS") else { return };
         for place in 0..self.cluster.size() {
             let log = format!("{folder}/node{}.log", place + 1);
-            // It is for people alone.
+            // Best effort.
             let _ = fs::write(log, self.cluster.node(place).stderr());
         }
     }

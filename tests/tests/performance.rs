@@ -1,6 +1,5 @@
-//! What the node does with much work, as facts that hold on any machine: how
-//! much is merged, that all is answered, how much memory it takes. Times are
-//! printed and never judged.
+//! Machine-independent properties under heavy load: batching, completion of all requests, and
+//! memory use. Times are printed but never asserted.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -18,7 +17,7 @@ use raft_kv_tests::{Node, grpc};
 use tokio::time::timeout;
 use tonic::Code;
 
-/// Within this any amount of work here is answered: nothing hangs.
+/// A generous deadline that only detects hangs.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(120);
 
 /// Entries in the logs of all shards.
@@ -68,7 +67,7 @@ async fn a_batch_makes_few_entries() {
     print("puts in batches of 1000", PUTS, started);
     let entries = entries(&node).await - before;
     println!("{PUTS} puts in batches made {entries} entries");
-    // 20 batches over 4 shards, and some room.
+    // 20 batches over 4 shards, plus a margin.
     assert!(entries <= 200, "{entries} entries for 20 batches");
 }
 
@@ -166,7 +165,7 @@ async fn a_burst_beyond_the_limits_is_answered_and_the_node_stays_small() {
     let clients = join_all((0..4).map(|_| node.client())).await;
     let value = Bytes::from(vec![b'v'; 2048]);
     let started = Instant::now();
-    // Nearly 400 MiB at once: more than may wait, unless the node is very fast.
+    // Nearly 400 MiB at once, which exceeds the queue limit unless the node is very fast.
     let batches = (0..BATCHES).map(|batch| {
         let (client, value) = (clients[batch % clients.len()].clone(), value.clone());
         let puts = (0..PUTS).map(move |n| Operation::put(format!("{batch}/{n}"), &value));

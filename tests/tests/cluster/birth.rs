@@ -1,4 +1,4 @@
-//! How a cluster is born: at most once, whatever the order.
+//! A cluster bootstraps at most once, in whatever order its nodes start.
 
 use std::{collections::BTreeSet, fs, time::Duration};
 
@@ -6,7 +6,7 @@ use raft_kv_proto::v1::PutRequest;
 use raft_kv_tests::{Cluster, ClusterOptions, Node, generator, grpc, http, wait_for};
 use rand::Rng;
 
-/// Within this a node has noticed what is the matter.
+/// The deadline for a node to detect a problem.
 const NOTICED_WITHIN: Duration = Duration::from_secs(20);
 
 /// The error that a node ended with, in one line.
@@ -80,7 +80,7 @@ fn lists_that_contradict_each_other_are_refused() {
     let two: Vec<String> = cluster.list().split(',').take(2).map(str::to_owned).collect();
     cluster.launch(0);
     cluster.launch_with(1, &two.join(","));
-    // Whichever hears of the other's list first ends.
+    // The first node to see the other's member list exits.
     let ended = wait_for("a node to end", NOTICED_WITHIN, || {
         (0..2).find(|place| cluster.node_mut(*place).exit_status().is_some())
     });
@@ -121,7 +121,7 @@ async fn a_member_whose_data_is_gone_comes_back_without_replicas() {
     let mut cluster = Cluster::start();
     let client = cluster.client().await;
     let born = cluster_id(&cluster, 0);
-    // The founder, which must not found a second time.
+    // Wipes the node that bootstrapped the cluster. It must not bootstrap again.
     cluster.kill(0);
     fs::remove_dir_all(cluster.node(0).data_dir()).unwrap();
     cluster.launch(0);
@@ -129,7 +129,7 @@ async fn a_member_whose_data_is_gone_comes_back_without_replicas() {
     assert_eq!(cluster_id(&cluster, 0), born);
     assert!(cluster.status(0).await.shards.is_empty());
     client.put("k", "v").await.unwrap();
-    // Through the node that has nothing, and after another start.
+    // The node without replicas still serves requests after another restart.
     cluster.kill(0);
     cluster.restart(0);
     cluster.wait_until_ready();

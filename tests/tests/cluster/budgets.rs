@@ -1,13 +1,13 @@
-//! What a node keeps for another that is gone, over all shards together.
+//! The log retained for a dead peer is bounded across all shards.
 
 use std::{fs, time::Duration};
 
 use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, eventually, files::files_below};
 use tokio::task::JoinSet;
 
-/// What the logs of all shards may take up.
+/// The budget for the logs of all shards.
 const LOG_BYTES: usize = 16 << 20;
-/// So much may be there again of what was truncated, and as much of what was rewritten.
+/// The folder also holds truncated and rewritten entries that are not reclaimed yet.
 const FOLDER_BYTES: u64 = 4 * LOG_BYTES as u64;
 const VALUE_BYTES: usize = 64 << 10;
 const VALUES: usize = 1600;
@@ -33,7 +33,7 @@ async fn what_is_kept_for_a_dead_node_is_bounded_over_all_shards() {
     cluster.stop_balancer();
     cluster.kill(2);
     let client = cluster.client().await;
-    // Every shard has a leader then.
+    // These writes wait until every shard has a leader.
     for number in 0..200 {
         client.put(format!("k{number}"), "v").await.unwrap();
     }

@@ -1,5 +1,5 @@
-//! One node's wall clock is wrong: nobody but its operator notices. All were wrong: there is a
-//! way back.
+//! One wrong wall clock is reported and does not affect clients. If all clocks were wrong, the time
+//! can be reset.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -12,11 +12,11 @@ use raft_kv_tests::{
 const SECOND_MS: i64 = 1000;
 const HOUR_MS: i64 = 3600 * SECOND_MS;
 const YEAR_MS: i64 = 365 * 24 * HOUR_MS;
-/// Within this the nodes have told each other of their clocks, on a busy machine.
+/// The deadline for nodes to exchange clock readings, on a busy machine.
 const NOTICED_WITHIN: Duration = Duration::from_secs(20);
-/// Within this a key whose time is over is gone.
+/// The deadline for an expired key to disappear.
 const GONE_WITHIN: Duration = Duration::from_secs(20);
-/// No key lives for less than that long, if it is given two seconds.
+/// A TTL, and the shortest lifetime accepted for a key with that TTL.
 const TWO_SECONDS: Duration = Duration::from_secs(2);
 const NEARLY_TWO_SECONDS: Duration = Duration::from_millis(1700);
 const TEN_MINUTES: Duration = Duration::from_secs(600);
@@ -26,7 +26,7 @@ fn cluster_with_clocks() -> (Cluster, Vec<WallClock>) {
     cluster_with_clocks_ahead(0)
 }
 
-/// The same, born while all clocks are so many milliseconds ahead.
+/// The same, bootstrapped with all clocks `ms` milliseconds ahead.
 fn cluster_with_clocks_ahead(ms: i64) -> (Cluster, Vec<WallClock>) {
     let node = NodeOptions::new().shards(1);
     let mut cluster = ClusterOptions::new().node(node).create();
@@ -49,7 +49,7 @@ async fn lead(cluster: &Cluster, place: usize) {
     .await;
 }
 
-/// Writes that take effect once, by way of each node alone.
+/// Sends an exactly-once write through each node.
 async fn assert_all_nodes_take_writes(cluster: &Cluster) {
     for place in 0..3 {
         let client: RaftKVClient = cluster.node(place).client().await;
@@ -116,7 +116,7 @@ async fn a_clock_that_jumps_for_a_moment_ends_no_keys_and_no_writes() {
     assert_a_key_lives_two_seconds(&client).await;
 }
 
-/// What a node says to clients of the cluster's time.
+/// The cluster time that a node reports to clients.
 async fn told_by(node: &Node) -> u64 {
     let mut state_machine = grpc::state_machine(node.channel().await);
     state_machine.routing(RoutingRequest {}).await.unwrap().into_inner().unix_ms
@@ -145,7 +145,7 @@ async fn time_ahead_ms(cluster: &Cluster, place: usize) -> u64 {
     cluster.status(place).await.shards[0].time_ahead_ms
 }
 
-/// Adds 1 to a number by a write that takes effect once; gives the sum.
+/// Increments a counter with an exactly-once write, and returns the new value.
 async fn add_once(cluster: &Cluster, place: usize, once: Once) -> i64 {
     let mut kv = grpc::kv(cluster.node(place).channel().await);
     let request = IncrementRequest { key: "n".into(), delta: 1, once: Some(once) };
@@ -194,7 +194,7 @@ async fn a_shard_that_is_a_year_ahead_is_set_back_and_writes_still_take_effect_o
     let refused = admin.set_time("shard_0", Some(long_over)).await.unwrap_err();
     assert!(matches!(refused, Error::Conflict { .. }), "{refused}");
 
-    // What the cluster knows of itself has a time as well.
+    // The meta group's time can be reset too.
     admin.set_time("meta", None).await.unwrap();
     let meta = admin.try_set_time("meta", None).await.unwrap();
     assert!(meta.from <= meta.to + TEN_MINUTES, "{meta:?}");

@@ -25,7 +25,7 @@ fn free_bytes(folder: &Path) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_disk_is_nearly_full_ends_writes_but_no_reads_and_deletes() {
     let mut cluster = ClusterOptions::new().create();
-    // The third node keeps so much free that a large file is too much.
+    // The third node's reserve is so high that one large file crosses it.
     let folder = cluster.node(2).folder().to_owned();
     let reserve = free_bytes(&folder).checked_sub(MARGIN).expect("the disk has 1 GiB to spare");
     let file = folder.join("config.toml");
@@ -67,7 +67,7 @@ async fn a_node_whose_disk_is_nearly_full_ends_writes_but_no_reads_and_deletes()
     let delete = |key: &str| DeleteRequest { key: key.to_owned().into(), ..Default::default() };
     assert!(first.delete(delete("k0")).await.unwrap().into_inner().existed);
     assert!(!first.get(get("k0")).await.unwrap().into_inner().found);
-    // What makes room does not suffer from what is beside it.
+    // An operation that frees space succeeds even if others in its batch are refused.
     let operation = |operation| Operation { operation: Some(operation) };
     let batch = BatchRequest {
         operations: vec![

@@ -1,5 +1,5 @@
-//! Data folders that are lost, old or copied: what their node had promised is gone, and must
-//! not be promised a second time.
+//! Lost, stale or copied data folders. Their node has forgotten its votes and acknowledgements, and
+//! must not give conflicting ones.
 
 use std::{
     fs,
@@ -13,9 +13,9 @@ use raft_kv_tests::{
     Cluster, ClusterOptions, Node, NodeOptions, Signal, files::copy_folder, http, wait_for,
 };
 
-/// Within this a node has noticed what is the matter.
+/// The deadline for a node to detect a problem.
 const NOTICED_WITHIN: Duration = Duration::from_secs(20);
-/// Keys in every shard, many times.
+/// Enough for several keys in every shard.
 const KEYS: usize = 60;
 
 /// Three nodes that give up on a request after some election timeouts.
@@ -135,7 +135,7 @@ async fn two_lost_folders_of_three_are_reported_and_nothing_is_served() {
     wait_for_reason(cluster.node(1), &lost);
     wait_for_reason(cluster.node(2), &lost);
     assert_nothing_is_served(&cluster, &[0]);
-    // A member that waits serves nobody.
+    // A waiting member serves no requests.
     for place in [1, 2] {
         let answer = cluster.request(place, "GET", "/kv/key%207", "");
         assert_eq!((answer.status, &answer.error().0[..]), (503, "not_ready"));
@@ -173,7 +173,7 @@ fn put_back(node: &Node, copy: &Path) {
     copy_folder(copy, node.data_dir());
 }
 
-/// Whether the node has moved out of the way what its folder held.
+/// Whether the node has moved its old data to a `set-aside-*` folder.
 fn has_set_aside(node: &Node) -> bool {
     let mut entries = fs::read_dir(node.data_dir()).unwrap();
     entries.any(|entry| entry.unwrap().file_name().to_string_lossy().starts_with("set-aside-"))
@@ -340,7 +340,7 @@ async fn a_folder_that_went_back_in_time_is_noticed_by_the_others() {
     let stderr = cluster.node(1).stderr();
     assert_eq!(status.code(), Some(3), "{stderr}");
     assert!(stderr.contains("older than node"), "{stderr}");
-    // Such a start is refused, and the folder is not trusted by it.
+    // A refused start does not mark the folder as trusted.
     cluster.node_mut(1).add_argument("--folder-moved");
     cluster.node_mut(1).add_argument("--slots=7");
     cluster.restart(1);

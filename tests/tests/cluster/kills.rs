@@ -1,4 +1,4 @@
-//! Nodes that are killed under load, again and again.
+//! Nodes are killed repeatedly under load.
 
 use std::{
     sync::{
@@ -15,10 +15,10 @@ use tokio::{task::JoinSet, time::timeout};
 
 use crate::counter;
 
-/// Within this of a kill every shard takes writes again.
+/// The deadline for every shard to accept writes after a kill.
 const RESUMED_WITHIN: Duration = Duration::from_secs(2);
 
-/// Kills of one run; more of them with `RAFTKV_TEST_KILLS`.
+/// The number of kills; `RAFTKV_TEST_KILLS` overrides it.
 fn kills() -> usize {
     let given = std::env::var("RAFTKV_TEST_KILLS").ok();
     given.map_or(6, |kills| kills.parse().expect("the number of kills is a number"))
@@ -62,7 +62,7 @@ async fn writes_resume_and_nothing_is_lost_when_nodes_are_killed_under_load() {
     let mut longest = Duration::ZERO;
     for round in 0..kills() {
         load.wait_for_acknowledged(generator.random_range(200..2000)).await;
-        // Every other time a node that leads for certain.
+        // Every second round kills a known leader.
         let victim = match round % 2 {
             0 => cluster.leader_of("shard_0").await,
             _ => generator.random_range(0..3),

@@ -1,10 +1,10 @@
-//! Reads that the leader answers by itself, and those that a quorum confirms.
+//! Lease reads and quorum-confirmed reads.
 
 use std::time::Duration;
 
 use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, eventually};
 
-/// Within this a leader that is written to gets a lease, on a busy machine.
+/// The deadline for a leader under writes to get a lease, on a busy machine.
 const LEASED_WITHIN: Duration = Duration::from_secs(20);
 
 /// A cluster with one shard.
@@ -13,7 +13,7 @@ fn cluster(lease_reads: &str) -> Cluster {
     ClusterOptions::new().node(NodeOptions::new().shards(1).config(&settings)).start()
 }
 
-/// How many replicas answer reads without asking the others.
+/// The number of replicas that hold a lease.
 fn leases(cluster: &Cluster) -> usize {
     let metrics = |place| cluster.request(place, "GET", "/metrics", "").text();
     let has_lease = |line: &&str| line.starts_with("raftkv_raft_lease{") && line.ends_with(" 1");

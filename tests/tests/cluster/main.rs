@@ -1,5 +1,5 @@
-//! Clusters of three real nodes: how they are born, what they survive, and that
-//! nothing acknowledged is lost on the way.
+//! Clusters of three real nodes: bootstrap, fault tolerance, and the durability of acknowledged
+//! writes.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

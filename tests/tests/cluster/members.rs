@@ -1,4 +1,4 @@
-//! Replicas that are taken away and given, and leaders that hand over.
+//! Removing and adding replicas, and leader transfers.
 
 use std::{fs, time::Duration};
 
@@ -41,7 +41,7 @@ async fn a_replica_comes_back_on_a_wiped_folder_under_load() {
     load.wait_for_acknowledged(500).await;
     for shard in SHARDS {
         client.add_replica(shard, "node3").await.unwrap();
-        // Asked again, there is nothing left to do.
+        // Adding the same replica again is a conflict.
         let again = client.add_replica(shard, "node3").await;
         assert!(matches!(again, Err(Error::Conflict { .. })), "{again:?}");
     }
@@ -55,7 +55,7 @@ async fn a_replica_comes_back_on_a_wiped_folder_under_load() {
         }
     }
     cluster.assert_replicas_identical().await;
-    // What came by a snapshot is there after a crash.
+    // Data installed from a snapshot survives a crash.
     cluster.kill(2);
     cluster.restart(2);
     cluster.wait_until_ready();

@@ -1,4 +1,4 @@
-//! Links that are cut: a network that loses every packet and closes nothing.
+//! Network partitions that drop every packet and close no connection.
 
 use std::time::Duration;
 
@@ -59,8 +59,8 @@ async fn a_leader_cut_off_serves_no_stale_reads_and_no_writes() {
     assert_eq!(old.get(get()).await.unwrap().into_inner().value, "old");
     cluster.isolate(leader);
     let isolated = Instant::now();
-    // As long as its lease holds nobody else can lead, and it may answer. After
-    // that it must not, even though it may not know of another leader.
+    // The old leader may serve reads while its lease holds, since no other can be elected. After
+    // that it must not, even if it knows of no new leader.
     let last_served = {
         let mut last = isolated;
         loop {
@@ -141,7 +141,8 @@ async fn a_node_hears_of_changes_although_one_that_it_could_follow_is_cut_off() 
         let answer = cluster.request(place, method, "/admin/balancer", body);
         (answer.status == 200).then(|| answer.json()["enabled"].as_bool().unwrap())
     };
-    // Three keep the cluster's state, and the fourth follows one of them: it loses each in turn.
+    // Three nodes replicate meta, and the fourth follows one of them. Each of the three is cut off
+    // in turn.
     for lost in 0..3 {
         for other in (0..3).filter(|other| *other != lost) {
             cluster.cut(lost, other);

@@ -1,5 +1,4 @@
-//! Leaders whose process stands still, and finds when it goes on that it leads no
-//! more.
+//! Leaders that are deposed while their process is paused.
 
 use std::{
     sync::{
@@ -17,9 +16,9 @@ use tonic::transport::Channel;
 
 /// Keys, in all shards.
 const KEYS: usize = 16;
-/// Reads under way at each node all the time.
+/// Concurrent readers per node.
 const READERS: usize = 24;
-/// Reads that wait for a node to go on.
+/// Reads queued at the paused node.
 const READS_IN_WAIT: usize = 20 * KEYS;
 
 fn key(number: usize) -> String {
@@ -34,8 +33,8 @@ async fn write(client: RaftKVClient, history: Arc<History>, number: usize, stop:
     }
 }
 
-/// Reads a key at one node. One that stands still answers when it goes on. Returns
-/// whether it answered with a value.
+/// Reads a key at one node; a paused node answers when it resumes. Returns whether it answered with
+/// a value.
 async fn read(mut node: KvClient<Channel>, history: Arc<History>, number: usize) -> bool {
     let began = Instant::now();
     let request = GetRequest { key: key(number).into(), ..Default::default() };
@@ -87,8 +86,8 @@ async fn a_leader_that_was_stopped_serves_no_stale_read_when_it_goes_on() {
         let node = grpc::kv(cluster.node(leader).channel().await);
         cluster.node(leader).signal(Signal::STOP);
         tokio::time::sleep(pause).await;
-        // These begin when others have long been writing, and are the first thing that
-        // the node finds.
+        // These reads start late in the pause, after any new leader has accepted writes, and are
+        // the first requests that the resumed node sees.
         let waiting = (0..READS_IN_WAIT)
             .map(|number| read(node.clone(), Arc::clone(&history), number % KEYS))
             .map(tokio::spawn);

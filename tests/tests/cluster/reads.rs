@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 
 const WITHIN: Duration = Duration::from_secs(30);
 
-/// A node's applier stands after its next write for as long as this file exists.
+/// While this file exists, the node's applier blocks after its next write.
 fn hold_file(cluster: &Cluster, place: usize) -> PathBuf {
     cluster.node(place).folder().join("hold")
 }
@@ -25,7 +25,7 @@ fn start(nodes: usize, node: NodeOptions) -> Cluster {
     cluster
 }
 
-/// Puts `new` under `k`, and waits until the leader has stored it and stands still.
+/// Puts `new` under `k`, and waits until the leader's applier has stored it and blocks.
 async fn store(cluster: &Cluster, leader: usize) -> JoinHandle<()> {
     fs::write(hold_file(cluster, leader), "").unwrap();
     let mut connection = cluster.node(leader).http();
@@ -55,11 +55,11 @@ async fn a_follower_does_not_answer_with_less_than_was_read_at_the_leader() {
     (0..3).for_each(|place| assert_eq!(get(place).text(), "new"));
 }
 
-/// The reads are stale ones: a linearizable read would first move a time on that is old.
+/// Uses stale reads, because a linearizable read would first advance the shard's time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_query_is_given_the_time_of_the_rows_that_it_reads() {
     const TTL: Duration = Duration::from_millis(1);
-    // This version has no wake that would move the time on.
+    // This version has no wakes, which would advance the time.
     let cluster =
         start(1, NodeOptions::new().plugin(workspace().join("plugins/dist/kv-0.4.0.wasm")));
     let client = cluster.client().await;

@@ -20,7 +20,7 @@ use serde_json::Value;
 
 const WITHIN: Duration = Duration::from_secs(60);
 const POINTS: &str = "RAFTKV_FAILPOINTS";
-/// Keys in every shard, many times.
+/// Enough for several keys in every shard.
 const KEYS: usize = 60;
 
 fn keys(prefix: &str) -> Vec<String> {
@@ -89,7 +89,8 @@ async fn one_survivor_of_three_keeps_its_whole_log_and_grows_into_a_cluster_agai
     let node = NodeOptions::new().shards(2).config("[balancer]\nsettle-ms = 300\n");
     let mut cluster = ClusterOptions::new().node(node).start();
     let old_id = cluster.view().json()["cluster_id"].clone();
-    // Each write is in the survivor's log then. It has not stored that the last ones are committed.
+    // With node3 down, every write reaches the survivor's log. Its stored commit index lags behind
+    // the last ones.
     cluster.kill(2);
     let client = cluster.client().await;
     put_all(&client, &keys("key")).await;
@@ -203,7 +204,7 @@ async fn two_survivors_of_five_each_bring_their_shards_and_the_longer_log_wins()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_survivor_without_meta_recovers_its_shards_and_names_the_slots_that_are_lost() {
-    // Node4 has no replica of the cluster's own group, nor of the first shard.
+    // Node4 has no replica of meta or of the first shard.
     let mut cluster = ClusterOptions::new().nodes(4).start();
     cluster.stop_balancer();
     put_all(&cluster.client().await, &keys("key")).await;

@@ -1,4 +1,4 @@
-//! Shards with nothing to do, which sleep.
+//! Idle shards quiesce.
 
 use std::{fs, time::Duration};
 
@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 const ASLEEP_WITHIN: Duration = Duration::from_secs(20);
 
-/// A cluster whose shards sleep soon, and the folder with its settings.
+/// A cluster whose shards quiesce quickly, and the folder with its settings.
 fn drowsy() -> (Cluster, TempDir) {
     let folder = TempDir::new().unwrap();
     let file = folder.path().join("config.toml");
@@ -16,7 +16,7 @@ fn drowsy() -> (Cluster, TempDir) {
     (ClusterOptions::new().node(node).start(), folder)
 }
 
-/// How many replicas sleep on a node.
+/// The number of quiesced replicas on a node.
 fn sleeping(cluster: &Cluster, place: usize) -> usize {
     let metrics = cluster.node(place).http().get("/metrics").unwrap().text();
     let lines = metrics.lines().filter(|line| line.starts_with("raftkv_raft_asleep{"));
@@ -37,7 +37,7 @@ async fn idle_shards_sleep_keep_their_leaders_and_wake_for_reads_and_writes() {
     client.put("k", "v").await.unwrap();
     all_sleep(&cluster).await;
     let before = cluster.status(0).await.shards;
-    // Several elections could have been by then.
+    // Several election timeouts.
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!((0..3).map(|place| sleeping(&cluster, place)).sum::<usize>(), 12);
     assert_eq!(client.get("k").await.unwrap().unwrap(), "v");
@@ -60,7 +60,7 @@ async fn shards_wake_when_the_node_of_their_leader_dies_and_sleep_again_when_it_
     all_sleep(&cluster).await;
     let leader = cluster.leader_of("shard_0").await;
     cluster.kill(leader);
-    // Without a request: the silence of the node alone wakes them.
+    // No request is sent: the dead node's silence must wake the shards.
     assert_ne!(cluster.leader_of("shard_0").await, leader);
     cluster.restart(leader);
     cluster.wait_until_ready();

@@ -1,4 +1,4 @@
-//! Peers that do not belong, and those that talk nonsense.
+//! Peers that are not members, and peers that send malformed messages.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ fn introduced(hello: Hello) -> PeerFrame {
     PeerFrame { hello: Some(hello), ..Default::default() }
 }
 
-/// What node2 says to node1.
+/// The hello that node2 sends to node1.
 async fn hello(cluster: &Cluster) -> Hello {
     Hello {
         protocol: 12,
@@ -113,8 +113,8 @@ async fn nonsense_from_a_peer_is_dropped_and_the_node_goes_on() {
     for _ in 0..300 {
         let mut bytes = vec![0; generator.random_range(0..200)];
         generator.fill_bytes(&mut bytes);
-        // Group, kind, to and from in their places, then whatever: some for groups
-        // there are, of replicas that are not the sender's.
+        // Well-formed group, kind, recipient and sender fields, then random bytes. Some messages
+        // name existing groups, and replicas that are not the sender's.
         let kind = generator.random_range(0..20);
         let plausible = [
             &[0x08, generator.random_range(0..6), 0x10, kind][..],

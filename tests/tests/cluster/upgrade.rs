@@ -17,7 +17,7 @@ use raft_kv_tests::{
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Within this a cluster has done what it is about to do, on a busy machine.
+/// The deadline of each wait, on a busy machine.
 const WITHIN: Duration = Duration::from_secs(60);
 const HOLD: &str = "RAFT_KV_UPGRADE_HOLD_LEVEL";
 const SETTLE: &str = "RAFT_KV_UPGRADE_SETTLE";

@@ -103,7 +103,7 @@ fn a_certificate_or_a_password_leads_to_the_home_keyspace() {
     assert!(ctl(&bound, "member list").contains(&bound));
 }
 
-/// The way of "Coming from etcd".
+/// Follows the steps of "Coming from etcd".
 #[test]
 #[ignore = "needs other tools: scripts/test-etcd.sh"]
 fn keys_move_from_etcd_and_the_revision_does_not_fall() {

@@ -149,7 +149,7 @@ impl Requests {
     }
 }
 
-/// Removes what names the server, counts down, or has no order in etcd.
+/// Normalizes server ids, countdowns, and lists that etcd does not order.
 fn normalize(path: &str, mut answer: Value) -> Value {
     let body = if answer.get("result").is_some() { &mut answer["result"] } else { &mut answer };
     if let Some(header) = body.get_mut("header") {
@@ -169,7 +169,7 @@ fn normalize(path: &str, mut answer: Value) -> Value {
 struct Both([Connection; 2]);
 
 impl Both {
-    /// Gives the answer that both have.
+    /// Sends a request to both servers, compares the responses, and returns one.
     fn call(&mut self, path: &str, request: &Value) -> Value {
         let [theirs, ours] = self.0.each_mut().map(|connection| {
             let answer =

@@ -53,7 +53,7 @@ async fn writes_take_effect_once_and_a_watch_has_no_gap_when_the_leader_is_kille
     }
     assert!(versions.into_iter().eq(1..=written));
 
-    // Without a majority, silence would pass for a keyspace that does not change.
+    // Without a quorum the watch must fail: silence would look like an unchanged keyspace.
     cluster.kill((leader + 2) % 3);
     let ended = timeout(PATIENCE, stream.message()).await.unwrap();
     assert_eq!(refusal(ended).0, tonic::Code::Unavailable);
@@ -66,7 +66,7 @@ async fn a_lease_outlives_an_outage_that_is_longer_than_its_ttl() {
     let lease = client.lease_grant(6, None).await.unwrap().id();
     client.put("held", "", Some(PutOptions::new().with_lease(lease))).await.unwrap();
     node.kill();
-    // The length of the outage is the subject.
+    // A fixed sleep, because the test is about the outage's length.
     sleep(std::time::Duration::from_secs(7)).await;
     let restarted = std::time::Instant::now();
     node.restart();

@@ -1,4 +1,4 @@
-//! `/admin` over HTTP: what it says to requests that make no sense.
+//! Invalid requests to `/admin` over HTTP.
 
 use raft_kv_tests::shared_node;
 

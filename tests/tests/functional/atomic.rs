@@ -1,4 +1,4 @@
-//! Operations that all take effect or none, on conditions.
+//! Conditional atomic batches.
 
 use futures::future::join_all;
 use raft_kv_client::{AtomicOutcome, Error, Operation, Outcome, RaftKVClient, Version};
@@ -141,7 +141,7 @@ async fn a_call_of_its_own_is_answered_like_one_of_a_stream() {
     assert!(held.held, "{held:?}");
 }
 
-/// Moves one from an account to another, if there is one.
+/// Transfers one unit between accounts, unless the source is empty.
 async fn transfer(client: &RaftKVClient, from: &str, to: &str) {
     loop {
         let found = client.get_with_version(from).await.unwrap().unwrap();

@@ -1,4 +1,4 @@
-//! What a request can make a node hold and do is bounded, and the error names the bound.
+//! The memory and work of a request are bounded, and the error names the bound.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -25,7 +25,7 @@ fn get(key: &str) -> v1::Operation {
     v1::Operation { operation: Some(Wire::Get(get)) }
 }
 
-/// The most memory that a node has while something runs.
+/// Runs a future, and also returns the node's peak memory during it.
 async fn most_resident<T>(node: &Node, running: impl Future<Output = T>) -> (T, u64) {
     tokio::pin!(running);
     let mut most = node.resident_bytes();
@@ -103,7 +103,7 @@ async fn commands_answered_with_a_million_times_their_size_do_not_end_a_node() {
     let (answered, refused) = answers.expect("the stream ends");
     assert!(answered > 0 && answered + refused == 1000, "{answered} and {refused}");
     assert!(most < MOST_RESIDENT, "{} MiB", most / MIB);
-    // It is in the log, and applied again.
+    // The restart replays the command from the log.
     node.kill();
     node.restart();
     let client = node.client().await;
@@ -229,10 +229,10 @@ fn thousands_of_puts_with_a_ttl_have_fuel_while_others_expire() {
     }
 }
 
-/// Tens of thousands of values that are over lie before the one that is not.
+/// Tens of thousands of expired keys precede the live one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scan_passes_what_is_over_however_much_there_is() {
-    // More than one query is given the fuel to pass. This version has no wakes that would remove them.
+    // More keys than one query has fuel to skip. This version has no wakes that would remove them.
     let node =
         NodeOptions::new().plugin(workspace().join("plugins/dist/kv-0.4.0.wasm")).shards(1).start();
     let mut connection = node.http();

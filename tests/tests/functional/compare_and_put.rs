@@ -1,5 +1,4 @@
-//! Compare-and-put and compare-and-delete: nobody's write is lost, and exactly one of many
-//! wins.
+//! Compare-and-put and compare-and-delete: no update is lost, and exactly one competing write wins.
 
 use futures::future::join_all;
 use raft_kv_client::{Error, Operation, RaftKVClient, Version};
@@ -190,7 +189,7 @@ async fn increments_that_race_lose_nothing() {
     assert_eq!(found.as_deref(), Some(total.as_bytes()));
 }
 
-/// Adds one, however often it takes.
+/// Increments the counter, retrying on conflicts.
 async fn increment(client: &RaftKVClient) {
     loop {
         let found = client.get_with_version("compare/counter").await.unwrap();

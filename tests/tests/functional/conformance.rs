@@ -1,4 +1,4 @@
-//! A body is never taken for something that it is not: parts, codings, and gRPC's methods and types.
+//! Request bodies are never misinterpreted: parts, encodings, and gRPC methods and content types.
 
 use raft_kv_tests::shared_node;
 

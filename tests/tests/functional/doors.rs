@@ -1,4 +1,4 @@
-//! The four doors as one, for tests that hold for each of them.
+//! A common wrapper for the four client interfaces ("doors"): library, gRPC, HTTP and command line.
 
 use raft_kv_client::RaftKVClient;
 use raft_kv_proto::v1::{DeleteRequest, GetRequest, PutRequest};
@@ -14,7 +14,7 @@ pub enum Door {
 }
 
 impl Door {
-    /// All of them, to one node.
+    /// Connects to a node through each interface.
     pub async fn all(node: &Node) -> [Self; 4] {
         [
             Self::Library(node.client().await),
@@ -33,7 +33,6 @@ impl Door {
         }
     }
 
-    /// Sets a key.
     pub async fn put(&mut self, key: &[u8], value: &[u8]) {
         match self {
             Self::Library(client) => {
@@ -59,7 +58,6 @@ impl Door {
         }
     }
 
-    /// The value of a key.
     pub async fn get(&mut self, key: &[u8]) -> Option<Vec<u8>> {
         match self {
             Self::Library(client) => {

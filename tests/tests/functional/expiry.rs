@@ -7,11 +7,11 @@ use raft_kv_proto::v1::{self, PutRequest, error_detail::Detail};
 use raft_kv_tests::{Node, NodeOptions, cli, eventually, grpc, http, shared_node, workspace};
 use tonic::Code;
 
-/// Long enough not to be over before it is looked at, even if the node stalls.
+/// Long enough that the key is read before it expires, even if the node stalls.
 const TTL: Duration = Duration::from_secs(5);
-/// Within this a key whose time is over is gone, on a busy machine.
+/// The deadline for an expired key to disappear, on a busy machine.
 const GONE_WITHIN: Duration = Duration::from_secs(20);
-/// A shard's time is further behind than a read that depends on it bears.
+/// More than the lag of a shard's time that a time-dependent read tolerates.
 const LAG: Duration = Duration::from_millis(600);
 const LONG: Duration = Duration::from_secs(3600);
 
@@ -19,7 +19,7 @@ fn idle_node() -> Node {
     NodeOptions::new().shards(1).start()
 }
 
-/// Expired rows stay there, and only reads move the time on.
+/// With this plugin version, expired rows stay stored and only reads advance an idle shard's time.
 fn without_wakes() -> NodeOptions {
     NodeOptions::new().shards(1).plugin(workspace().join("plugins/dist/kv-0.4.0.wasm"))
 }
@@ -105,8 +105,8 @@ async fn stay_idle() {
     .await;
 }
 
-/// Whether `finds` finds a key that expired long before, if it is held up once it has its state, and
-/// other reads keep moving the time on meanwhile.
+/// Whether `finds` returns a long-expired key if it is delayed after taking its snapshot, while
+/// other reads advance the time.
 async fn finds_when_overtaken(finds: impl AsyncFn(&RaftKVClient) -> bool) -> bool {
     let node = without_wakes().env("RAFTKV_FAILPOINTS", "read-time=sleep(2000)").start();
     let (slow, fast) = (node.client().await, node.client().await);
@@ -196,7 +196,7 @@ async fn no_time_at_all_is_refused_by_name() {
     let status = kv.put(put(0)).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
     assert!(matches!(grpc::detail(&status), Detail::InvalidArgument(i) if i.field == "ttl_ms"));
-    // For ever, and longer.
+    // The largest TTL must not overflow.
     kv.put(put(u64::MAX)).await.unwrap();
     let get = v1::GetRequest { key: "expiry/zero".into(), ..Default::default() };
     let found = kv.get(get).await.unwrap().into_inner();

@@ -1,4 +1,4 @@
-//! HTTP: its answers, and what it says to requests that make no sense.
+//! HTTP responses to valid and invalid requests.
 
 use std::io::ErrorKind;
 
@@ -101,7 +101,7 @@ fn requests_that_make_no_sense_get_an_error_that_says_so() {
     }
 }
 
-/// Sends bytes and takes whatever comes of it, but nothing that hangs.
+/// Sends malformed bytes, and checks that the node does not hang.
 fn send_nonsense(node: &Node, bytes: &[u8]) {
     let mut connection = node.raw_http();
     let answer = connection.send(bytes).and_then(|()| connection.receive());

@@ -1,4 +1,4 @@
-//! Numbers, and what adds to them.
+//! Counters and increments.
 
 use futures::future::join_all;
 use raft_kv_client::{Error, Operation, Outcome, PluginErrorKind};
@@ -101,7 +101,7 @@ fn over_http_a_path_that_ends_so_increments() {
     }
     let answer = post(&path);
     assert_eq!((answer.status, answer.error().0.as_str()), (405, "method_not_allowed"));
-    // A key that ends like that is a key like others.
+    // A key that ends in `/increment` is an ordinary key.
     let ends_so = b"increment/http/increment";
     assert_eq!(post(&format!("{}/increment?by=7", http::path_of(ends_so))).json()["value"], "7");
     assert_eq!(connection.get("/kv/increment/http/increment").unwrap().body, b"7");

@@ -1,4 +1,4 @@
-//! What a node says of itself: reflection, health, status, metrics.
+//! A node's reflection, health, status and metrics endpoints.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -87,7 +87,7 @@ async fn the_health_service_knows_its_services_from_the_first_moment() {
     }
 }
 
-/// A number of the status, given as such or as text.
+/// Reads a JSON number or a numeric string.
 fn number(value: &Value) -> u64 {
     let text = value.as_str().and_then(|text| text.parse().ok());
     let number = value.as_u64().or(text);

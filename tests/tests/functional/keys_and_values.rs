@@ -1,4 +1,4 @@
-//! Putting, getting and deleting, whatever the bytes.
+//! Put, get and delete with arbitrary bytes.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use raft_kv_tests::{eventually, http, shared_node};
 
 use crate::doors::Door;
 
-/// Keys that something on the way might take for something else.
+/// Keys that a parser or encoding might misinterpret.
 const AWKWARD_KEYS: [&[u8]; 22] = [
     b"\0",
     b"\xff",

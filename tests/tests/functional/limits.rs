@@ -1,4 +1,4 @@
-//! What is too large is refused by name, and the connection goes on.
+//! Oversized requests are refused with the limit's name, and the connection stays usable.
 
 use std::{
     io,
@@ -195,8 +195,7 @@ fn a_key_out_of_bounds_is_refused_over_http() {
     let answer = connection.request("PUT", "/kv/", b"v").unwrap();
     assert_eq!(answer.status, 400, "{}", answer.text());
     assert_eq!(answer.error().0, "invalid_argument");
-    // A target of more than 64 KiB is beyond what HTTP servers take: an answer
-    // is all that can be asked for.
+    // HTTP servers do not accept a target above 64 KiB, so the test only requires a response.
     let path = http::path_of(&vec![b'k'; 70 << 10]);
     let request = format!("PUT {path} HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1\r\n\r\nv");
     let mut raw = node.raw_http();

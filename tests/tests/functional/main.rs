@@ -1,8 +1,8 @@
-//! What clients can do, through each of the four doors: the client library,
-//! gRPC, HTTP and the command line.
+//! Client features through each of the four interfaces: the client library, gRPC, HTTP and the
+//! command line.
 //!
-//! Most tests share one node and keep to keys of their own; those that look at
-//! all keys or at counters start one for themselves.
+//! Most tests share one node and use their own keys. Tests that inspect all keys or counters start
+//! their own node.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

@@ -1,4 +1,4 @@
-//! Messages name the cause, and the way out.
+//! Error messages name the cause and the remedy.
 
 use std::{fs, process::Command, time::Duration};
 

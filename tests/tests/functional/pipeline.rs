@@ -13,7 +13,7 @@ use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 
-/// Within this a stream of a few thousand requests is answered.
+/// The deadline for a stream of a few thousand requests.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(60);
 
 fn put(tag: u64, key: &str, value: &str) -> PipelineRequest {
@@ -88,7 +88,7 @@ async fn thousands_of_requests_are_answered_by_their_tags() {
             other => panic!("{n}: {other:?}"),
         }
     }
-    // Reads of what is there, mixed with writes of what is not.
+    // Mixes reads of existing keys with writes of new ones.
     let mixed = (0..COUNT).map(|n| match n % 2 {
         0 => get(n, &key(n)),
         _ => put(n, &format!("pipeline/more/{n}"), "v"),

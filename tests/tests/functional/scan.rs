@@ -44,7 +44,7 @@ async fn five_thousand_keys_come_in_order_with_limit_and_cursor() {
     let client = node.client().await;
     let pairs = numbered("scan/5000/", 5000);
     put_all(&client, &pairs).await;
-    // Beside them, before and after.
+    // Keys just before and after the prefix's range.
     client.put("scan/5000.", "before").await.unwrap();
     client.put("scan/50000", "after").await.unwrap();
 

@@ -26,7 +26,7 @@ async fn commands_and_queries_of_the_plugin_go_through() {
     let found = decode_get(&response).unwrap().unwrap();
     assert_eq!(&response[found.value], b"value");
     assert_eq!(found.version, written);
-    // What one service writes the other reads.
+    // The key-value service sees the state machine service's write.
     let found = client.get_with_version(key).await.unwrap().unwrap();
     assert_eq!(found.value, "value");
     assert_eq!(found.version.0, written);

@@ -1,4 +1,4 @@
-//! What a hostile client does. None of it needs more than a connection, and little of it much to send.
+//! The attacks of a hostile client. Each needs only a connection, and most send little data.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -22,15 +22,13 @@ const FOREIGN: u32 = 192;
 const MIB: usize = 1 << 20;
 const MODULE_HEADER_BYTES: usize = 8;
 
-/// One way to be hostile.
 pub struct Attack {
     pub name: &'static str,
-    /// Between two of the kind.
+    /// The pause between repetitions.
     pub pause: Duration,
     pub run: for<'a> fn(&'a Target) -> BoxFuture<'a, ()>,
 }
 
-/// All of them.
 pub static ATTACKS: [Attack; 11] = [
     attack("silent", 500, |target| silent(target).boxed()),
     attack("begun", 1_000, |target| begun(target).boxed()),
@@ -53,13 +51,13 @@ const fn attack(
     Attack { name, pause: Duration::from_millis(pause_ms), run }
 }
 
-/// Whom it is about.
+/// The test cluster, and the data prepared for the attacks.
 pub struct Target {
     addresses: Vec<SocketAddr>,
     channels: Vec<Channel>,
     /// The key of a value of 8 MiB.
     large: String,
-    /// What many keys begin with that are gone.
+    /// The prefix of many expired keys.
     deep: String,
     /// Bytes to send. These and the module are made once: the attacker shares the cores with the nodes.
     filler: Vec<u8>,
@@ -82,7 +80,7 @@ fn put(key: &str, value: Vec<u8>) -> PutRequest {
 }
 
 impl Target {
-    /// A cluster with a large value, and with a place where many keys were.
+    /// Stores a large value and a range of keys that expire.
     pub async fn prepare(cluster: &Cluster) -> Self {
         let (mut addresses, mut channels) = (Vec::new(), Vec::new());
         for place in 0..cluster.size() {
@@ -101,7 +99,7 @@ impl Target {
         let mut kv = grpc::kv(target.channel());
         kv.put(put(&target.large, vec![7; 8 * MIB])).await.unwrap();
         for part in 0..10 {
-            // They end one after the other, some of them while others are still put.
+            // The keys expire one by one, some while others are still being written.
             let operation = |n: u64| {
                 let key = format!("{}{part}-{n}", target.deep);
                 let put = PutRequest { ttl_ms: Some(1 + n), ..put(&key, vec![1]) };
@@ -128,7 +126,7 @@ impl Target {
     }
 }
 
-/// Connections on which nothing is said, or only the beginning.
+/// Connections that send nothing, or an incomplete request.
 async fn silent(target: &Target) {
     let connections = join_all((0..100).map(|_| target.connect())).await;
     let mut connections: Vec<TcpStream> = connections.into_iter().flatten().collect();
@@ -138,7 +136,7 @@ async fn silent(target: &Target) {
     sleep(Duration::from_secs(3)).await;
 }
 
-/// Large values of which the end never comes.
+/// Large values whose upload never completes.
 async fn begun(target: &Target) {
     let _connections = join_all((0..20).map(|_| begin(target))).await;
     sleep(Duration::from_secs(2)).await;
@@ -154,7 +152,7 @@ async fn begin(target: &Target) -> Option<TcpStream> {
     Some(connection)
 }
 
-/// Calls whose time is over before they can be answered.
+/// Calls whose deadline passes before they can be answered.
 async fn cancelled(target: &Target) {
     let kv = grpc::kv(target.channel());
     let calls = (0..50).map(|n| {
@@ -177,7 +175,7 @@ fn requests(count: u64, request: impl Fn(u64) -> Request) -> Vec<PipelineRequest
     (0..count).map(request).collect()
 }
 
-/// A stream full of requests, which nobody waits for.
+/// A stream of requests that is abandoned before their responses.
 async fn abandoned(target: &Target) {
     let requests =
         requests(500, |tag| Request::Put(put(&format!("abandoned{tag}"), vec![0; 1000])));
@@ -185,7 +183,7 @@ async fn abandoned(target: &Target) {
     let _answers = machine.pipeline(tokio_stream::iter(requests)).await;
 }
 
-/// Short requests for much.
+/// Small requests with large responses.
 async fn amplified_reads(target: &Target) {
     let operation =
         |_| Operation { operation: Some(operation::Operation::Get(get(&target.large))) };
@@ -206,7 +204,7 @@ async fn amplified_writes(target: &Target) {
     while let Ok(Some(_)) = answers.message().await {}
 }
 
-/// Large answers that nobody takes.
+/// Large responses that are never read.
 async fn unread(target: &Target) {
     let _connections = join_all((0..10).map(|_| ask(target))).await;
     sleep(Duration::from_secs(2)).await;
@@ -221,7 +219,7 @@ async fn ask(target: &Target) -> Option<TcpStream> {
     Some(connection)
 }
 
-/// Commands that only their fuel ends, more than one entry runs.
+/// Commands that run out of fuel; more of them than one entry executes.
 async fn endless(target: &Target) {
     let is_foreign = |key: &String| raft_kv_proto::slot_of(key.as_bytes(), SLOTS) >= FOREIGN;
     let key = (0..).map(|n| format!("endless{n}")).find(is_foreign).unwrap_or_default();
@@ -233,7 +231,7 @@ async fn endless(target: &Target) {
     while let Ok(Some(_)) = answers.message().await {}
 }
 
-/// Modules that are none, that are too large, and that are given up.
+/// Invalid, oversized and abandoned module uploads.
 async fn uploads(target: &Target) {
     let long = Duration::from_secs(10);
     upload(target, b"\x7fELF", long).await;
@@ -267,7 +265,7 @@ async fn upload(target: &Target, module: &[u8], time: Duration) -> Option<u8> {
 async fn names(target: &Target) {
     let shard = "x".repeat(20_000);
     let delete = DeleteShardRequest { shard, ..DeleteShardRequest::default() };
-    // Its answer may cost the connection, so that it has one of its own.
+    // Uses its own connection, which the response may break.
     let Ok(endpoint) = Endpoint::from_shared(format!("http://{}", target.addresses[0])) else {
         return;
     };
@@ -275,7 +273,7 @@ async fn names(target: &Target) {
     let _ = grpc::kv(target.channel()).put(put(&"k".repeat(64 << 10), vec![0; 1000])).await;
 }
 
-/// Scans behind keys that are gone.
+/// Scans over ranges of expired keys.
 async fn scans(target: &Target) {
     let scan =
         ScanRequest { prefix: target.deep.clone().into(), limit: 1, ..ScanRequest::default() };

@@ -1,4 +1,4 @@
-//! A client that wants little, and how long it waits for that.
+//! A well-behaved client with a light load, and its latencies.
 
 use std::{
     fmt,
@@ -17,7 +17,6 @@ use crate::attacks::keys_of_the_store;
 /// A caller pauses for this long after each put and get.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// How long requests took.
 #[derive(Clone, Copy, Debug)]
 pub struct Latencies {
     pub count: usize,
@@ -26,7 +25,7 @@ pub struct Latencies {
     pub most: Duration,
 }
 
-/// Requests under way, and what became of them.
+/// The running callers and their latencies.
 pub struct Honest {
     took: Arc<Mutex<Vec<Duration>>>,
     stop: watch::Sender<bool>,
@@ -34,7 +33,8 @@ pub struct Honest {
 }
 
 impl Honest {
-    /// Begins to ask a cluster, on a thread of its own: the attacker's tasks must not be measured.
+    /// Starts the callers on their own thread, so that the attacker's tasks do not distort the
+    /// measurement.
     pub fn start(cluster: &Cluster, callers: usize) -> Self {
         let took = Arc::new(Mutex::new(Vec::new()));
         let stop = watch::Sender::new(false);
@@ -53,7 +53,7 @@ impl Honest {
         Honest { took, stop, callers }
     }
 
-    /// How long requests took since this was last asked.
+    /// The latencies since the previous call.
     pub fn latencies(&self) -> Latencies {
         let mut took = std::mem::take(&mut *self.took.lock().unwrap());
         took.sort_unstable();
@@ -66,7 +66,7 @@ impl Honest {
         self.took.lock().unwrap().clear();
     }
 
-    /// Ends them.
+    /// Stops the callers.
     ///
     /// # Panics
     /// If one failed.

@@ -1,11 +1,11 @@
-//! A hostile client beside honest ones, on three nodes: no node ends, no shard stops, memory stays
-//! bounded, and honest clients see no error. Nor do they have to wait much longer than before: that is
-//! checked only if it is said how long to run, since in a short run beside other tests chance decides it.
+//! A hostile client runs beside honest ones on three nodes: no node exits, no shard halts, memory
+//! stays bounded, and honest clients see no error. Their latency is checked only if a duration is
+//! given, because a short run beside other tests is too noisy.
 //!
-//! `make hostile MINUTES=30` runs it for long. `RAFTKV_TEST_HOSTILE_SECONDS` is for how long (20 unless
-//! set), `RAFTKV_TEST_ATTACKS` which attacks there are (`silent,uploads`; all unless set),
-//! `RAFTKV_TEST_CALLERS` the number of honest callers (4 unless set). With `RAFTKV_TEST_ANY_LATENCY`
-//! set, latencies are not compared.
+//! `make hostile MINUTES=30` starts a long run. `RAFTKV_TEST_HOSTILE_SECONDS` sets the duration
+//! (default: 20), `RAFTKV_TEST_ATTACKS` the attacks (such as `silent,uploads`; default: all), and
+//! `RAFTKV_TEST_CALLERS` the number of honest callers (default: 4). `RAFTKV_TEST_ANY_LATENCY`
+//! disables the latency check.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -28,18 +28,18 @@ use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions};
 use serde_json::json;
 use tokio::{task::JoinSet, time::sleep};
 
-/// No node has more memory than this.
+/// The most memory that a node may use.
 const MEMORY: u64 = 1536 << 20;
 /// Honest clients may wait this many times as long as before, at the 99th percentile.
 const TIMES_AS_LONG: u32 = 5;
 /// The time before the attack is a quarter of the attack's, and at most this.
 const LONGEST_CALM: Duration = Duration::from_secs(60);
-/// Requests of this first time are not measured.
+/// Requests during the warm-up are not measured.
 const WARM_UP: Duration = Duration::from_secs(5);
-/// Between two looks at the nodes.
+/// The interval between checks of the nodes.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// For how many seconds to run, if that was said.
+/// The configured duration, if any.
 fn seconds() -> Option<u64> {
     env::var("RAFTKV_TEST_HOSTILE_SECONDS").ok().map(|text| text.parse().unwrap())
 }
@@ -55,7 +55,7 @@ fn chosen() -> Vec<&'static attacks::Attack> {
     chosen
 }
 
-/// Three nodes, with a shard that runs a plugin which does what it is told, however long it takes.
+/// Three nodes, with one shard whose plugin can loop endlessly.
 fn cluster() -> Cluster {
     let cluster = ClusterOptions::new().node(NodeOptions::new().shards(4)).start();
     let answer = cluster.node(0).http().request("POST", "/admin/plugin", &plugin::endless());
@@ -66,7 +66,7 @@ fn cluster() -> Cluster {
     cluster
 }
 
-/// Looks after the nodes for a while; gives the most memory that one had.
+/// Monitors the nodes for `time`, and returns the peak memory of any node.
 async fn watch(cluster: &mut Cluster, time: Duration) -> u64 {
     let until = Instant::now() + time;
     let mut most = 0;
@@ -103,7 +103,7 @@ async fn a_hostile_client_ends_no_node_and_starves_nobody() {
         attackers.spawn(async move {
             let mut times = 0;
             while !stop.load(Relaxed) {
-                // Whatever becomes of it: what counts is what becomes of the others.
+                // The attack's own result is ignored: only its effect on other clients matters.
                 let _ = tokio::time::timeout(Duration::from_secs(20), (attack.run)(&target)).await;
                 times += 1;
                 sleep(attack.pause).await;

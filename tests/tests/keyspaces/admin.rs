@@ -168,7 +168,7 @@ fn changes_and_views_keep_to_their_keyspace() {
 
     ok(&node, "DELETE /admin/shard/a.1", "");
     assert_eq!(show()["unowned_slots"], upper);
-    // An older client's backup of `default` goes by these two.
+    // An older client's backup of `default` relies on these two fields.
     let cluster = ok(&node, "GET /admin/cluster", "");
     assert_eq!(json!([cluster["slots"], cluster["unowned_slots"]]), json!([256, []]));
     ok(&node, "POST /ks/a/admin/shard", json!({"shard_id": "again"}));

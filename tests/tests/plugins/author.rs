@@ -1,4 +1,4 @@
-//! The author's side: `raft-kv-plugin` makes, builds and tries plugins.
+//! `raft-kv-plugin` creates, builds and tests plugins.
 
 use std::{fs, path::Path, process::Command};
 
@@ -62,7 +62,8 @@ fn a_new_project_builds_and_its_module_passes() {
     let (code, said, error) = run(&project, &["test", module, "--determinism"]);
     assert_eq!(code, 0, "{error}");
     assert!(said.starts_with("6 commands (3 failing) gave the same results in"), "{said}");
-    // Its tests, natively and in the module; then as if the module were built of other sources.
+    // Compares the tests natively and in the module, then again with sources that differ from the
+    // module's.
     let compare = ["test", module, "--compare"];
     let (code, said, error) = run(&project, &compare);
     assert_eq!(code, 0, "{error}");
@@ -90,7 +91,7 @@ fn a_new_project_builds_and_its_module_passes() {
     assert_eq!(code, 0, "{error}");
     assert!(said.contains("commands 64 at a time"), "{said}");
     assert!(said.contains("the rest is the host's"), "{said}");
-    // The module says nothing of the machine it was built on.
+    // The module contains no paths of the build machine.
     let bytes = fs::read(project.join(module)).unwrap();
     let path = project.canonicalize().unwrap().display().to_string();
     assert!(!bytes.windows(path.len()).any(|window| window == path.as_bytes()), "{path}");
@@ -175,7 +176,7 @@ fn a_bench_tells_what_is_the_plugins_and_what_the_hosts() {
     for speed in [&report["commands"][0], &report["commands"][1], &report["queries"]] {
         let of = |field: &str| speed[field].as_f64().unwrap();
         assert_eq!(of("failed"), 0.0, "{report}");
-        // Thousands of rounds take longer than nothing.
+        // Thousands of loop iterations take longer than an empty call.
         assert!(of("microseconds") > of("crossing_microseconds"), "{report}");
         assert!((of("per_second") * of("microseconds") - 1e6).abs() < 1.0, "{report}");
     }

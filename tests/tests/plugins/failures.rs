@@ -1,4 +1,4 @@
-//! How a command can fail, and that nothing else does because of it.
+//! Each way that a command can fail, without affecting other commands.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use tokio::{sync::mpsc, time::timeout};
 
 use crate::module::{failure, hostile_node, options, reusing_node};
 
-/// Commands that fail, how, and words that the message names the cause with.
+/// Each failing command, its error kind, and text expected in the message.
 const FAILING: [(&str, Kind, &str); 21] = [
     ("t", Kind::Trap, "unreachable"),
     ("m", Kind::Trap, "memory"),
@@ -70,7 +70,7 @@ async fn queries_fail_like_commands_and_may_not_write() {
     let client = node.client().await;
     for (request, expected, words) in FAILING {
         let (kind, _, message) = failure(client.query("one", request).await);
-        // In a query no write is allowed, so that one does not get to its buffer.
+        // In a query, a write is refused before its buffer is checked.
         let writes = matches!(request, "o" | "k");
         assert_eq!(kind, expected, "{request}: {message}");
         assert!(writes || message.contains(words), "{request}: {message:?} for {words:?}");
@@ -132,7 +132,7 @@ async fn count(client: &RaftKVClient, key: &str) -> u64 {
 async fn commands_beside_failing_ones_succeed_in_full() {
     const ROUNDS: u64 = 40;
     let node = hostile_node(1);
-    // Those that take all of their fuel come one after the other.
+    // Commands that exhaust their fuel run one at a time, hence the long timeout.
     let builder = RaftKVClient::builder().endpoints([node.endpoint()]);
     let client = builder.request_timeout(Duration::from_secs(60)).connect().await.unwrap();
     // All in one slot of one shard, so that they share entries and batches.
@@ -313,8 +313,8 @@ async fn commands_that_fail_cannot_flood_the_log() {
 async fn a_command_that_is_empty_or_too_large_for_the_guest_fails_alone() {
     let node = hostile_node(1);
     let client = node.client().await;
-    // Its first byte is what an earlier command left there: nothing to rely on,
-    // but nothing that may harm either.
+    // With an empty command, the plugin reads whichever byte is in its buffer. The result is
+    // unspecified but must be harmless.
     let empty = client.apply("sizes", "").await;
     assert!(matches!(empty, Ok(_) | Err(Error::Plugin { .. })), "{empty:?}");
     // The guest takes the size for granted and never offers a larger buffer.

@@ -1,5 +1,5 @@
-//! Plugins that misbehave: each failure is its own command's, named, and the
-//! same on every replay. Everything else goes on.
+//! Misbehaving plugins: a failure affects only its command, names its cause, and is identical on
+//! every replay.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

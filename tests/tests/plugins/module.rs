@@ -3,10 +3,10 @@
 use raft_kv_client::{Error, PluginErrorKind};
 use raft_kv_tests::{Node, NodeOptions};
 
-/// What a command or query begins with, and what the plugin does then. Its bytes
-/// lie at 1024, and `$len` is how many they are.
+/// The first byte of a command or query, and the code that it selects. The request is at address
+/// 1024 and has `$len` bytes.
 const BEHAVIOURS: &[(char, &str)] = &[
-    // Well-behaved: echo; put what follows under itself; get what follows.
+    // Well-behaved: echo; put the rest of the request as key and value; get that key.
     ('e', "(call $respond (i32.const 1024) (local.get $len))"),
     ('p', "(call $put_rest (local.get $len))"),
     ('q', "(call $get_rest (local.get $len))"),
@@ -19,7 +19,7 @@ const BEHAVIOURS: &[(char, &str)] = &[
     ('m', "(drop (i32.load (i32.const 0x7ffffff0)))"),
     ('d', "(drop (i32.div_u (i32.const 1) (i32.const 0)))"),
     ('i', "(call_indirect (type $entry) (i32.const 3))"),
-    // Takes what it can get.
+    // Exhausts a resource.
     ('l', "(loop $again (br $again))"),
     // The same in a quarter of the time: unused constants take only fuel.
     ('E', "(loop $again (i32.const 0) (i32.const 0) (i32.const 0) (br $again))"),
@@ -36,20 +36,20 @@ const BEHAVIOURS: &[(char, &str)] = &[
     ('S', "(loop $again (call $open) (br $again))"),
     ('h', "(drop (call $scan_next (i32.const 77) (i32.const 1024) (i32.const 64)))"),
     ('k', "(call $put (i32.const 1024) (i32.const 65600) (i32.const 0) (i32.const 1))"),
-    // Says no, in its own words or in its last ones.
+    // Fails or aborts with its own message.
     ('f', "(call $fail (i32.const 77) (i32.const 0) (i32.const 17))"),
     ('a', "(call $abort (i32.const 32) (i32.const 20))"),
     ('u', "(call $fail (i32.const 1) (i32.const 512) (i32.const 4))"),
-    // Does something first and fails then.
+    // Writes and then fails.
     (
         'F',
         "(call $put_rest (local.get $len)) (call $fail (i32.const 77) (i32.const 0) (i32.const 17))",
     ),
     ('T', "(call $put_rest (local.get $len)) (unreachable)"),
     ('L', "(call $put_rest (local.get $len)) (loop $again (br $again))"),
-    // Writes whether or not it may.
+    // Writes, even in a query.
     ('w', "(call $put_rest (local.get $len))"),
-    // Takes a response back by failing after it.
+    // Responds and then traps, which discards the response.
     ('R', "(call $respond (i32.const 1024) (local.get $len)) (unreachable)"),
     // Answers nonsense to the commands and queries of the key-value store.
     ('\u{1}', "(call $respond (i32.const 0) (i32.const 3))"),
@@ -125,7 +125,6 @@ const TAIL: &str = r#"
     (func (export "query") (call $run))
 "#;
 
-/// The module.
 fn hostile(instances: &str) -> Vec<u8> {
     let head = HEAD.replace("{instances}", instances);
     let cases = BEHAVIOURS.iter().map(|(first, body)| {

@@ -1,4 +1,4 @@
-//! Shards that run version 0.1.0 of the key-value store, which knew less.
+//! Shards that run version 0.1.0 of the key-value store, which has fewer commands.
 
 use std::time::Duration;
 
@@ -51,11 +51,11 @@ async fn an_older_store_does_what_it_always_did() {
     let version = client.compare_and_put("k", 0, "v").await.unwrap();
     client.compare_and_put("k", version, "w").await.unwrap();
     assert_eq!(client.get("k").await.unwrap().unwrap(), "w");
-    // A scan of an idle shard asks first whether something is about to end.
+    // A scan of an idle shard first asks the plugin whether a key is about to expire.
     tokio::time::sleep(Duration::from_millis(600)).await;
     assert_eq!(client.scan("").collect().await.unwrap().len(), 1);
     assert!(client.delete("k").await.unwrap());
-    // What is malformed is still the caller's own, to whoever speaks to the plugin itself.
+    // A malformed command sent directly to the plugin is still reported as the caller's error.
     let refused = client.apply("k", "\x7f").await;
     assert!(matches!(refused, Err(Error::Plugin { code: 2, .. })), "{refused:?}");
 }

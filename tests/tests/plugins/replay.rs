@@ -1,5 +1,5 @@
-//! Failures are part of the log's meaning: a replay comes to the same state,
-//! however the commands were batched when they were applied first.
+//! Failures are deterministic: a replay reaches the same state, however the commands were batched
+//! originally.
 
 use std::{fs, time::Duration};
 
@@ -46,7 +46,7 @@ async fn states(node: &Node) -> Vec<(u64, String)> {
     .await
 }
 
-/// What the well-behaved commands left.
+/// The data written by the successful commands.
 async fn contents(client: &RaftKVClient) -> Vec<(u64, Vec<u8>, Vec<u8>, Vec<u8>)> {
     let mut contents = Vec::new();
     for n in 0..5 {
@@ -82,13 +82,13 @@ async fn a_replay_has_the_hash_of_the_first_run() {
     let mut node = hostile_node(2);
     run_a_mixture(&node.client().await).await;
     let live = states(&node).await;
-    // As a crash at this moment would leave it: all is applied again from the log.
+    // A crash image, for which all entries are replayed from the log.
     let crashed = TempDir::new().unwrap();
     node.signal(Signal::STOP);
     copy_folder(node.data_dir(), crashed.path());
     node.signal(Signal::CONT);
     assert_eq!(states(&node).await, live, "an idle node changes nothing");
-    // As an orderly stop leaves it: what was applied in the first run stays.
+    // A clean stop keeps the state applied in the first run.
     node.stop();
     node.restart();
     let kept = states(&node).await;

@@ -1,4 +1,4 @@
-//! Callers that give up: their calls go, and nothing else does.
+//! A caller that gives up cancels only its own call.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use raft_kv_proto::v1::{ClusterRequest, GetRequest, PutRequest, SplitShardReques
 use raft_kv_tests::{Cluster, Node, NodeOptions, Signal, grpc, wait_for};
 use tokio::{task::JoinSet, time::timeout};
 
-/// As long as a node works on a request unless it is told otherwise.
+/// A node's default request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn get() -> GetRequest {

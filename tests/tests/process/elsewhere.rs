@@ -64,7 +64,7 @@ async fn a_port_forward_never_leads_into_the_cluster_at_the_same_addresses() {
     assert_eq!(others.each_ref().map(keys_in), [0, 0]);
     assert_eq!(nodes.each_ref().map(keys_in), [73, 73]);
 
-    // Another cluster comes to be at the given endpoint: the client says so, and soon.
+    // Another cluster takes over the endpoint, and the client reports that promptly.
     nodes.iter_mut().for_each(Node::kill);
     let [node, _] = &mut nodes;
     fs::remove_dir_all(node.data_dir()).unwrap();

@@ -11,13 +11,14 @@ use raft_kv_proto::v1::{PipelineRequest, ScanRequest};
 use raft_kv_tests::{Node, NodeOptions, ReservedPort, Signal, grpc, wait_for};
 use rustix::fs::{Mode, OFlags, open};
 
-/// Within this a node that serves nothing is gone, on a busy machine too. One that serves has 8 s.
+/// The exit deadline for a node that is not serving, on a busy machine. A serving node may take 8
+/// s.
 const AT_ONCE: Duration = Duration::from_secs(7);
-/// Within this any node is.
+/// The exit deadline for any node.
 const AT_LAST: Duration = Duration::from_secs(15);
 const BEGUN_WITHIN: Duration = Duration::from_secs(30);
 
-/// Waits until the node has said this.
+/// Waits until the node's stderr contains `words`.
 fn wait_for_words(node: &Node, words: &str) {
     wait_for(words, BEGUN_WITHIN, || node.stderr().contains(words).then_some(()));
 }
@@ -49,7 +50,7 @@ fn a_node_that_waits_for_its_cluster_ends_when_told_to() {
     }
 }
 
-/// Makes whoever opens the file wait for ever.
+/// Replaces the file with a FIFO, so that opening it blocks.
 fn make_pipe(file: &Path) {
     fs::remove_file(file).unwrap();
     assert!(Command::new("mkfifo").arg(file).status().unwrap().success());
@@ -65,7 +66,7 @@ fn a_node_that_hangs_while_it_opens_its_files_ends_when_told_to() {
     let kept = fs::read(&file).unwrap();
     make_pipe(&file);
     node.launch();
-    // This works once somebody reads, who then waits for what never comes.
+    // The open succeeds once the node opens the FIFO. The node then blocks on its read.
     let write = || open(&file, OFlags::WRONLY | OFlags::NONBLOCK, Mode::empty()).ok();
     let _silent = wait_for("the node to read the file", BEGUN_WITHIN, write);
     node.signal(Signal::TERM);
@@ -76,7 +77,7 @@ fn a_node_that_hangs_while_it_opens_its_files_ends_when_told_to() {
     assert_eq!(node.http().get("/kv/a").unwrap().body, b"v");
 }
 
-/// A node on which one thread that applies hangs for good.
+/// A node with a permanently blocked apply thread.
 fn stuck() -> Node {
     let mut node = NodeOptions::new().env("RAFTKV_FAILPOINTS", "apply=sleep(3600000)").create();
     node.launch();
@@ -89,7 +90,7 @@ fn stuck() -> Node {
 fn a_node_with_a_stuck_thread_ends_in_time_and_says_so() {
     let mut node = stuck();
     node.signal(Signal::TERM);
-    // As `timeout` does, which asks the process and its group.
+    // A second signal, as from `timeout`, which signals both the process and its group.
     node.signal(Signal::TERM);
     let status = node.wait_until_ended(AT_LAST);
     assert_eq!(status.code(), Some(3), "{status}");

@@ -10,7 +10,7 @@ use raft_kv_proto::v1::StatusRequest;
 use raft_kv_tests::{ClusterOptions, Node, NodeOptions, eventually, grpc, wait_for};
 use tonic::transport::Channel;
 
-/// Within this silent connections are closed, and others get their places.
+/// The deadline for silent connections to be closed and new ones admitted.
 const CLOSED_WITHIN: Duration = Duration::from_secs(30);
 
 #[test]
@@ -45,8 +45,8 @@ fn a_connection_is_closed_that_says_nothing_or_only_half_of_a_preface() {
     }
 }
 
-/// Opens connections to a node, and asks for something on each, until it refuses one. Clients answer
-/// its pings, so that it keeps them.
+/// Opens connections and sends a request on each, until the node refuses one. The clients answer
+/// pings, so the connections stay open.
 async fn fill(node: &Node) -> Vec<Channel> {
     let mut open = Vec::new();
     loop {

@@ -1,5 +1,5 @@
-//! A node as a process among others: it speaks for its own cluster only, is never half alive,
-//! and ends when it is told to.
+//! A node as a process: it serves only its own cluster, never keeps running in a partly failed
+//! state, and exits on request.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

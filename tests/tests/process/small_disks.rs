@@ -76,7 +76,7 @@ impl Drop for SmallDisks {
 pub struct Disk(PathBuf);
 
 impl Disk {
-    /// Where the test sees it.
+    /// The disk's path from outside the namespace.
     pub fn path(&self) -> &Path {
         &self.0
     }
@@ -93,7 +93,7 @@ impl Disk {
         self.add_ballast(found.f_bavail * found.f_frsize - (mebibytes << 20)).unwrap();
     }
 
-    /// Takes back what it was filled with.
+    /// Deletes the ballast file.
     pub fn make_room(&self) {
         fs::remove_file(self.0.join("ballast")).unwrap();
     }

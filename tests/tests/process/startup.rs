@@ -1,5 +1,5 @@
-//! Starting and stopping: what stands in the way is named in one line, and what
-//! was there before stays as it was.
+//! Start-up and shutdown: a failed start gives its reason in one line, and leaves existing data
+//! unchanged.
 
 use std::{fs, net::TcpListener, path::Path, time::Duration};
 
@@ -8,9 +8,10 @@ use raft_kv_tests::{
 };
 use tempfile::TempDir;
 
-/// Within this a node that cannot start says so.
+/// The deadline for a node to refuse to start.
 const REFUSED_WITHIN: Duration = Duration::from_secs(20);
-/// Within this a node that was asked to stops. Its exit code shows whether it kept its own deadline.
+/// The deadline for a graceful shutdown. The exit code shows whether the node kept its own
+/// deadline.
 const STOPPED_WITHIN: Duration = Duration::from_secs(15);
 
 /// Starts a node that cannot start. Gives its exit code and the line in which it
@@ -40,7 +41,7 @@ fn assert_refused(options: NodeOptions, expected: i32, words: &[&str]) {
     }
 }
 
-/// A folder with the data of a node that was stopped, and what is in it.
+/// The data folder of a stopped node.
 fn folder_with_data() -> TempDir {
     let folder = TempDir::new().unwrap();
     let options = NodeOptions::new().data_dir(folder.path());
@@ -192,7 +193,7 @@ fn bad_usage_is_refused_and_makes_no_folder() {
         assert_refused(options, 2, &[word]);
         assert!(!data.exists(), "{arguments:?}");
     }
-    // What the parser of the command line refuses, it explains over several lines.
+    // Errors from the argument parser span several lines.
     for (argument, value) in [("--port", "x"), ("--port", "70000"), ("--frobnicate", "1")] {
         let mut node = NodeOptions::new().data_dir(&data).arg(argument).arg(value).create();
         node.launch();
@@ -344,7 +345,7 @@ fn sigterm_while_it_starts_ends_it_too() {
     node.stop();
     for _ in 0..5 {
         node.launch();
-        // As soon as it has begun to do something, with handlers for signals or without.
+        // Signals the node early, whether or not its handlers are installed yet.
         wait_for("the node to begin", REFUSED_WITHIN, || {
             let begun = node.exit_status().is_some() || node.is_listening();
             begun.then_some(())

@@ -1,12 +1,13 @@
-//! Nobody reads what the node logs.
+//! A node whose stderr is not read.
 
 use std::{io::Read, time::Duration};
 
 use raft_kv_tests::{Cluster, NodeOptions, Signal, eventually, wait_for};
 
-/// Within this a node knows of a change, on a busy machine too.
+/// The deadline for a node to notice a change, on a busy machine.
 const SOON: Duration = Duration::from_secs(30);
-/// Within this a node that was asked to stops. Its exit code shows whether it kept its own deadline.
+/// The deadline for a graceful shutdown. The exit code shows whether the node kept its own
+/// deadline.
 const STOPPED_WITHIN: Duration = Duration::from_secs(15);
 
 /// Whether `node1` has a connection to `node2`.
@@ -42,7 +43,7 @@ async fn a_node_whose_stderr_is_full_serves_and_stops() {
     let mut node = NodeOptions::new().arg("--log").arg("trace,raft_engine=error").create();
     let mut stderr = node.launch_with_pipe();
     node.wait_until_ready();
-    // What comes over HTTP/2 has log lines for each frame.
+    // HTTP/2 requests produce log lines for each frame.
     let (client, mut connection) = (node.client().await, node.http());
     eventually("lines to be dropped", SOON, async || {
         client.put("a", "v").await.unwrap();
@@ -56,7 +57,7 @@ async fn a_node_whose_stderr_is_full_serves_and_stops() {
         (dropped != "0").then_some(())
     })
     .await;
-    // Once somebody reads, the gap is told.
+    // Once stderr is read again, the log reports the dropped lines.
     let mut read = String::new();
     let mut piece = [0; 64 << 10];
     while !read.contains("log lines were dropped here") {

@@ -1,4 +1,4 @@
-//! Clients that begin and do not go on: what they take up is bounded, and given back.
+//! Stalled clients: the resources that they hold are bounded and reclaimed.
 
 use std::{io::Write, net::TcpStream, time::Duration};
 
@@ -12,11 +12,11 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Within this a node has noticed, on a busy machine too.
+/// The deadline for a node to react, on a busy machine.
 pub(crate) const SOON: Duration = Duration::from_secs(20);
 pub(crate) const MIB: usize = 1 << 20;
 
-/// Begins to put a value of 8 MiB, and stops after so many bytes of it.
+/// Begins to put an 8 MiB value, and stops after `bytes` bytes.
 fn begin_put(node: &Node, bytes: usize) -> http::RawConnection {
     let mut connection = node.raw_http();
     let head =
@@ -26,7 +26,7 @@ fn begin_put(node: &Node, bytes: usize) -> http::RawConnection {
     connection
 }
 
-/// Begins a put, and waits until it has a place: only then does the node ask for its body.
+/// Begins a put and waits until it is admitted, which the node signals with `100 Continue`.
 fn take_place(node: &Node) -> http::RawConnection {
     let mut connection = node.raw_http();
     let head = "PUT /kv/begun HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\
@@ -66,7 +66,7 @@ fn a_request_that_does_not_go_on_is_given_up() {
         let answer = begin_call(method);
         assert_eq!(answer.header("grpc-status"), Some("4"), "{method}: {answer:?}");
     }
-    // Of a stream the answer begins at once, and ends with the status.
+    // A streaming response starts immediately, and carries its status at the end.
     let answer = begin_call("StateMachine/Pipeline");
     assert_eq!((answer.status, answer.body.len()), (200, 0), "{answer:?}");
 }
@@ -103,7 +103,7 @@ async fn streams_of_requests_may_rest_and_take_up_no_places() {
             let answer = timeout(SOON, answers.message()).await.expect("an answer is due");
             assert_eq!(answer.unwrap().unwrap().tag, tag);
         }
-        // Many times as long as a request may rest on its way.
+        // Many times the timeout for a stalled request.
         sleep(Duration::from_secs(3)).await;
     }
     assert_eq!(node.http().get("/kv/k").unwrap().status, 404);
@@ -164,7 +164,8 @@ fn there_are_only_so_many_requests_at_once_and_connections() {
     wait_for("a place for a request", SOON, || {
         (node.http().get("/kv/k").unwrap().status == 404).then_some(())
     });
-    // Some places are for other nodes: whoever has one of these is told so.
+    // Some connection slots are reserved for peers. A client that gets one is refused with a
+    // reason.
     let mut open = Vec::new();
     let refused = wait_for("a connection to be refused", SOON, || {
         let mut connection = node.http();
@@ -174,7 +175,7 @@ fn there_are_only_so_many_requests_at_once_and_connections() {
     });
     assert!(refused.text().contains("max-connections"), "{}", refused.text());
     assert!((20..=40).contains(&open.len()), "{}", open.len());
-    // Whoever looks after the node gets in all the same.
+    // Health checks and metrics are still served.
     for path in ["/healthz", "/readyz", "/metrics"] {
         assert_eq!(node.http().get(path).unwrap().status, 200, "{path}");
     }
@@ -184,7 +185,7 @@ fn there_are_only_so_many_requests_at_once_and_connections() {
 fn a_client_that_takes_no_answers_is_cut_off() {
     let node = NodeOptions::new().config("[server]\nsilence-ms = 1000\n").start();
     assert_eq!(put(&node).status, 200);
-    // The one that asks is among them.
+    // The count includes the connection that fetches the metrics.
     let await_open = |expected: f64| {
         wait_for(format!("{expected} connections"), SOON, || {
             (metric(&node, "raftkv_server_connections ") == expected).then_some(())
@@ -229,7 +230,7 @@ fn a_limit_of_open_files_that_is_too_low_is_refused_with_the_number_needed() {
     assert!(said.contains("the limit of open files is 100, and a node needs 256"), "{said}");
 }
 
-/// Starts a node whose room for answers is taken up for as long as the stream is not read.
+/// Starts a node whose response budget stays exhausted until the returned stream is read.
 async fn node_without_room() -> (Node, tonic::Streaming<v1::PipelineResponse>) {
     let settings = "[server]\nsilence-ms = 300000\n\
                     [limits]\nanswer-bytes = 4194304\nrequest-timeout-ms = 300000\n";

@@ -1,4 +1,4 @@
-//! What a node tells systemd over `NOTIFY_SOCKET`.
+//! A node's notifications to systemd over `NOTIFY_SOCKET`.
 
 use std::{io::ErrorKind, os::unix::net::UnixDatagram, time::Duration};
 

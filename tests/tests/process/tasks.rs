@@ -1,10 +1,10 @@
-//! What a node does by itself goes on after a panic.
+//! Background tasks restart after a panic.
 
 use std::time::Duration;
 
 use raft_kv_tests::{ClusterOptions, NodeOptions, wait_for};
 
-/// Each node has these.
+/// The tasks of every node.
 const TASKS: [&str; 12] = [
     "dial",
     "disk",
@@ -19,7 +19,7 @@ const TASKS: [&str; 12] = [
     "watches",
     "wakes",
 ];
-/// Whoever drives an operation has this one.
+/// The task of a node that drives an operation.
 const OPERATION: &str = "operation";
 
 #[test]

@@ -1,4 +1,4 @@
-//! What a node says to clients while it waits for its cluster.
+//! A node's responses to clients before its cluster has bootstrapped.
 
 use raft_kv_proto::v1::{PutRequest, RoutingRequest, StatusRequest, error_detail::Detail};
 use raft_kv_tests::{Node, NodeOptions, ReservedPort, grpc, wait_for};

@@ -104,7 +104,7 @@ async fn shards_on_different_nodes_are_merged() {
     done(&cluster, 0, "POST", "/admin/shard/merge", all);
     assert_eq!(cluster.agreed_view().shard_ids(), ["shard_2"]);
     check(&cluster, &data).await;
-    // And in two again.
+    // Splits it again.
     done(&cluster, 0, "POST", "/admin/shard/shard_2/split", r#"{"new_shards":["a","shard_2"]}"#);
     assert_eq!(cluster.agreed_view().shard_ids(), ["shard_2", "a"]);
     check(&cluster, &data).await;
@@ -193,7 +193,7 @@ async fn nodes_are_listed_added_and_removed() {
     let mut cluster = three_nodes(2);
     let data = Data::put(&cluster.client().await, "kept/", KEYS).await;
     let known = |cluster: &Cluster, node: &str| cluster.agreed_view().node(node).cloned();
-    // A node can be announced before it is there.
+    // A node can be added before it has started.
     let address = cluster.node(0).address().to_string();
     let taken = format!(r#"{{"node_id": "node4", "address": "{address}"}}"#);
     assert_eq!(cluster.request(0, "POST", "/admin/node", &taken).status, 409);
@@ -317,7 +317,7 @@ async fn a_leader_transfer_goes_on_after_its_timeout() {
     .await;
 }
 
-/// Whether all replicas of shards on a node sleep.
+/// Whether all shard replicas on a node are quiesced.
 fn all_sleep(cluster: &Cluster, place: usize) -> bool {
     let metrics = cluster.request(place, "GET", "/metrics", "").text();
     let mut gauges = metrics.lines().filter(|line| line.starts_with("raftkv_raft_asleep{"));

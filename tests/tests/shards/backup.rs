@@ -25,7 +25,7 @@ use tokio::sync::watch;
 const VALUE_BYTES: usize = 1 << 10;
 const KEYS_A_BATCH: u64 = 256;
 
-/// Puts so many KiB of random values under `data/`, in steps of 256.
+/// Puts `kib` KiB of random values under `data/`, in batches of 256.
 async fn fill(client: &RaftKVClient, kib: u64) {
     let batches = stream::iter(0..kib / KEYS_A_BATCH).map(|batch| {
         let mut random = StdRng::seed_from_u64(batch);
@@ -44,7 +44,7 @@ async fn fill(client: &RaftKVClient, kib: u64) {
     }
 }
 
-/// What clients see under `data/`. It does not rest on the checksums of a backup.
+/// A digest of `data/` as clients see it, independent of the backup's checksums.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Seen {
     keys: u64,
@@ -80,7 +80,7 @@ impl Watched {
         Watched { options, progress }
     }
 
-    /// Drives a backup or a restore until it has got so far. It stands still until it is polled again.
+    /// Drives a backup or restore to the given progress. It then pauses until it is polled again.
     async fn run_until(
         &self,
         work: impl Future<Output = raft_kv_backup::Result<Manifest>>,

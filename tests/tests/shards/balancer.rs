@@ -1,6 +1,7 @@
-//! What the balancer splits, merges and hands over, and what it leaves alone.
+//! The balancer's splits, merges and leader transfers.
 //!
-//! No test waits for nothing to happen. Each waits for a decision that the wrong one would have preceded.
+//! To show that a wrong decision is not made, each test waits for a correct one that would come
+//! after it.
 
 use raft_kv_proto::slot_of;
 use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, generator, wait_for};

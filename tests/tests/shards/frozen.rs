@@ -1,4 +1,4 @@
-//! What clients see of a shard that is frozen for a merge, which takes too long and is undone.
+//! The clients' view of a shard that is frozen for a merge that times out and is rolled back.
 
 use std::time::{Duration, Instant};
 
@@ -54,10 +54,11 @@ async fn a_batch_keeps_its_order_though_the_shard_thaws_in_the_middle_of_it() {
     assert_eq!(found[..8], (PUTS - 1).to_be_bytes(), "the last put of the batch wins");
 }
 
-/// Whoever leads the frozen shard undoes the merge by itself.
+/// The frozen shard's leader rolls the merge back on its own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_frozen_shard_thaws_though_the_clusters_own_group_has_no_leader() {
-    // The driver gives up an election timeout after it has lost the others: it freezes before.
+    // The driver steps down one election timeout after losing its quorum, and must freeze the shard
+    // before that.
     let points = "merge-freeze=sleep(400);merge-frozen=sleep(1)";
     let node = NodeOptions::new().shards(1).env(POINTS, points);
     // The default of 500 ms could leave it only 100 ms for that.
@@ -91,7 +92,7 @@ async fn a_frozen_shard_thaws_though_the_clusters_own_group_has_no_leader() {
     wait_for_point(&cluster, "merge-frozen").await;
     let frozen = Instant::now();
     client_of(&cluster, driver).await.put(key_of_source(), "thawed").await.unwrap();
-    // An answer of the cluster's own group is waited for longer than that.
+    // The timeout for a response from meta is longer than this bound.
     let took = frozen.elapsed();
     assert!(took < Duration::from_secs(9), "the shard was frozen for {took:?}");
 }

@@ -1,4 +1,4 @@
-//! Replicas that do not work any more.
+//! Halted replicas.
 
 use std::{fs, time::Duration};
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::support::{Data, SLOTS, begun, client_of, done, ended, id, slot_of};
 
-/// The guard looks every few seconds; each replica that is rebuilt takes a snapshot.
+/// The consistency check runs every few seconds, and each rebuilt replica needs a snapshot.
 const REBUILT_WITHIN: Duration = Duration::from_secs(90);
 
 /// Has a node come back without its Raft logs, so that none of its replicas works.
@@ -62,7 +62,7 @@ async fn a_node_that_lost_its_raft_logs_gets_all_replicas_back() {
     })
     .await;
     cluster.assert_replicas_identical().await;
-    // Their votes count, those of the cluster's own group among them.
+    // The rebuilt replicas count towards quorums, including meta's.
     cluster.kill(0);
     cluster.wait_for_connections();
     done(&cluster, 2, "POST", "/admin/shard?timeout=30", r#"{"shard_id": "more"}"#);
@@ -71,7 +71,7 @@ async fn a_node_that_lost_its_raft_logs_gets_all_replicas_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_dies_while_its_replica_is_rebuilt_can_be_removed() {
-    // Between the replica that goes and the one that comes there is time to die.
+    // Leaves time for a crash between removing the old replica and adding the new one.
     let node = NodeOptions::new().shards(1).env("RAFTKV_FAILPOINTS", "rebuild=sleep(2000)");
     let mut cluster = ClusterOptions::new().node(node).start();
     cluster.stop_balancer();

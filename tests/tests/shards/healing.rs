@@ -1,4 +1,4 @@
-//! The cluster mends itself, whatever becomes of the nodes that are to help with it.
+//! The cluster repairs itself even if nodes involved in the repair fail.
 
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ async fn a_node_that_never_came_holds_up_neither_new_shards_nor_its_own_removal(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_is_to_come_to_a_full_disk_ends_no_writes() {
     let cluster = three_nodes(1);
-    // This node wants more free than there is.
+    // This node's disk reserve exceeds its free space.
     let full = NodeOptions::new().arg("--node-id").arg("node4").arg("--join");
     let full = full.arg(cluster.node(0).address().to_string());
     let mut full = full.config("[storage]\ndisk-reserve-bytes = 1000000000000000000\n").start();

@@ -1,4 +1,4 @@
-//! What probes and metrics say while shards and nodes fail, come and go.
+//! Probes and metrics while shards and nodes fail, or are added and removed.
 
 use raft_kv_tests::{Metrics, eventually, wait_for};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Nodes that come, go, die and lose everything, while clients go on.
+//! Nodes join, leave, die and lose their data under client load.
 
 use std::{fs, time::Duration};
 
@@ -8,12 +8,12 @@ use serde_json::Value;
 
 use crate::support::{Data, client_of, done, id};
 
-/// The balancer looks at nodes every few seconds, and waits until it is sure.
+/// The balancer checks nodes every few seconds, and waits for their state to settle.
 const BALANCED_WITHIN: Duration = Duration::from_secs(90);
 /// A node that was removed ends in a second or two.
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
 
-/// A cluster that mends itself without long thoughts.
+/// A cluster with short rebalancing and replacement delays.
 fn hasty(nodes: usize, shards: u32) -> Cluster {
     let node = NodeOptions::new().shards(shards).config("[balancer]\nsettle-ms = 500\n");
     let node = node.arg("--replace-after").arg("2");
@@ -110,11 +110,11 @@ async fn a_node_that_lost_its_folder_joins_again_and_gets_its_replicas_back() {
     load.check(&cluster.client().await).await;
     data.check(&cluster).await;
     cluster.assert_replicas_identical().await;
-    // The cluster's own group has all its replicas again, too: it goes on without another.
+    // Meta also regains all its replicas, so it survives another failure.
     let meta = |cluster: &Cluster| {
         let view = cluster.view();
         let all = ids(&[0, 1, 2]).iter().all(|node| view.node(node).unwrap()["meta"] == true);
-        // The last of them has a vote.
+        // Without a running operation, the newest replica is a voter.
         all && view.running().is_empty()
     };
     eventually("three replicas of meta", BALANCED_WITHIN, async || meta(&cluster).then_some(()))
@@ -137,7 +137,7 @@ async fn a_node_that_is_gone_is_replaced_and_holds_nothing_stale_when_it_returns
     load.wait_for_acknowledged(100).await;
     cluster.restart(1);
     cluster.wait_until_ready();
-    // What it had is gone or moved back; never two of anything.
+    // The node's old replicas are removed or moved back, and never duplicated.
     eventually("the returned node to agree with the others", BALANCED_WITHIN, async || {
         let view = cluster.view_at(0);
         let node = id(1);
@@ -159,7 +159,7 @@ async fn a_node_that_is_gone_is_replaced_and_holds_nothing_stale_when_it_returns
     cluster.assert_replicas_identical().await;
 }
 
-/// What survives a crash of everything.
+/// The topology that must survive a crash of all nodes.
 fn lasting(cluster: &Cluster) -> Vec<(String, Vec<String>, Value)> {
     let view = cluster.agreed_view();
     let shard = |shard: String| {
@@ -208,7 +208,7 @@ async fn a_node_joins_by_way_of_any_node_and_serves_at_once() {
     let data = Data::put(&cluster.client().await, "kept/", 200).await;
     let fourth = cluster.join(1);
     cluster.wait_until_ready();
-    // Even by way of one that joined itself.
+    // A node can also join through one that is not an initial member.
     let fifth = cluster.join(fourth);
     cluster.wait_until_ready();
     data.check(&cluster).await;
@@ -231,7 +231,7 @@ async fn a_node_joins_by_way_of_any_node_and_serves_at_once() {
 async fn nodes_that_are_nearly_full_give_their_data_to_one_that_joins() {
     let mut cluster = crate::support::three_nodes(1);
     let data = Data::put(&cluster.client().await, "kept/", 200).await;
-    // More is to stay free than any disk has.
+    // A reserve larger than any disk.
     let settings = cluster.node(0).folder().join("full.toml");
     fs::write(&settings, "[storage]\ndisk-reserve-bytes = 4611686018427387904\n").unwrap();
     for place in 0..3 {

@@ -1,6 +1,6 @@
-//! Crashes at each step of an operation: of the node that drives it, and of those that
-//! it is about. The operation ends, done or undone; no slot has two owners or none;
-//! clients go on, and lose nothing.
+//! Crashes of the driving node and of participants at each step of an operation. The operation
+//! completes or rolls back, every slot has exactly one owner, and clients continue without losing
+//! writes.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use serde_json::Value;
 use crate::support::{Data, OVER_WITHIN, SLOTS, id};
 
 const POINTS: &str = "RAFTKV_FAILPOINTS";
-/// How long an operation is held at a point: less than a merge may take in all, so that
-/// only what the test does to it can undo it.
+/// How long an operation is held at a failpoint. It is below a merge's timeout, so only the
+/// injected fault can cause a rollback.
 const HELD: Duration = Duration::from_millis(1200);
 
-/// An operation, as it is asked for.
+/// The HTTP request for an operation.
 #[derive(Clone, Copy)]
 struct Asked {
     kind: &'static str,
@@ -52,14 +52,14 @@ const DELETE: Asked =
 const DRAIN: Asked =
     Asked { kind: "remove_node", method: "DELETE", target: "/admin/node/node1", body: "" };
 
-/// Who is killed while an operation is held at a point.
+/// The node to kill while an operation is held at a failpoint.
 #[derive(Clone, Copy, Debug)]
 enum Victim {
     /// The node that leads this shard.
     LeaderOf(&'static str),
-    /// A node, one of the first three, that does not.
+    /// One of the first three nodes that does not lead this shard.
     FollowerOf(&'static str),
-    /// The node at this place.
+    /// The node with this index.
     Node(usize),
 }
 
@@ -68,13 +68,12 @@ struct Scene {
     cluster: Cluster,
     data: Data,
     load: Load,
-    /// How often a node was started again that had stopped at a point.
+    /// The number of restarts after an abort at a failpoint.
     revived: usize,
 }
 
 impl Scene {
-    /// Three nodes, and a fourth that joins if there are four, all of which stop or wait
-    /// at these points.
+    /// Starts three nodes with these failpoints. A fourth joins if `nodes` is 4.
     async fn begin(nodes: usize, points: &str) -> Self {
         let node = NodeOptions::new().shards(2).env(POINTS, points);
         let mut cluster = ClusterOptions::new().node(node).start();
@@ -128,7 +127,7 @@ impl Scene {
         .await
     }
 
-    /// Starts nodes again that stopped at a point; they stop at none any more.
+    /// Restarts nodes that aborted at a failpoint, with failpoints disabled.
     fn revive(&mut self) {
         for place in 0..self.cluster.size() {
             let node = self.cluster.node_mut(place);
@@ -173,7 +172,7 @@ impl Scene {
         place
     }
 
-    /// All is well, and was all along.
+    /// Checks the cluster's final state and the load's results.
     async fn check(mut self, asked: Asked, ended: &Value) {
         // A removed node ends by itself, and may have done so already.
         let is_first_removed = asked.kind == "remove_node";
@@ -208,7 +207,7 @@ impl Scene {
     }
 }
 
-/// The node that drives an operation dies at a point of it, perhaps its successor, too.
+/// The node that drives an operation aborts at a failpoint, and its successor may too.
 async fn driver_dies(nodes: usize, point: &str, asked: Asked) {
     let mut scene = Scene::begin(nodes, &format!("{point}=abort")).await;
     let operation = scene.ask_for(asked).await;
@@ -232,7 +231,7 @@ async fn victim_dies(nodes: usize, point: &str, asked: Asked, victim: Victim) {
     scene.check(asked, &ended).await;
 }
 
-/// Tests of one function, which they are calls of.
+/// Defines one test for each call.
 macro_rules! tests {
     ($($name:ident: $call:expr;)*) => {
         $(
@@ -301,7 +300,7 @@ tests! {
         victim_dies(3, "merge-absorbed", MERGE, TARGET);
 }
 
-/// A merge that takes too long to freeze is undone; the driver dies as it does that.
+/// A merge times out while frozen, and the driver dies during the rollback.
 async fn driver_dies_undoing(point: &str) {
     let mut scene = Scene::begin(3, &format!("merge-frozen=sleep(2500);{point}=abort")).await;
     let operation = scene.ask_for(MERGE).await;

@@ -1,12 +1,12 @@
-//! Requests that make no sense, or can not be as things are: each gets its status and
-//! its reason, and changes nothing.
+//! Requests that are invalid or fail a precondition: each gets a status and a reason, and changes
+//! nothing.
 
 use raft_kv_tests::Cluster;
 use serde_json::Value;
 
 use crate::support::{begun, done, ended, four_nodes};
 
-/// What no refused request may change.
+/// The state that a refused request must not change.
 fn state(cluster: &Cluster) -> Value {
     let mut view = cluster.view().json().clone();
     for node in view["nodes"].as_array_mut().unwrap() {
@@ -22,7 +22,7 @@ fn state(cluster: &Cluster) -> Value {
     view
 }
 
-/// A request and what it is answered.
+/// A request and its expected response.
 type Case<'a> = (&'a str, &'a str, &'a str, u16, &'a str);
 
 #[track_caller]
@@ -42,7 +42,7 @@ fn assert_refused(cluster: &Cluster, cases: &[Case<'_>]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_makes_no_sense_is_refused_and_changes_nothing() {
     let cluster = four_nodes(2);
-    // Where the replicas are does not depend on what the cluster likes.
+    // The cases below rely on this placement.
     for shard in ["shard_0", "shard_1"] {
         let replicas = cluster.view().replicas(shard).unwrap();
         assert_eq!(replicas, ["node1", "node2", "node3"]);
@@ -189,7 +189,7 @@ async fn one_operation_at_a_time_changes_a_shard() {
         ("POST", "/admin/shard", r#"{"shard_id":"a","nodes":["nobody"]}"#, 404, "nobody"),
     ];
     assert_refused(&cluster, &cases);
-    // It is undone on demand.
+    // Cancelling rolls the operation back.
     let answer = cluster.request(1, "DELETE", &format!("/admin/operation/{operation}"), "");
     assert_eq!(answer.status, 200, "{}", answer.text());
     let ended = ended(&cluster, operation).await;
@@ -198,7 +198,7 @@ async fn one_operation_at_a_time_changes_a_shard() {
     assert_eq!(view.replicas("shard_0").unwrap(), ["node1", "node2", "node3"]);
     assert!(view.learners("shard_0").unwrap().is_empty());
     let target = format!("/admin/operation/{operation}");
-    // Asked again it is what was asked for already.
+    // Cancelling is idempotent.
     assert_eq!(cluster.request(1, "DELETE", &target, "").status, 200);
     cluster.assert_replicas_identical().await;
 }

@@ -23,7 +23,7 @@ const KEYS: usize = 700;
 /// Rounds of changes.
 const ROUNDS: usize = 3;
 
-/// What all scanners share.
+/// The state that all scanners share.
 struct Scanned {
     /// The keys that are there throughout.
     stable: Vec<String>,
@@ -36,7 +36,7 @@ impl Scanned {
         !self.stop.load(SeqCst)
     }
 
-    /// A scan of everything gave these keys.
+    /// Checks the keys returned by a full scan.
     fn check(&self, how: usize, keys: &[String]) {
         let name = ["pages", "HTTP", "a stream"][how];
         let ordered = keys.is_sorted_by(|one, next| one < next);
@@ -104,7 +104,7 @@ async fn scan_in_a_stream(client: RaftKVClient, scanned: Arc<Scanned>) {
         while let Some(pair) = stream.next().await {
             keys.push(text(&pair.unwrap().key));
             if keys.len() % 100 == 0 {
-                // Somebody who reads slowly sees more changes on the way.
+                // A slow reader overlaps with more shard changes.
                 tokio::task::yield_now().await;
             }
         }
@@ -112,7 +112,7 @@ async fn scan_in_a_stream(client: RaftKVClient, scanned: Arc<Scanned>) {
     }
 }
 
-/// Keys that come and go between the others.
+/// Puts and deletes keys between the stable ones.
 async fn come_and_go(client: RaftKVClient, scanned: Arc<Scanned>) {
     for number in 0.. {
         if !scanned.goes_on() {
@@ -124,7 +124,7 @@ async fn come_and_go(client: RaftKVClient, scanned: Arc<Scanned>) {
     }
 }
 
-/// One of everything that changes shards; at the end all is as it was.
+/// Runs each kind of shard change once, and ends in the original layout.
 async fn change_everything(cluster: &Cluster, round: usize) {
     let place = round % cluster.size();
     let post = |target: &str, body: &str| done(cluster, place, "POST", target, body);

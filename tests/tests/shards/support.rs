@@ -1,5 +1,4 @@
-//! What these tests share: clusters that leave everything to the test, data that must
-//! stay, and operations that end.
+//! Shared helpers: clusters without a balancer, verifiable data, and waiting for operations.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -8,19 +7,18 @@ use raft_kv_client::RaftKVClient;
 use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, eventually, http, wait_for};
 use serde_json::Value;
 
-/// No operation of these tests takes longer, even on a machine that does much else.
+/// The deadline for any operation, on a busy machine.
 pub const OVER_WITHIN: Duration = Duration::from_secs(60);
-/// Requests of clients may take so long.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Slots of the clusters.
 pub const SLOTS: u32 = 256;
 
-/// The id of the node at a place.
+/// The id of the node with this index.
 pub fn id(place: usize) -> String {
     format!("node{}", place + 1)
 }
 
-/// Three nodes with so many shards, which change nothing by themselves.
+/// Three nodes with the balancer off.
 pub fn three_nodes(shards: u32) -> Cluster {
     let cluster = ClusterOptions::new().node(NodeOptions::new().shards(shards)).start();
     cluster.stop_balancer();
@@ -33,7 +31,7 @@ pub fn four_nodes(shards: u32) -> Cluster {
     cluster.join(0);
     cluster.wait_until_ready();
     cluster.wait_for_connections();
-    // Then it says so, which is a change of what the cluster knows.
+    // The node reports the plugin to meta, which changes the cluster's state.
     wait_for("the new node to have the plugin", OVER_WITHIN, || {
         let plugins = cluster.request(0, "GET", "/admin/plugin", "").json();
         (plugins["plugins"][0]["nodes"].as_array()?.len() == 4).then_some(())
@@ -41,7 +39,7 @@ pub fn four_nodes(shards: u32) -> Cluster {
     cluster
 }
 
-/// Asks a node for something that is done when it answers.
+/// Sends an admin request that must have completed when it is answered.
 #[track_caller]
 pub fn done(cluster: &Cluster, place: usize, method: &str, target: &str, body: &str) -> Value {
     let answer = cluster.request(place, method, target, body);
@@ -60,7 +58,7 @@ pub fn begun(cluster: &Cluster, place: usize, method: &str, target: &str, body: 
     answer.json()["id"].as_u64().unwrap()
 }
 
-/// An operation at its end. Whichever node runs is asked.
+/// Polls a running node until the operation ends, and returns the operation.
 pub async fn ended(cluster: &Cluster, operation: u64) -> Value {
     eventually(format!("operation {operation} to end"), OVER_WITHIN, async || {
         let place = (0..cluster.size()).find(|place| cluster.node(*place).is_running())?;
@@ -78,7 +76,6 @@ pub async fn client_of(cluster: &Cluster, place: usize) -> RaftKVClient {
     builder.request_timeout(REQUEST_TIMEOUT).connect().await.unwrap()
 }
 
-/// The slot of a key.
 pub fn slot_of(key: &str) -> u32 {
     raft_kv_proto::slot_of(key.as_bytes(), SLOTS)
 }
@@ -90,7 +87,7 @@ pub struct Data {
 }
 
 impl Data {
-    /// Puts so many pairs with this prefix.
+    /// Puts `count` pairs with this prefix.
     pub async fn put(client: &RaftKVClient, prefix: &str, count: usize) -> Self {
         let pair = |n| (format!("{prefix}{n:05}"), format!("value {n} of {prefix}"));
         let pairs: BTreeMap<String, String> = (0..count).map(pair).collect();
@@ -104,7 +101,7 @@ impl Data {
     /// for all that have the prefix.
     ///
     /// # Panics
-    /// If one is not there, or another is.
+    /// If a pair is missing or unexpected.
     pub async fn check(&self, cluster: &Cluster) {
         self.check_present(cluster).await;
         for place in (0..cluster.size()).filter(|place| cluster.node(*place).is_running()) {
@@ -115,7 +112,7 @@ impl Data {
         }
     }
 
-    /// [`Data::check`] without the scans, which take slots without an owner amiss.
+    /// [`Data::check`] without the scans, which fail on unowned slots.
     pub async fn check_present(&self, cluster: &Cluster) {
         for place in (0..cluster.size()).filter(|place| cluster.node(*place).is_running()) {
             let client = client_of(cluster, place).await;
@@ -133,7 +130,7 @@ impl Data {
         }
     }
 
-    /// Those of the pairs that are in slots which are owned, or not.
+    /// The pairs whose slots satisfy `is_in`.
     pub fn part(&self, is_in: impl Fn(u32) -> bool) -> Self {
         let pairs = self.pairs.iter().filter(|(key, _)| is_in(slot_of(key)));
         let pairs = pairs.map(|(key, value)| (key.clone(), value.clone())).collect();

@@ -1,4 +1,5 @@
-//! What users of the libraries have to compile. `deny.toml` says which crate owns each large dependency.
+//! The dependencies that users of the libraries compile. `deny.toml` says which crate owns each
+//! large dependency.
 
 use crate::support::cargo_tree;
 

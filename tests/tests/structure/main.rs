@@ -1,4 +1,4 @@
-//! What the build puts into each program and library.
+//! The build contents of each program and library.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

@@ -1,4 +1,4 @@
-//! What goes into the programs, and which of them cargo builds and runs by default.
+//! The features compiled into the programs, and the programs that cargo builds and runs by default.
 
 use std::{collections::BTreeSet, fs, hint::black_box};
 
@@ -15,7 +15,7 @@ fn have_simulation(selection: &[&str]) -> bool {
 fn no_node_has_bugs_that_can_be_planted() {
     assert!(have_simulation(&["-p", "raft-lite-sim"]));
     assert!(!have_simulation(&["--workspace", "--exclude", "raft-lite-sim"]));
-    // What `cargo run` and `cargo build` go by.
+    // The default selection of `cargo run` and `cargo build`.
     assert!(!have_simulation(&[]));
 }
 
@@ -30,7 +30,7 @@ fn only_the_simulator_is_left_out_of_what_cargo_builds_by_default() {
     assert_eq!(all.difference(&usual).collect::<Vec<_>>(), ["tests/sim"]);
 }
 
-/// However the program came to be that the other tests run.
+/// Inspects the binary that the other tests run, however it was built.
 #[test]
 fn the_node_under_test_has_no_bugs_that_can_be_planted() {
     let program = fs::read(binary("raft-kv")).unwrap();

@@ -1,4 +1,4 @@
-//! What these tests share: manifests and the tree of dependencies.
+//! Shared helpers for manifests and the dependency tree.
 
 use std::fs;
 
@@ -10,7 +10,7 @@ pub fn manifest(folder: &str) -> Table {
     fs::read_to_string(file).unwrap().parse().unwrap()
 }
 
-/// What `cargo tree` prints.
+/// The output of `cargo tree`.
 pub fn cargo_tree(arguments: &[&str]) -> String {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut tree = std::process::Command::new(cargo);

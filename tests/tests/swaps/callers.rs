@@ -1,4 +1,4 @@
-//! A plugin that asks for callers gets them, by whatever way a request comes.
+//! A plugin that asks for the caller's name gets it on every request path.
 
 use std::{fs, time::Duration};
 
@@ -112,7 +112,7 @@ async fn a_plugin_is_told_the_user_of_each_api_also_through_a_node_without_a_rep
         assert_eq!(client.apply("k", "x").await.unwrap(), user);
         assert_eq!(client.query("k", "x").await.unwrap(), user);
     }
-    // A node without users believes no token.
+    // A node without users ignores tokens.
     assert_eq!(post(cluster.node(0), "/apply/k", "alice", &[]), "-");
     assert_eq!(post(cluster.node(0), "/query/k", "alice", &[]), "-");
     assert_replicas_identical(&mut cluster, outsider).await;

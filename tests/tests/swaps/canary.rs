@@ -1,4 +1,4 @@
-//! What a canary is judged by, and what is undone with it.
+//! The criteria for a canary, and the scope of its rollback.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Whoever drives an operation dies in the middle of it: it goes on.
+//! An operation continues after the node that drives it dies.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::{
 
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// Switches a cluster whose nodes all end at this point, once each.
+/// Activates a plugin in a cluster whose nodes abort at this failpoint, at most once each.
 async fn switch_while_drivers_die(point: &str) {
     let (one, two) = (Version::new(1), Version::new(2));
     let node = NodeOptions::new().shards(3).plugin_module(one.module());
@@ -30,7 +30,7 @@ async fn switch_while_drivers_die(point: &str) {
     let mut asked = cluster.node(0).http();
     let _ = asked.request("POST", target, body.as_bytes());
     let died = eventually("the driver to die", WITHIN, async || dead(&mut cluster)).await;
-    // All are started anew: those that would die as well could do so at any moment.
+    // Restarts all nodes, because the survivors could hit the failpoint at any moment.
     for place in (0..3).map(|step| (died + step) % 3) {
         let node = cluster.node_mut(place);
         match node.exit_status() {
@@ -55,7 +55,7 @@ async fn switch_while_drivers_die(point: &str) {
     cluster.assert_replicas_identical().await;
 }
 
-/// The place of a node that has ended by itself.
+/// The index of a node that has exited.
 fn dead(cluster: &mut Cluster) -> Option<usize> {
     (0..cluster.size()).find(|place| cluster.node_mut(*place).exit_status().is_some())
 }

@@ -1,4 +1,4 @@
-//! A replica that differs is found, taken out of service, and made anew.
+//! A diverged replica is detected, quarantined and rebuilt.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use crate::{
 
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// Has a node forget what its plugin remembered, which is lost with the process: its replica writes
-/// another number than the others from now on. Gives the places of the leader and that node.
+/// Restarts a follower, which resets its plugin's in-memory counter, so that its replica diverges.
+/// Returns the indexes of the leader and that follower.
 async fn forget(cluster: &mut Cluster, client: &RaftKVClient, key: &str) -> (usize, usize) {
     for _ in 0..3 {
         client.apply(key, "s").await.unwrap();
@@ -75,7 +75,7 @@ async fn a_plugin_whose_replicas_differ_again_remembers_nothing_any_more() {
         (is_fresh && logs(&cluster).contains("vers 0.1.0 is not deterministic")).then_some(())
     })
     .await;
-    // The replica is made anew once more, and no other after that.
+    // The replica is rebuilt once more, and no replica diverges after that.
     for _ in 0..100 {
         let seen = client.apply(key, "s").await.unwrap();
         assert_eq!(seen[..], 1_u64.to_le_bytes(), "an instance ran more than one command");

@@ -1,4 +1,4 @@
-//! A plugin that asks for routing keys gets them, by whatever way a request comes.
+//! A plugin that asks for routing keys gets them on every request path.
 
 use raft_kv_proto::v1::{ApplyRequest, QueryRequest};
 use raft_kv_tests::grpc;

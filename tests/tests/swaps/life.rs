@@ -1,4 +1,4 @@
-//! From the upload to the roll-back.
+//! A plugin's lifecycle, from upload to rollback.
 
 use std::time::Duration;
 
@@ -113,7 +113,7 @@ async fn a_canary_whose_commands_trap_is_undone_and_the_others_never_ran_it() {
         for round in 0.. {
             let key = &calls[round % calls.len()];
             failures += usize::from(client_of_calls.apply(key, "i").await.is_err());
-            // Once it has failed and works again the canary has been undone.
+            // A success after a failure means that the canary was rolled back.
             if failures > 0 && client_of_calls.apply(key, "i").await.is_ok() {
                 break;
             }
@@ -273,7 +273,7 @@ async fn an_activation_that_is_undone_gives_the_limits_back() {
     let (caller, key) = (client.clone(), last.clone());
     let calling = tokio::spawn(async move {
         loop {
-            // It fails as long as the canary has so little.
+            // Commands fail while the canary has too little fuel.
             let _ = caller.apply(&key, "i").await;
         }
     });
@@ -282,7 +282,7 @@ async fn an_activation_that_is_undone_gives_the_limits_back() {
     assert_eq!(answer.status, 409, "{}", answer.text());
     calling.abort();
     client.apply(&last, "i").await.unwrap();
-    // Another one with more, which the second shard refuses.
+    // Another plugin with more fuel, which the second shard refuses.
     let answer = activate(&cluster, 0, &one, &json!({"fuel": 300}));
     assert_eq!(answer.status, 200, "{}", answer.text());
     upload(&cluster, 0, &picky);

@@ -1,4 +1,4 @@
-//! What a plugin writes to the node's log.
+//! Plugin output in the node's log.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Shards none of whose replicas can go on: they are rebuilt from one of them, or given up.
+//! Shards whose replicas have all halted are rebuilt from one of them, or deleted.
 
 use std::{
     collections::BTreeSet,
@@ -18,7 +18,7 @@ use crate::{
 };
 
 const WITHIN: Duration = Duration::from_secs(60);
-/// Within this an operation ends that can not be done, even on a busy machine.
+/// The deadline for an impossible operation to fail, on a busy machine.
 const REFUSED_WITHIN: Duration = Duration::from_secs(20);
 const POINTS: &str = "RAFTKV_FAILPOINTS";
 /// No replica can apply a command with this word.
@@ -70,7 +70,7 @@ async fn a_node_whose_plugin_file_is_damaged_starts_and_gets_it_from_the_others(
     assert_eq!(fs::read(&files[0]).unwrap(), plugin);
 }
 
-/// Waits until so many replicas of a shard are out of service.
+/// Waits until `count` replicas of a shard have failed.
 async fn failed(cluster: &Cluster, shard: &str, count: usize) {
     eventually(format!("{count} replicas of {shard} to fail"), WITHIN, async || {
         let view = cluster.view();
@@ -90,8 +90,8 @@ fn assert_refused_at_once(cluster: &Cluster, method: &str, target: &str, body: &
     assert!(began.elapsed() < REFUSED_WITHIN, "{target}: {:?}", began.elapsed());
 }
 
-/// Waits for the end of an operation that nodes stop in the middle of. They are started again, and do
-/// not stop any more.
+/// Waits for an operation to end. Nodes that abort meanwhile are restarted without their
+/// failpoints.
 async fn see_through(cluster: &mut Cluster, kind: &str) -> Value {
     eventually(format!("{kind} to end"), 2 * WITHIN, async || {
         for place in 0..cluster.size() {
@@ -124,7 +124,7 @@ async fn last(client: &RaftKVClient, key: &str) -> String {
 async fn a_shard_whose_replicas_all_fail_is_rebuilt_from_one_of_them_or_given_up() {
     let node = NodeOptions::new().shards(2).plugin_module(last_command("0.9.0"));
     let mut cluster = ClusterOptions::new().node(node).create();
-    // Whichever nodes come to drive the operation, each stops at another point.
+    // Each node aborts at a different failpoint if it drives the operation.
     for (place, point) in ["refounded", "refound-open", "respread"].into_iter().enumerate() {
         cluster.node_mut(place).add_env(POINTS, format!("{point}=abort;{BROKEN}"));
     }
@@ -143,7 +143,7 @@ async fn a_shard_whose_replicas_all_fail_is_rebuilt_from_one_of_them_or_given_up
     keys.sort_by_key(|key| shard_of(&cluster, key));
     for key in &keys {
         client.apply(key, "kept").await.unwrap();
-        // The answer would come late: it is tried again and again.
+        // Does not wait for the answer, because the client keeps retrying.
         let _ = tokio::time::timeout(Duration::from_millis(500), client.apply(key, "broken")).await;
     }
     for shard in ["shard_0", "shard_1"] {
@@ -208,7 +208,8 @@ async fn replicas_that_differ_stay_out_of_service_until_the_shard_is_rebuilt() {
     client.apply(key, "s").await.unwrap();
     // A replica that applied these commands only after its restart would not differ.
     cluster.assert_replicas_identical().await;
-    // What this plugin remembers is lost with the process. Of two that differ none is a majority.
+    // The restart resets the plugin's in-memory state. With two diverged replicas, neither has a
+    // majority.
     cluster.node_mut(1).stop();
     cluster.restart(1);
     cluster.wait_until_ready();

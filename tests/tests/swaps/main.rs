@@ -1,4 +1,4 @@
-//! Plugins that come into a running cluster, are switched to and away from under load, and misbehave.
+//! Uploading, activating and rolling back plugins under load, including faulty ones.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

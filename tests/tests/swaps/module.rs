@@ -1,21 +1,21 @@
-//! A plugin in many versions, each of which keeps its state under another key, so that one that was
-//! not carried over is found at once.
+//! A plugin in many versions. Each stores its state under a different key, so a missed migration
+//! shows immediately.
 //!
-//! `i` counts, and answers which version did it, at which index, and the count; so does every query,
-//! without counting. `t` traps, also as a query. `s` stores and answers how many such commands this instance has seen, which
-//! is what a plugin must not do: replicas differ then.
+//! `i` increments a counter and returns the plugin version, log index and count. Queries return the
+//! same without incrementing. `t` traps, also as a query. `s` stores and returns the number of `s`
+//! commands that this instance has seen, which is non-deterministic and makes replicas diverge.
 
-/// How a version misbehaves when state is carried over to it or from it.
+/// The behaviour of a version's migration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Migrate {
-    /// It does what it should.
+    /// It migrates correctly.
     #[default]
     Well,
-    /// It exports none.
+    /// The module does not export `migrate`.
     Missing,
     /// It traps if there is a count above this.
     TrapsAbove(u64),
-    /// It goes on for ever.
+    /// It loops endlessly.
     Forever,
 }
 
@@ -27,7 +27,6 @@ const CHECK_KEY: &str = "
         (call $respond (i32.const 512) (i32.wrap_i64 (call $key (i32.const 512) (i32.const 256))))
         (br $again)))";
 
-/// One version.
 #[derive(Clone, Debug)]
 pub struct Version {
     /// Its version is 0.N.0, of one digit.
@@ -58,12 +57,11 @@ impl Version {
         }
     }
 
-    /// What it calls its version.
+    /// The version string.
     pub fn text(&self) -> String {
         format!("0.{}.0", self.number)
     }
 
-    /// The module.
     pub fn module(&self) -> Vec<u8> {
         let Version { number, name, traps, salt, .. } = self;
         let digit = b'0' + number;
@@ -148,7 +146,7 @@ impl Version {
                 "(if (i64.gt_u (i64.load (i32.const 128)) (i64.const {count})) (then (unreachable)))"
             ),
         };
-        // Where in the request the digits of the two versions are, if it goes up.
+        // The offsets of the two version digits in an upgrade request.
         let from = "direction=up\nfrom-name=vers\nfrom-version=0.".len();
         let to = from + "0.0\nto-name=vers\nto-version=0.".len();
         let (up, from, to) = (b'u', 1024 + from, 1024 + to);
@@ -175,7 +173,7 @@ impl Version {
     }
 }
 
-/// What a command or query answers.
+/// The response to a command or query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// N of version 0.N.0.

@@ -10,7 +10,7 @@ use crate::{
     support::{Callers, Record, active, three_nodes, upload},
 };
 
-/// Switches; more with this variable.
+/// The default number of swaps; `VARIABLE` overrides it.
 const SWAPS: usize = 25;
 const VARIABLE: &str = "RAFTKV_TEST_SWAPS";
 const VERSIONS: u8 = 5;
@@ -78,7 +78,7 @@ async fn random_switches_under_load_with_crashes_lose_and_mix_nothing() {
     let longest = counted.iter().map(|caller| caller.longest).max();
     println!("{swaps} switches, {kills} kills, {answers} commands, the longest took {longest:?}");
     cluster.assert_replicas_identical().await;
-    // Whatever was switched last, all shards run it.
+    // All shards end on the same version.
     let run: std::collections::BTreeSet<u8> = active(&cluster, 0).values().map(|a| a.0).collect();
     assert_eq!(run.len(), 1, "{run:?}");
 }

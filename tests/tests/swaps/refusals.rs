@@ -1,4 +1,4 @@
-//! Modules that never come into a cluster, and switches that never happen: nothing else is disturbed.
+//! Refused uploads and activations leave the cluster undisturbed.
 
 use std::time::Duration;
 
@@ -48,8 +48,8 @@ async fn a_module_that_takes_too_long_to_compile_is_refused() {
         .plugin_module(Version::new(1).module())
         .config("[plugins]\ncompile-cpu-seconds = 1\n");
     let node = options.start();
-    // Many large functions: each legal, all of them together several seconds' work on a fast machine,
-    // since a square root takes a check of what came out with it.
+    // Each function is within the limits, but together they take seconds to compile even on a fast
+    // machine, because each square root gets a NaN check.
     let body = format!("(local.get 0) {} (local.set 0)", "f64.sqrt ".repeat(10_000));
     let functions = format!("(func (param f64) {body})").repeat(40);
     let module = wat::parse_str(format!(

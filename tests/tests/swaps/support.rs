@@ -1,5 +1,5 @@
-//! What these tests share: clusters with versions of the plugin, callers who count, and the record of
-//! which version each shard ran from which index on.
+//! Shared helpers: clusters with versions of the plugin, counting callers, and a record of each
+//! shard's activations.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +19,7 @@ use crate::module::{Answer, Version};
 
 /// Slots of the clusters.
 const SLOTS: u32 = 256;
-/// Within this callers are answered, whatever happens to their shards.
+/// The deadline for a caller's request, whatever happens to its shard.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Three nodes whose shards run this version.
@@ -36,7 +36,7 @@ pub fn send(cluster: &Cluster, place: usize, module: &[u8]) -> Response {
     node.request("POST", "/admin/plugin", module).unwrap()
 }
 
-/// Makes a version known to the cluster.
+/// Uploads a version, which must succeed.
 #[track_caller]
 pub fn upload(cluster: &Cluster, place: usize, version: &Version) {
     let answer = send(cluster, place, &version.module());
@@ -92,7 +92,7 @@ pub fn split(cluster: &Cluster, shard: &str, child: &str) {
     assert_eq!(answer.status, 200, "{}", answer.text());
 }
 
-/// Which version each shard runs, from which index on; by the shards' names.
+/// Each shard's plugin version and activation index, by shard name.
 pub fn active(cluster: &Cluster, place: usize) -> BTreeMap<String, (u8, u64)> {
     // The cluster may hear of a switch after its operation is done.
     cluster.agreed_view();
@@ -117,7 +117,7 @@ pub fn active_as(cluster: &Cluster, place: usize, version: u8) -> BTreeMap<Strin
     })
 }
 
-/// Keys in different slots, so many in all.
+/// `count` keys, each in a different slot.
 pub fn keys(count: usize) -> Vec<String> {
     let mut slots = BTreeSet::new();
     let candidates = (0..).map(|n| format!("key{n}"));
@@ -141,7 +141,7 @@ pub fn shard_of(cluster: &Cluster, key: &str) -> String {
     shard.unwrap()["shard_id"].as_str().unwrap().to_owned()
 }
 
-/// What a caller was answered: each count one more than the last.
+/// A caller's responses, whose counts are consecutive.
 pub struct Counted {
     pub key: String,
     pub answers: Vec<Answer>,
@@ -149,7 +149,7 @@ pub struct Counted {
     pub longest: Duration,
 }
 
-/// Callers who count, each under a key in a slot of its own.
+/// Callers that each increment a key in their own slot.
 pub struct Callers {
     /// How often each has been answered.
     answered: Vec<Arc<AtomicUsize>>,
@@ -185,7 +185,7 @@ impl Callers {
         Callers { answered, stop, tasks }
     }
 
-    /// Waits until each has been answered some more commands that it began after this.
+    /// Waits until each caller has completed commands that it sent after this call.
     pub async fn go_on(&self) {
         let counts = || self.answered.iter().map(|count| count.load(Ordering::Relaxed));
         // The first may have begun before.
@@ -196,7 +196,7 @@ impl Callers {
         .await;
     }
 
-    /// Has them stop; gives what they were answered.
+    /// Stops the callers, and returns their responses.
     ///
     /// # Panics
     /// If one of them got an error, or a count that is not one more than its last.
@@ -210,12 +210,12 @@ impl Callers {
     }
 }
 
-/// Which version each shard ran from which index on, as far as it was written down.
+/// The recorded activations of each shard: the version by log index.
 #[derive(Default)]
 pub struct Record(BTreeMap<String, BTreeMap<u64, u8>>);
 
 impl Record {
-    /// Writes down what the shards run now. To be done after each switch.
+    /// Records the active versions. Call it after each activation.
     pub fn note(&mut self, active: BTreeMap<String, (u8, u64)>) {
         for (shard, (version, index)) in active {
             self.0.entry(shard).or_default().insert(index, version);

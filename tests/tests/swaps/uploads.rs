@@ -1,4 +1,4 @@
-//! Modules that are uploaded in vain.
+//! Uploads that fail or are abandoned.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -8,7 +8,7 @@ use crate::{module::Version, support::send};
 
 const SOON: Duration = Duration::from_secs(60);
 
-/// The modules in a node's folder, and what was compiled of them.
+/// The modules and compiled artifacts in a node's folder.
 fn stored(node: &Node) -> Vec<String> {
     let folder = node.data_dir().join("plugins");
     let names = fs::read_dir(folder).unwrap().map(|file| file.unwrap().file_name());
@@ -25,8 +25,8 @@ fn post(module: &[u8]) -> Vec<u8> {
     [head.as_bytes(), module].concat()
 }
 
-/// A module that takes long to compile, 40 functions seconds: a square root takes a check of what came out
-/// with it.
+/// A module that compiles slowly, because each square root gets a NaN check. 40 functions take
+/// seconds.
 fn slow(version: usize, functions: usize) -> Vec<u8> {
     let body = format!("(local.get 0) {} (local.set 0)", "f64.sqrt ".repeat(10_000));
     let functions = format!("(func (param f64) {body})").repeat(functions);

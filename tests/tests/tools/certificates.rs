@@ -73,7 +73,7 @@ impl Files {
     }
 }
 
-/// The node, or its last words if it does not start.
+/// The node, or its error output if it does not start.
 fn start(options: NodeOptions) -> Result<Node, String> {
     let mut node = options.create();
     node.launch();

@@ -7,7 +7,7 @@ use std::{
 
 use raft_kv_tests::{Node, binary};
 
-/// What a terminal receives from the command line. The arguments may contain redirections.
+/// The client's output on a terminal. The arguments may contain redirections.
 fn on_terminal(endpoint: &str, arguments: &str) -> String {
     let output = Command::new("script")
         .args(["--quiet", "--command", &format!("\"$PROGRAM\" {arguments}"), "/dev/null"])

@@ -107,7 +107,7 @@ async fn timers_survive_splits_merges_snapshots_new_leaders_and_restarts() {
     cluster.launch_all();
     cluster.wait_until_ready();
     assert_ticking(&client, &KEYS, "after a crash of all nodes").await;
-    // The comparison needs a log that stands still.
+    // Stops the timers, because the comparison needs an idle log.
     for key in KEYS {
         client.apply(key, "quit").await.unwrap();
     }

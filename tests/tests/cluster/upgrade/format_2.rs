@@ -1,4 +1,4 @@
-//! The way from commit cd76c8d: `raft-kv migrate`, and an older name.
+//! Upgrading from commit cd76c8d: `raft-kv migrate`, and an older name.
 //!
 //! `format-2.tar.gz` is a folder that it wrote. The clusters here stand in for larger ones:
 //! they run its module of the store at level 1, which has the same rows, records and log files, and their

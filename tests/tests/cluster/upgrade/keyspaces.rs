@@ -1,4 +1,4 @@
-//! Keyspaces in a cluster that an older release has founded.
+//! Keyspaces in a cluster that an older release bootstrapped.
 
 use raft_kv_tests::{Node, cli};
 use serde_json::{Value, json};

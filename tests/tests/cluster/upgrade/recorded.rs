@@ -150,7 +150,8 @@ fn a_backup_with_the_module_of_level_1_is_restored_and_switched_to_the_embedded_
     assert_eq!(run(&old, "scan  --output json"), pairs);
     assert!(cluster_command(&old, "level").text().starts_with("feature level 1 "));
 
-    // The upgraded cluster lacks the embedded module, and the restored one was born with it.
+    // The upgraded cluster lacks the embedded module, and the restored one was bootstrapped with
+    // it.
     succeed(&old, &["cluster", "raise-level"]);
     for node in [&old, &new] {
         succeed(node, &["plugin", "activate", "kv", embedded.first().unwrap().as_str()]);

@@ -243,7 +243,7 @@ async fn a_cluster_rolls_forward_back_and_forward_under_load_and_is_raised() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the previous release: make upgrade-test"]
 async fn founders_of_both_releases_make_a_cluster_of_the_older_level_that_both_can_join() {
-    // The first node is the one that founds the cluster.
+    // The first node bootstraps the cluster.
     for old in [0, 2] {
         let installed = Installed::new(Release::This);
         let mut options = NodeOptions::new().default_plugin().program(installed.path());

@@ -1,4 +1,4 @@
-//! A database that takes no more writes ends its node.
+//! A node exits if its database stops accepting writes.
 
 use std::fs;
 

@@ -42,7 +42,7 @@ fn other_unknown_variables_get_a_warning() {
     }
 }
 
-/// What Kubernetes sets for the services `raft-kv`, `raft-kv-peers` and `raftkv`.
+/// The variables that Kubernetes sets for the services `raft-kv`, `raft-kv-peers` and `raftkv`.
 fn of_services() -> Vec<(String, &'static str)> {
     let of_one = [
         ("SERVICE_HOST", "127.0.0.1"),

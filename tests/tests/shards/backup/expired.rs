@@ -1,4 +1,4 @@
-//! What keys with a TTL leave behind, as a backup counts it.
+//! The rows that keys with a TTL leave behind, as counted by a backup.
 
 use std::{fs, time::Duration};
 

@@ -1,4 +1,4 @@
-//! A backup of a cluster that is written to and shaken, restored into a larger one.
+//! A backup taken under writes and faults, and restored into a larger cluster.
 //!
 //! `RAFTKV_TEST_BACKUP_MIB` sets the amount of data. The run needs five times as much disk.
 
@@ -41,7 +41,8 @@ impl Sequence {
     }
 }
 
-/// Each part is one position of its shard: it has all numbers up to its highest, and the first `due`.
+/// Checks that each part is a point-in-time snapshot of its shard: it has all of the shard's
+/// numbers up to its highest one, and all below `due`.
 async fn assert_each_part_is_one_position(client: &RaftKVClient, manifest: &Manifest, due: u64) {
     let pairs = client.scan("sequence/").collect().await.unwrap();
     let number = |key: &[u8]| str::from_utf8(&key[9..]).unwrap().parse::<u64>().unwrap();

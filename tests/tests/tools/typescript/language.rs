@@ -1,4 +1,4 @@
-//! What the language and the library do in the sandbox, and what the builder refuses.
+//! TypeScript and its library in the sandbox, and the code that the builder refuses.
 
 use std::fs;
 

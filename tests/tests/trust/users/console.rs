@@ -1,4 +1,4 @@
-//! What the console asks without a token, and about its user.
+//! The console's unauthenticated requests, and its requests about the current user.
 
 use raft_kv_tests::{NodeOptions, wait_for};
 use serde_json::json;

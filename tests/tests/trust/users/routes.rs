@@ -1,4 +1,4 @@
-//! Every HTTP route and gRPC method that a node describes, and the least that it demands.
+//! Every HTTP route and gRPC method that a node describes, and the minimum role that each requires.
 
 use std::{collections::BTreeSet, process::Command};
 

@@ -35,7 +35,7 @@ async fn a_revoked_watch_or_waiting_query_learns_of_no_further_write() {
             .unwrap();
         let are_open = || (users.metric(&node, "raftkv_watchers") == 2.0).then_some(());
         wait_for("both watches", PATIENCE, are_open);
-        // One place is left, so the refusal of one query shows that the other was admitted.
+        // The limit admits one more query, so the refusal of one shows that the other was admitted.
         let waits = [machine.clone(), machine].map(|mut machine| {
             let wait = signed(&token, wait.clone());
             tokio::spawn(async move { machine.wait(wait).await.unwrap_err().code() })

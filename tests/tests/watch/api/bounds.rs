@@ -1,4 +1,4 @@
-//! The places, memory and time that watches and waiting queries take on a node.
+//! Bounds on the number, memory and duration of watches and waiting queries.
 
 use futures::future::{select_all, try_join_all};
 use raft_kv_plugin_kv::protocol::Query;
@@ -14,7 +14,7 @@ use super::{
     EventSource, PATIENCE, Response, Watch, create_keyspace, metric, of_key, put, send, start,
 };
 
-/// A connection whose streams take little that their client does not read.
+/// A connection with a small stream window, so that little unread data is buffered.
 async fn narrow_channel(node: &Node) -> Channel {
     let endpoint = Endpoint::from_shared(node.endpoint()).unwrap();
     endpoint.initial_stream_window_size(32 << 10).connect().await.unwrap()
@@ -24,7 +24,8 @@ async fn until_metric(node: &Node, name: &str, holds: impl Fn(f64) -> bool) {
     eventually(name, PATIENCE, async || holds(metric(node, name)).then_some(())).await;
 }
 
-/// A long poll of the key `k` in the last place of `max-watches`. Its twin's refusal shows that it waits.
+/// A long poll of the key `k` that exhausts `max-watches`. The refusal of a second one shows that
+/// it is waiting.
 async fn last_long_poll(node: &Node) -> JoinHandle<Response> {
     let query = || Query::Get { key: b"k" }.encode();
     let first = send(node, "POST /query/k?after_index=0", &query());

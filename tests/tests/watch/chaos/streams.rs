@@ -29,7 +29,7 @@ pub enum Transport {
     Sse,
 }
 
-/// What a watcher follows, and how.
+/// A watcher's keys or topics, transport and options.
 #[derive(Clone, Debug)]
 pub struct Subject {
     pub transport: Transport,
