@@ -1,8 +1,7 @@
-//! Looking after a cluster: its nodes, its shards, and the operations that change them.
+//! Cluster administration: nodes, shards, and the operations that change them.
 //!
-//! An operation is begun at any node and goes on by itself, whichever nodes fail. Here
-//! it is begun under a number that nodes know it by, so that a request that is sent
-//! again begins nothing new, and then asked for until it has ended.
+//! An operation can be started at any node, and survives node failures. The client starts it with a
+//! request id, so that a retry starts no duplicate, and then polls until it has ended.
 
 mod backup;
 mod change;
@@ -42,19 +41,18 @@ pub use keyspace::{CreatedKeyspace, NewKeyspace, Quota};
 pub use plugin::{Activation, ActivationPreview, PluginDetails, Upload};
 pub use view::{ClusterState, RebuildPreview, TimeChange};
 
-/// How long an operation is waited for unless said otherwise.
+/// The default time to wait for an operation.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long a node is asked to wait for the end of an operation before it answers. Less
-/// than an attempt of a call may take.
+/// The longest wait of one long poll for an operation. It is below the timeout of an attempt.
 const LONGEST_POLL: Duration = Duration::from_secs(1);
-/// How long after an operation was begun a node may not know of it yet.
+/// The time for which a node may still be unaware of a new operation.
 const LATEST_NEWS: Duration = Duration::from_secs(5);
-/// The least time between two questions.
+/// The minimum interval between polls.
 const PAUSE: Duration = Duration::from_millis(100);
 
 type Observer = Arc<dyn Fn(&ClusterOperation) + Send + Sync>;
 
-/// The way to look after a cluster; made by [`RaftKVClient::admin`].
+/// The handle for cluster administration; made by [`RaftKVClient::admin`].
 ///
 /// Shard creation, activation, rollback, backup and restore act on the client's keyspace. The other
 /// calls work even if that does not exist.
@@ -74,8 +72,8 @@ type Observer = Arc<dyn Fn(&ClusterOperation) + Send + Sync>;
 /// ```
 ///
 /// # Errors
-/// [`Error::NotFound`] if something named does not exist, and [`Error::Conflict`] if
-/// something stands in the way, such as another operation on the same shard.
+/// [`Error::NotFound`] if a named resource does not exist, and [`Error::Conflict`] if a
+/// precondition fails, for example because another operation is running on the same shard.
 #[derive(Clone)]
 #[must_use = "it does nothing until it is asked to"]
 pub struct Admin {
@@ -100,7 +98,7 @@ impl Admin {
         self
     }
 
-    /// Has an operation that is waited for told each time it is heard of.
+    /// Sets a callback that gets the state of an awaited operation after each poll.
     pub fn on_progress(
         mut self,
         observer: impl Fn(&ClusterOperation) + Send + Sync + 'static,
@@ -121,9 +119,9 @@ impl Admin {
     /// fail meanwhile.
     ///
     /// # Errors
-    /// [`Error::RolledBack`] if it could not be done and was undone, and
-    /// [`Error::StillRunning`] if it goes on when the time is up. After any other error
-    /// that leaves open whether a request took effect, it may have begun.
+    /// [`Error::RolledBack`] if it failed and was rolled back, and [`Error::StillRunning`] if it is
+    /// still running at the timeout. After any other error with an unknown outcome, it may have
+    /// begun.
     pub async fn change(&self, change: Change) -> Result<ClusterOperation> {
         let deadline = self.deadline();
         let operation = self.begin(change).await?;
@@ -155,14 +153,14 @@ impl Admin {
         Self::success(self.until_ended(operation, deadline).await?)
     }
 
-    /// An operation as it is now.
+    /// The current state of an operation.
     pub async fn operation(&self, id: u64) -> Result<ClusterOperation> {
         let request = v1::OperationRequest { id, timeout_ms: 0 };
         self.ask(self.cluster.request_timeout, request, get).await
     }
 
-    /// Has an operation rolled back, where that is safe, and waits for its end. It may
-    /// have been done before that.
+    /// Rolls an operation back, where that is safe, and waits for its end. It may complete before
+    /// the cancellation takes effect.
     ///
     /// # Errors
     /// [`Error::Conflict`] if it cannot be rolled back any more, and
@@ -177,8 +175,8 @@ impl Admin {
         self.until_ended(operation, deadline).await
     }
 
-    /// What rebuilding a shard from a node's replica would start from, and what may be lost.
-    /// Nothing changes.
+    /// Previews a shard's rebuild from a node's replica, including possible data loss. Nothing
+    /// changes.
     ///
     /// # Errors
     /// [`Error::Conflict`] if it can not be rebuilt from there, or needs no rebuilding.
@@ -196,17 +194,17 @@ impl Admin {
         Ok(RebuildPreview { replicas, may_be_lost })
     }
 
-    /// Has a node's replica take over a shard's leadership. Returns the replica's number.
+    /// Transfers a shard's leadership to a node's replica. Returns the replica's number.
     pub async fn transfer_leader(&self, shard: &str, node: &str) -> Result<u64> {
         let request = change::replica(shard, node);
         let transfer =
             |channel, request| async move { admin(channel).transfer_leader(request).await };
-        // Without an id, so that it needs no majority of meta. A repetition changes nothing.
+        // No request id, so that it needs no majority of meta. The call is idempotent.
         Ok(self.cluster.call(request, transfer).await?.answer.replica)
     }
 
-    /// Has a shard's time go on from `to`, earlier or later, or from the cluster's time if it is
-    /// `None`. Keys with a time to live keep the time at which they end.
+    /// Sets a shard's time forward or back to `to`, or to the cluster's time if that is `None`.
+    /// Keys with a TTL keep their absolute deadlines.
     ///
     /// # Errors
     /// [`Error::Conflict`] if the shard is changing, or no time is named and the clocks of most
@@ -215,7 +213,7 @@ impl Admin {
         self.ask_time(change::time(shard, to)).await
     }
 
-    /// What [`Admin::set_time`] would do. The time stays as it is.
+    /// A dry run of [`Admin::set_time`].
     ///
     /// # Errors
     /// As [`Admin::set_time`].
@@ -228,7 +226,7 @@ impl Admin {
         Ok(self.once(request, ask).await?.into())
     }
 
-    /// Has the cluster spread replicas and leaders over its nodes by itself, or not.
+    /// Turns the automatic rebalancing of replicas and leaders on or off.
     pub async fn set_balancer(&self, on: bool) -> Result<()> {
         let set = |channel, request| async move { admin(channel).set_balancer(request).await };
         self.once(v1::SetBalancerRequest { enabled: on }, set).await?;
@@ -247,7 +245,7 @@ impl Admin {
         }
     }
 
-    /// Asks for an operation until it has ended.
+    /// Polls an operation until it has ended.
     async fn until_ended(
         &self,
         mut operation: ClusterOperation,
@@ -269,9 +267,9 @@ impl Admin {
             let request = v1::OperationRequest { id: operation.id, timeout_ms: poll_ms(time) };
             match self.ask(time, request, get).await {
                 Ok(known) => operation = known,
-                // It goes on, and some node will tell.
+                // A transient error does not affect the operation: keep polling.
                 Err(error) if error.is_passing() => {}
-                // There is one, which the node that was asked has yet to hear of.
+                // The operation exists, but this node has not learned of it yet.
                 Err(Error::NotFound { .. }) if now < known_to_all => {}
                 Err(error) => return Err(error),
             }
@@ -297,13 +295,13 @@ impl Admin {
 }
 
 impl RaftKVClient {
-    /// The way to look after the cluster.
+    /// The handle for cluster administration.
     pub fn admin(&self) -> Admin {
         let Self { cluster, handles } = self.clone();
         Admin { cluster, handles, timeout: DEFAULT_TIMEOUT, observer: None }
     }
 
-    /// Gives a node a replica of a shard, and waits until it has a vote.
+    /// Adds a replica of a shard on a node, and waits until it is a voter.
     ///
     /// # Errors
     /// As [`Admin::change`].
@@ -313,7 +311,7 @@ impl RaftKVClient {
         Ok(())
     }
 
-    /// Takes a node's replica out of a shard.
+    /// Removes a node's replica from a shard.
     ///
     /// # Errors
     /// As [`Admin::change`].
@@ -336,11 +334,11 @@ async fn get(
     admin(channel).operation(request).await
 }
 
-/// How long a node may wait before it answers a request that may take so long in all:
-/// there has to be time for another attempt, elsewhere.
+/// The long-poll wait for a request whose timeout is `time`. It leaves time for a retry on another
+/// node.
 fn poll_ms(time: Duration) -> u64 {
     let poll = LONGEST_POLL.min(time / 4);
-    // To the nodes 0 is their own choice.
+    // 0 would select the node's default.
     u64::try_from(poll.as_millis()).unwrap_or(u64::MAX).max(1)
 }
 

@@ -1,4 +1,4 @@
-//! Requests whose operations all take effect or none.
+//! Atomic batches.
 
 use std::{iter, sync::Arc, time::Duration};
 
@@ -16,8 +16,8 @@ use crate::{
 /// [`RaftKVClient::atomic`](crate::RaftKVClient::atomic).
 ///
 /// All keys have to share a `{tag}`, or be the same key, unless the keyspace has one slot.
-/// Operations take effect in the order given, each sees what those before it did, and nobody sees
-/// a part of them.
+/// Operations run in the order given, and each sees the effects of the earlier ones. Other requests
+/// never see a partial result.
 ///
 /// ```no_run
 /// # use raft_kv_client::{AtomicOutcome, RaftKVClient, Error};
@@ -43,14 +43,14 @@ pub struct Atomic {
     operations: Vec<Operation>,
 }
 
-/// What became of an atomic request.
+/// The outcome of an atomic request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AtomicOutcome {
-    /// All conditions held: what each operation did.
+    /// All conditions held. Contains each operation's outcome.
     Held(Vec<Outcome>),
     /// A condition did not hold, and nothing was done.
     Failed {
-        /// The first that did not, counted from 0 in the order they were given.
+        /// The index of the first failed condition, from 0.
         compare: usize,
         /// The version of its key; [`Version::ABSENT`] if that does not exist.
         version: Version,
@@ -88,7 +88,7 @@ impl Atomic {
         self.then(Operation::put(key, value))
     }
 
-    /// Sets a key that is gone after `ttl`.
+    /// Sets a key that expires after `ttl`.
     pub fn put_with_ttl(self, key: impl IntoBytes, value: impl IntoBytes, ttl: Duration) -> Self {
         self.then(Operation::put_with(key, value, PutOptions::new().ttl(ttl)))
     }
@@ -103,13 +103,12 @@ impl Atomic {
         self.then(Operation::delete(key))
     }
 
-    /// Adds to the number that is a key's value.
+    /// Adds to a key's numeric value.
     pub fn increment(self, key: impl IntoBytes, delta: i64) -> Self {
         self.then(Operation::increment(key, delta))
     }
 
-    /// Adds an operation, which must have no condition of its own and read nothing
-    /// stale.
+    /// Adds an operation, which must be neither conditional nor a stale read.
     pub fn then(mut self, operation: Operation) -> Self {
         self.operations.push(operation);
         self
@@ -118,7 +117,7 @@ impl Atomic {
     /// Sends the request.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the keys do not live together, and
+    /// [`Error::InvalidArgument`] if the keys are not co-located, and
     /// [`Error::Plugin`] if an operation fails; none took effect then.
     pub async fn send(self) -> Result<AtomicOutcome> {
         let Self { cluster, compares, operations } = self;

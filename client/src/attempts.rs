@@ -1,11 +1,9 @@
-//! One request from its first attempt to its deadline: how long each attempt may
-//! take, how long to pause before the next, and what to report in the end.
+//! The retry policy of one request: attempt timeouts, backoff, and the error to report.
 //!
 //! Invariants:
-//! - An error that says that nothing happened is reported only if that is so of all
-//!   attempts.
-//! - A cluster that has too much to do is not given more: what may cost it work is sent again
-//!   for one request in ten, and beyond that seldom ([`Budget`]).
+//! - An error that promises "no effect" is reported only if that holds for all attempts.
+//! - Retries must not amplify an overload: those that may cost the cluster work are limited to one
+//!   per ten answered requests, and back off for much longer beyond that ([`Budget`]).
 
 use std::{
     sync::{
@@ -23,20 +21,20 @@ use crate::{
     failure::{Failure, Kind},
 };
 
-/// The first retry is immediate; those after it wait, at most so long.
+/// The bounds of the backoff. The first retry is immediate.
 pub(crate) const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_millis(100);
-/// The pause, at most, once the budget is spent.
+/// The longest backoff once the retry budget is spent.
 const LONG_PAUSE: Duration = Duration::from_secs(1);
-/// Answers that earn the cost of sending one request again, and how many of these can be saved up.
+/// The number of answers that earn one retry, and the most retries that can be saved up.
 const EARNED_BY: u32 = 10;
 const MOST_SAVED: u32 = 1_000;
-/// How often a request follows a hint to a leader without a pause.
+/// The number of leader hints that a request follows without a backoff.
 const HASTY_HOPS: u32 = 3;
-/// An attempt that goes by way of another node, while the leader cannot be
-/// reached, is given no longer than this, so that a new leader is found soon.
+/// The initial timeout of a detour: an attempt through another node while the leader is
+/// unreachable. It is short, so that a new leader is found soon.
 const DETOUR: Duration = Duration::from_millis(300);
-/// Detours that may take too long before they are given twice the time.
+/// The detour timeout doubles after this many timeouts.
 const DETOURS_OF_EQUAL_LENGTH: u32 = 4;
 
 /// Longer timeouts are cut to this, which clocks, timers and `grpc-timeout` can all express.
@@ -47,10 +45,10 @@ pub(crate) fn patient_backoff() -> Backoff {
     Backoff::new(SHORTEST_PAUSE, LONG_PAUSE)
 }
 
-/// Who is asked, and so how long an attempt may take.
+/// The route of an attempt, which determines its timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// The leader itself: as long as it lives it has the request, and answers it.
+    /// The leader itself. A live leader will answer, so the attempt lasts until the deadline.
     Leader,
     /// Another node, which may not find the leader.
     Forwarded,
@@ -58,7 +56,7 @@ pub(crate) enum Way {
     Detour,
 }
 
-/// What a client may have the cluster do again.
+/// A client's retry budget.
 #[derive(Debug)]
 pub(crate) struct Budget(AtomicU32);
 
@@ -69,16 +67,16 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// A request was answered.
+    /// Credits an answered request.
     pub fn earn(&self) {
-        // Mostly it is full, and then nobody writes to it.
+        // The budget is usually full, and then no atomic write is needed.
         if self.0.load(Ordering::Relaxed) < MOST_SAVED * EARNED_BY {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// How long to wait before a request is sent again that has so much time left: as usual, or long
-    /// if nothing is saved up. A request that could still be answered in time is not given up for that.
+    /// The backoff before a retry: `usual`, or longer if the budget is spent. The longer one is
+    /// capped by the time `left`, so that the request can still succeed.
     pub fn pause(&self, usual: Duration, left: Duration) -> Duration {
         if self.spend() { usual } else { LONG_PAUSE.min(left / 4).max(usual) }
     }
@@ -110,19 +108,19 @@ pub(crate) struct Attempts {
     hops: u32,
     /// How the last attempt failed.
     last: Option<Failure>,
-    /// The failure of an attempt that may have been carried out.
+    /// The error of an attempt that may have taken effect.
     doubt: Option<Error>,
     /// The request changes nothing, so an attempt that times out leaves no doubt.
     pub is_read: bool,
-    /// The request is marked as making room, which takes a call of its own.
+    /// The request is marked as freeing space, which requires a unary call.
     pub makes_room: bool,
     /// The cluster's latest reason for not serving the request, if it may replace a timeout.
     cause: Option<Error>,
 }
 
 impl Attempts {
-    /// Attempts from now on, the first of which may take `patience`, or half of
-    /// the request's time.
+    /// Starts a request. Its first attempt times out after `patience`, but at most half the request
+    /// timeout.
     pub fn new(
         now: Instant,
         request_timeout: Duration,
@@ -145,8 +143,7 @@ impl Attempts {
         }
     }
 
-    /// Until when an attempt may go on that begins now. Each time one ran out of
-    /// time the next may take twice as long.
+    /// The deadline of an attempt that begins now. The time allowed doubles after timeouts.
     pub fn until(&self, now: Instant, way: Way) -> Instant {
         let time = self.patience * (1 << self.late.min(8));
         let detour = DETOUR * (1 << (self.late / DETOURS_OF_EQUAL_LENGTH).min(8));
@@ -157,10 +154,10 @@ impl Attempts {
         }
     }
 
-    /// Takes note of a failed attempt. Gives what it says about the next one.
+    /// Records a failed attempt, and returns its kind.
     ///
     /// # Errors
-    /// If there shall be none.
+    /// If the request must not be retried.
     pub fn failed(&mut self, failure: Failure) -> Result<&Kind> {
         if matches!(failure.kind, Kind::Unknown) {
             self.doubt = Some(failure.error.clone());
@@ -172,7 +169,7 @@ impl Attempts {
         }
         let is_final = match failure.kind {
             Kind::Final | Kind::NoKeyspace => true,
-            // Only a write that no attempt can have carried out may become another one.
+            // A write may get a new sequence number only if no attempt can have taken effect.
             Kind::Expired(_) => self.is_doubtful(),
             _ => false,
         };
@@ -194,12 +191,12 @@ impl Attempts {
         }
     }
 
-    /// Ends the request after a failed attempt: no other one would go better.
+    /// Ends the request after a failed attempt, because a retry cannot help.
     pub fn give_up<T>(&mut self) -> Result<T> {
         Err(self.verdict())
     }
 
-    /// Whether an attempt that failed may have been carried out.
+    /// Whether a failed attempt may have taken effect.
     pub fn is_doubtful(&self) -> bool {
         self.doubt.is_some()
     }
@@ -217,7 +214,7 @@ impl Attempts {
     /// Waits before the next attempt.
     ///
     /// # Errors
-    /// If the deadline comes first, or so soon after the pause that the attempt would hardly end.
+    /// If the backoff would leave too little time for another attempt.
     pub async fn pause(&mut self) -> Result<()> {
         let pause = self.advised_pause() + Backoff::jitter(self.longest_pause());
         if !has_time_after(pause, self.left(), self.request_timeout) {
@@ -230,7 +227,7 @@ impl Attempts {
         Ok(())
     }
 
-    /// The time for which the node has said that it refuses this caller.
+    /// The retry delay that a throttling node has advised.
     fn advised_pause(&self) -> Duration {
         match self.last.as_ref().map(|last| &last.kind) {
             Some(Kind::Throttled(pause)) => LONGEST_TIMEOUT.min(*pause),
@@ -246,8 +243,8 @@ impl Attempts {
         if costs_work { self.budget.pause(usual, self.left()) } else { usual }
     }
 
-    /// What became of the request: the last failure, unless that claims that
-    /// nothing happened and an earlier one leaves that open. A timeout gives way to its cause.
+    /// The error to report: the last one, unless it promises "no effect" and an earlier attempt's
+    /// outcome is unknown. A timeout is replaced by its cause.
     fn verdict(&mut self) -> Error {
         let last = self.last.take().expect("a verdict follows a failed attempt");
         let error = match self.doubt.take() {

@@ -1,4 +1,4 @@
-//! A batch on its way: its operations are sent until each has a final result.
+//! Sends a batch, and retries its operations until each has a final result.
 //!
 //! Invariants, which keep the order of the operations on one key over retries:
 //! - An operation with a final result is not sent again.
@@ -33,13 +33,13 @@ use crate::{
     session::Ticket,
 };
 
-/// One operation, and what is known of it so far.
+/// An operation and its retry state.
 struct Entry {
     operation: v1::Operation,
     /// Its latest result; `None` until it is sent.
     result: Option<Result<Outcome>>,
     is_final: bool,
-    /// It is a write that an attempt may have carried out.
+    /// Whether it is a write that may have taken effect in an earlier attempt.
     is_doubtful: bool,
 }
 
@@ -51,7 +51,7 @@ enum Class {
     Read,
 }
 
-/// A batch's operations, and the numbers that were given to them in place of expired ones.
+/// A batch's operations, and the tickets that replaced expired ones.
 struct Batch<'a> {
     cluster: &'a Arc<Cluster>,
     entries: Vec<Entry>,
@@ -60,8 +60,8 @@ struct Batch<'a> {
     advised: Duration,
 }
 
-/// Sends a batch, whose writes carry what makes them take effect once, until each operation has a
-/// final result or the request timeout is over. Gives a result for each operation.
+/// Sends a batch, whose writes carry sequence numbers, until each operation has a final result or
+/// the request times out. Returns a result for each operation.
 ///
 /// # Errors
 /// If the first call fails as a whole.
@@ -102,7 +102,7 @@ pub(crate) async fn send(
 }
 
 impl Batch<'_> {
-    /// Sends the operations at these places in one call, and notes their results.
+    /// Sends the operations at these indexes in one call, and records their results.
     async fn call(&mut self, places: &[usize], time: Duration) -> Result<()> {
         let operations = places.iter().map(|place| self.entries[*place].operation.clone());
         let request = BatchRequest { operations: operations.collect() };
@@ -147,7 +147,7 @@ impl Entry {
         }
     }
 
-    /// Whether it is a write that is not sent again though its outcome is unknown.
+    /// Whether it is a write with an unknown outcome that will not be retried.
     fn is_unsettled(&self) -> bool {
         self.is_doubtful
             && self.is_final
@@ -227,7 +227,7 @@ fn stop_successors(entries: &mut [Entry]) {
     }
 }
 
-/// The key of an operation, and what makes it take effect once, if it is a write.
+/// A write's key and deduplication header; `None` for a read.
 fn once_of(operation: &mut v1::Operation) -> Option<(&[u8], &mut v1::Once)> {
     let (key, once) = match operation.operation.as_mut()? {
         Wire::Put(v1::PutRequest { key, once, .. })

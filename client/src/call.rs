@@ -1,13 +1,13 @@
-//! How a request finds a node that carries it out.
+//! Routes a request to a node, and retries it.
 //!
-//! A request for one key goes over the pipeline of the node that leads the key's
-//! shard. If that is not known or the node rests, the table is fetched anew, and
-//! failing that the request takes a detour: any other node forwards it. Calls
-//! that concern many keys, or none, go to the preferred node, which forwards
-//! them; so do stale reads, and all requests of a client that is not direct.
-//! Each failed attempt is followed by another, elsewhere if need be, until
-//! the request's deadline; [`Attempts`] says when. A node that is merely slow has the request and is
-//! waited for: whatever is sent twice makes a slow cluster slower.
+//! A single-key request uses the pipeline to its shard's leader. If the leader is unknown or in
+//! backoff, the routing table is refreshed, and failing that the request takes a detour: another
+//! node forwards it. Calls for many keys or none go to the preferred node, which forwards them; so
+//! do stale reads, and all requests of a client that is not direct.
+//!
+//! A failed attempt is retried, on another node if need be, until the request's deadline;
+//! [`Attempts`] decides when. A node that is merely slow is waited for, because duplicate requests
+//! make a slow cluster slower.
 
 mod binding;
 
@@ -34,11 +34,11 @@ use crate::{
     session::{LONGEST_VALIDITY, Sessions, Ticket, VALIDITY_SLACK},
 };
 
-/// How long a node that is to forward a request may take, at first, before another is asked.
+/// The initial timeout of a forwarded attempt.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// After so long without an answer to a call a node is asked whether it is there.
+/// A node is probed for liveness after a call has been unanswered for this long.
 const ASKED_AFTER: Duration = Duration::from_secs(1);
-/// How long making a client waits for the routing table.
+/// How long a new client waits for the routing table.
 const FIRST_REFRESH: Duration = Duration::from_millis(500);
 /// Requests larger than this do not share a stream with others: they would hold
 /// them up, and a node that refuses them may end the stream.
@@ -56,7 +56,7 @@ pub(crate) struct Cluster {
     pub request_timeout: Duration,
 }
 
-/// Whom to ask.
+/// The node and route of an attempt.
 #[derive(Debug)]
 struct Target {
     node: Arc<Node>,
@@ -68,8 +68,8 @@ impl Target {
         Self { node, way: Way::Leader }
     }
 
-    /// Until when an attempt may go on that begins now. A large request that has to be forwarded
-    /// gets all the time: through a slow tunnel, one that is begun again and again never arrives.
+    /// The deadline of an attempt that begins now. A large forwarded request gets the full timeout:
+    /// through a slow tunnel it would never arrive if it kept being restarted.
     fn until(&self, request: &Request, attempts: &Attempts, now: Instant) -> Instant {
         if self.way == Way::Forwarded && size_of(request) > LARGEST_SHARED_BYTES {
             return attempts.deadline;
@@ -78,19 +78,21 @@ impl Target {
     }
 }
 
-/// How a node that is slow to answer a call has to show that it is there.
+/// The liveness probe for a node that is slow to answer a call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Probe {
-    /// Soon: the call is cheap to make elsewhere.
+    /// A probe with a short timeout: the call is cheap to retry elsewhere.
     Prompt,
-    /// In any time: the call should not be begun twice. Keep-alive finds a dead connection.
+    /// A probe without a timeout: the call should not start twice. Keep-alive finds a dead
+    /// connection.
     Patient,
-    /// Not at all: the call is meant to wait, and many may. Keep-alive finds a dead connection.
+    /// No probe: the call is a long poll, and there may be many. Keep-alive finds a dead
+    /// connection.
     Never,
 }
 
 impl Probe {
-    /// Resolves when the node is not worth waiting for any more.
+    /// Resolves when the node fails a probe.
     async fn fails(self, node: &Node, heading: &Heading) {
         loop {
             sleep(ASKED_AFTER).await;
@@ -107,7 +109,7 @@ impl Probe {
 }
 
 impl Cluster {
-    /// A handle whose routing table is here if a node gives it soon.
+    /// Creates a handle, and waits briefly for its routing table.
     pub async fn connect(pool: Pool, keyspace: Selection, request_timeout: Duration) -> Self {
         let cluster = Self::new(Arc::new(pool), keyspace, request_timeout);
         // Without a table, the first request asks again.
@@ -127,12 +129,12 @@ impl Cluster {
         Self { pool, keyspace, heading, routing, sessions, budget, request_timeout }
     }
 
-    /// A number for a write of this key that begins now.
+    /// A sequence number for a write of this key that begins now.
     pub fn ticket(&self, key: &[u8]) -> Ticket {
         self.ticket_at(key, self.routing.session_time(key, Instant::now()))
     }
 
-    /// Numbers for writes of these keys that begin now.
+    /// Sequence numbers for writes of these keys that begin now.
     pub fn tickets<'a>(&self, keys: impl Iterator<Item = &'a [u8]> + Clone) -> Vec<Ticket> {
         let unix_ms = self.routing.unix_ms(Instant::now());
         let ahead_ms = self.routing.ahead_ms(keys.clone());
@@ -140,14 +142,14 @@ impl Cluster {
         keys.zip(ahead_ms).map(ticket).collect()
     }
 
-    /// A number for a write of this key that begins at `unix_ms` by its shard's clock.
+    /// A sequence number for a write of this key that begins at `unix_ms` by its shard's clock.
     pub fn ticket_at(&self, key: &[u8], unix_ms: u64) -> Ticket {
         let validity = (self.request_timeout.min(LONGEST_VALIDITY) + VALIDITY_SLACK).as_millis();
         let validity = u64::try_from(validity).unwrap_or(u64::MAX);
         self.sessions.begin(key, self.routing.slots(), unix_ms.saturating_add(validity))
     }
 
-    /// Takes note of where all nodes are.
+    /// Records the addresses of all nodes.
     pub fn learn<'a>(&self, addresses: impl Iterator<Item = &'a str>) {
         self.pool.learn(addresses);
     }
@@ -157,7 +159,7 @@ impl Cluster {
         self.pool.leave(node, Instant::now());
     }
 
-    /// Has a request for one key carried out.
+    /// Executes a single-key request.
     pub fn run(self: &Arc<Self>, request: Request) -> impl Future<Output = Result<Reply>> {
         self.run_with(request, false)
     }
@@ -191,7 +193,7 @@ impl Cluster {
         }
     }
 
-    /// Goes on with a request whose first attempt failed.
+    /// Retries a request whose first attempt failed.
     async fn persist(
         self: &Arc<Self>,
         mut request: Request,
@@ -200,7 +202,7 @@ impl Cluster {
         mut attempts: Attempts,
     ) -> Result<Reply> {
         attempts.is_read = matches!(request, Request::Get(_) | Request::Query(_));
-        // Outstanding until the request is over.
+        // Keeps a replacement sequence number outstanding until the request ends.
         let mut ticket = None;
         loop {
             let expired =
@@ -210,7 +212,7 @@ impl Cluster {
                 false => self.next(key_of(&request), &target, failure, &mut attempts).await?,
             };
             if let Some(unix_ms) = expired {
-                // No attempt has carried it out: as another write it has no past.
+                // No attempt has taken effect, so a new sequence number is safe.
                 let fresh = self.ticket_at(key_of(&request), unix_ms);
                 if let Some(once) = once_of(&mut request) {
                     *once = ticket.insert(fresh).once();
@@ -242,7 +244,7 @@ impl Cluster {
         match attempts.failed(failure)? {
             Kind::OtherCluster if self.pool.is_lost() => return attempts.give_up(),
             Kind::Unreachable | Kind::Unknown => {
-                // There may be nodes that are not known here.
+                // The cluster may have nodes that this client does not know.
                 self.routing.outdate();
                 self.refresh_in_background();
             }
@@ -253,7 +255,7 @@ impl Cluster {
         Ok(self.any_node())
     }
 
-    /// Whom to ask after a failed attempt, when it is time to.
+    /// Backs off after a failed attempt if need be, and chooses the next target.
     async fn next(
         self: &Arc<Self>,
         key: &[u8],
@@ -280,7 +282,7 @@ impl Cluster {
                 self.pool.avoid(&asked.node);
             }
             Kind::Stale(owner) => {
-                // Shards have changed: the table is fetched by whoever comes next.
+                // The shards have changed, so the routing table needs a refresh.
                 self.routing.outdate();
                 let owner = owner.as_deref().and_then(|address| self.pool.at(address));
                 if let Some(owner) = owner.filter(|node| node.health.admits(Instant::now()))
@@ -300,8 +302,8 @@ impl Cluster {
         Ok(self.find(key, refresh, attempts.deadline).await)
     }
 
-    /// The leader of a key's shard if it is known and does not rest, after a
-    /// refresh if it is not, or if one is asked for. Else any node.
+    /// The leader of a key's shard if it is known and not in backoff, or else the preferred node.
+    /// Refreshes the table first on request, or if the leader is unknown or in backoff.
     async fn find(self: &Arc<Self>, key: &[u8], refresh: bool, deadline: Instant) -> Target {
         let now = Instant::now();
         let mut route = self.routing.route(key, now);
@@ -323,7 +325,8 @@ impl Cluster {
         match route.leader {
             Some(leader) if admitted(&leader, now) => Target::leader(leader),
             leader => {
-                // If the leader's address leads elsewhere or nowhere, there is no shorter way.
+                // If the leader's address is foreign or out of reach, forwarding is the normal
+                // route.
                 let is_detour = route.is_known && !leader.as_ref().is_some_and(is_bypassed);
                 let way = if is_detour { Way::Detour } else { Way::Forwarded };
                 Target { node: self.pool.preferred(now), way }
@@ -331,7 +334,7 @@ impl Cluster {
         }
     }
 
-    /// Asks a node once.
+    /// Makes one attempt.
     async fn attempt(
         &self,
         target: &Target,
@@ -365,7 +368,7 @@ impl Cluster {
         Err(failure)
     }
 
-    /// Asks a node once, with a unary call.
+    /// Makes one attempt as a unary call.
     async fn attempt_alone(
         &self,
         target: &Target,
@@ -391,10 +394,9 @@ impl Cluster {
         }
     }
 
-    /// Makes a call with `send` until it is answered, it fails in a way that
-    /// another attempt cannot mend, or the request timeout is over. Nodes forward
-    /// such calls. What it writes must carry a [`Ticket`]'s numbers, and a call that acts on the
-    /// keyspace must follow [`Cluster::bind`].
+    /// Calls `send` until it succeeds, fails with a non-retryable error, or the request times out.
+    /// Nodes forward such calls. A write must carry a [`Ticket`]'s numbers, and a call that acts on
+    /// the keyspace must follow [`Cluster::bind`].
     pub async fn call<Q, A, S, F>(self: &Arc<Self>, request: Q, send: S) -> Result<Called<A>>
     where
         Q: Clone,
@@ -404,7 +406,7 @@ impl Cluster {
         self.call_within(self.request_timeout, request, send).await
     }
 
-    /// [`Cluster::call`] that may take so long.
+    /// [`Cluster::call`] with the timeout `time`.
     pub async fn call_within<Q, A, S, F>(
         self: &Arc<Self>,
         time: Duration,
@@ -419,7 +421,7 @@ impl Cluster {
         self.call_probing(Probe::Prompt, time, request, send).await
     }
 
-    /// [`Cluster::call_within`] that gives a node up when `probe` fails.
+    /// [`Cluster::call_within`] that abandons a node when `probe` fails.
     pub fn call_probing<Q, A, S, F>(
         self: &Arc<Self>,
         probe: Probe,
@@ -449,7 +451,7 @@ impl Cluster {
     {
         let now = Instant::now();
         let mut attempts = Attempts::new(now, time, time, &self.budget);
-        // What is sent may be large, or keep the nodes busy for long: one that is there has all the time.
+        // The call may be large or slow, so a live node gets the full timeout.
         let by = attempts.deadline;
         if self.routing.is_old(now) {
             self.refresh_in_background();
@@ -469,7 +471,7 @@ impl Cluster {
                 Kind::NotLeader(leader) => self.pool.at(&leader.address),
                 Kind::OtherCluster if self.pool.is_lost() => return attempts.give_up(),
                 Kind::Unreachable | Kind::Unknown => {
-                    // There may be nodes that are not known here.
+                    // The cluster may have nodes that this client does not know.
                     self.routing.outdate();
                     self.refresh_in_background();
                     None
@@ -487,7 +489,7 @@ impl Cluster {
         }
     }
 
-    /// What `node` answers to a call in time, as long as it is there.
+    /// Waits for the answer until `by` or a failed probe, and updates the node's health.
     async fn answer<T>(
         &self,
         node: &Node,
@@ -545,14 +547,14 @@ impl Cluster {
 /// A call that was answered.
 #[derive(Debug)]
 pub(crate) struct Called<A> {
-    /// Who answered.
+    /// The node that answered.
     pub node: Arc<Node>,
     pub answer: A,
-    /// An earlier attempt may have been carried out, too.
+    /// Whether an earlier attempt may have taken effect too.
     pub doubtful: bool,
 }
 
-/// The error that a node answered another request than was asked.
+/// The error for a response whose type does not match the request.
 pub(crate) fn mismatched() -> Error {
     Error::BadResponse { message: "another request than the one asked".to_owned() }
 }

@@ -1,5 +1,5 @@
 //! The nodes of a cluster and the connections to them: one HTTP/2 connection
-//! each, made when first needed and made anew when it breaks.
+//! each, opened on first use and reopened when it breaks.
 //!
 //! The cluster's id is learned from the endpoints that were given, and no other address is used
 //! before. Each request names it, so that a node of another cluster refuses the request.
@@ -33,21 +33,20 @@ use crate::{
     rpc::{Connection, Heading},
 };
 
-/// Room for the largest values, and for many requests in flight, before the
-/// sender must wait for the receiver.
+/// Flow-control windows that fit the largest values and many requests in flight.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
-/// Requests that may wait for the connection before callers wait for room.
+/// The length of a connection's request queue. Callers wait when it is full.
 const QUEUED_REQUESTS: usize = 4096;
-/// A peer that is gone without a word is found out after these two together.
+/// A dead peer is detected within the sum of these two.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an endpoint is waited for once one behind it in the list has taken a connection.
+/// How long an endpoint is still waited for once a later one in the list has connected.
 const HEAD_START: Duration = Duration::from_millis(25);
-/// Nodes known at most, besides those given.
+/// The maximum number of discovered nodes, in addition to the given endpoints.
 const LEARNED_NODES: usize = 256;
 
-/// A node that can be asked.
+/// A node and the connections to it.
 #[derive(Debug)]
 pub(crate) struct Node {
     pub endpoint: Endpoint,
@@ -73,21 +72,21 @@ impl Node {
         Arc::new(Self { endpoint, direct, forwarding, long_calls, health, transport })
     }
 
-    /// For calls with this metadata.
+    /// A connection whose calls carry this metadata.
     pub fn channel(&self, heading: Heading) -> Connection {
         heading.over(&self.transport)
     }
 }
 
-/// The nodes of a cluster: those given, and those that others named. All keyspaces share them.
+/// The given and the discovered nodes of a cluster. All keyspaces share them.
 #[derive(Debug)]
 pub(crate) struct Pool {
     /// The cluster that the nodes have to belong to.
     pub cluster: ClusterId,
-    /// Whether addresses that nodes name are used, besides the endpoints given.
+    /// Whether discovered addresses are used, in addition to the given endpoints.
     pub is_direct: bool,
     token: Token,
-    /// For all nodes, so that no learned address leads to plain text.
+    /// Shared by all nodes, so that a discovered address cannot downgrade TLS to plain text.
     connector: Connector,
     born: Instant,
     given: usize,
@@ -136,14 +135,13 @@ impl Pool {
         })
     }
 
-    /// The metadata of calls for a keyspace that may take as long as they like.
+    /// The metadata of calls for a keyspace, without a deadline.
     pub fn heading(&self, keyspace: Arc<Selection>) -> Heading {
         let (cluster, token) = (self.cluster.clone(), self.token.clone());
         Heading { cluster, keyspace, token, until: None, makes_room: false }
     }
 
-    /// The node to ask if none is known to be better: the preferred one, or while
-    /// that rests, another that does not.
+    /// The default target: the preferred node, or the next available one while that is in backoff.
     pub fn preferred(&self, now: Instant) -> Arc<Node> {
         let nodes = self.nodes.read().unwrap_or_else(PoisonError::into_inner);
         let first = self.preferred.load(Ordering::Relaxed) % nodes.len();
@@ -153,7 +151,7 @@ impl Pool {
         admitted.or_else(within_reach).unwrap_or(&nodes[first]).clone()
     }
 
-    /// The place of the preferred node among [`Pool::all`].
+    /// The index of the preferred node in [`Pool::all`].
     pub fn preferred_place(&self) -> usize {
         self.preferred.load(Ordering::Relaxed)
     }
@@ -187,7 +185,7 @@ impl Pool {
         }
     }
 
-    /// [`Pool::avoid`], also if `failed` only stands in for a preferred node that rests.
+    /// [`Pool::avoid`], also if `failed` only stands in for a preferred node that is in backoff.
     pub fn leave(&self, failed: &Node, now: Instant) {
         if self.preferred(now).endpoint == failed.endpoint {
             self.prefer(failed);
@@ -195,11 +193,10 @@ impl Pool {
         self.avoid(failed);
     }
 
-    /// Takes note of the cluster's nodes, as one of them said. Those that were learned and
-    /// are none any more are forgotten; those given stay, since what stands behind them may
-    /// have changed.
+    /// Records the membership that a node reported. Discovered nodes that have left are dropped.
+    /// Given endpoints stay, since they may lead to other nodes by now.
     pub fn learn<'a>(&self, addresses: impl Iterator<Item = &'a str>) {
-        // What can not be read can not be asked either.
+        // Malformed addresses are skipped.
         let members: Vec<Endpoint> = addresses.filter_map(|address| address.parse().ok()).collect();
         if members.is_empty() || !self.follows_addresses() {
             return;
@@ -221,8 +218,8 @@ impl Pool {
         self.nodes.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The node at `address`, which another node named; `None` if that is no address, or if
-    /// such addresses are not followed.
+    /// The node at a reported `address`; `None` if it is malformed, or if reported addresses are
+    /// not followed.
     pub fn at(&self, address: &str) -> Option<Arc<Node>> {
         let endpoint = address.parse().ok().filter(|_| self.follows_addresses())?;
         self.node(endpoint).ok()
@@ -238,7 +235,7 @@ impl Pool {
         self.all().iter().all(|node| node.health.is_foreign())
     }
 
-    /// The node behind an endpoint, from now on one of those known.
+    /// The node at an endpoint. It is added to the pool if it is new.
     fn node(&self, endpoint: Endpoint) -> Result<Arc<Node>> {
         let known = |nodes: &[Arc<Node>]| {
             nodes.iter().find(|node| node.endpoint == endpoint).map(Arc::clone)
@@ -254,7 +251,7 @@ impl Pool {
         let long_calls = LongCalls::new(&self.connector, transport(&endpoint)?);
         let node = Node::new(endpoint, channel, long_calls, Health::unproven(self.born));
         if nodes.len() == self.given + LEARNED_NODES {
-            // The one learned first; whoever uses it keeps it.
+            // Evict the oldest discovered node. Callers that hold it can keep using it.
             nodes.remove(self.given);
         }
         nodes.push(node.clone());
@@ -262,9 +259,9 @@ impl Pool {
     }
 }
 
-/// The first endpoint in order that takes a connection, and that connection. Once one has, those
-/// before it have [`HEAD_START`] more. Fails with the place and error of the first endpoint
-/// whose handshake failed, or else of the first.
+/// The index and connection of the first endpoint in list order that connects. Once one has,
+/// earlier ones get another [`HEAD_START`]. Fails with the index and error of the first endpoint
+/// whose handshake failed, or else of the first endpoint.
 async fn first_to_connect(
     connector: &Connector,
     transports: Vec<Transport>,
@@ -305,7 +302,7 @@ async fn first_to_connect(
     })
 }
 
-/// How to connect to an endpoint.
+/// The connection settings for an endpoint.
 fn transport(endpoint: &Endpoint) -> Result<Transport> {
     let transport = Transport::from_shared(format!("http://{endpoint}")).map_err(|error| {
         let reason = error.to_string();

@@ -1,4 +1,4 @@
-//! The handle that users hold, and how it is made.
+//! The public client and its builder.
 
 use std::{sync::Arc, time::Duration};
 
@@ -34,15 +34,15 @@ const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// configured otherwise. Reads are linearizable unless their name says `stale`.
 ///
 /// Requests of any number of tasks for single keys share one stream to each node;
-/// use one client for all of them. A request that is dropped before its answer
-/// came is given up: a write may take effect all the same.
+/// use one client for all of them. Dropping a request cancels it, but a write may still take
+/// effect.
 #[derive(Clone, Debug)]
 pub struct RaftKVClient {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) handles: Arc<Handles>,
 }
 
-/// How to make a [`RaftKVClient`].
+/// A builder for a [`RaftKVClient`].
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until it connects"]
 pub struct ClientBuilder {
@@ -191,7 +191,7 @@ impl RaftKVClient {
         self.cluster.keyspace.name()
     }
 
-    /// The keyspace that this client stays with. The cluster is asked only until it is found.
+    /// The keyspace that this client is bound to. The cluster is asked only until it is found.
     ///
     /// # Errors
     /// [`Error::NotFound`] if it does not exist yet, and [`Error::Unsupported`] if it is not
@@ -206,7 +206,7 @@ impl RaftKVClient {
         self.put_with(key, value, PutOptions::new()).await
     }
 
-    /// Sets a key that is gone after `ttl`, by the cluster's clock.
+    /// Sets a key that expires after `ttl`, by the cluster's clock.
     pub async fn put_with_ttl(
         &self,
         key: impl IntoBytes,
@@ -230,7 +230,7 @@ impl RaftKVClient {
         self.put_with(key, value, PutOptions::new().if_version(expected)).await
     }
 
-    /// Sets a key, on a condition or for a time.
+    /// Sets a key, with a condition or a TTL.
     ///
     /// # Errors
     /// [`Error::VersionMismatch`] if the condition does not hold.
@@ -306,13 +306,12 @@ impl RaftKVClient {
         }
     }
 
-    /// Adds to the number that is a key's value, and gives the sum. The value is the
-    /// number's decimal text, so that it can be put and got as such. A key that does
-    /// not exist counts as 0; one that has a time to live keeps it.
+    /// Adds to a key's numeric value, and returns the sum. The value is decimal text, so plain puts
+    /// and gets work on it. A missing key counts as 0, and a key with a TTL keeps it.
     ///
     /// # Errors
     /// [`Error::Plugin`] if the value is not the text of a signed 64-bit number (code
-    /// 5), or the sum is none (code 6).
+    /// 5), or the sum overflows (code 6).
     pub async fn increment(&self, key: impl IntoBytes, delta: i64) -> Result<i64> {
         let key = key.into_bytes();
         let ticket = self.cluster.ticket(&key);
@@ -337,7 +336,7 @@ impl RaftKVClient {
         Scan::new(self.cluster.clone(), prefix.into_bytes())
     }
 
-    /// Carries out many operations together. There is one result for each, in the order given;
+    /// Executes many operations together. There is one result for each, in the order given;
     /// those on the same key take effect in that order, also when they are retried.
     /// There is no atomicity: some may fail while others take effect.
     ///
@@ -426,7 +425,7 @@ impl RaftKVClient {
         }
     }
 
-    /// What one of the nodes knows of itself and its shards.
+    /// The status of one node and its shards.
     pub async fn status(&self) -> Result<v1::StatusResponse> {
         let status = |channel, request| async move { admin(channel).status(request).await };
         let request = v1::StatusRequest {};

@@ -109,7 +109,7 @@ fn read_token(path: &Path) -> io::Result<String> {
 }
 
 impl Credentials {
-    /// Gives them to a client.
+    /// Adds the credentials to a client's builder.
     pub fn add_to(&self, mut builder: ClientBuilder) -> ClientBuilder {
         if let Some(token) = &self.token {
             builder = builder.token(token);

@@ -1,4 +1,4 @@
-//! Where the nodes are: reading endpoints as people write them.
+//! Parses node endpoints.
 
 use std::{collections::BTreeSet, fmt, str::FromStr, sync::Arc};
 
@@ -6,9 +6,8 @@ use tonic::transport::Uri;
 
 use crate::error::{Error, Result};
 
-/// What can be given as the endpoints of a cluster: one or a list of
-/// `http://host:port`, `https://host:port` or `host:port`. A string may hold several, separated by
-/// commas.
+/// A type that converts to the endpoints of a cluster: one or a list of `http://host:port`,
+/// `https://host:port` or `host:port`. A string may hold several, separated by commas.
 pub trait IntoEndpoints {
     /// The endpoints as written, in the order in which they are to be tried.
     fn into_endpoints(self) -> Vec<String>;
@@ -139,7 +138,6 @@ impl FromStr for Endpoint {
     }
 }
 
-/// The error that `text` is not an endpoint.
 fn invalid(text: &str, reason: impl fmt::Display) -> Error {
     Error::InvalidEndpoint { endpoint: text.to_owned(), reason: reason.to_string() }
 }

@@ -1,8 +1,7 @@
-//! What can go wrong with a request, and how it is read off a gRPC status.
+//! Request errors, and their conversion from a gRPC status.
 //!
-//! The code of a status says little; its detail, if it has one, decides. A
-//! status made on this side, because the connection failed, has a source; one
-//! that a node sent has none.
+//! A status's detail, if it has one, takes precedence over its code. A status created locally for a
+//! connection failure has a source; one that a node sent has none.
 
 use std::{error::Error as StdError, fmt, ops::RangeInclusive, sync::Arc, time::Duration};
 
@@ -31,16 +30,16 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// Why a request failed.
 ///
 /// [`Error::may_have_taken_effect`] tells whether a failed write certainly changed nothing.
-/// A write takes effect once at most; but to the cluster the same call made again is another write.
+/// A write takes effect at most once, but calling the method again makes a new write.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// What was given as an endpoint is none.
+    /// An endpoint is malformed.
     #[error("{endpoint:?} is not an endpoint ({reason}): write host:port or http://host:port")]
     InvalidEndpoint {
         /// The endpoint as given.
         endpoint: String,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         reason: String,
     },
     /// No connection could be made, or it ended at once; nothing was sent.
@@ -48,7 +47,7 @@ pub enum Error {
     Connect {
         /// The endpoint, or all that were tried, separated by commas.
         endpoint: String,
-        /// Why not.
+        /// The underlying error.
         #[source]
         source: Arc<dyn StdError + Send + Sync>,
     },
@@ -63,13 +62,13 @@ pub enum Error {
     InvalidArgument {
         /// The offending field; `request` if the server does not say.
         field: String,
-        /// What is wrong with it, and the limit.
+        /// The problem, and the limit.
         message: String,
     },
     /// The key's version was not the expected one; nothing was written.
     #[error("the key is not at the expected version ({message}): read it again and decide anew")]
     VersionMismatch {
-        /// What the plugin says.
+        /// The plugin's message.
         message: String,
     },
     /// The plugin refused or failed the command; its writes were dropped.
@@ -79,13 +78,13 @@ pub enum Error {
         kind: Kind,
         /// The plugin's own code, if it refused.
         code: u32,
-        /// What the plugin says, or what stopped it.
+        /// The plugin's message, or the reason why it was stopped.
         message: String,
     },
     /// The cluster has users, and the client has no valid token or certificate; nothing was done.
     #[error("{message}")]
     Unauthenticated {
-        /// What is wrong with the credentials.
+        /// The problem with the credentials.
         message: String,
     },
     /// The user lacks a role that the request needs; nothing was done.
@@ -97,16 +96,16 @@ pub enum Error {
     /// A keyspace, shard, node or operation does not exist. A missing key is never an error.
     #[error("{message}")]
     NotFound {
-        /// What there is none of.
+        /// The missing resource.
         message: String,
     },
-    /// It cannot be as things are; nothing was begun.
+    /// The cluster's state does not meet a precondition; nothing was begun.
     #[error("{message}")]
     Conflict {
-        /// What stands in the way.
+        /// The unmet precondition.
         message: String,
     },
-    /// An operation could not be done and was undone.
+    /// An operation did not complete and was rolled back.
     #[error(
         "operation {} ({}) was rolled back: {}", .operation.id, .operation.description,
         .operation.message
@@ -115,13 +114,13 @@ pub enum Error {
         /// The operation.
         operation: Box<ClusterOperation>,
     },
-    /// An operation was not done in time; it goes on.
+    /// An operation did not finish in time, and is still running.
     #[error(
         "operation {} ({}) is still under way, at {}: {}", .operation.id,
         .operation.description, .operation.step, .operation.message
     )]
     StillRunning {
-        /// The operation, as it was last heard of.
+        /// The operation's last known state.
         operation: Box<ClusterOperation>,
     },
     /// No leader was found before the deadline; nothing was written.
@@ -141,19 +140,19 @@ pub enum Error {
     OtherCluster {
         /// The endpoint that was asked.
         endpoint: String,
-        /// What the node there says.
+        /// That node's message.
         message: String,
     },
     /// The cluster cannot serve the request now.
     #[error("the cluster cannot serve this now: {message}; try again")]
     Unavailable {
-        /// Why not.
+        /// The reason.
         message: String,
     },
     /// A queue or a disk of the node is full, or a rate limit is reached.
     #[error("the node has no room for more: {message}; try again later")]
     ResourceExhausted {
-        /// What is full.
+        /// The exhausted resource.
         message: String,
     },
     /// There was no answer within the request timeout.
@@ -167,10 +166,10 @@ pub enum Error {
         /// The request timeout.
         after: Duration,
     },
-    /// The node's answer makes no sense.
+    /// The node's response violates the protocol.
     #[error("the node answered {message}: do client and server have the same version?")]
     BadResponse {
-        /// What it answered.
+        /// A description of the response.
         message: String,
     },
     /// A key-value operation or a lock met a shard that runs another plugin; nothing was done.
@@ -260,7 +259,7 @@ impl Error {
         )
     }
 
-    /// What the status of a call to `endpoint` means.
+    /// Converts the status of a call to `endpoint`.
     pub(crate) fn from_call(status: Status, endpoint: &impl fmt::Display) -> Self {
         if raft_kv_proto::never_connected(&status) {
             return Self::Connect { endpoint: endpoint.to_string(), source: Arc::new(status) };
@@ -269,7 +268,7 @@ impl Error {
             let message = format!("the connection to {endpoint} broke ({})", root(source));
             return Self::Unavailable { message };
         }
-        // What a status that a node sent means.
+        // Without a source, the status came from a node or a proxy.
         let status = proxy::explain(status);
         match detail_of(&status) {
             Some(Detail::OtherCluster(_)) => Self::OtherCluster {
@@ -320,7 +319,7 @@ impl Error {
         }
     }
 
-    /// Whether it says of nodes only that they cannot answer now.
+    /// Whether the error is transient.
     pub(crate) fn is_passing(&self) -> bool {
         matches!(
             self,
@@ -336,7 +335,7 @@ impl Error {
         Self::InvalidArgument { field: field.to_owned(), message: message.into() }
     }
 
-    /// This error as that of a call that older releases lack.
+    /// Names `feature` in the error for a call that older releases lack.
     pub(crate) fn of_feature(self, feature: &str) -> Self {
         match self {
             Self::Unsupported { .. } => {
@@ -346,8 +345,7 @@ impl Error {
         }
     }
 
-    /// This error as that of a comparison: the plugin's refusal because of the version
-    /// has a name of its own.
+    /// For a conditional write, maps the plugin's version refusal to `VersionMismatch`.
     pub(crate) fn of_comparison(self) -> Self {
         match self {
             Self::Plugin { kind: Kind::Failed, code: VERSION_MISMATCH, message } => {
@@ -388,7 +386,7 @@ pub(crate) fn check_duration(
     Err(Error::invalid(field, format!("it is {given}, and must be {least} to {most}")))
 }
 
-/// The first cause of an error.
+/// The root cause of an error.
 fn root<'a>(mut error: &'a (dyn StdError + 'static)) -> &'a (dyn StdError + 'static) {
     while let Some(source) = error.source() {
         error = source;
@@ -396,7 +394,7 @@ fn root<'a>(mut error: &'a (dyn StdError + 'static)) -> &'a (dyn StdError + 'sta
     error
 }
 
-/// What a plugin did that failed so.
+/// Describes a kind of plugin failure, for messages.
 fn verb(kind: Kind) -> &'static str {
     match kind {
         Kind::Failed => "refused the command",

@@ -1,4 +1,4 @@
-//! Why one attempt of a request failed, and what that says about the next one.
+//! Classifies failed attempts for the retry policy.
 
 use std::{error::Error as _, sync::Arc, time::Duration};
 
@@ -21,16 +21,16 @@ pub(crate) struct Failure {
     pub kind: Kind,
 }
 
-/// What a failed attempt says about the next one.
+/// The class of a failure, which decides whether and where to retry.
 #[derive(Debug)]
 pub(crate) enum Kind {
     /// Another node leads the shard. Nothing happened.
     NotLeader(Box<NotLeader>),
     /// The node cannot be reached. Nothing was sent.
     Unreachable,
-    /// The node has no room or cannot serve the shard now. Nothing happened.
+    /// The node is at capacity or cannot serve the shard now. Nothing happened.
     Refused,
-    /// The caller is at one of its own limits, for this time. Nothing happened.
+    /// The caller is at one of its own limits, and should retry after this delay. Nothing happened.
     Throttled(Duration),
     /// The request was routed by an old table: the address of the node to ask instead, if
     /// known. Nothing happened.
@@ -39,17 +39,17 @@ pub(crate) enum Kind {
     OtherCluster,
     /// The keyspace does not exist, or has another id. Nothing happened.
     NoKeyspace,
-    /// A write that may have been carried out.
+    /// The outcome is unknown: a write may have taken effect.
     Unknown,
-    /// The write's time was wrong, by the shard's clock, which shows so many milliseconds
-    /// since 1970: this attempt did not carry it out.
+    /// The write's validity deadline is out of range by the shard's clock, whose time is given in
+    /// milliseconds since 1970. This attempt had no effect.
     Expired(u64),
-    /// Another attempt would end in the same way.
+    /// Not retryable.
     Final,
 }
 
 impl Failure {
-    /// What the status of a call to `endpoint` means.
+    /// Classifies the status of a call to `endpoint`.
     pub fn from_call(status: Status, endpoint: &Endpoint) -> Self {
         let status = proxy::explain(status);
         let code = status.code();
@@ -85,13 +85,13 @@ impl Failure {
         Self { error: Error::OtherCluster { endpoint, message }, kind: Kind::OtherCluster }
     }
 
-    /// The connection to `endpoint` broke with the request on it.
+    /// The connection to `endpoint` broke with the request in flight.
     pub fn broken(endpoint: &Endpoint, reason: &str) -> Self {
         let message = format!("the connection to {endpoint} broke ({reason})");
         Self { error: Error::Unavailable { message }, kind: Kind::Unknown }
     }
 
-    /// There was no answer from `endpoint` in the time of the attempt.
+    /// The attempt at `endpoint` timed out.
     pub fn late(endpoint: &Endpoint, request_timeout: Duration) -> Self {
         let error = Error::Timeout { endpoint: endpoint.to_string(), after: request_timeout };
         Self { error, kind: Kind::Unknown }

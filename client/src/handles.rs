@@ -31,7 +31,8 @@ impl Handles {
             return handle;
         }
         if handles.len() >= MOST_HANDLES {
-            // Names that lead nowhere go first, then an arbitrary eighth.
+            // Evict unbound and deleted keyspaces first, then arbitrary ones until an eighth is
+            // free.
             let mut kept = 0..MOST_HANDLES - MOST_HANDLES / 8;
             handles.retain(|_, handle| {
                 handle.keyspace.is_ready() && !handle.keyspace.is_deleted() && kept.next().is_some()
@@ -42,7 +43,7 @@ impl Handles {
         handle
     }
 
-    /// The name may stand for another keyspace from now on.
+    /// Drops a cached handle, because its name may refer to another keyspace from now on.
     pub fn forget(&self, name: &str) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).remove(name);
     }

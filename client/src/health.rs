@@ -1,11 +1,10 @@
-//! Whether a node is worth asking.
+//! Node health: a circuit breaker for each node.
 //!
-//! A node that cannot be reached, or that has fallen silent, *rests* for a while:
-//! others are asked instead. When the rest is over one request tries it; the
-//! node's first sign of life ends its rest.
+//! An unreachable or silent node is in backoff (it *rests*) for a while, and requests go to other
+//! nodes. After the backoff, one request tries it. Its first response ends the backoff.
 //!
 //! Behind a port forward or a NAT, the addresses in a routing table are wrong for the client:
-//! - An address that leads to another cluster is *foreign*, and rests for long.
+//! - An address that leads to another cluster is *foreign*, and gets a long backoff.
 //! - An address that fails before it has ever answered is *out of reach*. No request tries it,
 //!   since each would wait for packets that are dropped; a probe in the background does.
 
@@ -16,19 +15,19 @@ use std::{
 
 use raft_kv_proto::Backoff;
 
-/// How long a node rests after the first connection that failed, doubling with
-/// each more, and after it fell silent.
+/// The backoff after a failed connection, which doubles with each failure, and that of a silent
+/// node.
 const SHORTEST_REST: Duration = Duration::from_millis(5);
 const LONGEST_REST: Duration = Duration::from_millis(100);
 const REST_OF_SILENT: Duration = Duration::from_secs(1);
-/// How long a node of another cluster rests: its address may come to lead to ours.
+/// The backoff of a foreign address. It is finite, since the address may later lead to our cluster.
 const REST_OF_FOREIGN: Duration = Duration::from_secs(30);
 
-/// Whether a node is worth asking.
+/// The circuit breaker of one node.
 #[derive(Debug)]
 pub(crate) struct Health {
     born: Instant,
-    /// Milliseconds after `born` until which the node rests; 0 if it does not.
+    /// The end of the backoff, in milliseconds after the reference time `born`; 0 if there is none.
     resting_until: AtomicU64,
     failed_connections: AtomicU32,
     /// Whether it said that it belongs to another cluster.
@@ -38,7 +37,7 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    /// Of an endpoint that the user gave.
+    /// The initial health of an endpoint that the user gave.
     pub fn new(born: Instant) -> Self {
         Self {
             born,
@@ -49,13 +48,13 @@ impl Health {
         }
     }
 
-    /// Of an address that a node named.
+    /// The initial health of a discovered address.
     pub fn unproven(born: Instant) -> Self {
         Self { is_proven: AtomicBool::new(false), ..Self::new(born) }
     }
 
-    /// Whether the node may be asked now. At the end of a rest this is so for
-    /// one caller only, until the node shows a sign of life.
+    /// Whether a request may go to the node now. After a backoff, only one caller is admitted until
+    /// the node responds.
     pub fn admits(&self, now: Instant) -> bool {
         let until = self.resting_until.load(Ordering::Relaxed);
         if until == 0 {
@@ -82,7 +81,8 @@ impl Health {
             && !self.is_foreign()
     }
 
-    /// Begins another rest if the one that lasts `until` is over. One of many callers succeeds.
+    /// Starts another backoff if the one ending at `until` is over. Only one concurrent caller
+    /// succeeds.
     fn take_turn(&self, until: u64, now: Instant, rest: Duration) -> bool {
         self.at(now) >= until
             && self
@@ -91,12 +91,12 @@ impl Health {
                 .is_ok()
     }
 
-    /// Whether the node is not worth asking now.
+    /// Whether the node is in backoff or out of reach.
     pub fn rests(&self, now: Instant) -> bool {
         self.at(now) < self.resting_until.load(Ordering::Relaxed) || self.is_out_of_reach()
     }
 
-    /// The node showed a sign of life.
+    /// Records a response from the node.
     pub fn heard(&self) {
         if !self.is_proven.load(Ordering::Relaxed) {
             self.is_proven.store(true, Ordering::Relaxed);
@@ -108,7 +108,8 @@ impl Health {
         }
     }
 
-    /// The node gave its routing table. That proves its address, and ends no other rest.
+    /// Records a routing response. That proves a new address, but does not end a proven one's
+    /// backoff.
     pub fn reached(&self) {
         if !self.is_proven.load(Ordering::Relaxed) {
             self.heard();
@@ -134,7 +135,7 @@ impl Health {
         self.foreign.load(Ordering::Relaxed)
     }
 
-    /// The node did not answer in time, nor say anything else.
+    /// Records that the node is unresponsive.
     pub fn silent(&self, now: Instant) {
         self.foreign.store(false, Ordering::Relaxed);
         self.failed_connections.store(0, Ordering::Relaxed);

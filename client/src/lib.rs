@@ -43,17 +43,16 @@
 //! addresses cannot be reached. With [`ClientBuilder::direct`] off, no other address is tried.
 //!
 //! # Coalescing
-//! Requests of all tasks for single keys go over one long-lived stream to each
-//! node. A lone request is sent at once; those of tasks that are ready together, or
-//! that come while the connection is busy, go out together. A hundred tasks with a request each are thus far cheaper than
-//! a hundred calls, without any setting. When too much waits for a node, callers
-//! wait for room. Requests of more than 256 KiB are calls of their own.
+//! The single-key requests of all tasks share one long-lived stream to each node. A lone request is
+//! sent at once; requests that are ready together, or that arrive while the connection is busy, are
+//! sent together. A hundred tasks with a request each are thus far cheaper than a hundred calls,
+//! without any setting. Callers wait when a node's queue is full. Requests of more than 256 KiB use
+//! unary calls.
 //!
 //! # Exactly once
-//! A write carries the client's session and a number, and the cluster remembers
-//! what became of it. So writes, like reads, are sent again when a node does not
-//! answer or fails, and still take effect once. What a node answers to the request
-//! itself, such as [`Error::VersionMismatch`], is final.
+//! A write carries the client's session and a sequence number, and the cluster records its outcome.
+//! So writes, like reads, are retried when a node fails or does not answer, and still take effect
+//! once. An error of the request itself, such as [`Error::VersionMismatch`], is final.
 //!
 //! # Deadlines
 //! [`ClientBuilder::request_timeout`] bounds a request with all its attempts. An

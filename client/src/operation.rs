@@ -1,4 +1,4 @@
-//! The operations of a batch, or of an atomic request, and what becomes of them.
+//! The operations of a batch or an atomic request, and their outcomes.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::{
     value::{IntoBytes, Version, Versioned},
 };
 
-/// How a key is put.
+/// The options of a put.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use = "options do nothing until they are given to a put"]
 pub struct PutOptions {
@@ -19,13 +19,13 @@ pub struct PutOptions {
 }
 
 impl PutOptions {
-    /// Whatever the key was, and to stay.
+    /// An unconditional put without a TTL.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The key is gone after this time, by the cluster's clock, to the millisecond; it
-    /// has to be above zero.
+    /// Sets the TTL, which must be above zero. It is measured in milliseconds, by the cluster's
+    /// clock.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
@@ -47,14 +47,14 @@ impl PutOptions {
         self.expected.is_some()
     }
 
-    /// The put as it is sent.
+    /// Builds the wire request.
     pub(crate) fn request(
         self,
         key: Bytes,
         value: Bytes,
         once: Option<v1::Once>,
     ) -> v1::PutRequest {
-        // Rounded up: a time that is not zero is none that a node refuses.
+        // Round up, so that a short TTL does not become 0, which nodes reject.
         let ttl_ms = self.ttl.map(|ttl| ttl.as_nanos().div_ceil(1_000_000));
         v1::PutRequest {
             key,
@@ -75,14 +75,14 @@ pub enum Operation {
         key: Bytes,
         /// Its new value.
         value: Bytes,
-        /// On what condition, and for how long.
+        /// The condition and the TTL.
         options: PutOptions,
     },
     /// Read a key.
     Get {
         /// The key.
         key: Bytes,
-        /// Whether any earlier state will do.
+        /// Whether a stale read is acceptable.
         stale: bool,
     },
     /// Remove a key.
@@ -92,11 +92,11 @@ pub enum Operation {
         /// Only if the key has this version.
         expected: Option<Version>,
     },
-    /// Add to the number that is a key's value.
+    /// Add to a key's numeric value.
     Increment {
         /// The key.
         key: Bytes,
-        /// What to add.
+        /// The amount to add.
         delta: i64,
     },
 }
@@ -107,7 +107,7 @@ impl Operation {
         Self::put_with(key, value, PutOptions::new())
     }
 
-    /// Sets a key in a certain way.
+    /// Sets a key, with a condition or a TTL.
     pub fn put_with(key: impl IntoBytes, value: impl IntoBytes, options: PutOptions) -> Self {
         Self::Put { key: key.into_bytes(), value: value.into_bytes(), options }
     }
@@ -141,7 +141,7 @@ impl Operation {
         Self::Delete { key: key.into_bytes(), expected: Some(expected.into()) }
     }
 
-    /// Adds to the number that is a key's value; see
+    /// Adds to a key's numeric value; see
     /// [`RaftKVClient::increment`](crate::RaftKVClient::increment).
     pub fn increment(key: impl IntoBytes, delta: i64) -> Self {
         Self::Increment { key: key.into_bytes(), delta }
@@ -193,7 +193,7 @@ impl Operation {
     }
 }
 
-/// What an operation did.
+/// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The key was set, and has this version now.
@@ -202,7 +202,7 @@ pub enum Outcome {
     Get(Option<Versioned>),
     /// Whether the key existed.
     Delete(bool),
-    /// What the number is now, and its version.
+    /// The new value and its version.
     Increment(i64, Version),
 }
 

@@ -1,23 +1,20 @@
 //! One node's stream: requests of many tasks go over it, and their answers come
 //! back in any order.
 //!
-//! A request is put into the stream's queue at once. Whatever is in the queue when
-//! the connection can take more goes out in one frame, so the more there is to
-//! do, the less each request costs, and a lone request waits for nothing.
+//! A request is queued immediately. When the connection is ready, all queued requests go out in one
+//! frame. So the cost per request falls with load, and a lone request is not delayed.
 //!
 //! Invariants:
-//! - The queue is bounded: when it is full, callers wait for room until the time
-//!   their attempt has.
-//! - A place among those who wait is given back when the answer comes, when the
-//!   attempt's time is over, when the caller's future is dropped, and when the
-//!   stream breaks. An answer that comes later finds nobody and is dropped.
-//! - When a stream ends, all who wait learn it at once, for an answer or for room; the
-//!   next request makes a new stream.
+//! - The queue is bounded: when it is full, callers wait until their attempt's deadline.
+//! - A waiter's entry is freed when the answer arrives, the attempt times out, the caller's future
+//!   is dropped, or the stream breaks. A later answer is discarded.
+//! - When a stream ends, all callers that wait for an answer or for queue space are notified at
+//!   once. The next request opens a new stream.
 //! - A request is in doubt after a break only if the connection took it from the queue.
-//! - There is no timer for each request: while any wait, the stream's task looks
-//!   through them every few milliseconds.
-//! - A node that is slow is waited for: it has the requests, and to ask anybody else would only give
-//!   the cluster more to do. One that does not even say that it is there has lost them.
+//! - Requests have no timers of their own: while any are pending, the stream's task checks their
+//!   deadlines every few milliseconds.
+//! - A slow node is waited for, because retrying elsewhere would only add load. The requests count
+//!   as lost if the node also fails a liveness probe.
 
 mod sending;
 mod streams;
@@ -47,14 +44,12 @@ use crate::{
 use sending::Sending;
 pub(crate) use streams::Pipeline;
 
-/// Requests that may wait for the connection, before callers wait for room.
+/// The length of a stream's request queue. Callers wait when it is full.
 const QUEUED_REQUESTS: usize = 4096;
-/// How often those who wait are looked through, and after how many times with
-/// none of them no more.
+/// The interval between deadline sweeps, and the number of idle sweeps after which they stop.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 const IDLE_SWEEPS: u32 = 200;
-/// A node that says nothing for half the time of an attempt, within these bounds, is asked whether it
-/// is there.
+/// A node is probed once it has been silent for half an attempt's timeout, clamped to these bounds.
 const SHORTEST_SILENCE: Duration = Duration::from_millis(100);
 const LONGEST_SILENCE: Duration = Duration::from_millis(500);
 
@@ -71,7 +66,7 @@ pub(crate) enum Lost {
     Broken(Arc<str>),
     /// Other keyspaces use all streams to the node: it was not sent.
     NoStream,
-    /// The time of the attempt is over.
+    /// The attempt timed out.
     Late,
 }
 
@@ -82,7 +77,7 @@ impl Lost {
     }
 }
 
-/// The task of a stream, to its end.
+/// Drives a stream until it ends.
 async fn run(
     channel: Connection,
     direct: bool,
@@ -90,7 +85,7 @@ async fn run(
     waiting: Arc<Waiting>,
     health: Arc<Health>,
 ) {
-    // However the task ends, nobody waits any longer.
+    // Fails all waiters, however the task ends.
     let end = End(&waiting);
     let why = tokio::select! {
         biased;
@@ -105,7 +100,7 @@ async fn run(
     drop(end);
 }
 
-/// Sends what is in the queue and hands out the answers, until the stream ends.
+/// Sends queued requests and dispatches the answers, until the stream ends.
 async fn exchange(
     mut client: StateMachineClient<Connection>,
     direct: bool,
@@ -121,7 +116,7 @@ async fn exchange(
     let mut answers = match client.pipeline(request).await {
         Ok(answers) => answers.into_inner(),
         Err(status) if is_caller_limit(&status) => return Lost::Unreachable(Arc::new(status)),
-        // A node that has no place for a connection looked at nothing that came on it.
+        // A node that rejects a connection at its limit has processed none of its requests.
         Err(status)
             if raft_kv_proto::never_connected(&status)
                 || status.code() == Code::ResourceExhausted =>
@@ -151,13 +146,13 @@ async fn exchange(
     }
 }
 
-/// What an answer without a result is taken for.
+/// The error for an answer without a result.
 fn nothing() -> Reply {
     let message = "an answer with nothing".to_owned();
     Reply::Error(OperationError { code: Code::Internal.into(), message, detail: None })
 }
 
-/// Ends attempts whose time is over; rests while nobody waits.
+/// Times out overdue attempts. Sleeps while there are no waiters.
 async fn sweep(waiting: &Waiting) -> Infallible {
     loop {
         waiting.someone.notified().await;
@@ -170,7 +165,7 @@ async fn sweep(waiting: &Waiting) -> Infallible {
     }
 }
 
-/// Ends when the node says nothing at all any more, though somebody waits.
+/// Resolves when a silent node with pending requests fails a liveness probe.
 async fn silence(channel: &Connection, waiting: &Waiting) {
     loop {
         waiting.quiet.notified().await;
@@ -182,7 +177,7 @@ async fn silence(channel: &Connection, waiting: &Waiting) {
     }
 }
 
-/// Closes the stream for those who wait, if its task is dropped.
+/// Fails all waiters if the stream's task is dropped.
 struct End<'a>(&'a Waiting);
 
 impl Drop for End<'_> {
@@ -191,7 +186,7 @@ impl Drop for End<'_> {
     }
 }
 
-/// A caller's place among those who wait; given back when it is dropped.
+/// A caller's entry in the waiter table, freed on drop.
 struct Place<'a> {
     waiting: &'a Waiting,
     tag: Option<u64>,
@@ -200,19 +195,19 @@ struct Place<'a> {
 impl Drop for Place<'_> {
     fn drop(&mut self) {
         if let Some(tag) = self.tag {
-            // It is nobody's answer any more.
+            // The caller is gone, so a late answer will be discarded.
             drop(self.waiting.lock().take(tag));
         }
     }
 }
 
-/// Those who wait for an answer.
+/// The table of callers that wait for an answer.
 #[derive(Debug, Default)]
 struct Waiting {
     places: Mutex<Places>,
-    /// Told when someone waits again after a time in which nobody did.
+    /// Notified when a waiter arrives while the sweeps are stopped.
     someone: Notify,
-    /// Told when the node has said nothing for a while, though someone waits.
+    /// Notified when the node has been silent for a while with requests pending.
     quiet: Notify,
 }
 
@@ -224,17 +219,17 @@ struct Places {
     taken: usize,
     /// Answers since the last frame of requests began.
     answered: usize,
-    /// Whether sweeps go on, and how many since someone waited.
+    /// Whether sweeps are running, and how many in a row found no waiter.
     swept: bool,
     idle_sweeps: u32,
     /// Whether an answer came since the last sweep, and when one came last.
     heard: bool,
     last_heard: Option<Instant>,
-    /// Whether the node is just asked if it is there.
+    /// Whether a liveness probe is in flight.
     is_asked: bool,
 }
 
-/// A place that is used again and again: by how many callers before, and by whom.
+/// A reusable entry of the waiter table. `round` is its generation.
 #[derive(Debug, Default)]
 struct PlaceOf {
     round: u32,
@@ -254,7 +249,7 @@ impl Waiting {
         self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes a place; `None` if the stream has ended.
+    /// Registers a waiter; `None` if the stream has ended.
     fn enter(
         &self,
         since: Instant,
@@ -272,7 +267,8 @@ impl Waiting {
         Some((tag, receiver))
     }
 
-    /// Marks a request as sent. False once the stream has ended: its caller was told that it was not.
+    /// Marks a request as sent. Returns false once the stream has ended, because its caller has
+    /// been told that it was not sent.
     fn release(&self, tag: u64) -> bool {
         let mut places = self.lock();
         if let Some(waiter) = places.find(tag).and_then(|place| place.waiter.as_mut()) {
@@ -311,8 +307,7 @@ impl Waiting {
         }
     }
 
-    /// Whether nobody waits any more, so that the sweeps may stop until someone
-    /// does.
+    /// Whether the stream has been idle long enough to stop the sweeps until the next waiter.
     fn may_rest(&self) -> bool {
         let mut places = self.lock();
         if places.idle_sweeps >= IDLE_SWEEPS {
@@ -322,7 +317,8 @@ impl Waiting {
         !places.swept
     }
 
-    /// The node was asked at a time whether it is there, and said so or not. Tells whether it is.
+    /// Records the result of a probe that was sent at `asked`. Returns whether the node is alive,
+    /// which any answer since then also proves.
     fn found_out(&self, said_so: bool, asked: Instant) -> bool {
         let mut places = self.lock();
         places.is_asked = false;
@@ -330,7 +326,7 @@ impl Waiting {
         places.heard || places.last_heard.is_some_and(|heard| heard > asked)
     }
 
-    /// Ends the attempts whose time is over. Tells whether it is time to ask the node if it is there.
+    /// Times out overdue attempts. Returns whether a liveness probe is due.
     fn sweep(&self, now: Instant) -> bool {
         let mut places = self.lock();
         if std::mem::take(&mut places.heard) {
@@ -365,7 +361,7 @@ impl Waiting {
 }
 
 impl Places {
-    /// Gives the waiter a place; its tag names the place and the round.
+    /// Inserts a waiter. The returned tag encodes the entry's index and generation.
     fn put(&mut self, waiter: Waiter) -> u64 {
         let index = self.free.pop().unwrap_or_else(|| {
             self.all.push(PlaceOf::default());
@@ -377,19 +373,19 @@ impl Places {
         u64::from(place.round) << 32 | u64::from(index)
     }
 
-    /// The place of a tag, unless it was given back.
+    /// The entry of a tag, unless it was freed.
     fn find(&mut self, tag: u64) -> Option<&mut PlaceOf> {
         self.all.get_mut(tag as u32 as usize).filter(|p| u64::from(p.round) == tag >> 32)
     }
 
-    /// The one who waits under a tag, if still there.
+    /// Removes and returns the waiter of a tag, if it is still waiting.
     fn take(&mut self, tag: u64) -> Option<Waiter> {
         let waiter = self.find(tag)?.waiter.take()?;
         self.leave(tag as u32 as usize);
         Some(waiter)
     }
 
-    /// Frees a place whose waiter was taken out of it.
+    /// Frees an entry whose waiter was removed.
     fn leave(&mut self, index: usize) {
         let place = &mut self.all[index];
         place.round = place.round.wrapping_add(1);

@@ -8,7 +8,7 @@ use crate::rpc::{Connection, kv, machine, set_direct};
 pub(crate) type Request = pipeline_request::Request;
 pub(crate) type Reply = pipeline_response::Result;
 
-/// Carries a request out with a call of its own.
+/// Sends a request as a unary call.
 pub(crate) async fn call_alone(
     channel: Connection,
     request: Request,
@@ -66,7 +66,7 @@ pub(crate) fn is_stale(request: &Request) -> bool {
     }
 }
 
-/// What makes a request take effect once, if it is a write.
+/// A write's deduplication header; `None` for a read.
 pub(crate) fn once_of(request: &mut Request) -> Option<&mut v1::Once> {
     match request {
         Request::Apply(v1::ApplyRequest { once, .. })
@@ -95,11 +95,11 @@ pub(crate) fn key_of_atomic(request: &v1::AtomicRequest) -> &[u8] {
     if let Some(compare) = request.compares.first() {
         return &compare.key;
     }
-    // A node refuses a request without any.
+    // A node rejects a request without keys.
     request.operations.first().map_or(&[], |operation| parts(operation).0)
 }
 
-/// Bytes of all but the first key, about.
+/// The total bytes of an atomic request's keys and values.
 fn values_len(request: &v1::AtomicRequest) -> usize {
     let compares: usize = request.compares.iter().map(|compare| compare.key.len()).sum();
     let operations = request.operations.iter().map(parts);

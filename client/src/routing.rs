@@ -1,14 +1,11 @@
-//! Where keys live: slot to shard to leader, as the nodes say.
+//! The routing table: slot to shard to leader, as the nodes report it.
 //!
-//! The table may be old or missing. A node that is asked for a key that it does
-//! not serve says so, and then the table is corrected or fetched anew; without a
-//! table any node forwards what it is asked.
+//! The table may be stale or missing. A node rejects a request for a key that it does not serve,
+//! and the table is then corrected or refreshed. Without a table, any node forwards the request.
 //!
 //! Invariants:
-//! - One refresh is under way at a time; whoever needs one meanwhile waits for
-//!   that one.
-//! - A table of an older version never replaces a newer one, and one of another cluster or
-//!   keyspace none.
+//! - Only one refresh runs at a time; concurrent callers wait for it.
+//! - An older table never replaces a newer one. Tables of other clusters or keyspaces are ignored.
 
 use std::{
     num::NonZeroU32,
@@ -35,10 +32,10 @@ use crate::{
     rpc::{Heading, machine},
 };
 
-/// A table older than this is fetched anew, for its clock, for leaders that moved
-/// without an error, and for nodes that came.
+/// A table older than this is refreshed, to update the clock and to learn of new nodes and of
+/// leader changes that caused no error.
 const OLD_AGE: Duration = Duration::from_secs(20);
-/// A table younger than this is not fetched anew.
+/// A table younger than this is not refreshed.
 const SHORTEST_AGE: Duration = Duration::from_millis(10);
 /// If a node has not answered within this, the next is asked as well.
 const HEDGE_AFTER: Duration = Duration::from_millis(50);
@@ -53,10 +50,10 @@ pub(crate) struct Routing {
     table: RwLock<Table>,
     /// The table's number of slots, which writes read without its lock; 0 without a table.
     slots: AtomicU32,
-    /// Held by the one who refreshes.
+    /// Held during a refresh.
     turn: tokio::sync::Mutex<()>,
     refreshes: AtomicU64,
-    /// Whether a refresh was started that nobody waits for.
+    /// Whether a background refresh is running.
     in_background: AtomicBool,
 }
 
@@ -78,11 +75,11 @@ const NO_SHARD: u32 = u32::MAX;
 struct Shard {
     name: String,
     leader: Option<Arc<Node>>,
-    /// How far the time that its sessions go by is ahead of the cluster's clock.
+    /// How far its session clock is ahead of the cluster's clock.
     session_ahead_ms: u64,
 }
 
-/// What the table says of a key.
+/// The result of looking up a key.
 #[derive(Debug)]
 pub(crate) struct Route {
     /// The node that leads the key's shard, if known.
@@ -98,7 +95,6 @@ impl Routing {
         Self { keyspace, ..Self::default() }
     }
 
-    /// Where a key lives.
     pub fn route(&self, key: &[u8], now: Instant) -> Route {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
         Route {
@@ -129,22 +125,21 @@ impl Routing {
         }
     }
 
-    /// The time by which writes of a key are judged that are to take effect once, as far as known.
+    /// The estimated session clock of a key's shard, by which the validity of writes is checked.
     pub fn session_time(&self, key: &[u8], now: Instant) -> u64 {
         let ahead_ms = self.table.read().unwrap_or_else(PoisonError::into_inner).ahead_ms(key);
         self.unix_ms(now).saturating_add(ahead_ms)
     }
 
-    /// By how much that time is ahead of the cluster's for each of these keys.
+    /// How far the session clock is ahead of the cluster's, for each of these keys.
     pub fn ahead_ms<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Vec<u64> {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
-        // Hardly ever is any.
+        // A shard is rarely ahead, so the lookups can usually be skipped.
         let is_ahead = table.shards.iter().any(|shard| shard.session_ahead_ms != 0);
         keys.map(|key| if is_ahead { table.ahead_ms(key) } else { 0 }).collect()
     }
 
-    /// Takes note that `asked` does not lead the shard of `key`, and of who does
-    /// according to it. Gives that node.
+    /// Records that `asked` does not lead the shard of `key`, and returns the leader from its hint.
     pub fn heed(
         &self,
         pool: &Pool,
@@ -171,14 +166,14 @@ impl Routing {
         self.table.read().unwrap_or_else(PoisonError::into_inner).is_old(now)
     }
 
-    /// The table is not what it should be any more: whoever asks it next has it fetched.
+    /// Marks the table as stale, so that the next request triggers a refresh.
     pub fn outdate(&self) {
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
         table.asked_at = None;
     }
 
-    /// Fetches the table from any node that answers, or waits for whoever is
-    /// doing so. Without any answer the table stays as it is.
+    /// Fetches the table from any node that answers, or waits for a refresh in progress. The table
+    /// is unchanged if no node answers.
     pub async fn refresh(&self, pool: &Pool) {
         let seen = self.refreshes.load(Ordering::Acquire);
         let _turn = self.turn.lock().await;
@@ -207,7 +202,7 @@ impl Routing {
         self.refreshes.fetch_add(1, Ordering::Release);
     }
 
-    /// Takes over the answer of a node of the client's cluster.
+    /// Applies a routing response from a node of the client's cluster.
     pub fn adopt(&self, pool: &Pool, answer: RoutingResponse) {
         pool.learn(answer.nodes.iter().map(String::as_str));
         let now = Instant::now();
@@ -219,8 +214,8 @@ impl Routing {
         }
     }
 
-    /// Whether the caller shall refresh in the background, because nobody does;
-    /// it says when it is done with [`Routing::end_background`].
+    /// Claims the background refresh; false if one is running. The caller must end it with
+    /// [`Routing::end_background`].
     pub fn begin_background(&self) -> bool {
         !self.in_background.swap(true, Ordering::AcqRel)
     }
@@ -265,8 +260,7 @@ impl Table {
         }
     }
 
-    /// Takes over what a node says, unless it is behind. Leaders that it does
-    /// not know stay as they were.
+    /// Applies a routing response, unless it is older. Known leaders that it omits are kept.
     fn learn(
         &mut self,
         answer: RoutingResponse,
@@ -300,9 +294,8 @@ impl Table {
 /// A node, and its table if the keyspace exists.
 type Answer = (Arc<Node>, Option<RoutingResponse>);
 
-/// The node that answers first, and its answer. The one in the place `first` is
-/// asked, and as long as there is no answer, one more every little while; those
-/// that rest come last.
+/// A hedged request for the table: asks the node at index `first`, and one more after each
+/// `HEDGE_AFTER`, with nodes in backoff last. Returns the first answer and its node.
 async fn ask_any(pool: &Pool, heading: &Heading, first: usize) -> Option<Answer> {
     let mut nodes = pool.all();
     let count = nodes.len();

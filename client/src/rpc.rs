@@ -27,16 +27,15 @@ use crate::keyspace::Selection;
 /// largest values, or a page of a scan, and their overhead.
 const MAX_MESSAGE_BYTES: usize = 72 << 20;
 
-/// Within this a node shows that it is there, however much it has to do.
+/// The timeout of a liveness probe. Even a busy node answers within it.
 const SIGN_WITHIN: Duration = Duration::from_millis(500);
-/// A node is told a little more time than its caller has, so that it is the caller who ends the call.
+/// Added to the deadline that is sent to the node, so that the caller times out first.
 const LEEWAY: Duration = Duration::from_millis(100);
 
-/// A connection over which each request says what stands in its [`Heading`].
+/// A connection that adds its [`Heading`] to each request.
 pub(crate) type Connection = InterceptedService<Channel, Heading>;
 
-/// What each request says besides what it asks for: the cluster and keyspace that it is meant for,
-/// its user, and how long its caller waits.
+/// The metadata of each request: its cluster, keyspace, user and deadline.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Heading {
     pub cluster: ClusterId,
@@ -83,12 +82,12 @@ impl Interceptor for Heading {
     }
 }
 
-/// Whether a node shows soon that it [`is_working`].
+/// [`is_working`] with a short timeout.
 pub(crate) async fn is_there(connection: Connection) -> bool {
     timeout(SIGN_WITHIN, is_working(connection)).await.unwrap_or(false)
 }
 
-/// Whether a node answers at all, be it with an error, unless it says that it stands still.
+/// The liveness probe. Any answer passes, even an error, except a stalled node's `Unavailable`.
 pub(crate) async fn is_working(connection: Connection) -> bool {
     // For a keyspace that it does not know, a healthy node would wait for meta.
     let mut request = Request::new(RoutingRequest {});
@@ -118,7 +117,7 @@ pub(crate) fn objects(channel: Connection) -> ObjectsClient<Connection> {
     ObjectsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-/// Says that a call is not to be forwarded.
+/// Marks a call as not to be forwarded.
 pub(crate) fn set_direct(metadata: &mut MetadataMap) {
     let key = AsciiMetadataKey::from_static(DIRECT_METADATA);
     metadata.insert(key, AsciiMetadataValue::from_static("1"));

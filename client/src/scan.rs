@@ -22,8 +22,8 @@ use crate::{
     value::{IntoBytes, KeyValue},
 };
 
-/// A scan in the making: the pairs whose key starts with a prefix, in byte
-/// order of their keys. [`Scan::collect`] or [`Scan::stream`] carry it out.
+/// A builder for a scan of the pairs whose key starts with a prefix, in byte order of their keys.
+/// [`Scan::collect`] or [`Scan::stream`] runs it.
 #[derive(Clone, Debug)]
 #[must_use = "a scan does nothing until it is collected or streamed"]
 pub struct Scan {
@@ -51,7 +51,7 @@ impl Scan {
         self
     }
 
-    /// Takes some earlier state of the cluster instead of the latest.
+    /// Allows a stale read.
     pub fn stale(mut self) -> Self {
         self.stale = true;
         self
@@ -62,9 +62,8 @@ impl Scan {
         self.stream().try_collect().await
     }
 
-    /// The pairs as they arrive. The request timeout holds for the wait for
-    /// each page, not for the whole. After an error the stream ends; a new scan
-    /// [`after`](Scan::after) the last key goes on.
+    /// Streams the pairs. The request timeout applies to each page, not to the whole scan. An error
+    /// ends the stream; resume with a new scan [`after`](Scan::after) the last key.
     pub fn stream(self) -> ScanStream {
         let pages = Pages {
             remaining: self.limit,
@@ -104,7 +103,7 @@ impl Stream for ScanStream {
     }
 }
 
-/// The pages of a scan, over as many calls as the server makes of it.
+/// The pages of a scan, which the server may spread over several calls.
 struct Pages {
     cluster: Arc<Cluster>,
     /// The next call; its cursor is where the last one ended.
@@ -148,7 +147,7 @@ impl Pages {
         }
     }
 
-    /// Makes a call for what is still to come.
+    /// Opens a call for the rest of the scan.
     async fn open(&mut self) -> Result<Call> {
         self.request.limit = self.remaining.unwrap_or(0);
         let scan = |channel, request: ScanRequest| async move {
@@ -161,7 +160,7 @@ impl Pages {
         Ok(Call { endpoint: node.endpoint.clone(), pages, cursor: Bytes::new() })
     }
 
-    /// Cuts a page to what may still be given.
+    /// Truncates a page to the remaining limit.
     fn within_limit(&mut self, mut pairs: Vec<v1::KeyValue>) -> Vec<KeyValue> {
         if let Some(remaining) = &mut self.remaining {
             pairs.truncate(usize::try_from(*remaining).unwrap_or(usize::MAX));
@@ -196,7 +195,7 @@ impl Call {
     }
 }
 
-/// What comes after a call that ended at `cursor`: nothing if it is empty.
+/// The state after a call that ended at `cursor`. An empty cursor ends the scan.
 fn next_call(request: &mut ScanRequest, cursor: &Bytes) -> Result<State> {
     if cursor.is_empty() {
         return Ok(State::Finished);

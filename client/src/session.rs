@@ -1,17 +1,15 @@
-//! What makes a write take effect once, however often it is sent: the client's
-//! sessions, the numbers of its writes, and which of them are still outstanding.
+//! Exactly-once writes: the client's sessions, their sequence numbers, and the outstanding writes.
 //!
-//! The cluster keeps the results of a session from its oldest outstanding write on.
-//! So that a write which is stuck, because its shard has no leader, holds up no others,
-//! each slot has its own session. Beyond 256 slots, neighbouring slots share one, as they
-//! mostly share a shard.
+//! The cluster keeps a session's results from its oldest outstanding write on. Each slot has its
+//! own session, so that a write stuck on a leaderless shard holds up no others. Beyond 256 slots,
+//! neighbouring slots share a session, as they mostly share a shard.
 //!
 //! Invariants:
-//! - A number of a session is given to one write only.
+//! - A session never reuses a sequence number.
 //! - `acked_below` never exceeds the number of a write whose caller still waits
 //!   for its result. A write is outstanding until its [`Ticket`] is dropped,
 //!   whether it was answered, given up or cancelled.
-//! - What is sent again carries the very same [`Once`].
+//! - A retry carries an identical [`Once`].
 
 use std::{
     array,
@@ -23,27 +21,26 @@ use std::{
 
 use raft_kv_proto::{slot_of, v1::Once};
 
-/// How much longer than its request timeout a write stays valid, for clocks that
-/// differ and for copies of it that are late.
+/// A write stays valid this long beyond its request timeout, to allow for clock skew and delayed
+/// duplicates.
 pub(crate) const VALIDITY_SLACK: Duration = Duration::from_secs(30);
-/// The most of a request timeout that a write stays valid for. Nodes refuse more than an hour.
+/// The cap on the request timeout's share of a write's validity. Nodes refuse more than an hour.
 pub(crate) const LONGEST_VALIDITY: Duration = Duration::from_secs(50 * 60);
-/// As many as a cluster has slots, unless it was made with another number.
+/// The default number of slots.
 const SESSIONS: usize = 256;
 
 /// The sessions of one client in one keyspace, each made when first needed. Clones share them.
 #[derive(Debug)]
 pub(crate) struct Sessions([OnceLock<Arc<Session>>; SESSIONS]);
 
-/// The writes of some keys.
+/// The session of one slot, or of neighbouring slots.
 #[derive(Debug)]
 struct Session {
     id: u64,
     window: Mutex<Window>,
 }
 
-/// The numbers given and not yet settled. They are taken out in order, so that
-/// each costs a constant time.
+/// The unsettled sequence numbers. They are removed in order, in amortised constant time.
 #[derive(Debug)]
 struct Window {
     /// The least outstanding number; the next to be given if none is.
@@ -52,7 +49,7 @@ struct Window {
     outstanding: VecDeque<bool>,
 }
 
-/// The number of one write. It is outstanding until this is dropped.
+/// The sequence number of one write. It is outstanding until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     session: Arc<Session>,
@@ -94,7 +91,7 @@ impl Session {
 }
 
 impl Ticket {
-    /// What to send along with the write.
+    /// The deduplication header to send with the write.
     pub fn once(&self) -> Once {
         self.once
     }
@@ -182,7 +179,7 @@ mod tests {
         drop(first);
         assert_eq!(acked_below(), 3, "the third is the least outstanding");
         drop(third);
-        // Three numbers above the third's were given to look at the window.
+        // The checks of the window have used up three numbers after the third ticket's.
         assert_eq!(acked_below(), 7);
     }
 

@@ -1,10 +1,10 @@
-//! How a time to live is written where it is text: on the command line and in HTTP.
+//! The text form of a TTL, on the command line and in HTTP.
 
 use std::time::Duration;
 
 use crate::duration;
 
-/// Why a text is no time to live.
+/// A text that is not a valid TTL.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{text:?} is not a time to live: write a whole number above 0 and its unit, ms, s, m, h or d, \

@@ -1,12 +1,11 @@
-//! What keys and values are made of: the conversions that let callers pass
-//! whatever they hold, and what reads give back.
+//! Conversions into keys and values, and the results of reads.
 
 use std::{fmt, time::Duration};
 
 use bytes::Bytes;
 use raft_kv_proto::v1;
 
-/// What can be given as a key or a value. What is owned is not copied.
+/// A type that can be passed as a key or a value. Owned data is not copied.
 pub trait IntoBytes {
     /// The bytes.
     fn into_bytes(self) -> Bytes;
@@ -42,7 +41,7 @@ impl<const N: usize> IntoBytes for [u8; N] {
     }
 }
 
-/// Implements [`IntoBytes`] by a copy, for what is only borrowed.
+/// Implements [`IntoBytes`] for borrowed types, by copying.
 macro_rules! into_bytes_by_copy {
     ($($borrowed:ty),*) => {$(
         impl IntoBytes for &$borrowed {
@@ -65,7 +64,7 @@ impl<const N: usize> IntoBytes for &[u8; N] {
 pub struct Version(pub u64);
 
 impl Version {
-    /// To a comparison: the key must not exist.
+    /// As an expected version: the key must not exist.
     pub const ABSENT: Self = Self(0);
 }
 
@@ -88,12 +87,12 @@ pub struct Versioned {
     pub value: Bytes,
     /// The key's version.
     pub version: Version,
-    /// In what time the key is gone, by the cluster's clock; none if it stays.
+    /// The remaining TTL, by the cluster's clock; `None` if the key does not expire.
     pub ttl: Option<Duration>,
 }
 
 impl Versioned {
-    /// What a response says; `None` if the key does not exist.
+    /// Converts a response; `None` if the key does not exist.
     pub(crate) fn from_response(response: v1::GetResponse) -> Option<Self> {
         let v1::GetResponse { found, value, version, ttl_ms } = response;
         let ttl = ttl_ms.map(Duration::from_millis);

@@ -36,7 +36,8 @@ pub fn unless_empty(name: &'static str) -> Option<&'static str> {
     env::var_os(name).is_none_or(|value| !value.is_empty()).then_some(name)
 }
 
-/// Whether a variable says something: it is not empty, nor one that Kubernetes sets for a service.
+/// Whether a variable counts as set: it is neither empty nor one that Kubernetes sets for a
+/// service.
 pub fn is_meant(name: &str, value: &str) -> bool {
     let words: Vec<&str> = name.split('_').collect();
     let is_of_service = words.windows(2).any(|pair| matches!(pair, ["SERVICE", "HOST" | "PORT"]))
@@ -54,7 +55,7 @@ pub struct Unknown<'a> {
     pub name: String,
     /// The known variable that is most like it, if any is.
     pub similar: Option<&'a str>,
-    /// Whether it differs from that one by no more than a slip.
+    /// Whether the difference is small enough to be a typo.
     pub is_typo: bool,
 }
 
@@ -90,7 +91,7 @@ pub fn unknown<'a>(
     environment.into_iter().filter_map(judge).collect()
 }
 
-/// The known name that `name` may stand for: it is a typo of it, or has words more or less at one end.
+/// The known name that `name` resembles: by a typo, or by extra or missing words at one end.
 pub fn closest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let own = words(name);
     let is_similar = |known: &&str| {

@@ -83,21 +83,21 @@ impl FromWire<String> for OperationState {
     }
 }
 
-/// Whether an operation goes on, or how it ended.
+/// Whether an operation is running, or how it ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "snake_case"))]
 #[non_exhaustive]
 pub enum OperationState {
-    /// It goes on.
+    /// It is in progress.
     Running,
     /// It is done.
     Done,
-    /// It was undone.
+    /// It was rolled back.
     RolledBack,
 }
 
 impl OperationState {
-    /// The name that nodes give it.
+    /// Its name on the wire.
     pub fn name(self) -> &'static str {
         match self {
             Self::Running => "running",
@@ -107,7 +107,7 @@ impl OperationState {
     }
 }
 
-/// For people.
+/// The human-readable form.
 impl fmt::Display for OperationState {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.pad(match self {

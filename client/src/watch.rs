@@ -1,7 +1,7 @@
 //! Watches of keys and topics.
 //!
 //! Invariant: a batch and its token are handed out together, with no `await` between them. All
-//! that waits lives in a stream that the [`Watch`] owns, so a cancelled call loses nothing.
+//! pending work lives in a stream that the [`Watch`] owns, so a cancelled call loses nothing.
 
 mod event;
 mod feed;

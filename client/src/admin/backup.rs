@@ -20,7 +20,7 @@ use crate::{
 /// These calls wait this much longer than other requests. A node that is cut off from its shard gives
 /// up first, and another one is asked.
 const EXTRA_TIME: Duration = Duration::from_secs(5);
-/// A node may need long for one message of a shard, if it has to pass many deleted rows.
+/// A node may be slow to send the next message if it has to skip many tombstones.
 const LEAST_SILENCE: Duration = Duration::from_secs(60);
 
 /// A snapshot of a shard as it arrives; see [`Admin::read_shard`].

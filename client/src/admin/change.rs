@@ -8,7 +8,7 @@ use tonic::{Response, Status};
 use super::Activation;
 use crate::rpc::{Connection, admin};
 
-/// A change, as a node is asked for it.
+/// A request to begin a change.
 #[derive(Clone, Debug)]
 pub(super) struct Begin {
     pub change: Change,
@@ -26,8 +26,8 @@ macro_rules! changes {
             $(#[$field_doc:meta] $field:ident = $in_message:ident: $type:ty,)*
         }
     )*) => {
-        /// A change of a cluster that takes several steps. Shards go by their names and nodes
-        /// by their ids.
+        /// A cluster change that takes several steps. Shards are identified by name, and nodes by
+        /// id.
         ///
         /// Before a rebuild, [`Admin::try_rebuild`](super::Admin::try_rebuild) says what may be lost.
         #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ macro_rules! changes {
             ActivatePlugin(Activation),
         }
 
-        /// Asks a node.
+        /// Sends the request to a node.
         #[allow(clippy::needless_update, reason = "only some requests have `dry_run`")]
         pub(super) async fn send(channel: Connection, begin: Begin) -> Answer {
             let Begin { change, timeout_ms, request_id } = begin;
@@ -65,13 +65,12 @@ macro_rules! changes {
 
 operation_calls!(changes);
 
-/// A shard, and what it is to be rebuilt from.
 pub(super) fn rebuild(shard: &str, from: &str, force: bool) -> v1::RebuildShardRequest {
     let (shard, from) = (shard.to_owned(), from.to_owned());
     v1::RebuildShardRequest { shard, from, force, ..Default::default() }
 }
 
-/// A shard, and what its time is to be; the cluster's if none is named.
+/// A request to set a shard's time; `None` selects the cluster's time.
 pub(super) fn time(shard: &str, to: Option<SystemTime>) -> v1::SetShardTimeRequest {
     let since_1970 = |to: SystemTime| to.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     // 0 stands for none.
@@ -80,7 +79,6 @@ pub(super) fn time(shard: &str, to: Option<SystemTime>) -> v1::SetShardTimeReque
     v1::SetShardTimeRequest { shard, to_unix_ms, dry_run: false }
 }
 
-/// A shard and a node.
 pub(super) fn replica(shard: &str, node: &str) -> v1::ReplicaRequest {
     let (shard, node) = (shard.to_owned(), node.to_owned());
     v1::ReplicaRequest { shard, node, timeout_ms: 0, request_id: 0 }

@@ -41,7 +41,7 @@ impl Admin {
     /// [`Error::Conflict`] if the cluster is below feature level 2, or has
     /// too many tokens.
     pub async fn create_join_token(&self, node: &str, valid_for: Duration) -> Result<JoinToken> {
-        // To the nodes 0 is their own choice.
+        // 0 would select the node's default.
         let valid_for_ms = u64::try_from(valid_for.as_millis()).unwrap_or(u64::MAX).max(1);
         let request = v1::CreateJoinTokenRequest { node_id: node.to_owned(), valid_for_ms };
         let create =

@@ -1,4 +1,4 @@
-//! The cluster's keyspaces. These calls name theirs, whichever one the client has selected.
+//! Keyspace administration. These calls take a keyspace's name, and ignore the client's selection.
 
 use std::collections::BTreeSet;
 
@@ -104,7 +104,7 @@ impl NewKeyspace {
 pub struct CreatedKeyspace {
     /// The operation, which is done.
     pub operation: ClusterOperation,
-    /// For people, such as the users who already have roles under this name.
+    /// Human-readable warnings, such as about users who already have roles under this name.
     pub warnings: Vec<String>,
 }
 
@@ -245,7 +245,7 @@ fn running_in(keyspace: &ClusterKeyspace, plugins: &[v1::PluginView]) -> Result<
     Err(Error::Conflict { message })
 }
 
-/// A node that does not know a call gives no reason.
+/// Adds a reason to `Unsupported`, since a node gives none for an unknown call.
 fn explain(error: Error) -> Error {
     match error {
         Error::Unsupported { .. } => {

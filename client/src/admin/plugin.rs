@@ -14,7 +14,7 @@ use crate::{
     views::ClusterOperation,
 };
 
-/// What shards are to run, and how they come to it.
+/// The plugin to activate on shards, and the options of the rollout.
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -39,16 +39,16 @@ pub struct Activation {
     pub version: String,
     /// The shards; none for all of the client's keyspace.
     pub shards: Vec<String>,
-    /// The shard that runs it first, and alone for a while: commands or queries that fail there by the
-    /// plugin's fault undo it, and so does a time in which none succeeds.
+    /// The shard that runs it alone for a trial period. The activation is rolled back if commands
+    /// or queries fail there by the plugin's fault, or if none succeeds in that period.
     pub canary: Option<String>,
-    /// For how long; 10 seconds if zero.
+    /// The length of the trial period; 10 seconds if zero.
     pub canary_time: Duration,
     /// Fuel for each command; the default if 0.
     pub fuel: u64,
     /// Bytes of memory of an instance; the default if 0.
     pub memory_bytes: u64,
-    /// Even if shards have data of another plugin that nobody carries over.
+    /// Whether to activate even on another plugin's data that no migration converts.
     pub force: bool,
     /// The configuration that the plugin can read; with `None` each shard keeps its own.
     pub config: Option<Vec<u8>>,
@@ -60,28 +60,28 @@ impl Activation {
         Activation { name: name.into(), version: version.into(), ..Self::default() }
     }
 
-    /// Only these shards.
+    /// Limits the activation to these shards.
     #[must_use]
     pub fn shards(mut self, shards: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.shards = shards.into_iter().map(Into::into).collect();
         self
     }
 
-    /// One shard first, and alone for a while.
+    /// Tries the plugin on one shard for `time` before the others.
     #[must_use]
     pub fn canary(mut self, shard: impl Into<String>, time: Duration) -> Self {
         (self.canary, self.canary_time) = (Some(shard.into()), time);
         self
     }
 
-    /// What each command may use: fuel, and bytes of memory of an instance; 0 for the default.
+    /// Sets the fuel per command and the bytes of memory per instance; 0 for the default.
     #[must_use]
     pub fn limits(mut self, fuel: u64, memory_bytes: u64) -> Self {
         (self.fuel, self.memory_bytes) = (fuel, memory_bytes);
         self
     }
 
-    /// Even if shards have data of another plugin that nobody carries over.
+    /// Activates even on another plugin's data that no migration converts.
     #[must_use]
     pub fn force(mut self, force: bool) -> Self {
         self.force = force;
@@ -131,7 +131,7 @@ pub struct Upload {
     pub plugin: v1::PluginInfo,
     /// The operation, which is done.
     pub operation: ClusterOperation,
-    /// A line for each thing that works with a running version of its objects, and may fail with this one.
+    /// The breaking changes against the running versions of its objects, one per line.
     pub breaks: Vec<String>,
 }
 
@@ -146,8 +146,8 @@ pub struct PluginDetails {
 }
 
 impl Admin {
-    /// Makes a plugin known to the cluster, and waits until every node has it, compiled. Gives its
-    /// name, version and hash.
+    /// Uploads a plugin, and waits until every node has compiled it. Returns its name, version and
+    /// hash.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if the module is refused, which says why;
@@ -159,7 +159,7 @@ impl Admin {
         self.upload(module).await.map(|upload| (upload.plugin, upload.operation))
     }
 
-    /// The same, with what the module breaks for the versions that run.
+    /// Like `upload_plugin`, and also reports breaking changes against the running versions.
     pub async fn upload(&self, module: impl IntoBytes) -> Result<Upload> {
         let deadline = self.deadline();
         let request = v1::UploadPluginRequest {
@@ -170,7 +170,7 @@ impl Admin {
         let upload = |channel: Connection, request| async move {
             admin(channel).upload_plugin(request).await
         };
-        // A large one takes a while to be compiled.
+        // A large module takes a while to compile.
         let time = self.timeout.min(super::once::RETRIED_WITHIN);
         let call = self.cluster.call_probing(Probe::Patient, time, request, upload);
         let answer = call.await?.answer;
@@ -205,7 +205,7 @@ impl Admin {
         Ok(plugins.into_iter().map(details).collect())
     }
 
-    /// What an activation would do to each shard, tried on its present state; nothing changes.
+    /// A dry run of an activation on each shard's current state; nothing changes.
     pub async fn try_activation(&self, activation: Activation) -> Result<Vec<v1::ShardTrial>> {
         Ok(self.preview_activation(activation).await?.trials)
     }
@@ -241,10 +241,10 @@ impl Admin {
         Ok(time.saturating_sub(start.elapsed()))
     }
 
-    /// Makes the cluster forget a plugin.
+    /// Deletes a plugin from the cluster.
     ///
     /// # Errors
-    /// [`Error::Conflict`] if a shard runs it, or ran it before what it runs now.
+    /// [`Error::Conflict`] if it is a shard's current or previous plugin.
     pub async fn delete_plugin(&self, name: &str, version: &str) -> Result<()> {
         let delete = |channel: Connection, request| async move {
             admin(channel).delete_plugin(request).await

@@ -1,4 +1,4 @@
-//! What a cluster tells of itself.
+//! The state that a cluster reports.
 
 use std::time::{Duration, SystemTime};
 
@@ -22,7 +22,7 @@ pub struct ClusterState {
     pub slots: u32,
     /// Slots of `default` that no shard owns.
     pub unowned_slots: Vec<SlotRange>,
-    /// Whether it spreads replicas and leaders over its nodes by itself.
+    /// Whether it rebalances replicas and leaders automatically.
     pub balancer: bool,
     /// Its feature level; `None` if the node that answered runs a release that has only level 1.
     pub level: Option<LevelStatus>,
@@ -30,28 +30,28 @@ pub struct ClusterState {
     pub nodes: Vec<ClusterNode>,
     /// Its shards.
     pub shards: Vec<ClusterShard>,
-    /// Operations that run, and the last that ended.
+    /// The running and the most recently finished operations.
     pub operations: Vec<ClusterOperation>,
 }
 
-/// What a shard would be rebuilt from; see [`Admin::try_rebuild`](super::Admin::try_rebuild).
+/// The preview of a shard's rebuild; see [`Admin::try_rebuild`](super::Admin::try_rebuild).
 #[derive(Clone, Debug, PartialEq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct RebuildPreview {
     /// The shard's replicas.
     pub replicas: Vec<ShardReplica>,
-    /// What may be lost, in sentences.
+    /// Human-readable descriptions of the data that may be lost.
     pub may_be_lost: Vec<String>,
 }
 
-/// What a shard's time is set to; see [`Admin::set_time`](super::Admin::set_time).
+/// A change of a shard's time; see [`Admin::set_time`](super::Admin::set_time).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TimeChange {
-    /// The time of the shard's last entry before.
+    /// The time of the shard's last entry before the change.
     pub from: SystemTime,
-    /// The time that it goes on from.
+    /// The new time.
     pub to: SystemTime,
 }
 

@@ -34,7 +34,7 @@ impl Cluster {
         self.keyspace.name().map(check_name).transpose()?;
         let start = Instant::now();
         if self.keyspace.bound().is_none() {
-            // Callers that come together share this one call.
+            // Concurrent callers share this one call.
             let _ = timeout(time / 2, self.routing.refresh(&self.pool)).await;
         }
         if self.keyspace.bound().is_none() {

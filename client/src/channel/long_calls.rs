@@ -18,7 +18,7 @@ const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 const _: () = assert!(SEATS as u32 * STREAM_WINDOW_BYTES < CONNECTION_WINDOW_BYTES);
 
-/// Room for one call on a connection, until it is dropped.
+/// A reservation for one call on a connection, released on drop.
 pub(crate) type Seat = Arc<Channel>;
 
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 //! Invariants:
 //! - A lease counts from when its command was *sent*, so it ends here before it does in the cluster.
 //! - A lock that counts as lost stays lost, whatever a late renewal answers.
-//! - It is released only when its holder lets go, who may need time to stop after a loss.
+//! - Only the holder releases it, since the holder may need time to stop after a loss.
 
 use std::time::Duration;
 
@@ -74,7 +74,8 @@ impl Lock {
         self.release().await
     }
 
-    /// Takes the lock unless it is held. In a task, which drops the lock if its caller is gone.
+    /// Takes the lock unless it is held. Runs in a task, which drops the lock if the call is
+    /// cancelled.
     pub(super) async fn try_acquire(remote: Remote, options: LockOptions) -> Result<Option<Self>> {
         tokio::spawn(Self::acquire(remote, options)).await.map_err(interrupted)?
     }

@@ -66,7 +66,7 @@ impl Remote {
         self.holder(0, Duration::ZERO).await
     }
 
-    /// Looks once the lock may have changed, or `limit` is over.
+    /// Queries the lock once it may have changed, or after `limit`.
     pub async fn look_after(&self, seen: &Sighting, limit: Duration) -> Result<Sighting> {
         let now_ms = self.client.cluster.routing.unix_ms(Instant::now());
         let lease = Duration::from_millis(seen.expires_ms.saturating_sub(now_ms));

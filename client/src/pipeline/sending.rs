@@ -1,8 +1,9 @@
-//! The way of requests from a stream's queue to the connection.
+//! Moves requests from a stream's queue to the connection.
 //!
-//! A frame of answers wakes many callers, and the first of them to ask again would have a frame to itself: the
-//! runtime runs the task that it woke last first. So while several callers use the stream, a frame begins by
-//! letting the other tasks run, for as long as they add requests. A lone caller's request goes out at once.
+//! A frame of answers wakes many callers. The first of them to send again would get a frame to
+//! itself, because the runtime runs the most recently woken task first. So while several callers
+//! share the stream, the sender yields before each frame for as long as they add requests. A lone
+//! caller's request goes out at once.
 
 use std::{
     pin::pin,
@@ -16,18 +17,18 @@ use tokio::{sync::mpsc, task::yield_now};
 
 use super::Waiting;
 
-/// Turns that other tasks get before a frame, at most.
+/// The maximum number of yields before a frame.
 const MOST_TURNS: u32 = 4;
 
-/// The sending half of a stream, which ends when this is dropped. The connection would keep it open
-/// though nobody reads the answers any more, and callers would go on to use its queue.
+/// The sending half of a stream, closed on drop. Otherwise the connection would keep it open with
+/// no reader for the answers, and callers would keep using its queue.
 pub(super) struct Sending {
     queue: Weak<Mutex<mpsc::Receiver<PipelineRequest>>>,
     requests: stream::AbortHandle,
 }
 
 impl Sending {
-    /// Gives what the connection is to send: the requests in the queue.
+    /// Returns the guard, and the stream of queued requests for the connection.
     pub(super) fn begin(
         queue: mpsc::Receiver<PipelineRequest>,
         waiting: Arc<Waiting>,
@@ -62,7 +63,7 @@ enum Frame {
 }
 
 impl Frame {
-    /// Whether other tasks get a turn before the queue is read.
+    /// Whether to yield before reading the queue.
     fn gathers(&mut self, queued: impl FnOnce() -> usize, waiting: &Waiting) -> bool {
         let (turns, before) = match *self {
             Frame::Empty => (0, 0),
@@ -75,7 +76,7 @@ impl Frame {
     }
 }
 
-/// Has the task polled again after the others that are ready, and after the runtime has looked for input.
+/// Reschedules the task after the other ready tasks, and after the runtime has polled for I/O.
 fn poll_after_others<T>(context: &mut Context<'_>) -> Poll<T> {
     // The first poll of a yield registers the wake-up.
     let _pending = pin!(yield_now()).poll(context);
@@ -84,7 +85,8 @@ fn poll_after_others<T>(context: &mut Context<'_>) -> Poll<T> {
 
 impl Drop for Sending {
     fn drop(&mut self) {
-        // The connection may get to its half only when the node reads on.
+        // Close the queue here: the connection may not poll it again until the node resumes
+        // reading.
         if let Some(queue) = self.queue.upgrade() {
             queue.lock().unwrap_or_else(PoisonError::into_inner).close();
         }

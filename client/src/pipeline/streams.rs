@@ -23,14 +23,14 @@ use crate::{
 
 /// A node allows a connection at least 128 streams. Direct and forwarding ones take up to half.
 const MOST_STREAMS: usize = 32;
-/// A stream that was used within this time keeps its place, so that keyspaces which take turns do
-/// not open a stream for each request.
+/// A stream that was used within this time is not evicted, so that alternating keyspaces do not
+/// open a stream for each request.
 const KEPT_FOR: Duration = Duration::from_secs(1);
 
 /// The direct or the forwarding streams to a node.
 #[derive(Debug)]
 pub(crate) struct Pipeline {
-    /// Whether the node shall not forward what comes over the streams.
+    /// Whether the node must not forward these streams' requests.
     direct: bool,
     transport: Channel,
     health: Arc<Health>,
@@ -80,7 +80,7 @@ impl Pipeline {
         now: Instant,
         by: Instant,
     ) -> Result<Reply, Lost> {
-        // A stream may end while this waits for room in it; then there is a new one.
+        // Retry on a new stream if this one ends during the wait for queue space.
         for _ in 0..2 {
             let stream = self.open(heading, now).ok_or(Lost::NoStream)?;
             let room = match stream.requests.try_reserve() {
@@ -108,12 +108,12 @@ impl Pipeline {
         Err(Lost::not_sent("the stream ends as soon as it is opened"))
     }
 
-    /// Closes the streams of other keyspaces on which nobody waits.
+    /// Closes the idle streams of other keyspaces.
     pub fn close_others(&self, heading: &Heading) {
         self.lock().retain(|entry| entry.keyspace == keyspace_of(heading) || entry.has_callers());
     }
 
-    /// The keyspace's stream, which may just be connecting; `None` if there is no place for one.
+    /// The keyspace's stream, which may still be connecting; `None` at the stream limit.
     fn open(&self, heading: &Heading, now: Instant) -> Option<Arc<Open>> {
         let keyspace = keyspace_of(heading);
         let mut streams = self.lock();

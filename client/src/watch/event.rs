@@ -54,7 +54,7 @@ impl EventKind {
 pub(super) struct Batch {
     pub events: Vec<Event>,
     pub token: String,
-    /// It is the first after a change of the stream.
+    /// Whether it is the first batch after a reconnect.
     pub is_resumed: bool,
 }
 

@@ -61,7 +61,7 @@ struct Feed {
     failures: Failures,
 }
 
-/// Counts since a call last got beyond its first response.
+/// The failures since a call last got beyond its first response.
 #[derive(Default)]
 struct Failures {
     all: u32,

@@ -73,7 +73,7 @@ async fn a_request_that_is_sent_again_begins_nothing_new() {
     let operation = client.admin().change(split("a")).await.unwrap();
     assert_eq!((operation.id, operation.state), (1, OperationState::Done));
     assert_eq!(node.node.store.operations.descriptions(), ["split a into a,new"]);
-    // The same again is another request.
+    // Repeating the call makes a new request.
     assert_eq!(client.admin().change(split("a")).await.unwrap().id, 2);
 }
 

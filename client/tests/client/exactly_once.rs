@@ -26,10 +26,10 @@ fn put(client: &RaftKVClient, key: &'static str) -> JoinHandle<Result<Version, E
     tokio::spawn(async move { client.put(key, "v").await })
 }
 
-/// What a shard's clock shows that is ahead of the cluster's.
+/// The time of a shard whose clock is ahead of the cluster's.
 const SHARD_TIME_MS: u64 = CLUSTER_TIME_MS + 7_200_000;
 
-/// That a write came after its time.
+/// The status for an expired write.
 fn expired() -> Status {
     let (field, limit) = ("not_after".into(), "a time to come".into());
     let detail = InvalidArgument { field, limit, unix_ms: SHARD_TIME_MS };
@@ -106,7 +106,7 @@ async fn only_writes_below_all_outstanding_ones_are_acknowledged() {
     node.node.hold("{k}second");
     let second = put(&client, "{k}second");
     eventually("the second has come in", || node.node.onces().len() == 2).await;
-    // Those that look end before both.
+    // The probing write finishes while both are still outstanding.
     assert_eq!(acked_below().await, 1);
     node.node.release("{k}second");
     second.await.unwrap().unwrap();

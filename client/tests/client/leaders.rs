@@ -1,4 +1,4 @@
-//! Requests find the leaders of their shards, and go on when those change.
+//! Requests find the leaders of their shards, and survive leader changes.
 
 use std::{
     pin::pin,
@@ -22,7 +22,7 @@ use tonic::Status;
 /// Well above an attempt's time, well below the request timeout.
 const SOON: Duration = Duration::from_secs(5);
 
-/// Nodes that store the same.
+/// Nodes that share one store.
 async fn cluster(nodes: usize) -> Vec<Running> {
     let store = Arc::<Store>::default();
     let start = (0..nodes).map(|_| async {
@@ -129,7 +129,7 @@ async fn a_request_under_way_when_the_leader_dies_is_carried_out_by_the_next() {
     assert_eq!(write.await.unwrap().unwrap(), "applied x");
     assert!(started.elapsed() < Duration::from_secs(1), "{:?}", started.elapsed());
     assert_eq!(nodes[0].node.store.effects(), 2, "one each for both writes");
-    // By way of another node, if the next one was not yet known to lead.
+    // The retry may have been forwarded, if the new leader was not known yet.
     let again = [nodes[1].node.onces(), nodes[2].node.onces()].concat();
     assert_eq!(*again.last().unwrap(), nodes[0].node.onces()[1]);
 }
@@ -142,7 +142,7 @@ async fn a_leader_that_hangs_is_got_around_when_another_leads() {
     let client = RaftKVClient::new([proxy.endpoint(), nodes[1].endpoint()]).await.unwrap();
     client.put("k", "v").await.unwrap();
     proxy.hang();
-    // Another is elected while the write waits.
+    // Another leader is elected while the write waits.
     let write = client.put("k", "w");
     lead(&nodes, 2, &nodes[2].endpoint());
     let started = Instant::now();
@@ -154,7 +154,7 @@ async fn a_leader_that_hangs_is_got_around_when_another_leads() {
     }
     // They would take a minute if each waited for the hanging node.
     assert!(started.elapsed() < SOON, "{:?}", started.elapsed());
-    // What the hanging node was sent takes no effect a second time.
+    // The writes sent to the hanging node must not take effect a second time.
     let effects = nodes[0].node.store.effects();
     nodes[0].node.follow(None);
     proxy.go_on();
@@ -170,7 +170,7 @@ async fn a_leader_that_hung_for_a_while_is_asked_again() {
     let client = RaftKVClient::new([proxy.endpoint(), nodes[1].endpoint()]).await.unwrap();
     client.put("k", "v").await.unwrap();
     proxy.hang();
-    // The other node takes it once the leader is given up.
+    // The other node handles it once the client abandons the leader.
     client.put("k", "w").await.unwrap();
     proxy.go_on();
     let deadline = Instant::now() + SOON;
@@ -213,7 +213,7 @@ async fn a_leader_that_is_slow_is_asked_once() {
         client.batch([Operation::delete("k")]).map_ok(|_| Version(0)).boxed(),
     ]);
     let mut writes = pin!(writes);
-    // Far longer than a healthy cluster takes, more than half of what clients wait, and less than all.
+    // Far longer than a healthy cluster takes: over half the request timeout, but within it.
     timeout(Duration::from_secs(6), &mut writes).await.unwrap_err();
     assert_eq!(nodes[0].node.requests() + nodes[1].node.requests(), 3);
     for key in ["small", "large", BATCH_KEY] {
@@ -227,7 +227,7 @@ async fn a_leader_that_is_slow_is_asked_once() {
 async fn a_leader_that_only_others_reach_is_asked_through_them() {
     let nodes = cluster(2).await;
     let dead = dead_endpoint().await;
-    // Both say that a node leads that the client cannot reach.
+    // Both report a leader that the client cannot reach.
     lead(&nodes, 2, &dead);
     let client = RaftKVClient::new([nodes[0].endpoint(), nodes[1].endpoint()]).await.unwrap();
     client.put("k", "v").await.unwrap();
@@ -242,7 +242,7 @@ async fn many_tasks_that_meet_a_dead_leader_refresh_one_at_a_time() {
     lead(&nodes, 0, &proxy.endpoint());
     let client = RaftKVClient::new(nodes[1].endpoint()).await.unwrap();
     client.put("k", "v").await.unwrap();
-    // A table that was just fetched is not fetched anew.
+    // A table that was just fetched is not refreshed.
     sleep(Duration::from_millis(50)).await;
     let routings = nodes[1].node.routings();
     nodes[1].node.hold(ROUTING_KEY);
@@ -304,7 +304,7 @@ async fn callers_wait_for_room_until_their_deadline() {
     let client = builder.request_timeout(Duration::from_millis(500)).connect().await.unwrap();
     client.put("k", "v").await.unwrap();
     proxy.hang();
-    // More than the queue holds and the network takes.
+    // More than the queue and the network buffers hold.
     let value = vec![7; 10_000];
     let tasks = (0..10_000).map(|_| {
         let (client, value) = (client.clone(), value.clone());
@@ -355,7 +355,7 @@ async fn an_upload_is_begun_once_and_answered_though_the_probe_is_not() {
     running.node.hold(ROUTING_KEY);
     let admin = client.admin();
     let mut upload = Box::pin(admin.upload_plugin("module"));
-    // Twice as long as it takes to give up a call that is cheap to make again.
+    // Twice the time after which a call that is cheap to retry is abandoned.
     assert!(timeout(Duration::from_secs(3), &mut upload).await.is_err());
     assert!(running.node.requests() <= 1);
     running.node.release(UPLOAD_KEY);
@@ -370,7 +370,7 @@ async fn a_dry_run_is_begun_once_and_answered_though_the_probe_is_not() {
     running.node.hold(ROUTING_KEY);
     let admin = client.admin();
     let mut trial = Box::pin(admin.try_activation(Activation::new("counter", "0.2.0")));
-    // Twice as long as it takes to give up a call that is cheap to make again.
+    // Twice the time after which a call that is cheap to retry is abandoned.
     assert!(timeout(Duration::from_secs(3), &mut trial).await.is_err());
     assert!(running.node.requests() <= 1);
     running.node.release(DRY_RUN_KEY);
@@ -385,7 +385,7 @@ async fn a_leader_behind_a_nat_is_probed_in_the_background_and_used_once_it_answ
     lead(&nodes, 0, &nat.endpoint());
     let client = RaftKVClient::new(nodes[1].endpoint()).await.unwrap();
     client.put("k", "v").await.unwrap();
-    // Longer than a silent node rests.
+    // Longer than a silent node's backoff.
     let until = Instant::now() + Duration::from_millis(1500);
     while Instant::now() < until {
         client.put("k", "w").await.unwrap();

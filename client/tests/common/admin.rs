@@ -10,10 +10,10 @@ use super::{
     *,
 };
 
-/// How an operation goes.
+/// The scripted course of an operation.
 #[derive(Clone, Copy, Debug)]
 pub struct Course {
-    /// How often it is found running.
+    /// The number of polls that find it running.
     pub found_running: usize,
     /// The state that it ends in.
     pub ends: &'static str,
@@ -29,7 +29,7 @@ impl Course {
 /// The operations of a cluster, which its nodes share.
 #[derive(Default)]
 pub struct Operations {
-    /// How the next ones go; those after them are done at once.
+    /// The courses of the next operations. Later ones finish at once.
     courses: Mutex<VecDeque<Course>>,
     all: Mutex<BTreeMap<u64, Begun>>,
     balancer: Mutex<bool>,
@@ -42,12 +42,12 @@ struct Begun {
 }
 
 impl Operations {
-    /// How the next operation goes.
+    /// Queues the course of the next operation.
     pub fn next(&self, course: Course) {
         self.courses.lock().unwrap().push_back(course);
     }
 
-    /// What was begun.
+    /// The descriptions of all operations that were begun.
     pub fn descriptions(&self) -> Vec<String> {
         let all = self.all.lock().unwrap();
         all.values().map(|begun| begun.operation.description.clone()).collect()
@@ -93,7 +93,7 @@ impl Operations {
         self.look(id)
     }
 
-    /// An operation, which comes along each time it is looked at.
+    /// Polls an operation, which advances it.
     fn look(&self, id: u64) -> Result<v1::ClusterOperation, Status> {
         let mut all = self.all.lock().unwrap();
         let begun = all.get_mut(&id).ok_or_else(|| {

@@ -1,5 +1,4 @@
-//! A node in the test's own process: the services over a map, with faults that
-//! tests ask for.
+//! An in-process mock node: the services over a map, with fault injection.
 
 #![allow(dead_code, unused_imports, reason = "each test binary uses a part of it")]
 
@@ -58,19 +57,19 @@ pub const UPLOAD_KEY: &str = "upload";
 /// While this key is held, dry runs are not answered.
 pub const DRY_RUN_KEY: &str = "dry run";
 
-/// Slots of the keys.
+/// The number of slots.
 pub const SLOTS: u32 = 256;
 
-/// A node, and how it shall misbehave.
+/// A mock node and its injected faults.
 #[derive(Default)]
 pub struct Node {
     pub store: Arc<Store>,
-    /// Given, one each, to the next requests instead of an answer.
+    /// The errors to return for the next requests, one each.
     faults: Mutex<VecDeque<Status>>,
-    /// Given, one each, to the next operations of batches; `None` lets one run.
+    /// The errors to return for the next batch operations, one each; `None` lets one run.
     operation_faults: Mutex<VecDeque<Option<Status>>>,
     requests: AtomicUsize,
-    /// What the node says of where keys live; nothing if it does not know the call.
+    /// The node's routing table; `None` if it does not implement the call.
     routing: Mutex<Option<v1::RoutingResponse>>,
     routings: AtomicUsize,
     routings_at_once: AtomicUsize,
@@ -79,7 +78,7 @@ pub struct Node {
     leader: Mutex<Option<String>>,
     streams: AtomicUsize,
     direct_requests: AtomicUsize,
-    /// The numbers of the writes that came in, in order.
+    /// The sequence numbers of the writes received, in order.
     onces: Mutex<Vec<v1::Once>>,
     /// Keys whose requests are carried out and not yet answered.
     held: watch::Sender<BTreeSet<Bytes>>,
@@ -97,7 +96,7 @@ impl Node {
         Arc::new(Self { store: store.clone(), ..Self::default() })
     }
 
-    /// From now on says that it stands still.
+    /// Makes the node report that it is stalled.
     pub fn stand_still(&self) {
         self.stands_still.store(true, SeqCst);
     }
@@ -132,12 +131,12 @@ impl Node {
         self.routings.load(SeqCst)
     }
 
-    /// How many asked for it at the same time, at most.
+    /// The peak number of concurrent routing requests.
     pub fn most_routings_at_once(&self) -> usize {
         self.most_routings_at_once.load(SeqCst)
     }
 
-    /// The numbers of the writes that came in.
+    /// The sequence numbers of the writes received.
     pub fn onces(&self) -> Vec<v1::Once> {
         self.onces.lock().unwrap().clone()
     }
@@ -147,7 +146,7 @@ impl Node {
         self.store.has(key)
     }
 
-    /// From now on says that one shard has all slots, led at `address`.
+    /// Advertises one shard with all slots, whose leader is at `address`.
     pub fn route_all_to(&self, address: &str) {
         let shard = v1::ShardRoute {
             name: "shard_0".into(),
@@ -159,7 +158,7 @@ impl Node {
         self.route(vec![shard]);
     }
 
-    /// From now on says that these are the shards.
+    /// Advertises these shards.
     pub fn route(&self, shards: Vec<v1::ShardRoute>) {
         let mut routing = self.routing.lock().unwrap();
         let version = routing.as_ref().map_or(1, |routing| routing.version + 1);
@@ -173,7 +172,7 @@ impl Node {
         });
     }
 
-    /// From now on says that the cluster's nodes are at these addresses; after [`Node::route`].
+    /// Advertises these node addresses. Call it after [`Node::route`].
     pub fn list_nodes(&self, addresses: &[String]) {
         self.routing.lock().unwrap().as_mut().unwrap().nodes = addresses.to_vec();
     }
@@ -183,7 +182,7 @@ impl Node {
         *self.leader.lock().unwrap() = address.map(str::to_owned);
     }
 
-    /// Carries requests for the key out, but answers them only when released.
+    /// Executes requests for the key, but withholds their answers until it is released.
     pub fn hold(&self, key: &str) {
         self.held.send_modify(|held| {
             held.insert(Bytes::copy_from_slice(key.as_bytes()));
@@ -224,7 +223,7 @@ impl Node {
     /// Waits while the key is held.
     async fn until_released(&self, key: &Bytes) {
         let mut held = self.held.subscribe();
-        // The sender is this node's own.
+        // This cannot fail, because the node owns the sender.
         let _ = held.wait_for(|held| !held.contains(key)).await;
     }
 }
@@ -245,7 +244,7 @@ pub fn refused(message: String) -> Status {
     )
 }
 
-/// That the node does not lead; the leader is at `address`.
+/// A `NotLeader` status that points to `address`.
 pub fn not_leader(address: &str) -> Status {
     status_with_detail(
         Code::Unavailable,
@@ -258,7 +257,7 @@ pub fn not_leader(address: &str) -> Status {
     )
 }
 
-/// A request to a key that is never answered does not return from here.
+/// Never returns for `HANGING_KEY`.
 async fn hang_on(key: &Bytes) {
     if *key == HANGING_KEY {
         pending::<()>().await;
@@ -308,7 +307,7 @@ impl Running {
         self.address.to_string()
     }
 
-    /// Stops the node; gives what it held.
+    /// Stops the node, and returns its state.
     pub async fn stop(self) -> Arc<Node> {
         self.stop.send(()).unwrap();
         self.node.stops.send_modify(|stops| *stops += 1);
@@ -317,7 +316,7 @@ impl Running {
     }
 }
 
-/// Waits until something holds.
+/// Waits until a condition holds.
 pub async fn eventually(what: &str, holds: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(20);
     while !holds() {
@@ -340,7 +339,7 @@ pub struct BlackHole {
 }
 
 impl BlackHole {
-    /// One on a free port.
+    /// Opens one on a free port.
     pub async fn open() -> Self {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();

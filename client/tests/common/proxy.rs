@@ -10,14 +10,14 @@ use tokio::{
     task::{AbortHandle, JoinSet},
 };
 
-/// What the proxy does with what it is sent.
+/// Whether the proxy forwards or holds traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     Pass,
     Hold,
 }
 
-/// A way to a node.
+/// A TCP proxy in front of a node.
 pub struct Proxy {
     pub address: SocketAddr,
     mode: Arc<watch::Sender<Mode>>,
@@ -41,17 +41,17 @@ impl Proxy {
         self.address.to_string()
     }
 
-    /// From now on takes connections and bytes no further, like a stopped process.
+    /// Stops forwarding, like a suspended process.
     pub fn hang(&self) {
         self.mode.send_replace(Mode::Hold);
     }
 
-    /// Goes on with all that came in meanwhile.
+    /// Resumes forwarding, including the traffic that was held.
     pub fn go_on(&self) {
         self.mode.send_replace(Mode::Pass);
     }
 
-    /// Breaks all connections. New ones are taken.
+    /// Breaks all connections. New ones are still accepted.
     pub fn cut(&self) {
         self.cuts.send_modify(|cuts| *cuts += 1);
     }

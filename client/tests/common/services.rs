@@ -28,7 +28,7 @@ fn operation_error(status: &Status) -> v1::OperationError {
 }
 
 impl Node {
-    /// Carries one request out.
+    /// Executes one request.
     async fn answer(&self, direct: bool, asked: Asked) -> Result<Given, Status> {
         self.begin_at(direct)?;
         let (key, given) = match asked {
@@ -65,7 +65,7 @@ impl Node {
     }
 }
 
-/// Carries a call of its own out.
+/// Handles a unary call.
 macro_rules! alone {
     ($node:expr, $request:expr, $kind:ident) => {{
         let direct = is_direct(&$request);
@@ -213,7 +213,7 @@ impl StateMachine for Machine {
                     request = requests.message() => request,
                 };
                 let Ok(Some(v1::PipelineRequest { tag, request, .. })) = request else {
-                    // What has come is carried out, whether or not the client waits for it.
+                    // Received requests still run after the client has gone.
                     tasks.detach_all();
                     return;
                 };

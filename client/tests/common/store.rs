@@ -1,5 +1,4 @@
-//! What the nodes of a test's cluster store: the pairs, and what became of the
-//! writes that carry a number.
+//! The state that a test cluster's nodes share: the pairs, and the outcomes of numbered writes.
 
 use super::*;
 
@@ -36,7 +35,7 @@ impl Store {
         self.effects.load(SeqCst)
     }
 
-    /// Puts once, however often it is asked to.
+    /// Executes a put, and deduplicates its retries.
     pub fn put(&self, put: v1::PutRequest) -> Result<v1::PutResponse, Status> {
         let Some(number) = number(put.once.as_ref()) else {
             return self.put_anew(put);
@@ -86,7 +85,7 @@ impl Store {
         v1::DeleteResponse { existed }
     }
 
-    /// Adds once, however often it is asked to.
+    /// Executes an increment, and deduplicates its retries.
     pub fn increment(&self, increment: v1::IncrementRequest) -> v1::IncrementResponse {
         let v1::IncrementRequest { key, delta, once } = increment;
         let found = self.get(&v1::GetRequest { key: key.clone(), ..Default::default() });
@@ -102,7 +101,7 @@ impl Store {
         v1::IncrementResponse { value, version }
     }
 
-    /// Applies once, however often it is asked to.
+    /// Executes a command, and deduplicates its retries.
     pub fn apply(&self, apply: &v1::ApplyRequest) -> Result<v1::ApplyResponse, Status> {
         if apply.command == "refuse" {
             return Err(refused("as told".into()));
