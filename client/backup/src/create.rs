@@ -101,7 +101,7 @@ impl Base {
         Ok(Base { folder, parts: manifest.parts })
     }
 
-    /// Takes out the part that has these slots at this very position, if there is one.
+    /// Removes and returns the part with these slots at exactly this position, if there is one.
     fn take(&mut self, shard: &ShardPosition, slots: &[[u32; 2]]) -> Option<(PathBuf, Part)> {
         let position = (shard.group, shard.applied_index, shard.state_hash);
         let is_same = |part: &Part| {
@@ -220,7 +220,7 @@ impl Backup<'_> {
     }
 }
 
-/// Gives the new backup a part of its base; none if that part's file is not intact.
+/// Links or copies a part of the base into the new backup; `None` if its file is damaged.
 fn adopt(base: &Path, folder: &Path, part: Part) -> Result<Option<Part>> {
     if files::check_part(base, &part, &mut |_| {}).is_err() {
         return Ok(None);

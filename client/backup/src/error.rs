@@ -33,7 +33,7 @@ pub enum Error {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it; a sentence without its subject.
+        /// The problem, phrased to follow the file's name.
         problem: String,
     },
     /// The cluster, or the base of an incremental backup, does not meet a precondition.
@@ -59,7 +59,7 @@ pub enum Error {
     Line {
         /// Its number, from 1.
         line: u64,
-        /// What is wrong with it, and which lines were imported.
+        /// The problem, and the lines that were imported.
         problem: String,
     },
     /// One keyspace of a backup set failed.
@@ -72,7 +72,7 @@ pub enum Error {
     },
 }
 
-/// The system's part of an error, which its message lacks.
+/// An error's source, which its own message omits.
 fn detail_of(error: &Error) -> String {
     std::error::Error::source(error).map(|source| format!(" ({source})")).unwrap_or_default()
 }

@@ -24,7 +24,7 @@ const HEADER_BYTES: u64 = 8;
 /// A file is synced after this many bytes. One long sync at its end would stall a node on the same disk.
 const SYNC_BYTES: u64 = 32 << 20;
 
-/// Runs work that waits for a disk on a thread of its own.
+/// Runs disk work on a blocking thread.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let ended = tokio::task::spawn_blocking(work).await;
     ended.unwrap_or_else(|error| resume_unwind(error.into_panic()))
@@ -36,7 +36,7 @@ pub(crate) fn is_plain_name(name: &str) -> bool {
     !name.is_empty() && !name.starts_with('.') && name.bytes().all(is_plain)
 }
 
-/// Makes the folder of a new backup, for its owner alone. An empty one may be there already.
+/// Creates a new backup's folder with owner-only access. An existing empty folder is accepted.
 pub(crate) fn make_folder(folder: &Path) -> Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(Error::at(folder))?;
     // A new volume has this folder at its root.
@@ -51,7 +51,8 @@ fn sync_folder(folder: &Path) -> Result<()> {
     File::open(folder).and_then(|folder| folder.sync_all()).map_err(Error::at(folder))
 }
 
-/// Makes a file for its owner alone. It never writes into one that exists, which may be a base's too.
+/// Creates a file with owner-only access. Fails on an existing file, which may be hard-linked to a
+/// base.
 fn create(path: &Path) -> Result<File> {
     File::options().write(true).create_new(true).mode(0o600).open(path).map_err(Error::at(path))
 }
@@ -64,10 +65,10 @@ pub(crate) fn write_whole(folder: &Path, name: &str, content: &[u8]) -> Result<F
     Ok(FileSum { name: name.to_owned(), bytes, xxh3 })
 }
 
-/// Adds the file that completes a folder, durably and at once.
+/// Adds the file that completes a folder, durably and atomically.
 pub(crate) fn publish(folder: &Path, name: &str, content: &[u8]) -> Result<()> {
     write_whole(folder, DRAFT, content)?;
-    // The files that it names have to be there before it is.
+    // The files that it lists must be durable first.
     sync_folder(folder)?;
     let path = folder.join(name);
     fs::rename(folder.join(DRAFT), &path).map_err(Error::at(&path))?;
@@ -103,7 +104,7 @@ pub(crate) fn read_whole(folder: &Path, sum: &FileSum) -> Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Gives a folder a file of another one: as a hard link where that is possible, else as a copy.
+/// Hard-links a file into another folder, or copies it if that fails.
 pub(crate) fn link_or_copy(from: &Path, to: &Path, sum: &FileSum) -> Result<()> {
     let (source, target) = (from.join(&sum.name), to.join(&sum.name));
     if fs::hard_link(&source, &target).is_ok() {

@@ -1,7 +1,8 @@
 //! Puts the keys of a file into the key-value store.
 //!
-//! `json` and `csv` cut the text of a `source` into fields, `detect` finds out whose JSON it is, and `record`
-//! decodes the fields. All that runs on a thread of its own (`reading`), while `sending` puts the records.
+//! `json` and `csv` split the text of a `source` into fields, `detect` identifies the JSON format,
+//! and `record` decodes the fields. These run on a separate thread (`reading`), while `sending`
+//! puts the records.
 //!
 //! *Invariant:* a [`Stopped`] names every record that was written, and every one that may have been.
 

@@ -1,4 +1,5 @@
-//! The manifest: what a backup holds. It is written last, so a folder without one is no backup.
+//! The manifest lists a backup's contents. It is written last, so a folder without one is not a
+//! backup.
 
 use std::{collections::BTreeMap, fmt, fs, io::ErrorKind, path::Path};
 
@@ -40,7 +41,7 @@ pub struct Manifest {
     pub format: u32,
     /// The checksum of the rest of the manifest. It names the backup.
     pub id: Checksum,
-    /// The cluster that it was taken of.
+    /// The source cluster.
     pub cluster_id: String,
     /// That cluster's feature level.
     pub feature_level: u32,
@@ -54,7 +55,7 @@ pub struct Manifest {
     pub plugins: Vec<Module>,
     /// One part for each shard that was read. Each slot is in exactly one.
     pub parts: Vec<Part>,
-    /// The keyspace that it was taken of.
+    /// The source keyspace.
     #[serde(default, skip_serializing_if = "KeyspaceSettings::is_implied")]
     pub keyspace: KeyspaceSettings,
 }
@@ -110,7 +111,7 @@ pub struct Part {
     pub applied_index: u64,
     /// Its state hash there.
     pub state_hash: Checksum,
-    /// Its plugin sees the sum of this and a log index.
+    /// The offset that is added to the log indexes that its plugin sees.
     pub index_base: u64,
     /// Its replicated time, in milliseconds since 1970.
     pub time_unix_ms: u64,
@@ -177,7 +178,7 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Fills in the format, the totals and the id, and puts the manifest into the folder, durably and at once.
+    /// Fills in the format, the totals and the id, and writes the manifest durably and atomically.
     pub(crate) fn write(mut self, folder: &Path) -> Result<Self> {
         self.format = self.least_format();
         self.totals = Totals::of(&self.digests());
@@ -210,7 +211,7 @@ impl Manifest {
         Checksum(xxh3_64(&serde_json::to_vec(&unnamed).expect("a manifest has only plain fields")))
     }
 
-    /// Says what is wrong with it, without the subject.
+    /// Validates the manifest. The error is phrased to follow the file's name.
     fn check(&self) -> Result<(), String> {
         if self.id != self.own_checksum() {
             return Err("does not match its own checksum".to_owned());

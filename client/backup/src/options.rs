@@ -1,4 +1,4 @@
-//! How fast to work, how long to keep trying, and where to report the progress.
+//! The rate limit, the retry time and progress reporting.
 
 use std::{
     fmt,
@@ -21,7 +21,7 @@ pub struct Options {
     observer: Option<Observer>,
 }
 
-/// How far a stage has got.
+/// The progress of a stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
@@ -52,7 +52,7 @@ pub enum Stage {
 }
 
 impl Options {
-    /// No limit on the rate, a minute of patience, and no reports.
+    /// No rate limit, a minute of retries, and no progress reports.
     pub fn new() -> Self {
         Options { bytes_per_second: 0, patience: DEFAULT_PATIENCE, observer: None }
     }
@@ -63,8 +63,8 @@ impl Options {
         self
     }
 
-    /// Sets how long one step is tried again while nodes fail or shards change. It gets several attempts
-    /// in any case.
+    /// Sets how long one step is retried while nodes fail or shards change. It always gets several
+    /// attempts.
     pub fn patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
@@ -120,7 +120,7 @@ impl fmt::Display for Stage {
     }
 }
 
-/// Waits unless the time has come: a timer would round up to the next millisecond.
+/// Sleeps only if `time` is in the future: a timer would round up to the next millisecond.
 pub(crate) async fn wait_until(time: Instant) {
     if time > Instant::now() {
         tokio::time::sleep_until(time.into()).await;

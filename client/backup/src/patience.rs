@@ -1,4 +1,4 @@
-//! Trying a step again while nodes fail or shards change.
+//! Retries a step while nodes fail or shards change.
 //!
 //! The client library repeats a call within its request timeout. A backup runs for much longer, and
 //! should outlast an election or a restart that takes more than that.
@@ -16,7 +16,7 @@ use crate::{
 const LEAST_ATTEMPTS: u32 = 6;
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The failures of one step.
+/// The retry state of one step.
 #[derive(Debug)]
 pub(crate) struct Patience {
     limit: Duration,
@@ -37,7 +37,7 @@ impl Patience {
         }
     }
 
-    /// [`Patience::after`] for a step that another change of the shards may get in the way of.
+    /// [`Patience::after`] for a step that may conflict with another shard change.
     pub(crate) async fn after_conflict(&mut self, error: Error) -> Result<()> {
         match &error {
             Error::Cluster(
@@ -74,7 +74,7 @@ pub(crate) fn is_retryable(error: &ClientError) -> bool {
     )
 }
 
-/// Makes a call until it succeeds, or the patience is over. The call has to be idempotent.
+/// Retries a call until it succeeds or the retries are used up. The call must be idempotent.
 pub(crate) async fn persist<T, F>(options: &Options, mut call: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<T, ClientError>>,

@@ -87,7 +87,7 @@ pub(crate) async fn restore_verified(
 /// Whether a backup has yet to be restored into the keyspace that it was taken of. It changes nothing.
 ///
 /// # Errors
-/// If that keyspace or a module stands in the way.
+/// If that keyspace or a module conflicts with the backup.
 pub(crate) async fn is_pending(
     client: &RaftKVClient,
     folder: &Path,
@@ -147,7 +147,7 @@ impl Restore<'_> {
     }
 }
 
-/// Has the shards that were found in a restore take a step.
+/// Sends a step to those of `shards` that are being restored.
 async fn take_step(
     admin: &Admin,
     step: Step,

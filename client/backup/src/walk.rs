@@ -39,7 +39,7 @@ impl Walk {
         self.done.iter().position(|done| !done).map(|slot| slot as u32)
     }
 
-    /// The number of slots that are done, and of all.
+    /// The number of finished slots, and the total.
     pub(crate) fn counts(&self) -> (u64, u64) {
         (self.done.iter().filter(|done| **done).count() as u64, self.done.len() as u64)
     }
@@ -85,7 +85,7 @@ pub(crate) fn slots_of(shard: &ShardPosition) -> impl Iterator<Item = u32> + '_ 
     shard.slots.iter().flat_map(|range| range.start..range.end)
 }
 
-/// The digests that a stream has brought.
+/// The digests received from a stream.
 #[derive(Default)]
 pub(crate) struct Received {
     slots: Vec<u32>,

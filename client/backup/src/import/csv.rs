@@ -1,4 +1,4 @@
-//! Cuts a table into records. Its header shows the separator, and what each column holds.
+//! Splits a table into records. Its header determines the separator and the columns.
 //!
 //! Quotes are those of RFC 4180. A quote that is never closed is an error: a lenient reader would store the
 //! rest of the file as one value.
@@ -16,7 +16,7 @@ use super::{
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// The header is on one of the first lines.
 const HEADER_WITHIN_LINES: u64 = 100;
-/// As many as a spreadsheet has.
+/// The column limit of a spreadsheet.
 const MAX_COLUMNS: usize = 16_384;
 const STORED: [Name; 5] = [KEY, KEY_BASE64, VALUE, VALUE_BASE64, TTL_MS];
 
@@ -43,7 +43,7 @@ struct Table {
     skipped_lines: u64,
 }
 
-/// `indent` is what was read of the current line already.
+/// `indent` is the part of the current line that was already consumed.
 pub(super) fn read(
     mut source: Source<impl BufRead>,
     indent: Vec<u8>,
@@ -120,7 +120,7 @@ fn header(line: &[u8], separator: u8) -> Option<(Dialect, Vec<Column>)> {
     is_header.then_some((Dialect { separator, is_padded }, columns))
 }
 
-/// Refuses a column if ignoring it might store something else than the table means.
+/// Rejects a column if ignoring it could change the meaning of the data.
 fn check_columns(columns: &[Column]) -> Result<(), String> {
     let count = |name| columns.iter().filter(|column| column.name == Some(name)).count();
     if let Some(name) = STORED.into_iter().find(|name| count(*name) > 1) {

@@ -1,4 +1,4 @@
-//! Finds out whose JSON the input is.
+//! Detects whether JSON input comes from RaftKV, etcd or Consul.
 //!
 //! All three formats have the fields `key` and `value`, but differ in which of them are base64. Records are
 //! held back until one of them shows the format. If none of the first batch does, the user has to name it.
@@ -12,7 +12,7 @@ use super::{
     },
 };
 
-/// What surrounds a record.
+/// A record's container.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Within {
     Nothing,
@@ -48,7 +48,7 @@ impl<'a> Detector<'a> {
         }
     }
 
-    /// Ends the input, and gives its format if anything showed it.
+    /// Ends the input, and returns its format if known.
     pub(super) fn finish(mut self) -> Result<Option<ImportFormat>, Fault> {
         // An empty string is the same in base64.
         let is_empty = |fields: &Fields| fields.get(VALUE) == Some(&Cell::Text(String::new()));
@@ -83,7 +83,7 @@ impl<'a> Detector<'a> {
         Ok(())
     }
 
-    /// Requires a record to be held.
+    /// The error for an ambiguous format. Requires at least one held record.
     fn ambiguity(&self) -> Fault {
         let (first, _) = &self.held[0];
         first.place.fault(match first.get(VALUE) {
@@ -99,7 +99,7 @@ impl<'a> Detector<'a> {
     }
 }
 
-/// The format that a record shows.
+/// The format that a record identifies, if any.
 fn evidence(fields: &Fields, within: Within) -> Option<ImportFormat> {
     let owner = if within == Within::EtcdAnswer { Some(Etcd) } else { fields.owner() };
     match owner {

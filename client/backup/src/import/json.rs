@@ -58,7 +58,7 @@ impl<R: BufRead> Parser<'_, R> {
         Place { line, record: (line == self.used_line).then_some(self.records + 1) }
     }
 
-    /// The first byte of what follows a record.
+    /// The first byte of the token after a record.
     fn next_token(&mut self) -> Result<Option<u8>, Fault> {
         self.source.begin_record();
         self.peek().map_err(|problem| self.place().fault(problem))
@@ -200,7 +200,7 @@ impl<R: BufRead> Parser<'_, R> {
         if self.skip(wanted)? { Ok(()) } else { Err(self.unexpected(what)) }
     }
 
-    /// Says what stands where something else is expected.
+    /// Builds the error message for unexpected input.
     fn unexpected(&mut self, expected: &str) -> String {
         const SHOWN_BYTES: usize = 20;
         let (mut found, mut left) = (Vec::new(), 0..SHOWN_BYTES);

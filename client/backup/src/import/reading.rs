@@ -66,7 +66,7 @@ impl<R: AsyncRead + Unpin> Reading<R> {
         }
     }
 
-    /// Says how the input ended, after the last batch.
+    /// Returns the parser's result. Call it after the last batch.
     pub(super) async fn finish(self) -> Result<Imported, Fault> {
         self.parser.await.unwrap_or_else(|error| panic::resume_unwind(error.into_panic()))
     }

@@ -15,7 +15,7 @@ use super::{
     source::quoted,
 };
 
-/// No node can be configured to take more.
+/// The highest limits that a node can be configured with.
 const MAX_KEY_BYTES: usize = 64 << 10;
 const MAX_VALUE_BYTES: usize = 8 << 20;
 
@@ -62,7 +62,7 @@ impl Name {
     }
 }
 
-/// A name in lower case, without what stands between its words.
+/// A name in lower case, without separators.
 pub(super) fn letters(name: &str) -> impl Iterator<Item = char> {
     let is_filler = |character: char| character.is_whitespace() || "_-()".contains(character);
     name.chars().filter(move |character| !is_filler(*character)).map(|c| c.to_ascii_lowercase())

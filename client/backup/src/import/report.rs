@@ -1,4 +1,4 @@
-//! What an import tells its caller.
+//! The results and errors of an import.
 
 use std::fmt;
 
@@ -49,7 +49,7 @@ pub struct Place {
     pub record: Option<u64>,
 }
 
-/// Records that follow each other.
+/// Consecutive records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Span {
@@ -75,9 +75,9 @@ pub enum Cause {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Stopped {
-    /// The record at fault, if it is one.
+    /// The offending record, if any.
     pub place: Option<Place>,
-    /// What is wrong.
+    /// The reason for stopping.
     pub cause: Cause,
     /// The number of records in `written`.
     pub keys: u64,
@@ -87,7 +87,7 @@ pub struct Stopped {
     pub unknown: Vec<Span>,
 }
 
-/// What is wrong with the input.
+/// An error in the input.
 #[derive(Debug)]
 pub(super) struct Fault {
     pub(super) place: Place,
@@ -110,7 +110,7 @@ impl Stopped {
         Box::new(Stopped { place, cause, keys: 0, written: Vec::new(), unknown: Vec::new() })
     }
 
-    /// Says what was written.
+    /// Describes which records were written.
     pub(super) fn outcome(&self) -> String {
         let list =
             |spans: &[Span]| spans.iter().map(Span::to_string).collect::<Vec<_>>().join(", ");

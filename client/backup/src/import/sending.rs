@@ -85,7 +85,8 @@ impl<'a> Sender<'a> {
         stopped
     }
 
-    /// Sends the records that are not known to be written. A refusal goes before other errors.
+    /// Sends the records that are not known to be written. A refusal takes precedence over other
+    /// errors.
     async fn attempt(&self, batch: &[Record], states: &mut [State]) -> Result<(), Failure> {
         let open: Vec<usize> =
             (0..batch.len()).filter(|at| states[*at] != State::Written).collect();
@@ -118,7 +119,7 @@ impl<'a> Sender<'a> {
     }
 }
 
-/// The last record of a key has to win, so those after one that is sent again are sent again too.
+/// A key's last record must win, so retrying a record also retries the later ones of its key.
 fn reopen_successors(batch: &[Record], states: &mut [State]) {
     let mut open_keys = HashSet::new();
     for (record, state) in batch.iter().zip(states) {

@@ -7,7 +7,7 @@ const MAX_RECORD_BYTES: usize = 64 << 20;
 
 pub(super) const NOT_TEXT: &str = "it is neither UTF-8 nor UTF-16: save the file as UTF-8";
 
-/// Its errors say what is wrong, and leave the place to the caller.
+/// Its errors have no position; the caller adds that.
 pub(super) struct Source<R> {
     input: R,
     line: u64,
@@ -61,7 +61,7 @@ impl<R: BufRead> Source<R> {
         self.advance(goes_on, |bytes| taken.extend_from_slice(bytes))
     }
 
-    /// Asks `goes_on` once about each byte, up to the first that it declines.
+    /// Consumes bytes while `goes_on` accepts them, calling it once per byte.
     fn advance(
         &mut self,
         mut goes_on: impl FnMut(u8) -> bool,

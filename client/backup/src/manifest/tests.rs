@@ -1,6 +1,6 @@
 use super::*;
 
-/// A manifest of format 1. Its id holds the order and the names of the fields.
+/// A manifest of format 1. Its id depends on the order and the names of the fields.
 const RECORDED: &str = r#"{"format":1,"id":"0000000000000000","cluster_id":"c","feature_level":2,"slots":4,"created_unix_ms":5,"totals":{"rows":0,"bytes":0,"checksum":"2d06800538d394c2"},"plugins":[{"name":"kv","version":"1.0.0","sha256":"ab","file":{"name":"ab.wasm","bytes":6,"xxh3":"0000000000000007"}}],"parts":[{"shard":"a","group":1,"slots":[[0,1],[1,4]],"applied_index":8,"state_hash":"0000000000000009","index_base":10,"time_unix_ms":11,"plugin":"ab","fuel":0,"memory_bytes":0,"fresh_instances":false,"unchanged":false,"file":{"name":"00000.rows","bytes":0,"xxh3":"2d06800538d394c2"},"digests":[]}]}"#;
 
 fn changed(change: impl FnOnce(&mut Manifest)) -> Result<(), String> {

@@ -1,7 +1,7 @@
-//! Bringing all shards of an empty keyspace into a restore.
+//! Prepares all shards of an empty keyspace for a restore.
 //!
-//! Plugins are activated by the cluster's own operation, before any row is written: `migrate` finds
-//! nothing to carry over. A shard whose slots had different setups in the backup is split first.
+//! Plugins are activated by the cluster's own operation before any row is written, so there is
+//! nothing to migrate. A shard whose slots had different setups in the backup is split first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -204,7 +204,8 @@ impl Restore<'_> {
         parts.filter(|part| slots_of(shard).any(|slot| part.holds(slot))).collect()
     }
 
-    /// Every shard goes on above the whole backup, since it may later absorb any other.
+    /// Every shard resumes from the backup's highest index and time, since it may later absorb any
+    /// other.
     fn begin(&self, shard: &ShardPosition, parts: &[&Part]) -> RestoreShardRequest {
         let all = || self.manifest.parts.iter();
         let shown = all().map(|part| part.index_base.saturating_add(part.applied_index));

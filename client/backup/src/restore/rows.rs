@@ -19,7 +19,8 @@ use crate::{
     patience::persist,
 };
 
-/// Blocks under way at once. They share the fsyncs of a shard's log, and fit its window to a follower.
+/// The most blocks in flight. They share the fsyncs of a shard's log, and fit its replication
+/// window.
 const BLOCKS_AT_ONCE: usize = 8;
 
 /// A slot, and some of its rows.
@@ -63,7 +64,7 @@ impl Restore<'_> {
         }
     }
 
-    /// Sends a block when its time has come; gives its length.
+    /// Sends a block at `due`, and returns its length.
     async fn send(&self, due: Instant, (slot, rows): Block) -> Result<u64> {
         wait_until(due).await;
         let request = RestoreRowsRequest { backup: self.manifest.id.0, slot, rows: rows.into() };

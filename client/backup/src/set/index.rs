@@ -23,7 +23,7 @@ type Backups = BTreeMap<String, Checksum>;
 #[derive(Serialize, Deserialize)]
 struct Index {
     format: u32,
-    /// Of `keyspaces`.
+    /// The checksum of `keyspaces`.
     checksum: Checksum,
     keyspaces: Backups,
 }
