@@ -90,8 +90,8 @@ fn assert_refused_at_once(cluster: &Cluster, method: &str, target: &str, body: &
     assert!(began.elapsed() < REFUSED_WITHIN, "{target}: {:?}", began.elapsed());
 }
 
-/// Waits for an operation to end. Nodes that abort meanwhile are restarted without their
-/// failpoints.
+/// Waits for an operation to end. Nodes that abort meanwhile are restarted with only the `BROKEN`
+/// failpoint.
 async fn see_through(cluster: &mut Cluster, kind: &str) -> Value {
     eventually(format!("{kind} to end"), 2 * WITHIN, async || {
         for place in 0..cluster.size() {
