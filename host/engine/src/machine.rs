@@ -6,7 +6,7 @@
 //! plugin over the overlay, and data and applied position go to RocksDB in one
 //! write. Nothing is visible or acknowledged before that write.
 //!
-//! What each kind of entry is checked for, and where:
+//! The checks on each kind of entry:
 //!
 //! | entry | when proposed | when applied |
 //! |---|---|---|
@@ -122,27 +122,27 @@ pub struct Shard {
     plugin: Option<ShardPlugin>,
     /// Why its plugin can not be loaded, if so: the replica does not start then.
     lacks_plugin: Option<String>,
-    /// How far it got; changed only by the thread that applies its entries.
+    /// Apply progress, changed only by the thread that applies its entries.
     applied: Arc<Mutex<ApplyState>>,
     /// The last index that reads may see. It is raised before a batch is stored, and `applied` after that.
     visible: Arc<AtomicU64>,
-    /// What clients were answered lately; for the same thread. Begun anew whenever the slots change.
+    /// The session cache, used by the same thread. Reset whenever the slots change.
     sessions: Arc<Mutex<Sessions>>,
-    /// What is stored is about to be another plugin's; set before it is written.
+    /// Set just before another plugin's state is written.
     switching: AtomicBool,
-    /// It was removed from the [`Replicas`], or another has its place there.
+    /// Set once it is removed from the [`Replicas`] or replaced there.
     outdated: AtomicBool,
     /// The state hash at some indexes, to be compared with the other replicas'.
     checkpoints: Arc<Mutex<Checkpoints>>,
-    /// The size of its data. Counted anew whenever the slots change.
+    /// The size of its data. Recounted whenever the slots change.
     size: Arc<Mutex<Size>>,
-    /// Read anew whenever the slots change.
+    /// Reloaded whenever the slots change.
     wake_times: Arc<WakeTimes>,
     /// Tells waiting queries of writes.
     signal: Signal,
 }
 
-/// What gives a shard's commands their meaning.
+/// A shard's active plugin, with its limits and counters.
 #[derive(Clone)]
 struct ShardPlugin {
     module: PluginModule,
@@ -177,7 +177,7 @@ impl Shard {
         }
     }
 
-    /// What the shard is.
+    /// The shard's stored record.
     #[inline]
     pub fn record(&self) -> &ShardRecord {
         &self.record
@@ -189,7 +189,7 @@ impl Shard {
         self.plugin.as_ref().map(|plugin| &plugin.module)
     }
 
-    /// How far the replica got.
+    /// The replica's apply progress.
     #[inline]
     pub fn applied(&self) -> ApplyState {
         *self.applied.lock()
@@ -229,7 +229,7 @@ impl Shard {
             record,
             plugin: self.plugin.clone(),
             lacks_plugin: self.lacks_plugin.clone(),
-            // Shared: an applier may be at work with the shard as it was.
+            // Shared, because an applier may still be using the previous `Shard`.
             applied: Arc::clone(&self.applied),
             visible: Arc::clone(&self.visible),
             sessions: Arc::clone(&self.sessions),
@@ -241,19 +241,18 @@ impl Shard {
         }
     }
 
-    /// The same replica with other slots. What was known of the clients of those that it
-    /// had, or has got, is known no more.
+    /// The same replica with other slots. Its session cache, size and wake times are reset.
     fn with_slots(&self, record: ShardRecord) -> Shard {
         let (sessions, size, wake_times) = Default::default();
         Shard { sessions, size, wake_times, ..self.with_record(record) }
     }
 
-    /// Whether it is the replica that it was, and has had its slots all along.
+    /// Whether this is the same replica as `before`, and its slots have not changed since.
     fn kept_slots(&self, before: &Shard) -> bool {
         Arc::ptr_eq(&self.sessions, &before.sessions)
     }
 
-    /// Whether what is stored may be another plugin's than the one that is known here.
+    /// Whether the stored state may already belong to another plugin.
     fn is_switching(&self) -> bool {
         self.switching.load(Ordering::Acquire)
     }
@@ -277,10 +276,10 @@ pub struct Machine {
     sizes: Sizes,
     events: EventStore,
     differed: Differed,
-    /// Held while what is on record changes, and with it `replicas`.
+    /// Held while the stored records, and with them `replicas`, change.
     changing: Mutex<()>,
-    /// Shared by those who write what entries do, so that no slot comes to another group meanwhile;
-    /// taken after `changing`.
+    /// Read-locked while the effects of entries are written, so that no slot moves to another group
+    /// meanwhile. Lock order: after `changing`.
     writing: RwLock<log_tail::Writers>,
     /// The state of the cluster's own group, if this node has a replica of it.
     meta: watch::Sender<Option<Arc<MetaState>>>,
@@ -301,14 +300,14 @@ pub struct Machine {
 /// How many threads of each kind use the machine at once.
 #[derive(Clone, Copy, Debug)]
 pub struct Threads {
-    /// Threads that apply entries, besides the one for what takes long.
+    /// Threads that apply entries, not counting the one for slow jobs.
     pub appliers: usize,
     /// Threads that serve requests.
     pub servers: usize,
 }
 
 impl Threads {
-    /// Plugin executors that so many threads need.
+    /// The number of plugin executors that these threads need.
     pub fn executors(&self) -> ExecutorCounts {
         ExecutorCounts {
             required: 2 * self.appliers + 1 + 2 * self.servers,
@@ -318,7 +317,7 @@ impl Threads {
 }
 
 impl Machine {
-    /// The shards on record in `storage`, with their plugins from `plugins`.
+    /// Opens the shards recorded in `storage`, with their plugins from `plugins`.
     pub fn open(
         storage: Arc<Storage>,
         plugins: Arc<PluginStore>,
@@ -359,7 +358,7 @@ impl Machine {
             machine.meta.send_replace(Some(Arc::new(state)));
         }
         if machine.replicas.has_tombstones() {
-            // The node may have stopped before it was through with a removal.
+            // The node may have stopped in the middle of a removal.
             let all = SlotRange { start: Slot(0), end: Slot(MAX_SLOTS) };
             machine.storage.wipe(&machine.replicas.unowned(&[all]))?;
         }
@@ -373,14 +372,13 @@ impl Machine {
         self
     }
 
-    /// Whether the cluster's first shards were put on record here, those that are
-    /// gone by now included.
+    /// Whether the initial shards were created here, even if they have been removed since.
     pub fn is_founded(&self) -> Result<bool, StorageError> {
         Ok(!self.replicas.is_empty() || self.storage.is_founded()?)
     }
 
-    /// Puts the first shards on record, durably, before anything else knows of them; with
-    /// them the state of the cluster's own group, if this node has a replica of it.
+    /// Durably records the initial shards before they become visible, along with the meta state if
+    /// this node has a meta replica.
     pub fn create(
         &self,
         records: Vec<ShardRecord>,
@@ -404,8 +402,9 @@ impl Machine {
         Ok(())
     }
 
-    /// Adds a replica that was on record. One whose plugin can not be loaded keeps no other from
-    /// starting: it is out of service until it is rebuilt, or the node starts with the file back.
+    /// Adds a stored replica. If its plugin cannot be loaded, the other replicas still start, and
+    /// this one stays out of service until it is rebuilt or the node restarts with the file
+    /// restored.
     fn add_found(&self, record: ShardRecord) -> Result<(), StorageError> {
         let state = self.storage.apply_state(record.group)?;
         let shard = self.shard_of(record.clone(), state).unwrap_or_else(|error| {
@@ -425,7 +424,7 @@ impl Machine {
         Ok(())
     }
 
-    /// A replica that got so far.
+    /// Builds a replica at `state`, loading its plugin.
     fn shard_of(&self, record: ShardRecord, state: ApplyState) -> Result<Shard, PluginFileError> {
         let module = match record.group {
             META_GROUP => None,
@@ -455,18 +454,17 @@ impl Machine {
         self.storage.flush()
     }
 
-    /// Follows the changes of records.
+    /// Subscribes to changes of shard records.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.replicas.subscribe()
     }
 
-    /// Follows the state of the cluster's own group, as long as this node has a replica
-    /// of it.
+    /// Subscribes to the meta state, which is `None` unless this node has a meta replica.
     pub fn meta(&self) -> watch::Receiver<Option<Arc<MetaState>>> {
         self.meta.subscribe()
     }
 
-    /// What raft-lite has to know of the replicas on record.
+    /// The raft-lite descriptors of all stored replicas.
     pub fn descriptors(&self) -> Result<Vec<GroupDescriptor>, StorageError> {
         let descriptor = |shard: &Arc<Shard>| {
             let descriptor = shard.record.group_descriptor(shard.applied().applied);
@@ -482,7 +480,7 @@ impl Machine {
         self.replicas.all()
     }
 
-    /// All shards, in the order of their groups: the cluster's own group is none.
+    /// All replicas except meta's, ordered by group.
     pub fn shards(&self) -> Vec<Arc<Shard>> {
         self.replicas().into_iter().filter(|shard| shard.record.group != META_GROUP).collect()
     }
@@ -513,13 +511,13 @@ impl Machine {
         self.applying.light()
     }
 
-    /// The database below.
+    /// The underlying database.
     pub fn storage(&self) -> &Arc<Storage> {
         &self.storage
     }
 }
 
-/// What a shard's commands may use.
+/// The sandbox limits for a shard's commands. Zero selects the default.
 pub fn limits_of(Allowance { fuel, memory_bytes, fresh_instances }: Allowance) -> Limits {
     let default = Limits::default();
     Limits {
@@ -537,7 +535,7 @@ fn environment_of(shard: &ShardDescriptor) -> Environment {
     Environment { keyspace, first_slot, slots: shard.keyspace.slots, config }
 }
 
-/// Why the shards on record can not be opened.
+/// Why the stored shards cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The database failed.

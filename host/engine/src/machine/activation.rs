@@ -1,8 +1,8 @@
-//! Switching a shard to another plugin: whose business it is to carry the state over, and doing it.
+//! Switches a shard to another plugin and migrates ("carries over") its state.
 //!
-//! The newer of two versions knows both forms of the state, so its `migrate` carries it over in both
-//! directions. What it writes goes into the same write as the new record, or nothing does. How much it
-//! may do is fixed: while an entry is applied the shard takes no other, and all of it is in memory.
+//! The newer of two versions knows both layouts, so its `migrate` runs in both directions. Its
+//! writes are stored atomically with the new record. Its work is bounded, because the shard applies
+//! no other entry meanwhile and all writes are held in memory.
 
 mod plan;
 mod sample;
@@ -32,7 +32,7 @@ use plan::{Migration, Plan};
 pub use sample::RowSample;
 pub use trial::Trial;
 
-/// Fuel that carrying over a shard may use: some seconds.
+/// Fuel limit for migrating one shard: a few seconds' worth.
 pub(super) const MAX_FUEL: u64 = 4_000_000_000;
 /// Rows that it may write.
 pub(super) const MAX_ROWS: u64 = 500_000;
@@ -47,10 +47,10 @@ const ROLL_BACK_GRADUALLY: &str = "release the old form as a new layout with a g
 
 type AnyError = Box<dyn std::error::Error>;
 
-/// What carrying a shard's state over did, or would do.
+/// Statistics of a shard's migration, or of a dry run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CarriedOver {
-    /// Slots with data that `migrate` was asked to carry over.
+    /// Non-empty slots that `migrate` ran on.
     pub slots: u64,
     /// Rows it wrote.
     pub rows: u64,
@@ -62,10 +62,10 @@ pub struct CarriedOver {
     pub micros: u64,
 }
 
-/// Why a shard's state can not be carried over: the same on all replicas.
+/// Why a shard's state cannot be migrated. All replicas get the same error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotCarriedOver {
-    /// Another plugin, which does not say what it makes of the state.
+    /// The new plugin is a different one and exports no `migrate`.
     #[error(
         "the shard has data of plugin {from}, and {to} exports no `migrate` to carry it over: \
          activate it on an empty shard, or with force if it can live with that data"
@@ -87,7 +87,7 @@ pub enum NotCarriedOver {
         /// The plugin that is to be activated.
         to: String,
     },
-    /// The layouts differ, and nothing leads from one to the other.
+    /// The layouts differ, and there is no migration between them.
     #[error(
         "the data has layout {from} and needs layout {to}, but the version with the higher layout \
          exports no `migrate`: add it, or use force to leave the rows as they are"
@@ -132,12 +132,11 @@ pub enum NotCarriedOver {
     /// Such a migration failed in a patch release.
     #[error("{0}; it also runs for a patch release: {NUMBER_IT}")]
     FailedAgain(Box<NotCarriedOver>),
-    /// It is of no use within the limits that were asked for.
+    /// No instance can start within the requested limits.
     #[error("no instance of {plugin} can start within these limits: {failure}")]
     NeverStarts {
         /// Name and version of the plugin.
         plugin: String,
-        /// Why not.
         failure: PluginFailure,
     },
     /// It fails before it gets a command.
@@ -145,17 +144,14 @@ pub enum NotCarriedOver {
     TakesNoCommand {
         /// Name and version of the plugin.
         plugin: String,
-        /// How.
         failure: PluginFailure,
     },
     /// `migrate` failed.
     #[error("`migrate` of {by} failed in slot {slot}: {failure}")]
     Failed {
-        /// Name and version of the plugin that carries over.
+        /// Name and version of the migrating plugin.
         by: String,
-        /// The slot.
         slot: u32,
-        /// How.
         failure: PluginFailure,
     },
     /// One slot used most of the fuel, and did not finish.
@@ -164,48 +160,44 @@ pub enum NotCarriedOver {
          allowance: check it for an endless loop, or {advice}"
     )]
     Endless {
-        /// Name and version of the plugin that carries over.
+        /// Name and version of the migrating plugin.
         by: String,
-        /// The slot.
         slot: u32,
         /// Another way to migrate.
         advice: &'static str,
     },
-    /// It does too much in a single slot.
+    /// The migration exceeds a limit within a single slot.
     #[error(
         "`migrate` of {by} {does} in slot {slot} alone, allowed are {limit}, and a slot cannot be \
          split: {advice}"
     )]
     SlotTooLarge {
-        /// Name and version of the plugin that carries over.
+        /// Name and version of the migrating plugin.
         by: String,
-        /// The slot.
         slot: u32,
-        /// What it does too much of.
+        /// The excess in words, such as "writes more rows".
         does: &'static str,
-        /// How much it may.
         limit: u64,
         /// Another way to migrate.
         advice: &'static str,
     },
-    /// It does too much for one entry.
+    /// The migration exceeds a limit for the whole shard.
     #[error(
         "`migrate` of {by} {does} in this shard, allowed are {limit}: split the shard first, or \
          {advice}"
     )]
     TooMuch {
-        /// Name and version of the plugin that carries over.
+        /// Name and version of the migrating plugin.
         by: String,
-        /// What it does too much of.
+        /// The excess in words, such as "writes more rows".
         does: &'static str,
-        /// How much it may.
         limit: u64,
         /// Another way to migrate.
         advice: &'static str,
     },
 }
 
-/// A shard's plugin after a switch, and the hash of what was written for it.
+/// A shard's plugin after a switch, and the hash of the migration's writes.
 pub(super) struct Switched {
     pub(super) plugin: ShardPlugin,
     pub(super) hash: u64,
@@ -214,8 +206,7 @@ pub(super) struct Switched {
 }
 
 impl Machine {
-    /// Gets the plugin that a record says runs from now on, which was prepared, and carries the
-    /// state over into `writes`.
+    /// Gets the already prepared plugin that `after` names, and migrates the state into `writes`.
     ///
     /// # Errors
     /// The outer error stops the replica; the inner one is the entry's outcome.
@@ -256,9 +247,9 @@ impl Machine {
         Ok(Ok(Switched { plugin, hash, has_migrated: carried.rows > 0 }))
     }
 
-    /// What a change of a shard lacks to be applied: the plugin that it activates.
+    /// Why a shard change cannot be applied yet: the plugin that it activates is not ready.
     pub(super) fn lacks_for_change(&self, group: GroupId, entry: &Entry) -> Option<String> {
-        // One that does not take effect needs nothing.
+        // A change for another epoch has no effect, so it needs no plugin.
         self.shard(group).filter(|shard| shard.record.epoch.0 == entry.epoch)?;
         let Ok(ShardChange::Activate { plugin, .. }) = ShardChange::decode(&entry.structural)
         else {
@@ -290,7 +281,7 @@ impl Machine {
         Ok(failure.map(|failure| NotCarriedOver::TakesNoCommand { plugin, failure }))
     }
 
-    /// What switching a shard to a plugin would do, tried on the present state.
+    /// Dry-runs a plugin switch on the shard's current state.
     ///
     /// # Errors
     /// If this node cannot try it.
@@ -331,15 +322,15 @@ struct Switch<'a> {
     before: &'a ShardDescriptor,
     from: &'a PluginModule,
     to: &'a PluginModule,
-    /// That of the entry which switches.
+    /// The apply state at the activation entry.
     state: ApplyState,
-    /// That of the activation's entry.
+    /// The entropy of the activation entry.
     entropy: Option<[u8; 16]>,
     force: bool,
 }
 
 impl Switch<'_> {
-    /// Carries the state in `view` over; what is written goes into the overlay.
+    /// Migrates the state in `view`, writing to the overlay.
     fn carry_over(
         &self,
         executors: &ExecutorPool,
@@ -355,7 +346,7 @@ impl Switch<'_> {
             return Ok(Err(objection));
         }
         let Some(migration) = migration else { return Ok(Ok(done)) };
-        // The limits of a switch are part of the numbered rules.
+        // The limits of a switch are versioned by `Accounting`.
         let (Accounting::V1 | Accounting::V2) = migration.module.info().manifest.accounting;
         let advice = if migration.is_upgrade { UPGRADE_GRADUALLY } else { ROLL_BACK_GRADUALLY };
         for (position, slot) in slots_with_data(self.record, view).enumerate() {
@@ -400,7 +391,7 @@ impl Switch<'_> {
         Ok(Ok(done))
     }
 
-    /// Runs one call of `migrate` with so much fuel, and gives the fuel that it used.
+    /// Runs one `migrate` call with the given fuel. Returns the fuel used.
     fn migrate_slot(
         &self,
         executors: &ExecutorPool,
@@ -412,7 +403,7 @@ impl Switch<'_> {
         let module = migration.module;
         let mut limits = limits_of(self.record.allowance);
         if module.hash() == self.from.hash() {
-            // The version that goes runs `migrate`, and may need more than the one that comes.
+            // The outgoing version runs `migrate`, and may need more memory than the incoming one.
             limits.memory_bytes =
                 limits.memory_bytes.max(limits_of(self.before.allowance).memory_bytes);
             // It may not understand the other version's configuration.
@@ -471,7 +462,7 @@ pub(super) fn slots_with_data(
     })
 }
 
-/// What a migration has done too much of, and how much it may.
+/// The description and value of the limit that a migration exceeded, if any.
 fn excess(rows: u64, bytes: u64) -> Option<(&'static str, u64)> {
     match () {
         () if rows > MAX_ROWS => Some(("writes more rows", MAX_ROWS)),

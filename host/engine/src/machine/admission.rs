@@ -1,5 +1,5 @@
-//! What is looked at before a command runs: whose slot it is, whether its time has passed,
-//! whether it fits the plugin, and whether it was answered before.
+//! Checks before a command runs: slot ownership, expiry, compatibility with the plugin, and
+//! deduplication of retries.
 
 use std::cell::LazyCell;
 
@@ -22,22 +22,22 @@ use crate::{
     wasm::{Accounting, Call, ModuleInfo, Seed},
 };
 
-/// Of how many entries one sweeps a slot's sessions.
+/// Entries between two periodic session sweeps, each of one slot.
 pub(super) const SWEEP_INTERVAL_ENTRIES: u64 = 256;
 
 /// A group's entries on their way through the plugin.
 pub(super) struct Batch {
     pub(super) state: ApplyState,
-    /// What is to be done with each command.
+    /// The decision for each command.
     pub(super) admissions: Vec<Admission>,
     /// The commands that run.
     pub(super) calls: Vec<Call>,
     /// The number of entries that were admitted.
     pub(super) entries: usize,
     pub(super) sessions: BatchRows,
-    /// What became of each change of members.
+    /// The outcome of each membership change.
     pub(super) changes: Vec<CommandOutcome>,
-    /// The shard's record after them, if it is another one.
+    /// The shard's new record, if it changed.
     pub(super) record: Option<Box<ShardRecord>>,
 }
 
@@ -71,7 +71,7 @@ struct Needs {
 
 impl Needs {
     fn of(info: &ModuleInfo) -> Self {
-        // Admission, sessions and the limits of an entry are part of the numbered rules.
+        // Admission, sessions and the limits of an entry are versioned by `Accounting`.
         let (Accounting::V1 | Accounting::V2) = info.manifest.accounting;
         let is_kv = info.manifest.name == KV_PLUGIN;
         let protocols = Protocols { is_kv, takes_wakes: info.takes_wakes };
@@ -86,8 +86,8 @@ impl Needs {
 }
 
 impl Machine {
-    /// Checks all commands of a group's entries, in their order; of the first ones, if their
-    /// sessions are as much as is held at once.
+    /// Checks the commands of a group's entries in order. Stops at an earlier entry if the batch's
+    /// session rows reach the memory bound.
     pub(super) fn admit(
         &self,
         shard: &Shard,
@@ -123,7 +123,7 @@ impl Machine {
         Ok(batch)
     }
 
-    /// Checks the commands of the entry that the batch has come to.
+    /// Checks the commands of the batch's current entry.
     fn admit_commands(
         &self,
         shard: &Shard,
@@ -141,7 +141,7 @@ impl Machine {
         for command in &entry.commands {
             let checked = record.check(command, now_ms).and_then(|()| plugin.check(command));
             let admission = match checked {
-                // Once one is left out, so are all behind it: they keep their order.
+                // Once the entry is full, all later commands are rejected too, to preserve order.
                 _ if is_full => Admission::Rejected(Rejection::EntryFull),
                 Err(rejection) => Admission::Rejected(rejection),
                 Ok(()) if command.session == 0 => Admission::Run,
@@ -171,8 +171,8 @@ impl Machine {
     }
 }
 
-/// The slot whose sessions are swept at this index, if any: all have their turn. What a
-/// frozen shard has may be another's by now.
+/// The slot whose sessions are swept at this index, if any, in round-robin order. Frozen shards are
+/// skipped, because another shard may own their slots by now.
 fn sessions_to_sweep(record: &ShardRecord, index: u64) -> Option<Slot> {
     if record.is_frozen() || !index.is_multiple_of(SWEEP_INTERVAL_ENTRIES) {
         return None;
@@ -182,8 +182,8 @@ fn sessions_to_sweep(record: &ShardRecord, index: u64) -> Option<Slot> {
     slots.get(sweep.checked_rem(count)? as usize).copied()
 }
 
-/// The change of members that an entry makes, if it makes one. Kinds of entries that
-/// are not known were written by a newer version.
+/// The entry's membership change, if any. An unknown entry kind is an error: a newer version wrote
+/// it.
 pub(super) fn membership_change(
     group: GroupId,
     entry: &Entry,

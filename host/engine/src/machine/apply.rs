@@ -99,7 +99,7 @@ impl Machine {
             failpoint::hit_here("stored");
         }
         if progress.iter().any(|progress| progress.is_structural) {
-            // What it changes may be relied on as soon as this returns.
+            // The change must be durable when this returns.
             self.storage.flush().map_err(fail)?;
         }
         for progress in progress {
@@ -176,7 +176,7 @@ impl StateMachine for Machine {
 
     fn request_flush(&self) {
         if let Err(error) = self.storage.start_flush() {
-            // The node ends if the database has failed for good.
+            // The node exits if the database has failed permanently.
             tracing::warn!("cannot flush the database: {error}");
         }
     }
@@ -229,17 +229,17 @@ pub(super) fn host_failure(group: GroupId, error: &dyn std::error::Error) -> App
     ApplyError { group, message: error.to_string() }
 }
 
-/// What came of some of a group's entries.
+/// The result of applying a prefix of a group's entries.
 pub(super) struct Part {
     pub(super) progress: Progress,
-    /// How many they are.
+    /// The number of entries applied.
     pub(super) entries: usize,
-    /// What is held of them until they are stored and answered.
+    /// Memory held until they are stored and answered.
     pub(super) bytes: usize,
 }
 
-/// What is to be published once a group's batch is stored. Every batch moves it several times, so its
-/// large and rare parts are boxed.
+/// The changes to publish once a group's batch is stored. Every batch moves this several times, so
+/// its large and rare parts are boxed.
 pub(super) struct Progress {
     pub(super) shard: Arc<Shard>,
     pub(super) state: ApplyState,
@@ -249,11 +249,11 @@ pub(super) struct Progress {
     pub(super) is_structural: bool,
     /// A shard that a split made, if it has a replica here.
     pub(super) child: Option<Box<Shard>>,
-    /// The plugin from now on, if it is another one, or may use more or less.
+    /// The new plugin, if the module or its limits changed.
     pub(super) plugin: Option<ShardPlugin>,
-    /// The replica of a shard that was taken in.
+    /// The replica that a merge absorbed.
     pub(super) absorbed: Option<(GroupId, ReplicaId)>,
-    /// The slots that changed hands without a replica here that has them.
+    /// Slots whose new owner has no replica on this node.
     pub(super) lost: Vec<SlotRange>,
     /// The new state of the cluster's own group.
     pub(super) meta: Option<Box<MetaState>>,
@@ -290,17 +290,16 @@ impl Progress {
 }
 
 impl Machine {
-    /// Whether the slots of a shard changed hands since its entries were begun: it was taken out of
-    /// service, and another group founded from it. An entry can take long, and must not write
-    /// into what that group has by then.
+    /// Whether the shard lost slots while its entries were being applied, because it was halted and
+    /// a new group was created from it. A slow entry must not overwrite that group's data.
     fn has_lost_slots(&self, progress: &Progress) -> bool {
         let before = &progress.shard.record;
         let differs = |now: Arc<Shard>| now.record.slots != before.slots;
         progress.shard.is_outdated() && self.shard(before.group).is_some_and(differs)
     }
 
-    /// Applies one group's entries over an overlay of its own and adds what they
-    /// wrote to `writes`; only the first ones, if those come to much.
+    /// Applies one group's entries over their own overlay and adds the result to `writes`. Applies
+    /// only a prefix if the batch grows too large.
     fn apply_group(
         &self,
         shard: Arc<Shard>,
@@ -347,7 +346,7 @@ impl Machine {
         meter.note_memory(memory_bytes);
         let mut ran: Vec<CommandOutcome> = results.into_iter().map(outcome_of).collect();
         if ran.len() < asked {
-            // What is left of the last one's entry is rejected, the entries behind it have to wait.
+            // Reject the rest of the last call's entry. Later entries wait for the next batch.
             batch = admit(&group.entries[..batch.entries_for(ran.len(), &group.entries)])?;
             ran.resize(batch.calls.len(), CommandOutcome::Rejected(Rejection::EntryFull));
         }
@@ -389,13 +388,13 @@ impl Machine {
     }
 }
 
-/// The record of a replica that applies entries, if it is not on record as one yet.
+/// The record marked as in service, or `None` if it already is.
 pub(super) fn in_service(record: &ShardRecord) -> Option<Box<ShardRecord>> {
     (!record.local.started || record.local.applied_by_snapshot)
         .then(|| Box::new(record.in_service()))
 }
 
-/// The entry, if it is one that changes the shard itself: it is its group's only one in a batch.
+/// The group's structural entry, if any. It must be the group's only entry in the batch.
 fn structural_entry(group: &GroupEntries) -> Result<Option<&Entry>, ApplyError> {
     let found = group.entries.iter().find(|entry| entry.kind == EntryKind::Structural as i32);
     match (found, group.entries.len()) {
@@ -407,7 +406,7 @@ fn structural_entry(group: &GroupEntries) -> Result<Option<&Entry>, ApplyError> 
     }
 }
 
-/// Applies a change of members to a record under way; gives its outcome.
+/// Applies a membership change to the batch's pending record, and returns its outcome.
 pub(super) fn change_members(
     record: &mut Option<Box<ShardRecord>>,
     shard: &Shard,

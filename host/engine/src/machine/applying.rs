@@ -14,11 +14,11 @@ use rustix::time::{ClockId, clock_gettime};
 pub const HEAVY_BYTES: usize = 1 << 20;
 /// A batch is light below this. The parts of a bulk load are neither.
 const LIGHT_BYTES: usize = 64 << 10;
-/// A shard is expensive once a batch uses this much fuel, some milliseconds' worth,
+/// A shard is expensive once a batch exceeds its ordinary fuel by this much (a few milliseconds).
 const EXCESS_FUEL: u64 = 4_000_000;
-/// beyond this much for each command,
+/// The ordinary fuel per command.
 const ORDINARY_FUEL: u64 = 10_000;
-/// and it stays so for this long.
+/// How long a shard then counts as expensive.
 const EXPENSIVE_FOR: Duration = Duration::from_secs(60);
 
 /// The fuel by which a batch is scheduled. Tombstones cost no fuel, so the time of its scans counts

@@ -1,21 +1,21 @@
-//! The rolling state hash of a replica at indexes that all replicas note: those that are compared.
+//! A replica's rolling state hash at fixed indexes, for the consistency check between replicas.
 
 use std::collections::VecDeque;
 
 use raft_lite::Index;
 
-/// At each multiple of these the hash is noted: replicas that are close together find a common one
-/// among the first, those that are far apart among the second.
+/// The hash is recorded at multiples of these. Replicas that are close together share a checkpoint
+/// of the first interval, and those far apart one of the second.
 const INTERVALS: [u64; 2] = [64, 4096];
-/// So many of each are kept.
+/// Checkpoints kept per interval.
 const KEPT: usize = 12;
 
-/// See the module.
+/// Pairs of index and hash, for each interval.
 #[derive(Debug, Default)]
 pub(super) struct Checkpoints([VecDeque<(u64, u64)>; 2]);
 
 impl Checkpoints {
-    /// Takes the hashes after consecutive entries, of which `last` is the last.
+    /// Records checkpoints from the hashes of consecutive entries ending at `last`.
     pub(super) fn note_up_to(&mut self, last: Index, hashes: &[u64]) {
         let all = (last.0 + 1 - hashes.len() as u64..).zip(hashes);
         for (index, hash) in all.filter(|(index, _)| index.is_multiple_of(INTERVALS[0])) {
@@ -34,7 +34,7 @@ impl Checkpoints {
         }
     }
 
-    /// All that are kept, in order.
+    /// All checkpoints, ordered by index.
     pub(super) fn to_vec(&self) -> Vec<(u64, u64)> {
         let mut all: Vec<(u64, u64)> = self.0.iter().flatten().copied().collect();
         all.sort_unstable();

@@ -1,5 +1,4 @@
-//! Applying what is no command for a plugin: changes of a shard itself, and the commands
-//! of the cluster's own group.
+//! Applies the entries that are not plugin commands: shard changes and meta commands.
 
 use std::sync::Arc;
 
@@ -123,7 +122,7 @@ impl Machine {
         Ok(progress)
     }
 
-    /// Notes what a change that takes effect makes of a shard, and of others.
+    /// Records the effects of an accepted change on this shard and on others.
     fn take_over(
         &self,
         progress: &mut Progress,
@@ -190,7 +189,7 @@ impl Machine {
         Ok(Progress { record, is_structural, meta, ..Progress::new(shard, state) })
     }
 
-    /// Lets everybody see what is stored.
+    /// Makes a stored batch visible in memory.
     pub(super) fn publish(
         &self,
         progress: Progress,
@@ -224,12 +223,12 @@ impl Machine {
         if plugin.is_some() {
             after.plugin = plugin;
         } else if let Some(kept) = &mut after.plugin {
-            // A merge may bring fresh instances along.
+            // A merge may turn on `fresh_instances`.
             kept.limits = limits_of(after.record.allowance);
         }
         let born = child.as_ref().map(|child| child.record.group_descriptor(INITIAL_POSITION));
         if !self.replicas.change_if_here(after, child.map(|child| *child), absorbed) {
-            // Another shard took it in meanwhile.
+            // Another shard absorbed it meanwhile.
             return Ok(());
         }
         effects.born.extend(born);
@@ -238,8 +237,8 @@ impl Machine {
         Ok(self.wipe_unowned(&lost)?)
     }
 
-    /// Puts a shard on record that is made of slots nobody owned. What is stored in them
-    /// is removed first. Its time begins at `time_ms`, milliseconds since 1970.
+    /// Creates a shard from unowned slots, wiping their data first. Its time begins at `time_ms`,
+    /// in milliseconds since 1970.
     ///
     /// # Errors
     /// If a replica here owns some of the slots, or the shard was here before.
@@ -270,9 +269,8 @@ impl Machine {
         Ok(descriptor)
     }
 
-    /// Puts a shard on record that begins with the state of a replica here of another group, which
-    /// has been taken out of service and is left without these slots. The data stay as they are.
-    /// Its time begins no earlier than `now_ms`.
+    /// Creates a shard from the state of the halted local replica of `old`, which loses these
+    /// slots. The data stays in place. The shard's time begins no earlier than `now_ms`.
     ///
     /// # Errors
     /// If there is no such replica, or it does not own the slots.
@@ -285,7 +283,7 @@ impl Machine {
         self.hand_slots_over(&self.changing.lock(), record, old, now_ms)
     }
 
-    /// [`Machine::refound_shard`] for whoever has the turn to change records.
+    /// [`Machine::refound_shard`] for a caller that holds the `changing` lock.
     pub(super) fn hand_slots_over(
         &self,
         _turn: &MutexGuard<'_, ()>,
@@ -293,7 +291,7 @@ impl Machine {
         old: GroupId,
         now_ms: u64,
     ) -> Result<raft_lite::GroupDescriptor, OpenError> {
-        // The old group may be at an entry still.
+        // The old group may still be applying an entry.
         let _alone = self.writing.write();
         let damaged = |reason: &str| {
             let reason = reason.to_owned();

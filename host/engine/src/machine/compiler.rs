@@ -1,6 +1,5 @@
-//! Compiling modules in a process of their own, with limits on its time and memory: a module that
-//! would keep the compiler busy for minutes, or make it ask for all of the memory, costs that process
-//! and not the node.
+//! Compiles modules in a child process with time and memory limits, so that a module which exhausts
+//! the compiler cannot take down the node.
 
 use std::{
     fs,
@@ -20,27 +19,27 @@ use crate::{
     wasm::{ModuleError, PluginEngine, PluginModule},
 };
 
-/// The word that makes the node's program compile a module: `raft-kv compile-plugin MODULE ARTIFACT`,
-/// and its limits in bytes and seconds.
+/// The subcommand that compiles a module: `raft-kv compile-plugin MODULE ARTIFACT`, followed by the
+/// limits in bytes and seconds.
 pub const COMPILE: &str = "compile-plugin";
 
-/// Exit code of the process when the module is refused; it says why on its standard error.
+/// Exit code for a refused module. The reason is on standard error.
 const REFUSED: u8 = 1;
-/// Exit code when it can not do its work.
+/// Exit code for a failure that is not the module's fault.
 const FAILED: u8 = 3;
 
 /// Address space of the program itself, its threads' stacks and what their allocators reserve.
 const OWN_BYTES: u64 = 3 << 29;
 /// Threads that compile. Each reserves about 66 MiB of [`OWN_BYTES`], so there cannot be one for each CPU.
 const MAX_THREADS: usize = 4;
-/// Between two looks at whether the process has ended.
+/// Interval for polling whether the process has exited.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
-/// The process may wait for the processor so long, besides the time it computes.
+/// Extra wall-clock time allowed for waiting for a CPU.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Longest text of the process that is read.
+/// The maximum read from the process's standard error.
 const MAX_COMPLAINT_BYTES: u64 = 4 << 10;
 
-/// What compiling one module may take.
+/// Resource limits for compiling one module.
 #[derive(Clone, Copy, Debug)]
 pub struct CompileLimits {
     /// Bytes of memory.
@@ -64,7 +63,6 @@ pub enum Compiler {
     Process {
         /// The node's program.
         program: PathBuf,
-        /// What it may take.
         limits: CompileLimits,
     },
 }
@@ -72,13 +70,13 @@ pub enum Compiler {
 /// Why a module was not compiled.
 #[derive(Debug, thiserror::Error)]
 pub enum CompileError {
-    /// It is none that can be run.
+    /// The module is invalid.
     #[error(transparent)]
     Refused(#[from] ModuleError),
-    /// As above, in the process's words.
+    /// The child process refused the module, with this message.
     #[error("{0}")]
     Complaint(String),
-    /// It takes too much.
+    /// Compilation exceeded a limit or crashed.
     #[error(
         "compiling it took more than {} s of processor time or {} MiB of memory, or crashed the \
          compiler ({how}): split its largest functions, or build it with less inlining \
@@ -86,15 +84,14 @@ pub enum CompileError {
         limits.cpu_seconds, limits.memory_bytes >> 20
     )]
     TooMuch {
-        /// How the process ended, and its last words.
+        /// The exit status and error output.
         how: String,
-        /// What it might have taken.
         limits: CompileLimits,
     },
-    /// The process could not be started, or not do its work.
+    /// The process could not start, or failed for a reason unrelated to the module.
     #[error("the process that compiles could not do its work: {0}")]
     Process(String),
-    /// It was ended before it was through.
+    /// Compilation was cancelled.
     #[error("nobody waits for it any more")]
     Abandoned,
 }
@@ -106,18 +103,17 @@ impl CompileError {
     }
 }
 
-/// What to compile.
+/// A compilation request.
 pub(super) struct Job<'a> {
     /// The module's file.
     pub(super) module: &'a Path,
-    /// Where the artifact goes, durably.
+    /// The path to which the artifact is durably written.
     pub(super) artifact: &'a Path,
-    /// Whether anybody waits for it still.
+    /// Returns false to cancel the job.
     pub(super) is_wanted: &'a dyn Fn() -> bool,
 }
 
 impl Compiler {
-    /// Compiles a module.
     pub(super) fn compile(&self, engine: &PluginEngine, job: &Job<'_>) -> Result<(), CompileError> {
         let Job { module, artifact, is_wanted } = *job;
         let failed = |what: &str, error: &dyn std::fmt::Display| {
@@ -147,18 +143,18 @@ impl Compiler {
     }
 }
 
-/// Waits for the process, not much longer than it may take, and only as long as it is wanted.
+/// Waits for the process. Kills it on timeout or cancellation.
 fn wait(
     mut child: Child,
     limits: CompileLimits,
     is_wanted: &dyn Fn() -> bool,
 ) -> Result<(), CompileError> {
     let end = |mut child: Child| {
-        // One that has ended meanwhile can not be killed.
+        // The kill may fail if the process has already exited.
         let _ = child.kill();
         let _ = child.wait();
     };
-    // Others may need the processor too.
+    // Allow for CPU contention.
     let patience = 4 * Duration::from_secs(limits.cpu_seconds) + PATIENCE;
     let deadline = Instant::now() + patience;
     let status = loop {
@@ -182,7 +178,7 @@ fn wait(
     };
     let mut said = Vec::new();
     if let Some(errors) = child.stderr.take() {
-        // What can not be read is not said.
+        // The error output is best effort.
         let _ = errors.take(MAX_COMPLAINT_BYTES).read_to_end(&mut said);
     }
     let said = String::from_utf8_lossy(&said);
@@ -195,7 +191,7 @@ fn wait(
         Some(0) => Ok(()),
         Some(code) if code == i32::from(REFUSED) => Err(CompileError::Complaint(said.to_owned())),
         Some(code) if code == i32::from(FAILED) => Err(CompileError::Process(said.to_owned())),
-        // The system takes memory back from processes like that, and people stop them.
+        // Killed by the OOM killer or an operator.
         _ if status.signal().is_some_and(is_from_outside) => {
             Err(CompileError::Process(format!("it was killed: {how}")))
         }
@@ -209,12 +205,12 @@ fn wait(
     }
 }
 
-/// Whether a signal says nothing of the module that was compiled.
+/// Whether a signal came from outside, so that the module is not at fault.
 fn is_from_outside(signal: i32) -> bool {
     [Signal::KILL, Signal::TERM, Signal::INT, Signal::HUP].iter().any(|own| own.as_raw() == signal)
 }
 
-/// The process: `arguments` are those after [`COMPILE`].
+/// Entry point of the child process. `arguments` are those after [`COMPILE`].
 pub fn compile_in_this_process(arguments: &[String]) -> ExitCode {
     let [module, artifact, memory_bytes, cpu_seconds] = arguments else {
         eprintln!("{COMPILE} is the node's own affair: try `raft-kv-plugin check`");
@@ -256,8 +252,8 @@ fn start_threads() -> Result<(), String> {
     })
 }
 
-/// Writes an artifact while its folder is locked. The compiler of a node that was killed runs on,
-/// and would share its draft with the compiler of the node's next start.
+/// Writes an artifact while its folder is locked. The compiler of a killed node keeps running, and
+/// would share its temporary file with the restarted node's compiler.
 fn write_in_turn(artifact: &Path, code: &[u8]) -> io::Result<()> {
     let folder = open_parent(artifact)?;
     // A file system without locks on folders is still good for one compiler.
@@ -265,7 +261,7 @@ fn write_in_turn(artifact: &Path, code: &[u8]) -> io::Result<()> {
     write_durably(artifact, code)
 }
 
-/// Limits what this process may take, and lets others go first.
+/// Sets this process's resource limits and lowers its priority.
 fn confine(memory_bytes: u64, cpu_seconds: u64) -> Result<(), rustix::io::Errno> {
     // The node's own limits cannot be raised.
     let limit = |resource: Resource, first: u64, second: u64| {
@@ -275,7 +271,7 @@ fn confine(memory_bytes: u64, cpu_seconds: u64) -> Result<(), rustix::io::Errno>
     };
     let bytes = OWN_BYTES.saturating_add(memory_bytes);
     limit(Resource::As, bytes, bytes)?;
-    // At the second limit the process is killed like any other: the first has to be what ends it.
+    // The hard limit sends SIGKILL, which looks external, so the soft limit must end the process.
     limit(Resource::Cpu, cpu_seconds, cpu_seconds.saturating_add(5))?;
     limit(Resource::Core, 0, 0)?;
     rustix::process::nice(10)?;

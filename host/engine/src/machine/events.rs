@@ -41,7 +41,7 @@ pub struct Stretch<'a> {
     pub is_copy: bool,
 }
 
-/// How far a replica has come.
+/// The end of a replica's event history.
 #[derive(Clone, Copy, Debug)]
 pub struct EventHead {
     /// No later command of its slots has a lower position, in whichever shard it runs.

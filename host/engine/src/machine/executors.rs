@@ -25,7 +25,7 @@ pub(super) struct ExecutorPool {
 #[derive(Default)]
 struct PoolState {
     idle: Vec<Executor>,
-    /// How many may still be made.
+    /// Executors that may still be created.
     unmade: usize,
     /// The keyspace of each executor in use.
     holders: Vec<Tenant>,
@@ -116,7 +116,7 @@ impl ExecutorPool {
         result
     }
 
-    /// Waits for one of the places.
+    /// Waits for a permit to use an executor.
     fn take(&self, tenant: Tenant) -> Place<'_> {
         let mut state = self.state.lock();
         if std::mem::replace(&mut state.last_asker, tenant) != tenant {
@@ -140,8 +140,8 @@ impl ExecutorPool {
     }
 }
 
-/// The right to use one executor; goes back to the pool, with the executor if it
-/// is whole.
+/// A permit to use one executor. Dropping it returns it to the pool, with the executor if that is
+/// still usable.
 struct Place<'a> {
     pool: &'a ExecutorPool,
     tenant: Tenant,

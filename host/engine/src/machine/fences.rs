@@ -1,4 +1,4 @@
-//! Replicas that are out of service for good.
+//! Fences: durable marks that keep quarantined replicas out of service.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use raft_lite::{GroupId, Index, ReplicaId};
 use super::Machine;
 use crate::storage::{Fence, StorageError, WriteSet};
 
-/// The index at which the state of each fenced replica differed. Reports read it here: a replica halts
-/// before its fence is on record, and no report of the halt may lack the index.
+/// The index at which each fenced replica diverged. Reports read it here, because a replica halts
+/// before its fence is stored and every report of the halt must include the index.
 pub(super) type Differed = Mutex<BTreeMap<(GroupId, ReplicaId), Index>>;
 
 /// The fences of a node's replicas.
@@ -34,8 +34,8 @@ impl Fences<'_> {
         differed.retain(|(group, replica), _| self.has_replica(*group, *replica));
     }
 
-    /// Puts a fence on record: the replica stays out of service when the node starts again. The first
-    /// one counts.
+    /// Stores a fence, so that the replica stays out of service after a restart. The first fence
+    /// wins.
     pub fn store(&self, group: GroupId, fence: &Fence) -> Result<(), StorageError> {
         let _turn = self.machine.changing.lock();
         let replica = fence.replica;

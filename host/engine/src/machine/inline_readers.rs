@@ -15,7 +15,7 @@ thread_local! {
     static LAST_PLACE: Cell<usize> = const { Cell::new(0) };
 }
 
-/// What a thread keeps from one query to the next.
+/// State that a thread reuses across queries.
 pub(super) struct InlineReader {
     pub(super) executor: Executor,
     /// For single queries, kept for its allocations. It holds no state between them.
@@ -33,7 +33,7 @@ pub(super) struct InlineReaders {
 }
 
 impl InlineReaders {
-    /// Executors for so many threads, made as needed.
+    /// One executor per thread, created lazily.
     pub(super) fn new(engine: PluginEngine, threads: usize) -> Self {
         InlineReaders { engine, places: (0..threads.max(1)).map(|_| Place::default()).collect() }
     }

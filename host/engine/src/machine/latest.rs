@@ -21,7 +21,6 @@ use crate::wasm::{HostError, SingleOutcome};
 /// The reply to a single query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LatestReply {
-    /// What became of the query.
     pub reply: QueryReply,
     /// The shard's replicated time in milliseconds since 1970, if the reply may depend on it.
     pub time_ms: Option<u64>,

@@ -1,4 +1,4 @@
-//! What is counted of each plugin on this node.
+//! Per-plugin counters on this node.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
@@ -7,10 +7,10 @@ use std::{
 
 use crate::wasm::{FailureKind, PluginResult};
 
-/// The kinds of failure that are told apart, in the order of their numbers.
+/// The number of failure kinds. Counters are indexed by discriminant.
 const FAILURES: usize = FailureKind::ALL.len();
 
-/// What one plugin has done on this node since it started.
+/// One plugin's counters since this node started.
 #[derive(Debug, Default)]
 pub struct PluginMeter {
     succeeded: AtomicU64,
@@ -31,7 +31,7 @@ pub struct PluginCounts {
     pub failed: Vec<(FailureKind, u64)>,
     /// Queries that ran.
     pub queries: u64,
-    /// Fuel that commands used, those that ran twice both times.
+    /// Fuel used by commands, including reruns.
     pub fuel: u64,
     /// Time that commands took, in batches.
     pub apply_time: Duration,
@@ -65,7 +65,7 @@ impl PluginMeter {
         self.memory_bytes.store(bytes as u64, Relaxed);
     }
 
-    /// What was counted.
+    /// A snapshot of the counters.
     pub fn counts(&self) -> PluginCounts {
         let failed = FailureKind::ALL.into_iter();
         PluginCounts {

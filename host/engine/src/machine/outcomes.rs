@@ -11,7 +11,7 @@ use super::{
     sessions::{Admission, answer_again},
 };
 
-/// Entries that were applied, and what became of their parts.
+/// Applied entries, with the outcomes of their commands and membership changes.
 pub(super) struct Outcomes<'a> {
     pub(super) entries: &'a [Entry],
     /// One for each command.
@@ -41,7 +41,7 @@ impl Outcomes<'_> {
                 hash = match admissions.next().expect("each command has an admission") {
                     Admission::Run => {
                         let outcome = ran.next().expect("each call has an outcome");
-                        // Only what was applied has written anything.
+                        // Only successful commands have a write hash.
                         let is_applied = matches!(outcome, CommandOutcome::Applied(_));
                         let written = if is_applied { written.next() } else { None };
                         fold(hash, written.unwrap_or(0), outcome)
@@ -117,7 +117,7 @@ fn fold_rejected(hash: u64, rejection: Rejection) -> u64 {
     xxh3_64_with_seed(&[rejection.number() as u8], hash)
 }
 
-/// The rolling state hash after one more command that had been answered before.
+/// The rolling state hash after a deduplicated retry.
 fn fold_answered(hash: u64, command: &Command) -> u64 {
     let hash = xxh3_64_with_seed(&command.session.to_le_bytes(), hash ^ 0xfe);
     xxh3_64_with_seed(&command.sequence.to_le_bytes(), hash)

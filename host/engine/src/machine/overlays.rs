@@ -21,7 +21,7 @@ impl Overlays {
         Overlays { storage, idle: Mutex::default() }
     }
 
-    /// An overlay without writes. It need not come back.
+    /// An empty overlay. Returning it is optional.
     pub(super) fn take(&self) -> Box<OverlayStorage> {
         let idle = self.idle.lock().pop();
         idle.unwrap_or_else(|| {

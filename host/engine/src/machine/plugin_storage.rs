@@ -1,4 +1,4 @@
-//! The overlay as the sandbox wants it.
+//! Adapts the overlay to the sandbox's storage trait.
 
 use crate::{
     storage::{Overlay, Slot},

@@ -21,8 +21,7 @@ use crate::{
     wasm::{HostError, ModuleError, ModuleHash, PluginEngine, PluginModule, check_wanted},
 };
 
-/// A module that could not be loaded is tried again after so long, or after so many times as
-/// long as it took.
+/// Back-off after a failed load: the longer of this duration and this multiple of the load's time.
 const TRY_AGAIN_AFTER: Duration = Duration::from_millis(500);
 const TRY_AGAIN_TIMES: u32 = 10;
 
@@ -31,36 +30,26 @@ const TRY_AGAIN_TIMES: u32 = 10;
 pub enum PluginFileError {
     /// The file can not be read or written.
     #[error("cannot access the plugin file {path}: {source}")]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// The module is none that can be run.
+    Io { path: PathBuf, source: io::Error },
+    /// The module is invalid.
     #[error("the plugin in {path} cannot be used: {source}")]
     Module {
-        /// The file, or what the module is called.
+        /// The file, or the module's name.
         path: PathBuf,
-        /// What is the matter with it.
         source: ModuleError,
     },
-    /// The module passed the checks, and was not compiled.
+    /// The module passed validation but failed to compile.
     #[error("the plugin in {path} cannot be used: {source}")]
     Compile {
-        /// The file, or what the module is called.
+        /// The file, or the module's name.
         path: PathBuf,
-        /// Why.
         source: Box<CompileError>,
     },
     /// The file's content changed since it was stored.
     #[error(
         "the plugin file {path} is damaged: its SHA-256 is not its name; put the module back with the same content"
     )]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-    },
+    Damaged { path: PathBuf },
     /// The sandbox can not be set up.
     #[error(transparent)]
     Engine(#[from] HostError),
@@ -74,7 +63,7 @@ pub struct ExecutorCounts {
     pub(super) optional: usize,
 }
 
-/// The folder of plugin modules, what was compiled of them, and what was counted of each.
+/// The folder of plugin modules, with their compiled code and counters.
 pub struct PluginStore {
     folder: PathBuf,
     engine: PluginEngine,
@@ -88,15 +77,15 @@ pub struct PluginStore {
 struct Loaded {
     modules: BTreeMap<PluginId, PluginModule>,
     meters: BTreeMap<PluginId, Arc<PluginMeter>>,
-    /// Modules that are not loaded, and whose files were found to be whole.
+    /// Modules that are not loaded, but whose files were verified.
     whole: BTreeSet<PluginId>,
     /// Modules that are loaded, and whose files were last found damaged or unreadable.
     damaged: BTreeSet<PluginId>,
-    /// Modules that something waits for.
+    /// Modules requested for background loading.
     awaited: BTreeMap<PluginId, Attempt>,
 }
 
-/// What came of loading a module that something waits for.
+/// The state of a background load.
 enum Attempt {
     UnderWay,
     Failed { reason: String, try_again: Instant },
@@ -105,17 +94,15 @@ enum Attempt {
 /// Whether a module can be run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Readiness {
-    /// At once.
     Ready,
     /// It is being loaded, or compiled.
     UnderWay,
-    /// It could not be loaded, and why. That is tried again.
+    /// Loading failed for this reason, and will be retried.
     Failed(String),
 }
 
 impl PluginStore {
-    /// The plugins in `folder`, which is made if there is none, to be run by at
-    /// most so many executors at once.
+    /// Opens `folder`, creating it if necessary. `executors` bounds the concurrent executors.
     pub fn open(
         folder: PathBuf,
         executors: ExecutorCounts,
@@ -163,7 +150,7 @@ impl PluginStore {
         self.add_wanted(bytes, origin, &|| true)
     }
 
-    /// [`PluginStore::add`], given up as soon as nobody wants it any more.
+    /// [`PluginStore::add`], cancelled as soon as `is_wanted` returns false.
     pub fn add_wanted(
         &self,
         bytes: &[u8],
@@ -176,7 +163,7 @@ impl PluginStore {
         if self.loaded(&id).is_some() && self.bytes(&id).is_ok() {
             return Ok(id);
         }
-        // Until it is here or gone again: somebody else may add the same one.
+        // Held until the module is stored or cleaned up: another caller may add the same one.
         let turn = self.compiling.lock();
         let path = self.path(&id);
         let error = |source| PluginFileError::Io { path: path.clone(), source };
@@ -208,7 +195,7 @@ impl PluginStore {
         }
     }
 
-    /// [`PluginStore::module`], but a loaded module's file has to be whole too.
+    /// [`PluginStore::module`], but also verifies the file of a module that is already loaded.
     pub fn module_with_file(&self, id: &PluginId) -> Result<PluginModule, PluginFileError> {
         let module = self.module(id)?;
         if let Err(error) = self.bytes(id) {
@@ -242,7 +229,7 @@ impl PluginStore {
         Ok(module)
     }
 
-    /// A shipped module, if one is meant: its file is gone or damaged.
+    /// Restores a missing or damaged file, if `id` names a shipped module.
     fn put_back(&self, id: &PluginId) -> Option<Vec<u8>> {
         let path = self.path(id);
         let module = shipped_plugin(id)?;
@@ -251,7 +238,7 @@ impl PluginStore {
         Some(module.to_vec())
     }
 
-    /// A module that was compiled earlier, if it still fits.
+    /// Loads the cached artifact, if it is still compatible.
     fn load(&self, id: &PluginId, bytes: &[u8]) -> Option<PluginModule> {
         let path = self.artifact_path(id);
         let artifact = fs::read(&path).ok()?;
@@ -292,8 +279,8 @@ impl PluginStore {
         self.loaded.lock().modules.get(id).cloned()
     }
 
-    /// Whether a module can be run that something waits for. If not, it is loaded on a thread
-    /// of its own, from `spare` if it is not stored here; whoever waits asks again.
+    /// Whether a module is ready to run. If not, it is loaded on a background thread, from `spare`
+    /// if it is not stored here, and the caller polls again.
     pub(super) fn prepare(self: &Arc<Self>, id: &PluginId, spare: Option<PathBuf>) -> Readiness {
         let mut loaded = self.loaded.lock();
         if loaded.modules.contains_key(id) {
@@ -340,11 +327,11 @@ impl PluginStore {
         let attempt = Attempt::Failed { reason: error.to_string(), try_again };
         let mut loaded = self.loaded.lock();
         loaded.awaited.insert(*id, attempt);
-        // Its file may have been damaged since it was looked at.
+        // Its file may have been damaged since it was verified.
         loaded.whole.remove(id);
     }
 
-    /// Whether a module is stored here, whole, and compiled by this engine.
+    /// Whether a module is stored here, intact, and compiled by this engine.
     pub fn has(&self, id: &PluginId) -> bool {
         if let Some(known) = self.known_to_have(id) {
             return known;
@@ -405,7 +392,7 @@ impl PluginStore {
         self.remove_files(id);
     }
 
-    /// Removes a module's files, and what is left of one that was not whole.
+    /// Removes a module's files, including partly written ones.
     fn remove_files(&self, id: &PluginId) {
         let (artifact, module) = (self.artifact_path(id), self.path(id));
         for path in [draft_of(&artifact), artifact, draft_of(&module), module] {
@@ -428,12 +415,12 @@ impl PluginStore {
         ids.collect()
     }
 
-    /// Where a plugin is counted.
+    /// A plugin's counters, created on first use.
     pub(super) fn meter(&self, id: &PluginId) -> Arc<PluginMeter> {
         Arc::clone(self.loaded.lock().meters.entry(*id).or_default())
     }
 
-    /// What was counted of each plugin that ran here.
+    /// The counters of each loaded plugin that has any.
     pub fn meters(&self) -> Vec<(PluginModule, Arc<PluginMeter>)> {
         let loaded = self.loaded.lock();
         let counted = loaded
@@ -452,7 +439,7 @@ impl PluginStore {
     }
 }
 
-/// The hash that a module is named by, from hex.
+/// Parses a module's hash from hex.
 pub fn plugin_id(sha256: &str) -> PluginId {
     let mut id = PluginId::default();
     let (digits, _) = sha256.as_bytes().as_chunks::<2>();

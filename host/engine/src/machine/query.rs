@@ -41,7 +41,7 @@ const JOB_SCAN_TIME: Duration = Duration::from_millis(50);
 pub struct Query {
     /// The slot it reads.
     pub slot: Slot,
-    /// What the plugin is given.
+    /// The payload for the plugin.
     pub request: Bytes,
     /// The routing key, if the plugin may ask for it.
     pub key: Option<Bytes>,
@@ -49,14 +49,14 @@ pub struct Query {
     pub caller: Option<Bytes>,
 }
 
-/// What became of a query.
+/// The outcome of a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueryReply {
-    /// What the plugin said.
+    /// The plugin's result.
     Done(PluginResult),
     /// The shard does not own the query's slot (any more).
     SlotNotOwned,
-    /// It takes too long for the thread it was asked on.
+    /// The query takes too long to run inline.
     TooLong,
 }
 
@@ -87,15 +87,15 @@ pub enum QueryError {
     /// The node failed.
     #[error(transparent)]
     Host(#[from] HostError),
-    /// So did its database.
+    /// The database failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
 
-/// How new the state must be that is read.
+/// The freshness that a read requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// It holds everything acknowledged.
+    /// The state includes all acknowledged writes.
     Latest,
     /// Any state will do.
     Any,
@@ -120,7 +120,7 @@ impl Machine {
             let shard = self.shard(group).ok_or(QueryError::NoShard(group))?;
             let applied = shard.applied();
             let snapshot = Arc::new(OwnedSnapshot::new(Arc::clone(&self.storage)));
-            // The record has to hold before and after the snapshot. A repetition requires that it
+            // The record must be current before and after the snapshot. The loop repeats only if it
             // changed within these few lines.
             if !shard.is_outdated() {
                 break (shard, applied, snapshot);
@@ -128,12 +128,12 @@ impl Machine {
         };
         let applied =
             if shard.has_passed(&applied) { snapshot.apply_state(group)? } else { applied };
-        // A restore reads its rows back; queries are refused when they are asked.
+        // A restore needs a reader to read its rows back. `query` still refuses queries.
         let is_closed = shard.record.is_frozen() && !shard.record.is_restoring();
         if is_closed && freshness == Freshness::Latest {
             return Err(QueryError::Frozen);
         }
-        // The plugin has to be the one whose state the snapshot is.
+        // The plugin must match the state in the snapshot.
         if shard.is_switching() {
             return Err(QueryError::Switching);
         }
@@ -162,7 +162,7 @@ impl ShardReader {
         self.shard.takes_key()
     }
 
-    /// The shard's keyspace, as budgets know it.
+    /// The shard's keyspace, for budgeting.
     pub fn tenant(&self) -> raft_lite::Tenant {
         self.shard.tenant()
     }
@@ -172,8 +172,7 @@ impl ShardReader {
         self.applied.time_ms
     }
 
-    /// Hash and number of all that is stored in the shard's slots, and the index of
-    /// the last entry applied to it.
+    /// The applied index, and the hash and count of all rows in the shard's slots.
     pub fn checksum(&self) -> Result<(Index, u64, u64), QueryError> {
         let applied = self.applied.applied.index;
         let (mut hash, mut keys) = (0, 0);
@@ -214,8 +213,8 @@ impl ShardReader {
         Ok(found)
     }
 
-    /// To be asked after reading: when a replica is removed, or loses slots, files go that
-    /// snapshots of it still need, and what was read may lack some.
+    /// Call after reading. When a replica is removed or loses slots, files are deleted from under
+    /// its snapshots, so the read may have missed rows.
     fn check_present(&self) -> Result<(), QueryError> {
         let group = self.shard.record.group;
         let has_kept = |now: Arc<Shard>| now.kept_slots(&self.shard);
@@ -287,7 +286,7 @@ impl ShardReader {
     }
 }
 
-/// A query as the plugin of a shard gets it.
+/// Converts a query to a call of the shard's plugin.
 #[inline]
 pub(super) fn call_of(shard: &Shard, applied: &ApplyState, query: Query) -> Call {
     Call {
@@ -313,7 +312,7 @@ pub(super) fn reply_of(result: QueryResult) -> QueryReply {
     }
 }
 
-/// Whether a scan was given up because it had to pass too many removed rows, or had no time left.
+/// Whether a scan was aborted for skipping too many tombstones or running out of time.
 pub(super) fn is_incomplete(error: &HostError) -> bool {
     let HostError::Storage(error) = error else { return false };
     error.own().is_some_and(StorageError::is_incomplete) || error.own::<ScanTimeOver>().is_some()

@@ -30,7 +30,7 @@ pub(super) struct ScanTimes {
 pub(super) struct QueryStorage {
     overlay: OverlayStorage,
     allowed: ScanTimes,
-    /// By the queries before the running one.
+    /// Scan time used by the job's earlier queries.
     spent_before: Duration,
 }
 

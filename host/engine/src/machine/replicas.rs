@@ -28,7 +28,7 @@ pub(super) struct Replicas {
     shards: RwLock<ShardMap>,
     /// The newest replica of each group that was removed from this node.
     tombstones: RwLock<BTreeMap<GroupId, ReplicaId>>,
-    /// Counts the changes of records, for those who go by them.
+    /// Counts record changes, for subscribers.
     changes: watch::Sender<u64>,
 }
 
@@ -71,13 +71,14 @@ impl Replicas {
         unowned(slots.iter().copied(), records)
     }
 
-    /// The replica that the slots of one which goes return to, if there is such.
+    /// The replica that `going` was rebuilt from, with the slots it gets back when `going` is
+    /// removed.
     pub(super) fn heir(&self, going: &ShardRecord) -> Option<Shard> {
         let old = self.get(going.rebuilt_from?)?;
         Some(old.with_slots(gets_back(going, [&old.record])?))
     }
 
-    /// What a snapshot, whose record this is, would make of the replicas here.
+    /// Computes how installing a snapshot of `source` would change the local replicas.
     pub(super) fn after_snapshot(
         &self,
         source: ShardDescriptor,

@@ -1,5 +1,4 @@
-//! What clients were answered, so that a command that is sent again takes effect
-//! once.
+//! Client sessions, which record outcomes so that a retried command takes effect once.
 //!
 //! Each slot keeps, for each session that wrote to it, a row: the outcomes of its
 //! commands that the client may still ask for. The row lies in the slot's range, so
@@ -14,9 +13,8 @@
 //!   that `acked_below` is never forgotten too early;
 //! - a row after a command depends on the entries so far alone, not on how they
 //!   were batched;
-//! - a row is small for the number of its outcomes: those that are long are stored
-//!   by themselves, and very long ones not at all. What the rows of one log entry
-//!   come to is bounded.
+//! - a row's size per outcome is bounded: long outcomes are stored separately, and very long ones
+//!   not at all. The total size of the rows that one log entry touches is bounded too.
 
 pub(super) mod row;
 pub(super) mod sweep;
@@ -34,10 +32,10 @@ pub(super) use row::answer_again;
 pub use row::{MAX_KEPT_BYTES, MAX_OUTCOMES, row_after};
 use row::{REPEATED_BYTES, Row, decode, decode_outcome, outcome_bytes};
 
-/// Rows, and outcomes in them, that one shard keeps in memory, and all of a node together.
+/// Cache limits, in rows plus outcomes: per shard, and per node.
 const MOST_IN_MEMORY: usize = 1 << 16;
 const MOST_IN_NODE: usize = 1 << 20;
-/// What one shard may keep even if the others take up all there is: they may be idle.
+/// A shard's minimum share, even if other (possibly idle) shards use up the node's limit.
 const KEPT_IN_ANY_CASE: usize = 1 << 10;
 /// Bytes of rows and of earlier answers that the commands of one log entry may touch; the rest of the
 /// entry is rejected.
@@ -45,7 +43,7 @@ pub(super) const MAX_ENTRY_BYTES: usize = 16 << 20;
 /// Holds an encoded row with a few outcomes.
 const ROW_BUFFER_BYTES: usize = 256;
 
-/// What all shards of the process keep in memory.
+/// Rows plus outcomes cached by all shards of the process.
 static IN_MEMORY: AtomicUsize = AtomicUsize::new(0);
 
 /// The rows and outcomes that all shards of the process keep in memory.
@@ -53,24 +51,24 @@ pub fn session_cache_items() -> usize {
     IN_MEMORY.load(Relaxed)
 }
 
-/// What is to be done with a command.
+/// The decision whether a command runs.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Admission {
     /// It runs, as the batch's next call.
     Run,
-    /// It has this outcome already.
+    /// It is a retry with this recorded outcome.
     Known(CommandOutcome),
-    /// It has the outcome of the call at this place of the batch.
+    /// It duplicates the batch's call at this index.
     SameAs(usize),
     Rejected(Rejection),
 }
 
-/// The rows that were used lately, and what a batch makes of them.
+/// A shard's cache of recently used session rows.
 #[derive(Default)]
 pub(super) struct Sessions {
-    /// As they are stored. A row that was looked for in vain is an empty one.
+    /// Copies of stored rows. A missing row is cached as an empty one.
     rows: BTreeMap<SessionKey, CachedRow>,
-    /// How many rows and outcomes that is.
+    /// The number of cached rows plus outcomes.
     held: usize,
 }
 
@@ -81,13 +79,13 @@ struct CachedRow {
     weight: usize,
 }
 
-/// A batch's rows: nothing of it counts before the batch is stored.
+/// A batch's pending rows. They take effect only once the batch is stored.
 #[derive(Default)]
 pub(super) struct BatchRows {
     rows: BTreeMap<SessionKey, BatchRow>,
     /// Bytes of the rows that the batch writes and of the answers that it gives again, roughly.
     bytes: usize,
-    /// The number of the entry among those of the batch, from 1, and what its commands touched.
+    /// The current entry's 1-based number in the batch, and the bytes its commands touched.
     entry: usize,
     entry_bytes: usize,
     /// The number of rows that the entry has created in each slot.
@@ -102,13 +100,13 @@ struct BatchRow {
     was_cached: bool,
     /// The last entry that was charged for it.
     entry: usize,
-    /// Outcomes that were stored by themselves, and are to go.
+    /// Sequence numbers of separately stored outcomes to delete.
     gone: Vec<u64>,
 }
 
 impl Sessions {
-    /// What is to be done with a command of a session, as call `next_call` of its
-    /// batch if it runs, at replicated time `now_ms`.
+    /// Decides whether a session's command runs at replicated time `now_ms`. If so, it becomes call
+    /// `next_call` of its batch.
     pub(super) fn admit(
         &mut self,
         batch: &mut BatchRows,
@@ -164,7 +162,7 @@ impl Sessions {
         }
     }
 
-    /// The batch was stored.
+    /// Caches a batch's rows once the batch is stored.
     pub(super) fn keep(&mut self, batch: BatchRows) {
         let before = self.held;
         let kept = batch.rows.into_iter().filter(|(_, row)| row.changed || row.was_cached);
@@ -194,7 +192,7 @@ impl Drop for Sessions {
 }
 
 impl BatchRows {
-    /// The commands of the next entry follow.
+    /// Starts the accounting for the next entry.
     pub(super) fn begin_entry(&mut self) {
         self.entry += 1;
         self.entry_bytes = 0;
@@ -209,8 +207,8 @@ impl BatchRows {
         self.bytes
     }
 
-    /// Puts the calls' outcomes, by their places, into the rows and adds those to
-    /// `writes`. A call that was rejected after all leaves nothing.
+    /// Fills the rows with the calls' outcomes and adds them to `writes`. A call that was rejected
+    /// after admission is not recorded.
     pub(super) fn finish(&mut self, outcomes: &[CommandOutcome], writes: &mut WriteSet) {
         let mut encoded = Vec::new();
         let changed = self.rows.iter_mut().filter(|(_, row)| row.changed);

@@ -156,7 +156,7 @@ fn advance(
     let new = Counting { count: ByteCount::default(), began: Instant::now(), index, file_bytes };
     let mut counting = shard.size.lock().unfinished.take().unwrap_or(new);
     let total = counting.count.advance(snapshot, slots, time).unwrap_or_else(|error| {
-        // A damaged file is reported to those who need its rows.
+        // A damaged file is reported by the requests that read it.
         tracing::debug!("cannot count the data of shard {}: {error}", shard.record.name);
         Some(file_bytes)
     });

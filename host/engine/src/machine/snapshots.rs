@@ -1,4 +1,4 @@
-//! Snapshots of shards: made into files for others, and taken in from others.
+//! Creates and installs shard snapshots.
 
 use std::{
     fs, io,
@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-/// The plugin's module travels along: the node may not have it.
+/// A snapshot includes the plugin's module, because the receiver may lack it.
 const PLUGIN_FILE: &str = "plugin.wasm";
 
 type AnyError = Box<dyn std::error::Error>;
@@ -56,7 +56,7 @@ impl Snapshots {
         let (maker, jobs) = channel::<Job>();
         let run = move || {
             for job in jobs {
-                // One that panics has said so, and must not end those that come after it.
+                // A panic is already reported, and must not stop later jobs.
                 let _ = catch_unwind(AssertUnwindSafe(job));
             }
         };
@@ -70,7 +70,7 @@ impl Snapshots {
         })
     }
 
-    /// Has a snapshot made on the thread for that.
+    /// Queues a request for the snapshot thread.
     pub(super) fn request(&self, group: GroupId, reply: SnapshotReply) {
         let storage = Arc::clone(&self.storage);
         let (folders, plugins) = (Arc::clone(&self.folders), Arc::clone(&self.plugins));
@@ -78,7 +78,7 @@ impl Snapshots {
         let present = move || replicas.get(group);
         let make = move || -> Result<SnapshotMeta, AnyError> {
             let before = present().ok_or("this node has no replica of it")?;
-            // It is a copy, which must not fill the disk that the shard itself is on.
+            // The snapshot is a copy, and must not fill the shard's own disk.
             let bytes = storage.approximate_bytes(&before.record.slots);
             let (id, folder) = folders
                 .create_for_own(group.0, bytes)
@@ -115,7 +115,7 @@ impl Snapshots {
             counters::snapshot_created(made.is_ok());
             reply(made.map_err(|error| host_failure(group, &*error)));
         };
-        // The thread lives as long as this.
+        // The thread runs until `self` is dropped.
         let _ = self.maker.send(Box::new(job));
     }
 
@@ -133,7 +133,7 @@ impl Snapshots {
         }
     }
 
-    /// Has the node report a replica whose snapshot failed: a new one has no record to be reported by.
+    /// Reports a failed installation separately, because a new replica has no record to report yet.
     pub(super) fn note_not_installed(
         &self,
         group: GroupId,
@@ -145,8 +145,8 @@ impl Snapshots {
         self.folders.refusals().note(refusal);
     }
 
-    /// What a snapshot lacks to be installed: the shard's plugin, which came with it. If that
-    /// can not be used, the installation fails.
+    /// Why a snapshot cannot be installed yet: its plugin is still loading. If the plugin is
+    /// unusable, the installation fails instead.
     pub(super) fn lacks(
         &self,
         group: GroupId,
@@ -162,7 +162,7 @@ impl Snapshots {
         }
     }
 
-    /// Whether a snapshot can be taken in now.
+    /// Checks that a snapshot can be installed now.
     ///
     /// # Errors
     /// If not; the error says why.
@@ -227,12 +227,12 @@ impl Machine {
             self.meta.send_replace(Some(Arc::new(meta)));
         }
         self.replicas.announce();
-        // What it does not cover of them belongs to others now, here or elsewhere.
+        // Former slots outside the snapshot now belong to other shards, here or elsewhere.
         self.wipe_unowned(&before)?;
         Ok(descriptor)
     }
 
-    /// Removes what is stored in those of these slots that no replica here owns.
+    /// Wipes those of `slots` that no local replica owns.
     pub(super) fn wipe_unowned(&self, slots: &[SlotRange]) -> Result<(), StorageError> {
         let lost = self.replicas.unowned(slots);
         if lost.is_empty() { Ok(()) } else { self.storage.wipe(&lost) }
@@ -261,8 +261,8 @@ impl Machine {
     }
 }
 
-/// Has the node report that a shard's new replicas get no snapshot, unless that only waits for the space
-/// of other snapshots.
+/// Reports that a shard's learners get no snapshot, unless other snapshots may still free the
+/// space.
 fn note_not_made(folders: &SnapshotFolders, record: &ShardRecord, error: &dyn std::fmt::Display) {
     if !folders.is_idle() {
         return;

@@ -14,11 +14,11 @@ use crate::wasm::{FailureKind, PluginFailure, PluginResult, QueryResult};
 
 /// The SDK's code for stored data that the plugin cannot read (`codes::UNREADABLE`).
 pub const UNREADABLE: u32 = 1_000_002;
-/// Failure codes that are told apart.
+/// Distinct failure codes that are tracked.
 const MAX_CODES: usize = 64;
 /// Characters of a fault that are quoted. Every report of the replica carries them.
 const QUOTED_CHARS: usize = 300;
-/// Shares of fewer calls are not compared.
+/// The minimum sample size for comparing failure rates.
 const MIN_CALLS: u64 = 20;
 /// The rise of a code's share of all commands, in percentage points, that counts as a regression.
 const REGRESSION_POINTS: u64 = 50;
@@ -104,7 +104,8 @@ impl SharedTally {
         self.successful_queries.fetch_add(successes, Ordering::Relaxed);
     }
 
-    /// Counts a query that came alone. A probe that succeeds is evidence, and dilutes no share.
+    /// Counts a single query. Successful probes count separately, so as not to dilute failure
+    /// rates.
     #[inline]
     pub(super) fn count_query(&self, result: &QueryResult, is_probe: bool) {
         match result {

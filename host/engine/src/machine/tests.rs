@@ -117,7 +117,7 @@ impl Fixture {
         receiver.recv().unwrap().unwrap()
     }
 
-    /// Brings the files of a snapshot to another node; gives the number that they have there.
+    /// Copies a snapshot's files to another node, and returns their folder id there.
     fn send(&self, snapshot: &SnapshotMeta, to: &Machine) -> u64 {
         let data: SnapshotData = prost::Message::decode(snapshot.data.clone()).unwrap();
         let (id, arrived) = to.snapshots.folders.create().unwrap();
@@ -350,8 +350,8 @@ fn a_snapshot_makes_a_replica_that_survives_a_crash_and_can_be_removed() {
     let target = Fixture { machine: target, folder };
     assert_eq!(target.get(9, "b").as_deref(), Some(b"2".as_slice()));
     assert_eq!(target.state(), source.state());
-    // It goes on with the log like the others. What it has applied is from then on not
-    // where a snapshot was, and the log is not to be made anew from there.
+    // It continues with the log like the others. Its applied position then no longer comes from a
+    // snapshot, so the log must not be reset to it.
     let by_snapshot = || target.machine.descriptors().unwrap()[0].record.applied_by_snapshot;
     assert!(by_snapshot());
     let next = entry(8, 9, vec![put(1, "a", "3")]);
@@ -366,7 +366,7 @@ fn a_snapshot_makes_a_replica_that_survives_a_crash_and_can_be_removed() {
     };
     assert_eq!(checksum(&target), checksum(&source));
     target.machine.destroy_replica(GROUP, ReplicaId(2)).unwrap();
-    // Files have gone from under the snapshot of those who still read.
+    // Files were deleted from under the open reader's snapshot.
     assert!(matches!(reader.checksum(), Err(QueryError::NoShard(GROUP))));
     let query = KvQuery::Get { key: b"b" }.encode().into();
     let query = Query { slot: Slot(9), request: query, key: None, caller: None };

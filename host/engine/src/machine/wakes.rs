@@ -43,7 +43,7 @@ pub(super) enum WakeChanges {
         times: Vec<(Slot, Option<u64>)>,
         woken: Woken,
     },
-    /// Any of them may have changed.
+    /// Any wake time may have changed.
     Armed,
 }
 

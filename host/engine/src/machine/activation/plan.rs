@@ -24,7 +24,7 @@ pub(super) struct Migration<'a> {
 }
 
 impl<'a> Migration<'a> {
-    /// The module that comes migrates up, and the one that goes migrates down, if it exports `migrate`.
+    /// The incoming module migrates up and the outgoing one down, if it exports `migrate`.
     pub(super) fn between(
         from: &'a PluginModule,
         to: &'a PluginModule,
@@ -105,7 +105,7 @@ fn layout(module: &PluginModule) -> u32 {
     manifest(module).layout.unwrap_or(1)
 }
 
-/// A version that the checks let through.
+/// The module's version, which validation has already checked.
 pub(super) fn version(module: &PluginModule) -> Version {
     Version::parse(&manifest(module).version).unwrap_or_else(|_| Version::new(0, 0, 0))
 }

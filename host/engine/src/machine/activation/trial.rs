@@ -1,7 +1,7 @@
 //! A switch that is tried on a snapshot: a dry run, and the step before every activation.
 //!
-//! No replica applies by it, so it can refuse what older logs hold and must still replay: the mistakes
-//! of modules without a layout number.
+//! Trials are not part of applying, so they can refuse switches that older logs hold and must still
+//! replay: the mistakes of modules without a layout number.
 
 use super::{
     AnyError, CarriedOver, ExecutorPool, MAX_FUEL, NotCarriedOver, Switch,

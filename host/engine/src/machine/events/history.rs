@@ -59,7 +59,7 @@ impl Segment {
 
 #[derive(Default)]
 pub(super) struct History {
-    /// By their age.
+    /// Oldest first.
     segments: BTreeMap<u64, Segment>,
     /// The newest segment for each first slot, of the node's own events and of copies.
     newest: BTreeMap<(Slot, bool), u64>,

@@ -13,7 +13,7 @@ use crate::{
 /// The place before a command in a slot's history. It is the same on every replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
-    /// The log index that the command is shown.
+    /// The log index as the plugin sees it.
     pub index: u64,
     /// The command's number in its entry.
     pub place: u32,
@@ -29,7 +29,7 @@ impl Position {
 /// A selection of topics.
 #[derive(Clone, Debug)]
 pub struct EventFilter {
-    /// One topic, or the beginning of many.
+    /// A topic or a topic prefix.
     pub topic: Bytes,
     /// Whether `topic` is a prefix.
     pub is_prefix: bool,

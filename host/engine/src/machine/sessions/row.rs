@@ -9,20 +9,20 @@ use crate::storage::StorageError;
 
 /// Outcomes that a client may leave unacknowledged in one slot.
 pub const MAX_OUTCOMES: usize = 1 << 17;
-/// Bytes of a response, or of a failure's message, that is kept.
+/// The largest response or failure message that is kept.
 pub const MAX_KEPT_BYTES: usize = 16 << 10;
-/// What an entry is charged for a command that was answered before: the most that its answer can
-/// be, since that one is not known yet if it is of the same batch.
+/// The charge to an entry for a retried command. It is the maximum answer size, because the answer
+/// is not known yet if the original is in the same batch.
 pub(crate) const REPEATED_BYTES: usize = MAX_KEPT_BYTES;
-/// Bytes of one that lies in the row; longer ones are stored by themselves.
+/// The largest outcome stored inline. Longer ones are stored separately.
 pub(crate) const MAX_IN_ROW_BYTES: usize = 64;
-/// What one outcome adds to a row, at most.
+/// The most bytes that one outcome adds to a row.
 pub(crate) const OUTCOME_BYTES: usize = MAX_IN_ROW_BYTES + 32;
-/// A row with fewer outcomes drops each as soon as the client has it; from a longer one they go
-/// together, since all behind them move up.
+/// Shorter rows drop each outcome as soon as it is acknowledged. Longer ones drop them in bulk,
+/// because a removal shifts all later outcomes.
 const LONG_ROW: usize = 64;
 
-/// The answer to a command that took effect before, with more to say than is kept.
+/// The answer to a retry whose original took effect, but whose outcome was too long to keep.
 const NOT_KEPT: CommandOutcome = CommandOutcome::Rejected(Rejection::AnswerNotKept);
 
 /// A session's row, as stored.
@@ -37,7 +37,7 @@ pub(super) struct Row {
     /// In the order of their sequence numbers. Some at the beginning may be acknowledged.
     #[prost(message, repeated, tag = "3")]
     answered: Vec<Answered>,
-    /// `not_after` of those is at least this.
+    /// A lower bound on `not_after` in `answered`.
     #[prost(uint64, tag = "4")]
     first_end_ms: u64,
     /// Only in a slot's cursor: the last session that was swept; 0 at the start of a round.
@@ -60,13 +60,12 @@ struct Answered {
     response: Bytes,
     #[prost(message, optional, tag = "4")]
     failure: Option<Failure>,
-    /// What the command was, see [`Command`].
+    /// The fingerprint of the [`Command`].
     #[prost(fixed32, tag = "5")]
     fingerprint: u32,
     #[prost(enumeration = "Kept", tag = "6")]
     kept: i32,
-    /// In memory alone: the place among the batch's calls of the one that is to
-    /// give the outcome, plus one.
+    /// In memory only: the 1-based index of the batch's call that will supply the outcome.
     #[prost(uint64, tag = "15")]
     pending: u64,
 }
@@ -86,19 +85,18 @@ struct Failure {
 #[repr(i32)]
 enum Kept {
     InRow = 0,
-    /// Stored by itself.
+    /// Stored under its own key.
     Apart = 1,
     /// It was too long.
     Nowhere = 2,
 }
 
-/// What a row says to a command.
+/// The result of checking a command against its session's row.
 pub(super) struct Admitted {
-    /// What is to be done with it.
     pub(super) what: Admission,
-    /// The outcome is stored by itself.
+    /// The outcome is stored separately.
     pub(super) is_apart: bool,
-    /// Whether the row is another one now.
+    /// Whether the row was modified.
     pub(super) changes: bool,
     /// Bytes of the row that had to be moved, or of the answer, roughly.
     pub(super) cost_bytes: usize,
@@ -112,7 +110,7 @@ impl Admitted {
 }
 
 impl Row {
-    /// What it counts for among all that is kept in memory.
+    /// The row's weight in the cache.
     pub(super) fn weight(&self) -> usize {
         1 + self.answered.len()
     }
@@ -124,13 +122,13 @@ impl Row {
         }
     }
 
-    /// What is written whenever it changes, roughly: the same whether its outcomes are known yet.
+    /// The approximate stored size. It does not depend on whether outcomes are still pending.
     pub(super) fn bytes(&self) -> usize {
         self.answered.len() * OUTCOME_BYTES
     }
 
-    /// What is to be done with a command at `now_ms`, as call `next_call` of its batch if it runs.
-    /// Outcomes that were stored by themselves and are needed no more are added to `gone`.
+    /// Decides whether a command runs at `now_ms`, as call `next_call` of its batch. Separately
+    /// stored outcomes that are no longer needed are added to `gone`.
     pub(super) fn admit(
         &mut self,
         command: &Command,
@@ -171,8 +169,7 @@ impl Row {
         Admitted { what: Admission::Run, is_apart: false, changes: true, cost_bytes }
     }
 
-    /// Drops outcomes that nobody can ask for any more. Returns how many were moved or looked at
-    /// for that in a long row.
+    /// Drops acknowledged and expired outcomes. Returns the number moved or visited in a long row.
     fn forget(&mut self, now_ms: u64, gone: &mut Vec<u64>) -> usize {
         let length = self.answered.len();
         let acked_below = self.acked_below;
@@ -193,7 +190,7 @@ impl Row {
         if length < LONG_ROW { 0 } else { length }
     }
 
-    /// The outcomes that are stored by themselves.
+    /// Sequence numbers of the separately stored outcomes.
     pub(super) fn stored_apart(&self) -> impl Iterator<Item = u64> {
         self.answered
             .iter()
@@ -201,7 +198,7 @@ impl Row {
             .map(|answered| answered.sequence)
     }
 
-    /// Puts in the outcomes that calls came to; long ones go to `store_apart`.
+    /// Fills in the pending outcomes. Long ones go to `store_apart`.
     pub(super) fn finish(
         &mut self,
         outcomes: &[CommandOutcome],
@@ -238,7 +235,7 @@ impl Answered {
         self.kept() == Kept::Apart
     }
 
-    /// What becomes of a command with the same number.
+    /// Handles a command that repeats this sequence number.
     fn again(&self, command: &Command) -> Admitted {
         if is_other(self.fingerprint, command.fingerprint) {
             return Admitted::rejected(Rejection::OtherCommand, true);
@@ -272,13 +269,13 @@ impl Answered {
     }
 }
 
-/// Whether two fingerprints show that the commands differ. Their first byte says how they were
-/// made: of different kinds nothing can be said.
+/// Whether two fingerprints prove that the commands differ. The top byte names the scheme, and
+/// fingerprints of different schemes are not comparable.
 fn is_other(one: u32, other: u32) -> bool {
     one != other && one >> 24 == other >> 24
 }
 
-/// Bytes of what an outcome says.
+/// The length of an outcome's response or message.
 pub(super) fn outcome_bytes(outcome: &CommandOutcome) -> usize {
     match outcome {
         CommandOutcome::Applied(response) => response.len(),
@@ -287,8 +284,7 @@ pub(super) fn outcome_bytes(outcome: &CommandOutcome) -> usize {
     }
 }
 
-/// The outcome of a command that came twice in a batch, for the second one: what it would be
-/// if the first one's batch were stored.
+/// The outcome for a duplicate within one batch: the same as for a retry in a later batch.
 pub(in crate::machine) fn answer_again(outcome: &CommandOutcome) -> CommandOutcome {
     match outcome_bytes(outcome) > MAX_KEPT_BYTES {
         true => NOT_KEPT,
@@ -296,7 +292,6 @@ pub(in crate::machine) fn answer_again(outcome: &CommandOutcome) -> CommandOutco
     }
 }
 
-/// Reads a row.
 pub(super) fn decode(stored: &[u8]) -> Result<Row, StorageError> {
     let row = Row::decode(stored).map_err(|error| StorageError::Session(error.to_string()))?;
     if row.answered.iter().any(|answered| answered.pending != 0) {
@@ -305,7 +300,7 @@ pub(super) fn decode(stored: &[u8]) -> Result<Row, StorageError> {
     Ok(row)
 }
 
-/// Reads an outcome that was stored by itself.
+/// Decodes a separately stored outcome.
 pub(super) fn decode_outcome(stored: &[u8]) -> Result<CommandOutcome, StorageError> {
     let answered = Answered::decode(stored);
     answered.map(|answered| answered.outcome()).map_err(|e| StorageError::Session(e.to_string()))

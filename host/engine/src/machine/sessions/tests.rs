@@ -61,7 +61,7 @@ impl Fixture {
         admissions
     }
 
-    /// As after a restart.
+    /// Drops the cache, as a restart would.
     fn forget(&mut self) {
         self.sessions = Sessions::default();
     }
@@ -213,7 +213,7 @@ fn a_session_has_only_so_many_outcomes_open() {
     let outcomes = vec![applied("x"); MAX_OUTCOMES];
     let admissions = fixture.batch(10, &commands, &outcomes);
     assert_eq!(admissions.last(), Some(&Admission::Rejected(Rejection::SessionFull)));
-    // Whoever acknowledges goes on.
+    // A client that acknowledges its outcomes can continue.
     let next = fixture.batch(10, &[command(most + 1, most, 100)], &[applied("x")]);
     assert_eq!(next, [Admission::Run]);
 }
@@ -231,7 +231,7 @@ fn what_sessions_cost_one_entry_is_bounded() {
     let admissions = fixture.batch(10, &[of(1), of(2), of(3)], &[]);
     assert!(matches!(admissions[1], Admission::Known(_)), "two fit: {admissions:?}");
     assert_eq!(admissions[2], Admission::Rejected(Rejection::EntryFull));
-    // Numbers that go down make all behind them move up.
+    // Descending sequence numbers make each insert shift all later outcomes.
     let down = (0..1000).map(|i| command(1_000_000 - i, 0, 100));
     let row: Vec<_> = (1..=open).map(|sequence| command(2_000_000 + sequence, 0, 100)).collect();
     fixture.batch(10, &row, &vec![applied("x"); open as usize]);
@@ -291,7 +291,7 @@ fn the_cache_is_dropped_beyond_its_caps_and_loses_no_outcome() {
     }
 }
 
-/// What is stored, and what commands come to, must not depend on how they were batched.
+/// Neither stored rows nor outcomes may depend on the batching.
 #[test]
 fn rows_do_not_depend_on_how_commands_were_batched() {
     let mut random = 1_u64;

@@ -1,4 +1,4 @@
-//! Entries that come to more than is held at once.
+//! Entries that exceed a batch's memory bounds.
 
 use super::*;
 use crate::wasm::MAX_OUTPUT_BYTES;
@@ -40,7 +40,7 @@ fn assert_entries_are_bounded(module: &[u8], value_bytes: usize) {
 
     let full = CommandOutcome::Rejected(Rejection::EntryFull);
     let rejected: Vec<_> = (0..).zip(&outcomes).filter(|(_, outcome)| **outcome == full).collect();
-    // Those in front of the full entry's are 22.
+    // 22 commands precede those of the full entry.
     assert_eq!(rejected.iter().map(|(place, _)| *place).collect::<Vec<_>>(), [38, 39, 40, 41]);
     assert!(together.get(1, &format!("10 {}", FITTING - 1)).is_some());
     assert_eq!(together.get(1, &format!("10 {FITTING}")), None);

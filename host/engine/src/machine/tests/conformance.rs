@@ -1,4 +1,4 @@
-//! The machine that serves does with shards what the scripts in `tests/golden/shards` say.
+//! Runs the scripts in `tests/golden/shards` against the production state machine.
 
 use std::{collections::BTreeMap, fs, io, path::PathBuf};
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::meta::{Change, EndShard, FeatureLevel, RaiseLevel};
 
-/// A replica of meta, whose state has so many shards.
+/// A meta replica whose state has `shards` shards.
 fn replica_of_meta(shards: u64) -> Fixture {
     let folder = tempfile::tempdir().unwrap();
     let (machine, _) = open(folder.path());

@@ -1,4 +1,4 @@
-//! Replicas that are taken out of service for good, and groups founded from them.
+//! Quarantined replicas, and the groups rebuilt from them.
 
 use raft_lite::{
     Durability, HardState, INITIAL_POSITION, LogChange, LogEntry, LogStore, LogWrite,
@@ -66,7 +66,7 @@ fn a_group_begins_with_the_state_of_the_replica_it_is_founded_from() {
     let foreign = record.with_shard(ShardDescriptor { slots: foreign, ..record.shard.clone() });
     assert!(fixture.machine.refound_shard(foreign, GROUP, 0).is_err());
     fixture.machine.refound_shard(record, GROUP, 0).unwrap();
-    // An entry that the old replica was at writes nothing any more.
+    // A late entry of the old replica writes nothing.
     let late = fixture.apply(vec![entry(7, 6, vec![put(1, "a", "2")])]);
     assert_eq!(late, [CommandOutcome::Rejected(Rejection::SlotNotOwned)]);
     let Fixture { machine, folder } = fixture;
@@ -78,7 +78,7 @@ fn a_group_begins_with_the_state_of_the_replica_it_is_founded_from() {
     let shard = machine.shard(NEW).unwrap();
     assert_eq!((shard.applied().time_ms, shard.applied().applied), (5, INITIAL_POSITION));
     assert!(shard.record().index_base >= 6);
-    // Its old replica goes; the data stay.
+    // Removing the old replica keeps the data.
     machine.destroy_replica(GROUP, ReplicaId(1)).unwrap();
     assert_eq!(value(&machine, NEW), Some("1".into()));
 }
@@ -91,7 +91,7 @@ fn an_entry_under_way_while_a_group_is_founded_from_its_own_writes_nothing() {
     let turn = machine.changing.lock();
     std::thread::scope(|scope| {
         let applying = scope.spawn(|| {
-            // What is on record changes, so that it waits for its turn.
+            // The batch changes the record, so it waits for the `changing` lock.
             let entries = vec![entry(6, 5, vec![put(1, "a", "1")]), change(7, 1, add(2, "node2"))];
             machine.apply(&[GroupEntries { group: GROUP, entries }], &mut Effects::default())
         });
@@ -207,7 +207,7 @@ fn the_rest_of_a_log_is_applied_up_to_a_split() {
     assert_eq!(value(&fixture.machine, GROUP), Some("1".into()));
 }
 
-/// What is stored under the key that these tests use.
+/// The value of the key that these tests use.
 fn value(machine: &Arc<Machine>, group: GroupId) -> Option<Bytes> {
     let request = KvQuery::Get { key: b"a" }.encode().into();
     let reader = machine.reader(group, Freshness::Any).unwrap();

@@ -60,7 +60,7 @@ fn a_split_hands_slots_over_with_what_is_in_them_and_is_on_disk_then() {
     let (parent, child) = (fixture.record(GROUP), fixture.record(CHILD));
     assert_eq!((parent.slots.clone(), parent.epoch), (slots(0, 5), Epoch(2)));
     assert_eq!((child.slots.clone(), child.epoch), (slots(5, 10), Epoch(2)));
-    // What the plugin sees of the index goes on, and so does time.
+    // The index and the time that the plugin sees continue across the split.
     let first = child.shown_index(raft_lite::INITIAL_POSITION.index);
     assert!(first > parent.shown_index(fixture.state().applied.index));
     assert_eq!(fixture.machine.shard(CHILD).unwrap().applied().time_ms, 7);
@@ -135,7 +135,7 @@ fn a_merge_takes_effect_only_while_it_is_prepared_and_of_what_is_frozen() {
     let reader = fixture.machine.reader(CHILD, Freshness::Latest);
     assert!(matches!(reader, Err(QueryError::Frozen)));
     assert!(fixture.machine.reader(CHILD, Freshness::Any).is_ok());
-    // An old epoch, and a cancelled merge, come to nothing.
+    // A stale epoch or a cancelled merge has no effect.
     let frozen_at = fixture.machine.shard(CHILD).unwrap().applied().applied.index.0 - 1;
     let (stale, _) = fixture.change(GROUP, 2, &absorb(frozen_at));
     assert_eq!(stale, CommandOutcome::Rejected(Rejection::StaleEpoch));
@@ -171,7 +171,7 @@ fn a_cancelled_merge_is_over_for_good() {
     assert!(matches!(late, CommandOutcome::Failed(f) if f.code == Refusal::Cancelled as u32));
     applied(change(CHILD, 3, &ShardChange::Unfreeze { merge }));
     assert_eq!(fixture.record(CHILD).phase, Phase::Serving);
-    // A freeze that was under way comes to nothing.
+    // A freeze that was in flight has no effect.
     assert_eq!(change(CHILD, 3, &freeze), CommandOutcome::Rejected(Rejection::StaleEpoch));
 }
 
@@ -229,7 +229,7 @@ impl Fixture {
 #[test]
 fn a_frozen_shard_goes_with_a_snapshot_of_its_target_though_that_was_split_since() {
     const THIRD: GroupId = GroupId(3);
-    // The shard that was taken in had slots 5 to 9.
+    // The absorbed shard had slots 5 to 9.
     for given_away in [slots(5, 10), slots(7, 10), slots(0, 5)] {
         let data = || (0..10).map(|slot| put(slot, "a", "1")).collect();
         let (source, lagging) = (fixture(), fixture());
@@ -292,7 +292,7 @@ fn what_a_shard_takes_in_is_as_the_freeze_left_it_on_every_node() {
     let (one, other) = (fixture(), fixture());
     let frozen_at = one.freeze_child();
     other.freeze_child();
-    // Another attempt, long over, is undone late, and only one of the nodes has heard of it.
+    // An earlier merge attempt is rolled back late, and only one node has applied that.
     let late = [
         ShardChange::Unfreeze { merge: MergeId(6) },
         ShardChange::Cancel { merge: MergeId(6), source: GroupId(9) },

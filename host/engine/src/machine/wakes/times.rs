@@ -20,7 +20,7 @@ use crate::storage::{Slot, SlotRange, Storage, StorageError};
 const SHORTEST_BACKOFF_MS: u64 = 100;
 const LONGEST_BACKOFF_MS: u64 = 30_000;
 
-/// A wake that is to come.
+/// A scheduled wake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wake {
     /// Its slot.
@@ -65,7 +65,7 @@ impl Queue {
         Some(armed)
     }
 
-    /// Takes in a batch that ended at `now_ms`. Tells whether the earliest time is lower than before.
+    /// Applies a batch that ended at `now_ms`. Returns whether the earliest time decreased.
     fn update(&mut self, times: &[(Slot, Option<u64>)], failed: &[Slot], now_ms: u64) -> bool {
         let earliest = |queue: &Queue| queue.by_time.first().map_or(u64::MAX, |first| first.0);
         let before_ms = earliest(self);
