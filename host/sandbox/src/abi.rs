@@ -15,7 +15,7 @@ pub(super) const MEMORY: &str = "memory";
 pub(super) const APPLY: &str = "apply";
 /// The export that answers reads.
 pub(super) const QUERY: &str = "query";
-/// The optional export that carries state over from an older version.
+/// The optional export that migrates state between versions.
 pub(super) const MIGRATE: &str = "migrate";
 
 /// The import by which a module asks for the routing keys of its commands.
@@ -55,7 +55,7 @@ pub(super) const NONE: i64 = -1;
 pub(super) const NO_VALUE: u32 = u32::MAX;
 /// `end_len` of a scan without an upper bound.
 pub(super) const NO_END: u32 = u32::MAX;
-/// The flag of `scan_open` that turns the order around.
+/// The `scan_open` flag for reverse order.
 pub(super) const SCAN_REVERSE: u32 = 1;
 
 /// Scans that one command may have open at once.
@@ -68,11 +68,11 @@ pub(super) const MAX_VALUE_BYTES: usize = 9 << 20;
 pub(super) const MAX_TOPIC_BYTES: usize = 65_536;
 /// The longest data of an event, in bytes.
 pub(super) const MAX_EVENT_DATA_BYTES: usize = 9 << 20;
-/// The size of what `context` writes.
+/// Bytes that `context` writes.
 pub(super) const CONTEXT_BYTES: usize = 64;
-/// The size of the part of it that `exchange` writes: where the command stands in the log.
+/// Bytes of the context that `exchange` writes: the command's log position.
 pub(super) const PLACE_BYTES: usize = 24;
-/// `place` of an `exchange` that is to write none.
+/// The `place` argument with which `exchange` writes no position.
 pub(super) const NO_PLACE: u32 = 0;
 
 /// The type of one import.

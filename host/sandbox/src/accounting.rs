@@ -40,7 +40,7 @@ impl Accounting {
         }
     }
 
-    /// What the frames of recursive functions may take together, in bytes.
+    /// The stack budget for the frames of recursive functions, in bytes.
     pub(super) fn recursion_bytes(self) -> u32 {
         match self {
             Accounting::V1 => MAX_RECURSION_BYTES,

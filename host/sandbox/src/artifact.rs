@@ -1,8 +1,8 @@
 //! Compiled modules as files, so that a module is compiled once and not at every start.
 //!
-//! Loading compiled code is unsafe: what is loaded runs as part of the node. So an artifact says which
-//! module it was compiled from, by which engine with which settings, and carries a checksum of itself.
-//! One that does not fit, or is damaged, is refused, and the module is compiled anew.
+//! Loading compiled code is unsafe, because it runs as part of the node. So an artifact records its
+//! source module, the engine and its settings, and a checksum. A mismatched or damaged artifact is
+//! refused, and the module is recompiled.
 
 use std::{hash::Hash, io::Read};
 
@@ -14,8 +14,7 @@ use super::engine::PluginEngine;
 use super::error::ModuleError;
 use super::module::{ModuleHash, PluginModule};
 
-/// What an artifact begins with. The last byte is the version of what is done to a module before it is
-/// compiled, and of this layout.
+/// An artifact's first bytes. The last one versions the instrumentation and this layout.
 const MAGIC: [u8; 16] = *b"raftkv-compiled\x03";
 
 /// Bytes before the code: the magic, engine and settings, module, checksum.
@@ -27,10 +26,10 @@ pub enum ArtifactError {
     /// It is of another module, engine, or version.
     #[error("it was compiled from another module, or by another version of this program")]
     Other,
-    /// Its bytes changed.
+    /// The checksum does not match.
     #[error("it is damaged")]
     Damaged,
-    /// The engine does not take it.
+    /// Wasmtime cannot deserialize it.
     #[error("the engine refuses it: {0}")]
     Refused(wasmtime::Error),
     /// The module itself is refused.
@@ -42,7 +41,7 @@ impl PluginModule {
     /// The compiled code, for [`PluginModule::load`].
     ///
     /// # Errors
-    /// If the engine can not write it down.
+    /// If the engine cannot serialize it.
     pub fn artifact(&self) -> Result<Vec<u8>, ModuleError> {
         let module = self.pre().module();
         let code = module.serialize().map_err(ModuleError::Compile)?;
@@ -92,10 +91,10 @@ fn origin_of(engine: &PluginEngine, hash: ModuleHash) -> Vec<u8> {
 
 #[allow(unsafe_code)]
 fn deserialize(engine: &Engine, code: &[u8]) -> Result<Module, ArtifactError> {
-    // SAFETY: the bytes were written by `artifact` of this program with these settings, which the
-    // header says and the engine checks again, into the node's own data folder; the checksum says that
-    // they are still those. Whoever can write other ones there, checksum and all, can change the
-    // node's data and its program as well.
+    // SAFETY: this program's `artifact` wrote these bytes into the node's own data folder, with the
+    // same settings: the header says so and the engine checks again. The checksum shows that they
+    // are unchanged. An attacker who can forge a file there can change the node's data and program
+    // as well.
     unsafe { Module::deserialize(engine, code) }.map_err(ArtifactError::Refused)
 }
 

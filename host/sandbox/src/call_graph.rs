@@ -1,12 +1,12 @@
-//! Who calls whom, and what follows for the stack.
+//! A module's call graph, and the stack bounds derived from it.
 //!
-//! Calls by name are known. A call through a table can reach every function of its type that stands
-//! in a table or could be put into one; each type is a node of the graph for that, so that a thousand
-//! calls through tables to a thousand functions are two thousand edges.
+//! Direct calls have known targets. An indirect call can reach every function of its type that is
+//! or could be in a table. Each type is therefore a node of the graph, so that a thousand indirect
+//! calls to a thousand functions take two thousand edges.
 //!
-//! Functions that can come to call themselves are the strongly connected components of that graph.
-//! They get a guard that counts at run time ([`instrument`](super::instrument)). All others are on
-//! the stack at most once, so that their frames together are bounded by the heaviest path.
+//! Recursive functions are found as the graph's strongly connected components, and get a run-time
+//! guard ([`instrument`](super::instrument)). Any other function is on the stack at most once, so
+//! the heaviest path bounds their total frame size.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -17,23 +17,23 @@ use super::fuel;
 use super::outline::Outline;
 use super::validate::Halt;
 
-/// What a module's functions ask of the stack.
+/// The stack requirements of a module's functions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct StackPlan {
-    /// The functions that can come to call themselves, by index, and their frames in bytes.
+    /// The frame size in bytes of each possibly recursive function, by index.
     pub(super) guarded: BTreeMap<u32, u32>,
-    /// The functions whose frames are large, by index, and what each call of them costs besides, in
-    /// units of fuel: a frame is touched page by page when it is made.
+    /// The extra fuel per call of each function with a large frame, by index. Such a frame is
+    /// probed page by page on entry.
     pub(super) charged: BTreeMap<u32, u32>,
-    /// The most that all others take together, in bytes.
+    /// The maximum total frame size of the non-recursive functions, in bytes.
     pub(super) others_bytes: u64,
-    /// The largest frame, in bytes, and whose it is.
+    /// The largest frame's size in bytes, and its function index.
     pub(super) largest_frame: (u64, u32),
-    /// The most values that can meet in one function, and which.
+    /// The highest count of merged values in one function, and its index.
     pub(super) most_merges: (u64, u32),
-    /// What it takes to compile all of them: the time grows with the square of such values.
+    /// The estimated compile effort, which is quadratic in each function's merged values.
     pub(super) merging_work: u64,
-    /// The functions that no code calls by name, each with the stack that it takes without recursion.
+    /// The functions that are never called directly, each with its stack use without recursion.
     pub(super) uncalled: BTreeMap<u32, u64>,
     /// Whether any function changes a table or drops a segment.
     pub(super) changes_tables: bool,
@@ -89,9 +89,9 @@ impl StackPlan {
     }
 }
 
-/// For each function, and behind them for each type, what it leads to.
+/// The successors of each node: first the functions, then the types.
 fn edges(code: &Code, outline: &Outline<'_>, imported: usize) -> Vec<Vec<u32>> {
-    // Types with the same parameters and results are one, wherever they are declared.
+    // Structurally equal types share a node.
     let mut nodes = HashMap::new();
     let first = outline.functions.len() as u32;
     let mut node_of = |ty: u32| {
@@ -120,7 +120,7 @@ fn edges(code: &Code, outline: &Outline<'_>, imported: usize) -> Vec<Vec<u32>> {
     successors
 }
 
-/// The strongly connected components of a graph, each after those that it leads to.
+/// The strongly connected components of a graph, in reverse topological order.
 fn components(successors: &[Vec<u32>]) -> Vec<Vec<u32>> {
     let mut graph = DiGraph::<(), ()>::new();
     for _ in successors {
@@ -129,7 +129,7 @@ fn components(successors: &[Vec<u32>]) -> Vec<Vec<u32>> {
     for (node, next) in (0_u32..).zip(successors) {
         graph.extend_with_edges(next.iter().map(|next| (node, *next)));
     }
-    // `tarjan_scc` recurses, and a graph is as deep as an author cares to make it.
+    // `tarjan_scc` recurses, and the module's author controls the graph's depth.
     let found = kosaraju_scc(&graph);
     found.iter().map(|nodes| nodes.iter().map(|node| node.index() as u32).collect()).collect()
 }
@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn components_come_after_those_they_lead_to() {
         assert_eq!(sorted(&[&[1], &[2], &[]]), [[2], [1], [0]]);
-        // Two circles, one leading to the other, and a way around both.
+        // Two cycles, one leading to the other, and a node outside both.
         assert_eq!(sorted(&[&[1, 4], &[0, 2], &[3], &[2], &[]]), [vec![4], vec![2, 3], vec![0, 1]]);
         assert_eq!(sorted(&[&[0]]), [[0]]);
         assert_eq!(sorted(&[]), Vec::<Vec<u32>>::new());

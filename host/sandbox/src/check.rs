@@ -1,8 +1,8 @@
 //! The checks that a module passes before anything of it is compiled: flat, named, in this order.
 //!
-//! What passes here can be linked and entered; what a plugin does at run time is left to the
-//! sandbox. The compiler's work is bounded too, by the module's size and by the size, locals and
-//! blocks of one function; and so is the native stack, together with the limit on recursion.
+//! A module that passes can be linked and entered; its run-time behaviour is left to the sandbox.
+//! Limits on the module's size and on each function's size, locals and blocks bound the compiler's
+//! work and, together with the recursion limit, the native stack.
 
 use wasmparser::{ExternalKind, FuncType, FunctionBody, Parser, TypeRef, WasmFeatures};
 
@@ -30,16 +30,15 @@ const MAX_LOCALS: u64 = 4_096;
 const MAX_GLOBALS: u64 = 10_000;
 const MAX_TYPES: u64 = 10_000;
 const MAX_EXPORTS: u64 = 10_000;
-/// What every module begins with.
 const WASM_MAGIC: &[u8] = b"\0asm";
-/// Bytes that are looked at to tell what something else is.
+/// Bytes examined to identify a file that is not WebAssembly.
 const SNIFFED_BYTES: usize = 32;
 /// Bytes of a name that a message shows.
 const MAX_SHOWN_BYTES: usize = 100;
 /// Tables of one module; compilers make one.
 pub(super) const MAX_TABLES: u64 = 4;
 
-/// What the checks found out about a module.
+/// The properties of a module that passed the checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ModuleInfo {
     /// Its custom section.
@@ -74,7 +73,7 @@ pub struct ModuleInfo {
 /// Checks a module without compiling it.
 ///
 /// # Errors
-/// The first thing that is the matter.
+/// The module's first fault.
 pub fn check(bytes: &[u8]) -> Result<ModuleInfo, ModuleError> {
     examine(bytes).map(|examined| examined.info)
 }
@@ -109,14 +108,14 @@ pub fn interface_faults(bytes: &[u8]) -> Vec<String> {
     checks.into_iter().filter_map(Result::err).map(|fault| fault.to_string()).collect()
 }
 
-/// A module that passed all checks, and what the next step needs of it.
+/// A module that passed all checks, with the analysis that instrumentation needs.
 pub(super) struct Examined<'a> {
     pub(super) info: ModuleInfo,
     pub(super) outline: Outline<'a>,
     pub(super) stack: StackPlan,
 }
 
-/// [`check`], keeping what it read.
+/// [`check`], keeping the analysis.
 pub(super) fn examine(bytes: &[u8]) -> Result<Examined<'_>, ModuleError> {
     examine_wanted(bytes, &|| true)
 }
@@ -181,14 +180,14 @@ fn check_is_core_module(bytes: &[u8]) -> Result<(), ModuleError> {
     if Parser::is_component(bytes) {
         return Err(ModuleError::Component);
     }
-    // What is cut short is for the parser to tell.
+    // The parser reports truncated input.
     if bytes.len() < WASM_MAGIC.len() || bytes.starts_with(WASM_MAGIC) {
         return Ok(());
     }
     Err(ModuleError::NotWasm { found: what_it_is(bytes) })
 }
 
-/// What something is that people take for a module, by its first bytes.
+/// Identifies a file that was mistaken for a module, by its first bytes.
 fn what_it_is(bytes: &[u8]) -> String {
     let known: [(&[u8], &str); 5] = [
         (b"\x1f\x8b", "a gzip archive: unpack it with `gunzip`"),
@@ -285,14 +284,14 @@ fn check_wakes(outline: &Outline<'_>) -> Result<(), ModuleError> {
     Ok(())
 }
 
-/// A name out of the module, at a length that a message can have.
+/// Truncates a name from the module for use in a message.
 pub(super) fn shown(name: &str) -> String {
     let cut = name.floor_char_boundary(MAX_SHOWN_BYTES);
     let rest = if cut < name.len() { "…" } else { "" };
     format!("{}{rest}", &name[..cut])
 }
 
-/// How modules usually come to import from there, and how to get rid of it.
+/// The usual cause of an import from `module`, and its fix.
 fn import_help(module: &str) -> &'static str {
     if module.starts_with("wasi") {
         "there is no WASI here but preview 1: build for `wasip1` or `wasm32-unknown-unknown`"
@@ -383,7 +382,7 @@ fn check_counts(outline: &Outline<'_>) -> Result<(), ModuleError> {
     Ok(())
 }
 
-/// What is copied into memory and tables when an instance starts has to fit into them.
+/// Active data and element segments must fit the initial memory and tables.
 fn check_segments(outline: &Outline<'_>) -> Result<(), ModuleError> {
     let memory = outline.initial_memory_bytes();
     let beyond = |what: &str, end: u64, size: u64| {

@@ -20,7 +20,7 @@ use super::stack::MAX_WASM_STACK_BYTES;
 use super::state::GuestState;
 use super::{fuel, host_calls};
 
-/// What a plugin may use, and nothing else: the checks and the compiler both go by this.
+/// The WebAssembly features that plugins may use, for both the checks and the compiler.
 ///
 /// `FLOATS` is the parser's name for the MVP's floating point. `GC_TYPES` stays off, which leaves
 /// functions as the only references: `externref` has no meaning here.
@@ -36,7 +36,7 @@ pub(super) const FEATURES: WasmFeatures = WasmFeatures::FLOATS
 /// Address space per linear memory. With 4 GiB and a guard, no 32-bit address can leave it, so that
 /// compiled code needs no bounds checks.
 const MEMORY_RESERVATION_BYTES: u64 = 4 << 30;
-/// Address space behind it that faults. Covers the constant offsets of loads and stores.
+/// The guard region after it. Covers the constant offsets of loads and stores.
 const MEMORY_GUARD_BYTES: u64 = 32 << 20;
 
 /// Places in the pool for the instances that one executor keeps: the first number that the address space
@@ -74,7 +74,7 @@ pub struct PluginEngine {
 
 impl PluginEngine {
     /// Sets up the engine, with room for the instances of `max_executors` executors at a time.
-    /// Each costs 133 GiB of address space, but no memory. Where that is not to be had, executors keep
+    /// Each costs 133 GiB of address space, but no memory. If that is unavailable, executors keep
     /// fewer instances, down to none at 4 GiB each.
     ///
     /// # Errors
@@ -94,7 +94,7 @@ impl PluginEngine {
             config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool(instances)));
             config
         };
-        // An executor has those that it keeps, and the one in use.
+        // Each executor needs its kept instances plus the one in use.
         let instances = |(executors, kept): (usize, usize)| executors.saturating_mul(kept + 1);
         let with_spare = |size| instances(size).saturating_add(SPARE_INSTANCES);
         let fits = |size: &(usize, usize)| Engine::new(&pooled(with_spare(*size))).is_ok();
@@ -126,7 +126,7 @@ impl PluginEngine {
         PluginEngine::with(&pooled(instances((executors, kept))), Seats::new(executors, kept))
     }
 
-    /// Sets up an engine that compiles and runs nothing: it takes up no address space.
+    /// Sets up an engine for compiling only. It reserves no address space.
     ///
     /// # Errors
     /// If wasmtime refuses the settings on this machine.
@@ -170,7 +170,7 @@ impl PluginEngine {
         &self.linker
     }
 
-    /// The right to run as many instances as one executor needs.
+    /// Reserves pool capacity for one executor.
     pub(super) fn take_seat(&self) -> Result<Seat, HostError> {
         let seats = &self.seats;
         let more = |taken| (taken < seats.max).then_some(taken + 1);
@@ -219,9 +219,9 @@ fn config() -> wasmtime::Result<Config> {
     Ok(config)
 }
 
-/// What decides results.
+/// The settings that affect results.
 fn meaning(config: &mut Config) {
-    // One by one: what is not listed is refused, also what future versions enable by default.
+    // Set every feature explicitly, so that future defaults cannot enable an unlisted one.
     for feature in WasmFeatures::all().iter() {
         config.wasm_features(feature, FEATURES.contains(feature));
     }
@@ -231,19 +231,19 @@ fn meaning(config: &mut Config) {
     config.epoch_interruption(false);
     // The bits of a NaN are the one thing in WebAssembly that the CPU may choose.
     config.cranelift_nan_canonicalization(true);
-    // Never reached: how deep recursion goes is counted in the code itself.
+    // Never reached, because the instrumented code limits recursion first.
     config.max_wasm_stack(MAX_WASM_STACK_BYTES);
-    // For a way of calling that nobody uses; wasmtime wants it to be no less.
+    // Async calls are unused, but wasmtime requires this to be at least the wasm stack.
     config.async_stack_size(MAX_WASM_STACK_BYTES);
 }
 
-/// How code is generated.
+/// Code generation settings.
 fn code(config: &mut Config) -> wasmtime::Result<()> {
     config.strategy(Strategy::Cranelift);
     #[cfg(all(target_arch = "x86_64", target_os = "linux"))]
     fixed_cpu(config)?;
     config.cranelift_opt_level(OptLevel::Speed);
-    // Inlining makes frames larger than they are reckoned from one function.
+    // Inlining would make frames exceed their per-function estimates.
     config.compiler_inlining(Inlining::No);
     config.parallel_compilation(true);
     // Nobody reads a plugin's native frames: no unwind tables to register, no backtraces to walk at
@@ -293,8 +293,8 @@ fn address_space(instances: usize) -> u64 {
     (instances as u64).saturating_mul(MEMORY_RESERVATION_BYTES + MEMORY_GUARD_BYTES + tables)
 }
 
-/// Where instances live. Taking a place in a pool instead of mapping and unmapping 4 GiB makes a
-/// fresh instance in 3 to 4 µs rather than 25, and threads do not wait for each other in the kernel.
+/// The instance pool. Reusing a slot instead of mapping and unmapping 4 GiB creates an instance in
+/// 3 to 4 µs rather than 25, and avoids contention in the kernel.
 fn pool(instances: usize) -> PoolingAllocationConfig {
     let instances = u32::try_from(instances).unwrap_or(u32::MAX).max(1);
     let tables_per_module = MAX_TABLES as u32;

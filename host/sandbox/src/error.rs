@@ -1,6 +1,6 @@
-//! What can go wrong, on three levels that never mix.
+//! The sandbox's errors, on three levels that never mix.
 //!
-//! - [`ModuleError`]: an upload is refused. Says what is the matter and how to get rid of it.
+//! - [`ModuleError`]: an upload is refused. The message gives the fault and its fix.
 //! - [`PluginFailure`]: one command failed. Part of the replicated result, so nothing in it may come
 //!   from the node it happened on: no addresses, no wasmtime wording, no times.
 //! - [`HostError`]: this node could not do its part. Never recorded; it stops the replica.
@@ -10,7 +10,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-/// What one command came to: its response, or how it failed. Replicated either way.
+/// A command's response or failure. Both are replicated.
 pub type PluginResult = Result<Bytes, PluginFailure>;
 
 /// How a command failed. The same on every replica, byte for byte.
@@ -21,7 +21,7 @@ pub struct PluginFailure {
     pub kind: FailureKind,
     /// The plugin's own code if it called `fail`, else 0.
     pub code: u32,
-    /// The plugin's or the host's words, at most [`MAX_MESSAGE_BYTES`](super::MAX_MESSAGE_BYTES).
+    /// The plugin's or host's message, at most [`MAX_MESSAGE_BYTES`](super::MAX_MESSAGE_BYTES).
     pub message: String,
 }
 
@@ -52,7 +52,7 @@ pub enum FailureKind {
 }
 
 impl FailureKind {
-    /// All of them, in the order of their numbers.
+    /// All kinds, in discriminant order.
     pub const ALL: [FailureKind; 7] = [
         FailureKind::Failed,
         FailureKind::Panic,
@@ -108,27 +108,23 @@ pub enum HostError {
         bytes.div_ceil(1 << 30)
     )]
     AddressSpace {
-        /// The least that would do.
+        /// The minimum required.
         bytes: u64,
     },
     /// More executors than the engine was made for.
     #[error("the WebAssembly engine was set up for {max} executors, and all exist already")]
-    TooManyExecutors {
-        /// How many it was made for.
-        max: usize,
-    },
+    TooManyExecutors { max: usize },
     /// The plugin's storage failed under a running command.
     #[error("storage failed while a plugin command was running: {0}")]
     Storage(#[source] StorageError),
-    /// Memory that the limits allow could not be had from the operating system.
+    /// The operating system refused memory that the limits allow.
     #[error("the operating system refused {what} that a plugin may have: {source}")]
     OutOfMemory {
         /// `memory`, `table` or `stack`.
         what: &'static str,
-        /// The refusal.
         source: wasmtime::Error,
     },
-    /// Frames were larger than they are reckoned, so that native code met its end first.
+    /// The native stack overflowed, because frames were larger than estimated.
     #[error(
         "the native stack ended before the plugin's limit on recursion was reached: a defect of the \
          host, whose reckoning of stack frames is too low for this module"
@@ -150,7 +146,6 @@ pub enum ModuleError {
     TooLarge {
         /// Its size in bytes.
         size: usize,
-        /// The most it may have.
         limit: usize,
     },
     /// A component, not a core module.
@@ -159,10 +154,10 @@ pub enum ModuleError {
          `wasm32-unknown-unknown`, without `wasm-tools component new`"
     )]
     Component,
-    /// Something else than WebAssembly.
+    /// Not WebAssembly.
     #[error("this is no WebAssembly module but {found}")]
     NotWasm {
-        /// What it is, and what to do with it.
+        /// The detected file type, with advice.
         found: String,
     },
     /// Not valid WebAssembly under any set of features.
@@ -191,7 +186,7 @@ pub enum ModuleError {
          SDK for that"
     )]
     Abi {
-        /// What its `raftkv` section says.
+        /// The ABI named in its `raftkv` section.
         found: String,
     },
     /// An import that the ABI does not have.
@@ -201,7 +196,7 @@ pub enum ModuleError {
         module: String,
         /// The import's name.
         name: String,
-        /// What to do about it.
+        /// A suggested fix.
         help: String,
     },
     /// An import of the ABI with another type.
@@ -211,12 +206,12 @@ pub enum ModuleError {
         module: String,
         /// The import's name.
         name: String,
-        /// How the module declares it.
+        /// The type that the module declares.
         found: String,
-        /// How the ABI has it.
+        /// The type that the ABI specifies.
         expected: String,
     },
-    /// It would take its wakes for empty commands.
+    /// It would mistake its wakes for empty commands.
     #[error(
         "the module imports `wake_at` but not `is_wake`, so it cannot tell a wake from a client's \
          empty command: call `is_wake` in `apply` (in Rust, implement `Timers` or `Wake`, and declare the plugin \
@@ -228,22 +223,20 @@ pub enum ModuleError {
     Export {
         /// The export's name.
         name: &'static str,
-        /// What is wrong with it, and what to do.
+        /// The fault and its fix.
         problem: String,
     },
     /// Every instance would trap before its first command.
     #[error("no instance of the module could start: {0}")]
     NeverStarts(String),
-    /// Something in it is larger than allowed.
+    /// A part of the module exceeds a limit.
     #[error("{what} is {found}, allowed are {limit}: {help}")]
     Limit {
-        /// What is too large.
+        /// The quantity that is too large.
         what: String,
-        /// How large it is.
         found: u64,
-        /// How large it may be.
         limit: u64,
-        /// What to do about it.
+        /// A suggested fix.
         help: &'static str,
     },
     /// Passed all checks, but the compiler refused it.

@@ -8,7 +8,7 @@ pub(super) const HEADER_LEN: usize = 24;
 /// One call of `emit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Event<'a> {
-    /// The log index that the command was shown.
+    /// The log index as the plugin sees it.
     pub index: u64,
     /// The command's position in its entry.
     pub position: u32,

@@ -23,9 +23,10 @@ pub(super) const LEAST_KEPT_BYTES: usize = 1 << 20;
 /// never for a result.
 const FREE_SETUP_FUEL: u64 = 100_000;
 
-/// What a batch of commands came to.
+/// The outcome of a batch of commands.
 pub struct BatchOutcome {
-    /// One result a call, in order; fewer if those came to [`MAX_OUTPUT_BYTES`](super::MAX_OUTPUT_BYTES)
+    /// One result per call, in order; fewer on reaching
+    /// [`MAX_OUTPUT_BYTES`](super::MAX_OUTPUT_BYTES)
     /// or [`MAX_ENTRY_COST`](super::MAX_ENTRY_COST).
     pub results: Vec<PluginResult>,
     /// The events of the commands that succeeded.
@@ -34,8 +35,7 @@ pub struct BatchOutcome {
     pub output_bytes: usize,
     /// The storage, with the writes of all commands that succeeded in its batch layer.
     pub storage: Box<dyn PluginStorage>,
-    /// Fuel that they used in all. A command that ran twice has used it twice, so replicas differ
-    /// here.
+    /// Total fuel used. It includes reruns, so it differs between replicas.
     pub fuel: u64,
     /// The wakes' part of that fuel.
     pub wake_fuel: u64,
@@ -43,18 +43,19 @@ pub struct BatchOutcome {
     pub memory_bytes: usize,
 }
 
-/// What one query came to.
+/// The result of one query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueryResult {
-    /// It ran to its end.
+    /// It ran to completion.
     Done(PluginResult),
     /// It needs more than the inline budget: run it again elsewhere, without one.
     OverBudget,
 }
 
-/// What a batch of queries came to.
+/// The outcome of a batch of queries.
 pub struct QueryOutcome {
-    /// One result a call, in order; fewer if those came to [`MAX_OUTPUT_BYTES`](super::MAX_OUTPUT_BYTES)
+    /// One result per call, in order; fewer on reaching
+    /// [`MAX_OUTPUT_BYTES`](super::MAX_OUTPUT_BYTES)
     /// or [`MAX_ENTRY_COST`](super::MAX_ENTRY_COST), or the storage ran out of time.
     pub results: Vec<QueryResult>,
     /// Bytes of the results.
@@ -65,9 +66,8 @@ pub struct QueryOutcome {
     pub storage: Box<dyn PluginStorage>,
 }
 
-/// What a single query came to.
+/// The outcome of a single query.
 pub struct SingleOutcome {
-    /// Its result.
     pub result: QueryResult,
     /// Bytes of the result.
     pub output_bytes: usize,
@@ -80,8 +80,8 @@ pub struct SingleOutcome {
 /// Whether instances are used for more than one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reuse {
-    /// Keep them between commands and batches, and reset them unless the module asks for reuse. What
-    /// nodes do.
+    /// Keep them between commands and batches, and reset them unless the module asks for reuse.
+    /// Nodes use this mode.
     Keep,
     /// Every command on its own fresh instance: slow, and by definition free of anything that
     /// earlier commands left behind. To find plugins whose results depend on that.
@@ -108,8 +108,8 @@ impl Executor {
         Ok(Executor { seat: engine.take_seat()?, reuse, kept: Vec::new(), spare })
     }
 
-    /// Runs commands in order. Each sees the writes of those before it. Which commands of a log entry
-    /// are left out, because those before them came to too much, does not depend on the batch.
+    /// Runs commands in order. Each sees the writes of those before it. The point at which a log
+    /// entry is cut off for exceeding its limits does not depend on the batching.
     ///
     /// # Errors
     /// If this node failed. The storage is gone then, and so are its unwritten changes: the caller
@@ -192,9 +192,9 @@ impl Executor {
         Ok(SingleOutcome { result, output_bytes, asked_context, storage })
     }
 
-    /// Carries one slot's state over from another version: all of it or, on failure, nothing. It
-    /// runs on an instance of its own, so that the fuel it uses is the same on every replica.
-    /// It may use `fuel`, and `fuel_limit` still tells it the limit of a command.
+    /// Migrates one slot's state atomically. It runs on a fresh instance, so its fuel use is the
+    /// same on every replica. It may use `fuel`, while `fuel_limit` still reports a command's
+    /// limit.
     ///
     /// # Errors
     /// If this node failed.
@@ -380,7 +380,7 @@ impl Executor {
         }
     }
 
-    /// Makes an instance of `module` the last of those kept, if one can be had within `limits`.
+    /// Finds or creates an instance of `module` within `limits`, and marks it most recently used.
     fn ready(
         &mut self,
         module: &PluginModule,
@@ -388,7 +388,7 @@ impl Executor {
         create: fn(&PluginModule, Limits) -> Result<Instance, Ended>,
     ) -> Result<&mut Instance, Ended> {
         let hash = module.hash();
-        // Shards have limits of their own, the instance may come from one with higher ones.
+        // Limits are per shard, and the instance may have grown under higher ones.
         let fits = |(of, instance): &(ModuleHash, Instance)| {
             *of == hash && instance.memory_bytes() <= limits.memory_bytes
         };
@@ -407,7 +407,7 @@ impl Executor {
     /// Drops the least recently used instances until the rest are within their bounds.
     fn trim(&mut self) {
         let bytes = |kept: &(ModuleHash, Instance)| kept.1.memory_bytes().max(LEAST_KEPT_BYTES);
-        // One that cannot stay must not displace those of other keyspaces first.
+        // Drop an oversized instance first, so that it does not evict those of other keyspaces.
         self.kept.pop_if(|last| bytes(last) > MAX_KEPT_BYTES);
         while self.kept.len() > self.seat.kept_instances()
             || self.kept.iter().map(bytes).sum::<usize>() > MAX_KEPT_BYTES
@@ -424,8 +424,7 @@ fn run_alone(module: &PluginModule, budget: &mut Budget, job: &mut Job) -> Resul
     })
 }
 
-/// Runs the next command as a batch of one, with all that one command may use. What comes out is its
-/// result.
+/// Runs the next command as a batch of one, with the full limits. The result is final.
 fn run_one(
     module: &PluginModule,
     budget: &mut Budget,
@@ -475,18 +474,18 @@ impl Budget {
         Budget::inline(limits, None)
     }
 
-    /// A budget that is no smaller than the limit is none.
+    /// An inline budget at or above the fuel limit is ignored.
     fn inline(limits: &Limits, fuel: Option<u64>) -> Budget {
         let inline_fuel = fuel.filter(|fuel| *fuel < limits.fuel_per_command);
         Budget { limits: *limits, inline_fuel, exceeded: None }
     }
 
-    /// What a command gets on a kept instance.
+    /// The limits for a command on a kept instance.
     fn kept(&self) -> Limits {
         self.cut(self.limits.halved())
     }
 
-    /// What it gets on a fresh one, alone.
+    /// The limits for a command alone on a fresh instance.
     fn alone(&self) -> Limits {
         self.cut(self.limits)
     }
@@ -496,8 +495,7 @@ impl Budget {
         Limits { fuel_per_command: limits.fuel_per_command.min(inline), ..limits }
     }
 
-    /// Whether the next call failed for want of more than the inline budget; its failure then
-    /// ends the job.
+    /// Whether the next call failed by exceeding the inline budget. If so, ends the job.
     fn give_up(&mut self, limits: Limits, failure: &PluginFailure, job: &mut Job) -> bool {
         let over = failure.kind == FailureKind::OutOfFuel
             && self.inline_fuel == Some(limits.fuel_per_command);

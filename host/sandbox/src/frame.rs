@@ -1,6 +1,6 @@
-//! What each function of a module asks of the native stack and of the compiler, and whom it calls.
+//! Per-function analysis: native frame size, compile effort and callees.
 //!
-//! A frame is reckoned from the WebAssembly code alone, so that it comes out the same on every
+//! A frame is estimated from the WebAssembly code alone, so that the estimate is the same on every
 //! architecture and with every compiler.
 //!
 //! The number of values that the code holds at once does not bound a frame. Cranelift delays a pure
@@ -33,35 +33,35 @@ use super::limits::{MAX_FRAME_BYTES, MAX_MERGES};
 use super::outline::Outline;
 use super::validate::Halt;
 
-/// Return address, saved registers, and what the compiler needs for itself.
+/// Return address, saved registers, and the compiler's scratch space.
 pub(super) const BARE_FRAME_BYTES: u64 = 128;
-/// A register of integers or references, on the stack.
+/// The stack slot of an integer or reference.
 pub(super) const INTEGER_BYTES: u64 = 8;
-/// A register of floats or vectors.
+/// The stack slot of a float or vector.
 pub(super) const VECTOR_BYTES: u64 = 16;
 /// More operands than this fit into no frame.
 pub(super) const MAX_OPERANDS: u64 = MAX_FRAME_BYTES / VECTOR_BYTES;
 
-/// One function of the module's own.
+/// A function that the module defines.
 #[derive(Default)]
 pub(super) struct Function {
-    /// The most its frame can take of the native stack.
+    /// An upper bound on its native frame size.
     pub(super) frame_bytes: u64,
-    /// Values that can meet where blocks begin or end: for each block the locals that are set in it.
-    /// What a compiler does to give them registers grows faster than their number.
+    /// Values that can merge at block boundaries: the locals set in each block, summed over the
+    /// blocks. Register allocation time is superlinear in this.
     pub(super) merges: u64,
-    /// The functions that it calls by name.
+    /// The functions that it calls directly.
     pub(super) calls: BTreeSet<u32>,
-    /// The types by which it calls what stands in a table.
+    /// The type indices of its indirect calls.
     pub(super) table_calls: BTreeSet<u32>,
 }
 
-/// What the code of a module comes to.
+/// The analysis of a module's code section.
 #[derive(Default)]
 pub(super) struct Code {
     /// Its own functions, in order.
     pub(super) functions: Vec<Function>,
-    /// Functions that code names otherwise than by calling them.
+    /// Functions that the code references other than by a direct call.
     pub(super) referenced: BTreeSet<u32>,
     /// Whether any instruction changes a table or drops a segment.
     pub(super) changes_tables: bool,
@@ -102,7 +102,7 @@ impl Code {
         let (mut highest, mut widest_call, mut computed) = (0, 0, 0);
         let mut merges = Merges::default();
         let mut merged = MergedValues::default();
-        // Told apart by their types.
+        // Equal constants of different types are distinct.
         let mut constants = HashSet::new();
         while !operators.eof() {
             Halt::unless(is_wanted)?;
@@ -201,7 +201,7 @@ impl MergedValues {
                 self.counted.clear();
                 self.bytes += block_bytes(blockty, outline).0;
             }
-            // The locals are again what they were before the `if`.
+            // The locals revert to their values before the `if`.
             Operator::Else => self.counted.clear(),
             Operator::End => {
                 self.counted.clear();
@@ -235,7 +235,7 @@ struct Merges {
 impl Merges {
     fn see(&mut self, operator: &Operator<'_>) {
         match operator {
-            // Enough to be refused, and counting on would take as long as compiling.
+            // The module will be refused, and further counting would be as slow as compiling.
             _ if self.count > MAX_MERGES => {}
             Operator::Block { .. } | Operator::Loop { .. } | Operator::If { .. } => {
                 self.open.push(BTreeSet::new());
@@ -249,7 +249,7 @@ impl Merges {
                 let Some(mut set) = self.open.pop() else { return };
                 self.count += set.len() as u64;
                 if let Some(around) = self.open.last_mut() {
-                    // The smaller one moves into the larger one.
+                    // Merge the smaller set into the larger.
                     if around.len() < set.len() {
                         std::mem::swap(around, &mut set);
                     }
@@ -261,7 +261,7 @@ impl Merges {
     }
 }
 
-/// The size of what lies on top of the operands.
+/// The size of the top operand.
 fn top<R: WasmModuleResources>(types: &FuncValidator<R>) -> u64 {
     types.get_operand_type(0).flatten().map_or(INTEGER_BYTES, bytes_of)
 }
@@ -277,8 +277,8 @@ fn bytes_of(ty: ValType) -> u64 {
     }
 }
 
-/// Whether an instruction computes nothing that a compiler could keep: it only names a value, or
-/// only says where to go on. Constant integers and [`MergedValues`] are counted by themselves.
+/// Whether an instruction produces no new value: it only names one, or is control flow. Integer
+/// constants and [`MergedValues`] are counted separately.
 fn leaves_nothing(operator: &Operator<'_>) -> bool {
     use Operator::*;
     matches!(

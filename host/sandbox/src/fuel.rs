@@ -1,4 +1,4 @@
-//! What everything costs, in units of fuel.
+//! The fuel costs of operators and host calls.
 //!
 //! The table is ours, operator by operator, so that an upgrade of wasmtime cannot change which
 //! commands run out of fuel. It does not compile against a parser with operators that it has not
@@ -11,9 +11,9 @@ use super::state::GuestState;
 
 /// Any host call.
 pub(super) const CALL: u64 = 50;
-/// `get`, each key of `get_many`, each row of a scan: a look into the storage.
+/// A storage lookup: `get`, each key of `get_many`, each row of a scan.
 pub(super) const READ: u64 = 200;
-/// `scan_open`: an iterator that finds its place in every level of the storage.
+/// `scan_open`, which seeks in every level of the storage.
 pub(super) const SEEK: u64 = 2000;
 /// `scan_open`, for each row in its range that the command itself has written.
 pub(super) const COPY: u64 = 20;
@@ -21,11 +21,11 @@ pub(super) const COPY: u64 = 20;
 pub(super) const WRITE: u64 = 400;
 /// `random_get`, for each 32 bytes: a hash.
 pub(super) const RANDOM_BLOCK: u64 = 200;
-/// Calling a function whose frame is larger costs more,
+/// Calling a function with a larger frame costs extra fuel.
 pub(super) const FREE_FRAME_BYTES: u64 = 4 << 10;
-/// a unit for so many of its bytes.
+/// Bytes of such a frame per unit of extra fuel.
 pub(super) const FRAME_BYTES_PER_UNIT: u64 = 1 << 10;
-/// As many bytes are moved for one unit.
+/// Bytes copied between plugin and host per unit of fuel.
 pub(super) const BYTES_PER_UNIT: u64 = 8;
 
 /// The cost of moving `bytes` between plugin and host, rounded down.
@@ -39,7 +39,7 @@ pub(super) fn charge(caller: &mut Caller<'_, GuestState>, cost: u64) -> wasmtime
     caller.set_fuel(left)
 }
 
-/// What is left of `fuel` after `cost`, unless the command has to stop for want of it.
+/// Subtracts `cost` from `fuel`, or fails the command as out of fuel.
 pub(super) fn pay(fuel: u64, cost: u64, state: &GuestState) -> wasmtime::Result<u64> {
     fuel.checked_sub(cost).ok_or_else(|| exhausted(state.fuel_per_command))
 }
@@ -49,12 +49,12 @@ pub(super) fn exhausted(limit: u64) -> wasmtime::Error {
     Stop::plugin(FailureKind::OutOfFuel, exhausted_message(limit))
 }
 
-/// Its words, which are recorded.
+/// The out-of-fuel message, which is part of the replicated result.
 pub(super) fn exhausted_message(limit: u64) -> String {
     format!("the command needs more than its {limit} units of fuel")
 }
 
-/// Free: what generates no code of its own. Everything else costs 1.
+/// Operators that generate no code are free. All others cost 1.
 macro_rules! cost_of {
     (Nop) => {
         0

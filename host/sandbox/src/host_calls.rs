@@ -1,8 +1,8 @@
 //! The imports of `raftkv_v1` and of WASI: the only way out of the sandbox.
 //!
-//! Every call follows one order: check that it is allowed now, check its buffers, charge for it and
-//! for the bytes that its arguments move, act. So a length that makes no sense is told as such, not
-//! as a want of fuel. What a read finds is charged once it was found, before the plugin goes on.
+//! Every call checks that it is allowed now, checks its buffers, charges for itself and its
+//! arguments' bytes, and then acts. An invalid length is thus reported as such, not as out of fuel.
+//! A read's result is charged after the lookup, before the plugin continues.
 //!
 //! Nothing here allocates on the way of a short `get`, a `put` or `delete`; a `respond` copies its
 //! bytes once, because they outlive the instance.
@@ -110,7 +110,7 @@ fn deliver(buffer: &mut [u8], bytes: &[u8]) -> i64 {
 pub(super) fn clip(text: &[u8], limit: usize) -> String {
     let mut out = String::from_utf8_lossy(&text[..text.len().min(limit)]).into_owned();
     let cut = text.len() > limit;
-    // The cut may have split a character, and what replaces stray bytes is longer than they are.
+    // The cut may split a character, and U+FFFD is longer than an invalid byte that it replaces.
     while out.len() > limit || (cut && out.ends_with(char::REPLACEMENT_CHARACTER)) {
         out.pop();
     }
@@ -172,7 +172,7 @@ fn turn(mut guest: Guest<'_>, response: Option<(u32, u32)>, next: Next) -> wasmt
     } else {
         state.job.setup_fuel = limit.saturating_sub(left);
     }
-    // Once between two commands: asking again and again does not fill the tank.
+    // Refuel only once between two commands, so that repeated pulls gain nothing.
     let between = if ended { limit } else { left };
     let (size, left) = match state.call() {
         None => {
@@ -205,7 +205,7 @@ fn get(mut guest: Guest<'_>, key: u32, key_len: u32, buf: u32, cap: u32) -> wasm
     let key = key_window(memory, key, key_len)?;
     let buffer = window(memory, "get", buf, cap)?;
     let left = fuel::pay(fuel, fuel::CALL + fuel::READ, state)?;
-    // The value is written where the key may still lie.
+    // Copy the key, because the output buffer may overlap it.
     state.scratch.clear();
     state.scratch.extend_from_slice(&memory[key]);
     let mut size = abi::NONE;
@@ -371,7 +371,7 @@ fn scan_next(mut guest: Guest<'_>, handle: u32, buf: u32, cap: u32) -> wasmtime:
         if !fits && written > 0 {
             return ControlFlow::Break(());
         }
-        // Also when not even one row fits: it was read all the same.
+        // Charged even if the row does not fit, since it was read.
         cost += fuel::READ + fuel::moved(size);
         if !fits {
             too_large = Some(size);

@@ -1,4 +1,4 @@
-//! One instance of a plugin: how it comes to be, how a batch runs through it, how it ends.
+//! A plugin instance: creating it, running a batch in it, and classifying its failures.
 
 use wasmtime::{Global, Store, Trap, TypedFunc, Val};
 
@@ -14,34 +14,34 @@ use super::stack;
 use super::startup;
 use super::state::{Entry, GuestState, Job, Phase};
 
-/// Why something did not go on.
+/// Why execution stopped.
 #[derive(Debug)]
 pub(super) enum Ended {
-    /// By the plugin's doing.
+    /// The plugin is at fault.
     Plugin(PluginFailure),
-    /// By the node's failing.
+    /// The node is at fault.
     Host(HostError),
 }
 
-/// How a visit to an instance ended.
+/// How a visit (one call of an instance's export) ended.
 #[derive(Debug)]
 pub(super) enum Visit {
     /// The export returned. Commands that it took are done.
     Returned,
     /// It trapped, but only after it was told that the batch is over: no result is touched.
     TrappedAfterTheEnd,
-    /// It trapped in the command whose turn it is, or on the way to it. That command has no result.
+    /// It trapped in or before the current command, which has no result.
     Trapped(PluginFailure),
 }
 
-/// An instance with a store of its own, so that dropping it gives everything back.
+/// An instance with its own store, so that dropping it frees all its resources.
 pub(super) struct Instance {
     store: Store<GuestState>,
     exports: wasmtime::Instance,
     apply: TypedFunc<(), ()>,
     query: TypedFunc<(), ()>,
     migrate: Option<TypedFunc<(), ()>>,
-    /// Counts the stack that recursion has left.
+    /// The remaining stack budget for recursion.
     stack_left: Global,
 }
 
@@ -59,8 +59,7 @@ impl Instance {
         Ok(instance)
     }
 
-    /// One for many commands. It allows half of the recursion: what goes for fuel and memory goes
-    /// for the stack.
+    /// An instance for many commands. Its recursion budget is halved, like its fuel and memory.
     pub(super) fn to_keep(module: &PluginModule, limits: Limits) -> Result<Instance, Ended> {
         let mut instance = Instance::alone(module, limits)?;
         let half = Val::I32(module.info().manifest.accounting.recursion_bytes() as i32 / 2);
@@ -69,7 +68,7 @@ impl Instance {
         Ok(instance)
     }
 
-    /// One in which no code has run.
+    /// An instance in which no code has run.
     pub(super) fn bare(module: &PluginModule, limits: Limits) -> Result<Instance, Ended> {
         let (Accounting::V1 | Accounting::V2) = module.info().manifest.accounting;
         let pre = module.pre();
@@ -80,7 +79,7 @@ impl Instance {
     }
 
     fn start(mut store: Store<GuestState>, module: &PluginModule) -> wasmtime::Result<Instance> {
-        // The start function was taken out; this is for what the initial data and tables might cost.
+        // There is no start function now. This fuel covers initialising data and tables.
         store.set_fuel(u64::MAX)?;
         let instance = module.pre().instantiate(&mut store)?;
         let apply = instance.get_typed_func(&mut store, abi::APPLY)?;
@@ -93,7 +92,7 @@ impl Instance {
         store.data_mut().memory = instance.get_memory(&mut store, abi::MEMORY);
         let stack_left = instance.get_global(&mut store, abi::STACK_LEFT);
         let stack_left = stack_left.expect("the host adds the counter to every module");
-        // Once is enough: a visit that returns has put back all that it took.
+        // Set only once: a visit that returns leaves the counter as it found it.
         stack_left.set(
             &mut store,
             Val::I32(module.info().manifest.accounting.recursion_bytes() as i32),
@@ -127,7 +126,7 @@ impl Instance {
         Image::take(&mut self.store, self.exports)
     }
 
-    /// Replaces its state. It has not trapped, and its memory is no larger than the image's.
+    /// Resets it to `image`. It must not have trapped or outgrown the image.
     pub(super) fn restore(&mut self, image: &Image) -> Result<(), Ended> {
         image.restore(&mut self.store, self.exports).map_err(|error| self.blame(error))
     }
@@ -144,7 +143,7 @@ impl Instance {
         state.limiter.limit_bytes = limits.memory_bytes;
     }
 
-    /// Enters the export once with the rest of the job, and takes back what is left.
+    /// Calls the export once with the job's remaining calls, and updates the job.
     ///
     /// # Errors
     /// If the node failed. The job's open command is then left as it is.
@@ -177,7 +176,8 @@ impl Instance {
         outcome
     }
 
-    /// Whose fault an error was. A counter below zero means a guard's trap: nothing runs on after that.
+    /// Attributes an error to the plugin or the host. A negative counter means that a recursion
+    /// guard trapped, since no code runs after that.
     fn blame(&mut self, error: wasmtime::Error) -> Ended {
         let is_too_deep = matches!(self.stack_left.get(&mut self.store), Val::I32(..0));
         match classify(error, self.store.data().fuel_per_command) {
@@ -190,7 +190,7 @@ impl Instance {
         }
     }
 
-    /// Brings the state to rest: no command open, its fate decided.
+    /// Finishes or abandons the open command, if any, after the export has ended.
     fn settle(&mut self, outcome: wasmtime::Result<()>) -> Result<Visit, HostError> {
         if outcome.is_ok() && self.store.data().phase != Phase::Running {
             return Ok(Visit::Returned);
@@ -216,8 +216,8 @@ impl Instance {
     }
 }
 
-/// Whose fault it was. Traps are told in our own words, because they are recorded: wasmtime's may
-/// change with its version.
+/// Attributes an error to the plugin or the host. Trap messages are our own, because they are
+/// replicated and wasmtime's may change between versions.
 fn classify(error: wasmtime::Error, fuel_per_command: u64) -> Ended {
     let error = match error.downcast::<Stop>() {
         Ok(Stop::Plugin(failure)) => return Ended::Plugin(failure),

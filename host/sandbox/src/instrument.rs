@@ -1,10 +1,10 @@
-//! A limit on the depth of calls, put into the code itself.
+//! Instruments a module with a deterministic limit on call depth.
 //!
-//! How deep native code gets before its stack ends depends on the architecture and the compiler.
-//! What a command comes to must not. So each function that can come to call itself takes its frame,
-//! as [`frame`](super::frame) reckons it, off a counter when it is entered and puts it back when it
-//! returns; below zero it traps. The counter is a global of the instance, which the host sets
-//! when it makes one. Other functions stay as they are, and pay nothing.
+//! The depth at which the native stack overflows depends on the architecture and the compiler, but
+//! a command's result must not. So each possibly recursive function subtracts its frame size, as
+//! [`frame`](super::frame) estimates it, from a counter on entry and adds it back on return. It
+//! traps if the counter is negative. The counter is a global that the host sets at instantiation.
+//! Other functions get no guard.
 //!
 //! ```text
 //! global.get $left   i32.const FRAME   i32.sub   global.set $left
@@ -15,10 +15,10 @@
 //! global.get $left   i32.const FRAME   i32.add   global.set $left
 //! ```
 //!
-//! That is fuel as well: [`GUARD_FUEL`] units for each call of such a function. A function with a large
-//! frame costs more to call: it begins with as many constants that nobody uses, which take fuel and no
-//! time. Everything else is copied byte by byte, since a type, a global and an export are only ever
-//! added behind those there are. A trap leaves the counter where it was, but an instance that trapped is never entered again.
+//! The guard costs [`GUARD_FUEL`] units per call. A function with a large frame is charged extra
+//! through unused constants at its start, which take fuel but no time. All else is copied verbatim,
+//! since types, globals and exports are only appended. A trap does not restore the counter, but an
+//! instance that trapped is never entered again.
 //!
 //! The mutable globals and the start function become exports, for the module's [image](super::image).
 
@@ -61,7 +61,7 @@ struct Rewriter<'a, 'o> {
     outline: &'o Outline<'o>,
     plan: &'o StackPlan,
     module: Module,
-    /// Types that are added, for blocks with the results of functions that have several.
+    /// Added block types, for guarded functions with several results.
     result_types: Vec<&'o [wasmparser::ValType]>,
     next_function: u32,
     /// The bodies written so far.
@@ -97,7 +97,7 @@ impl<'a> Rewriter<'a, '_> {
                 }
                 Payload::StartSection { .. } | Payload::CodeSectionStart { .. } => {}
                 Payload::CodeSectionEntry(body) => self.body(body)?,
-                // Custom sections stay behind: nobody asks for them any more.
+                // Custom sections are dropped, since they are no longer needed.
                 other => {
                     if let Some((id, range)) = other.as_section() {
                         self.module.section(&RawSection { id, data: &self.bytes[range] });
@@ -121,7 +121,7 @@ impl<'a> Rewriter<'a, '_> {
         self.module.section(&RawSection { id: id.into(), data: &data });
     }
 
-    /// The global that counts. The host sets it before it is used.
+    /// Encodes the counter global. The host sets it before use.
     fn counter(&self) -> Vec<u8> {
         let mut out = Vec::new();
         let ty = GlobalType { val_type: ValType::I32, mutable: true, shared: false };
@@ -149,12 +149,12 @@ impl<'a> Rewriter<'a, '_> {
         (count, out)
     }
 
-    /// The counter's index: behind all others.
+    /// The counter's index, after all other globals.
     fn global(&self) -> u32 {
         self.outline.globals as u32
     }
 
-    /// Finds the results that no block can have without a type of its own.
+    /// Collects the multi-value results, for which a block needs a declared type.
     fn gather_result_types(&mut self) {
         for function in self.plan.guarded.keys() {
             let results = self.outline.function_type(*function).map_or(&[][..], |ty| ty.results());
@@ -207,8 +207,8 @@ impl<'a> Rewriter<'a, '_> {
         Ok(())
     }
 
-    /// The beginning of a body: its locals, and what a large frame costs. Gives how much of the old one
-    /// that stands for.
+    /// Encodes the start of a body: its locals and the charge for a large frame. Also returns the
+    /// bytes of the original body that this covers.
     fn begin(
         &self,
         body: &FunctionBody<'_>,
@@ -251,7 +251,7 @@ impl<'a> Rewriter<'a, '_> {
                 Operator::Block { .. } | Operator::Loop { .. } | Operator::If { .. } => {
                     open_blocks += 1;
                 }
-                // The last one ends the block that is around it all.
+                // The function's final `end` closes the wrapping block.
                 Operator::End if open_blocks > 0 => open_blocks -= 1,
                 Operator::Return => {
                     out.extend_from_slice(&bytes[copied..at]);
@@ -268,7 +268,7 @@ impl<'a> Rewriter<'a, '_> {
     }
 }
 
-/// A type as it is written. References are to functions: there are no others.
+/// Converts a type for the encoder. Function references are the only references allowed.
 fn encoded(ty: wasmparser::ValType) -> ValType {
     match ty {
         wasmparser::ValType::I32 => ValType::I32,

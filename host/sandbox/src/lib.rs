@@ -15,45 +15,46 @@
 //! # Results do not depend on how commands were batched
 //!
 //! Replicas cut the same log into different batches, and their instances have run different commands
-//! before. What is recorded for a command must be the same everywhere. So each call is a batch of its
+//! before. A command's recorded result must be the same everywhere. So each call is a batch of its
 //! own, with all of the limits, and begins with the same memory, globals and tables (`origin`). Its
 //! result is a function of the module, the limits, the call and the storage; (4) and (5) below apply too.
 //!
 //! A module may ask for its instances to be reused as they are. The argument is then:
 //!
-//! 1. *A command's boundaries are the plugin's doing.* It ends when the plugin pulls again or returns
-//!    from the export, whether or not another one follows. A pull that finds the batch over does all
-//!    that one with a next command does: checks its buffer, ends the running command, refills fuel.
-//!    So a command cannot tell that it is the last, and what the plugin does after it was told so
-//!    reaches no result: a trap there only costs the instance.
-//! 2. *Failures are judged alone.* Whatever ends a command early on a kept instance is forgotten: its
-//!    layer, its response, its events, the instance. It runs again as the only command of a fresh instance,
-//!    which has the module's initial memory and all of the limits. That run is a function of the
+//! 1. *The plugin decides where a command ends:* when it pulls again or returns from the export,
+//!    whether or not another command follows. A pull at the end of the batch does the same as any
+//!    other: it checks its buffer, ends the running command and refills fuel. So a command cannot
+//!    tell that it is the last, and nothing after that pull affects a result: a trap there only
+//!    discards the instance.
+//! 2. *Failures are rerun in isolation.* If a command ends early on a kept instance, its writes,
+//!    response, events and the instance are discarded. It reruns as the only command of a fresh
+//!    instance, with the module's initial memory and the full limits. That run is a function of the
 //!    module, the limits, the call and the storage, the same on every replica, and only it counts.
-//!    The same goes for a trap before the first pull or between two pulls (the next command is to
-//!    blame) and for an export that returns without having pulled.
-//! 3. *Successes have slack.* A kept instance gives half the fuel, the memory and the stack. A command that
-//!    succeeds there, of a plugin that keeps its word not to let results depend on its memory,
-//!    succeeds on a fresh instance as well, unless setting itself up takes more than the other half.
-//!    Growth of memory beyond a limit, the module's own maximum included, ends the command instead
-//!    of returning −1, because a plugin could answer −1 in its own way and so succeed.
-//! 4. *What comes to too much ends with an entry.* Responses, writes and events are held until a batch is
-//!    stored. A job takes no further command once those of one log entry, or of all, came to
-//!    [`MAX_OUTPUT_BYTES`]. What is left of an entry is rejected, and that depends on the entry alone;
-//!    the entries behind it are given anew. The same holds for [`MAX_ENTRY_COST`], which counts only
-//!    what is equal on all instances: the fuel of failures, which by (2) ran alone, and values read by
-//!    key (`read_cost`). Other fuel, and how far a scan reads ahead, may depend on an instance's buffers.
+//!    The same applies to a trap before the first pull or between two pulls (attributed to the next
+//!    command), and to an export that returns without pulling.
+//! 3. *Successes have slack.* A kept instance gets half the fuel, memory and stack. The plugin
+//!    promises that its results do not depend on leftover memory. A command that succeeds there
+//!    thus also succeeds on a fresh instance, unless setup takes more than the other half. Growing
+//!    memory beyond a limit, including the module's own maximum, ends the command instead of
+//!    returning −1, because a plugin could handle −1 and succeed with another result.
+//! 4. *Rejections depend only on the entry.* Responses, writes and events are held until a batch is
+//!    stored. A job takes no further command once those of one log entry, or of all entries, reach
+//!    [`MAX_OUTPUT_BYTES`]. The rest of an entry is rejected only if that entry alone reached the
+//!    limit; later entries are resubmitted. The same holds for [`MAX_ENTRY_COST`], which counts
+//!    only costs that are equal on all instances: the fuel of failures, which by (2) ran alone, and
+//!    values read by key (`read_cost`). Other fuel, and how far a scan reads ahead, may depend on
+//!    an instance's buffers.
 //! 5. *Nothing else gets in.* No clock, no randomness, one code generator for all nodes, pinned fuel
 //!    costs, canonical NaNs; recorded texts are ours, not wasmtime's.
 //!
-//! What is left is the plugin's word in (3): a plugin that answers from a static can be told apart by
-//! its batches. [`Reuse::Never`] runs every command on its own instance, so that a
-//! dry run can compare; the shards' rolling hash finds the rest.
+//! This relies on the plugin's promise in (3): one that answers from a static variable does depend
+//! on the batching. [`Reuse::Never`] runs every command on its own instance, so that a dry run can
+//! compare; the shards' rolling hash detects the rest.
 //!
-//! How deep calls may nest is counted by the code itself (`instrument`), so that it is the same on
-//! every architecture, and the native stack (`stack`) is larger than all that this allows.
+//! The instrumented code counts its own call depth (`instrument`), so the limit is the same on
+//! every architecture. The native stack (`stack`) is larger than that limit requires.
 //!
-//! # What stops a replica
+//! # Errors that stop a replica
 //!
 //! [`HostError`] is never recorded: storage that fails, memory that the operating system refuses,
 //! anything of wasmtime's that no plugin can cause. The caller drops the batch and stops the replica.

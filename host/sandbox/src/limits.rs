@@ -1,4 +1,4 @@
-//! What one command may use.
+//! Resource limits of a command.
 //!
 //! [`Limits`] are part of a shard's replicated configuration: replicas that disagree on a limit
 //! disagree on which commands fail. The constants are the host's own safety; those that a plugin can
@@ -11,7 +11,7 @@ pub const MAX_WRITTEN_BYTES: usize = 64 << 20;
 /// Puts and deletes of one command. Each holds about 130 bytes besides its key and value, and 32 in each
 /// open scan. An atomic batch of 100,000 puts with a TTL makes about 600,000.
 pub const MAX_WRITES: usize = 750_000;
-/// What a put or delete adds to [`MAX_OUTPUT_BYTES`] besides its key and value: its row in the overlay.
+/// The overlay's overhead per put or delete, which counts towards [`MAX_OUTPUT_BYTES`].
 pub(super) const WRITE_OVERHEAD_BYTES: usize = 96;
 /// Bytes of one command's packed events. They stay together, and must fit a message between nodes.
 pub const MAX_EMITTED_BYTES: usize = 12 << 20;
@@ -36,19 +36,19 @@ pub(super) const INITIALISER_FUEL: u64 = 100_000_000;
 /// Bytes by which they may grow its memory.
 pub(super) const INITIALISER_GROWTH_BYTES: usize = 64 << 20;
 
-/// What the frames of functions that can come to call themselves may take of the native stack, as
-/// the host reckons it, in bytes. A small function is reckoned at 280, an ordinary one at 1,000.
+/// The stack budget for recursive functions, in estimated frame bytes. A small function is
+/// estimated at 280, an ordinary one at 1,000.
 pub(super) const MAX_RECURSION_BYTES: u32 = 2 << 20;
-/// The same with accounting 2. An interpreter's main loop is reckoned at some 100,000.
+/// The same with accounting 2. An interpreter's main loop is estimated at about 100,000.
 pub(super) const MAX_DEEP_RECURSION_BYTES: u32 = 64 << 20;
-/// What all other functions on the stack may take together.
+/// The total stack budget for non-recursive functions.
 pub(super) const MAX_STRAIGHT_STACK_BYTES: u64 = 512 << 10;
-/// What one function may take: the last one before recursion ends is on the stack already.
+/// The largest frame. The frame that exceeds the recursion limit is already on the stack.
 pub(super) const MAX_FRAME_BYTES: u64 = 512 << 10;
 
-/// Values that may meet at the blocks of one function: see the checks.
+/// Values that may merge at the block boundaries of one function.
 pub(super) const MAX_MERGES: u64 = 50_000;
-/// The squares of these, added up over all functions: about a minute of the compiler's.
+/// The limit on the sum of each function's merges squared: about a minute of compile time.
 pub(super) const MAX_MERGING_WORK: u64 = 5_000_000_000;
 
 /// Limits for one command, all replicas of a shard alike.
@@ -69,8 +69,8 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// What a kept instance gets: half of both, so that a success on it implies one on a fresh
-    /// instance with all of both.
+    /// The limits for a kept instance: half the fuel and memory, so that a success there implies
+    /// one on a fresh instance with the full limits.
     pub(super) fn halved(&self) -> Limits {
         let (fuel_per_command, memory_bytes) = (self.fuel_per_command / 2, self.memory_bytes / 2);
         Limits { fuel_per_command, memory_bytes, ..*self }

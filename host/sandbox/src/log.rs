@@ -1,4 +1,4 @@
-//! What plugins write to the node's log: bounded, and recognisable as theirs.
+//! Plugin output in the node's log, rate-limited and labelled with the plugin.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -83,7 +83,7 @@ impl PluginLog {
         self.write(1, call, &line[..line.floor_char_boundary(MAX_LOG_LINE_BYTES)]);
     }
 
-    /// Which line of its second this one is, from 1.
+    /// Counts a line, and returns its 1-based number within the current second.
     fn count(&self) -> u32 {
         let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();

@@ -1,4 +1,4 @@
-//! The custom section `raftkv`: what a plugin says about itself.
+//! The plugin's manifest, in the custom section `raftkv`.
 
 use std::collections::BTreeMap;
 
@@ -108,7 +108,7 @@ fn wrong(problem: impl Into<String>) -> ModuleError {
     ModuleError::Manifest(problem.into())
 }
 
-/// Whether a plugin may be called so.
+/// Whether `name` is a valid plugin name.
 pub fn is_plugin_name(name: &str) -> bool {
     let allowed = |c: char| matches!(c, 'a'..='z' | '0'..='9' | '-' | '_');
     (1..=MAX_NAME_CHARS).contains(&name.len()) && name.chars().all(allowed)

@@ -35,18 +35,18 @@ pub struct MemoryStorage {
     wake_ms: Option<u64>,
     /// Rows still to come of each open scan, the next one last.
     scans: BTreeMap<u8, Vec<Row>>,
-    /// What each command that was sealed wrote, in order.
+    /// The changes of each sealed command, in order.
     sealed: Vec<Sealed>,
 }
 
 impl MemoryStorage {
-    /// The storage that an executor gave back.
+    /// Downcasts the storage that an executor returned.
     pub fn back(storage: Box<dyn PluginStorage>) -> Option<MemoryStorage> {
         let any: Box<dyn Any> = storage;
         any.downcast::<MemoryStorage>().ok().map(|storage| *storage)
     }
 
-    /// What each command that succeeded since the last call wrote, in order.
+    /// Takes the changes of each command that succeeded since the last call, in order.
     pub fn take_sealed(&mut self) -> Vec<Sealed> {
         std::mem::take(&mut self.sealed)
     }
@@ -56,7 +56,7 @@ impl MemoryStorage {
         self.wake_times.get(&slot).copied()
     }
 
-    /// All rows stored, their keys behind the slot (4 bytes, big endian).
+    /// All stored rows. Keys are prefixed with the slot (4 bytes, big endian).
     pub fn rows(&self) -> &BTreeMap<Vec<u8>, Vec<u8>> {
         &self.state
     }

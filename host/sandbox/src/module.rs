@@ -68,7 +68,7 @@ impl PluginModule {
     /// Checks and compiles a module. Takes seconds for large ones; never on a thread that applies.
     ///
     /// # Errors
-    /// [`ModuleError`] says what is the matter with the module and how to get rid of it.
+    /// [`ModuleError`] gives the module's fault and its fix.
     pub fn compile(engine: &PluginEngine, bytes: &[u8]) -> Result<PluginModule, ModuleError> {
         let check::Examined { info, outline, stack } = check::examine(bytes)?;
         let (Accounting::V1 | Accounting::V2) = info.manifest.accounting;
@@ -103,7 +103,7 @@ impl PluginModule {
         self.inner.hash
     }
 
-    /// What the checks found out about it.
+    /// The properties that the checks found.
     #[inline]
     pub fn info(&self) -> &ModuleInfo {
         &self.inner.info
@@ -115,8 +115,8 @@ impl PluginModule {
         self.inner.reuses_instances
     }
 
-    /// The state that its calls begin in. The first caller runs the initialisers, in an executor's place
-    /// of the pool; callers that race find the same.
+    /// The initial state of its calls. The first caller runs the initialisers, using an executor's
+    /// pool slot. Racing callers compute the same state.
     pub(super) fn origin(&self) -> Result<&Origin, HostError> {
         match self.inner.origin.get() {
             Some(origin) => Ok(origin),

@@ -14,7 +14,8 @@ use super::limits::{INITIALISER_FUEL, INITIALISER_GROWTH_BYTES, Limits};
 use super::module::PluginModule;
 use super::state::Job;
 
-/// What an empty batch may use. With more memory, a new copy-on-write instance is cheaper than a reset.
+/// Limits for an empty batch. With more memory, a new copy-on-write instance is cheaper than a
+/// reset.
 const WARM_UP: Limits =
     Limits { fuel_per_command: 100_000, memory_bytes: 2 << 20, fresh_instances: false };
 /// The same for an interpreter, whose calls touch pages all over its heap: each would be a fault.
@@ -68,7 +69,7 @@ impl Origin {
         (image.memory_bytes() <= limits.memory_bytes).then_some(image)
     }
 
-    /// The work of getting there for one call, in units of fuel. It serves scheduling, and no result.
+    /// The cost of preparing one call, in units of fuel. Used only for scheduling.
     pub(super) fn effort(&self) -> u64 {
         match self {
             Origin::Initialised(image) => (image.memory_bytes() / BYTES_PER_UNIT) as u64,
@@ -99,7 +100,7 @@ fn shortcut(module: &PluginModule) -> Result<Origin, Ended> {
     };
     let mut instance = Instance::bare(module, limits)?;
     let declared = instance.image();
-    // The first batch leaves other remains on the stack than the later ones.
+    // The first batch leaves different residue on the stack than later ones.
     let mut images = Vec::new();
     for _ in 0..3 {
         let visit = instance.visit(&mut Job::none()).map_err(Ended::Host)?;

@@ -1,4 +1,4 @@
-//! The parts of a module that the checks and the reckoning of its stack look at.
+//! The parts of a module that the checks and the stack analysis need.
 
 use wasmparser::{
     CompositeInnerType, ConstExpr, DataKind, ElementItems, ElementKind, ElementSectionReader,
@@ -10,7 +10,7 @@ use super::abi;
 
 const PAGE_BYTES: u64 = 64 << 10;
 
-/// What one pass over the module gathers, its code left unread.
+/// The result of one pass over the module, without parsing function bodies.
 #[derive(Default)]
 pub(super) struct Outline<'a> {
     pub(super) manifests: Vec<&'a [u8]>,
@@ -26,15 +26,15 @@ pub(super) struct Outline<'a> {
     pub(super) exports: Vec<(&'a str, ExternalKind, u32)>,
     pub(super) start: Option<u32>,
     pub(super) bodies: Vec<FunctionBody<'a>>,
-    /// Where the data end that an instance starts with, one for each segment.
+    /// The end offset of each active data segment.
     pub(super) data_ends: Vec<u64>,
-    /// The same of the elements of tables.
+    /// The table index and end offset of each active element segment.
     pub(super) element_ends: Vec<(u32, u64)>,
-    /// Functions that are named outside of code, and so may stand in a table.
+    /// Functions that are referenced outside of code, and so may be in a table.
     pub(super) referenced: Vec<u32>,
 }
 
-/// Where a segment begins: there are no constants but those written down.
+/// A segment's start offset, which can only be a literal constant.
 fn offset(constant: &ConstExpr<'_>) -> wasmparser::Result<u64> {
     match constant.get_operators_reader().read()? {
         Operator::I32Const { value } => Ok(u64::from(value.cast_unsigned())),

@@ -1,4 +1,4 @@
-//! Makes the memory that a command leaves a module's initial memory, so that no node repeats that work.
+//! Bakes the memory left by a command into a module, so that no node repeats that work.
 
 use wasm_encoder::{ConstExpr, DataSection, MemorySection, MemoryType, Module, RawSection};
 use wasmparser::Payload;
@@ -60,7 +60,7 @@ impl PluginModule {
     }
 }
 
-/// The module has a data section.
+/// Replaces the module's initial memory with `image`. The module must have a data section.
 fn with_memory(bytes: &[u8], image: &Image) -> Vec<u8> {
     let mut module = Module::new();
     for payload in payloads(bytes) {

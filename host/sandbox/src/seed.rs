@@ -6,10 +6,9 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 /// Where a command's random seed comes from: the same on every replica, different for every command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seed {
-    /// It is given.
+    /// An explicit seed.
     Given([u8; 32]),
-    /// It follows from where the command stands in its shard's log. Few commands want theirs, so it is
-    /// made when one asks.
+    /// Derived from the command's log position. Computed on demand, since few commands use it.
     At {
         /// The shard's group.
         group: u64,

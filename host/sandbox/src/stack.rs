@@ -10,8 +10,8 @@ use corosensei::{on_stack, stack::DefaultStack};
 use super::error::{HostError, Stop};
 use super::limits::{MAX_DEEP_RECURSION_BYTES, MAX_FRAME_BYTES, MAX_STRAIGHT_STACK_BYTES};
 
-/// For plugin code, with a little for getting in. So the limits, which are the same everywhere, are always
-/// reached first.
+/// The stack for plugin code, plus a margin for the entry frames, so that the deterministic limits
+/// are always reached first.
 pub(super) const MAX_WASM_STACK_BYTES: usize = MAX_DEEP_RECURSION_BYTES as usize
     + (MAX_STRAIGHT_STACK_BYTES + MAX_FRAME_BYTES) as usize
     + (64 << 10);

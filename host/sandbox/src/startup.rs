@@ -1,4 +1,4 @@
-//! What a module's code says about its state: which functions set it up, and whether an
+//! Static analysis of a module's state: which functions initialise it, and whether an
 //! [image](super::image) can hold it.
 
 use wasmparser::{ExternalKind, ValType};
@@ -43,7 +43,7 @@ impl Startup {
         !self.initialisers.is_empty()
     }
 
-    /// The initialisers in their order, for people.
+    /// The initialisers' display names, in order.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         self.initialisers.iter().map(|export| shown(export))
     }

@@ -1,4 +1,4 @@
-//! What the host keeps beside an instance while it runs: the batch, the command that runs, limits.
+//! The host's state for a running instance: the batch, the current command and the limits.
 //!
 //! Invariants:
 //! - `job.results.len()` is the position in the batch of the command that runs, or else of the one
@@ -44,7 +44,7 @@ pub struct Call {
     pub generation: u64,
     /// The random seed.
     pub seed: Seed,
-    /// What the client sent.
+    /// The client's request.
     pub payload: Bytes,
     /// The routing key. A migration and a scan have none, and other calls only need it if the module
     /// asks for it.
@@ -70,7 +70,7 @@ impl Call {
         out
     }
 
-    /// The first of them, which say where it stands in the log.
+    /// The context's prefix, which holds the call's log position.
     pub(super) fn place(&self) -> [u8; abi::PLACE_BYTES] {
         let mut out = [0; abi::PLACE_BYTES];
         out[0..8].copy_from_slice(&self.index.to_le_bytes());
@@ -88,7 +88,7 @@ pub(super) enum Entry {
     Apply,
     /// Reads: may not write.
     Query,
-    /// Slots to be carried over from another version: may write.
+    /// Migrations of slots from another version: may write.
     Migrate,
 }
 
@@ -96,8 +96,8 @@ pub(super) enum Entry {
 pub(super) struct Job {
     pub(super) entry: Entry,
     pub(super) calls: Vec<Call>,
-    /// Calls from here on are left for another job: `calls.len()`, or less once those before have
-    /// given as much as one job may hold.
+    /// Calls from this index on are left for another job: `calls.len()`, or less once the job has
+    /// reached its limits.
     end: usize,
     /// Calls from here on are not offered yet: `end`, or less while one runs alone.
     until: usize,
@@ -108,17 +108,17 @@ pub(super) struct Job {
     /// A call asked for its context, so that its result may depend on the time.
     pub(super) asked_context: bool,
     pub(super) storage: Box<dyn PluginStorage>,
-    /// Fuel that the calls with results have used, on the runs that count and on those that do not.
+    /// Fuel used by the finished calls, including discarded runs.
     pub(super) fuel: u64,
     /// The wakes' part of it.
     pub(super) wake_fuel: u64,
-    /// Its value at the last result.
+    /// The value of `fuel` at the last result.
     fuel_at_result: u64,
     /// Fuel that the last visit used before it pulled its first call.
     pub(super) setup_fuel: u64,
     /// Bytes that the calls have answered, written and emitted.
     pub(super) output_bytes: usize,
-    /// Of these what is due to the log entry of the last one.
+    /// The part of `output_bytes` that belongs to the current log entry.
     entry_bytes: usize,
     /// The cost of that entry so far, the same on every replica: see [`MAX_ENTRY_COST`].
     entry_cost: u64,
@@ -157,7 +157,7 @@ impl Job {
         }
     }
 
-    /// What an instance holds between batches. Allocates nothing.
+    /// The placeholder that an instance holds between batches. Allocates nothing.
     pub(super) fn none() -> Job {
         Job::new(Entry::Apply, Vec::new(), Box::new(Detached))
     }
@@ -193,7 +193,7 @@ impl Job {
         self.entry_cost = self.entry_cost.saturating_add(cost);
     }
 
-    /// Notes what the next call came to, and how many bytes it wrote and emitted.
+    /// Records the next call's result, and the bytes that it wrote and emitted.
     ///
     /// The job ends with the call whose entry has reached the limit by itself, so that the same
     /// calls of an entry run however entries were batched; or else between two entries.
@@ -266,7 +266,7 @@ pub(super) struct GuestState {
     pub(super) reads: ReadCost,
     /// The blocks that `random_get` has given since the command or the visit began.
     pub(super) random_blocks: u64,
-    /// The level and the beginning of a line of standard output that has no end yet.
+    /// The log level and text of an unfinished line of standard output.
     printed: (u32, Vec<u8>),
 }
 
@@ -322,7 +322,7 @@ impl GuestState {
         if position < self.job.until { self.job.calls.get(position) } else { None }
     }
 
-    /// The running command, or the reason why there is none to speak of.
+    /// Fails the host call `what` unless a command is running.
     pub(super) fn running(&self, what: &str) -> wasmtime::Result<()> {
         if self.phase == Phase::Running {
             return Ok(());
@@ -440,7 +440,7 @@ impl GuestState {
         self.job.events.remove_last(self.emitted_bytes);
     }
 
-    /// The running command, if any, never was.
+    /// Rolls back the running command, if any, without recording a result.
     pub(super) fn abandon(&mut self) {
         self.close_scans();
         self.response = Bytes::new();

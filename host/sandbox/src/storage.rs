@@ -1,4 +1,4 @@
-//! The storage that commands see, as the sandbox asks for it. The sandbox implements none.
+//! The storage interface that commands run against.
 
 use std::any::Any;
 use std::ops::ControlFlow;
@@ -15,7 +15,7 @@ pub struct ScanId(pub u8);
 pub struct ScanRange<'a> {
     /// The first key.
     pub start: &'a [u8],
-    /// The first key beyond, or none for the end of the slot. May lie before `start`: no keys then.
+    /// The exclusive end, or `None` for the end of the slot. Before `start`, the range is empty.
     pub end: Option<&'a [u8]>,
     /// From the last key to the first.
     pub reverse: bool,
@@ -32,8 +32,8 @@ pub type RowFn<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 /// - Between [`begin`](Self::begin) and [`seal`](Self::seal) or [`discard`](Self::discard) exactly
 ///   one command runs, and everything it touches lies in its slot.
 /// - It reads its own writes and those of every command sealed before it.
-/// - What it reads is a function of the state and the sealed commands alone: no caching that shows,
-///   no dependence on how the commands were batched.
+/// - Its reads depend only on the state and the sealed commands, never on caching or on how the
+///   commands were batched.
 /// - `discard` leaves no trace. The same command may then begin again.
 /// - The executor closes a command's scans before it seals or discards it.
 ///
@@ -66,7 +66,7 @@ pub trait PluginStorage: Any + Send {
     /// If the layer cannot take it.
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), StorageError>;
 
-    /// Removes `key` in the command's layer; removing an absent key is nothing.
+    /// Removes `key` in the command's layer. Removing an absent key is a no-op.
     ///
     /// # Errors
     /// If the layer cannot take it.

@@ -1,5 +1,5 @@
-//! The property that everything here is for: results and writes do not depend on how commands were
-//! cut into batches, nor on what the instances did before.
+//! The sandbox's central property: results and writes depend neither on the batching nor on an
+//! instance's history.
 
 use super::support::*;
 use crate::{Call, Executor, FailureKind, Limits, MAX_WRITES, PluginModule, PluginResult, Reuse};
@@ -38,8 +38,8 @@ const COMMANDS: &[(char, &str)] = &[
     ),
     // Takes longer with each command that the instance ran.
     ('z', "(call $store_it) (call $spin (i32.mul (global.get $count) (i32.const 2000)))"),
-    // Sets itself up once an instance. With that, the second needs more than the fuel there is, but
-    // not on an instance that is set up.
+    // Setup runs once per instance. The second command runs out of fuel if it has to do the setup,
+    // but not otherwise.
     ('j', "(call $set_up)"),
     ('i', "(call $set_up) (call $store_it) (call $spin (i32.const 45000))"),
     // More than half of the fuel, more than half of the memory.
@@ -298,7 +298,7 @@ fn reads_that_only_a_new_instance_repeats_do_not_change_the_cost_of_an_entry() {
     assert_eq!(run(&get.repeat(40), Reuse::Keep), 5, "many repetitions are not free");
 }
 
-/// A loop that runs `write` so many times.
+/// A loop that runs `write` `times` times.
 fn repeated(write: &str, times: usize) -> String {
     format!(
         "(loop $l {write}

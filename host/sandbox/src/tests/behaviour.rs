@@ -1,4 +1,4 @@
-//! What well-behaved plugins can count on.
+//! The guarantees for well-behaved plugins.
 
 use super::support::*;
 use crate::{Call, Executor, FailureKind, HostError, PluginModule, QueryResult, Reuse};
@@ -217,7 +217,7 @@ fn an_exchange_answers_and_gives_the_next_command_with_its_place() {
         "(local.set $answer (i32.const 4096)) (local.set $len (i32.wrap_i64 (local.get $n)))";
     let results = apply(&exchanges(64, echo), &[b"a", b"", b"c"]).0;
     assert_eq!(results, [ok(b"a"), ok(b""), ok(b"c")]);
-    // Of those that did not fit the response before was taken all the same, once.
+    // If a command does not fit the buffer, the previous response is still taken exactly once.
     let results = apply(&exchanges(2, echo), &[b"a", b"long", b"longer", b"d"]).0;
     assert_eq!(results, [ok(b"a"), ok(b"long"), ok(b"longer"), ok(b"d")]);
 }
@@ -303,7 +303,7 @@ fn query_reads_and_may_not_write() {
 
 #[test]
 fn query_over_the_inline_budget_is_told_apart() {
-    // As many rounds of 4 as the first byte says thousands.
+    // Loops 1,000 times the payload's first byte.
     let module = each(
         r#"(local.set $i (i32.mul (i32.load8_u (i32.const 4096)) (i32.const 1000)))
            (loop $spin
@@ -348,7 +348,7 @@ fn migrate_carries_a_slot_over_or_leaves_it_as_it_was() {
     assert!((500..1_000).contains(&fuel), "{fuel}");
     let (result, rows, _) = run(&format!("{pull} {write} unreachable"));
     assert_eq!((result.unwrap_err().kind, rows), (FailureKind::Trap, 0));
-    // One that does not look at what it is to do.
+    // A `migrate` that never pulls its request.
     assert_eq!(run(write).0.unwrap_err().kind, FailureKind::BadCall);
     let (result, rows, fuel) = run(&format!("{pull} (loop br 0)"));
     assert_eq!((result.unwrap_err().kind, rows), (FailureKind::OutOfFuel, 0));

@@ -27,7 +27,7 @@ fn succeeds(executor: &mut Executor, module: &PluginModule, fuel_per_command: u6
     executor.apply(module, &limits, calls, Box::new(storage)).unwrap().results[0].is_ok()
 }
 
-/// What `body` costs on top of an empty command.
+/// Asserts the cost of `body` beyond that of an empty command.
 fn costs(body: &str, units: u64) {
     assert_eq!(needs(body) - needs(""), units, "{body}");
 }

@@ -1,4 +1,4 @@
-//! Modules made to do harm, one a name: each is refused when it is uploaded, with its reason and soon.
+//! Malicious modules. Each is refused promptly at upload, with the right reason.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -8,14 +8,13 @@ use crate::check::examine;
 use crate::limits::{MAX_FRAME_BYTES, MAX_MERGES, MAX_MERGING_WORK, MAX_STRAIGHT_STACK_BYTES};
 use crate::{MAX_MODULE_BYTES, ModuleError, PluginModule, check_module, check_wanted};
 
-/// Time within which each of them has to be done with. Generous: what it is to tell apart from is
-/// minutes.
+/// The deadline for each case. It can be generous, since a regression would take minutes.
 const SOON: Duration = Duration::from_secs(20);
 
 const ENTRIES: &str = r#"(func (export "apply")) (func (export "query"))"#;
 const MEMORY: &str = r#"(memory (export "memory") 1)"#;
 
-/// What the module is refused with, by its kind and words of the message.
+/// The expected refusal: its kind and a part of its message.
 enum Refused {
     Feature,
     Invalid,
@@ -41,7 +40,7 @@ fn with_section(section: &str) -> Vec<u8> {
 /// A module that no node may take: its name, its bytes, and why.
 type Case = (&'static str, Vec<u8>, Refused);
 
-/// What is no core module at all.
+/// Inputs that are not core modules.
 fn no_modules() -> Vec<Case> {
     use Refused::*;
     vec![
@@ -52,7 +51,6 @@ fn no_modules() -> Vec<Case> {
     ]
 }
 
-/// Custom sections.
 fn wrong_sections() -> Vec<Case> {
     use Refused::*;
     let manifest = |text: &str| with_section(&format!(r#"(@custom "raftkv" "{text}")"#));
@@ -79,7 +77,6 @@ fn wrong_sections() -> Vec<Case> {
     ]
 }
 
-/// Imports.
 fn wrong_imports() -> Vec<Case> {
     use Refused::*;
     let import = |fields: &str| module_bytes(&format!("{fields} {ENTRIES} {MEMORY}"));
@@ -155,7 +152,7 @@ fn wrong_features() -> Vec<Case> {
     ]
 }
 
-/// What runs outside of commands, or is not there at all.
+/// Invalid or missing exports.
 fn wrong_exports() -> Vec<Case> {
     use Refused::*;
     vec![
@@ -187,7 +184,7 @@ fn wrong_exports() -> Vec<Case> {
     ]
 }
 
-/// What would take long or much to compile, or to start.
+/// Modules that are too expensive to compile or instantiate.
 fn too_much() -> Vec<Case> {
     use Refused::*;
     let nested = format!("{}{}", "block ".repeat(600_000), "end ".repeat(600_000));
@@ -283,7 +280,7 @@ fn merging(locals: usize, blocks: usize) -> Vec<u8> {
     merging_in(1, locals, blocks)
 }
 
-/// So many of them.
+/// A module with `functions` such functions.
 fn merging_in(functions: usize, locals: usize, blocks: usize) -> Vec<u8> {
     let set: String =
         (1..=locals).map(|i| format!("(local.set {i} (i64.load (i32.const {i})))")).collect();
@@ -370,8 +367,8 @@ fn prefixes_of_modules_are_refused_without_panic() {
     }
 }
 
-/// Bytes changed at random never make the checks panic, and what they let pass can be compiled: the
-/// guards are put into whatever is valid.
+/// Random mutations never make the checks panic, and every module that passes can be instrumented
+/// and compiled.
 #[test]
 fn modules_with_random_changes_are_refused_or_compiled_without_panic() {
     let mut state = 1u64;

@@ -1,25 +1,24 @@
-//! Commands and queries made to do harm, one a name: each fails alone, in a known way and soon, while
-//! those before and after it work.
+//! Malicious commands and queries. Each fails promptly and in a known way, without affecting those
+//! before and after it.
 
 use std::time::{Duration, Instant};
 
 use super::support::*;
 use crate::{Call, Executor, FailureKind, Limits, PluginEngine, PluginModule, QueryResult, Reuse};
 
-/// Time within which each of them has to be done with. Generous: what it is to tell apart from is
-/// minutes.
+/// The deadline for each case. It can be generous, since a regression would take minutes.
 const SOON: Duration = Duration::from_secs(20);
 
 const ENTRIES: &str = r#"(func (export "apply")) (func (export "query"))"#;
 const MEMORY: &str = r#"(memory (export "memory") 1)"#;
 
-/// What a command comes to, with a node's limits.
+/// A command's expected outcome under a node's limits.
 enum Comes {
     Fails(FailureKind),
     Succeeds,
 }
 
-/// Bodies of commands, and what they come to. A command that does nothing follows each.
+/// Command bodies and their expected outcomes. A no-op command follows each.
 fn hostile_bodies() -> Vec<(&'static str, &'static str, String, Comes)> {
     use Comes::*;
     use FailureKind::*;
@@ -111,7 +110,7 @@ fn hostile_commands_fail_alone_and_soon() {
             Comes::Succeeds => None,
         };
         for reuse in [Reuse::Keep, Reuse::Never] {
-            // One that pulls in the middle takes what comes next as its own.
+            // A command that pulls midway consumes the next command.
             if name == "pulling in the middle" && reuse == Reuse::Keep {
                 continue;
             }
@@ -194,7 +193,7 @@ fn nans_have_no_payloads_of_their_own() {
     }
 }
 
-/// The engine of the tests has room for few: one that a hostile module filled would show.
+/// The engine's pool is small, so leaked instances would exhaust it.
 #[test]
 fn instances_of_hostile_modules_are_given_back() {
     let engine = PluginEngine::new(1).unwrap();

@@ -101,7 +101,7 @@ fn empty_batches_are_part_of_the_image_only_where_no_result_shows_it() {
     assert_eq!(executor.kept_memory_bytes(), 2 << 16, "the instance with its heap is kept");
 }
 
-/// A node of an earlier release records what a new instance comes to, and ends entries by its fuel.
+/// Earlier releases record a new instance's results, and end entries by its fuel.
 #[test]
 fn a_module_of_the_sdk_has_the_results_and_the_fuel_of_a_new_instance() {
     let mut bytes = include_bytes!("../../../../plugins/dist/kv.wasm").to_vec();

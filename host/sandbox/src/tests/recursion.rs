@@ -30,7 +30,7 @@ fn recursive_fields(functions: &str) -> String {
     )
 }
 
-/// What it comes to with so many calls nested, on an instance of its own or one that is kept.
+/// The result of `calls` nested calls, on a fresh or a kept instance.
 fn nest(module: &PluginModule, calls: u32, reuse: Reuse) -> Result<u32, PluginFailure> {
     let (module, limits) =
         (module.clone(), Limits { fuel_per_command: 1 << 32, ..Limits::default() });
@@ -82,7 +82,7 @@ const MUTUAL: &str = "
     drop
     (i32.add (i32.const 1) (call $start (i32.sub (local.get 0) (i32.const 1)))))";
 
-/// One that finds itself in a table.
+/// Recursion through a table.
 const BY_TABLE: &str = "
   (table 1 funcref) (elem (i32.const 0) $start)
   (func $start (param i32) (result i32)
@@ -120,7 +120,7 @@ fn recursion_to_a_legal_depth_works_and_leaves_the_count_as_it_was() {
                 assert_eq!(nest(&module, calls, reuse), Ok(calls), "{functions}");
             }
         }
-        // A thousand commands on one instance: what each took, it gave back.
+        // A thousand commands on one instance: each must restore the stack counter.
         let thousand = 1000u32.to_le_bytes();
         let (results, _) = apply(&module, &[&thousand[..]; 1000]);
         assert!(results.iter().all(|result| *result == ok(&1000u32.to_le_bytes())));
@@ -167,8 +167,8 @@ fn depth_does_not_depend_on_whether_the_instance_is_kept() {
     }
 }
 
-/// Sets itself up once an instance, by recursion on top of the command's own: kept instances must not
-/// succeed with what fails on a fresh one.
+/// Setup runs once per instance, and recurses on top of the command's own recursion. A command that
+/// fails on a fresh instance must not succeed on a kept one.
 #[test]
 fn set_up_on_top_of_deep_recursion_fails_on_every_instance() {
     let functions = "
@@ -235,8 +235,8 @@ fn only_recursion_pays() {
     assert_eq!(needs(plain, 0) - needs(less, 0), 2);
 }
 
-/// Bodies made so that compiled frames are as large as can be for what is reckoned: values that live
-/// across the call in every way there is. `$start` is the function, `N` values a way.
+/// Bodies that maximize the compiled frame relative to its estimate, by keeping values live across
+/// the call in every possible way. The function is `$start`, with `N` values in each case.
 fn large_frames() -> Vec<(&'static str, String)> {
     const N: usize = 600;
     let each = |make: &dyn Fn(usize) -> String| (0..N).map(make).collect::<String>();
@@ -255,7 +255,7 @@ fn large_frames() -> Vec<(&'static str, String)> {
                {before} {store} {CALL} {store})"
         )
     };
-    // The same for all rounds of a loop: a compiler computes it before.
+    // Loop-invariant values, which a compiler hoists.
     let moved = |value: &dyn Fn(usize) -> String| {
         let looped = format!("(loop $again {CALL} drop");
         twice("", "i64", value)
@@ -313,7 +313,7 @@ const CALL: &str = "(call $start (local.get 0))";
 fn native_stack_never_ends_before_the_limit_does() {
     for (name, functions) in large_frames() {
         let module = deep(&functions);
-        // On the native stack's end this would be an error of the node, and panic.
+        // A native stack overflow would be a host error, on which `nest` panics.
         let came = nest(&module, 1, Reuse::Never);
         assert_eq!(kind(&came), Some(FailureKind::CallDepth), "{name}: {came:?}");
     }
@@ -380,8 +380,8 @@ fn values_that_merge_do_not_overflow_the_native_stack() {
     assert!(failed.is_empty(), "{failed:?}");
 }
 
-/// Making a frame takes time for each of its pages: that is fuel, or a loop of such calls would take
-/// many times as long as its fuel says.
+/// Creating a frame takes time for each page. That must cost fuel, or a loop of such calls would
+/// run far longer than its fuel suggests.
 #[test]
 fn calls_of_functions_with_large_frames_cost_by_the_size() {
     let needs = |locals: usize| {
@@ -408,7 +408,7 @@ fn calls_of_functions_with_large_frames_cost_by_the_size() {
     assert_eq!(needs(4_000) - small, 31, "32,000 bytes of locals");
 }
 
-/// A module where `$f0` calls `$f1` and so on, each with so many locals.
+/// A module where `$f0` calls `$f1` and so on, each with `locals` locals.
 fn chain(functions: usize, locals: usize) -> Vec<u8> {
     let mut fields = r#"(memory (export "memory") 1) (func (export "query"))"#.to_owned();
     let declared = format!("(local {})", "i64 ".repeat(locals));

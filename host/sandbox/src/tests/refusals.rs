@@ -1,4 +1,4 @@
-//! Modules that must not get in, and what they are told.
+//! Modules that must be refused, and their error messages.
 
 use super::support::*;
 use crate::{Accounting, ModuleError, ModuleHash, PluginModule};
@@ -10,7 +10,7 @@ fn compile(text: &str) -> Result<PluginModule, ModuleError> {
     PluginModule::compile(engine(), &wat::parse_str(text).unwrap())
 }
 
-/// The refusal's words.
+/// The refusal's message.
 fn refused(text: &str) -> String {
     compile(text).unwrap_err().to_string()
 }

@@ -1,5 +1,5 @@
-//! What the tests share: a storage in memory that also checks how it is used, modules in text form,
-//! and short ways to run them.
+//! Test helpers: an in-memory storage that checks how it is used, modules in text form, and
+//! shortcuts for running them.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
