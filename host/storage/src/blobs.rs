@@ -19,11 +19,11 @@ use super::db::{Storage, StorageError};
 pub use census::Census;
 pub(super) use shares::Shares;
 
-/// The oldest part of the files that is collected at a time. The older, the more of a file is garbage.
+/// At most one in this many files is collected at a time, oldest first: those hold most garbage.
 const COLLECTED_PART: u64 = 8;
 /// RocksDB's default.
 const LEVELS: u32 = 7;
-/// How often a collection looks whether it has reached its goal.
+/// The interval for polling whether a collection has reached its goal.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// The blob files of a database.
@@ -73,9 +73,9 @@ impl Storage {
         file_bytes.min(self.live_blob_bytes()) + tables.min(files.table_bytes)
     }
 
-    /// Has the live blobs of the oldest files moved to new ones, using about `room_bytes` beyond the least, and waits
-    /// up to `time` until `is_done`. Returns whether it is; if not, the collection goes on until
-    /// [`stop_collecting`](Self::stop_collecting).
+    /// Starts moving the live blobs of the oldest files to new ones, using about `room_bytes`
+    /// beyond the minimum, and waits up to `time` for `is_done`. On timeout it returns false, and
+    /// the collection continues until [`stop_collecting`](Self::stop_collecting).
     pub fn collect_blobs(
         &self,
         room_bytes: u64,

@@ -10,15 +10,15 @@ use super::{OwnedSnapshot, ScanBounds, StorageError, iterator::bounded, keys};
 #[derive(Debug, Default)]
 pub struct ByteCount {
     bytes: u64,
-    /// Of all stored rows whose values are blobs by their size, and of the others.
+    /// Bytes of the rows with blob-sized values, and of all other rows.
     stored_bytes: (u64, u64),
-    /// The stored key at which it goes on.
+    /// The stored key at which the count resumes.
     next: Vec<u8>,
 }
 
 impl ByteCount {
-    /// Counts on for about `time`, and at least one row. Gives the total once it is complete. Each call has
-    /// the same `ranges`, in ascending order.
+    /// Continues for about `time`, and at least one row. Returns the total once it is complete.
+    /// Each call must pass the same `ranges`, in ascending order.
     pub fn advance(
         &mut self,
         snapshot: &OwnedSnapshot,

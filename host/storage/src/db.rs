@@ -40,44 +40,33 @@ pub enum StorageError {
     Open {
         /// Its folder.
         path: String,
-        /// What RocksDB said.
         source: rocksdb::Error,
     },
     /// A read or write failed.
     #[error("the database failed: {0}")]
     Database(#[from] rocksdb::Error),
-    /// A client's session makes no sense.
+    /// A session row is corrupt.
     #[error("the record of a client's session is damaged: {0}")]
     Session(String),
-    /// A slot's wake time makes no sense.
+    /// A slot's wake time is corrupt.
     #[error("the wake time of slot {0} is damaged")]
     WakeTime(u32),
     /// A file of a snapshot can not be written or read.
     #[error("cannot use the file {path}: {source}")]
-    File {
-        /// The file.
-        path: String,
-        /// What the system said.
-        source: std::io::Error,
-    },
-    /// What was read makes no sense.
+    File { path: String, source: std::io::Error },
+    /// A group's record is corrupt.
     #[error("the record of group {group} is damaged: {reason}")]
-    Damaged {
-        /// The group.
-        group: GroupId,
-        /// What is wrong with it.
-        reason: String,
-    },
+    Damaged { group: GroupId, reason: String },
 }
 
 impl StorageError {
-    /// Whether a read was given up because it had to pass too much that was removed.
+    /// Whether a read was aborted for skipping too many tombstones.
     pub fn is_incomplete(&self) -> bool {
         matches!(self, StorageError::Database(error) if error.kind() == ErrorKind::Incomplete)
     }
 }
 
-/// Takes a row.
+/// A callback for each row.
 pub(super) type EachRow<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError> + 'a;
 
 /// The node's database.
@@ -181,7 +170,7 @@ impl Storage {
         Ok(self.watched(self.buffer.spill(&self.db))?)
     }
 
-    /// Brings everything written so far to the disk. Concurrent callers share a flush, and its error.
+    /// Flushes all writes so far to disk. Concurrent callers share a flush, and its error.
     pub fn flush(&self) -> Result<(), StorageError> {
         self.spill()?;
         Ok(self.watched(self.flushes.share(|| self.db.flush()))?)
@@ -192,7 +181,7 @@ impl Storage {
         self.flushes.begun()
     }
 
-    /// Begins to bring what was written so far to the disk, and does not wait.
+    /// Starts a flush without waiting for it.
     pub fn start_flush(&self) -> Result<(), StorageError> {
         self.spill()?;
         let mut options = FlushOptions::default();
@@ -200,7 +189,7 @@ impl Storage {
         Ok(self.watched(self.db.flush_opt(&options))?)
     }
 
-    /// All replicas on record, in the order of their groups.
+    /// All replica records, ordered by group.
     pub fn records(&self) -> Result<Vec<ShardRecord>, StorageError> {
         let mut records = Vec::new();
         self.each(bounded(keys::record_bounds()), &mut |key, value| {
@@ -228,12 +217,12 @@ impl Storage {
         Ok(tombstones)
     }
 
-    /// Whether the cluster's first shards were ever put on record here.
+    /// Whether the cluster's initial shards were ever created here.
     pub fn is_founded(&self) -> Result<bool, StorageError> {
         self.get(&keys::founded_key(), |value| value.is_some())
     }
 
-    /// The joined rows of the cluster's own group, if this node has a replica of it.
+    /// The concatenated rows of the meta state, if this node has a meta replica.
     pub fn meta(&self) -> Result<Option<Vec<u8>>, StorageError> {
         self.read_meta(None)
     }
@@ -287,9 +276,8 @@ impl Storage {
         Ok(iterator.status()?)
     }
 
-    /// Removes everything that is stored in these slots. Whoever owned them must be
-    /// off the record, on the disk: files are deleted first, and with them what
-    /// deletes older rows.
+    /// Removes all rows of these slots. Their owner's record must already be durably removed: whole
+    /// files are deleted first, including tombstones, so older rows can reappear.
     pub fn wipe(&self, ranges: &[SlotRange]) -> Result<(), StorageError> {
         let mut writes = WriteSet::new();
         // Only a compaction counts blobs as garbage, so the tables that refer to some have to wait for one.
@@ -307,12 +295,12 @@ impl Storage {
         })
     }
 
-    /// How far a group's replica got.
+    /// The apply state of a group's replica.
     pub fn apply_state(&self, group: GroupId) -> Result<ApplyState, StorageError> {
         decode_apply_state(group, self.find(&keys::applied_key(group))?.as_deref())
     }
 
-    /// How far a group's replica got, of what would survive a crash now.
+    /// The flushed apply state of a group's replica, which would survive a crash.
     pub fn persisted_apply_state(&self, group: GroupId) -> Result<ApplyState, StorageError> {
         let mut options = ReadOptions::default();
         options.set_read_tier(ReadTier::Persisted);
@@ -329,7 +317,7 @@ impl Storage {
         self.get(&keys::session_key(session), read)
     }
 
-    /// Calls `read` with what a session's command came to, if that is stored by itself.
+    /// Calls `read` with a command's separately stored outcome, or with `None`.
     pub fn outcome<R>(
         &self,
         session: SessionKey,

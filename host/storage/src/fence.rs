@@ -11,7 +11,7 @@ use super::{Storage, StorageError, WriteSet, keys};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fence {
     pub replica: ReplicaId,
-    /// For people.
+    /// A human-readable explanation.
     pub reason: String,
     /// The index at which its state differed from the majority's, if that is the reason.
     pub differed_at: Option<Index>,
@@ -44,7 +44,7 @@ impl Storage {
 }
 
 impl WriteSet {
-    /// Puts the fence of a group's replica on record.
+    /// Stores the fence of a group's replica.
     pub fn put_fence(&mut self, group: GroupId, fence: &Fence) {
         self.put(&keys::fence_key(group), &fence.encode());
     }

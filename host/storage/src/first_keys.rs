@@ -19,9 +19,8 @@ const MOST_SKIPPED: u64 = 128;
 pub enum FirstKey {
     /// The slot has none.
     None,
-    /// This one.
     At(Vec<u8>),
-    /// Many deleted rows are in the way.
+    /// The seek was aborted after too many tombstones.
     Unknown,
 }
 

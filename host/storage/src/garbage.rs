@@ -117,7 +117,7 @@ impl Storage {
             let key = &deletes.keys[place.clone()];
             let stored = || match self.find(key) {
                 Ok(Some(value)) => (key.len() + value.len()) as u64,
-                // A damaged row is reported to those who need it.
+                // A damaged row is reported by the requests that read it.
                 Ok(None) | Err(_) => 0,
             };
             let bytes = match number {
@@ -136,7 +136,7 @@ impl Storage {
         deleted
     }
 
-    /// Notes deletes that the database has taken.
+    /// Records deletes that have been written.
     pub(super) fn note_deleted(&self, deleted: Deleted) {
         self.ledger.lock().deleted.merge(deleted);
     }

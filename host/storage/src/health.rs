@@ -1,7 +1,7 @@
 //! Whether the database still takes writes.
 //!
 //! After most errors in a flush or a compaction, RocksDB refuses all writes until it is opened again.
-//! Nobody hears of that on an idle node, so the node asks.
+//! An idle node would not notice, so the node polls.
 
 use rocksdb::{ErrorKind, WriteBatch, WriteOptions};
 
@@ -13,7 +13,7 @@ use super::db::Storage;
 pub struct Failure(rocksdb::Error);
 
 impl Failure {
-    /// What the operator has to do.
+    /// Advice for the operator.
     pub fn advice(&self) -> &'static str {
         let is_full =
             ["No space left", "quota exceeded"].iter().any(|t| self.0.as_ref().contains(t));

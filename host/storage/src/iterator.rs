@@ -26,7 +26,7 @@ pub(super) struct RowIterator<'a> {
     stored: DBRawIterator<'a>,
     /// The buffered rows, and the ranks of those that it has not passed yet.
     buffered: Option<(Arc<BufferedRows>, Range<usize>)>,
-    /// Whether it stands at the next buffered row, and not at the next stored one.
+    /// Whether the current row comes from the buffer instead of the database.
     is_at_buffered: bool,
     reverse: bool,
 }
@@ -58,7 +58,7 @@ impl<'a> RowIterator<'a> {
         self.settle();
     }
 
-    /// The row at which it stands, if any is left.
+    /// The current row, if any.
     pub(super) fn row(&self) -> Result<Option<Row<'_>>, StorageError> {
         if self.is_at_buffered {
             return Ok(self.next_buffered().and_then(|(key, value)| Some((key, value?))));
@@ -97,7 +97,7 @@ impl<'a> RowIterator<'a> {
             let Some((key, write)) = self.next_buffered() else { break false };
             let is_stored_first = match self.stored.key() {
                 Some(stored) => stored.cmp(key) == self.earlier(),
-                // The rows behind a failure are unknown, and `row` reports it.
+                // Rows after an error are unknown, and `row` reports the error.
                 None => self.stored.status().is_err(),
             };
             if is_stored_first || write.is_some() {

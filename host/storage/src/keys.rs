@@ -1,4 +1,4 @@
-//! What the stored keys look like.
+//! The layout of stored keys.
 //!
 //! ```text
 //! slot (2 bytes, big endian, below 0xFE00) | space (1 byte) | the plugin's key
@@ -6,8 +6,8 @@
 //! 0xFFFF | 'm' | 0 (8 bytes) | the key of a row of the cluster's state
 //! ```
 //! A slot's keys are contiguous, so that a shard's are a few contiguous ranges.
-//! Space 0 holds the plugin's data; the others are for what the host keeps for a
-//! slot and what travels with it.
+//! Space 0 holds the plugin's data. The others hold the host's per-slot data, which moves with the
+//! slot.
 
 use raft_kv_topology::{Slot, SlotRange};
 use raft_lite::GroupId;
@@ -16,11 +16,11 @@ use raft_lite::GroupId;
 const DATA_SPACE: u8 = 0;
 /// The space of the clients' sessions.
 const SESSION_SPACE: u8 = 1;
-/// The space of what sessions were answered, where that is too long for their rows.
+/// The space of outcomes that are too long for their session's row.
 const OUTCOME_SPACE: u8 = 2;
 /// The space of the slot's wake time, which is its only row.
 const WAKE_SPACE: u8 = 3;
-/// Above every slot: what belongs to groups.
+/// The prefix of per-group keys, which sorts after every slot.
 const GROUP_PREFIX: [u8; 2] = [0xff, 0xff];
 const RECORD_KIND: u8 = b'r';
 const APPLIED_KIND: u8 = b'a';
@@ -40,7 +40,7 @@ pub fn data_key(slot: Slot, key: &[u8]) -> Vec<u8> {
     stored
 }
 
-/// What all stored keys of a slot's plugin data begin with.
+/// The key prefix of a slot's plugin data.
 #[inline]
 pub(super) fn data_prefix(slot: Slot) -> [u8; DATA_PREFIX_LEN] {
     let [high, low] = (slot.0 as u16).to_be_bytes();
@@ -74,14 +74,13 @@ pub(super) fn slot_bounds(slot: Slot) -> [[u8; 2]; 2] {
 /// A client's session in a slot.
 pub type SessionKey = (Slot, u64);
 
-/// What the stored keys of all sessions in a slot begin with.
+/// The key prefix of a slot's sessions.
 #[inline]
 pub(super) fn session_prefix(slot: Slot) -> [u8; DATA_PREFIX_LEN] {
     let [high, low] = (slot.0 as u16).to_be_bytes();
     [high, low, SESSION_SPACE]
 }
 
-/// Where a client's session in a slot is.
 #[inline]
 pub(super) fn session_key((slot, session): SessionKey) -> [u8; 11] {
     let mut key = [0; 11];
@@ -96,7 +95,7 @@ pub(super) fn sessions_end(slot: Slot) -> [u8; 3] {
     [high, low, space + 1]
 }
 
-/// Where the outcome of a session's command is that is stored by itself.
+/// The key of a separately stored outcome.
 pub(super) fn outcome_key(session: SessionKey, sequence: u64) -> [u8; 19] {
     let mut key = [0; 19];
     key[..11].copy_from_slice(&session_key(session));
@@ -105,7 +104,7 @@ pub(super) fn outcome_key(session: SessionKey, sequence: u64) -> [u8; 19] {
     key
 }
 
-/// Where a slot's wake time is.
+/// The key of a slot's wake time.
 #[inline]
 pub(super) fn wake_key(slot: Slot) -> [u8; 3] {
     let [high, low, _] = data_prefix(slot);
@@ -132,32 +131,31 @@ fn group_key(kind: u8, group: GroupId) -> [u8; 11] {
     key
 }
 
-/// Where a group's record is.
 pub(super) fn record_key(group: GroupId) -> [u8; 11] {
     group_key(RECORD_KIND, group)
 }
 
-/// Where a group's apply state is.
+/// The key of a group's apply state.
 pub(super) fn applied_key(group: GroupId) -> [u8; 11] {
     group_key(APPLIED_KIND, group)
 }
 
-/// Where it is noted which of a group's replicas were removed from this node.
+/// The key that records the group's newest replica removed from this node.
 pub(super) fn tombstone_key(group: GroupId) -> [u8; 11] {
     group_key(TOMBSTONE_KIND, group)
 }
 
-/// Where it is noted that a group's replica was taken out of service for good.
+/// The key that marks a group's replica as quarantined.
 pub(super) fn fence_key(group: GroupId) -> [u8; 11] {
     group_key(FENCE_KIND, group)
 }
 
-/// Where it is noted that the cluster's first shards were put on record.
+/// The key that marks the cluster's initial shards as created.
 pub(super) fn founded_key() -> [u8; 11] {
     group_key(FOUNDED_KIND, GroupId(0))
 }
 
-/// Where a row of the cluster's state is.
+/// The stored key of a row of the meta state.
 pub(super) fn meta_key(row: &[u8]) -> Vec<u8> {
     [group_key(META_KIND, GroupId(0)).as_slice(), row].concat()
 }

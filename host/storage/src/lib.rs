@@ -1,9 +1,8 @@
 //! The state of all shards on this node, in one RocksDB column family.
 //!
-//! Data, group records and applied positions are written together, without a
-//! write-ahead log: the Raft log is the write-ahead log. What survives a crash
-//! is therefore the state after some prefix of each group's log, and replaying
-//! the log from the applied position brings the rest back.
+//! Data, group records and applied positions are written together, with the Raft log as the only
+//! write-ahead log. A crash therefore leaves the state after some prefix of each group's log, and
+//! replaying from the applied position restores the rest.
 //!
 //! *Architecture invariant:* only this crate uses RocksDB. It never knows plugins,
 //! requests or other nodes; `raft-kv-engine` joins it with the sandbox.

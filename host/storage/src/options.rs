@@ -139,7 +139,8 @@ impl StorageOptions {
         options.set_max_bytes_for_level_base(base.min(self.compaction_bytes / 2));
         options.set_max_compaction_bytes(self.compaction_bytes);
         options.set_level_compaction_dynamic_level_bytes(true);
-        // What is removed in order, such as values that end, would be in the way of every scan from there.
+        // Runs of tombstones, such as those of expired keys, would slow every scan that starts
+        // there.
         options.add_compact_on_deletion_collector_factory(4096, 2048, 0.5);
     }
 }
@@ -150,7 +151,7 @@ impl Default for StorageOptions {
     }
 }
 
-/// How many files RocksDB may keep open: a share of what the process may.
+/// The limit on RocksDB's open files: a share of the process's limit.
 fn most_open_files() -> i32 {
     let handles = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     (handles / 4).clamp(16, MOST_OPEN_FILES) as i32

@@ -40,11 +40,11 @@ pub type RowSink<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// A key or a value. Shared, so that a command's many scans of its many writes hold them once.
 type Shared = Arc<[u8]>;
-/// A value that was set, or the mark of one that was removed.
+/// A new value, or `None` for a delete.
 type Write = Option<Shared>;
 type Layer = BTreeMap<Shared, Write>;
 
-/// The hashes of this many commands keep their room from one batch to the next.
+/// The capacity of `write_hashes` that is retained between batches.
 const KEPT_HASHES: usize = 1024;
 
 /// The most that an overwritten row counts as freed: no sweep looks for old versions.
@@ -147,7 +147,7 @@ struct OverlayScan {
 }
 
 impl Overlay {
-    /// No writes over `view`.
+    /// An empty overlay over `view`.
     pub fn new(view: ReadView) -> Self {
         Overlay {
             sealed: Sealed::new(view),
@@ -171,7 +171,7 @@ impl Overlay {
         self.slot = slot;
     }
 
-    /// The running command's writes count. Its scans end.
+    /// Merges the running command's writes into the batch layer, and closes its scans.
     pub fn seal(&mut self) {
         self.write_hashes.push(hash_layer(&self.command));
         self.scans.clear();
@@ -278,7 +278,7 @@ impl Overlay {
         end: Option<&[u8]>,
         reverse: bool,
     ) -> Result<usize, StorageError> {
-        // Before the clock starts: the rows of all shards are not this one's work.
+        // Not timed, because it spills the rows of all shards.
         self.sealed.view.prepare_scan()?;
         if matches!(self.sealed.view, ReadView::Latest(_)) {
             self.clock.note_cpu_time();
@@ -388,7 +388,7 @@ impl Overlay {
 }
 
 impl OverlayScan {
-    /// Merges the two sources; of rows with the same key the command layer's counts.
+    /// Merges the two sources. On equal keys the command layer wins.
     fn next(&mut self, sealed: &mut Sealed, row: &mut RowSink<'_>) -> Result<(), StorageError> {
         loop {
             self.sealed.settle(sealed)?;

@@ -78,7 +78,7 @@ struct Bucket {
 #[derive(Default)]
 pub(super) struct WrittenKeys {
     count: usize,
-    /// Of the plugins' keys; no others are cached.
+    /// Hashes of the plugins' keys; no others are cached.
     hashes: Vec<u64>,
 }
 

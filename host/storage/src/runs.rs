@@ -17,7 +17,7 @@ const TRIGGER: &str = "level0_file_num_compaction_trigger";
 /// The cost of the newest runs.
 #[derive(Default)]
 pub(super) struct Runs {
-    /// Since the last decision.
+    /// Time spent in seeks since the last merge decision.
     seek_nanos: AtomicU64,
     is_merging: AtomicBool,
 }

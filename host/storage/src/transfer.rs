@@ -1,9 +1,8 @@
-//! A shard's state as files: written from a snapshot of one database, taken in by
-//! another.
+//! Exports a shard's state from a snapshot to SST files, and ingests them into another database.
 //!
-//! The files cut the shard's slots into pieces that do not overlap. Each begins by
-//! deleting whatever is stored in its piece, so that taking them in replaces what
-//! was there before; the group's record goes in with them, in one step.
+//! The files cover disjoint key ranges of the shard's slots. Each has a range deletion for its
+//! range, so ingestion replaces the previous data. The group's record is ingested atomically with
+//! them.
 
 use std::{
     collections::BTreeMap,
@@ -28,7 +27,7 @@ use super::{
     view::OwnedSnapshot,
 };
 
-/// A file is closed once it has so many bytes of rows.
+/// The target file size, in bytes of rows.
 const FILE_BYTES: u64 = 32 << 20;
 
 /// A file with a part of a shard's state.
@@ -40,21 +39,19 @@ pub struct ExportedFile {
     pub bytes: u64,
 }
 
-/// A replica that comes with files.
+/// The replica that an ingestion installs.
 pub struct Arrival<'a> {
-    /// What it is.
     pub record: &'a ShardRecord,
-    /// How far it got.
     pub state: &'a ApplyState,
-    /// The state of the cluster's own group, if it is a replica of that.
+    /// The meta state, if this is a meta replica.
     pub meta: Option<&'a MetaState>,
-    /// Replicas that are gone then: of shards that were merged into this one.
+    /// Replicas to tombstone, because their shards were merged into this one.
     pub buried: &'a [(GroupId, ReplicaId)],
 }
 
 impl OwnedSnapshot {
-    /// Writes everything that was stored in some slots into files in `folder`, as long as `has_room`, which
-    /// is asked before each file.
+    /// Exports all rows of these slots to files in `folder`. `has_room` is checked before each
+    /// file.
     pub fn export(
         self: Arc<Self>,
         ranges: &[SlotRange],
@@ -101,9 +98,8 @@ impl OwnedSnapshot {
 }
 
 impl Storage {
-    /// Takes in files that were exported elsewhere, which are gone then, puts the
-    /// replica they belong to on record, and takes off those that go with it; all of it or
-    /// nothing, on disk when this returns.
+    /// Ingests and consumes exported files, records their replica, and removes the replicas that it
+    /// absorbed. The change is atomic, and durable on return.
     pub fn ingest(
         &self,
         folder: &Path,
@@ -261,7 +257,7 @@ mod tests {
         };
         after(&target);
         drop(target);
-        // Without a log, only what was on disk is left: the whole of it was.
+        // There is no write-ahead log, so reopening shows that the ingestion was durable.
         after(&open(to.path()));
     }
 

@@ -19,7 +19,7 @@ use super::{
     write_buffer::{BufferedRows, Write},
 };
 
-/// Removed rows that a hasty scan passes at a time: some hundred microseconds.
+/// Tombstones that a hasty scan may skip in one step: a few hundred microseconds.
 const MOST_SKIPPED: u64 = 10_000;
 
 /// A value that was read.
@@ -107,17 +107,17 @@ impl OwnedSnapshot {
         RowIterator::new(self.storage.db.raw_iterator_opt(options), Some(&self.buffered), bounds)
     }
 
-    /// How far a group's replica had got.
+    /// The apply state of a group's replica in this snapshot.
     pub fn apply_state(&self, group: GroupId) -> Result<ApplyState, StorageError> {
         decode_apply_state(group, self.find(&keys::applied_key(group))?.as_deref())
     }
 
-    /// The joined rows of the cluster's own group, if this node had a replica of it.
+    /// The concatenated rows of the meta state, if this node had a meta replica.
     pub fn meta(&self) -> Result<Option<Vec<u8>>, StorageError> {
         self.storage.read_meta(Some(&self.snapshot))
     }
 
-    /// A group's replica as it was on record.
+    /// The record of a group's replica in this snapshot.
     pub fn record(&self, group: GroupId) -> Result<Option<ShardRecord>, StorageError> {
         let found = self.find(&keys::record_key(group))?;
         let decode = |bytes: Found<'_>| ShardRecord::decode(&bytes);
@@ -146,7 +146,6 @@ impl OwnedSnapshot {
         Ok(())
     }
 
-    /// The database below.
     pub(super) fn storage(&self) -> &Storage {
         &self.storage
     }
@@ -219,13 +218,12 @@ impl LazySnapshot {
 /// Where reads go: the latest state, or a snapshot.
 #[derive(Clone)]
 pub enum ReadView {
-    /// Whatever was written last. For those who are the only writers of what
-    /// they read: a scan spills the write buffer, and so may wait as a write does.
+    /// The latest state, for callers that are the only writer of the rows they read. A scan spills
+    /// the write buffer, and so may block like a write.
     Latest(Arc<Storage>),
     /// The state at one moment.
     Snapshot(Arc<OwnedSnapshot>),
-    /// The same. A scan that has to pass many removed rows is given up
-    /// ([`StorageError::is_incomplete`]).
+    /// A snapshot whose scans abort after many tombstones ([`StorageError::is_incomplete`]).
     Hasty(Arc<OwnedSnapshot>),
 }
 

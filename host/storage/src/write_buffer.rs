@@ -9,8 +9,9 @@
 //! - A spill is one atomic write of the whole buffer, and precedes every batch that bypasses the buffer. So
 //!   the database alone always holds the state after some write, and so does the disk.
 //! - Rows that a snapshot holds never change.
-//! - Queries never wait for a write to the database, which may stall. They may wait while a batch is copied
-//!   into the buffer, and that for a snapshot that is being taken or a slot's sessions that are being copied.
+//! - Queries never wait for a database write, which may stall. They may wait while a batch is
+//!   copied into the buffer, which in turn may wait for a snapshot being taken or a slot's sessions
+//!   being copied.
 
 mod batch;
 
@@ -30,7 +31,7 @@ use batch::{SmallBatch, to_write_batch};
 
 /// The largest buffer, counting overwritten versions. A spill takes an applier about two milliseconds.
 const MOST_BYTES: usize = 1 << 20;
-/// Bytes of capacity for each row that it holds at most. This bounds the sorting that a scan waits for.
+/// Each row counts as this many bytes against the capacity, which bounds the sort before a scan.
 const BYTES_PER_ROW: usize = 256;
 /// The length of the key prefix that a sort compares as one integer.
 const HEAD_BYTES: usize = size_of::<u128>();

@@ -1,4 +1,4 @@
-//! The changes of one atomic write, in the terms of those who make them.
+//! A typed builder for one atomic write.
 
 use raft_kv_topology::{ApplyState, ShardRecord, Slot, meta::ChangedRows};
 use raft_lite::{GroupId, ReplicaId};
@@ -26,12 +26,12 @@ pub struct WriteSet {
 pub(super) struct SizableRow {
     pub(super) slot: Slot,
     pub(super) value_bytes: usize,
-    /// Of its key and value.
+    /// The size of its key and value.
     pub(super) bytes: u64,
 }
 
 impl WriteSet {
-    /// Nothing yet.
+    /// An empty write set.
     pub fn new() -> Self {
         Self::default()
     }
@@ -82,7 +82,7 @@ impl WriteSet {
         self.delete_range(&keys::data_prefix(slot), &keys::data_end(slot));
     }
 
-    /// Notes how far a group's replica got.
+    /// Sets the apply state of a group's replica.
     pub fn put_apply_state(&mut self, group: GroupId, state: &ApplyState) {
         self.put(&keys::applied_key(group), &state.encode());
     }
@@ -97,22 +97,22 @@ impl WriteSet {
         self.delete(&keys::session_key(session));
     }
 
-    /// Stores what a session's command came to by itself.
+    /// Stores a command's outcome separately from its session's row.
     pub fn put_outcome(&mut self, session: SessionKey, sequence: u64, outcome: &[u8]) {
         self.put(&keys::outcome_key(session, sequence), outcome);
     }
 
-    /// Removes it.
+    /// Removes a separately stored outcome.
     pub fn delete_outcome(&mut self, session: SessionKey, sequence: u64) {
         self.delete(&keys::outcome_key(session, sequence));
     }
 
-    /// Notes that the cluster's first shards were put on record.
+    /// Marks the cluster's initial shards as created.
     pub fn put_founded(&mut self) {
         self.put(&keys::founded_key(), &[]);
     }
 
-    /// Takes a replica off the record, for good.
+    /// Replaces a replica's records with a tombstone.
     pub fn bury(&mut self, group: GroupId, replica: ReplicaId) {
         self.put(&keys::tombstone_key(group), &replica.0.to_le_bytes());
         self.delete(&keys::record_key(group));
@@ -136,7 +136,7 @@ impl WriteSet {
         self.delete_range(&low, &high);
     }
 
-    /// Puts a replica on record.
+    /// Stores a replica's record.
     pub fn put_record(&mut self, record: &ShardRecord) {
         self.put(&keys::record_key(record.group), &record.encode());
     }

@@ -45,7 +45,8 @@ impl Storage {
         self.shares.lock().is_stale()
     }
 
-    /// Counts on for about `time`. Overwritten values that no compaction has found yet become [garbage](Self::garbage).
+    /// Continues the census for about `time`. Overwritten values that no compaction has found yet
+    /// become [garbage](Self::garbage).
     pub fn take_census(
         self: &Arc<Self>,
         census: &mut Census,

@@ -11,19 +11,19 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::StorageOptions;
 
-/// A slot is counted again when this part of it may have changed.
+/// A slot is recounted once `1 / STALE_PART` of it may have changed.
 const STALE_PART: u64 = 4;
-/// The numbers that a slot has in the file: its own, and the fields of its share.
+/// Words per slot in the file: the slot number and the fields of its share.
 const WORDS: usize = 4;
 
 /// Uncompressed bytes of a slot's keys and values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Share {
-    /// Of the rows with large values: at the last count, and put since.
+    /// Bytes of rows with large values: the last count plus later puts.
     pub(crate) large: u64,
-    /// Of its other rows at the last count, if it had one.
+    /// Bytes of the other rows at the last count, if any.
     pub(crate) small: Option<u64>,
-    /// Put as large values or deleted since then.
+    /// Bytes put as large values or deleted since the last count.
     changed: u64,
 }
 
@@ -52,8 +52,8 @@ pub(crate) struct Shares {
 }
 
 impl Shares {
-    /// Those of a database whose last write has the number `sequence`, from its file. All slots are counted again
-    /// unless the file is of that very state: the node may have crashed, or run another release.
+    /// Loads the shares of a database at `sequence` from their file. All slots are recounted unless
+    /// the file matches that exact state: the node may have crashed, or run another release.
     pub(super) fn at_start(file: &[u8], sequence: u64, blob_bytes: usize) -> Self {
         let (mut shares, saved_at) = Shares::decode(file).unwrap_or_else(|| {
             let blob_bytes = blob_bytes.min(StorageOptions::default().blob_bytes);
@@ -116,7 +116,7 @@ impl Shares {
         self.next_stale(Slot(0)).is_some()
     }
 
-    /// The next slot that needs a count, from one on and round about.
+    /// The next slot that needs a count, starting at `from` and wrapping around.
     pub(super) fn next_stale(&self, from: Slot) -> Option<Slot> {
         let mut slots = self.slots.range(from.0..).chain(self.slots.range(..from.0));
         let stale = || slots.find(|(_, share)| share.is_stale()).map(|(slot, _)| *slot);
@@ -127,7 +127,7 @@ impl Shares {
     pub(super) fn begin_count(&mut self, slot: Slot) -> Share {
         let Some(share) = self.slots.get_mut(&slot.0) else { return Share::default() };
         let before = *share;
-        // It stays stale, but a later change has to show.
+        // The slot stays stale, but the counter needs headroom to register later changes.
         share.changed = share.changed.min(u64::MAX / 2);
         Share { changed: share.changed, ..before }
     }

@@ -1,4 +1,4 @@
-//! What the database persists and caches.
+//! The database's persistence and caching.
 
 use raft_lite::{Index, LogPosition, Term};
 

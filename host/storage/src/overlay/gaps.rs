@@ -6,7 +6,7 @@ use super::ScanBounds;
 
 /// Memory for the gaps of one set: some ten thousand with short keys. Beyond it all are forgotten.
 const MAX_BYTES: usize = 1 << 20;
-/// What a gap takes besides its two keys.
+/// A gap's memory overhead besides its two keys.
 const GAP_BYTES: usize = 64;
 
 /// Intervals `start <= key < end` of stored keys. None is empty, and no two overlap or touch.

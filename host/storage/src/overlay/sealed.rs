@@ -67,7 +67,7 @@ pub(super) struct SealedScan {
     /// The keys that it has not passed yet.
     pub(super) ahead: ScanBounds,
     stored: StoredScan,
-    /// The row at which it stands, if that is the batch layer's.
+    /// The current row, if it comes from the batch layer.
     written: Option<(Shared, Shared)>,
 }
 
@@ -105,7 +105,7 @@ impl SealedScan {
         Ok(())
     }
 
-    /// The row at which it stands, if any is left.
+    /// The current row, if any.
     pub(super) fn row(&self) -> Result<Option<Row<'_>>, StorageError> {
         match &self.written {
             Some((key, value)) => Ok(Some((&**key, &**value))),
@@ -151,7 +151,7 @@ enum StoredScan {
     Unopened,
     /// The iterator covers the rest of the scan, and gives up at a long run of tombstones.
     Open(OwnedIterator),
-    /// The iterator stands at the row behind such a run, and serves for that row only.
+    /// The iterator is at the first row after such a run, and is valid for that row only.
     BehindGap(OwnedIterator),
     Exhausted,
 }

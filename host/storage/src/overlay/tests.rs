@@ -227,7 +227,7 @@ fn many_scans_of_a_commands_large_writes_hold_them_once() {
     }
     let (key, value) = fixture.overlay.command.first_key_value().unwrap();
     assert_eq!((Arc::strong_count(key), Arc::strong_count(value.as_ref().unwrap())), (17, 17));
-    // What is written now, they do not see.
+    // Open scans do not see later writes.
     fixture.overlay.put(b"large", b"");
     for id in 0..16 {
         let mut seen = Vec::new();

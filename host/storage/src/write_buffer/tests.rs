@@ -220,7 +220,7 @@ fn a_commands_scan_spills_when_it_is_opened() {
     overlay.scan_open(0, b"", None, false).unwrap();
     assert_eq!(storage.db.latest_sequence_number(), 2);
 
-    // What another applier writes meanwhile is not this scan's to spill.
+    // This scan must not spill another applier's concurrent writes.
     let mut writes = WriteSet::new();
     writes.put_row(Slot(SLOT.0 + 1), b"key", b"value");
     storage.write(writes).unwrap();
