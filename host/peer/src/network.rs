@@ -1,19 +1,18 @@
 //! The nodes' network: one [`link`] from each node to each other one. Orders, snapshots
-//! and the cluster's birth are gRPC calls beside it.
+//! and bootstrap use separate gRPC calls.
 //!
 //! On its own link a node sends its Raft messages, of all groups in batches, and
 //! the commands it forwards; the answers to those come back on the same link. The
 //! other node's Raft messages come on the link that the other node made.
 //!
-//! - What waits for a node is bounded by its bytes ([`outbox`]). Raft messages
-//!   that find no room, or no connection, are dropped: Raft sends them again.
-//! - Small messages leave before the large appends that wait.
-//! - Each call begins with a hello of both sides. Who speaks another version of
-//!   the protocol, lacks the cluster's feature level ([`levels`]), belongs to another
-//!   cluster, is not who it was thought to be, or measures elections differently, is
-//!   refused with the reason.
+//! - Each peer's queue is bounded in bytes ([`outbox`]). Raft messages are dropped when it is full
+//!   or disconnected, and Raft resends them.
+//! - Small messages overtake queued large appends.
+//! - Each call begins with an exchange of hellos. A peer is refused, with the reason, if it has
+//!   another protocol version, cluster, node id or election timeout than expected, or lacks the
+//!   cluster's feature level ([`levels`]).
 //! - With TLS, both sides also check that the other's certificate names that node ([`route`]).
-//! - A broken connection is made anew, with growing pauses.
+//! - A broken connection is re-established with back-off.
 //! - A node that restarts at another address is followed there ([`moves`]).
 
 mod address;
@@ -91,11 +90,11 @@ pub use wire::{error_to_wire, outcome_from_wire, outcome_to_wire, recode_respons
 /// Above the largest frame: a log entry may be as large as a request.
 pub const MAX_FRAME_BYTES: usize = 256 << 20;
 
-/// The node's own Raft threads look at who the others are several times in one election timeout. After so
-/// many without that, others lead.
+/// The Raft threads list the peers several times per election timeout. After this many timeouts
+/// without that, they count as stalled and other nodes will have taken the lead.
 const STANDSTILL: u32 = 3;
 
-/// What is known of this node's cluster.
+/// This node's identity, peers and network settings.
 #[derive(Clone, Debug)]
 pub struct NetworkConfig {
     /// This node's id.
@@ -111,17 +110,16 @@ pub struct NetworkConfig {
     pub snapshot_bytes_per_second: u64,
     /// The number of this node's data folder.
     pub folder: FolderId,
-    /// The version of the cluster's state from which on that is known.
+    /// The meta state version from which `folder` is recorded.
     pub folder_since: u64,
     /// All other nodes, as far as known.
     pub peers: Vec<PeerConfig>,
-    /// Where it is.
     pub data_folder: PathBuf,
     /// How this node reaches others.
     pub dialer: Dialer,
-    /// Where other nodes may be if they have moved, by their ids.
+    /// Addresses to try for nodes that may have moved, by node id.
     pub hints: BTreeMap<String, String>,
-    /// Where some node of the cluster may be if all have moved.
+    /// An address to try if all nodes have moved.
     pub seed: Option<String>,
     /// This node's feature levels.
     pub levels: Arc<Levels>,
@@ -147,11 +145,11 @@ pub struct Forward<'a> {
     pub group: GroupId,
     /// The commands.
     pub commands: &'a [Command],
-    /// Whether they only remove.
+    /// Whether the commands only delete data.
     pub makes_room: bool,
-    /// Bytes that their outcomes are expected to come to.
+    /// The expected total size of their outcomes.
     pub output_bytes: usize,
-    /// Nobody waits for their outcomes any longer.
+    /// The caller's deadline.
     pub until: Instant,
 }
 
@@ -164,22 +162,22 @@ pub struct Network {
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     directory: Arc<Directory>,
     refusals: RefusalLog,
-    /// Where what comes in goes; set once the groups run.
+    /// Receives inbound messages. Set once the groups run.
     raft: OnceLock<Arc<MultiRaft>>,
-    /// When that was last seen to be at work.
+    /// When the Raft threads were last seen active.
     at_work: Mutex<Instant>,
-    /// Whether the others' calls are to end.
+    /// Set to end all inbound calls.
     hung_up: watch::Sender<bool>,
     /// Changes after `peers` has.
     members: watch::Sender<()>,
     memory: Arc<Memory>,
-    /// Where snapshots are, and how fast they are sent.
+    /// The snapshot folders, and the rate limit for sending from them.
     snapshots: Arc<SnapshotFolders>,
     snapshot_rate: Mutex<TokenBucket>,
     runtime: Handle,
 }
 
-/// The way to one other node.
+/// The connections to one other node.
 struct Peer {
     config: PeerConfig,
     outbox: Outbox,
@@ -187,22 +185,22 @@ struct Peer {
     connected: AtomicBool,
     /// The address in its hello on the last connection.
     advertised: Mutex<String>,
-    /// Why there was no connection when that was last tried.
+    /// Why the last connection attempt failed.
     trouble: Mutex<String>,
     next_request: AtomicU64,
-    /// Keeps the connection.
+    /// The task that maintains the link.
     dialer: OnceLock<AbortHandle>,
     /// For orders; connects when it is used.
     channel: OnceLock<Channel>,
     /// For scans: unread ones can take all streams of a connection, or get it closed.
     scan_channel: OnceLock<Channel>,
-    /// For calls that wait.
+    /// For long polls.
     lanes: long_polls::Lanes,
     /// Forwarded proposals that were not answered yet.
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<Forwarded>>>,
 }
 
-/// What an operator may want to know of the way to another node.
+/// The status of the connection to a peer, for operators.
 #[derive(Clone, Debug)]
 pub struct PeerStatus {
     /// The node's id.
@@ -211,7 +209,7 @@ pub struct PeerStatus {
     pub address: String,
     /// Whether there is a connection to it.
     pub connected: bool,
-    /// Raft messages dropped because there was no room or no connection.
+    /// Raft messages dropped because the queue was full or disconnected.
     pub dropped_messages: u64,
     /// The frames sent to it.
     pub sent: Traffic,
@@ -251,7 +249,7 @@ impl Network {
         })
     }
 
-    /// Begins to connect to the others, and to hand what they send to `raft`.
+    /// Starts connecting to the peers and delivering their messages to `raft`.
     pub fn start(self: &Arc<Self>, raft: Arc<MultiRaft>) {
         if self.raft.set(raft).is_err() {
             return;
@@ -268,23 +266,23 @@ impl Network {
             dial::keep_connected(Arc::clone(&dialled), hello.clone(), memory, directory)
         };
         let dialer = self.runtime.spawn(supervise("dial", keep));
-        // Each is dialled once.
+        // Each peer gets only one dialer.
         let _ = peer.dialer.set(dialer.abort_handle());
     }
 
-    /// Remembers how far the other nodes' logs are, over this node's starts.
+    /// Persists the peers' log progress across restarts of this node.
     pub fn keep_memory(&self) -> impl Future<Output = ()> + Send + 'static {
         Arc::clone(&self.memory).keep()
     }
 
-    /// Resolves if the data folder turns out to be old; with what shows it.
+    /// Resolves with the evidence if the data folder turns out to be stale.
     pub fn outdated(&self) -> impl Future<Output = String> + Send + 'static {
         let memory = Arc::clone(&self.memory);
         async move { memory.outdated().await }
     }
 
-    /// Takes note of which data folders the nodes have, at a version of the cluster's state:
-    /// this node's own may have been replaced by another. `removed` are the ids that it records as removed.
+    /// Records the nodes' data folders at a meta state version, and checks whether this node's was
+    /// replaced. `removed` holds the ids of removed nodes.
     pub fn set_folders(
         &self,
         version: u64,
@@ -308,7 +306,7 @@ impl Network {
         self.hung_up.send_replace(true);
     }
 
-    /// Closes all connections. What waits for an answer is told so.
+    /// Closes all connections and fails the pending requests.
     pub fn stop(&self) {
         for peer in self.peers.read().values() {
             peer.hang_up("the node is stopping");
@@ -349,13 +347,13 @@ impl Network {
         self.peers.read().values().map(status).collect()
     }
 
-    /// Whether this node's Raft threads stand still, its disk most likely, and others can lead.
+    /// Whether this node's Raft threads are stalled, most likely on the disk, and peers could lead.
     pub fn stands_still(&self) -> bool {
         let patience = STANDSTILL * self.config.election_timeout;
         self.at_work.lock().elapsed() > patience && !self.peers.read().is_empty()
     }
 
-    /// One of these nodes that there is a connection to.
+    /// A random connected node among `nodes`.
     pub fn any_of(&self, nodes: impl Iterator<Item = NodeId>) -> Option<NodeId> {
         let peers = self.peers.read();
         let is_connected = |node: &NodeId| {
@@ -365,7 +363,7 @@ impl Network {
         (!nodes.is_empty()).then(|| nodes[rand::random_range(0..nodes.len())])
     }
 
-    /// Some node that there is a connection to.
+    /// A random connected peer.
     pub fn any_peer(&self) -> Option<NodeId> {
         let nodes: Vec<NodeId> = self.peers.read().keys().copied().collect();
         self.any_of(nodes.into_iter())
@@ -394,7 +392,7 @@ impl Network {
         self.config.folder
     }
 
-    /// Bytes of snapshots that came since the node started.
+    /// Snapshot bytes received since the node started.
     pub fn received_bytes(&self) -> u64 {
         self.snapshots.received()
     }
@@ -424,7 +422,7 @@ impl Transport for Network {
 
     fn fetch_snapshot(&self, from: NodeId, group: GroupId, data: Bytes, reply: FetchReply) {
         let Some(peer) = self.peers.read().get(&from).cloned() else {
-            // Not on this thread: it is the one that waits for the reply.
+            // Reply from another thread, because this one receives the reply.
             let failed = Err("it comes from a node that is not of the cluster".to_owned());
             drop(self.runtime.spawn_blocking(move || reply(failed)));
             return;
@@ -437,13 +435,13 @@ impl Transport for Network {
             // The replica waits for an answer, whatever happens here.
             let fetched = AssertUnwindSafe(fetching).catch_unwind().await;
             let fetched = fetched.unwrap_or_else(|_| Err("fetching it panicked".to_owned()));
-            // It may have to wait for room.
+            // The reply may block on a full queue.
             drop(tokio::task::spawn_blocking(move || reply(fetched)).await);
         });
     }
 }
 
-/// The answer to come of a forwarded proposal. Dropping it forgets the answer.
+/// The pending answer to a forwarded proposal. Dropping it discards the answer.
 pub struct Forwarding {
     receiver: oneshot::Receiver<Forwarded>,
     place: Option<(Arc<Peer>, u64)>,

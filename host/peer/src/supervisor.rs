@@ -1,8 +1,8 @@
-//! Tasks that a node can not do without.
+//! Restarts essential tasks after a panic.
 //!
-//! A panic in a task ends that task alone, and a node without one of these would be half alive:
-//! it would answer, but never dial a peer again, or never hear of a change. So such a task
-//! begins anew. Threads of `raft-lite` end the process instead.
+//! A panic ends only its own task, which would leave the node half alive: still answering, but
+//! never redialling a peer or learning of a change. A panic in a `raft-lite` thread ends the
+//! process instead.
 
 use std::{
     panic::AssertUnwindSafe,
@@ -15,10 +15,10 @@ use prometheus::{IntCounterVec, register_int_counter_vec};
 use raft_kv_common::failpoint;
 use raft_kv_proto::Backoff;
 
-/// Pauses before a task begins anew grow from one to the other.
+/// Bounds of the restart back-off.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// A task that went on for so long is in order again.
+/// The back-off resets once a task has run this long.
 const IN_ORDER_AFTER: Duration = Duration::from_secs(60);
 
 static RESTARTS: LazyLock<IntCounterVec> = LazyLock::new(|| {
@@ -32,8 +32,8 @@ pub fn count_restart(name: &str) {
     RESTARTS.with_label_values(&[name]).inc();
 }
 
-/// Runs the task that `begin` begins until it ends by itself, and anew each time it panics. Its
-/// state is lost then, so it has to find all it needs when it begins.
+/// Runs the task that `begin` creates until it returns, restarting it after each panic. A panic
+/// loses its state, so it must rebuild that at each start.
 pub async fn supervise<F>(name: &'static str, mut begin: impl FnMut() -> F)
 where
     F: Future<Output = ()>,

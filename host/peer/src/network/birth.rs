@@ -1,15 +1,13 @@
-//! How a cluster is born, at most once.
+//! Cluster bootstrap ("birth"), which happens at most once.
 //!
-//! Every node of a new cluster is started with the same list of members, in any
-//! order. The first of the list, the *founder*, waits until it has met all others
-//! and none of them belongs to a cluster; then it makes up the cluster's id and
-//! puts it on its disk, and from that moment on the cluster is born. The others
-//! learn of it from whoever belongs to it already.
+//! Every node of a new cluster starts with the same member list, in any order. The member with the
+//! lowest id, the *founder*, waits until it has reached all others and none belongs to a cluster.
+//! It then generates the cluster id and persists it, which creates the cluster. The others learn
+//! the id from any node that has it.
 //!
-//! Each data folder has a random number from the time it was new, and the founder
-//! notes the members' numbers. So a member whose folder was lost is told from one
-//! that comes late. It was a voter, its votes and its log are gone, and it must not
-//! vote again as if it had never voted: it comes back without any replica, and is
+//! Each data folder gets a random number when it is created, and the founder records the members'
+//! numbers. That distinguishes a member that lost its folder from one that is late. The former has
+//! lost its votes and log, and must not vote as if it never had: it rejoins without replicas and is
 //! given new ones.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -26,9 +24,9 @@ use tonic::Status;
 
 use super::{PROTOCOL, Route, dial};
 
-/// Between two rounds of asking the others.
+/// The pause between rounds of polling the other members.
 const PAUSE: Duration = Duration::from_millis(100);
-/// An answer takes at most so long.
+/// The timeout for one member's answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// A node of a cluster.
@@ -42,7 +40,7 @@ pub struct Member {
     pub folder: u64,
 }
 
-/// What a cluster is founded with; the same on all its nodes.
+/// The bootstrap parameters, which are the same on all nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Founding {
     /// The members, in the order of their ids.
@@ -56,29 +54,29 @@ pub struct Founding {
 }
 
 impl Born {
-    /// Whether it was born with another data folder of this member: what that held
-    /// is lost.
+    /// Whether the cluster was bootstrapped without this member's current data folder, so that its
+    /// earlier data is lost.
     pub fn knew_another_folder(&self, me: &Member) -> bool {
         let known = self.founding.members.iter().find(|member| member.node_id == me.node_id);
         known.is_none_or(|known| known.folder != me.folder)
     }
 }
 
-/// A cluster that exists.
+/// A bootstrapped cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Born {
     /// Its id.
     pub cluster_id: String,
-    /// What it was founded with, the members' folders included.
+    /// Its bootstrap parameters, including the members' folders.
     pub founding: Founding,
-    /// The feature level that it was born with: the highest that all members accepted.
+    /// Its initial feature level: the highest that all members accepted.
     pub level: FeatureLevel,
 }
 
 /// Why this node can not take part in a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BirthError {
-    /// Two nodes were started with different ideas of the cluster.
+    /// Two nodes were started with different bootstrap parameters.
     #[error(
         "this node was started for {mine}, but node {other} for {theirs}: start all nodes of a new \
          cluster with the same --cluster, --slots, --shards and --plugin"
@@ -86,22 +84,15 @@ pub enum BirthError {
     Contradiction {
         /// The other node.
         other: String,
-        /// What this node was told.
+        /// This node's parameters.
         mine: String,
-        /// What the other was told.
+        /// The other node's parameters.
         theirs: String,
     },
-    /// There is another node where a member should be.
+    /// A different node answers at a member's address.
     #[error("at {address} there is node {found}, not {expected}: is --cluster right?")]
-    OtherNode {
-        /// The address.
-        address: String,
-        /// Who answers.
-        found: String,
-        /// Who should.
-        expected: String,
-    },
-    /// The nodes do not understand each other.
+    OtherNode { address: String, found: String, expected: String },
+    /// The protocol versions differ.
     #[error(
         "node {other} speaks version {found} of the protocol between nodes, this node version \
          {PROTOCOL}: run the same version of RaftKV on all nodes"
@@ -115,7 +106,7 @@ pub enum BirthError {
 }
 
 impl Founding {
-    /// Whether another was told the same; folders do not count.
+    /// Whether the parameters match, ignoring folder numbers.
     fn agrees_with(&self, other: &Founding) -> bool {
         self.describe() == other.describe()
     }
@@ -156,7 +147,7 @@ impl Member {
     }
 }
 
-/// How this node introduces itself to others, before and after the birth.
+/// How this node introduces itself to others, before and after bootstrap.
 #[derive(Clone)]
 pub struct Introduction {
     state: Arc<Mutex<State>>,
@@ -168,11 +159,11 @@ struct State {
     /// See [`Introduction::with_fallback_plugin`].
     fallback_plugin: Option<String>,
     cluster_id: Option<String>,
-    /// The level that the cluster was born with; before, the highest that this node accepts.
+    /// The cluster's initial level; before bootstrap, the highest that this node accepts.
     level: FeatureLevel,
     /// Why this node takes no part in a cluster yet.
     hindrance: String,
-    /// Whom it waits for, and why.
+    /// The nodes that it waits for, each with the reason.
     missing: Vec<String>,
     /// Why a member that answers does not let this node back in.
     refusal: Option<String>,
@@ -211,7 +202,7 @@ impl Introduction {
         Introduction { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Has a new cluster be born at no higher feature level than `hold`.
+    /// Caps a new cluster's feature level at `hold`.
     #[must_use]
     pub fn holding(self, hold: Option<FeatureLevel>) -> Self {
         self.state.lock().level = hold.unwrap_or(FeatureLevel::NEWEST).max(FeatureLevel::OLDEST);
@@ -249,7 +240,7 @@ impl Introduction {
         state.missing.clear();
     }
 
-    /// Answers a node that asks.
+    /// Answers another node's bootstrap request.
     pub fn meet(&self, request: &MeetRequest) -> Result<MeetResponse, Status> {
         if request.protocol != PROTOCOL {
             let other = request.from.as_ref().map(|from| from.node_id.clone()).unwrap_or_default();
@@ -285,12 +276,12 @@ impl Introduction {
         self.state.lock().me.address.clone()
     }
 
-    /// Something else than the cluster's birth is waited for.
+    /// Sets the reason for waiting, when it is not bootstrap.
     pub fn set_hindrance(&self, hindrance: String) {
         self.state.lock().hindrance = hindrance;
     }
 
-    /// The same, and whom it waits for.
+    /// The reason for waiting, with the missing nodes.
     pub fn waits_for(&self) -> String {
         let hindrance = self.hindrance();
         let state = self.state.lock();
@@ -326,7 +317,7 @@ impl Introduction {
         self.state.lock().refusal = refusal;
     }
 
-    /// Notes whom this node waits for, and says so when that changes.
+    /// Records the missing nodes, and logs them when they change.
     pub fn set_missing(&self, missing: Vec<String>) {
         let before = std::mem::replace(&mut self.state.lock().missing, missing.clone());
         if before != missing {
@@ -335,9 +326,8 @@ impl Introduction {
     }
 }
 
-/// Waits until this node's cluster is born, or founds it if that is this node's
-/// task and all others are there. `found` puts a cluster on disk before anybody
-/// learns of it.
+/// Waits until the cluster is bootstrapped. The founder bootstraps it once all members answer.
+/// `found` persists the cluster before this node announces it.
 pub async fn find_cluster<E: From<BirthError>>(
     introduction: &Introduction,
     others: &[(Member, Route)],
@@ -401,7 +391,7 @@ pub async fn find_cluster<E: From<BirthError>>(
     }
 }
 
-/// What a member turned out to be.
+/// A member's bootstrap state.
 enum Met {
     Born(Born),
     /// It belongs to no cluster; its folder is known, and the highest level that it accepts.
@@ -426,8 +416,8 @@ fn check(
     let mut theirs = Founding::from_wire(answer.founding.unwrap_or_default());
     let is_me = |known: &Member| (&known.node_id, &known.address) == (&me.node_id, &me.address);
     if !answer.cluster_id.is_empty() && theirs.members.iter().any(is_me) {
-        // A node that joined later knows what the cluster was then, not at its birth. The plugin is no
-        // sign of that: the default one depends on the level.
+        // A node that joined later knows the cluster as of its join, not its bootstrap. The
+        // comparison ignores the plugin, because the default one depends on the level.
         if !theirs.agrees_with(&Founding { plugin: theirs.plugin.clone(), ..founding.clone() }) {
             let Founding { slots, plugin, .. } = theirs;
             theirs = Founding { slots, plugin, ..founding.clone() };
@@ -443,7 +433,7 @@ fn check(
     Ok(Met::Born(Born { cluster_id: answer.cluster_id, founding: theirs, level }))
 }
 
-/// Asks a member how things are; the error says why it does not answer.
+/// Asks a member for its bootstrap state. The error says why it did not answer.
 async fn ask(member: &Member, route: &Route, request: MeetRequest) -> Result<MeetResponse, String> {
     let channel = dial::channel(route).await.map_err(|error| {
         let cause = TlsError::handshake_behind(&error).or(TlsError::lookup_behind(&error));

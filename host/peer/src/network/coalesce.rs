@@ -18,7 +18,7 @@ use tokio::{
     task::coop,
 };
 
-/// Bytes that are gathered at the most.
+/// The most bytes that are buffered.
 const GATHERED_BYTES: usize = 64 << 10;
 /// Bytes that a connection moves before its task yields.
 const TURN_BYTES: usize = 256 << 10;
@@ -33,24 +33,24 @@ fn charge(cx: &mut Context<'_>, bytes: usize) {
     }
 }
 
-/// See the module.
+/// A connection that coalesces small writes.
 #[derive(Debug)]
 pub struct Coalesced<T> {
     inner: T,
     gathered: BytesMut,
-    /// The others were let run since the last flush.
+    /// Whether the task has yielded since the last flush.
     yielded: bool,
 }
 
 impl<T> Coalesced<T> {
-    /// Gathers what is written to `inner`.
+    /// Buffers writes to `inner`.
     pub fn new(inner: T) -> Self {
         Coalesced { inner, gathered: BytesMut::new(), yielded: false }
     }
 }
 
 impl<T: AsyncWrite + Unpin> Coalesced<T> {
-    /// Sends all that was gathered.
+    /// Sends all buffered bytes.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.gathered.is_empty() {
             let sent = ready!(Pin::new(&mut self.inner).poll_write(cx, &self.gathered))?;
@@ -126,7 +126,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Coalesced<T> {
                         break;
                     }
                 }
-                // What was taken is not given back.
+                // Bytes that were already accepted must be reported.
                 _ if written > 0 => break,
                 other => return other,
             }

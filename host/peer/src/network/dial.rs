@@ -23,16 +23,16 @@ use super::{
     wire,
 };
 
-/// Pauses between attempts grow from one to the other.
+/// Bounds of the reconnect back-off.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// Over gRPC, a node that is gone without a word is found out after these two together.
+/// Over gRPC, a silent peer is detected after the sum of these two.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(1000);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(2000);
-/// Room for large answers before the sender waits for the receiver.
+/// The flow-control window, sized for large answers.
 const WINDOW_BYTES: u32 = 8 << 20;
 
-/// Connects to a node, again and again, until it is aborted.
+/// Connects and reconnects to a node until aborted.
 pub(super) async fn keep_connected(
     peer: Arc<Peer>,
     hello: Hello,
@@ -42,7 +42,7 @@ pub(super) async fn keep_connected(
     let mut backoff = Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE);
     let mut last_said = String::new();
     let node = peer.config.node_id.clone();
-    // This may be a new beginning after a panic.
+    // The task may be restarting after a panic.
     peer.disconnect("it is not made yet");
     loop {
         let hello = Hello {
@@ -67,7 +67,7 @@ pub(super) async fn keep_connected(
         };
         peer.disconnect(&failure);
         failure.clone_into(&mut peer.trouble.lock());
-        // The same trouble is told once.
+        // Log a repeated failure only once.
         if failure != last_said {
             tracing::warn!("no connection to node {node} at {}: {failure}", peer.config.dial);
             last_said = failure;
@@ -77,7 +77,7 @@ pub(super) async fn keep_connected(
     }
 }
 
-/// A gRPC connection of its own to another node.
+/// A dedicated gRPC connection to another node.
 pub(super) async fn channel(route: &Route) -> Result<Channel, tonic::transport::Error> {
     route.connector.channel(endpoint(route)?).await
 }
@@ -106,7 +106,7 @@ async fn open_link(route: &Route) -> Result<Link, Status> {
     Ok(Link::new(ByteStream::new(stream, Vec::new(), None)))
 }
 
-/// Makes the link. It counts as made once the other node has said who it is.
+/// Opens the link. It is established once the peer's hello is verified.
 async fn connect(
     peer: &Peer,
     wanted: Hello,
@@ -138,7 +138,7 @@ pub(super) async fn greet(route: &Route, hello: Hello) -> Option<Hello> {
 async fn run(peer: &Arc<Peer>, link: Link, memory: &Arc<Memory>) -> Status {
     let (to, sender, tell_folders) = (Arc::clone(peer), Arc::clone(memory), memory.teller());
     let outbox = peer.outbox.open(link.writer, move |frame| {
-        // Some may have given up while theirs waited to be sent.
+        // Callers may have given up while their requests were queued.
         frame.requests.retain(|request| to.is_awaited(request.id));
         frame.written = sender.own().write;
         tell_folders(frame);
@@ -155,7 +155,7 @@ async fn run(peer: &Arc<Peer>, link: Link, memory: &Arc<Memory>) -> Status {
     link::run(Side::Caller, link.reader, outbox, receive).await
 }
 
-/// What went wrong, in a few words: the first cause says most.
+/// A short description of a failure, preferring its root cause.
 pub fn describe(status: &Status) -> String {
     let mut source = std::error::Error::source(status);
     while let Some(deeper) = source.and_then(|source| source.source()) {

@@ -66,7 +66,7 @@ impl Directory {
         }
     }
 
-    /// Takes a node's own word for its address. Returns whether the address changed.
+    /// Records the address that a node itself announced. Returns whether it changed.
     pub(super) fn announce(&self, node: &str, address: &str) -> bool {
         let mut entries = self.entries.lock();
         let moved = entries.get_mut(node).filter(|entry| entry.current != address);

@@ -1,6 +1,5 @@
-//! Snapshots on their way from node to node: on a connection of their own, in
-//! checksummed chunks, no faster than a given rate. What broke off goes on where it
-//! was.
+//! Snapshot transfer between nodes: on a dedicated connection, in checksummed chunks, and
+//! rate-limited. An interrupted transfer resumes at its offset.
 
 use std::{
     io::{self, SeekFrom},
@@ -37,12 +36,12 @@ use super::{Network, PeerConfig, dial};
 
 /// Bytes in a chunk.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Without a chunk for so long a transfer has broken off.
+/// A transfer counts as interrupted after this long without a chunk.
 const CHUNK_WITHIN: Duration = Duration::from_secs(10);
-/// So often in a row a transfer may break off without getting any further.
+/// Consecutive attempts without progress before a transfer fails.
 const ATTEMPTS: usize = 5;
 const PAUSE: Duration = Duration::from_millis(300);
-/// No module of a plugin is larger.
+/// An upper bound on the size of a plugin module.
 const MAX_MODULE_BYTES: usize = 64 << 20;
 
 /// Chunks of a file.
@@ -108,7 +107,7 @@ impl Network {
     /// Fetches a plugin's module from another node.
     ///
     /// # Errors
-    /// Why it did not come, for people.
+    /// A human-readable reason for the failure.
     pub async fn fetch_plugin(&self, from: NodeId, plugin: &[u8]) -> Result<Vec<u8>, String> {
         let peer = self.peer(from).ok_or("it is not a node of the cluster")?;
         let hello = Some(self.hello(&peer.node_id));
@@ -140,7 +139,8 @@ enum Failure {
     Disk(#[from] io::Error),
 }
 
-/// Fetches all files of a snapshot for the replica on node `own`. Returns what names them to the machine.
+/// Fetches all files of a snapshot for the replica on node `own`. Returns the handle by which the
+/// state machine finds them.
 pub(super) async fn fetch(
     peer: &PeerConfig,
     (own, hello): (NodeId, Hello),
@@ -229,7 +229,7 @@ async fn fetch_file(
     Ok(incoming.target.sync_all().await?)
 }
 
-/// A file on its way, and how much of it is here.
+/// A file being received, and its progress.
 struct Incoming<'a> {
     target: File,
     offset: u64,
@@ -237,7 +237,7 @@ struct Incoming<'a> {
     folders: &'a SnapshotFolders,
 }
 
-/// Receives chunks until the file is whole, or the transfer breaks off.
+/// Receives chunks until the file is complete or the transfer is interrupted.
 async fn receive(
     peer: &PeerConfig,
     request: FetchSnapshotRequest,
@@ -259,13 +259,13 @@ async fn receive(
     Ok(())
 }
 
-/// A connection of its own to another node.
+/// A dedicated connection to another node.
 async fn connect(peer: &PeerConfig) -> Result<RaftClient<Channel>, Status> {
     let unreachable = |error: tonic::transport::Error| Status::from_error(error.into());
     Ok(dial::client(dial::channel(&peer.dial).await.map_err(unreachable)?))
 }
 
-/// The next chunk, if there is one, of at most so many bytes.
+/// The next chunk, if any. It must not exceed `room` bytes.
 async fn next_chunk(
     chunks: &mut Streaming<SnapshotChunk>,
     room: usize,

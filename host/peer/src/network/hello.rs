@@ -1,4 +1,4 @@
-//! Who may talk to whom.
+//! Checks of the hello that begins each call between nodes.
 
 use std::{
     collections::BTreeMap,
@@ -76,7 +76,7 @@ impl RefusalLog {
     }
 }
 
-/// Why a node is not talked to.
+/// Why a peer is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refused {
     /// It speaks another version of the protocol.
@@ -110,12 +110,12 @@ pub(super) enum Refused {
         /// This node's cluster.
         mine: String,
     },
-    /// It looks for somebody else.
+    /// It expected a different node at this address.
     #[error("node {from} looks for node {to}, but this is node {me}: is the address right?")]
     Recipient {
         /// The other node.
         from: String,
-        /// Whom it looks for.
+        /// The node that it expected.
         to: String,
         /// This node.
         me: String,
@@ -161,7 +161,7 @@ pub(super) enum Refused {
         /// This node.
         me: String,
     },
-    /// Its elections take another time.
+    /// It has a different election timeout.
     #[error(
         "node {from} has an election timeout of {found} ms, this node {me} of {mine} ms: give all \
          nodes the same tick-ms and election-ticks"
@@ -179,7 +179,7 @@ pub(super) enum Refused {
 }
 
 impl Network {
-    /// Checks how a call from another node begins. Returns who calls.
+    /// Checks a peer's hello, and returns the caller's id.
     pub(super) fn check_hello(&self, hello: &Hello) -> Result<NodeId, Refused> {
         let (from, me) = (hello.from.clone(), self.config.node_id.clone());
         let mine = self.hello("");

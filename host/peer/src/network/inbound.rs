@@ -1,4 +1,4 @@
-//! What other nodes send: their links, from the hello to the end.
+//! Serves inbound links from other nodes.
 
 use std::{
     sync::Arc,
@@ -36,7 +36,8 @@ impl Network {
         };
         accepted();
         let (from, name) = (reader.from, &reader.told.0);
-        // After following: of two nodes that moved and call at once, one is told of the other.
+        // Built after recording the caller's address, so that if two moved nodes call at once, one
+        // learns of the other.
         let mine = Hello { others: self.directory.members(), ..self.hello_with_address(name) };
         if link.send_first(Ok(mine)).await.is_err() {
             return;
@@ -60,13 +61,13 @@ impl Network {
     }
 }
 
-/// Hands over what one link brings.
+/// Dispatches the frames of one link.
 struct Reader {
     from: NodeId,
     raft: Arc<MultiRaft>,
     outbox: Arc<Outbox>,
     memory: Arc<Memory>,
-    /// The other node's id, and what it said of its log at first.
+    /// The peer's id, and the log mark in its hello.
     told: (String, LogMark),
 }
 
@@ -98,7 +99,7 @@ impl Reader {
         self.raft.propose_all(proposals.collect());
     }
 
-    /// Hands Raft messages over; one that can not be read is as good as lost.
+    /// Delivers Raft messages, dropping those that cannot be decoded.
     fn deliver(&self, encoded: Vec<bytes::Bytes>) {
         if encoded.is_empty() {
             return;
@@ -115,7 +116,7 @@ impl Reader {
         self.raft.deliver(self.from, messages);
     }
 
-    /// The proposal of a request. One that can not be read is answered at once.
+    /// Converts a request to a proposal. A malformed request is answered at once.
     fn proposal(&self, request: ForwardRequest) -> Option<Proposal> {
         let ForwardRequest {
             id,

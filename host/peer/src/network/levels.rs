@@ -25,9 +25,9 @@ const HOLD_FILE: &str = "level-hold";
 /// When a node agrees to an automatic raise of the feature level.
 #[derive(Clone, Copy, Debug)]
 pub struct UpgradeConfig {
-    /// The cluster does not rise from this level by itself, and a new one is not born above it.
+    /// The cluster is not raised from this level automatically, nor bootstrapped above it.
     pub hold_level: Option<FeatureLevel>,
-    /// The time that the node has to run first.
+    /// The uptime required before a raise.
     pub settle: Duration,
 }
 
@@ -43,7 +43,7 @@ pub trait FolderFormat: Send + Sync {
     fn raise(&self, level: FeatureLevel) -> io::Result<()>;
 }
 
-/// See the module.
+/// The feature levels of the cluster and of this node's data folder.
 pub struct Levels {
     config: UpgradeConfig,
     started: Instant,

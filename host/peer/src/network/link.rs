@@ -29,11 +29,11 @@ pub use stream::ByteStream;
 pub const LINK_PREFACE: &[u8; 16] = b"\0raftkv link\r\n\r\n";
 /// Time that a caller has for its preface and hello.
 const HELLO_WITHIN: Duration = Duration::from_secs(5);
-/// The largest first frame of a caller, which may be anybody.
+/// The largest first frame of a caller, which is not yet verified.
 const MAX_HELLO_BYTES: usize = 16 << 10;
 /// Time that the callee has to answer a hello.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
-/// Between two keep-alives.
+/// The keep-alive interval.
 const TICK: Duration = Duration::from_millis(500);
 
 /// One end of a link.
@@ -44,13 +44,13 @@ pub(super) enum Side {
 }
 
 impl Side {
-    /// Ticks without a byte after which the link is given up. Ticks are counted instead of time, so that
-    /// a node which stood still does not blame the other.
+    /// Silent ticks after which the link is closed. Ticks are counted instead of time, so that a
+    /// node that was stalled does not blame its peer.
     fn patience_ticks(self) -> u32 {
         match self {
-            // A node that is gone without a word is found out within three seconds.
+            // A silent peer is detected within three seconds.
             Side::Caller => 5,
-            // Nothing waits for the callee: it only frees the connection's place.
+            // Not urgent for the callee, which only frees the connection.
             Side::Callee => 60,
         }
     }

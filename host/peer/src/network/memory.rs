@@ -1,14 +1,13 @@
-//! What nodes remember of each other, so that a data folder which went back in time is
-//! noticed before its node votes.
+//! Nodes remember each other's log progress, so that a rolled-back data folder is detected before
+//! its node votes.
 //!
-//! Each frame that a node sends says how far its Raft log is on the disk. The others
-//! remember that, also over their own starts, and tell the node when a call between the two
-//! begins: before any other message of theirs is taken. If its log lacks writes that it had
-//! told of before it was started, they are lost, and with them votes and entries that others
-//! rely on. A crash loses none of them, since they were on the disk.
+//! Each frame says how far the sender's Raft log is synced. Peers persist that, and return it in
+//! their hello, before any other message of theirs is accepted. If the log lacks writes that the
+//! node announced before it started, it has lost votes and entries that others rely on. A crash
+//! cannot cause this, since those writes were synced.
 //!
-//! They also tell which data folder the node has according to the cluster's own state. One
-//! that was replaced since the cluster took note of it is older than the other.
+//! Peers also report which data folder the meta state records for the node. A folder that was
+//! replaced after being recorded is stale.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,26 +32,25 @@ use tokio::{
 
 use super::{Levels, NetworkConfig, folders::NewestFolders};
 
-/// Where it is kept in the data folder.
+/// The file's name in the data folder.
 const FILE: &str = "peers.json";
-/// Between two times that it is put there, if it has changed.
+/// The interval between saves, if anything changed.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
 
 /// The data folders of all nodes.
 #[derive(Default)]
 struct Folders {
-    /// The version of the cluster's state that says so.
+    /// The meta state version that these come from.
     version: u64,
     /// Their numbers, by the nodes' ids.
     numbers: BTreeMap<String, Option<FolderId>>,
 }
 
-/// What this node remembers of the others, and they of it.
+/// The peers' log progress and folders, and their evidence about this node's folder.
 pub(super) struct Memory {
     file: PathBuf,
     log: Arc<LogProgress>,
-    /// The number of this node's data folder, and the version of the cluster's state from
-    /// which on that is known.
+    /// This node's folder number, and the meta state version from which it is recorded.
     folder: (FolderId, u64),
     folders: RwLock<Folders>,
     /// The ids that the cluster's state records as removed.
@@ -61,20 +59,20 @@ pub(super) struct Memory {
     newest: NewestFolders,
     /// A frame has said that this node has another folder by now.
     is_superseded: AtomicBool,
-    /// By the ids of the nodes: log, start, and the newest write that it told of.
+    /// By node id: the log, start and newest write that the node announced.
     heard: Mutex<BTreeMap<String, (u64, u64, u64)>>,
-    /// A node has told of another log than before, which is saved at once.
+    /// Triggers an immediate save when a node announces a different log.
     new_log: Notify,
-    /// What shows that this node's folder is old.
+    /// The evidence that this node's folder is stale.
     outdated: watch::Sender<Option<String>>,
     /// Whether this node was removed from the cluster.
     removed: watch::Sender<bool>,
-    /// A folder that went back in time may also have missed a raise.
+    /// A rolled-back folder may also have missed a feature level raise.
     pub(super) levels: Arc<Levels>,
 }
 
 impl Memory {
-    /// What was put into the data folder; nothing if that can not be read.
+    /// Loads the saved state, or starts empty if it is unreadable.
     pub(super) fn load(config: &NetworkConfig, log: Arc<LogProgress>) -> Self {
         let file = config.data_folder.join(FILE);
         let stored = fs::read(&file).ok();
@@ -96,12 +94,12 @@ impl Memory {
         }
     }
 
-    /// How far this node's log is on the disk.
+    /// How far this node's log is synced.
     pub(super) fn own(&self) -> LogMark {
         LogMark { log: self.log.log(), start: self.log.start(), write: self.log.newest() }
     }
 
-    /// What is remembered of another node.
+    /// The remembered log mark and folder of another node.
     pub(super) fn of(&self, node: &str) -> Remembered {
         let heard = self.heard.lock().get(node).copied();
         let folders = self.folders.read();
@@ -129,12 +127,12 @@ impl Memory {
         *self.removed_nodes.lock() = nodes;
     }
 
-    /// Takes the hello of a node that is no member as far as this one knows. Returns whether this node's
-    /// folder is as new as that node remembers, or that does not count.
+    /// Checks the hello of a node that is not a known member. Returns false if it credibly shows
+    /// that this node's folder is stale.
     ///
-    /// It counts only from a node that may have joined later than this node's state: an old folder may know
-    /// none of today's members, and would go on as a cluster of its own. An id that was removed is not
-    /// believed in that. Any other id could as well join, and say the same as a member.
+    /// Only a node that may have joined after this node's state is credible: a stale folder may
+    /// know none of the current members, and would continue as a separate cluster. Removed ids are
+    /// not trusted. Any other id could simply join and make the same claim as a member.
     pub(super) fn check_stranger(&self, hello: &Hello) -> bool {
         let version = self.folders.read().version;
         let may_be_new =
@@ -175,7 +173,7 @@ impl Memory {
         !self.is_superseded.load(Ordering::Acquire)
     }
 
-    /// Another node tells how far its log is.
+    /// Records the log progress that another node announced.
     pub(super) fn note(&self, node: &str, mark: LogMark) {
         let heard = (mark.log, mark.start, mark.write);
         let mut known = self.heard.lock();
@@ -205,14 +203,14 @@ impl Memory {
         false
     }
 
-    /// Whether this node has another data folder by a version of the cluster's state that
-    /// knows this one.
+    /// Whether a meta state, recent enough to know this folder, records a different one for this
+    /// node.
     fn is_replaced(&self, folder: Option<FolderId>, version: u64) -> bool {
         let (own, since) = self.folder;
         folder.is_some_and(|folder| folder != own) && version >= since
     }
 
-    /// Resolves once another node remembers more than this one's log holds; with the reason.
+    /// Resolves with the reason once this node's folder is found to be stale.
     pub(super) async fn outdated(&self) -> String {
         let mut outdated = self.outdated.subscribe();
         let found = outdated.wait_for(Option::is_some).await;
@@ -224,14 +222,14 @@ impl Memory {
         self.removed.send_replace(true);
     }
 
-    /// Resolves once one has.
+    /// Resolves once a peer reports that this node was removed.
     pub(super) async fn removed(&self) {
         let mut removed = self.removed.subscribe();
-        // The sender is there as long as this is.
+        // Cannot fail: `self` owns the sender.
         let _ = removed.wait_for(|removed| *removed).await;
     }
 
-    /// Puts what is remembered into the data folder, now and then.
+    /// Periodically saves the peers' log progress to the data folder.
     pub(super) async fn keep(self: Arc<Self>) {
         let mut saved = BTreeMap::new();
         loop {

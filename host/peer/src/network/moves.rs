@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use super::{Address, Network, Peer, PeerConfig, dial, hello::Refused};
 use crate::supervisor::supervise;
 
-/// Between two rounds of trying hints.
+/// The interval between rounds of trying hints.
 const SEARCH_EVERY: Duration = Duration::from_millis(500);
 /// Time to look a hint up, and again to connect to it and get its hello.
 const PROBE_WITHIN: Duration = Duration::from_secs(3);
@@ -35,7 +35,7 @@ impl Network {
         self.update_peers();
     }
 
-    /// Makes the peers those of the directory.
+    /// Synchronizes the peers with the directory.
     fn update_peers(&self) {
         let mut peers = self.peers.write();
         let mut gone = std::mem::take(&mut *peers);

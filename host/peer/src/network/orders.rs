@@ -1,5 +1,4 @@
-//! Small things that one node has another do: calls of their own, beside the one that
-//! carries Raft messages.
+//! Orders: small requests from one node to another, sent as gRPC calls outside the Raft link.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +18,7 @@ use tonic::{Code, Status, Streaming, transport::Channel};
 
 use super::{Call, Network, Peer, Route, dial, wire};
 
-/// An order takes at most so long, unless it says otherwise.
+/// The default timeout of an order.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Fuel ends the trial of a migration, which can take minutes on a busy node. A trial that times out
 /// keeps running and is begun again. The connection's keep-alive detects a node that is gone.
@@ -66,7 +65,7 @@ impl Peer {
 }
 
 impl Network {
-    /// Has another node do something. An error that leaves open whether it did says so.
+    /// Sends an order to another node. An error says whether the outcome is unknown.
     pub async fn call<C: Call>(&self, to: NodeId, order: C) -> Result<C::Reply, RequestError> {
         reply_to::<C>(self.order(to, order.into_order()).await?)
     }
@@ -94,7 +93,7 @@ impl Network {
         }
     }
 
-    /// Follows the cluster's own state as another node has it.
+    /// Subscribes to another node's copy of the meta state.
     pub async fn watch_meta(
         &self,
         from: NodeId,
@@ -144,8 +143,8 @@ pub fn reply_to<C: Call>(response: OrderResponse) -> Result<C::Reply, RequestErr
         .ok_or_else(|| RequestError::OutcomeUnknown("its answer is missing".into()))
 }
 
-/// Asks a node of a cluster to be made one of it. A name may list several nodes, this one among them, so
-/// its addresses are asked in turn until one decides.
+/// Asks a member to add this node to its cluster. A name may resolve to several nodes, including
+/// this one, so its addresses are tried in turn until one decides.
 pub async fn join_cluster(route: &Route, request: JoinRequest) -> Result<JoinResponse, Status> {
     let routes = route.each_address().await;
     let routes = routes.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -180,8 +179,8 @@ fn is_refusal(status: &Status) -> bool {
     )
 }
 
-/// What a call that failed says of the order: only if the node was never reached, or
-/// refused it, did nothing happen for certain.
+/// Classifies a failed call. The order certainly had no effect only if the node was never reached
+/// or refused it.
 pub(super) fn failed(node: &str, status: &Status) -> RequestError {
     // The detail shows that the node refused it: a broken connection can have the same code.
     if status.code() == Code::ResourceExhausted && raft_kv_proto::detail_of(status).is_some() {

@@ -1,9 +1,9 @@
-//! What waits to be sent to one node, bounded by bytes.
+//! The send queues for one peer, bounded in bytes.
 //!
 //! Invariants:
 //! - appends of a group keep their order; everything else may overtake them, and
 //!   leaves first;
-//! - a request leaves with the time that its caller has left, or not at all;
+//! - a request is sent with its caller's remaining time, or dropped if that has expired;
 //! - nothing is kept while there is no connection;
 //! - one thread at a time writes. It takes the [`Sender`] out of the state, so no lock is held during a write,
 //!   and it wakes the link's task if anything is left when it puts the sender back.
@@ -27,16 +27,15 @@ use tokio::sync::Notify;
 
 use super::{link::FrameWriter, wire};
 
-/// Bytes of each kind that may wait.
+/// The capacity of each queue.
 const WAITING_BYTES: usize = 64 << 20;
-/// Responses that may wait before one that finds no room is dropped without a notice.
+/// Beyond this many queued responses, an overflowing one is dropped without notifying the caller.
 const WAITING_RESPONSES: usize = 100_000;
-/// Bytes after which a frame is closed: what comes next waits for as long as it
-/// takes to send one.
+/// The target frame size. It bounds how long the next message waits behind a frame.
 const FRAME_BYTES: usize = 512 << 10;
 /// Bytes that a Raft thread encodes and writes itself, at most: more would delay its groups.
 const DIRECT_BYTES: usize = 64 << 10;
-/// The most items of a kind that room is made for before a frame is filled.
+/// The most items per queue for which a frame preallocates space.
 const RESERVED_ITEMS: usize = 1024;
 
 pub(super) struct Outbox {
@@ -140,8 +139,7 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Queue<T> {
-    /// Adds an item unless there is no room; one that is larger than all the room
-    /// is let in alone.
+    /// Adds an item unless the queue is full. An empty queue accepts an item of any size.
     fn push(&mut self, bytes: usize, item: T) -> bool {
         if self.bytes > 0 && self.bytes + bytes > WAITING_BYTES {
             return false;
@@ -172,7 +170,7 @@ impl<T> Queue<T> {
     }
 }
 
-/// Why something is not taken.
+/// Why an item was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NotTaken {
     Disconnected,
@@ -180,7 +178,7 @@ pub(super) enum NotTaken {
 }
 
 impl NotTaken {
-    /// What that means for a request to `node`.
+    /// The corresponding error for a request to `node`.
     pub(super) fn of_request(self, node: &str) -> RequestError {
         match self {
             NotTaken::Full => RequestError::Overloaded,
@@ -196,8 +194,8 @@ impl Outbox {
         Outbox { state: Mutex::default(), filled: Notify::new(), dropped: AtomicU64::new(0) }
     }
 
-    /// A connection is there: what is given from now on is kept for it. `prepare` sees each frame just
-    /// before it is encoded, on the thread that writes it.
+    /// Starts queueing for a new connection. `prepare` sees each frame just before it is encoded,
+    /// on the thread that writes it.
     pub(super) fn open(
         &self,
         writer: FrameWriter,
@@ -210,7 +208,7 @@ impl Outbox {
         Opened { outbox: self }
     }
 
-    /// There is none any more. Returns the requests that never left.
+    /// Discards the connection and its queues. Returns the unsent requests.
     pub(super) fn close(&self) -> Vec<ForwardRequest> {
         let mut state = self.state.lock();
         let connection = state.connection + 1;
@@ -260,15 +258,15 @@ impl Outbox {
         self.push(|state| state.requests.push(bytes, (request, until)))
     }
 
-    /// Answers a request. If there is no room the caller gets a notice of that, unless it has left very
-    /// many responses unread: then its request times out.
+    /// Queues a response. If the queue is full, the caller gets an error instead, unless it has too
+    /// many unread responses: then its request times out.
     pub(super) fn push_response(&self, response: ForwardResponse) {
         let (id, bytes) = (response.id, response.encoded_len());
         let pushed = self.push(|state| state.responses.push(bytes, response));
         if pushed == Err(NotTaken::Full) {
             let reason = "its answer found no room on the way to this node".to_owned();
             let lost = wire::forward_response(id, Err(RequestError::OutcomeUnknown(reason)));
-            // Nobody waits any more if the connection broke meanwhile.
+            // If the connection broke meanwhile, the caller is no longer waiting.
             let _ = self.push(|state| {
                 let has_room = state.responses.waiting.len() < WAITING_RESPONSES;
                 if has_room {
@@ -333,11 +331,11 @@ pub(super) struct Opened<'a> {
 }
 
 impl Opened<'_> {
-    /// Writes all that other threads leave, until the connection fails.
+    /// Writes the items that other threads queue, until the connection fails.
     pub(super) async fn write(&self) -> io::Error {
         loop {
             self.outbox.filled.notified().await;
-            // Whoever is ready adds to the same frame.
+            // Let other ready tasks add to the same frame.
             tokio::task::yield_now().await;
             let Some((mut sender, batch)) = self.outbox.take_work() else { continue };
             sender.add(batch);

@@ -45,17 +45,17 @@ impl Peer {
         }
     }
 
-    /// Whether somebody waits for the answer to a request.
+    /// Whether a caller still waits for this request's answer.
     pub(super) fn is_awaited(&self, id: u64) -> bool {
         self.waiting.lock().contains_key(&id)
     }
 
-    /// Drops what waits to be sent, and answers what waits for answers.
+    /// Drops the queued messages and fails all pending requests.
     pub(super) fn disconnect(&self, reason: &str) {
         self.connected.store(false, Ordering::Relaxed);
         let node = &self.config.node_id;
         for request in self.outbox.close() {
-            // It never left.
+            // It was never sent, so it had no effect.
             let reason = format!("there is no connection to its leader {node}: {reason}");
             self.answer(request.id, Err(RequestError::Unavailable(reason)));
         }

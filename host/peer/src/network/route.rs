@@ -6,7 +6,7 @@ use raft_kv_tls::{Certificates, Connector, TlsError};
 
 use super::{Address, host_and_port};
 
-/// Making a connection, with its handshake, takes at most so long. The lookup of a name has its own limit.
+/// The timeout for connecting, including the handshake. Name lookup has its own.
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 
 /// Makes the [`Route`] of every call to another node.
@@ -16,11 +16,11 @@ pub struct Dialer {
     pub tls: Option<Arc<Certificates>>,
     /// How far the nodes' peer ports are above their advertised ports.
     pub port_offset: u16,
-    /// Where this node reaches others, if not at their addresses. No offset is added to these.
+    /// Dial address overrides, by node id. No port offset is added to these.
     pub detours: BTreeMap<String, String>,
 }
 
-/// The way to one node. It is shown as `host:port`.
+/// The address and connector for one node. Displayed as `host:port`.
 #[derive(Clone, Debug)]
 pub struct Route {
     pub(super) address: String,

@@ -5,7 +5,7 @@ use raft_lite::{GroupId, Index, PendingReply, ProposalReply, Proposer, RequestEr
 
 use super::Forwarded;
 
-/// The reply of a proposal of so many commands. With a `parent` it records the proposal's spans.
+/// Creates a proposal's reply handle. With a `parent`, it records the proposal's spans.
 #[inline]
 pub fn pending_reply(
     proposer: ProposalReply,

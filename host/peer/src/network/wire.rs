@@ -60,7 +60,7 @@ pub fn outcome_to_wire(outcome: CommandOutcome) -> v1::CommandOutcome {
     v1::CommandOutcome { outcome: Some(outcome) }
 }
 
-/// Reads [`outcome_to_wire`]; `None` if it makes no sense.
+/// The inverse of [`outcome_to_wire`]; `None` if the outcome is malformed.
 #[inline]
 pub fn outcome_from_wire(outcome: v1::CommandOutcome) -> Option<CommandOutcome> {
     Some(match outcome.outcome? {

@@ -56,7 +56,7 @@ impl FrameReader {
         self.buffer.drain(..mem::take(&mut self.parsed));
     }
 
-    /// Reads what precedes a caller's frames.
+    /// Reads the preface that precedes a caller's frames.
     pub(super) async fn preface(&mut self) -> Result<(), Status> {
         while self.buffer.len() < LINK_PREFACE.len() {
             self.fill().await?;
@@ -68,7 +68,7 @@ impl FrameReader {
         Ok(())
     }
 
-    /// Waits for one frame, which may have `most_bytes`.
+    /// Waits for one frame of at most `most_bytes`.
     pub(super) async fn first(&mut self, most_bytes: usize) -> Result<PeerFrame, Status> {
         loop {
             if let Some(encoded) = self.take(most_bytes)? {
@@ -78,7 +78,7 @@ impl FrameReader {
         }
     }
 
-    /// All frames that have arrived whole, as one. Keep-alives are left out.
+    /// Merges all complete frames into one, skipping keep-alives.
     pub(super) fn take_all(&mut self) -> Result<Option<PeerFrame>, Status> {
         let mut all: Option<PeerFrame> = None;
         while let Some(encoded) = self.take(MAX_FRAME_BYTES)? {
@@ -128,7 +128,7 @@ impl FrameReader {
 }
 
 fn oversized(prefix: [u8; LENGTH_BYTES], most_bytes: usize) -> Status {
-    // A node from before there were links answers the preface as a bad request.
+    // A node without link support answers the preface with an HTTP error.
     if &prefix == b"HTTP" {
         return Status::unavailable(format!(
             "it answers with HTTP instead of version {PROTOCOL} of the protocol between nodes: \
