@@ -1,21 +1,21 @@
-//! What a node refuses, or cuts, because there would be too much of it. Each such bound has a name,
-//! which its errors give, the metric counts by, and a row of `docs/bounds.md` explains.
+//! The node's named resource limits. A bound's name appears in its errors, labels its metric, and
+//! has a row in `docs/bounds.md`.
 
 use std::sync::LazyLock;
 
 use prometheus::{IntCounterVec, Opts};
 
-/// The metric that says how often each was reached.
+/// The counter of how often each bound was reached.
 pub const METRIC: &str = "raftkv_bound_reached_total";
 
-/// A bound on what requests, clients and plugins can make a node hold or do.
+/// A limit on the resources that requests, clients and plugins can use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bound {
     /// Answers that wait to be sent.
     AnswerBytes,
     /// One request, or the answers to it.
     RequestBytes,
-    /// What the commands of one log entry answer and write.
+    /// The responses and writes of one log entry.
     EntryOutput,
     /// The cost of the commands of one log entry.
     EntryCost,
@@ -37,11 +37,11 @@ pub enum Bound {
     HealthCalls,
     /// TLS handshakes under way.
     TlsHandshakes,
-    /// Requests that have not come whole.
+    /// Bytes of partly received requests.
     MaxIncomingBytes,
-    /// Pipelines that are not read for now.
+    /// Pipelines whose reading is paused.
     MaxPausedPipelines,
-    /// Requests that are worked on.
+    /// Bytes of requests in progress.
     NodeRequestBytes,
     /// Modules that wait to be compiled.
     Uploads,
@@ -53,7 +53,7 @@ pub enum Bound {
     ProposalBytes,
     /// The time for one request.
     RequestTimeout,
-    /// The time in which a client sends or takes nothing.
+    /// The time for which a client may neither send nor read.
     Silence,
     /// A key.
     KeyBytes,
@@ -81,14 +81,13 @@ pub enum Bound {
     CallerConnections,
     /// One caller's requests and streams at once.
     CallerStreams,
-    /// Callers that are counted apart.
+    /// Callers that are tracked individually.
     TrackedCallers,
     /// Outcomes of admin requests that are kept for retries.
     AdminReceipts,
 }
 
 impl Bound {
-    /// All of them.
     pub const ALL: [Bound; 37] = [
         Bound::AnswerBytes,
         Bound::RequestBytes,
@@ -129,7 +128,7 @@ impl Bound {
         Bound::AdminReceipts,
     ];
 
-    /// Its name.
+    /// The name used in errors, metrics and docs.
     pub fn name(self) -> &'static str {
         match self {
             Bound::AnswerBytes => "answer-bytes",
@@ -187,7 +186,7 @@ impl Bound {
 static COUNTS: LazyLock<IntCounterVec> = LazyLock::new(|| {
     let options = Opts::new(METRIC, "How often something was refused or cut, by the bound's name");
     let counts = IntCounterVec::new(options, &["bound"]).expect("the name is valid");
-    // Uncounted it does its work all the same.
+    // The bounds work without the metric.
     if let Err(error) = prometheus::register(Box::new(counts.clone())) {
         tracing::warn!("cannot show {METRIC}: {error}");
     }

@@ -1,12 +1,13 @@
 //! Points at which a test can make the node wait or stop.
 //!
 //! They do nothing unless the environment names them when the node starts:
-//! `RAFTKV_FAILPOINTS="merge-absorb=abort;split=sleep(3000)"`. `abort` ends the process as a
-//! crash would; `sleep` makes whoever comes to the point wait so many milliseconds, and `panic`
-//! panic, the first time; `refuse(text)` fails whatever holds that text, each time; `hold(path)` blocks
-//! the thread while that file exists, each time. (The crate
-//! `fail` can not be used beside raft-engine, which does not compile once its failpoints are on
-//! anywhere.)
+//! `RAFTKV_FAILPOINTS="merge-absorb=abort;split=sleep(3000)"`. `abort` ends the process as a crash
+//! would. `sleep(ms)` and `panic` act on the first hit only. `refuse(text)` fails any input that
+//! contains the text, and `hold(path)` blocks the thread while the file exists; both act on every
+//! hit.
+//!
+//! The crate `fail` cannot be used, because raft-engine does not compile once its failpoints are
+//! enabled anywhere.
 
 use std::{collections::BTreeMap, path::PathBuf, sync::OnceLock, time::Duration};
 
@@ -15,7 +16,6 @@ use parking_lot::Mutex;
 /// The environment variable that names points and what happens there.
 const VARIABLE: &str = "RAFTKV_FAILPOINTS";
 
-/// What happens at a point.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Action {
     Abort,
@@ -28,11 +28,11 @@ enum Action {
 static POINTS: OnceLock<Mutex<BTreeMap<String, Action>>> = OnceLock::new();
 static BEFORE_ABORT: OnceLock<fn()> = OnceLock::new();
 
-/// Takes the points that the environment names; they hold as long as the process runs. A point
-/// calls `before_abort` before it ends the process.
+/// Reads the failpoints from the environment, for the life of the process. `abort` calls
+/// `before_abort` first.
 ///
 /// # Errors
-/// If it makes no sense; the message says what.
+/// If the variable is malformed.
 pub fn set_up(before_abort: fn()) -> Result<(), String> {
     let Ok(text) = std::env::var(VARIABLE) else { return Ok(()) };
     // Set up once, at the start.
@@ -65,7 +65,7 @@ fn parse(text: &str) -> Result<BTreeMap<String, Action>, String> {
     text.split(';').filter(|point| !point.is_empty()).map(point).collect()
 }
 
-/// Does what was set for a point, if anything.
+/// Runs the failpoint's action, if any.
 pub async fn hit(name: &str) {
     if let Some(time) = act(name) {
         tokio::time::sleep(time).await;
@@ -79,7 +79,7 @@ pub fn hit_here(name: &str) {
     }
 }
 
-/// Whether one of these is to fail at a point.
+/// Whether any of `all` contains the text that this failpoint refuses.
 pub fn refuses<'a>(name: &str, mut all: impl Iterator<Item = &'a [u8]>) -> bool {
     let Some(points) = POINTS.get() else { return false };
     let points = points.lock();
@@ -87,7 +87,7 @@ pub fn refuses<'a>(name: &str, mut all: impl Iterator<Item = &'a [u8]>) -> bool 
     all.any(|bytes| bytes.windows(text.len()).any(|part| part == text.as_bytes()))
 }
 
-/// Does what was set for a point; gives how long to wait there.
+/// Runs the failpoint's action. Returns the time that the caller must sleep, if any.
 fn act(name: &str) -> Option<Duration> {
     let mut points = POINTS.get()?.lock();
     let action = match points.get(name)? {

@@ -17,7 +17,7 @@ pub fn entries_of(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Writes a file so that after a crash it is there whole or not at all.
+/// Writes a file atomically and durably.
 pub fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let draft = draft_of(path);
     let mut file = File::create(&draft)?;
@@ -33,15 +33,15 @@ pub fn open_parent(path: &Path) -> io::Result<File> {
     File::open(folder.unwrap_or(Path::new(".")))
 }
 
-/// Where [`write_durably`] writes a file before it is whole.
+/// The temporary file that [`write_durably`] renames to `path`.
 pub fn draft_of(path: &Path) -> PathBuf {
     let mut draft = path.as_os_str().to_owned();
     draft.push(".tmp");
     draft.into()
 }
 
-/// Bytes that the files below a folder take up; what vanishes while looking
-/// counts as nothing. Links to folders are followed at its top level only.
+/// The total size of the files below a folder. Files that vanish meanwhile count as zero. Links to
+/// folders are followed at the top level only.
 pub fn folder_bytes(path: &Path) -> u64 {
     bytes_below(path, true)
 }

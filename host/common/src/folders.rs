@@ -1,8 +1,7 @@
-//! Where the files of snapshots are, those made for others and those fetched from
-//! others.
+//! Staging folders for outgoing and incoming snapshots.
 //!
-//! Each snapshot has a folder of its own below `snapshots`, which is emptied when
-//! the node starts: what was not taken in by then is made again.
+//! Each snapshot has its own folder below `snapshots`. These are removed at start-up, so a snapshot
+//! that was not installed by then is made again.
 
 use std::{
     collections::BTreeMap,
@@ -16,12 +15,12 @@ use parking_lot::Mutex;
 
 use crate::refusals::Refusals;
 
-/// A snapshot that is made for another node leaves so much of the disk free, or half of what is to stay free
-/// otherwise: a node that is nearly full can be relieved in no other way. It is what the database's memtables
-/// come to, and as much again for the compaction that follows.
+/// The free space that an outgoing snapshot must leave, or half the usual reserve if that is less.
+/// It may use the rest of the reserve, because that is the only way to relieve a nearly full node.
+/// The value covers the memtables, and as much again for the following compaction.
 const LEFT_BY_OWN_BYTES: u64 = 256 << 20;
 
-/// The folders of snapshots that come and go.
+/// The staging folders, and the disk space reserved for them.
 #[derive(Debug)]
 pub struct SnapshotFolders {
     path: PathBuf,
@@ -30,9 +29,9 @@ pub struct SnapshotFolders {
     reserve_bytes: u64,
     /// The database's folder, which may be on another disk, and the bytes that have to stay free there.
     database: Option<(PathBuf, u64)>,
-    /// Bytes that are still to come, by the folders they go to.
+    /// Bytes reserved but not yet written, by folder id.
     arriving: Mutex<BTreeMap<u64, u64>>,
-    /// The snapshots that were made here, by their folders.
+    /// The outgoing snapshots, by folder id.
     own: Mutex<BTreeMap<u64, Staged>>,
     /// Bytes that were fetched since the node started.
     received: AtomicU64,
@@ -43,14 +42,14 @@ pub struct SnapshotFolders {
 #[derive(Debug)]
 struct Staged {
     group: u64,
-    /// As estimated before it was made.
+    /// Its estimated size.
     bytes: u64,
     /// Bytes of the disk that it has to leave free.
     floor_bytes: u64,
 }
 
 impl SnapshotFolders {
-    /// Below `path`. Snapshots that are left there are removed.
+    /// Opens the staging area in `path`, and removes leftover snapshots.
     pub fn open(path: PathBuf) -> io::Result<Self> {
         fs::create_dir_all(&path)?;
         // The folder itself may be a link or a disk of its own, with other files in it.
@@ -61,7 +60,7 @@ impl SnapshotFolders {
                 fs::remove_dir_all(entry.path())?;
             }
         }
-        // Others may still ask for those that were made before the node started.
+        // Start at a random id, since peers may still request snapshots from before the restart.
         let next = Mutex::new(rand::random_range(1..u64::MAX / 2));
         let (arriving, received) = (Mutex::default(), AtomicU64::new(0));
         Ok(SnapshotFolders {
@@ -76,7 +75,7 @@ impl SnapshotFolders {
         })
     }
 
-    /// Leaves so many bytes of the disk free when snapshots are fetched.
+    /// Sets the disk space that fetched snapshots must leave free.
     pub fn leaving_free(self, reserve_bytes: u64) -> Self {
         SnapshotFolders { reserve_bytes, ..self }
     }
@@ -86,7 +85,7 @@ impl SnapshotFolders {
         SnapshotFolders { database: Some((folder, reserve_bytes)), ..self }
     }
 
-    /// The snapshots that came to nothing here.
+    /// The snapshots that failed here.
     pub fn refusals(&self) -> &Refusals {
         &self.refusals
     }
@@ -96,10 +95,10 @@ impl SnapshotFolders {
         self.arriving.lock().is_empty()
     }
 
-    /// A new folder for so many bytes that are to be fetched.
+    /// Creates a folder for an incoming snapshot, reserving `bytes`.
     ///
     /// # Errors
-    /// If the disk has no room for them, beside what else is on its way.
+    /// If the disk has no room for it beside the other reservations.
     pub fn create_for_fetched(&self, bytes: u64) -> io::Result<(u64, PathBuf)> {
         if let Some((folder, reserve_bytes)) = &self.database {
             check_fit(folder, bytes, *reserve_bytes, &self.arriving.lock())?;
@@ -107,10 +106,10 @@ impl SnapshotFolders {
         self.create_for(bytes, self.reserve_bytes)
     }
 
-    /// A new folder for so many bytes that are to be written here, for others.
+    /// Creates a folder for an outgoing snapshot, reserving `bytes`.
     ///
     /// # Errors
-    /// If the disk has no room for them, beside what else is on its way.
+    /// If the disk has no room for it beside the other reservations.
     pub fn create_for_own(&self, group: u64, bytes: u64) -> io::Result<(u64, PathBuf)> {
         let floor_bytes = self.floor_of_own(group)?;
         // A shard that is still in the memtables is estimated at 0 bytes.
@@ -119,11 +118,11 @@ impl SnapshotFolders {
         Ok((id, folder))
     }
 
-    /// Checks that a snapshot which is being written here, for others, may go on: it may have become larger
-    /// than it was taken for, or the disk fuller.
+    /// Checks that an outgoing snapshot may continue. It may have outgrown its estimate, or the
+    /// disk may have filled up.
     ///
     /// # Errors
-    /// If it may not.
+    /// If too little space is free.
     pub fn check_own(&self, id: u64) -> io::Result<()> {
         let left = self.own.lock().get(&id).map_or(self.reserve_bytes, |own| own.floor_bytes);
         match self.free()? {
@@ -152,7 +151,6 @@ impl SnapshotFolders {
         })
     }
 
-    /// Bytes of the disk that are free.
     fn free(&self) -> io::Result<u64> {
         free_bytes(&self.path)
     }
@@ -175,7 +173,7 @@ impl SnapshotFolders {
         self.received.load(Ordering::Relaxed)
     }
 
-    /// So many of the bytes that a folder was made for are there.
+    /// Reduces a folder's reservation by `bytes` that have been written.
     pub fn note_arrived(&self, id: u64, bytes: u64) {
         if let Some(left) = self.arriving.lock().get_mut(&id) {
             *left = left.saturating_sub(bytes);
@@ -196,7 +194,7 @@ impl SnapshotFolders {
         self.path.join(format!("{id:016x}"))
     }
 
-    /// Where a file of a snapshot is; `None` if the name is not that of one.
+    /// The path of a snapshot's file; `None` if the name is invalid.
     pub fn file(&self, id: u64, name: &str) -> Option<PathBuf> {
         file_in(&self.folder(id), name)
     }
@@ -248,12 +246,12 @@ pub fn file_in(folder: &Path, name: &str) -> Option<PathBuf> {
     is_plain.then(|| folder.join(name))
 }
 
-/// What names fetched data to the machine: the number of its folder.
+/// Encodes a folder id as the state machine's handle for a fetched snapshot.
 pub fn fetched(id: u64) -> Bytes {
     Bytes::copy_from_slice(&id.to_le_bytes())
 }
 
-/// The folder that fetched data is in, if it names one.
+/// Decodes the folder id from a fetched snapshot's handle.
 pub fn folder_of(fetched: &[u8]) -> Option<u64> {
     fetched.try_into().ok().map(u64::from_le_bytes)
 }
@@ -267,7 +265,7 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let disk = rustix::fs::statvfs(parent.path()).unwrap();
         let free = disk.f_bavail * disk.f_frsize;
-        // Others use the disk meanwhile: all is measured in eighths of it.
+        // Other processes use the disk too, so sizes are in eighths of its free space.
         let folders = SnapshotFolders::open(parent.path().join("snapshots")).unwrap();
         let folders = folders.leaving_free(free / 2);
         let refused = folders.create_for_fetched(free / 8 * 5).unwrap_err().to_string();

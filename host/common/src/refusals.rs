@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 /// The most that are kept: twice the snapshots that a node makes at once.
 const MOST: usize = 64;
-/// One is forgotten after this long, since its shard may have shrunk.
+/// A refusal expires after this long, since its shard may have shrunk.
 const KEPT_FOR: Duration = Duration::from_secs(300);
 
 /// Why a replica did not get a snapshot.
@@ -19,7 +19,7 @@ pub struct Refusal {
     pub replica: u64,
     /// The snapshot's size, if the receiver had no room for it; else 0.
     pub bytes: u64,
-    /// What went wrong, for people.
+    /// A human-readable explanation.
     pub reason: String,
 }
 
@@ -38,12 +38,12 @@ impl Refusals {
         all.push((refusal, Instant::now()));
     }
 
-    /// Forgets those of a group, because a later snapshot has succeeded.
+    /// Forgets a group's refusals, after a later snapshot has succeeded.
     pub fn forget(&self, group: u64) {
         self.0.lock().retain(|(refusal, _)| refusal.group != group);
     }
 
-    /// The recent ones.
+    /// The refusals that have not expired.
     pub fn recent(&self) -> Vec<Refusal> {
         let mut all = self.0.lock();
         all.retain(|(_, at)| at.elapsed() < KEPT_FOR);

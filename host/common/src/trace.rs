@@ -34,7 +34,7 @@ tokio::task_local! {
     static CURRENT: SpanContext;
 }
 
-/// The counters of spans, by their fate.
+/// Span counters, by export result.
 pub struct Counters {
     /// The collector accepted them.
     pub exported: IntCounter,
@@ -104,9 +104,7 @@ pub enum Value {
 /// A finished span.
 #[derive(Debug)]
 pub struct SpanData {
-    /// Its name.
     pub name: Cow<'static, str>,
-    /// Its role.
     pub kind: SpanKind,
     /// Its trace and its own id.
     pub context: SpanContext,
@@ -116,7 +114,6 @@ pub struct SpanData {
     pub start: SystemTime,
     /// Its length, by the monotonic clock.
     pub duration: Duration,
-    /// Its attributes.
     pub attributes: Vec<(&'static str, Value)>,
     /// The kind of its failure, if it failed.
     pub error: Option<&'static str>,
