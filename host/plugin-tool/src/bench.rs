@@ -1,8 +1,8 @@
 //! Measures a plugin as a node runs it: kept instances, batches, the overlay over RocksDB.
 //!
-//! Beside the plugin runs one that does nothing with its commands. What that takes is the host's
-//! share: calling in, pulling, ending a command, the overlay and the write of a batch. No log, no
-//! network and no other replica is involved.
+//! A no-op plugin is measured as a baseline. Its time is the host's share: entering the plugin,
+//! pulling and ending a command, the overlay and the batch write. No log, network or other replica
+//! is involved.
 
 use std::{
     any::Any,
@@ -21,7 +21,7 @@ use serde::Serialize;
 
 use super::commands::{Command, START_MS};
 
-/// Commands whose fuel is found out: it takes some thirty runs each.
+/// The most commands whose fuel is measured. Each takes about thirty runs.
 const MAX_WEIGHED: usize = 1_000;
 
 /// Why nothing was measured.
@@ -36,12 +36,12 @@ pub enum BenchError {
     /// This machine cannot run plugins.
     #[error(transparent)]
     Host(#[from] HostError),
-    /// The plugin that does nothing is not one.
+    /// The no-op baseline plugin was refused.
     #[error("the plugin to compare with is refused: {0}")]
     Idle(#[from] ModuleError),
 }
 
-/// What to measure, and for how long.
+/// The workload and duration of a benchmark.
 pub struct Plan<'a> {
     /// The plugin.
     pub module: &'a PluginModule,
@@ -51,41 +51,38 @@ pub struct Plan<'a> {
     pub queries: &'a [Command],
     /// Commands of a large batch.
     pub batch: usize,
-    /// For each of the measurements.
+    /// The duration of each measurement.
     pub time: Duration,
 }
 
-/// How fast calls went.
+/// Measured throughput and latency.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Speed {
-    /// Commands or queries that the plugin was entered for at once.
+    /// Calls per batch.
     pub batch: usize,
-    /// How many there were in a second.
+    /// Calls per second.
     pub per_second: f64,
-    /// How long one took.
+    /// The mean time per call.
     pub microseconds: f64,
-    /// How long one of the plugin that does nothing took.
+    /// The mean time per call of the no-op plugin.
     pub crossing_microseconds: f64,
     /// The share that failed.
     pub failed: f64,
 }
 
-/// What commands use of their fuel.
+/// Fuel used per command.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Fuel {
-    /// The least of any command.
     pub min: u64,
-    /// What half of them stay within.
     pub median: u64,
-    /// The most of any command.
     pub max: u64,
-    /// What one may use.
+    /// The fuel limit of one command.
     pub limit: u64,
-    /// The most, as a share of what one may use.
+    /// `max` as a fraction of `limit`.
     pub max_share: f64,
 }
 
-/// What was measured.
+/// The results of a benchmark.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
     /// Commands one by one, and in large batches.
@@ -94,12 +91,11 @@ pub struct Report {
     pub queries: Speed,
     /// Fuel of commands that run on instances of their own.
     pub fuel: Fuel,
-    /// What a command that runs by itself writes to the database, in bytes. In a batch those that
-    /// write the same key write it once.
+    /// Bytes that an unbatched command writes to the database. A batch writes each key only once.
     pub bytes_written: f64,
 }
 
-/// Measures a plugin on a database in a temporary folder. All that it needs, it makes anew.
+/// Measures a plugin on fresh databases in temporary folders.
 ///
 /// # Errors
 /// If this machine cannot do it. A plugin whose commands fail is measured all the same.
@@ -123,7 +119,7 @@ pub fn run(engine: &PluginEngine, plan: &Plan<'_>) -> Result<Report, BenchError>
     Ok(Report { commands: [commands[0], commands[1]], queries, fuel, bytes_written })
 }
 
-/// Calls that ran, and what they came to.
+/// The totals of one measurement.
 struct Measured {
     calls: u64,
     failed: u64,
@@ -152,7 +148,7 @@ struct Bench<'a> {
     module: &'a PluginModule,
     commands: &'a [Command],
     executor: Executor,
-    /// For runs that are to use what a command needs alone.
+    /// Runs each command on a fresh instance, for measuring fuel.
     alone: Executor,
     storage: Arc<Storage>,
     limits: Limits,
@@ -202,7 +198,7 @@ impl<'a> Bench<'a> {
         }
     }
 
-    /// The next commands of the file, from its beginning when it is over.
+    /// The file's next commands, wrapping around at its end.
     fn next_calls(&mut self, count: usize) -> Vec<Call> {
         let commands = self.commands;
         (0..count)
@@ -266,7 +262,7 @@ impl<'a> Bench<'a> {
         Ok(measured)
     }
 
-    /// Applies each command once, and finds out the least fuel that it comes to its end with.
+    /// Applies each command once, and bisects for the least fuel with which it completes.
     fn weigh(&mut self) -> Result<Fuel, BenchError> {
         let limit = self.limits.fuel_per_command;
         let mut found = Vec::new();
@@ -296,7 +292,7 @@ impl<'a> Bench<'a> {
         })
     }
 
-    /// Whether a command ends within some fuel, in whatever way. Nothing that it writes stays.
+    /// Whether a command ends without running out of this fuel. Its writes are discarded.
     fn suffices(&mut self, calls: &[Call], fuel_per_command: u64) -> Result<bool, BenchError> {
         let limits = Limits { fuel_per_command, ..self.limits };
         let overlay = self.overlay();

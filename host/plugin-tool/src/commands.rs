@@ -86,31 +86,21 @@ impl Command {
 pub enum CommandsError {
     /// It cannot be read.
     #[error("cannot read {path}: {source}")]
-    Read {
-        /// The file.
-        path: String,
-        /// What the system said.
-        source: std::io::Error,
-    },
+    Read { path: String, source: std::io::Error },
     /// A line is not a command.
     #[error("{path}, line {line}: {problem}")]
     Line {
-        /// The file.
         path: String,
         /// Which line, from 1.
         line: usize,
-        /// What is the matter with it.
         problem: &'static str,
     },
-    /// There are none.
+    /// The file has no commands.
     #[error(
         "{path} holds no command: write one a line, as text or as hex:00ff; lines that begin with \
          # are left out"
     )]
-    Empty {
-        /// The file.
-        path: String,
-    },
+    Empty { path: String },
 }
 
 /// Reads a file of commands: the text of each line, or the bytes after `hex:`. Empty lines and

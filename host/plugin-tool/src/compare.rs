@@ -1,7 +1,7 @@
-//! Does again, with a module in the sandbox, what a plugin's own tests did natively, and compares.
+//! Replays a plugin's native tests against its module in the sandbox, and compares the outcomes.
 //!
-//! The SDK's test host writes records (`sdk/src/testing/record.rs` says how they read); each is one host
-//! with its commands, queries and what they came to.
+//! The SDK's test host writes records, in the format of `sdk/src/testing/record.rs`. Each holds one
+//! host's commands and queries with their outcomes.
 
 use std::{fs, path::Path};
 
@@ -19,27 +19,21 @@ pub const RECORD_FOLDER: &str = "RAFTKV_TEST_RECORD";
 /// Why records cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
-    /// One cannot be read.
+    /// A record cannot be read.
     #[error("cannot read the record {path}: {source}")]
-    Read {
-        /// The file.
-        path: String,
-        /// What the system said.
-        source: std::io::Error,
-    },
-    /// A line is not as it should be.
+    Read { path: String, source: std::io::Error },
+    /// A line is malformed.
     #[error(
         "the record {path} cannot be read at line {line}: is the plugin's SDK of another version?"
     )]
     Line {
-        /// The file.
         path: String,
         /// Which line, from 1.
         line: usize,
     },
 }
 
-/// What one test host did.
+/// The recorded steps of one test host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The type of its state machine.
@@ -49,11 +43,11 @@ pub struct Record {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
-    /// The test changed what is stored.
+    /// The test changed a row directly.
     Row { slot: u32, key: Vec<u8>, value: Option<Vec<u8>> },
     /// The test set the fuel limit of the calls that follow.
     Fuel(u64),
-    /// Something ran, and came to this.
+    /// A call and its outcome.
     Run { what: What, call: RecordedCall, came: Box<Outcome> },
 }
 
@@ -79,16 +73,16 @@ struct RecordedCall {
     config: Vec<u8>,
 }
 
-/// What doing it again came to.
+/// The result of a replay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// Test hosts.
     pub hosts: usize,
     /// Commands, wakes and migrations that were run again.
     pub commands: usize,
-    /// Queries that were.
+    /// Queries that were run again.
     pub queries: usize,
-    /// The first thing that came out differently.
+    /// The first mismatch.
     pub difference: Option<String>,
 }
 
@@ -230,8 +224,8 @@ impl Host<'_> {
     }
 }
 
-/// Reads a record, or says in which line it is wrong. A run without its end was that of a test that
-/// failed.
+/// Parses a record, or returns the number of the bad line. An unfinished run comes from a failed
+/// test, and is ignored.
 fn parse(text: &str) -> Result<Record, usize> {
     let mut record = Record { machine: String::new(), steps: Vec::new() };
     let mut open = None;
@@ -249,7 +243,7 @@ struct Open {
     effects: Effects,
 }
 
-/// Takes one more line; `None` if it is not one that may come here.
+/// Parses one line; `None` if it is invalid at this point.
 fn take(record: &mut Record, open: &mut Option<Open>, line: &str) -> Option<()> {
     let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
     let mut fields = rest.split(' ');

@@ -1,10 +1,10 @@
 //! Looks for plugins whose results depend on more than command, stored data and context.
 //!
-//! The same commands are run again and again, each time cut into other batches: every command on an
-//! instance of its own, which can remember nothing; then on instances that are kept, as nodes do, one
-//! by one, all at once, at random, and on one that has run them all before. A command's result, writes,
-//! events and wake time have to be the same each time. The first run decides where the wakes are, as a
-//! leader does, and the others replay its log, as replicas do.
+//! The same commands run repeatedly with different batching: first each on a fresh instance; then
+//! on kept instances, as on nodes, one by one, all at once, in random batches, and on an instance
+//! that has already run them all. A command's result, writes, events and wake time must be the same
+//! each time. The first run schedules the wakes, as a leader does, and the others replay its log,
+//! as replicas do.
 
 use std::{fmt, iter, time::Duration};
 
@@ -18,12 +18,12 @@ use super::commands::{Command, Script};
 use super::outcome::Outcome;
 use super::playback::{Playback, PlaybackError, apply};
 
-/// Ways of cutting the commands at random.
+/// The number of runs with random batching.
 const RANDOM_CUTS: u64 = 20;
-/// Commands of a batch cut at random, at most.
+/// The largest random batch.
 const LONGEST_BATCH: usize = 64;
 
-/// What the runs came to.
+/// The result of a determinism test.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
     /// How many commands there were.
@@ -49,9 +49,9 @@ pub struct Difference {
     pub wake: Option<Duration>,
     /// How it was run the second time.
     pub run: String,
-    /// What it came to on an instance of its own.
+    /// Its outcome on a fresh instance.
     pub alone: String,
-    /// What it came to this time.
+    /// Its outcome in the differing run.
     pub then: String,
 }
 
@@ -133,7 +133,7 @@ impl Tester<'_> {
         self.run(&mut self.executor(Reuse::Keep)?, cut)
     }
 
-    /// Runs all commands on empty storage. `cut` says how many of those left come next.
+    /// Runs all commands on empty storage. `cut` maps the number left to the next batch's size.
     fn run(
         &self,
         executor: &mut Executor,
@@ -198,7 +198,7 @@ mod tests {
         assert!(report.runs > 20);
     }
 
-    /// Adds one to what it keeps in its memory.
+    /// Increments a counter in linear memory.
     const REMEMBER: &str =
         "(i32.store8 (i32.const 0) (i32.add (i32.load8_u (i32.const 0)) (i32.const 1)))";
 

@@ -1,9 +1,8 @@
-//! The author's side of plugins: what `raft-kv-plugin` does. It needs no cluster.
+//! The library behind `raft-kv-plugin`, the tool for plugin authors. It needs no cluster.
 //!
-//! [`project`] makes a project that builds and passes its tests at once, [`toolchain`] makes a module
-//! of one, [`playback`] runs a file of commands with their wakes,
-//! [`determinism`] looks for plugins whose results depend on more than they may, [`compare`] does
-//! again in the sandbox what their tests did natively, and [`mod@bench`] measures one.
+//! [`project`] scaffolds a working project, [`toolchain`] builds its module, [`playback`] runs a
+//! file of commands with their wakes, [`determinism`] looks for nondeterministic results,
+//! [`compare`] replays native tests in the sandbox, and [`mod@bench`] measures a plugin.
 //!
 //! *Architecture invariant:* nothing here starts or calls a node. Plugins run in the node's own
 //! sandbox, and are measured over its own storage, so that results and costs are those of a node.

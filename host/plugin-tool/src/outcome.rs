@@ -1,4 +1,4 @@
-//! All that one call did, for comparing and showing.
+//! A call's result and effects, for comparison and display.
 
 use std::{fmt, time::Duration};
 
@@ -20,7 +20,7 @@ pub struct Outcome {
     pub(super) effects: Effects,
 }
 
-/// A failure and a query have none.
+/// A call's side effects. Failures and queries have none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Effects {
     pub(super) writes: Writes,
@@ -50,7 +50,7 @@ impl Outcome {
         outcomes.collect()
     }
 
-    /// The first part of it that `other` has differently.
+    /// Describes the first part that differs from `other`.
     pub(super) fn shown_against(&self, other: &Outcome) -> String {
         if self.result != other.result {
             shown_result(&self.result)
@@ -122,7 +122,7 @@ fn shown_writes(writes: &Writes) -> String {
     if shown.is_empty() { "nothing".to_owned() } else { shown.join(", ") }
 }
 
-/// Bytes as text where they are, with escapes, cut to what a line holds.
+/// Quotes and escapes bytes, truncated to fit a line.
 #[must_use]
 pub fn shown_bytes(bytes: &[u8]) -> String {
     let cut = &bytes[..bytes.len().min(SHOWN_BYTES)];

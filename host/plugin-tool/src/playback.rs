@@ -131,7 +131,7 @@ impl<'a> Playback<'a> {
     }
 }
 
-/// Runs calls as one batch; only the first ones, if they write much.
+/// Runs calls as one batch, which ends early if it reaches its limits.
 pub(super) fn apply(
     executor: &mut Executor,
     module: &PluginModule,

@@ -67,7 +67,7 @@ pub enum ProjectError {
          begins with a letter, and is neither a Rust keyword nor std, core, alloc or the SDK's name"
     )]
     Name(String),
-    /// Something is there already.
+    /// The target path already exists.
     #[error("{0} is there already: remove it, or choose another name or folder")]
     Exists(String),
     /// The folder holds no SDK that a project can use.
@@ -78,16 +78,11 @@ pub enum ProjectError {
     Sdk(String),
     /// A file cannot be written.
     #[error("cannot write {path}: {source}")]
-    Write {
-        /// The file.
-        path: String,
-        /// What the system said.
-        source: io::Error,
-    },
+    Write { path: String, source: io::Error },
 }
 
-/// Where the SDK lies that this program was built with. The folder exists only on the build
-/// machine; [`Template::make`] does not need it.
+/// The path of the SDK that this program was built with. It exists only on the build machine;
+/// [`Template::make`] does not need it.
 pub fn own_sdk() -> PathBuf {
     let host = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is in host/");
     host.with_file_name("sdk")

@@ -1,4 +1,4 @@
-//! Makes a module of a project, with whichever compiler for WebAssembly there is, or of one in TypeScript.
+//! Builds a Rust or TypeScript project into a module, with whichever toolchain is installed.
 
 use std::{
     env, fs, io,
@@ -14,7 +14,7 @@ use super::{compare::RECORD_FOLDER, typescript};
 const TARGET: &str = "wasm32-unknown-unknown";
 const DEBIAN_RUSTC: &str = "/usr/bin/rustc";
 const DEBIAN_CARGO: &str = "/usr/bin/cargo";
-/// A small stack keeps the memory small; as the first thing in it, its overflow traps instead of
+/// A small stack keeps the memory small. It is placed first, so that an overflow traps instead of
 /// overwriting data.
 const LINK: &str = "-Clink-arg=-zstack-size=262144 -Clink-arg=--stack-first";
 /// The SDK is the backend of `getrandom`.
@@ -50,7 +50,7 @@ impl Profile {
     }
 }
 
-/// Why there is no module.
+/// Why a build failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
     /// The folder holds no project.
@@ -60,20 +60,10 @@ pub enum BuildError {
     NoProject(String),
     /// The project cannot be read.
     #[error("cannot read {path}: {problem}")]
-    Read {
-        /// The file.
-        path: String,
-        /// What is the matter.
-        problem: String,
-    },
+    Read { path: String, problem: String },
     /// A file or folder of the build cannot be written.
     #[error("cannot write {path}: {source}")]
-    Write {
-        /// Which.
-        path: String,
-        /// What the system said.
-        source: io::Error,
-    },
+    Write { path: String, source: io::Error },
     /// Its crate makes no module.
     #[error("{0} makes no module: it needs crate-type = [\"cdylib\", \"rlib\"] under [lib]")]
     NoModule(String),
@@ -99,13 +89,8 @@ pub enum BuildError {
     NotRust(String),
     /// The compiler cannot be run.
     #[error("cannot run {program}: {source}")]
-    Run {
-        /// The program.
-        program: String,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// It found errors, and told them.
+    Run { program: String, source: io::Error },
+    /// The compiler found errors, and has printed them.
     #[error("the plugin does not compile")]
     Failed,
     /// Its own tests fail.
@@ -126,7 +111,7 @@ impl Toolchain {
         Self::installed().or_else(Self::debian)
     }
 
-    /// What `rustc` and `cargo` mean, if they can make modules.
+    /// The `rustc` and `cargo` on the `PATH`, if they have the WebAssembly target.
     fn installed() -> Option<Self> {
         let sysroot = sysroot("rustc")?;
         let has_target = sysroot.join("lib/rustlib").join(TARGET).is_dir();
@@ -175,7 +160,7 @@ impl Toolchain {
         ];
         command.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\u{1f}"));
         command.env("RAFTKV_SOURCE_HASH", source_hash);
-        // What another cargo has set that runs this program does not hold for the one it runs.
+        // If cargo started this program, its settings must not leak into the nested build.
         for inherited in
             ["RUSTC", "RUSTC_WRAPPER", "RUSTFLAGS", "CARGO_TARGET_DIR", "RUSTUP_TOOLCHAIN"]
         {
@@ -207,13 +192,13 @@ fn sysroot(rustc: &str) -> Option<PathBuf> {
 /// Builds the project in `folder`. Returns where the module is: `target/NAME.wasm`.
 ///
 /// # Errors
-/// If the folder holds no plugin, there is no compiler, or it finds errors; it tells them itself.
+/// If the folder holds no plugin, there is no compiler, or the compiler reports errors.
 pub fn build(folder: &Path) -> Result<PathBuf, BuildError> {
     let (path, module) = compile(folder, Profile::Release)?;
     publish(&path, &module).map(|()| path)
 }
 
-/// Replaces a module's file at once, since another run may be reading it.
+/// Replaces a module's file atomically, since another run may be reading it.
 ///
 /// # Errors
 /// If it cannot be written.
@@ -307,7 +292,7 @@ pub fn sources_changed_at(folder: &Path) -> Result<Vec<(PathBuf, SystemTime)>, B
 /// Runs the tests of the project in `folder`, whose test hosts write what they do into `records`.
 ///
 /// # Errors
-/// If the folder holds no project, there is no cargo, or a test fails; it is told then.
+/// If the folder holds no project, there is no cargo, or a test fails. Cargo prints the failure.
 pub fn test(folder: &Path, records: &Path) -> Result<(), BuildError> {
     if !is_rust(&project_in(folder)?) {
         return Err(BuildError::NotRust(folder.display().to_string()));

@@ -26,7 +26,7 @@ const ENGINE: &[u8] = include_bytes!("../../../sdk/typescript/engine/engine.wasm
 const NOTICE: &[u8] = include_bytes!("../../../sdk/typescript/engine/NOTICE");
 /// The sources of the library and of the builder.
 const FILES: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/typescript_files.rs"));
-/// Where a project has them. They must fit the engine, so each build writes them.
+/// Their folder in a project. They must match the engine, so each build writes them.
 const SDK_FOLDER: &str = "target/sdk";
 /// The builder's exit code after a mistake of the author.
 const FAULT: i32 = 10;
