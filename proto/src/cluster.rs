@@ -16,13 +16,13 @@ use tonic::{
 /// meant for. A node of another cluster refuses it, with no effect.
 pub const CLUSTER_METADATA: &str = "raftkv-cluster";
 
-/// The id of the cluster that a client speaks to: that of the first one it met, for good.
-/// Clones share it. As an interceptor it puts the id into each call, once it is known.
+/// The id of a client's cluster, pinned to the first one that it reaches. Clones share it. As an
+/// interceptor it adds the id to each call, once it is known.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterId(Arc<OnceLock<AsciiMetadataValue>>);
 
 impl ClusterId {
-    /// Takes note of a node's cluster. Tells whether it is the client's own; the first one is.
+    /// Whether `id` is the client's cluster. The first valid id is pinned.
     pub fn meet(&self, id: &str) -> bool {
         match AsciiMetadataValue::try_from(id) {
             Ok(met) if !id.is_empty() => *self.0.get_or_init(|| met) == id,
@@ -30,7 +30,7 @@ impl ClusterId {
         }
     }
 
-    /// Whether the client has met its cluster.
+    /// Whether an id has been pinned.
     pub fn is_known(&self) -> bool {
         self.0.get().is_some()
     }

@@ -51,7 +51,7 @@ pub fn status_with_detail(code: Code, message: impl Into<String>, mut detail: De
     }
 }
 
-/// The most that a text takes in `grpc-message`.
+/// An upper bound on a text's encoded length in `grpc-message`.
 fn percent_encoded_bytes(text: &str) -> usize {
     text.bytes().map(|byte| if byte.is_ascii_alphanumeric() { 1 } else { 3 }).sum()
 }

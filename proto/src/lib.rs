@@ -1,6 +1,5 @@
-//! RaftKV's gRPC services and messages (package `raftkv.v1`), how an error
-//! travels with its machine-readable detail, how retries and rates are paced, and how keys find their
-//! slots. What nodes tell each other, and the slots, come from `raft-kv-formats`.
+//! RaftKV's gRPC services and messages (package `raftkv.v1`), machine-readable error details, retry
+//! back-off and rate limiting. Peer messages and the slot hash come from `raft-kv-formats`.
 //!
 //! # The table of operations
 //!

@@ -130,15 +130,15 @@ macro_rules! cluster_views {
                 /// `remove_node`, `add_node`, `add_plugin`, `activate_plugin`, `roll_back_plugin`, `rebuild` (a
                 /// replica), `rebuild_shard`, `create_keyspace` or `delete_keyspace`.
                 pub kind: String,
-                /// What it does, in a few words.
+                /// A short description.
                 pub description: String,
                 /// `running`, `done` or `rolled_back`.
                 pub state: String as OperationState,
                 /// The step that is taken next.
                 pub step: String,
-                /// What it waits for, or how it ended.
+                /// Its reason for waiting, or its result.
                 pub message: String,
-                /// Who asked for it, and why.
+                /// The requester and the reason.
                 pub reason: String,
                 /// When it began, milliseconds since 1970.
                 pub started_unix_ms: u64,

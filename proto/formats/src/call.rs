@@ -11,7 +11,7 @@ use crate::peer::{
 
 /// An order from one node to another, and the type of its reply.
 pub trait Call {
-    /// What the node answers when it has carried the order out.
+    /// The node's answer after executing the order.
     type Reply;
 
     /// The order as it is sent.

@@ -1,10 +1,9 @@
-//! How a key finds its slot: the same rule for the nodes and for clients that ask
-//! the leaders themselves.
+//! Maps keys to slots, for nodes and for clients that route to leaders directly.
 
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The part of a key that decides where it lives: what stands between the first
-/// `{` and the next `}`, unless that is nothing, else the whole key.
+/// The part of a key that is hashed: the tag between the first `{` and the next `}`, or the whole
+/// key if that tag is missing or empty.
 ///
 /// The same rule as Redis Cluster's hash tags.
 pub fn routing_key(key: &[u8]) -> &[u8] {
@@ -17,7 +16,7 @@ pub fn routing_key(key: &[u8]) -> &[u8] {
     tag().unwrap_or(key)
 }
 
-/// The slot a key lives in, of `slots` in all, which is not 0.
+/// A key's slot among `slots`, which must not be 0.
 pub fn slot_of(key: &[u8], slots: u32) -> u32 {
     (xxh3_64(routing_key(key)) % u64::from(slots)) as u32
 }
@@ -43,7 +42,7 @@ mod tests {
 
     #[test]
     fn slots_stay_the_same_for_ever() {
-        // Data on disk depends on it. The hash of nothing is xxHash's own test vector.
+        // Data on disk depends on it. The hash of empty input is xxHash's own test vector.
         assert_eq!(xxh3_64(b""), 0x2d06_8005_38d3_94c2);
         assert_eq!(slot_of(b"", 256), 0xc2);
     }

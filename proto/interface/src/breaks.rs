@@ -1,5 +1,5 @@
-//! What a new version of an interface breaks: for callers, for watchers, for timers that are set, and
-//! for stored data under an unchanged layout number.
+//! Finds the breaking changes between two versions of an interface: for callers, watchers, pending
+//! timers, and stored data under an unchanged layout number.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -56,7 +56,7 @@ pub struct Interface {
 pub struct Method {
     /// Its name.
     pub name: String,
-    /// Who calls it, and whether it writes.
+    /// Whether it is a query, a command or a timer.
     pub kind: Kind,
     /// Whether timers may call it.
     #[serde(default)]
@@ -111,9 +111,9 @@ pub struct Refusal {
 /// The schemas of a table's rows.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Table {
-    /// Of a key.
+    /// The schema of a key.
     pub key: Value,
-    /// Of a value.
+    /// The schema of a value.
     pub value: Value,
 }
 

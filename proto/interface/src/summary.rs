@@ -1,4 +1,4 @@
-//! An interface for people.
+//! A human-readable summary of an interface.
 
 use serde_json::Value;
 

@@ -44,7 +44,7 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
     }
 }
 
-/// What a [`Reader`] gives for these bytes. UTF-8 is not copied.
+/// Converts bytes as a [`Reader`] does. UTF-8 is not copied.
 pub fn to_utf8(bytes: &[u8]) -> io::Result<Cow<'_, [u8]>> {
     if let (mark_bytes, None) = encoding(bytes)? {
         return Ok(Cow::Borrowed(&bytes[mark_bytes..]));

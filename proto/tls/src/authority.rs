@@ -56,7 +56,7 @@ pub struct Issued {
     pub key: String,
 }
 
-/// Whom a certificate was issued to.
+/// The holder of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Holder {
     /// A node, with its hosts other than loopback.

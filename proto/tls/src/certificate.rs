@@ -18,7 +18,7 @@ pub(crate) const NODE_URI: &str = "raftkv://node/";
 /// Precedes a node's id in the common name, for CAs that cannot issue URIs.
 pub(crate) const NODE_NAME: &str = "node:";
 
-/// What a verified certificate says about the other end of a connection.
+/// The remote side's identity, from its verified certificate.
 ///
 /// The server puts it into the extensions of each request on that connection. Requests without one came in plain
 /// text, or without a certificate.

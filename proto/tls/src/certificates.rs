@@ -25,7 +25,7 @@ use crate::{
 static PEER_VERSIONS: &[&SupportedProtocolVersion] = &[&TLS13];
 const CLIENT_PROTOCOLS: [&[u8]; 3] = [b"h2", b"http/1.1", b"http/1.0"];
 
-/// Where a set of [`Certificates`] is, all in PEM.
+/// The paths of a set of [`Certificates`], all in PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Files {
     /// The node's certificate, followed by those of intermediate CAs.
@@ -39,13 +39,13 @@ pub struct Files {
 /// When the certificates in use expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expiry {
-    /// The earliest end in the node's chain.
+    /// The earliest expiry in the node's chain.
     pub certificate: SystemTime,
-    /// The latest end among the CAs.
+    /// The latest expiry among the CAs.
     pub ca: Option<SystemTime>,
 }
 
-/// What an operator should know about the files in use.
+/// A summary of the files in use, for operators.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     /// The numbers of CAs, revocation lists and their entries, if there is a CA file.
@@ -148,7 +148,7 @@ impl Certificates {
         self.open.review(&self.current(), SystemTime::now());
     }
 
-    /// Where they are read from.
+    /// The paths that they are read from.
     pub fn files(&self) -> &Files {
         &self.files
     }

@@ -112,9 +112,9 @@ const LOOKUP_WITHIN: Duration = Duration::from_secs(25);
 #[derive(Clone, Debug)]
 pub struct Connector {
     security: Security,
-    /// For the connection and its handshake together.
+    /// The timeout for connecting and the handshake together.
     within: Duration,
-    /// For the lookup before them.
+    /// The timeout for the DNS lookup.
     lookup_within: Duration,
     /// The only address to dial, whatever the name resolves to.
     pinned: Option<SocketAddr>,
@@ -133,7 +133,8 @@ impl Connector {
         Self::with(tls.map_or(Security::Plain, Security::Client), within)
     }
 
-    /// For a node. The other side must have the certificate of the node `callee`, or without one of any node.
+    /// For a node. The server must have the certificate of `callee`, or of any node if that is
+    /// `None`.
     pub fn to_node(own: Arc<Certificates>, callee: Option<&str>, within: Duration) -> Self {
         Self::with(Security::Peer { own, callee: callee.map(Arc::from) }, within)
     }

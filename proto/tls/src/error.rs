@@ -1,4 +1,4 @@
-//! Errors, and rustls's in words that say what to do.
+//! TLS errors, and actionable messages for those of rustls.
 
 use std::{
     error::Error,
@@ -28,7 +28,7 @@ pub enum TlsError {
     Unusable {
         /// The file's name, or a description.
         origin: String,
-        /// What is wrong with it.
+        /// A description of the fault.
         reason: String,
     },
     /// The other side was reached, but one side does not accept the other.

@@ -1,4 +1,4 @@
-//! Changes of the file. Readers see the old content or the new, and editors take turns.
+//! Edits the users file. Writes are atomic, and a lock serializes editors.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -57,7 +57,7 @@ impl Editor {
     fn replace(&self) -> io::Result<()> {
         let text = toml::to_string(&self.file).map_err(io::Error::other)?;
         let draft_path = self.path.with_added_extension("tmp");
-        // One that a crash has left. If it stays, creating the draft fails.
+        // Remove a draft left by a crash, which would make `create_new` fail.
         let _ = fs::remove_file(&draft_path);
         let mut draft =
             OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft_path)?;

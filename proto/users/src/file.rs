@@ -77,7 +77,7 @@ pub struct Grants {
 /// Why a file of users cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum UserFileError {
-    /// The system refused.
+    /// An I/O operation failed.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {
         /// `read`, `write` or `lock`.

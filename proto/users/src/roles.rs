@@ -1,4 +1,4 @@
-//! What a user may do.
+//! Roles and permission checks.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
