@@ -1,16 +1,14 @@
-//! Applies committed entries and answers those who wait for them.
+//! Applies committed entries and answers their proposers and readers.
 //!
-//! An applier takes what has queued up for many groups, gives it to the state
-//! machine as one batch, and only then answers. A group belongs to one applier,
-//! so its entries stay in order, and a read queued behind entries is answered
-//! after them.
+//! An applier gives the queued tasks of many groups to the state machine as one batch, and only
+//! then answers. A group belongs to one applier, so its entries stay in order, and a read queued
+//! behind entries is answered after them.
 //!
-//! What may take long goes to a thread of its own, so that it holds up no other
-//! group: snapshots that are installed, replicas that are removed, and *structural*
-//! entries, which change a group itself or its members and have to be on disk before
-//! they count. The worker hands over nothing more of the group meanwhile. Since it is
-//! one thread for the whole node (`aside`), what a group owns here changes nowhere else,
-//! and never at the same time as what another one owns, except within one batch.
+//! Long tasks go to a separate thread, so that they delay no other group: snapshot installs,
+//! replica removals, and *structural* entries, which change a group or its members and must be
+//! durable before they take effect. Meanwhile the worker hands over no more of the group's entries.
+//! The node has one such thread (`aside`), so a group's ownership of data changes only there, and
+//! never concurrently with another group's, except within one batch.
 
 mod task;
 
@@ -41,24 +39,24 @@ use crate::{
     types::{GroupId, ReplicaId},
 };
 
-/// What the workers are told by appliers.
+/// A notification from an applier to a worker.
 pub(crate) enum Notice {
     /// The group's applier has room again, or applied a change.
     Wake(GroupId),
-    /// A replica is on record that does not run yet.
+    /// A new replica was recorded and must be started.
     Born(Birth),
-    /// A replica went, because its group was absorbed.
+    /// A replica was removed because its group was merged into another.
     Gone(GroupId, ReplicaId),
-    /// A snapshot was installed; `None` if it must not be, for now.
+    /// The result of a snapshot install; `None` if it is not allowed at present.
     Installed(GroupId, Option<Result<GroupDescriptor, ApplyError>>),
     /// A replica was removed.
     Destroyed(GroupId, Result<(), ApplyError>),
 }
 
-/// A replica that is to start: a split made it, or somebody created its group.
+/// A new replica to start, after a split or the creation of its group.
 pub(crate) struct Birth {
     pub(crate) descriptor: GroupDescriptor,
-    /// The replica here of the group that was split leads that group.
+    /// The local replica of the split's parent is its leader.
     pub(crate) leads_parent: bool,
 }
 
@@ -129,8 +127,8 @@ impl Applier {
         Applier { state_machine, registry, notify }
     }
 
-    /// Does everything that has queued up, entries of all groups as one batch. What may
-    /// take long is put aside, once what comes before it is done.
+    /// Runs the queued tasks, with the entries of all groups as one batch. A long task goes to
+    /// `aside` once the tasks before it are done.
     pub(crate) fn run(&self, tasks: Vec<ApplyTask>, mut aside: impl FnMut(ApplyTask)) {
         let mut batch = Vec::new();
         for task in tasks {
@@ -144,7 +142,7 @@ impl Applier {
         self.run_batch(batch);
     }
 
-    /// What something that was put aside has to wait for, if it can not be done now.
+    /// The missing prerequisite of a long task, if it cannot run yet.
     pub(crate) fn lacks(&self, task: &ApplyTask) -> Option<String> {
         match task {
             ApplyTask::Entries { group, .. } => {
@@ -165,7 +163,7 @@ impl Applier {
         task.change().map_or(ChangeScope::Alone, |change| self.state_machine.change_scope(&change))
     }
 
-    /// Does what was put aside. Returns whether the group's replica is another now, or gone.
+    /// Runs a long task. Returns whether the group's replica was replaced or removed.
     pub(crate) fn run_long(&self, task: ApplyTask) -> bool {
         match task {
             ApplyTask::Install { group, replica, snapshot, fetched } => {
@@ -183,8 +181,8 @@ impl Applier {
         }
     }
 
-    /// Installs a snapshot, unless another replica here came to own what it covers, or
-    /// the replica itself went, since it was last asked. Returns whether it tried.
+    /// Installs a snapshot, unless the replica was removed or another local replica took over the
+    /// snapshot's data since the last check. Returns whether it tried.
     fn install(
         &self,
         group: GroupId,
@@ -208,7 +206,7 @@ impl Applier {
         true
     }
 
-    /// Tells of the replicas that came or went with a change.
+    /// Notifies the workers of the replicas that a change created or removed.
     fn announce(&self, entries: &[GroupEntries], work: &[GroupWork], effects: &mut Effects) {
         if !effects.born.is_empty() {
             let led = self.children_of_leaders(entries, work);
@@ -240,9 +238,8 @@ impl Applier {
         changes.filter_map(child).collect()
     }
 
-    /// Applies entries of a group one by one, as far as they can be applied. The group had
-    /// one among them that failed: those before it are as good as any, and a replica that
-    /// goes out of service must have them, since the shard may have to be rebuilt from it.
+    /// Applies a group's entries one by one, up to the one that failed the batch. The replica must
+    /// have the earlier ones before it halts, since the shard may have to be rebuilt from it.
     fn run_one_by_one(&self, entries: GroupEntries, work: GroupWork) {
         let GroupWork { group, replies, bytes } = work;
         let mut replies = replies.into_iter().peekable();
@@ -268,7 +265,7 @@ impl Applier {
     /// Takes a group that failed out of service.
     fn give_up(&self, work: GroupWork, error: &ApplyError) {
         let reason = error.to_string();
-        // Its worker is being told of one that went with an absorb: that is no failure.
+        // A replica that a merge removed has not failed; its worker is being notified.
         if !self.is_buried(work.group.group, work.group.replica) {
             work.group.halt(reason.clone());
         }
@@ -325,7 +322,7 @@ impl Applier {
             if let Some(stopped) = effects.stopped {
                 (batch.entries, batch.work) = split_off(&mut entries, &mut work, stopped);
             }
-            // What was born is there for whoever is told of the split.
+            // Announce the children first, so that they exist when the split is answered.
             self.announce(&entries, &work, &mut effects);
             for work in &work {
                 work.group.set_time_ms(self.state_machine.time_ms(work.group.group));
@@ -360,7 +357,7 @@ impl Applier {
     }
 }
 
-/// Takes off what the state machine has not applied yet.
+/// Splits off the entries that the state machine has not applied yet.
 fn split_off(
     entries: &mut Vec<GroupEntries>,
     work: &mut Vec<GroupWork>,
@@ -456,7 +453,7 @@ fn decode(entries: &[LogEntry]) -> Result<Vec<Entry>, String> {
     entries.iter().map(decode_one).collect()
 }
 
-/// The entries are committed: a replica that can, applies them.
+/// The outcome is unknown: the entries are committed, so other replicas may apply them.
 fn refuse(replies: Vec<EntryReplies>, reason: &str) {
     for (reply, _) in replies.into_iter().flat_map(|waiting| waiting.replies) {
         reply.send(Err(RequestError::OutcomeUnknown(reason.to_owned())));

@@ -1,16 +1,15 @@
-//! Does what takes long, for all groups of the node one after the other: changes of groups
-//! and their members, snapshots that are installed, replicas that are removed. And the first
-//! entry of each replica, which may change its record; those have precedence, since they take
-//! no time themselves.
+//! Runs the long tasks of all groups in sequence: structural and membership changes, snapshot
+//! installs and replica removals. It also applies each replica's first entry, which may change its
+//! record; first entries are quick, so they have priority.
 //!
 //! Changes that wait together are applied as one batch, so that they share a flush. The first one
 //! never waits for company. A change joins it only if no task before it involves one of its groups
 //! ([`ChangeScope`]), so the tasks of a group keep their order.
 //!
-//! What lacks something that may still come, such as a plugin that is being compiled, is
-//! *parked*: it is asked again, its group waits, and the others go on. A group has at most
-//! one entry here, since its worker hands over nothing more meanwhile; and a snapshot or
-//! removal that comes later overtakes it, because it may be what ends the wait.
+//! A task whose prerequisite may still arrive, such as a plugin that is being compiled, is *parked*
+//! and retried: its group waits, and the others continue. A group has at most one entry here, since
+//! its worker hands over nothing more meanwhile. A later snapshot or removal overtakes that entry,
+//! because it may end the wait.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -27,7 +26,7 @@ use crate::{
 /// entry, wait for besides the flush.
 const MOST_CHANGES: usize = 128;
 
-/// The one thread's work. See the module.
+/// The queues of the long-task thread.
 pub(crate) struct Aside {
     applier: Applier,
     waiting: VecDeque<ApplyTask>,
@@ -39,12 +38,11 @@ impl Aside {
         Aside { applier, waiting: VecDeque::new(), parked: Vec::new() }
     }
 
-    /// Whether there is something to do at once.
+    /// Whether a task is ready to run.
     pub(crate) fn has_work(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Whether something is to be asked again.
     pub(crate) fn has_parked(&self) -> bool {
         !self.parked.is_empty()
     }
@@ -92,7 +90,7 @@ impl Aside {
         None
     }
 
-    /// Asks again for what is parked.
+    /// Retries the parked tasks.
     pub(crate) fn ask_again(&mut self) {
         let mut place = 0;
         while let Some(task) = self.parked.get(place) {
@@ -112,8 +110,8 @@ impl Aside {
         }
     }
 
-    /// The group's state is another now: what waited to be applied to the old one is in it,
-    /// or concerns nobody here any more.
+    /// Drops the parked tasks of a replica that was replaced or removed: the snapshot covers them,
+    /// or they are obsolete.
     fn drop_parked(&mut self, group: GroupId) {
         for task in self.parked.extract_if(.., |task| task.group() == group) {
             task.refuse("its replica was replaced or removed meanwhile");

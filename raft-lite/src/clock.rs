@@ -11,7 +11,7 @@ compile_error!("RaftKV's node requires Linux: elsewhere, use a container or a vi
 /// started, suspends included.
 pub type BootTime = Duration;
 
-/// Where time comes from.
+/// The source of time.
 pub trait Clock: Send + Sync {
     /// Time since boot. Runs on through pauses and suspends, so that a process
     /// that was stopped knows for how long.

@@ -1,22 +1,22 @@
 //! The time that the cluster's nodes agree on.
 //!
-//! A wall clock may be wrong by years, and may jump; time since boot does neither. So a
-//! node counts in its own boot time, and learns from the others' signs of life how far
-//! their wall clocks are from it. Each sign echoes the last one of the node it goes to:
-//! that gives the round trip, half of which is how wrong such a reading can be.
+//! A wall clock may be wrong by years, and may jump; boot time does neither. So a node counts in
+//! its own boot time, and learns the offsets of the other wall clocks from node heartbeats (*signs
+//! of life*). Each heartbeat echoes the last one from its receiver. That gives the round trip, half
+//! of which bounds the reading's error.
 //!
-//! The *median* of all wall clocks is the cluster's time if a majority of the nodes
-//! agrees with it. Otherwise nobody knows, and only boot time counts: replicated time
-//! that is late keeps a value too long, one that is early loses it. A group that starts
-//! has no boot time to go by, and falls back on [`ClusterTime::unanimous`].
+//! The *median* of all wall clocks is the cluster's time if a majority of the nodes agrees with it.
+//! Otherwise the time is unknown and only boot time counts: late replicated time keeps a value too
+//! long, but early time loses it. A group that starts has no boot time reference, and falls back on
+//! [`ClusterTime::unanimous`].
 //!
 //! Invariants:
 //! - a node's own wall clock counts as much as any other one, and alone only in a
 //!   cluster of one node;
-//! - between two looks at the clocks the agreed time goes on with boot time, so that no
-//!   jump of a wall clock is followed before the others were asked.
+//! - between two comparisons of the clocks the agreed time advances with boot time, so no wall
+//!   clock's jump is followed before the others are consulted.
 //!
-//! Boot time itself stands still with some machines: see `pace.rs`.
+//! Boot time itself can pause on some machines: see `pace.rs`.
 
 mod pace;
 
@@ -39,14 +39,14 @@ use crate::{
     types::NodeId,
 };
 
-/// A clock that was not read for so long does not count.
+/// Readings older than this are ignored.
 const LONGEST_SILENCE: Duration = Duration::from_secs(10);
-/// How fast two machines' clocks may drift apart, as a part of the time that passes.
+/// Two clocks may drift apart by one part in this many.
 const DRIFT: i64 = 1000;
-/// Stands for no offset at all.
+/// Sentinel for an unknown offset.
 const NONE: i64 = i64::MIN;
 
-/// What a node knows of the others' clocks, and of the cluster's time.
+/// A node's view of its peers' clocks and of the cluster's time.
 pub(crate) struct ClusterTime {
     clock: Arc<dyn Clock>,
     tolerance_us: i64,
@@ -66,7 +66,7 @@ pub(crate) struct ClusterTime {
     is_slow: AtomicBool,
 }
 
-/// What a node's clocks are like.
+/// The health of a node's clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockStatus {
     /// How far the node's wall clock is ahead of the cluster's time, in milliseconds.
@@ -76,38 +76,38 @@ pub struct ClockStatus {
     /// Whether the node's wall clock is further off than is tolerated, so that it does
     /// not count.
     pub is_off: bool,
-    /// Whether its time since boot fell behind the other nodes' lately, as that of a machine
-    /// which stood still does. Its leaders then answer no reads by themselves.
+    /// Whether its boot time recently fell behind the other nodes', as after a machine pause. Its
+    /// leaders then serve no lease reads.
     pub is_slow: bool,
 }
 
 /// Another node's clocks.
 #[derive(Clone, Copy, Debug, Default)]
 struct Peer {
-    /// Its boot time when it sent its last sign, and this node's when that came.
+    /// The peer's boot time when it sent its last heartbeat, and the local one on arrival.
     last: Option<(u64, BootTime)>,
     reading: Option<Reading>,
     pace: Pace,
 }
 
-/// A wall clock, read from afar.
+/// A reading of a node's wall clock.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
-    /// What it shows less this node's boot time.
+    /// The wall clock minus this node's boot time.
     offset_us: i64,
-    /// How wrong that may be, either way.
+    /// The error bound, in either direction.
     error_us: i64,
     at: BootTime,
 }
 
 impl Reading {
-    /// The same reading later on: clocks drift.
+    /// This reading with its error widened by the drift until `now`.
     fn aged(self, now: BootTime) -> Self {
         let age = micros(now.saturating_sub(self.at));
         Reading { error_us: self.error_us.saturating_add(age / DRIFT), at: now, ..self }
     }
 
-    /// The better one of this and a newer reading; the newer one if both can not be right.
+    /// The more precise of this and a newer reading; the newer one if they contradict.
     fn or(self, newer: Self) -> Self {
         let older = self.aged(newer.at);
         let apart = older.offset_us.abs_diff(newer.offset_us);
@@ -153,7 +153,7 @@ impl ClusterTime {
         }
     }
 
-    /// What a sign of life for a node says of this one's clocks.
+    /// The clock fields of a node heartbeat for `to`.
     pub(crate) fn sign(&self, to: NodeId) -> ClockSign {
         let now = self.clock.now();
         let last = self.peers.lock().get(&to).and_then(|peer| peer.last);
@@ -167,14 +167,14 @@ impl ClusterTime {
         }
     }
 
-    /// A node told of its clocks.
+    /// Records the clock fields of a peer's heartbeat.
     pub(crate) fn heard(&self, from: NodeId, sign: &ClockSign) {
         let now = self.clock.now();
         let mut peers = self.peers.lock();
         let peer = peers.entry(from).or_default();
         peer.last = Some((sign.boot_us, now));
         let sent = sign.echoed_us.checked_add(sign.held_us).filter(|_| sign.echoed_us != 0);
-        // One that echoes what this node sent before it rebooted makes no sense.
+        // An echo from before this node rebooted can give a negative round trip: ignore that.
         let trip = sent.and_then(|sent| micros(now).unsigned_abs().checked_sub(sent));
         let trip_us = trip.and_then(|trip| i64::try_from(trip).ok());
         if let (Some(trip_us), Ok(unix_ms)) = (trip_us, i64::try_from(sign.unix_ms)) {
@@ -215,7 +215,7 @@ impl ClusterTime {
         }
     }
 
-    /// Looks at all clocks anew. `others` are all other nodes of the cluster.
+    /// Recomputes the cluster's time. `others` are all other nodes of the cluster.
     pub(crate) fn look(&self, others: &[NodeId]) {
         let own = own_reading(&*self.clock);
         let now = own.at;
@@ -225,7 +225,7 @@ impl ClusterTime {
         for reading in peers.values().filter_map(|peer| peer.reading) {
             let is_recent = now.saturating_sub(reading.at) < LONGEST_SILENCE;
             let reading = reading.aged(now);
-            // What may be wrong by more than is tolerated agrees with anything.
+            // A reading whose error exceeds the tolerance would agree with anything.
             if is_recent && reading.error_us <= self.tolerance_us {
                 readings.push(reading);
             }
@@ -275,13 +275,12 @@ impl ClusterTime {
         (offset != NONE).then(|| unix_time(now, offset))
     }
 
-    /// What this node's wall clock shows.
+    /// This node's wall clock.
     pub(crate) fn own(&self) -> Duration {
         Duration::from_millis(self.clock.unix_millis())
     }
 
-    /// The best there is: the median of all clocks that are heard, this node's own if
-    /// there are no others.
+    /// The best estimate: the median of all clocks heard, or this node's own if there is no other.
     pub(crate) fn estimate(&self, now: BootTime) -> Duration {
         unix_time(now, self.median_us.load(Ordering::Relaxed))
     }

@@ -21,8 +21,7 @@ pub struct Config {
     pub entropy: Entropy,
     /// Time between two ticks.
     pub tick_interval: Duration,
-    /// Ticks without a leader after which a follower stands for election, at the
-    /// least; at most twice as many.
+    /// The minimum election timeout in ticks; the maximum is twice this.
     pub election_ticks: usize,
     /// Ticks between two heartbeats.
     pub heartbeat_ticks: usize,
@@ -32,20 +31,19 @@ pub struct Config {
     pub proposal_budget_bytes: usize,
     /// Bytes of commands merged into one entry, unless a single proposal has more.
     pub max_entry_bytes: usize,
-    /// Bytes that the commands merged into one entry are expected to come to, unless those of a single
-    /// proposal come to more.
+    /// Expected output bytes of the commands merged into one entry, unless a single proposal has
+    /// more.
     pub max_entry_output_bytes: usize,
     /// Bytes of a group's committed entries that may wait to be applied.
     pub apply_backlog_bytes: usize,
-    /// Bytes of a group's log that are kept in memory for those who have not applied or
-    /// received them; they read the rest from the disk.
+    /// Bytes of a group's log cached in memory until they are applied and replicated; the rest is
+    /// read from disk.
     pub log_cache_bytes: u64,
-    /// Time without anything applied after which a leader that has more to apply hands its
-    /// leadership over.
+    /// A leader with unapplied entries transfers leadership after this long without progress.
     pub apply_patience: Duration,
     /// Entries that must have become unnecessary before a log is truncated.
     pub compact_threshold_entries: u64,
-    /// Ticks between two looks at what can be truncated.
+    /// Ticks between two checks for log truncation.
     pub compact_interval_ticks: u64,
     /// Bytes appended to a worker's logs after which the state machine is asked to bring
     /// its state to the disk: bounds how much log has to be kept, and replayed after a
@@ -58,22 +56,22 @@ pub struct Config {
     /// Bytes of entries that may be under way to a follower of a group, unless a single
     /// message has more.
     pub max_in_flight_bytes: u64,
-    /// Bytes of a group's entries that may wait to be committed. What is proposed
-    /// beyond is refused with [`RequestError::Overloaded`].
+    /// Bytes of a group's entries that may wait to be committed. Further proposals are refused with
+    /// [`RequestError::Overloaded`].
     ///
     /// [`RequestError::Overloaded`]: crate::RequestError::Overloaded
     pub max_uncommitted_bytes: u64,
     /// Bytes of a group's log that are kept for replicas which lag behind; those
     /// further behind are given a snapshot.
     pub log_bytes_for_laggards: usize,
-    /// Bytes of a group's log that are kept while a snapshot is being made or given:
-    /// whoever gets it has to catch up by the log from there.
+    /// Bytes of a group's log that are kept while a snapshot is being made or sent: its receiver
+    /// has to catch up from the log afterwards.
     pub log_bytes_for_snapshots: usize,
-    /// Snapshots that may be there for others at a time, or be made.
+    /// The most snapshots that may be on offer or in preparation at a time.
     pub most_snapshots: usize,
-    /// Bytes of the logs of all groups together. An entry is kept for replicas which lag behind
-    /// until the node has appended half of this after it. Beyond the bound, what is still kept for them
-    /// goes, the largest part first.
+    /// Bytes of the logs of all groups together. An entry is kept for lagging replicas until the
+    /// node has appended half of this after it. Beyond the bound, entries kept for them are
+    /// dropped, the largest backlog first.
     pub node_log_bytes: u64,
     /// Bytes of log entries in memory, of all groups together. Others are read back from
     /// the log when they are needed.
@@ -83,13 +81,13 @@ pub struct Config {
     pub node_apply_backlog_bytes: u64,
     /// Entries that a learner may lag behind and be made a voter.
     pub promotion_lag_entries: u64,
-    /// Ticks without anything to do after which a group falls asleep; 0 for never.
+    /// Idle ticks after which a group quiesces; 0 for never.
     pub quiesce_after_ticks: usize,
     /// How far a node's wall clock may be from the median of all before it counts as
     /// wrong, and how far clocks may be apart that agree.
     pub clock_tolerance: Duration,
-    /// Whether a leader answers reads by itself while its lease holds. Where time since
-    /// boot may stand still, because machines are moved while they run, it must not.
+    /// Whether a leader serves reads locally while its lease holds. Must be off where boot time can
+    /// pause, as with live migration.
     pub lease_reads: bool,
     /// Seed of everything that is drawn at random.
     pub seed: u64,
@@ -152,7 +150,7 @@ pub struct GroupDescriptor {
     pub membership: Membership,
     /// The shard's epoch, written into every entry this replica proposes.
     pub epoch: Epoch,
-    /// What is on record of the replica's progress.
+    /// The replica's recorded progress.
     pub record: ReplicaRecord,
     /// Why it was taken out of service for good, if it was; see
     /// [`MultiRaft::halt`](crate::MultiRaft::halt).
@@ -160,7 +158,7 @@ pub struct GroupDescriptor {
 }
 
 impl GroupDescriptor {
-    /// What is published of the replica before it runs.
+    /// The replica's initial shared state.
     pub(crate) fn shared(&self) -> GroupShared {
         let applied = self.record.applied.index;
         GroupShared::new(self.group, self.replica, applied, self.membership.clone(), self.epoch)

@@ -1,12 +1,11 @@
-//! What a log entry carries: client commands, or one structural change.
+//! The payload of a log entry: client commands, or one structural change.
 //!
 //! The first byte is the format's version, the rest a protobuf message whose
 //! byte fields are shared with the buffer they were decoded from. An entry with
 //! no payload at all is the one a new leader appends.
 //!
-//! Commands are a raft entry's data. A change of the group is its context instead, so
-//! that it is told from commands without being decoded; of a change of members `raft`
-//! has its own description as the data.
+//! Commands go in a raft entry's data. A change of the group goes in its context, so that it can be
+//! recognised without decoding; for a membership change, the data is `raft`'s own description.
 
 use bytes::{Buf, Bytes};
 use prost::{
@@ -21,7 +20,7 @@ const FORMAT_VERSION: u8 = 1;
 /// The most that the version, kind, epoch, time and entropy take, with the tag and length of a structural change.
 const HEAD_BYTES: usize = 1 + 4 * 11 + 2 * 9;
 
-/// What kind of change an entry makes.
+/// The kind of change that an entry makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum EntryKind {
@@ -78,11 +77,11 @@ pub struct Command {
     /// The client has the results of all its commands below this sequence.
     #[prost(uint64, tag = "5")]
     pub acked_below: u64,
-    /// What the plugin is given.
+    /// The plugin's input.
     #[prost(bytes = "bytes", tag = "6")]
     pub payload: Bytes,
-    /// Tells the command from others that come with the same sequence number. The first byte says how
-    /// it was made; 0 for none.
+    /// Distinguishes commands with the same sequence number. The first byte identifies the method;
+    /// 0 for none.
     #[prost(fixed32, tag = "7")]
     pub fingerprint: u32,
     /// The routing key, only if the state machine needs it.
@@ -103,7 +102,7 @@ pub enum PayloadError {
     /// The entry was written by a program with another format.
     #[error("entry has format version {0}, this program knows {FORMAT_VERSION}")]
     UnknownVersion(u8),
-    /// The bytes are no entry.
+    /// The bytes are not a valid entry.
     #[error("entry is malformed: {0}")]
     Malformed(#[from] prost::DecodeError),
 }
@@ -251,7 +250,7 @@ mod tests {
             let mut bytes = vec![0; rng.random_range(1..64)];
             rng.fill(&mut bytes[..]);
             bytes[0] = FORMAT_VERSION;
-            // Read or refused: either will do.
+            // Any result is fine, as long as it does not panic.
             let _ = decode(bytes);
         }
     }

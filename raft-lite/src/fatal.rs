@@ -1,4 +1,4 @@
-//! The end of the process, where going on would do harm.
+//! Aborts the process when continuing would be unsafe.
 
 use std::{
     io::{self, Write},
@@ -8,11 +8,11 @@ use std::{
 
 static SAY: OnceLock<fn(&str)> = OnceLock::new();
 
-/// Has `say` tell why the process ends, just before it aborts. It must return within a bounded
-/// time and must not panic, whatever became of the output: a thread that waits here would leave
-/// a node half alive. Without it the reason is written to stderr. The first call counts.
+/// Sets the hook that reports the reason just before an abort. It must return in bounded time and
+/// must not panic, even if the output is blocked or closed: a thread stuck here would leave the
+/// node half alive. Without a hook the reason goes to stderr. Only the first call has an effect.
 pub fn on_abort(say: fn(&str)) {
-    // Whoever came first has a way to say it.
+    // The first hook stays.
     let _ = SAY.set(say);
 }
 
@@ -20,7 +20,7 @@ pub fn on_abort(say: fn(&str)) {
 pub(crate) fn abort(reason: &str) -> ! {
     match SAY.get() {
         Some(say) => say(reason),
-        // Not `eprintln`, which panics if nobody reads it any more.
+        // Not `eprintln`, which panics on a broken pipe.
         None => drop(writeln!(io::stderr(), "{reason}")),
     }
     process::abort()

@@ -1,5 +1,4 @@
-//! What a node's groups take up together, as their workers sum it up, and how much of a budget
-//! is one group's share.
+//! The memory and log usage of a node's groups, and each group's fair share of a budget.
 
 use std::sync::{
     Arc,
@@ -13,11 +12,11 @@ pub struct Footprint {
     pub cached_bytes: u64,
     /// Entries that are committed and not applied yet.
     pub unapplied_bytes: u64,
-    /// Logs, from where they begin.
+    /// Retained log entries.
     pub log_bytes: u64,
 }
 
-/// One worker's footprint, for others to see, and what a group may take up because of it.
+/// One worker's published footprint, and the resulting limit for each group.
 #[derive(Debug)]
 pub(crate) struct Usage {
     cached: AtomicU64,
@@ -43,7 +42,7 @@ impl Usage {
         self.log.store(bytes, Ordering::Relaxed);
     }
 
-    /// Notes what is not applied, and how much of it may be on its way in one group.
+    /// Records the unapplied bytes, and each group's limit on its apply backlog.
     pub(crate) fn set_unapplied(&self, bytes: u64, share: u64) {
         self.unapplied.store(bytes, Ordering::Relaxed);
         self.apply_share.store(share, Ordering::Relaxed);
@@ -65,8 +64,8 @@ impl Usage {
     }
 }
 
-/// The most that each may have, so that all have no more than `budget` together: those who
-/// have less than their share leave the rest to the others.
+/// The max-min fair limit that keeps the total within `budget`: holders below their share leave the
+/// rest to the others.
 pub(crate) fn fair_share(mut held: Vec<u64>, budget: u64) -> u64 {
     held.sort_unstable();
     let mut left = budget;

@@ -16,9 +16,9 @@
 //! - votes are withheld, and elections put off, whenever the lease of another leader or
 //!   a change of members demands it (`elections.rs`);
 //! - a leader answers reads by itself only within its lease (`lease.rs`);
-//! - a leader shows its followers only what it has applied: else a read at a follower
-//!   could see what a later one at the leader does not, and a group that a split made
-//!   could serve what the leader still takes for its own.
+//! - a leader advertises as committed only entries that it has applied: otherwise a follower read
+//!   could see a write that a later leader read misses, and a split's child could serve data that
+//!   the leader still considers its own.
 
 mod agreement;
 mod comparisons;
@@ -122,7 +122,7 @@ impl GroupError {
     }
 }
 
-/// A `Ready` between `collect` and `complete`, with what is done with it then.
+/// A `Ready` between `collect` and `complete`, with the work left for `complete`.
 struct Collected {
     ready: Ready,
     /// Messages that must not leave before the log is synced.
@@ -131,7 +131,7 @@ struct Collected {
 }
 
 pub(crate) struct Group {
-    /// The worker sees to its cache and its snapshots, within bounds for all groups.
+    /// The worker manages its cache and snapshots, within bounds shared by all groups.
     pub(crate) replica: Replica,
     /// The worker bounds the logs of all groups together.
     pub(crate) retention: Retention,
@@ -198,7 +198,7 @@ impl Group {
         };
         group.after_step();
         if group.replica.is_sole_voter() {
-            // There is nobody whose lease or vote could stand against it.
+            // A sole voter has no other lease or vote to respect.
             group.campaign()?;
         }
         Ok(group)
@@ -245,7 +245,7 @@ impl Group {
         self.reads.accept(read);
     }
 
-    /// Answers everything that waits, because the replica goes out of service.
+    /// Fails all pending requests, because the replica goes out of service.
     pub(crate) fn abandon(&mut self, reason: &str) {
         self.proposals.fail_in_flight(reason);
         self.reads.fail_unconfirmed(&RequestError::Unavailable(reason.to_owned()));
@@ -272,8 +272,8 @@ impl Group {
         self.proposals.propose_changes(&mut self.replica, &self.followers, self.now, time_ms);
     }
 
-    /// Takes what there is to write and send, and adds it to the round. Returns whether there was a
-    /// `Ready`: only then does [`Group::complete`] have to wait for the round's write.
+    /// Adds the pending log writes and messages to the round. Returns whether there was a `Ready`:
+    /// only then does [`Group::complete`] have to wait for the round's write.
     pub(crate) fn collect(
         &mut self,
         round: &mut Round,
@@ -396,12 +396,12 @@ impl Group {
         self.retention.compact(&mut self.replica, threshold)
     }
 
-    /// Takes back the snapshot if nobody is being given it.
+    /// Takes the snapshot if no follower needs it.
     pub(crate) fn take_unused_snapshot(&mut self, now: BootTime) -> Option<SnapshotMeta> {
         if !self.replica.has_snapshot() {
             return None;
         }
-        // Who has not caught up after a snapshot still needs the log that is kept for it.
+        // A follower still catching up after a snapshot needs the log retained for it.
         let start = self.retention.start_without_snapshot(&self.replica);
         if self.replica.is_leader() && self.followers.need_snapshot(&self.replica, start, now) {
             return None;

@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! - `cache` holds a contiguous run of entries that ends at `last`, or nothing;
-//! - what is in the log store and not in the cache is durable.
+//! - entries that are in the log store and not in the cache are durable.
 
 use std::{cell::RefCell, collections::VecDeque, sync::Arc};
 
@@ -44,10 +44,9 @@ pub(crate) struct GroupStorage {
     /// Bytes of entries beyond which they are dropped before they are applied and
     /// replicated.
     cache_limit: u64,
-    /// Bytes of all that was ever appended.
+    /// Total bytes appended since the start.
     appended_bytes: u64,
-    /// Of entries that are not cached any more, now and then one, and what
-    /// `appended_bytes` was after it.
+    /// Samples of evicted entries, each with the value of `appended_bytes` after it.
     marks: VecDeque<(Index, u64)>,
     /// Changed when `raft` asks for a snapshot, which it does by a shared reference.
     snapshot: RefCell<Snapshot>,
@@ -56,12 +55,12 @@ pub(crate) struct GroupStorage {
 /// An entry in memory.
 struct Cached {
     entry: LogEntry,
-    /// Bytes of it and of all that were ever cached before it.
+    /// The value of `appended_bytes` after this entry.
     end: u64,
 }
 
 impl Cached {
-    /// Bytes of all that were ever cached before it.
+    /// The value of `appended_bytes` before this entry.
     fn start(&self) -> u64 {
         self.end - self.entry.size() as u64
     }
@@ -71,14 +70,13 @@ impl Cached {
 #[derive(Debug, Default)]
 struct Snapshot {
     ready: Option<SnapshotMeta>,
-    /// `raft` asked for one, and `ready` would not do.
+    /// `raft` asked for one, and `ready` is missing or unsuitable.
     wanted: bool,
-    /// The state machine makes one.
+    /// The state machine is making one.
     making: bool,
-    /// The last change of the group. What was made before it is offered to nobody any
-    /// more: who comes late may have a replica already of a group that was split off
-    /// since, and can not install what covers the slots of both. A change of members does
-    /// no harm: whoever gets old ones learns of it by the log, as any replica that lags.
+    /// The index of the last structural change. Older snapshots are not offered: the receiver may
+    /// already host a child that was split off since, and cannot install a snapshot that covers the
+    /// slots of both. Membership changes are harmless: the receiver learns of them from the log.
     not_before: Index,
 }
 
@@ -109,7 +107,7 @@ impl GroupStorage {
         }
     }
 
-    /// Keeps at most so many bytes of durable entries in memory.
+    /// Keeps at most `bytes` of durable entries in memory.
     pub(crate) fn limit_cache(&mut self, bytes: u64) {
         self.cache_limit = bytes;
     }
@@ -120,14 +118,14 @@ impl GroupStorage {
         snapshot.wanted && !snapshot.making
     }
 
-    /// As above; it is made by whoever asks this.
+    /// Like `wants_snapshot`, but the caller must then make the snapshot.
     pub(crate) fn take_wanted_snapshot(&mut self) -> bool {
         let starts = self.wants_snapshot();
         self.snapshot.get_mut().making |= starts;
         starts
     }
 
-    /// A snapshot was made, or could not be. Gives the one that it replaces.
+    /// Records a new snapshot, or a failure. Returns the replaced one.
     pub(crate) fn snapshot_made(&mut self, made: Option<SnapshotMeta>) -> Option<SnapshotMeta> {
         let snapshot = self.snapshot.get_mut();
         (snapshot.making, snapshot.wanted) = (false, false);
@@ -135,12 +133,12 @@ impl GroupStorage {
         snapshot.ready.replace(made)
     }
 
-    /// The group changed at an index.
+    /// Stops offering snapshots from before a structural change.
     pub(crate) fn outdate_snapshot(&mut self, change: Index) {
         self.snapshot.get_mut().not_before = change;
     }
 
-    /// Whether a snapshot is being made, or is there for those who need it.
+    /// Whether a snapshot is being made or is on offer.
     pub(crate) fn has_snapshot(&self) -> bool {
         let snapshot = self.snapshot.borrow();
         snapshot.making || snapshot.ready.is_some()
@@ -151,7 +149,7 @@ impl GroupStorage {
         self.snapshot.get_mut().ready.take()
     }
 
-    /// Whether the log, or what it was made after, holds the entry at a position.
+    /// Whether the position is an entry of the log, or its start.
     pub(crate) fn holds(&self, position: LogPosition) -> Result<bool, LogStoreError> {
         if position.index < self.start.index || position.index > self.last.index {
             return Ok(false);
@@ -225,7 +223,7 @@ impl GroupStorage {
         self.end_of(high).saturating_sub(self.end_of(low))
     }
 
-    /// What `appended_bytes` was after an entry, or after one not far from it.
+    /// The value of `appended_bytes` after an entry, or after a nearby one.
     fn end_of(&self, index: Index) -> u64 {
         if index >= self.last.index {
             return self.appended_bytes;
@@ -236,7 +234,7 @@ impl GroupStorage {
         }
         let place = self.marks.partition_point(|(mark, _)| *mark <= index);
         let before = place.checked_sub(1).map(|place| self.marks[place]);
-        // Before the first mark it is not known: as if that were the beginning.
+        // Offsets before the first mark are unknown: use that mark.
         before.or(self.marks.front().copied()).map_or(0, |(_, end)| end)
     }
 
@@ -346,8 +344,8 @@ impl Storage for GroupStorage {
         Ok(self.last.index.0)
     }
 
-    /// The snapshot, if one is there that the log goes on from, whose members the
-    /// replica is one of, and since which the group has not changed; else one is made.
+    /// Returns the ready snapshot if the log continues from it, `to` is among its members, and no
+    /// structural change followed it. Otherwise requests a new one.
     fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<eraftpb::Snapshot> {
         let mut snapshot = self.snapshot.borrow_mut();
         if let Some(meta) = &snapshot.ready

@@ -6,8 +6,8 @@
 //! machine, network, time and randomness are given by the user, so that a
 //! simulator can drive the very same code from one seed.
 //!
-//! What a caller sees: [`MultiRaft`] takes proposals and reads for groups, and
-//! answers each exactly once.
+//! The entry point is [`MultiRaft`], which takes proposals and reads for groups, and answers each
+//! exactly once.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]

@@ -1,13 +1,11 @@
-//! Which other nodes are alive, as far as their signs of life tell.
+//! Tracks which other nodes are alive, from node heartbeats (*signs of life*).
 //!
-//! A node tells each other one, for all groups at once, that it is alive and which of
-//! its starts it is: that stands in for the heartbeats of the groups that sleep
-//! (`group/quiescence.rs`). Silence is counted in this node's own ticks, so that a
-//! node which stood still does not take the others for dead.
+//! A node sends each peer one heartbeat for all groups, with its incarnation. It replaces the Raft
+//! heartbeats of quiesced groups (`group/quiescence.rs`). Silence is counted in this node's own
+//! ticks, so that a paused node does not consider the others dead.
 //!
-//! It also tells whether its disk is nearly full. As long as that of any member of a
-//! group is, the leader takes nothing that needs space: what it took, all would have
-//! to store.
+//! The heartbeat also says whether the disk is nearly full. While any voter's disk is, the leader
+//! refuses writes that need space, since every replica would have to store them.
 
 use std::{
     collections::BTreeMap,
@@ -24,33 +22,33 @@ use crate::{
     types::NodeId,
 };
 
-/// A node that was never heard of has been silent for so long.
+/// The silence of a node that was never heard.
 const FOR_EVER: usize = usize::MAX;
 
-/// What all workers of a node know of the other nodes.
+/// The liveness of the other nodes, shared by all workers.
 #[derive(Debug)]
 pub(crate) struct Liveness {
-    /// Tells this start of this node from its others.
+    /// This node's incarnation, which differs at each start.
     start: u64,
     /// Ticks of silence after which a node counts as dead.
     dead_after_ticks: usize,
     /// This node's disk is nearly full.
     disk_full: AtomicBool,
-    /// Some node's disk is, this one's or another's.
+    /// This or another node's disk is nearly full.
     any_disk_full: AtomicBool,
     peers: RwLock<BTreeMap<NodeId, PeerLife>>,
 }
 
-/// What is known of another node.
+/// The liveness of one peer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerLife {
     /// Ticks since it was last heard.
     pub(crate) silent_ticks: usize,
     /// When it was last heard.
     heard_at: BootTime,
-    /// The start it said it was.
+    /// The incarnation that it last reported.
     start: u64,
-    /// How often it came to life: by a new start, or after it counted as dead.
+    /// How often it has started, or come back after counting as dead.
     pub(crate) lives: u64,
     /// Whether it said that its disk is nearly full.
     pub(crate) disk_full: bool,
@@ -69,7 +67,7 @@ impl Liveness {
         }
     }
 
-    /// What this node tells another one.
+    /// This node's heartbeat.
     pub(crate) fn sign(&self, clocks: ClockSign) -> RaftMessage {
         let disk_full = self.is_disk_full();
         RaftMessage::sign_of_life(SignOfLife { start: self.start, disk_full, clocks })
@@ -87,7 +85,7 @@ impl Liveness {
         }
     }
 
-    /// Whether a node that counts as alive has been silent for half of the time that it may be.
+    /// Whether a live node has been silent for at least half of `dead_after_ticks`.
     pub(crate) fn is_any_overdue(&self) -> bool {
         let overdue = self.dead_after_ticks / 2..self.dead_after_ticks;
         self.peers.read().values().any(|peer| overdue.contains(&peer.silent_ticks))
@@ -106,7 +104,7 @@ impl Liveness {
         true
     }
 
-    /// A node said that it is alive.
+    /// Records a node's heartbeat.
     pub(crate) fn heard(&self, node: NodeId, life: &SignOfLife, now: BootTime) {
         let SignOfLife { start, disk_full, .. } = *life;
         let mut peers = self.peers.write();
@@ -166,8 +164,8 @@ impl Liveness {
         peer.silent_ticks >= self.dead_after_ticks
     }
 
-    /// One of these nodes whose disk is nearly full; `own` is this one. One that is dead
-    /// keeps nobody from writing: it is told no more than a dead one would be.
+    /// One of `nodes` whose disk is nearly full; `own` is this node. A dead node does not block
+    /// writes.
     pub(crate) fn full_disk(
         &self,
         own: NodeId,

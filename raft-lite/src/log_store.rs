@@ -8,7 +8,7 @@
 //! Invariants, checked by `conformance` for each implementation:
 //! - a write is all or nothing, also across a crash, and writes survive in the
 //!   order they were made;
-//! - what a returned `write` stored survives any crash (durable writes);
+//! - a synced write survives any crash once `write` has returned;
 //! - appending at an index drops every entry from that index on;
 //! - entries are contiguous: `start.index + 1 ..= last`;
 //! - compacting never changes what remains.
@@ -79,13 +79,12 @@ impl LogEntry {
     }
 }
 
-/// What the store knows of one group.
+/// The hard state and bounds of one group's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogState {
     /// The hard state last written.
     pub hard_state: HardState,
-    /// The position before the first entry: what compaction removed last, or
-    /// where the log was created.
+    /// The position before the first entry: the last compacted one, or where the log was created.
     pub start: LogPosition,
     /// Position of the last entry; equal to `start` if there are none.
     pub last: LogPosition,
@@ -160,7 +159,7 @@ pub enum LogStoreError {
     Open {
         /// Folder of the log.
         path: String,
-        /// What the engine said.
+        /// The engine's error message.
         message: String,
     },
     /// A write or fsync failed.
@@ -171,10 +170,10 @@ pub enum LogStoreError {
     Read {
         /// The group read.
         group: GroupId,
-        /// What went wrong.
+        /// The cause.
         message: String,
     },
-    /// Entries were asked that are compacted away or not there yet.
+    /// The requested entries are compacted or not yet appended.
     #[error("group {group} has no log entries {low}..{high}, only {first}..={last}")]
     OutOfRange {
         /// The group read.
@@ -183,9 +182,9 @@ pub enum LogStoreError {
         low: Index,
         /// Index after the last asked.
         high: Index,
-        /// First index there is.
+        /// First index in the log.
         first: Index,
-        /// Last index there is.
+        /// Last index in the log.
         last: Index,
     },
 }
@@ -195,7 +194,7 @@ pub trait LogStore: Send + Sync {
     /// All groups that have a log, in order.
     fn groups(&self) -> Vec<GroupId>;
 
-    /// What is known of a group; `None` if it has no log.
+    /// A group's log state; `None` if it has no log.
     fn state(&self, group: GroupId) -> Result<Option<LogState>, LogStoreError>;
 
     /// Entries `low <= index < high`, from `low` on, as many as fit into

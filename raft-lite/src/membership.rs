@@ -1,9 +1,9 @@
-//! Who belongs to a group, and how that changes.
+//! A group's members, and membership changes.
 //!
-//! A change of voters goes through a joint configuration, in which both the old
-//! and the new voters must agree, and which is left by a second entry. A single
-//! change of learners, who count for nothing, needs no detour. New replicas come
-//! in as learners only: a voter that does not hold the log would weaken its group.
+//! A change of voters goes through a joint configuration, in which both the old and the new voters
+//! must agree, and which a second entry leaves. A change of a single learner affects no quorum and
+//! takes one step. New replicas join only as learners: a voter without the log would weaken its
+//! group.
 //!
 //! The rules are in [`Membership::after`], which the state machine and the
 //! consensus core both go by.
@@ -21,18 +21,17 @@ use crate::types::{NodeId, ReplicaId};
 /// The replicas of a group and the nodes they live on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// Those whose majority decides.
+    /// The voters; the incoming ones in a joint configuration.
     pub voters: BTreeMap<ReplicaId, NodeId>,
-    /// Those whose majority must agree as well, while the group is joint; empty
-    /// otherwise.
+    /// The old voters of a joint configuration, whose majority must also agree; otherwise empty.
     pub outgoing: BTreeMap<ReplicaId, NodeId>,
-    /// Those who only follow.
+    /// The non-voting replicas.
     pub learners: BTreeMap<ReplicaId, NodeId>,
-    /// The id that the next new replica gets: all below were given.
+    /// The id of the next new replica; all lower ones have been assigned.
     pub next_replica: ReplicaId,
 }
 
-/// A change of a group's members; without any it leaves the joint configuration.
+/// A membership change. An empty one leaves the joint configuration.
 #[derive(Clone, PartialEq, Message)]
 pub struct MembershipChange {
     /// Learners to add.
@@ -46,7 +45,7 @@ pub struct MembershipChange {
     pub remove: Vec<u64>,
 }
 
-/// A replica to be.
+/// A replica to add.
 #[derive(Clone, PartialEq, Message)]
 pub struct NewReplica {
     /// Its id: the group's next.
@@ -55,7 +54,7 @@ pub struct NewReplica {
     /// The node it shall live on.
     #[prost(uint64, tag = "2")]
     pub node: u64,
-    /// What the state machine wants to know of it, for example the node's name.
+    /// Opaque data for the state machine, such as the node's name.
     #[prost(bytes = "bytes", tag = "3")]
     pub context: Bytes,
 }
@@ -63,13 +62,13 @@ pub struct NewReplica {
 /// Why a change of members is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    /// Another change comes first.
+    /// Another change is in progress.
     #[error("an earlier change of its members is not finished")]
     Joint,
     /// There is no joint configuration to leave.
     #[error("it asks for nothing")]
     Nothing,
-    /// New replicas are numbered in turn.
+    /// New replicas must have consecutive ids.
     #[error("replica {0} is not the next one")]
     NotNext(ReplicaId),
     /// A node holds one replica of a group at most.
@@ -145,7 +144,7 @@ impl Membership {
         self.members().into_iter().find(|(_, on)| *on == node).map(|(replica, _)| replica)
     }
 
-    /// Whether the replica was a member once and is none any more.
+    /// Whether the replica is a former member.
     pub fn was_removed(&self, replica: ReplicaId) -> bool {
         replica < self.next_replica && self.node_of(replica).is_none()
     }

@@ -67,7 +67,7 @@ pub struct RaftMessage {
     /// 0 if it is not.
     #[prost(uint64, tag = "18")]
     installing: u64,
-    /// From a leader: the group is to fall asleep. From a follower: it sleeps. See
+    /// From a leader: a request to quiesce. From a follower: it has quiesced. See
     /// `group/quiescence.rs`.
     #[prost(bool, tag = "19")]
     asleep: bool,
@@ -75,39 +75,36 @@ pub struct RaftMessage {
     /// yet. See `group/time.rs`.
     #[prost(uint64, tag = "20")]
     time_ms: u64,
-    /// What a node says of itself, if the message is of no group.
+    /// The payload of a node heartbeat, which belongs to no group.
     #[prost(message, optional, boxed, tag = "21")]
     life: Option<Box<SignOfLife>>,
-    /// The sender's node may have lost what it had of the group: the replica can only come
-    /// back as a learner.
+    /// The sender's node may have lost its data of the group, so it can rejoin only as a learner.
     #[prost(bool, tag = "22")]
     is_lost: bool,
     /// The sending follower takes in no entries for now, having too much to apply.
     #[prost(bool, tag = "23")]
     is_overfed: bool,
-    /// From a leader that asks the group to fall asleep: the members whose nodes it takes
-    /// for dead.
+    /// From a leader that asks to quiesce: the members whose nodes it considers dead.
     #[prost(uint64, repeated, tag = "24")]
     sleeps_without: Vec<u64>,
     #[prost(message, optional, tag = "25")]
     state: Option<StateMark>,
 }
 
-/// What a node tells the others now and then.
+/// A node heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct SignOfLife {
-    /// Which of its starts it is.
+    /// The sender's incarnation.
     #[prost(uint64, tag = "1")]
     pub(crate) start: u64,
-    /// Its disk is nearly full, so that it should be given no more than it must.
+    /// The sender's disk is nearly full.
     #[prost(bool, tag = "2")]
     pub(crate) disk_full: bool,
     #[prost(message, required, tag = "3")]
     pub(crate) clocks: ClockSign,
 }
 
-/// What a node's clocks show, and what it last heard of its receiver's. See
-/// `cluster_time.rs`.
+/// The sender's clocks, and an echo of the receiver's. See `cluster_time.rs`.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct ClockSign {
     /// The sender's boot time, in microseconds.
@@ -135,14 +132,14 @@ const SIGN_OF_LIFE: i32 = 1002;
 /// The kind of message by which a replica says that it is out of service.
 const HALTED: i32 = 1003;
 
-/// What a replica that is out of service says to the others.
+/// A halted replica's notice to the other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Halted {
-    /// How the replicas' logs contradict each other, if that is why: all of them stop then.
+    /// The conflict between the logs, if that is the cause. It stops all replicas.
     pub(crate) dispute: Option<String>,
 }
 
-/// What a replica says to another one that was removed from their group.
+/// A notice to a replica that it was removed from its group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Removal {
     pub(crate) from: ReplicaId,
@@ -151,7 +148,7 @@ pub(crate) struct Removal {
     pub(crate) epoch: Epoch,
 }
 
-/// What a message carries besides `raft`'s own fields.
+/// A message's fields beyond `raft`'s own.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Envelope {
     pub(crate) replicated_by_all: u64,
@@ -189,10 +186,10 @@ pub enum InvalidMessage {
     /// A kind that never crosses the network.
     #[error("{0} is not a message between replicas")]
     NotForTheNetwork(&'static str),
-    /// A message without a term, which `raft` takes for one of its own.
+    /// A message without a term, which `raft` would treat as local.
     #[error("it has no term")]
     NoTerm,
-    /// A read that does not carry its context, and nothing else, as an entry.
+    /// A read message without exactly one entry, which holds its context.
     #[error("a read has {0} entries instead of one")]
     NotOneRead(usize),
     /// Entries that are not contiguous or do not follow the position claimed.
@@ -234,13 +231,13 @@ impl RaftMessage {
         }
     }
 
-    /// Says that a node is alive, and how it is.
+    /// A node heartbeat.
     pub(crate) fn sign_of_life(life: SignOfLife) -> Self {
         let life = Some(Box::new(life));
         RaftMessage { kind: SIGN_OF_LIFE, life, ..Default::default() }
     }
 
-    /// What a sign of life says.
+    /// The payload, if this is a node heartbeat.
     pub(crate) fn life(&self) -> Option<SignOfLife> {
         self.life.as_deref().copied().filter(|_| self.kind == SIGN_OF_LIFE)
     }
@@ -258,7 +255,7 @@ impl RaftMessage {
         }
     }
 
-    /// What the message says of its receiver's removal from the group, if it does.
+    /// The payload, if this is a removal notice.
     pub(crate) fn removal(&self) -> Option<Removal> {
         let members = self.is_removal().then(|| WireMembership::decode(self.context.clone()));
         let members = Membership::from(members?.ok()?);
@@ -287,7 +284,7 @@ impl RaftMessage {
         }
     }
 
-    /// What a replica that is out of service says, if the message comes from one.
+    /// The payload, if this is a halt notice.
     pub(crate) fn halted(&self) -> Option<Halted> {
         let reason = || String::from_utf8_lossy(&self.context).into_owned();
         let dispute = (!self.context.is_empty()).then(reason);
@@ -299,7 +296,7 @@ impl RaftMessage {
     pub(crate) fn into_raft(self) -> Result<eraftpb::Message, InvalidMessage> {
         use eraftpb::MessageType::{MsgReadIndex, MsgReadIndexResp};
         let kind = network_kind(self.kind)?;
-        // Reads travel as an entry without an index; questions without a term.
+        // A read travels as an entry without an index, and its request has no term.
         let is_read = matches!(kind, MsgReadIndex | MsgReadIndexResp);
         if self.term == 0 && kind != MsgReadIndex {
             return Err(InvalidMessage::NoTerm);

@@ -1,4 +1,4 @@
-//! What callers hand to the runtime, and how they are answered.
+//! Requests to the runtime, and their replies.
 
 use bytes::Bytes;
 
@@ -10,14 +10,13 @@ use crate::{
     types::{Epoch, GroupId, Index, NodeId},
 };
 
-/// Who makes a proposal. A closure that takes the outcomes is one who waits for them however long it
-/// takes.
+/// The receiver of a proposal's outcomes. A closure is a proposer that never gives up.
 pub trait Proposer: Send {
     /// Called exactly once with the outcome of each command of the proposal, in
     /// order. Runs on a thread of the runtime: it must be short and not block.
     fn answer(self: Box<Self>, outcomes: Result<Vec<CommandOutcome>, RequestError>);
 
-    /// Whether anybody waits for the outcomes still. What nobody waits for does not enter the log.
+    /// Whether the caller still waits. An abandoned proposal is dropped before it enters the log.
     fn waits(&self) -> bool {
         true
     }
@@ -36,7 +35,7 @@ where
     }
 }
 
-/// Who is told what became of a proposal.
+/// A boxed proposer.
 pub type ProposalReply = Box<dyn Proposer>;
 
 /// Called exactly once; with `Ok(index)` when the local replica has applied
@@ -49,15 +48,14 @@ pub type ReadReply = Box<dyn FnOnce(Result<Index, RequestError>) + Send>;
 pub struct Proposal {
     /// The group whose log they go to.
     pub group: GroupId,
-    /// The commands. Without any it moves on nothing but the replicated time, as far as
-    /// the leader lets it.
+    /// The commands. An empty proposal only advances the replicated time, as far as the leader
+    /// allows.
     pub commands: Vec<Command>,
-    /// Whether they only remove: such are taken even while a disk is nearly full.
+    /// Whether the commands only delete, so that they are accepted even when a disk is nearly full.
     pub makes_room: bool,
-    /// Bytes that their outcomes are expected to come to: commands that are answered with much share
-    /// an entry with few others.
+    /// The expected size of the outcomes, which limits how many commands share an entry.
     pub output_bytes: usize,
-    /// Who is told the outcome.
+    /// Receives the outcomes.
     pub reply: PendingReply,
 }
 
@@ -77,13 +75,13 @@ pub enum RequestError {
         /// The node whose replica leads, if known.
         leader: Option<NodeId>,
     },
-    /// The request makes no sense as the group is now. Nothing happened.
+    /// The request is invalid in the group's current state. Nothing happened.
     #[error("refused: {0}")]
     Refused(String),
-    /// Too much is waiting already. Nothing happened.
+    /// A queue or budget is full. Nothing happened.
     #[error("too many requests are waiting")]
     Overloaded,
-    /// Whoever asked had given up before it was the request's turn. Nothing happened.
+    /// The caller gave up while the request was queued. Nothing happened.
     #[error("nobody waits for the request any more")]
     Abandoned,
     /// The disk of a member of the group is nearly full. Nothing happened.
@@ -110,11 +108,10 @@ pub(crate) struct PendingChange {
     pub(crate) reply: PendingReply,
 }
 
-/// What is to change.
 pub(crate) enum Change {
-    /// Other members, for the reasons there were at an epoch.
+    /// A membership change, valid only at `epoch`.
     Members { epoch: Epoch, change: MembershipChange },
-    /// What the state machine defines, for the reasons there were at an epoch.
+    /// A change defined by the state machine, valid only at `epoch`.
     Structural { epoch: Epoch, change: Bytes },
 }
 
@@ -151,7 +148,7 @@ impl PendingReply {
         }
     }
 
-    /// Whether anybody waits for it still.
+    /// Whether the caller still waits.
     pub(crate) fn is_awaited(&self) -> bool {
         self.reply.as_ref().is_some_and(|reply| reply.waits())
     }
@@ -173,7 +170,7 @@ pub(crate) struct PendingRead {
 }
 
 impl PendingRead {
-    /// What one read takes out of the budget.
+    /// The budget charge for one read.
     pub(crate) const BYTES: usize = 256;
 
     pub(crate) fn new(reply: ReadReply, permit: Permit) -> Self {

@@ -1,4 +1,4 @@
-//! All groups of a node, for those who are not their worker.
+//! The shared state of all groups of a node, for threads other than their workers.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     groups: RwLock<GroupMap<Arc<GroupShared>>>,
-    /// Of replicas that are gone. Locked while `groups` is, so that the sum never falls.
+    /// The counts of removed replicas. Locked under `groups`, so that the sum never falls.
     past_elections: Mutex<Elections>,
     /// Locked while `groups` is, so that no replica comes without its group's observer.
     observers: Mutex<GroupMap<Observer>>,
@@ -25,7 +25,7 @@ impl Registry {
         self.groups.read().get(&group).cloned()
     }
 
-    /// What `look` sees of a group.
+    /// Calls `look` on a group's shared state, if it has a replica here.
     pub(crate) fn with<T>(
         &self,
         group: GroupId,
@@ -34,7 +34,7 @@ impl Registry {
         self.groups.read().get(&group).map(|shared| look(shared))
     }
 
-    /// Gives a group's replica an observer, and each later one.
+    /// Sets the observer of a group's current and future replicas.
     pub(crate) fn observe(&self, group: GroupId, observer: Observer) {
         let groups = self.groups.read();
         if let Some(shared) = groups.get(&group) {
@@ -48,7 +48,7 @@ impl Registry {
         let mut groups = self.groups.write();
         if let Some(observer) = self.observers.lock().get(&shared.group) {
             shared.standing.set_observer(observer.clone());
-            // Its owner looks once `groups` is unlocked.
+            // The observer's owner can read the state once `groups` is unlocked.
             shared.standing.notify();
         }
         if let Some(earlier) = groups.insert(shared.group, shared) {

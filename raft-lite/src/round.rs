@@ -1,4 +1,4 @@
-//! What one worker round gathers over all its groups.
+//! The writes, messages and apply tasks of one worker round, over all its groups.
 
 use std::collections::BTreeMap;
 

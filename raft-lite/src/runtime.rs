@@ -1,4 +1,4 @@
-//! The threads of a node's groups, and the door to them.
+//! The runtime's threads and public interface.
 
 mod activity;
 mod deferred;
@@ -63,15 +63,15 @@ const MESSAGE_BUDGET_BYTES: usize = 256 << 20;
 /// Stack of an applier: a plugin's own stack limit must always be reached first.
 const APPLIER_STACK_BYTES: usize = 8 << 20;
 
-/// What the runtime is given.
+/// The runtime's dependencies.
 pub struct Parts {
-    /// Where the logs are.
+    /// The log store.
     pub log: Arc<dyn LogStore>,
-    /// What the logs are applied to.
+    /// The state machine that the logs are applied to.
     pub state_machine: Arc<dyn StateMachine>,
-    /// How messages leave.
+    /// Sends messages to other nodes.
     pub transport: Arc<dyn Transport>,
-    /// What time it is.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
 }
 
@@ -102,7 +102,7 @@ pub struct MultiRaft {
     /// Appliers drop what is left in their queues.
     stopping: Arc<AtomicBool>,
     upkeep: Arc<Upkeep>,
-    /// What each worker's groups take up.
+    /// The usage of each worker's groups.
     usages: Vec<Arc<Usage>>,
     work: Arc<Mutex<Work>>,
     pools: Vec<TenantPool>,
@@ -233,8 +233,7 @@ impl MultiRaft {
         Ok((queues, threads))
     }
 
-    /// The way to the worker of a group for those who work for it: they wait for
-    /// room.
+    /// A sender to a group's worker for background threads. It blocks while the inbox is full.
     fn inbox(&self) -> Arc<dyn Fn(GroupId, Input) + Send + Sync> {
         let inboxes = self.inboxes.clone();
         Arc::new(move |group, input| {
@@ -285,17 +284,16 @@ impl MultiRaft {
         self.send(group, Input::Change(PendingChange { group, change, reply }));
     }
 
-    /// Starts a replica that was put on record after the runtime started, of a group
-    /// that is created, and that never ran: it votes and stands for election without
-    /// waiting. Nothing happens if the group has a replica here, or had this one. Waits
-    /// for room in the worker's inbox.
+    /// Starts a replica of a new group, recorded after the runtime started. It has never run, so it
+    /// votes and campaigns without waiting. Does nothing if the group has a replica here, or had
+    /// this one. Blocks while the worker's inbox is full.
     pub fn add_replica(&self, descriptor: GroupDescriptor) {
         let birth = Birth { descriptor, leads_parent: false };
         (self.inbox())(birth.descriptor.group, Input::Notice(Notice::Born(birth)));
     }
 
-    /// Asks a voter to take over a group's leadership, at its leader. What comes of
-    /// it shows in [`MultiRaft::status`], within an election timeout.
+    /// Starts a leader transfer, at the group's leader. The result shows in [`MultiRaft::status`]
+    /// within an election timeout.
     pub fn transfer_leader(
         &self,
         group: GroupId,
@@ -305,7 +303,7 @@ impl MultiRaft {
         self.send(group, Input::Transfer(group, to, Box::new(reply)));
     }
 
-    /// How far a group's members have come, as its leader knows.
+    /// The replication progress of a group's members, at its leader.
     pub fn progress(
         &self,
         group: GroupId,
@@ -314,9 +312,9 @@ impl MultiRaft {
         self.send(group, Input::Progress(group, Box::new(reply)));
     }
 
-    /// Says that a replica was removed from its group, which has these members now, at
-    /// this epoch: it may know only of others that are gone as well. It is destroyed once a
-    /// majority of the voters say the same; one that is out of service, at once.
+    /// Reports that a replica was removed, with the group's current members and epoch: all members
+    /// that it knows may be gone too. It is destroyed once a majority of the voters confirm the
+    /// removal, or at once if it is halted.
     pub fn replica_was_removed(
         &self,
         group: GroupId,
@@ -327,14 +325,14 @@ impl MultiRaft {
         self.send(group, Input::Removed(group, replica, members, epoch));
     }
 
-    /// Removes a replica from this node. The caller knows that its group is no more.
+    /// Removes a replica from this node. The caller must know that its group no longer exists.
     pub fn remove_replica(&self, group: GroupId, replica: ReplicaId) {
         self.send(group, Input::Remove(group, replica));
     }
 
-    /// Says whether this node's disk is nearly full. As long as it is, the groups that
-    /// have a replica here take only what makes room, wherever they are led; others
-    /// are answered with [`RequestError::DiskFull`].
+    /// Sets whether this node's disk is nearly full. While it is, groups with a voter here accept
+    /// only commands that free space, wherever their leader is; others fail with
+    /// [`RequestError::DiskFull`].
     pub fn set_disk_full(&self, disk_full: bool) {
         self.liveness.set_disk_full(disk_full);
     }
@@ -356,7 +354,7 @@ impl MultiRaft {
         self.time.status()
     }
 
-    /// What the node's groups take up together, as of some seconds ago.
+    /// The total usage of the node's groups, as of a few seconds ago.
     pub fn footprint(&self) -> Footprint {
         Usage::sum(&self.usages)
     }
@@ -366,7 +364,7 @@ impl MultiRaft {
         self.registry.groups()
     }
 
-    /// Takes in messages from another node. They may be dropped, like on the way.
+    /// Delivers messages from another node. They are dropped if the queues are full.
     pub fn deliver(&self, from: NodeId, mut messages: Vec<RaftMessage>) {
         // Workers look at signs of life when they tick, so none is woken for one.
         messages.retain(|message| !self.liveness.take_sign(from, message, &self.time));
@@ -376,7 +374,7 @@ impl MultiRaft {
                 continue;
             }
             let bytes = share.iter().map(RaftMessage::size).sum();
-            // No room is like being lost on the way; raft sends again.
+            // Dropping is safe: Raft treats it as message loss and resends.
             if let Some(permit) = self.message_budget.take(bytes) {
                 let _ = inbox.try_send(Input::Messages(from, share, Some(permit)));
             }
@@ -393,15 +391,14 @@ impl MultiRaft {
         self.registry.with(group, GroupShared::status)
     }
 
-    /// Whether what the caller has read of the local state already is
-    /// linearizable, without [`MultiRaft::read`]: this replica leads, and its lease
-    /// holds now. The state must have been taken before this is asked, since time
-    /// may pass between any two steps.
+    /// Whether a local read that the caller has already made is linearizable without
+    /// [`MultiRaft::read`]: this replica leads, and its lease holds now. Read the state before
+    /// calling this, since time may pass between any two steps.
     pub fn could_read(&self, group: GroupId) -> bool {
         self.registry.with(group, |shared| shared.read_locally(self.clock.now())).unwrap_or(false)
     }
 
-    /// As above, but for those who read nothing: it keeps no group from falling asleep.
+    /// Like `could_read`, but does not keep the group from quiescing.
     pub fn has_lease(&self, group: GroupId) -> bool {
         self.registry.with(group, |shared| shared.reads_locally(self.clock.now())).unwrap_or(false)
     }
@@ -412,9 +409,8 @@ impl MultiRaft {
         self.registry.with(group, GroupShared::leads_settled).unwrap_or(false)
     }
 
-    /// Stops all threads once they are through with what they are at. Requests
-    /// that are not answered by then, and later ones, are told that the node is
-    /// stopping.
+    /// Stops all threads after their current work. Unanswered and later requests fail with
+    /// `Stopping`.
     pub fn shutdown(&self) {
         let mut threads = mem::take(&mut *self.threads.lock());
         if threads.is_empty() {
@@ -433,8 +429,7 @@ impl MultiRaft {
         }
     }
 
-    /// What is in a group's log here, if there is one that can be read; also of a replica that is
-    /// out of service.
+    /// The state of a group's local log, if it is readable, even if the replica is halted.
     pub fn log_state(&self, group: GroupId) -> Option<LogState> {
         self.log.state(group).ok().flatten()
     }
@@ -457,8 +452,8 @@ impl MultiRaft {
         self.registry.with(group, |shared| shared.halted().is_some()).unwrap_or(false)
     }
 
-    /// Takes a replica out of service for good, for a reason that only its user can know, and
-    /// has to put on record: the next start goes by that.
+    /// Halts a replica permanently. The caller must record the reason, so that the replica stays
+    /// halted after a restart.
     pub fn halt(&self, group: GroupId, replica: ReplicaId, reason: &str) {
         let found = self.registry.get(group).filter(|shared| shared.replica == replica);
         if let Some(shared) = found {

@@ -1,4 +1,4 @@
-//! What a group's worker, its applier and everybody else know in common.
+//! The state of a group that its worker, its applier and other threads share.
 
 mod applied;
 mod parts;
@@ -28,7 +28,7 @@ use crate::{
     types::{Epoch, GroupId, Index, NodeId, ReplicaId, Tenant, Term},
 };
 
-/// A replica's part in its group.
+/// A replica's Raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Role {
@@ -47,7 +47,7 @@ pub struct GroupStatus {
     pub group: GroupId,
     /// The replica on this node.
     pub replica: ReplicaId,
-    /// Its part.
+    /// Its role.
     pub role: Role,
     /// The leader it knows of.
     pub leader: Option<ReplicaId>,
@@ -61,12 +61,12 @@ pub struct GroupStatus {
     pub membership: Arc<Membership>,
     /// How often the shard or its members changed.
     pub epoch: Epoch,
-    /// Whether it sleeps, because the group has nothing to do.
+    /// Whether it is quiesced.
     pub asleep: bool,
-    /// Why the replica does not work, if it does not.
+    /// Why the replica is halted, if it is.
     pub halted: Option<String>,
-    /// It does not work because its log and another replica's contradict each other. It may
-    /// hold the only copy of acknowledged writes: nothing but a person may remove it.
+    /// It halted because its log contradicts another replica's. It may hold the only copy of
+    /// acknowledged writes, so only an operator may remove it.
     pub disputed: bool,
     /// Why it refuses commands and reads for now, if its state differs from another replica's.
     pub suspended: Option<String>,
@@ -92,7 +92,7 @@ impl Elections {
 #[derive(Debug)]
 pub(crate) struct AppliedChange {
     pub(crate) index: Index,
-    /// What it made of the group's members, if it was a change of them.
+    /// The membership change, if it was one.
     pub(crate) change: Option<MembershipChange>,
     /// The epoch after it.
     pub(crate) epoch: Epoch,
@@ -121,11 +121,11 @@ pub(crate) struct GroupShared {
     commit: AtomicU64,
     pub(crate) state: AppliedState,
     pub(crate) time: ReplicatedTime,
-    /// What is known to be on the disk of what was applied.
+    /// The applied index that is known to be durable.
     persisted: AtomicU64,
     /// Bytes of the log that was found when the replica started, once they are looked up.
     found_bytes: AtomicU64,
-    /// Old entries of the log are in the way of giving space back.
+    /// Old entries of this log prevent reclaiming space.
     needs_room: AtomicBool,
     pub(crate) standing: Standing,
     lease: Lease,
@@ -211,8 +211,7 @@ impl GroupShared {
         self.standing.set_lead_start(index);
     }
 
-    /// Index of the first entry of the term this replica leads in; beyond all others
-    /// unless it leads.
+    /// Index of the first entry of this leader's term; `u64::MAX` unless it leads.
     pub(crate) fn lead_start(&self) -> Index {
         self.standing.lead_start()
     }
@@ -237,13 +236,13 @@ impl GroupShared {
         self.lease.holds(now)
     }
 
-    /// Whether the state that was applied before `now` was looked up can be read:
-    /// everything acknowledged until then is in it.
+    /// Whether state that was read before `now` was sampled holds all writes acknowledged until
+    /// then.
     pub(crate) fn reads_locally(&self, now: BootTime) -> bool {
         self.leads_settled() && self.lease_holds(now)
     }
 
-    /// As above, for a read: the group has something to do.
+    /// Like `reads_locally`, but records the read, which keeps the group from quiescing.
     pub(crate) fn read_locally(&self, now: BootTime) -> bool {
         let can = self.reads_locally(now);
         if can {
@@ -252,7 +251,7 @@ impl GroupShared {
         can
     }
 
-    /// Whether the replica answered reads by itself since this was last asked.
+    /// Whether the replica served a lease read since the last call.
     pub(crate) fn take_was_read(&self) -> bool {
         self.lease.take_was_read()
     }
@@ -269,7 +268,7 @@ impl GroupShared {
 
     /// The worker took up a change of members.
     pub(crate) fn set_membership(&self, membership: Membership, epoch: Epoch) {
-        // While it may be true for the old members or the new ones it is not said.
+        // A joint configuration never has a sole voter.
         self.lease.set_sole_voter(membership.is_sole_voter(self.replica));
         *self.members.write() = (Arc::new(membership), epoch);
     }
@@ -279,7 +278,7 @@ impl GroupShared {
         self.members.write().1 = epoch;
     }
 
-    /// The applier applied a change; before it publishes the index.
+    /// Queues an applied change. The applier calls this before it publishes the index.
     pub(crate) fn push_change(&self, change: AppliedChange) {
         self.changes.push(change);
     }
@@ -288,8 +287,8 @@ impl GroupShared {
         self.changes.has_changes()
     }
 
-    /// Changes up to an index that was published. Those beyond it are left, so that
-    /// who takes one up can also show others that it was applied.
+    /// Takes the changes up to a published index. Later ones stay, so that the worker can advertise
+    /// each change it takes as applied.
     pub(crate) fn take_changes(&self, applied: Index) -> VecDeque<AppliedChange> {
         self.changes.take_up_to(applied)
     }
@@ -312,7 +311,7 @@ impl GroupShared {
         self.time.get()
     }
 
-    /// For whoever applies the group's entries: it goes back only if an entry set it back.
+    /// Called by the applier. The time decreases only if an entry set it back.
     pub(crate) fn set_time_ms(&self, time_ms: u64) {
         self.time.set(time_ms);
     }
@@ -374,14 +373,14 @@ impl GroupShared {
         self.halt(reason);
     }
 
-    /// What the replica says to the others once it is out of service.
+    /// The notice for the other members, if the replica is halted.
     pub(crate) fn last_words(&self) -> Option<Halted> {
         let reason = self.halted()?;
         let is_disputed = self.halt.is_disputed();
         Some(Halted { dispute: is_disputed.then(|| reason.to_owned()) })
     }
 
-    /// The replica is going out of service: it answers nothing by itself any more.
+    /// Clears leadership and lease as the replica goes out of service.
     pub(crate) fn retire(&self) {
         self.set_lead_start(None);
         self.set_lease_end(None);
@@ -437,7 +436,7 @@ mod tests {
         assert_eq!(shared.elections(), Elections { campaigns: 2, leader_changes: 2 });
     }
 
-    /// Whoever takes a change up tells others that it was applied.
+    /// The worker advertises each change that it takes as applied.
     #[test]
     fn a_change_is_taken_up_once_its_index_is_published() {
         let shared =

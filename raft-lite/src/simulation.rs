@@ -1,5 +1,5 @@
-//! A node's groups without threads, for a simulator: it decides what is done next, and where the
-//! node stops in the midst of it. What runs is the very code that the threads run.
+//! A node's groups without threads. A simulator decides which step runs next and where the node
+//! crashes. The steps are the production code.
 
 use std::{
     collections::VecDeque,
@@ -39,20 +39,20 @@ use crate::{
     worker::{DurableRound, Input, Worker, WorkerParts},
 };
 
-/// The groups of a node that is up. Dropped, it is a node that stopped at once.
+/// The groups of a running node. Dropping it simulates a crash.
 pub struct SteppedRaft {
     worker: Worker,
     applier: Applier,
-    /// Does what the applier put aside.
+    /// Runs the applier's long tasks.
     aside: Aside,
-    /// What the worker handed over and the applier has not come to.
+    /// Tasks that wait for the applier.
     queue: VecDeque<ApplyTask>,
     /// The batch that the applier has stored and not published.
     stored: Option<(Batch, Option<Effects>)>,
     upkeep: Arc<Upkeep>,
-    /// What was sent to the worker by those who work for it.
+    /// Inputs for the worker from the applier and background tasks.
     inputs: Receiver<Input>,
-    /// What came since the worker last began a round.
+    /// Inputs received since the worker last began a round.
     received: Vec<Input>,
     /// The round whose write is under way.
     round: Option<DurableRound>,
@@ -62,7 +62,7 @@ pub struct SteppedRaft {
 }
 
 impl SteppedRaft {
-    /// Starts the replicas on record, as a node does. Gives also why some do not start.
+    /// Starts the recorded replicas. Also returns the status of those that cannot start.
     pub fn start(
         config: Config,
         parts: Parts,
@@ -181,8 +181,8 @@ impl SteppedRaft {
         }
     }
 
-    /// Has the applier complete the batch that it has stored, do so many tasks as one batch, and put
-    /// aside what takes long.
+    /// Completes the stored batch, then runs `tasks` tasks as one batch. Long tasks are queued
+    /// aside.
     pub fn apply(&mut self, tasks: usize) {
         if let Some((batch, effects)) = self.stored.take() {
             self.applier.complete(batch, effects);
@@ -191,22 +191,22 @@ impl SteppedRaft {
         self.applier.run(tasks, |task| self.aside.put(task));
     }
 
-    /// Whether something was put aside that can be done at once.
+    /// Whether a long task is ready to run.
     pub fn has_long_tasks(&self) -> bool {
         self.aside.has_work()
     }
 
-    /// Does one thing that was put aside, or one batch of changes, or finds out what it lacks.
+    /// Runs or parks one long task, or one batch of changes.
     pub fn do_long_task(&mut self) {
         self.aside.work();
     }
 
-    /// Asks again for what was lacking.
+    /// Retries the parked tasks.
     pub fn ask_again(&mut self) {
         self.aside.ask_again();
     }
 
-    /// Does what a node does now and then.
+    /// Runs the pending background maintenance.
     pub fn do_upkeep(&self) {
         self.upkeep.work();
     }
@@ -310,7 +310,7 @@ impl SteppedRaft {
         self.registry.groups()
     }
 
-    /// What the worker has done.
+    /// The worker's counters.
     pub fn work(&self) -> Work {
         *self.work.lock()
     }

@@ -1,15 +1,14 @@
 //! Snapshots: how a replica that is new, or too far behind for the log, gets the
 //! group's state.
 //!
-//! The leader's message only describes a snapshot. The data is fetched apart, by
-//! way of [`Transport::fetch_snapshot`](crate::Transport::fetch_snapshot), while
-//! the replica goes on as it is. Once all of it is there, the replica is taken out
-//! of service, the state machine installs the data, the log begins anew after the
-//! snapshot, and the replica starts as it would after a restart: installing a
-//! snapshot is no protocol of its own.
+//! The leader's message only describes a snapshot. The data is fetched separately with
+//! [`Transport::fetch_snapshot`](crate::Transport::fetch_snapshot), while the replica keeps
+//! running. Then the replica is stopped, the state machine installs the data, the log is reset to
+//! the snapshot's position, and the replica starts as after a restart. So an install needs no
+//! protocol of its own.
 //!
 //! A snapshot is installed only if the replica's log does not hold its last entry:
-//! what a replica has acknowledged is never dropped.
+//! acknowledged entries are never dropped.
 
 use bytes::Bytes;
 use prost::Message;
@@ -20,7 +19,7 @@ use crate::{
     types::{Index, LogPosition, Term},
 };
 
-/// What a snapshot is of.
+/// A snapshot's description.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotMeta {
     /// The last entry it covers.

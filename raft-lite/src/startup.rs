@@ -1,13 +1,12 @@
-//! What to do with a replica when the node starts: the state machine's record
-//! and the log must fit together, and the state machine decides which replicas
-//! there are.
+//! Decides how each replica starts: its record in the state machine must match its log. The state
+//! machine determines which replicas exist.
 
 use crate::{
     log_store::LogState,
     types::{HardState, LogPosition},
 };
 
-/// What the state machine has on record of a replica.
+/// The state machine's record of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaRecord {
     /// Position of the last entry applied.
@@ -39,7 +38,7 @@ pub enum Startup {
 /// read).
 pub fn decide_startup(record: ReplicaRecord, log: Result<Option<LogState>, String>) -> Startup {
     let log = match log {
-        // Nothing but how it voted while it was not here.
+        // The log holds only a vote cast before the replica existed.
         Ok(Some(log)) if log.is_ballot() && !record.started => {
             return create(record.applied, log.hard_state);
         }
@@ -58,8 +57,8 @@ pub fn decide_startup(record: ReplicaRecord, log: Result<Option<LogState>, Strin
         ));
     }
     if record.applied_by_snapshot && applied > log.hard_state.commit {
-        // The node stopped between installing the snapshot and beginning the log
-        // anew. What the log holds does not lead up to the snapshot.
+        // The node stopped between installing the snapshot and resetting the log, whose entries do
+        // not lead up to the snapshot.
         return create(record.applied, log.hard_state);
     }
     if applied > log.last.index {
@@ -82,8 +81,8 @@ fn create(start: LogPosition, before: HardState) -> Startup {
     Startup::Create { start, hard_state: first_hard_state(start, before) }
 }
 
-/// The hard state of a log that begins anew after `start`, given the one `before`.
-/// A vote that was given stays given: the replica must not vote again in its term.
+/// The hard state of a log that is reset to `start`. An earlier vote is kept, so that the replica
+/// does not vote twice in a term.
 pub(crate) fn first_hard_state(start: LogPosition, before: HardState) -> HardState {
     let term = start.term.max(before.term);
     let vote = before.vote.filter(|_| term == before.term);

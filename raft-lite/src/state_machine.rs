@@ -20,8 +20,7 @@ pub struct GroupEntries {
     pub entries: Vec<Entry>,
 }
 
-/// What became of one command. Part of the replicated state: the same on every
-/// replica.
+/// The outcome of one command. It is replicated state, the same on every replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandOutcome {
     /// The plugin's response.
@@ -39,7 +38,7 @@ pub struct CommandFailure {
     pub kind: u32,
     /// The plugin's code.
     pub code: u32,
-    /// What went wrong, for people.
+    /// A human-readable description.
     pub message: String,
 }
 
@@ -52,17 +51,17 @@ pub enum Rejection {
     Frozen,
     /// The command's `not_after` had passed.
     Expired,
-    /// The client has said that it needs no results of commands so far back.
+    /// The client has already acknowledged this sequence number.
     Answered,
     /// The shard or its members changed since this change was proposed.
     StaleEpoch,
-    /// The commands before it in its log entry came to as much as one entry may.
+    /// Earlier commands in its log entry reached the entry's limit.
     EntryFull,
-    /// The session gave its number to another command before.
+    /// The session already used this sequence number for a different command.
     OtherCommand,
-    /// It took effect when it came first, and was answered with more than is kept.
+    /// It is a retry of a command that took effect, but whose response was too large to keep.
     AnswerNotKept,
-    /// The session has as many results in the slot that the client does not acknowledge as it may.
+    /// The session has reached its limit of unacknowledged results in the slot.
     SessionFull,
     /// The command's `not_after` is so far off that its outcome would be kept for good.
     TooFarOff,
@@ -102,7 +101,7 @@ impl Rejection {
     }
 }
 
-/// What applying a batch did besides changing state.
+/// The results and side effects of applying a batch.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// One for each command in order, and one for each structural entry or change of
@@ -111,10 +110,9 @@ pub struct Effects {
     /// The epochs of groups after changes that took effect; one for every group whose
     /// epoch changed in the batch.
     pub epochs: BTreeMap<GroupId, Epoch>,
-    /// Replicas that a split made on this node; they are on record, on disk.
+    /// Replicas that a split created on this node. Their records are durable.
     pub born: Vec<GroupDescriptor>,
-    /// Replicas that went with a change, because their group was absorbed; off the
-    /// record, buried, on disk.
+    /// Replicas removed because their group was absorbed. Durable tombstones replace their records.
     pub gone: Vec<(GroupId, ReplicaId)>,
     /// For each group in the order of the batch, its [state hash](StateMachine::state_hash) after each
     /// entry that was applied; empty if it has none.
@@ -155,7 +153,7 @@ pub struct Stopped {
 pub struct ApplyError {
     /// The group whose entries were being applied.
     pub group: GroupId,
-    /// What went wrong.
+    /// The cause.
     pub message: String,
 }
 
@@ -170,7 +168,7 @@ pub struct ApplyError {
 ///   reach the disk together: what survives a crash is the state after some
 ///   prefix of the log.
 pub trait StateMachine: Send + Sync {
-    /// Applies entries of several groups, and adds what came of it to `effects`.
+    /// Applies entries of several groups, and adds the results to `effects`.
     ///
     /// A change takes effect, with [`CommandOutcome::Applied`], only if its epoch is
     /// the shard's, which it raises; that of members also only if
@@ -180,8 +178,8 @@ pub trait StateMachine: Send + Sync {
     /// the batch only with changes that [`change_scope`](StateMachine::change_scope) allows.
     /// Such batches come one after the other on the whole node.
     ///
-    /// It may stop after any entry ([`Effects::stopped`]), so that what came of those before is
-    /// answered, and need not be held, before it goes on: it is given the rest at once.
+    /// It may stop after any entry ([`Effects::stopped`]), so that the outcomes so far are
+    /// delivered and freed. It is then called with the rest at once.
     fn apply(&self, batch: &[GroupEntries], effects: &mut Effects) -> Result<(), ApplyError>;
 
     /// The groups that a structural entry or a change of members involves. Does not block.
@@ -189,14 +187,13 @@ pub trait StateMachine: Send + Sync {
         ChangeScope::Alone
     }
 
-    /// What a change of a group lacks to be applied, if that may still come, such as a
-    /// plugin that is being compiled. It is asked again soon; the group's later entries
-    /// wait, those of other groups do not. Does not block.
+    /// A missing prerequisite of a change that may still arrive, such as a plugin that is being
+    /// compiled. The check is retried soon; only this group's later entries wait. Does not block.
     fn change_lacks(&self, _group: GroupId, _change: &Entry) -> Option<String> {
         None
     }
 
-    /// What a snapshot lacks to be installed whose data was fetched; as above.
+    /// Like `change_lacks`, for the install of a fetched snapshot.
     fn snapshot_lacks(
         &self,
         _group: GroupId,
@@ -206,18 +203,17 @@ pub trait StateMachine: Send + Sync {
         None
     }
 
-    /// Asks that what is applied be brought to the disk soon, so that logs can be
-    /// truncated. It may block, as whatever is asked of a disk: no worker waits for it.
+    /// Asks for the applied state to be flushed soon, so that logs can be truncated. It may block:
+    /// no worker waits for it.
     fn request_flush(&self);
 
     /// The applied index that would be found after a crash right now: the log up
     /// to it is not needed any more.
     fn persisted_index(&self, group: GroupId) -> Result<Index, ApplyError>;
 
-    /// Replicated time of what is applied, milliseconds since 1970: that of the newest
-    /// entry, or later if the group took another one in; 0 before the first entry. A
-    /// structural entry may set it back: then entries that were proposed at an earlier
-    /// epoch must not move it on again.
+    /// The applied replicated time, milliseconds since 1970: that of the newest entry, or later if
+    /// the group absorbed another; 0 before the first entry. A structural entry may set it back;
+    /// entries proposed at an earlier epoch must then not advance it again.
     fn time_ms(&self, group: GroupId) -> u64;
 
     /// A rolling hash over all that a group has applied. Replicas whose hashes differ at an index stop
@@ -273,10 +269,10 @@ pub trait StateMachine: Send + Sync {
     /// [`install_snapshot`]: StateMachine::install_snapshot
     fn admits_snapshot(&self, group: GroupId, replica: ReplicaId, snapshot: &SnapshotMeta) -> bool;
 
-    /// Whether this node still has everything it ever had of a group. A replica of it
-    /// that is a *voter* and is not here was never here then: a split made it elsewhere,
-    /// and this node's parent was overtaken by a snapshot. It may be made by a snapshot.
-    /// Otherwise replicas are made as learners only.
+    /// Whether this node has never lost data of a group. If so, an absent *voter* never existed
+    /// here: a split created it elsewhere, and the local parent skipped that split through a
+    /// snapshot. A snapshot may create such a voter. Otherwise replicas are created only as
+    /// learners.
     fn never_lost(&self, group: GroupId) -> bool;
 
     /// Replaces a group's state by a snapshot whose data was fetched, or makes a new
@@ -284,9 +280,8 @@ pub trait StateMachine: Send + Sync {
     /// state is that before, or the snapshot. `fetched` is what the fetch gave. Called
     /// in the order of the group's entries, and never while a change is being applied.
     ///
-    /// Replicas of other groups that go with it, because the group had absorbed theirs,
-    /// are buried in the same step: [`last_destroyed`](StateMachine::last_destroyed)
-    /// tells of them.
+    /// Local replicas of groups that this group had absorbed get tombstones in the same step, which
+    /// [`last_destroyed`](StateMachine::last_destroyed) reports.
     fn install_snapshot(
         &self,
         group: GroupId,
@@ -295,11 +290,11 @@ pub trait StateMachine: Send + Sync {
         fetched: &Bytes,
     ) -> Result<GroupDescriptor, ApplyError>;
 
-    /// Fetched data is not needed.
+    /// Discards fetched data that will not be installed.
     fn discard_fetched(&self, fetched: &Bytes);
 
-    /// Removes a replica and its state. That it was here is on disk first, and
-    /// stays there. Called in the order of the group's entries.
+    /// Removes a replica and its state, after writing a permanent, durable tombstone. Called in the
+    /// order of the group's entries.
     fn destroy_replica(&self, group: GroupId, replica: ReplicaId) -> Result<(), ApplyError>;
 
     /// The newest replica of a group that was ever removed from this node.

@@ -7,19 +7,18 @@ use crate::{
     types::{GroupId, NodeId},
 };
 
-/// Called exactly once, with what names the fetched data to the state machine of
-/// this node, or with why it could not be fetched.
+/// Called exactly once, with a handle to the fetched data for the local state machine, or an error.
 pub type FetchReply = Box<dyn FnOnce(Result<Bytes, String>) + Send>;
 
 /// Carries messages to other nodes.
 ///
 /// Sending never blocks and may lose, delay, reorder or duplicate messages:
-/// Raft copes. What can not be sent now is dropped.
+/// Raft copes. Messages that cannot be sent now are dropped.
 pub trait Transport: Send + Sync {
     /// Sends messages of any groups to a node.
     fn send(&self, to: NodeId, messages: Vec<RaftMessage>);
 
-    /// All other nodes; they are told now and then that this one is alive.
+    /// All other nodes, which receive this node's heartbeats.
     fn peers(&self) -> Vec<NodeId>;
 
     /// Whether there is a connection to a node. A leader on a node that is silent and has none is
@@ -29,8 +28,8 @@ pub trait Transport: Send + Sync {
         true
     }
 
-    /// Fetches a snapshot's data from a node, all of it and verified, apart from
-    /// messages. `data` is what that node's state machine calls it. Does not block.
+    /// Fetches and verifies a snapshot's data from a node, separately from messages. `data`
+    /// identifies it to that node's state machine. Does not block.
     fn fetch_snapshot(&self, from: NodeId, group: GroupId, data: Bytes, reply: FetchReply);
 
     /// Whether all nodes understand state hashes in messages. Leaders send none until then. Asked in

@@ -1,4 +1,4 @@
-//! Names for what could be mixed up: groups, replicas, nodes, positions in a log.
+//! Newtypes for groups, replicas, nodes and log positions.
 
 use std::fmt;
 
@@ -87,7 +87,7 @@ pub struct LogPosition {
 /// always given a snapshot. The same choice as TiKV's `RAFT_INIT_LOG_INDEX`.
 pub const INITIAL_POSITION: LogPosition = LogPosition { index: Index(5), term: Term(5) };
 
-/// What a replica must not forget between two steps: Raft's hard state.
+/// Raft's hard state, which must survive a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// The latest term seen.

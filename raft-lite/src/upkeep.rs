@@ -1,8 +1,8 @@
-//! What has to be done now and then, may keep a disk busy for seconds, and must hold up
-//! no group: a node does it on threads of its own, beside its workers.
+//! Background maintenance. It may keep a disk busy for seconds, so it runs on its own threads and
+//! delays no group.
 //!
-//! Workers say what is to be done and go on. Said again before it is done, it is done
-//! once: what waits here is bounded by the groups and snapshots that there are.
+//! Workers request work without waiting. Repeated requests are coalesced, so the queue is bounded
+//! by the number of groups and snapshots.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +26,7 @@ use crate::{
     types::{GroupId, Index},
 };
 
-/// Entries that are read of a log to find out how large it is.
+/// Entries sampled to estimate a log's size.
 const MOST_SAMPLES: u64 = 8;
 /// Rounds of reclaiming that follow a wish to trim the logs: enough to flush, truncate, and delete
 /// files, of which the log store takes the older ones in each round.
@@ -92,23 +92,22 @@ impl Upkeep {
         self.news.notify_one();
     }
 
-    /// Has it looked up how much of these replicas' state is on the disk: they are told.
+    /// Requests a refresh of these replicas' persisted indexes.
     pub(crate) fn look_up_persisted(&self, replicas: Vec<Arc<GroupShared>>) {
         let replicas = replicas.into_iter().map(|shared| (shared.group, shared));
         self.want(|wanted| wanted.truncatable.extend(replicas));
     }
 
-    /// Has it looked up how large a log is that was found between these ends.
+    /// Requests a size estimate of a recovered log with these bounds.
     pub(crate) fn measure_log(&self, replica: Arc<GroupShared>, ends: (Index, Index)) {
         self.want(|wanted| wanted.unmeasured.push((replica, ends)));
     }
 
-    /// Has the state machine asked to bring its state to the disk.
     pub(crate) fn request_flush(&self) {
         self.want(|wanted| wanted.flush = true);
     }
 
-    /// Has all logs truncated as far as no replica needs them, and their files deleted.
+    /// Requests that all logs be truncated as far as possible, and their old files deleted.
     pub(crate) fn trim_logs(&self, registry: &Registry) {
         registry.all().iter().for_each(|shared| shared.ask_for_room());
         self.state.lock().trim_rounds = TRIM_ROUNDS;
@@ -123,21 +122,21 @@ impl Upkeep {
         rounds > 0
     }
 
-    /// Has a snapshot removed that was made here.
+    /// Requests the removal of a snapshot that was made here.
     pub(crate) fn release_snapshot(&self, group: GroupId, snapshot: SnapshotMeta) {
         self.want(|wanted| wanted.released.push((group, snapshot)));
     }
 
-    /// Has fetched data removed.
+    /// Requests the removal of fetched data.
     pub(crate) fn discard_fetched(&self, fetched: Bytes) {
         self.want(|wanted| wanted.discarded.push(fetched));
     }
 
-    /// Does what there is to do.
+    /// Runs all requested work.
     pub(crate) fn work(&self) {
         let wanted = mem::take(&mut self.state.lock().wanted);
         for shared in wanted.truncatable.into_values() {
-            // One that can not be looked up goes on with its log as it is.
+            // If the lookup fails, the log is just not truncated further.
             if let Ok(persisted) = self.state_machine.persisted_index(shared.group) {
                 shared.set_persisted(persisted);
             }
@@ -156,7 +155,7 @@ impl Upkeep {
         }
     }
 
-    /// Bytes of the entries after one index, up to another, as if all were like some of them.
+    /// Estimates the bytes of the entries after `start`, up to `last`, from samples.
     fn log_bytes(&self, group: GroupId, (start, last): (Index, Index)) -> u64 {
         let count = last.0 - start.0;
         let places = (0..MOST_SAMPLES).map(|place| start.0 + 1 + place * count / MOST_SAMPLES);
@@ -183,7 +182,7 @@ impl Upkeep {
         }
     }
 
-    /// Lets time pass. Returns whether the node goes on after it.
+    /// Sleeps for `time`. Returns false if the node is stopping.
     pub(crate) fn pause(&self, time: Duration) -> bool {
         let mut state = self.state.lock();
         self.stops.wait_while_for(&mut state, |state| !state.is_stopping, time).timed_out()

@@ -1,9 +1,9 @@
-//! What the workers have done, counted for monitoring.
+//! The workers' counters, for monitoring.
 
 /// Counts since the start, over all workers of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Work {
-    /// Times that a worker had to wait and went on, for an input or by the clock.
+    /// Times that a worker woke up, for an input or a timeout.
     pub wake_ups: u64,
     /// Rounds.
     pub rounds: u64,

@@ -54,7 +54,7 @@ use crate::{
     work::Work,
 };
 
-/// What a worker is made of; a simulator gives its own.
+/// A worker's dependencies; a simulator supplies its own.
 #[derive(Clone)]
 pub(crate) struct WorkerParts {
     pub(crate) config: Config,
@@ -64,15 +64,15 @@ pub(crate) struct WorkerParts {
     pub(crate) clock: Arc<dyn Clock>,
     /// Which other nodes are alive.
     pub(crate) liveness: Arc<Liveness>,
-    /// What time it is for all of them.
+    /// The cluster's time.
     pub(crate) time: Arc<ClusterTime>,
-    /// All groups of the node, for everybody else.
+    /// The shared state of all groups of the node.
     pub(crate) registry: Arc<Registry>,
-    /// Does what may take long.
+    /// Runs slow maintenance in the background.
     pub(crate) upkeep: Arc<Upkeep>,
-    /// What all workers have done.
+    /// The counters of all workers.
     pub(crate) work: Arc<Mutex<Work>>,
-    /// The way back to the worker of a group for those who do something for it.
+    /// Sends the results of background work to a group's worker.
     pub(crate) inbox: Arc<dyn Fn(GroupId, Input) + Send + Sync>,
 }
 
@@ -86,7 +86,7 @@ struct Slot {
 }
 
 impl Slot {
-    /// Has the group ticked from now on, if it is awake.
+    /// Adds the group to `ticked` unless it is quiesced.
     fn note_awake(&mut self, id: GroupId, ticked: &mut BTreeSet<GroupId>) {
         if !self.is_ticked && !self.group.is_asleep() {
             self.is_ticked = true;
@@ -94,7 +94,7 @@ impl Slot {
         }
     }
 
-    /// The replica does not come back: the snapshot that it had made for others is released.
+    /// Drops the replica for good, and releases the snapshot that it offered.
     fn discard(mut self, upkeep: &Upkeep) {
         if let Some(snapshot) = self.group.replica.take_snapshot() {
             upkeep.release_snapshot(self.group.shared().group, snapshot);
@@ -112,7 +112,7 @@ pub(crate) struct DurableRound {
 pub(crate) struct Worker {
     parts: WorkerParts,
     groups: GroupMap<Slot>,
-    /// Replicas that are not in service: coming, going, or being replaced.
+    /// Replicas that are being created, replaced by a snapshot, or removed.
     absent: Absentees,
     expected: Expected,
     dirty: Vec<GroupId>,
@@ -121,9 +121,9 @@ pub(crate) struct Worker {
     ticked: BTreeSet<GroupId>,
     next_tick: BootTime,
     ticks: u64,
-    /// Does what one worker does for all of the node: tells the others that it is alive.
+    /// This worker has the node-wide duties, such as sending node heartbeats.
     is_first: bool,
-    /// How often each other node had come to life when last looked at, and whether it was dead.
+    /// Each peer's `lives` count at the last check, and whether it was dead.
     lives_of_peers: BTreeMap<NodeId, (u64, bool)>,
     /// Bytes appended since the state machine was last asked to flush.
     unflushed_bytes: usize,
@@ -132,22 +132,22 @@ pub(crate) struct Worker {
     /// Replicas started so far.
     starts: u64,
     usage: Arc<Usage>,
-    /// Logs that come, go or are truncated.
+    /// Pending creations, removals and truncations of logs.
     outside: Outside,
 }
 
-/// Changes of logs that are no group's own step: they go with the next round's write.
+/// Log changes made outside a group's turn. They join the next round's write.
 #[derive(Default)]
 struct Outside {
     write: LogWrite,
-    /// They must be durable before anything leaves that could speak of them.
+    /// They must be durable before any message that may depend on them is sent.
     must_sync: bool,
-    /// What replicas that are not here have voted for, of what is in the write.
+    /// The votes of absent replicas that are in `write`.
     ballots: BTreeMap<GroupId, HardState>,
 }
 
 impl Outside {
-    /// A log begins; it is durable before the next message leaves.
+    /// Creates a log, which is durable before the next message is sent.
     fn create(&mut self, id: GroupId, start: LogPosition, hard_state: HardState) {
         self.write.push(id, LogChange::Create { start, hard_state });
         self.must_sync = true;
@@ -193,8 +193,8 @@ impl Worker {
             log,
             descriptor.record.applied.index,
         );
-        // A replica that starts again must draw other numbers: what it asked before
-        // may still be answered.
+        // A restarted replica must draw different numbers: responses to its earlier requests may
+        // still arrive.
         self.starts += 1;
         let replica = descriptor.replica.0.rotate_left(32) ^ self.starts.rotate_left(48);
         let rng = SmallRng::seed_from_u64(self.parts.config.seed ^ replica ^ id.0);
@@ -218,7 +218,6 @@ impl Worker {
         Ok(shared)
     }
 
-    /// What its groups take up.
     pub(crate) fn usage(&self) -> Arc<Usage> {
         Arc::clone(&self.usage)
     }
@@ -301,7 +300,7 @@ impl Worker {
 
     /// Takes in a message from another node.
     fn receive(&mut self, from: NodeId, message: RaftMessage) {
-        // Only a simulation brings signs of life this far.
+        // Node heartbeats get here only in a simulation.
         if self.parts.liveness.take_sign(from, &message, &self.parts.time) {
             return;
         }
@@ -312,18 +311,18 @@ impl Worker {
         let own = slot.group.shared().replica;
         if own != to {
             if own < to && message.is_from_leader() {
-                // A node has one replica of a group: its own was removed before.
+                // A node has one replica of a group, so the older one has been removed.
                 self.destroy(id, "the group has another replica here now");
             } else {
-                // For a replica that was here before: its sender may have been
-                // removed as well, and there may be nobody else to say so.
+                // Addressed to an earlier replica. The sender may have been removed too, and only
+                // this replica may be left to tell it.
                 slot.group.admit_sender(from, &message);
                 self.touch(id);
             }
             return;
         }
         if let Some(removal) = message.removal() {
-            // It goes in the next round, if that was enough.
+            // If that completes the majority, the next round destroys the replica.
             slot.group.hear_removal(removal);
             return self.touch(id);
         }
@@ -380,8 +379,8 @@ impl Worker {
         None
     }
 
-    /// Takes a replica that was halted out of service, and tells the others: if it led,
-    /// they may sleep.
+    /// Takes a halted replica out of service and notifies the other members: if it led, they may be
+    /// quiesced and would not notice.
     fn give_up(&mut self, id: GroupId) {
         let Some(mut slot) = self.groups.remove(&id) else { return };
         let shared = Arc::clone(slot.group.shared());
@@ -397,8 +396,8 @@ impl Worker {
         Ok(self.end_round(durable))
     }
 
-    /// The part of a round up to its write, which can take long. Nothing else is done before
-    /// the rest.
+    /// The first half of a round, through its log write, which can be slow. Nothing else may run on
+    /// this worker before the second half.
     pub(crate) fn begin_round(&mut self) -> Result<DurableRound, LogStoreError> {
         let now = self.parts.clock.now();
         self.tick_if_due(now);
@@ -416,15 +415,15 @@ impl Worker {
             if let Some(slot) = worker.groups.get_mut(&id) {
                 slot.dirty = false;
                 if slot.group.shared().halted().is_some() {
-                    // The applier gave up on it.
+                    // The applier halted it.
                     worker.give_up(id);
                     return;
                 }
             }
-            // What a group that fails half-way added to the write is harmless:
-            // it does not run again before it was checked at a new start.
+            // Changes left in the write by a group that fails midway are harmless: it does not run
+            // again until a restart has checked it.
             let is_finished = worker.guarded(id, |group| {
-                // A write that is no group's own may create this one's log.
+                // The `outside` write may create this group's log.
                 if group.collect(&mut round, &*state_machine)? || outside.must_sync {
                     return Ok(false);
                 }
@@ -482,7 +481,7 @@ impl Worker {
         round.apply
     }
 
-    /// Answers everything that waits; the worker must not be used after.
+    /// Fails all pending requests; the worker must not be used afterwards.
     pub(crate) fn stop(&mut self) {
         for slot in self.groups.values_mut() {
             slot.group.abandon("the node is stopping");

@@ -14,7 +14,7 @@ use crate::{
     types::{GroupId, Index, ReplicaId},
 };
 
-/// Those who wait for the outcomes of one entry's commands.
+/// The pending replies for one entry's commands.
 pub(crate) struct EntryReplies {
     pub(crate) index: Index,
     /// Each with the number of its commands, in the entry's order.
@@ -92,7 +92,7 @@ impl ApplyTask {
         entries.iter().filter_map(decode).find(Entry::is_change)
     }
 
-    /// Answers those who wait for entries that are not applied here.
+    /// Fails the replies of entries that will not be applied here.
     pub(crate) fn refuse(self, reason: &str) {
         if let ApplyTask::Entries { replies, .. } = self {
             refuse(replies, reason);

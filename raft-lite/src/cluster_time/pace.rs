@@ -1,14 +1,13 @@
-//! Whether this node's time since boot goes on as fast as the others' does.
+//! Detects that this node's boot time advances more slowly than its peers'.
 //!
-//! It stands still with a virtual machine that is moved, saved or restored while it runs,
-//! and a lease then seems to hold for longer than it does. Nothing on the machine tells of
-//! that, but each sign of life bounds how far its sender's time is ahead of this node's:
-//! - at its arrival that is *at least* what the sign says, because it was on its way;
-//! - when the sign that it echoes was sent, it was *at most* what the sender's clock showed
-//!   when that one arrived.
+//! Boot time pauses while a running virtual machine is migrated, saved or restored, and a lease
+//! then seems to last longer than it does. The machine cannot see that, but each node heartbeat
+//! bounds how far its sender's boot time is ahead of this node's:
+//! - on arrival, the sender's time is *at least* the heartbeat's timestamp;
+//! - when the echoed heartbeat was sent, the sender's time was *at most* its time on receiving it.
 //!
-//! If it is more by now, at the least, than it was at the most, then this node's clock has
-//! lost the difference. No delay of a message can look like that.
+//! If the current lower bound exceeds an earlier upper bound, this node's clock has lost the
+//! difference. No message delay can have that effect.
 //!
 //! A stop is noticed only afterwards, with the first signs that arrive: until then, and at
 //! most for the rest of the lease, a leader may answer stale reads. Nor is it noticed that
@@ -23,21 +22,21 @@ use crate::{clock::BootTime, message::ClockSign};
 /// A clock may lose this part of an election timeout, or of the time that passed if that is
 /// longer. It is half of what a lease keeps back for clocks.
 const TOLERATED_PART: u32 = 20;
-/// A machine that stood still may soon do so again: it counts as slow for so long.
+/// A machine that paused may soon pause again, so it counts as slow for this long.
 const CAUTION: Duration = Duration::from_secs(10);
 
-/// How this node's time since boot goes on, compared with another node's.
+/// The rate of this node's boot time relative to one peer's.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pace {
-    /// The most that the other's time was ahead, in microseconds, and when that was noted.
+    /// The upper bound of the peer's lead, in microseconds, and when it was recorded.
     most: Option<(i64, BootTime)>,
     /// When it last showed that this node's clock had lost too much.
     lost_at: Option<BootTime>,
 }
 
 impl Pace {
-    /// A sign came, after a round trip of so many microseconds if that is known. Returns
-    /// whether it shows that this node's clock has lost too much.
+    /// Records a heartbeat, with its round trip if known. Returns whether it shows that this node's
+    /// clock has lost too much.
     pub(super) fn heard(
         &mut self,
         sign: &ClockSign,
@@ -46,7 +45,7 @@ impl Pace {
         election_timeout: Duration,
     ) -> bool {
         if sign.echoed_us == 0 {
-            // The node has started anew, perhaps on another machine.
+            // The peer has restarted, perhaps on another machine.
             self.most = None;
         }
         let shown = i64::try_from(sign.boot_us).unwrap_or(i64::MAX);

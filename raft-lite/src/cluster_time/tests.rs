@@ -1,4 +1,4 @@
-//! Clocks that are ahead, behind, or stand still, and who is believed.
+//! Cluster time with clocks that are ahead, behind or paused.
 
 use std::sync::atomic::AtomicU64;
 
@@ -46,7 +46,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// One node for each clock that is off by so many milliseconds.
+    /// One node for each clock offset, in milliseconds.
     fn new(off_ms: &[i64]) -> Self {
         let clocks: Vec<_> =
             (1..).zip(off_ms).map(|(i, off_ms)| TestClock::new(i * 100_000, *off_ms)).collect();
@@ -60,7 +60,7 @@ impl Cluster {
         self.clocks.iter().for_each(|clock| clock.pass(ms));
     }
 
-    /// The first `heard` nodes tell all others of their clocks, some times, and each looks.
+    /// The first `heard` nodes exchange a few heartbeats; then all recompute the cluster's time.
     fn talk(&self, heard: usize, trip_ms: u64) {
         let node = |i: usize| NodeId(i as u64 + 1);
         for _ in 0..3 {
@@ -78,7 +78,7 @@ impl Cluster {
         }
     }
 
-    /// Whose time since boot is found to be slow.
+    /// The nodes whose boot time is found to be slow.
     fn slow(&self) -> Vec<usize> {
         (0..self.times.len()).filter(|i| self.times[*i].status().is_slow).collect()
     }
@@ -114,7 +114,7 @@ fn a_clock_that_jumps_is_not_followed_and_counts_again_once_it_is_right() {
     let cluster = Cluster::new(&[0, 0, 0]);
     cluster.talk(3, 2);
     cluster.clocks[0].unix_ms.fetch_add(2 * HOUR_MS.unsigned_abs(), Ordering::Relaxed);
-    // Nobody has looked yet.
+    // The clocks have not been compared since the jump.
     let true_ms = cluster.clocks[1].unix_millis();
     assert!(cluster.agreed_off_ms(0, true_ms).unwrap().abs() <= 2);
     cluster.talk(3, 2);
@@ -234,7 +234,7 @@ fn neither_slow_messages_nor_one_fast_clock_make_a_node_slow() {
     cluster.clocks[0].pass(300);
     cluster.talk(3, 2);
     assert_eq!(cluster.slow(), [], "most nodes agree with the slower ones");
-    // A node that is started anew on a machine that runs for longer.
+    // A node restarts on a machine with a longer uptime.
     cluster.clocks[1].pass(1_000_000);
     let started = ClusterTime::new(Arc::clone(&cluster.clocks[1]) as _, &Config::default());
     cluster.times[2].heard(NodeId(2), &started.sign(NodeId(3)));

@@ -7,12 +7,12 @@
 //! not have, or overwrite some that were acknowledged. So the whole group stops, with both
 //! sides named, until a person has decided.
 //!
-//! `raft` does not look: it acknowledges appends below its commit index unseen, so that a
-//! leader takes such a follower for one that holds the same log.
+//! `raft` does not check this: it acknowledges appends below its commit index without comparing
+//! them, so the leader assumes that the follower holds the same log.
 //!
-//! No message that is merely late trips this. What is compared is committed here and was
-//! said by a leader of the present term or a later one, whose log holds everything that was
-//! committed before (Raft paper, section 5.4), or by a follower of this leader's term.
+//! A delayed message cannot trigger this. The compared entry is committed here, and the claim comes
+//! from a leader of the current or a later term, whose log holds all earlier commits (Raft paper,
+//! section 5.4), or from a follower in this leader's term.
 
 use std::fmt;
 
@@ -21,7 +21,7 @@ use raft::eraftpb::{self, MessageType};
 use super::{GroupError, Replica, is_echo};
 use crate::types::{Index, LogPosition, NodeId, ReplicaId, Term};
 
-/// A replica knows an entry to be committed that another, which should have it, has not.
+/// An entry that is committed on one replica and missing on another that should have it.
 #[derive(Debug)]
 pub(crate) struct Dispute {
     committed: LogPosition,
@@ -29,7 +29,7 @@ pub(crate) struct Dispute {
     ahead: Side,
     /// The one that has something else there, or nothing.
     behind: Side,
-    /// The term of what it has there.
+    /// The term of its entry at that index.
     found: Option<Term>,
 }
 
@@ -92,7 +92,7 @@ pub(super) fn check_agreement(
     let Some((index, theirs)) = claimed.filter(|(index, _)| *index <= committed) else {
         return Ok(());
     };
-    // What either has truncated can not be compared.
+    // An entry that either side has truncated cannot be compared.
     let own = raft.raft_log.term(index)?;
     if own == theirs || own == 0 || theirs == 0 {
         return Ok(());
@@ -105,8 +105,8 @@ pub(super) fn check_agreement(
     })))
 }
 
-/// A follower of this leader's term said what it knows to be committed. From the first
-/// entry of the term on that can only be an entry of the term.
+/// Checks the commit position of a follower in this leader's term. From the term's first entry on,
+/// it must have this term.
 fn check_follower(replica: &Replica, message: &eraftpb::Message) -> Result<(), GroupError> {
     let raft = &replica.node.raft;
     let is_own = message.commit_term == raft.term

@@ -4,9 +4,9 @@
 //! - votes are withheld, and no election is started, for an election timeout after the
 //!   last contact with a leader of the current term (the *vote gate*): a leader's lease
 //!   relies on it;
-//! - nobody stands for election while a change of members is committed and has not taken
-//!   effect here: what is a majority of the members that the replica goes by need not be
-//!   one any more, and two leaders could commit different entries (tikv/raft-rs#530);
+//! - no election starts while a membership change is committed but not in effect here: a majority
+//!   of the stale configuration may no longer be a quorum, and two leaders could commit different
+//!   entries (tikv/raft-rs#530);
 //! - the election timeout comes from the injected generator, one draw for each change of term,
 //!   role or leader. If the leader's node is gone, turns by rank come first (`succession.rs`).
 
@@ -24,7 +24,7 @@ use crate::{clock::BootTime, planted::planted, types::ReplicaId};
 /// `raft`'s mark on a vote request that a leader's transfer asked for.
 const TRANSFER_CONTEXT: &[u8] = b"CampaignTransfer";
 
-/// A leader's wish that this replica takes over, which had to wait.
+/// A deferred leader transfer request (`MsgTimeoutNow`).
 struct Summons {
     message: eraftpb::Message,
     came: BootTime,
@@ -40,7 +40,6 @@ pub(super) struct Elections {
     /// The election timeout drawn last, in ticks, and the state it was drawn for.
     drawn_timeout: usize,
     drawn_for: (u64, StateRole, u64),
-    /// The leader asked this replica to take over, and something was in the way.
     summons: Option<Summons>,
     succession: Succession,
 }
@@ -146,13 +145,13 @@ impl Elections {
             && (self.gate_closed(replica, now) || handover.awaits_members(replica)?))
     }
 
-    /// The leader asks this replica to take over, which it can not do yet.
+    /// Defers a leader transfer request that this replica cannot act on yet.
     pub(super) fn put_off_summons(&mut self, message: eraftpb::Message, now: BootTime) {
         self.summons = Some(Summons { message, came: now });
     }
 
-    /// Gives the leader's request to take over, if it came a moment ago and nothing is in the way
-    /// any more. Later the leader has gone on by itself.
+    /// Returns the deferred transfer request once nothing blocks it. It expires after an election
+    /// timeout, when the leader has abandoned the transfer.
     pub(super) fn take_summons(
         &mut self,
         replica: &Replica,

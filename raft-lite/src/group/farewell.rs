@@ -1,16 +1,14 @@
-//! How a replica goes that was removed from its group.
+//! Decides when a replica that was removed from its group may be destroyed.
 //!
-//! A voter is removed by the entry that leaves a joint configuration, and each replica
-//! learns at another time that this entry is committed. Who has not learned it needs the
-//! votes of a majority of the *old* voters to elect a leader, and to commit anything. If
-//! those removed were gone by then, and one more replica with them, there would never be a
-//! leader again, although a majority of the new voters lives.
+//! A voter is removed by the entry that leaves a joint configuration, and replicas learn at
+//! different times that this entry is committed. Until then a replica needs a majority of the *old*
+//! voters to elect a leader or commit. If the removed voters were already destroyed and one more
+//! replica failed, no leader could be elected again, despite a live majority of the new voters.
 //!
-//! So a removed replica stays: it votes, and follows whoever leads. Each replica that
-//! applies the removal tells it so, and again whenever it is asked. The removed one is
-//! destroyed once a majority of the voters have said it: of any majority that lives after
-//! that, one at least knows the new members, and whoever asks it for its vote learns that
-//! they are committed.
+//! So a removed replica keeps voting and following. Each replica that applies the removal notifies
+//! it, and again on request. It is destroyed once a majority of the voters have confirmed the
+//! removal: any live majority then includes a replica that knows the new configuration, and a
+//! candidate that asks for its vote learns that the configuration is committed.
 //!
 //! A leader that is to lose its vote tries to hand over first, for a bounded time.
 
@@ -26,21 +24,21 @@ use crate::{
     types::{Epoch, NodeId, ReplicaId},
 };
 
-/// Election timeouts for which a leader that is to go tries to hand over to another voter
-/// before it leaves the joint configuration by itself.
+/// Election timeouts for which an outgoing leader tries to transfer leadership before it leaves the
+/// joint configuration itself.
 const TIMEOUTS_TO_HAND_OVER: u32 = 8;
 
 /// Election timeouts without a leader after which a replica asks whether it was
 /// removed.
 const INQUIRY_TIMEOUTS: u32 = 4;
 
-/// What a replica was told of its removal, and what it asks and tells of removals.
+/// The removal notices that a replica has received, and its outgoing notices and inquiries.
 #[derive(Debug, Default)]
 pub(super) struct Farewell {
     /// The newest members that were named, and their epoch.
     members: Membership,
     epoch: Epoch,
-    /// Who has said that it was removed.
+    /// The replicas that have confirmed the removal.
     said_by: BTreeSet<ReplicaId>,
     election_timeout: Duration,
     /// Since when this leader is about to lose its vote.
@@ -81,7 +79,7 @@ impl Farewell {
         self.ask_others(replica);
     }
 
-    /// Tells those that a change of members has removed.
+    /// Notifies the replicas that a membership change removed.
     pub(super) fn dismiss(&mut self, replica: &Replica, before: &Membership) {
         if replica.is_removed() {
             return;
@@ -100,8 +98,8 @@ impl Farewell {
         self.outbox.push((node, RaftMessage::removed(replica.group(), removed, &removal)));
     }
 
-    /// Asks the others whether this replica still is a member, if it has not heard of a
-    /// leader for long, or knows that it is none.
+    /// Asks the others whether this replica is still a member, after a long time without a leader
+    /// or once it knows of its removal.
     pub(super) fn inquire(&mut self, replica: &Replica, last_contact: BootTime, now: BootTime) {
         let is_going = replica.is_removed() || !self.said_by.is_empty();
         let timeouts = if is_going { 1 } else { INQUIRY_TIMEOUTS };
@@ -113,8 +111,7 @@ impl Farewell {
         self.ask_others(replica);
     }
 
-    /// Asks all other members whether this replica still is one. Those
-    /// that sleep are woken by it.
+    /// Asks all other members whether this replica is still a member. This wakes quiesced ones.
     fn ask_others(&mut self, replica: &Replica) {
         let own = replica.shared.replica;
         let mut others = replica.membership().members();
@@ -143,7 +140,7 @@ impl Farewell {
         now < since + self.election_timeout * TIMEOUTS_TO_HAND_OVER
     }
 
-    /// The members or the leadership changed: the time to hand over counts anew.
+    /// Restarts the leader transfer deadline after a change of members or leadership.
     pub(super) fn reset_hand_over(&mut self) {
         self.outgoing_since = None;
     }
@@ -169,7 +166,7 @@ mod tests {
         farewell.note(said_by(3, &[2, 3, 4], 7));
         farewell.note(said_by(3, &[2, 3, 4], 7));
         assert!(!farewell.is_complete(), "one has said it twice");
-        // The group went on: 3 is no voter any more.
+        // A later configuration, in which 3 is no longer a voter.
         farewell.note(said_by(5, &[4, 5, 6], 9));
         farewell.note(said_by(2, &[2, 3, 4], 7));
         assert!(!farewell.is_complete());

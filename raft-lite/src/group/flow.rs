@@ -1,6 +1,5 @@
-//! How much may be under way to a follower, by bytes. `raft` counts messages; how
-//! many it may send is set so that their entries fit. What is proposed in the same
-//! round is not counted yet.
+//! Limits the bytes in flight to a follower. `raft` counts messages, so its message limit is
+//! derived from the byte budget. Proposals of the current round are not counted yet.
 
 use std::mem;
 
@@ -23,8 +22,7 @@ impl Flow {
         Flow { max_message_bytes, max_in_flight_bytes }
     }
 
-    /// Before something is proposed: as many more messages may leave as there is room
-    /// for.
+    /// Called before proposing: allows as many more messages as the byte budget has room for.
     pub(super) fn limit_in_flight(&self, replica: &mut Replica) {
         let others = replica.node.raft.prs().iter().map(|(id, progress)| (*id, progress));
         let limit = |(id, progress): (u64, &raft::Progress)| {
@@ -38,8 +36,9 @@ impl Flow {
         }
     }
 
-    /// Before a follower's answer is taken in, which may send it all that it lacks:
-    /// how many messages it was then holds is not known, so that all of them count.
+    /// Called before stepping a follower's response, which may trigger a burst of appends. The
+    /// number of messages left in flight after it is unknown, so all count against the remaining
+    /// room.
     pub(super) fn limit_burst(&self, replica: &mut Replica, to: u64, matched: u64) {
         let Some(progress) = replica.node.raft.prs().get(to) else { return };
         let room = self.room(replica, matched.max(progress.matched), progress.next_idx);
@@ -59,8 +58,8 @@ impl Flow {
         (bytes / self.max_message_bytes.max(1)) as usize + 1
     }
 
-    /// Cuts appends that `raft` has merged into ones of bounded size, so that what is
-    /// urgent need not wait long for them.
+    /// Splits appends that `raft` has merged into ones of bounded size, so that they do not delay
+    /// urgent messages for long.
     pub(super) fn cut_large(&self, mut messages: Vec<eraftpb::Message>) -> Vec<eraftpb::Message> {
         messages.iter_mut().for_each(drop_misplaced_entries);
         if messages.iter().all(|message| message.entries.len() < 2) {

@@ -1,9 +1,9 @@
-//! What a leader knows of its followers beyond `raft`'s progress.
+//! A leader's view of its followers, beyond `raft`'s progress.
 //!
 //! Invariants:
 //! - nothing is remembered from one leadership to the next;
 //! - only a member that answered lately counts as caught up, or has a snapshot kept for it;
-//! - `raft` is told of each snapshot that came to nothing: else it would wait for ever.
+//! - every failed snapshot is reported to `raft`, which would otherwise wait forever.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +28,7 @@ use crate::{
 /// member that is far behind.
 const SILENCE_TIMEOUTS: u32 = 8;
 
-/// How far a member has come, as its leader knows.
+/// A member's replication progress, as known to its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberProgress {
     /// The member.
@@ -39,7 +39,7 @@ pub struct MemberProgress {
     pub is_voter: bool,
     /// The last index it is known to hold.
     pub matched: Index,
-    /// Whether it holds all but a few entries, and is heard of.
+    /// Whether it holds all but a few entries, and has responded recently.
     pub is_caught_up: bool,
     /// Whether it is being given a snapshot.
     pub gets_snapshot: bool,
@@ -48,12 +48,11 @@ pub struct MemberProgress {
 pub(super) struct Followers {
     election_timeout: Duration,
     promotion_lag_entries: u64,
-    /// When each replica that is being given a snapshot last said so, or was
-    /// offered it.
+    /// When each snapshot receiver last reported the install, or was offered the snapshot.
     installers: BTreeMap<ReplicaId, BootTime>,
     /// When each member last answered this leader.
     heard: BTreeMap<ReplicaId, BootTime>,
-    /// Followers that take in no entries for now.
+    /// Followers that refuse entries until their apply backlog shrinks.
     overfed: BTreeSet<ReplicaId>,
     pub(super) heartbeats: Heartbeats,
     pub(super) reads: FollowerReads,
@@ -74,7 +73,7 @@ impl Followers {
         }
     }
 
-    /// This replica came to lead, or ceased to.
+    /// Called when this replica gains or loses leadership.
     pub(super) fn reset(&mut self) {
         self.installers.clear();
         self.heard.clear();
@@ -118,10 +117,10 @@ impl Followers {
     pub(super) fn is_caught_up(&self, replica: &Replica, member: ReplicaId, now: BootTime) -> bool {
         let raft = &replica.node.raft;
         let node = replica.membership().members().get(&member).copied();
-        // In a group that sleeps no member is heard of, but its node is.
+        // Members of a quiesced group send nothing, but their nodes send heartbeats.
         let is_silent = node.is_some_and(|node| replica.liveness.is_silent(node));
         raft.prs().get(member.0).is_some_and(|progress| {
-            // One that holds nothing at all lags behind whatever the log's length.
+            // A member with no entries lags, however short the log is.
             !is_silent
                 && self.is_heard(member, now)
                 && progress.matched > 0
@@ -130,7 +129,7 @@ impl Followers {
         })
     }
 
-    /// The voter that has most of the log, of those that have caught up.
+    /// The caught-up voter with the longest log.
     pub(super) fn heir(&self, replica: &Replica, now: BootTime) -> Option<ReplicaId> {
         let raft = &replica.node.raft;
         let matched = |voter: &ReplicaId| raft.prs().get(voter.0).map(|progress| progress.matched);
@@ -138,7 +137,7 @@ impl Followers {
         voters.filter(|voter| self.is_caught_up(replica, *voter, now)).max_by_key(matched)
     }
 
-    /// How far all members have come.
+    /// The replication progress of all members.
     pub(super) fn progress(
         &self,
         replica: &Replica,
@@ -190,8 +189,8 @@ impl Followers {
         }
     }
 
-    /// A member said which snapshot it is fetching or installing. If it is none, and
-    /// it was offered one a while ago, the offer was lost or came to nothing.
+    /// Records which snapshot a member is fetching or installing. If it reports none a while after
+    /// an offer, the offer was lost or the transfer failed.
     fn note_installing(
         &mut self,
         replica: &mut Replica,

@@ -37,7 +37,7 @@ pub(super) struct Handover {
     /// The last change of members handed over.
     handed_members: Index,
     apply_backlog_bytes: usize,
-    /// What all groups of the worker take up.
+    /// The usage of all the worker's groups.
     usage: Arc<Usage>,
 }
 
@@ -98,10 +98,10 @@ impl Handover {
         }
     }
 
-    /// Whether so much is held back that no more is to be taken in. What is not committed
-    /// does not count: it may need what comes after it. A voter that waits for a plugin then
-    /// acknowledges nothing until it has it, and the group may have to wait with it. That
-    /// ends with the plugin's arrival, for which nothing of this log is needed.
+    /// Whether the backlog is too large to accept more entries. Uncommitted entries do not count:
+    /// committing them may require later ones. A voter that waits for a plugin then acknowledges
+    /// nothing, and may stall the group. That ends when the plugin arrives, which does not depend
+    /// on this log.
     pub(super) fn is_overfed(&self, log_size: &LogSize) -> bool {
         self.held_back_bytes(log_size) > self.most_backlog() as u64
     }
@@ -154,7 +154,7 @@ impl Handover {
         let is_first = self.structural == Index(0);
         let long = |entry: &LogEntry| is_first || entry.is_structural();
         if let Some(place) = entries.iter().position(long) {
-            // What follows it has to wait until it is applied.
+            // Later entries wait until this one is applied.
             entries.truncate(place + 1);
             let long: Vec<LogEntry> = entries.pop().into_iter().collect();
             long.iter()
@@ -206,8 +206,8 @@ impl Handover {
         index <= self.handed && !is_behind
     }
 
-    /// Whether a change of members is known to be committed and has not taken effect here,
-    /// or may be. `raft` looks for one, too, but does not see all there is.
+    /// Whether a committed membership change is, or may be, not yet in effect here. `raft` checks
+    /// this too, but does not see all entries.
     pub(super) fn awaits_members(&self, replica: &Replica) -> Result<bool, GroupError> {
         let log = &replica.node.raft.raft_log;
         if planted("election over change of members") {
@@ -221,8 +221,8 @@ impl Handover {
             return Ok(false);
         }
         if !self.has_room(&replica.shared) {
-            // There is more than the applier takes: such a replica could do nothing as a
-            // leader before it is through with it.
+            // The applier is backlogged: as leader, this replica could serve nothing until it has
+            // caught up.
             return Ok(true);
         }
         let context = GetEntriesContext::empty(false);

@@ -8,7 +8,7 @@
 //!   since the previous beat. So one beat after the last entry, heartbeats resume: they bring the
 //!   commit index, and their answers have lost appends sent again;
 //! - that entry is at most half an election timeout old when the next beat is due;
-//! - a heartbeat that confirms a read, or asks to fall asleep, is never left out.
+//! - a heartbeat that confirms a read, or asks to quiesce, is never left out.
 
 use std::{mem, time::Duration};
 
@@ -31,7 +31,7 @@ impl Heartbeats {
         Heartbeats { most_apart, previous: None }
     }
 
-    /// This replica came to lead, or ceased to.
+    /// Called when this replica gains or loses leadership.
     pub(super) fn reset(&mut self) {
         self.previous = None;
     }

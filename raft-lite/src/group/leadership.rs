@@ -1,4 +1,4 @@
-//! How a replica comes to lead and ceases to, and what its parts are told of it.
+//! Gaining, transferring and losing leadership.
 
 use raft::eraftpb::{self, MessageType};
 
@@ -6,8 +6,8 @@ use super::{Group, GroupError, LEADER_CHANGED};
 use crate::{planted::planted, proposal::RequestError, types::ReplicaId};
 
 impl Group {
-    /// Keeps what `raft` must not decide by itself: draws the election timeout
-    /// from the injected generator, and notices the loss of leadership.
+    /// Follows each step of `raft`: draws the election timeout from the injected generator, and
+    /// handles a change of leadership.
     pub(super) fn after_step(&mut self) {
         self.elections.draw_timeout(&mut self.replica);
         let leads = self.replica.is_leader();
@@ -39,14 +39,14 @@ impl Group {
         }
     }
 
-    /// The replica never was here before: it has promised nothing to anybody, and need
-    /// not wait before it votes or stands for election.
+    /// Opens the vote gate of a new replica: it backs no lease, so it may vote and campaign at
+    /// once.
     pub(crate) fn open_gate(&mut self) {
         self.elections.open_gate(self.now);
         self.time.go_on(&self.replica.shared, self.now);
     }
 
-    /// The replica goes out of service, and may come back: it leads nobody any more.
+    /// Steps down because the replica goes out of service, perhaps temporarily.
     pub(crate) fn resign(&mut self) {
         self.replica.step_down();
         self.after_step();
@@ -81,10 +81,9 @@ impl Group {
         Ok(())
     }
 
-    /// Lets this leader be elected anew if it asked another replica to take over, and that
-    /// came to nothing: the request may still reach that one, and so there is no lease in this
-    /// term. In the next one it counts for nothing. The others need not wait before they vote:
-    /// the only lease that there could be is this leader's own.
+    /// Re-elects this leader after a failed leader transfer. The transfer request may still arrive,
+    /// so this term has no lease; a new term invalidates the request. Voters need not wait, because
+    /// the only possible lease is this leader's own.
     pub(super) fn succeed_itself(&mut self) -> Result<(), GroupError> {
         if !self.is_to_succeed_itself() || !self.replica.has_applied_all() {
             return Ok(());
@@ -92,7 +91,7 @@ impl Group {
         let raft = &self.replica.node.raft;
         let (own, term) = (raft.id, raft.term);
         self.replica.step_down();
-        // A sole voter leads again within the next step: nothing else would see that it ever did not.
+        // A sole voter is re-elected within the next step, which would hide the step-down.
         self.after_step();
         let mut summons = eraftpb::Message { from: own, to: own, term, ..Default::default() };
         summons.set_msg_type(MessageType::MsgTimeoutNow);
@@ -101,8 +100,8 @@ impl Group {
         Ok(())
     }
 
-    /// Whether this leader is to be elected anew. Commands wait until it is: else there would
-    /// always be one that it has not applied.
+    /// Whether this leader needs re-election. Commands wait meanwhile, or it might never have
+    /// applied all entries.
     pub(super) fn is_to_succeed_itself(&self) -> bool {
         let hands_over = self.replica.node.raft.lead_transferee.is_some()
             || self.replica.membership().is_joint();

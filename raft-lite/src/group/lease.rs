@@ -1,20 +1,18 @@
-//! The leader's lease: until when it may answer reads by itself.
+//! The leader's lease, during which it serves reads locally.
 //!
-//! Each batch of messages that a leader sends has a *round* number; a follower
-//! puts the newest round it has stepped in the present term into its responses.
-//! Whoever stepped a round withholds its vote for an election timeout from then
-//! on (the *vote gate*), so for that long after the round was *sent* no other
-//! leader can come, if a quorum has echoed it. Two tenths are kept back: one for
-//! clocks that run at different speeds, one for the tick that elections are
-//! measured in (Raft dissertation, section 6.4.1). A node whose clock was found to run
-//! slower than that, or to stand still, uses no lease (`cluster_time/pace.rs`).
+//! Each batch of a leader's messages has a *round* number; a follower's responses echo the newest
+//! round it has stepped in the current term. A follower withholds its vote for an election timeout
+//! after stepping a round (the *vote gate*). So once a quorum has echoed a round, no other leader
+//! can be elected for that long after it was *sent*. The safety margin is two tenths: one for clock
+//! drift, one for the tick that elections are measured in (Raft dissertation, section 6.4.1). A
+//! node whose clock is found to be slower than that, or to pause, uses no lease
+//! (`cluster_time/pace.rs`).
 //!
-//! Around changes of the group no barrier is needed, although a split, a freeze or an
-//! absorb lets another group serve what this one did. That can not come before a
-//! replica of this group has applied the change, and a leader shows the others only what
-//! it has applied itself ([`Replica::shown`]): whoever reads by the lease after that reads
-//! a state that knows of the change. A leader that has just come shows what was
-//! committed before it led, and does not read by itself before it has applied that.
+//! Structural changes need no barrier, although a split, freeze or absorb lets another group serve
+//! this one's data. That requires a replica of this group to have applied the change, and a leader
+//! advertises as committed only entries that it has applied ([`Replica::shown`]), so any later
+//! lease read sees the change. A new leader advertises the commits of earlier terms, and serves no
+//! lease read before it has applied them.
 //!
 //! [`Replica::shown`]: super::Replica::shown
 //!
@@ -34,16 +32,14 @@ use crate::{
     types::{NodeId, ReplicaId},
 };
 
-/// Rounds whose time is remembered; of those between only the time is lost, and
-/// an earlier one counts instead.
+/// The most send times kept. A round whose time was dropped counts as an earlier one.
 const ROUNDS_REMEMBERED: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Lease {
-    /// Time that a round is good for from its sending on.
+    /// The lease's duration, from the sending of a round.
     length: Duration,
-    /// The last round sent. Never goes back, so that rounds of an earlier
-    /// leadership can be told.
+    /// The last round sent. Monotonic, so that rounds of an earlier leadership are recognised.
     round: u64,
     /// The first round of this leadership.
     first: u64,
@@ -52,14 +48,13 @@ pub(super) struct Lease {
     /// The newest round that each other voter echoed.
     echoed: BTreeMap<ReplicaId, u64>,
     end: Option<BootTime>,
-    /// There is none for the rest of this leadership: another replica was asked to
-    /// take over, and may do so without waiting.
+    /// No lease for the rest of this leadership: a transfer target may campaign without waiting.
     void: bool,
 }
 
 impl Lease {
-    /// No lease. A replica that started anew begins at a random round, so that no
-    /// echo of what it sent before can be taken for one of now.
+    /// Starts without a lease. The first round is random, so that echoes from before a restart are
+    /// not mistaken for current ones.
     pub(super) fn new(election_timeout: Duration, tick: Duration, first_round: u64) -> Self {
         let length = (election_timeout * 9 / 10).saturating_sub(tick);
         Lease {
@@ -73,7 +68,7 @@ impl Lease {
         }
     }
 
-    /// This replica came to lead, or ceased to.
+    /// Called when this replica gains or loses leadership.
     pub(super) fn reset(&mut self) {
         self.round += 1;
         self.first = self.round;
@@ -83,7 +78,7 @@ impl Lease {
         self.void = false;
     }
 
-    /// Another replica is asked to take over.
+    /// Voids the lease for a leader transfer.
     pub(super) fn give_up(&mut self) {
         self.void = true;
     }
@@ -198,7 +193,7 @@ mod tests {
         assert_eq!(end(&mut lease, 5), Some(at(1400)));
         lease.echo(ReplicaId(4), second);
         assert_eq!(end(&mut lease, 5), Some(at(1500)));
-        // An echo that comes late takes nothing back.
+        // A late echo does not shorten the lease.
         lease.echo(ReplicaId(4), first);
         assert_eq!(end(&mut lease, 5), Some(at(1500)));
     }

@@ -1,4 +1,4 @@
-//! Changes that the state machine has applied take effect in the group, and members go.
+//! Puts applied changes into effect in the group, and handles the removal of members.
 //!
 //! The worker gives a change to `raft` before anything after it counts as applied. A joint
 //! configuration is left by an entry of its own, which the leader proposes again and again until
@@ -14,9 +14,8 @@ use crate::{
 };
 
 impl Group {
-    /// Tells `raft` what was applied, changes in their places. It must know before it
-    /// stands for election and before the log is truncated: it looks through what is
-    /// not applied.
+    /// Reports the applied index to `raft`, with each change at its index. Must precede a campaign
+    /// and a log truncation, because `raft` scans the unapplied entries.
     pub(super) fn sync_applied(&mut self) -> Result<(), GroupError> {
         // The index is published after the changes up to it.
         let mut applied = self.replica.shared.applied();
@@ -46,9 +45,8 @@ impl Group {
         Ok(())
     }
 
-    /// Leaves a joint configuration, if there is one and this replica leads. One that does
-    /// not belong to the group after that lets another do it, if there is one: the others
-    /// would have to elect a leader by the old members.
+    /// As leader, leaves a joint configuration. An outgoing leader first tries to transfer
+    /// leadership: otherwise the others would have to hold an election under the old configuration.
     pub(super) fn leave_joint(&mut self, now: BootTime) {
         let replica = &mut self.replica;
         if !replica.membership().is_joint()
@@ -58,7 +56,7 @@ impl Group {
             return;
         }
         if !self.farewell.hands_over(replica, now) {
-            // Refused now, it is proposed again at the next tick.
+            // If refused, it is proposed again at the next tick.
             let change = MembershipChange::leave_joint();
             let _ = propose_change_of_members(replica, &self.followers, &change, now);
         } else if let Some(heir) = self.followers.heir(replica, now)
@@ -69,13 +67,12 @@ impl Group {
         }
     }
 
-    /// How far all members have come.
+    /// The replication progress of all members.
     pub(crate) fn progress(&self) -> Result<Vec<MemberProgress>, RequestError> {
         self.followers.progress(&self.replica, self.now)
     }
 
-    /// Whether this replica was removed, and nobody needs it any more: it is to be
-    /// destroyed.
+    /// Whether a majority has confirmed this replica's removal, so that it can be destroyed.
     pub(crate) fn is_dismissed(&self) -> bool {
         self.farewell.is_complete()
     }
@@ -85,8 +82,7 @@ impl Group {
         self.farewell.note(removal);
     }
 
-    /// Somebody else knows that this replica was removed, and the members after that:
-    /// they are asked.
+    /// Asks the new members to confirm a removal that was reported from outside the group.
     pub(crate) fn ask_members(&mut self, members: Membership, epoch: Epoch) {
         self.farewell.ask_members(&self.replica, members, epoch);
     }

@@ -30,12 +30,12 @@ use crate::{
 struct EntrySize {
     /// Bytes of its commands.
     bytes: usize,
-    /// Bytes that these are expected to come to.
+    /// Their expected output bytes.
     output_bytes: usize,
 }
 
 impl EntrySize {
-    /// Of an entry that holds more than one proposal.
+    /// The limit for an entry that holds more than one proposal.
     fn largest(config: &Config) -> Self {
         let (bytes, output_bytes) = (config.max_entry_bytes, config.max_entry_output_bytes);
         EntrySize { bytes, output_bytes }
@@ -140,7 +140,7 @@ impl Proposals {
         }
     }
 
-    /// What nobody waits for any more need not cost a log entry on every replica.
+    /// Drops proposals whose caller has given up, to save a log entry on every replica.
     fn drop_abandoned(&mut self) {
         let is_abandoned = |proposal: &mut Proposal| !proposal.reply.is_awaited();
         for proposal in self.commands.extract_if(.., is_abandoned) {
@@ -252,7 +252,7 @@ mod tests {
         types::{GroupId, Term},
     };
 
-    /// One command without a payload, and what it is expected to come to.
+    /// One command without a payload, with this expected output size.
     fn proposal(output_bytes: usize) -> Proposal {
         let reply = Box::new(|_: Result<Vec<CommandOutcome>, RequestError>| {});
         Proposal {
@@ -275,7 +275,7 @@ mod tests {
         assert!(merged(&[]).is_empty());
         assert_eq!(merged(&[1; 7]), [3, 3, 1]);
         assert_eq!(merged(&[60, 40, 1, 60, 40]), [2, 2, 1]);
-        // A single one goes however large it is, and holds none of the others up.
+        // An oversized proposal gets its own entry, and blocks no other.
         assert_eq!(merged(&[1, usize::MAX, 1]), [1, 1, 1]);
     }
 

@@ -1,26 +1,25 @@
-//! Sleep: a group with nothing to do neither ticks nor sends, on any replica.
+//! Quiescence (*sleep* in the code): no replica of an idle group ticks or sends.
 //!
-//! A leader that has been idle for a while asks its followers to fall asleep, by a
-//! mark in its heartbeats. A follower that holds and has applied all there is does so
-//! and says it in its answer; once all have, the leader does too. From there on only
-//! the nodes' signs of life tell that the leader is there ([`Liveness`]).
+//! A leader that has been idle for a while marks its heartbeats to ask its followers to quiesce. A
+//! follower that holds and has applied the whole log does so, and confirms it in its response; once
+//! all have, the leader quiesces too. From then on only node heartbeats show that the leader is
+//! alive ([`Liveness`]).
 //!
-//! Any request, and any message that is not part of falling asleep, wakes a replica.
-//! A leader that wakes sends heartbeats, which wake the others. If the node of a
-//! member falls silent, is heard again, or has started anew, its groups wake.
+//! Any request, and any message outside this handshake, wakes a replica. A woken leader sends
+//! heartbeats, which wake the others. A group also wakes when a member's node falls silent, comes
+//! back or restarts.
 //!
-//! Members on dead nodes need not have anything: the leader names them, and they are
-//! brought in line when their nodes are heard again. A follower that takes other nodes
-//! for dead than the leader does not fall asleep: so one that only some of the others
-//! hear keeps its group awake.
+//! Members on dead nodes may lag: the leader lists them, and they catch up when their nodes return.
+//! A follower that disagrees with this list does not quiesce, so a node that only some of the
+//! others can hear keeps its group awake.
 //!
 //! Invariants:
-//! - only a group sleeps of which every replica on a living node holds and has applied
-//!   the same, and these are a majority of the voters;
-//! - all that sleep agree on which nodes are dead;
-//! - a leader that sleeps has no lease;
-//! - waking does not campaign: the election clock stands where the signs of life of
-//!   the leader's node put it, and goes on from there.
+//! - a group quiesces only if all replicas on live nodes hold and have applied the same log, and
+//!   include a majority of the voters;
+//! - all quiesced replicas agree on which nodes are dead;
+//! - a quiesced leader has no lease;
+//! - waking does not campaign: the election clock resumes from the last heartbeat of the leader's
+//!   node.
 //!
 //! A replica that is awake while its leader sleeps does no harm and does not stay so:
 //! it misses the heartbeats and asks for votes, which wakes the leader.
@@ -45,19 +44,19 @@ pub(super) struct Quiescence {
     phase: Phase,
     /// Ticks without anything to do.
     idle_ticks: usize,
-    /// Idle ticks after which a leader asks the others to fall asleep; 0 for never.
+    /// Idle ticks after which a leader asks its followers to quiesce; 0 for never.
     after_ticks: usize,
 }
 
 #[derive(Debug)]
 enum Phase {
     Awake,
-    /// The leader asks the others to fall asleep.
+    /// The leader is asking its followers to quiesce.
     Drowsy {
         /// Answers to rounds after this one count.
         since: u64,
         asleep: BTreeSet<ReplicaId>,
-        /// Those on dead nodes.
+        /// The members on dead nodes.
         dead: BTreeSet<ReplicaId>,
     },
     Asleep,
@@ -72,13 +71,12 @@ impl Quiescence {
         matches!(self.phase, Phase::Asleep)
     }
 
-    /// Whether heartbeats are marked: a leader's asks its receiver to fall asleep, a
-    /// follower's answer says that it did.
+    /// Whether heartbeats are marked: a leader's mark asks to quiesce, a follower's confirms it.
     pub(super) fn marks_heartbeats(&self) -> bool {
         !matches!(self.phase, Phase::Awake)
     }
 
-    /// The members on dead nodes, without which this leader asks the others to fall asleep.
+    /// The members on dead nodes, which this leader's request to quiesce leaves out.
     pub(super) fn sleeps_without(&self) -> Vec<u64> {
         match &self.phase {
             Phase::Drowsy { dead, .. } => dead.iter().map(|replica| replica.0).collect(),
@@ -86,7 +84,7 @@ impl Quiescence {
         }
     }
 
-    /// There is something to do.
+    /// Wakes the replica if it is quiesced, and restarts the idle count.
     pub(super) fn rouse(&mut self, replica: &mut Replica) {
         if self.is_asleep() {
             self.wake(replica);
@@ -113,12 +111,12 @@ impl Quiescence {
         self.phase = Phase::Asleep;
         replica.shared.set_asleep(true);
         replica.shared.set_lease_end(None);
-        // All of it is applied, and who lacks some of it is on a dead node.
+        // All entries are applied, and only members on dead nodes lack any.
         replica.shrink_cache(true);
     }
 
-    /// Another node fell silent, is heard again, or has started anew: its replica does not
-    /// know of this group's sleep, or lacks something. Returns whether that woke this one.
+    /// Called when a node falls silent, comes back or restarts: its replica may lag, or not know
+    /// that the group is quiesced. Returns whether this replica woke.
     pub(super) fn wake_for(&mut self, replica: &mut Replica, node: NodeId) -> bool {
         if !self.is_asleep() || !replica.membership().has_member_on(node) {
             return false;
@@ -131,8 +129,8 @@ impl Quiescence {
         true
     }
 
-    /// Wakes a replica that sleeps, unless the message is part of falling asleep.
-    /// Returns whether the message is to be taken in.
+    /// Wakes a quiesced replica, unless the message belongs to the quiesce handshake. Returns
+    /// whether to step the message.
     pub(super) fn wake_by(
         &mut self,
         replica: &mut Replica,
@@ -145,7 +143,7 @@ impl Quiescence {
         let kind = message.get_msg_type();
         let is_of_term = message.term == replica.node.raft.term;
         if is_of_term && replica.is_leader() && is_echo(kind) && !message.reject {
-            // It answers what was sent before all fell asleep.
+            // A late response to a message sent before the group quiesced.
             return false;
         }
         let asks_to_sleep = kind == MessageType::MsgHeartbeat && envelope.asleep;
@@ -155,7 +153,7 @@ impl Quiescence {
         true
     }
 
-    /// A leader's heartbeat was taken in, which asks to fall asleep if it is marked.
+    /// Follows the step of a leader's heartbeat, which asks to quiesce if it is marked.
     pub(super) fn follow_into_sleep(
         &mut self,
         replica: &mut Replica,
@@ -208,7 +206,7 @@ impl Quiescence {
         }
     }
 
-    /// The leader's part at each tick: looks whether the group could sleep.
+    /// On the leader, checks whether the group can quiesce.
     pub(super) fn tick(&mut self, replica: &mut Replica, last_round: u64, nobody_waits: bool) {
         if self.after_ticks == 0 || !replica.is_leader() {
             return;
@@ -231,8 +229,8 @@ impl Quiescence {
     }
 }
 
-/// The members on dead nodes, if this leader has nothing to do, neither has any other
-/// member, and most voters live.
+/// The members on dead nodes, if this leader is idle, all other members are caught up, and a
+/// majority of the voters is alive.
 fn idle_without(replica: &Replica, nobody_waits: bool) -> Option<BTreeSet<ReplicaId>> {
     let raft = &replica.node.raft;
     if raft.lead_transferee.is_some() || !has_nothing_to_do(replica, nobody_waits) {
@@ -245,18 +243,18 @@ fn idle_without(replica: &Replica, nobody_waits: bool) -> Option<BTreeSet<Replic
             || dead.contains(&ReplicaId(*id))
             || (progress.state != ProgressState::Snapshot && progress.matched == last)
     });
-    // No joint configuration sleeps.
+    // A joint configuration never quiesces, so there are no outgoing voters.
     let voters = &replica.membership().voters;
     let living = voters.keys().filter(|voter| !dead.contains(voter)).count();
     (all_have && living > voters.len() / 2).then_some(dead)
 }
 
-/// Whether all there is is applied here, and nobody waits for anything.
+/// Whether the whole log is applied here, and no request or snapshot is pending.
 fn has_nothing_to_do(replica: &Replica, nobody_waits: bool) -> bool {
     nobody_waits && !replica.has_snapshot() && replica.has_applied_all()
 }
 
-/// What a heartbeat that was taken in said.
+/// The fields of a stepped heartbeat that quiescence needs.
 pub(super) struct Heartbeat {
     pub(super) from: u64,
     pub(super) commit: u64,

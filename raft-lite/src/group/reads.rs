@@ -34,8 +34,8 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    /// A replica that started anew begins at a random context, so that no answer to an earlier
-    /// question can be taken for one of now.
+    /// The first context is random, so that responses from before a restart are not mistaken for
+    /// current ones.
     pub(super) fn new(first_context: u64) -> Self {
         Reads {
             new_reads: Vec::new(),
@@ -57,7 +57,7 @@ impl Reads {
         !self.confirmed.is_empty()
     }
 
-    /// Whether a question can be sent now.
+    /// Whether a read index request can be sent now.
     pub(super) fn has_to_send(&self, replica: &Replica) -> bool {
         !self.new_reads.is_empty()
             && (!replica.is_leader() || replica.node.raft.commit_to_current_term())
@@ -87,8 +87,8 @@ impl Reads {
         replica.node.read_index(context.to_be_bytes().to_vec());
     }
 
-    /// Takes back reads whose confirmation did not come in time: the message may
-    /// have been lost. They are asked again under a new context.
+    /// Retries reads that were not confirmed in time, under a new context: the message may have
+    /// been lost.
     pub(super) fn retry_stale(&mut self, timeout: Duration, now: BootTime) {
         if self.unconfirmed.is_empty() {
             return;

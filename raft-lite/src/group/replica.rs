@@ -1,4 +1,4 @@
-//! `raft`'s node and the members that it goes by: what every other part of a group works on.
+//! `raft`'s node and its configuration, on which all other parts of a group work.
 //!
 //! Invariants:
 //! - the members are those of `raft`'s configuration, and change only together with it;
@@ -35,7 +35,7 @@ pub(crate) struct Replica {
     pub(super) node: RawNode<GroupStorage>,
     pub(super) liveness: Arc<Liveness>,
     membership: Membership,
-    /// What `membership` says of this replica: each tick asks.
+    /// Cached from `membership`, because each tick reads it.
     is_removed: bool,
     epoch: Epoch,
     /// A leader's state hash at the index that `raft` knows to be applied.
@@ -140,12 +140,12 @@ impl Replica {
         LogPosition { index: self.last_index(), term: Term(self.node.raft.term) }
     }
 
-    /// Whether this replica knows by itself that it was removed. It has no say any more.
+    /// Whether this replica has applied its own removal.
     pub(super) fn is_removed(&self) -> bool {
         self.is_removed
     }
 
-    /// Whether all there is is committed and has taken effect here.
+    /// Whether the whole log is committed and has taken effect here.
     pub(super) fn has_applied_all(&self) -> bool {
         let log = &self.node.raft.raft_log;
         let last = log.last_index();
@@ -156,8 +156,8 @@ impl Replica {
             && !self.membership.is_joint()
     }
 
-    /// Up to where this leader's log may have been read: what it applied and has taken
-    /// up, and what came before it led.
+    /// The highest commit index that this leader may advertise: it covers the entries in effect
+    /// here, and those of earlier terms.
     pub(super) fn shown(&self) -> Index {
         if planted("lease read during unapplied split") {
             return Index(u64::MAX);
@@ -171,7 +171,7 @@ impl Replica {
         self.needs().min().unwrap_or(Index(0))
     }
 
-    /// The same of each replica.
+    /// That index for each replica.
     pub(super) fn needs(&self) -> impl Iterator<Item = Index> {
         let raft = &self.node.raft;
         raft.prs().iter().map(|(id, progress)| match progress.state {
@@ -189,8 +189,7 @@ impl Replica {
         self.liveness.full_disk(own, voters)
     }
 
-    /// The other members whose nodes are dead; none if it is not certain of a node whether
-    /// it is.
+    /// The other members whose nodes are dead; `None` if any node's liveness is uncertain.
     pub(super) fn dead_members(&self) -> Option<BTreeSet<ReplicaId>> {
         let most = self.node.raft.election_timeout() / 2;
         let mut dead = BTreeSet::new();
@@ -206,7 +205,7 @@ impl Replica {
         Some(dead)
     }
 
-    /// Whether a message of `sender` may come from that node; remembers where a stranger lives.
+    /// Whether `sender` may be on node `from`. Records the node of an unknown sender.
     pub(super) fn admit(&mut self, sender: ReplicaId, from: NodeId) -> bool {
         match self.membership.node_of(sender) {
             Some(node) if node == from => true,
@@ -242,7 +241,7 @@ impl Replica {
         messages
     }
 
-    /// Becomes a follower of nobody, in the same term.
+    /// Becomes a follower without a leader, in the same term.
     pub(super) fn step_down(&mut self) {
         let raft = &mut self.node.raft;
         raft.become_follower(raft.term, raft::INVALID_ID);
@@ -293,7 +292,7 @@ impl Replica {
         Ok(before)
     }
 
-    /// Drops what is cached and nobody needs. Gives the bytes of the rest.
+    /// Evicts cached entries that are no longer needed. Returns the bytes still cached.
     pub(crate) fn evict_cache(&mut self) -> u64 {
         if self.cached_bytes() == 0 {
             return 0;
@@ -303,9 +302,8 @@ impl Replica {
         self.evict_up_to(done)
     }
 
-    /// Drops what is cached for want of room, but for what is not on the disk: it can be
-    /// read back. What was applied is cached for replicas that lag behind only. Gives the
-    /// bytes of the rest.
+    /// Frees memory by evicting durable entries, which can be read back. Applied ones are cached
+    /// only for lagging replicas. Returns the bytes still cached.
     pub(crate) fn shrink_cache(&mut self, only_applied: bool) -> u64 {
         let applied = self.shared.applied();
         self.evict_up_to(if only_applied { applied } else { Index(u64::MAX) })
@@ -323,7 +321,7 @@ impl Replica {
         store.cached_bytes()
     }
 
-    /// Whether a snapshot is being made, or is there for those who need it.
+    /// Whether a snapshot is being made or is on offer.
     pub(crate) fn has_snapshot(&self) -> bool {
         self.node.store().has_snapshot()
     }
@@ -333,18 +331,18 @@ impl Replica {
         self.is_leader() && self.node.store().wants_snapshot()
     }
 
-    /// As above; it is made by whoever asks this.
+    /// Like `wants_snapshot`, but the caller must then make the snapshot.
     pub(crate) fn take_wanted_snapshot(&mut self) -> bool {
         self.is_leader() && self.node.mut_store().take_wanted_snapshot()
     }
 
-    /// A snapshot was made, or could not be: then `raft` asks again. Gives the one
-    /// that it replaces.
+    /// Records a new snapshot, or a failure, after which `raft` asks again. Returns the replaced
+    /// one.
     pub(crate) fn snapshot_made(&mut self, made: Option<SnapshotMeta>) -> Option<SnapshotMeta> {
         self.node.mut_store().snapshot_made(made)
     }
 
-    /// Takes back the snapshot, if there is one: the replica goes.
+    /// Takes the snapshot, if any, so that it can be released.
     pub(crate) fn take_snapshot(&mut self) -> Option<SnapshotMeta> {
         self.node.mut_store().take_snapshot()
     }

@@ -15,23 +15,22 @@ use crate::{
     types::{Index, LogPosition},
 };
 
-/// The log is measured in so many steps of what is kept for those who lag behind.
+/// The log size is tracked in steps of this fraction of the bytes kept for lagging replicas.
 const STEPS: u64 = 16;
 /// Generations of the node's log for which an entry is kept for a replica that lags behind.
 pub(crate) const KEPT_GENERATIONS: usize = 4;
 /// Raft-engine moves a group's entries out of an old file only if they are fewer than this.
 const MOVABLE_ENTRIES: u64 = 32;
 
-/// Bytes of the log between any two places, roughly, since the replica started. What the
-/// log held before is found out later: it counts below zero.
+/// Estimates the bytes between any two log indexes. Offsets count from the log's end at start-up;
+/// older entries are measured later and have negative offsets.
 #[derive(Debug)]
 pub(super) struct LogSize {
     step_bytes: i64,
-    /// The log's beginning, the last entry found at the start, and now and then one since,
-    /// each with the bytes up to there.
+    /// Byte offsets of the log's start, of its last entry at start-up, and of samples since.
     marks: VecDeque<(Index, i64)>,
     end: (Index, i64),
-    /// The first mark is where the log was found to begin.
+    /// The first mark is still the log's start as of start-up.
     holds_found: bool,
 }
 
@@ -63,7 +62,7 @@ impl LogSize {
         (self.end.1 - begin) as usize
     }
 
-    /// The log begins after `start` now.
+    /// Records a truncation up to `start`.
     fn truncate(&mut self, start: Index) {
         while self.marks.get(1).is_some_and(|second| second.0 <= start) {
             self.marks.pop_front();
@@ -71,19 +70,19 @@ impl LogSize {
         }
     }
 
-    /// What the log held when it was found takes up so many bytes.
+    /// Sets the size of the entries that the log held at start-up.
     fn inherit(&mut self, bytes: u64) {
         if let Some(beginning) = self.marks.front_mut().filter(|_| self.holds_found) {
             beginning.1 = -(bytes as i64);
         }
     }
 
-    /// Bytes of the entries after one place, up to another.
+    /// Bytes of the entries after `low`, up to `high`.
     pub(super) fn between(&self, low: Index, high: Index) -> u64 {
         (self.up_to(high) - self.up_to(low)).max(0) as u64
     }
 
-    /// Where the log has to begin to have at most so many bytes.
+    /// The index to truncate to so that at most `bytes` remain.
     fn beginning_of(&self, bytes: u64) -> Index {
         let fits = |mark: &(Index, i64)| self.end.1 - mark.1 <= bytes as i64;
         if self.marks.front().is_none_or(fits) {
@@ -114,15 +113,14 @@ pub(crate) struct Compaction {
 }
 
 pub(crate) struct Retention {
-    /// Up to where no replica needs the log, or is spared having to be given a
-    /// snapshot.
+    /// The index up to which the leader retains the log for no replica.
     replicated_by_all: Index,
     log_size: LogSize,
     log_bytes_for_laggards: u64,
     log_bytes_for_snapshots: u64,
     /// The ends of the log that was found at the start, until its size is looked up.
     found_log: Option<(Index, Index)>,
-    /// Up to where the log is kept for nobody, for want of room.
+    /// Entries up to here are not kept for lagging replicas, for lack of space.
     given_up: Index,
     /// The last index at the end of each recent generation of the node's log, the oldest first.
     generation_ends: [Index; KEPT_GENERATIONS],
@@ -165,7 +163,7 @@ impl Retention {
         self.replicated_by_all = self.replicated_by_all.max(index);
     }
 
-    /// What no replica needs from this one's log any more, or is spared.
+    /// The index up to which every replica has the log or will get a snapshot instead.
     pub(super) fn all_have(&self, replica: &Replica) -> Index {
         if replica.is_leader() {
             replica.least_needed().max(self.retained_after(replica))
@@ -174,7 +172,7 @@ impl Retention {
         }
     }
 
-    /// Up to where the log may be truncated whoever needs it.
+    /// The index up to which the log may be truncated even if a replica needs it.
     fn retained_after(&self, replica: &Replica) -> Index {
         let kept = match replica.node.store().has_snapshot() {
             true => self.log_bytes_for_snapshots,
@@ -191,9 +189,8 @@ impl Retention {
         replica.node.store().start().index.max(kept).max(aging)
     }
 
-    /// Says up to where the log can be truncated, if that is worth it. What is known to be
-    /// on the disk was looked up a while ago, for this very replica, and never becomes
-    /// less; what others need is looked at now.
+    /// Returns how far the log can be truncated, if that is worthwhile. The persisted index may be
+    /// stale, but it belongs to this replica and never decreases; the followers' needs are current.
     pub(super) fn compact(
         &mut self,
         replica: &mut Replica,
@@ -204,7 +201,7 @@ impl Retention {
         }
         let start = replica.node.store().start().index;
         let is_worth_it = |end: Index| end.0 >= start.0 + threshold.max(1);
-        // `raft` looks through what it does not know to be applied.
+        // `raft` scans the entries beyond its own applied index.
         let unneeded = Index(replica.node.raft.raft_log.applied).min(self.all_have(replica));
         let is_ahead = planted("log truncated ahead of state");
         let persisted =
@@ -241,7 +238,7 @@ impl Retention {
         }
     }
 
-    /// Keeps nothing more for these: they are given a snapshot.
+    /// Stops retaining the log for the slowest replicas, which will get a snapshot.
     pub(crate) fn give_slowest_up(&mut self, replica: &Replica, least: u64) {
         self.given_up = self.needed_by_slowest(replica, least).1;
     }
@@ -272,7 +269,7 @@ impl Retention {
         }
     }
 
-    /// The part of the log that only they need. A follower knows of nobody who lags.
+    /// The index range that only the slowest replicas need. A follower does not know which lag.
     fn needed_by_slowest(&self, replica: &Replica, least: u64) -> (Index, Index) {
         let applied = replica.shared.applied();
         let low = self.all_have(replica).max(replica.node.store().start().index).min(applied);
@@ -284,10 +281,10 @@ impl Retention {
     }
 }
 
-/// What is kept of a log for the replicas that lag most.
+/// The part of a log that is retained for the slowest replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Kept {
-    /// Somebody is being given a snapshot, and has to go on by the log from there.
+    /// A replica is receiving a snapshot, and has to catch up from the log afterwards.
     pub(crate) for_snapshot: bool,
     pub(crate) bytes: u64,
 }

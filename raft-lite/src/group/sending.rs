@@ -1,5 +1,4 @@
-//! What a replica's messages carry besides `raft`'s own fields, and what is kept
-//! from them.
+//! Prepares outgoing messages: adds the envelope, and hides unapplied commits.
 
 use raft::eraftpb::{self, MessageType};
 
@@ -72,8 +71,8 @@ impl Group {
     }
 }
 
-/// Keeps from a follower what this leader, which answers reads by itself, has
-/// committed and not yet applied: the follower would let it be read.
+/// Hides commits that this leader has not applied: otherwise a follower read could be ahead of a
+/// lease read here.
 fn hide_unapplied(message: &mut eraftpb::Message, Index(shown): Index) {
     match message.get_msg_type() {
         // A candidate takes the commit index in a refusal, too.

@@ -1,6 +1,5 @@
-//! A leader that can not apply what is committed, because its disk stands still or a plugin
-//! is missing here, answers nobody: it hands its leadership to a replica that may fare
-//! better.
+//! Transfers leadership away from a leader that cannot apply committed entries, because its disk
+//! stalls or it lacks a plugin.
 
 use std::time::Duration;
 
@@ -10,14 +9,14 @@ use crate::{
     types::{Index, ReplicaId},
 };
 
-/// Since when the applied index is what it is, although there is more to apply.
+/// Tracks how long the applied index has been stuck behind the commit index.
 #[derive(Debug)]
 pub(super) struct Standstill {
     patience: Duration,
     applied: Index,
     /// `None` while there is nothing to apply: a sleeping group has no ticks that would renew a time.
     since: Option<BootTime>,
-    /// Who was last asked to take over. It may not be able to, and then never does.
+    /// The last transfer target, which may never manage to take over.
     asked: Option<ReplicaId>,
 }
 
@@ -26,7 +25,7 @@ impl Standstill {
         Standstill { patience, applied: Index(0), since: None, asked: None }
     }
 
-    /// Whether it has lasted for too long; that is said again after as long.
+    /// Whether the stall has exceeded `patience`; true once per such period.
     fn is_too_long(&mut self, applied: Index, has_more: bool, now: BootTime) -> bool {
         if applied != self.applied || !has_more {
             (self.applied, self.since, self.asked) = (applied, None, None);
@@ -60,8 +59,8 @@ impl Standstill {
         Some(next)
     }
 
-    /// The voter that has the log after this one, or after the one asked last: all have their
-    /// turn if none can apply.
+    /// The next caught-up voter after this one, or after the last target, so that each gets a turn
+    /// if none can apply.
     fn next_leader(
         &self,
         replica: &Replica,

@@ -1,5 +1,4 @@
-//! What a replica takes in: messages, which may be harmful and then do not reach
-//! `raft`, and ticks.
+//! A replica's inputs: ticks, and messages, which are screened before they reach `raft`.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +37,7 @@ impl Group {
         let envelope = message.envelope();
         let votes = |half: &BTreeMap<ReplicaId, NodeId>| half.contains_key(&message.from());
         if envelope.is_lost && self.replica.membership().halves().any(votes) {
-            // It can not take a snapshot, and has to be replaced: as if it were silent.
+            // The sender cannot take a snapshot and must be replaced: treat it as silent.
             return Ok(());
         }
         let message = match message.into_raft() {
@@ -103,7 +102,7 @@ impl Group {
         self.replica.admit(sender, from)
     }
 
-    /// Gives what `raft` may see of a message now.
+    /// Drops, defers or adjusts a message before `raft` sees it.
     fn screen(
         &mut self,
         mut message: eraftpb::Message,
@@ -116,7 +115,7 @@ impl Group {
                 self.elections.put_off_summons(message, now);
                 return Ok(None);
             }
-            // Nobody spares it by refusing writes, and nobody needs it yet.
+            // A learner's full disk does not stop writes, and no quorum needs the learner.
             MessageType::MsgAppend
                 if !message.entries.is_empty()
                     && replica.liveness.is_disk_full()
@@ -130,7 +129,7 @@ impl Group {
                     return Err(GroupError::CommitBeyondLog { commit, last });
                 }
             }
-            // It goes on where it was once there is less to apply.
+            // Replication resumes once the apply backlog shrinks.
             MessageType::MsgAppend if self.handover.is_overfed(self.retention.log_size()) => {
                 message.entries.clear()
             }
@@ -162,7 +161,7 @@ impl Group {
         }
         if is_leader_contact(kind) {
             let term = self.replica.node.raft.term;
-            // A message that was overtaken tells an old time.
+            // A reordered message carries a stale time.
             if envelope.round >= self.elections.seen_round(term) {
                 self.time.hear(envelope.time_ms, &self.replica.shared, now);
             }
@@ -181,8 +180,8 @@ impl Group {
         }
     }
 
-    /// A member is out of service. If the group is to stop, so does this replica; if it was
-    /// the leader, another is needed.
+    /// Handles a member's halt. Conflicting logs stop this replica too; a halted leader calls for
+    /// an election.
     fn hear_halted(&mut self, from: ReplicaId, halted: Halted) -> Result<(), GroupError> {
         if let Some(reason) = halted.dispute
             && self.replica.membership().node_of(from).is_some()
@@ -211,13 +210,13 @@ impl Group {
         self.followers.forget_silent_installers(&mut self.replica, now);
         self.farewell.inquire(&self.replica, self.elections.last_contact(), now);
         if let Some(next) = self.standstill.successor(&self.replica, &self.followers, now) {
-            // It leads, so that only a voter that went meanwhile can refuse.
+            // This replica leads, so the transfer fails only if the target has just gone.
             let _ = self.transfer(next);
         }
         self.elections.take_turn(&mut self.replica, now);
         if self.elections.puts_off(&self.replica, &self.handover, now)? {
-            // `raft` ignores those who ask for a vote until this clock has reached the election
-            // timeout: it must not stand still a tick before.
+            // `raft` ignores vote requests until this clock reaches the election timeout, so it
+            // must not stop one tick short.
             let raft = &mut self.replica.node.raft;
             raft.election_elapsed = raft.election_elapsed.max(raft.election_timeout());
             return Ok(self.has_more());

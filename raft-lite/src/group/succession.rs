@@ -1,4 +1,4 @@
-//! Who stands for election first once the leader's node is gone.
+//! The order in which voters campaign once the leader's node is gone.
 //!
 //! A random timeout keeps candidates apart, and gives a leader that only stalls time to come back.
 //! A node that is silent and has no connection either ([`Liveness::is_gone`]) is not worth that

@@ -1,11 +1,9 @@
 //! A group's replicated time, as its leader counts it.
 //!
-//! Each entry carries the time at which it was proposed, and values end by it. It must
-//! not depend on the wall clock of whoever happens to lead: a clock that is ahead for a
-//! moment would end all of them. So the time goes on from what it was, with boot time,
-//! and is only drawn towards what most nodes' clocks show ([`ClusterTime`]). The leader
-//! tells its followers with each message what time it is, so that the next one can go on
-//! from there.
+//! Each entry carries the time of its proposal, and values expire by it. It must not depend on the
+//! current leader's wall clock: one brief jump ahead would expire them all. So it advances with
+//! boot time, and is only slewed towards the time of most nodes ([`ClusterTime`]). Each message of
+//! the leader carries the time, so that the next leader can continue from it.
 //!
 //! Invariants:
 //! - the time never goes back, unless an entry set it back: then it goes on from there;
@@ -27,10 +25,10 @@ use crate::{
 /// A group that is further behind the agreed time takes more than ten minutes to catch up.
 const FAR_BEHIND: Duration = Duration::from_secs(60);
 
-/// A time that the group had, from which on it goes with boot time.
+/// A reference point of the group's time, from which it advances with boot time.
 #[derive(Debug)]
 pub(super) struct GroupTime {
-    /// Since 1970, and when that was; none since the start of the replica.
+    /// A Unix time and the matching boot time; `None` until one is known after a start.
     known: Option<(Duration, BootTime)>,
     /// How often entries had set the group's time back when `known` was noted.
     set_back: u64,
@@ -41,13 +39,13 @@ pub(super) struct GroupTime {
 }
 
 impl GroupTime {
-    /// Not known yet.
+    /// Starts with an unknown time.
     pub(super) fn new(patience: BootTime) -> Self {
         GroupTime { known: None, set_back: 0, patience, is_far_behind: false }
     }
 
-    /// The replica came to lead. After a start that takes at least an election timeout, in
-    /// which it may not have heard of anybody.
+    /// Renews the deadline on becoming leader. After a start the election takes at least an
+    /// election timeout, during which the node may have heard no peer.
     pub(super) fn wait_until(&mut self, patience: BootTime) {
         self.patience = patience;
     }
@@ -149,7 +147,7 @@ impl GroupTime {
         if is_known { self.of_entry(replica, clocks, now) } else { 0 }
     }
 
-    /// The leader told the time; 0 if it has none.
+    /// Records the time in a leader's message; 0 means unknown.
     pub(super) fn hear(&mut self, time_ms: u64, shared: &GroupShared, now: BootTime) {
         if time_ms != 0 {
             let time = Duration::from_millis(time_ms);
@@ -158,7 +156,7 @@ impl GroupTime {
         }
     }
 
-    /// The replica was born out of a group that goes on: so does its time.
+    /// Continues from the applied time, which a new replica inherits from its running parent.
     pub(super) fn go_on(&mut self, shared: &GroupShared, now: BootTime) {
         let AppliedTime { time, set_back } = shared.time();
         if !time.is_zero() {
@@ -176,7 +174,7 @@ pub(crate) fn time_behind(shared: &GroupShared, clocks: &ClusterTime) -> Option<
     Some(agreed.saturating_sub(time))
 }
 
-/// `time` after so much boot time has passed, on its way to the agreed time.
+/// `time` advanced by `passed`, and slewed towards the agreed time.
 fn drawn(time: Duration, passed: Duration, agreed: Option<Duration>) -> Duration {
     let straight = time.saturating_add(passed);
     match agreed {

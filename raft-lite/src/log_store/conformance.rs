@@ -1,4 +1,4 @@
-//! What every [`LogStore`] must do, as tests that take the store from outside.
+//! Black-box tests of the [`LogStore`] contract.
 //!
 //! [`check_all`] goes through the contract property by property;
 //! [`check_random_operations`] compares a store with a model under random writes,
@@ -18,10 +18,10 @@ pub(crate) trait Subject {
     /// The store as it is now.
     fn store(&self) -> &dyn LogStore;
 
-    /// Told after each write and reclaim that returned.
+    /// Called after each completed write and reclaim.
     fn note_returned(&mut self) {}
 
-    /// Closes and opens the store in good order.
+    /// Closes the store cleanly and reopens it.
     fn reopen(&mut self);
 
     /// Lets the store lose what was not synced from a random point on, as a crash
@@ -58,7 +58,7 @@ pub(crate) fn check_all(fresh: Fresh<'_>) {
 /// Checks a store against a model. `seed` decides everything but time.
 pub(crate) fn check_random_operations(subject: &mut dyn Subject, seed: u64, steps: usize) {
     let random = &mut StdRng::seed_from_u64(seed);
-    // What the store holds after each write since the last synced one.
+    // The expected contents after each write since the last synced one.
     let mut history = vec![Model::default()];
     for step in 0..steps {
         let context = format!("seed {seed}, step {step}");
@@ -101,7 +101,7 @@ pub(crate) fn check_random_operations(subject: &mut dyn Subject, seed: u64, step
             }
         }
         assert_eq!(Model::read_from(subject.store()), now, "{context}");
-        // What a store recovered, it must not lose any more.
+        // Recovered data must survive later crashes.
         let synced = subject.store().write(LogWrite::new(), Durability::Synced);
         synced.expect(&context);
         subject.note_returned();
@@ -279,7 +279,7 @@ fn cleaned_group_is_gone_and_can_be_created_again(subject: &mut dyn Subject) {
     });
     write(subject.store(), [(G, LogChange::Clean)]);
     with_five_entries(subject);
-    // Over what is there, within one write, and further on in the log.
+    // Recreate an existing log within one write, at a higher index.
     let append = LogChange::Append(entries(101..103, 9));
     write(
         subject.store(),

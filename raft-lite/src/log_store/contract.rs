@@ -1,5 +1,5 @@
-//! What a change does to the state of a group's log, and which changes and reads
-//! are refused. Every implementation goes through here, so that they agree.
+//! The effect of each change on a log's state, and the checks of changes and reads. All
+//! implementations share them, so that they agree.
 
 use super::{LogChange, LogEntry, LogState, LogStoreError};
 use crate::types::{GroupId, Index, LogPosition};

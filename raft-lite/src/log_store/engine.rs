@@ -11,8 +11,8 @@
 //! only, and a power cut may tear an earlier one and spare a later one.
 //!
 //! Invariants:
-//! - `slots` is what the batches written so far say, and what is pending;
-//! - a group's record is in the same batch as what it speaks of;
+//! - `slots` reflects all written batches and pending writes;
+//! - a group's record is in the same batch as the changes it describes;
 //! - every batch is synced before the next is written;
 //! - after a failed write, or a panic in one, nothing is written any more;
 //! - damage is reported, never served: to the whole log when it is opened (see
@@ -69,7 +69,7 @@ const READ_LIMIT_BYTES: u64 = 512 << 20;
 /// Reads are tried again because reclaiming may move entries and remove their file
 /// between looking them up and reading them.
 const READ_ATTEMPTS: usize = 3;
-/// What [`LogEntry::size`] is at least.
+/// The minimum of [`LogEntry::size`].
 const SMALLEST_ENTRY_BYTES: u64 = 32;
 /// Key of the marker of the last write among the store's own key-values.
 const MARKER_KEY: &[u8] = b"w";
@@ -85,8 +85,8 @@ pub struct EngineOptions {
     /// Size of a batch's entries from which they are compressed with LZ4; zero,
     /// the value unless set, means never.
     pub compression_threshold_bytes: u64,
-    /// Another number than before makes another log of it for those who remember how far
-    /// it got ([`LogProgress`]).
+    /// Part of the log's identity: after a change, peers that track its progress see a different
+    /// log ([`LogProgress`]).
     pub history: u64,
     /// A higher number than before does the same, and outdates all copies of the log with a lower one.
     pub moved: u32,
@@ -136,7 +136,7 @@ pub struct EngineLogStore {
     tail: Mutex<Tail>,
 }
 
-/// What is known of one group.
+/// The state of one group's log.
 #[derive(Clone, Debug)]
 enum Slot {
     Sound(LogState),
@@ -144,7 +144,7 @@ enum Slot {
     Damaged(String),
 }
 
-/// The end of the log. Whoever holds its lock is the only one to write.
+/// The end of the log. Only the holder of its lock writes.
 struct Tail {
     last_write: u64,
     /// The last write that carried nothing but a marker.
@@ -169,8 +169,7 @@ impl EngineLogStore {
     ///
     /// A tail that was being written during a crash is cut off. Damage elsewhere is
     /// an error, unless it can be told which groups it befell: then the others are
-    /// served, and `state` returns an error for these until they are created anew
-    /// or cleaned.
+    /// served, and `state` returns an error for these until they are recreated or cleaned.
     pub fn open(path: &Path, options: EngineOptions) -> Result<Self, LogStoreError> {
         static LAST_ID: AtomicU64 = AtomicU64::new(0);
         let failed =
@@ -205,8 +204,8 @@ impl EngineLogStore {
             }),
         };
         if last_write > 0 {
-            // What a killed process left in the page cache is read back as if it
-            // were durable. From here on it is.
+            // A killed process may have left unsynced data in the page cache, which was just read
+            // back. This write makes it durable.
             store.write_batch(&mut store.tail.lock(), recovered.repairs)?;
         }
         Ok(store)
@@ -403,13 +402,13 @@ impl LogStore for EngineLogStore {
 
 impl Drop for EngineLogStore {
     fn drop(&mut self) {
-        // A log that is not closed in good order is opened all the same.
+        // A log can be opened even after an unclean close.
         let _ = self.checkpoint();
     }
 }
 
-/// The outcomes of a round once it is known whether it was written: it is made
-/// known if it was, else everything that was not refused has failed.
+/// The final outcomes of a round. Publishes it if it was written; otherwise fails every request
+/// that was not already refused.
 fn outcomes_after(
     mut outcomes: Vec<Outcome>,
     written: Outcome,

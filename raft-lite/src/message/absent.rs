@@ -10,10 +10,9 @@ impl RaftMessage {
     /// service: it is alive and holds nothing that could be relied on. `None` if the
     /// message asks for no answer.
     ///
-    /// The answer confirms neither a read nor a round, and acknowledges no entry. To an
-    /// append it says that the replica has an empty log, as one that a split makes will
-    /// have; if the leader takes it for such a one already, that it has not even that, and
-    /// needs a snapshot.
+    /// The answer confirms neither a read nor a round, and acknowledges no entry. It rejects an
+    /// append with the empty log of a split's new child. If the leader already assumes that log, it
+    /// reports no log at all, so that the leader sends a snapshot.
     pub(crate) fn answer_of_absent(&self, installing: u64) -> Option<Self> {
         use eraftpb::MessageType::{
             MsgAppend, MsgAppendResponse, MsgHeartbeat, MsgHeartbeatResponse,
@@ -40,14 +39,13 @@ impl RaftMessage {
         Some(answer)
     }
 
-    /// The same answer, of a replica that its node may have lost, or not.
+    /// Marks whether the node may have lost the replica's data.
     pub(crate) fn of_lost(self, is_lost: bool) -> Self {
         RaftMessage { is_lost, ..self }
     }
 
-    /// Answers a request for a vote in the name of a replica that never was here and has
-    /// voted as in `before`. Gives the answer, and how it has voted after it; `None` if
-    /// the request is of a term that is over.
+    /// Answers a vote request for a replica that never existed here, with the hard state `before`.
+    /// Returns the response and the new hard state; `None` if the request's term is stale.
     pub(crate) fn vote_of_absent(&self, before: HardState) -> Option<(Self, HardState)> {
         use eraftpb::MessageType::{
             MsgRequestPreVote, MsgRequestPreVoteResponse, MsgRequestVoteResponse,
@@ -71,7 +69,7 @@ impl RaftMessage {
             kind: kind as i32,
             to: self.from,
             from: self.to,
-            // Who is refused learns of a term that it has not heard of.
+            // A rejection tells the candidate of a possibly newer term.
             term: if is_granted { self.term } else { before.term.0.max(1) },
             reject: !is_granted,
             ..Default::default()

@@ -1,4 +1,4 @@
-//! What crosses the network, whole and damaged, and the answers given for others.
+//! The encoding of valid and damaged messages, and the responses for absent replicas.
 
 use prost::Message;
 use rand::{Rng, SeedableRng, rngs::SmallRng};

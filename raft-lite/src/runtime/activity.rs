@@ -17,7 +17,7 @@ pub struct Fill {
 pub struct Activity {
     /// Elections of all groups, including replicas that were removed since.
     pub elections: Elections,
-    /// What the workers have done.
+    /// The workers' counters.
     pub work: Work,
     /// Bytes of proposals and reads that are not answered yet.
     pub proposal_bytes: Fill,

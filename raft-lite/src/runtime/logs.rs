@@ -27,7 +27,7 @@ pub(crate) fn prepare_logs(
     let mut quarantined = BTreeMap::new();
     let known: BTreeSet<GroupId> = descriptors.iter().map(|descriptor| descriptor.group).collect();
     for group in log.groups().into_iter().filter(|group| !known.contains(group)) {
-        // Who voted before it was here may be made yet.
+        // Keep the vote of an absent replica, which may still be created.
         if matches!(log.state(group), Ok(Some(state)) if state.is_ballot()) {
             continue;
         }

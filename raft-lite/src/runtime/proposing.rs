@@ -1,4 +1,4 @@
-//! The way of proposals into the workers' inboxes.
+//! Admits proposals to the workers' inboxes.
 //!
 //! A worker that is woken by the first of many proposals may run a round, and an fsync, for that one
 //! alone. So proposals that arrived together reach an idle worker as one input.
@@ -43,7 +43,7 @@ impl MultiRaft {
 
     /// Takes a proposal's share of the budget, or answers it with a refusal.
     fn admit(&self, mut proposal: Proposal) -> Option<Proposal> {
-        // One without commands takes up room while it waits, too.
+        // An empty proposal also takes memory while it waits.
         let bytes =
             if proposal.commands.is_empty() { PendingRead::BYTES } else { proposal.bytes() };
         match self.permit(proposal.group, bytes) {

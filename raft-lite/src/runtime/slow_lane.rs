@@ -12,7 +12,7 @@ use crate::{applier::ApplyTask, state_machine::StateMachine, types::GroupId};
 /// Keeps a group in the slow lane until it is dropped.
 pub(super) type Ticket = Arc<()>;
 
-/// One applier's way to its second thread.
+/// One applier's queue to its second thread.
 pub(super) struct SlowLane {
     state_machine: Arc<dyn StateMachine>,
     queue: Sender<(ApplyTask, Ticket)>,

@@ -22,7 +22,7 @@ use crate::{
 /// the other expensive tenants, and one for the rest.
 pub const TENANT_THREADS: usize = 3;
 
-/// The way from the workers to one applier's threads.
+/// The queues from the workers to one applier's threads.
 #[derive(Clone)]
 pub(super) struct ApplyQueue {
     pub(super) default: Sender<ApplyTask>,
@@ -68,7 +68,7 @@ struct State {
 }
 
 impl TenantPool {
-    /// `parts` gives a thread its applier, and the way for tasks that are put aside.
+    /// `parts` gives each thread its applier and its sender for long tasks.
     pub(super) fn new(
         index: usize,
         state_machine: Arc<dyn StateMachine>,

@@ -37,7 +37,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// A command that the state machine can not apply.
 const POISON: &[u8] = b"poison";
 
-/// A command after whose entry the state machine stops, to be given the rest anew.
+/// A command after whose entry the state machine stops, and is called again with the rest.
 const HEAVY: &[u8] = b"heavy";
 
 /// A command that waits at a gate of its own.
@@ -48,8 +48,8 @@ const NEWCOMER: GroupId = GroupId(77);
 
 type Answer = Result<Vec<CommandOutcome>, RequestError>;
 
-/// Answers each command with itself, once it is let. A structural change is the number
-/// of a group: born by it, or gone with it if it is here. Without one it only takes effect.
+/// Echoes each command once the gate is open. A structural change holds a group id: it creates that
+/// group, or removes it if it is here. An empty change only takes effect.
 #[derive(Default)]
 struct Echo {
     gate: parking_lot::RwLock<()>,
@@ -423,7 +423,7 @@ fn requests_are_answered_when_the_node_stops() {
     let stopping = thread::spawn(move || raft.shutdown());
     drop(held);
     stopping.join().unwrap();
-    // It was applied before the applier stopped, or not: it is answered.
+    // It is answered whether or not it was applied before the applier stopped.
     waiting.recv_timeout(PATIENCE).unwrap().ok();
     let late = fixture.propose(1, &[b"x"]).recv_timeout(PATIENCE).unwrap();
     assert_eq!(late, Err(RequestError::Stopping));

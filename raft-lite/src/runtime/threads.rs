@@ -1,4 +1,4 @@
-//! What each kind of thread does, from its start to its end.
+//! The main loop of each kind of thread.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -36,9 +36,9 @@ const BYTES_PER_ROUND: usize = 64 << 20;
 /// end are not answered before all of it is applied.
 pub(super) const TASKS_PER_BATCH: usize = 256;
 pub(super) const BYTES_PER_BATCH: usize = 1 << 20;
-/// A worker that waited so long for its last input does not spin for the next.
+/// A worker that waited this long for its last input does not spin for the next.
 const IDLE_AFTER: Duration = Duration::from_millis(5);
-/// What was parked, because something was missing, is asked again after so long.
+/// The retry interval of parked tasks.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// Logs are short if together they have at most this part of their bound.
 const SHORT_LOGS_SHARE: u64 = 16;
@@ -122,7 +122,7 @@ fn recv_without_spinning<T>(inbox: &Receiver<T>, timeout: Duration) -> Result<T,
     selected.recv(inbox).map_err(|_| RecvTimeoutError::Disconnected)
 }
 
-/// What is on disk is unknown after a failed write. Only a restart can find out.
+/// Aborts: after a failed write the disk's content is unknown until a restart recovers it.
 fn give_up(error: &LogStoreError) -> ! {
     let advice = "check the disk and restart the node";
     fatal::abort(&format!("raft-kv: {error}; stopping at once: {advice}"))
@@ -136,7 +136,7 @@ pub(super) fn run_reclaimer(
     config: &Config,
     log_bytes: impl Fn() -> u64,
 ) {
-    // The workers know the size of the logs that they found after their second look.
+    // The workers know the size of the recovered logs after their second compaction check.
     let measured = Instant::now() + 3 * config.tick_interval * config.compact_interval_ticks as u32;
     while upkeep.pause(config.reclaim_interval) {
         let are_short =
@@ -180,7 +180,7 @@ pub(super) fn run_applier(
         if stopping.load(Ordering::Relaxed) {
             continue;
         }
-        // Fails only if nobody is there any more; dropping answers.
+        // Fails only if the thread has ended; dropping a task answers it.
         applier.run(batch, |task| drop(aside.send(task)));
     }
 }
@@ -198,7 +198,7 @@ pub(super) fn run_slow_applier(
     }
 }
 
-/// Does what takes long, one after the other, until all appliers have ended.
+/// Runs long tasks in sequence, until all appliers have ended.
 pub(super) fn run_aside(mut aside: Aside, tasks: Receiver<ApplyTask>, stopping: &AtomicBool) {
     while !stopping.load(Ordering::Relaxed) {
         if !aside.has_work() {

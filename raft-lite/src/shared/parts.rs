@@ -147,7 +147,7 @@ impl ReplicatedTime {
 
     #[inline]
     pub(super) fn get(&self) -> AppliedTime {
-        // In this order: whoever sees that the time was set back sees where to.
+        // Load the count first: a reader that sees a step back then also sees the new time.
         let set_back = self.set_back.load(Ordering::Acquire);
         let time = Duration::from_millis(self.time_ms.load(Ordering::Relaxed));
         AppliedTime { time, set_back }

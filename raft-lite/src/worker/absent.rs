@@ -1,14 +1,12 @@
 //! Replicas that are not in service: those that come by a snapshot, those whose
 //! state is being replaced by one, and those that are being destroyed.
 //!
-//! For them a worker speaks without promising anything: it says that the replica is
-//! alive, so that the leader offers it a snapshot and waits for it to be installed.
-//! It acknowledges no entry and confirms no read, and gives no vote but for a replica
-//! that never was here (`votes.rs`).
+//! The worker answers for them without making promises: it reports the replica alive, so that the
+//! leader offers a snapshot and waits for the install. It acknowledges no entry, confirms no read,
+//! and votes only for a replica that never existed here (`votes.rs`).
 //!
-//! A replica is made only as a learner, unless the node has never lost anything: a
-//! voter that is not here has lost what it voted for and acknowledged, and must not come
-//! back. Nor must one that was destroyed.
+//! A replica is created only as a learner, unless the node has never lost data: a missing voter has
+//! forgotten its votes and acknowledgements, and must not come back. Nor must a destroyed replica.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -30,8 +28,8 @@ use crate::{
     types::{Epoch, GroupId, HardState, INITIAL_POSITION, Index, NodeId, ReplicaId},
 };
 
-/// Time after which a snapshot is tried again that could not be made. `raft` asks for it with each
-/// heartbeat, and a disk that has no room for it has none for a while.
+/// The retry delay after making a snapshot failed. `raft` asks again with each heartbeat, and a
+/// full disk stays full for a while.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(3);
 
 /// A snapshot on its way into a replica.
@@ -47,7 +45,7 @@ struct Installing {
     install: Install,
     /// The hard state of the replica that it replaces.
     before: HardState,
-    /// That replica: it goes on if the snapshot must not be installed.
+    /// That replica, which resumes if the install is refused.
     replaced: Option<Slot>,
 }
 
@@ -56,7 +54,7 @@ pub(super) struct Absentees {
     /// Snapshots whose data is being fetched.
     fetching: BTreeMap<GroupId, Install>,
     installing: BTreeMap<GroupId, Installing>,
-    /// Groups of which no snapshot could be made lately, and when that is tried again.
+    /// Groups for which making a snapshot failed recently, with the time of the retry.
     not_made: BTreeMap<GroupId, BootTime>,
     /// Replicas that an applier is removing.
     destroying: BTreeMap<GroupId, ReplicaId>,
@@ -66,7 +64,7 @@ pub(super) struct Absentees {
 }
 
 impl Absentees {
-    /// Hands over what there is to do and to send.
+    /// Adds the pending tasks and messages to the round.
     pub(super) fn collect(&mut self, round: &mut Round) {
         round.apply.append(&mut self.tasks);
         for (node, message) in self.answers.drain(..) {
@@ -79,7 +77,7 @@ impl Absentees {
         self.answers.extend(messages);
     }
 
-    /// Whoever sends something to a replica that is out of service has to look elsewhere.
+    /// Answers a message to a halted replica with a halt notice.
     fn answer_of_halted(&mut self, shared: &GroupShared, from: NodeId, message: &RaftMessage) {
         if message.halted().is_none()
             && let Some(halted) = shared.last_words()
@@ -113,7 +111,7 @@ impl Absentees {
         self.not_made.get(&group).is_none_or(|again| now >= *again)
     }
 
-    /// Whether an applier has the group's replica in its hands.
+    /// Whether an applier is installing a snapshot into the group's replica, or removing it.
     pub(super) fn has(&self, group: GroupId) -> bool {
         self.installing.contains_key(&group) || self.destroying.contains_key(&group)
     }
@@ -137,10 +135,10 @@ impl Worker {
         if self.is_gone(id, to) || message.is_removal() {
             return;
         }
-        // A replica that is out of service for a reason is not made anew.
+        // A halted replica is not recreated.
         let is_replaced = self.absent.installing.contains_key(&id);
         if !is_replaced && let Some(shared) = self.parts.registry.get(id) {
-            // One whose first snapshot failed has no record, by which its removal would be noticed.
+            // If its first snapshot failed it has no record, so its removal would go unnoticed.
             if shared.applied() == Index(0) && shared.replica < to && message.is_from_leader() {
                 return self.destroy_halted(id, shared.replica);
             }
@@ -191,7 +189,7 @@ impl Worker {
     /// Fetches the data of a snapshot that the leader offers, one at a time.
     pub(super) fn fetch(&mut self, from: NodeId, offer: RaftMessage, snapshot: SnapshotMeta) {
         let id = offer.group();
-        // With a full disk it would not end well; the leader offers it again.
+        // The fetch would fail on a full disk; the leader repeats the offer.
         if self.absent.index_of(id) > Index(0)
             || self.parts.liveness.is_disk_full()
             || !self.parts.state_machine.admits_snapshot(id, offer.to(), &snapshot)
@@ -208,7 +206,7 @@ impl Worker {
         self.absent.fetching.insert(id, Install { from, offer, snapshot });
     }
 
-    /// The data is here: has it installed, if it is still worth it.
+    /// Starts the install of a fetched snapshot, if it is still useful.
     pub(super) fn fetched(&mut self, id: GroupId, fetched: Result<Bytes, String>) {
         let Some(install) = self.absent.fetching.remove(&id) else { return };
         if let Some(slot) = self.groups.get_mut(&id) {
@@ -249,8 +247,8 @@ impl Worker {
         self.absent.installing.insert(id, Installing { install, before, replaced });
     }
 
-    /// The state machine holds the snapshot, on disk: the log begins anew after it,
-    /// and the replica starts. Or it must not have it, and the replica goes on.
+    /// After a durable install, resets the log to the snapshot and starts the replica. After a
+    /// refused one, resumes the old replica.
     pub(super) fn installed(
         &mut self,
         id: GroupId,
@@ -274,15 +272,15 @@ impl Worker {
         match started {
             Ok(shared) => {
                 if let Some(reason) = halted {
-                    // It was taken out of service meanwhile, and that is for good.
+                    // It was halted meanwhile, and a halt is permanent.
                     return shared.halt(reason);
                 }
                 let now = self.parts.clock.now();
-                // `raft` finds that it has all of it, and says so.
+                // `raft` finds that it already has the snapshot, and acknowledges it.
                 self.guarded(id, |group| group.step(install.from, install.offer, now));
             }
             Err(reason) => {
-                // It is not tried again: it would fail again, and for ever.
+                // No retry: it would keep failing.
                 let shared = self.parts.registry.get(id).unwrap_or_else(|| {
                     Arc::new(GroupShared::new(id, replica, Index(0), members, Epoch::default()))
                 });
@@ -292,7 +290,7 @@ impl Worker {
         }
     }
 
-    /// A replica that was to be replaced goes on, or goes, if its group was absorbed
+    /// Resumes a replica after a refused install, or destroys it if its group was absorbed
     /// meanwhile.
     fn put_back(&mut self, id: GroupId, replaced: Option<Slot>) {
         let Some(mut slot) = replaced else { return };
@@ -302,7 +300,7 @@ impl Worker {
             return;
         }
         (slot.dirty, slot.is_ticked) = (false, false);
-        // A snapshot that was being made for others may have come while it was away.
+        // It may have missed the completion of a snapshot that it was making.
         slot.group.replica.snapshot_made(None);
         self.groups.insert(id, slot);
         self.touch(id);
@@ -311,7 +309,7 @@ impl Worker {
         }
     }
 
-    /// Has a replica removed that does not belong to its group any more.
+    /// Destroys a replica that no longer belongs to its group.
     pub(super) fn destroy(&mut self, id: GroupId, reason: &str) {
         let Some(slot) = self.groups.get(&id) else { return };
         let replica = slot.group.shared().replica;
@@ -323,13 +321,12 @@ impl Worker {
         self.absent.tasks.push(ApplyTask::Destroy { group: id, replica });
     }
 
-    /// Has a replica removed that is out of service, and was removed from its group: it can
-    /// be made anew then.
+    /// Destroys a halted replica that was removed from its group, so that it can be rebuilt.
     pub(super) fn destroy_halted(&mut self, id: GroupId, replica: ReplicaId) {
         let found = self.parts.registry.get(id);
         let is_halted =
             found.is_some_and(|shared| shared.replica == replica && shared.halted().is_some());
-        // One that is being given a snapshot is looked at once that has ended.
+        // A replica that is installing a snapshot is handled after the install.
         if is_halted && !self.absent.has(id) {
             tracing::info!(group = id.0, replica = replica.0, "removing the replica, which failed");
             self.absent.destroying.insert(id, replica);
@@ -337,7 +334,7 @@ impl Worker {
         }
     }
 
-    /// The state machine has forgotten the replica: so does the log.
+    /// Removes the log once the state machine has removed the replica.
     pub(super) fn destroyed(&mut self, id: GroupId, destroyed: Result<(), ApplyError>) {
         self.absent.destroying.remove(&id);
         match destroyed {
@@ -350,16 +347,15 @@ impl Worker {
         }
     }
 
-    /// Nothing is left of a replica but its log, which goes too.
+    /// Removes a destroyed replica's log and registry entry.
     pub(super) fn forget_replica(&mut self, id: GroupId) {
         self.outside.write.push(id, LogChange::Clean);
         self.parts.registry.remove(id);
     }
 
-    /// Has snapshots made of those of these groups that have replicas which are far behind.
-    /// Only so many are there at a time; the others have their turn when some are gone.
-    /// The state machine judges whether there is room: a node whose disk is nearly full has to
-    /// be able to give its replicas to others.
+    /// Starts making snapshots for those groups whose followers need one, within this worker's
+    /// share of `most_snapshots`; the others wait. The state machine decides whether there is disk
+    /// space: a node whose disk is nearly full must still be able to move its replicas away.
     pub(super) fn make_snapshots(&mut self, ids: &[GroupId]) {
         let Config { most_snapshots, workers, .. } = self.parts.config;
         let there = self.groups.values().filter(|slot| slot.group.replica.has_snapshot()).count();
@@ -390,7 +386,7 @@ impl Worker {
         }
     }
 
-    /// Takes a replica out of service; who waits for it is told.
+    /// Takes a replica out of service, and fails its pending requests.
     fn take_out(&mut self, id: GroupId, reason: &str) -> Option<Slot> {
         let mut slot = self.groups.remove(&id)?;
         slot.group.resign();

@@ -1,11 +1,10 @@
-//! Replicas that start while the node runs: a split made them, or their group was
-//! created. And those that go with an absorb.
+//! Starts replicas that are created (*born*) at run time, by a split or with a new group, and
+//! removes those that a merge absorbs.
 //!
-//! A split takes effect on one node before it does on another, so that messages come for
-//! replicas that are not born yet. Votes that they are asked for are kept and given at
-//! birth: the first election takes a round trip then. Appends to an empty log are not
-//! answered for a while: if they were, the leader would have a snapshot made for a
-//! replica that needs none.
+//! Nodes apply a split at different times, so messages arrive for replicas that do not exist yet.
+//! Vote requests are buffered and answered on creation, so that the first election takes one round
+//! trip. Appends to an empty log go unanswered for a while: a rejection would make the leader build
+//! a snapshot for a replica that needs none.
 
 use std::collections::BTreeMap;
 
@@ -19,15 +18,15 @@ use crate::{
     types::{GroupId, NodeId, ReplicaId},
 };
 
-/// Election timeouts after which a group that is not heard of is forgotten, and after
-/// which a replica is not expected to be born any more, so that it votes without.
+/// Election timeouts until a silent group is forgotten, and until the worker stops waiting for a
+/// replica's creation and votes in its name.
 const TIMEOUTS_TO_FORGET: u32 = 4;
 const TIMEOUTS_TO_VOTE: u32 = 2;
 
-/// Groups without a replica here of which something is remembered.
+/// The most absent groups that are tracked.
 const MOST_EXPECTED: usize = 1024;
 
-/// What was heard of groups that have no replica here, and may come to have one.
+/// Groups that have sent messages here and may soon get a local replica.
 #[derive(Default)]
 pub(super) struct Expected {
     groups: BTreeMap<GroupId, Heard>,
@@ -41,7 +40,7 @@ struct Heard {
 }
 
 impl Expected {
-    /// Something was heard of a group; `None` if there is no room to remember it.
+    /// Records a message of a group; `None` if the table is full.
     fn note(&mut self, group: GroupId, now: BootTime) -> Option<&mut Heard> {
         if self.groups.len() >= MOST_EXPECTED && !self.groups.contains_key(&group) {
             return None;
@@ -60,28 +59,28 @@ impl Expected {
         }
     }
 
-    /// Whether votes were asked of a replica for so long that it will hardly be born.
+    /// Whether the replica has been awaited for so long that its creation is unlikely.
     pub(super) fn is_overdue(&self, group: GroupId, now: BootTime, timeout: BootTime) -> bool {
         let heard = self.groups.get(&group);
         heard.is_some_and(|heard| now >= heard.first + timeout * TIMEOUTS_TO_VOTE)
     }
 
-    /// A leader takes the replica for one with an empty log. Whether it can go on doing
-    /// so for now, because the replica may be about to be born with one.
+    /// Whether to ignore an append to an empty log for now, because a split may be about to create
+    /// the replica.
     pub(super) fn may_be_born(&mut self, group: GroupId, now: BootTime, timeout: BootTime) -> bool {
         self.note(group, now).is_some_and(|heard| now < heard.first + timeout)
     }
 
-    /// Forgets what is too old to be of use.
+    /// Expires old entries.
     pub(super) fn forget(&mut self, now: BootTime, timeout: BootTime) {
         self.groups.retain(|_, heard| {
-            // Whoever asked has given up by then.
+            // The candidate has given up by then.
             heard.vote.take_if(|(came, ..)| now >= *came + 2 * timeout);
             now < heard.last + timeout * TIMEOUTS_TO_FORGET
         });
     }
 
-    /// The group has a replica now: the vote that it is asked for.
+    /// Stops tracking a group that now has a replica. Returns its buffered vote request.
     fn take(&mut self, group: GroupId) -> Option<(NodeId, RaftMessage)> {
         let heard = self.groups.remove(&group)?;
         heard.vote.map(|(_, from, request)| (from, request))
@@ -120,12 +119,12 @@ impl Worker {
         });
     }
 
-    /// Takes a replica out of service that went with an absorb.
+    /// Removes a replica whose group was absorbed.
     pub(super) fn gone(&mut self, id: GroupId, replica: ReplicaId) {
         if self.groups.get(&id).is_some_and(|slot| slot.group.shared().replica == replica) {
             return self.destroy(id, "its group was absorbed by another");
         }
-        // One that is being given a snapshot is looked at once that has ended.
+        // A replica that is installing a snapshot is handled after the install.
         let halted = self.parts.registry.get(id).filter(|shared| shared.replica == replica);
         if halted.is_some() && !self.groups.contains_key(&id) && !self.absent.has(id) {
             self.forget_replica(id);

@@ -1,9 +1,7 @@
-//! Keeps what a node's groups take up within bounds, however many they are: log entries in
-//! memory, committed entries that wait to be applied, and logs that are kept for replicas
-//! which lag behind. Each worker sees to its share.
+//! Bounds the total usage of a node's groups: cached log entries, unapplied committed entries, and
+//! logs retained for lagging replicas. Each worker enforces its share.
 //!
-//! Nothing is added up over time: at each look the sums are made anew of what each group
-//! has, so that they can not drift.
+//! Each check recomputes the sums from the groups, so they cannot drift.
 
 use std::{cmp::Reverse, mem};
 
@@ -20,8 +18,7 @@ impl Worker {
         of_node(config) / config.workers.max(1) as u64
     }
 
-    /// Keeps the memory of all groups within bounds, given what they have cached, and what
-    /// is committed and not applied.
+    /// Enforces the memory bounds, given the cached and the unapplied bytes of all groups.
     pub(super) fn limit_memory(&mut self, mut cached: u64, unapplied: u64) {
         let budget = self.share_of(|config| config.node_cache_bytes);
         if cached > budget {
@@ -39,8 +36,8 @@ impl Worker {
         self.usage.set_unapplied(unapplied, share);
     }
 
-    /// Drops cached entries, of the groups that have most first: those that only replicas
-    /// need which lag behind, then others.
+    /// Evicts from the largest caches first: applied entries, which only lagging replicas need, and
+    /// then the others.
     fn shrink_caches(&mut self, mut cached: u64, budget: u64) -> u64 {
         for only_applied in [true, false] {
             let slots = self.groups.values_mut();
@@ -83,10 +80,9 @@ impl Worker {
         let sum = groups.map(|group| group.retention.log_bytes(&group.replica)).sum();
         self.usage.set_log(sum);
         let Some(mut excess) = sum.checked_sub(budget).filter(|excess| *excess > 0) else { return };
-        // What is not kept for anybody can go as soon as the state is on the disk.
+        // Entries that no replica needs can be truncated once the state is flushed.
         self.parts.upkeep.request_flush();
-        // Among so many logs one of this size must be too large. Smaller ones are not worth a
-        // snapshot.
+        // Over budget, at least one log exceeds this size. Smaller ones are not worth a snapshot.
         let least = budget / (2 * self.groups.len().max(1) as u64);
         let kept = self.groups.iter().map(|(id, Slot { group, .. })| {
             (group.retention.kept_for_slowest(&group.replica, least), *id)

@@ -1,4 +1,4 @@
-//! What a worker is told, by whom.
+//! The items in a worker's inbox.
 
 use bytes::Bytes;
 
@@ -14,7 +14,6 @@ use crate::{
     types::{Epoch, GroupId, NodeId, ReplicaId},
 };
 
-/// What a worker is told.
 pub(crate) enum Input {
     Propose(Proposal),
     /// Proposals that arrived together, for any groups of this worker.
@@ -25,9 +24,9 @@ pub(crate) enum Input {
     Change(PendingChange),
     /// Ask a voter to take over the leadership.
     Transfer(GroupId, ReplicaId, Answer<()>),
-    /// How far the members have come.
+    /// Report the members' replication progress.
     Progress(GroupId, Answer<Vec<MemberProgress>>),
-    /// Remove a replica whose group is no more.
+    /// Remove a replica whose group no longer exists.
     Remove(GroupId, ReplicaId),
     /// A replica was removed from its group, which has these members now, at this epoch.
     Removed(GroupId, ReplicaId, Membership, Epoch),
@@ -63,7 +62,7 @@ impl Input {
         }
     }
 
-    /// There is no room for it.
+    /// Refuses the input because the inbox is full.
     pub(crate) fn refuse(self) {
         match self {
             Input::Propose(proposal) => proposal.reply.send(Err(RequestError::Overloaded)),

@@ -1,5 +1,5 @@
-//! What a worker does by the clock: it ticks its groups, sends and watches signs of life, and
-//! truncates logs.
+//! A worker's periodic work: ticking groups, sending and checking node heartbeats, and truncating
+//! logs.
 
 use std::{sync::Arc, time::Duration};
 
@@ -68,7 +68,7 @@ impl Worker {
             self.groups.iter().all(|(id, slot)| slot.group.is_asleep() || self.ticked.contains(id)),
             "a group is awake and would not be ticked"
         );
-        // Those that sleep have nothing in memory.
+        // Quiesced groups have no cache or backlog.
         let (mut cached, mut backlog) = (0, 0);
         let ids: Vec<GroupId> = self.ticked.iter().copied().collect();
         visit_all(self, ids, |worker, id| {
@@ -97,7 +97,7 @@ impl Worker {
         // At every tick: all that was appended between two looks counts as equally old.
         self.age_logs();
         if self.is_first && self.ticks.is_multiple_of(REMINDER_INTERVAL_TICKS) {
-            // Whatever was said before may have been lost.
+            // Earlier halt notices may have been lost.
             self.parts.registry.all().iter().for_each(|shared| self.absent.tell_of_halted(shared));
         }
         if self.ticks.is_multiple_of(self.parts.config.compact_interval_ticks) {
@@ -105,8 +105,8 @@ impl Worker {
         }
     }
 
-    /// Tells the others that this node is alive, and wakes the groups that have a
-    /// member on a node which fell silent, is heard again, or has started anew.
+    /// Sends node heartbeats, and wakes the groups with a member on a node that fell silent, came
+    /// back or restarted.
     fn tick_liveness(&mut self) {
         let WorkerParts { config, liveness, time, transport, .. } = &self.parts;
         if self.is_first {
@@ -146,8 +146,8 @@ impl Worker {
         }
     }
 
-    /// Truncates logs up to what the state machine has on disk and no replica needs.
-    /// How much that is of those that could be shorter is there at the next look.
+    /// Truncates the entries that are persisted in the state machine and needed by no replica.
+    /// Where a log could be shorter, its persisted index is refreshed for the next pass.
     fn compact(&mut self) {
         let mut truncatable = Vec::new();
         let ids: Vec<GroupId> = self.groups.keys().copied().collect();

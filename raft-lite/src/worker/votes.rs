@@ -1,12 +1,11 @@
-//! Votes of replicas that are not here and never were.
+//! Votes on behalf of replicas that never existed on this node.
 //!
-//! A replica that a split made elsewhere may never be born here, because the group that
-//! was split has left this node, or was overtaken by a snapshot. Then only a leader can
-//! bring it, with a snapshot of its own group, and it may take its vote to elect one. It
-//! holds nothing and has promised nothing, so it can vote for whoever asks first in a
-//! term, if it remembers that: in a log that begins before all others do, and that the
-//! replica begins its own with when it comes (TiKV does the same for peers that are not
-//! initialised).
+//! A split's child may never be created here, because the parent has left this node or skipped the
+//! split through a snapshot. Then only a snapshot from the child's leader can create it, and
+//! electing that leader may need its vote. It has no entries and has made no promises, so it can
+//! vote for the first candidate of each term, provided that the vote is durable. The vote is stored
+//! in a *ballot*, an empty log at position zero, whose hard state the replica later inherits (TiKV
+//! does the same for uninitialised peers).
 
 use super::Worker;
 use crate::{
@@ -16,14 +15,14 @@ use crate::{
 };
 
 impl LogState {
-    /// Whether nothing but the vote of a replica is in it that is not here.
+    /// Whether the log holds only the vote of an absent replica.
     pub fn is_ballot(&self) -> bool {
         self.start == LogPosition::default()
     }
 }
 
 impl Worker {
-    /// What a replica that is not here has voted for; nothing if it has not.
+    /// The hard state of an absent replica; the default if it has not voted.
     pub(super) fn ballot(&self, id: GroupId) -> HardState {
         if let Some(newest) = self.outside.ballots.get(&id) {
             return *newest;

@@ -1,9 +1,9 @@
 //! Changes of a group: of its members, and structural ones, such as a split.
 //!
-//! A change is proposed by the leader, one at a time, and a structural one not together with a
-//! change of members. What it means is the state machine's business; the epoch, which each change
-//! raises, is what keeps two of them from taking effect one on the other's back. When a
-//! change was applied, the worker takes up the new epoch before it proposes anything.
+//! The leader proposes one change at a time, and never a structural one during a membership change.
+//! The state machine defines its meaning. Each change raises the epoch, so two changes decided at
+//! the same epoch cannot both take effect. After a change is applied, the worker adopts the new
+//! epoch before it proposes anything.
 
 use std::mem;
 
@@ -23,7 +23,7 @@ impl Proposals {
         self.changes.push(change);
     }
 
-    /// This replica came to lead, or ceased to.
+    /// Called when this replica gains or loses leadership.
     pub(in crate::group) fn forget_structural(&mut self) {
         self.proposed_structural = Index(0);
     }
@@ -79,7 +79,7 @@ impl Proposals {
         }
     }
 
-    /// Whether a change that was thought of at `epoch` can be proposed now.
+    /// Checks that a change decided at `epoch` can be proposed now.
     fn check_structural(&self, replica: &Replica, epoch: Epoch) -> Result<(), RequestError> {
         if !replica.is_leader() {
             return Err(replica.not_leader());

@@ -60,8 +60,7 @@ impl Model {
         })
     }
 
-    /// What the store serves that this model does not hold, or keeps silent about;
-    /// it may say that it cannot serve something.
+    /// Describes data that the store serves wrongly or silently omits. Read errors are allowed.
     pub(crate) fn served_wrongly(&self, store: &dyn LogStore) -> Option<String> {
         let listed = store.groups();
         let unknown = listed.iter().filter(|group| !self.groups.contains_key(group));
@@ -150,7 +149,7 @@ impl Model {
 }
 
 impl Log {
-    /// Mostly at the end, sometimes over what is there.
+    /// Usually appends at the end, sometimes overwrites.
     fn random_append(&self, random: &mut StdRng) -> LogChange {
         let end = self.last().index.next().0;
         let first = match random.random_range(0..4) {

@@ -32,7 +32,7 @@ impl MessageExt for EntryCodec {
     }
 }
 
-/// The group id under which the store keeps what belongs to no group.
+/// The group id for the store's own metadata.
 pub(super) const STORE_GROUP: GroupId = GroupId(u64::MAX);
 
 /// States of groups; `None` is a group without a log.
@@ -41,7 +41,7 @@ pub(super) type States = BTreeMap<GroupId, Option<LogState>>;
 /// Changes that are not written yet.
 #[derive(Default)]
 pub(super) struct Pending {
-    /// What has to be done to entries.
+    /// The operations on entries.
     log: LogBatch,
     /// The groups of deferred writes, whose record has to be written.
     groups: BTreeSet<GroupId>,

@@ -25,7 +25,7 @@ pub(super) type Outcome = Result<(), LogStoreError>;
 pub(super) struct Request {
     pub(super) write: LogWrite,
     pub(super) durability: Durability,
-    /// Roughly what the entries in it take up.
+    /// The approximate size of its entries.
     pub(super) entry_bytes: usize,
 }
 

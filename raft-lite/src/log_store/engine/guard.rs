@@ -30,7 +30,7 @@ pub(super) fn with_own_cache<T: Send>(store: u64, read: impl FnOnce() -> T + Sen
     thread::scope(|scope| scope.spawn(read).join()).unwrap_or_else(|panic| resume_unwind(panic))
 }
 
-/// Runs something of raft-engine and makes a message of whatever goes wrong.
+/// Calls raft-engine, and converts an error or a panic to a message.
 pub(super) fn without_panic<T>(run: impl FnOnce() -> raft_engine::Result<T>) -> Result<T, String> {
     match catch_unwind(AssertUnwindSafe(run)) {
         Ok(Ok(value)) => Ok(value),

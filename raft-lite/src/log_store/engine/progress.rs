@@ -1,5 +1,4 @@
-//! How far a log has got on the disk: for others to remember, so that a log which went
-//! back in time is noticed.
+//! A log's durable write count. Peers remember it to detect a log that was rolled back.
 
 use std::{
     hash::{DefaultHasher, Hash, Hasher},
@@ -19,7 +18,7 @@ pub struct LogProgress {
 }
 
 impl LogProgress {
-    /// Of a log in which the write `found` was the last when it was opened.
+    /// `found` is the number of the last write when the log was opened.
     pub(super) fn new(nonce: Nonce, options: &EngineOptions, found: u64) -> Self {
         // The nonce is the log's secret.
         let mut hasher = DefaultHasher::new();
@@ -37,12 +36,12 @@ impl LogProgress {
         self.newest.store(write, Ordering::Release);
     }
 
-    /// Tells the log from others.
+    /// The log's identity.
     pub fn log(&self) -> u64 {
         self.log
     }
 
-    /// Tells this start from others.
+    /// A random id of this start.
     pub fn start(&self) -> u64 {
         self.start
     }
@@ -58,7 +57,7 @@ impl LogProgress {
         (1..=u32::MAX.into()).contains(&log.wrapping_sub(self.log))
     }
 
-    /// Whether a write that was on the disk at some start is missing since this one.
+    /// Whether this log lacked, when opened, a write that was durable during another start.
     pub fn has_lost(&self, log: u64, start: u64, write: u64) -> bool {
         log == self.log && start != self.start && write > self.found
     }

@@ -1,6 +1,5 @@
-//! What raft-engine does not keep of a group: one small key-value holds its hard
-//! state and where its entries begin and end, rewritten in the same batch as
-//! whatever changes them.
+//! A group's metadata in raft-engine: one small key-value with its hard state and log bounds,
+//! rewritten in each batch that changes them.
 //!
 //! The end is there to find damage: entries that vanished from the log are
 //! noticed when it is opened. Raft-engine's checksums cover the bytes.

@@ -20,11 +20,11 @@ use crate::{
     types::{GroupId, Index},
 };
 
-/// What was found in a log.
+/// The result of recovery.
 pub(super) struct Recovered {
     /// All groups that have a log.
     pub(super) slots: GroupMap<Slot>,
-    /// What to write to remove entries that came back; often empty.
+    /// The batch that removes resurrected entries; often empty.
     pub(super) repairs: LogBatch,
 }
 

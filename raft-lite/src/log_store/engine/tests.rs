@@ -190,7 +190,7 @@ fn flipped_bit_is_reported_and_never_served() {
                 subject.store().reclaim().unwrap();
             }
         }
-        // Closing it makes the last write something that may be lost.
+        // Closing appends a marker, so damage to the last write loses no data.
         subject.store = None;
         let folder = subject.folder();
         for round in 0..60 {
@@ -350,8 +350,7 @@ fn threads_write_and_read_while_space_is_reclaimed() {
     assert_eq!(Model::read_from(subject.store()), before);
 }
 
-/// Writes so much to a group that whatever else there is must be moved out of the
-/// way.
+/// Writes enough to one group that reclaiming must rewrite the other groups' entries.
 fn fill_and_reclaim(subject: &EngineSubject, group: GroupId, indexes: std::ops::Range<u64>) {
     for index in indexes {
         let data = Bytes::from(vec![1; 1000]);
@@ -399,8 +398,8 @@ fn compacted_entries_stay_gone_after_their_files_were_purged() {
         write(subject.store(), [(group, LogChange::Append(entries(6..21, 6)))]);
     }
     fill_and_reclaim(&subject, busy, 6..106);
-    // Now these entries are in the second queue. What is done to them is in the
-    // first, and is purged from there.
+    // These entries are now in the rewrite queue. Changes to them go to the append queue, and are
+    // purged from there.
     let changes = [
         (shrunk, LogChange::Append(entries(15..17, 7))),
         (shrunk, LogChange::Compact(at(16, 7))),

@@ -11,9 +11,8 @@
 //! these markers, whole batch or not; the highest claim is put on record in a file
 //! of its own. The log must then hold at least the write claimed.
 //!
-//! What this cannot see is damage to the very last write, since nothing after it
-//! claims it. Closing and reclaiming therefore end the log with a write that
-//! carries nothing but a marker.
+//! Damage to the very last write is undetectable, since no later write claims it. Closing and
+//! reclaiming therefore end the log with a write that carries only a marker.
 //!
 //! Raft-engine's second queue, to which reclaiming moves what is still needed of
 //! old files, is cut in the same way. Nothing is appended to it in between, so its
@@ -31,8 +30,7 @@ const NONCE_BYTES: usize = 8;
 const MARKER_BYTES: usize = NONCE_BYTES + 16;
 const SEARCH_CHUNK_BYTES: u64 = 1 << 20;
 
-/// Suffixes of the files of raft-engine's two queues: what is appended, and what
-/// it rewrote from there.
+/// File suffixes of raft-engine's append and rewrite queues.
 pub(super) const APPENDED: &str = ".raftlog";
 pub(super) const REWRITTEN: &str = ".rewrite";
 
@@ -73,7 +71,7 @@ impl Nonce {
     }
 }
 
-/// Knows what a log must hold, and keeps it in a file.
+/// A file that records how much of the log is known to be durable.
 #[derive(Debug)]
 pub(super) struct Witness {
     folder: PathBuf,

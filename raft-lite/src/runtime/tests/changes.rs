@@ -42,7 +42,7 @@ fn what_is_born_elects_at_once_and_what_is_absorbed_is_gone_with_its_log() {
     fixture.await_led(3, false);
     // The log is cleaned by the worker's next write, after the replica has left the registry.
     wait_until("the log is cleaned", || fixture.log.groups() == [GroupId(1), GroupId(2)]);
-    // It was here: nothing brings it back.
+    // The tombstone keeps it from being recreated.
     fixture.raft.add_replica(descriptor(3, false));
     assert!(fixture.read(1).is_ok());
     assert!(fixture.raft.status(GroupId(3)).is_none());

@@ -10,7 +10,7 @@ const GROUP: GroupId = GroupId(1);
 
 type Nodes = Arc<Mutex<BTreeMap<NodeId, Weak<MultiRaft>>>>;
 
-/// The way from one node to the others.
+/// One node's transport.
 struct Link {
     from: NodeId,
     nodes: Nodes,
@@ -78,7 +78,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // A node may be held by another's thread for a moment, which could not end it.
+        // A runtime thread may briefly hold a node's last reference, and cannot shut it down.
         self.0.values().for_each(|fixture| fixture.raft.shutdown());
     }
 }

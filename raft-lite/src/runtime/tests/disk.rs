@@ -1,4 +1,4 @@
-//! A disk that stands still: whoever uses it waits until it is mended.
+//! A stalled disk, which blocks its callers until it is repaired.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,7 +10,7 @@ use crate::{
     LogWrite, Membership, MemoryLogStore, SnapshotMeta, log_store::Durability, worker::Input,
 };
 
-/// What a disk is used for besides the logs' writes.
+/// Disk operations other than log writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Use {
     Reclaim,
@@ -22,7 +22,7 @@ pub(super) enum Use {
 
 #[derive(Default)]
 pub(super) struct Disk {
-    /// The use for which it stands still, and whether somebody waits for it.
+    /// The operation that stalls, and whether a thread is blocked on it.
     broken: Mutex<Option<(Use, bool)>>,
     news: Condvar,
 }

@@ -1,4 +1,4 @@
-//! What spares an idle node its wake-ups.
+//! An idle node avoids needless wake-ups.
 
 use super::*;
 use crate::message::SignOfLife;

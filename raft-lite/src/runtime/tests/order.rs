@@ -1,4 +1,4 @@
-//! What those who are answered can rely on.
+//! The ordering guarantees of replies.
 
 use super::*;
 use crate::{LogEntry, Proposer, Term, applier::EntryReplies};
@@ -56,7 +56,7 @@ fn a_replica_that_was_removed_while_its_snapshot_was_fetched_stays_removed() {
     assert!(matches!(told.try_recv(), Ok(Notice::Installed(GroupId(3), None))));
 }
 
-/// Somebody who has given up before it was his turn.
+/// A proposer that gave up while its proposal was queued.
 struct Gone(mpsc::Sender<Answer>);
 
 impl Proposer for Gone {
@@ -84,7 +84,7 @@ fn what_nobody_waits_for_does_not_enter_the_log() {
         reply: PendingReply::new(Box::new(Gone(sender))),
     });
     assert_eq!(answered.recv_timeout(PATIENCE), Ok(Err(RequestError::Abandoned)));
-    // Those beside it are not kept waiting, and have the place after the last one.
+    // The next proposal is not delayed, and gets the next index.
     assert_eq!(fixture.propose(1, &[b"y"]).recv_timeout(PATIENCE), Ok(echo(&[b"y"])));
     assert_eq!(last(), before.next());
 }
