@@ -1,23 +1,22 @@
-//! What a cluster and a shard are, and what each change makes of them.
+//! The model of a cluster and its shards, and the rules by which they change.
 //!
-//! - [`ShardDescriptor`]: what a shard is. A replica stores it with its [`ReplicaState`], as a
+//! - [`ShardDescriptor`]: a shard's metadata. A replica stores it with its [`ReplicaState`], as a
 //!   [`ShardRecord`].
 //! - [`Keyspace`]: the range of slots that a shard stays within.
-//! - [`ShardChange`]: what an entry in a shard's log makes of the replicas on a node.
-//! - [`install`], [`refound`] and their like: the same for a replica that comes or goes other than
-//!   by its own log.
-//! - [`unowned`], [`MetaState::shards_seen_with`](meta::MetaState::shards_seen_with): who owns a
-//!   slot.
+//! - [`ShardChange`]: the effect of a structural log entry on a node's replicas.
+//! - [`install`], [`refound`] and others: the same for a replica that is created or removed outside
+//!   its own log.
+//! - [`unowned`], [`MetaState::shards_seen_with`](meta::MetaState::shards_seen_with): slot
+//!   ownership.
 //! - [`RestoreStep`]: how an empty shard is filled from a backup.
-//! - [`LastKnown`], [`Generation`]: how numbers go on after writes may have been lost.
+//! - [`LastKnown`], [`Generation`]: how indexes continue after writes may have been lost.
 //! - [`check_key`]: whether a command may run without its routing key.
 //! - [`check_caller`], [`check_protocol`]: whether it fits the plugin in other respects.
-//! - [`meta`]: what the cluster knows of itself.
+//! - [`meta`]: the cluster's metadata.
 //!
-//! *Architecture invariant:* everything here is a pure function of its arguments. This crate never
-//! knows a clock, a thread, a disk or a network, and never tokio, tonic, RocksDB or wasmtime. It
-//! decides; the node carries out. So whatever else drives these rules, such as a simulator, runs
-//! the very ones that serve.
+//! *Architecture invariant:* everything here is a pure function of its arguments. This crate uses
+//! no clock, thread, disk or network, nor tokio, tonic, RocksDB or wasmtime. It decides and the
+//! node executes, so the simulator runs the production rules.
 
 #![forbid(unsafe_code)]
 

@@ -9,7 +9,7 @@
 
 use crate::restore::BackupId;
 
-/// The least gap. At a million entries a second it takes an hour to write so many.
+/// The minimum gap: about an hour of writes at a million entries a second.
 pub const INDEXES_SKIPPED: u64 = 1 << 32;
 /// The highest index of a backup that can be restored. An eighth of the range is left for the future.
 pub const MAX_RESTORED_INDEX: u64 = 7 << 40;

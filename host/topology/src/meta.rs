@@ -1,18 +1,17 @@
-//! What the cluster knows of itself: its nodes, keyspaces and shards, which slots they own, and
-//! the operations under way.
+//! The cluster's metadata: its nodes, keyspaces and shards, slot ownership, and running operations.
 //!
 //! This is the state of the group *meta*, a Raft group like any other whose state
 //! machine is this module instead of a plugin. Every node keeps a copy.
 //!
-//! The shards' own logs decide what becomes of them; meta is told, and keeps for each
-//! shard the newest record it was told of. Invariants:
+//! Each shard's own log is authoritative; meta keeps the newest record reported for each shard.
+//! Invariants:
 //! - a record of an older epoch never replaces a newer one;
 //! - a slot has one owner at most: of two shards that claim it, the one with the higher
 //!   epoch;
 //! - a group that ended (deleted, or merged into another) never comes back: a number is
 //!   given once, and a group that has one and is neither listed nor expected has ended;
-//! - an operation takes part in no other's shards while it runs, those that change plugins excepted:
-//!   of these, one at a time runs in a keyspace. The deletion of a keyspace ends or awaits all others in it;
+//! - running operations share no shard, except those that change plugins, of which one runs in a
+//!   keyspace at a time. The deletion of a keyspace ends or awaits all others in it;
 //! - name and version stand for one module, as long as it is known.
 //!
 //! Nothing here does input or output.
@@ -56,11 +55,11 @@ pub use state::{EPOCHS_SKIPPED, MetaState};
 pub use stored::{ChangedRows, StoredOperation, StoredOrigin, StoredRequest, StoredSwitch};
 pub use table::Table;
 
-/// The group that keeps this.
+/// The meta group's id.
 pub const META_GROUP: GroupId = GroupId(0);
 /// Its name.
 pub const META_NAME: &str = "meta";
 /// Nodes that replicate it, at most.
 pub const META_REPLICAS: usize = 5;
-/// Nodes that replicate a shard, if there are so many.
+/// A shard's replicas, if the cluster has enough nodes.
 pub const REPLICAS: usize = 3;

@@ -1,8 +1,7 @@
-//! Who owns a slot: the one rule, for whoever puts together records of several ages.
+//! The rule of slot ownership, for combining records of different ages.
 //!
-//! Of all shards that ever owned a slot the one with the highest epoch owns it. So what an older
-//! record still claims is no contradiction, and the order in which records are heard of makes no
-//! difference.
+//! Of all shards that ever owned a slot, the one with the highest epoch owns it. So an older
+//! record's claim is no conflict, and the order in which records arrive does not matter.
 
 use raft_lite::{GroupId, planted};
 
@@ -54,7 +53,7 @@ impl MetaState {
     }
 }
 
-/// What no replica here owns of these slots: nothing may be left in them.
+/// The given slots that no local replica owns. Their data must be deleted.
 pub fn unowned<'a>(
     slots: impl IntoIterator<Item = SlotRange>,
     here: impl IntoIterator<Item = &'a ShardRecord>,
@@ -96,7 +95,7 @@ mod tests {
         let mut merged = [record(1, 5, (0, 8))];
         merged[0].shard.absorbed = vec![GroupId(2)];
         assert_eq!([1, 4].map(|slot| owner(&merged, slot)), [Some(1), Some(1)]);
-        // A replica that lags behind takes nothing back.
+        // A lagging replica regains no slots.
         let lagging = [record(2, 3, (0, 8))];
         assert_eq!([1, 4].map(|slot| owner(&lagging, slot)), [Some(1), Some(2)]);
     }

@@ -25,11 +25,11 @@ use crate::{
 /// A plugin module's name: the SHA-256 of its bytes.
 pub type PluginId = [u8; 32];
 
-/// What a command of a session came to is kept for no longer than this, in milliseconds: a year. Nodes
-/// refuse what is more than an hour off, but can judge that only while their clocks agree.
+/// The longest retention of a session's outcome, in milliseconds: a year. Nodes refuse deadlines
+/// more than an hour away, but can check that only while their clocks agree.
 pub(super) const LONGEST_OPEN_MS: u64 = 366 * 24 * 3_600_000;
 
-/// What a replica stores beside its data. It dereferences to the shard's descriptor.
+/// A replica's stored metadata. It dereferences to the shard's descriptor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShardRecord {
     pub shard: ShardDescriptor,
@@ -63,40 +63,38 @@ pub struct ShardDescriptor {
     pub membership: Membership,
     /// The ids of their nodes.
     pub nodes: BTreeMap<NodeId, String>,
-    /// The plugin that gives its commands their meaning.
+    /// The plugin that executes its commands.
     pub plugin: PluginId,
-    /// What each of its commands may use.
+    /// The resource limits of each command.
     pub allowance: Allowance,
-    /// The plugin that did so before; none if there was no other.
+    /// The previous plugin, if any.
     pub previous: Option<PluginId>,
     /// The allowance that the previous plugin had last; a rollback restores it.
     pub previous_allowance: Allowance,
-    /// The index, as plugins see it, of the entry from which on the present one does.
+    /// The index, as plugins see it, at which the current plugin was activated.
     pub activated_at: u64,
-    /// What it takes part in, if anything.
     pub phase: Phase,
-    /// The newest merge that came to an end here, carried out or not: it, and any before, never
-    /// begins again.
+    /// The newest merge that ended here, done or not. It and all earlier ones can never begin
+    /// again.
     pub last_merge: MergeId,
-    /// The newest group that any of its slots ever belonged to beside this one: a split makes a newer
-    /// one, so that none is made twice.
+    /// The newest other group that any of its slots ever belonged to. A split must create a newer
+    /// one, so that no group is created twice.
     pub last_group: GroupId,
-    /// What is added to a log index before the plugin sees it: a slot's index never goes
-    /// back, whatever shard it comes to belong to.
+    /// The offset added to log indexes for the plugin, so that a slot's index never decreases when
+    /// it moves to another shard.
     pub index_base: u64,
-    /// The shards that were merged into it lately, the last one last.
+    /// The shards recently merged into it, oldest first.
     pub absorbed: Vec<GroupId>,
-    /// The group whose state it began with, if it was founded from a replica of one that could
-    /// have no leader any more.
+    /// The group that it was rebuilt from, after that group could no longer elect a leader.
     pub rebuilt_from: Option<GroupId>,
-    /// How far the time that sessions go by is ahead of the shard's, in milliseconds: it goes on
-    /// from where it was when the shard's time is set back.
+    /// How far session time is ahead of the shard's time, in milliseconds. It keeps session time
+    /// monotonic when the shard's time is set back.
     pub session_ahead_ms: u64,
     /// The epoch since its time was last set: entries proposed before that do not move it.
     pub timed_since: Epoch,
     /// Where its data come from.
     pub lineage: Lineage,
-    /// Its keyspace, for ever.
+    /// Its keyspace, which never changes.
     pub keyspace: Keyspace,
     /// The configuration that its plugin can read.
     pub config: Bytes,
@@ -104,26 +102,26 @@ pub struct ShardDescriptor {
     pub previous_config: Bytes,
 }
 
-/// What one command may use, where the shard says so; 0 for what every shard has unless it does.
+/// A shard's resource limits for one command; 0 means the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allowance {
     /// Fuel.
     pub fuel: u64,
     /// Bytes of memory of an instance.
     pub memory_bytes: u64,
-    /// Each runs on an instance of its own: slow, and nothing that a plugin remembers can reach it.
+    /// Each command runs on a fresh instance: slow, but no plugin memory carries over.
     pub fresh_instances: bool,
 }
 
 impl Allowance {
-    /// Whether commands may use as much. Where they run does not count: the guard may change that at any
-    /// time.
+    /// Whether fuel and memory are equal. `fresh_instances` is ignored: the guard may change it at
+    /// any time.
     pub fn has_limits_of(&self, other: &Allowance) -> bool {
         (self.fuel, self.memory_bytes) == (other.fuel, other.memory_bytes)
     }
 }
 
-/// What a shard takes part in.
+/// A shard's lifecycle state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
     /// It is new, and takes nothing until it is opened.
@@ -176,12 +174,12 @@ pub struct Frozen {
     pub state_hash: u64,
 }
 
-/// An attempt to merge one shard into another; never used again.
+/// The id of one attempt to merge a shard into another; never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MergeId(pub u64);
 
 impl MergeId {
-    /// The number of an attempt to merge the next shard after so many, all within one operation.
+    /// The id of an attempt in an operation that has already merged `merged` sources.
     pub fn new(operation: OperationId, merged: u64, attempt: u64) -> Self {
         MergeId(operation.0 << 32 | (merged & 0xff_ffff) << 8 | attempt & 0xff)
     }
@@ -238,7 +236,7 @@ impl ShardDescriptor {
         self.phase == Phase::Serving || planted("shard changes during its merge")
     }
 
-    /// Whether a change that was proposed at `epoch` counts: for the record that gave reason to it.
+    /// Whether a change proposed at `epoch` is still valid.
     pub fn is_current(&self, epoch: Epoch) -> bool {
         epoch == self.epoch || planted("change of an old epoch counts")
     }
@@ -270,7 +268,7 @@ impl ShardDescriptor {
         Some(ShardDescriptor { epoch: self.epoch.next(), membership, nodes, ..self.clone() })
     }
 
-    /// Checks a command before anything else is looked at, at `now_ms` by the sessions' time.
+    /// The first checks of a command, at session time `now_ms`.
     #[inline]
     pub fn check(&self, command: &Command, now_ms: u64) -> Result<(), Rejection> {
         if !self.owns(Slot(command.slot)) {
@@ -288,7 +286,7 @@ impl ShardDescriptor {
         }
     }
 
-    /// The index that the plugin is shown for one of the log.
+    /// Converts a log index to the index that the plugin sees.
     #[inline]
     pub fn shown_index(&self, index: Index) -> u64 {
         self.index_base.saturating_add(index.0)
@@ -340,15 +338,14 @@ impl ShardRecord {
         ShardRecord { shard, local: self.local }
     }
 
-    /// The record of a replica that applies entries: such a replica has a log, and if that is
-    /// missing later, it was lost; and what it has applied from then on came by the log.
+    /// The record once the replica applies entries: a missing log then means data loss, and the
+    /// applied position no longer comes from a snapshot.
     pub fn in_service(&self) -> Self {
         let local = ReplicaState { started: true, applied_by_snapshot: false, ..self.local };
         ShardRecord { shard: self.shard.clone(), local }
     }
 
-    /// What raft-lite has to know of the replica, which applied its log up to
-    /// `applied`.
+    /// The replica's descriptor for raft-lite, with this applied position.
     pub fn group_descriptor(&self, applied: LogPosition) -> GroupDescriptor {
         GroupDescriptor {
             group: self.group,
@@ -365,7 +362,7 @@ impl ShardRecord {
     }
 }
 
-/// How far a replica got. Written with the data it belongs to.
+/// A replica's apply progress, written atomically with its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApplyState {
     /// Position of the last entry applied.

@@ -1,9 +1,9 @@
-//! What becomes of the replicas on a node when one comes or goes other than by its own log: with
-//! a snapshot, by being founded, or by being removed.
+//! The effect on a node's replicas of changes outside their logs: a snapshot install, the creation
+//! (*founding*) of a group, or a removal.
 //!
-//! Invariant: no two replicas on a node own a slot. Each function is given the records that are
-//! here and says which are to be there afterwards; whoever calls it carries that out at once, and
-//! then removes what is stored in slots that are [unowned](crate::unowned).
+//! Invariant: no two replicas on a node own the same slot. Each function maps the local records to
+//! new ones. The caller applies the result at once, and then deletes the data of
+//! [unowned](crate::unowned) slots.
 
 use raft_lite::{GroupId, ReplicaId, planted};
 
@@ -13,19 +13,19 @@ use crate::{
     slots::{SlotRange, normalized, overlap, without},
 };
 
-/// What installing a snapshot makes of the replicas on a node.
+/// The effect of a snapshot install on a node's replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Installed {
     /// The replica that gets the snapshot's state.
     pub record: ShardRecord,
-    /// Replicas of shards that were merged into this one: they go in the same step.
+    /// Replicas of shards that were merged into this one; they get tombstones in the same step.
     pub buried: Vec<(GroupId, ReplicaId)>,
     /// The slots that all these had before.
     pub before: Vec<SlotRange>,
 }
 
-/// Installs a snapshot of a shard as `replica`. Replicas here of shards that it took in go with
-/// that, whoever has their slots by now.
+/// Installs a snapshot of a shard as `replica`. Local replicas of shards that it absorbed are
+/// removed, regardless of which shard owns their slots now.
 ///
 /// # Errors
 /// If another replica here owns slots that the snapshot covers: it has to change first.
@@ -54,7 +54,7 @@ pub fn install<'a>(
     Ok(Installed { record: ShardRecord { shard: snapshot, local }, buried, before })
 }
 
-/// The replica here that keeps a shard from being founded: it owns some of its slots.
+/// The local replica that blocks a shard's creation by owning some of its slots.
 pub fn bars_founding<'a>(
     record: &ShardDescriptor,
     here: impl IntoIterator<Item = &'a ShardRecord>,
@@ -62,7 +62,7 @@ pub fn bars_founding<'a>(
     here.into_iter().find(|other| overlap(&other.slots, &record.slots))
 }
 
-/// What founding a group from another's replica makes of both.
+/// The result of creating a group from another group's replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refounded {
     /// The new group's replica.
@@ -111,9 +111,9 @@ pub fn refound(
     })
 }
 
-/// The replica that the slots of one which goes return to: that of the group it was founded
-/// from, as long as it is here. The rebuild may have been undone while the new group was being
-/// opened, so that these are the only data. Else the old one goes as well, and they with it.
+/// Returns a removed replica's slots to the replica that it was rebuilt from, if that is still
+/// here. The rebuild may have been rolled back while the new group was opening, so this may be the
+/// only copy of the data. Otherwise the old replica is removed later, and the data with it.
 pub fn gets_back<'a>(
     going: &ShardRecord,
     here: impl IntoIterator<Item = &'a ShardRecord>,

@@ -49,7 +49,7 @@ pub enum RestoreStep {
     Abort,
 }
 
-/// What a backup requires of a shard.
+/// A backup's requirements on a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestoreTerms {
     /// The plugin that wrote the rows. The shard has to run it already.

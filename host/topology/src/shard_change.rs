@@ -2,19 +2,17 @@
 //! log, valid at exactly the epoch it was proposed at.
 //!
 //! Invariants:
-//! - every change that takes effect raises the epoch, so that whatever was proposed
-//!   before it can not come after it;
-//! - of all shards that ever owned a slot, the one with the highest epoch owns it: a
-//!   split's child begins at its parent's new epoch, and what takes in another shard goes
-//!   beyond both epochs;
-//! - the log of a merge's target alone decides: `Absorb` counts only while `Prepare`
-//!   stands, and `Cancel` ends that for good: a merge that came to its end never begins again;
+//! - every change that takes effect raises the epoch, which voids changes proposed before it;
+//! - of all shards that ever owned a slot, the one with the highest epoch owns it: a split's child
+//!   begins at its parent's new epoch, and a merge's target exceeds both epochs;
+//! - the target's log alone decides a merge: `Absorb` is valid only while `Prepare` stands,
+//!   `Cancel` ends that permanently, and an ended merge never begins again;
 //! - a deletion that was cancelled never takes effect;
-//! - a split makes a group that is newer than all that its slots belonged to: whoever is behind can
-//!   not have a shard made again that has ended;
+//! - a split creates a group newer than all that its slots belonged to, so a stale proposer cannot
+//!   recreate an ended shard;
 //! - a shard that is new, frozen, prepared, closed or retired changes in no other way;
 //! - no change moves a slot to another keyspace;
-//! - the time that sessions go by never goes back, whatever the shard's time is set to.
+//! - session time never goes back, even if the shard's time is set back.
 
 mod encoding;
 mod scope;
@@ -34,7 +32,7 @@ use crate::{
     slots::{SlotRange, normalized, without},
 };
 
-/// Of how many shards that it took in a shard keeps the numbers.
+/// The most absorbed groups that a shard remembers.
 pub(super) const ABSORBED_KEPT: usize = 256;
 
 /// A change of a shard.
@@ -53,7 +51,7 @@ pub enum ShardChange {
     Prepare {
         /// The merge.
         merge: MergeId,
-        /// Nodes that have a replica of either, no more and no less.
+        /// The exact set of nodes on which both shards must have their replicas.
         nodes: BTreeSet<String>,
     },
     /// This shard is about to be merged into another.
@@ -65,7 +63,7 @@ pub enum ShardChange {
         /// As in `Prepare`.
         nodes: BTreeSet<String>,
     },
-    /// Takes in a shard all of whose replicas are frozen.
+    /// Merges a shard, all of whose replicas are frozen, into this one.
     Absorb {
         /// The merge.
         merge: MergeId,
@@ -98,21 +96,21 @@ pub enum ShardChange {
         /// Even if there is data in it.
         force: bool,
     },
-    /// Another plugin gives the commands after this entry their meaning.
+    /// Switches the plugin for the commands after this entry.
     Activate {
         /// The plugin.
         plugin: PluginId,
-        /// What each command may use from then on.
+        /// The new resource limits of each command.
         allowance: Allowance,
         /// The configuration from then on. Any but the empty one requires feature level 3.
         config: Bytes,
-        /// Even if it makes nothing of the data that is there.
+        /// Even if the plugin does not migrate the existing data.
         force: bool,
-        /// Set if this undoes an activation: the target of a rollback before that one. Otherwise the
-        /// plugin that goes becomes the target.
+        /// If this undoes an activation, the rollback target from before it. Otherwise the outgoing
+        /// plugin becomes the rollback target.
         restores: Option<Previous>,
     },
-    /// The shard's time goes on from another one, earlier or later.
+    /// Sets the shard's time, forward or back.
     SetTime {
         /// Milliseconds since 1970.
         time_ms: u64,
@@ -142,7 +140,7 @@ pub enum Refusal {
     /// Its members are changing, or not all have a vote.
     #[error("the shard's replicas are changing")]
     Unsettled = 2,
-    /// Its replicas are not on the nodes they were thought to be on.
+    /// Its replicas are not on the expected nodes.
     #[error("the shard's replicas are on other nodes")]
     OtherNodes = 3,
     /// It does not own the slots, or would be left without any.
@@ -157,19 +155,19 @@ pub enum Refusal {
     /// There is data in it.
     #[error("the shard is not empty")]
     NotEmpty = 7,
-    /// It runs just this plugin already.
+    /// It already runs this plugin with these settings.
     #[error("the shard runs this plugin already")]
     Active = 8,
-    /// The state can not be carried over.
+    /// The state cannot be migrated.
     #[error("the shard's state can not be carried over")]
     Migration = 9,
-    /// The shard that was to be taken in has another plugin, other limits or another configuration.
+    /// The merge's source has a different plugin, limits or configuration.
     #[error("the shards run different plugins")]
     OtherPlugin = 10,
-    /// The group that a split was to make was made before.
+    /// The split's child group is not new.
     #[error("the new shard was made before")]
     OldGroup = 11,
-    /// The shard that was to be taken in belongs to another keyspace.
+    /// The merge's source belongs to another keyspace.
     #[error("the shards belong to different keyspaces")]
     OtherKeyspace = 12,
 }
@@ -195,8 +193,7 @@ impl Refusal {
     }
 }
 
-/// What a change makes of the replicas on a node. The data stay where they are, but for those
-/// of `lost`.
+/// The effect of a change on a node's replicas. Only the data in `lost` is touched.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Changed {
     /// The shard.
@@ -205,29 +202,29 @@ pub struct Changed {
     pub state: ApplyState,
     /// The replica here of the shard that a split made, and its state before its first entry.
     pub child: Option<(ShardRecord, ApplyState)>,
-    /// The replica here of the shard that was taken in: it goes.
+    /// The local replica of the absorbed shard, which is removed.
     pub absorbed: Option<(GroupId, ReplicaId)>,
-    /// Slots that no replica here has got. What is stored in them goes, unless another replica
-    /// here owns them.
+    /// Slots that the change gave to no local replica. Their data is deleted unless another local
+    /// replica owns them.
     pub lost: Vec<SlotRange>,
 }
 
-/// What a change has to know beside the shard itself.
+/// The node-local state that a change reads beyond its own shard.
 pub trait Surroundings {
     /// The replica on this node of another shard.
     fn shard(&self, group: GroupId) -> Option<ShardRecord>;
     /// The newest replica of a group that was removed from this node.
     fn last_removed(&self, group: GroupId) -> Option<ReplicaId>;
-    /// Whether the plugin has stored anything in the shard's slots.
+    /// Whether the shard's slots hold no plugin data.
     fn is_empty(&self, record: &ShardDescriptor) -> Result<bool, String>;
 }
 
 impl ShardChange {
-    /// What the change makes of a shard, whose `state` is that after the entry.
+    /// Applies the change to a shard, whose `state` is that after the entry.
     ///
     /// # Errors
-    /// The outer error stops the replica: something that all replicas rely on is not so
-    /// here. The inner one is the entry's outcome.
+    /// The outer error halts the replica: an invariant that all replicas rely on is broken here.
+    /// The inner one is the entry's outcome.
     pub fn applied_to(
         &self,
         record: &ShardRecord,
@@ -252,8 +249,8 @@ impl ShardChange {
                     return Ok(Err(Refusal::WrongSlots));
                 }
                 let born = child_of(record, &state, *group, name, slots)?;
-                // Else it was removed before this replica heard that it was made, or came by a
-                // snapshot from after it gave these slots away.
+                // Before this replica applied the split, the child may have been removed here, or
+                // created by a later snapshot that no longer has these slots.
                 let was_here =
                     around.last_removed(*group).is_some_and(|last| born.local.replica <= last)
                         && !planted("removed child is born again");
@@ -301,8 +298,8 @@ impl ShardChange {
                 after.end(*merge);
                 absorbed = Some((*source, taken.0.local.replica));
             }
-            // Where there is nothing to end, the merge has come to its end all the same: a `Prepare` or
-            // `Freeze` under way, or one that comes late, is void. In other phases it is anyway.
+            // A serving shard also records the merge as ended, which voids a pending or late
+            // `Prepare` or `Freeze`. Other phases refuse those anyway.
             ShardChange::Cancel { merge, source } => match record.phase {
                 _ if record.absorbed.contains(source) => return Ok(Err(Refusal::Absorbed)),
                 Phase::Prepared { merge: prepared } if prepared == *merge => after.end(*merge),
@@ -393,7 +390,7 @@ impl ShardDescriptor {
         Ok(())
     }
 
-    /// A merge comes to its end here: the shard goes on.
+    /// Ends a merge here, and resumes serving.
     fn end(&mut self, merge: MergeId) {
         self.phase = Phase::Serving;
         self.last_merge = self.last_merge.max(merge);
@@ -444,8 +441,8 @@ pub(crate) fn check_settled(
     }
 }
 
-/// The shard that a split makes, as the replica on this node. Its log begins anew; what the plugin
-/// sees of the index goes on from the parent's.
+/// The local replica of a split's child. Its log is new, but the index that the plugin sees
+/// continues from the parent's.
 fn child_of(
     parent: &ShardRecord,
     state: &ApplyState,
@@ -514,7 +511,7 @@ fn take_in(
     (source, frozen): &(ShardRecord, Frozen),
 ) {
     target.slots = normalized(target.slots.iter().chain(&source.slots).copied());
-    // What the freeze made of the source, not what it is by now: that may differ between nodes.
+    // Use the source's epoch at the freeze: its current one may differ between nodes.
     if !planted("absorb stays behind the source's epoch") {
         target.epoch = target.epoch.max(frozen.epoch.next());
     }

@@ -63,7 +63,7 @@ pub fn normalized(ranges: impl IntoIterator<Item = SlotRange>) -> Vec<SlotRange>
     joined
 }
 
-/// What is in `ranges` and not in `others`, both in order.
+/// The slots in `ranges` but not in `others`. Both must be sorted.
 pub fn without(ranges: &[SlotRange], others: &[SlotRange]) -> Vec<SlotRange> {
     let mut left = Vec::new();
     for range in ranges {
@@ -94,7 +94,7 @@ pub fn count(ranges: &[SlotRange]) -> u32 {
     ranges.iter().map(|range| range.end.0 - range.start.0).sum()
 }
 
-/// Cuts the ranges after so many slots.
+/// Splits the ranges after the first `slots` slots.
 pub fn split_at(ranges: &[SlotRange], slots: u32) -> (Vec<SlotRange>, Vec<SlotRange>) {
     let (mut head, mut tail, mut left) = (Vec::new(), Vec::new(), slots);
     for range in ranges {

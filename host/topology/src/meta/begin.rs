@@ -1,5 +1,5 @@
-//! How operations begin: what was asked for is checked against what there is, and the
-//! numbers of what comes to be are given. The checks here are those that several kinds share.
+//! Begins operations: validates the request against the state, and assigns the new ids. The checks
+//! here are shared by several kinds.
 
 use super::{
     Begin, META_GROUP, META_NAME, MetaError, MetaState, Operation, OperationId, OperationKind,
@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{ShardDescriptor, SlotRange, count, split_at};
 
-/// Names that mean something else where shards are named.
+/// Names that have a special meaning where a shard's name is expected.
 const RESERVED: [&str; 2] = [META_NAME, "merge"];
 
 /// Longest name of a shard.
@@ -38,7 +38,7 @@ pub fn check_name(field: &'static str, name: &str) -> Result<(), MetaError> {
 /// Checks the form of a node's id.
 ///
 /// # Errors
-/// If it is none; the message says what one is.
+/// If it is malformed; the message describes the valid form.
 pub fn check_node_id(id: &str) -> Result<(), String> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     match !id.is_empty() && id.len() <= 64 && id.chars().all(allowed) {
@@ -47,7 +47,7 @@ pub fn check_node_id(id: &str) -> Result<(), String> {
     }
 }
 
-/// Puts an operation on record; gives its number.
+/// Records a new operation, and returns its id.
 pub(super) fn begin(
     state: &mut MetaState,
     begin: Begin,

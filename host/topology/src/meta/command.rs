@@ -1,4 +1,4 @@
-//! What meta is told, through its log, and what it answers.
+//! The commands in meta's log, and their replies.
 
 use bytes::Bytes;
 use prost::Message;
@@ -19,23 +19,23 @@ use super::{
 /// Why a command has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MetaError {
-    /// There is no such thing.
+    /// The named object does not exist.
     #[error("there is no {what} {name}")]
     NotFound {
         /// `shard`, `node` or `operation`.
         what: &'static str,
-        /// What it would be called.
+        /// The name that was looked up.
         name: String,
     },
-    /// It is well-formed, and can not be as things are.
+    /// The command is well-formed, but conflicts with the current state.
     #[error("{0}")]
     Conflict(String),
-    /// It makes no sense.
+    /// The command is malformed.
     #[error("{message}")]
     Invalid {
-        /// What is wrong.
+        /// The invalid field.
         field: &'static str,
-        /// What is the matter with it.
+        /// The reason.
         message: String,
     },
 }
@@ -49,16 +49,16 @@ impl From<LevelTooLow> for MetaError {
 /// A command.
 #[derive(Clone, PartialEq, Message)]
 pub struct MetaCommand {
-    /// What is to be done.
+    /// `None` if this release does not know the command.
     #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 40, 41, 42")]
     pub change: Option<Change>,
 }
 
-/// What a command changes.
+/// The kinds of command.
 #[allow(clippy::large_enum_variant, reason = "there is one at a time")]
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Change {
-    /// Records of shards, of whatever age.
+    /// Reports shard records, which may be stale.
     #[prost(message, tag = "1")]
     Observe(Observe),
     /// An operation begins.
@@ -73,13 +73,13 @@ pub enum Change {
     /// A node is forgotten, unless it still has replicas.
     #[prost(string, tag = "5")]
     DropNode(String),
-    /// The balancer begins operations by itself, or does not.
+    /// Turns the balancer on or off.
     #[prost(bool, tag = "6")]
     Balancer(bool),
     /// A shard ended: it is being deleted.
     #[prost(message, tag = "7")]
     EndShard(EndShard),
-    /// Somebody wants an operation undone.
+    /// Requests the rollback of an operation.
     #[prost(uint64, tag = "8")]
     Cancel(u64),
     /// A plugin is made known to the cluster.
@@ -148,11 +148,12 @@ pub struct EndShard {
     /// Its group.
     #[prost(uint64, tag = "1")]
     pub group: u64,
-    /// The highest index that its plugin can have been shown. What comes to own its slots goes on
-    /// from there.
+    /// The highest index that its plugin can have seen. Later owners of its slots continue above
+    /// it.
     #[prost(uint64, tag = "2")]
     pub last_index: u64,
-    /// The operation that ends it, unless the shard's own log has: it must still be wanted.
+    /// The deleting operation, which must still be in force; `None` if the shard's own log ended
+    /// it.
     #[prost(uint64, optional, tag = "3")]
     pub deletion: Option<u64>,
 }
@@ -168,10 +169,9 @@ pub struct Observe {
 /// See [`Change::Begin`].
 #[derive(Clone, PartialEq, Message)]
 pub struct Begin {
-    /// What is to be done.
     #[prost(message, required, tag = "1")]
     pub request: StoredRequest,
-    /// Asked twice with the same number it begins once; 0 for none.
+    /// An idempotency key: a repeated request begins no second operation. 0 for none.
     #[prost(uint64, tag = "2")]
     pub request_id: u64,
     // Tag 3 is reserved.
@@ -186,14 +186,13 @@ impl Begin {
     }
 }
 
-/// See [`Change::Step`]. It takes effect only if as many steps were taken before as
-/// whoever takes it thinks.
+/// See [`Change::Step`]. A compare-and-set on the operation's step count.
 #[derive(Clone, PartialEq, Message)]
 pub struct Step {
-    /// The operation after the step; of it counts what steps may change.
+    /// The operation after the step. Only the fields that a step may change are used.
     #[prost(message, required, tag = "1")]
     pub operation: StoredOperation,
-    /// Steps taken before.
+    /// The expected number of earlier steps.
     #[prost(uint64, tag = "2")]
     pub after: u64,
 }
@@ -217,11 +216,10 @@ pub struct PutNode {
     /// The number of its data folder; 0 if it is not known yet.
     #[prost(uint64, tag = "3")]
     pub folder: u64,
-    /// It is made a node of the cluster if it is none.
+    /// Add the node if it is not a member.
     #[prost(bool, tag = "4")]
     pub joins: bool,
-    /// The cluster has taken note of the folder before: it does not take the place of one
-    /// that came later.
+    /// The folder was registered before, so it does not replace a newer one.
     #[prost(bool, tag = "5")]
     pub was_known: bool,
     /// The node runs at the address, so it gets it even if another node is recorded there: else
@@ -237,8 +235,7 @@ pub struct PutNode {
     pub by_certificate: bool,
 }
 
-/// That the cluster has taken note of a node's data folder: what it answers to the
-/// [`PutNode`] of that folder.
+/// The reply to the [`PutNode`] that registers a node's data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FolderNoted {
     /// Groups below this may have had replicas in an earlier folder of the node.
@@ -248,11 +245,11 @@ pub struct FolderNoted {
 }
 
 impl FolderNoted {
-    /// A folder that the cluster was born with.
+    /// A folder that took part in the cluster's bootstrap.
     pub const AT_BIRTH: Self = FolderNoted { fresh_from: 0, since: 0 };
 }
 
-/// What meta answers.
+/// Meta's reply to a command.
 #[derive(Clone, PartialEq, Message)]
 pub struct MetaReply {
     /// The operation that was begun.
@@ -271,7 +268,7 @@ pub struct MetaReply {
     /// `shard`, `node`, `operation`, or the field that is wrong.
     #[prost(string, tag = "5")]
     pub(super) subject: String,
-    /// What is the matter.
+    /// The reason, or the name that was not found.
     #[prost(string, tag = "6")]
     pub(super) message: String,
     /// The feature level after the command; 0 for level 1.
@@ -283,7 +280,7 @@ pub struct MetaReply {
 }
 
 impl Change {
-    /// The command as it stands in the log.
+    /// Encodes the command for the log.
     pub fn to_bytes(self) -> Bytes {
         MetaCommand { change: Some(self) }.encode_to_vec().into()
     }
@@ -295,7 +292,7 @@ impl MetaReply {
         OperationId(self.operation)
     }
 
-    /// What the answer to a [`PutNode`] says of the folder.
+    /// The folder's registration, from the reply to a [`PutNode`].
     pub fn folder_noted(&self) -> FolderNoted {
         FolderNoted { fresh_from: self.fresh_from, since: self.version }
     }
@@ -309,7 +306,7 @@ impl MetaReply {
         MetaReply { error, subject, message, ..self }
     }
 
-    /// The answer, or why there is none.
+    /// Converts a refusal to an error.
     pub fn checked(self) -> Result<Self, MetaError> {
         const SUBJECTS: [&str; 18] = [
             "shard",

@@ -32,9 +32,9 @@ impl FolderId {
 pub struct NodeEntry {
     /// `host:port` that it is reached at.
     pub address: String,
-    /// Its data folder, once it has named it.
+    /// Its data folder, once reported.
     pub folder: Option<FolderId>,
-    /// It is to get no replicas any more, and loses those it has.
+    /// It gets no new replicas, and its replicas are moved away.
     pub draining: bool,
     /// Groups below this may have had replicas in an earlier data folder of the node.
     pub fresh_from: GroupId,
@@ -90,7 +90,7 @@ impl MetaState {
         }
         if folder.is_some() && entry.folder != folder {
             if entry.folder.is_some() {
-                // What its replicas had in the other folder is lost.
+                // The replicas in the previous folder are lost.
                 entry.fresh_from = next_group;
             }
             entry.folder = folder;
@@ -104,7 +104,6 @@ impl MetaState {
             let message = format!("node {node} has a replica of {}", shard.name);
             return Err(MetaError::Conflict(message));
         }
-        // What it could run counts no more.
         self.plugins.values_mut().for_each(|plugin| plugin.forget_node(node));
         let was_member = self.nodes.remove(node).is_some();
         if was_member && self.level >= FeatureLevel::TRUST {

@@ -1,4 +1,4 @@
-//! The plugins that the cluster knows: what they are called, and which nodes have them.
+//! The registered plugins, and the nodes that have them.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +15,13 @@ use super::{
 };
 use crate::{KeyspaceId, PluginId, ShardDescriptor, without};
 
-/// What a module says of itself.
+/// A module's metadata.
 #[derive(Clone, PartialEq, Message)]
 pub struct PluginDescription {
     /// SHA-256 of the module.
     #[prost(bytes = "bytes", tag = "1")]
     pub plugin: Bytes,
-    /// What it calls itself.
+    /// Its declared name.
     #[prost(string, tag = "2")]
     pub name: String,
     /// Its version.
@@ -41,10 +41,9 @@ pub struct PluginDescription {
 /// A plugin.
 #[derive(Clone, PartialEq, Message)]
 pub struct PluginEntry {
-    /// What it says of itself.
     #[prost(message, required, tag = "1")]
     pub description: PluginDescription,
-    /// When it was made known, milliseconds since 1970.
+    /// When it was registered, milliseconds since 1970.
     #[prost(uint64, tag = "2")]
     pub uploaded_ms: u64,
     /// The nodes that have it compiled, and the numbers of their data folders then.
@@ -67,7 +66,7 @@ impl PluginEntry {
         self.refusals.remove(node);
     }
 
-    /// The module's name.
+    /// The module's SHA-256.
     pub fn id(&self) -> PluginId {
         id_of(&self.description.plugin).unwrap_or_default()
     }
@@ -187,8 +186,8 @@ impl MetaState {
         self.shards_of(keyspace).filter(|shard| names.is_empty() || names.contains(&shard.name))
     }
 
-    /// The shards that an activation is about by now: those that it names, and those split off them
-    /// since it began.
+    /// The shards that an activation covers: those that it names, and those split off them since it
+    /// began.
     pub fn shards_to_switch<'a>(
         &'a self,
         activate: &'a Activate,

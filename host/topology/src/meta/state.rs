@@ -1,4 +1,4 @@
-//! The state, and what commands make of it.
+//! Meta's state, and the application of commands to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,15 +26,15 @@ use crate::{
     ownership::enter, without,
 };
 
-/// Operations that ended and are still shown. Replicas that were rebuilt count apart: how often
-/// that was must not be forgotten because of others, since the next time waits for it.
+/// The number of ended operations that stay listed. Replica rebuilds are counted separately: their
+/// backoff depends on that history, so other operations must not evict it.
 const ENDED_OPERATIONS_KEPT: usize = 100;
 
-/// By how much an epoch goes beyond the last known one of a group that ended without a leader:
-/// replicas that are out of reach may have gone on.
+/// The gap above the last known epoch of a group that ended without a leader: unreachable replicas
+/// may have advanced further.
 pub const EPOCHS_SKIPPED: u64 = 1 << 16;
 
-/// Everything the cluster knows of itself. Clones share their shards and operations.
+/// The cluster's metadata. Clones share their shards and operations.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MetaState {
     /// Grows with each change.
@@ -54,18 +54,18 @@ pub struct MetaState {
     pub nodes: BTreeMap<String, NodeEntry>,
     /// The newest known descriptor of each group, meta's own among them.
     pub shards: Table<GroupId, ShardDescriptor>,
-    /// Groups that have a number and were not heard of yet. An operation that was undone may leave
-    /// one here for ever: its split may be in a log that nobody can read now.
+    /// Groups that have an id but have not been reported yet. A rolled-back operation may leave one
+    /// here forever: its split may be in a log that is now unreachable.
     pub unborn: BTreeSet<GroupId>,
-    /// No plugin was shown a higher index in a shard that is no more.
+    /// An upper bound of the indexes that plugins saw in ended shards.
     pub last_index: u64,
-    /// No shard that was deleted, and none that it split off unheard of, had a higher epoch.
+    /// An upper bound of the epochs of deleted shards and their unreported children.
     pub last_epoch: Epoch,
     /// Operations under way, and those that ended last.
     pub operations: Table<OperationId, Operation>,
     /// The plugins that shards may run.
     pub plugins: BTreeMap<PluginId, PluginEntry>,
-    /// Shards that the balancer made, and what it split each off.
+    /// The parent of each shard that the balancer split off.
     pub split_off: BTreeMap<GroupId, GroupId>,
     /// By the node ids that they admit. Expired ones go with the next change of the state.
     pub join_tokens: BTreeMap<String, JoinToken>,
@@ -81,7 +81,7 @@ pub struct MetaState {
 }
 
 impl MetaState {
-    /// Carries out a command at replicated time `now_ms`. Gives the answer.
+    /// Applies a command at replicated time `now_ms`.
     pub fn apply(&mut self, command: &Bytes, now_ms: u64) -> MetaReply {
         let change = MetaCommand::decode(command.clone()).ok().and_then(|command| command.change);
         if let Some(Change::Attempt(attempt)) = change {
@@ -113,7 +113,7 @@ impl MetaState {
             Change::Observe(Observe { records }) => {
                 let records =
                     records.iter().filter_map(|record| ShardDescriptor::decode(record).ok());
-                // Those of higher epochs take slots from the others, in whatever order.
+                // The order does not matter: the higher epoch wins each slot.
                 records.map(|record| self.observe(record)).filter(|is_news| *is_news).count() > 0
             }
             Change::Begin(asked) => {
@@ -171,11 +171,11 @@ impl MetaState {
         Ok(operation)
     }
 
-    /// Takes note of a shard's record, if it is news.
+    /// Stores a shard's record if it is newer than the known one. Returns whether it was.
     fn observe(&mut self, record: ShardDescriptor) -> bool {
         let group = record.group;
         if record.is_closed() && record.rebuilt_from.is_some() {
-            // The group whose place it is to take stays until it does.
+            // The old group stays on record until its replacement is opened.
             return false;
         }
         let is_news = match self.shards.get(&group) {
@@ -220,7 +220,7 @@ impl MetaState {
         Ok(self.end(GroupId(end.group), None) || is_higher)
     }
 
-    /// A group is no more: its shard was deleted, or merged into that of another group.
+    /// Ends a group whose shard was deleted or merged into another.
     pub(super) fn end(&mut self, group: GroupId, merged_into: Option<GroupId>) -> bool {
         self.split_off.remove(&group);
         match merged_into {
@@ -228,7 +228,7 @@ impl MetaState {
             Some(into) => {
                 let orphans = self.split_off.values_mut().filter(|parent| **parent == group);
                 orphans.for_each(|parent| *parent = into);
-                // Into its own child: nothing goes back into itself.
+                // After a merge into its own child, that child must not be its own parent.
                 self.split_off.retain(|child, parent| child != parent);
             }
         }
@@ -236,7 +236,7 @@ impl MetaState {
         self.shards.remove(&group).is_some() || was_expected
     }
 
-    /// Whether a group is no more, for good: its shard was deleted, or merged into another's.
+    /// Whether a group has ended permanently, by deletion or merge.
     pub fn has_ended(&self, group: GroupId) -> bool {
         let may_be = self.shards.contains_key(&group) || self.unborn.contains(&group);
         group < self.next_group && !may_be
@@ -255,8 +255,7 @@ impl MetaState {
                 .is_none_or(|other| other.kind.child() != Some(record.group))
     }
 
-    /// Whether nobody needs a node's replica of a group that has ended, given all replicas that are
-    /// on the node.
+    /// Whether a node's replica of an ended group can be removed, given all replicas on that node.
     pub fn is_of_no_use<'a>(
         &self,
         replica: &ShardDescriptor,
@@ -265,7 +264,7 @@ impl MetaState {
     ) -> bool {
         let rebuilt = self.shards.values().find(|shard| shard.rebuilt_from == Some(replica.group));
         match (rebuilt.map(|shard| &shard.membership), replica.phase) {
-            // As long as the new group has one replica, those of the old one are copies.
+            // While the new group has one voter, the old replicas are its only other copies.
             (Some(members), _) => members.voters.len() > 1 || members.replica_on(node).is_some(),
             (None, Phase::Frozen(frozen)) => {
                 let target = here.into_iter().find(|other| other.group == frozen.target);
@@ -275,8 +274,8 @@ impl MetaState {
         }
     }
 
-    /// Whether a node's replica of a merge's target may yet take in its replica of the source, a
-    /// group that has ended.
+    /// Whether a node's replica of a merge's target may still have to absorb the local replica of
+    /// the ended source.
     pub(super) fn may_take_in(&self, target: &ShardDescriptor, frozen: Frozen) -> bool {
         if planted("source goes before its target") {
             return false;
@@ -292,7 +291,7 @@ impl MetaState {
         }
     }
 
-    /// Whether a merge is over, done or undone, and never goes on.
+    /// Whether a merge has ended permanently, done or rolled back.
     pub fn is_over(&self, merge: MergeId) -> bool {
         let operation = merge.operation();
         match self.operations.get(&operation) {
@@ -380,7 +379,7 @@ impl MetaState {
         self.shards.values().filter(|shard| shard.group != META_GROUP)
     }
 
-    /// The shards of users that no other node has.
+    /// The user shards whose only voter is on this node.
     pub fn only_on(&self, node: NodeId) -> impl Iterator<Item = &ShardDescriptor> {
         self.user_shards().filter(move |shard| shard.membership.voters.values().eq([&node]))
     }

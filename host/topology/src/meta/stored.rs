@@ -143,7 +143,7 @@ impl MetaState {
     /// Reads [`MetaState::encode`], or the joined values of [`MetaState::rows`].
     ///
     /// # Errors
-    /// If the bytes are none.
+    /// If the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         let stored = StoredState::decode(bytes).map_err(|error| error.to_string())?;
         let mut shards = Table::default();

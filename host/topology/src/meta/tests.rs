@@ -150,7 +150,7 @@ fn a_split_told_of_in_any_order_leaves_each_slot_one_owner() {
             assert!(owners <= 16);
         }
         assert!(state.unowned().is_empty());
-        // What is old changes nothing, whenever it comes.
+        // A stale record changes nothing, whenever it arrives.
         let before = state.clone();
         observe(&mut state, &[record(1, 1, &[(0, 8)])]);
         assert_eq!(state, before);
@@ -288,7 +288,7 @@ fn what_the_balancer_split_is_known_until_it_is_no_more() {
     };
     assert_eq!(known(&state), [(4, 1), (5, 2)]);
     assert_eq!(MetaState::decode(&state.encode()).as_ref(), Ok(&state));
-    // What a shard was split off may go into another.
+    // A split's parent may be merged into another shard.
     let absorbed = vec![GroupId(2)];
     observe(&mut state, &[ShardDescriptor { absorbed, ..record(1, 5, &[(0, 16)]) }]);
     assert_eq!(known(&state), [(4, 1), (5, 1)]);
@@ -325,7 +325,7 @@ fn a_child_is_taken_note_of_though_its_split_was_given_up() {
     tell(&mut state, end(child.0)).unwrap();
     observe(&mut state, &[record(3, 9, &[(4, 8)])]);
     assert!(state.has_ended(child));
-    // Nobody knows yet of what comes after it.
+    // A group id that is not assigned yet has not ended.
     assert!(!state.has_ended(state.next_group));
 }
 
@@ -402,7 +402,7 @@ fn shards_whose_commands_have_different_limits_are_not_merged() {
     let refused = begin(&mut state, merge.clone());
     let Err(MetaError::Conflict(reason)) = refused else { panic!("it began") };
     assert!(reason.contains("limits"), "{reason}");
-    // Where they run is no limit.
+    // `fresh_instances` does not count as a limit.
     let allowance = Allowance { fresh_instances: true, ..Allowance::default() };
     observe(&mut state, &[ShardDescriptor { allowance, ..record(2, 3, &[(8, 16)]) }]);
     begin(&mut state, merge).unwrap();
@@ -423,7 +423,7 @@ fn a_merge_is_over_once_its_operation_is_and_later_attempts_have_higher_numbers(
     assert!(first < second && second < operation.merge());
     undo(&mut state, id);
     assert!(state.is_over(second));
-    // That of an operation which this node has not heard of is not.
+    // The merge of an operation that this node has not seen yet is not over.
     assert!(!state.is_over(MergeId::new(OperationId(id.0 + 1), 0, 0)));
 }
 

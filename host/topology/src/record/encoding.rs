@@ -173,7 +173,7 @@ impl ShardDescriptor {
     }
 }
 
-/// Reads slot ranges: starts and ends, in turn. Whoever wrote them, keys can be made of all slots.
+/// Reads alternating starts and ends, and validates them so that every slot fits a storage key.
 fn slots_from_stored(stored: &[u32]) -> Result<Vec<SlotRange>, String> {
     let (pairs, rest) = stored.as_chunks::<2>();
     if !rest.is_empty() {

@@ -1,4 +1,4 @@
-//! A change of a shard as it stands in the log.
+//! The log encoding of a shard change.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::{
 };
 
 impl ShardChange {
-    /// The change as it stands in the log.
+    /// Encodes the change for the log.
     pub fn encode(&self) -> Bytes {
         let mut stored = stored::ShardChange::default();
         let nodes_of = |nodes: &BTreeSet<String>| nodes.iter().cloned().collect();
@@ -76,7 +76,7 @@ impl ShardChange {
     /// Reads [`ShardChange::encode`].
     ///
     /// # Errors
-    /// If the bytes are none, or were written by a newer version.
+    /// If the bytes are malformed, or were written by a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         let stored = stored::ShardChange::decode(bytes).map_err(|error| error.to_string())?;
         let (merge, other) = (MergeId(stored.merge), GroupId(stored.other));

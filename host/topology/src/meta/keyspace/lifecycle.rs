@@ -111,7 +111,7 @@ fn note_deletion(
             set_state(state, id, KeyspaceState::Deleting);
         }
         (true, Retire, Outcome::Done) if state.shards_of(id).next().is_none() => {
-            // Above a shard that was split off unheard of.
+            // Skip past the epoch of any unreported child of a split.
             state.last_epoch = state.last_epoch.after(EPOCHS_SKIPPED);
             state.keyspaces.remove(&id);
         }

@@ -149,7 +149,7 @@ impl Kind for Merge {
     }
 }
 
-/// Why a shard can not be merged into another as long as both run what they do.
+/// Why two shards cannot be merged: their keyspaces, plugins, configurations or limits differ.
 pub fn why_no_merge(source: &ShardDescriptor, target: &ShardDescriptor) -> Option<String> {
     let (from, into) = (&source.name, &target.name);
     if !source.shares_keyspace(target) {

@@ -88,7 +88,7 @@ impl RequestKind for MoveRequest {
     fn check(self, state: &MetaState) -> Result<MoveReplica, MetaError> {
         let Self { shard, movement } = self;
         let record = state.shard_named(&shard)?;
-        // A replica may be left of a node that was forgotten.
+        // A removed node may still have a replica on record.
         if let Some(from) = movement.from()
             && let Err(missing) = check_has_replica(record, from)
         {

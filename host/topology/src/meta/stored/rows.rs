@@ -127,7 +127,7 @@ impl MetaState {
         rows
     }
 
-    /// The encoded delta that makes this state of `base`.
+    /// The encoded delta from `base` to this state.
     pub fn delta_since(&self, base: &MetaState) -> Vec<u8> {
         let ChangedRows { put, removed } = self.rows_changed_since(base);
         let put = put.into_values().flatten().collect();
@@ -137,7 +137,7 @@ impl MetaState {
     /// The state after a [`MetaState::delta_since`]. It shares the unchanged rows with this one.
     ///
     /// # Errors
-    /// If the bytes are no delta, or one for another version.
+    /// If the delta is malformed, or has another base version.
     pub fn with_delta(&self, delta: &[u8]) -> Result<MetaState, String> {
         let delta = StoredDelta::decode(delta).map_err(|error| error.to_string())?;
         let put = MetaState::decode(&delta.put)?;

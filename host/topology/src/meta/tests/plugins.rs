@@ -22,7 +22,7 @@ fn what_a_node_said_of_a_plugin_counts_as_long_as_it_is_a_member() {
     tell(&mut state, Change::DropNode("node4".into())).unwrap();
     assert!(state.plugins[&[7; 32]].refusals.is_empty());
     tell(&mut state, refuse("node2")).unwrap();
-    // Uploaded again, it is tried again.
+    // A new upload clears the refusals.
     tell(&mut state, put).unwrap();
     assert!(state.plugins[&[7; 32]].refusals.is_empty());
 }
@@ -39,7 +39,7 @@ fn limits_that_a_node_can_not_afford_are_refused_by_name() {
         let refused = begin(&mut state, request);
         assert!(matches!(&refused, Err(MetaError::Invalid { field, .. }) if *field == name));
     }
-    // This one is asked for a plugin that there is not.
+    // These limits are valid, so the request fails only on the unknown plugin.
     let unknown = begin(&mut state, activate(4_000_000_000, 1 << 30));
     assert!(matches!(unknown, Err(MetaError::NotFound { .. })), "{unknown:?}");
 }

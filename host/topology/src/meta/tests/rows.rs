@@ -112,7 +112,7 @@ fn read_back(rows: &BTreeMap<Vec<u8>, Vec<u8>>) -> Result<MetaState, String> {
     MetaState::decode(&rows.values().flatten().copied().collect::<Vec<u8>>())
 }
 
-/// A state with so many shards, and the same after a new record of the first.
+/// A state with `shards` shards, and the same after a new record of the first.
 fn one_change_among(shards: u32) -> (MetaState, MetaState) {
     let shard = |n: u32| (GroupId(n.into()), record(n.into(), 1, &[(n - 1, n)]));
     let before = MetaState {
