@@ -33,7 +33,7 @@ pub(crate) struct Attempt<'a> {
 pub(crate) enum Verdict {
     /// The step is tried again, for this reason.
     Wait(String),
-    /// The operation goes on record like this.
+    /// The operation's record is updated to this.
     Changed(Box<Operation>),
     /// The operation ends, with this message.
     Over(Outcome, String),

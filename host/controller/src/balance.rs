@@ -1,6 +1,6 @@
-//! The balancer: it keeps as many replicas as there should be, spreads them and the
-//! leaders over the nodes, and splits what is large and merges what is small. Everything
-//! it does is an operation with a reason, logged and counted.
+//! The balancer: it maintains the replication factor, spreads replicas and leaders over the nodes,
+//! splits large shards and merges small ones. Each decision has a reason, and is logged and
+//! counted.
 //!
 //! Its decisions follow from what was observed and from the time alone; carrying one out
 //! holds up nothing else. A review walks over all shards, so it is skipped while it would come to
@@ -38,26 +38,26 @@ use review::Review;
 use sizes::Load;
 use timers::{Imbalance, Timers};
 
-/// An operation of which nothing comes for longer than a node may be silent takes up
-/// nobody's place any more.
+/// The silence timeout, in settle times. An operation without progress for that long no longer
+/// counts towards the budget.
 const SILENCES: u32 = 3;
-/// However short the other times are, a node may be silent for so long.
+/// The minimum silence timeout.
 const LEAST_SILENCE: Duration = Duration::from_secs(3);
-/// Without any progress for so long an operation is undone.
+/// An operation without progress for this long is rolled back.
 const IDLE_FOR: Duration = Duration::from_secs(600);
 
-/// When the balancer does what.
+/// The balancer's thresholds.
 #[derive(Clone, Copy, Debug)]
 pub struct BalancerConfig {
     /// A node gone for longer is replaced.
     pub replace_after: Duration,
-    /// What is missing or uneven for so long is mended.
+    /// A missing replica or an imbalance is repaired once it has lasted this long.
     pub settle: Duration,
     /// A shard with more bytes is split.
     pub split_bytes: u64,
     /// A shard that answers more operations a second is split; 0 for never.
     pub split_operations: u64,
-    /// Shards with fewer bytes together, of which the balancer made one, are merged again.
+    /// A shard that the balancer split off is merged back if it and its parent total fewer bytes.
     pub merge_bytes: u64,
 }
 
@@ -221,7 +221,7 @@ impl Balancer {
         let budget = Budget::of(self.counted(observed, copy, now), observed, copy, now);
         let mut review = Review::new(observed, copy, now, budget, &self.refused);
         let rules = &mut self.rules;
-        // All of them look each time, so that each knows for how long something has been wrong.
+        // Every rule runs in each review, to keep its imbalance timers current.
         rules.keep_meta(&mut review);
         rules.replace_gone(&mut review);
         rules.drop_lost(&mut review);

@@ -66,7 +66,7 @@ pub struct Look {
     pub record: ShardDescriptor,
     /// The highest index that its plugin was shown.
     pub last_index: u64,
-    /// Whether every member is heard of and has all but a few entries.
+    /// Whether every member responds and has all but a few entries.
     pub all_caught_up: bool,
     /// Commands and queries that failed there by the plugin's fault since the last activation.
     pub plugin_faults: u64,
@@ -109,7 +109,7 @@ impl Look {
 pub enum ChangeOutcome {
     /// It took effect: the record after it.
     Applied(Box<ShardDescriptor>),
-    /// It has no effect, for good: which reason, and in words.
+    /// It was refused and has no effect: the reason, and a message.
     Refused(Refusal, String),
     /// The shard changed meanwhile.
     StaleEpoch,

@@ -1,4 +1,4 @@
-//! The facts that all decisions go by.
+//! The inputs of all decisions.
 
 use std::{
     collections::BTreeSet,

@@ -1,6 +1,7 @@
-//! The guard: it compares what the replicas of each shard say their state is. A replica that differs
-//! from the majority is taken out of service at once and rebuilt; without a majority none of them
-//! serves any more, and people are told. A replica that is down or halted is not waited for.
+//! The guard: a consistency check of the state hashes that each shard's replicas report. A replica
+//! that differs from the majority is quarantined at once and rebuilt; without a majority all of
+//! them stop serving, and operators are alerted. Replicas that are down or halted are not waited
+//! for.
 //!
 //! It compares the rolling hash over everything applied (indexes, write sets, responses) at the
 //! same index. That finds commands whose outcome differs from replica to replica: a plugin that is not
@@ -48,7 +49,7 @@ struct Said {
 #[derive(Debug, PartialEq, Eq)]
 struct Divergence {
     index: u64,
-    /// Those to be taken out of service.
+    /// The replicas to quarantine.
     differ: Vec<(String, ReplicaId)>,
     /// Whether the others are a majority.
     is_minority: bool,
@@ -275,7 +276,7 @@ fn compare(said: &[Said], voters: usize, late: usize) -> Option<Divergence> {
             by_hash.iter().find(|(_, same)| votes(same) >= majority).map(|(hash, _)| *hash);
         let reported: usize = by_hash.values().map(votes).sum();
         let largest = by_hash.values().map(votes).max().unwrap_or(0);
-        // Those that are at another index might make one.
+        // Voters that reported other indexes might still complete a majority.
         let may_agree = largest + (working - reported) >= majority;
         // Voters that agree with each other are not stopped for a learner.
         if agreed.is_none() && (may_agree || largest == reported) {

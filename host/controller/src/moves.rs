@@ -1,7 +1,7 @@
-//! Replicas that come and go, and leaders that hand over.
+//! The steps that add, move and remove replicas, including leader transfers.
 //!
-//! Moving a replica is a sequence of steps at the shard's leader. Each looks at what there
-//! is and does one thing, so that it does not matter who asks for them, and how often.
+//! A move is a sequence of steps at the shard's leader. Each is derived from the current state and
+//! does one thing, so any caller may repeat the request safely.
 
 use bytes::Bytes;
 use raft_kv_topology::node_number;
@@ -16,7 +16,7 @@ pub struct Move {
     pub to: Option<String>,
 }
 
-/// What is to be done next.
+/// The next step of a move.
 #[derive(Clone, Debug, PartialEq)]
 pub enum NextMove {
     /// Nothing is left to do.
@@ -38,7 +38,7 @@ pub struct Leader<'a> {
     pub progress: &'a [MemberProgress],
 }
 
-/// What is to be done next for a move. Nothing is removed unless those that stay could go on.
+/// The next step of a move. No replica is removed unless the remaining voters have a live majority.
 ///
 /// The order changes the shard only at `epoch`, which its sender knew. Its operation may have been rolled
 /// back since, or a node may hold a different replica.
@@ -104,7 +104,8 @@ fn next_wanted(
             }
             let promote = vec![coming.0];
             match leaving.filter(|leaving| is_voter(*leaving)) {
-                // It hands over to the new one once that has a vote.
+                // The sole voter promotes the new replica first, and transfers leadership to it
+                // later.
                 Some(leaving) if leaving == own && members.voters.len() == 1 => {
                     NextMove::Change(MembershipChange { promote, ..MembershipChange::default() })
                 }
@@ -131,7 +132,7 @@ fn next_wanted(
     }
 }
 
-/// To the voter that has come furthest.
+/// Transfers leadership to the caught-up voter with the longest log.
 fn hand_over(members: &Membership, progress: &[MemberProgress], own: ReplicaId) -> NextMove {
     let could = |p: &&MemberProgress| p.replica != own && p.is_voter && p.is_caught_up;
     let best = progress.iter().filter(could).max_by_key(|p| p.matched);
@@ -240,7 +241,7 @@ mod tests {
         assert!(matches!(next(&three, 2, &[1], &wanted), NextMove::Wait(_)));
         let removed = next(&three, 2, &[3], &wanted);
         assert!(matches!(removed, NextMove::Change(change) if change.remove == [3]));
-        // With another that comes there are enough.
+        // The promoted learner completes the majority.
         let learning = members(&[1, 2, 3], &[4]);
         let swapped = next(&learning, 2, &[1], &migrate(3, 4));
         assert!(matches!(swapped, NextMove::Change(change) if change.promote == [4]));

@@ -12,7 +12,7 @@ use raft_lite::{Epoch, GroupId, Index, ReplicaId};
 
 use crate::{patience::Waits, placement::Placement};
 
-/// A node that has not reported for so long is down: two rounds of reports, and some.
+/// A node that has not reported for this long is down: two rounds of reports, plus a margin.
 pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(12);
 
 /// The nodes' latest reports, and which nodes can be reached.
@@ -23,22 +23,22 @@ pub struct Observed {
     /// The sizes of the snapshots that nodes had no room for. A shard's reported size is an estimate, and
     /// can be lower.
     refused_bytes: BTreeMap<GroupId, u64>,
-    /// Operations that wait, and for how long nothing has come of them.
+    /// The time since each running operation's last progress.
     pub(crate) waits: Waits,
 }
 
-/// What was seen of a node.
+/// The observed state of a node.
 struct NodeSeen {
     /// When it was first looked at.
     first: Instant,
     /// There is a connection to it.
     is_connected: bool,
-    /// When it was last seen to be well.
+    /// When it was last connected and reporting.
     well: Instant,
     report: Option<Report>,
 }
 
-/// What a node said.
+/// A node's last report.
 struct Report {
     at: Instant,
     disk_full: bool,
@@ -50,7 +50,7 @@ struct Report {
     replicas: BTreeMap<GroupId, ReplicaSeen>,
 }
 
-/// What a node said of a replica.
+/// A replica, as its node reported it.
 pub(crate) struct ReplicaSeen {
     pub(crate) replica: ReplicaId,
     /// The shard's epoch there, to which everything else here belongs.
@@ -129,7 +129,6 @@ impl Report {
 }
 
 impl Observed {
-    /// Nothing was seen yet.
     pub fn new(now: Instant) -> Self {
         Observed {
             began: now,
@@ -139,7 +138,7 @@ impl Observed {
         }
     }
 
-    /// Takes note of what the nodes said when they were asked at `at`.
+    /// Records the reports that were requested at `at`.
     pub fn note_reports(&mut self, reports: &BTreeMap<String, NodeReport>, at: Instant) {
         self.refused_bytes.clear();
         for (node, report) in reports {
@@ -152,7 +151,7 @@ impl Observed {
         }
     }
 
-    /// Takes note of which of the cluster's nodes there is a connection to.
+    /// Records which of the cluster's nodes are connected.
     pub(crate) fn note_links(
         &mut self,
         copy: &MetaState,
@@ -200,7 +199,7 @@ impl Observed {
         now.saturating_duration_since(well)
     }
 
-    /// Nodes that are to have replicas, and are up.
+    /// Nodes that are up and not draining.
     pub(crate) fn usable<'a>(&self, copy: &'a MetaState, now: Instant) -> Vec<&'a str> {
         let nodes = copy.nodes.iter().filter(|(id, node)| !node.draining && self.is_up(id, now));
         nodes.map(|(id, _)| id.as_str()).collect()
@@ -211,7 +210,7 @@ impl Observed {
         self.report(node, now).map(|report| report.at)
     }
 
-    /// What a node that is up said of its replica of a group.
+    /// A node's report of its replica of a group, if the node is up.
     pub(crate) fn replica(&self, node: &str, group: GroupId, now: Instant) -> Option<&ReplicaSeen> {
         self.report(node, now)?.replicas.get(&group)
     }
@@ -222,8 +221,7 @@ impl Observed {
         report.into_iter().flat_map(|report| &report.replicas)
     }
 
-    /// What the nodes that are up said of a shard as it is now. What they said before it changed
-    /// is about another one.
+    /// The live nodes' reports of a shard at its current epoch.
     fn replicas<'a>(
         &'a self,
         shard: &'a ShardDescriptor,
@@ -354,7 +352,7 @@ impl Observed {
         nodes.any(|(node, _)| !has(node) && !self.is_down(node, now))
     }
 
-    /// The nodes that should get a new shard, with the fewest replicas, at most so many.
+    /// Up to `most` nodes for a new shard: those with room and the fewest replicas.
     pub fn nodes_of_new(&self, copy: &MetaState, most: usize, now: Instant) -> Vec<String> {
         let placement = Placement::new(self, copy, now);
         let able = placement.replicas().filter(|(node, _)| placement.has_room(node, 0));
@@ -369,7 +367,7 @@ impl NodeSeen {
         NodeSeen { first: now, is_connected: true, well: now, report: None }
     }
 
-    /// When it last said something; at first that is expected still.
+    /// The time of its last report, or of its first observation if it has not reported yet.
     fn last_word(&self) -> Instant {
         self.report.as_ref().map_or(self.first, |report| report.at)
     }

@@ -71,7 +71,7 @@ impl Waits {
 }
 
 impl Observed {
-    /// Takes note of how the operations under way stand.
+    /// Records the progress of the running operations.
     pub(crate) fn note_operations(&mut self, copy: &MetaState, now: Instant) {
         let running = copy.operations.values().filter(|operation| operation.is_running());
         let before = std::mem::take(&mut self.waits.0);
@@ -130,7 +130,7 @@ impl Observed {
             let replica = self.replica(&node, group, now);
             let known = copy.shards.get(&group);
             let own = known.and_then(|shard| shard.membership.replica_on(node_number(&node)));
-            // The one that a replica is rebuilt for may still be known: the new one is a learner.
+            // In a rebuild the old replica may still be on record; the new one is a learner.
             let is_meant = |own: &ReplicaId| {
                 !matches!(operation.kind, OperationKind::Rebuild(_))
                     || known.is_some_and(|shard| shard.membership.learners.contains_key(own))

@@ -11,7 +11,7 @@ use raft_kv_topology::{
 
 use crate::{budget::Budget, observed::Observed};
 
-/// The nodes that are up and are to have replicas, at one moment.
+/// The nodes that are up and not draining, at one moment.
 pub(crate) struct Placement<'a> {
     observed: &'a Observed,
     now: Instant,

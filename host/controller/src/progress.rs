@@ -22,7 +22,7 @@ use crate::{
 
 /// Between two attempts of a step. It grows with the failures in a row, up to tenfold.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The least time between two notes of what an operation waits for.
+/// The minimum interval between updates of a waiting operation's message.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) struct Progress {

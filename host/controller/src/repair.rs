@@ -1,9 +1,9 @@
-//! Replicas that do not work any more, whatever the reason, are rebuilt from those that do: each
-//! leaves its shard, and its node gets another one with a snapshot (`rebuild`).
+//! Rebuilds halted replicas from working ones, whatever the cause: each leaves its shard, and its
+//! node gets a new one from a snapshot (`rebuild`).
 //!
-//! A replica that fails again and again, by its plugin's fault or its node's, would cost a snapshot
-//! each time. So the delay before it is rebuilt doubles. The operations on record say how often that
-//! was, whichever node leads.
+//! A replica that keeps failing, through its plugin or its node, costs a snapshot each time, so
+//! rebuilds back off exponentially. The count comes from the operations on record, and so survives
+//! a change of leader.
 //!
 //! A replica that has applied more than the leader is left as it is: the leader must have lost
 //! something, and this may be the only copy of what was acknowledged.
@@ -21,7 +21,7 @@ use crate::reports::Seen;
 
 /// Replicas that are rebuilt at the same time.
 const AT_ONCE: usize = 4;
-/// Before a replica is rebuilt for the second time.
+/// The delay before a replica's second rebuild.
 const FIRST_DELAY: Duration = Duration::from_secs(10);
 /// The delay does not grow beyond this.
 const LONGEST_DELAY: Duration = Duration::from_secs(3600);
@@ -29,14 +29,13 @@ const LONGEST_DELAY: Duration = Duration::from_secs(3600);
 /// How often a replica was rebuilt lately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rebuilds {
-    /// How often.
     pub times: u32,
     /// It is not rebuilt again before this, in milliseconds since 1970.
     pub not_before_ms: u64,
 }
 
 impl Rebuilds {
-    /// Of a node's replica of a shard.
+    /// The recent rebuilds of a node's replica of a shard.
     pub fn of(copy: &MetaState, shard: &str, node: &str, now_ms: u64) -> Self {
         let longest = LONGEST_DELAY.as_millis() as u64;
         let is_meant = |operation: &&Operation| {
@@ -160,7 +159,7 @@ mod tests {
         }
     }
 
-    /// What the nodes say: node1 leads all groups, and these replicas do not work.
+    /// Reports in which node1 leads all groups, and these replicas are halted.
     fn seen(copy: &MetaState, halted: &[(u64, &str)]) -> Seen {
         let report = |node: &str| {
             let replica = |shard: &ShardDescriptor| {
@@ -201,7 +200,7 @@ mod tests {
         let copy = state(3);
         assert_eq!(names(to_rebuild(&copy, &seen(&copy, &[]), 0)), []);
         let one = seen(&copy, &[(0, "node3"), (1, "node3"), (2, "node1")]);
-        // Group 2 has no leader: nobody could let a new replica in.
+        // Group 2 has no leader to add a new replica.
         assert_eq!(names(to_rebuild(&copy, &one, 0)), [of(0, "node3"), of(1, "node3")]);
     }
 

@@ -1,5 +1,5 @@
-//! How the replicas of a shard are, asked one by one. That is for shards without a leader: whether one
-//! can come, what a replica holds that the shard may be rebuilt from, and what would be lost.
+//! Queries each replica of a leaderless shard, to find out whether it can still elect a leader,
+//! which replica it can be rebuilt from, and which writes would be lost.
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -71,7 +71,7 @@ impl Replica {
         })
     }
 
-    /// Beyond every index that its plugin can have been shown.
+    /// An upper bound of the indexes that its plugin can have seen.
     fn end_of_indexes(&self) -> u64 {
         self.record.index_base + self.commit.max(self.last)
     }
@@ -156,8 +156,8 @@ impl Survey {
         self.found().find(|(on, _)| *on == node).map(|(_, replica)| replica)
     }
 
-    /// Whether no leader can come: too few voters work. `gone_if_unreachable` says what to make of
-    /// nodes that can not be reached.
+    /// Whether too few voters work to elect a leader. Unreachable nodes count as lost only if
+    /// `gone_if_unreachable`.
     pub(crate) fn is_lost(&self, gone_if_unreachable: bool) -> bool {
         let is_able = |node: &&NodeId| {
             let found = self.shard.nodes.get(node).and_then(|id| self.replicas.get(id));
@@ -205,7 +205,7 @@ impl Survey {
     /// Whether the shard may be rebuilt from a node's replica.
     ///
     /// # Errors
-    /// Why not.
+    /// If it may not; the message gives the reason.
     pub fn check(&self, from: &str, force: bool) -> Result<(), String> {
         let name = &self.shard.name;
         if !self.is_lost(force) {
@@ -241,7 +241,7 @@ impl Survey {
         }
     }
 
-    /// What may be lost if the shard is rebuilt from a node's replica, in sentences.
+    /// Describes the possible data loss of a rebuild from a node's replica.
     pub fn may_be_lost(&self, from: &str) -> Vec<String> {
         let Some(source) = self.on(from) else { return Vec::new() };
         let mut lost = Vec::new();
@@ -348,7 +348,7 @@ mod tests {
         assert!(!survey([works(), works(), halted()]).is_lost(true));
         assert!(survey([works(), halted(), halted()]).is_lost(false));
         assert!(survey([works(), halted(), Found::Missing { is_lost: true }]).is_lost(false));
-        // One that a split is about to make will come.
+        // A split may still create the missing replica.
         assert!(!survey([works(), halted(), Found::Missing { is_lost: false }]).is_lost(true));
         // An unreachable node may lead, unless the operator rules that out.
         let away = survey([works(), Found::Unreachable, Found::Unreachable]);

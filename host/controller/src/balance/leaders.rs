@@ -23,7 +23,7 @@ const MOST_LAG: u64 = 1024;
 /// A shard whose transfer has failed is left alone for this long, so that other shards get their turn.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// The shards that each node leads. Nodes that are down or being removed neither lead nor are to.
+/// The shards that each node leads. Nodes that are down or being removed are left out.
 type Led<'a> = BTreeMap<&'a str, Vec<&'a ShardDescriptor>>;
 
 /// The balancer's recent decisions, as far as they bear on leaders.

@@ -57,8 +57,8 @@ impl Rules {
         }
     }
 
-    /// A replica that its node has lost, or that nobody brings along, goes; another is added then.
-    /// Those that are there and do not work are rebuilt (`repair`).
+    /// Removes a replica that its node has lost, or an abandoned learner; a replacement is added
+    /// later. Halted replicas are rebuilt instead (`repair`).
     pub(super) fn drop_lost(&mut self, review: &mut Review<'_>) {
         let Review { observed, copy, now, .. } = *review;
         let meta = copy.shards.get(&META_GROUP);
@@ -72,7 +72,7 @@ impl Rules {
                 let replica = shard.membership.replica_on(*number).unwrap_or_default();
                 let what = Imbalance::Lost(shard.group, replica);
                 let lasts = self.timers.lasts(what, self.config.settle, now);
-                // What was seen may be from before this replica came.
+                // The node's last report may predate this replica.
                 let since = self.timers.since(what, now);
                 let was_seen_since = observed.reported(node, now).is_some_and(|at| since < at);
                 let voters = &shard.membership.voters;
@@ -140,8 +140,8 @@ fn by_node<'a>(
     nodes
 }
 
-/// Whether a replica of a shard may move to a node for the sake of balance. Where it failed before it is
-/// not tried again without need.
+/// Whether a replica may be rebalanced to a node. A move that recently failed is not retried just
+/// for balance.
 fn may_go_to(review: &Review<'_>, shard: &ShardDescriptor, node: &str) -> bool {
     let placement = &review.placement;
     shard.nodes.values().all(|on| on != node)
@@ -169,7 +169,7 @@ fn gone<'a>(review: &Review<'_>, shard: &'a ShardDescriptor) -> Option<(NodeId, 
     gone.map(|(number, node)| (*number, node.as_str()))
 }
 
-/// Why a node that is up has no replica worth the name, if so.
+/// Why a live node's replica counts as lost, if it does.
 fn is_lost(
     review: &Review<'_>,
     shard: &ShardDescriptor,

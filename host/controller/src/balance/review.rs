@@ -26,7 +26,7 @@ pub(super) struct Review<'a> {
     pub(super) observed: &'a Observed,
     pub(super) copy: &'a MetaState,
     pub(super) now: Instant,
-    /// Nodes that are up and are to have replicas.
+    /// Nodes that are up and not draining.
     pub(super) up: Vec<&'a str>,
     /// The cluster's nodes, but for those that are down.
     pub(super) present: BTreeMap<NodeId, &'a NodeEntry>,

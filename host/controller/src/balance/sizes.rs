@@ -1,7 +1,7 @@
-//! Shards that are large or busy are split, and small ones that came of that go back.
+//! Splits large or busy shards, and merges them back once they are small.
 //!
-//! What a node said of a shard before it was split is about another one, and does not count. What
-//! splits a shard is far above what lets it be merged, so that neither undoes the other.
+//! Reports from before a shard's split are ignored. The split thresholds are far above the merge
+//! thresholds, so that neither undoes the other.
 
 use std::time::Instant;
 
@@ -14,23 +14,23 @@ use raft_lite::Epoch;
 use super::{Imbalance, Review, Rules};
 use crate::observed::Observed;
 
-/// A load must last for so many looks.
+/// Consecutive rounds of reports with high load that trigger a split.
 const LOADED_LOOKS: u32 = 5;
-/// What stands behind the name of a shard that the balancer made.
+/// The suffix in the name of a shard that the balancer split off.
 const CHILD_MARK: &str = "-part";
-/// Names may be longer, but not by what comes behind them.
+/// The parent's name is cut to this length, to leave room for the suffix.
 const STEM_CHARS: usize = 40;
-/// Shards are merged only if one of so many times their size and load would not be split.
+/// Shards are merged only if this multiple of their total size and load would not be split.
 const MERGE_MARGIN: u64 = 2;
-/// They have to be small for so many times as long as anything else has to last.
+/// Settle times for which shards must stay small before they are merged.
 const SMALL_FOR: u32 = 30;
 
 /// How busy a shard is.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
-    /// It is about the shard as it was then.
+    /// The shard's epoch when the load was measured.
     epoch: Epoch,
-    /// For how many looks in a row it answered too many operations.
+    /// Consecutive rounds of reports in which its load was too high.
     looks: u32,
 }
 
@@ -74,7 +74,7 @@ impl Rules {
         }
     }
 
-    /// Shards that the balancer made go back to what they were split off, once both are small.
+    /// Merges shards that the balancer split off back into their parents, once both are small.
     pub(super) fn merge_small(&mut self, review: &mut Review<'_>) {
         let Review { copy, now, .. } = *review;
         let least = self.config.settle * SMALL_FOR;
@@ -95,8 +95,8 @@ impl Rules {
         }
     }
 
-    /// Whether two shards are known to be so small and idle that one shard of both would not be
-    /// split for long.
+    /// Whether two shards are known to be small and idle enough that their merge would not soon be
+    /// split again.
     fn are_small(
         &self,
         review: &Review<'_>,

@@ -17,7 +17,7 @@ use raft_lite::{Epoch, Membership, ReplicaId};
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Every node reports so often.
+/// The interval between reports.
 const ROUND: Duration = Duration::from_secs(5);
 const MIB: u64 = 1 << 20;
 
@@ -63,14 +63,14 @@ fn shard(group: u64, nodes: &[u64]) -> ShardDescriptor {
     }
 }
 
-/// The shards' leaders are on one node after the other.
+/// Assigns leaders round-robin.
 fn leader_of(shard: &ShardDescriptor) -> String {
     let voters: Vec<_> = shard.membership.voters.values().collect();
     shard.nodes[voters[shard.group.0 as usize % voters.len()]].clone()
 }
 
 impl Scene {
-    /// So many nodes, and shards on these of them. All have reported twice.
+    /// A cluster of `nodes` nodes, with a shard on each given set. All nodes have reported twice.
     fn new(nodes: u64, shards: &[&[u64]]) -> Self {
         let config = BalancerConfig { replace_after: 10 * SECOND, ..BalancerConfig::default() };
         let shards = (1..).zip(shards).map(|(group, nodes)| (GroupId(group), shard(group, nodes)));
@@ -102,7 +102,7 @@ impl Scene {
         scene
     }
 
-    /// Whether a node leads a shard: the one that is to, or if that is down the first that lives.
+    /// Whether a node leads a shard: the assigned leader does, or else the first live voter.
     fn leads(&self, shard: &ShardDescriptor, id: &str) -> bool {
         let is_up = |node: &&String| !self.dead.contains(node);
         let voters = shard.membership.voters.values().map(|on| &shard.nodes[on]);
@@ -163,7 +163,7 @@ impl Scene {
         self.balancer.decide(&self.observed, &self.copy, self.now).into_iter().next()
     }
 
-    /// What is decided first within so many rounds, in words.
+    /// Describes the first decision within `rounds` rounds.
     fn first_within(&mut self, rounds: u32) -> Option<String> {
         (0..rounds).find_map(|_| {
             let decision = self.decide();
@@ -328,7 +328,7 @@ fn leaders_go_to_nodes_that_live_and_stay() {
         scene.leaders = (1..=12).zip(nodes).collect();
         scene.round();
     };
-    // What the third led went to the others when it died.
+    // The other nodes took over node3's leaderships when it died.
     led(&mut scene, &[1, 2, 3]);
     scene.dead = vec![node(3)];
     led(&mut scene, &[1, 2]);
@@ -371,7 +371,7 @@ fn replicas_go_only_where_there_is_room() {
     scene.sizes = [(1, 60 * MIB), (2, 101 * MIB)].into();
     scene.round();
     assert_eq!(scene.first_within(30).as_deref(), Some("migrate shard_0 from node3 to node4"));
-    // What is on its way needs room, too.
+    // Incoming replicas need room, too.
     scene.begin(migrate("shard_0", "node3", "node4"), Origin::Operator);
     scene.sizes = [(1, 60 * MIB), (2, 60 * MIB)].into();
     scene.round();
@@ -394,7 +394,7 @@ fn a_shard_is_split_once_for_one_reason() {
     let mut scene = Scene::new(3, &[&[1, 2, 3]]);
     scene.balancer.rules.config.split_bytes = 8 * MIB;
     scene.sizes = [(1, 10 * MIB)].into();
-    // The last that this node says of it is that it is large.
+    // The node's last report shows the shard as large.
     scene.round();
     scene.dead = vec![node(3)];
     assert_eq!(
@@ -477,7 +477,7 @@ fn a_node_is_emptied_without_giving_up_replicas_that_have_a_place() {
     let removed = [0, 1, 2].map(|n| format!("remove the replica of shard_{n} on node1"));
     assert_eq!(drains(&mut Scene::new(3, shards)).0, removed);
 
-    // Who has just begun to look does not know yet who is there.
+    // A new controller does not know yet which nodes are up.
     let mut scene = Scene::new(4, shards);
     scene.observed = Observed::new(scene.now);
     scene.look();

@@ -52,7 +52,7 @@ impl Timers {
         now >= due
     }
 
-    /// Has an imbalance count from zero the next time.
+    /// Resets an imbalance's timer.
     pub(super) fn forget(&mut self, what: Imbalance) {
         self.since.remove(&what);
     }

@@ -1,5 +1,5 @@
-//! The steps of a merge: the replicas of both shards on the same nodes, the target
-//! prepared, the source frozen everywhere, and taken in; or all of it undone.
+//! The steps of a merge: colocate both shards' replicas, prepare the target, freeze all replicas of
+//! the source, and absorb it; or roll all of it back.
 //!
 //! The target's log alone decides. A rollback cancels the merge there first, and only then
 //! does the source go on. Shards that are frozen for too long, or prepared for a merge which is over, are
@@ -32,7 +32,7 @@ const ATTEMPTS: u64 = 8;
 const READY_WITHIN: Duration = Duration::from_secs(60);
 /// A merged shard has the later of both times: keys of the other expire early by at most this.
 const LONGEST_TIME_GAP: Duration = Duration::from_millis(500);
-/// Between two looks at whether all replicas are frozen.
+/// The interval of polling whether all replicas are frozen.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 /// The message once the target has absorbed the source.
 const BEING_TOLD: &str = "the cluster is being told of the merge";
@@ -349,7 +349,7 @@ impl<'a> Merging<'a> {
         }
     }
 
-    /// Undoes an attempt, and begins another one unless there were enough.
+    /// Rolls back an attempt, and retries unless the attempts are used up.
     fn roll_back(&self, stage: RollingBack, reply: Reply) -> Next {
         let (merge, source) = (self.id, self.source);
         match stage {

@@ -177,7 +177,7 @@ pub(crate) fn next_spread(shard: &ShardDescriptor, nodes: &[String]) -> Option<M
     let owned = |node: &&str| (*node).to_owned();
     let extra = there.difference(&wanted).next().map(owned);
     let missing = wanted.difference(&there).next().map(owned);
-    // One that was begun comes first.
+    // Finish a move in progress first.
     let begun = there.intersection(&wanted).find(|node| !is_voter(node)).map(owned);
     match (extra, begun.or(missing)) {
         (None, None) => None,

@@ -12,17 +12,17 @@ use crate::{
     operations::migrate::{move_once, undo_move, void_orders},
 };
 
-/// A node that can not be reached so long after the operation was taken up gets no new replica: the
-/// shard is free again for others to get one.
+/// A node that is unreachable after this wait gets no new replica, which frees the shard to place
+/// one elsewhere.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 
 #[derive(Debug, PartialEq, Eq)]
 enum Course {
     /// The replica leaves the shard.
     Expel,
-    /// The node gets another.
+    /// The node gets a new replica.
     Readmit,
-    /// The node gets none, or loses the one that is coming.
+    /// The node gets no new replica, and an unfinished one is removed.
     TakeBack(&'static str),
     /// The operation is rolled back.
     Undone(&'static str),
@@ -107,7 +107,7 @@ mod tests {
             let next = course(&copy, &readmit, false, is_out_of_reach);
             assert!(matches!(next, Course::TakeBack(_)), "{next:?}");
         }
-        // Its old replica goes all the same.
+        // Its old replica is still removed.
         assert_eq!(course(&state(true), &at(RebuildStep::Expel), false, true), Course::Expel);
     }
 }

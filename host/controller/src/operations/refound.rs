@@ -1,13 +1,12 @@
 //! Rebuilding a shard from one of its replicas, when too few of them work for a leader.
 //!
-//! A new group is founded on that replica's node, from its state and its log; the data stay where they
-//! are. The old group ends with that: its replicas are out of service for good before, and its number
-//! is never given again. They go one by one, as the new group comes to their nodes, so that there are
-//! always two copies if there were.
+//! A new group is created on that replica's node, from its state and log; no data moves. This ends
+//! the old group: its replicas are fenced first, and its id is never reused. They are removed one
+//! by one as the new group reaches their nodes, so a shard that had two copies always keeps two.
 //!
-//! Until it is on record that the new group is to be opened all of it can be undone: the slots go back to
-//! the old replica. From then on that group may have taken writes which nobody else knows of, and only an
-//! operator can give it up.
+//! Until the step that opens the new group is on record, the rebuild can be rolled back: the slots
+//! return to the old replica. After that the new group may hold the only copy of some writes, and
+//! only an operator can abandon it.
 
 use raft_kv_formats::peer::{ChangeOrder, FenceOrder, ReplicaReport, order::Kind};
 use raft_kv_topology::{

@@ -1,5 +1,5 @@
-//! What the leaders of groups do without the controller, as in `host/service/src/service/agent/follow.rs`, and what
-//! must hold of the cluster.
+//! The work that group leaders do without the controller, as in
+//! `host/service/src/service/agent/follow.rs`, and the cluster's invariants.
 
 use raft_kv_topology::{
     Phase, Refusal, ShardChange, ShardDescriptor, count,

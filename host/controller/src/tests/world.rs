@@ -20,7 +20,7 @@ const LATE_BY_MS: u64 = 500;
 /// The absence of a node that meets [`Fault::NodeDead`]: longer than a shard may be frozen.
 const DEAD_FOR_MS: u64 = 5000;
 
-/// What happens to a call instead of simply being done.
+/// A fault injected into a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     /// It fails and has no effect.
@@ -70,7 +70,7 @@ pub(super) struct World {
     pub(super) calls: Vec<String>,
     /// The faults that are still to come, by the place of their call in `calls`.
     pub(super) faults: BTreeMap<usize, Fault>,
-    /// What is still to happen to the cluster, and at which of its times.
+    /// Scheduled effects on the cluster, each with its cluster time.
     pub(super) delayed: Vec<(u64, Delayed)>,
     /// The number of the controller that leads.
     pub(super) term: u64,
