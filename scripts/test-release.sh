@@ -72,6 +72,8 @@ plugins() {
     "$tool" sdk sdk
     fill_templates
     for project in plugins/*/; do
+        # These are parts of the node, and have no commands for the determinism test of `build`.
+        [[ $project != plugins/kv/ && $project != plugins/etcd/ ]] || continue
         if [[ -f $project/Cargo.toml || -f $project/package.json ]]; then
             "$tool" build "$project"
             [[ ! -f $project/commands.txt ]] || (cd "$project" && "$tool" test target/*.wasm)
