@@ -71,8 +71,8 @@ pub(super) fn router(
 ) -> io::Result<Router> {
     pipeline::register_counters();
     let Doors { parts, network, introduction, limits } = doors;
-    // What exceeds the service's own limits is refused by it, with a detail; the
-    // decoder's limit only bounds memory and must lie above.
+    // The service enforces its own limits, with an error detail. The decoder's limit only bounds
+    // memory, and must be higher.
     let limit = parts.admission.limits().message_bytes();
     let answers = parts.admission.answers().clone();
     let closing = parts.admission.stopped().boxed().shared();

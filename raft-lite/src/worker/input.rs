@@ -71,7 +71,7 @@ impl Input {
             Input::Change(change) => change.reply.send(Err(RequestError::Overloaded)),
             Input::Transfer(_, _, answer) => answer(Err(RequestError::Overloaded)),
             Input::Progress(_, answer) => answer(Err(RequestError::Overloaded)),
-            // Raft sends its messages again. The others wait for room.
+            // These have no caller to answer. Raft retransmits its messages.
             Input::Messages(..)
             | Input::Remove(..)
             | Input::Removed(..)

@@ -1,5 +1,5 @@
 //! The bytes that the last release of each feature level stored and sent, in `levels/`. They are
-//! never written anew: this build reads them, and writes them back as they were.
+//! never regenerated: this build must decode them and re-encode them identically.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
