@@ -214,9 +214,11 @@ async fn a_cluster_rolls_forward_back_and_forward_under_load_and_is_raised() {
     for release in [Release::This, Release::Previous, Release::This] {
         roll(&mut cluster, &load, &installed, &mut shipped, release).await;
     }
+    // The variable holds a level until the cluster has left it.
+    let held = if adds_a_level() { "" } else { ", held" };
     assert_eq!(
         cluster_command(cluster.node(1), "raise-level").text(),
-        format!("feature level {}\n", THIS.level)
+        format!("feature level {}{held}\n", THIS.level)
     );
     (0..3).for_each(|place| wait_for_level(cluster.node(place), THIS.level));
     let client = cluster.client().await;
