@@ -68,6 +68,8 @@ fill_templates() {
 plugins() {
     local project
     cd "$source"
+    # With the templates' profile, the dependencies are compiled once for all projects.
+    sed -i '/^\[profile\./,$d' Cargo.toml
     rm -r sdk
     "$tool" sdk sdk
     fill_templates
