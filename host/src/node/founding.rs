@@ -16,7 +16,7 @@ use crate::{
     ingress::Listener,
     machine::{
         BASE_PLUGIN, DEFAULT_PLUGIN, PREVIOUS_DEFAULT_PLUGIN, PluginFileError, PluginStore,
-        Threads, plugin_id, shipped_plugin,
+        Threads, embedded_plugins, plugin_id, shipped_plugin,
     },
     meta::{
         FeatureLevel, FolderId, FolderNoted, META_GROUP, META_NAME, META_REPLICAS, MetaState,
@@ -42,8 +42,10 @@ pub(super) async fn settle(
         let level = FeatureLevel::from_wire(identity.first_level);
         let differs = |hash: ModuleHash| {
             let named = plugin_at_level(&hash.to_string(), level);
-            // An upgrade of the package replaces the kv.wasm that `--plugin` may name.
-            named != identity.plugin && !(is_default(&named) && is_default(&identity.plugin))
+            // An upgrade replaces the shipped modules that `--plugin` may name.
+            named != identity.plugin
+                && shipped_name(&named)
+                    .is_none_or(|name| shipped_name(&identity.plugin) != Some(name))
         };
         if let Some(named) = plugin.filter(|plugin| differs(plugin.hash())) {
             return Err(NodeError::Config(format!(
@@ -197,6 +199,11 @@ fn is_default(hash: &str) -> bool {
     [DEFAULT_PLUGIN, PREVIOUS_DEFAULT_PLUGIN]
         .iter()
         .any(|module| ModuleHash::of(module).to_string() == hash)
+}
+
+fn shipped_name(hash: &str) -> Option<&'static str> {
+    let found = embedded_plugins().find(|(_, module)| ModuleHash::of(module).to_string() == hash);
+    found.map(|(name, _)| name)
 }
 
 /// How this node introduces itself once it belongs to a cluster.

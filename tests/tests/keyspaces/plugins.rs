@@ -26,10 +26,19 @@ fn run(node: &Node, line: &str) -> String {
 
 #[test]
 fn an_upload_takes_the_place_of_a_shipped_plugin_and_each_keyspace_configures_it() {
+    upload_as_lock(&shipped_version("lock"));
+}
+
+#[test]
+fn an_upload_keeps_its_place_when_a_later_patch_ships() {
+    upload_as_lock("0.1.2");
+}
+
+fn upload_as_lock(version: &str) {
     let mut node = NodeOptions::new().shards(1).start();
     let files = fs::read_dir(node.data_dir().join("plugins")).unwrap().count();
     assert_eq!(files, 2, "only the module of `default` is stored and compiled at the start");
-    let module = wat::parse_str(TELLS.replace("VERSION", &shipped_version("lock"))).unwrap();
+    let module = wat::parse_str(TELLS.replace("VERSION", version)).unwrap();
     let answer = node.http().request("POST", "/admin/plugin", &module).unwrap();
     assert_eq!(answer.status, 200, "{}", answer.text());
     run(&node, "keyspace create a --plugin lock --config one");

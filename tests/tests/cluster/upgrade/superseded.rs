@@ -62,13 +62,16 @@ fn a_released_version_is_activated_on_new_data_without_an_upload() {
 
 #[test]
 fn a_node_restarts_after_a_package_has_replaced_the_module_that_it_names() {
-    let module = tempfile::NamedTempFile::new().unwrap();
-    fs::copy(released_kv(), &module).unwrap();
-    let mut node = options().plugin(module.path()).start();
-    node.stop();
-    fs::copy(workspace().join("plugins/dist/kv.wasm"), &module).unwrap();
-    node.restart();
-    assert_eq!(version_of(&node, "default"), KV);
+    let dist = workspace().join("plugins/dist");
+    for (name, released) in RELEASED {
+        let module = tempfile::NamedTempFile::new().unwrap();
+        fs::copy(dist.join(format!("{name}-{released}.wasm")), &module).unwrap();
+        let mut node = options().plugin(module.path()).start();
+        node.stop();
+        fs::copy(dist.join(format!("{name}.wasm")), &module).unwrap();
+        node.restart();
+        assert_eq!(version_of(&node, "default"), released);
+    }
 }
 
 #[test]

@@ -78,10 +78,27 @@ impl PluginKeeper {
     ) -> Result<String, ServiceError> {
         let copy = self.meta.copy().clone();
         let uploaded = copy.plugins.values().map(|entry| &entry.description);
-        let all = uploaded.chain(SHIPPED.iter().map(|shipped| &shipped.description));
+        let shipped = SHIPPED.iter().map(|shipped| &shipped.description);
+        let is_offered =
+            |one: &&_| !version.is_empty() || !uploaded.clone().any(|own| replaces(own, one));
+        let all = uploaded.clone().chain(shipped.filter(is_offered));
         let known: Vec<(&str, &str)> = all.map(|one| (&*one.name, &*one.version)).collect();
         resolve(&known, name, self.later_patch(name, version).unwrap_or(version)).map(str::to_owned)
     }
+}
+
+/// Whether an upload took the place of some patch of a shipped plugin. It then stays the default when
+/// a later patch ships.
+fn replaces(upload: &PluginDescription, shipped: &PluginDescription) -> bool {
+    let series = |one: &PluginDescription| {
+        Version::parse(&one.version).ok().map(|version| (version.major, version.minor))
+    };
+    let is_replaced = |Shipped { description: one, .. }: &Shipped| {
+        one.name == upload.name && one.version == upload.version && one.plugin != upload.plugin
+    };
+    upload.name == shipped.name
+        && series(upload) == series(shipped)
+        && SHIPPED.iter().any(is_replaced)
 }
 
 fn resolve<'a>(
