@@ -4,4 +4,3 @@
 
 mod generate;
 mod interface;
-mod rust_stub;

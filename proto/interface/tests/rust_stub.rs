@@ -4,7 +4,7 @@
 
 extern crate self as raft_kv_client;
 
-#[path = "../stubs/awkward.rs"]
+#[path = "stubs/awkward.rs"]
 mod awkward;
 
 use std::pin::pin;
@@ -24,7 +24,7 @@ fn now<T>(future: impl Future<Output = T>) -> T {
 
 #[test]
 fn every_sample_passes_through_its_type_unchanged() {
-    let mut samples: Value = serde_json::from_str(include_str!("../stubs/samples.json")).unwrap();
+    let mut samples: Value = serde_json::from_str(include_str!("stubs/samples.json")).unwrap();
     let object = awkward::Objects::new(&RaftKVClient).at("key");
     macro_rules! check {
         ($($method:ident: $type:ty),*) => {$(
