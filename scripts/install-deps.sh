@@ -5,7 +5,7 @@
 #
 #   run      what `make run` needs: a C++ compiler and make for RocksDB, libclang for the bindings to it
 #   build    that, and protoc for etcd's client, which the load generator and the tests have
-#   test     that, cargo-nextest, and curl for the documentation's examples
+#   test     that, cargo-nextest, git, xz, and curl for the documentation's examples
 #   lint     what building needs, and cargo-deny
 #   plugins  a compiler for wasm32-unknown-unknown; `has-plugins` only tells by its exit code whether there is one
 #   node     Node.js and npm
@@ -97,6 +97,8 @@ check_build() {
 }
 
 check_test() {
+    has xz || need "recorded data folders are compressed" xz-utils
+    has git || need "some tests make repositories" git
     has curl || need "the documentation's examples, which the tests run, use curl" curl
 }
 
@@ -320,7 +322,8 @@ case $purpose in
     run) check_cargo; check_run ;;
     test) check_cargo; check_build; check_test ;;
     has-plugins) has_wasm_compiler; exit ;;
-    build | api) check_cargo; check_build ;;
+    api) check_cargo; check_build; has python3 || need "rustdoc's output is merged in Python" python3 ;;
+    build) check_cargo; check_build ;;
     lint) check_cargo; check_build; check_lint ;;
     plugins) check_plugins ;;
     node) check_node ;;

@@ -19,7 +19,7 @@ cd "$(dirname "$0")/.."
 . scripts/helpers.sh
 
 cargo=${CARGO:-cargo}
-read -ra options <<<"${CARGO_OPTIONS:---release --workspace --exclude raft-lite-sim}"
+read -ra options <<<"${CARGO_OPTIONS:---locked --release --workspace --exclude raft-lite-sim}"
 record=${RAFTKV_TEST_RECORD:-/dev/null}
 runner=${CARGO_TARGET_DIR:-target}/tools/bin/cargo-nextest
 [[ -x $runner ]] || runner=cargo-nextest
@@ -31,9 +31,9 @@ readonly NEED_NAMESPACES='test(/^(disks|full_disk)::/)'
 readonly NEED_WASM='test(/^(author::|migrations::a_gradual_step_serves)/)'
 readonly HAVE_TARGETS='binary(tools) | binary(etcd) | test(/^upgrade::rolling::/)'
 
-ignored_in() { # ignored_in FILTER [WORD...]: the tests' names
+ignored_in() { # ignored_in FILTER [WORD...]: prints PROGRAM/TEST
     "$runner" nextest list "${options[@]}" --cargo-quiet --color never --message-format oneline \
-        --run-ignored only -E "$@" | cut -d ' ' -f 2
+        --run-ignored only -E "$@" | tr ' ' /
 }
 
 nextest() { # nextest FILTER [WORD...]
@@ -58,14 +58,14 @@ ordinary() { # ordinary FILTER [WORD...]
         ignored_in "$scope & $NEED_WASM" "$@" | sed 's|^|skipped, needs scripts/install-deps.sh plugins: |'
     fi
     names=$(ignored_in "not ($available)")
-    for name in $names; do filter+=" - test(=$name)"; done
+    for name in $names; do filter+=" - (binary_id(=${name%/*}) & test(=${name##*/}))"; done
     nextest "$filter" --run-ignored all "$@"
     ignored_in "$scope & ($available)" "$@" >>"$record"
 }
 
 ignored() { # ignored SUITE [WORD...]
     local names command=("$cargo" test "${options[@]}" --test "$1" -- --ignored "${@:2}")
-    names=$("${command[@]}" --list | sed -n 's/: test$//p')
+    names=$("${command[@]}" --list | sed -n "s|\(.*\): test$|raft-kv-tests::$1/\1|p")
     [[ -n $names ]] || quit 2 "the suite $1 has no ignored test that matches '${*:2}'"
     "${command[@]}"
     echo "$names" >>"$record"

@@ -40,4 +40,5 @@ fi
 
 [[ ${1-} != install ]] || exit 0
 export PATH=$tools/bin:$PATH:$tools/kube/bin RAFTKV_TEST_ETCD_CLIENTS=$clients
+export RAFTKV_TEST_BINARIES=${RAFTKV_TEST_BINARIES:-$target/release}
 exec scripts/run-tests.sh ignored etcd --test-threads 2 "$@"

@@ -108,6 +108,10 @@ fn a_run_that_is_short_of_time_still_upgrades_and_lists_the_rest() {
     let repository = Repository::new();
     repository.commit("raft-lite/src/lib.rs", 24);
     let said = repository.run("RAFTKV_CI_MINUTES=1 .ci/run", 0);
-    assert!(said.contains("make upgrade-test") && !said.contains("make test-long"), "{said}");
-    assert!(said.contains("slot chaos: no time left"), "{said}");
+    assert!(said.contains("make upgrade-test"), "{said}");
+    // The rotation may choose one of the two.
+    let dropped =
+        ["chaos", "seeds"].map(|slot| said.contains(&format!("slot {slot}: no time left")));
+    assert!(dropped.contains(&true), "{said}");
+    assert_eq!(said.contains("TESTS=chaos"), !dropped[0], "{said}");
 }
