@@ -59,16 +59,16 @@ ordinary() { # ordinary FILTER [WORD...]
     fi
     names=$(ignored_in "not ($available)")
     for name in $names; do filter+=" - (binary_id(=${name%/*}) & test(=${name##*/}))"; done
-    nextest "$filter" --run-ignored all "$@"
     ignored_in "$scope & ($available)" "$@" >>"$record"
+    nextest "$filter" --run-ignored all "$@"
 }
 
 ignored() { # ignored SUITE [WORD...]
     local names command=("$cargo" test "${options[@]}" --test "$1" -- --ignored "${@:2}")
     names=$("${command[@]}" --list | sed -n "s|\(.*\): test$|raft-kv-tests::$1/\1|p")
     [[ -n $names ]] || quit 2 "the suite $1 has no ignored test that matches '${*:2}'"
-    "${command[@]}"
     echo "$names" >>"$record"
+    "${command[@]}"
 }
 
 long_form() {
@@ -98,8 +98,8 @@ case $stage in
     ignored) ignored "$@" ;;
     large)
         filter="not ($HAVE_TARGETS | $NEED_NAMESPACES | $NEED_WASM)"
-        nextest "$filter" --run-ignored only
         ignored_in "$filter" >>"$record"
+        nextest "$filter" --run-ignored only
         ;;
     long)
         (($# > 0)) || set -- chaos keyspaces watch hostile

@@ -15,7 +15,7 @@ impl Repository {
             repository.write(file, &fs::read_to_string(workspace().join(file)).unwrap());
         }
         for (file, code) in [
-            ("bin/make", r#"[ "$2" != left-out ] || echo "$FORGOTTEN""#),
+            ("bin/make", r#"case $* in *left-out) echo "$FORGOTTEN" ;; "$BROKEN") exit 7 ;; esac"#),
             ("bin/micromamba", ""),
             ("scripts/install-deps.sh", ""),
             ("scripts/build-plugins.sh", r#"mkdir -p "$2" && touch "$2/counter.wasm""#),
@@ -101,6 +101,13 @@ fn a_run_of_all_slots_fails_if_it_misses_a_test() {
     let said = repository.run("FORGOTTEN=a::b RAFTKV_CI_SLOTS=all .ci/run", 1);
     assert!(said.contains("== Left out\ntest a::b\n"), "{said}");
     assert!(repository.run("RAFTKV_CI_SLOTS=caos .ci/run", 2).contains("'caos'"));
+}
+
+#[test]
+fn a_failed_step_fails_the_run_and_only_a_failed_build_ends_it() {
+    let repository = Repository::new();
+    assert!(repository.run("BROKEN=test .ci/run", 7).contains("== lint: make lint\n"));
+    assert!(!repository.run("BROKEN=build .ci/run", 7).contains("make test"));
 }
 
 #[test]
