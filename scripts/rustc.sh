@@ -26,6 +26,7 @@ for argument; do
                 raft-kv-client | raft-kv-plugin) set -- "$1" -C debug-assertions=off "${@:2}" -C opt-level=0 ;;
             esac
             ;;
+        /*/release/examples) set -- "$@" -C opt-level=0 ;;
         # Cargo passes this search path only to the crates that depend on RocksDB.
         "native=${ROCKSDB_LIB_DIR:-}")
             [ -n "${ROCKSDB_STATIC+set}" ] || set -- "$@" -C "link-arg=-Wl,-rpath,$ROCKSDB_LIB_DIR"
