@@ -39,7 +39,7 @@ ROCKSDB ?= auto
 .DEFAULT_GOAL := help
 .PHONY: help deps programs run cluster build check lint sim balancer-scale hostile fuzz fmt bench bench-keyspaces compare measure profile plugins console dist clean-data
 .PHONY: test test-unit test-integration test-doc test-sim test-long test-tools test-clients test-console test-etcd upgrade-test check-api check-packages lint-scripts lint-typescript
-.PHONY: node-deps testable quick test-suites test-large test-release left-out
+.PHONY: node-deps testable test-programs sim-commit quick test-suites test-large test-release left-out
 # Cargo uses all cores, and some tests measure.
 .NOTPARALLEL:
 
@@ -87,6 +87,9 @@ quick: ## Build the programs for development, and run TESTS='SUITE [FILTER...]' 
 
 test: ## Run the next four stages, also after one has failed; or only TESTS='SUITE [FILTER...]'
 	@$(MAKE) --no-print-directory --keep-going test-suites $(if $(TESTS),,test-doc test-sim)
+
+test-programs: testable
+	$(CARGO) test $(RELEASE) --no-run --quiet
 
 test-suites: testable
 	@$(RUN_TESTS) $(if $(TESTS),some $(TESTS),all)
@@ -175,6 +178,9 @@ SIM_FROM ?= 0
 sim: ## Run the simulator from SIM_SEEDS seeds, from SIM_FROM on
 	$(CARGO) build $(SIMULATOR)
 	'$(TARGET_DIR)/release/raft-lite-sim' --seeds $(SIM_SEEDS) --from $(SIM_FROM)
+
+sim-commit:
+	@$(MAKE) --no-print-directory sim SIM_FROM=$$(bash -c '. scripts/helpers.sh && commit_seed')0000
 
 SCALE_NODES ?= 100
 SCALE_SHARDS ?= 100000

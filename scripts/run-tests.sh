@@ -9,7 +9,7 @@
 #   ignored SUITE [WORD...]  the ignored tests of one program, in one process; the words go to that program
 #   large                    the ignored tests that no other make target runs
 #   long [FORM...]           the long forms of the random tests, under two minutes each
-#   left-out                 lists the ignored tests that the file RAFTKV_TEST_RECORD lacks; stages add to it
+#   left-out                 lists the ignored tests that the file RAFTKV_CI_RECORD lacks; stages add to it
 #
 # RAFTKV_TEST_BINARIES is the folder of the programs. CARGO_OPTIONS must be those of their build, or cargo
 # resolves other features and compiles again. Exit codes: 0 all passed, 2 bad usage, others failed.
@@ -20,7 +20,7 @@ cd "$(dirname "$0")/.."
 
 cargo=${CARGO:-cargo}
 read -ra options <<<"${CARGO_OPTIONS:---locked --release --workspace --exclude raft-lite-sim}"
-record=${RAFTKV_TEST_RECORD:-/dev/null}
+record=${RAFTKV_CI_RECORD:-/dev/null}
 runner=${CARGO_TARGET_DIR:-target}/tools/bin/cargo-nextest
 [[ -x $runner ]] || runner=cargo-nextest
 RAFTKV_TEST_SEED=${RAFTKV_TEST_SEED:-$(commit_seed)}

@@ -15,7 +15,7 @@ impl Repository {
             repository.write(file, &fs::read_to_string(workspace().join(file)).unwrap());
         }
         for (file, code) in [
-            ("bin/make", r#"case $* in *left-out) echo "$FORGOTTEN" ;; "$BROKEN") exit 7 ;; esac"#),
+            ("bin/make", r#"case $* in *left-out) echo "$FORGOTTEN" ;; $BROKEN) exit 7 ;; esac"#),
             ("bin/micromamba", ""),
             ("scripts/install-deps.sh", ""),
             ("scripts/build-plugins.sh", r#"mkdir -p "$2" && touch "$2/counter.wasm""#),
@@ -106,19 +106,20 @@ fn a_run_of_all_slots_fails_if_it_misses_a_test() {
 #[test]
 fn a_failed_step_fails_the_run_and_only_a_failed_build_ends_it() {
     let repository = Repository::new();
-    assert!(repository.run("BROKEN=test .ci/run", 7).contains("== lint: make lint\n"));
-    assert!(!repository.run("BROKEN=build .ci/run", 7).contains("make test"));
+    assert!(repository.run("BROKEN=test .ci/run", 7).contains("make test-clients"));
+    assert!(repository.run("BROKEN='* lint *' .ci/run", 7).contains("FAILED"));
+    assert!(!repository.run("BROKEN=test-programs .ci/run", 7).contains("== tests"));
 }
 
 #[test]
 fn a_run_that_is_short_of_time_still_upgrades_and_lists_the_rest() {
     let repository = Repository::new();
-    repository.commit("raft-lite/src/lib.rs", 24);
+    repository.commit("host/engine/src/lib.rs", 24);
     let said = repository.run("RAFTKV_CI_MINUTES=1 .ci/run", 0);
     assert!(said.contains("make upgrade-test"), "{said}");
     // The rotation may choose one of the two.
     let dropped =
-        ["chaos", "seeds"].map(|slot| said.contains(&format!("slot {slot}: no time left")));
+        ["chaos", "large"].map(|slot| said.contains(&format!("slot {slot}: no time left")));
     assert!(dropped.contains(&true), "{said}");
     assert_eq!(said.contains("TESTS=chaos"), !dropped[0], "{said}");
 }
