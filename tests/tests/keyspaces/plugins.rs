@@ -8,7 +8,7 @@ const WITHIN: Duration = Duration::from_secs(120);
 
 /// Answers with its configuration. It has the name and the version of a shipped plugin.
 const TELLS: &str = r#"(module
-    (@custom "raftkv" "name=lock\nversion=VERSION\nabi=1\n")
+    (@custom "raftkv" "name=lock\nversion=0.1.2\nabi=1\n")
     (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
     (import "raftkv_v1" "config" (func $config (param i32 i32) (result i64)))
     (import "raftkv_v1" "respond" (func $respond (param i32 i32)))
@@ -38,7 +38,7 @@ fn upload_as_lock(version: &str) {
     let mut node = NodeOptions::new().shards(1).start();
     let files = fs::read_dir(node.data_dir().join("plugins")).unwrap().count();
     assert_eq!(files, 2, "only the module of `default` is stored and compiled at the start");
-    let module = wat::parse_str(TELLS.replace("VERSION", version)).unwrap();
+    let module = wat::parse_str(TELLS.replace("0.1.2", version)).unwrap();
     let answer = node.http().request("POST", "/admin/plugin", &module).unwrap();
     assert_eq!(answer.status, 200, "{}", answer.text());
     run(&node, "keyspace create a --plugin lock --config one");
