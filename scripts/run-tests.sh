@@ -22,7 +22,7 @@ cargo=${CARGO:-cargo}
 read -ra options <<<"${CARGO_OPTIONS:---locked --release --workspace --exclude raft-lite-sim}"
 record=${RAFTKV_CI_RECORD:-/dev/null}
 runner=${CARGO_TARGET_DIR:-target}/tools/bin/cargo-nextest
-[[ -x $runner ]] || runner=cargo-nextest
+[[ -x $runner ]] || runner='cargo-nextest'
 RAFTKV_TEST_SEED=${RAFTKV_TEST_SEED:-$(commit_seed)}
 export RAFTKV_TEST_SEED
 
