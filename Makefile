@@ -50,6 +50,7 @@ node-deps:
 	@scripts/install-deps.sh run
 	@$(PROFILE_ENV) scripts/rocksdb.sh '$(ROCKSDB)'
 ifdef QUICK_FLAGS
+	@echo 'Development build: only the dependencies are fully optimised.'
 	@mkdir -p '$(TARGET_DIR)/quick'
 	@printf '[build]\nbuild-dir = "%s"\nrustc-workspace-wrapper = "%s"\n' \
 		'$(abspath $(TARGET_DIR))' '$(CURDIR)/scripts/rustc-quick.sh' >'$(TARGET_DIR)/quick/cargo.toml'
@@ -62,7 +63,7 @@ programs: node-deps
 	$(CARGO) build $(RELEASE) --bin raft-kv --bin raft-kv-client --bin raft-kv-plugin
 	@printf '\nTo use the command line, in another terminal:\n    export PATH="%s:$$PATH"\n\n' '$(PROGRAMS)'
 
-run: programs ## Build the node and the command line, and start one node on port 5001, its data in ./data/node1
+run: programs ## Build the node and the command line, and start one node on port 5001, its data in ./data/node1; takes PORT, DATA_DIR and QUICK=yes
 	exec '$(PROGRAMS)/raft-kv' --node-id '$(NODE_ID)' --data-dir '$(DATA_DIR)' --port '$(PORT)'
 
 cluster: programs ## Build and start three nodes on ports 5001 to 5003, their data in ./data/cluster
@@ -84,6 +85,7 @@ testable: deps
 
 quick: ## Build the programs for development, and run TESTS='SUITE [FILTER...]' on them, such as TESTS='functional scan::'
 	@$(MAKE) --no-print-directory QUICK=yes $(if $(TESTS),test-suites,programs)
+	@$(if $(TESTS),,echo "No test ran. To run some: make quick TESTS='functional scan::'")
 
 test: ## Run the next four stages, also after one has failed; or only TESTS='SUITE [FILTER...]'
 	@$(MAKE) --no-print-directory --keep-going test-suites $(if $(TESTS),,test-doc test-sim)
@@ -92,7 +94,7 @@ test-programs: testable
 	$(CARGO) test $(RELEASE) --no-run --quiet
 
 test-suites: testable
-	@$(RUN_TESTS) $(if $(TESTS),some $(TESTS),all)
+	@$(RUN_TESTS) $(if $(TESTS),some $(foreach word,$(TESTS),'$(subst ',,$(word))'),all)
 
 test-unit: testable ## Run the tests inside libraries and programs
 	@$(RUN_TESTS) unit

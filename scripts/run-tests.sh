@@ -20,6 +20,7 @@ cd "$(dirname "$0")/.."
 
 cargo=${CARGO:-cargo}
 read -ra options <<<"${CARGO_OPTIONS:---locked --release --workspace --exclude raft-lite-sim}"
+capture=()
 record=${RAFTKV_CI_RECORD:-/dev/null}
 runner=${CARGO_TARGET_DIR:-target}/tools/bin/cargo-nextest
 [[ -x $runner ]] || runner='cargo-nextest'
@@ -38,7 +39,8 @@ ignored_in() { # ignored_in FILTER [WORD...]: prints PROGRAM/TEST
 
 nextest() { # nextest FILTER [WORD...]
     # Most tests wait for clusters.
-    "$runner" nextest run "${options[@]}" --test-threads "${NEXTEST_TEST_THREADS:-$((2 * $(nproc)))}" -E "$@"
+    "$runner" nextest run "${options[@]}" --test-threads "${NEXTEST_TEST_THREADS:-$((2 * $(nproc)))}" \
+        "${capture[@]}" -E "$@"
 }
 
 has_namespaces() { has nsenter && unshare -rm mount -t tmpfs tmpfs /tmp 2>/dev/null; }
@@ -61,6 +63,24 @@ ordinary() { # ordinary FILTER [WORD...]
     for name in $names; do filter+=" - (binary_id(=${name%/*}) & test(=${name##*/}))"; done
     ignored_in "$scope & ($available)" "$@" >>"$record"
     nextest "$filter" --run-ignored all "$@"
+}
+
+some() { # some SUITE [WORD...]
+    local word filters=() names
+    if [[ $1 == unit ]]; then options+=(--lib --bins); else options+=(--test "$1"); fi
+    for word in "${@:2}"; do
+        case $word in
+            --no-capture | --nocapture) capture=(--no-capture) ;;
+            -*) quit 2 "TESTS has '$word'; its only option is --no-capture" ;;
+            *) filters+=("$word") ;;
+        esac
+    done
+    "$runner" nextest run "${options[@]}" --no-run ||
+        quit 1 "could not build the suite '$1'; TESTS is a suite or 'unit', followed by parts of test names"
+    # Only the test program knows why a test is ignored, and so which command runs it.
+    mapfile -t names < <(ignored_in "not ($NEED_NAMESPACES | $NEED_WASM)" "${filters[@]}")
+    ((${#names[@]} == 0)) || "$cargo" test "${options[@]}" -- --exact "${names[@]##*/}" | grep -F '... ignored'
+    ordinary 'all()' "${filters[@]}"
 }
 
 ignored() { # ignored SUITE [WORD...]
@@ -90,10 +110,7 @@ case $stage in
     all) ordinary 'all()' ;;
     unit) ordinary '(not kind(test))' ;;
     integration) ordinary 'kind(test)' ;;
-    some)
-        if [[ $1 == unit ]]; then options+=(--lib --bins); else options+=(--test "$1"); fi
-        ordinary 'all()' "${@:2}"
-        ;;
+    some) some "$@" ;;
     doc) "$cargo" test "${options[@]}" --no-fail-fast --doc ;;
     ignored) ignored "$@" ;;
     large)
