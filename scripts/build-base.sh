@@ -34,8 +34,10 @@ if [ "$(cat "$programs/COMMIT" 2>/dev/null)" = "$stamp" ]; then exit 0; fi
 target=$folder/base/target
 rm -rf -- "$folder/base"
 mkdir -p "$source" "$programs" "$target/$profile"
+# Cargo's lock keeps another build from changing the files meanwhile.
 for part in .fingerprint build deps; do
-    [ ! -d "$folder/$profile/$part" ] || cp -a --reflink=auto -- "$folder/$profile/$part" "$target/$profile/"
+    [ ! -d "$folder/$profile/$part" ] ||
+        flock "$folder/$profile/.cargo-lock" cp -a --reflink=auto -- "$folder/$profile/$part" "$target/$profile/"
 done
 # Cargo goes by the files' times: they have to be newer than what was built.
 git archive "$commit" | tar -x -m -C "$source"
