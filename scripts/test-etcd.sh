@@ -39,6 +39,7 @@ if [[ ! -f $clients/installed ]]; then
 fi
 
 [[ ${1-} != install ]] || exit 0
-export PATH=$tools/bin:$PATH:$tools/kube/bin RAFTKV_TEST_ETCD_CLIENTS=$clients
+# All of PostgreSQL's programs must have one version, also where the system has some of them.
+export PATH=$tools/bin:$tools/kube/bin:$PATH RAFTKV_TEST_ETCD_CLIENTS=$clients
 export RAFTKV_TEST_BINARIES=${RAFTKV_TEST_BINARIES:-$target/release}
 exec scripts/run-tests.sh ignored etcd --test-threads 2 "$@"
