@@ -9,10 +9,17 @@ use protox::prost_reflect::{
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Calls with a `request_id` that get no row: an upload carries a module, an activation and a new
-/// keyspace have builders in the client library, and a leader transfer begins no operation.
-const IRREGULAR_CALLS: [&str; 4] =
-    ["UploadPlugin", "ActivatePlugin", "CreateKeyspace", "TransferLeader"];
+/// Calls with a `request_id` that get no row: an upload carries a module, switches of plugins and a
+/// new keyspace have builders in the client library, and a leader transfer or a dry run begins no operation.
+const IRREGULAR_CALLS: [&str; 7] = [
+    "UploadPlugin",
+    "ActivatePlugin",
+    "CreateKeyspace",
+    "TransferLeader",
+    "TryRollBackPlugin",
+    "ActivateCompatiblePlugin",
+    "RollBackCompatiblePlugin",
+];
 /// Fields that say how a call is made, not what its operation does.
 const CALL_FIELDS: [&str; 3] = ["timeout_ms", "request_id", "dry_run"];
 /// Messages that the feature `serde` makes serializable.

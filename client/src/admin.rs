@@ -11,6 +11,8 @@ mod level;
 mod log_level;
 mod once;
 mod plugin;
+mod preview;
+mod rollback;
 mod view;
 
 use std::{
@@ -26,7 +28,7 @@ use tonic::{Response, Status};
 
 use crate::{
     attempts::LONGEST_TIMEOUT,
-    call::Cluster,
+    call::{Cluster, Probe},
     client::RaftKVClient,
     error::{Error, Result},
     handles::Handles,
@@ -38,7 +40,9 @@ pub use backup::ShardStream;
 pub use change::Change;
 pub use join_token::JoinToken;
 pub use keyspace::{CreatedKeyspace, NewKeyspace, Quota};
-pub use plugin::{Activation, ActivationPreview, PluginDetails, Upload};
+pub use plugin::{Activation, PluginDetails, Upload};
+pub use preview::{ActivationPreview, ShardCheck};
+pub use rollback::Rollback;
 pub use view::{ClusterState, RebuildPreview, TimeChange};
 
 /// The default time to wait for an operation.
@@ -130,17 +134,28 @@ impl Admin {
 
     /// Begins an operation, and does not wait for its end.
     pub async fn begin(&self, change: Change) -> Result<ClusterOperation> {
-        let time = self.timeout.min(self.cluster.request_timeout).min(once::RETRIED_WITHIN);
+        // The node checks all rows before it answers such a request.
+        let checks = change.refuses_breaks();
+        let (probe, time) = match checks {
+            true => (Probe::Patient, self.timeout),
+            false => (Probe::Prompt, self.timeout.min(self.cluster.request_timeout)),
+        };
+        let time = time.min(once::RETRIED_WITHIN);
         let time = match &change {
             Change::ActivatePlugin(activation) => self.prepare(activation, time).await?,
-            Change::CreateShard { .. } | Change::RollBackPlugin { .. } => {
+            Change::CreateShard { .. } | Change::RollBackPlugin { .. } | Change::RollBack(_) => {
                 self.cluster.bind(time).await?
             }
             _ => time,
         };
         let request_id = rand::random_range(1..=u64::MAX);
         let begin = change::Begin { change, timeout_ms: poll_ms(time), request_id };
-        operation_in(self.cluster.call_within(time, begin, change::send).await?.answer)
+        match self.cluster.call_probing(probe, time, begin, change::send).await {
+            Err(Error::Unsupported { .. }) if checks => Err(Error::Unsupported {
+                message: "its release cannot refuse breaking changes".to_owned(),
+            }),
+            answered => operation_in(answered?.answer),
+        }
     }
 
     /// Waits until an operation is done.

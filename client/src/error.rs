@@ -105,9 +105,10 @@ pub enum Error {
         /// The unmet precondition.
         message: String,
     },
-    /// An operation did not complete and was rolled back.
+    /// An operation did not complete and was rolled back, except on the shards in its `partly_undone`.
     #[error(
-        "operation {} ({}) was rolled back: {}", .operation.id, .operation.description,
+        "operation {} ({}) was {}rolled back: {}", .operation.id, .operation.description,
+        if .operation.partly_undone.is_empty() { "" } else { "only partly " },
         .operation.message
     )]
     RolledBack {

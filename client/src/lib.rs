@@ -101,7 +101,8 @@ mod watch;
 
 pub use admin::{
     Activation, ActivationPreview, Admin, Change, ClusterState, CreatedKeyspace, JoinToken,
-    NewKeyspace, PluginDetails, Quota, RebuildPreview, ShardStream, TimeChange, Upload,
+    NewKeyspace, PluginDetails, Quota, RebuildPreview, Rollback, ShardCheck, ShardStream,
+    TimeChange, Upload,
 };
 pub use atomic::{Atomic, AtomicOutcome};
 pub use client::{ClientBuilder, RaftKVClient};

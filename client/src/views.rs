@@ -25,6 +25,7 @@ macro_rules! views {
         $(#[$attribute])*
         #[derive(PartialEq)]
         #[cfg_attr(feature = "serde", derive(serde::Serialize))]
+        #[allow(unused_attributes, reason = "a view may be non-exhaustive in the node too")]
         #[non_exhaustive]
         pub struct $name {$(
             $(#[doc = $doc])*

@@ -48,6 +48,7 @@ macro_rules! cluster_views {
 
             /// A keyspace.
             #[derive(Clone, Debug)]
+            #[non_exhaustive]
             pub struct KeyspaceView as ClusterKeyspace {
                 /// Its name.
                 pub keyspace: String,
@@ -61,7 +62,7 @@ macro_rules! cluster_views {
                 pub unowned_slots: Vec<Slots> as Vec<SlotRange>,
                 /// The names of its shards.
                 pub shards: Vec<String>,
-                /// The plugin of a new shard.
+                /// Its plugin; one of `running` if the shards differ.
                 pub plugin: Plugin as Option<PluginInfo>,
                 /// That plugin's configuration. JSON shows bytes that are not UTF-8 as U+FFFD.
                 #[serde(serialize_with = "as_text")]
@@ -80,6 +81,11 @@ macro_rules! cluster_views {
                 pub full: bool,
                 /// The part of its events that nodes keep for watches: `values`, `keys` or `off`.
                 pub events: &'static str as String,
+                /// The plugins that its shards run.
+                pub running: Vec<Plugin> as Vec<PluginInfo>,
+                /// Conditions that need an operator, in sentences.
+                #[serde(skip_serializing_if = "Vec::is_empty")]
+                pub warnings: Vec<String>,
             }
 
             /// A shard.
@@ -144,6 +150,13 @@ macro_rules! cluster_views {
                 pub started_unix_ms: u64,
                 /// When it ended, milliseconds since 1970.
                 pub ended_unix_ms: Option<u64>,
+                /// The breaking changes that an activation or a rollback found; only for those who may
+                /// read the whole keyspace.
+                #[serde(skip_serializing_if = "Vec::is_empty")]
+                pub breaks: Vec<String>,
+                /// The shards that were not restored although its state is `rolled_back`.
+                #[serde(skip_serializing_if = "Vec::is_empty")]
+                pub partly_undone: Vec<String>,
             }
         }
     };

@@ -38,7 +38,7 @@ pub use keyspace::{Config, CreateKeyspace, KeyspaceCommand, Quotas};
 pub use lock::Lock;
 pub use log_level::LogLevel;
 pub use object::ObjectCommand;
-pub use plugin::{Activate, Call, Logs, PluginCommand, Rows};
+pub use plugin::{Activate, Call, Checks, Logs, PluginCommand, RollBack, Rows};
 pub use user::{Rights, UserCommand, Users};
 pub use watch::Watch;
 

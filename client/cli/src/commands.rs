@@ -16,6 +16,7 @@ mod manual;
 mod object;
 mod plugin;
 mod roles;
+mod switch;
 mod top;
 mod user;
 mod watch;

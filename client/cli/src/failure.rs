@@ -25,6 +25,10 @@ pub enum Failure {
     NoSuchUser(String, PathBuf),
     #[error("shard {0} would refuse the activation: {1}")]
     WouldBeRefused(String, String),
+    #[error(
+        "nothing was changed, because the switch may break something; --allow-breaking goes on"
+    )]
+    WouldBreak,
     #[error("{0}")]
     BadUsage(String),
     #[error("the condition `{condition}` does not hold ({found}); nothing was changed")]
@@ -87,7 +91,7 @@ impl Failure {
             | Self::NoSuchUser(..) => (Exit::NotFound, "not_found"),
             Self::NoKeyspace(_) => (Exit::NotServed, "unknown_keyspace"),
             Self::BadUsage(_) => (Exit::BadUsage, "invalid_argument"),
-            Self::WouldBeRefused(..) => (Exit::Refused, "activation_refused"),
+            Self::WouldBeRefused(..) | Self::WouldBreak => (Exit::Refused, "activation_refused"),
             Self::ConditionFailed { .. } => (Exit::Refused, "condition_failed"),
             Self::StillRunning(_) => (Exit::NotServed, "still_running"),
             Self::Output(_) | Self::Cut(_) => (Exit::NotServed, "output_failed"),

@@ -57,6 +57,16 @@ impl Progress {
         self.0.suspend(|| to_stderr(&format_args!("warning: {}", escape(message))));
     }
 
+    /// Asks on stderr, and reads a line from stdin. Anything but a yes is a no.
+    pub fn confirm(&self, question: &str) -> bool {
+        let mut answer = String::new();
+        let asked = self.0.suspend(|| {
+            io::stderr().write_all(question.as_bytes())?;
+            io::stdin().read_line(&mut answer)
+        });
+        asked.is_ok() && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
+    }
+
     /// Removes the spinner for good.
     pub fn clear(&self) {
         if !self.0.is_finished() {

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use raft_kv_proto::{operation_calls, v1};
 use tonic::{Response, Status};
 
-use super::Activation;
+use super::{Activation, Rollback};
 use crate::rpc::{Connection, admin};
 
 /// A request to begin a change.
@@ -36,6 +36,8 @@ macro_rules! changes {
             $(#[$doc] $name { $(#[$field_doc] $field: $type,)* },)*
             /// Switches shards to another plugin, one after the other.
             ActivatePlugin(Activation),
+            /// [`Change::RollBackPlugin`] with all of its options.
+            RollBack(Rollback),
         }
 
         /// Sends the request to a node.
@@ -43,6 +45,7 @@ macro_rules! changes {
         pub(super) async fn send(channel: Connection, begin: Begin) -> Answer {
             let Begin { change, timeout_ms, request_id } = begin;
             let mut admin = admin(channel);
+            let refuses_breaks = change.refuses_breaks();
             Ok(match change {
                 $(Change::$name { $($field),* } => {
                     let request = v1::$request {
@@ -53,10 +56,22 @@ macro_rules! changes {
                     };
                     admin.$method(request).await?.map(|answer| answer.operation)
                 })*
+                Change::RollBack(rollback) => {
+                    let request = rollback.request(timeout_ms, request_id);
+                    let answer = match refuses_breaks {
+                        true => admin.roll_back_compatible_plugin(request).await?,
+                        false => admin.roll_back_plugin(request).await?,
+                    };
+                    answer.map(|answer| answer.operation)
+                }
                 Change::ActivatePlugin(activation) => {
                     let request = activation.request(false);
                     let request = v1::ActivatePluginRequest { timeout_ms, request_id, ..request };
-                    admin.activate_plugin(request).await?.map(|answer| answer.operation)
+                    let answer = match refuses_breaks {
+                        true => admin.activate_compatible_plugin(request).await?,
+                        false => admin.activate_plugin(request).await?,
+                    };
+                    answer.map(|answer| answer.operation)
                 }
             })
         }
@@ -64,6 +79,16 @@ macro_rules! changes {
 }
 
 operation_calls!(changes);
+
+impl Change {
+    pub(super) fn refuses_breaks(&self) -> bool {
+        matches!(
+            self,
+            Change::ActivatePlugin(Activation { refuse_breaks: true, .. })
+                | Change::RollBack(Rollback { refuse_breaks: true, .. })
+        )
+    }
+}
 
 pub(super) fn rebuild(shard: &str, from: &str, force: bool) -> v1::RebuildShardRequest {
     let (shard, from) = (shard.to_owned(), from.to_owned());

@@ -44,14 +44,18 @@ pub struct Activation {
     pub canary: Option<String>,
     /// The length of the trial period; 10 seconds if zero.
     pub canary_time: Duration,
-    /// Fuel for each command; the default if 0.
+    /// Fuel for each command. 0 keeps the shards' highest, unless [`Activation::fuel()`] has set it.
     pub fuel: u64,
-    /// Bytes of memory of an instance; the default if 0.
+    /// Bytes of memory of an instance; 0 as for `fuel`.
     pub memory_bytes: u64,
     /// Whether to activate even on another plugin's data that no migration converts.
     pub force: bool,
     /// The configuration that the plugin can read; with `None` each shard keeps its own.
     pub config: Option<Vec<u8>>,
+    /// Whether a breaking change keeps it from beginning.
+    pub refuse_breaks: bool,
+    default_fuel: bool,
+    default_memory: bool,
 }
 
 impl Activation {
@@ -76,9 +80,20 @@ impl Activation {
 
     /// Sets the fuel per command and the bytes of memory per instance; 0 for the default.
     #[must_use]
-    pub fn limits(mut self, fuel: u64, memory_bytes: u64) -> Self {
-        (self.fuel, self.memory_bytes) = (fuel, memory_bytes);
-        self
+    pub fn limits(self, fuel: u64, memory_bytes: u64) -> Self {
+        self.fuel(fuel).memory_bytes(memory_bytes)
+    }
+
+    /// Sets the fuel per command; 0 for the default.
+    #[must_use]
+    pub fn fuel(self, fuel: u64) -> Self {
+        Activation { fuel, default_fuel: fuel == 0, ..self }
+    }
+
+    /// Sets the bytes of memory per instance; 0 for the default.
+    #[must_use]
+    pub fn memory_bytes(self, memory_bytes: u64) -> Self {
+        Activation { memory_bytes, default_memory: memory_bytes == 0, ..self }
     }
 
     /// Activates even on another plugin's data that no migration converts.
@@ -95,6 +110,14 @@ impl Activation {
         self
     }
 
+    /// Begins only after a complete dry run without a breaking change; else the error is a conflict.
+    /// A node of an older release refuses this as unsupported.
+    #[must_use]
+    pub fn refuse_breaks(mut self, refuse: bool) -> Self {
+        self.refuse_breaks = refuse;
+        self
+    }
+
     pub(super) fn request(self, dry_run: bool) -> v1::ActivatePluginRequest {
         v1::ActivatePluginRequest {
             name: self.name,
@@ -107,20 +130,12 @@ impl Activation {
             memory_bytes: self.memory_bytes,
             force: self.force,
             config: self.config.map(Bytes::from),
+            default_fuel: Some(self.default_fuel),
+            default_memory: Some(self.default_memory),
             timeout_ms: 0,
             request_id: 0,
         }
     }
-}
-
-/// The result of an activation's dry run.
-#[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
-pub struct ActivationPreview {
-    /// The outcome on each shard.
-    pub trials: Vec<v1::ShardTrial>,
-    /// The first rows that would change, at most 3 of each shard.
-    pub samples: Vec<v1::RowSample>,
 }
 
 /// The result of [`Admin::upload`].
@@ -203,23 +218,6 @@ impl Admin {
         let details =
             |view: v1::PluginView| PluginDetails { manifest: manifests.remove(&view.sha256), view };
         Ok(plugins.into_iter().map(details).collect())
-    }
-
-    /// A dry run of an activation on each shard's current state; nothing changes.
-    pub async fn try_activation(&self, activation: Activation) -> Result<Vec<v1::ShardTrial>> {
-        Ok(self.preview_activation(activation).await?.trials)
-    }
-
-    /// The same, with some of the rows that would change.
-    pub async fn preview_activation(&self, activation: Activation) -> Result<ActivationPreview> {
-        let activate = |channel: Connection, request| async move {
-            admin(channel).activate_plugin(request).await
-        };
-        let time = self.prepare(&activation, self.timeout).await?;
-        let request = activation.request(true);
-        let call = self.cluster.call_probing(Probe::Patient, time, request, activate);
-        let v1::PluginResponse { trials, samples, .. } = call.await?.answer;
-        Ok(ActivationPreview { trials, samples })
     }
 
     /// Precedes an activation, and gives what is left of `time`. A node of an older release would

@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
 use crate::common::Running;
 use futures::future::try_join_all;
-use raft_kv_client::{Activation, Change, Error, NewKeyspace, Operation, RaftKVClient};
+use raft_kv_client::{Activation, Change, Error, NewKeyspace, Operation, RaftKVClient, Rollback};
 use raft_kv_proto::{
     status_with_detail,
     v1::{self, error_detail::Detail},
@@ -88,4 +88,18 @@ async fn a_full_or_deleted_keyspace_ends_a_write_at_once_and_keeps_an_earlier_do
         running.node.fail_next([Status::unavailable("unknown"), refusal]);
         assert!(client.keyspace("1").put("k", "v").await.unwrap_err().may_have_taken_effect());
     }
+}
+
+#[tokio::test]
+async fn an_older_node_gets_no_switch_whose_options_it_would_ignore() {
+    let (running, client) = start(false).await;
+    let rollback = Rollback::new("kv").refuse_breaks(true);
+    let tried = client.admin().preview_rollback(rollback.clone()).await;
+    assert!(matches!(tried, Err(Error::Unsupported { .. })), "{tried:?}");
+    let activation = Activation::new("kv", "0.1.0").refuse_breaks(true);
+    for change in [Change::RollBack(rollback), Change::ActivatePlugin(activation)] {
+        let refusal = client.admin().change(change).await.unwrap_err().to_string();
+        assert!(refusal.contains("cannot refuse breaking changes"), "{refusal}");
+    }
+    assert!(running.node.store.operations.descriptions().is_empty());
 }

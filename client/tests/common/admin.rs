@@ -86,7 +86,7 @@ impl Operations {
                 message: "the new replica catches up".into(),
                 reason: "user".into(),
                 started_unix_ms: 1_000_000,
-                ended_unix_ms: 0,
+                ..Default::default()
             },
         });
         drop(all);
@@ -226,6 +226,27 @@ impl Admin for Node {
         }
         let description = format!("activate {name} {version}");
         self.operate("plugins", description, request_id).map(plugin)
+    }
+
+    async fn try_roll_back_plugin(
+        &self,
+        _: Request<v1::RollBackPluginRequest>,
+    ) -> Answer<v1::PluginResponse> {
+        Err(Status::unimplemented("TryRollBackPlugin"))
+    }
+
+    async fn activate_compatible_plugin(
+        &self,
+        _: Request<v1::ActivatePluginRequest>,
+    ) -> Answer<v1::PluginResponse> {
+        Err(Status::unimplemented("ActivateCompatiblePlugin"))
+    }
+
+    async fn roll_back_compatible_plugin(
+        &self,
+        _: Request<v1::RollBackPluginRequest>,
+    ) -> Answer<v1::PluginResponse> {
+        Err(Status::unimplemented("RollBackCompatiblePlugin"))
     }
 
     async fn log_level(&self, _: Request<v1::LogLevelRequest>) -> Answer<v1::LogLevelResponse> {

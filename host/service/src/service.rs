@@ -53,7 +53,9 @@ pub use access::Caller;
 pub use admin::*;
 pub use admission::{Admission, Answers, Pacer, RequestLimits, Share, heavy_cpu_percent};
 pub use agent::{COPY_FILE, LevelKeeper, LevelView, NodeAgent, keep_level, transfer_leaderships};
-pub use caller::{current_keyspace, request_id_of, with_deadline, with_keyspace, with_request_id};
+pub use caller::{
+    current_keyspace, request_id_of, with_caller, with_deadline, with_keyspace, with_request_id,
+};
 pub use error::{FailureKind, ServiceError};
 pub use kv::{
     AtomicReply, AtomicRequest, Compare, Condition, Expected, KvFront, KvKind, Number, Operation,

@@ -4,13 +4,13 @@ pub(super) mod keyspace;
 mod row;
 pub(super) mod table;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
 use super::audit;
 use crate::service::{
-    AdminFront, OperationId, OperationRequest, OperationView, Plugin, ServiceError,
+    AdminFront, OperationId, OperationRequest, OperationView, Plugin, ServiceError, SwitchOptions,
 };
 
 /// Default time to wait for an operation to finish.
@@ -26,10 +26,22 @@ pub(super) async fn carry_out(
     request_id: u64,
     within: Duration,
 ) -> Result<OperationView, ServiceError> {
+    carry_out_with(admin, request, request_id, SwitchOptions::new(false, within)).await
+}
+
+/// The same with the options of a switch. Its dry run and the wait share their time.
+pub(super) async fn carry_out_with(
+    admin: &AdminFront,
+    request: OperationRequest,
+    request_id: u64,
+    options: SwitchOptions,
+) -> Result<OperationView, ServiceError> {
     // A rejected request gets no operation, so audit the request itself first.
     audit::describe(&request.to_string());
-    let id = admin.begin(request, known_by(request_id)).await?;
-    ended(admin, id, within).await
+    let began = Instant::now();
+    let id = admin.begin_with(request, known_by(request_id), options).await?;
+    let checked_for = if options.refuse_breaks { began.elapsed() } else { Duration::ZERO };
+    ended(admin, id, options.within.saturating_sub(checked_for)).await
 }
 
 /// Registers a node that is to join. This is one step, so there is nothing to wait for.

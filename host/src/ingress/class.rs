@@ -243,9 +243,14 @@ impl Class {
             ("raftkv.v1.Admin", "DownloadPlugin") => {
                 traced.role_in_keyspace(Role::Backup).audited(Audit::Change)
             }
-            ("raftkv.v1.Admin", "ActivatePlugin" | "RollBackPlugin") => {
-                traced.role_in_keyspace(Role::Admin).audited(Audit::Change)
-            }
+            (
+                "raftkv.v1.Admin",
+                "ActivatePlugin"
+                | "RollBackPlugin"
+                | "TryRollBackPlugin"
+                | "ActivateCompatiblePlugin"
+                | "RollBackCompatiblePlugin",
+            ) => traced.role_in_keyspace(Role::Admin).audited(Audit::Change),
             ("raftkv.v1.Admin", "CreateShard" | "RestoreShard" | "RestoreRows") => {
                 traced.in_keyspace().audited(Audit::Change)
             }

@@ -244,7 +244,7 @@ async fn the_limits_of_a_command_are_the_shards_own() {
     assert_eq!(answer.status, 200, "{}", answer.text());
     let error = client.apply("a", "i").await.unwrap_err().to_string();
     assert!(error.contains("more than its 300 units of fuel"), "{error}");
-    let answer = activate(&cluster, 0, &one, &json!({}));
+    let answer = activate(&cluster, 0, &one, &json!({"fuel": 0}));
     assert_eq!(answer.status, 200, "{}", answer.text());
     assert_eq!(Answer::read(&client.apply("a", "i").await.unwrap()).count, 2);
     cluster.assert_replicas_identical().await;
@@ -286,7 +286,7 @@ async fn an_activation_that_is_undone_gives_the_limits_back() {
     let answer = activate(&cluster, 0, &one, &json!({"fuel": 300}));
     assert_eq!(answer.status, 200, "{}", answer.text());
     upload(&cluster, 0, &picky);
-    let answer = activate(&cluster, 0, &picky, &json!({}));
+    let answer = activate(&cluster, 0, &picky, &json!({"fuel": 0}));
     assert_eq!(answer.status, 409, "{}", answer.text());
     assert!(answer.text().contains("shard shard_1: `migrate`"), "{}", answer.text());
     let error = client.apply(&first, "i").await.unwrap_err().to_string();

@@ -17,6 +17,7 @@ mod module;
 mod random;
 mod recovery;
 mod refusals;
+mod reports;
 mod rollback;
 mod stale;
 mod support;

@@ -1,21 +1,29 @@
 //! The command line on a terminal, which `script` provides.
 
 use std::{
+    io::Write,
     net::TcpListener,
     process::{Command, Stdio},
 };
 
-use raft_kv_tests::{Node, binary};
+use raft_kv_tests::{Node, NodeOptions, binary};
 
 /// The client's output on a terminal. The arguments may contain redirections.
 fn on_terminal(endpoint: &str, arguments: &str) -> String {
-    let output = Command::new("script")
+    typing("", endpoint, arguments)
+}
+
+fn typing(input: &str, endpoint: &str, arguments: &str) -> String {
+    let mut script = Command::new("script")
         .args(["--quiet", "--command", &format!("\"$PROGRAM\" {arguments}"), "/dev/null"])
         .env("PROGRAM", binary("raft-kv-client"))
         .envs([("RAFT_KV_ENDPOINTS", endpoint), ("TERM", "xterm"), ("SHELL", "/bin/sh")])
-        .stdin(Stdio::null())
-        .output()
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
         .expect("script is on the PATH");
+    script.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+    let output = script.wait_with_output().unwrap();
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -38,4 +46,20 @@ fn top_redraws_the_screen() {
     // The first screen is drawn before any rate is known.
     assert_eq!(shown.matches("\x1b[H").count(), 3, "{shown:?}");
     assert!(shown.contains("1/1 nodes up") && shown.contains("────"), "{shown:?}");
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn a_terminal_asks_before_a_breaking_switch() {
+    let text = include_str!("../../fixtures/one-method.wat");
+    let [one, two] =
+        ["1", "2"].map(|number| wat::parse_str(text.replace("NUMBER", number)).unwrap());
+    let node = NodeOptions::new().shards(1).plugin_module(one).start();
+    assert_eq!(node.http().request("POST", "/admin/plugin", &two).unwrap().status, 200);
+    for line in ["plugin activate shop 0.2.0", "plugin rollback shop"] {
+        for (answer, outcome) in [("\n", "nothing was changed"), ("y\n", "from index")] {
+            let shown = typing(answer, &node.endpoint(), line);
+            assert!(shown.contains("Switch anyway?") && shown.contains(outcome), "{shown:?}");
+        }
+    }
 }

@@ -15,19 +15,10 @@ pub enum PluginCommand {
         /// The module, a `.wasm` file.
         file: PathBuf,
     },
-    /// Switch shards to a plugin, one at a time; roll back if a shard refuses it.
+    /// Try a plugin on all shards, and then switch them to it one at a time.
     Activate(Activate),
     /// Switch shards back to the plugin they ran before the last activation; never to a newer version.
-    Rollback {
-        /// The name of the plugin that the shards run now.
-        name: String,
-        /// The shards, separated by commas (default: all of the keyspace that run the plugin).
-        #[arg(long, value_name = "SHARD,SHARD", value_delimiter = ',')]
-        shards: Vec<String>,
-        /// Switch even if shards hold data that the plugin does not migrate.
-        #[arg(long)]
-        force: bool,
-    },
+    Rollback(RollBack),
     /// Show which shards run each plugin, and which nodes have it.
     Status {
         /// Show only the versions of this plugin.
@@ -78,9 +69,8 @@ pub struct Activate {
     /// The shards, separated by commas (default: all of the keyspace).
     #[arg(long, value_name = "SHARD,SHARD", value_delimiter = ',')]
     pub shards: Vec<String>,
-    /// Test the activation on each shard's current state without changing it.
-    #[arg(long)]
-    pub dry_run: bool,
+    #[command(flatten)]
+    pub checks: Checks,
     /// Switch this shard first, and roll back if the plugin fails or serves nothing there within --canary-time.
     #[arg(long, value_name = "SHARD", conflicts_with = "dry_run")]
     pub canary: Option<String>,
@@ -94,17 +84,44 @@ pub struct Activate {
         requires = "canary"
     )]
     pub canary_time: Duration,
-    /// The fuel limit of each command (default: the cluster's).
-    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
-    pub fuel: u64,
-    /// The memory limit of a plugin instance, such as 128MiB (default: the cluster's).
-    #[arg(long, value_name = "BYTES", value_parser = raft_kv_client::size::parse, default_value_t = 0, hide_default_value = true)]
-    pub memory_bytes: u64,
+    /// The fuel limit of each command; 0 for the cluster's (default: unchanged).
+    #[arg(long, value_name = "N")]
+    pub fuel: Option<u64>,
+    /// The memory limit of a plugin instance, such as 128MiB; 0 for the cluster's (default: unchanged).
+    #[arg(long, value_name = "BYTES", value_parser = raft_kv_client::size::parse)]
+    pub memory_bytes: Option<u64>,
     #[command(flatten)]
     pub config: Config,
     /// Switch even if shards hold data that the plugin does not take over, or may migrate twice.
     #[arg(long)]
     pub force: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct RollBack {
+    /// The name of the plugin that the shards run now.
+    pub name: String,
+    /// The shards, separated by commas (default: all of the keyspace that run the plugin).
+    #[arg(long, value_name = "SHARD,SHARD", value_delimiter = ',')]
+    pub shards: Vec<String>,
+    #[command(flatten)]
+    pub checks: Checks,
+    /// Switch even if shards hold data that the plugin does not migrate.
+    #[arg(long)]
+    pub force: bool,
+}
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct Checks {
+    /// Test the switch on each shard's current state without changing it.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Go on despite breaking changes; a terminal asks otherwise.
+    #[arg(long)]
+    pub allow_breaking: bool,
+    /// Fail at a breaking change, before any shard switches.
+    #[arg(long, conflicts_with = "allow_breaking")]
+    pub refuse_breaks: bool,
 }
 
 #[derive(Debug, clap::Args)]

@@ -174,6 +174,9 @@ impl<W: Write> Session<'_, W> {
     pub(super) fn ended(self, ended: Result<ClusterOperation, Error>) -> Result<(), Failure> {
         let (operation, failure) = match ended {
             Ok(operation) => {
+                for line in &operation.breaks {
+                    self.warn(&format!("breaking change: {line}"));
+                }
                 let text = format!("{}\n", text::cluster::end(&operation));
                 return self.print(&text, [json::of(&operation)]);
             }

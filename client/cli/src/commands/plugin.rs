@@ -1,20 +1,16 @@
 //! Commands that manage and call plugins.
 
-use std::{fs, io::Write, time::Duration};
+use std::{fs, io::Write};
 
-use raft_kv_client::{
-    Activation, ActivationPreview, Change, ClientBuilder, Error, ShardTrial, Upload,
-};
+use raft_kv_client::{ClientBuilder, Upload};
 
 use super::{Session, cluster::now, note, payload, write_json};
 use crate::{
     Failure,
-    args::{Activate, Call, Output, PluginCommand},
+    args::{Call, Output, PluginCommand},
     json, text,
 };
 
-/// How long an activation is waited for beyond its canary time, by default.
-const WAIT_AFTER_CANARY: Duration = Duration::from_secs(600);
 /// Less fuel than this is probably a mistake: it is the cost of some 25 writes alone.
 const LITTLE_FUEL: u64 = 10_000;
 
@@ -75,19 +71,7 @@ impl<W: Write> Session<'_, W> {
                 }
             }
             PluginCommand::Activate(activate) => self.activate(activate).await,
-            PluginCommand::Rollback { name, shards, force } => {
-                let has_keyspace = self.keyspace.is_some() || !shards.is_empty();
-                match self.change(Change::RollBackPlugin { name, shards, force }).await {
-                    Err(Failure::Client(Error::Conflict { message }))
-                        if !has_keyspace && message.starts_with("none of these shards") =>
-                    {
-                        let message =
-                            format!("{message}: add --keyspace NAME for another keyspace");
-                        Err(Error::Conflict { message }.into())
-                    }
-                    ended => ended,
-                }
-            }
+            PluginCommand::Rollback(rollback) => self.roll_back(rollback).await,
             PluginCommand::Delete { name, version } => {
                 self.admin().await?.delete_plugin(&name, &version).await?;
                 let text = format!("plugin {name} {version} was deleted\n");
@@ -102,38 +86,6 @@ impl<W: Write> Session<'_, W> {
                 "--fuel {fuel} is very little, and each command that needs more fails; \
                  `raft-kv-plugin bench` shows how much yours need"
             ));
-        }
-    }
-
-    async fn activate(mut self, activate: Activate) -> Result<(), Failure> {
-        self.warn_of_little_fuel(activate.fuel);
-        let mut activation = Activation::new(activate.name, activate.version)
-            .shards(activate.shards)
-            .limits(activate.fuel, activate.memory_bytes)
-            .force(activate.force);
-        activation.config = self.config(activate.config)?;
-        if activate.dry_run {
-            return self.try_activation(activation).await;
-        }
-        if let Some(shard) = activate.canary {
-            activation = activation.canary(shard, activate.canary_time);
-            self.timeout = self.timeout.or(Some(activate.canary_time + WAIT_AFTER_CANARY));
-        }
-        self.change(Change::ActivatePlugin(activation)).await
-    }
-
-    async fn try_activation(self, activation: Activation) -> Result<(), Failure> {
-        let admin = self.admin().await?;
-        self.progress.say("testing the activation on each shard".to_owned());
-        let ActivationPreview { trials, samples, .. } =
-            admin.preview_activation(activation).await?;
-        let refused: Vec<ShardTrial> =
-            trials.iter().filter(|trial| !trial.refusal.is_empty()).cloned().collect();
-        let text = text::plugin::trials(&trials) + &text::plugin::samples(&samples);
-        self.print(&text, trials.iter().map(|trial| json::plugin::trial(trial, &samples)))?;
-        match refused.first() {
-            Some(trial) => Err(Failure::WouldBeRefused(trial.shard.clone(), trial.refusal.clone())),
-            None => Ok(()),
         }
     }
 

@@ -1,6 +1,8 @@
 //! Plugins and their responses as JSON.
 
-use raft_kv_client::{ClusterOperation, PluginDetails, PluginInfo, RowSample, ShardTrial};
+use raft_kv_client::{
+    ClusterOperation, PluginDetails, PluginInfo, RowSample, ShardCheck, ShardTrial,
+};
 use serde_json::{Value, json};
 
 use super::{of, with_bytes};
@@ -24,8 +26,11 @@ pub fn deleted(name: &str, version: &str) -> Value {
 }
 
 /// One shard's result in a dry run of an activation.
-pub fn trial(trial: &ShardTrial, samples: &[RowSample]) -> Value {
+pub fn trial(trial: &ShardTrial, check: &ShardCheck, samples: &[RowSample]) -> Value {
     let mut object = json!(trial);
+    object["breaks"] = json!(check.breaks);
+    object["checked_rows"] = check.checked_rows.into();
+    object["complete"] = check.complete.into();
     object["samples"] = samples.iter().filter(|row| row.shard == trial.shard).map(of).collect();
     object
 }

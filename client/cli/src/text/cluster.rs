@@ -302,6 +302,7 @@ pub(super) fn is_running(operation: &ClusterOperation) -> bool {
 fn operation_state(operation: &ClusterOperation) -> String {
     match is_running(operation) && !operation.step.is_empty() {
         true => format!("{}: {}", operation.state, operation.step),
+        false if !operation.partly_undone.is_empty() => "partly rolled back".to_owned(),
         false => operation.state.to_string(),
     }
 }

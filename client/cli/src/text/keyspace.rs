@@ -48,7 +48,9 @@ pub fn details(keyspace: &ClusterKeyspace) -> String {
         ("max rate", max_rate(keyspace).unwrap_or_default()),
         ("events", keyspace.events.clone()),
     ];
-    fields(&rows.map(|(name, value)| [name.to_owned(), or_dash(value)]))
+    let warnings = keyspace.warnings.iter().map(|warning| ("warning", warning.clone()));
+    let rows = rows.into_iter().chain(warnings);
+    fields(&Vec::from_iter(rows.map(|(name, value)| [name.to_owned(), or_dash(value)])))
 }
 
 /// A keyspace's quotas, in a line.
@@ -68,8 +70,9 @@ fn max_rate(keyspace: &ClusterKeyspace) -> Option<String> {
 }
 
 fn plugin(keyspace: &ClusterKeyspace) -> String {
-    let plugin = keyspace.plugin.as_ref();
-    or_dash(plugin.map(|plugin| format!("{} {}", plugin.name, plugin.version)).unwrap_or_default())
+    let others = keyspace.running.iter().filter(|other| keyspace.plugin.as_ref() != Some(*other));
+    let all = keyspace.plugin.iter().chain(others);
+    or_dash(Vec::from_iter(all.map(|one| format!("{} {}", one.name, one.version))).join(", "))
 }
 
 fn state(keyspace: &ClusterKeyspace) -> String {

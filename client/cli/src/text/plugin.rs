@@ -7,7 +7,7 @@ use std::{
 };
 
 use raft_kv_client::{
-    ClusterShard, PluginDetails, PluginManifest, PluginView, RowSample, ShardTrial,
+    ClusterShard, PluginDetails, PluginManifest, PluginView, RowSample, ShardCheck, ShardTrial,
 };
 
 use super::{
@@ -126,10 +126,10 @@ fn limits(plugin: &PluginView) -> Vec<[String; 2]> {
 }
 
 /// The results of an activation's dry run.
-pub fn trials(trials: &[ShardTrial]) -> String {
+pub fn trials(trials: &[ShardTrial], checks: &[ShardCheck]) -> String {
     let columns = ["SHARD", "SLOTS", "ROWS WRITTEN", "BYTES", "FUEL", "TOOK", "RESULT"];
     let mut rows = vec![columns.map(str::to_owned)];
-    rows.extend(trials.iter().map(|trial| {
+    rows.extend(trials.iter().zip(checks).map(|(trial, check)| {
         [
             trial.shard.clone(),
             trial.slots.to_string(),
@@ -137,10 +137,24 @@ pub fn trials(trials: &[ShardTrial]) -> String {
             size(trial.bytes),
             trial.fuel.to_string(),
             format!("{:.1} ms", trial.micros as f64 / 1_000.0),
-            if trial.refusal.is_empty() { "ok".to_owned() } else { trial.refusal.clone() },
+            match trial.refusal.as_str() {
+                "" if !check.breaks.is_empty() => "breaks".to_owned(),
+                "" if !check.complete && check.checked_rows > 0 => {
+                    format!("ok in the first {} rows", check.checked_rows)
+                }
+                "" => "ok".to_owned(),
+                refusal => refusal.to_owned(),
+            },
         ]
     }));
     table(&rows)
+}
+
+/// A list of breaking changes; empty if there are none.
+pub fn breaks(lines: &[String]) -> String {
+    let heading = lines.first().map(|_| "\nbreaking changes:\n".to_owned());
+    let lines = lines.iter().map(|line| format!("  {}\n", raft_kv_text::escape(line)));
+    heading.into_iter().chain(lines).collect()
 }
 
 /// Rows before and after a migration.

@@ -8,12 +8,14 @@ mod activity;
 mod backup;
 mod checksum;
 mod cluster;
+mod dry_run;
 mod join;
 mod join_token;
 mod keyspace;
 mod placement;
 mod plugin_log;
 mod readiness;
+mod released;
 mod restore;
 mod scrape;
 mod set_time;
@@ -37,19 +39,21 @@ use super::{
 };
 use crate::{machine::Machine, metrics::Metrics, network::Network};
 
-pub use activation::{ShardTrial, canary_of};
+pub use activation::{SwitchOptions, canary_of};
 pub use activity::{
     ClusterActivity, NodeActivity, OperationActivity, PluginActivity, ReplicaActivity,
 };
 pub use backup::{BackupFront, ShardStream};
 pub use checksum::Checksum;
 pub use cluster::{
-    ClusterView, FailedReplica, KeyspaceView, NodeView, OperationView, ShardView, split_request,
+    ClusterView, FailedReplica, KeyspaceView as KeyspaceDetails, NodeView, ShardView, split_request,
 };
+pub use dry_run::{CheckedTrial, DryRun};
 pub use join_token::{JoinProof, NewJoinToken};
 pub(super) use plugin_log::NodeLog;
 pub use plugin_log::{MAX_LOG_LINES, PluginLog, PluginLogLine};
 pub use readiness::UnavailableShard;
+pub use released::{KeyspaceView, OperationView, ShardTrial};
 pub use set_time::TimeChange;
 pub use status::{MemberStatus, NodeStatus, ShardStatus, Slots};
 pub use survey::{RebuildPreview, ReplicaView};

@@ -1,4 +1,4 @@
-//! The deadline, the request id and the keyspace of an admin call.
+//! The user, the deadline, the request id and the keyspace of an admin call.
 //!
 //! Admin calls share their code with the node's own tasks, which have no caller. So these belong to the
 //! task that serves the call, and are not passed along. Tasks that it spawns do not inherit them.
@@ -16,6 +16,17 @@ tokio::task_local! {
     static DEADLINE: Option<Instant>;
     static REQUEST_ID: u64;
     static KEYSPACE: KeyspaceId;
+    static CALLER: Option<Caller>;
+}
+
+/// Runs an admin call for a user, whose roles decide what its views show.
+pub async fn with_caller<T>(caller: Option<Caller>, call: impl Future<Output = T>) -> T {
+    CALLER.scope(caller, call).await
+}
+
+/// The user of the admin call that this task serves; none on a node without users.
+pub(super) fn user() -> Option<Caller> {
+    CALLER.try_with(|caller| *caller).ok().flatten()
 }
 
 /// Runs an admin call that acts on one keyspace.

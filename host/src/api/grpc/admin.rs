@@ -1,6 +1,7 @@
 //! `raftkv.v1.Admin`.
 
 mod backup;
+mod switch;
 mod wire;
 
 use std::{sync::Arc, time::Duration};
@@ -24,10 +25,10 @@ use super::{
 };
 use crate::{
     ingress::Auth,
-    meta::{RebuildShardRequest, RollBackRequest},
+    meta::RebuildShardRequest,
     service::{
         AdminFront, BackupFront, Caller, MAX_MODULE_BYTES, NewJoinToken, OperationId,
-        OperationRequest, PluginLogLine, TimeChange, current_keyspace, with_deadline,
+        OperationRequest, PluginLogLine, TimeChange, current_keyspace, with_caller, with_deadline,
         with_request_id,
     },
 };
@@ -43,6 +44,7 @@ pub(super) fn routes(parts: &Parts) -> Routes {
     let router = Routes::new(server).into_axum_router();
     let router = router.route_layer(middleware::from_fn(name_limit));
     let router = router.route_layer(middleware::from_fn(keep_request_id));
+    let router = router.route_layer(middleware::from_fn(keep_caller));
     Routes::from(router.route_layer(middleware::from_fn(keep_deadline)))
 }
 
@@ -70,6 +72,11 @@ async fn keep_request_id(request: axum::extract::Request, next: Next) -> axum::r
         Ok(id) => with_request_id(id, next.run(request)).await,
         Err(error) => status_of(error).into_http(),
     }
+}
+
+async fn keep_caller(request: axum::extract::Request, next: Next) -> axum::response::Response {
+    let caller = request.extensions().get::<Caller>().copied();
+    with_caller(caller, next.run(request)).await
 }
 
 struct AdminApi {
@@ -238,8 +245,8 @@ impl Admin for AdminApi {
             self.admin.confirm_keyspaces().await.map_err(status_of)?;
         }
         let views = match request.get_ref().keyspace.as_str() {
-            "" => self.admin.keyspace_views().await,
-            name => vec![self.admin.keyspace_view(name).await.map_err(status_of)?],
+            "" => self.admin.all_keyspace_details().await,
+            name => vec![self.admin.keyspace_details(name).await.map_err(status_of)?],
         };
         let keyspaces = views.into_iter().map(Into::into).collect();
         Ok(Response::new(v1::ListKeyspacesResponse { keyspaces }))
@@ -288,30 +295,39 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::ActivatePluginRequest>,
     ) -> Answer<v1::PluginResponse> {
-        let own = own_ids(&request);
-        let mut request = request.into_inner();
-        let (timeout_ms, request_id) = (request.timeout_ms, request.request_id);
-        let dry_run = std::mem::take(&mut request.dry_run);
-        let activation = wire::activation(request);
-        if dry_run {
-            audit::describe(&format!("dry run: {activation}"));
-            let trials = self.admin.try_activation(activation).await.map_err(status_of)?;
-            return Ok(Response::new(wire::dry_run(trials)));
-        }
-        let request = OperationRequest::ActivatePlugin(activation);
-        self.carry_out(request, timeout_ms, own(request_id)).await.map(answer)
+        self.activate(request, false).await
+    }
+
+    async fn activate_compatible_plugin(
+        &self,
+        request: Request<v1::ActivatePluginRequest>,
+    ) -> Answer<v1::PluginResponse> {
+        self.activate(request, true).await
     }
 
     async fn roll_back_plugin(
         &self,
         request: Request<v1::RollBackPluginRequest>,
     ) -> Answer<v1::PluginResponse> {
-        let own = own_ids(&request);
-        let v1::RollBackPluginRequest { name, shards, force, timeout_ms, request_id } =
-            request.into_inner();
-        let request = RollBackRequest { plugin: name, shards, force, keyspace: current_keyspace() };
-        let request = OperationRequest::RollBackPlugin(request);
-        self.carry_out(request, timeout_ms, own(request_id)).await.map(answer)
+        self.roll_back(request, false).await
+    }
+
+    async fn roll_back_compatible_plugin(
+        &self,
+        request: Request<v1::RollBackPluginRequest>,
+    ) -> Answer<v1::PluginResponse> {
+        self.roll_back(request, true).await
+    }
+
+    async fn try_roll_back_plugin(
+        &self,
+        request: Request<v1::RollBackPluginRequest>,
+    ) -> Answer<v1::PluginResponse> {
+        let within = wait(request.get_ref().timeout_ms);
+        let request = wire::rollback(request.into_inner());
+        audit::describe(&format!("dry run: {request}"));
+        let tried = self.admin.preview_rollback(request, within).await;
+        Ok(Response::new(wire::dry_run(tried.map_err(status_of)?)))
     }
 
     async fn delete_plugin(

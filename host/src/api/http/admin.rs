@@ -325,8 +325,9 @@ async fn awaited(
 /// Pairs a finished or running operation with its HTTP status. A rolled-back one is an error.
 fn standing(operation: OperationView) -> Result<(StatusCode, OperationView), ApiError> {
     if operation.state == "rolled_back" {
+        let extent = if operation.partly_undone().is_empty() { "" } else { "only partly " };
         let OperationView { id, description, message, .. } = operation;
-        let message = format!("operation {id} ({description}) was rolled back: {message}");
+        let message = format!("operation {id} ({description}) was {extent}rolled back: {message}");
         return Err(ApiError::new(StatusCode::CONFLICT, "rolled_back", message));
     }
     Ok((status_of(&operation), operation))

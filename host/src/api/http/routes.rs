@@ -24,7 +24,10 @@ use super::{
     error::ApiError,
     extract::{query_pairs, shortened},
 };
-use crate::{api::idempotency, service::with_request_id};
+use crate::{
+    api::idempotency,
+    service::{Caller, with_caller, with_request_id},
+};
 
 type AnyHandler = Arc<dyn Fn(Request, Fronts) -> BoxFuture<'static, Response> + Send + Sync>;
 
@@ -94,8 +97,10 @@ impl Routes {
         let accepted = operation.map(|operation| Accepted::of(operation, is_read));
         let takes_arguments = is_read && path == super::objects::METHOD_PATH;
         let accepted = Arc::new(Accepted { takes_arguments, ..accepted.unwrap_or_default() });
-        let is_admin_change = !is_read && path.starts_with("/admin/");
+        let is_admin = path.starts_with("/admin/");
+        let is_admin_change = is_admin && !is_read;
         let checked = move |State(fronts): State<Fronts>, request: Request| {
+            let caller = is_admin.then(|| request.extensions().get::<Caller>().copied()).flatten();
             let answer = accepted.check(&request).and_then(|()| {
                 let request_id =
                     if is_admin_change { idempotency::request_id(&request)? } else { 0 };
@@ -103,8 +108,10 @@ impl Routes {
             });
             async move {
                 let mut response = match answer {
-                    Ok((0, answer)) => answer.await,
-                    Ok((request_id, answer)) => with_request_id(request_id, answer).await,
+                    Ok((_, answer)) if !is_admin => answer.await,
+                    Ok((request_id, answer)) => {
+                        with_caller(caller, with_request_id(request_id, answer)).await
+                    }
                     Err(error) => error.into_response(),
                 };
                 let no_store = HeaderValue::from_static("no-store");

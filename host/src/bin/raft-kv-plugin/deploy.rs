@@ -6,8 +6,8 @@ use clap::Args;
 use raft_kv::{
     author::describe,
     client::{
-        Activation, Change, ClusterShard, CredentialFlags, Error, NewKeyspace, PluginInfo,
-        RaftKVClient, duration,
+        Activation, ActivationPreview, Change, ClusterShard, ClusterState, CredentialFlags, Error,
+        NewKeyspace, PluginInfo, RaftKVClient, duration,
         variables::{self, unless_empty},
     },
 };
@@ -21,6 +21,10 @@ const LISTED_OBJECTS: u32 = 10_000;
 /// The query that has an object read its stored state.
 pub(super) const CHECK: &str = "$check";
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+/// Nodes of this version check no rows. A node that is down has no version, and may be one of them.
+const VERSION_WITHOUT_CHECKS: &str = "0.1.0";
+const OUT_OF_TIME: &str = "nothing was activated: use `raft-kv-client plugin activate \
+    --refuse-breaks` with a longer --timeout, or add --allow-breaking";
 
 #[derive(Debug, Args)]
 pub(super) struct Deploy {
@@ -132,7 +136,7 @@ impl Deploy {
         if create_if_missing(&client, (&keyspace, &plugin), &self.config).await? {
             return say(&format!("the new {runs}"));
         }
-        let mut shards = client.admin().cluster().await?.shards;
+        let ClusterState { mut shards, nodes, .. } = client.admin().cluster().await?;
         shards.retain(|shard| shard.keyspace == keyspace && shard.plugin.as_ref() != Some(&plugin));
         let mut activation = Activation::new(&plugin.name, &plugin.version);
         if self.config.is_given() {
@@ -141,12 +145,15 @@ impl Deploy {
         if shards.is_empty() && activation.config.is_none() {
             return say(&format!("{runs} already"));
         }
-        self.check_breaks(&upload.breaks, &shards)?;
-        // An activation without limits would return to the cluster's.
-        let settings = client.admin().keyspace(&keyspace).await?;
-        let activation = activation.limits(settings.fuel, settings.memory_bytes);
         let client = client.keyspace(&keyspace);
-        dry_run(&client, activation.clone()).await?;
+        let mut known_breaks = Vec::new();
+        if nodes.iter().any(|node| ["", VERSION_WITHOUT_CHECKS].contains(&node.version.as_str())) {
+            // An older node finds breaks only in an upload, and resets limits that are not named.
+            known_breaks = breaks_on(&shards, upload.breaks);
+            let settings = client.admin().keyspace(&keyspace).await?;
+            activation = activation.limits(settings.fuel, settings.memory_bytes);
+        }
+        self.judge(client.admin().preview_activation(activation.clone()).await?, known_breaks)?;
         match shards.iter().max_by_key(|shard| shard.bytes).filter(|_| !self.no_canary) {
             Some(shard) => self.with_canary(&client, activation, shard, has_objects).await?,
             None => drop(client.admin().change(Change::ActivatePlugin(activation)).await?),
@@ -154,14 +161,32 @@ impl Deploy {
         say(&runs)
     }
 
-    /// The upload has compared the module with the versions of all keyspaces.
-    fn check_breaks(&self, breaks: &[String], shards: &[ClusterShard]) -> Result<(), Failure> {
-        let running = || shards.iter().filter_map(|shard| shard.plugin.as_ref());
-        let applies = |line: &&String| {
-            running().any(|old| line.starts_with(&format!("from {}:", old.version)))
-        };
-        let lines: String =
-            breaks.iter().filter(applies).map(|line| format!("\n  {line}")).collect();
+    /// Stops at a dry run's refusal, and at its breaking changes or those that are known already.
+    fn judge(&self, preview: ActivationPreview, mut breaks: Vec<String>) -> Result<(), Failure> {
+        breaks.retain(|known| !preview.breaks.contains(known));
+        breaks.extend_from_slice(&preview.breaks);
+        if let Some(trial) = preview.trials.iter().find(|trial| !trial.refusal.is_empty()) {
+            let (shard, refusal, breaks) = (&trial.shard, &trial.refusal, listed(&breaks));
+            return Err(Failure::Plugin(format!(
+                "nothing was activated: shard {shard} would refuse: {refusal}{breaks}"
+            )));
+        }
+        self.check_breaks(&breaks)?;
+        if !preview.is_complete() {
+            say(
+                "warning: the dry run may have left rows unchecked, for lack of time or on an older node",
+            )?;
+        }
+        let is_cut = preview.checks.iter().any(|check| !check.complete && check.checked_rows > 0);
+        if is_cut && !self.allow_breaking {
+            return Err(Failure::Plugin(OUT_OF_TIME.to_owned()));
+        }
+        let rows: u64 = preview.trials.iter().map(|trial| trial.rows).sum();
+        say(&format!("dry run: the switch writes {}", counted(rows as usize, "row", "rows")))
+    }
+
+    fn check_breaks(&self, breaks: &[String]) -> Result<(), Failure> {
+        let lines = listed(breaks);
         match (lines.is_empty(), self.allow_breaking) {
             (true, _) => Ok(()),
             (false, true) => say(&format!("warning: this version breaks:{lines}")),
@@ -199,21 +224,27 @@ fn remedies(breaks: &str) -> String {
                           `/** @timer */` in TypeScript, and raise the version";
     const OTHERS: &str =
         "stored data needs a new layout with a step; raise the version, or add --allow-breaking";
-    let remedy = |line: &str| if line.contains("timers that are set") { TIMERS } else { OTHERS };
+    let remedy = |line: &str| {
+        if line.contains("timers that are set") || line.contains("pending timer") {
+            TIMERS
+        } else {
+            OTHERS
+        }
+    };
     let is_needed = |one: &&str| breaks.trim().lines().any(|line| remedy(line) == *one);
     Vec::from_iter([TIMERS, OTHERS].into_iter().filter(is_needed)).join("\n")
 }
 
-async fn dry_run(client: &RaftKVClient, activation: Activation) -> Result<(), Failure> {
-    let preview = client.admin().preview_activation(activation).await?;
-    if let Some(trial) = preview.trials.iter().find(|trial| !trial.refusal.is_empty()) {
-        let (shard, refusal) = (&trial.shard, &trial.refusal);
-        return Err(Failure::Plugin(format!(
-            "nothing was activated: shard {shard} would refuse: {refusal}"
-        )));
-    }
-    let rows: u64 = preview.trials.iter().map(|trial| trial.rows).sum();
-    say(&format!("dry run: the switch writes {}", counted(rows as usize, "row", "rows")))
+/// Those of an upload's breaks that concern these shards: it has the versions of all keyspaces.
+fn breaks_on(shards: &[ClusterShard], mut breaks: Vec<String>) -> Vec<String> {
+    let running = || shards.iter().filter_map(|shard| shard.plugin.as_ref());
+    breaks.retain(|line| running().any(|old| line.starts_with(&format!("from {}:", old.version))));
+    breaks
+}
+
+/// The lines can quote stored data, so they are escaped.
+fn listed(breaks: &[String]) -> String {
+    breaks.iter().map(|line| format!("\n  {}", raft_kv_text::escape(line))).collect()
 }
 
 /// Keys of objects on a shard. One is made up, for a shard that has none.

@@ -170,15 +170,18 @@ impl Dev {
             }
         }
         let upload = admin.upload(module).await?;
-        for line in &upload.breaks {
-            say(&format!("warning: {}", line.split_once(": ").map_or(&**line, |(_, text)| text)))?;
-        }
         let plugin = &upload.plugin;
         let keyspace = deploy::keyspace_name(self.keyspace.as_deref(), &plugin.name)?;
         if !deploy::create_if_missing(&client, (&keyspace, plugin), &self.config).await? {
             let activation =
                 Activation::new(&plugin.name, &plugin.version).config(self.config.bytes()?);
-            client.keyspace(&keyspace).admin().change(Change::ActivatePlugin(activation)).await?;
+            let admin = client.keyspace(&keyspace).admin();
+            for line in admin.change(Change::ActivatePlugin(activation)).await?.breaks {
+                let after_version =
+                    line.strip_prefix("from ").and_then(|rest| rest.split_once(": "));
+                let text = after_version.map_or(&*line, |(_, text)| text);
+                say(&format!("warning: {}", raft_kv_text::escape(text)))?;
+            }
         }
         if let Some(error) = first_unreadable(&client.keyspace(&keyspace)).await {
             say(&format!("warning: {error}\n{STEP_ADVICE}"))?;

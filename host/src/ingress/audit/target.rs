@@ -47,9 +47,13 @@ impl Target {
             | "SetShardTime" | "Checksum" => Kind::Named("shard"),
             "CreateKeyspace" | "DeleteKeyspace" | "SetKeyspaceQuota" => Kind::Named("keyspace"),
             "AddNode" | "RemoveNode" | "CreateJoinToken" => Kind::Named("node"),
-            "ActivatePlugin" | "RollBackPlugin" | "DeletePlugin" | "DownloadPlugin" => {
-                Kind::Named("plugin")
-            }
+            "ActivatePlugin"
+            | "RollBackPlugin"
+            | "TryRollBackPlugin"
+            | "ActivateCompatiblePlugin"
+            | "RollBackCompatiblePlugin"
+            | "DeletePlugin"
+            | "DownloadPlugin" => Kind::Named("plugin"),
             "Operation" | "CancelOperation" => Kind::Operation,
             _ => return None,
         };

@@ -1,5 +1,6 @@
 //! The cluster as a whole: its nodes, shards and operations.
 
+mod operation;
 mod view;
 
 use std::{
@@ -13,7 +14,7 @@ use raft_kv_topology::{Keyspace, KeyspaceId};
 use raft_lite::{GroupId, NodeId};
 
 use super::{
-    AdminFront,
+    AdminFront, OperationView, SwitchOptions,
     keyspace::check_name,
     placement::no_room,
     readiness::{UnavailableShard, why_unavailable},
@@ -22,8 +23,7 @@ use super::{
 use crate::{
     meta::{
         Begin, Change, CreateRequest, META_GROUP, META_NAME, MetaState, Operation, OperationId,
-        OperationSummary, Origin, PutNode, REPLICAS, RebuildShardRequest, Request, SplitRequest,
-        check_node_id,
+        Origin, PutNode, REPLICAS, RebuildShardRequest, Request, SplitRequest, check_node_id,
     },
     service::{
         ServiceError, agent::survey, caller, plugins::Plugin, router::AdminCall,
@@ -33,8 +33,11 @@ use crate::{
     wasm::ModuleHash,
 };
 
+pub(super) use operation::not_restored;
+use operation::{node_added, operation_view, receipt_view};
 pub use view::{
-    ClusterView, FailedReplica, KeyspaceView, NodeView, OperationView, PluginConfig, ShardView,
+    ClusterView, FailedReplica, KeyspaceView, NodeView, OperationView as OperationDetails,
+    PluginConfig, ShardView,
 };
 
 /// Time allowed for a node to learn of an operation started on another node.
@@ -108,7 +111,7 @@ impl AdminFront {
             nodes: copy.nodes.iter().map(node).collect(),
             unavailable_shards: shards.iter().filter_map(UnavailableShard::of).collect(),
             shards,
-            operations: copy.operations.values().map(operation_view).collect(),
+            operations: copy.operations.values().map(|one| operation_view(&copy, one)).collect(),
         })
     }
 
@@ -176,9 +179,23 @@ impl AdminFront {
         request: Request,
         request_id: u64,
     ) -> Result<OperationId, ServiceError> {
+        self.begin_with(request, request_id, SwitchOptions::default()).await
+    }
+
+    /// [`Self::begin`] with options for an activation or a rollback.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn begin_with(
+        &self,
+        request: Request,
+        request_id: u64,
+        options: SwitchOptions,
+    ) -> Result<OperationId, ServiceError> {
+        let name = if options.refuse_breaks { "begin compatible" } else { "begin" };
         // The request as it came: its defaults may resolve differently for a retry.
-        let call = AdminCall::new(&self.router, "begin", &[&request.encode()]);
-        call.apply(check_begin(self, &call, request, request_id).await).await
+        let call = AdminCall::new(&self.router, name, &[&request.encode()]);
+        call.apply(check_begin(self, &call, request, request_id, options).await).await
     }
 
     /// Registers a node that is to join. This is one step and leaves no record, so the view has no id.
@@ -212,8 +229,8 @@ impl AdminFront {
         let copy = copy.borrow().clone();
         let kept =
             || copy.receipts.values().find(|kept| kept.operation == Some(id.0))?.ended.clone();
-        let summary = copy.operations.get(&id).map(OperationSummary::from).or_else(kept);
-        summary.map(|summary| summary_view(id, summary)).ok_or_else(|| no_operation(id))
+        let listed = copy.operations.get(&id).map(|operation| operation_view(&copy, operation));
+        listed.or_else(|| Some(receipt_view(id, kept()?))).ok_or_else(|| no_operation(id))
     }
 
     /// [`Self::await_operation`] for a number that a caller gave: an unknown one is not found as
@@ -299,6 +316,7 @@ async fn check_begin(
     call: &AdminCall<'_>,
     mut request: Request,
     request_id: u64,
+    options: SwitchOptions,
 ) -> Result<Change, ServiceError> {
     if request.shard() == Some(META_NAME) {
         let message = format!("{META_NAME} keeps the cluster itself, and is looked after by it");
@@ -322,9 +340,13 @@ async fn check_begin(
         }
         Request::DeleteKeyspace(deletion) => check_name(&deletion.name)?,
         Request::ActivatePlugin(activation) if !is_repeated => {
+            admin.keep_limits(activation, options).await;
             admin.prepare_activation(call, activation).await?
         }
         _ => {}
+    }
+    if options.refuse_breaks && !is_repeated {
+        admin.refuse_breaks(request.clone(), options.within).await?;
     }
     Ok(Change::Begin(Begin::new(request, request_id, &Origin::Operator)))
 }
@@ -385,36 +407,4 @@ pub fn split_request(shard: String, new_shards: &[String]) -> Result<Request, Se
     };
     let message = format!("new_shards has to hold two names: {shard} and a new one");
     Err(ServiceError::invalid("new_shards", limit, &message))
-}
-
-fn operation_view(operation: &Operation) -> OperationView {
-    summary_view(operation.id, operation.into())
-}
-
-fn summary_view(id: OperationId, summary: OperationSummary) -> OperationView {
-    OperationView {
-        id: id.0,
-        kind: summary.kind,
-        description: summary.description,
-        state: summary.state,
-        step: summary.step,
-        message: summary.message,
-        reason: summary.reason,
-        started_unix_ms: summary.started_ms,
-        ended_unix_ms: Some(summary.ended_ms).filter(|ended| *ended != 0),
-    }
-}
-
-fn node_added(node: &str) -> OperationView {
-    OperationView {
-        id: 0,
-        kind: "add_node".to_owned(),
-        description: format!("add {node}"),
-        state: "done".to_owned(),
-        step: String::new(),
-        message: String::new(),
-        reason: "user".to_owned(),
-        started_unix_ms: 0,
-        ended_unix_ms: None,
-    }
 }

@@ -1,6 +1,9 @@
 //! Keyspaces: the defaults and checks of a new one, quotas, and views.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use prost::Message;
 use raft_kv_proto::{FeatureLevel, keyspace::check_keyspace_name};
@@ -8,11 +11,7 @@ use raft_kv_topology::{ETCD_PLUGIN, EventMode, KeyspaceId};
 use raft_lite::GroupId;
 use tokio::time::timeout;
 
-use super::{
-    AdminFront,
-    cluster::{KeyspaceView, PluginConfig},
-    status::Slots,
-};
+use super::{AdminFront, KeyspaceDetails, KeyspaceView, cluster::PluginConfig, status::Slots};
 use crate::{
     machine::limits_of,
     meta::{Change, CreateKeyspaceRequest, KeyspaceEntry, MetaState, Request, SetQuota},
@@ -25,13 +24,22 @@ const DEFAULT_PLUGIN_NAME: &str = "kv";
 const DEFAULT_SLOTS: u32 = 16;
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(2);
 
+/// A shard as its replicas report it.
+#[derive(Default)]
+struct Reported {
+    /// The bytes of the largest replica: counted, and estimated from its files.
+    bytes: (Option<u64>, u64),
+    has_failed_wake: bool,
+}
+
 pub(super) fn check_name(name: &str) -> Result<(), ServiceError> {
     check_keyspace_name(name)
         .map_err(|message| ServiceError::invalid("keyspace", "a keyspace's name", &message))
 }
 
 impl AdminFront {
-    /// Fills in a creation's defaults and nodes, and makes sure that its plugin is known and starts.
+    /// Fills in a creation's defaults and nodes, and makes sure that its plugin is known, starts, and
+    /// accepts the configuration.
     pub(super) async fn prepare_keyspace(
         &self,
         call: &AdminCall<'_>,
@@ -47,20 +55,42 @@ impl AdminFront {
                 self.complete(creation).await?
             }
         };
-        let CreateKeyspaceRequest { plugin, version, allowance, .. } = &*creation;
+        let CreateKeyspaceRequest { plugin, version, allowance, config, .. } = &*creation;
+        let config = Some(config.clone());
         match shipped {
-            Some(shipped) => self.upload_once(call, shipped, Some(*allowance)).await,
-            None => self.plugins.check_limits(plugin, version, *allowance).await,
+            Some(shipped) => self.upload_once(call, shipped, Some(*allowance), config).await,
+            None => self.plugins.check_limits(plugin, version, *allowance, config).await,
         }
     }
 
-    /// The warning for a creation that gets a later patch of its plugin than it names.
+    /// The warning for a creation that gets a version which its caller may not expect.
     pub fn version_warning(&self, plugin: &str, version: &str) -> Option<String> {
         let plugin = if plugin.is_empty() { DEFAULT_PLUGIN_NAME } else { plugin };
+        if version.is_empty() {
+            return self.unused_version_warning(plugin);
+        }
         let later = self.plugins.later_patch(plugin, version)?;
         Some(format!(
             "{plugin} {version} is not uploaded, so the keyspace runs the later patch {later}"
         ))
+    }
+
+    /// An upload stays the highest version after its activation was refused or rolled back.
+    fn unused_version_warning(&self, plugin: &str) -> Option<String> {
+        let highest = self.plugins.resolve_version(plugin, "").ok()?;
+        let copy = self.meta.copy().clone();
+        copy.plugin_named(plugin, &highest).ok()?;
+        let running = copy.user_shards().filter_map(|shard| copy.plugins.get(&shard.plugin));
+        let running = running.map(|entry| &entry.description).filter(|one| one.name == plugin);
+        let versions: BTreeSet<&str> = running.map(|one| one.version.as_str()).collect();
+        (!versions.is_empty() && !versions.contains(highest.as_str())).then(|| {
+            format!(
+                "the keyspace gets {plugin} {highest}, the highest version, while the others run {}: \
+                 if {highest} was refused or rolled back, activate another version here and name \
+                 one for new keyspaces",
+                Vec::from_iter(versions).join(", ")
+            )
+        })
     }
 
     /// Completes and checks a creation. Returns its plugin if that has yet to be uploaded.
@@ -134,8 +164,8 @@ impl AdminFront {
     }
 
     /// All keyspaces, in the order of their ids. Asks all nodes: not for a hot path.
-    pub async fn keyspace_views(&self) -> Vec<KeyspaceView> {
-        let (sizes, ()) = tokio::join!(self.shard_sizes(), self.catch_up_briefly());
+    pub async fn all_keyspace_details(&self) -> Vec<KeyspaceDetails> {
+        let (reports, ()) = tokio::join!(self.reported_shards(), self.catch_up_briefly());
         let copy = self.meta.copy().clone();
         let mut shards: BTreeMap<KeyspaceId, Vec<&ShardDescriptor>> = BTreeMap::new();
         for shard in copy.user_shards() {
@@ -143,48 +173,72 @@ impl AdminFront {
         }
         let view = |entry: KeyspaceEntry| {
             let own = shards.remove(&entry.keyspace.id).unwrap_or_default();
-            self.view_of(&copy, entry, &own, &sizes)
+            self.view_of(&copy, entry, &own, &reports)
         };
         copy.all_keyspaces().map(view).collect()
     }
 
-    /// One of [`Self::keyspace_views`].
+    /// One of [`Self::all_keyspace_details`].
     ///
     /// # Errors
     /// If there is no such keyspace.
-    pub async fn keyspace_view(&self, name: &str) -> Result<KeyspaceView, ServiceError> {
+    pub async fn keyspace_details(&self, name: &str) -> Result<KeyspaceDetails, ServiceError> {
         check_name(name)?;
-        let (sizes, ()) = tokio::join!(self.shard_sizes(), self.catch_up_briefly());
+        let (reports, ()) = tokio::join!(self.reported_shards(), self.catch_up_briefly());
         let copy = self.meta.copy().clone();
         let entry = copy.keyspace_named(name)?;
         let shards: Vec<&ShardDescriptor> = copy.shards_of(entry.keyspace.id).collect();
-        Ok(self.view_of(&copy, entry, &shards, &sizes))
+        Ok(self.view_of(&copy, entry, &shards, &reports))
     }
 
-    /// The bytes of each group's largest replica: counted, or else estimated from its files.
-    async fn shard_sizes(&self) -> BTreeMap<GroupId, u64> {
-        let mut sizes = BTreeMap::new();
+    /// [`Self::all_keyspace_details`] with fewer fields.
+    pub async fn keyspace_views(&self) -> Vec<KeyspaceView> {
+        self.all_keyspace_details().await.into_iter().map(Into::into).collect()
+    }
+
+    /// [`Self::keyspace_details`] with fewer fields.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn keyspace_view(&self, name: &str) -> Result<KeyspaceView, ServiceError> {
+        self.keyspace_details(name).await.map(Into::into)
+    }
+
+    async fn reported_shards(&self) -> BTreeMap<GroupId, Reported> {
+        let mut shards = BTreeMap::<GroupId, Reported>::new();
         for replica in self.agent.reports().await.into_values().flat_map(|node| node.replicas) {
             let Ok(shard) = ShardDescriptor::decode(&replica.record) else { continue };
-            let size = sizes.entry(shard.group).or_default();
-            *size = (replica.data_bytes, replica.bytes).max(*size);
+            let reported = shards.entry(shard.group).or_default();
+            reported.bytes = (replica.data_bytes, replica.bytes).max(reported.bytes);
+            reported.has_failed_wake |= replica.plugin_first_fault.starts_with("in a wake: ");
         }
-        sizes
-            .into_iter()
-            .map(|(group, (counted, on_disk))| (group, counted.unwrap_or(on_disk)))
-            .collect()
+        shards
     }
 
     fn view_of(
         &self,
         copy: &MetaState,
-        entry: KeyspaceEntry,
+        mut entry: KeyspaceEntry,
         shards: &[&ShardDescriptor],
-        sizes: &BTreeMap<GroupId, u64>,
-    ) -> KeyspaceView {
+        reports: &BTreeMap<GroupId, Reported>,
+    ) -> KeyspaceDetails {
+        let running: BTreeSet<_> = shards.iter().map(|shard| shard.plugin).collect();
+        // The row follows an activation only if that succeeds.
+        if let Some(shard) = shards.first().filter(|_| !running.contains(&entry.plugin)) {
+            (entry.plugin, entry.allowance) = (shard.plugin, shard.allowance);
+            entry.config = shard.config.clone();
+        }
+        let reported =
+            || shards.iter().filter_map(|shard| Some((shard, reports.get(&shard.group)?)));
+        let failing = reported().filter(|(_, own)| own.has_failed_wake);
+        let failing = Vec::from_iter(failing.map(|(shard, _)| shard.name.as_str())).join(", ");
+        let warning = format!(
+            "a timer or a gradual step has failed on {failing} since the last activation, and may \
+             be stuck: see `raft-kv-client plugin logs`"
+        );
         let (keyspace, limits) = (entry.keyspace, limits_of(entry.allowance));
         let owned = normalized(shards.iter().flat_map(|shard| shard.slots.iter().copied()));
-        KeyspaceView {
+        KeyspaceDetails {
             keyspace: entry.name,
             id: keyspace.id.0,
             state: entry.state.name(),
@@ -195,11 +249,13 @@ impl AdminFront {
             config: PluginConfig(entry.config),
             fuel: limits.fuel_per_command,
             memory_bytes: limits.memory_bytes as u64,
-            bytes: shards.iter().filter_map(|shard| sizes.get(&shard.group)).sum(),
+            bytes: reported().map(|(_, own)| own.bytes.0.unwrap_or(own.bytes.1)).sum(),
             max_rate: entry.quota.max_rate,
             max_bytes: entry.quota.max_bytes,
             full: entry.is_full,
             events: entry.events.name(),
+            running: running.iter().map(|id| self.plugin_of(copy, id)).collect(),
+            warnings: Vec::from_iter((!failing.is_empty()).then_some(warning)),
         }
     }
 }

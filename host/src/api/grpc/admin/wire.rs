@@ -2,8 +2,11 @@
 
 use raft_kv_proto::v1;
 
-use crate::service::{
-    Activation, PluginView, RebuildPreview, ShardTrial, canary_of, current_keyspace,
+use crate::{
+    meta::RollBackRequest,
+    service::{
+        Activation, CheckedTrial, DryRun, PluginView, RebuildPreview, canary_of, current_keyspace,
+    },
 };
 
 pub(super) fn preview(preview: RebuildPreview) -> v1::RebuildShardResponse {
@@ -21,6 +24,14 @@ pub(super) fn plugin_list(plugins: Vec<PluginView>) -> v1::ListPluginsResponse {
     v1::ListPluginsResponse { plugins: plugins.into_iter().map(Into::into).collect(), manifests }
 }
 
+/// Whether a request keeps the fuel, and the memory.
+pub(super) fn kept_limits(request: &v1::ActivatePluginRequest) -> (bool, bool) {
+    // The restore of an older client repeats its request until the shards have exactly these limits.
+    let is_restore = request.force && !request.shards.is_empty() && request.config.is_some();
+    let keeps = |limit: u64, default: Option<bool>| limit == 0 && !default.unwrap_or(is_restore);
+    (keeps(request.fuel, request.default_fuel), keeps(request.memory_bytes, request.default_memory))
+}
+
 pub(super) fn activation(request: v1::ActivatePluginRequest) -> Activation {
     Activation {
         plugin: request.name,
@@ -35,11 +46,22 @@ pub(super) fn activation(request: v1::ActivatePluginRequest) -> Activation {
     }
 }
 
-pub(super) fn dry_run(trials: Vec<ShardTrial>) -> v1::PluginResponse {
-    let mut response = v1::PluginResponse::default();
+pub(super) fn rollback(request: v1::RollBackPluginRequest) -> RollBackRequest {
+    let v1::RollBackPluginRequest { name, shards, force, .. } = request;
+    RollBackRequest { keyspace: current_keyspace(), plugin: name, shards, force }
+}
+
+pub(super) fn dry_run(DryRun { trials, breaks, .. }: DryRun) -> v1::PluginResponse {
+    let mut response = v1::PluginResponse { breaks, ..Default::default() };
     for trial in trials {
-        let ShardTrial { shard_id: shard, refusal, slots, rows, bytes, fuel, micros, samples } =
-            trial;
+        let CheckedTrial { shard_id: shard, refusal, slots, rows, bytes, fuel, micros, .. } = trial;
+        let CheckedTrial { samples, breaks, checked_rows, complete, .. } = trial;
+        response.checks.push(v1::ShardCheck {
+            shard: shard.clone(),
+            breaks,
+            checked_rows,
+            complete,
+        });
         response.samples.extend(samples.into_iter().map(|row| v1::RowSample {
             shard: shard.clone(),
             slot: row.slot,

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use crate::service::{
-    NodeView, OperationView, Plugin, PluginView, RebuildPreview, ShardTrial, ShardView,
+    DryRun, NodeView, OperationView, Plugin, PluginView, RebuildPreview, ShardView,
 };
 
 #[derive(Serialize, utoipa::ToSchema)]
@@ -71,13 +71,7 @@ pub(super) struct Uploaded {
 #[serde(untagged)]
 pub(super) enum ActivateAnswer {
     Operation(OperationView),
-    DryRun(Trials),
-}
-
-/// The dry-run result of an activation on each shard.
-#[derive(Serialize, utoipa::ToSchema)]
-pub(super) struct Trials {
-    pub(super) trials: Vec<ShardTrial>,
+    DryRun(DryRun),
 }
 
 #[derive(Serialize, utoipa::ToSchema)]

@@ -14,7 +14,7 @@ use crate::{
         http::{Answer, AtAdmin, Fronts, Routes, json},
         operation::keyspace::{creation, set_quota, warnings},
     },
-    service::{KeyspaceView, OperationView},
+    service::{KeyspaceDetails, OperationView},
 };
 
 #[derive(utoipa::OpenApi)]
@@ -83,7 +83,7 @@ struct QuotaChange {
 
 #[derive(Serialize, utoipa::ToSchema)]
 struct KeyspaceList {
-    keyspaces: Vec<KeyspaceView>,
+    keyspaces: Vec<KeyspaceDetails>,
 }
 
 /// The operation that creates a keyspace.
@@ -101,17 +101,17 @@ struct KeyspaceCreation {
     responses((status = 200, body = KeyspaceList))
 )]
 async fn keyspaces(State(admin): AtAdmin) -> Answer {
-    Ok(Json(KeyspaceList { keyspaces: admin.keyspace_views().await }).into_response())
+    Ok(Json(KeyspaceList { keyspaces: admin.all_keyspace_details().await }).into_response())
 }
 
 /// Shows a keyspace.
 #[utoipa::path(
     get, path = "/admin/keyspace/{name}", tag = "admin",
     params(("name" = String, Path)),
-    responses((status = 200, body = KeyspaceView))
+    responses((status = 200, body = KeyspaceDetails))
 )]
 async fn keyspace(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
-    Ok(Json(admin.keyspace_view(&name).await?).into_response())
+    Ok(Json(admin.keyspace_details(&name).await?).into_response())
 }
 
 /// Creates a keyspace and its shards.

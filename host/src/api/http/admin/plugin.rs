@@ -8,8 +8,7 @@ use serde_json::Value;
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post};
 
 use super::{
-    answer::{ActivateAnswer, PluginDeleted, PluginList, PluginVersions, Trials, Uploaded},
-    awaited, carry_out,
+    answer::{ActivateAnswer, PluginDeleted, PluginList, PluginVersions, Uploaded},
     request::{InPath, Sent, Terms, Wait},
     standing,
 };
@@ -28,8 +27,8 @@ use crate::{
     bounds::Bound,
     meta::RollBackRequest,
     service::{
-        Activation, MAX_LOG_LINES, MAX_MODULE_BYTES, OperationRequest, OperationView, PluginLog,
-        ServiceError, canary_of, current_keyspace,
+        Activation, AdminFront, MAX_LOG_LINES, MAX_MODULE_BYTES, OperationRequest, OperationView,
+        PluginLog, ServiceError, SwitchOptions, canary_of, current_keyspace,
     },
 };
 
@@ -116,16 +115,19 @@ struct Activate {
     /// How long the canary runs it alone. Also accepted as `canary_seconds`.
     #[serde(alias = "canary_seconds")]
     canary_time: Option<Period>,
-    /// Fuel for each command; 0 for the default.
+    /// Fuel for each command; 0 for the default. If absent, the highest that the shards have.
     #[serde(default, deserialize_with = "json::whole")]
     fuel: Option<u64>,
-    /// Memory of an instance; 0 for the default.
+    /// Memory of an instance; 0 for the default. If absent, the highest that the shards have.
     #[serde(default, deserialize_with = "json::whole")]
     memory_bytes: Option<u64>,
     /// The plugin's configuration, at most 4 KiB. If absent, each shard keeps its own.
     config: Option<String>,
     #[serde(default)]
     force: bool,
+    /// Begin only if a dry run checks all rows within `timeout`, and finds no breaking change.
+    #[serde(default)]
+    refuse_breaks: bool,
 }
 
 #[derive(Debug, Deserialize, utoipa::ToSchema)]
@@ -136,6 +138,12 @@ struct RollBack {
     shards: Shards,
     #[serde(default)]
     force: bool,
+    /// Only report what would happen on each shard.
+    #[serde(default)]
+    dry_run: bool,
+    /// Begin only if a dry run checks all rows within `timeout`, and finds no breaking change.
+    #[serde(default)]
+    refuse_breaks: bool,
 }
 
 /// Lists all versions of all plugins.
@@ -225,14 +233,14 @@ async fn activate(
         keyspace: current_keyspace(),
         config: body.config.map(Into::into),
     };
+    let mut options = SwitchOptions::new(body.refuse_breaks, terms.within);
+    (options.keeps_fuel, options.keeps_memory) = (body.fuel.is_none(), body.memory_bytes.is_none());
     if body.dry_run {
         crate::api::audit::describe(&format!("dry run: {activation}"));
-        let trials = admin.try_activation(activation).await?;
-        return Ok(Json(ActivateAnswer::DryRun(Trials { trials })).into_response());
+        let tried = admin.preview_activation(activation, options).await?;
+        return Ok(Json(ActivateAnswer::DryRun(tried)).into_response());
     }
-    let request = OperationRequest::ActivatePlugin(activation);
-    let (status, operation) = awaited(&admin, request, terms).await?;
-    Ok((status, Json(ActivateAnswer::Operation(operation))).into_response())
+    switch(&admin, OperationRequest::ActivatePlugin(activation), terms, options).await
 }
 
 /// Switches shards back to the plugin that they ran before.
@@ -240,16 +248,35 @@ async fn activate(
     post, path = "/admin/plugin/{name}/rollback", tag = "admin",
     params(("name" = String, Path), Terms),
     request_body = RollBack,
-    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
+    responses((status = 200, body = ActivateAnswer), (status = 202, body = OperationView))
 )]
 async fn roll_back(
     State(admin): AtAdmin,
     InPath(name): InPath<String>,
     terms: Terms,
-    Sent(RollBack { shards: Shards(shards), force }): Sent<RollBack>,
+    Sent(RollBack { shards: Shards(shards), force, dry_run, refuse_breaks }): Sent<RollBack>,
 ) -> Answer {
-    let request = RollBackRequest { plugin: name, shards, force, keyspace: current_keyspace() };
-    carry_out(&admin, OperationRequest::RollBackPlugin(request), terms).await
+    let keyspace = current_keyspace();
+    let request = RollBackRequest { keyspace, plugin: name, shards, force };
+    if dry_run {
+        crate::api::audit::describe(&format!("dry run: {request}"));
+        let tried = admin.preview_rollback(request, terms.within).await?;
+        return Ok(Json(ActivateAnswer::DryRun(tried)).into_response());
+    }
+    let options = SwitchOptions::new(refuse_breaks, terms.within);
+    switch(&admin, OperationRequest::RollBackPlugin(request), terms, options).await
+}
+
+async fn switch(
+    admin: &AdminFront,
+    request: OperationRequest,
+    terms: Terms,
+    options: SwitchOptions,
+) -> Answer {
+    let request_id = terms.token.request_id(&request.encode());
+    let (status, operation) =
+        standing(operation::carry_out_with(admin, request, request_id, options).await?)?;
+    Ok((status, Json(ActivateAnswer::Operation(operation))).into_response())
 }
 
 /// Deletes a version that no shard needs. This is one step, which `timeout` does not limit.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::Serializer;
 
 use crate::service::{
-    admin::{readiness::UnavailableShard, status::Slots},
+    admin::{readiness::UnavailableShard, released, status::Slots},
     agent::LevelView,
     plugins::Plugin,
     view::{IntoField, views},
@@ -71,6 +71,6 @@ views! {
             pub unavailable_shards: Vec<UnavailableShard>,
         }
         /// Operations, in the order they began.
-        pub operations: Vec<OperationView>,
+        pub operations: Vec<released::OperationView>,
     }
 }

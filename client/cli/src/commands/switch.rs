@@ -1,0 +1,133 @@
+//! `plugin activate` and `plugin rollback`: their dry runs, and the question about breaking changes.
+
+use std::{
+    io::{self, IsTerminal, Write},
+    time::Duration,
+};
+
+use raft_kv_client::{Activation, ActivationPreview, Admin, Change, Error, Rollback};
+
+use super::Session;
+use crate::{
+    Failure,
+    args::{Activate, Checks, Output, RollBack},
+    json, text,
+};
+
+/// How long an activation is waited for beyond its canary time, by default.
+const WAIT_AFTER_CANARY: Duration = Duration::from_secs(600);
+
+enum Switch {
+    Forward(Activation),
+    Back(Rollback),
+}
+
+impl<W: Write> Session<'_, W> {
+    pub(super) async fn activate(mut self, activate: Activate) -> Result<(), Failure> {
+        self.warn_of_little_fuel(activate.fuel.unwrap_or_default());
+        let mut activation = Activation::new(activate.name, activate.version)
+            .shards(activate.shards)
+            .force(activate.force);
+        activation = activate.fuel.into_iter().fold(activation, Activation::fuel);
+        activation = activate.memory_bytes.into_iter().fold(activation, Activation::memory_bytes);
+        activation.config = self.config(activate.config)?;
+        if let Some(shard) = activate.canary {
+            activation = activation.canary(shard, activate.canary_time);
+            self.timeout = self.timeout.or(Some(activate.canary_time + WAIT_AFTER_CANARY));
+        }
+        self.switch(Switch::Forward(activation), activate.checks).await
+    }
+
+    pub(super) async fn roll_back(self, rollback: RollBack) -> Result<(), Failure> {
+        let RollBack { name, shards, checks, force } = rollback;
+        let has_keyspace = self.keyspace.is_some() || !shards.is_empty();
+        let rollback = Rollback::new(name).shards(shards).force(force);
+        match self.switch(Switch::Back(rollback), checks).await {
+            Err(Failure::Client(Error::Conflict { message }))
+                if !has_keyspace && message.starts_with("none of these shards") =>
+            {
+                let message = format!("{message}: add --keyspace NAME for another keyspace");
+                Err(Error::Conflict { message }.into())
+            }
+            ended => ended,
+        }
+    }
+
+    async fn switch(self, switch: Switch, checks: Checks) -> Result<(), Failure> {
+        let admin = self.admin().await?;
+        if checks.dry_run {
+            let preview = self.preview(&admin, &switch).await?;
+            return self.print_preview(&preview, checks.refuse_breaks);
+        }
+        let can_ask =
+            self.output == Output::Text && io::stdin().is_terminal() && io::stderr().is_terminal();
+        let refuse = checks.refuse_breaks;
+        if can_ask && !checks.allow_breaking && !refuse {
+            self.ask_about_breaks(&admin, &switch).await?;
+        }
+        let change = match switch {
+            Switch::Forward(activation) => Change::ActivatePlugin(activation.refuse_breaks(refuse)),
+            Switch::Back(rollback) => Change::RollBack(rollback.refuse_breaks(refuse)),
+        };
+        let ended = admin.change(change).await;
+        self.ended(ended)
+    }
+
+    /// Asks if a dry run finds breaking changes, or cannot rule them out. A no is an error.
+    async fn ask_about_breaks(&self, admin: &Admin, switch: &Switch) -> Result<(), Failure> {
+        let preview = match self.preview(admin, switch).await {
+            Err(error @ Error::Unsupported { .. }) => {
+                self.warn(&format!("breaking changes were not checked: {error}"));
+                return Ok(());
+            }
+            preview => preview?,
+        };
+        // The operation reports a refusal.
+        if is_refused(&preview) || is_harmless(&preview) {
+            return Ok(());
+        }
+        let question = format!("{}Switch anyway? [y/N] ", text::plugin::breaks(&preview.breaks));
+        self.progress.confirm(&question).then_some(()).ok_or(Failure::WouldBreak)
+    }
+
+    async fn preview(&self, admin: &Admin, switch: &Switch) -> Result<ActivationPreview, Error> {
+        self.progress.say("testing the switch on each shard".to_owned());
+        let preview = match switch {
+            Switch::Forward(activation) => admin.preview_activation(activation.clone()).await?,
+            Switch::Back(rollback) => admin.preview_rollback(rollback.clone()).await?,
+        };
+        if !preview.is_complete() && !is_refused(&preview) {
+            self.warn(
+                "the dry run may have left rows unchecked: it needs a longer --timeout, or a node \
+                 runs an older release",
+            );
+        }
+        Ok(preview)
+    }
+
+    fn print_preview(
+        self,
+        preview: &ActivationPreview,
+        refuse_breaks: bool,
+    ) -> Result<(), Failure> {
+        let ActivationPreview { trials, samples, breaks, checks, .. } = preview;
+        let text = text::plugin::trials(trials, checks)
+            + &text::plugin::samples(samples)
+            + &text::plugin::breaks(breaks);
+        let object = |(trial, check)| json::plugin::trial(trial, check, samples);
+        self.print(&text, trials.iter().zip(checks).map(object))?;
+        match trials.iter().find(|trial| !trial.refusal.is_empty()) {
+            Some(trial) => Err(Failure::WouldBeRefused(trial.shard.clone(), trial.refusal.clone())),
+            None if refuse_breaks && !is_harmless(preview) => Err(Failure::WouldBreak),
+            None => Ok(()),
+        }
+    }
+}
+
+fn is_refused(preview: &ActivationPreview) -> bool {
+    preview.trials.iter().any(|trial| !trial.refusal.is_empty())
+}
+
+fn is_harmless(preview: &ActivationPreview) -> bool {
+    preview.breaks.is_empty() && preview.is_complete()
+}

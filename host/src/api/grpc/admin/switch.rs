@@ -1,0 +1,48 @@
+//! The calls that activate a plugin or roll it back.
+
+use raft_kv_proto::v1;
+use tonic::{Request, Response};
+
+use super::{AdminApi, Answer, answer, audit, operation, own_ids, status_of, wait, wire};
+use crate::service::{OperationRequest, SwitchOptions, with_request_id};
+
+impl AdminApi {
+    pub(super) async fn activate(
+        &self,
+        request: Request<v1::ActivatePluginRequest>,
+        refuse_breaks: bool,
+    ) -> Answer<v1::PluginResponse> {
+        let request_id = own_ids(&request)(request.get_ref().request_id);
+        let request = request.into_inner();
+        let mut options = SwitchOptions::new(refuse_breaks, wait(request.timeout_ms));
+        (options.keeps_fuel, options.keeps_memory) = wire::kept_limits(&request);
+        let (dry_run, activation) = (request.dry_run, wire::activation(request));
+        if dry_run {
+            audit::describe(&format!("dry run: {activation}"));
+            let tried = self.admin.preview_activation(activation, options).await;
+            return Ok(Response::new(wire::dry_run(tried.map_err(status_of)?)));
+        }
+        self.switch(OperationRequest::ActivatePlugin(activation), request_id, options).await
+    }
+
+    pub(super) async fn roll_back(
+        &self,
+        request: Request<v1::RollBackPluginRequest>,
+        refuse_breaks: bool,
+    ) -> Answer<v1::PluginResponse> {
+        let request_id = own_ids(&request)(request.get_ref().request_id);
+        let options = SwitchOptions::new(refuse_breaks, wait(request.get_ref().timeout_ms));
+        let request = OperationRequest::RollBackPlugin(wire::rollback(request.into_inner()));
+        self.switch(request, request_id, options).await
+    }
+
+    async fn switch(
+        &self,
+        request: OperationRequest,
+        request_id: u64,
+        options: SwitchOptions,
+    ) -> Answer<v1::PluginResponse> {
+        let ended = operation::carry_out_with(&self.admin, request, request_id, options);
+        Ok(answer(with_request_id(request_id, ended).await.map_err(status_of)?.into()))
+    }
+}
