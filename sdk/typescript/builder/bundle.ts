@@ -8,6 +8,14 @@ import * as esbuild from "esbuild";
 import type { Description, Lines } from "../src/description.js";
 import { ENTRY, Fault, LIBRARY, remedyForModule } from "./project.js";
 
+/** Parts of the library for the plugins that name them. Every call pays for the memory that they take. */
+const OPTIONAL_GLOBALS: Record<string, RegExp> = {
+  "globals/clone.ts": /\bstructuredClone\b/,
+  "globals/collation.ts": /\blocaleCompare\b/,
+  "globals/locale.ts": /\btoLocale/,
+  "globals/url.ts": /\bURL(SearchParams)?\b/,
+};
+
 /** Refuses the modules of Node.js, unless a package of that name stands in for one. */
 const withoutNode: esbuild.Plugin = {
   name: "raftkv",
@@ -28,8 +36,14 @@ const withoutNode: esbuild.Plugin = {
 
 /** `library` is the folder with the library's sources. */
 export async function bundle(library: string, description: Description): Promise<string> {
+  const plain = await bundleWith([], library, description);
+  const named = Object.keys(OPTIONAL_GLOBALS).filter((file) => OPTIONAL_GLOBALS[file]?.test(plain));
+  return named.length > 0 ? bundleWith(named, library, description) : plain;
+}
+
+async function bundleWith(globals: string[], library: string, description: Description): Promise<string> {
   const contents = `
-    import ${JSON.stringify(path.join(library, "globals.ts"))};
+    ${["globals.ts", ...globals].map((file) => `import ${JSON.stringify(path.join(library, file))};`).join("")}
     import { start } from ${JSON.stringify(path.join(library, "object.ts"))};
     import type from ${JSON.stringify(`./${ENTRY}`)};
     start(type, ${JSON.stringify(JSON.stringify(description))});`;
@@ -72,7 +86,7 @@ interface SourceMap {
 function lines({ sources, mappings }: SourceMap, library: string): Lines {
   const table: Lines = { files: [], marks: [] };
   const files = sources.map(decodeURIComponent).map((source) => {
-    if (source === "<stdin>" || path.dirname(path.resolve(source)) === library) return { place: -1, isOwn: false };
+    if (source === "<stdin>" || path.resolve(source).startsWith(library + path.sep)) return { place: -1, isOwn: false };
     const inPackage = /.*node_modules\/((@[^/]+\/)?[^/]+)/.exec(source)?.[1];
     const name = inPackage === undefined ? source : `the package ${inPackage}`;
     if (!table.files.includes(name)) table.files.push(name);

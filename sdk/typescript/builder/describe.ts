@@ -5,6 +5,7 @@ import ts from "typescript";
 import { type Description, type MethodDescription, type Schema, errorName, keyParts } from "../src/description.js";
 import { ENTRY, Fault, type Project, fault, walk } from "./project.js";
 import { Schemas, isRequired } from "./schemas.js";
+import { warnings } from "./warnings.js";
 
 const KEY_PARTS = ["string", "boolean", "int64", "uint32", "uuid", "date-time"];
 /** The names that the SDK gives its own errors, and that nodes and clients act on. */
@@ -36,6 +37,7 @@ export class Describer {
       events: this.attempt(() => this.events && this.schemas.of(this.events, declaration)) ?? null,
       $defs: this.schemas.definitions,
       $caller: this.hasCaller,
+      $strict: this.project.isStrict,
     };
     for (const member of this.checker.getDeclaredTypeOfSymbol(symbol).getProperties()) {
       const node = member.valueDeclaration;
@@ -45,6 +47,12 @@ export class Describer {
       });
     }
     if (this.faults.size > 0) throw new Fault([...this.faults].join("\n"));
+    const members = this.checker
+      .getDeclaredTypeOfSymbol(symbol)
+      .getProperties()
+      .flatMap((one) => one.valueDeclaration ?? []);
+    const constructors = declaration.members.filter(ts.isConstructorDeclaration);
+    for (const warning of warnings(this.project, [...members, ...constructors])) console.error(warning);
     return description;
   }
 
@@ -84,8 +92,7 @@ export class Describer {
   }
 
   private declarationOf(node: ts.Node): ts.Declaration | undefined {
-    const symbol = this.checker.getSymbolAtLocation(node);
-    return symbol && this.resolved(symbol).valueDeclaration;
+    return this.project.symbolAt(node)?.valueDeclaration;
   }
 
   /** Whether a node names the context's `caller`, after a dot, in brackets or in a pattern. */
@@ -136,11 +143,20 @@ export class Describer {
     description.tables[member.name] = { key: schema, value: this.schemas.of(value, node) };
   }
 
+  /** Whether the source gives a method to a timer, or one that it overrides. */
+  private isTimer(node: ts.Node, name: string): boolean {
+    if (this.timers.has(node) || ts.getJSDocTags(node).some((tag) => tag.tagName.text === "timer")) return true;
+    const owner = this.checker.getTypeAtLocation(node.parent).getSymbol();
+    const bases = (owner && this.checker.getDeclaredTypeOfSymbol(owner).getBaseTypes()) ?? [];
+    return bases.some((base) => base.getProperty(name)?.declarations?.some((one) => this.isTimer(one, name)));
+  }
+
   /** None for a helper: a method that is neither public nor a timer's. */
   private method(member: ts.Symbol, node: ts.MethodDeclaration): MethodDescription[] {
     const isHidden = ts.getCombinedModifierFlags(node) & ts.ModifierFlags.NonPublicAccessibilityModifier;
     const isPublic = !isHidden && !ts.isPrivateIdentifier(node.name);
-    const timer = this.timers.has(node) || member.getJsDocTags().some((tag) => tag.name === "timer");
+    const isNamed = this.timers.has(node) || member.getJsDocTags().some((tag) => tag.name === "timer");
+    const timer = isNamed || this.isTimer(node, member.name);
     if (!isPublic && !timer) return [];
     if (!/^[A-Za-z_]\w*$/.test(member.name))
       fault(node, "a method's name has ASCII letters, digits and _; mark a helper `private`");
@@ -149,11 +165,12 @@ export class Describer {
     const first = signature.parameters[0] && this.checker.getTypeOfSymbol(signature.parameters[0]);
     const writes = first !== undefined && this.project.is(first, "Cx");
     const $context = writes || (first !== undefined && this.project.is(first, "QueryCx"));
-    if (timer && !writes) fault(node, "a timer's method is a command: give it a first parameter `cx: Cx`");
+    // An override may leave out the parameters that it does not use.
+    if (isNamed && !writes) fault(node, "a timer's method is a command: give it a first parameter `cx: Cx`");
     const method: MethodDescription = {
       name: member.name,
       kind: !isPublic ? "timer" : writes ? "command" : "query",
-      timer,
+      timer: timer && (writes || !isPublic),
       description: this.project.about(member),
       arguments: signature.parameters.slice($context ? 1 : 0).map((parameter) => this.argument(parameter)),
       result: this.schemas.of(signature.getReturnType(), node),
@@ -204,5 +221,6 @@ export class Describer {
 function wholeNumbers(key: Exclude<Schema, true>): Exclude<Schema, true> {
   if (key.prefixItems)
     return { ...key, prefixItems: key.prefixItems.map((part) => (part === true ? part : wholeNumbers(part))) };
-  return key.type === "number" ? { type: "integer", format: "int64" } : key;
+  // Nodes compare the schemas of keys as they are, so these have no annotations.
+  return key.type === "number" || key.format === "int64" ? { type: "integer", format: "int64" } : key;
 }

@@ -30,8 +30,7 @@ try {
     );
   }
   const library = realpathSync(process.argv.at(-1) ?? "");
-  const project = new Project(library);
-  project.check();
+  const project = Project.checked(library);
   const description = new Describer(project).describe();
   process.stdout.write(
     [...nameAndVersion(), String(description.$caller), await bundle(library, description)].join("\n"),

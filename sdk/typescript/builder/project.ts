@@ -4,12 +4,17 @@ import { isBuiltin } from "node:module";
 import path from "node:path";
 import ts from "typescript";
 
-import { NO_FILES, NO_NETWORK, REFUSED_GLOBALS } from "../src/remedies.js";
+import { NO_FILES, NO_NETWORK, NO_NODE, NO_SUBTLE, REFUSED_GLOBALS, remedyForGlobal } from "../src/remedies.js";
 
-/** The file whose default export is the object's class. */
-export const ENTRY = "src/index.ts";
+/** The file whose default export is the object's class. A test may name another. */
+export const ENTRY = process.env["RAFTKV_ENTRY"] ?? "src/index.ts";
 /** The name by which a project imports the library. */
 export const LIBRARY = "raftkv-plugin";
+
+/** The names in `web.d.ts`. */
+const WEB_GLOBALS = /\b(URL|URLSearchParams|structuredClone|queueMicrotask)\b/;
+/** The compiler's code for an expected error that is gone, as happens when the library gains a feature. */
+const UNUSED_EXPECTATION = 2578;
 
 /** The author's mistake, in words for the author. */
 export class Fault extends Error {
@@ -21,7 +26,7 @@ export function fault(node: ts.Node, message: string): never {
   throw new Fault(`${place(node.getSourceFile(), node.getStart())}: error: ${message}`);
 }
 
-function place(file: ts.SourceFile, position: number): string {
+export function place(file: ts.SourceFile, position: number): string {
   const { line, character } = file.getLineAndCharacterOfPosition(position);
   return `${path.relative(".", file.fileName)}:${String(line + 1)}:${String(character + 1)}`;
 }
@@ -34,15 +39,40 @@ export function remedyForModule(name: string): string {
   if (base === "timers") return String(REFUSED_GLOBALS["setTimeout"]);
   if (base === "crypto")
     return "use the global `crypto` for random values, and a package such as @noble/hashes for hashes";
-  return "a plugin does not run in Node.js: use a package that also works in browsers";
+  return NO_NODE;
+}
+
+/** Reads `raftkv.strict` of `package.json`. */
+function isStrict(): boolean {
+  const { raftkv = {} } = JSON.parse(ts.sys.readFile("package.json") ?? "{}") as { raftkv?: unknown };
+  const json = JSON.stringify(raftkv);
+  if (!["{}", '{"strict":true}', '{"strict":false}'].includes(json))
+    throw new Fault(`package.json: error: "raftkv" is ${json}: write { "strict": true } or { "strict": false }`);
+  return json.includes("true");
 }
 
 export class Project {
+  readonly isStrict = isStrict();
   readonly program: ts.Program;
   readonly checker: ts.TypeChecker;
 
-  /** `library` is the folder with the library's sources. */
-  constructor(private readonly library: string) {
+  /** Throws the compiler's errors. `library` is the folder with the library's sources. */
+  static checked(library: string): Project {
+    const project = new Project(library);
+    const errors = project.errors();
+    if (errors.length === 0) return project;
+    // A project with a polyfill has its own declaration, which conflicts with the library's.
+    if (project.files().some((file) => WEB_GLOBALS.test(file.text))) {
+      const plain = new Project(library, path.join(library, "web.d.ts"));
+      if (plain.errors().length === 0) return plain;
+    }
+    throw new Fault(errors.map(describe).join("\n"));
+  }
+
+  private constructor(
+    private readonly library: string,
+    omittedFile?: string,
+  ) {
     const stop = (diagnostic: ts.Diagnostic): never => {
       throw new Fault(describe(diagnostic));
     };
@@ -57,8 +87,12 @@ export class Project {
     config?.errors.forEach(stop);
     const paths = { ...config?.options.paths, [LIBRARY]: [path.join(library, "index.ts")] };
     const roots = [path.resolve(ENTRY), path.join(library, "ambient.d.ts")];
+    if (!this.isStrict) roots.push(path.join(library, "../builder/copies.d.ts"));
     const declarations = config?.fileNames.filter((name) => name.endsWith(".d.ts")) ?? [];
-    this.program = ts.createProgram([...roots, ...declarations], { ...config?.options, paths });
+    const options = { ...config?.options, paths };
+    const host = ts.createCompilerHost(options);
+    host.readFile = (name) => (path.resolve(name) === omittedFile ? "" : ts.sys.readFile(name));
+    this.program = ts.createProgram([...roots, ...declarations], options, host);
     this.checker = this.program.getTypeChecker();
   }
 
@@ -68,7 +102,21 @@ export class Project {
   }
 
   isLibrary(node: ts.Node): boolean {
-    return path.dirname(path.resolve(node.getSourceFile().fileName)) === this.library;
+    return path.resolve(node.getSourceFile().fileName).startsWith(this.library + path.sep);
+  }
+
+  /** The symbol that a node names, through any imports. */
+  symbolAt(node: ts.Node): ts.Symbol | undefined {
+    const symbol = this.checker.getSymbolAtLocation(node);
+    return symbol && symbol.flags & ts.SymbolFlags.Alias ? this.checker.getAliasedSymbol(symbol) : symbol;
+  }
+
+  /** Its declaration, if that is the author's. One name may have both a type's and a value's. */
+  ownDeclaration(node: ts.Node): ts.Declaration | undefined {
+    const symbol = this.symbolAt(node);
+    const type = symbol?.declarations?.find((one) => one !== symbol.valueDeclaration);
+    const found = ts.isPartOfTypeNode(node) ? type : (symbol?.valueDeclaration ?? type);
+    return found && !found.getSourceFile().isDeclarationFile && !this.isLibrary(found) ? found : undefined;
   }
 
   /** Whether a type is the library's of this name. */
@@ -82,12 +130,11 @@ export class Project {
     return ts.displayPartsToString(symbol?.getDocumentationComment(this.checker)).replaceAll("\r\n", "\n");
   }
 
-  /** Throws the compiler's errors. */
-  check(): void {
+  private errors(): ts.Diagnostic[] {
     const syntax = this.files().flatMap((file) => this.program.getSyntacticDiagnostics(file));
     const errors =
       syntax.length > 0 ? syntax : this.files().flatMap((file) => this.program.getSemanticDiagnostics(file));
-    if (errors.length > 0) throw new Fault(errors.map(describe).join("\n"));
+    return errors.filter(({ code }) => code !== UNUSED_EXPECTATION);
   }
 }
 
@@ -95,10 +142,14 @@ function describe({ file, start = 0, length = 0, messageText }: ts.Diagnostic): 
   const message = ts.flattenDiagnosticMessageText(messageText, "\n");
   const word = file?.text.slice(start, start + length).replace(/["']/g, "") ?? "";
   let remedy: string | undefined;
-  if (message.startsWith("Cannot find name") && Object.hasOwn(REFUSED_GLOBALS, word)) remedy = REFUSED_GLOBALS[word];
-  else if (message.startsWith("Cannot find") && (isBuiltin(word) || word === "Buffer")) remedy = remedyForModule(word);
+  if (message.startsWith("Cannot find name") && remedyForGlobal(word)) remedy = remedyForGlobal(word);
+  else if (word === "subtle" && message.includes("randomUUID")) remedy = NO_SUBTLE;
+  else if (message.startsWith("Cannot find") && isBuiltin(word)) remedy = remedyForModule(word);
   const isChange = /read-only property|only permits reading|'never' has no call signatures/.test(message);
-  const hint = isChange ? " If this is a table's value, `set` a changed copy, such as `{ ...value, count: 1 }`." : "";
+  const hint =
+    isChange && !isStrict()
+      ? ' If this is a value of a table, `set` a changed copy, or put `"raftkv": { "strict": true }` in package.json.'
+      : "";
   return `${file ? `${place(file, start)}: ` : ""}error: ${remedy ? `${word}: ${remedy}` : message}${hint}`;
 }
 

@@ -9,7 +9,7 @@ const { TypeFlags } = ts;
 const MAX_DEPTH = 40;
 const ABSENT = TypeFlags.Null | TypeFlags.Undefined | TypeFlags.Void;
 const FORMATS: Record<string, Keywords> = {
-  int64: { type: "integer", format: "int64" },
+  int64: { type: "integer", format: "int64", "x-raftkv-safe-integer": true },
   uint32: { type: "integer", format: "uint32", minimum: 0 },
   uuid: { type: "string", format: "uuid" },
 };
@@ -43,6 +43,7 @@ export class Schemas {
     const hasUndefined = isOptional || parts.some((part) => part.flags & (TypeFlags.Undefined | TypeFlags.Void));
     const present = parts.filter((part) => !(part.flags & (ABSENT | TypeFlags.Never)));
     const absence: Keywords = hasUndefined ? { $undefined: hasNull ? "also" : "only" } : {};
+    if (hasUndefined && hasNull) absence["x-raftkv-null-differs"] = true;
     if (present.length === 0) return { type: "null", ...absence };
     if (!hasNull && !hasUndefined) return this.named(type, place);
     const schema = this.named(this.checker.getNonNullableType(type), place);

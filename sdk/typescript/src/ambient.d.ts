@@ -1,7 +1,26 @@
 /** The globals of a plugin, besides those of the language. */
 
+// eslint-disable-next-line @typescript-eslint/triple-slash-reference -- an import would make this a module
+/// <reference path="web.d.ts" />
+
 /** Writes to the plugin's log. */
-declare const console: Record<"error" | "warn" | "log" | "info" | "debug", (...values: unknown[]) => void>;
+declare const console: Record<
+  | "error"
+  | "warn"
+  | "log"
+  | "info"
+  | "debug"
+  | "assert"
+  | "trace"
+  | "dir"
+  | "dirxml"
+  | "table"
+  | "clear"
+  | `count${"" | "Reset"}`
+  | `group${"" | "Collapsed" | "End"}`
+  | `time${"" | "Log" | "End"}`,
+  (...values: unknown[]) => void
+>;
 
 /** Random values from the log's entropy. A query always gets the same ones. */
 declare const crypto: {
@@ -10,12 +29,18 @@ declare const crypto: {
 };
 
 declare class TextEncoder {
+  readonly encoding: string;
   encode(input?: string): Uint8Array;
+  encodeInto(input: string, target: Uint8Array): { read: number; written: number };
 }
 
-/** Reads UTF-8, and throws on other bytes. */
+/** Reads UTF-8, UTF-16 and Latin-1 (windows-1252). */
 declare class TextDecoder {
-  decode(input?: ArrayBuffer | ArrayBufferView): string;
+  constructor(label?: string, options?: { fatal?: boolean; ignoreBOM?: boolean });
+  readonly encoding: string;
+  readonly fatal: boolean;
+  readonly ignoreBOM: boolean;
+  decode(input?: ArrayBuffer | ArrayBufferView, options?: { stream?: boolean }): string;
 }
 
 declare function atob(base64: string): string;

@@ -2,6 +2,7 @@
 
 import type { Lines } from "./description.js";
 import { host } from "./host.js";
+import { remedyForError } from "./remedies.js";
 
 const MAX_CALLERS = 5;
 
@@ -26,7 +27,9 @@ export function explain(thrown: unknown): string {
     return `it threw ${text(thrown)}: throw an Error, which names its line`.toWellFormed();
   const [first, ...callers] = places(thrown.stack ?? "");
   const from = callers.length > 0 ? ` (from ${callers.slice(0, MAX_CALLERS).join(", ")})` : "";
-  return `${first ? `at ${first}${from}: ` : ""}${thrown.name}: ${thrown.message}`.toWellFormed();
+  const remedy = remedyForError(String(thrown.message));
+  const message = remedy ? `${thrown.message}: ${remedy}` : thrown.message;
+  return `${first ? `at ${first}${from}: ` : ""}${thrown.name}: ${message}`.toWellFormed();
 }
 
 /** A value for the log. */

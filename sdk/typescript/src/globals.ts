@@ -1,18 +1,19 @@
-/** The globals of `ambient.d.ts`. This runs before the author's modules. The engine gives `Date` its time. */
+/**
+ * The globals that every plugin has; the builder adds others where they are named. This runs before the author's
+ * modules. The engine gives `Date` its time.
+ */
 
-import { explain, text } from "./explain.js";
+import { explain } from "./explain.js";
+import { warn } from "./globals/console.js";
+import "./globals/encoding.js";
+import { DOMException, natives } from "./globals/natives.js";
 import { host, requireCall } from "./host.js";
-import { NO_LOCALES, REFUSED_GLOBALS } from "./remedies.js";
+import { REFUSED_GLOBALS } from "./remedies.js";
 
-const [ERROR, WARN, INFO, DEBUG] = [0, 1, 2, 3];
+/** The limit of the Web Cryptography API. */
+const MAX_RANDOM_BYTES = 65_536;
 /** Enough to reach the author's code from the depths of a package. */
 const TRACED_FRAMES = 40;
-
-function logger(level: number): (...values: unknown[]) => void {
-  return (...values) => {
-    host.log(level, values.map(text).join(" ").toWellFormed());
-  };
-}
 
 const crypto = {
   randomUUID(): string {
@@ -21,55 +22,24 @@ const crypto = {
   },
   getRandomValues<T extends ArrayBufferView>(array: T): T {
     requireCall("crypto.getRandomValues()");
-    const bytes = new Uint8Array(array.buffer, array.byteOffset, array.byteLength);
-    for (let place = 0; place < bytes.length; place++) bytes[place] = host.random() * 256;
+    if (!ArrayBuffer.isView(array) || !/int/i.test(String(Reflect.get(array, Symbol.toStringTag))))
+      throw new DOMException("getRandomValues: pass an array of integers, such as a Uint8Array", "TypeMismatchError");
+    if (array.byteLength > MAX_RANDOM_BYTES)
+      throw new DOMException("getRandomValues: fill at most 65,536 bytes at a time", "QuotaExceededError");
+    new Uint8Array(array.buffer, array.byteOffset, array.byteLength).set(natives.randomBytes(array.byteLength));
     return array;
   },
 };
 
-// `escape` and `unescape` are the language's only way between text and UTF-8.
-class TextEncoder {
-  encode(input = ""): Uint8Array {
-    return Uint8Array.from(unescape(encodeURIComponent(input.toWellFormed())), (byte) => byte.charCodeAt(0));
-  }
-}
-
-class TextDecoder {
-  decode(input: ArrayBuffer | ArrayBufferView = new ArrayBuffer(0)): string {
-    const bytes = ArrayBuffer.isView(input)
-      ? new Uint8Array(input.buffer, input.byteOffset, input.byteLength)
-      : new Uint8Array(input);
-    return decodeURIComponent(escape(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")));
-  }
-}
-
-const console = {
-  error: logger(ERROR),
-  warn: logger(WARN),
-  log: logger(INFO),
-  info: logger(INFO),
-  debug: logger(DEBUG),
-};
-Object.assign(globalThis, { console, crypto, TextEncoder, TextDecoder, self: globalThis });
+Object.assign(globalThis, { crypto, self: globalThis });
 for (const [name, remedy] of Object.entries(REFUSED_GLOBALS)) {
   // Not an arrow function, so that `new` gets here too.
   Reflect.set(globalThis, name, function refused(): never {
     const error = new TypeError(`${name}: ${remedy}`);
     // A package may catch it, and give a wrong answer.
-    host.log(WARN, explain(error));
+    warn(explain(error));
     throw error;
   });
-}
-// The engine would ignore a locale and its options.
-for (const { prototype } of [Number, BigInt, Date, String, Array]) {
-  for (const name of Object.getOwnPropertyNames(prototype).filter((name) => /^(toL|l)ocale/.test(name))) {
-    const plain = Reflect.get(prototype, name) as (...values: unknown[]) => unknown;
-    Reflect.set(prototype, name, function withoutLocale(this: unknown, ...values: unknown[]): unknown {
-      const locale = values.slice(name === "localeCompare" ? 1 : 0);
-      if (locale.some((value) => value !== undefined)) throw new TypeError(`${name}: ${NO_LOCALES}`);
-      return plain.apply(this, values);
-    });
-  }
 }
 Reflect.set(Error, "stackTraceLimit", TRACED_FRAMES);
 Math.random = host.random.bind(host);

@@ -1,7 +1,11 @@
 //! Plugins in TypeScript, made on a PATH that has Node.js and no compiler.
 
 mod cluster;
+mod globals;
+mod kit;
 mod language;
+mod state;
+mod upgrades;
 
 use std::{env, fs, os::unix::fs::symlink, path::PathBuf, process::Command, sync::OnceLock};
 

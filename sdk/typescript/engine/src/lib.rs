@@ -11,6 +11,8 @@
 // Natively the crate is only linted.
 #![cfg_attr(not(target_arch = "wasm32"), allow(dead_code))]
 
+mod draws;
+mod globals;
 mod host;
 mod jobs;
 mod key;
@@ -72,6 +74,11 @@ mod exports {
     extern "C" fn migrate() {
         batch::migrate_layout(&Scripted::layout());
     }
+
+    raft_kv_sdk::validate_config!(|config| {
+        let config = String::from_utf8_lossy(config).into_owned();
+        crate::script::hook::<Option<String>>("validateConfig", (config,)).map_or(Ok(()), Err)
+    });
 
     // SAFETY: the C library of `rquickjs-sys` asks this function for the time.
     #[unsafe(no_mangle)]

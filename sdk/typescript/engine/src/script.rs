@@ -116,6 +116,7 @@ fn start() -> rquickjs::Result<(Runtime, Object<'static>)> {
     };
     mem::forget(context);
     let shared = host::functions(&ctx)?;
+    shared.set("natives", crate::globals::natives(&ctx)?)?;
     shared.set("runJobs", Function::new(ctx.clone(), jobs::run)?)?;
     ctx.globals().set(HOST, shared.clone())?;
     Ok((runtime, shared))

@@ -1,0 +1,104 @@
+/** Finds code that builds, but does not do in a plugin what it seems to. */
+
+import ts from "typescript";
+
+import { NO_LOCALES } from "../src/remedies.js";
+import { type Project, place, walk } from "./project.js";
+
+const COLLECTIONS = ["Array", "Map", "Set"];
+const MUTATORS = ["add", "set", "delete", "clear", "push", "pop", "shift", "unshift", "splice"];
+const FORGOTTEN = "is reset after each call: keep a value that must last in a field or a table";
+
+/** `members` are the declarations in the object's class and its bases. */
+export function warnings(project: Project, members: ts.Declaration[]): string[] {
+  const found = new Set<string>();
+  const warn = (node: ts.Node, message: string): void =>
+    void found.add(`${place(node.getSourceFile(), node.getStart())}: warning: ${message}`);
+  for (const node of reached(project, members)) {
+    const target = changedBy(project, node);
+    const shared = target && sharedPart(project, target);
+    if (shared) warn(node, `\`${shared.getText()}\` ${FORGOTTEN}`);
+    if (!ts.isCallExpression(node) && !ts.isNewExpression(node)) continue;
+    const callee = node.expression.getText();
+    if (project.ownDeclaration(node.expression)) continue;
+    if (/^(\w+\.)?uniqueId$/.test(callee)) warn(node, `the counter of \`uniqueId\` ${FORGOTTEN}`);
+    if (/^Intl\.\w+$/.test(callee)) warn(node, `Intl: ${NO_LOCALES}`);
+  }
+  for (const method of members.filter(ts.isMethodDeclaration)) {
+    const isHidden = ts.getCombinedModifierFlags(method) & ts.ModifierFlags.NonPublicAccessibilityModifier;
+    if (isHidden || ts.isPrivateIdentifier(method.name)) continue;
+    for (const parameter of method.parameters) {
+      if (project.is(project.checker.getTypeAtLocation(parameter), "Cx")) continue;
+      for (const schema of schemasIn(project, parameter).filter((one) => !uses(project, method, one))) {
+        const [name, rules] = [parameter.name.getText(), schema.getText()];
+        const remedy = `validate it in the method, as with \`${rules}.parse(…)\``;
+        warn(parameter, `\`${name}\` is checked for its type, but not by the rules of \`${rules}\`: ${remedy}`);
+      }
+    }
+  }
+  return [...found];
+}
+
+/** All nodes below `roots`, and below the declarations that they name and `follows` accepts. */
+function reached(project: Project, roots: ts.Node[], follows = isCode): ts.Node[] {
+  const [bodies, nodes] = [new Set(roots), [] as ts.Node[]];
+  for (const body of bodies) {
+    walk(body, (node) => {
+      nodes.push(node);
+      const target = ts.isIdentifier(node) ? project.ownDeclaration(node) : undefined;
+      if (target && follows(target, node)) bodies.add(target);
+    });
+  }
+  return nodes;
+}
+
+/** Whether a declaration may run when it is named, unlike a value that was computed while the plugin loaded. */
+function isCode(target: ts.Node, name: ts.Node): boolean {
+  if (ts.isClassDeclaration(target)) return ts.isNewExpression(name.parent);
+  return ts.isFunctionLike((target as Partial<ts.VariableDeclaration>).initializer ?? target);
+}
+
+/** The expression that a node assigns to, or the collection that it changes. */
+function changedBy({ checker }: Project, node: ts.Node): ts.Expression | undefined {
+  const { FirstAssignment, LastAssignment, PlusPlusToken, MinusMinusToken } = ts.SyntaxKind;
+  if (ts.isDeleteExpression(node)) return node.expression;
+  if (ts.isPrefixUnaryExpression(node) || ts.isPostfixUnaryExpression(node))
+    return [PlusPlusToken, MinusMinusToken].includes(node.operator) ? node.operand : undefined;
+  if (ts.isBinaryExpression(node)) {
+    const { kind } = node.operatorToken;
+    return kind >= FirstAssignment && kind <= LastAssignment ? node.left : undefined;
+  }
+  if (!ts.isPropertyAccessExpression(node) || !MUTATORS.includes(node.name.text)) return undefined;
+  const type = checker.getTypeAtLocation(node.expression).getSymbol();
+  return type && COLLECTIONS.includes(type.name) ? node.expression : undefined;
+}
+
+/** The start of a path such as `a.b[c]`, if it is a module's variable or a static member. */
+function sharedPart(project: Project, path: ts.Expression): ts.Expression | undefined {
+  const target = project.ownDeclaration(path);
+  if (target && ts.getCombinedModifierFlags(target) & ts.ModifierFlags.Static) return path;
+  if (target && ts.isVariableDeclaration(target) && !ts.findAncestor(target, ts.isFunctionLike)) return path;
+  const isStep = ts.isPropertyAccessExpression(path) || ts.isElementAccessExpression(path);
+  return isStep || ts.isNonNullExpression(path) ? sharedPart(project, path.expression) : undefined;
+}
+
+/** The schemas of a validation library from which a parameter's type is inferred. */
+function schemasIn(project: Project, parameter: ts.Node): ts.EntityName[] {
+  const isType = (node: ts.Node): boolean => ts.isTypeAliasDeclaration(node) || ts.isInterfaceDeclaration(node);
+  const names = reached(project, [parameter], isType)
+    .filter(ts.isTypeQueryNode)
+    .map((query) => query.exprName);
+  return names.filter((name) => {
+    const type = project.checker.getTypeAtLocation(name);
+    return type.getProperty("~standard") ?? type.getProperty("safeParse");
+  });
+}
+
+/** Whether a method names a schema as a value: itself, in a function that it calls, or in another schema. */
+function uses(project: Project, method: ts.Node, schema: ts.EntityName): boolean {
+  const isValue = (node: ts.Node): boolean => ts.isIdentifier(node) && !ts.findAncestor(node, ts.isTypeNode);
+  const follows = (target: ts.Node, name: ts.Node): boolean =>
+    isValue(name) && (isCode(target, name) || ts.isVariableDeclaration(target));
+  const wanted = project.symbolAt(schema);
+  return reached(project, [method], follows).some((node) => isValue(node) && project.symbolAt(node) === wanted);
+}

@@ -1,0 +1,36 @@
+//! The native parts of the standard globals: `Natives` in `../src/globals/natives.ts`.
+//!
+//! Every call of every plugin restores the module's static data, so nothing here has a large table.
+
+mod collation;
+mod encoding;
+mod url;
+
+use rquickjs::{CString, Ctx, Function, Object, Result};
+
+pub fn natives<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>> {
+    let natives = Object::new(ctx.clone())?;
+    macro_rules! add {
+        ($($name:literal => $function:expr,)*) => {
+            $(natives.set($name, Function::new(ctx.clone(), $function)?)?;)*
+        };
+    }
+    add! {
+        "collate" => |one: String, other: String| collation::compare(&one, &other),
+        "collatePlain" => |one: CString<'js>, other: CString<'js>| {
+            collation::compare_plain(&one.validate().ok()?, &other.validate().ok()?)
+        },
+        "encode" => encoding::encode,
+        "decode" => encoding::decode,
+        "parseUrl" => url::parse,
+        "changeUrl" => url::change,
+        "punycode" => |label: String| idna::punycode::encode_str(&label),
+        "parseForm" => url::parse_form,
+        "writeForm" => url::write_form,
+        "randomBytes" => |ctx: Ctx<'js>, count: usize| {
+            let bytes = (0..count).map(|_| (crate::host::random() * 256.0) as u8);
+            rquickjs::TypedArray::new_copy(ctx, Vec::from_iter(bytes))
+        },
+    }
+    Ok(natives)
+}

@@ -1,0 +1,36 @@
+/** The engine's functions for the standard globals. They take only well-formed strings. */
+
+import { host } from "../host.js";
+
+export type Pair = [name: string, value: string];
+
+/** `globals.rs` in the engine documents them. */
+interface Natives {
+  collate(one: string, other: string): number;
+  /** This one takes any string. */
+  collatePlain(one: string, other: string): number | undefined;
+  encode(text: string): Uint8Array;
+  decode(encoding: string, bytes: Uint8Array): [text: string, pendingBytes: number, isValid: boolean];
+  parseUrl(text: string, base: string | undefined): string[] | undefined;
+  changeUrl(href: string, part: string, value: string): string[] | undefined;
+  punycode(label: string): string | undefined;
+  parseForm(text: string): Pair[];
+  writeForm(pairs: Pair[]): string;
+  randomBytes(count: number): Uint8Array;
+}
+
+export const { natives } = host as unknown as { natives: Natives };
+
+export const { DOMException } = globalThis as unknown as { DOMException: new (message: string, name: string) => Error };
+
+/** Any argument as a string without lone surrogates. */
+export const wellFormed = (value: unknown): string => String(value).toWellFormed();
+
+/** Makes classes global, under names that the bundler cannot change. */
+export function expose(classes: Record<string, { prototype: object }>): void {
+  for (const [value, type] of Object.entries(classes)) {
+    Object.defineProperty(type, "name", { value });
+    Object.defineProperty(type.prototype, Symbol.toStringTag, { value, configurable: true });
+    Object.defineProperty(globalThis, value, { value: type, writable: true, configurable: true });
+  }
+}
