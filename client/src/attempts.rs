@@ -294,6 +294,15 @@ mod tests {
     }
 
     #[test]
+    fn a_doubt_outlives_a_lower_limit_on_the_size() {
+        let mut attempts = attempts(Duration::from_secs(60));
+        attempts.failed(answered(Code::DeadlineExceeded)).unwrap();
+        let error = Error::InvalidArgument { field: "value".into(), message: String::new() };
+        let error = attempts.failed(Failure { error, kind: Kind::Final }).unwrap_err();
+        assert!(error.may_have_taken_effect(), "{error:?}");
+    }
+
+    #[test]
     fn a_timeout_hides_an_earlier_error_only_if_that_would_deny_a_write() {
         let verdict = |is_read: bool, code: Code| {
             let mut attempts = attempts(Duration::from_secs(60));

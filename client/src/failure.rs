@@ -108,7 +108,10 @@ impl Failure {
                 | Error::Unauthenticated { .. }
                 | Error::PermissionDenied { .. }
         );
-        is_turned_away || !matches!(self.kind, Kind::Unknown | Kind::Final)
+        // An earlier attempt may have met a node with higher limits.
+        let is_too_large = matches!(&self.error, Error::InvalidArgument { field, .. }
+            if matches!(&**field, "key" | "value" | "command" | "operations"));
+        is_turned_away || is_too_large || !matches!(self.kind, Kind::Unknown | Kind::Final)
     }
 }
 

@@ -196,7 +196,8 @@ RAFTKV_IMPORT(key) int64_t raftkv_key(void *buf, uint32_t cap);
 RAFTKV_IMPORT(caller) int64_t raftkv_caller(void *buf, uint32_t cap);
 
 /* The configuration that the plugin was activated with: a size of 0 to RAFTKV_MAX_CONFIG_LEN. It requires
- * feature level 3. */
+ * feature level 3. The optional export raftkv_validate_config gets a new configuration as its one command,
+ * and refuses it with raftkv_fail. */
 RAFTKV_IMPORT(config) int64_t raftkv_config(void *buf, uint32_t cap);
 
 /* 1 if a routing key falls into the running command's slot, else 0. It requires feature level 3. */

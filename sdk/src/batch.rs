@@ -76,6 +76,14 @@ pub fn migrate_layout(layout: &Layout) {
     });
 }
 
+/// The body of the export `raftkv_validate_config`.
+pub fn validate_config(problem_of: fn(&[u8]) -> Option<String>) {
+    run_batch(imports::exchange_placed, |config, _| match problem_of(config) {
+        Some(problem) => Err(Failure::new(codes::MALFORMED, problem)),
+        None => Ok(Response::empty()),
+    });
+}
+
 /// Pulls commands with `next`, which is given the response to the one before.
 fn run_batch<P>(
     next: impl Fn(&[u8], &mut Vec<u8>) -> Option<P>,

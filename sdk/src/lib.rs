@@ -53,7 +53,7 @@
 //!   stored data changes between versions.
 //! - [`Context`], [`QueryContext`], [`Scan`]: what it may do.
 //! - [`Timers`], or [`Wake`] below them: work at a later time. [`Event`]: messages for watchers.
-//! - [`plugin!`]: makes it a module.
+//! - [`plugin!`]: makes it a module. [`validate_config!`]: refuses a wrong configuration.
 //! - [`TypedMachine`], [`Typed`]: commands that are types instead of bytes, in JSON (feature `json`),
 //!   protocol buffers (feature `prost`), or a format of one's own.
 //! - [`storage`]: maps, indexes, queues and counters with documented layouts, for each routing key or
@@ -126,6 +126,8 @@ pub use wake::Wake;
 #[doc(hidden)]
 pub mod __private {
     #[cfg(target_arch = "wasm32")]
-    pub use crate::batch::{Options, apply, apply_or_wake, migrate, migrate_layout, query};
-    pub use crate::module::Section;
+    pub use crate::batch::{
+        Options, apply, apply_or_wake, migrate, migrate_layout, query, validate_config,
+    };
+    pub use crate::module::{Section, problem_of};
 }

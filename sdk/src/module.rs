@@ -33,6 +33,49 @@ macro_rules! plugin {
     };
 }
 
+/// Validates the plugin's [configuration](crate::QueryContext::config) before a keyspace gets it, for
+/// objects and byte-level plugins alike.
+///
+/// It takes a function from `&[u8]` to any `Result` whose error is `Display`: usually the parser that the
+/// commands use. An error refuses the creation or activation, and the operator sees its text. The
+/// bytes are empty if no configuration is set. A forced activation skips the function.
+///
+/// ```
+/// fn seats(config: &[u8]) -> Result<u32, String> {
+///     let text = String::from_utf8_lossy(config);
+///     text.trim().parse().map_err(|_| format!("{text:?} is no number of seats"))
+/// }
+///
+/// raft_kv_sdk::validate_config!(seats);
+/// ```
+#[macro_export]
+macro_rules! validate_config {
+    ($validate:expr $(,)?) => {
+        const _: () = {
+            const RAFTKV_VALIDATE: fn(&[u8]) -> ::core::option::Option<::std::string::String> =
+                |config| $crate::__private::problem_of(config, $validate);
+
+            // SAFETY: this is the name that the ABI reserves for this function.
+            #[cfg(target_arch = "wasm32")]
+            #[unsafe(no_mangle)]
+            extern "C" fn raftkv_validate_config() {
+                $crate::__private::validate_config(RAFTKV_VALIDATE);
+            }
+
+            // Natively the function is only type-checked.
+            _ = RAFTKV_VALIDATE;
+        };
+    };
+}
+
+/// The text of a validator's error.
+pub fn problem_of<'a, T, E: std::fmt::Display>(
+    config: &'a [u8],
+    validate: impl FnOnce(&'a [u8]) -> Result<T, E>,
+) -> Option<String> {
+    validate(config).err().map(|error| error.to_string())
+}
+
 /// The rest of [`plugin!`], given the function behind the export `apply` and whether it takes wakes.
 #[doc(hidden)]
 #[macro_export]

@@ -32,6 +32,7 @@ mod applying;
 mod checkpoints;
 mod cluster;
 mod compiler;
+mod config;
 mod counters;
 mod events;
 mod executors;
@@ -81,7 +82,9 @@ use crate::{
     wasm::{Environment, Limits, PluginModule},
 };
 
-pub use activation::{CarriedOver, NotCarriedOver, RowSample, Trial};
+pub use activation::{CarriedOver, Check, NotCarriedOver, Retreat, RowSample, Trial};
+#[doc(hidden)]
+pub use activation::{LocalPlugin, LocalRefusal, LocalSwitch};
 use applying::Applying;
 pub use applying::HEAVY_BYTES;
 use checkpoints::Checkpoints;

@@ -17,6 +17,8 @@ pub(super) const APPLY: &str = "apply";
 pub(super) const QUERY: &str = "query";
 /// The optional export that migrates state between versions.
 pub(super) const MIGRATE: &str = "migrate";
+/// The optional export that judges a configuration. The prefix keeps it apart from a module's own names.
+pub(super) const VALIDATE_CONFIG: &str = "raftkv_validate_config";
 
 /// The import by which a module asks for the routing keys of its commands.
 pub(super) const KEY: &str = "key";

@@ -2,6 +2,8 @@
 //!
 //! The [crate's documentation](crate) argues why results cannot depend on the batching.
 
+mod config;
+
 use std::mem;
 
 use super::engine::{PluginEngine, Seat};

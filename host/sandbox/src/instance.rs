@@ -165,11 +165,21 @@ impl Instance {
         state.random_blocks = 0;
         let (entry, fuel) = (state.job.entry, state.fuel_per_command);
         self.store.set_fuel(fuel)?;
+        let validator;
         let export = match (entry, &self.migrate) {
             (Entry::Apply, _) => &self.apply,
             (Entry::Query, _) => &self.query,
             (Entry::Migrate, Some(migrate)) => migrate,
             (Entry::Migrate, None) => return Err(Stop::bad_call("the module has no `migrate`")),
+            (Entry::ValidateConfig, _) => {
+                let wrong =
+                    |_| Stop::bad_call("`raftkv_validate_config` must be a function () -> ()");
+                validator = self
+                    .exports
+                    .get_typed_func::<(), ()>(&mut self.store, abi::VALIDATE_CONFIG)
+                    .map_err(wrong)?;
+                &validator
+            }
         };
         let outcome = stack::run(|| export.call(&mut self.store, ()));
         self.store.data_mut().flush();

@@ -170,7 +170,7 @@ impl<'a> Outline<'a> {
 
     /// The functions that the host enters in any case.
     pub(super) fn entries(&self) -> impl Iterator<Item = u32> {
-        let names = [abi::APPLY, abi::QUERY, abi::MIGRATE, abi::INITIALIZE];
+        let names = [abi::APPLY, abi::QUERY, abi::MIGRATE, abi::VALIDATE_CONFIG, abi::INITIALIZE];
         let exports = names.into_iter().filter_map(|name| self.export(name));
         exports.map(|(_, index)| index).chain(self.start)
     }

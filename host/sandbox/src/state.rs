@@ -90,6 +90,8 @@ pub(super) enum Entry {
     Query,
     /// Migrations of slots from another version: may write.
     Migrate,
+    /// The check of a configuration, over a storage that is thrown away.
+    ValidateConfig,
 }
 
 /// A batch on its way through instances. Moves into an instance to run and out again.

@@ -235,6 +235,19 @@ fn the_configuration_compacts_and_raises_the_revision() {
 }
 
 #[test]
+fn the_configuration_may_have_comments_quotes_and_any_line_ends() {
+    for config in [
+        "# min-revision=7, once\rMin-Revision = '500' # now\r",
+        "\"keep-revisions=1,min-revision=500\"",
+        "\"keep-revisions=1\", \"min-revision\"=“500”",
+    ] {
+        let mut store = Store::new();
+        store.0.set_config(config);
+        assert_eq!(store.status().revision, 500, "{config}");
+    }
+}
+
+#[test]
 fn an_alarm_refuses_puts_and_not_deletes() {
     let mut store = Store::new();
     store.write([put("a", "", 0)]);

@@ -4,10 +4,12 @@
 
 #![forbid(unsafe_code)]
 
+mod config;
 mod input;
 mod number;
 mod output;
 
+pub use config::{bounded_config, read_config};
 pub use input::{MAX_FILE_BYTES, Reader, decode, read, read_from, to_utf8};
 pub use number::whole_number;
 pub use output::{Escaping, escape, escape_bytes, escape_json, escape_lines, to_stderr};

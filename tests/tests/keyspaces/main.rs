@@ -6,6 +6,8 @@ mod admin;
 mod backup;
 mod chaos;
 mod clients;
+mod config;
 mod fairness;
 mod plugins;
 mod requests;
+mod retries;

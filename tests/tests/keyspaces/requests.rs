@@ -6,27 +6,32 @@ use raft_kv_plugin_kv::protocol::Command;
 use raft_kv_tests::{ClusterOptions, Metrics, Node, NodeOptions, cli, http::Response, wait_for};
 use rand::RngCore;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+pub const PATIENCE: Duration = Duration::from_secs(120);
 
-fn send(node: &Node, route: &str, headers: &[(&str, &str)], body: impl AsRef<[u8]>) -> Response {
+pub fn send(
+    node: &Node,
+    route: &str,
+    headers: &[(&str, &str)],
+    body: impl AsRef<[u8]>,
+) -> Response {
     let (method, target) = route.split_once(' ').unwrap();
     node.http().request_with_headers(method, target, headers, body.as_ref()).unwrap()
 }
 
 #[track_caller]
-fn ok(node: &Node, route: &str, body: &str) -> Response {
+pub fn ok(node: &Node, route: &str, body: &str) -> Response {
     let answer = send(node, route, &[], body);
     assert_eq!(answer.status, 200, "{route}: {}", answer.text());
     answer
 }
 
 #[track_caller]
-fn assert_error(answer: &Response, status: u16, words: &str) {
+pub fn assert_error(answer: &Response, status: u16, words: &str) {
     let text = answer.text();
     assert!(answer.status == status && text.contains(words), "{} {text}", answer.status);
 }
 
-fn options() -> NodeOptions {
+pub fn options() -> NodeOptions {
     NodeOptions::new().default_plugin().shards(1)
 }
 

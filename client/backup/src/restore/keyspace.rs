@@ -35,7 +35,13 @@ impl<'a> Restore<'a> {
         let admin = client.admin();
         check_level(manifest, level_of(&persist(options, || admin.cluster()).await?))?;
         upload_modules(&admin, folder, manifest, options).await?;
-        admin.create_keyspace(new_keyspace(name, manifest)).await?;
+        match admin.create_keyspace(new_keyspace(name, manifest)).await {
+            // The configuration was forced on the plugin. The restore's activation forces it again.
+            Err(raft_kv_client::Error::InvalidArgument { field, .. }) if field == "config" => {
+                admin.create_keyspace(same_shape(name, manifest)).await?
+            }
+            created => created?,
+        };
         let scope = Scope::named(&client.keyspace(name), name, options).await?;
         let restore = Restore { scope, folder, manifest, options };
         // Only now is it known which nodes would hold the rows.
@@ -64,15 +70,20 @@ impl<'a> Restore<'a> {
     }
 }
 
-/// A keyspace with as many shards as the backup, and the setup that most of them had.
+/// A keyspace with as many slots and shards as the backup.
+fn same_shape(name: &str, manifest: &Manifest) -> NewKeyspace {
+    NewKeyspace::new(name)
+        .slots(manifest.slots)
+        .shards(manifest.parts.len().min(MAX_FIRST_SHARDS) as u32)
+}
+
+/// The same with the setup that most of the shards had.
 fn new_keyspace(name: &str, manifest: &Manifest) -> NewKeyspace {
     let setup = Setup::most_common(manifest);
     let module = setup.module_in(manifest);
-    NewKeyspace::new(name)
+    same_shape(name, manifest)
         .plugin(&module.name)
         .version(&module.version)
-        .slots(manifest.slots)
-        .shards(manifest.parts.len().min(MAX_FIRST_SHARDS) as u32)
         .config(setup.config.to_vec())
         .fuel(setup.fuel)
         .memory_bytes(setup.memory_bytes)

@@ -317,7 +317,11 @@ impl Cluster {
             }
             Kind::Flush(_) | Kind::CatchUp(_) => {}
             Kind::Level(_) => panic!("the controller does not raise the level"),
-            Kind::Query(_) | Kind::Wait(_) | Kind::Activity(_) | Kind::PluginLog(_) => {
+            Kind::Query(_)
+            | Kind::Recall(_)
+            | Kind::Wait(_)
+            | Kind::Activity(_)
+            | Kind::PluginLog(_) => {
                 panic!("the controller reads no data")
             }
         }

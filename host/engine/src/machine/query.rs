@@ -9,12 +9,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use raft_lite::{GroupId, Index};
+use raft_lite::{Command, CommandOutcome, GroupId, Index};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
     Machine, Shard, ShardPlugin, environment_of,
     query_storage::{QueryStorage, ScanTimeOver, ScanTimes},
+    sessions,
     shipped::is_shipped_kv,
 };
 use crate::{
@@ -170,6 +171,17 @@ impl ShardReader {
     /// The shard's replicated time in this state, in milliseconds since 1970.
     pub fn time_ms(&self) -> u64 {
         self.applied.time_ms
+    }
+
+    /// The outcomes that the sessions of these commands have recorded, in this state or a later one.
+    pub fn recall(&self, commands: &[Command]) -> Result<Vec<Option<CommandOutcome>>, QueryError> {
+        if !commands.iter().all(|command| self.owns(Slot(command.slot))) {
+            return Err(QueryError::NoShard(self.shard.record.group));
+        }
+        let now_ms = self.shard.record.session_time(self.applied.time_ms);
+        let outcomes = sessions::recall(&self.machine.storage, commands, now_ms)?;
+        self.check_present()?;
+        Ok(outcomes)
     }
 
     /// The applied index, and the hash and count of all rows in the shard's slots.

@@ -29,8 +29,8 @@ use raft_lite::{Command, CommandOutcome, Rejection};
 
 use crate::storage::{SessionKey, Slot, Storage, StorageError, WriteSet};
 pub(super) use row::answer_again;
+use row::{Admitted, REPEATED_BYTES, Row, decode, decode_outcome, outcome_bytes};
 pub use row::{MAX_KEPT_BYTES, MAX_OUTCOMES, row_after};
-use row::{REPEATED_BYTES, Row, decode, decode_outcome, outcome_bytes};
 
 /// Cache limits, in rows plus outcomes: per shard, and per node.
 const MOST_IN_MEMORY: usize = 1 << 16;
@@ -229,6 +229,33 @@ impl BatchRows {
             }
         }
     }
+}
+
+/// The stored outcome of each command that has one. It holds one row at a time, and reads each once.
+pub(super) fn recall(
+    storage: &Storage,
+    commands: &[Command],
+    now_ms: u64,
+) -> Result<Vec<Option<CommandOutcome>>, StorageError> {
+    let key_of = |place: &usize| (Slot(commands[*place].slot), commands[*place].session);
+    let mut places = Vec::from_iter(0..commands.len());
+    places.sort_unstable_by_key(key_of);
+    let mut outcomes = vec![None; commands.len()];
+    for places in places.chunk_by(|one, next| key_of(one) == key_of(next)) {
+        let key = key_of(&places[0]);
+        let row = load(storage, key)?;
+        for &place in places {
+            outcomes[place] = match row.recall(&commands[place], now_ms) {
+                Some(Admitted { is_apart: true, .. }) => {
+                    let read = |outcome: Option<&[u8]>| outcome.map(decode_outcome);
+                    storage.outcome(key, commands[place].sequence, read)?.transpose()?
+                }
+                Some(Admitted { what: Admission::Known(outcome), .. }) => Some(outcome),
+                _ => None,
+            };
+        }
+    }
+    Ok(outcomes)
 }
 
 fn load(storage: &Storage, key: SessionKey) -> Result<Row, StorageError> {

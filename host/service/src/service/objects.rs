@@ -1,7 +1,8 @@
 //! The object front: methods by name, lists and states, all as commands and queries of the plugin.
 //!
 //! The interface only says whether a method is a query. The plugin judges names and arguments, so a
-//! routing table that lags behind an activation changes no answer.
+//! routing table that lags behind an activation changes no answer. A call with an id may be the retry of a
+//! command that an earlier version ran, and then gets that answer.
 
 mod interfaces;
 mod list;
@@ -15,7 +16,7 @@ use serde_json::json;
 
 use super::{
     CallOptions, Consistency, FailureKind, KeyspaceRoute, LocalNode, Reply, RequestRouter,
-    ServiceError, WriteOptions, admission::check_length, routing::ShardRoute,
+    ServiceError, WriteOptions, admission::check_length, router::RequestTerms, routing::ShardRoute,
 };
 use crate::{bounds::Bound, storage::Slot};
 
@@ -85,12 +86,23 @@ impl ObjectFront {
             let message = format!("{:?} cannot be the name of a method", format!("{method:.64}"));
             return Err(ServiceError::invalid("method", "a method's name", &message));
         }
-        let (_, described) = self.describe(Some(key), options.call).await?;
         let message = method_call(method, arguments);
+        let described = match self.describe(Some(key), options.call).await {
+            Ok((_, described)) => described,
+            Err(refusal) => {
+                let request = (key, message, RequestTerms::of_command(options));
+                return Box::pin(self.router.first_answer_or(refusal, request, options.call)).await;
+            }
+        };
         let kind = described.interface.method(method).map(|method| method.kind);
         let may_write = !only_reads && consistency == Consistency::Linearizable;
         if kind != Some(Kind::Command) || !may_write {
-            let reply = self.router.query(key, message.clone(), consistency, options.call).await;
+            let reply = match may_write && options.once.is_some() {
+                true => {
+                    Box::pin(self.router.first_answer_or_query(key, message.clone(), options)).await
+                }
+                false => self.router.query(key, message.clone(), consistency, options.call).await,
+            };
             let refusal = reply.as_ref().err().and_then(ServiceError::object_error);
             if !may_write || refusal.is_none_or(|refusal| refusal.name != "not_a_query") {
                 return reply;

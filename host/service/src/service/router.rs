@@ -11,6 +11,8 @@ mod meta;
 mod older_plugin;
 mod propose;
 mod read;
+mod recall;
+mod retries;
 mod slot_changes;
 mod slots;
 mod state_machine;

@@ -2,14 +2,19 @@
 
 use std::{
     fs::File,
-    io::Read,
     path::{Path, PathBuf},
+    sync::Once,
 };
 
 use bytes::Bytes;
 use clap::Args;
-use raft_kv::author::commands::{self, Script};
+use raft_kv::author::{
+    assertions::Assertions,
+    commands::{self, Script},
+};
+use raft_kv::wasm::{Executor, Limits, PluginEngine, PluginModule, Reuse};
 use raft_kv_proto::keyspace::MAX_CONFIG_BYTES;
+use raft_kv_text::{bounded_config, read_config, to_stderr};
 
 use super::Failure;
 
@@ -18,18 +23,19 @@ pub struct Configuration {
     /// The configuration that the plugin reads, at most 4 KiB
     #[arg(long, value_name = "TEXT")]
     config: Option<String>,
-    /// A file with that configuration, taken byte for byte
+    /// A file with that configuration. Text is passed as UTF-8 without a byte-order mark
     #[arg(long, value_name = "FILE", conflicts_with = "config")]
     config_file: Option<PathBuf>,
 }
 
 impl Configuration {
     /// Reads a file of commands, which are to run with this configuration.
-    pub(super) fn commands(&self, path: &Path) -> Result<Script, Failure> {
+    pub(super) fn commands(&self, path: &Path) -> Result<(Script, Assertions), Failure> {
         let config = self.bytes()?;
-        let mut script = commands::read(path).map_err(|error| Failure::Usage(error.to_string()))?;
+        let (mut script, assertions) = commands::read_with_assertions(path)
+            .map_err(|error| Failure::Usage(error.to_string()))?;
         script.commands.iter_mut().for_each(|command| command.config = config.clone());
-        Ok(script)
+        Ok((script, assertions))
     }
 
     pub(super) fn is_given(&self) -> bool {
@@ -37,22 +43,32 @@ impl Configuration {
     }
 
     pub(super) fn bytes(&self) -> Result<Bytes, Failure> {
-        let mut bytes = self.config.clone().unwrap_or_default().into_bytes();
-        if let Some(path) = &self.config_file {
-            File::open(path)
-                .and_then(|file| file.take(MAX_CONFIG_BYTES as u64 + 1).read_to_end(&mut bytes))
-                .map_err(|error| {
-                    Failure::Usage(format!(
-                        "cannot read the configuration {}: {error}",
-                        path.display()
-                    ))
-                })?;
-        }
-        if bytes.len() > MAX_CONFIG_BYTES {
-            return Err(Failure::Usage(format!(
-                "the configuration is too long: a node accepts at most {MAX_CONFIG_BYTES} bytes"
-            )));
-        }
-        Ok(bytes.into())
+        static WARNED: Once = Once::new();
+        let warn =
+            |warning: &str| WARNED.call_once(|| to_stderr(&format_args!("warning: {warning}")));
+        let bytes = match &self.config_file {
+            Some(path) => {
+                File::open(path).and_then(|file| read_config(file, MAX_CONFIG_BYTES, warn)).map_err(
+                    |error| format!("cannot read the configuration {}: {error}", path.display()),
+                )
+            }
+            None => {
+                bounded_config(self.config.clone().unwrap_or_default().into(), MAX_CONFIG_BYTES)
+                    .map_err(|error| format!("--config is too long: {error}"))
+            }
+        };
+        bytes.map(Bytes::from).map_err(Failure::Usage)
     }
+}
+
+/// Fails if a node would refuse the module with the configuration of these commands.
+pub(super) fn validate(
+    engine: &PluginEngine,
+    module: &PluginModule,
+    script: &Script,
+) -> Result<(), Failure> {
+    let Some(first) = script.commands.first() else { return Ok(()) };
+    let mut executor = Executor::new(engine, Reuse::Never)?;
+    let refusal = executor.validate_config(module, &Limits::default(), first.config.clone())?;
+    refusal.map_or(Ok(()), |refusal| Err(Failure::Plugin(refusal)))
 }

@@ -1,17 +1,21 @@
-//! `test`: runs a file of commands once and shows each outcome, or runs it many times and compares.
+//! `test`: runs a file of commands once and checks each outcome, runs it many times and compares, or
+//! runs a project's tests.
 
-use std::{io, path::Path};
+use std::{env, io, path::Path};
 
 use raft_kv::{
     author::{
+        assertions::Assertions,
         commands::{Command, Script},
         determinism,
         outcome::shown_bytes,
         playback::{Playback, PlaybackError},
+        toolchain,
     },
     logging::EscapedFields,
     wasm::{ModuleInfo, PluginEngine, PluginModule, Reuse},
 };
+use raft_kv_text::to_stderr;
 
 use super::{Configuration, Failure, counted, engine, load, say};
 
@@ -24,6 +28,19 @@ impl From<PlaybackError> for Failure {
     }
 }
 
+/// Runs the tests of the project in the current folder.
+pub(super) fn test_project(config: &Configuration) -> Result<(), Failure> {
+    let folder = Path::new(".");
+    if config.is_given() || !toolchain::is_typescript(folder) {
+        let advice = "name a module, as in `test target/NAME.wasm`; `test` alone runs the tests of \
+                      a TypeScript project in this folder";
+        return Err(Failure::Usage(advice.to_owned()));
+    }
+    let tool = env::current_exe()
+        .map_err(|error| Failure::Here(format!("cannot find this program: {error}")))?;
+    Ok(toolchain::test_typescript(folder, &tool)?)
+}
+
 /// With a seed it tests determinism.
 pub(super) fn test(
     path: &Path,
@@ -33,8 +50,9 @@ pub(super) fn test(
 ) -> Result<(), Failure> {
     let engine = engine()?;
     let (_, module) = load(path, &engine)?;
-    let script = config.commands(commands)?;
-    let Some(seed) = seed else { return show(&engine, &module, &script) };
+    let (script, assertions) = config.commands(commands)?;
+    super::config::validate(&engine, &module, &script)?;
+    let Some(seed) = seed else { return show(&engine, &module, (&script, &assertions), commands) };
     let report = determinism::test(&engine, &module, &script, seed)?;
     if let Some(difference) = report.difference {
         return Err(Failure::Plugin(difference.to_string()));
@@ -60,17 +78,42 @@ pub(super) fn test(
     }
 }
 
-fn show(engine: &PluginEngine, module: &PluginModule, script: &Script) -> Result<(), Failure> {
+fn show(
+    engine: &PluginEngine,
+    module: &PluginModule,
+    (script, assertions): (&Script, &Assertions),
+    file: &Path,
+) -> Result<(), Failure> {
     show_plugin_log();
     let mut playback = Playback::new(engine, module, script, Reuse::Keep)?;
+    let (file, mut ran, mut failed, mut wrong) = (file.display(), 0, 0, 0);
     while let Some((command, outcome)) = playback.step()? {
         say(&format!("{}  {outcome}", label(&command, module.info())))?;
-    }
-    match playback.pending_wake() {
-        Some(delay) => {
-            say(&format!("the next wake is due in {delay:?}: add a line with @wait to run it"))
+        if command.is_wake {
+            continue;
         }
-        None => Ok(()),
+        if let Some(mismatch) = assertions.mismatch(ran, &outcome) {
+            to_stderr(&format_args!("{file}, {mismatch}"));
+            wrong += 1;
+        }
+        ran += 1;
+        failed += usize::from(outcome.has_failed());
+    }
+    if let Some(delay) = playback.pending_wake() {
+        say(&format!("the next wake is due in {delay:?}: add a line with @wait to run it"))?;
+    }
+    match assertions.count() {
+        0 if failed == ran => Err(Failure::Plugin(format!(
+            "all commands of {file} fail: if they should, write @fails below each"
+        ))),
+        0 => Ok(()),
+        count if wrong == 0 => {
+            say(&format!("{} passed", counted(count, "assertion", "assertions")))
+        }
+        _ => Err(Failure::Plugin(format!(
+            "{file}: {}",
+            counted(wrong, "unexpected result", "unexpected results")
+        ))),
     }
 }
 

@@ -16,7 +16,7 @@ function broken(value: unknown): string {
 }
 
 export default class Probe {
-  static options: Options = {};
+  static options: Options = { validateConfig };
 
   private count: Int = 0;
   private last?: Date;
@@ -123,4 +123,9 @@ export default class Probe {
   patch(note?: string | null, limit: Int | null = 10, other: unknown = 1): unknown[] {
     return [note === undefined, limit, other];
   }
+}
+
+function validateConfig(config: string): boolean {
+  if (config === "early") throw new TooEarly("not yet");
+  return config === "" || JSON.parse(config) === 1;
 }

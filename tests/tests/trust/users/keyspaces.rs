@@ -56,3 +56,21 @@ async fn a_role_holds_in_its_keyspace_alone() {
     assert_eq!(left, "tenant: 1 token, home shop");
     assert!(is_denied(at_home.get("a").await.unwrap_err()));
 }
+
+#[test]
+fn a_first_answer_goes_only_to_its_user_and_requires_the_role() {
+    let users = Users::new();
+    let [ada, bob] = ["ada", "bob"].map(|name| users.edit(&format!("add {name} --write a")));
+    let node = users.node().start();
+    let put = |token: &str| {
+        let headers = [("authorization", &*format!("Bearer {token}")), ("idempotency-key", "1")];
+        node.http().request_with_headers("PUT", "/kv/a", &headers, b"").unwrap().status
+    };
+    assert_eq!(put(&ada), 200);
+    let version = raft_kv_tests::shipped_version("lock");
+    let takeover = format!(r#"{{"version": "{version}", "force": true}}"#);
+    assert_eq!(send(&node, &users.root, "POST /admin/plugin/lock/activate", &takeover).status, 200);
+    assert_eq!((put(&bob), put(&ada)), (409, 200));
+    users.change(&node, "revoke ada --write a");
+    assert_eq!(put(&ada), 403);
+}

@@ -169,6 +169,14 @@ impl Row {
         Admitted { what: Admission::Run, is_apart: false, changes: true, cost_bytes }
     }
 
+    /// The result of [`Row::admit`] for a retry whose outcome is recorded. It changes nothing.
+    pub(super) fn recall(&self, command: &Command, now_ms: u64) -> Option<Admitted> {
+        let place = self.answered.binary_search_by_key(&command.sequence, |a| a.sequence).ok()?;
+        let answered = &self.answered[place];
+        let is_open = answered.not_after_ms >= now_ms && answered.sequence >= self.acked_below;
+        is_open.then(|| answered.again(command))
+    }
+
     /// Drops acknowledged and expired outcomes. Returns the number moved or visited in a long row.
     fn forget(&mut self, now_ms: u64, gone: &mut Vec<u64>) -> usize {
         let length = self.answered.len();

@@ -1,5 +1,7 @@
 //! Requests that are the first to use a shipped plugin. Only a valid one uploads it, and only once.
 
+use bytes::Bytes;
+
 use super::AdminFront;
 use crate::{
     meta::{Begin, Change, MetaState, Origin, PluginEntry, Request},
@@ -35,9 +37,10 @@ impl AdminFront {
         call: &AdminCall<'_>,
         shipped: &Shipped,
         limits: Option<Allowance>,
+        config: Option<Bytes>,
     ) -> Result<(), ServiceError> {
         match call.claim(Ok(())).await? {
-            Claim::Pending(()) => self.plugins.upload_shipped(shipped, limits).await,
+            Claim::Pending(()) => self.plugins.upload_shipped(shipped, limits, config).await,
             Claim::Done(_, ()) => Ok(()),
         }
     }

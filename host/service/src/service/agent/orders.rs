@@ -12,8 +12,8 @@ use raft_kv_proto::{
     v1::{
         ActivityOrder, CatchUpOrder, ChangeOrder, Checkpoint, FenceOrder, FlushOrder, FoundOrder,
         LevelOrder, LookOrder, MemberReport, MoveAnswer, MoveOrder, NodeReport, Order,
-        OrderResponse, PluginLogOrder, QueryOrder, RefusedSnapshot, ReplicaReport, ReportOrder,
-        TransferOrder, TrySwitchOrder, WaitOrder, order::Kind,
+        OrderResponse, PluginLogOrder, QueryOrder, RecallOrder, RefusedSnapshot, ReplicaReport,
+        ReportOrder, TransferOrder, TrySwitchOrder, WaitOrder, order::Kind,
     },
 };
 use raft_lite::{
@@ -56,6 +56,7 @@ impl NodeAgent {
                 super::founding::found_here(self, order).await.map(FoundOrder::respond)
             }
             Kind::Query(order) => self.router.answer_queries(order).await.map(QueryOrder::respond),
+            Kind::Recall(order) => self.router.answer_recall(order).await.map(RecallOrder::respond),
             Kind::Wait(order) => self.router.wait_here(order).await.map(WaitOrder::respond),
             Kind::Flush(_) => self.flush_here().await.map(FlushOrder::respond),
             Kind::Transfer(TransferOrder { group, to }) => {

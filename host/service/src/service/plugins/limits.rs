@@ -1,7 +1,9 @@
-//! Checks that a plugin starts within the fuel and memory of a request, before any shard runs it.
+//! Checks that a plugin starts within the fuel and memory of a request, and accepts its configuration,
+//! before any shard runs it.
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use tokio::{task::spawn_blocking, time::timeout};
 
 use super::PluginKeeper;
@@ -50,9 +52,10 @@ impl PluginKeeper {
         name: &str,
         version: &str,
         allowance: Allowance,
+        config: Option<Bytes>,
     ) -> Result<(), ServiceError> {
         let id = self.await_plugin(name, version, &[&self.info.node_id]).await?;
-        self.try_limits(id, allowance).await
+        self.try_limits(id, allowance, config).await
     }
 
     /// Tries a module that is stored here.
@@ -60,18 +63,28 @@ impl PluginKeeper {
         &self,
         id: PluginId,
         allowance: Allowance,
+        config: Option<Bytes>,
     ) -> Result<(), ServiceError> {
         let turn = Arc::clone(&self.trying).lock_owned().await;
         let machine = Arc::clone(&self.machine);
         let work = move || {
             let _turn = turn;
-            let module = machine.plugins().module(&id).map_err(|error| error.to_string())?;
-            machine.try_limits(&module, allowance).map_err(|error| error.to_string())
+            let module = machine.plugins().module(&id).map_err(internal)?;
+            if let Some(refusal) = machine.try_limits(&module, allowance).map_err(internal)? {
+                return Err(ServiceError::Conflict { message: refusal.to_string() });
+            }
+            let Some(config) = config else { return Ok(()) };
+            match machine.try_config(&module, allowance, config).map_err(internal)? {
+                Some(refusal) => {
+                    Err(ServiceError::invalid("config", "one that the plugin accepts", &refusal))
+                }
+                None => Ok(()),
+            }
         };
-        match spawn_blocking(work).await.unwrap_or_else(|error| Err(error.to_string())) {
-            Ok(None) => Ok(()),
-            Ok(Some(refusal)) => Err(ServiceError::Conflict { message: refusal.to_string() }),
-            Err(reason) => Err(ServiceError::Internal(reason)),
-        }
+        spawn_blocking(work).await.map_err(internal)?
     }
+}
+
+fn internal(error: impl ToString) -> ServiceError {
+    ServiceError::Internal(error.to_string())
 }

@@ -103,12 +103,14 @@ impl PluginKeeper {
         Ok((Change::Begin(begin), plugin))
     }
 
-    /// Makes a shipped plugin known to the cluster, unless it does not start within `limits`. Concurrent
-    /// calls wait for the first. They take no place, since they hold no module in memory.
+    /// Makes a shipped plugin known to the cluster, unless `limits` are given and it does not start within
+    /// them or refuses `config`. Concurrent calls wait for the first. They take no place, since
+    /// they hold no module in memory.
     pub(in crate::service) async fn upload_shipped(
         &self,
         shipped: &Shipped,
         limits: Option<Allowance>,
+        config: Option<Bytes>,
     ) -> Result<(), ServiceError> {
         let (needed, feature) = shipped.level;
         self.meta.level().require(needed, feature)?;
@@ -118,7 +120,7 @@ impl PluginKeeper {
             self.check_disk()?;
             let compiled = self.compile(&turn, shipped.module.clone()).await?;
             if let Some(allowance) = limits {
-                self.try_limits(compiled.hash().0, allowance).await?;
+                self.try_limits(compiled.hash().0, allowance, config.clone()).await?;
             }
             match self.confirm(&compiled, shipped.module.len()).await {
                 // Another module has taken the name and version meanwhile.
@@ -128,7 +130,7 @@ impl PluginKeeper {
         }
         drop(turn);
         match limits {
-            Some(allowance) => self.check_limits(name, version, allowance).await,
+            Some(allowance) => self.check_limits(name, version, allowance, config).await,
             None => Ok(()),
         }
     }

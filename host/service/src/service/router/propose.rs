@@ -307,7 +307,7 @@ impl RequestRouter {
     }
 
     /// Converts a command's outcome into the caller's reply.
-    fn reply(&self, outcome: CommandOutcome, route: &ShardRoute) -> Reply {
+    pub(super) fn reply(&self, outcome: CommandOutcome, route: &ShardRoute) -> Reply {
         match outcome {
             CommandOutcome::Applied(response)
                 if self.admission.answers.overflow(response.len()) =>

@@ -348,7 +348,7 @@ impl RequestRouter {
 
     /// Waits until this node's replica holds everything that was acknowledged
     /// before now.
-    async fn read_barrier(
+    pub(super) async fn read_barrier(
         &self,
         route: &ShardRoute,
         options: CallOptions,

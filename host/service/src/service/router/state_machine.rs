@@ -15,6 +15,7 @@ use super::{
     authorize::authorize,
     for_plugin::{name_caller, name_protocol},
     propose::{Asked, backoff, command, has_time_for_retry, removes},
+    retries::{admit_lookup, is_lasting},
     together::propose_together,
 };
 use crate::{
@@ -64,9 +65,22 @@ pub struct ShardRequests {
     places: Vec<usize>,
     commands: Vec<Command>,
     operations: Vec<OperationKind>,
+    /// Empty, or one for each: the commands are then only looked up in their sessions.
+    refusals: Vec<ServiceError>,
 }
 
 impl ShardRequests {
+    fn new(kind: RequestKind, route: &Arc<ShardRoute>, capacity: usize) -> Self {
+        ShardRequests {
+            kind,
+            route: Arc::clone(route),
+            places: Vec::with_capacity(capacity),
+            commands: Vec::with_capacity(capacity),
+            operations: Vec::with_capacity(capacity),
+            refusals: Vec::new(),
+        }
+    }
+
     /// The name of their shard, and their number.
     pub fn shard_and_count(&self) -> (&str, usize) {
         (&self.route.name, self.places.len())
@@ -133,11 +147,16 @@ impl RequestRouter {
         terms: RequestTerms,
         options: CallOptions,
     ) -> Reply {
-        let (terms, slot, route) = {
-            let table = self.routing.table();
-            let routed = route_request(&table, (key, &payload), terms, &options, Instant::now);
-            let (terms, slot, route) = self.admission.admitted(routed)?;
-            (terms, slot, Arc::clone(route))
+        let routed =
+            route_request(&self.routing.table(), (key, &payload), terms, &options, Instant::now)
+                .map(|(terms, slot, route)| (terms, slot, Arc::clone(route)));
+        let (terms, slot, route) = match routed {
+            Ok(routed) => routed,
+            Err(refusal) => {
+                let reply =
+                    Box::pin(self.first_answer_or(refusal, (key, payload, terms), options)).await;
+                return self.admission.admitted(reply);
+            }
         };
         let RequestTerms { kind, once, operation } = terms;
         self.admission.admitted(self.check_once(once, &route, || self.routing.unix_ms()))?;
@@ -204,8 +223,21 @@ impl RequestRouter {
         let usual = requests.len().min(1 + 4 * requests.len() / table.shards().len().max(1));
         for (place, request) in requests.into_iter().enumerate() {
             let routed = request.and_then(|Request { key, payload, terms }| {
-                let (terms, slot, route) =
-                    route_request(&table, (&key, &payload), terms, &options, || *now)?;
+                let routed = route_request(&table, (&key, &payload), terms, &options, || *now);
+                let (terms, slot, route) = match routed {
+                    Ok(routed) => routed,
+                    Err(refusal) => {
+                        let request = (&key[..], payload, terms);
+                        let (write, route) =
+                            admit_lookup(&table, request, &refusal, (&options, *now))?;
+                        let new = || ShardRequests::new(terms.kind, route, 0);
+                        let group = groups.entry((3, false, route.group)).or_insert_with(new);
+                        group.places.push(place);
+                        group.commands.push(write);
+                        group.refusals.push(refusal);
+                        return Ok(());
+                    }
+                };
                 let RequestTerms { kind, once, operation } = terms;
                 self.check_once(once, route, || *cluster_ms)?;
                 let order = match kind {
@@ -221,14 +253,8 @@ impl RequestRouter {
                         .admission
                         .large_reads
                         .contains(command.key.as_deref(), &command.payload);
-                let group =
-                    groups.entry((order, is_large, route.group)).or_insert_with(|| ShardRequests {
-                        kind,
-                        route: Arc::clone(route),
-                        places: Vec::with_capacity(usual),
-                        commands: Vec::with_capacity(usual),
-                        operations: Vec::with_capacity(usual),
-                    });
+                let new = || ShardRequests::new(kind, route, usual);
+                let group = groups.entry((order, is_large, route.group)).or_insert_with(new);
                 group.places.push(place);
                 group.commands.push(command);
                 group.operations.push(operation);
@@ -247,7 +273,11 @@ impl RequestRouter {
         group: ShardRequests,
         options: CallOptions,
     ) -> impl Iterator<Item = (usize, Result<Bytes, ServiceError>)> + use<> {
-        let ShardRequests { kind, route, places, mut commands, operations } = group;
+        let ShardRequests { kind, route, places, mut commands, operations, refusals } = group;
+        if !refusals.is_empty() {
+            let replies = Box::pin(self.run_refused(&commands, refusals, options)).await;
+            return places.into_iter().zip(replies);
+        }
         match kind {
             RequestKind::Apply => name_protocol(&mut commands, &operations, self.meta.level()),
             RequestKind::Query(_) => name_caller(&mut commands, options),
@@ -260,6 +290,21 @@ impl RequestRouter {
         let replies = replies.unwrap_or_else(|error| vec![Err(error); places.len()]);
         counting.finish(&replies);
         places.into_iter().zip(replies)
+    }
+
+    /// The first answer of each refused write, or else its refusal.
+    async fn run_refused(
+        &self,
+        writes: &[Command],
+        refusals: Vec<ServiceError>,
+        options: CallOptions,
+    ) -> Vec<Reply> {
+        let mut replies: Vec<Reply> = refusals.into_iter().map(Err).collect();
+        match room_for(writes, &self.admission.request_room, Tenant(options.keyspace.0)) {
+            Ok(_room) => self.restore_first_answers(writes, &mut replies, options).await,
+            Err(error) => replies.fill(Err(error)),
+        }
+        replies.into_iter().map(|reply| self.admission.admitted(reply)).collect()
     }
 
     /// Runs requests of one kind on one shard. If the shard has changed, they are retried at their
@@ -289,6 +334,11 @@ impl RequestRouter {
                 true => self.name_owners(route.keyspace, commands, &mut replies),
                 false => Box::pin(self.run_again(kind, asked, &mut replies, options)).await,
             }
+        }
+        if kind == RequestKind::Apply
+            && replies.iter().any(|one| one.as_ref().is_err_and(is_lasting))
+        {
+            Box::pin(self.restore_first_answers(commands, &mut replies, options)).await;
         }
         for ((command, operation), reply) in commands.iter().zip(operations).zip(&mut replies) {
             match reply {

@@ -50,11 +50,23 @@ impl KeyspaceRoute {
         may_grow: bool,
         now: impl FnOnce() -> Instant,
     ) -> Result<(), ServiceError> {
-        let (name, Quota { max_rate, max_bytes }) = (&self.name, self.quota);
+        let (name, max_bytes) = (&self.name, self.quota.max_bytes);
         if self.is_full && may_grow {
             self.counts.over_bytes.fetch_add(1, Relaxed);
             return Err(ServiceError::KeyspaceFull { name: name.to_string(), max_bytes });
         }
+        self.charge_rate(now)?;
+        self.counts.admitted.fetch_add(1, Relaxed);
+        Ok(())
+    }
+
+    /// Charges one operation to the rate quota, or refuses it.
+    #[inline]
+    pub(in crate::service) fn charge_rate(
+        &self,
+        now: impl FnOnce() -> Instant,
+    ) -> Result<(), ServiceError> {
+        let (name, max_rate) = (&self.name, self.quota.max_rate);
         if let Some(rate) = &self.rate {
             let (mut rate, now) = (rate.lock(), now());
             if let Some(wait) = rate.wait_for(1, now) {
@@ -68,7 +80,6 @@ impl KeyspaceRoute {
             }
             rate.take(1, now);
         }
-        self.counts.admitted.fetch_add(1, Relaxed);
         Ok(())
     }
 }
