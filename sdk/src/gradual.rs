@@ -7,13 +7,14 @@
 //! - The plugin sees only the new layout, through a [`View`].
 
 mod marker;
+pub(crate) mod retreat;
 mod view;
 
 pub(crate) use self::marker::Marker;
 pub(crate) use self::view::{Converting, View};
 use crate::storage::is_timer_row;
 use crate::wake::{self, AFTER_FAILURE};
-use crate::{Context, Failure, Row, Wake, codes, info, warn};
+use crate::{Context, Failure, Layout, Row, Wake, codes, info, warn};
 
 /// The most rows and bytes of one wake. JSON of that size takes a fraction of a command's default fuel.
 const ROWS_PER_WAKE: u32 = 1024;
@@ -28,7 +29,7 @@ const MIB_PER_SWITCH: usize = 64;
 /// nothing but the row, and may be called for it many times.
 pub type ConvertFn = fn(Row<'_>) -> Result<Option<Vec<u8>>, Failure>;
 
-fn convert(function: ConvertFn, row: Row<'_>) -> Result<Option<Vec<u8>>, Failure> {
+pub(crate) fn convert(function: ConvertFn, row: Row<'_>) -> Result<Option<Vec<u8>>, Failure> {
     if is_timer_row(row.key) {
         return Ok(None);
     }
@@ -38,12 +39,17 @@ fn convert(function: ConvertFn, row: Row<'_>) -> Result<Option<Vec<u8>>, Failure
     })
 }
 
-/// Begins the slot's conversion to a layout.
-pub(crate) fn begin(context: &Context<'_>, layout: u32) -> Result<(), Failure> {
+fn check_marker_key(context: &Context<'_>) -> Result<(), Failure> {
     if context.contains(Marker::KEY) {
         let message = "a gradual step requires the empty key: move its row in an earlier step";
         return Err(Failure::new(codes::NO_MIGRATION, message));
     }
+    Ok(())
+}
+
+/// Begins the slot's conversion to a layout.
+pub(crate) fn begin(context: &Context<'_>, layout: u32) -> Result<(), Failure> {
+    check_marker_key(context)?;
     if let Some(last) = context.scan().reverse().expect_rows(1).rows().next_row() {
         Marker::new(layout, &context.seed(), last.key).store(context);
         context.wake_at(context.time_ms());
@@ -86,7 +92,7 @@ pub(crate) fn convert_at_once(
 /// has one cause.
 pub(crate) fn wake<M: Wake>(
     context: &mut Context<'_>,
-    Converting { mut marker, up }: Converting,
+    Converting { mut marker, layout }: Converting,
     payload: &[u8],
 ) -> Result<(), Failure> {
     let now_ms = context.time_ms();
@@ -94,7 +100,7 @@ pub(crate) fn wake<M: Wake>(
         marker.is_plugins_turn = false;
         marker.store(context);
         context.wake_at(marker.resume_ms.max(now_ms));
-        context.set_view(Converting { marker, up });
+        context.set_view(Converting { marker, layout });
         return wake::dispatch::<M>(context, payload);
     }
     context.wake_at(now_ms);
@@ -105,7 +111,9 @@ pub(crate) fn wake<M: Wake>(
             warn!(context, "{}; the next row failed, and is retried", marker.progress(context));
         }
         marker.batch_rows = 1;
-    } else if advance(context, &mut marker, up)? {
+    } else if marker.retreat.is_some() {
+        retreat::undo(context, &mut marker, &layout)?;
+    } else if advance(context, &mut marker, &layout)? {
         context.delete(Marker::KEY);
         info!(context, "slot {} is converted to layout {}", context.slot(), marker.layout);
         return Ok(());
@@ -115,7 +123,7 @@ pub(crate) fn wake<M: Wake>(
 }
 
 /// Converts the next batch, and says whether it was the last.
-fn advance(context: &Context<'_>, marker: &mut Marker, up: ConvertFn) -> Result<bool, Failure> {
+fn advance(context: &Context<'_>, marker: &mut Marker, layout: &Layout) -> Result<bool, Failure> {
     let mut rows =
         context.scan().after(&marker.cursor).expect_rows(marker.batch_rows as usize).rows();
     let mut bytes = 0;
@@ -123,7 +131,7 @@ fn advance(context: &Context<'_>, marker: &mut Marker, up: ConvertFn) -> Result<
         let Some(row) = rows.next_row().filter(|row| marker.covers(row.key)) else {
             return Ok(true);
         };
-        if let Some(value) = marker.upgraded(up, row)? {
+        if let Some(value) = marker.upgraded(layout, row)? {
             context.put(row.key, &value);
             bytes += value.len().saturating_sub(row.value.len());
         }

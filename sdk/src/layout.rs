@@ -2,7 +2,7 @@
 
 use crate::gradual::{self, Converting, Marker};
 use crate::machine::request_value;
-use crate::{Context, ConvertFn, Failure, Migration, Wake, codes, wake};
+use crate::{Context, ConvertFn, Failure, Migration, Row, Wake, codes, wake};
 
 /// Rewrites the rows of one slot. A failure refuses the switch for the whole shard.
 pub type StepFn = fn(&Context<'_>) -> Result<(), Failure>;
@@ -58,13 +58,16 @@ enum Change {
         up: StepFn,
         down: StepFn,
     },
-    Gradual {
+    Rows {
         up: ConvertFn,
         down: ConvertFn,
-        /// A pointer, so that a module imports `wake_at` only if it has such a step.
-        begin: fn(&Context<'_>, u32) -> Result<(), Failure>,
+        /// None unless `up` is gradual.
+        begin: Option<BeginFn>,
     },
 }
+
+/// A pointer, so that a module imports `wake_at` only if it has a gradual step.
+type BeginFn = fn(&Context<'_>, u32) -> Result<(), Failure>;
 
 impl Step {
     /// `up` turns layout `layout - 1` into `layout`, and `down` undoes that. The `down` of a step that
@@ -86,8 +89,8 @@ impl Step {
     /// - a row for which `up` fails stops the conversion and panics its readers. Overwrite or delete it,
     ///   roll back, or activate a version with the same layout and a corrected `up`.
     ///
-    /// `down` runs within the switch and its limits, since the older version cannot read new rows. So
-    /// does `up` if a later step follows in the same switch.
+    /// `down` runs within the switch, or in the background before it if the shard is too large for that.
+    /// `up` runs within the switch if a later step follows in it.
     ///
     /// ```
     /// use raft_kv_sdk::{Failure, Layout, Step, storage::Map};
@@ -101,15 +104,27 @@ impl Step {
     /// ```
     #[must_use]
     pub const fn gradual(layout: u32, up: ConvertFn, down: ConvertFn) -> Self {
-        Self { layout, change: Change::Gradual { up, down, begin: gradual::begin } }
+        Self { layout, change: Change::Rows { up, down, begin: Some(gradual::begin) } }
+    }
+
+    /// An object's step that is not gradual: `up` runs within the switch.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn by_rows(layout: u32, up: ConvertFn, down: ConvertFn) -> Self {
+        Self { layout, change: Change::Rows { up, down, begin: None } }
     }
 
     /// Runs the step for a module whose own layout is `newest`.
     fn up(&self, context: &Context<'_>, newest: u32) -> Result<(), Failure> {
         match self.change {
             Change::Atomic { up, .. } => up(context),
-            Change::Gradual { begin, .. } if self.layout == newest => begin(context, newest),
-            Change::Gradual { up, .. } => {
+            Change::Rows { begin: Some(begin), .. } if self.layout == newest => {
+                begin(context, newest)
+            }
+            Change::Rows { up, begin: None, .. } => {
+                gradual::convert_at_once(context, up, "mark the step as `gradual`")
+            }
+            Change::Rows { up, .. } => {
                 let advice = format!("activate a version with layout {} first", self.layout);
                 gradual::convert_at_once(context, up, &advice)
             }
@@ -119,8 +134,8 @@ impl Step {
     fn down(&self, context: &Context<'_>) -> Result<(), Failure> {
         match self.change {
             Change::Atomic { down, .. } => down(context),
-            Change::Gradual { down, .. } => {
-                let advice = "to go back, release the old form as a new layout with a gradual step";
+            Change::Rows { down, .. } => {
+                let advice = "go back one layout at a time";
                 gradual::convert_at_once(context, down, advice)
             }
         }
@@ -158,9 +173,9 @@ impl Layout {
     pub(crate) fn migrate(&self, context: &Context<'_>, request: &[u8]) -> Result<(), Failure> {
         let unknown = || Failure::new(codes::MALFORMED, "the host's request to migrate is unknown");
         let migration = Migration::parse(request).ok_or_else(unknown)?;
-        if !migration.is_upgrade {
-            self.converting(context)?;
-        } else if let Some(marker) = Marker::load(context) {
+        if migration.is_upgrade
+            && let Some(marker) = Marker::load(context)
+        {
             return Err(marker.refusal(context, "try again when that has finished"));
         }
         if migration.from_name != migration.to_name {
@@ -168,6 +183,10 @@ impl Layout {
         }
         let layout = |key| request_value(request, key)?.parse::<u32>().ok();
         let (from, to) = layout("from-layout").zip(layout("to-layout")).ok_or_else(unknown)?;
+        let from = match self.converting(context)? {
+            Some(converting) => gradual::retreat::finish(context, converting, to)?,
+            None => from,
+        };
         // At most one of the two ranges has anything in it.
         (from..to).try_for_each(|lower| self.step_after(lower)?.up(context, self.number))?;
         (to..from).rev().try_for_each(|lower| self.step_after(lower)?.down(context))
@@ -187,7 +206,11 @@ impl Layout {
         context: &mut Context<'_>,
         payload: &[u8],
     ) -> Result<(), Failure> {
-        match self.converting(context)? {
+        let converting = self.converting(context)?;
+        if let Some(request) = gradual::retreat::Request::parse(payload) {
+            return request.run(context, *self, converting);
+        }
+        match converting {
             Some(converting) => gradual::wake::<M>(context, converting, payload),
             None => wake::dispatch::<M>(context, payload),
         }
@@ -195,7 +218,11 @@ impl Layout {
 
     pub(crate) const fn has_gradual_step(&self) -> bool {
         let mut steps = self.steps;
-        while let [Step { change: Change::Atomic { .. }, .. }, rest @ ..] = steps {
+        while let [
+            Step { change: Change::Atomic { .. } | Change::Rows { begin: None, .. }, .. },
+            rest @ ..,
+        ] = steps
+        {
             steps = rest;
         }
         !steps.is_empty()
@@ -209,15 +236,39 @@ impl Layout {
         }
         let Some(marker) = Marker::load(context) else { return Ok(None) };
         match self.steps.last() {
-            Some(&Step { layout, change: Change::Gradual { up, .. } })
-                if layout == marker.layout =>
-            {
-                Ok(Some(Converting { marker, up }))
+            Some(&Step { layout, change: Change::Rows { .. } }) if layout == marker.layout => {
+                Ok(Some(Converting { marker, layout: *self }))
             }
             _ => {
                 Err(marker.refusal(context, "activate a version that ends with that gradual step"))
             }
         }
+    }
+
+    /// The `up` and `down` from a layout to the next, if they convert one row at a time.
+    pub(crate) fn row_step(&self, lower: u32) -> Result<(ConvertFn, ConvertFn), Failure> {
+        match self.step_after(lower)?.change {
+            Change::Rows { up, down, .. } => Ok((up, down)),
+            Change::Atomic { .. } => {
+                Err(Failure::new(codes::NO_MIGRATION, "the step is not gradual"))
+            }
+        }
+    }
+
+    /// A row's value in another layout; `None` if it stays as it is.
+    pub(crate) fn convert(
+        &self,
+        row: Row<'_>,
+        from: u32,
+        to: u32,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let mut converted = None;
+        for lower in (from..to).chain((to..from).rev()) {
+            let (up, down) = self.row_step(lower)?;
+            let row = Row { value: converted.as_deref().unwrap_or(row.value), ..row };
+            converted = gradual::convert(if from < to { up } else { down }, row)?.or(converted);
+        }
+        Ok(converted)
     }
 
     fn step_after(&self, lower: u32) -> Result<&Step, Failure> {

@@ -136,8 +136,34 @@ impl Call {
     ) -> Self {
         let Allowance { fuel, memory_bytes, .. } = allowance;
         let plugin = Bytes::copy_from_slice(plugin);
-        let order = TrySwitchOrder { group: group.0, plugin, fuel, memory_bytes, force, config };
+        let order = TrySwitchOrder {
+            group: group.0,
+            plugin,
+            fuel,
+            memory_bytes,
+            force,
+            config,
+            check: None,
+            retreat: false,
+        };
         Call::OrderLeader { group, kind: Kind::TrySwitch(order), within: TRY_WITHIN }
+    }
+
+    /// Makes a trial look for breaks too. `resume` is empty at first, and then that of the last answer.
+    #[must_use]
+    pub fn checking(mut self, resume: Bytes) -> Self {
+        if let Call::OrderLeader { kind: Kind::TrySwitch(order), .. } = &mut self {
+            order.check = Some(resume);
+        }
+        self
+    }
+
+    /// Turns a trial into a part of the retreat that it has asked for.
+    pub(crate) fn retreating(mut self) -> Self {
+        if let Call::OrderLeader { kind: Kind::TrySwitch(order), .. } = &mut self {
+            order.retreat = true;
+        }
+        self
     }
 
     /// Asks a node for its whole report.

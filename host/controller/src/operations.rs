@@ -1,7 +1,7 @@
 //! The list of all kinds of operation. Each has a module that carries out its steps, as `attempt`
 //! describes.
 
-mod activate;
+pub(crate) mod activate;
 mod create;
 mod create_keyspace;
 mod delete;

@@ -3,7 +3,7 @@
 use raft_kv_interface::{Interface, SECTION};
 use raft_kv_sandbox::{
     Executor, HostError, Limits, MemoryStorage, PluginEngine, PluginModule, QueryResult, Reuse,
-    custom_section, with_custom_section,
+    custom_section, with_custom_section, without_log,
 };
 
 use crate::commands::Command;
@@ -33,15 +33,26 @@ pub fn with_interface(
     module: &PluginModule,
     bytes: &[u8],
 ) -> Result<Result<Vec<u8>, String>, HostError> {
-    let call = Command { key: Default::default(), ..Command::new("$describe".into()) }.call(0);
-    let (limits, storage) = (Limits::default(), Box::new(MemoryStorage::default()));
-    let mut outcome =
-        Executor::new(engine, Reuse::Never)?.query(module, &limits, None, vec![call], storage)?;
-    Ok(match outcome.results.pop() {
-        Some(QueryResult::Done(Ok(json))) => {
-            Interface::parse(&json).map(|_| with_custom_section(bytes, SECTION, &json))
+    let mut executor = Executor::new(engine, Reuse::Never)?;
+    let mut ask = |query: &'static str| {
+        let call = Command { key: Default::default(), ..Command::new(query.into()) }.call(0);
+        let (limits, storage) = (Limits::default(), Box::new(MemoryStorage::default()));
+        let outcome = executor.query(module, &limits, None, vec![call], storage);
+        outcome.map(|mut outcome| outcome.results.pop())
+    };
+    let mut json = match ask("$describe")? {
+        Some(QueryResult::Done(Ok(json))) => json.to_vec(),
+        Some(QueryResult::Done(Err(failure))) => {
+            return Ok(Err(format!("`$describe` failed: {failure}")));
         }
-        Some(QueryResult::Done(Err(failure))) => Err(format!("`$describe` failed: {failure}")),
-        _ => Err("`$describe` has no answer".to_owned()),
-    })
+        _ => return Ok(Err("`$describe` has no answer".to_owned())),
+    };
+    // Without the steps, a switch is checked by its rows alone.
+    if let Some(QueryResult::Done(Ok(steps))) = without_log(|| ask("$steps"))?
+        && steps.starts_with(b"[{")
+        && let Some(members) = json.strip_suffix(b"}")
+    {
+        json = [members, br#","steps":"#, &steps, b"}"].concat();
+    }
+    Ok(Interface::parse(&json).map(|_| with_custom_section(bytes, SECTION, &json)))
 }

@@ -1,5 +1,6 @@
 //! Plugin output in the node's log, rate-limited and labelled with the plugin.
 
+use std::cell::Cell;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,22 @@ use super::error::PluginFailure;
 use super::limits::MAX_LOG_LINE_BYTES;
 use super::recent::{LogLine, RecentLines};
 use super::state::{Call, Entry};
+
+thread_local! {
+    static IS_MUTED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Drops the lines of the plugins that `work` runs. Those of a trial would tell of things that did not happen.
+pub fn without_log<T>(work: impl FnOnce() -> T) -> T {
+    struct Restore(bool);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            IS_MUTED.set(self.0);
+        }
+    }
+    let _restore = Restore(IS_MUTED.replace(true));
+    work()
+}
 
 /// The log of all instances of one module.
 pub(super) struct PluginLog {
@@ -34,6 +51,9 @@ impl PluginLog {
 
     /// Writes a line, unless there were too many.
     pub(super) fn write(&self, level: u32, call: Option<(Entry, &Call)>, line: &str) {
+        if IS_MUTED.get() {
+            return;
+        }
         let place = self.count();
         if place > self.lines_per_second {
             return;

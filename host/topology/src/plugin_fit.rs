@@ -18,6 +18,9 @@ pub const KV_PROTOCOL: u32 = 1;
 /// The `protocol` of a wake. No request has this field, so a client cannot make one.
 pub const WAKE_PROTOCOL: u32 = 2;
 
+/// The first words of each break by which a switch loses stored values.
+pub const LOSS: &str = "values are lost";
+
 /// The command that wakes the plugin in a slot. It has no session, because it may run twice.
 /// `is_retry`: the slot's last wake failed, which left the plugin no other sign.
 pub fn wake_command(slot: Slot, is_retry: bool) -> Command {

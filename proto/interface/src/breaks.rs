@@ -1,11 +1,11 @@
 //! Finds the breaking changes between two versions of an interface: for callers, watchers, pending
-//! timers, and stored data under an unchanged layout number.
+//! timers, and stored data. Values that a step converts can be judged only by their rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::{Interface, Kind, Method, schema::Case};
+use crate::{Interface, Kind, Method, schema::Case, steps::Crossing};
 
 /// The most pairs of alternatives that one comparison of interfaces looks at, and their deepest nesting.
 const MAX_STEPS: usize = 200_000;
@@ -103,23 +103,30 @@ impl<'a> Report<'a> {
     fn stored(&mut self) {
         let (old, new) = (self.old, self.new);
         let first = self.lines.len();
-        if old.layout == new.layout {
-            for (name, before) in &old.fields {
-                let what = format!("the stored field {name}");
-                match new.fields.get(name) {
-                    Some(after) => self.compare(&what, before, after, Flow::In),
-                    None => self.lines.push(format!("{what} is no longer read")),
-                }
+        let crossing = Crossing::of(old, new);
+        for (name, before) in crossing.iter().flat_map(|crossing| &crossing.fields) {
+            let what = format!("the stored field {name}");
+            match (before, new.fields.get(*name)) {
+                (_, None) => self.lines.push(format!("{what} is no longer read")),
+                (Some(before), Some(after)) => self.compare(&what, before, after, Flow::In),
+                (None, Some(_)) => {}
             }
-            for (name, before) in &old.tables {
-                let Some(after) = new.tables.get(name) else { continue };
-                let what = format!("a stored row of {name}");
-                self.compare(&what, &before.value, &after.value, Flow::In);
+        }
+        for (name, before) in crossing.iter().flat_map(|crossing| &crossing.tables) {
+            if let Some(after) = new.tables.get(*name) {
+                self.compare(&format!("a stored row of {name}"), before, &after.value, Flow::In);
             }
         }
         for line in &mut self.lines[first..] {
-            *line += &format!(", and the layout is still {}", new.layout);
+            *line += &match old.layout == new.layout {
+                true => format!(", and the layout is still {}", new.layout),
+                false => ", and no step converts it".to_owned(),
+            };
         }
+        let way_back = (old.layout < new.layout).then(|| Crossing::of(new, old)).flatten();
+        self.lines
+            .extend(crossing.into_iter().chain(way_back).flat_map(|crossing| crossing.mistakes));
+        self.lines.extend(old.steps_changed_in(new));
         for (name, before) in &old.tables {
             match new.tables.get(name) {
                 Some(after) if after.key == before.key => {}
@@ -250,7 +257,7 @@ impl<'a> Reading<'a, '_> {
 }
 
 /// The least and the greatest value of an integer's schema, roughly.
-fn range(schema: &Value) -> (f64, f64) {
+pub(crate) fn range(schema: &Value) -> (f64, f64) {
     let format = schema["format"].as_str().unwrap_or_default();
     let bits = format.trim_start_matches(char::is_alphabetic).parse().unwrap_or(64);
     let size = 2_f64.powi(bits);

@@ -1,9 +1,9 @@
 //! Storage as a plugin sees it during a conversion: all in the new layout, and without the marker.
 
-use super::{ConvertFn, Marker};
+use super::{Marker, retreat};
 use crate::context::Backend;
 use crate::scan::ROW_HEADER;
-use crate::{Buffer, Row};
+use crate::{Buffer, Layout, Row};
 
 /// Stands between a context and its backend. It is a trait so that modules without a layout do not
 /// contain its code.
@@ -18,16 +18,16 @@ pub(crate) trait View {
     fn scan_next(&self, backend: &Backend<'_>, handle: u32, row: &mut Vec<u8>);
 }
 
-/// An unfinished conversion, with its step.
+/// An unfinished conversion, with its steps.
 pub(crate) struct Converting {
     pub(crate) marker: Marker,
-    pub(crate) up: ConvertFn,
+    pub(crate) layout: Layout,
 }
 
 impl Converting {
     /// Reads cannot return a failure, so a row that cannot be converted ends the command.
     fn upgraded(&self, row: Row<'_>) -> Option<Vec<u8>> {
-        self.marker.upgraded(self.up, row).unwrap_or_else(|failure| panic!("{failure}"))
+        self.marker.upgraded(&self.layout, row).unwrap_or_else(|failure| panic!("{failure}"))
     }
 }
 
@@ -46,6 +46,10 @@ impl View for Converting {
 
     fn write(&self, backend: &Backend<'_>, key: &[u8], value: Option<&[u8]>) {
         assert!(key != Marker::KEY, "the empty key cannot be written during a gradual step");
+        if let Some((value, to)) = value.zip(self.marker.retreated_to(key)) {
+            let older = retreat::written(&self.layout, Row { key, value }, to);
+            return backend.put(key, &older.unwrap_or_else(|failure| panic!("{failure}")));
+        }
         match value {
             Some(value) if self.marker.covers(key) => {
                 let mut tagged = Buffer::from(&self.marker.tag[..]);

@@ -4,7 +4,9 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use super::machine::{Data, Kind, Outcome};
-use super::{Methods, Refusal};
+use super::{Methods, Refusal, StoredRow, migrate::actions};
+
+type StepFn = fn(&mut StoredRow) -> super::Result;
 
 /// An interface that is being put together.
 #[derive(Default)]
@@ -16,6 +18,7 @@ pub struct Description {
     tables: Map<String, Value>,
     events: Option<Value>,
     irreversible: &'static [u32],
+    steps: Vec<(u32, StepFn, StepFn)>,
     methods: Vec<Value>,
     /// The arguments of the next method.
     arguments: Vec<Value>,
@@ -34,6 +37,11 @@ impl Description {
         irreversible: &'static [u32],
     ) {
         (self.name, self.about, self.irreversible) = (name, about, irreversible);
+    }
+
+    /// Adds the step to a layout.
+    pub fn step(&mut self, layout: u32, up: StepFn, down: StepFn) {
+        self.steps.push((layout, up, down));
     }
 
     /// Gives the type of its events.
@@ -78,6 +86,15 @@ impl Description {
         });
         self.methods.push(method);
     }
+}
+
+/// The interface's `steps`. They are asked for separately, because a step may panic at a made-up row.
+pub(super) fn steps<O: Methods>() -> Value {
+    let mut description = Description::default();
+    O::describe(&mut description);
+    let step =
+        |(layout, up, down)| json!({ "layout": layout, "up": actions(up), "down": actions(down) });
+    description.steps.into_iter().map(step).collect()
 }
 
 pub(super) fn interface<O: Methods>() -> Value {

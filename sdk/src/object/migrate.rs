@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 
 use super::machine::Data;
 use super::{Error, ErrorKind, Result, json, rows};
-use crate::{Context, Failure, Row, gradual};
+use crate::{Failure, Row};
 
 /// One stored row in a step: an object's plain fields, or a row of one of its tables.
 ///
@@ -35,6 +35,8 @@ pub struct StoredRow {
     pub(super) value: Vec<u8>,
     /// The object type's stored names. An older step may name a table that is gone, and has none.
     names: Option<&'static [&'static str]>,
+    /// The step's calls so far, if it is only being described.
+    actions: Option<Vec<Vec<String>>>,
 }
 
 impl StoredRow {
@@ -46,6 +48,7 @@ impl StoredRow {
 
     /// Changes the value of a plain field, in the objects that have stored it.
     pub fn field<A: Data, B: Data>(&mut self, name: &str, change: impl FnOnce(A) -> B) -> Result {
+        self.note(&["field", name]);
         self.with_fields(|fields| {
             if let Some(value) = fields.get_mut(name) {
                 let changed =
@@ -58,6 +61,7 @@ impl StoredRow {
 
     /// Renames a plain field.
     pub fn rename_field(&mut self, from: &str, to: &str) -> Result {
+        self.note(&["rename", from, to]);
         self.with_fields(|fields| {
             fields.remove(from).map(|value| fields.insert(to.to_owned(), value));
             Ok(())
@@ -66,6 +70,7 @@ impl StoredRow {
 
     /// Removes a plain field.
     pub fn remove_field(&mut self, name: &str) -> Result {
+        self.note(&["remove", name]);
         self.with_fields(|fields| {
             fields.remove(name);
             Ok(())
@@ -74,6 +79,7 @@ impl StoredRow {
 
     /// Changes the value of a table's row.
     pub fn table<A: Data, B: Data>(&mut self, name: &str, change: impl FnOnce(A) -> B) -> Result {
+        self.note(&["table", name]);
         if self.names.is_some_and(|names| !names.contains(&name)) {
             return Err(Error::new(
                 ErrorKind::Internal,
@@ -84,6 +90,12 @@ impl StoredRow {
             self.value = changed(&format!("a row of the table {name}"), &self.value, change)?;
         }
         Ok(())
+    }
+
+    fn note(&mut self, action: &[&str]) {
+        if let Some(actions) = &mut self.actions {
+            actions.push(action.iter().map(|word| (*word).to_owned()).collect());
+        }
     }
 
     fn with_fields(
@@ -128,7 +140,7 @@ pub fn convert(
         (_, Some((object, table, _))) if table != rows::CALLS => (object, Some(table)),
         _ => return Ok(None),
     };
-    let mut stored = StoredRow { object, table, value: row.value.to_vec(), names };
+    let mut stored = StoredRow { object, table, value: row.value.to_vec(), names, actions: None };
     step(&mut stored).map_err(|error| {
         let message =
             format!("{label}, key {:?}: {}", json::shown(&stored.object), error.message());
@@ -137,9 +149,11 @@ pub fn convert(
     Ok(Some(stored.value).filter(|value| value != row.value))
 }
 
-/// Runs a step on a whole slot, within the switch.
-pub fn convert_all(context: &Context<'_>, function: crate::ConvertFn) -> Result<(), Failure> {
-    gradual::convert_at_once(context, function, "mark the step as `gradual`")
+/// The calls that a step makes, for the interface: each is a function's name and the names that it is given.
+pub(super) fn actions(step: fn(&mut StoredRow) -> Result) -> Option<Vec<Vec<String>>> {
+    let (object, value) = ("1".to_owned(), b"{}".to_vec());
+    let mut row = StoredRow { object, table: None, value, names: None, actions: Some(Vec::new()) };
+    step(&mut row).ok().and(row.actions)
 }
 
 /// The `down` of a step that has none.

@@ -18,8 +18,17 @@ impl<M: StateMachine + Wake> TestHost<M> {
 
     /// Sends one wake to the slot in use, due or not, as a node may.
     pub fn wake(&mut self) -> Result<(), Failure> {
-        self.log_index += 1;
         let payload = self.retry_times.remove(&self.slot).map_or(&[][..], |_| AFTER_FAILURE);
+        self.send_wake(payload)
+    }
+
+    /// Converts the next four rows back by 1 to 16 layouts, as a node does before it rolls a large shard back.
+    pub fn retreat(&mut self, layouts: u8) -> Result<(), Failure> {
+        self.send_wake(&[0x90 | (layouts.clamp(1, 16) - 1)])
+    }
+
+    fn send_wake(&mut self, payload: &[u8]) -> Result<(), Failure> {
+        self.log_index += 1;
         let layout = self.layout;
         let result = self.run("wake", 0, payload, |context| {
             layout.wake::<M>(context, payload).map(|()| Response::empty())

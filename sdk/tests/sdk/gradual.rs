@@ -231,3 +231,46 @@ fn a_conversion_passes_a_failing_handler_whose_retry_succeeds() {
     assert_eq!(host.run_for_ms(1000).unwrap_err().message, "it fails");
     assert!(*host.stored() == rows(3000, b"+v"));
 }
+
+#[test]
+fn a_retreat_serves_the_new_layout_and_ends_in_a_switch_or_is_undone() {
+    const TWICE: Layout =
+        Layout::new(3, &[PLUS, Step::gradual(3, up, |row| Ok(Some(row.value[1..].to_vec())))]);
+    for seed in 1..=60 {
+        let mut random = Random::from_seed([seed; 32]);
+        let (mut host, mut model) = (TestHost::<Notes>::new(), rows(20, &[b'+'; 20_001]));
+        *host.stored() = rows(20, &[b'+'; 20_000]);
+        host.migrate_layout(&TWICE, 2, 3).unwrap();
+        let layouts = 1 + random.below(2) as u8;
+        for step in 0..seed {
+            let key = format!("{:03}", random.below(44)).into_bytes();
+            host.set_key(&key);
+            match random.below(8) {
+                0 => host.advance_ms(60_000),
+                1 | 2 => host.wake().unwrap(),
+                3 | 4 => host.retreat(layouts).unwrap(),
+                _ => {
+                    host.apply(&[b'+', b'+', step]).unwrap();
+                    model.insert(key, vec![b'+', b'+', step]);
+                }
+            }
+            let all = model.iter().flat_map(|(key, value)| [&key[..], value].concat());
+            assert!(host.query(b"forward") == Ok(all.collect()), "{seed}");
+        }
+        if seed % 2 == 0 {
+            host.migrate_layout(&TWICE, 3, 3 - u32::from(layouts)).unwrap();
+            model.values_mut().for_each(|value| *value = value[layouts.into()..].to_vec());
+        }
+        host.run_for_ms(60_000).unwrap();
+        assert!(*host.stored() == model, "{seed}");
+    }
+}
+
+#[test]
+#[should_panic(expected = "which cannot hold this value")]
+fn a_retreat_refuses_a_write_that_it_would_change() {
+    let mut host = converting(rows(1, b"a"));
+    host.retreat(1).unwrap();
+    host.set_key("000");
+    host.apply(b"without a plus").unwrap();
+}

@@ -5,6 +5,7 @@ import type { Description } from "./description.js";
 import { Refusal } from "./errors.js";
 import { explain } from "./explain.js";
 import { abandonJobs, host, running } from "./host.js";
+import { parse } from "./json.js";
 
 /** The length of `STEPS` in the engine. */
 const MAX_STEPS = 16;
@@ -17,6 +18,8 @@ export interface Options {
   steps?: Step[];
   /** The names that fields and tables are stored under, where these differ from their own. */
   storedAs?: Record<string, string>;
+  /** Gets a configuration before a keyspace does, `""` if there is none, and throws to refuse it. */
+  validateConfig?: (config: string) => unknown;
 }
 
 /** The change between a layout and the one before it. */
@@ -53,6 +56,29 @@ export function checkLayout(layout: number, steps: Step[]): void {
   }
 }
 
+/** The calls that a step makes: each is a function's name and the names that it is given. */
+function actions(step: Step["down"]): string[][] | null {
+  const all: string[][] = [];
+  try {
+    step?.({
+      key: "1",
+      table: (name) => all.push(["table", name]),
+      field: (name) => all.push(["field", name]),
+      renameField: (from, to) => all.push(["rename", from, to]),
+      removeField: (name) => all.push(["remove", name]),
+    });
+  } catch {
+    return null;
+  }
+  return step && all.flat().every((word) => typeof word === "string") ? all : null;
+}
+
+/** The interface's `steps`. */
+export function describeSteps(steps: Step[]): object[] | undefined {
+  if (steps.length === 0) return undefined;
+  return steps.map(({ layout, up, down }) => ({ layout, up: actions(up), down: actions(down) }));
+}
+
 const { any } = new Checks({});
 
 /** The stored form of a step's result. */
@@ -72,11 +98,11 @@ class Row implements StoredRow {
 
   table(name: string, change: (value: never) => unknown): void {
     if (this.known?.includes(name) === false) throw new TypeError(`the object has no table ${JSON.stringify(name)}`);
-    if (name === this.tableName) this.value = json(change(JSON.parse(this.value) as never));
+    if (name === this.tableName) this.value = json(change(parse(this.value) as never));
   }
 
   field(name: string, change: (value: never) => unknown): void {
-    this.replace(name, (value) => ({ [name]: JSON.parse(json(change(value as never))) as unknown }));
+    this.replace(name, (value) => ({ [name]: parse(json(change(value as never))) as unknown }));
   }
 
   renameField(from: string, to: string): void {
@@ -89,7 +115,7 @@ class Row implements StoredRow {
 
   private replace(name: string, replacement: (value: unknown) => Record<string, unknown>): void {
     if (this.tableName !== undefined) return;
-    const { [name]: value, ...others } = JSON.parse(this.value) as Record<string, unknown>;
+    const { [name]: value, ...others } = parse(this.value) as Record<string, unknown>;
     if (value !== undefined) this.value = json({ ...others, ...replacement(value) });
   }
 }
@@ -106,7 +132,7 @@ function verifier({ $defs, fields, tables }: Description): (table: string | unde
     });
   };
   return (table, row) => {
-    const value = JSON.parse(row) as object;
+    const value = parse(row) as object;
     if (table !== undefined) verify(ofTables.get(table), value, `a row of the table ${table}`);
     else for (const [name, field] of Object.entries(value)) verify(ofFields.get(name), field, `the field ${name}`);
   };

@@ -1,6 +1,6 @@
 //! The SDK's gradual steps and named timers, in built modules on a node.
 
-use std::{fs, ops::Range, path::Path, process::Command, time::Duration};
+use std::{fs, ops::Range, path::Path, process::Command, thread, time::Duration};
 
 use raft_kv_tests::{Node, NodeOptions, binary, cli, wait_for, workspace};
 
@@ -81,7 +81,9 @@ fn convert_with_a_restart(versions: &[Vec<u8>], items: u64) -> Node {
     set(&node, 0..items, 3);
     // Its conversion overflows, which holds the cursor there.
     set(&node, middle..middle + 1, u64::MAX);
-    client(&node, "plugin activate prices 2.0.0").unwrap();
+    let refusal = client(&node, "plugin activate prices 2.0.0").unwrap_err();
+    assert!(refusal.contains("overflow"), "{refusal}");
+    client(&node, "plugin activate prices 2.0.0 --force").unwrap();
     set(&node, last..items, 700);
     assert_eq!(count(&node, 0..middle, 300), middle);
     wait_for_line(&node, "the next row failed");
@@ -115,9 +117,18 @@ fn a_gradual_step_serves_survives_a_kill_and_is_rolled_back() {
 #[test]
 #[ignore = "converts 600,000 rows: make test-large"]
 fn a_gradual_step_converts_a_slot_above_the_limit_of_a_switch() {
-    let node = convert_with_a_restart(&build_versions(), 600_000);
-    let refusal = client(&node, "plugin rollback prices").unwrap_err();
-    assert!(refusal.contains("release the old form as a new layout"), "{refusal}");
+    let mut node = convert_with_a_restart(&build_versions(), 600_000);
     client(&node, "plugin activate prices 3.0.0").unwrap();
     assert_eq!(count(&node, 0..600_000, 300), 599_998);
+    client(&node, "plugin rollback prices").unwrap();
+
+    let endpoint = node.endpoint();
+    let going_back =
+        thread::spawn(move || cli::run(&endpoint, "plugin activate prices 1.0.0".split(' ')));
+    wait_for_line(&node, "converts its rows back");
+    node.kill();
+    node.restart();
+    going_back.join().unwrap();
+    wait_for_line(&node, "runs prices 1.0.0");
+    assert_eq!([3, 5, 7].map(|euros| count(&node, 0..600_000, euros)), [599_998, 1, 1]);
 }

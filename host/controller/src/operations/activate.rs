@@ -1,11 +1,14 @@
 //! Switching shards to a plugin, or back from it: one shard after the other, and the canary first and alone
-//! for a while. If a shard refuses, the others are switched back.
+//! for a while. All are tried before that. If a shard refuses even so, the others are switched back.
 //!
 //! A switch is on record before it is proposed, so any controller knows what is left to do and to undo.
 
 mod canary;
 mod goal;
-mod rollback;
+mod rehearsal;
+pub(crate) mod remarks;
+pub(crate) mod rollback;
+mod undo;
 
 use raft_kv_topology::{
     PluginId, Previous, Refusal, ShardDescriptor,
@@ -17,9 +20,7 @@ use raft_kv_topology::{
 use raft_lite::GroupId;
 
 use crate::{
-    attempt::{
-        Attempt, Next, ask, ask_each, changed, done_with, flush, stop_changes, undone, wait,
-    },
+    attempt::{Attempt, Next, ask, changed, done_with, flush, undone, wait},
     call::{Call, ChangeOutcome, Look},
     error::ControlError,
     exchange::Reply,
@@ -32,13 +33,17 @@ use crate::{
 
 use canary::Watch;
 use goal::Goal;
+use rehearsal::{Checking, Rehearsal};
+use undo::Undo;
 
 /// Each stage is named after the reply that it waits for.
 pub(crate) enum Stage {
     Look(GroupId, Purpose),
     /// The look has failed: the shard may have lost its leader for good.
     Survey(GroupId, Purpose, ControlError),
+    Checked(Box<Checking>),
     Trial(Box<ShardDescriptor>),
+    Retreated(Box<ShardDescriptor>),
     /// The reports of all replicas of a watched shard, whose leader has answered thus.
     Replicas(Box<Watch>, Box<Look>),
     Switched {
@@ -48,16 +53,15 @@ pub(crate) enum Stage {
     Published(Box<ShardDescriptor>),
     /// The activation is as it will be once the shard is done.
     Voided(Box<Activate>),
-    Reverted {
-        after: Box<Activate>,
-        name: String,
-    },
+    UndoTrial(Box<Undo>),
+    Reverted(Box<Undo>),
 }
 
 /// The reason for a look at a shard.
 pub(crate) enum Purpose {
-    /// To put its switch on record. This is the plugin in the terms.
-    Choose(PluginId),
+    Rehearse(Box<Rehearsal>),
+    /// To put its switch on record. These are the plugin in the terms, and the rehearsal's warning.
+    Choose(PluginId, Option<String>),
     Switch,
     Watch(Box<Watch>),
     Revert(Box<Activate>),
@@ -97,16 +101,18 @@ pub(crate) fn resume(at: &Attempt<'_>, activate: &Activate, stage: Stage, reply:
             let reason = survey::of_reply(at.copy, group, reply).why_lost().ok_or(error)?;
             match purpose {
                 Purpose::Revert(after) => {
-                    switching.reverted(*after, &format!("; it was not undone there: {reason}"))
+                    let name = at.copy.shards.get(&group).map_or("", |shard| &shard.name);
+                    let reason = format!("it was not undone there: {reason}");
+                    switching
+                        .reverted(*after, &remarks::not_restored(name, remarks::STAYS, &reason))
                 }
                 _ => switching.give_up(reason),
             }
         }
         Stage::Replicas(watch, leader) => switching.judge(*watch, *leader, reply),
-        Stage::Trial(shard) => match reply.response()?.trial.unwrap_or_default().refusal {
-            refusal if refusal.is_empty() => switching.propose(&shard),
-            refusal => switching.give_up(format!("shard {}: {refusal}", shard.name)),
-        },
+        Stage::Checked(checking) => switching.checked(*checking, reply),
+        Stage::Trial(shard) => switching.tried(shard, false, reply),
+        Stage::Retreated(shard) => switching.tried(shard, true, reply),
         Stage::Switched { name } => match reply.outcome()? {
             ChangeOutcome::Applied(shard) => ask(Call::Failpoint("activated"))
                 .then_each(at.publish(&shard))
@@ -124,16 +130,8 @@ pub(crate) fn resume(at: &Attempt<'_>, activate: &Activate, stage: Stage, reply:
             ChangeOutcome::StaleEpoch => wait("the shard changed meanwhile"),
             _ => switching.reverted(*after, ""),
         },
-        Stage::Reverted { after, name } => match reply.outcome()? {
-            ChangeOutcome::Applied(shard) => {
-                ask_each(at.publish(&shard)).before(switching.reverted(*after, ""))
-            }
-            ChangeOutcome::Refused(Refusal::Migration, reason) => {
-                switching.reverted(*after, &format!("; shard {name} stays with it: {reason}"))
-            }
-            ChangeOutcome::Refused(_, reason) => wait(reason),
-            ChangeOutcome::StaleEpoch => wait("the shard changed meanwhile"),
-        },
+        Stage::UndoTrial(undo) => switching.undo_tried(undo, reply),
+        Stage::Reverted(undo) => switching.undo_proposed(*undo, reply),
     }
 }
 
@@ -144,11 +142,12 @@ fn look(group: GroupId, purpose: Purpose) -> Next {
 impl Switching<'_> {
     fn looked(&self, purpose: Purpose, look: Look) -> Next {
         match purpose {
-            Purpose::Choose(named) => self.choose(&look.record, named),
+            Purpose::Rehearse(rehearsal) => self.rehearse(*rehearsal, &look.record),
+            Purpose::Choose(named, warning) => self.choose(&look.record, named, warning),
             Purpose::Switch => self.try_switch(look.record),
             Purpose::Watch(watch) => ask(survey::ask(&look.record, self.at.cx.now))
                 .resume(Stage::Replicas(watch, Box::new(look))),
-            Purpose::Revert(after) => self.revert(after, &look.record),
+            Purpose::Revert(after) => self.revert(after, look.record),
         }
     }
 
@@ -182,7 +181,7 @@ impl Switching<'_> {
 
     /// Goes on with the switch that is on record, or chooses the next shard.
     fn switch_next(&self) -> Next {
-        let (copy, Activate { terms, switched, direction, .. }) = (self.at.copy, self.activate);
+        let (copy, Activate { terms, switched, .. }) = (self.at.copy, self.activate);
         if let Some((group, _)) = switched.iter().find(|(_, switch)| switch.index.is_none()) {
             if !copy.has_ended(*group) {
                 return look(*group, Purpose::Switch);
@@ -195,16 +194,7 @@ impl Switching<'_> {
             Ok((id, _)) => id,
             Err(gone) => return self.give_up(gone.to_string()),
         };
-        let is_left = |shard: &&ShardDescriptor| {
-            !switched.contains_key(&shard.group)
-                && match direction {
-                    Direction::Forward => {
-                        !Goal::of_terms(terms, named, &shard.config).is_met_by(shard)
-                    }
-                    Direction::Back => shard.plugin == named,
-                }
-        };
-        let left: Vec<_> = copy.shards_to_switch(self.activate).filter(is_left).collect();
+        let left = self.shards_left(copy, named);
         let wanted = terms.canary.as_ref().map(|canary| &canary.shard);
         let canary = left.iter().find(|shard| Some(&shard.name) == wanted);
         let Some(shard) = canary.or(left.first()) else {
@@ -216,18 +206,43 @@ impl Switching<'_> {
                  is still to be switched, or no canary"
             ));
         }
-        look(shard.group, Purpose::Choose(named))
+        match switched.is_empty() {
+            true => self.rehearse_next(Rehearsal::new(named, shard.group)),
+            false => look(shard.group, Purpose::Choose(named, None)),
+        }
+    }
+
+    /// The shards that are still to be switched.
+    fn shards_left<'s>(&'s self, copy: &'s MetaState, named: PluginId) -> Vec<&'s ShardDescriptor> {
+        let Activate { terms, switched, direction, .. } = self.activate;
+        let is_left = |shard: &&ShardDescriptor| {
+            !switched.contains_key(&shard.group)
+                && match direction {
+                    Direction::Forward => {
+                        !Goal::of_terms(terms, named, &shard.config).is_met_by(shard)
+                    }
+                    Direction::Back => shard.plugin == named,
+                }
+        };
+        copy.shards_to_switch(self.activate).filter(is_left).collect()
+    }
+
+    /// The plugin that a shard switches to, or the reason for which it cannot.
+    fn target(&self, shard: &ShardDescriptor, named: PluginId) -> Result<PluginId, String> {
+        match self.activate.direction {
+            Direction::Forward => Ok(named),
+            Direction::Back => rollback::target(self.at.copy, shard),
+        }
     }
 
     /// Puts a shard's switch on record.
-    fn choose(&self, shard: &ShardDescriptor, named: PluginId) -> Next {
-        let to = match (self.activate.direction, rollback::target(self.at.copy, shard)) {
-            (Direction::Forward, _) => named,
-            (Direction::Back, Ok(previous)) => previous,
-            (Direction::Back, Err(reason)) => return self.give_up(reason),
+    fn choose(&self, shard: &ShardDescriptor, named: PluginId, warning: Option<String>) -> Next {
+        let to = match self.target(shard, named) {
+            Ok(to) => to,
+            Err(reason) => return self.give_up(reason),
         };
         let mut after = self.activate.clone();
-        after.switched.insert(shard.group, Switch::of(shard, to));
+        after.switched.insert(shard.group, Switch { warning, ..Switch::of(shard, to) });
         changed(Operation { message: format!("shard {} is next", shard.name), ..self.with(after) })
     }
 
@@ -248,13 +263,35 @@ impl Switching<'_> {
                 None => self.note_switched(&shard),
             };
         }
-        let Goal { plugin: to, allowance, config } = goal;
-        if let Some(reason) = why_missing(self.at.copy, shard.nodes.values(), &to) {
+        if let Some(reason) = why_missing(self.at.copy, shard.nodes.values(), &goal.plugin) {
             return wait(reason);
         }
-        let trial =
-            Call::try_switch(shard.group, &to, allowance, config, self.activate.terms.force);
+        let trial = goal.into_trial(shard.group, self.activate.terms.force);
         ask(trial).resume(Stage::Trial(Box::new(shard)))
+    }
+
+    /// Goes on after a shard's trial, or after a part of its retreat.
+    fn tried(&self, shard: Box<ShardDescriptor>, has_retreated: bool, reply: Reply) -> Next {
+        let trial = reply.response()?.trial.unwrap_or_default();
+        let reason = match () {
+            () if !trial.refusal.is_empty() => format!("shard {}: {}", shard.name, trial.refusal),
+            () if !trial.must_retreat => return self.propose(&shard),
+            () if self.is_cancelled() => "it was cancelled".to_owned(),
+            () => {
+                let retreat = self.goal(shard.group).into_trial(shard.group, true).retreating();
+                return ask(retreat).resume(Stage::Retreated(shard));
+            }
+        };
+        let how = "some rows were converted back, and are converted up again after a minute";
+        let remark =
+            has_retreated.then(|| remarks::not_restored(&shard.name, remarks::DIFFERS, how));
+        self.give_up(reason + &remark.unwrap_or_default())
+    }
+
+    /// Whether it was cancelled, also since this attempt began.
+    fn is_cancelled(&self) -> bool {
+        let newest = self.at.cx.newest.state.operations.get(&self.at.operation.id);
+        newest.is_none_or(|operation| operation.cancelled || !operation.is_running())
     }
 
     fn propose(&self, shard: &ShardDescriptor) -> Next {
@@ -283,53 +320,6 @@ impl Switching<'_> {
         }
         changed(Operation { message, ..self.with(after) })
     }
-
-    /// Undoes the next switch. Shards that have inherited it meanwhile are put on record to be switched
-    /// back as well.
-    fn revert_next(&self) -> Next {
-        let Some((&group, switch)) = self.activate.switched.first_key_value() else {
-            return undone(self.at.operation.why_undone());
-        };
-        let mut after = self.activate.clone();
-        after.switched.remove(&group);
-        add_heirs(&mut after, self.at.copy, group, switch);
-        let is_same = self.goal(group).is_like(&Goal::of_undo(switch));
-        if self.at.copy.has_ended(group) || is_same {
-            return self.reverted(after, "");
-        }
-        look(group, Purpose::Revert(Box::new(after)))
-    }
-
-    fn revert(&self, mut after: Box<Activate>, shard: &ShardDescriptor) -> Next {
-        // The newest state has to know every split that the descriptor shows. A later split changes the
-        // epoch, and the step is then repeated.
-        let newest = &self.at.cx.newest.state;
-        if has_unknown_child(newest, shard) {
-            return wait(format!("shard {} is being split", shard.name));
-        }
-        let switch = &self.activate.switched[&shard.group];
-        add_heirs(&mut after, newest, shard.group, switch);
-        if !self.goal(shard.group).is_met_by(shard) {
-            // The switch must not arrive after the plugin is deleted.
-            let asks = ask_each(self.at.publish(shard)).then(stop_changes(shard));
-            return asks.resume(Stage::Voided(after));
-        }
-        let restores = Some(switch.previous_before.clone());
-        // Rows that a takeover has converted are of no use to the former plugin.
-        let [from, to] = [switch.from, switch.to]
-            .map(|id| newest.plugins.get(&id).map(|entry| &entry.description));
-        let took_over = from.zip(to).is_some_and(|(from, to)| from.name != to.name && to.migrates);
-        let force = !took_over || self.activate.terms.force;
-        let change = Goal::of_undo(switch).into_change(force, restores);
-        let stage = Stage::Reverted { after, name: shard.name.clone() };
-        ask(flush(shard)).then(Call::change(shard, change)).resume(stage)
-    }
-
-    /// Notes that a shard needs no further undoing. `remark` is appended to the reason for the rollback.
-    fn reverted(&self, after: Activate, remark: &str) -> Next {
-        let fault = Some(format!("{}{remark}", self.at.operation.why_undone()));
-        changed(Operation { fault, ..self.with(after) })
-    }
 }
 
 /// The shards that have inherited a switch: they were split off its group, or rebuilt from it.
@@ -341,12 +331,6 @@ fn heirs(copy: &MetaState, group: GroupId, switch: &Switch) -> Vec<GroupId> {
             && switch.index.is_none_or(|index| index == shard.activated_at.max(1))
     };
     copy.user_shards().filter(is_heir).map(|shard| shard.group).collect()
-}
-
-fn add_heirs(activate: &mut Activate, copy: &MetaState, group: GroupId, switch: &Switch) {
-    for heir in heirs(copy, group, switch) {
-        activate.switched.entry(heir).or_insert_with(|| switch.clone());
-    }
 }
 
 /// Whether a shard has given slots to a child that the cluster has not heard of yet.
@@ -396,7 +380,7 @@ fn summary(copy: &MetaState, activate: &Activate) -> String {
     let warning = warning.map_or_else(String::new, |warning| format!("; warning: {warning}"));
     match (shards.as_slice(), activate.direction) {
         ([], _) => format!("the shards ran {label} already"),
-        (shards, Direction::Back) => format!("rolled back: {}", shards.join(", ")),
+        (shards, Direction::Back) => format!("rolled back: {}{warning}", shards.join(", ")),
         (shards, Direction::Forward) => format!("{label}: {}{warning}", shards.join(", ")),
     }
 }

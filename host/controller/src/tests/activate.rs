@@ -120,13 +120,27 @@ fn a_rollback_switches_all_shards_back_or_none_whatever_fault_any_call_meets() {
 }
 
 #[test]
-fn a_shard_that_refuses_the_trial_has_the_others_switched_back() {
+fn a_shard_that_refuses_the_trial_keeps_all_from_switching() {
     let (mut harness, id) = begin("");
     harness.cluster().named_mut("shard_1").trial.refusal = "its migration fails".to_owned();
     harness.end_as(id, Outcome::RolledBack);
     let cluster = harness.cluster();
-    assert_eq!(switches(cluster, "shard_0"), [NEW_PLUGIN, FIRST_PLUGIN]);
-    assert!(switches(cluster, "shard_1").is_empty());
+    assert!(SHARDS.iter().all(|shard| switches(cluster, shard).is_empty()));
+}
+
+#[test]
+fn the_breaks_of_all_shards_are_reported_whatever_fault_any_call_meets() {
+    let begin_breaking = || {
+        let (mut harness, id) = begin("shard_1");
+        for shard in SHARDS {
+            harness.cluster().named_mut(shard).trial.breaks = vec!["both".into(), shard.into()];
+        }
+        (harness, id)
+    };
+    sweep(begin_breaking, |_, operation, _| {
+        let breaks = crate::breaks_in(&operation.message);
+        assert!(!is_done(operation) || breaks == ["both", "shard_0", "shard_1"], "{operation:?}");
+    });
 }
 
 #[test]

@@ -4,8 +4,14 @@
 //! writes are stored atomically with the new record. Its work is bounded, because the shard applies
 //! no other entry meanwhile and all writes are held in memory.
 
+mod check;
+mod findings;
+mod local;
+mod page;
 mod plan;
+mod retreat;
 mod sample;
+mod sdk_rows;
 mod trial;
 
 use std::{any::Any, ops::ControlFlow, sync::Arc, time::Instant};
@@ -28,7 +34,10 @@ use crate::{
     },
 };
 
+pub use check::Check;
+pub use local::{LocalPlugin, LocalRefusal, LocalSwitch};
 use plan::{Migration, Plan};
+pub use retreat::Retreat;
 pub use sample::RowSample;
 pub use trial::Trial;
 
@@ -42,8 +51,8 @@ pub(super) const MAX_BYTES: u64 = 256 << 20;
 const NUMBER_IT: &str = "give the data layout a number, or check the versions in `migrate`";
 const UPGRADE_GRADUALLY: &str = "convert the rows in the background (`Step::gradual` in the SDK; see \
                                  Long migrations in docs/live-plugins.md)";
-const ROLL_BACK_GRADUALLY: &str = "release the old form as a new layout with a gradual step, since a \
-                                   rollback converts all rows at once";
+const ROLL_BACK_GRADUALLY: &str = "first activate a version of the present layout whose steps are \
+                                   gradual, built with the SDK of this release";
 
 type AnyError = Box<dyn std::error::Error>;
 
@@ -271,14 +280,7 @@ impl Machine {
         module: &PluginModule,
         allowance: Allowance,
     ) -> Result<Option<NotCarriedOver>, AnyError> {
-        let (limits, plugin) = (limits_of(allowance), module.to_string());
-        if let Err(failure) =
-            self.long_readers.run(|executor| executor.try_start(module, &limits))?
-        {
-            return Ok(Some(NotCarriedOver::NeverStarts { plugin, failure }));
-        }
-        let failure = self.long_readers.run(|executor| executor.try_first_call(module, &limits))?;
-        Ok(failure.map(|failure| NotCarriedOver::TakesNoCommand { plugin, failure }))
+        try_limits(&self.long_readers, module, allowance)
     }
 
     /// Dry-runs a plugin switch on the shard's current state.
@@ -293,6 +295,24 @@ impl Machine {
         config: Bytes,
         force: bool,
     ) -> Result<Trial, AnyError> {
+        self.on_snapshot(group, plugin, |switch, view| {
+            match self.try_limits(switch.to, allowance)? {
+                Some(NotCarriedOver::TakesNoCommand { .. }) if force => {}
+                Some(refusal) => return Ok(refusal.into()),
+                None => {}
+            }
+            let record = ShardDescriptor { allowance, config, ..switch.before.clone() };
+            Switch { record: &record, force, ..switch }.trial(&self.long_readers, view)
+        })
+    }
+
+    /// Gives `work` a snapshot of a shard, and its switch to a plugin with the present limits.
+    fn on_snapshot<T>(
+        &self,
+        group: GroupId,
+        plugin: &PluginId,
+        work: impl FnOnce(Switch<'_>, &ReadView) -> Result<T, AnyError>,
+    ) -> Result<T, AnyError> {
         let module = self.plugins.module(plugin)?;
         let snapshot = Arc::new(OwnedSnapshot::new(Arc::clone(&self.storage)));
         let gone = || format!("this node has no replica of group {group}");
@@ -301,18 +321,31 @@ impl Machine {
             return Err("the shard's plugin is being changed".into());
         }
         let from = shard.module().ok_or("it has no plugin")?;
-        match self.try_limits(&module, allowance)? {
-            Some(NotCarriedOver::TakesNoCommand { .. }) if force => {}
-            Some(refusal) => return Ok(refusal.into()),
-            None => {}
-        }
-        let record = ShardDescriptor { allowance, config, ..shard.record.shard.clone() };
-        let view = ReadView::Snapshot(snapshot);
-        let (before, state) = (&shard.record.shard, shard.applied());
-        let switch =
-            Switch { record: &record, before, from, to: &module, state, entropy: None, force };
-        switch.trial(&self.long_readers, &view)
+        let (record, state) = (&shard.record.shard, shard.applied());
+        let switch = Switch {
+            record,
+            before: record,
+            from,
+            to: &module,
+            state,
+            entropy: None,
+            force: false,
+        };
+        work(switch, &ReadView::Snapshot(snapshot))
     }
+}
+
+fn try_limits(
+    executors: &ExecutorPool,
+    module: &PluginModule,
+    allowance: Allowance,
+) -> Result<Option<NotCarriedOver>, AnyError> {
+    let (limits, plugin) = (limits_of(allowance), module.to_string());
+    if let Err(failure) = executors.run(|executor| executor.try_start(module, &limits))? {
+        return Ok(Some(NotCarriedOver::NeverStarts { plugin, failure }));
+    }
+    let failure = executors.run(|executor| executor.try_first_call(module, &limits))?;
+    Ok(failure.map(|failure| NotCarriedOver::TakesNoCommand { plugin, failure }))
 }
 
 /// A switch of a shard from one plugin to another.

@@ -1,6 +1,6 @@
 //! The steps between layouts. The SDK takes plain functions, so there is one for each place and direction.
 
-use raft_kv_sdk::object::__private::{convert, convert_all, row_parts};
+use raft_kv_sdk::object::__private::{convert, row_parts};
 use raft_kv_sdk::object::{Error, ErrorKind, StoredRow};
 use raft_kv_sdk::{Failure, Layout, Row, Step};
 
@@ -22,14 +22,8 @@ pub fn layout(number: u32, steps: &[program::Step]) -> Layout {
 }
 
 fn step<const PLACE: usize>(declared: &program::Step) -> Step {
-    match declared.gradual {
-        true => Step::gradual(declared.layout, converted::<PLACE, true>, converted::<PLACE, false>),
-        false => Step::new(
-            declared.layout,
-            |context| convert_all(context, converted::<PLACE, true>),
-            |context| convert_all(context, converted::<PLACE, false>),
-        ),
-    }
+    let make = if declared.gradual { Step::gradual } else { Step::by_rows };
+    make(declared.layout, converted::<PLACE, true>, converted::<PLACE, false>)
 }
 
 fn converted<const PLACE: usize, const UP: bool>(row: Row<'_>) -> Result<Option<Vec<u8>>, Failure> {

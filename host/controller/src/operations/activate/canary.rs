@@ -66,10 +66,10 @@ impl Switching<'_> {
                  it for longer, or activate without a canary"
             ));
         }
-        let warning = watch.warnings.join("; ");
         let mut after = self.activate.clone();
         if let Some(switch) = after.switched.get_mut(&watch.switched) {
-            switch.warning = Some(warning).filter(|warning| !warning.is_empty());
+            watch.warnings.extend(switch.warning.take());
+            switch.warning = Some(watch.warnings.join("; ")).filter(|warning| !warning.is_empty());
         }
         self.go_on(after)
     }

@@ -5,6 +5,9 @@ use raft_kv_topology::{
     Allowance, PluginId, Previous, ShardChange, ShardDescriptor,
     meta::{Activate, Activation, Direction, Switch},
 };
+use raft_lite::GroupId;
+
+use crate::call::Call;
 
 pub(super) struct Goal {
     pub(super) plugin: PluginId,
@@ -44,6 +47,10 @@ impl Goal {
     pub(super) fn is_met_by(&self, shard: &ShardDescriptor) -> bool {
         let config = shard.config.clone();
         self.is_like(&Goal { plugin: shard.plugin, allowance: shard.allowance, config })
+    }
+
+    pub(super) fn into_trial(self, group: GroupId, force: bool) -> Call {
+        Call::try_switch(group, &self.plugin, self.allowance, self.config, force)
     }
 
     pub(super) fn into_change(self, force: bool, restores: Option<Previous>) -> ShardChange {

@@ -4,7 +4,7 @@ use raft_kv_topology::{PluginId, ShardDescriptor, meta::MetaState};
 use semver::Version;
 
 /// The plugin that a shard goes back to, or the reason for which it cannot.
-pub(super) fn target(copy: &MetaState, shard: &ShardDescriptor) -> Result<PluginId, String> {
+pub fn target(copy: &MetaState, shard: &ShardDescriptor) -> Result<PluginId, String> {
     let name = &shard.name;
     let previous =
         shard.previous.ok_or_else(|| format!("shard {name} ran no other plugin before"))?;

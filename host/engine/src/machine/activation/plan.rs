@@ -41,6 +41,17 @@ impl<'a> Migration<'a> {
         }
         module.info().has_migrate.then(|| Migration { module, is_upgrade, request: request.into() })
     }
+
+    /// A module's own steps between two layouts, for a trial.
+    pub(super) fn of_layouts(module: &'a PluginModule, from: u32, to: u32) -> Self {
+        let (Manifest { name, version, .. }, is_upgrade) = (manifest(module), from < to);
+        let direction = if is_upgrade { "up" } else { "down" };
+        let request = format!(
+            "direction={direction}\nfrom-name={name}\nfrom-version={version}\nto-name={name}\n\
+             to-version={version}\nfrom-layout={from}\nto-layout={to}\n"
+        );
+        Migration { module, is_upgrade, request: request.into() }
+    }
 }
 
 impl<'a> Plan<'a> {
@@ -101,7 +112,7 @@ pub(super) fn manifest(module: &PluginModule) -> &Manifest {
     &module.info().manifest
 }
 
-fn layout(module: &PluginModule) -> u32 {
+pub(super) fn layout(module: &PluginModule) -> u32 {
     manifest(module).layout.unwrap_or(1)
 }
 

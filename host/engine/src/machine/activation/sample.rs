@@ -42,7 +42,12 @@ pub(super) fn samples(
     Ok(samples)
 }
 
-fn sample(slot: u32, key: &[u8], before: Option<&[u8]>, after: Option<&[u8]>) -> Option<RowSample> {
+pub(super) fn sample(
+    slot: u32,
+    key: &[u8],
+    before: Option<&[u8]>,
+    after: Option<&[u8]>,
+) -> Option<RowSample> {
     if before == after {
         return None;
     }
@@ -55,7 +60,7 @@ fn sample(slot: u32, key: &[u8], before: Option<&[u8]>, after: Option<&[u8]>) ->
     Some(RowSample { slot, key: excerpt(key, 0), before, after })
 }
 
-fn excerpt(bytes: &[u8], start: usize) -> String {
+pub(super) fn excerpt(bytes: &[u8], start: usize) -> String {
     let end = bytes.len().min(start + SHOWN_BYTES);
     let mark = |is_cut| if is_cut { "…" } else { "" };
     let escaped = |byte: &u8| match byte {

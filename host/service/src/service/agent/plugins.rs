@@ -1,18 +1,15 @@
-//! Plugin tasks that involve replicas: activation dry runs, and deletion checks.
+//! Checks that no replica needs a plugin that is to be deleted.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raft_kv_proto::v1::{ChangedRow, SwitchTrial, TrySwitchOrder};
-use raft_lite::{GroupId, RequestError, Tenant};
+use raft_lite::GroupId;
 
 use super::NodeAgent;
 use crate::{
-    failpoint,
-    machine::CarriedOver,
     meta::Change,
     service::ServiceError,
-    storage::{Allowance, PluginId, ShardDescriptor, overlap},
+    storage::{PluginId, ShardDescriptor, overlap},
 };
 
 impl NodeAgent {
@@ -43,48 +40,6 @@ impl NodeAgent {
             return Err(ServiceError::Conflict { message });
         }
         Ok(Change::DropPlugin(Bytes::copy_from_slice(&id)))
-    }
-
-    /// Dry-runs a plugin switch. This node must lead the shard.
-    pub(super) async fn try_switch_here(
-        &self,
-        order: TrySwitchOrder,
-    ) -> Result<SwitchTrial, RequestError> {
-        let group = GroupId(order.group);
-        let route = self.routing.route_of(group)?;
-        if !self.raft.leads_settled(group) {
-            let leader =
-                self.routing.leader_of(&route).filter(|leader| *leader != self.info.number);
-            return Err(RequestError::NotLeader { leader });
-        }
-        let plugin = order.plugin.as_ref().try_into();
-        let plugin: PluginId =
-            plugin.map_err(|_| RequestError::Refused("a plugin's hash has 32 bytes".into()))?;
-        let (fuel, memory_bytes) = (order.fuel, order.memory_bytes);
-        let allowance = Allowance { fuel, memory_bytes, ..Allowance::default() };
-        let machine = Arc::clone(&self.machine);
-        let work = move || {
-            failpoint::hit_here("trial");
-            let tried = machine.try_switch(group, &plugin, allowance, order.config, order.force);
-            tried.map_err(|error| error.to_string())
-        };
-        let tried =
-            self.admission.run_long_for(Tenant(route.keyspace.0), work).await.map_err(|error| {
-                match error {
-                    ServiceError::ResourceExhausted { .. } => RequestError::Overloaded,
-                    error => RequestError::Unavailable(error.to_string()),
-                }
-            });
-        let trial = tried?.map_err(RequestError::Unavailable)?;
-        let refusal = trial.outcome.as_ref().err().map(ToString::to_string).unwrap_or_default();
-        let CarriedOver { slots, rows, bytes, fuel, micros } = trial.outcome.unwrap_or_default();
-        let samples = trial.samples.into_iter().map(|row| ChangedRow {
-            slot: row.slot,
-            key: row.key,
-            before: row.before,
-            after: row.after,
-        });
-        Ok(SwitchTrial { refusal, slots, rows, bytes, fuel, micros, samples: samples.collect() })
     }
 }
 

@@ -1,0 +1,65 @@
+//! The state of a check between two of its calls. The caller keeps it, so that a new leader can go on.
+
+use prost::Message;
+
+const MAX_FINDINGS: usize = 64;
+const MAX_CHARS: usize = 300;
+
+#[derive(Message)]
+pub(super) struct Findings {
+    /// The slot and the key at which the check goes on.
+    #[prost(uint32, tag = "1")]
+    pub(super) slot: u32,
+    #[prost(bytes, tag = "2")]
+    pub(super) start: Vec<u8>,
+    #[prost(uint64, tag = "3")]
+    pub(super) rows: u64,
+    /// The rows that the steps changed, and the fuel that it took to convert them back.
+    #[prost(uint64, tag = "4")]
+    pub(super) changed_rows: u64,
+    #[prost(uint64, tag = "5")]
+    pub(super) undo_fuel: u64,
+    #[prost(bool, tag = "6")]
+    pub(super) is_irreversible: bool,
+    #[prost(message, repeated, tag = "7")]
+    found: Vec<Finding>,
+}
+
+#[derive(Message)]
+struct Finding {
+    #[prost(string, tag = "1")]
+    problem: String,
+    #[prost(uint64, tag = "2")]
+    rows: u64,
+    /// The first row with the problem; empty if it concerns no row.
+    #[prost(string, tag = "3")]
+    example: String,
+}
+
+impl Findings {
+    pub(super) fn note(&mut self, problem: &str) {
+        self.count(problem, String::new);
+    }
+
+    /// Counts a row with a problem.
+    pub(super) fn count(&mut self, problem: &str, example: impl FnOnce() -> String) {
+        let problem = format!("{problem:.MAX_CHARS$}");
+        if let Some(known) = self.found.iter_mut().find(|known| known.problem == problem) {
+            known.rows += 1;
+        } else if self.found.len() < MAX_FINDINGS {
+            self.found.push(Finding { problem, rows: 1, example: example() });
+        }
+    }
+
+    /// A line for each finding. Those about rows come first, as a long list is cut.
+    pub(super) fn lines(&self, shard: &str) -> Vec<String> {
+        let mut found = Vec::from_iter(&self.found);
+        found.sort_by_key(|finding| finding.example.is_empty());
+        let line = |Finding { problem, rows, example }: &Finding| match rows {
+            _ if example.is_empty() => problem.clone(),
+            1 => format!("{problem} (1 row in {shard}: {example})"),
+            _ => format!("{problem} ({rows} rows in {shard}, such as {example})"),
+        };
+        found.into_iter().map(line).collect()
+    }
+}

@@ -1,0 +1,150 @@
+//! An activation without a node, for the tests of a plugin. The rows of one slot are copied into a scratch
+//! database, where they get a shard's trial, check and migration.
+
+use std::{path::Path, sync::Arc};
+
+use bytes::Bytes;
+use raft_kv_interface::Interface;
+use raft_lite::Index;
+
+use super::{AnyError, ExecutorPool, Switch, limits_of, try_limits};
+use crate::{
+    meta::Activation,
+    storage::{
+        Allowance, ApplyState, Overlay, ReadView, ShardDescriptor, Slot, Storage, StorageOptions,
+        WriteSet,
+    },
+    wasm::{MemoryStorage, PluginEngine, PluginModule, PluginStorage, without_log},
+};
+
+const SLOT: Slot = Slot(0);
+
+/// A version of a plugin with its settings.
+pub struct LocalPlugin<'a> {
+    pub module: &'a PluginModule,
+    pub interface: &'a Interface,
+    pub allowance: Allowance,
+    pub config: Bytes,
+}
+
+/// A switch of slot 0.
+pub struct LocalSwitch<'a> {
+    pub from: LocalPlugin<'a>,
+    pub to: LocalPlugin<'a>,
+    pub index: u64,
+    pub time_ms: u64,
+    pub allow_breaking: bool,
+}
+
+/// Why a switch did not take place.
+pub struct LocalRefusal {
+    pub reason: String,
+    pub breaks: Vec<String>,
+}
+
+type Tried = Result<Option<LocalRefusal>, AnyError>;
+
+impl LocalSwitch<'_> {
+    /// Migrates `rows`, unless the switch is refused. `scratch` is an empty folder.
+    ///
+    /// # Errors
+    /// If this machine cannot try it.
+    pub fn run(&self, engine: &PluginEngine, rows: &mut MemoryStorage, scratch: &Path) -> Tried {
+        let executors = ExecutorPool::new(engine.clone(), 1);
+        let mut refusal = self.to.try_settings(&executors)?;
+        if refusal.is_none() && self.from.module.hash() != self.to.module.hash() {
+            refusal = self.migrate(&executors, &copy(rows, scratch)?, rows)?;
+        }
+        if refusal.is_none() && self.to.module.info().takes_wakes && !rows.rows().is_empty() {
+            rows.begin(SLOT.0);
+            rows.wake_at(0)?;
+            rows.seal();
+        }
+        Ok(refusal)
+    }
+
+    fn migrate(
+        &self,
+        executors: &ExecutorPool,
+        view: &ReadView,
+        rows: &mut MemoryStorage,
+    ) -> Tried {
+        let mut state = ApplyState { time_ms: self.time_ms, ..ApplyState::INITIAL };
+        state.applied.index = Index(self.index);
+        let (before, record) = (&self.from.shard(), &self.to.shard());
+        let (from, to) = (self.from.module, self.to.module);
+        let switch = Switch { record, before, from, to, state, entropy: None, force: false };
+        if let Some(refusal) = without_log(|| self.rehearse(&switch, executors, view))? {
+            return Ok(Some(refusal));
+        }
+        let mut overlay = Overlay::new(view.clone());
+        if let Err(reason) = switch.carry_over(executors, view, &mut overlay)? {
+            return Ok(Some(refused(&reason)));
+        }
+        for (key, value) in overlay.writes(SLOT) {
+            rows.set(SLOT.0, key, value.map(<[u8]>::to_vec));
+        }
+        Ok(None)
+    }
+
+    fn rehearse(&self, switch: &Switch<'_>, executors: &ExecutorPool, view: &ReadView) -> Tried {
+        if let Err(reason) = switch.trial(executors, view)?.outcome {
+            return Ok(Some(refused(&reason)));
+        }
+        let (interfaces, mut resume) =
+            ([self.from.interface, self.to.interface].map(Some), Vec::new());
+        loop {
+            match switch.check(executors, view, interfaces, &resume)? {
+                Err(reason) => return Ok(Some(refused(&reason))),
+                Ok(check) if !check.resume.is_empty() => resume = check.resume,
+                Ok(check) if check.breaks.is_empty() || self.allow_breaking => return Ok(None),
+                Ok(check) => {
+                    let reason =
+                        "the switch has breaking changes: fix them, or pass `allowBreaking`"
+                            .to_owned();
+                    return Ok(Some(LocalRefusal { reason, breaks: check.breaks }));
+                }
+            }
+        }
+    }
+}
+
+impl LocalPlugin<'_> {
+    fn shard(&self) -> ShardDescriptor {
+        let (allowance, config) = (self.allowance, self.config.clone());
+        let mut shard = ShardDescriptor { allowance, config, ..ShardDescriptor::default() };
+        shard.keyspace.slots = 1;
+        shard.slots = vec![shard.keyspace.range()];
+        shard
+    }
+
+    fn try_settings(&self, executors: &ExecutorPool) -> Tried {
+        let (Allowance { fuel, memory_bytes, .. }, config) =
+            (self.allowance, Some(self.config.clone()));
+        let asked = Activation { fuel, memory_bytes, config, ..Activation::default() };
+        if let Err(reason) = asked.check_limits() {
+            return Ok(Some(refused(&reason)));
+        }
+        if let Some(reason) = try_limits(executors, self.module, self.allowance)? {
+            return Ok(Some(refused(&reason)));
+        }
+        let (limits, config) = (limits_of(self.allowance), self.config.clone());
+        let reason =
+            executors.run(|executor| executor.validate_config(self.module, &limits, config))?;
+        Ok(reason.as_ref().map(refused))
+    }
+}
+
+fn refused(reason: &impl ToString) -> LocalRefusal {
+    LocalRefusal { reason: reason.to_string(), breaks: Vec::new() }
+}
+
+fn copy(rows: &MemoryStorage, folder: &Path) -> Result<ReadView, AnyError> {
+    let (storage, mut writes) =
+        (Storage::open(folder, StorageOptions::default())?, WriteSet::new());
+    for (key, value) in rows.rows() {
+        writes.put_row(SLOT, &key[size_of::<u32>()..], value);
+    }
+    storage.write(writes)?;
+    Ok(ReadView::Latest(Arc::new(storage)))
+}

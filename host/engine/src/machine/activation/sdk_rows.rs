@@ -1,0 +1,76 @@
+//! The rows of the SDK that a trial has to understand. `docs/plugin-abi.md` has their formats.
+
+use raft_kv_interface::Holder;
+
+use super::sample::excerpt;
+
+/// The first bytes of the keys of an object's tables, and of its fields.
+pub(super) const TABLES: u8 = 6;
+pub(super) const FIELDS: u8 = 8;
+
+/// The key of the marker of a slot's unfinished conversion.
+pub(super) const MARKER_KEY: &[u8] = b"";
+const MAGIC: &[u8] = b"raftkv:gradual\x01";
+
+/// The state that a marker records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Marker {
+    Advancing,
+    Retreating,
+    Retreated,
+}
+
+impl Marker {
+    pub(super) fn of(value: &[u8]) -> Option<Self> {
+        Some(match value.strip_prefix(MAGIC)? {
+            [0, 0, 0, 0, .., 1] => Marker::Retreated,
+            [0, 0, 0, 0, ..] => Marker::Retreating,
+            _ => Marker::Advancing,
+        })
+    }
+
+    /// Changes an advancing marker so that the next wake converts rows, and runs no timer.
+    pub(super) fn take_turn(value: &mut [u8]) {
+        if let Some(is_plugins_turn) = value.last_mut() {
+            *is_plugins_turn = 0;
+        }
+    }
+}
+
+/// The stored key of an object's row.
+pub(super) struct ObjectRow<'a> {
+    object: &'a [u8],
+    pub(super) holder: Holder<'a>,
+    entry: &'a [u8],
+}
+
+impl<'a> ObjectRow<'a> {
+    pub(super) fn of(key: &'a [u8]) -> Option<Self> {
+        if let [FIELDS, object @ ..] = key {
+            return Some(ObjectRow { object, holder: Holder::Fields, entry: b"" });
+        }
+        let (object, rest) = split_string(key.strip_prefix(&[TABLES])?)?;
+        let (table, entry) = split_string(rest.strip_prefix(&[1])?)?;
+        let holder = match str::from_utf8(table).ok()? {
+            "raftkv:calls" => Holder::Timer,
+            table => Holder::Table(table),
+        };
+        Some(ObjectRow { object, holder, entry })
+    }
+
+    pub(super) fn place(&self) -> String {
+        let text = |bytes| format!("{:?}", format!("{:.48}", String::from_utf8_lossy(bytes)));
+        match (text(self.object), split_string(self.entry)) {
+            (object, _) if self.entry.is_empty() => format!("object {object}"),
+            (object, Some((entry, []))) if !entry.contains(&0) => {
+                format!("{} of object {object}", text(entry))
+            }
+            (object, _) => format!("{} of object {object}", excerpt(self.entry, 0)),
+        }
+    }
+}
+
+fn split_string(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let end = bytes.windows(2).position(|pair| pair == [0, 1])?;
+    Some((&bytes[..end], &bytes[end + 2..]))
+}

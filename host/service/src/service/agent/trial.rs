@@ -1,0 +1,200 @@
+//! The leader's part before a shard switches its plugin: the trial, the check of its rows, and a retreat.
+
+use std::{
+    error::Error,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use prost::Message;
+use raft_kv_proto::v1::{ChangedRow, SwitchTrial, TrySwitchOrder};
+use raft_lite::{Command, CommandOutcome, GroupId, Proposal, RequestError, Tenant};
+use tokio::{sync::oneshot, time::timeout};
+
+use super::NodeAgent;
+use crate::{
+    failpoint,
+    machine::{CarriedOver, Machine, Retreat},
+    network::pending_reply,
+    service::{ServiceError, router::LocalProposer},
+    storage::{Allowance, PluginId},
+};
+
+/// One order retreats for this long.
+const RETREAT_TIME: Duration = Duration::from_secs(2);
+/// A slot gets this many entries before its progress is read.
+const ENTRIES_PER_SLOT: usize = 4;
+const RENEWALS_PER_ENTRY: usize = 64;
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
+
+type Tried<T> = Result<T, Box<dyn Error>>;
+
+impl NodeAgent {
+    /// This node must lead the shard.
+    pub(super) async fn try_switch_here(
+        &self,
+        order: TrySwitchOrder,
+    ) -> Result<SwitchTrial, RequestError> {
+        let group = GroupId(order.group);
+        let route = self.routing.route_of(group)?;
+        if !self.raft.leads_settled(group) {
+            let leader =
+                self.routing.leader_of(&route).filter(|leader| *leader != self.info.number);
+            return Err(RequestError::NotLeader { leader });
+        }
+        let plugin = order.plugin.as_ref().try_into();
+        let plugin: PluginId =
+            plugin.map_err(|_| RequestError::Refused("a plugin's hash has 32 bytes".into()))?;
+        let tenant = Tenant(route.keyspace.0);
+        match order.retreat {
+            true => self.retreat(group, tenant, plugin).await,
+            false => {
+                self.run_long(tenant, move |machine| try_and_check(machine, &plugin, order)).await
+            }
+        }
+    }
+
+    async fn run_long<T: Send + 'static>(
+        &self,
+        tenant: Tenant,
+        work: impl FnOnce(&Machine) -> Tried<T> + Send + 'static,
+    ) -> Result<T, RequestError> {
+        let machine = Arc::clone(&self.machine);
+        let work = move || work(&machine).map_err(|error| error.to_string());
+        match self.admission.run_long_for(tenant, work).await {
+            Ok(result) => result.map_err(RequestError::Unavailable),
+            Err(ServiceError::ResourceExhausted { .. }) => Err(RequestError::Overloaded),
+            Err(error) => Err(RequestError::Unavailable(error.to_string())),
+        }
+    }
+
+    /// Converts rows back for a while, in entries that are short enough for the shard's clients to get their turns.
+    async fn retreat(
+        &self,
+        group: GroupId,
+        tenant: Tenant,
+        plugin: PluginId,
+    ) -> Result<SwitchTrial, RequestError> {
+        let state = || {
+            self.run_long(tenant, move |machine| {
+                Ok(machine.retreat(group, &plugin)?.unwrap_or_default())
+            })
+        };
+        let mut retreat = state().await?;
+        if retreat.begun.is_empty() {
+            tracing::info!(group = group.0, "the shard converts its rows back before a switch");
+        }
+        for slots in retreat.begun.chunks(RENEWALS_PER_ENTRY) {
+            let renewals = Vec::from_iter(slots.iter().map(|slot| retreat.command(*slot, 0)));
+            self.propose_here(group, renewals).await?;
+        }
+        let (began, mut size) = (Instant::now(), Retreat::LARGEST);
+        while !retreat.unfinished.is_empty() {
+            for turn in 0..retreat.unfinished.len() * ENTRIES_PER_SLOT {
+                let slot = retreat.unfinished[turn / ENTRIES_PER_SLOT];
+                match self.propose_here(group, vec![retreat.command(slot, size)]).await?.pop() {
+                    Some(CommandOutcome::Applied(_)) if began.elapsed() < RETREAT_TIME => {}
+                    // Fewer rows may fit the limits of a command.
+                    Some(CommandOutcome::Failed(_)) if size > 0 => size -= 1,
+                    Some(CommandOutcome::Failed(failure)) => {
+                        let refusal = format!(
+                            "its rows cannot be converted back: {}",
+                            ServiceError::from(failure)
+                        );
+                        return Ok(SwitchTrial { refusal, ..SwitchTrial::default() });
+                    }
+                    Some(CommandOutcome::Applied(_)) => {
+                        return Ok(SwitchTrial { must_retreat: true, ..SwitchTrial::default() });
+                    }
+                    _ => {
+                        return Err(RequestError::Unavailable(
+                            "the shard changed meanwhile".to_owned(),
+                        ));
+                    }
+                }
+            }
+            retreat = state().await?;
+        }
+        Ok(SwitchTrial::default())
+    }
+
+    async fn propose_here(
+        &self,
+        group: GroupId,
+        commands: Vec<Command>,
+    ) -> Result<Vec<CommandOutcome>, RequestError> {
+        let (sender, receiver) = oneshot::channel();
+        let reply = pending_reply(Box::new(LocalProposer(sender)), None, group, commands.len());
+        self.raft.propose(Proposal { group, commands, makes_room: false, output_bytes: 0, reply });
+        match timeout(PROPOSAL_TIMEOUT, receiver).await {
+            Ok(outcomes) => outcomes.unwrap_or(Err(RequestError::Stopping)),
+            Err(elapsed) => Err(RequestError::OutcomeUnknown(elapsed.to_string())),
+        }
+    }
+}
+
+/// An answer's `resume` is the first answer, with the check's state as its own `resume`.
+fn try_and_check(
+    machine: &Machine,
+    plugin: &PluginId,
+    order: TrySwitchOrder,
+) -> Tried<SwitchTrial> {
+    failpoint::hit_here("trial");
+    let TrySwitchOrder { fuel, memory_bytes, force, config, check, .. } = order;
+    let (group, allowance) =
+        (GroupId(order.group), Allowance { fuel, memory_bytes, ..Allowance::default() });
+    let mut answer = SwitchTrial::decode(check.clone().unwrap_or_default())?;
+    if answer.resume.is_empty() {
+        if !force
+            && let Some(refusal) = machine.try_new_config(group, plugin, allowance, &config)?
+        {
+            return Ok(SwitchTrial { refusal, ..SwitchTrial::default() });
+        }
+        let trial = machine.try_switch(group, plugin, allowance, config.clone(), force)?;
+        let must_retreat = trial.is_too_large() && machine.retreat(group, plugin)?.is_some();
+        let refusal = trial
+            .outcome
+            .as_ref()
+            .err()
+            .filter(|_| !must_retreat)
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        let CarriedOver { slots, rows, bytes, fuel, micros } = trial.outcome.unwrap_or_default();
+        let samples = trial
+            .samples
+            .into_iter()
+            .map(|row| ChangedRow {
+                slot: row.slot,
+                key: row.key,
+                before: row.before,
+                after: row.after,
+            })
+            .collect();
+        answer = SwitchTrial {
+            refusal,
+            slots,
+            rows,
+            bytes,
+            fuel,
+            micros,
+            samples,
+            must_retreat,
+            ..answer
+        };
+    }
+    if check.is_none() || !answer.refusal.is_empty() {
+        return Ok(answer);
+    }
+    let check =
+        match machine.check_switch(group, plugin, (allowance, config, force), &answer.resume)? {
+            Ok(check) => check,
+            Err(refusal) => {
+                return Ok(SwitchTrial { refusal: refusal.to_string(), ..SwitchTrial::default() });
+            }
+        };
+    answer.resume = check.resume.into();
+    if !answer.resume.is_empty() {
+        answer.resume = answer.encode_to_vec().into();
+    }
+    Ok(SwitchTrial { breaks: check.breaks, checked_rows: check.rows, ..answer })
+}

@@ -1,0 +1,278 @@
+//! Checks stored values against an interface.
+//!
+//! A general validator would not do: members that a schema does not name are valid, and are just what has to be found.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Map, Value};
+
+use crate::{Interface, Kind, breaks::range, schema::Case};
+
+/// The alternatives that the check of a row looks at: this many, and some for each of its bytes.
+const STEPS: usize = 20_000;
+const STEPS_PER_BYTE: usize = 16;
+const MAX_UNREAD: usize = 16;
+
+/// The part of an object that a stored row holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Holder<'a> {
+    /// Its plain fields.
+    Fields,
+    /// An entry of this table.
+    Table(&'a str),
+    /// A pending timer's method and arguments.
+    Timer,
+}
+
+impl Interface {
+    /// A line for each part of a stored row that this version cannot read, or ignores.
+    pub fn misfits(&self, holder: Holder<'_>, row: &[u8]) -> BTreeSet<String> {
+        let mut fit = Fit {
+            interface: self,
+            steps: STEPS + STEPS_PER_BYTE * row.len(),
+            lines: BTreeSet::new(),
+        };
+        match (holder, serde_json::from_slice(row)) {
+            (Holder::Timer, _) => fit.timer(row),
+            (Holder::Table(name), Ok(value)) => {
+                fit.part(
+                    ("a row of the table", name),
+                    self.tables.get(name).map(|table| &table.value),
+                    &value,
+                );
+            }
+            (Holder::Fields, Ok(Value::Object(fields))) => {
+                for (name, value) in &fields {
+                    fit.part(("the field", name), self.fields.get(name), value);
+                }
+            }
+            _ => _ = fit.lines.insert("a row cannot be read as JSON".to_owned()),
+        }
+        fit.lines
+    }
+
+    /// Whether the two versions have the same types for all that is stored, timers included.
+    pub fn stores_like(&self, other: &Interface) -> bool {
+        let [own, others] = [self, other].map(|interface| {
+            let tables = interface.tables.iter().map(|(name, table)| (name, &table.value));
+            let timers = interface.methods.iter().filter(|method| method.timer).map(|method| {
+                (
+                    &method.name,
+                    Vec::from_iter(method.arguments.iter().map(|one| (&one.name, &one.schema))),
+                )
+            });
+            (
+                &interface.fields,
+                &interface.definitions,
+                Vec::from_iter(tables),
+                Vec::from_iter(timers),
+            )
+        });
+        own == others
+    }
+
+    /// The method of a pending timer that has a number among its arguments, whose unit a step may outdate.
+    pub fn timer_with_number(row: &[u8]) -> Option<&str> {
+        fn has_number(value: &Value) -> bool {
+            match value {
+                Value::Array(items) => items.iter().any(has_number),
+                Value::Object(members) => members.values().any(has_number),
+                other => other.is_number(),
+            }
+        }
+        call_of(row)
+            .filter(|(_, arguments)| arguments.values().any(has_number))
+            .map(|(name, _)| name)
+    }
+}
+
+/// Whether a stored value has everything that another has. In JSON, the order of members and added ones do not count.
+pub fn holds_all_of(value: &[u8], original: &[u8]) -> bool {
+    value == original
+        || matches!([value, original].map(serde_json::from_slice), [Ok(value), Ok(original)] if holds(&value, &original))
+}
+
+/// The fields that a row does not hold all of: each one's name, its original JSON, and its present JSON.
+pub fn lost_fields(row: &[u8], original: &[u8]) -> Vec<[String; 3]> {
+    let [row, original] =
+        [row, original].map(|row| serde_json::from_slice::<Value>(row).unwrap_or_default());
+    let lost = original
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|(name, value)| !holds(&row[name], value));
+    lost.map(|(name, value)| [name.clone(), value.to_string(), row[name].to_string()]).collect()
+}
+
+fn holds(value: &Value, original: &Value) -> bool {
+    match (value, original) {
+        (Value::Object(_), Value::Object(members)) => {
+            members.iter().all(|(name, member)| holds(&value[name], member))
+        }
+        (Value::Array(items), Value::Array(originals)) => {
+            items.len() == originals.len()
+                && items.iter().zip(originals).all(|(item, original)| holds(item, original))
+        }
+        (Value::Number(one), Value::Number(other)) if one.is_f64() != other.is_f64() => {
+            let (float, whole) = if one.is_f64() { (one, other) } else { (other, one) };
+            float
+                .as_f64()
+                .is_some_and(|float| float.fract() == 0.0 && Some(float as i128) == whole.as_i128())
+        }
+        _ => value == original,
+    }
+}
+
+fn call_of(row: &[u8]) -> Option<(&str, Map<String, Value>)> {
+    let (name, arguments) = str::from_utf8(row).ok()?.split_once(' ')?;
+    Some((name, serde_json::from_str(arguments).ok()?))
+}
+
+/// The paths of the members that are ignored, or the path of one that cannot be read.
+type Unread = Result<BTreeSet<String>, String>;
+
+struct Fit<'a> {
+    interface: &'a Interface,
+    /// The steps left.
+    steps: usize,
+    lines: BTreeSet<String>,
+}
+
+impl<'a> Fit<'a> {
+    fn part(&mut self, (what, name): (&str, &str), schema: Option<&'a Value>, value: &Value) {
+        match schema.map(|schema| self.value(schema, value)) {
+            None if value.is_null() => {}
+            None => _ = self.lines.insert(format!("{what} {name} would be ignored")),
+            Some(_) if self.steps == 0 => {
+                _ = self
+                    .lines
+                    .insert(format!("the type of {what} {name} is too large to be checked"))
+            }
+            Some(Ok(unread)) => {
+                self.lines.extend(unread.iter().map(|path| {
+                    format!("the member {} in {what} {name} would be ignored", &path[1..])
+                }));
+            }
+            Some(Err(path)) => {
+                let place =
+                    path.strip_prefix('.').map(|path| format!(" at {path}")).unwrap_or_default();
+                self.lines.insert(format!("{what} {name} cannot be read{place}"));
+            }
+        }
+    }
+
+    fn timer(&mut self, row: &[u8]) {
+        let Some((name, mut given)) = call_of(row) else { return };
+        let method = self
+            .interface
+            .methods
+            .iter()
+            .find(|method| method.name == name && method.kind != Kind::Query);
+        let fits = method.is_some_and(|method| {
+            method.arguments.iter().all(|argument| match given.remove(&argument.name) {
+                Some(value) => self.value(&argument.schema, &value).is_ok(),
+                None => !argument.required,
+            })
+        });
+        if !fits || !given.is_empty() {
+            self.lines.insert(format!("timers that are set would fail to call {name}"));
+        }
+    }
+
+    /// Takes the alternative that ignores the least.
+    fn value(&mut self, schema: &'a Value, value: &Value) -> Unread {
+        let mut best: Unread = Err(String::new());
+        let cases = if self.steps == 0 { Vec::new() } else { self.interface.cases(schema) };
+        self.steps = self.steps.saturating_sub(cases.len() + 1);
+        for case in cases {
+            match (self.case(&case, value), &best) {
+                (Ok(unread), _) if unread.is_empty() => return Ok(unread),
+                (Ok(unread), Ok(fewer)) if fewer.len() <= unread.len() => {}
+                (Ok(unread), _) => best = Ok(unread),
+                (Err(path), Err(shorter)) if shorter.len() < path.len() => best = Err(path),
+                (Err(_), _) => {}
+            }
+        }
+        best
+    }
+
+    fn case(&mut self, case: &Case<'a>, value: &Value) -> Unread {
+        let schema = case.schema;
+        let fits = match (case.kind, value) {
+            _ if case.constant.is_some() => case.constant == Some(value),
+            (Some("array"), Value::Array(items)) => return self.array(schema, items),
+            (Some("object"), Value::Object(members)) => return self.object(case, members),
+            (Some("integer"), Value::Number(number)) => {
+                let ((least, most), size) = (range(schema), number.as_f64().unwrap_or(f64::NAN));
+                // The parser gives integers beyond 64 bits as floats.
+                (!number.is_f64() || size.abs() >= i64::MAX as f64)
+                    && (least..=most).contains(&size)
+            }
+            (Some("string"), Value::String(text)) => match schema["format"].as_str() {
+                Some("uuid") => begins_like(text, "00000000-0000-0000-0000-000000000000"),
+                Some("date-time") => begins_like(text, "0000-00-00T00:00:00"),
+                _ => true,
+            },
+            (None, _)
+            | (Some("null"), Value::Null)
+            | (Some("boolean"), Value::Bool(_))
+            | (Some("number"), Value::Number(_)) => true,
+            _ => false,
+        };
+        fits.then(BTreeSet::new).ok_or_else(String::new)
+    }
+
+    fn array(&mut self, schema: &'a Value, items: &[Value]) -> Unread {
+        let bound = |name| schema[name].as_u64();
+        if !(bound("minItems").unwrap_or(0)..=bound("maxItems").unwrap_or(u64::MAX))
+            .contains(&(items.len() as u64))
+        {
+            return Err(String::new());
+        }
+        let mut unread = BTreeSet::new();
+        for (at, item) in items.iter().enumerate() {
+            let paths =
+                self.value(schema["prefixItems"].get(at).unwrap_or(&schema["items"]), item)?;
+            unread.extend(paths.into_iter().take(MAX_UNREAD - unread.len()));
+        }
+        Ok(unread)
+    }
+
+    fn object(&mut self, case: &Case<'a>, members: &Map<String, Value>) -> Unread {
+        let required = case.parts().filter_map(|part| part["required"].as_array());
+        if let Some(name) =
+            required.flatten().filter_map(Value::as_str).find(|name| !members.contains_key(*name))
+        {
+            return Err(format!(".{name}"));
+        }
+        let by_pattern =
+            case.schema["patternProperties"].as_object().and_then(|all| all.values().next());
+        let others = by_pattern.or(case.schema.get("additionalProperties"));
+        let mut unread = BTreeSet::new();
+        for (name, member) in members {
+            let named = case.parts().find_map(|part| part["properties"].get(name));
+            let shown =
+                if named.is_none() && others.is_some_and(Value::is_object) { "*" } else { name };
+            let paths = match named.or(others) {
+                Some(schema) => {
+                    self.value(schema, member).map_err(|path| format!(".{shown}{path}"))?
+                }
+                None if member.is_null() => continue,
+                None => BTreeSet::from([String::new()]),
+            };
+            unread.extend(
+                paths.iter().map(|path| format!(".{shown}{path}")).take(MAX_UNREAD - unread.len()),
+            );
+        }
+        Ok(unread)
+    }
+}
+
+/// Whether a text begins with a pattern, in which 0 stands for any digit.
+fn begins_like(text: &str, pattern: &str) -> bool {
+    let matches = |(given, wanted): (u8, u8)| {
+        given == wanted || (wanted == b'0' && given.is_ascii_hexdigit())
+    };
+    text.len() >= pattern.len() && text.bytes().zip(pattern.bytes()).all(matches)
+}
