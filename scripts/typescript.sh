@@ -52,14 +52,15 @@ lint() {
     copy=$work/tools/typescript-lint
     rm -rf "$copy"
     mkdir -p "$copy/examples"
-    cp -R sdk/typescript/src sdk/typescript/builder sdk/typescript/*.js* "$copy"
+    cp -R sdk/typescript/src sdk/typescript/builder sdk/typescript/testing sdk/typescript/*.js* "$copy"
     cp plugins/seats-ts/src/index.ts "$copy/examples/seats.ts"
     cp host/plugin-tool/src/template/typescript/index.ts.txt "$copy/examples/template.ts"
-    cp tests/tests/tools/typescript/probe.ts "$copy/examples"
+    cp tests/tests/tools/typescript/probe.ts tests/tests/tools/typescript/state.ts "$copy/examples"
     cd "$copy"
     npm ci --ignore-scripts --no-audit --no-fund --prefer-offline
     node_modules/.bin/tsc
     node_modules/.bin/tsc --project builder
+    node_modules/.bin/tsc --project testing
     node_modules/.bin/eslint --max-warnings 0
 }
 

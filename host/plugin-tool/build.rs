@@ -5,7 +5,7 @@ use std::{env, error::Error, fs, io, path::Path};
 fn main() -> Result<(), Box<dyn Error>> {
     let rust = ["Cargo.toml", "c", "src", "macros/Cargo.toml", "macros/src"];
     embed("../../sdk", &rust, "sdk_files.rs")?;
-    embed("../../sdk/typescript", &["src", "builder"], "typescript_files.rs")
+    embed("../../sdk/typescript", &["src", "builder", "testing"], "typescript_files.rs")
 }
 
 fn embed(root: &str, parts: &[&str], name: &str) -> Result<(), Box<dyn Error>> {

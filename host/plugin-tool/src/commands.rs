@@ -2,12 +2,14 @@
 //!
 //! A line `@key NAME` sets the routing key of the commands after it, `@caller NAME` their caller (`@caller`
 //! alone: none), and `@step 250ms` the replicated time that passes before each of them. `@wait 10s`
-//! lets more time pass once.
+//! lets more time pass once. `@answers` and `@fails` assert the result of the command above them.
 
 use std::{path::Path, time::Duration};
 
 use bytes::Bytes;
 use raft_kv_sandbox::{Call, Environment, Seed};
+
+use crate::assertions::{Assertions, Expected};
 
 /// The slot that all commands run in.
 pub(super) const SLOT: u32 = 0;
@@ -109,13 +111,21 @@ pub enum CommandsError {
 /// # Errors
 /// If the file cannot be read, a line is wrong, or there is no command.
 pub fn read(path: &Path) -> Result<Script, CommandsError> {
+    read_with_assertions(path).map(|(script, _)| script)
+}
+
+/// Reads a file of commands, and the results that it expects.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_with_assertions(path: &Path) -> Result<(Script, Assertions), CommandsError> {
     let shown = path.display().to_string();
     let text = raft_kv_text::read(path)
         .map_err(|source| CommandsError::Read { path: shown.clone(), source })?;
     let mut commands = Vec::new();
     let (mut key, mut step_ms, mut time_ms) =
         (Bytes::from_static(FIRST_KEY), FIRST_STEP_MS, START_MS);
-    let mut caller = None;
+    let (mut caller, mut assertions) = (None, Assertions::default());
     for (line, text) in (1..).zip(text.lines()) {
         let text = text.trim_end();
         let wrong = |problem| CommandsError::Line { path: shown.clone(), line, problem };
@@ -135,14 +145,20 @@ pub fn read(path: &Path) -> Result<Script, CommandsError> {
             let wait_ms = milliseconds(wait)
                 .ok_or_else(|| wrong("@wait takes a duration such as 250ms or 5s"))?;
             time_ms = time_ms.saturating_add(wait_ms);
-        } else if text.starts_with('@') || text.trim_start().starts_with("@wait ") {
+        } else if let Some(expected) = assertion(text) {
+            expected.and_then(|expected| assertions.add(line, expected)).map_err(wrong)?;
+        } else if text.starts_with('@')
+            || text.trim_start().starts_with("@wait ")
+            || assertion(text.trim_start()).is_some()
+        {
             return Err(wrong(
-                "expected @key NAME, @caller NAME, @step DURATION or @wait DURATION, not indented; \
-                 write a command that begins with @ in hex",
+                "expected @key NAME, @caller NAME, @step DURATION, @wait DURATION, @answers VALUE \
+                 or @fails WORDS, not indented; write a command that begins with @ in hex",
             ));
         } else if !text.is_empty() && !text.starts_with('#') {
             time_ms = time_ms.saturating_add(step_ms);
             let payload = text_or_hex(text).map_err(wrong)?;
+            assertions.add_command(line);
             commands.push(Command {
                 key: key.clone(),
                 caller: caller.clone(),
@@ -153,7 +169,19 @@ pub fn read(path: &Path) -> Result<Script, CommandsError> {
     }
     match commands.is_empty() {
         true => Err(CommandsError::Empty { path: shown }),
-        false => Ok(Script { commands, end_ms: time_ms }),
+        false => Ok((Script { commands, end_ms: time_ms }, assertions)),
+    }
+}
+
+/// The expected result, if the line is an assertion.
+fn assertion(line: &str) -> Option<Result<Expected, &'static str>> {
+    let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+    let rest = rest.trim_start();
+    match word {
+        "@answers" if rest.starts_with("hex:") => Some(text_or_hex(rest).map(Expected::Bytes)),
+        "@answers" => Some(Ok(Expected::Text(rest.to_owned()))),
+        "@fails" => Some(Ok(Expected::Failure(rest.to_owned()))),
+        _ => None,
     }
 }
 

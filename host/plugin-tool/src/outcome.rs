@@ -31,6 +31,11 @@ pub(super) struct Effects {
 }
 
 impl Outcome {
+    /// Whether the call failed.
+    pub fn has_failed(&self) -> bool {
+        self.result.is_err()
+    }
+
     /// Splits a batch whose calls have different indexes, and puts the storage that it ran on back.
     pub(super) fn of_batch(
         calls: &[Call],
@@ -97,7 +102,7 @@ impl fmt::Display for Outcome {
     }
 }
 
-fn shown_result(result: &PluginResult) -> String {
+pub(super) fn shown_result(result: &PluginResult) -> String {
     let text = match result {
         Ok(response) => format!("answers {}", shown_bytes(response)),
         Err(PluginFailure { kind: FailureKind::Failed, code, message }) => {

@@ -7,16 +7,9 @@ use raft_kv_sandbox::{
     Call, Executor, HostError, Limits, MemoryStorage, PluginEngine, PluginModule, Reuse,
 };
 
-use super::commands::{Command, SLOT, START_MS, Script};
+use super::commands::{Command, START_MS, Script};
 use super::outcome::Outcome;
-
-/// A plugin may ask for wakes for ever, while no time passes.
-const MAX_WAKES_IN_A_ROW: usize = 10_000;
-/// A leader's pauses after failed wakes double from the first to the longest.
-const FIRST_PAUSE_MS: u64 = 100;
-const LONGEST_PAUSE_MS: u64 = 30_000;
-/// The payload of a wake that follows a failed one.
-const AFTER_FAILURE: &[u8] = &[1];
+use super::wakes::{MAX_WAKES_IN_A_ROW, Wakes};
 
 /// Why a file was not run to its end.
 #[derive(Debug, thiserror::Error)]
@@ -44,14 +37,7 @@ pub struct Playback<'a> {
     time_ms: u64,
     config: Bytes,
     wakes_in_a_row: usize,
-    /// Set while the last wake is one that failed.
-    retry: Option<Retry>,
-}
-
-#[derive(Clone, Copy)]
-struct Retry {
-    time_ms: u64,
-    pause_ms: u64,
+    wakes: Wakes,
 }
 
 impl<'a> Playback<'a> {
@@ -75,7 +61,7 @@ impl<'a> Playback<'a> {
             time_ms: START_MS,
             config: Bytes::new(),
             wakes_in_a_row: 0,
-            retry: None,
+            wakes: Wakes::default(),
         })
     }
 
@@ -96,7 +82,7 @@ impl<'a> Playback<'a> {
         let mut outcomes = apply(&mut self.executor, self.module, &calls, &mut self.storage)?;
         let outcome = outcomes.pop().expect("the first command of a batch always runs");
         if command.is_wake {
-            self.retry = outcome.result.is_err().then(|| self.next_retry());
+            self.wakes.ran(self.time_ms, outcome.has_failed());
         }
         Ok(Some((command, outcome)))
     }
@@ -107,27 +93,14 @@ impl<'a> Playback<'a> {
     }
 
     fn wake_ms(&self) -> Option<u64> {
-        let earliest = self.retry.map_or(0, |retry| retry.time_ms).max(self.time_ms);
-        Some(self.storage.wake_time(SLOT)?.max(earliest))
+        self.wakes.next_ms(&self.storage, self.time_ms)
     }
 
     /// The wake that comes before the next command, or before the end.
     fn due_wake(&self) -> Option<Command> {
         let until_ms = self.left.first().map_or(self.end_ms, |next| next.time_ms);
-        Some(Command {
-            time_ms: self.wake_ms().filter(|time_ms| *time_ms <= until_ms)?,
-            key: Bytes::new(),
-            caller: None,
-            config: self.config.clone(),
-            payload: self.retry.map_or_else(Bytes::new, |_| AFTER_FAILURE.into()),
-            is_wake: true,
-        })
-    }
-
-    fn next_retry(&self) -> Retry {
-        let doubled = self.retry.map_or(FIRST_PAUSE_MS, |retry| retry.pause_ms * 2);
-        let pause_ms = doubled.min(LONGEST_PAUSE_MS);
-        Retry { time_ms: self.time_ms.saturating_add(pause_ms), pause_ms }
+        let time_ms = self.wake_ms().filter(|time_ms| *time_ms <= until_ms)?;
+        Some(self.wakes.command(time_ms, self.config.clone()))
     }
 }
 

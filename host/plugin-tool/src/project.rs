@@ -31,10 +31,12 @@ macro_rules! files {
     };
 }
 
-const TYPESCRIPT_FILES: [(&str, &str); 6] = [
+const TYPESCRIPT_FILES: [(&str, &str); 8] = [
     ("package.json", include_str!("template/typescript/package.json.txt")),
     ("tsconfig.json", include_str!("template/typescript/tsconfig.json.txt")),
     ("src/index.ts", include_str!("template/typescript/index.ts.txt")),
+    ("tests/counter.test.ts", include_str!("template/typescript/test.ts.txt")),
+    ("tests/tsconfig.json", include_str!("template/typescript/tests-tsconfig.json.txt")),
     ("commands.txt", include_str!("template/objects/commands.txt")),
     ("README.md", include_str!("template/typescript/README.md")),
     (".gitignore", "/target\n/data\n/node_modules\n"),
@@ -126,10 +128,10 @@ impl Template {
     }
 
     fn write(self, name: &str, folder: &Path, sdk: &Path) -> Result<(), ProjectError> {
-        let (files, needs, call) = match self {
-            Self::Objects => (files!("objects"), OBJECTS_NEED, "object call visits add amount=2"),
-            Self::Bytes => (files!("bytes"), " }", "call visits 'add 2'"),
-            Self::TypeScript => (TYPESCRIPT_FILES, "", ""),
+        let (files, needs, call): (&[(&str, &str)], _, _) = match self {
+            Self::Objects => (&files!("objects"), OBJECTS_NEED, "object call visits add amount=2"),
+            Self::Bytes => (&files!("bytes"), " }", "call visits 'add 2'"),
+            Self::TypeScript => (&TYPESCRIPT_FILES, "", ""),
         };
         let sdk = sdk.display().to_string().replace('\\', "\\\\").replace('"', "\\\"");
         let fill = |text: &str| {

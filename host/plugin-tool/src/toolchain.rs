@@ -7,6 +7,7 @@ use std::{
     time::SystemTime,
 };
 
+use raft_kv_sandbox::{ModuleError, PluginEngine, PluginModule};
 use sha2::{Digest, Sha256};
 
 use super::{compare::RECORD_FOLDER, typescript};
@@ -215,19 +216,54 @@ pub fn publish(path: &Path, module: &[u8]) -> Result<(), BuildError> {
 pub fn compile(folder: &Path, profile: Profile) -> Result<(PathBuf, Vec<u8>), BuildError> {
     let folder = project_in(folder)?;
     let (work, source_hash) = (work_folder(&folder), source_hash(&folder)?);
-    // Another project of the same name must not replace the module before it is read.
-    let _lock = [&work, &folder.join("target")]
+    let _lock = lock(&folder)?;
+    let (name, bytes) = match is_rust(&folder) {
+        true => compile_rust(&folder, profile, &source_hash)?,
+        false => typescript::compile(&folder, Path::new(typescript::ENTRY), &work, &source_hash)?,
+    };
+    let mark = if profile == Profile::Dev { ".dev" } else { "" };
+    Ok((folder.join("target").join(format!("{name}{mark}.wasm")), bytes))
+}
+
+/// Compiles a file in TypeScript as if it were the `src/index.ts` of the project around it.
+pub(crate) fn compile_source(file: &Path) -> Result<Vec<u8>, BuildError> {
+    let file = file.canonicalize().map_err(|error| unreadable(file, &error))?;
+    let folder = file.ancestors().find(|above| above.join("package.json").is_file());
+    let folder = folder
+        .ok_or_else(|| BuildError::Script("no folder above it has a package.json".to_owned()))?;
+    let (entry, _lock) = (file.strip_prefix(folder).unwrap_or(&file), lock(folder)?);
+    // An edit of other sources then leaves the module, and so its machine code, as it is.
+    let source = fs::read(&file).map_err(|error| unreadable(&file, &error))?;
+    let source_hash = format!("{:x}", Sha256::digest(source));
+    Ok(typescript::compile(folder, entry, &work_folder(folder), &source_hash)?.1)
+}
+
+/// Another project of the same name must not replace a module before it is read.
+fn lock(project: &Path) -> Result<fs::File, BuildError> {
+    let work = work_folder(project);
+    [&work, &project.join("target")]
         .into_iter()
         .try_for_each(fs::create_dir_all)
         .and_then(|()| fs::File::create(work.join("raftkv.lock")))
         .and_then(|file| file.lock().map(|()| file))
-        .map_err(|source| BuildError::Write { path: work.display().to_string(), source })?;
-    let (name, bytes) = match is_rust(&folder) {
-        true => compile_rust(&folder, profile, &source_hash)?,
-        false => typescript::compile(&folder, &work, &source_hash)?,
-    };
-    let mark = if profile == Profile::Dev { ".dev" } else { "" };
-    Ok((folder.join("target").join(format!("{name}{mark}.wasm")), bytes))
+        .map_err(|source| BuildError::Write { path: work.display().to_string(), source })
+}
+
+/// Compiles a module for the sandbox, unless the file `kept` has its machine code.
+pub(crate) fn machine_code(
+    sandbox: &PluginEngine,
+    bytes: &[u8],
+    kept: &Path,
+) -> Result<PluginModule, BuildError> {
+    if let Some(module) =
+        fs::read(kept).ok().and_then(|code| PluginModule::load(sandbox, bytes, &code).ok())
+    {
+        return Ok(module);
+    }
+    let refused = |error: ModuleError| BuildError::Sandbox(error.to_string());
+    let module = PluginModule::compile(sandbox, bytes).map_err(refused)?;
+    publish(kept, &module.artifact().map_err(refused)?)?;
+    Ok(module)
 }
 
 /// Gives the package's name and its module.
@@ -304,6 +340,19 @@ pub fn test(folder: &Path, records: &Path) -> Result<(), BuildError> {
         .status()
         .map_err(|source| BuildError::Run { program: "cargo".to_owned(), source })?;
     if status.success() { Ok(()) } else { Err(BuildError::TestsFail) }
+}
+
+/// Whether a folder holds a project in TypeScript.
+pub fn is_typescript(folder: &Path) -> bool {
+    project_in(folder).is_ok_and(|project| !is_rust(&project))
+}
+
+/// Runs the files `tests/*.test.ts` of a project in TypeScript. `tool` is the path of `raft-kv-plugin`.
+///
+/// # Errors
+/// If there is no Node.js or no test, or a test fails. Node.js prints the failure.
+pub fn test_typescript(folder: &Path, tool: &Path) -> Result<(), BuildError> {
+    typescript::test(&project_in(folder)?, tool)
 }
 
 struct Crate {

@@ -12,22 +12,24 @@ use std::{
 use bytes::Bytes;
 use raft_kv_interface::{Interface, SECTION};
 use raft_kv_sandbox::{
-    Executor, HostError, Limits, MemoryStorage, PluginEngine, PluginFailure, PluginModule,
-    Preloaded, QueryResult, Reuse, with_custom_section,
+    Executor, HostError, Limits, MemoryStorage, PluginEngine, PluginFailure, Preloaded,
+    QueryResult, Reuse, with_custom_section,
 };
 use raft_kv_text::{escape_lines, to_stderr};
 
 use crate::commands;
-use crate::toolchain::{BuildError, publish};
+use crate::toolchain::{BuildError, machine_code};
 
 /// QuickJS under the SDK's objects, without a program.
 const ENGINE: &[u8] = include_bytes!("../../../sdk/typescript/engine/engine.wasm");
 /// The licences of the code in it.
 const NOTICE: &[u8] = include_bytes!("../../../sdk/typescript/engine/NOTICE");
-/// The sources of the library and of the builder.
+/// The sources of the library, the builder and the test kit.
 const FILES: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/typescript_files.rs"));
 /// Their folder in a project. They must match the engine, so each build writes them.
 const SDK_FOLDER: &str = "target/sdk";
+/// The file whose default export is the object's class.
+pub(crate) const ENTRY: &str = "src/index.ts";
 /// The builder's exit code after a mistake of the author.
 const FAULT: i32 = 10;
 /// The packages that the builder imports from the project.
@@ -50,10 +52,11 @@ pub(crate) fn write_sdk(project: &Path) -> io::Result<()> {
 /// Gives the plugin's name and its module. `work` keeps the engine's machine code between builds.
 pub(crate) fn compile(
     project: &Path,
+    entry: &Path,
     work: &Path,
     source_hash: &str,
 ) -> Result<(String, Vec<u8>), BuildError> {
-    let built = bundle(project)?;
+    let built = run(script(project, "main", &TOOLS)?.env("RAFTKV_ENTRY", entry))?;
     let [name, version, has_caller, source] = Vec::from_iter(built.splitn(4, '\n'))[..] else {
         return Err(BuildError::Script("the builder has written no bundle".to_owned()));
     };
@@ -81,36 +84,47 @@ pub(crate) fn compile(
     Ok((name.to_owned(), module))
 }
 
-/// Runs the builder, which reports the author's mistakes itself.
-fn bundle(project: &Path) -> Result<String, BuildError> {
+/// Checks and runs a project's tests, whose kit starts `tool`.
+pub(crate) fn test(project: &Path, tool: &Path) -> Result<(), BuildError> {
+    let mut tests = script(project, "tests", &[&TOOLS[..], &["@types/node"]].concat())?;
+    match run(tests.env("RAFTKV_PLUGIN_TOOL", tool).stdout(Stdio::inherit())) {
+        Err(BuildError::Failed) => Err(BuildError::TestsFail),
+        ran => ran.map(drop),
+    }
+}
+
+/// Prepares a script of the builder, which reports the author's mistakes itself.
+fn script(project: &Path, name: &str, packages: &[&str]) -> Result<Command, BuildError> {
     write_sdk(project).map_err(|source| BuildError::Write { path: SDK_FOLDER.into(), source })?;
     let has =
         |tool: &&str| project.ancestors().any(|in_| in_.join("node_modules").join(tool).is_dir());
-    if !TOOLS.iter().all(has) {
+    if !packages.iter().all(has) {
         let install = ["install", "--include=dev", "--no-audit", "--no-fund", "--loglevel=error"];
-        to_stderr(&run(project, "npm", &install)?.trim());
+        to_stderr(&run(Command::new("npm").current_dir(project).args(install))?.trim());
     }
-    if let Some(tool) = TOOLS.iter().find(|tool| !has(tool)) {
+    if let Some(tool) = packages.iter().find(|tool| !has(tool)) {
         let advice = format!("the build needs a package: run `npm install --save-dev {tool}`");
         return Err(BuildError::Script(advice));
     }
     // Node.js 18 runs no TypeScript.
     let start = format!(
-        "const outfile = require('node:path').resolve('{SDK_FOLDER}/builder.mjs');
-         require('esbuild').buildSync({{ entryPoints: ['{SDK_FOLDER}/builder/main.ts'], outfile, bundle: true,
+        "const outfile = require('node:path').resolve('{SDK_FOLDER}/{name}.mjs');
+         require('esbuild').buildSync({{ entryPoints: ['{SDK_FOLDER}/builder/{name}.ts'], outfile, bundle: true,
            format: 'esm', platform: 'node', packages: 'external', tsconfigRaw: {{}}, logLevel: 'silent' }});
          import(require('node:url').pathToFileURL(outfile));"
     );
-    run(project, "node", &["--eval", &start, &format!("{SDK_FOLDER}/src")])
+    let mut node = Command::new("node");
+    node.current_dir(project).args(["--eval", &start, &format!("{SDK_FOLDER}/src")]);
+    Ok(node)
 }
 
 /// The standard output of a program of Node.js.
-fn run(project: &Path, program: &str, arguments: &[&str]) -> Result<String, BuildError> {
-    let mut command = Command::new(program);
-    let output = command.current_dir(project).args(arguments).stderr(Stdio::inherit()).output();
-    let failed = |source| BuildError::Run { program: program.to_owned(), source };
+fn run(command: &mut Command) -> Result<String, BuildError> {
+    let output = command.stderr(Stdio::inherit()).output();
+    let program = command.get_program().display();
+    let failed = |source| BuildError::Run { program: program.to_string(), source };
     let output = output.map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => BuildError::NoNode(program.to_owned()),
+        io::ErrorKind::NotFound => BuildError::NoNode(program.to_string()),
         _ => failed(error),
     })?;
     match output.status.code() {
@@ -123,7 +137,7 @@ fn run(project: &Path, program: &str, arguments: &[&str]) -> Result<String, Buil
 /// Has the engine compile the bundle to bytecode, and load that.
 fn load(source: &str, work: &Path) -> Result<Result<Preloaded, PluginFailure>, BuildError> {
     let sandbox = PluginEngine::new(1)?;
-    let engine = compiled_engine(&sandbox, &work.join("typescript-engine.compiled"))?;
+    let engine = machine_code(&sandbox, ENGINE, &work.join("typescript-engine.compiled"))?;
     let call = |payload| commands::Command::new(payload).call(0);
     let (source, storage) = (Bytes::copy_from_slice(source.as_bytes()), MemoryStorage::default());
     let compiled = Executor::new(&sandbox, Reuse::Never)?.query_one(
@@ -140,18 +154,6 @@ fn load(source: &str, work: &Path) -> Result<Result<Preloaded, PluginFailure>, B
         QueryResult::Done(Err(failure)) => Ok(Err(failure)),
         QueryResult::OverBudget => unreachable!("it has no inline budget"),
     }
-}
-
-fn compiled_engine(sandbox: &PluginEngine, kept: &Path) -> Result<PluginModule, BuildError> {
-    if let Some(engine) =
-        fs::read(kept).ok().and_then(|code| PluginModule::load(sandbox, ENGINE, &code).ok())
-    {
-        return Ok(engine);
-    }
-    let refused = |error: raft_kv_sandbox::ModuleError| BuildError::Sandbox(error.to_string());
-    let engine = PluginModule::compile(sandbox, ENGINE).map_err(refused)?;
-    publish(kept, &engine.artifact().map_err(refused)?)?;
-    Ok(engine)
 }
 
 impl From<HostError> for BuildError {

@@ -317,6 +317,41 @@ fn a_test_shows_log_lines_and_a_check_warns_of_an_export_that_takes_no_command()
     assert!(said.contains("warning: `query` returns") && !said.contains("`apply`"), "{said}");
 }
 
+/// Answers with its command, and traps if that begins with `!`.
+const ECHO: &str = r#"(module (@custom "raftkv" "name=echo\nversion=0.1.0\nabi=1\n")
+    (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
+    (import "raftkv_v1" "respond" (func $respond (param i32 i32)))
+    (memory (export "memory") 1)
+    (func (export "apply") (export "query")
+      (call $respond (i32.const 0) (i32.wrap_i64 (call $next (i32.const 0) (i32.const 999))))
+      (if (i32.eq (i32.load8_u (i32.const 0)) (i32.const 33)) (then unreachable))))"#;
+
+#[test]
+fn a_file_of_commands_asserts_answers_and_failures() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("echo.wasm"), wat::parse_str(ECHO).unwrap()).unwrap();
+    for (commands, expected, words) in [
+        ("a\n!", 0, "fails (trap)"),
+        ("!\n!", 1, "all commands of commands.txt fail"),
+        ("!\n@fails\n!\r\n\r\n@fails\ttrap ", 0, "2 assertions passed"),
+        ("a b\n@answers a b\nhex:\n@answers\nhex:ff\n@answers hex:FF", 0, "3 assertions passed"),
+        ("{\"a\":[2.0],\"b\":\"ü\"}\n@answers {\"b\": \"\\u00fc\", \"a\": [2]}", 0, "passed"),
+        ("2\n@answers 3", 1, "txt, line 2:\n  expected: answers 3\n  actual:   answers 2\n"),
+        ("[36893488147419103232]\n@answers [36893488147419103233]", 1, "1 unexpected result"),
+        ("[1,2]\n@answers [1]\n{\"a\":1}\n@answers {}\n1\n@answers \"1\"", 1, "3 unexpected"),
+        ("a\n@fails\n!\n@fails tra\n!\n@answers !", 1, "3 unexpected results"),
+        ("a\n@answers a\n!", 1, "line 3:\n  expected: any answer"),
+        ("@answers a\na", 2, "line 1: write one @answers or @fails below"),
+        ("a\n@answers a\n@fails", 2, "line 3: write one"),
+        ("a\n  @answers b", 2, "not indented"),
+    ] {
+        fs::write(folder.path().join("commands.txt"), commands).unwrap();
+        let (code, said, error) = run(folder.path(), &["test", "echo.wasm"]);
+        let said = said + &error;
+        assert!(code == expected && said.contains(words), "{commands}: {code}: {said}");
+    }
+}
+
 /// Each command asks for a wake three seconds later, which emits the configuration.
 const ALARM: &str = r#"(module (@custom "raftkv" "name=alarm\nversion=0.1.0\nabi=1\n")
     (import "raftkv_v1" "exchange" (func $exchange (param i32 i32 i32 i32 i32) (result i64)))

@@ -23,7 +23,7 @@ use std::{
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use raft_kv::{
     author::{
-        bench, compare, describe, determinism, pitfalls,
+        bench, compare, describe, determinism, kit, pitfalls,
         project::{self, ProjectError, Template},
         toolchain::{self, BuildError},
     },
@@ -46,7 +46,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const EXIT_CODES: &str = "\
 Exit codes:
   0  success
-  1  the plugin is faulty: it does not compile, a node refuses it, or it is not deterministic
+  1  the plugin is faulty: it does not compile, a node refuses it, a test fails, or it is not deterministic
   2  bad usage
   3  this machine or the cluster cannot do it, for example for lack of a compiler";
 
@@ -56,7 +56,10 @@ A file of commands has one on each line, as text or as hex:00ff. Other lines:
   @key NAME     the routing key of the commands after it (default: key); all keys share one slot
   @caller NAME  the user who sends them; @caller alone for none (the default)
   @step 250ms   the replicated time between them (default: 1s; bench always uses 1ms)
-  @wait 10s     more time passes here; wakes run when they are due (bench runs none)";
+  @wait 10s     more time passes here; wakes run when they are due (bench runs none)
+  @answers 5    the command above must give this answer: text, JSON or hex:00ff
+  @fails WORDS  it must fail, with these words in its error
+In a file with @answers or @fails, all other commands must succeed. bench and --determinism skip both.";
 
 /// Makes, builds, tries and deploys plugins for RaftKV
 #[derive(Debug, Parser)]
@@ -113,9 +116,12 @@ enum Action {
         /// The module
         module: PathBuf,
     },
-    /// Run commands on an empty state and show their results, writes, events, wakes and log lines
+    /// Run commands with a module, and show and check their results; or run a TypeScript project's tests
     #[command(after_help = COMMANDS_FILE)]
     Test(Try),
+    /// Serve the test kit for TypeScript on standard input and output
+    #[command(hide = true)]
+    TestKit,
     /// Measure a module on a database in a temporary folder, as a node runs it
     #[command(after_help = COMMANDS_FILE)]
     Bench(Measure),
@@ -123,18 +129,18 @@ enum Action {
 
 #[derive(Debug, Args)]
 struct Try {
-    /// The module
-    module: PathBuf,
+    /// The module; without one, the files tests/*.test.ts of the project in this folder run
+    module: Option<PathBuf>,
     /// Commands, one a line, as text or as hex:00ff
-    #[arg(long, default_value = "commands.txt")]
+    #[arg(long, default_value = "commands.txt", requires = "module")]
     commands: PathBuf,
     #[command(flatten)]
     config: Configuration,
     /// Run them in many ways and compare: kept and fresh instances, differing batches
-    #[arg(long)]
+    #[arg(long, requires = "module")]
     determinism: bool,
     /// The random seed that --determinism cuts batches by
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, default_value_t = 1, requires = "module")]
     seed: u64,
     /// Run the tests of the project in DIR, replay their calls with the module, and compare
     #[arg(
@@ -142,6 +148,7 @@ struct Try {
         value_name = "DIR",
         num_args = 0..=1,
         default_missing_value = ".",
+        requires = "module",
         conflicts_with_all = ["determinism", "config", "config_file"]
     )]
     compare: Option<PathBuf>,
@@ -288,10 +295,13 @@ fn run(action: Action) -> Result<(), Failure> {
         }
         Action::Build { dir, config } => build::build(&dir, &config, false).map(drop),
         Action::Check { module } => check(&module, false).map(drop),
-        Action::Test(Try { module, compare: Some(dir), machine, .. }) => {
+        Action::TestKit => kit::serve(engine()?, io::stdin().lock(), io::stdout())
+            .map_err(|error| Failure::Here(format!("the test has gone: {error}"))),
+        Action::Test(Try { module: None, config, .. }) => trial::test_project(&config),
+        Action::Test(Try { module: Some(module), compare: Some(dir), machine, .. }) => {
             compared(&module, &dir, machine.as_deref())
         }
-        Action::Test(Try { module, commands, config, determinism, seed, .. }) => {
+        Action::Test(Try { module: Some(module), commands, config, determinism, seed, .. }) => {
             test(&module, &commands, &config, determinism.then_some(seed))
         }
         Action::Bench(measure) => measured(&measure),
@@ -306,7 +316,11 @@ fn new(
 ) -> Result<(), Failure> {
     let folder = dir.unwrap_or_else(|| name.into());
     template.make(name, &folder, sdk.as_deref())?;
-    let first = if matches!(template, Template::TypeScript) { "npm install" } else { "cargo test" };
+    let first = if matches!(template, Template::TypeScript) {
+        "npm install\n    npm test"
+    } else {
+        "cargo test"
+    };
     say(&format!(
         "made {}; next:\n    cd {}\n    {first}\n    raft-kv-plugin dev",
         folder.display(),
@@ -438,7 +452,7 @@ fn compared(path: &Path, dir: &Path, machine: Option<&str>) -> Result<(), Failur
 fn measured(measure: &Measure) -> Result<(), Failure> {
     let engine = engine()?;
     let (_, module) = load(&measure.module, &engine)?;
-    let read = |path: &Path| measure.config.commands(path).map(|script| script.commands);
+    let read = |path: &Path| measure.config.commands(path).map(|(script, _)| script.commands);
     let commands = read(&measure.commands)?;
     let queries = measure.queries.as_deref().map(read).transpose()?;
     let plan = bench::Plan {

@@ -1,0 +1,135 @@
+//! The tool's side of the test kit in `sdk/typescript/testing`: keyspaces in memory, driven by lines of
+//! JSON. The tool writes the other side into each project, so the two are always of one version.
+
+mod keyspace;
+mod report;
+mod version;
+
+use std::{
+    collections::BTreeMap,
+    io::{self, BufRead, Write},
+    path::PathBuf,
+    rc::Rc,
+};
+
+use raft_kv_sandbox::PluginEngine;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use self::keyspace::{Activation, Keyspace, MethodCall};
+use self::report::Report;
+use self::version::Version;
+
+/// Both last as long as the process of a test file.
+const MAX_KEYSPACES: usize = 100_000;
+const MAX_VERSIONS: usize = 100;
+
+/// An error is thrown in the test, as text.
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+/// Versions and keyspaces are named by their places.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Request {
+    Load(PathBuf),
+    /// A keyspace with this version and time.
+    Create(usize, u64),
+    Act(usize, Action),
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Action {
+    Call(MethodCall),
+    Show(Value),
+    RunFor(u64),
+    Activate(usize, Activation),
+}
+
+/// Answers each line of `input` with one line, until it ends.
+///
+/// # Errors
+/// If a line cannot be read or written.
+pub fn serve(
+    mut engine: PluginEngine,
+    input: impl BufRead,
+    mut output: impl Write,
+) -> io::Result<()> {
+    // That limit is in real time, on which no test should depend.
+    engine.log_lines_per_second = u32::MAX;
+    let (places, versions, keyspaces) = Default::default();
+    let mut kit = Kit { engine, places, versions, keyspaces, last_log_line: 0 };
+    for line in input.lines() {
+        let reply = kit.answer(&line?).map_err(|error| error.to_string());
+        writeln!(output, "{}", serde_json::to_string(&reply)?)?;
+        output.flush()?;
+    }
+    Ok(())
+}
+
+struct Kit {
+    engine: PluginEngine,
+    places: BTreeMap<PathBuf, usize>,
+    versions: Vec<Rc<Version>>,
+    keyspaces: Vec<Keyspace>,
+    last_log_line: u64,
+}
+
+impl Kit {
+    fn answer(&mut self, line: &str) -> Result<Value> {
+        let request = serde_json::from_str(line);
+        match request.map_err(|error| format!("the test kit got a wrong value: {error}"))? {
+            Request::Load(path) => {
+                let place = self.load(path)?;
+                Ok(json!({ "module": place, "interface": self.versions[place].description }))
+            }
+            Request::Create(version, time_ms) => {
+                check_room("keyspaces", self.keyspaces.len(), MAX_KEYSPACES)?;
+                let version = version_at(&self.versions, version)?;
+                self.keyspaces.push(Keyspace::new(self.engine.clone(), version, time_ms));
+                Ok(json!(self.keyspaces.len() - 1))
+            }
+            Request::Act(keyspace, action) => Ok(json!(self.act(keyspace, action)?)),
+        }
+    }
+
+    fn load(&mut self, path: PathBuf) -> Result<usize> {
+        if let Some(place) = self.places.get(&path) {
+            return Ok(*place);
+        }
+        check_room("versions", self.versions.len(), MAX_VERSIONS)?;
+        let version = Version::load(&self.engine, &path)
+            .map_err(|error| format!("{}: {error}", path.display()))?;
+        self.versions.push(Rc::new(version));
+        self.places.insert(path, self.versions.len() - 1);
+        Ok(self.versions.len() - 1)
+    }
+
+    fn act(&mut self, keyspace: usize, action: Action) -> Result<Report> {
+        let keyspace = self.keyspaces.get_mut(keyspace).ok_or("there is no such keyspace")?;
+        let done = match action {
+            Action::Call(call) => keyspace.call(call),
+            Action::Show(request) => keyspace.show(&request),
+            Action::RunFor(time_ms) => keyspace.run_for(time_ms),
+            Action::Activate(version, activation) => {
+                keyspace.activate(version_at(&self.versions, version)?, activation)
+            }
+        };
+        let lines = self.engine.recent_lines.after(0, self.last_log_line);
+        self.last_log_line = lines.last().map_or(self.last_log_line, |line| line.sequence);
+        let mut report = keyspace.take_report();
+        report.log(lines);
+        done.map(|()| report)
+    }
+}
+
+fn version_at(versions: &[Rc<Version>], place: usize) -> Result<Rc<Version>> {
+    Ok(Rc::clone(versions.get(place).ok_or("there is no such version")?))
+}
+
+fn check_room(what: &str, count: usize, most: usize) -> Result<()> {
+    match count < most {
+        true => Ok(()),
+        false => Err(format!("a test file can have {most} {what}: split it").into()),
+    }
+}

@@ -1,0 +1,217 @@
+//! A test's keyspace: one slot in memory, and a time that moves only on request.
+
+use std::{mem, rc::Rc};
+
+use bytes::Bytes;
+use raft_kv_engine::{LocalSwitch, limits_of};
+use raft_kv_interface::Kind;
+use raft_kv_proto::object::method_call;
+use raft_kv_sandbox::{
+    Call, Executor, FailureKind, MemoryStorage, PluginEngine, PluginFailure, PluginResult,
+    QueryResult, Reuse, Seed,
+};
+use raft_kv_storage::Allowance;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{Report, Result, Version};
+use crate::commands::{Command, SLOT};
+use crate::wakes::{MAX_WAKES_IN_A_ROW, Wakes};
+
+#[derive(Deserialize)]
+pub(super) struct MethodCall {
+    key: String,
+    caller: Option<String>,
+    method: String,
+    arguments: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Activation {
+    config: String,
+    fuel: u64,
+    memory_bytes: u64,
+    allow_breaking: bool,
+    /// Whether a gradual step runs to its end.
+    finish: bool,
+}
+
+pub(super) struct Keyspace {
+    engine: PluginEngine,
+    version: Rc<Version>,
+    allowance: Allowance,
+    config: Bytes,
+    storage: MemoryStorage,
+    wakes: Wakes,
+    index: u64,
+    time_ms: u64,
+    report: Report,
+}
+
+impl Keyspace {
+    pub(super) fn new(engine: PluginEngine, version: Rc<Version>, time_ms: u64) -> Self {
+        let (allowance, config, storage, wakes, report) = Default::default();
+        Keyspace { engine, version, allowance, config, storage, wakes, index: 0, time_ms, report }
+    }
+
+    pub(super) fn take_report(&mut self) -> Report {
+        self.report.time_ms = self.time_ms;
+        mem::take(&mut self.report)
+    }
+
+    pub(super) fn call(&mut self, call: MethodCall) -> Result<()> {
+        let MethodCall { key, caller, method, arguments } = call;
+        if key.is_empty() {
+            return Err("an object's key must not be empty".into());
+        }
+        let command = Command {
+            key: key.into(),
+            caller: caller.map(Bytes::from),
+            ..self.command(&method, &arguments)
+        };
+        let (result, is_costly) =
+            match self.version.interface.method(&method).map(|method| method.kind) {
+                Some(Kind::Command) => self.apply(&command)?,
+                _ => self.query(&command)?,
+            };
+        if is_costly && result.is_ok() {
+            self.report.warn_of_fuel(&format!("the method {method}"), self.fuel());
+        }
+        self.report.answer(result);
+        Ok(())
+    }
+
+    pub(super) fn show(&mut self, request: &Value) -> Result<()> {
+        let (result, _) = self.query(&self.command("$show", &request.to_string()))?;
+        self.report.answer(result);
+        Ok(())
+    }
+
+    pub(super) fn run_for(&mut self, time_ms: u64) -> Result<()> {
+        let end_ms = self.time_ms.saturating_add(time_ms);
+        self.finish_conversion()?;
+        for _ in 0..=MAX_WAKES_IN_A_ROW {
+            let next_ms = self.wakes.next_ms(&self.storage, self.time_ms);
+            let Some(due_ms) = next_ms.filter(|due_ms| *due_ms <= end_ms) else {
+                self.time_ms = end_ms;
+                return Ok(());
+            };
+            self.time_ms = due_ms;
+            match self.wake()? {
+                (Err(failure), _) => self.report.fail("a timer failed: ", &failure),
+                (Ok(_), true) => self.report.warn_of_fuel("a timer", self.fuel()),
+                (Ok(_), false) => {}
+            }
+        }
+        Err(format!(
+            "stopped after {MAX_WAKES_IN_A_ROW} wakes: a timer must not keep setting itself without \
+             a delay; if there are that many, let the time pass in several calls of `runFor`"
+        )
+        .into())
+    }
+
+    pub(super) fn activate(&mut self, next: Rc<Version>, activation: Activation) -> Result<()> {
+        let Activation { config, fuel, memory_bytes, allow_breaking, finish } = activation;
+        let (config, allowance) =
+            (Bytes::from(config), Allowance { fuel, memory_bytes, fresh_instances: false });
+        self.index += 1;
+        let switch = LocalSwitch {
+            from: self.version.with(self.allowance, &self.config),
+            to: next.with(allowance, &config),
+            index: self.index,
+            time_ms: self.time_ms,
+            allow_breaking,
+        };
+        let scratch = tempfile::tempdir()?;
+        if let Some(refusal) = switch.run(&self.engine, &mut self.storage, scratch.path())? {
+            (self.report.refusal, self.report.breaks) = (Some(refusal.reason), refusal.breaks);
+            return Ok(());
+        }
+        (self.version, self.allowance, self.config) = (next, allowance, config);
+        self.wakes = Wakes::default();
+        if finish { self.finish_conversion() } else { Ok(()) }
+    }
+
+    /// Runs the wakes of a gradual step without their pauses, so that the time stays the test's.
+    fn finish_conversion(&mut self) -> Result<()> {
+        let mut last = None;
+        for _ in 0..MAX_WAKES_IN_A_ROW {
+            if !self.is_converting()
+                || self.storage.wake_time(SLOT).is_none_or(|due_ms| due_ms > self.time_ms)
+            {
+                break;
+            }
+            match self.wake()?.0 {
+                Ok(_) => {}
+                // A step finds its batch size in this way.
+                Err(failure) if failure.kind == FailureKind::OutOfFuel => last = Some(failure),
+                Err(failure) => self.report.fail("during the gradual step: ", &failure),
+            }
+        }
+        if self.is_converting() {
+            let message = "it has rows left".to_owned();
+            let failure =
+                last.unwrap_or(PluginFailure { kind: FailureKind::Failed, code: 0, message });
+            self.report.fail("the gradual step does not finish: ", &failure);
+        }
+        Ok(())
+    }
+
+    /// The SDK keeps the progress of a gradual step under the empty key.
+    fn is_converting(&self) -> bool {
+        self.storage.rows().contains_key(&SLOT.to_be_bytes()[..])
+    }
+
+    fn fuel(&self) -> u64 {
+        limits_of(self.allowance).fuel_per_command
+    }
+
+    fn command(&self, method: &str, arguments: &str) -> Command {
+        let command = Command::new(method_call(method, arguments.as_bytes()));
+        Command { key: Bytes::new(), config: self.config.clone(), time_ms: self.time_ms, ..command }
+    }
+
+    fn wake(&mut self) -> Result<(PluginResult, bool)> {
+        let ran = self.apply(&self.wakes.command(self.time_ms, self.config.clone()))?;
+        self.wakes.ran(self.time_ms, ran.0.is_err());
+        Ok(ran)
+    }
+
+    /// Gives the result, and whether it took more than half of the fuel.
+    fn apply(&mut self, command: &Command) -> Result<(PluginResult, bool)> {
+        self.index += 1;
+        let mut batch = Executor::new(&self.engine, Reuse::Never)?.apply(
+            &self.version.module,
+            &limits_of(self.allowance),
+            vec![command.call(self.index)],
+            Box::new(mem::take(&mut self.storage)),
+        )?;
+        self.storage = MemoryStorage::back(batch.storage).unwrap_or_default();
+        self.storage.take_sealed();
+        self.report.emit(&batch.events);
+        let result = batch.results.pop().expect("the first command of a batch always runs");
+        Ok((result, batch.fuel > self.fuel() / 2))
+    }
+
+    /// Like [`Self::apply`]. A query's fuel is not reported, so it first runs with half of it.
+    fn query(&mut self, command: &Command) -> Result<(PluginResult, bool)> {
+        let mut budget = Some(self.fuel() / 2);
+        loop {
+            let outcome = Executor::new(&self.engine, Reuse::Never)?.query_one(
+                &self.version.module,
+                &limits_of(self.allowance),
+                budget,
+                Call { seed: Seed::Given([0; 32]), ..command.call(self.index) },
+                Box::new(mem::take(&mut self.storage)),
+            )?;
+            self.storage = MemoryStorage::back(outcome.storage).unwrap_or_default();
+            if let QueryResult::Done(result) = outcome.result {
+                return Ok((result, budget.is_none()));
+            }
+            let lines = self.engine.recent_lines.after(0, 0);
+            self.report.repeated_until = lines.last().map_or(0, |line| line.sequence);
+            budget = None;
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The result and the output of one action of a test.
+
+use raft_kv_proto::object::ObjectError;
+use raft_kv_sandbox::{Events, LogLine, PluginFailure, PluginResult};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Report {
+    answer: Option<String>,
+    failure: Option<Value>,
+    /// Why an activation did not take place.
+    pub(super) refusal: Option<String>,
+    pub(super) breaks: Vec<String>,
+    /// Keys, and events as JSON.
+    events: Vec<(String, String)>,
+    logs: Vec<Value>,
+    warnings: Vec<String>,
+    pub(super) time_ms: u64,
+    /// The sequence number of the last log line that a rerun has written again.
+    #[serde(skip)]
+    pub(super) repeated_until: u64,
+}
+
+impl Report {
+    pub(super) fn answer(&mut self, result: PluginResult) {
+        match result {
+            Ok(answer) => self.answer = Some(text(&answer)),
+            Err(failure) => self.fail("", &failure),
+        }
+    }
+
+    /// The first failure counts. `context` precedes its message.
+    pub(super) fn fail(&mut self, context: &str, failure: &PluginFailure) {
+        let is_named = |error: &ObjectError<'_>| !error.name.contains(' ');
+        let (code, status, message) =
+            match ObjectError::of(failure.code, &failure.message).filter(is_named) {
+                Some(error) => (error.name.to_owned(), error.status, error.message),
+                None => (failure.kind.to_string().replace(' ', "_"), 500, &*failure.message),
+            };
+        let message = format!("{context}{message}");
+        self.failure
+            .get_or_insert_with(|| json!({ "code": code, "status": status, "message": message }));
+    }
+
+    pub(super) fn emit(&mut self, events: &Events) {
+        self.events.extend(events.iter().map(|event| (text(event.topic), text(event.data))));
+    }
+
+    pub(super) fn warn_of_fuel(&mut self, what: &str, limit: u64) {
+        self.warnings.push(format!(
+            "{what} used more than half of its fuel ({limit}), and may fail with more data: handle \
+             fewer rows in one call, or activate the plugin with a higher --fuel"
+        ));
+    }
+
+    pub(super) fn log(&mut self, lines: Vec<LogLine>) {
+        for line in lines.into_iter().filter(|line| line.sequence > self.repeated_until) {
+            let level = ["error", "warn", "info", "debug"][line.level.min(3) as usize];
+            self.logs.push(json!({ "level": level, "text": line.text }));
+        }
+    }
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}

@@ -1,0 +1,122 @@
+/** `raftkv-plugin/testing`: runs a plugin's module in the node's sandbox, with its rows in memory. */
+
+import { Keyspace, type Version, load, whole } from "./keyspace.js";
+import { ask } from "./tool.js";
+import { CallError } from "./types.js";
+import type { EventOf, Handle, LogLine, StartOptions, State, SwitchOptions } from "./types.js";
+import { encodeArguments, revive } from "./values.js";
+
+export * from "./types.js";
+export type { TestObjects };
+
+/** The name under which `$show` lists timers. */
+const TIMERS = "$timers";
+const ROWS_PER_PAGE = 100;
+
+interface Shown {
+  fields: State["fields"];
+  tables: Record<string, { rows: { key: unknown; value: unknown }[]; cursor: string | null }>;
+}
+
+/**
+ * Starts an empty keyspace with objects of the class `T`.
+ *
+ * @param source A source file, a project or a built module, relative to the project's folder.
+ */
+export async function testObjects<T>(source = "src/index.ts", options: StartOptions = {}): Promise<TestObjects<T>> {
+  const timeMs = whole("the time in milliseconds since 1970", options.time?.getTime() ?? Date.UTC(2030, 0));
+  const version = await load(source);
+  const keyspace = new Keyspace(await ask({ create: [version.module, timeMs] }), { version });
+  await keyspace.activate({ version }, options);
+  return new TestObjects(keyspace, version);
+}
+
+/** A keyspace as the callers of one version see it. After a switch it calls the new version, as an old client does. */
+class TestObjects<T> {
+  constructor(
+    private readonly keyspace: Keyspace,
+    private readonly version: Version,
+  ) {}
+
+  /** The object with this key, called by this user or by none. */
+  at(key: string, { caller }: { caller?: string } = {}): Handle<T> {
+    const { methods, $defs } = this.version.interface;
+    const calls = methods
+      .filter(({ kind }) => kind !== "timer")
+      .map((method) => [
+        method.name,
+        async (...values: unknown[]) => {
+          const call = { key, caller, method: method.name, arguments: encodeArguments(method, values) };
+          return revive(await this.keyspace.run({ call }), [method.result], $defs);
+        },
+      ]);
+    return Object.fromEntries(calls) as Handle<T>;
+  }
+
+  /** The plugin's time, which only `runFor` moves. */
+  now(): Date {
+    return new Date(this.keyspace.timeMs);
+  }
+
+  /** Lets time pass, and fires each timer at its time. Afterwards it rejects with the first failure of a timer. */
+  async runFor(milliseconds: number): Promise<void> {
+    await this.keyspace.run({ runFor: whole("the time in milliseconds", milliseconds) });
+  }
+
+  /** Takes the events so far. */
+  events<Event = EventOf<T>>(): { key: string; event: Event }[] {
+    return this.keyspace.events.splice(0) as { key: string; event: Event }[];
+  }
+
+  /** Takes the plugin's log lines so far. */
+  logs(): LogLine[] {
+    return this.keyspace.logs.splice(0);
+  }
+
+  /** Takes the warnings so far, of calls and timers that used more than half of their fuel. They are also printed. */
+  warnings(): string[] {
+    return this.keyspace.warnings.splice(0);
+  }
+
+  /** An object's fields, tables and timers, or `undefined` if it does not exist. */
+  async state(key: string): Promise<State | undefined> {
+    const show = async (page?: object): Promise<Shown> =>
+      (await this.keyspace.run({ show: { key, limit: ROWS_PER_PAGE, ...page } })) as Shown;
+    const first = await show().catch((error: unknown) => {
+      if (!(error instanceof CallError && error.code === "not_found")) throw error;
+    });
+    if (!first) return undefined;
+    const all: State["tables"] = {};
+    for (const table of Object.keys(first.tables)) {
+      const rows: [unknown, unknown][] = (all[table] = []);
+      let page = first.tables[table];
+      while (page) {
+        for (const row of page.rows) rows.push([row.key, row.value]);
+        page = page.cursor === null ? undefined : (await show({ table, after: page.cursor })).tables[table];
+      }
+    }
+    const { [TIMERS]: timers = [], ...tables } = all;
+    return { fields: first.fields, tables, timers: Object.fromEntries(timers) as State["timers"] };
+  }
+
+  /** Sets the keyspace's configuration. It rejects with a `SwitchError` if the plugin refuses that. */
+  async setConfig(config: string): Promise<void> {
+    await this.keyspace.activate(this.keyspace.active, { config, finish: false });
+  }
+
+  /**
+   * Activates another version, with its steps up or down, and gives the same keyspace with its types. It rejects with
+   * a `SwitchError` if a node would refuse the switch, or report breaks.
+   */
+  async switchTo<Next>(source: string, options: SwitchOptions = {}): Promise<TestObjects<Next>> {
+    const version = await load(source);
+    await this.keyspace.activate({ ...this.keyspace.active, version }, options);
+    return new TestObjects(this.keyspace, version);
+  }
+
+  /** Switches to the previous version, with the settings that it had. */
+  async rollback(options: SwitchOptions = {}): Promise<void> {
+    if (!this.keyspace.previous) throw new Error("there is no previous version: call `switchTo` first");
+    await this.keyspace.activate(this.keyspace.previous, options);
+  }
+}

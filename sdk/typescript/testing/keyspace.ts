@@ -1,0 +1,100 @@
+/** A keyspace in the tool's memory, with its versions and the output that the test has not read yet. */
+
+import path from "node:path";
+
+import type { Description } from "../src/description.js";
+import { ask } from "./tool.js";
+import { CallError, type LogLine, type Settings, SwitchError, type SwitchOptions } from "./types.js";
+import { revive } from "./values.js";
+
+/** The most unread events, log lines and warnings of each kind. The oldest go first. */
+const MAX_UNREAD = 100_000;
+
+/** A module that the tool has loaded. */
+export interface Version {
+  module: number;
+  interface: Description;
+}
+
+interface Activation extends Settings {
+  version: Version;
+}
+
+/** `Report` in the tool's `kit/report.rs`. */
+interface Report {
+  answer: string | null;
+  failure: { code: string; status: number; message: string } | null;
+  refusal: string | null;
+  breaks: string[];
+  events: [key: string, json: string][];
+  logs: LogLine[];
+  warnings: string[];
+  timeMs: number;
+}
+
+/** Builds a source file or a project, or reads a module, once for each process. */
+export function load(source: string): Promise<Version> {
+  if (typeof source !== "string")
+    throw new TypeError('give the class as a type and its file as a path, as in `testObjects<Cart>("src/index.ts")`');
+  return ask({ load: path.resolve(source) });
+}
+
+/** Throws unless a number is whole and not negative. */
+export function whole(what: string, value: number): number {
+  if (Number.isSafeInteger(value) && value >= 0) return value;
+  throw new RangeError(`${what} must be a whole number from 0 on, and is ${value}`);
+}
+
+function append<T>(unread: T[], more: T[]): void {
+  for (const item of more) unread.push(item);
+  unread.splice(0, unread.length - MAX_UNREAD);
+}
+
+export class Keyspace {
+  readonly events: { key: string; event: unknown }[] = [];
+  readonly logs: LogLine[] = [];
+  readonly warnings: string[] = [];
+  previous: Activation | undefined;
+  timeMs = 0;
+  private readonly printed = new Set<string>();
+
+  constructor(
+    private readonly id: number,
+    public active: Activation,
+  ) {}
+
+  /** Runs an action, and gives its answer as parsed JSON. */
+  async run(action: object): Promise<unknown> {
+    return this.receive(await ask({ act: [this.id, action] }));
+  }
+
+  /** `options` override the settings of `base`. */
+  async activate(base: Activation, options: SwitchOptions): Promise<void> {
+    const { config = base.config ?? "", fuel = base.fuel ?? 0, memoryBytes = base.memoryBytes ?? 0 } = options;
+    const settings = { config, fuel: whole("fuel", fuel), memoryBytes: whole("memoryBytes", memoryBytes) };
+    const [{ version }, { allowBreaking = false, finish = true }] = [base, options];
+    const activate = [version.module, { ...settings, allowBreaking, finish }];
+    const report = await ask<Report>({ act: [this.id, { activate }] });
+    if (report.refusal === null) {
+      if (version.module !== this.active.version.module) this.previous = this.active;
+      this.active = { version, ...settings };
+    }
+    this.receive(report);
+  }
+
+  private receive({ answer, failure, refusal, breaks, events, logs, warnings, timeMs }: Report): unknown {
+    const { events: schema, $defs } = this.active.version.interface;
+    const revived = events.map(([key, json]) => ({ key, event: revive(JSON.parse(json), [schema], $defs) }));
+    this.timeMs = timeMs;
+    append(this.events, revived);
+    append(this.logs, logs);
+    append(this.warnings, warnings);
+    for (const warning of warnings) {
+      if (!this.printed.has(warning)) console.warn(`warning: ${warning}`);
+      this.printed.add(warning);
+    }
+    if (refusal !== null) throw new SwitchError(refusal, breaks);
+    if (failure) throw new CallError(failure.code, failure.status, failure.message);
+    return JSON.parse(answer ?? "null");
+  }
+}

@@ -1,0 +1,97 @@
+/** The types and errors that a test sees. */
+
+import type { Cx, QueryCx } from "../src/cx.js";
+
+/** A parameter of the type `any` is no context. */
+type WithoutContext<P extends unknown[]> = P extends [infer First, ...infer Rest]
+  ? unknown extends First
+    ? P
+    : [First] extends [QueryCx]
+      ? Rest
+      : P
+  : P;
+
+/** JSON has no `undefined`. */
+type Answer<R> = R extends void ? null : R;
+
+/** The public methods of the class `T`, without their context. Each rejects with a `CallError` if the call fails. */
+export type Handle<T> = {
+  readonly [K in keyof T as T[K] extends (...values: never) => unknown ? K : never]: T[K] extends (
+    ...values: infer P
+  ) => infer R
+    ? (...values: WithoutContext<P>) => Promise<Answer<R>>
+    : never;
+};
+
+/** The type of events that the public commands of `T` name. */
+export type EventOf<T> = {
+  [K in keyof T]-?: T[K] extends (cx: infer First, ...values: never) => unknown
+    ? unknown extends First
+      ? never
+      : First extends Cx<infer Event>
+        ? Event
+        : never
+    : never;
+}[keyof T];
+
+/** The settings of an activation. A switch keeps those that it is not given. */
+export interface Settings {
+  /** The keyspace's configuration, at most 4 KiB. */
+  config?: string;
+  /** The fuel of one call. */
+  fuel?: number;
+  /** The memory of one call. */
+  memoryBytes?: number;
+}
+
+export interface StartOptions extends Settings {
+  /** By default 2030-01-01 00:00 UTC. */
+  time?: Date;
+}
+
+export interface SwitchOptions extends Settings {
+  /** Switches in spite of breaks, as `deploy --allow-breaking` does. */
+  allowBreaking?: boolean;
+  /** With `false`, a gradual step converts no rows until `runFor`, so calls meet rows of the old layout. */
+  finish?: boolean;
+}
+
+export interface LogLine {
+  level: "error" | "warn" | "info" | "debug";
+  text: string;
+}
+
+/** An object as it is stored: plain JSON under the stored names. */
+export interface State {
+  fields: Record<string, unknown>;
+  tables: Record<string, [key: unknown, value: unknown][]>;
+  timers: Record<string, { due: string; method: string; arguments: Record<string, unknown> }>;
+}
+
+/** A call or a timer failed, and changed nothing. */
+export class CallError extends Error {
+  override readonly name = "CallError";
+
+  constructor(
+    /** The error's name, such as `not_found` or `already_here`, or a fault, such as `panic` or `out_of_fuel`. */
+    readonly code: string,
+    /** The HTTP status of the error's kind; 500 for a fault. */
+    readonly status: number,
+    message: string,
+  ) {
+    super(message);
+  }
+}
+
+/** An upgrade, a rollback or a configuration was refused, and changed nothing. */
+export class SwitchError extends Error {
+  override readonly name = "SwitchError";
+
+  constructor(
+    reason: string,
+    /** The changes that would break callers or data. */
+    readonly breaks: string[],
+  ) {
+    super([reason, ...breaks].join("\n  - "));
+  }
+}
