@@ -31,7 +31,10 @@ else
     rm -rf "$work/dist"
     "$tools/pip" wheel --quiet --no-deps --no-build-isolation --wheel-dir "$work/dist" .
     python3 -m venv --clear --without-pip "$work/env"
-    "$tools/pip" --python "$work/env" "${install[@]}" "$work"/dist/*.whl pytest pytest-timeout
+    "$tools/pip" --python "$work/env" "${install[@]}" "$work"/dist/*.whl pytest pytest-timeout attrs
+    # The generator needs an older httpx than the tests use.
+    python3 -m venv --without-pip "$work/generator"
+    "$tools/pip" --python "$work/generator" install --quiet --no-compile --requirement generator.txt
     seats=$programs/seats.wasm
     [[ -f $seats ]] || {
         "$programs/raft-kv-plugin" build ../../plugins/seats
@@ -42,5 +45,6 @@ else
     "$programs/raft-kv-plugin" generate "$seats" --lang python --out "$work/stubs/seats.py"
     "$tools/mypy" --strict --cache-dir "$work/mypy" --python-executable "$work/env/bin/python" "$work/stubs"
     PYTHONPATH=$work/stubs RAFTKV_SEATS=$seats RAFTKV_PROGRAMS=$programs \
+        RAFTKV_GENERATOR=$work/generator/bin/openapi-python-client \
         "$work/env/bin/pytest" -q -p no:cacheprovider --basetemp "$work/tmp" tests
 fi

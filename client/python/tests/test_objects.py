@@ -142,9 +142,21 @@ def test_no_name_collides_with_the_clients_own(echo):
     for name in "call", "key", "keys", "show", "then", "watch", "delete", "stale":
         assert getattr(echo.objects()["k"], name)(**arguments) == [name, arguments]
     stub = awkward.objects(echo)["k"]
-    sent = {"self": "a", "stale": "b", "from": "c", "type": "d", "_call": None, "str": None}
+    sent = {"self": "a", "stale": "b", "from": "c", "type": "d"}
     assert stub.then(self_="a", stale="b", from_="c", type="d") == ["then", sent]
     assert stub.import_() == ["import", {}]
+
+
+def test_stub_keeps_absent_and_null_apart(echo):
+    stub = awkward.objects(echo)["k"]
+    for given in {}, {"coupon": None}, {"coupon": "TEN", "extra": None}:
+        assert stub.edit(count=1, **given) == ["edit", {"count": 1, **given}]
+
+
+def test_stub_tells_large_floats_from_integers(echo):
+    stub, digits = awkward.objects(echo)["k"], 1152921504606847000
+    assert stub.internal(value={"type": "New", "x": digits})["x"] == 2.0**60
+    assert stub.patch(value={"amount": digits}) == {"amount": digits}
 
 
 def test_awkward_types_pass_through_a_stub(echo):

@@ -25,5 +25,6 @@ export type {
   ObjectWatchOptions,
   ShowOptions,
 } from "./objects.js";
+export type { Shape, Shapes } from "./shapes.js";
 export type { CallOptions, ClientOptions } from "./transport.js";
 export type { KeyEvent, Keys, TopicEvent, Topics, Watch, WatchOptions } from "./watch.js";

@@ -10,6 +10,7 @@ import { checkFields, checkOptions, flag, json, percent, whole } from "./encodin
 import { invalid, ObjectError, RaftKVError } from "./errors.js";
 import { parseExact, stringifyExact } from "./json.js";
 import { keyHeader } from "./plugin.js";
+import { memberOf, NO_SHAPES, type Shapes, withFloats } from "./shapes.js";
 import { type CallOptions, type Channel, decoded } from "./transport.js";
 import { type TopicEvent, Watch, type WatchOptions, watchTopics } from "./watch.js";
 
@@ -50,10 +51,17 @@ const readJson = decoded((body) => parseExact(body.toString()));
 /** The objects of a keyspace, with the methods `M` and the events `E`. Iterating yields their keys. */
 export class Objects<M = AnyMethods, E = unknown> implements AsyncIterable<string> {
   readonly #channel: Channel;
+  readonly #shapes: Shapes;
 
   /** @internal */
-  constructor(channel: Channel) {
+  constructor(channel: Channel, shapes = NO_SHAPES) {
     this.#channel = channel;
+    this.#shapes = shapes;
+  }
+
+  /** A view with the types of a generated stub, in which a float is a `number` at any size. */
+  typed<Methods, Events>(shapes: Shapes): Objects<Methods, Events> {
+    return new Objects(this.#channel, shapes);
   }
 
   /** A handle of one object, which need not exist: `at(key).method({ name: value }, options)`. */
@@ -87,7 +95,8 @@ export class Objects<M = AnyMethods, E = unknown> implements AsyncIterable<strin
     const request = { path, headers: keyHeader(checked(key)), query: { stale: flag("stale", options.stale) } };
     // Only the node knows whether the method writes.
     const call = { ...request, method: "POST", body: Buffer.from(body), isWrite: true, read: readJson };
-    return this.#channel.send(call, options);
+    const { results, definitions } = this.#shapes;
+    return withFloats(await this.#channel.send(call, options), memberOf(results, method), definitions);
   }
 
   /** The keys with a prefix, in order. The timeout applies to each page. */
@@ -134,7 +143,7 @@ export class Objects<M = AnyMethods, E = unknown> implements AsyncIterable<strin
     checkOptions(options, "token", "progressMs");
     if (typeof which !== "string") checkFields("the selector", which, ["prefix"]);
     const topics = typeof which === "string" ? { topic: checked(which), routingKey: which } : which;
-    return new ObjectWatch(await Watch.open(this.#channel, watchTopics(topics), options));
+    return new ObjectWatch(await Watch.open(this.#channel, watchTopics(topics), options), this.#shapes);
   }
 
   [Symbol.asyncIterator](): AsyncGenerator<string, void> {
@@ -145,13 +154,15 @@ export class Objects<M = AnyMethods, E = unknown> implements AsyncIterable<strin
 /** The events of objects, one by one, in order for each object. Leaving a `for await` loop closes it. */
 export class ObjectWatch<E> implements AsyncIterableIterator<ObjectEvent<E>>, Disposable {
   readonly #watch: Watch<TopicEvent>;
+  readonly #shapes: Shapes;
   readonly #events = this.#follow();
   #token: string;
   #isClosed = false;
 
   /** @internal */
-  constructor(watch: Watch<TopicEvent>) {
+  constructor(watch: Watch<TopicEvent>, shapes: Shapes) {
     this.#watch = watch;
+    this.#shapes = shapes;
     this.#token = watch.token;
   }
 
@@ -187,7 +198,8 @@ export class ObjectWatch<E> implements AsyncIterableIterator<ObjectEvent<E>>, Di
     for await (const batch of this.#watch) {
       for (const event of batch) {
         if (this.#isClosed) return;
-        const decoded = { key: event.topic.toString(), data: dataOf(event) as E };
+        const data = withFloats(dataOf(event), this.#shapes.events, this.#shapes.definitions);
+        const decoded = { key: event.topic.toString(), data: data as E };
         if (event === batch.at(-1)) this.#token = this.#watch.token;
         yield decoded;
       }

@@ -133,6 +133,25 @@ test("no integer is rounded", async (t) => {
   ok(sent.includes("18446744073709551615") && sent.includes("-9223372036854775808"));
 });
 
+test("a stub's floats are numbers at any size, and its integers stay exact", async (t) => {
+  const big = 20_000_000_000_000_000n;
+  const echo = await answering(t, async (request) => (await text(request)).slice('{"value":'.length, -1));
+  const cases = [
+    ["internal", { type: "New", x: big }, { type: "New", x: 2e16 }],
+    ["internal", { type: "Fields", type_: big + 1n }],
+    ["promise", { fixed: [big, -big], any: [big], newer: big }, { fixed: [2e16, -2e16], any: [big], newer: big }],
+    ["patch", { amount: big + 1n, note: null }],
+    ["patch", { note: undefined }, {}],
+  ];
+  const handle = awkward.objects(echo).at("k");
+  for (const [method, value, expected = value] of cases) deepEqual(await handle[method]({ value }), expected);
+
+  const stream = `id: a\ndata: ${JSON.stringify({ events: [{ topic: "k", data: `${big}`, version: "1" }] })}\n\n`;
+  const objects = (await answering(t, () => `id: 0\ndata: {"events":[]}\n\n${stream}`)).objects();
+  const watch = await objects.typed({ results: [], events: "float", definitions: [] }).watch();
+  deepEqual(await collect(watch, 1), [{ key: "k", data: 2e16 }]);
+});
+
 test("a lost answer is given again, also if it is a refusal", async (t) => {
   const lossy = await front(t, ({ ask, response }) => ask().then(() => response.destroy()));
   const hold = () => {

@@ -24,6 +24,7 @@ export async function use(client: Client, error: unknown): Promise<unknown[]> {
   const odd = awkward.objects(client).at("k");
   await odd.then({ self: "", stale: "", from: "", type: "", str: new Date() });
   await odd.new();
+  await odd.edit({ count: (await odd.edit({ count: 1n, coupon: null })) + 1 });
   const wide = await odd.internal({ value: { type: "Fields", type_: 1n } });
   // @ts-expect-error It may be a bigint.
   const narrow: number = wide.type === "Fields" ? wide.type_ : 0;

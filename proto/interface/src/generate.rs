@@ -7,6 +7,7 @@ mod model;
 mod names;
 mod python;
 mod rust;
+mod shapes;
 mod types;
 mod typescript;
 

@@ -1,5 +1,7 @@
 //! The OpenAPI 3.1 description of a keyspace's objects.
 
+mod portable;
+
 use serde_json::{Map, Value, json};
 
 use crate::{Interface, Kind, Method};
@@ -30,7 +32,7 @@ impl Interface {
             "x-raftkv-events": self.events,
         });
         document["components"]["schemas"]["raftkv.Error"] = error();
-        move_references(&mut document);
+        portable::rewrite(&mut document);
         document
     }
 
@@ -41,7 +43,15 @@ impl Interface {
                 json!({ "name": argument.name, "in": "query", "required": argument.required });
             let cases = self.cases(&argument.schema);
             match cases.iter().any(|case| matches!(case.kind, None | Some("array" | "object"))) {
-                true => parameter["content"] = content(&argument.schema),
+                // Generators ignore a parameter's `content`, or do not send JSON for it.
+                true => {
+                    parameter["description"] = "The argument as JSON text.".into();
+                    parameter["schema"] = json!({
+                        "type": "string",
+                        "contentMediaType": "application/json",
+                        "contentSchema": argument.schema,
+                    });
+                }
                 false => parameter["schema"] = argument.schema.clone(),
             }
             parameters.push(parameter);
@@ -180,18 +190,4 @@ fn stale() -> Value {
 
 fn query(name: &str, kind: &str, description: &str) -> Value {
     json!({ "name": name, "in": "query", "description": description, "schema": { "type": kind } })
-}
-
-/// The parser of interfaces bounds the depth.
-fn move_references(value: &mut Value) {
-    match value {
-        Value::Array(items) => items.iter_mut().for_each(move_references),
-        Value::Object(members) => {
-            if let Some(Value::String(path)) = members.get_mut("$ref") {
-                *path = path.replacen("#/$defs/", "#/components/schemas/", 1);
-            }
-            members.values_mut().for_each(move_references);
-        }
-        _ => {}
-    }
 }

@@ -37,6 +37,7 @@ fn every_sample_passes_through_its_type_unchanged() {
     }
     check!(colour: _, external: _, internal: _, adjacent: _, untagged: _, mixed: _, tree: _);
     check!(forest: _, flat: _, open: _, error: _, promise: _, objects: _, list: Vec<_>);
+    check!(patch: _);
     assert_eq!(samples, json!({}));
 }
 
@@ -57,6 +58,21 @@ fn renamed_arguments_and_errors_keep_their_names_on_the_wire() {
     let error = now(object.then("a", "b", "c", "d", None, None)).unwrap_err();
     let sent = r#"then {"self":"a","stale":"b","from":"c","type":"d","_call":null,"str":null}"#;
     assert_eq!((error.name(), error.to_string()), (Some(ErrorName::Self_), sent.to_owned()));
+}
+
+#[test]
+fn an_absent_argument_is_left_out_and_null_is_sent() {
+    let object = awkward::Objects::new(&RaftKVClient).at("key");
+    for (answer, sent) in [
+        (now(object.edit(None, None, 1)), r#"{"count":1}"#),
+        (
+            now(object.edit(Some(None), &Value::Null, 1)),
+            r#"{"coupon":null,"extra":null,"count":1}"#,
+        ),
+        (now(object.edit(Some(Some("TEN")), None, 1)), r#"{"coupon":"TEN","count":1}"#),
+    ] {
+        assert_eq!(answer.unwrap_err().to_string(), format!("edit {sent}"));
+    }
 }
 
 #[test]

@@ -68,6 +68,9 @@ class Types:
             if len(cases) > 1:
                 cases = [case for case in cases if self._fits(case, value, depth)]
         hint = cases[0] if cases else Any
+        # JSON may write a large float as an integer, whose digits are not its exact value.
+        if hint is float and int not in cases and 2**53 <= abs(value) <= sys.float_info.max:
+            return float(value)
         if hint is UUID:
             return UUID(value)
         if hint is datetime:

@@ -74,6 +74,7 @@ fn document() -> Value {
         }
     }
     let mut document = json!(description);
+    describe_text_answers(&mut document["paths"]);
     for operation in members(&mut document["paths"]).flat_map(members) {
         let responses = &mut operation["responses"];
         for (status, meaning) in [("200", "Done."), ("202", "Not done in time; it goes on.")] {
@@ -86,7 +87,22 @@ fn document() -> Value {
             "content": {"application/json": {"schema": {"$ref": "#/components/schemas/ErrorBody"}}},
         });
     }
+    document["components"]["securitySchemes"] =
+        json!({"token": {"type": "http", "scheme": "bearer"}});
+    // A node without users needs no token, and neither does a client with a certificate.
+    document["security"] = json!([{}, {"token": []}]);
     document
+}
+
+/// A generated client parses an answer by one schema, so text must not be given that of JSON.
+fn describe_text_answers(paths: &mut Value) {
+    let ready = &mut paths["/readyz"]["get"]["responses"]["200"]["content"];
+    *ready = json!({
+        "*/*": {"schema": {}, "x-raftkv-json": ready["application/json"]["schema"]},
+        "text/plain": ready["text/plain"],
+    });
+    let stream = &mut paths["/watch"]["get"]["responses"]["200"]["content"]["text/event-stream"];
+    *stream = json!({"schema": {"type": "string"}, "x-raftkv-json": stream["schema"]});
 }
 
 fn members(object: &mut Value) -> impl Iterator<Item = &mut Value> {

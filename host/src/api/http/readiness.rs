@@ -40,7 +40,7 @@ pub(super) struct NotReady {
     get, path = "/readyz", tag = "node",
     params(("verbose" = Option<String>, Query, description = "Lists shards that cannot serve.")),
     responses((
-        status = 200, description = "The node is ready.",
+        status = 200, description = "The node is ready: `ok`, or with `verbose` a `Readiness` in JSON.",
         content((String = "text/plain"), (Readiness = "application/json"))
     ))
 )]

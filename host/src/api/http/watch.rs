@@ -87,8 +87,8 @@ impl utoipa::IntoParams for Opening {
     responses(
         (
             status = 200, body = WatchMessage, content_type = "text/event-stream",
-            description = "Server-sent events with this `data`, and a token as `id`. Those of the \
-                           type `progress` have no events. The last has the type `error`."
+            description = "Server-sent events with a `WatchMessage` as `data`, and a token as `id`. \
+                           Those of the type `progress` have no events. The last has the type `error`."
         ),
         (status = 409, description = "These events are not provided.", body = ErrorBody),
     )

@@ -117,9 +117,9 @@ impl Model {
 
 fn function<'a>(method: &'a Method, reader: &mut Reader<'a>) -> Function {
     let arguments = method.arguments.iter().map(|argument| {
-        let ty = reader.read(&argument.schema);
-        let ty = if argument.required { ty } else { ty.or_null() };
-        Member { is_required: argument.required, ..Member::new(&argument.name, String::new(), ty) }
+        let member = reader.member(&argument.name, &argument.schema);
+        let ty = if argument.required { member.ty } else { member.ty.or_null() };
+        Member { is_required: argument.required, ty, ..member }
     });
     let mut about = method.description.trim().to_owned();
     if !method.errors.is_empty() {

@@ -48,6 +48,13 @@ import uuid as _uuid
 
 import raftkv as _raftkv
 
+_ABSENT: _t.Any = ...
+"""The default of an optional argument, which is then left out. `None` is sent as null."""
+
+
+def _given(arguments: dict[str, _t.Any]) -> dict[str, _t.Any]:
+    return {{name: value for name, value in arguments.items() if value is not _ABSENT}}
+
 
 {records}{aliases}class ErrorName(_enum.StrEnum):
     """The values of `raftkv.ObjectError.name` that the methods declare."""
@@ -95,13 +102,17 @@ impl<'a> Printer<'a> {
         for argument in &function.arguments {
             let local = scope.claim(&snake(&argument.name));
             let star = if members.is_empty() { ", *" } else { "" };
-            let default = if argument.is_required { "" } else { " = None" };
+            let default = if argument.is_required { "" } else { " = _ABSENT" };
             parameters += &format!("{star}, {local}: {}{default}", self.ty(&argument.ty));
             members.push(format!("{}: {local}", quoted(&argument.name)));
         }
         let (def, wait) = if is_async { ("async def", "await ") } else { ("def", "") };
         let (wire, members) = (quoted(&function.name), members.join(", "));
-        let call = format!("return {wait}self._call(self.{name}, {wire}, {{{members}}})");
+        let arguments = match function.arguments.iter().all(|argument| argument.is_required) {
+            true => format!("{{{members}}}"),
+            false => format!("_given({{{members}}})"),
+        };
+        let call = format!("return {wait}self._call(self.{name}, {wire}, {arguments})");
         let body = prefixed("    ", &(docstring(&function.docs) + &call));
         format!("\n{def} {name}(self{parameters}) -> {}:\n{body}", self.ty(&function.result))
     }

@@ -96,8 +96,19 @@ impl Printer<'_> {
             (Scope::new(KEYWORDS), String::new(), vec![]);
         for argument in &function.arguments {
             let local = scope.claim(&snake(&argument.name));
-            parameters += &format!(", {local}: {}", self.borrowed(&argument.ty));
-            members.push(format!("_member({:?}, &{local})?", argument.name));
+            let (ty, wire) = (self.borrowed(&argument.ty), &argument.name);
+            let (ty, member) = if !argument.is_required && argument.ty == Type::Any {
+                (
+                    format!("impl Into<Option<{ty}>>"),
+                    format!("_optional({wire:?}, {local}.into())?"),
+                )
+            } else if !argument.is_required && argument.null_differs {
+                (format!("Option<{ty}>"), format!("_optional({wire:?}, {local})?"))
+            } else {
+                (ty, format!("_member({wire:?}, &{local})?"))
+            };
+            parameters += &format!(", {local}: {ty}");
+            members.push(member);
         }
         let (about, result) = (comment(&function.docs), self.ty(&function.result));
         let kind = if function.is_query { "query" } else { "call" };
@@ -124,7 +135,7 @@ impl Printer<'_> {
             Type::Any => ANY.to_owned(),
             Type::Null => "()".to_owned(),
             Type::Bool => "bool".to_owned(),
-            Type::Integer { is_signed: true, bits } => format!("i{bits}"),
+            Type::Integer { is_signed: true, bits, .. } => format!("i{bits}"),
             Type::Integer { bits, .. } => format!("u{bits}"),
             Type::Float => "f64".to_owned(),
             Type::Text | Type::Uuid | Type::Time | Type::Constant(_) => "String".to_owned(),
@@ -174,7 +185,11 @@ impl Printer<'_> {
         for field in fields {
             let (name, mut ty) = (scope.claim(&snake(&field.name)), self.ty(&field.ty));
             lines += &(comment(&field.docs) + &renamed(&name, &field.name));
-            if !field.is_required && !matches!(field.ty, Type::Optional(_)) {
+            let keeps_null = field.null_differs || field.ty == Type::Any;
+            if !field.is_required && (keeps_null || !matches!(field.ty, Type::Optional(_))) {
+                if keeps_null {
+                    lines += "#[serde(default, deserialize_with = \"_present\")]\n";
+                }
                 lines += "#[serde(skip_serializing_if = \"Option::is_none\")]\n";
                 ty = format!("Option<{ty}>");
             }

@@ -11,6 +11,10 @@ const MAX_DEPTH: usize = 32;
 const MAX_VARIANTS: usize = 1024;
 /// Rust derives no traits for longer tuples.
 const MAX_TUPLE: usize = 12;
+/// The keyword of an integer that JavaScript holds exactly.
+const SAFE_INTEGER: &str = "x-raftkv-safe-integer";
+/// The keyword of an optional value whose absence means something other than null.
+const NULL_DIFFERS: &str = "x-raftkv-null-differs";
 
 #[derive(PartialEq)]
 pub(super) enum Type {
@@ -20,6 +24,8 @@ pub(super) enum Type {
     Integer {
         is_signed: bool,
         bits: u8,
+        /// Whether its magnitude is below 2^53.
+        is_safe: bool,
     },
     Float,
     Text,
@@ -52,11 +58,13 @@ pub(super) struct Member {
     pub(super) docs: String,
     pub(super) ty: Type,
     pub(super) is_required: bool,
+    /// Whether the plugin tells null from a value that is left out.
+    pub(super) null_differs: bool,
 }
 
 impl Member {
     pub(super) fn new(name: &str, docs: String, ty: Type) -> Self {
-        Self { name: name.to_owned(), docs, ty, is_required: true }
+        Self { name: name.to_owned(), docs, ty, is_required: true, null_differs: false }
     }
 
     pub(super) fn constant(&self) -> Option<&str> {
@@ -111,7 +119,8 @@ impl<'a> Reader<'a> {
     pub(super) fn member(&mut self, name: &str, schema: &'a Value) -> Member {
         let about = schema["description"].as_str().unwrap_or_default();
         let about = if self.spend(name.len() + about.len()) { docs(about) } else { String::new() };
-        Member::new(name, about, self.read(schema))
+        let null_differs = schema[NULL_DIFFERS] == true;
+        Member { null_differs, ..Member::new(name, about, self.read(schema)) }
     }
 
     pub(super) fn read(&mut self, schema: &'a Value) -> Type {
@@ -168,7 +177,11 @@ impl<'a> Reader<'a> {
             Value::String(text) => Type::Constant(text.clone()),
             Value::Null => Type::Null,
             Value::Bool(_) => Type::Bool,
-            Value::Number(number) if number.is_i64() => Type::Integer { is_signed: true, bits: 64 },
+            Value::Number(number) => number.as_i64().map_or(Type::Any, |number| Type::Integer {
+                is_signed: true,
+                bits: 64,
+                is_safe: number.unsigned_abs() < 1 << 53,
+            }),
             _ => Type::Any,
         }
     }
@@ -180,7 +193,8 @@ impl<'a> Reader<'a> {
             ("integer", format) => {
                 let bits = format.split_once("int").and_then(|(_, bits)| bits.parse().ok());
                 let bits = bits.filter(|bits| [8, 16, 32, 128].contains(bits)).unwrap_or(64);
-                Type::Integer { is_signed: !format.starts_with("uint"), bits }
+                let is_safe = bits < 64 || schema[SAFE_INTEGER] == true;
+                Type::Integer { is_signed: !format.starts_with("uint"), bits, is_safe }
             }
             ("number", _) => Type::Float,
             ("string", "uuid") => Type::Uuid,
@@ -281,6 +295,10 @@ fn union(mut waiting: Vec<Member>) -> Type {
             _ if members.iter().any(|earlier| earlier.ty == member.ty) => {}
             _ => members.push(member),
         }
+    }
+    let int64 = |is_safe| Type::Integer { is_signed: true, bits: 64, is_safe };
+    if members.iter().any(|member| member.ty == int64(false)) {
+        members.retain(|member| member.ty != int64(true));
     }
     if members.len() == 2 && members.iter().any(|member| member.ty == Type::Null) {
         members.retain(|member| member.ty != Type::Null);

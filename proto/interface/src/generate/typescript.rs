@@ -1,7 +1,8 @@
-//! A module for the npm package `raftkv`. It has only types and two functions, and keeps all names of
-//! methods and fields as they are on the wire.
+//! A module for the npm package `raftkv`. It keeps all names of methods
+//! and fields as they are on the wire.
 
 use super::model::{Function, Model};
+use super::shapes::shapes;
 use super::types::{Member, Type};
 use super::{NOTICE, joined, prefixed, quoted};
 use crate::Interface;
@@ -16,6 +17,13 @@ pub fn typescript(interface: &Interface) -> String {
     let methods = prefixed("  ", &joined(model.functions.iter().map(|it| method(model, it)), ""));
     let error = |(name, about): (&String, &String)| format!("{}| {}", comment(about), quoted(name));
     let errors = prefixed("  ", &(joined(model.errors.iter().map(error), "\n") + ";"));
+    let (shapes, objects) = match shapes(model) {
+        Some(shapes) => (
+            format!("const shapes: raftkv.Shapes = {shapes};\n\n"),
+            "client.objects(keyspace).typed(shapes)",
+        ),
+        None => (String::new(), "client.objects(keyspace)"),
+    };
     format!(
         r#"// {NOTICE}
 
@@ -32,9 +40,9 @@ export function isError<N extends ErrorName>(error: unknown, name: N): error is 
   return error instanceof raftkv.ObjectError && error.name === name;
 }}
 
-/** The objects of a keyspace, by default of the client's. */
+{shapes}/** The objects of a keyspace, by default of the client's. */
 export function objects(client: raftkv.Client, keyspace?: string): raftkv.Objects<{name}, {events}> {{
-  return client.objects(keyspace);
+  return {objects};
 }}
 "#
     )
@@ -54,11 +62,14 @@ fn definition(model: &Model, definition: &Member) -> String {
 
 fn method(model: &Model, function: &Function) -> String {
     let argument = |argument: &Member| {
-        let is_time = match &argument.ty {
-            Type::Optional(inner) => **inner == Type::Time,
-            other => *other == Type::Time,
+        let present =
+            if let Type::Optional(inner) = &argument.ty { &**inner } else { &argument.ty };
+        let also = match present {
+            Type::Time => " | Date",
+            Type::Integer { bits: 64.., is_safe: true, .. } => " | bigint",
+            _ => "",
         };
-        field(model, argument) + if is_time { " | Date" } else { "" }
+        field(model, argument) + also
     };
     let arguments = match &function.arguments[..] {
         [] => "{ [name: string]: never }".to_owned(),
@@ -78,7 +89,7 @@ fn ty(model: &Model, of: &Type) -> String {
         Type::Any => "unknown".to_owned(),
         Type::Null => "null".to_owned(),
         Type::Bool => "boolean".to_owned(),
-        Type::Integer { bits: 64.., .. } => "number | bigint".to_owned(),
+        Type::Integer { is_safe: false, .. } => "number | bigint".to_owned(),
         Type::Integer { .. } | Type::Float => "number".to_owned(),
         Type::Text | Type::Uuid | Type::Time => "string".to_owned(),
         Type::Constant(text) => quoted(text),

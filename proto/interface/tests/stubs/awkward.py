@@ -11,6 +11,13 @@ import uuid as _uuid
 
 import raftkv as _raftkv
 
+_ABSENT: _t.Any = ...
+"""The default of an optional argument, which is then left out. `None` is sent as null."""
+
+
+def _given(arguments: dict[str, _t.Any]) -> dict[str, _t.Any]:
+    return {name: value for name, value in arguments.items() if value is not _ABSENT}
+
 
 class AdjacentNew(_t.TypedDict):
     c: _uuid.UUID
@@ -107,6 +114,12 @@ class InternalNew(_t.TypedDict):
 
 class InternalUnit(_t.TypedDict):
     type: _t.Literal["Unit"]
+
+
+class Patch(_t.TypedDict):
+    amount: _t.NotRequired[int | float]
+    extra: _t.NotRequired[_t.Any]
+    note: _t.NotRequired[str | None]
 
 
 class Point(_t.TypedDict):
@@ -285,7 +298,7 @@ class Watch(_raftkv.Stub):
     def list(self, *, value: _builtins.list[tuple[_uuid.UUID, ResultOfUint8OrString | None]]) -> _builtins.list[tuple[_uuid.UUID, ResultOfUint8OrString | None]]:
         return self._call(self.list, "list", {"value": value})
 
-    def then(self, *, self_: str, stale: str, from_: str, type: str, call: None_ | None = None, str: _datetime.datetime | None = None) -> _t.Any:
+    def then(self, *, self_: str, stale: str, from_: str, type: str, call: None_ | None = _ABSENT, str: _datetime.datetime | None = _ABSENT) -> _t.Any:
         """Ends */ comments, \"\"\"strings\"\"\" and ''' lines    \\N
         @ts-expect-error
 
@@ -297,7 +310,7 @@ class Watch(_raftkv.Stub):
 
         Errors: `self`, `name`, `taken`, `Taken`.
         """
-        return self._call(self.then, "then", {"self": self_, "stale": stale, "from": from_, "type": type, "_call": call, "str": str})
+        return self._call(self.then, "then", _given({"self": self_, "stale": stale, "from": from_, "type": type, "_call": call, "str": str}))
 
     def call(self) -> None:
         return self._call(self.call, "call", {})
@@ -329,8 +342,14 @@ class Watch(_raftkv.Stub):
     def to_json(self) -> None:
         return self._call(self.to_json, "toJSON", {})
 
-    def inline(self, *, value: InlineValue | None = None) -> _builtins.list[int | str]:
-        return self._call(self.inline, "inline", {"value": value})
+    def inline(self, *, value: InlineValue | None = _ABSENT) -> _builtins.list[int | str]:
+        return self._call(self.inline, "inline", _given({"value": value}))
+
+    def edit(self, *, coupon: str | None = _ABSENT, extra: _t.Any = _ABSENT, count: int) -> int:
+        return self._call(self.edit, "edit", _given({"coupon": coupon, "extra": extra, "count": count}))
+
+    def patch(self, *, value: Patch) -> Patch:
+        return self._call(self.patch, "patch", {"value": value})
 
 
 class AsyncWatch_(_raftkv.AsyncStub):
@@ -386,7 +405,7 @@ class AsyncWatch_(_raftkv.AsyncStub):
     async def list(self, *, value: _builtins.list[tuple[_uuid.UUID, ResultOfUint8OrString | None]]) -> _builtins.list[tuple[_uuid.UUID, ResultOfUint8OrString | None]]:
         return await self._call(self.list, "list", {"value": value})
 
-    async def then(self, *, self_: str, stale: str, from_: str, type: str, call: None_ | None = None, str: _datetime.datetime | None = None) -> _t.Any:
+    async def then(self, *, self_: str, stale: str, from_: str, type: str, call: None_ | None = _ABSENT, str: _datetime.datetime | None = _ABSENT) -> _t.Any:
         """Ends */ comments, \"\"\"strings\"\"\" and ''' lines    \\N
         @ts-expect-error
 
@@ -398,7 +417,7 @@ class AsyncWatch_(_raftkv.AsyncStub):
 
         Errors: `self`, `name`, `taken`, `Taken`.
         """
-        return await self._call(self.then, "then", {"self": self_, "stale": stale, "from": from_, "type": type, "_call": call, "str": str})
+        return await self._call(self.then, "then", _given({"self": self_, "stale": stale, "from": from_, "type": type, "_call": call, "str": str}))
 
     async def call(self) -> None:
         return await self._call(self.call, "call", {})
@@ -430,8 +449,14 @@ class AsyncWatch_(_raftkv.AsyncStub):
     async def to_json(self) -> None:
         return await self._call(self.to_json, "toJSON", {})
 
-    async def inline(self, *, value: InlineValue | None = None) -> _builtins.list[int | str]:
-        return await self._call(self.inline, "inline", {"value": value})
+    async def inline(self, *, value: InlineValue | None = _ABSENT) -> _builtins.list[int | str]:
+        return await self._call(self.inline, "inline", _given({"value": value}))
+
+    async def edit(self, *, coupon: str | None = _ABSENT, extra: _t.Any = _ABSENT, count: int) -> int:
+        return await self._call(self.edit, "edit", _given({"coupon": coupon, "extra": extra, "count": count}))
+
+    async def patch(self, *, value: Patch) -> Patch:
+        return await self._call(self.patch, "patch", {"value": value})
 
 
 def objects(

@@ -95,6 +95,7 @@ mod stub {
         #[serde(skip_serializing_if = "Option::is_none")]
         pub größe: Option<f64>,
         #[serde(rename = "漢")]
+        #[serde(default, deserialize_with = "_present")]
         #[serde(skip_serializing_if = "Option::is_none")]
         pub u6f22: Option<serde_json::Value>,
     }
@@ -124,6 +125,25 @@ mod stub {
     pub type Objects_ = Option<String>;
 
     pub type Open = std::collections::BTreeMap<String, serde_json::Value>;
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    #[serde(untagged)]
+    pub enum PatchAmount {
+        Integer(u64),
+        Float(f64),
+    }
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    pub struct Patch {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub amount: Option<PatchAmount>,
+        #[serde(default, deserialize_with = "_present")]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub extra: Option<serde_json::Value>,
+        #[serde(default, deserialize_with = "_present")]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub note: Option<Option<String>>,
+    }
 
     #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
     pub struct Point {
@@ -346,6 +366,14 @@ mod stub {
         pub async fn inline(&self, value: Option<&InlineValue>) -> Result<Vec<InlineResult>, Error> {
             self.target.call("inline", &[_member("value", &value)?]).await
         }
+
+        pub async fn edit(&self, coupon: Option<Option<&str>>, extra: impl Into<Option<&serde_json::Value>>, count: i64) -> Result<i64, Error> {
+            self.target.call("edit", &[_optional("coupon", coupon)?, _optional("extra", extra.into())?, _member("count", &count)?]).await
+        }
+
+        pub async fn patch(&self, value: &Patch) -> Result<Patch, Error> {
+            self.target.query("patch", &[_member("value", &value)?]).await
+        }
     }
 
     /// The errors that the methods declare.
@@ -484,17 +512,32 @@ mod stub {
 
     impl _Target {
         async fn call<_T: serde::de::DeserializeOwned>(&self, method: &str, members: &[String]) -> Result<_T, Error> {
-            let result = self.objects.call(&self.key, method, &format!("{{{}}}", members.join(","))).await;
+            let result = self.objects.call(&self.key, method, &_object(members)).await;
             serde_json::from_slice(&result.map_err(Error::Client)?).map_err(Error::Json)
         }
 
         async fn query<_T: serde::de::DeserializeOwned>(&self, method: &str, members: &[String]) -> Result<_T, Error> {
-            let result = self.objects.query(&self.key, method, &format!("{{{}}}", members.join(","))).await;
+            let result = self.objects.query(&self.key, method, &_object(members)).await;
             serde_json::from_slice(&result.map_err(Error::Client)?).map_err(Error::Json)
         }
     }
 
     fn _member(name: &str, value: &impl serde::Serialize) -> Result<String, Error> {
         Ok(format!("\"{name}\":{}", serde_json::to_string(value).map_err(Error::Json)?))
+    }
+
+    /// Empty for an argument that is left out.
+    fn _optional(name: &str, value: Option<impl serde::Serialize>) -> Result<String, Error> {
+        value.map_or(Ok(String::new()), |value| _member(name, &value))
+    }
+
+    fn _object(members: &[String]) -> String {
+        let given: Vec<&str> = members.iter().map(String::as_str).filter(|member| !member.is_empty()).collect();
+        format!("{{{}}}", given.join(","))
+    }
+
+    /// Reads a member that is present, even as null, as `Some`.
+    fn _present<'de, _D: serde::Deserializer<'de>, _T: serde::Deserialize<'de>>(from: _D) -> Result<Option<_T>, _D::Error> {
+        _T::deserialize(from).map(Some)
     }
 }

@@ -33,7 +33,7 @@ export type Error = {
   self_: number;
 };
 
-export type ErrorName_ = number | bigint;
+export type ErrorName_ = number;
 
 export type External =
   /** Nothing. */
@@ -66,6 +66,8 @@ export type None = null;
 export type Objects = string | null;
 
 export type Open = { [key: string]: unknown };
+
+export type Patch = { amount?: number | bigint | number; extra?: unknown; note?: string | null };
 
 export type Point = { id?: string | null; x: number };
 
@@ -152,6 +154,8 @@ export interface Watch {
   "__init__"(args?: { [name: string]: never }, options?: raftkv.CallOptions): Promise<null>;
   toJSON(args?: { [name: string]: never }, options?: raftkv.CallOptions): Promise<null>;
   inline(args?: { value?: { circle?: Circle; kind?: "a" | "b" | null } | null }, options?: raftkv.CallOptions): Promise<(number | bigint | string)[]>;
+  edit(args: { coupon?: string | null; extra?: unknown; count: number | bigint }, options?: raftkv.CallOptions): Promise<number>;
+  patch(args: { value: Patch }, options?: raftkv.ReadOptions): Promise<Patch>;
 }
 
 /** The names of the errors that the methods declare. */
@@ -174,7 +178,39 @@ export function isError<N extends ErrorName>(error: unknown, name: N): error is 
   return error instanceof raftkv.ObjectError && error.name === name;
 }
 
+const shapes: raftkv.Shapes = {
+  results: { ".colour": 4, ".external": 7, ".internal": 11, ".adjacent": 0, ".untagged": 23, ".mixed": 12, ".tree": 21, ".forest": 9, ".flat": 8, ".open": 15, ".error": 5, ".promise": 18, ".objects": 14, ".list": { "*": { ".1": 19 } }, ".then": "exact", ".inline": { "*": ["exact"] }, ".patch": 16 },
+  events: { "*": 7 },
+  definitions: [
+    [],
+    23,
+    [],
+    "exact",
+    [],
+    { ".a-b": "exact" },
+    [],
+    [{ ".Again": 7 }],
+    [],
+    { "*": 9 },
+    { ".größe": "float", ".漢": "exact" },
+    [{ ".type_": "exact" }, { ".x": "float" }],
+    [],
+    [],
+    [],
+    { "*": "exact" },
+    { ".amount": ["exact", "float"], ".extra": "exact" },
+    { ".x": "float" },
+    { ".any": "exact", ".fixed": { "*": "float" } },
+    [],
+    [{ ".0": "exact", ".1": "exact" }],
+    { ".children": { "*": 21 }, ".next": 21 },
+    "exact",
+    ["exact", { "*": 23 }],
+    { "*": 1 },
+  ],
+};
+
 /** The objects of a keyspace, by default of the client's. */
 export function objects(client: raftkv.Client, keyspace?: string): raftkv.Objects<Watch, External[] | null> {
-  return client.objects(keyspace);
+  return client.objects(keyspace).typed(shapes);
 }

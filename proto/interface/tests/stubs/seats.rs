@@ -207,17 +207,32 @@ mod stub {
 
     impl _Target {
         async fn call<_T: serde::de::DeserializeOwned>(&self, method: &str, members: &[String]) -> Result<_T, Error> {
-            let result = self.objects.call(&self.key, method, &format!("{{{}}}", members.join(","))).await;
+            let result = self.objects.call(&self.key, method, &_object(members)).await;
             serde_json::from_slice(&result.map_err(Error::Client)?).map_err(Error::Json)
         }
 
         async fn query<_T: serde::de::DeserializeOwned>(&self, method: &str, members: &[String]) -> Result<_T, Error> {
-            let result = self.objects.query(&self.key, method, &format!("{{{}}}", members.join(","))).await;
+            let result = self.objects.query(&self.key, method, &_object(members)).await;
             serde_json::from_slice(&result.map_err(Error::Client)?).map_err(Error::Json)
         }
     }
 
     fn _member(name: &str, value: &impl serde::Serialize) -> Result<String, Error> {
         Ok(format!("\"{name}\":{}", serde_json::to_string(value).map_err(Error::Json)?))
+    }
+
+    /// Empty for an argument that is left out.
+    fn _optional(name: &str, value: Option<impl serde::Serialize>) -> Result<String, Error> {
+        value.map_or(Ok(String::new()), |value| _member(name, &value))
+    }
+
+    fn _object(members: &[String]) -> String {
+        let given: Vec<&str> = members.iter().map(String::as_str).filter(|member| !member.is_empty()).collect();
+        format!("{{{}}}", given.join(","))
+    }
+
+    /// Reads a member that is present, even as null, as `Some`.
+    fn _present<'de, _D: serde::Deserializer<'de>, _T: serde::Deserialize<'de>>(from: _D) -> Result<Option<_T>, _D::Error> {
+        _T::deserialize(from).map(Some)
     }
 }
