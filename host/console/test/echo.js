@@ -34,12 +34,13 @@ const INTERFACE = {
 const literal = (text) =>
   `"${[...Buffer.from(text)].map((byte) => `\\${byte.toString(16).padStart(2, "0")}`).join("")}"`;
 
-/** With `panics`, every command does. */
-export function echoModule(version, { panics = false } = {}) {
+/** With `panics`, every command does. `method` is the name that the interface declares. */
+export function echoModule(version, { panics = false, method = "echo" } = {}) {
+  const methods = [{ ...INTERFACE.methods[0], name: method }];
   const empty = '{"keys":[],"more":false,"fields":{},"tables":{}}';
   const text = `(module
     (@custom "raftkv" ${literal(`name=echo\nversion=${version}\nabi=1\n`)})
-    (@custom "raftkv.interface" ${literal(JSON.stringify(INTERFACE))})
+    (@custom "raftkv.interface" ${literal(JSON.stringify({ ...INTERFACE, methods }))})
     (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
     (import "raftkv_v1" "respond" (func $respond (param i32 i32)))
     (import "raftkv_v1" "abort" (func $abort (param i32 i32)))

@@ -60,7 +60,7 @@ export function objectTests() {
     await sees(page.getByRole("alert"), "amount has to be a whole number");
     await page.getByLabel("amount").fill("18446744073709551615");
     await page.getByLabel("colour").selectOption('"green"');
-    await page.getByLabel("urgent").selectOption("false");
+    await page.getByLabel("urgent", { exact: true }).selectOption("false");
     assert.match(await page.getByLabel("lines").inputValue(), /^\[\{"next":/);
     await page.getByLabel("lines").fill('[{"price": 9007199254740993}]');
     await button(page, "Run command").click();
@@ -68,6 +68,11 @@ export function objectTests() {
       '{"amount":18446744073709551615,"colour":"green","lines":[{"price":9007199254740993}],"urgent":false}';
     assert.equal((await answer(page)).replace(/\s/g, ""), expected);
     await screenshot(page, "form");
+    for (const json of ["null", '""']) {
+      await page.getByLabel("If note is empty").selectOption(json);
+      await button(page, "Run command").click();
+      await sees(page.getByRole("status", { name: "Answer" }), `"note": ${json}`);
+    }
   });
 
   test("a plugin without an interface takes raw requests, and a command whose answer is lost runs once", async (t) => {

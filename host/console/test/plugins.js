@@ -24,6 +24,15 @@ async function upload(page, buffer) {
     .setInputFiles({ name: "echo.wasm", mimeType: "application/wasm", buffer });
 }
 
+/** Changes the cluster as the page reads it. */
+async function editCluster(page, edit) {
+  await page.route("**/admin/cluster*", async (route) => {
+    const json = await (await route.fetch()).json();
+    edit(json);
+    await route.fulfill({ json });
+  });
+}
+
 export function pluginTests() {
   test("an upload is tried by a dry run, and its canary is rolled back if it fails", async (t) => {
     await echoKeyspace(t, "trial", "1.0.0");
@@ -86,12 +95,12 @@ export function pluginTests() {
     };
     await activate("echo 1.4.0");
     await carryOut(page, "Activate");
-    const { plugins } = await cluster.json("GET /admin/plugin");
-    const { active } = plugins.find(({ version }) => version === "1.4.0");
-    assert.deepEqual(
-      active.map(({ fuel, memory_bytes }) => ({ fuel, memory_bytes })),
-      [limits, limits],
-    );
+    const limitsOf = async (wanted) => {
+      const { plugins } = await cluster.json("GET /admin/plugin");
+      const { active } = plugins.find(({ version }) => version === wanted);
+      return active.map(({ fuel, memory_bytes }) => ({ fuel, memory_bytes }));
+    };
+    assert.deepEqual(await limitsOf("1.4.0"), [limits, limits]);
 
     await button(page, "Roll back 1.4.0…").click();
     await cluster.json("POST /ks/heavy/admin/plugin/echo/activate", { version: "1.5.0" });
@@ -102,12 +111,73 @@ export function pluginTests() {
     await cluster.json("POST /ks/heavy/admin/plugin/echo/activate", {
       version: "1.5.0",
       shards: ["heavy.0"],
-      ...limits,
+      fuel: 1_000_000_000,
     });
     await activate("echo 1.3.0");
+    await carryOut(page, "Activate");
+    assert.deepEqual(await limitsOf("1.3.0"), [limits, limits]);
+  });
+
+  test("a switch with breaks names them, and waits until they are accepted", async (t) => {
+    await cluster.json("POST /admin/plugin", echoModule("1.6.0"));
+    await cluster.json("POST /admin/plugin", echoModule("1.7.0", { method: "renamed" }));
+    await cluster.json("POST /admin/keyspace", { keyspace: "carts", plugin: "echo", version: "1.6.0", shards: 2 });
+    const page = await visit(t, "plugins/carts");
+    for (const asksForDryRun of [false, true]) {
+      const accept = async (verb, removed, before, after) => {
+        await button(page, asksForDryRun ? "Dry run" : verb).click();
+        await sees(region(page, "Breaking changes"), removed);
+        assert.ok(await button(page, `${verb} anyway`).isDisabled());
+        assert.equal(await page.getByText("would switch").count(), 0);
+        assert.deepEqual(await versionsIn("carts"), [before, before]);
+        await page.getByLabel("I accept").check();
+        await screenshot(page, "breaks");
+        await carryOut(page, `${verb} anyway`);
+        assert.deepEqual(await versionsIn("carts"), [after, after]);
+        await sees(page, `echo ${after} on 2 shards`);
+      };
+      await button(page, "Activate…").click();
+      await page.getByRole("dialog").getByLabel("Version").selectOption({ label: "echo 1.7.0" });
+      await accept("Activate", "echo", "1.6.0", "1.7.0");
+      await button(page, "Roll back 1.7.0…").click();
+      await accept("Roll back", "renamed", "1.7.0", "1.6.0");
+    }
+
+    await page.route("**/activate*", async (route) => {
+      const { trials } = await (await route.fetch()).json();
+      await route.fulfill({
+        json: { breaks: [], trials: trials.map((one) => ({ ...one, breaks: [], complete: false })) },
+      });
+    });
+    await button(page, "Activate…").click();
     await button(page, "Activate").click();
-    await sees(page.getByRole("alert"), "different limits");
-    assert.deepEqual(await versionsIn("heavy"), ["1.5.0", "1.5.0"]);
+    await sees(page.getByRole("dialog"), "did not check all rows");
+    await page.getByLabel("I accept").check();
+    await page.getByRole("dialog").getByLabel("Keyspace").selectOption("default");
+    await button(page, "Activate anyway").waitFor({ state: "detached" });
+  });
+
+  test("a partial undo is shown as such, and a keyspace with all versions that it runs", async (t) => {
+    for (const version of ["1.7.1", "1.7.2"]) await cluster.json("POST /admin/plugin", echoModule(version));
+    await cluster.json("POST /admin/keyspace", { keyspace: "half", plugin: "echo", version: "1.7.1", shards: 2 });
+    const { id } = await cluster.json("POST /ks/half/admin/plugin/echo/activate", {
+      version: "1.7.2",
+      shards: ["half.1"],
+    });
+    const page = await visit(t, "keyspaces");
+    await row(page, /half(?=.*echo 1.7.1)(?=.*echo 1.7.2)/).waitFor();
+    const end = { state: "rolled_back", partly_undone: ["half.1"] };
+    await editCluster(page, ({ operations }) =>
+      Object.assign(
+        operations.find((one) => one.id === id),
+        end,
+      ),
+    );
+    await page.getByRole("link", { name: "Operations" }).click();
+    await button(row(page, "partly undone"), "Steps").click();
+    await sees(page.getByRole("dialog"), "not switched back: half.1");
+    assert.doesNotMatch(await page.getByRole("dialog").innerText(), /rolled back/i);
+    await page.unrouteAll({ behavior: "ignoreErrors" });
   });
 
   test("a running operation shows its step, and is cancelled after a question", async (t) => {

@@ -8,15 +8,6 @@ const read = async (): Promise<Plugin[]> => (await json<{ plugins: Plugin[] }>("
 const activeIn = (keyspace: string, plugins: Plugin[]): Plugin["active"] =>
   plugins.flatMap(({ active }) => active).filter((shard) => (shard.keyspace ?? "default") === keyspace);
 
-/** An activation has to repeat the limits, or the shards get the defaults. */
-export async function limitsOf(keyspace: string): Promise<{ fuel?: number; memory_bytes?: number }> {
-  const shards = activeIn(keyspace, await read());
-  const { fuel, memory_bytes } = shards[0] ?? {};
-  if (shards.some((shard) => shard.fuel !== fuel || shard.memory_bytes !== memory_bytes))
-    throw new Error(`the shards of ${keyspace} have different limits: use raft-kv-client plugin activate`);
-  return { fuel, memory_bytes };
-}
-
 /** The shards that run the module `from`, and would return to one of `to`. */
 export async function shardsToRollBack(keyspace: string, from: string, to: string[]): Promise<string[]> {
   const plugins = await read();

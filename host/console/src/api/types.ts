@@ -67,6 +67,9 @@ export interface Operation {
   reason: string;
   started_unix_ms: number;
   ended_unix_ms: number | null;
+  breaks?: string[];
+  /** The shards that could not be switched back. */
+  partly_undone?: string[];
 }
 
 export interface Keyspace {
@@ -77,6 +80,8 @@ export interface Keyspace {
   unowned_slots: SlotRange[];
   shards: string[];
   plugin: PluginName;
+  /** All versions that its shards run. */
+  running?: PluginName[];
   bytes: number;
   max_rate: number;
   max_bytes: number;
@@ -93,9 +98,17 @@ export interface Plugin extends PluginName {
   previous: string[];
 }
 
+export interface DryRun {
+  trials: Trial[];
+  breaks: string[];
+}
+
 export interface Trial {
   shard_id: string;
   refusal?: string;
+  breaks: string[];
+  checked_rows: number;
+  complete: boolean;
   rows: number;
   bytes: number;
   fuel: number;

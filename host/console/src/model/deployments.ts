@@ -1,6 +1,6 @@
 /** Which version of a plugin runs where, and how it fares. */
 
-import type { Plugin, PluginName, ReplicaActivity, Shard } from "../api/types";
+import type { Keyspace, Plugin, PluginName, ReplicaActivity, Shard } from "../api/types";
 import { DASH, byName, percent, sum, versionOf } from "../lib/format";
 import { member } from "../lib/json";
 import type { Reading } from "./monitor";
@@ -59,6 +59,10 @@ export function deployments({ cluster, activity, plugins }: Reading, rates?: Rat
   };
   return [...groups.values()].map(deploymentOf).sort((one, other) => byName(one.keyspace, other.keyspace));
 }
+
+/** The versions that a keyspace's shards run. */
+export const versionsOf = ({ plugin, running }: Keyspace): string =>
+  (running?.length ? running : [plugin]).map(versionOf).join(", ");
 
 /** A version's commands on all nodes. Each replica counts a command, so only ratios mean something. */
 export function commandsOf({ activity }: Reading, plugin: PluginName) {

@@ -35,6 +35,8 @@ interface Post {
 export interface Argument {
   name: string;
   isRequired: boolean;
+  /** The JSON that an empty field can stand for, besides leaving the argument out. */
+  blanks: string[];
   /** `json` stands for all that has no field of its own. */
   kind: "string" | "integer" | "number" | "choice" | "json";
   /** Its type, for people. */
@@ -108,14 +110,16 @@ function argumentOf(name: string, isRequired: boolean, given: Schema, schemas: S
   const kind = choices.length ? "choice" : (simple ?? "json");
   const type = kind === "json" ? "JSON" : String(schema.format ?? schema.type ?? "choice");
   const example = kind === "json" ? JSON.stringify(exampleOf(given, schemas)).slice(0, 1000) : "";
-  return { name, isRequired, kind, type, choices, example };
+  const blanks = isRequired ? [] : kind === "string" ? ["null", '""'] : ["null"];
+  return { name, isRequired, blanks, kind, type, choices, example };
 }
 
 /** The JSON of a call. Numbers are passed as they were typed, so that none is rounded. */
-export function bodyOf(method: Method, typed: Map<string, string>): string {
+export function bodyOf(method: Method, typed: Map<string, string>, blanks: Map<string, string>): string {
   const members = method.arguments.flatMap(({ name, kind, isRequired }) => {
     const text = typed.get(name) ?? "";
-    if (!isRequired && text === "") return [];
+    const blank = blanks.get(name);
+    if (!isRequired && text === "") return blank ? `${JSON.stringify(name)}:${blank}` : [];
     return `${JSON.stringify(name)}:${kind === "string" ? JSON.stringify(text) : checked(name, kind, text.trim())}`;
   });
   return `{${members.join()}}`;

@@ -2,7 +2,7 @@
 
 import { json, path } from "../api/http";
 import type { Operation } from "../api/types";
-import { duration, moment } from "../lib/format";
+import { duration, moment, plural } from "../lib/format";
 import { link } from "../lib/route";
 import type { View } from "../model/monitor";
 import { unlessAdmin } from "../model/session";
@@ -14,7 +14,10 @@ import { Text } from "../ui/text";
 
 export function Operations({ view }: { view: View }) {
   return (
-    <Page title="Operations" about="An operation survives the crash of any node, and ends done or rolled back.">
+    <Page
+      title="Operations"
+      about="An operation survives the crash of any node, and ends done, rolled back or partly undone."
+    >
       <Card title="Running and recent">
         <OperationTable operations={view.cluster.operations} />
       </Card>
@@ -37,11 +40,16 @@ const COLUMNS: Column<Operation>[] = [
   {
     title: "Operation",
     kind: "wide",
-    cell: ({ description, state, step, message }) => (
+    cell: ({ description, state, step, message, breaks }) => (
       <>
         <Text of={description} />
         <small class="muted">
-          <Text of={[state === "running" && `step: ${step}`, message].filter(Boolean).join(" · ")} limit={200} />
+          <Text
+            of={[state === "running" && `step: ${step}`, breaks && plural(breaks.length, "breaking change"), message]
+              .filter(Boolean)
+              .join(" · ")}
+            limit={200}
+          />
         </small>
       </>
     ),

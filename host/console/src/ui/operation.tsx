@@ -4,13 +4,13 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { json, path } from "../api/http";
 import type { Operation } from "../api/types";
-import { duration } from "../lib/format";
+import { duration, some } from "../lib/format";
 import { useAction } from "../lib/hooks";
 import { repeat } from "../lib/time";
 import { refresh, withNames } from "../model/monitor";
 import { Dialog } from "./dialog";
-import { Badge, Failure, type Parent } from "./parts";
-import { Text } from "./text";
+import { Badge, Failure, Notice, type Parent } from "./parts";
+import { Block, Text } from "./text";
 
 const SWITCH = {
   spread: "Bring the module to every node of the shards",
@@ -41,14 +41,28 @@ const DETOURS: Record<string, string> = {
   "roll back": "Undo the steps so far",
 };
 
+const isPartlyUndone = (operation: Operation): boolean =>
+  operation.state === "rolled_back" && Boolean(operation.partly_undone);
+
+export function Breaks({ of, children }: Parent & { of: string[] }) {
+  return (
+    <section class="stack tight" aria-label="Breaking changes">
+      <Notice tone="warn">{children}</Notice>
+      <Block of={of.map((line) => `• ${line}`).join("\n")} />
+    </section>
+  );
+}
+
 export function State({ of }: { of: Operation }) {
+  if (isPartlyUndone(of)) return <Badge tone="bad">partly undone</Badge>;
   const tones = { running: "info", done: "good", rolled_back: "warn" } as const;
   return <Badge tone={tones[of.state]}>{of.state.replace("_", " ")}</Badge>;
 }
 
-function stepsOf({ kind, state, step }: Operation): [state: string, text: string][] {
+function stepsOf({ kind, state, step, partly_undone }: Operation): [state: string, text: string][] {
   const plan = Object.entries(PLANS[kind] ?? {});
-  if (state !== "running") return plan.map(([, text]) => [state === "done" ? "done" : "undone", text]);
+  const end = state === "done" ? "done" : partly_undone ? "failed" : "undone";
+  if (state !== "running") return plan.map(([, text]) => [end, text]);
   if (!plan.some(([name]) => name === step))
     plan.splice(step === "watch" ? 1 : plan.length, 0, [step, DETOURS[step] ?? step]);
   const now = plan.findIndex(([name]) => name === step);
@@ -60,7 +74,7 @@ export function Steps({ of }: { of: Operation }) {
   const ends = {
     running: ["pending", "Done"],
     done: ["done", `Done in ${took}`],
-    rolled_back: ["failed", "Rolled back"],
+    rolled_back: ["failed", isPartlyUndone(of) ? "Partly undone" : "Rolled back"],
   };
   const steps = [["done", `Recorded as operation ${of.id}`], ...stepsOf(of), ends[of.state]];
   const speaking = of.state === "running" ? steps.findIndex(([state]) => state === "current") : steps.length - 1;
@@ -111,6 +125,13 @@ export function Progress({ of, children }: Parent & { of: Operation }) {
       }
     >
       <Steps of={operation} />
+      {operation.partly_undone && (
+        <Notice tone="bad">
+          These shards were not switched back: {some(operation.partly_undone)}. The keyspace's plugin page shows the
+          version that each runs now.
+        </Notice>
+      )}
+      {operation.breaks && <Breaks of={operation.breaks}>Its checks found these breaking changes.</Breaks>}
       {children}
       <Failure error={error} />
       {operation.state === "running" && <p class="muted">It continues if you close this.</p>}
@@ -124,19 +145,18 @@ interface Props extends Parent {
   begin: () => Promise<Operation>;
   isDestructive?: boolean;
   refusal?: string;
-  extra?: ComponentChildren;
   /** Shown below the steps. */
   outcome?: ComponentChildren;
 }
 
 /** Asks first. */
-export function OperationDialog({ title, verb, begin, isDestructive, refusal, extra, outcome, children }: Props) {
+export function OperationDialog({ title, verb, begin, isDestructive, refusal, outcome, children }: Props) {
   const action = useAction();
   const [operation, setOperation] = useState<Operation>();
   if (operation) return <Progress of={operation}>{outcome}</Progress>;
   const work = async (): Promise<void> => setOperation(await begin());
   return (
-    <Dialog title={title} action={action} submit={{ text: verb, work, isDestructive, refusal }} extra={extra}>
+    <Dialog title={title} action={action} submit={{ text: verb, work, isDestructive, refusal }}>
       {children}
     </Dialog>
   );

@@ -103,19 +103,39 @@ function MethodForm({ keyspace, object, method, onChange }: Props & { method: Me
     isRequired ? (choices[0] ?? example) : "",
   ];
   const [typed, setTyped] = useState(() => new Map(method.arguments.map(initial)));
+  const [blanks, setBlanks] = useState(new Map<string, string>());
   const { run, submit, outcome } = useCall(keyspace, indented);
   const isCommand = !method.isQuery;
   const call = (): Call => ({
     target: path`objects/-/${method.name}`,
     key: toBytes(object),
-    body: toBytes(bodyOf(method, typed)),
+    body: toBytes(bodyOf(method, typed, blanks)),
     isCommand,
   });
-  const field = ({ name, kind, type, isRequired, choices, example }: Argument) => {
+  const blank = ({ name, blanks: all }: Argument) => (
+    <select
+      class="small"
+      aria-label={`If ${name} is empty`}
+      value={blanks.get(name) ?? ""}
+      onChange={({ currentTarget: { value } }) => setBlanks((old) => new Map(old).set(name, value))}
+    >
+      <option value="">leave out</option>
+      {all.map((json) => (
+        <option value={json}>send {json}</option>
+      ))}
+    </select>
+  );
+  const field = (argument: Argument) => {
+    const { name, kind, type, isRequired, choices, example } = argument;
     const shared = {
       label: name,
       value: typed.get(name) ?? "",
-      hint: isRequired ? <Text of={type} limit={40} /> : <Text of={`${type}, optional`} limit={40} />,
+      hint: (
+        <>
+          <Text of={type} limit={40} />
+          {!isRequired && <>, optional. If empty: {blank(argument)}</>}
+        </>
+      ),
       onChange: (text: string) => setTyped((old) => new Map(old).set(name, text)),
     };
     if (kind !== "choice") return <Input {...shared} rows={kind === "json" ? 3 : undefined} placeholder={example} />;

@@ -1,11 +1,13 @@
 /** One keyspace, with the tabs that suit its plugin. */
 
-import { hasCode, json, path } from "../../api/http";
+import { hasCode, path, text } from "../../api/http";
 import { get } from "../../api/keys";
 import { toBytes } from "../../lib/bytes";
-import { plural, versionOf } from "../../lib/format";
+import { plural } from "../../lib/format";
 import { useLoad } from "../../lib/hooks";
+import { parseExact } from "../../lib/json";
 import { type Route, link } from "../../lib/route";
+import { versionsOf } from "../../model/deployments";
 import type { Description } from "../../model/interface";
 import type { View } from "../../model/monitor";
 import { prefixes } from "../../model/session";
@@ -25,8 +27,9 @@ async function contentsOf(keyspace: string, plugin: string | undefined, signal: 
   const unlessOther = (error: unknown): undefined => {
     if (!hasCode(error, "other_plugin")) throw error;
   };
-  const described = await json<Description>(path`ks/${keyspace}/openapi.json`, { signal }).catch(unlessOther);
-  if (described || plugin) return described ?? "bytes";
+  const described = await text(path`ks/${keyspace}/openapi.json`, { signal }).catch(unlessOther);
+  if (described) return parseExact(described) as Description;
+  if (plugin) return "bytes";
   return (await get(keyspace, toBytes("a"), signal).catch(unlessOther)) === undefined ? "bytes" : "keys";
 }
 
@@ -35,7 +38,7 @@ export function KeyspacePage({ name, at, view }: { name: string; at: Route; view
   const about = known && (
     <>
       <a href={link(["plugins", name])}>
-        <Text of={versionOf(known.plugin)} />
+        <Text of={versionsOf(known)} />
       </a>{" "}
       · {plural(known.shards.length, "shard")} · {plural(known.slots, "slot")}
     </>

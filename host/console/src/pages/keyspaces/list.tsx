@@ -3,8 +3,9 @@
 import { useState } from "preact/hooks";
 import { begin } from "../../api/http";
 import type { Keyspace, Whoami } from "../../api/types";
-import { amount, count, max, size, some, sum, versionOf } from "../../lib/format";
+import { amount, count, max, size, some, sum } from "../../lib/format";
 import { link } from "../../lib/route";
+import { versionsOf } from "../../model/deployments";
 import { type View, loadOf } from "../../model/monitor";
 import { prefixes, unlessAdmin } from "../../model/session";
 import SHIPPED_PLUGINS from "../../shipped.json";
@@ -33,7 +34,7 @@ export function Keyspaces({ me, view }: { me: Whoami; view?: View }) {
         <Badge tone={full ? "bad" : state === "serving" ? "good" : "info"}>{full ? "over quota" : state}</Badge>
       ),
     },
-    { title: "Plugin", cell: ({ plugin }) => <Text of={versionOf(plugin)} />, sort: ({ plugin }) => versionOf(plugin) },
+    { title: "Plugin", cell: (one) => <Text of={versionsOf(one)} />, sort: versionsOf },
     {
       title: "Ops/s",
       sort: load,

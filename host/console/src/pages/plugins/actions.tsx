@@ -1,7 +1,7 @@
 /** The dialogs that upload, roll back and delete a version. */
 
 import { useRef, useState } from "preact/hooks";
-import { begin, json, path } from "../../api/http";
+import { json, path } from "../../api/http";
 import { shardsToRollBack } from "../../api/plugins";
 import type { Operation, Plugin, PluginName } from "../../api/types";
 import { byName, plural, some, versionOf } from "../../lib/format";
@@ -11,9 +11,10 @@ import { refresh } from "../../model/monitor";
 import { unlessAdmin } from "../../model/session";
 import { Dialog, openDialog, useDialog } from "../../ui/dialog";
 import { Labelled } from "../../ui/form";
-import { OperationDialog } from "../../ui/operation";
+import { Breaks, OperationDialog } from "../../ui/operation";
 import { Button, Notice } from "../../ui/parts";
-import { Block, Text } from "../../ui/text";
+import { Text } from "../../ui/text";
+import { SwitchDialog } from "./switch";
 
 /** The node compiles the module before it answers. */
 const UPLOAD_MS = 300_000;
@@ -37,10 +38,7 @@ export function Upload({ down }: { down: string[] }) {
     return answer.operation;
   };
   const outcome = uploaded?.breaks ? (
-    <>
-      <Notice tone="warn">Compared with the versions that run, it breaks the following.</Notice>
-      <Block of={uploaded.breaks.join("\n")} />
-    </>
+    <Breaks of={uploaded.breaks}>Compared with the versions that run, it breaks the following.</Breaks>
   ) : (
     <p class="muted">No shard runs it until you activate it.</p>
   );
@@ -82,12 +80,12 @@ export function RollBackButton({ of, kind }: { of: Deployment; kind?: "small" | 
 function RollBack({ of: { keyspace, plugin, runs } }: { of: Deployment }) {
   const shards = runs.filter(canRollBack);
   const targets = new Map(shards.map(({ previous }) => [previous!.sha256, versionOf(previous!)]));
-  const rollBack = async (): Promise<Operation> =>
-    begin(path`ks/${keyspace}/admin/plugin/${plugin.name}/rollback`, {
-      shards: await shardsToRollBack(keyspace, plugin.sha256, [...targets.keys()]),
-    });
+  const request = async () => ({
+    target: path`ks/${keyspace}/admin/plugin/${plugin.name}/rollback`,
+    body: { shards: await shardsToRollBack(keyspace, plugin.sha256, [...targets.keys()]) },
+  });
   return (
-    <OperationDialog title={`Roll ${versionOf(plugin)} back?`} verb="Roll back" isDestructive begin={rollBack}>
+    <SwitchDialog title={`Roll ${versionOf(plugin)} back?`} verb="Roll back" isDestructive request={request}>
       <p>
         In {keyspace}, {plural(shards.length, "shard")} will run{" "}
         <strong>
@@ -95,7 +93,7 @@ function RollBack({ of: { keyspace, plugin, runs } }: { of: Deployment }) {
         </strong>{" "}
         again, with its limits and configuration. Data is converted back if the layouts differ.
       </p>
-    </OperationDialog>
+    </SwitchDialog>
   );
 }
 

@@ -1,0 +1,144 @@
+/**
+ * The dialog that switches shards to another version, by an activation or a rollback.
+ *
+ * Invariant: a switch begins only after a dry run that found nothing, or whose findings the user has accepted.
+ */
+
+import { useState } from "preact/hooks";
+import { json } from "../../api/http";
+import type { DryRun, Operation, Trial } from "../../api/types";
+import { amount, count, size } from "../../lib/format";
+import { useAction } from "../../lib/hooks";
+import { Dialog, useDialog } from "../../ui/dialog";
+import { Check } from "../../ui/form";
+import { Breaks, Progress } from "../../ui/operation";
+import { Badge, Button, Failure, Notice, type Parent } from "../../ui/parts";
+import { type Column, Table } from "../../ui/table";
+import { Text } from "../../ui/text";
+
+/** The node may compile a module, and a dry run performs the whole migration. */
+const TRIAL_MS = 600_000;
+/** The time that a dry run has for checking rows. */
+const CHECK_TIME = "60s";
+
+interface Request {
+  target: string;
+  body: object;
+}
+
+interface Props extends Parent {
+  title: string;
+  verb: string;
+  /** The request that a dry run and the operation share. */
+  request: () => Request | Promise<Request>;
+  /** Further members for the operation. */
+  terms?: object;
+  /** Names the request. Findings, and their acceptance, hold for one choice. */
+  choice?: string;
+  refusal?: string;
+  isDestructive?: boolean;
+}
+
+type Findings = DryRun & { choice?: string; isAccepted?: boolean };
+
+export function SwitchDialog({ title, verb, request, terms, choice, refusal, isDestructive, children }: Props) {
+  const [action, dryRun, dialog] = [useAction(), useAction(), useDialog()];
+  const [latest, setFindings] = useState<Findings>();
+  const [operation, setOperation] = useState<Operation>();
+  if (operation) return <Progress of={operation} />;
+
+  const findings = latest?.choice === choice ? latest : undefined;
+  const { breaks = [], trials = [], isAccepted = false } = findings ?? {};
+  const send = async <T,>(query: string, more: object): Promise<T> => {
+    const { target, body } = await request();
+    return json(target + query, { method: "POST", body: JSON.stringify({ ...body, ...more }), timeoutMs: TRIAL_MS });
+  };
+  const passesDryRun = async (): Promise<boolean> => {
+    const found = await send<DryRun>(`?timeout=${CHECK_TIME}`, { dry_run: true });
+    setFindings({ ...found, choice });
+    return found.breaks.length === 0 && found.trials.every((trial) => trial.complete && !trial.refusal);
+  };
+  const work = async (): Promise<void> => {
+    if (isAccepted || (await passesDryRun())) setOperation(await send("?timeout=50ms", { ...terms }));
+    else if (!dialog.isOpen())
+      throw new Error("nothing was switched, since the dry run found problems: open the dialog again to see them");
+  };
+  const isRefused = trials.some((trial) => trial.refusal);
+  const isPartial = !isRefused && trials.some((trial) => !trial.complete);
+  const needsConsent = isPartial || (!isRefused && breaks.length > 0);
+  const extra = (
+    <Button refusal={dryRun.isBusy ? "Under way" : refusal} onClick={() => dryRun.run(passesDryRun)}>
+      {dryRun.isBusy ? "Trying…" : "Dry run"}
+    </Button>
+  );
+  const submit = needsConsent
+    ? {
+        text: `${verb} anyway`,
+        refusal: refusal ?? (isAccepted ? undefined : "Accept the risk first"),
+        isDestructive: true,
+        ignoresEnter: true,
+      }
+    : { text: verb, refusal, isDestructive };
+  return (
+    <Dialog title={title} action={action} submit={{ ...submit, work }} extra={extra}>
+      {children}
+      <Failure error={dryRun.error} />
+      {trials.length > 0 && (
+        <section class="card" aria-label="Dry run">
+          <Table
+            rows={trials}
+            columns={columnsOf(breaks.length > 0)}
+            keyOf={(trial) => trial.shard_id}
+            sortedBy="Dry run"
+          />
+          <p class="padded muted">
+            A dry run tries the switch and the migration, and no command. A canary tries those.
+          </p>
+        </section>
+      )}
+      {breaks.length > 0 && (
+        <Breaks of={breaks}>Nothing has changed yet. This switch can break callers or lose data.</Breaks>
+      )}
+      {isRefused && <Notice tone="bad">Nothing has changed: a shard refuses this switch.</Notice>}
+      {isPartial && (
+        <Notice tone="warn">The dry run did not check all rows. The others may not survive this switch.</Notice>
+      )}
+      {needsConsent && (
+        <Check
+          label="I accept this risk"
+          value={isAccepted}
+          onChange={(isAccepted) => setFindings({ breaks, trials, choice, isAccepted })}
+        />
+      )}
+    </Dialog>
+  );
+}
+
+function Verdict({ of: { refusal, complete }, hasBreaks }: { of: Trial; hasBreaks: boolean }) {
+  if (refusal) return <Badge tone="bad">refused</Badge>;
+  if (hasBreaks) return <Badge tone="warn">needs consent</Badge>;
+  return complete ? <Badge tone="good">would switch</Badge> : <Badge tone="warn">checked in part</Badge>;
+}
+
+const columnsOf = (hasBreaks: boolean): Column<Trial>[] => [
+  { title: "Shard", cell: (trial) => trial.shard_id },
+  {
+    title: "Dry run",
+    kind: "wide",
+    sort: ({ refusal, breaks, complete }) => (refusal ? 3 : breaks.length ? 2 : Number(!complete)),
+    cell: (trial) => (
+      <>
+        <Verdict of={trial} hasBreaks={hasBreaks} /> <Text of={trial.refusal ?? ""} />
+        {trial.samples.map(({ key, before, after }) => (
+          <small class="mono">
+            <Text of={key} />: <Text of={before ?? "(new)"} /> → <Text of={after ?? "(removed)"} />
+          </small>
+        ))}
+      </>
+    ),
+  },
+  { title: "Checked", kind: "number", cell: ({ checked_rows }) => count(checked_rows) },
+  { title: "Rows", kind: "number", cell: ({ rows }) => count(rows) },
+  { title: "Written", kind: "number", cell: ({ bytes }) => size(bytes) },
+  { title: "Fuel", kind: "number", cell: ({ fuel }) => amount(fuel) },
+];
