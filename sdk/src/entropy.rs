@@ -19,6 +19,8 @@ mod backend {
     static STREAM: AtomicU64 = AtomicU64::new(1 << 32);
 
     fn fill(bytes: &mut [u8]) -> Result<(), getrandom02::Error> {
+        #[cfg(feature = "objects")]
+        crate::object::note_entropy();
         let seed = crate::imports::Backend::new().seed();
         super::fill(seed, STREAM.fetch_add(1, Ordering::Relaxed), bytes);
         Ok(())

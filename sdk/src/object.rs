@@ -41,22 +41,27 @@
 //!
 //! `docs/objects.md` is the manual, and `docs/plugin-abi.md` has the messages and the stored rows.
 
+mod arguments;
 mod call;
 mod cx;
 mod describe;
 mod dynamic;
 mod error;
+mod initial;
 mod inspect;
 mod json;
 mod machine;
 mod migrate;
 mod rows;
 mod table;
+mod unknown;
 
 #[cfg(target_arch = "wasm32")]
 pub(crate) use self::call::describe as describe_call;
 pub use self::cx::{Cx, Now, QueryCx, Timer, days, hours, minutes, seconds};
 pub use self::error::{Error, ErrorKind, Refusal, Result};
+#[cfg(target_arch = "wasm32")]
+pub(crate) use self::initial::note_entropy;
 pub use self::machine::{Methods, Object, ObjectEvent, Objects};
 pub use self::migrate::StoredRow;
 pub use self::table::{Edit, Iter, Table};
@@ -66,15 +71,19 @@ pub use self::table::{Edit, Iter, Table};
 pub mod __private {
     pub use {schemars, serde};
 
+    pub use super::arguments::has_long_number;
     pub use super::cx::Scheduled;
     pub use super::describe::Description;
     #[cfg(target_arch = "wasm32")]
     pub use super::dynamic::exports;
-    pub use super::dynamic::{CX, Dynamic, method, row_parts, table};
+    pub use super::dynamic::{CX, Dynamic, exists, insert, method, row_parts, table, warn};
+    pub use super::initial::{initial, require_settled, with_fixed_entropy};
     pub use super::inspect::Inspection;
     pub use super::json::{Members, Writer};
     pub use super::machine::{Call, Data, Field, Kind, Method, Outcome};
-    pub use super::migrate::{convert, convert_all, irreversible};
+    pub use super::migrate::{convert, irreversible};
+    pub use super::table::LostEdit;
+    pub use super::unknown::Type;
 
     /// Tells `raft-kv-plugin build` to ask the module for its interface.
     pub const MARK: [u8; 1] = *b"1";

@@ -1,13 +1,11 @@
 //! Named timers for each routing key, kept in the plugin's rows and fired by the slot's wakes.
 //!
-//! A wake fires a batch, and fails as a whole. After a failure the batch's timers get a wake each, and
-//! the one that fails alone is postponed.
+//! A wake fires one timer, or a batch, which fails as a whole. After a failure the batch's timers get a
+//! wake each, and the one that fails alone is postponed.
 
 use crate::storage::{Agenda, Map};
 use crate::{Context, Failure, QueryContext, Wake, warn};
 
-/// The handlers of one wake share the limits of one command.
-const TIMERS_PER_WAKE: usize = 32;
 const FIRST_RETRY_MS: u64 = 1000;
 const LONGEST_RETRY_MS: u64 = 600_000;
 
@@ -62,6 +60,10 @@ const SUSPECTS: &[u8] = b"\x07raftkv:timers";
 /// # Ok::<(), Failure>(())
 /// ```
 pub trait Timers {
+    /// The most handlers in one wake. With 1, each starts from the module's clean image, as a command does.
+    /// More are faster, but share their `static`s and the limits of one command.
+    const TIMERS_PER_WAKE: u8 = 1;
+
     /// Handles a timer, with the routing key that set it and no caller. It may set the timer again.
     fn on_timer(context: &Context<'_>, name: &str) -> Result<(), Failure>;
 
@@ -90,7 +92,7 @@ pub trait Timers {
 impl<M: Timers> Wake for M {
     fn wake(context: &Context<'_>) -> Result<(), Failure> {
         let suspects = suspects(context);
-        let due = AGENDA.peek_due(context, if suspects > 0 { 1 } else { TIMERS_PER_WAKE })?;
+        let due = AGENDA.peek_due(context, batch_len::<M>(suspects))?;
         if suspects > 0 {
             set_suspects(context, if due.is_empty() { 0 } else { suspects - 1 });
         }
@@ -109,7 +111,7 @@ impl<M: Timers> Wake for M {
 
     fn wake_after_failure(context: &Context<'_>) -> Result<(), Failure> {
         let suspects = suspects(context);
-        match &AGENDA.peek_due(context, if suspects > 0 { 1 } else { TIMERS_PER_WAKE })?[..] {
+        match &AGENDA.peek_due(context, batch_len::<M>(suspects))?[..] {
             [(_, id)] => {
                 postpone(context, id)?;
                 set_suspects(context, suspects.saturating_sub(1));
@@ -154,6 +156,11 @@ fn postpone(context: &Context<'_>, id: &TimerId) -> Result<(), Failure> {
     let delay_ms = delay_ms.saturating_mul(2).clamp(FIRST_RETRY_MS, LONGEST_RETRY_MS);
     warn!(context, "{} failed, and is retried in {} s", describe(id), delay_ms / 1000);
     insert(context, id, (context.time_ms().saturating_add(delay_ms), delay_ms))
+}
+
+fn batch_len<M: Timers>(suspects: u8) -> usize {
+    const { assert!(M::TIMERS_PER_WAKE > 0, "a wake fires at least one timer") };
+    if suspects > 0 { 1 } else { M::TIMERS_PER_WAKE.into() }
 }
 
 fn suspects(context: &Context<'_>) -> u8 {

@@ -66,6 +66,9 @@ impl TypedMachine for Messages {
 }
 
 impl Timers for Messages {
+    // The handler keeps nothing in memory.
+    const TIMERS_PER_WAKE: u8 = 32;
+
     fn on_timer(context: &Context<'_>, _: &str) -> Result<(), Failure> {
         announce(context, None, false)
     }

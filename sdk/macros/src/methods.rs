@@ -8,7 +8,7 @@ use syn::{
     ext::IdentExt, spanned::Spanned,
 };
 
-use crate::{documentation, private, refuse, take};
+use crate::{documentation, lost_edits, private, refuse, take, used_fields};
 
 struct Method {
     ident: Ident,
@@ -39,12 +39,15 @@ pub fn expand(item: &mut ItemImpl) -> syn::Result<Tokens> {
     let (private, handle) = (private(), format_ident!("{ident}InTest"));
     let timers = format_ident!("{ident}Timers");
     let (rows, descriptions) =
-        (methods.iter().map(Method::row), methods.iter().map(Method::describe));
+        (methods.iter().map(|method| method.row(item)), methods.iter().map(Method::describe));
     let (timer_heads, timer_bodies): (Vec<_>, Vec<_>) =
         methods.iter().filter(|method| method.is_timer).map(Method::timer).unzip();
     let in_test = methods.iter().filter(|method| method.is_public).map(Method::in_test);
     let test_object = quote!(::raft_kv_sdk::testing::TestObject<'a, #object>);
+    let warnings = lost_edits::warnings(item);
     Ok(quote! {
+        #warnings
+
         impl ::raft_kv_sdk::object::Methods for #object {
             const METHODS: &[#private::Method<Self>] = &[#(#rows),*];
             #[cfg(not(target_arch = "wasm32"))]
@@ -109,7 +112,7 @@ fn last_name(kind: &Type) -> Option<&Ident> {
 }
 
 /// Whether the receiver is `&mut self`, if it is that or `&self`.
-fn writes(signature: &Signature) -> Option<bool> {
+pub fn writes(signature: &Signature) -> Option<bool> {
     let receiver = signature.receiver()?;
     match &*quote!(#receiver).to_string() {
         "& self" | "&self" => Some(false),
@@ -193,19 +196,24 @@ impl Method {
         self.arguments.iter().map(|(ident, _)| argument_name(ident)).collect()
     }
 
-    fn row(&self) -> Tokens {
+    fn row(&self, block: &ItemImpl) -> Tokens {
         let Self { ident, name, outcome, .. } = self;
         let (private, kind, names) = (private(), self.kind(), self.names());
         let cx = self.takes_cx.then(|| quote!(_cx,));
         let types = self.arguments.iter().map(|(_, kind)| kind);
         let call = quote!(object.#ident(#cx #(_arguments.argument::<#types>(#names)?),*));
         let call = if self.returns_result { call } else { quote!(Ok(#call)) };
+        let settled = (!self.writes).then(|| match used_fields::of(block, ident) {
+            Some(fields) => quote!(#private::require_settled(Some(&[#(#fields),*]))?;),
+            None => quote!(#private::require_settled(None)?;),
+        });
         quote! {
             #private::Method {
                 name: #name,
                 kind: #kind,
                 arguments: &[#(#names),*],
                 call: |object, _cx, _arguments| {
+                    #settled
                     #[allow(clippy::unit_arg)]
                     <#outcome as #private::Outcome>::respond(#call)
                 },

@@ -52,12 +52,21 @@ pub fn expand(options: Tokens, item: &mut ItemStruct) -> syn::Result<Tokens> {
             |value| quote!(#value),
         );
         let field = quote_spanned!(span=> <#kind as #private::Field>);
+        let own_name = ident.unraw().to_string();
         load.extend(quote! {
-            #ident: match #field::load(#name, fields)? { Some(value) => value, None => #default },
+            #ident: match #field::load(#name, fields)? {
+                Some(value) => value,
+                #[allow(clippy::redundant_closure)]
+                None => #private::initial::<#kind>(#own_name, || #default),
+            },
         });
         save.extend(quote!(#field::save(&self.#ident, #name, fields)?;));
         inspect.extend(quote!(#field::inspect(#name, inspection)?;));
         describe.extend(quote!(#field::describe(#name, description);));
+    }
+    for step in &options.steps {
+        let (layout, up, down) = (&step.layout, &step.up, step.down());
+        describe.extend(quote!(description.step(#layout, #up, #down);));
     }
     let plugin = match &options.name {
         Some(name) => quote!(#name),
@@ -186,21 +195,19 @@ impl Parse for Step {
 
 impl Step {
     fn expand(&self, names: &Tokens) -> Tokens {
-        let (private, Self { layout, up, down, is_gradual }) = (private(), self);
-        let down = down.as_ref().map_or(quote!(#private::irreversible), |down| quote!(#down));
-        let [up, down] = [(quote!(#up), "up"), (down, "down")].map(|(step, direction)| {
+        let (private, Self { layout, up, is_gradual, .. }) = (private(), self);
+        let [up, down] = [(quote!(#up), "up"), (self.down(), "down")].map(|(step, direction)| {
             let label = format!("`{direction}` of step {layout}");
             quote!(|row| #private::convert(row, (#step, #label), #names))
         });
         match is_gradual {
             true => quote!(::raft_kv_sdk::Step::gradual(#layout, #up, #down)),
-            false => quote! {
-                ::raft_kv_sdk::Step::new(
-                    #layout,
-                    |context| #private::convert_all(context, #up),
-                    |context| #private::convert_all(context, #down),
-                )
-            },
+            false => quote!(::raft_kv_sdk::Step::by_rows(#layout, #up, #down)),
         }
+    }
+
+    fn down(&self) -> Tokens {
+        let private = private();
+        self.down.as_ref().map_or(quote!(#private::irreversible), |down| quote!(#down))
     }
 }

@@ -3,6 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 
+use super::initial::Draws;
 use super::json::shown;
 use crate::{Context, Failure, QueryContext, codes};
 
@@ -19,6 +20,10 @@ pub(super) struct Running<'c, 'h> {
     /// The first failure of a function that cannot return one. It becomes the call's result.
     failure: RefCell<Option<Failure>>,
     pub(super) is_deleted: Cell<bool>,
+    /// Whether the object was stored before the call.
+    pub(super) exists: Cell<bool>,
+    pub(super) draws: Draws,
+    has_late_write: Cell<bool>,
 }
 
 /// Restores the previous `CURRENT` on drop, also on a panic.
@@ -36,8 +41,8 @@ impl<'c, 'h> Running<'c, 'h> {
         key: &'c str,
         method: &'c str,
     ) -> Self {
-        let (failure, is_deleted) = Default::default();
-        Self { reader, writer, key, method, failure, is_deleted }
+        let (failure, is_deleted, exists, draws, has_late_write) = Default::default();
+        Self { reader, writer, key, method, failure, is_deleted, exists, draws, has_late_write }
     }
 
     /// Runs `work` as this call.
@@ -58,12 +63,27 @@ impl<'c, 'h> Running<'c, 'h> {
         result.map_err(|failure| _ = self.failure.borrow_mut().get_or_insert(failure)).ok()
     }
 
+    pub(super) fn is_query(&self) -> bool {
+        self.writer.is_none()
+    }
+
+    pub(super) fn warn(&self, problem: &str) {
+        crate::warn!(self.reader, "key {:?}, method {}: {problem}", shown(self.key), self.method);
+    }
+
+    /// Warns of the first row or timer that is written only to be deleted.
+    pub(super) fn note_write(&self) {
+        if self.is_deleted.get() && !self.has_late_write.replace(true) {
+            self.warn("a write after `cx.delete()` is deleted with the object");
+        }
+    }
+
     pub(super) fn writer(&self) -> &Context<'h> {
         self.writer.expect("only a method with `&mut self` can write")
     }
 }
 
-fn try_with<R>(work: impl FnOnce(&Running<'_, '_>) -> R) -> Option<R> {
+pub(super) fn try_with<R>(work: impl FnOnce(&Running<'_, '_>) -> R) -> Option<R> {
     // SAFETY: the pointer is set only while `Running::run` borrows its target on this thread, and `work`
     // accepts any lifetimes, so no reference outlives it.
     unsafe { CURRENT.get().cast::<Running<'_, '_>>().as_ref() }.map(work)

@@ -65,7 +65,6 @@ impl Cx {
     pub fn uuid(&self) -> Uuid {
         let mut bytes = [0; 16];
         call::with(|call| {
-            // The timers of one wake share a seed, so the generator's number comes from the context.
             let stream = u64::from(call.reader.next_generator());
             crate::entropy::fill(call.reader.seed(), stream, &mut bytes);
         });
@@ -111,7 +110,10 @@ pub trait Now {
 
 impl Now for Utc {
     fn now() -> DateTime<Utc> {
-        time(call::with(|call| call.reader.time_ms()))
+        call::with(|call| {
+            call.draws.time.set(true);
+            time(call.reader.time_ms())
+        })
     }
 }
 
@@ -164,6 +166,7 @@ impl Scheduled {
     pub fn __call(self, method: &str, arguments: impl FnOnce(&mut Writer) -> Result<(), Failure>) {
         let (mut command, name) = (Writer::new(method), &*self.timer.name);
         call::with(|call| {
+            call.note_write();
             call.check(arguments(&mut command).and_then(|()| {
                 let key = rows::row(call.key, rows::CALLS, name)?;
                 AnyTimers::set_timer(call.writer(), name, self.time_ms)?;

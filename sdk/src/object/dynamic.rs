@@ -1,6 +1,7 @@
 //! Objects whose methods, tables and layout are known only at run time, as those of an interpreter are.
 
 use super::machine::Data;
+use super::unknown::Type;
 use super::{Cx, Methods, StoredRow, Table, call};
 use crate::Layout;
 use crate::storage::Key;
@@ -19,6 +20,24 @@ pub const CX: Cx = Cx::new();
 /// The running call's table of this name.
 pub const fn table<K: Key, V: Data>(name: &'static str) -> Table<K, V> {
     Table::new(name)
+}
+
+/// Sets a row to JSON of a type that is known only at run time.
+pub fn insert(table: &str, key: &impl Key, value: &str, of: Type<'_>) {
+    call::with(|call| {
+        let key = super::rows::row(call.key, table, key);
+        call.check(key.and_then(|key| super::table::put(call, &key, value.as_bytes(), of)))
+    });
+}
+
+/// Whether the running call's object was stored before.
+pub fn exists() -> bool {
+    call::with(|call| call.exists.get())
+}
+
+/// Logs a warning with the running call's key and method.
+pub fn warn(problem: &str) {
+    call::with(|call| call.warn(problem));
 }
 
 /// Gives `work` the name of the running method.

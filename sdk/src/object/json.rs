@@ -7,7 +7,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use super::{Error, ErrorKind, machine::Data};
+use super::{Error, ErrorKind, arguments, machine::Data, unknown::Type};
 use crate::{Failure, codes};
 
 /// The most bytes of a caller's text that an error repeats.
@@ -60,6 +60,11 @@ impl<'a> Members<'a> {
         Some(self.0.remove(place).1)
     }
 
+    /// Each name with the JSON of its value.
+    pub(super) fn texts(&self) -> impl Iterator<Item = (&str, &'a str)> {
+        self.0.iter().map(|(name, value)| (&**name, value.get()))
+    }
+
     /// Refuses an unknown or repeated argument.
     pub(super) fn check_names(&self, method: &str, known: &[&str]) -> Result<(), Failure> {
         for (place, (name, _)) in self.0.iter().enumerate() {
@@ -80,10 +85,12 @@ impl<'a> Members<'a> {
     /// Takes an argument. One that accepts `null` may be left out.
     pub fn argument<T: Data>(&mut self, name: &str) -> Result<T, Failure> {
         let value = self.take(name);
-        serde_json::from_str(value.map_or("null", RawValue::get)).map_err(|error| match value {
+        let given = value.map_or("null", RawValue::get);
+        let read = serde_json::from_str(given).map_err(|error| match value {
             Some(_) => invalid(format!("the argument {name:?} is wrong: {}", problem(&error))),
             None => invalid(format!("the argument {name:?} is missing")),
-        })
+        })?;
+        arguments::check(name, given, &read).map(|()| read)
     }
 
     /// Writes the members that are left.
@@ -118,6 +125,29 @@ pub(super) fn write(
         .map_err(|error| Failure::new(codes::UNWRITABLE, format!("{what} is no JSON: {error}")))
 }
 
+pub(super) fn text(value: &impl Serialize) -> Option<String> {
+    serde_json::to_string(value).ok()
+}
+
+/// Whether two texts have the same bytes in any order, as two writings of one `HashMap` do.
+pub(super) fn is_reordered(one: &[u8], other: &[u8]) -> bool {
+    let counts = |text: &[u8]| {
+        let mut counts = [0_u32; 256];
+        text.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
+        counts
+    };
+    one.len() == other.len() && (one == other || counts(one) == counts(other))
+}
+
+/// The place after the string whose opening quote is at `start`.
+pub(super) fn end_of_string(text: &[u8], start: usize) -> usize {
+    let mut at = start + 1;
+    while let Some(byte) = text.get(at).filter(|byte| **byte != b'"') {
+        at += if *byte == b'\\' { 2 } else { 1 };
+    }
+    at + 1
+}
+
 /// Appends a value and checks that it parses again. An unreadable one would fail every later call.
 pub(super) fn write_stored<T: Data>(
     bytes: &mut Vec<u8>,
@@ -142,6 +172,8 @@ pub(super) fn no_round_trip(problem: &str) -> Failure {
 pub struct Writer {
     bytes: Vec<u8>,
     is_empty: bool,
+    /// The stored fields that may have unknown members.
+    replaced: Vec<(String, String)>,
 }
 
 impl Writer {
@@ -153,7 +185,28 @@ impl Writer {
             bytes.push(b' ');
         }
         bytes.push(b'{');
-        Self { bytes, is_empty: true }
+        Self { bytes, is_empty: true, replaced: Vec::new() }
+    }
+
+    /// Begins the fields that replace the stored ones.
+    pub(super) fn replacing(stored: &Members<'_>) -> Self {
+        let nested = stored.texts().filter(|(_, value)| value.starts_with(['{', '[']));
+        let replaced = nested.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        Self { replaced, ..Self::new("") }
+    }
+
+    /// Writes a field with the unknown members of the one that it replaces.
+    pub(super) fn field<T: Data>(&mut self, name: &str, value: &T) -> Result<(), Failure> {
+        let start = self.name(name)?.len();
+        write(&mut self.bytes, name, value)?;
+        if let Some((_, stored)) = self.replaced.iter().find(|(found, _)| found == name)
+            && let Some(merged) =
+                Type::with::<T, _>(|of| of.keep_unknown(stored.as_bytes(), &self.bytes[start..]))
+        {
+            self.bytes.truncate(start);
+            self.bytes.extend_from_slice(merged.as_bytes());
+        }
+        Ok(())
     }
 
     fn name(&mut self, name: &str) -> Result<&mut Vec<u8>, Failure> {
@@ -165,7 +218,8 @@ impl Writer {
         Ok(&mut self.bytes)
     }
 
-    pub(super) fn member(&mut self, name: &str, value: &impl Serialize) -> Result<(), Failure> {
+    /// Writes a member as it is.
+    pub fn member(&mut self, name: &str, value: &impl Serialize) -> Result<(), Failure> {
         write(self.name(name)?, name, value)
     }
 

@@ -92,7 +92,7 @@ impl<T: Data> Field for T {
     }
 
     fn save(&self, name: &str, fields: &mut Writer) -> Result<(), Failure> {
-        fields.member(name, self)
+        fields.field(name, self)
     }
 
     fn describe(name: &str, description: &mut Description) {
@@ -105,8 +105,15 @@ impl<K: Key + Data, V: Data> Field for Table<K, V> {
         Ok(Some(Self::new(name)))
     }
 
-    fn save(&self, _: &str, _: &mut Writer) -> Result<(), Failure> {
-        Ok(())
+    fn save(&self, name: &str, _: &mut Writer) -> Result<(), Failure> {
+        if self.name == name {
+            return Ok(());
+        }
+        let message = format!(
+            "the tables {name} and {} cannot be swapped: move their rows, or keep in a field which one is in use",
+            self.name
+        );
+        Err(Failure::new(codes::UNWRITABLE, message))
     }
 
     fn inspect(name: &str, inspection: &mut Inspection<'_, '_>) -> Result<(), Failure> {
@@ -273,14 +280,15 @@ fn run<'h, O: Object>(
         let row_key = rows::fields(call.key);
         let row = reader.get(&row_key);
         let mut fields = stored_fields(row.as_deref().map_or(&[], Vec::as_slice))?;
+        call.exists.set(row.is_some());
+        let changed = writer.map(|_| Writer::replacing(&fields));
         let mut object = O::load(&mut fields)?;
         let response = (method.call)(&mut object, &Cx::new(), &mut arguments)?;
-        let Some(context) = writer else { return Ok(response) };
+        let Some((context, mut changed)) = writer.zip(changed) else { return Ok(response) };
         if call.is_deleted.get() {
             context.delete(&row_key);
             return delete_rows(&call).map(|()| response);
         }
-        let mut changed = Writer::new("");
         object.save(&mut changed)?;
         // Fields of another version stay, so that a rollback and a second upgrade lose nothing.
         fields.write_to(&mut changed)?;

@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 use std::ops::{Bound, Deref, DerefMut, RangeBounds};
 
 use super::machine::Data;
+use super::unknown::Type;
 use super::{call, json, rows};
 use crate::storage::{Key, KeyBytes};
 use crate::{Buffer, Failure, codes};
@@ -19,7 +20,7 @@ const PAGE_BYTES: usize = 64 * 1024;
 /// Keys are strings, integers, `bool`, `Uuid`, `DateTime<Utc>`, or tuples of those. Values are stored as JSON.
 /// If a row cannot be read or written, the function returns nothing, and the call fails when its method ends.
 pub struct Table<K, V> {
-    name: &'static str,
+    pub(super) name: &'static str,
     types: PhantomData<*const (K, V)>,
 }
 
@@ -28,7 +29,7 @@ impl<K: Key, V: Data> Table<K, V> {
         Self { name, types: PhantomData }
     }
 
-    /// The value of `key`, if it has one.
+    /// A copy of the value of `key`, if it has one. [`edit`](Self::edit) changes the stored one.
     pub fn get<Q: KeyBytes + ?Sized>(&self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
@@ -44,7 +45,7 @@ impl<K: Key, V: Data> Table<K, V> {
         self.at(key, |call, key| Ok(call.reader.contains(key))) == Some(true)
     }
 
-    /// Sets `key` to `value`.
+    /// Sets `key` to `value`. The members that only another version knows stay, until the row is removed.
     pub fn insert<Q: KeyBytes + ?Sized>(&mut self, key: &Q, value: V)
     where
         K: Borrow<Q>,
@@ -142,6 +143,10 @@ impl<K: Key, V: Data> Table<K, V> {
         }
     }
 
+    #[doc(hidden)]
+    #[deprecated = "this edit is lost, since it changes a copy of the row: use `edit(&key)`, or `insert` the copy"]
+    pub fn __edit_of_a_copy(&self) {}
+
     fn at<R>(
         &self,
         key: &(impl KeyBytes + ?Sized),
@@ -172,8 +177,32 @@ fn write<V: Data>(
 ) -> Result<(), Failure> {
     let mut bytes = Buffer::new();
     json::write_stored(&mut bytes, table, value)?;
-    rows::put(call.writer(), key, &bytes)
+    Type::with::<V, _>(|of| put(call, key, &bytes, of))
 }
+
+/// Stores a row with the unknown members of the one that it replaces.
+pub(super) fn put(
+    call: &call::Running<'_, '_>,
+    key: &[u8],
+    value: &[u8],
+    of: Type<'_>,
+) -> Result<(), Failure> {
+    call.note_write();
+    let stored = value.contains(&b'{').then(|| call.reader.get(key)).flatten();
+    let merged = stored.and_then(|stored| of.keep_unknown(&stored, value));
+    rows::put(call.writer(), key, merged.as_ref().map_or(value, String::as_bytes))
+}
+
+/// The warnings of `#[methods]`.
+pub trait LostEdit {
+    /// Does not warn, since the field is no table.
+    fn __edit_of_a_copy(&self) {}
+    /// Warns.
+    #[deprecated = "this edit is lost: `cx.delete()` deletes the object when the method ends"]
+    fn __edit_after_delete(&self) {}
+}
+
+impl<T> LostEdit for T {}
 
 /// A row that is being changed: see [`Table::edit`].
 pub struct Edit<'t, V: Data> {

@@ -9,6 +9,7 @@ mod gradual;
 mod host;
 mod layouts;
 mod objects;
+mod state;
 mod storage;
 mod timers;
 mod typed;

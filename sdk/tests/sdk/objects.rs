@@ -39,6 +39,7 @@ impl Shop {
         self.rating = points / votes;
     }
 
+    #[allow(deprecated, reason = "the late write is under test")]
     pub fn close(&mut self, cx: &Cx) {
         cx.delete();
         self.prices.insert("late", 1);
@@ -166,6 +167,7 @@ fn a_deleted_object_leaves_no_row_and_no_timer_and_its_neighbours_stay() {
     let mut shops = with_tea();
     shops.at("ab").sell("tea".into(), None).unwrap();
     shops.at("a").close().unwrap();
+    assert!(shops.logs()[0].1.contains("a write after `cx.delete()`"));
     shops.run_for(hours(1)).unwrap();
     assert_eq!(shops.show("a").unwrap_err().kind(), NotFound);
     assert_eq!(shops.show("ab").unwrap()["tables"]["prices"]["rows"][0]["value"], 7);

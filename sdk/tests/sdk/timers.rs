@@ -38,6 +38,8 @@ impl TypedMachine for Alarms {
 }
 
 impl Timers for Alarms {
+    const TIMERS_PER_WAKE: u8 = 32;
+
     fn on_timer(context: &Context<'_>, name: &str) -> Result<(), Failure> {
         assert_eq!(context.caller(), None);
         context.emit_event(context.key(), &Rang(name.to_owned()))?;

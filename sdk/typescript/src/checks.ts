@@ -2,6 +2,7 @@
 
 import { type Keywords, type Schema, constantOf, tagOf } from "./description.js";
 import { host } from "./host.js";
+import { parse, stringify } from "./json.js";
 
 /**
  * Gives a copy of a value that has only the declared members, with its times as `Date`s, or a `Mismatch` if the
@@ -24,10 +25,40 @@ class Mismatch {
 /** The years 0 to 9999, which RFC 3339 can write. */
 const TIMES_MS = [-62_167_219_200_000, 253_402_300_799_999] as const;
 
+export const WHOLE_CHARACTERS =
+  "whole characters (`slice` can cut an emoji in half: use `[...text].slice`, or `toWellFormed()`)";
+
+const { keys, hasOwn, getPrototypeOf } = Object;
+const OBJECT = Object.prototype;
+
+/** While this is set, checks add the members that they drop. */
+let dropped: string[] | undefined;
+
+/** Does as `checked`, and adds to `names` the members that the type does not declare. */
+export function checkedNoting(
+  names: string[],
+  check: Check,
+  value: unknown,
+  refuse: (problem: string) => unknown,
+): unknown {
+  dropped = names;
+  try {
+    return checked(check, value, refuse);
+  } finally {
+    dropped = undefined;
+  }
+}
+
+/** Reads JSON as a type, and writes it again. */
+export function rewrite(check: Check, json: string): string | undefined {
+  const copy = check(parse(json));
+  return copy instanceof Mismatch ? undefined : stringify(copy ?? null);
+}
+
 /** Runs a check, and gives a mismatch to `refuse` in words. */
 export function checked(check: Check, value: unknown, refuse: (problem: string) => unknown): unknown {
   const copy = check(value);
-  if (!(copy instanceof Mismatch)) return copy;
+  if (typeof copy !== "object" || !(copy instanceof Mismatch)) return copy;
   return refuse(
     `expected ${copy.expected}${copy.path && ` at ${copy.path.slice(1, 200)}`}, found ${shown(copy.found)}`,
   );
@@ -35,15 +66,20 @@ export function checked(check: Check, value: unknown, refuse: (problem: string) 
 
 /** A value as JSON. One that could not be read back is a `TypeError`. */
 export function encode(check: Check, value: unknown, what: string): string {
-  const copy = checked(check, value, (problem) => {
+  return stringify(checked(check, value, wrongType(what)) ?? null);
+}
+
+/** Refuses a value that the author's code has made. */
+export function wrongType(what: string): (problem: string) => never {
+  return (problem) => {
     throw new TypeError(`${what} is not of its type: ${problem}`);
-  });
-  return JSON.stringify(copy ?? null);
+  };
 }
 
 function shown(value: unknown): string {
   if (typeof value === "string") return JSON.stringify(value.slice(0, 60));
-  if (typeof value === "function" || typeof value === "bigint") return `a ${typeof value}`;
+  if (typeof value === "function") return "a function";
+  if (typeof value === "bigint") return `the big integer ${String(value).slice(0, 60)}`;
   if (typeof value !== "object" || value === null) return String(value);
   if (Array.isArray(value)) return "an array";
   if (Object.prototype.toString.call(value) === "[object Date]") return `the date ${String(Number(value))}`;
@@ -54,20 +90,44 @@ function shown(value: unknown): string {
 /** The engine reads strings as UTF-8. */
 const isText = (value: unknown): value is string => typeof value === "string" && value.isWellFormed();
 
+/** The milliseconds of a date, or of a time as JSON has it. */
+function timeOf(value: unknown): number {
+  if (typeof value === "string") return (value.isWellFormed() ? host.parseTime(value) : undefined) ?? NaN;
+  return value instanceof Date ? value.getTime() : NaN;
+}
+
+/** The dates of arguments and fields that have lost digits below the millisecond. */
+export const truncated = new Set<unknown>();
+
 function time(value: unknown): Date | Mismatch {
-  const date = isText(value) ? new Date(host.parseTime(value) ?? NaN) : value;
-  const isTime = date instanceof Date && date.getTime() >= TIMES_MS[0] && date.getTime() <= TIMES_MS[1];
-  return isTime ? date : new Mismatch("a time such as 2030-01-31T12:00:00Z", value);
+  const ms = timeOf(value);
+  if (!(ms >= TIMES_MS[0] && ms <= TIMES_MS[1])) return new Mismatch("a time such as 2030-01-31T12:00:00Z", value);
+  const date = new Date(ms);
+  if (dropped && typeof value === "string" && value.length > 24 && /\.\d{3}0*[1-9]/.test(value)) truncated.add(date);
+  return date;
+}
+
+/** JSON may have a large integer where a `number` is expected. */
+function exactNumber(value: unknown): number | Mismatch {
+  if (typeof value !== "bigint") return new Mismatch("a finite number", value);
+  const number = Number(value);
+  return Number.isFinite(number) && BigInt(number) === value
+    ? number
+    : new Mismatch("a number that is not rounded", value);
 }
 
 /** By format, or else by type. */
 const SCALARS: Record<string, Check> = {
   boolean: (value) => (typeof value === "boolean" ? value : new Mismatch("true or false", value)),
   string: (value) =>
-    isText(value) ? value : new Mismatch(typeof value === "string" ? "whole characters" : "a string", value),
+    typeof value !== "string"
+      ? new Mismatch("a string", value)
+      : value.isWellFormed()
+        ? value
+        : new Mismatch(WHOLE_CHARACTERS, value),
   uuid: (value) => (isText(value) ? host.parseUuid(value) : undefined) ?? new Mismatch("a UUID", value),
   "date-time": time,
-  double: (value) => (Number.isFinite(value) ? value : new Mismatch("a finite number", value)),
+  double: (value) => (typeof value === "number" && value - value === 0 ? value : exactNumber(value)),
   int64: (value) => (Number.isSafeInteger(value) ? value : new Mismatch("a whole number below 2^53", value)),
   uint32: (value) =>
     typeof value === "number" && value >>> 0 === value
@@ -89,11 +149,22 @@ function isObject(value: unknown): value is Record<string, unknown> {
 
 /** Of several alternatives that fit, the one that drops the least counts. */
 function union(alternatives: Check[]): Check {
-  const size = (copy: unknown): number => JSON.stringify(copy ?? null).length;
+  const size = (copy: unknown): number => stringify(copy ?? null).length;
   return (value) => {
-    const outcomes = alternatives.map((check) => check(value));
+    const outer = dropped;
+    const drops: (string[] | undefined)[] = [];
+    const outcomes = alternatives.map((check) => {
+      drops.push((dropped = outer && []));
+      return check(value);
+    });
+    dropped = outer;
     const copies = outcomes.filter((outcome) => !(outcome instanceof Mismatch));
-    if (copies.length > 0) return copies.reduce((best, copy) => (size(copy) > size(best) ? copy : best));
+    if (copies.length > 0) {
+      const chosen =
+        copies.length === 1 ? copies[0] : copies.reduce((best, copy) => (size(copy) > size(best) ? copy : best));
+      if (typeof chosen === "object") drops[outcomes.indexOf(chosen)]?.forEach((name) => outer?.push(name));
+      return chosen;
+    }
     const nearest = (outcomes as Mismatch[]).reduce((best, other) =>
       other.path.length > best.path.length ? other : best,
     );
@@ -102,6 +173,12 @@ function union(alternatives: Check[]): Check {
   };
 }
 
+/** A check for the engine: a scalar's name, an array of one plan, plans by member, or a check to call. */
+type Plan = string | Check | Plan[] | { [member: string]: Plan };
+const PLANNED_SCALARS = ["boolean", "string", "double", "int64", "date-time"];
+/** Deeper parts, as of a recursive type, are left to their checks. */
+const PLANNED_DEPTH = 4;
+
 /** Makes the checks of one description. */
 export class Checks {
   private readonly named = new Map<string, Check>();
@@ -109,7 +186,8 @@ export class Checks {
   /** Allows what JSON can hold, and dates. */
   readonly any: Check = (value) => {
     if (value === undefined || value === null || typeof value === "boolean") return value;
-    if (isText(value) || Number.isFinite(value)) return value;
+    if (typeof value === "string") return value.isWellFormed() ? value : new Mismatch(WHOLE_CHARACTERS, value);
+    if (typeof value === "bigint" || Number.isFinite(value)) return value;
     if (value instanceof Date) return time(value);
     if (Array.isArray(value)) return this.anyArray(value);
     return isObject(value) ? this.anyObject(value) : new Mismatch("a value that JSON can hold", value);
@@ -117,7 +195,7 @@ export class Checks {
   private readonly anyArray: Check = this.array({});
   private readonly anyObject: Check = this.object({ additionalProperties: true });
 
-  constructor(definitions: Record<string, Schema>) {
+  constructor(private readonly definitions: Record<string, Schema>) {
     for (const [name, schema] of Object.entries(definitions)) this.named.set(`#/$defs/${name}`, this.of(schema));
   }
 
@@ -135,6 +213,23 @@ export class Checks {
     const mode = schema.$undefined;
     const absent = mode === "only" ? undefined : null;
     return (value) => (value !== null && value !== undefined ? present(value) : mode === "also" ? value : absent);
+  }
+
+  /** A faster check, which gives `undefined` where the full one has to decide. */
+  shortcut(schema: Schema): Check {
+    return host.copier(this.plan(schema, PLANNED_DEPTH), OBJECT, Mismatch.prototype);
+  }
+
+  private plan(schema: Schema, depth: number): Plan {
+    if (schema === true || depth === 0) return this.of(schema);
+    const { $ref, type, format = type, items, properties } = schema;
+    if ($ref) return this.plan(this.definitions[$ref.slice("#/$defs/".length)] ?? true, depth);
+    if (typeof type !== "string" || schema.enum || "const" in schema) return this.of(schema);
+    if (items) return [this.plan(items, depth - 1)];
+    const members = Object.entries(properties ?? {});
+    if (members.length > 0 && !schema.additionalProperties && !members.some(([name]) => name in OBJECT))
+      return Object.fromEntries(members.map(([name, member]) => [name, this.plan(member, depth - 1)]));
+    return PLANNED_SCALARS.find((name) => name === format) ?? this.of(schema);
   }
 
   /** Objects that one member tells apart. */
@@ -156,7 +251,7 @@ export class Checks {
   private single(schema: Keywords, type: string | undefined): Check {
     const { $ref } = schema;
     const values = schema.enum ?? ("const" in schema ? [schema.const] : undefined);
-    if ($ref) return (value) => this.named.get($ref)?.(value);
+    if ($ref) return this.named.get($ref) ?? ((value) => this.named.get($ref)?.(value));
     if (values) {
       const expected = values.map((value) => JSON.stringify(value)).join(" or ");
       return (value) => (values.includes(value) ? value : new Mismatch(expected, value));
@@ -171,11 +266,11 @@ export class Checks {
     const expected = fixed ? `an array of ${String(fixed.length)}` : "an array";
     return (value) => {
       if (!Array.isArray(value) || (fixed && fixed.length !== value.length)) return new Mismatch(expected, value);
-      const copy = [];
+      const copy: unknown[] = [];
       for (let place = 0; place < value.length; place++) {
         const item = (fixed?.[place] ?? other)(value[place]);
-        if (item instanceof Mismatch) return item.within(place);
-        copy.push(item);
+        if (typeof item === "object" && item instanceof Mismatch) return item.within(place);
+        copy[place] = item;
       }
       return copy;
     };
@@ -186,18 +281,31 @@ export class Checks {
     const checks = Object.values(properties).map((schema) => this.of(schema));
     const other = additionalProperties && this.of(additionalProperties);
     return (value) => {
-      if (!isObject(value)) return new Mismatch("an object", value);
-      if (declared.length === 0 && !isPlain(value)) return new Mismatch("a plain object", value);
-      const names = other ? [...new Set([...declared, ...Object.keys(value)])] : declared;
+      if (typeof value !== "object" || value === null || getPrototypeOf(value) !== OBJECT) {
+        if (!isObject(value)) return new Mismatch("an object", value);
+        if (declared.length === 0 && !isPlain(value)) return new Mismatch("a plain object", value);
+      }
+      const names = !other
+        ? declared
+        : declared.length === 0
+          ? keys(value)
+          : [...new Set([...declared, ...keys(value)])];
+      let found = 0;
       const copy: Record<string, unknown> = {};
       for (let place = 0; place < names.length; place++) {
         const name = names[place] as string;
-        const member = (checks[place] ?? other)?.(Object.hasOwn(value, name) ? value[name] : undefined);
-        if (member instanceof Mismatch) return member.within(name);
+        if (other && !name.isWellFormed()) return new Mismatch(WHOLE_CHARACTERS, name);
+        const given = hasOwn(value, name) ? (value as Record<string, unknown>)[name] : undefined;
+        if (given !== undefined) found++;
+        const member = (checks[place] ?? other)?.(given);
+        if (typeof member === "object" && member instanceof Mismatch) return member.within(name);
         // An assignment to this name would set the prototype.
         if (name === "__proto__")
           Object.defineProperty(copy, name, { value: member, enumerable: true, writable: true, configurable: true });
         else if (member !== undefined) copy[name] = member;
+      }
+      if (dropped && !other && keys(value).length > found) {
+        for (const name of keys(value)) if (!hasOwn(properties, name)) dropped.push(name);
       }
       return copy;
     };

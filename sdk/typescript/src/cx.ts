@@ -1,7 +1,8 @@
 /** What a method may do besides reading and changing its object. */
 
-import { type Check, encode } from "./checks.js";
+import { type Check, WHOLE_CHARACTERS, encode } from "./checks.js";
 import { host, requireCall, requireCommand } from "./host.js";
+import { requireAlive } from "./strict.js";
 
 /** The context of a query, which a method may take as its first parameter. */
 export interface QueryCx {
@@ -57,6 +58,11 @@ function encodeArgument(check: Check, value: unknown, name: string): string | un
   return value === undefined ? undefined : json;
 }
 
+function timerName(name: string): string {
+  if (!name.isWellFormed()) throw new TypeError(`a timer's name needs ${WHOLE_CHARACTERS}`);
+  return name;
+}
+
 class NamedTimer implements Timer {
   constructor(
     private readonly name: string,
@@ -78,6 +84,7 @@ class NamedTimer implements Timer {
 
   private set(timeMs: number, method: unknown, values: unknown[]): void {
     requireCommand("set a timer");
+    requireAlive();
     const found = this.methods.get(method);
     if (!found)
       throw new TypeError("a timer calls a command of its object: write `this.method` in the call of `after` or `at`");
@@ -88,7 +95,12 @@ class NamedTimer implements Timer {
 }
 
 /** The one context of all calls. */
-export function context(methods: TimerMethods, event: Check | undefined, hasCaller: boolean): Cx<unknown> {
+export function context(
+  methods: TimerMethods,
+  event: Check | undefined,
+  hasCaller: boolean,
+  onDelete: () => void,
+): Cx<unknown> {
   return {
     get key() {
       requireCall("cx.key");
@@ -105,10 +117,10 @@ export function context(methods: TimerMethods, event: Check | undefined, hasCall
     },
     due(timer) {
       requireCall("cx.due");
-      const timeMs = host.due(timer);
+      const timeMs = host.due(timerName(timer));
       return timeMs === undefined ? undefined : new Date(timeMs);
     },
-    timer: (name) => new NamedTimer(name, methods),
+    timer: (name) => new NamedTimer(timerName(name), methods),
     emit(value) {
       requireCommand("emit an event");
       if (!event) throw new TypeError("the object has no events: name their type, as in `cx: Cx<Change>`");
@@ -116,6 +128,7 @@ export function context(methods: TimerMethods, event: Check | undefined, hasCall
     },
     delete() {
       requireCommand("delete its object");
+      onDelete();
       host.deleteObject();
     },
   };

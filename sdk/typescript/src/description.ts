@@ -22,6 +22,10 @@ export interface Keywords {
   additionalProperties?: Schema;
   /** The type has `undefined`, in place of `null` or beside it. The interface leaves this out. */
   $undefined?: "only" | "also";
+  /** For stubs: a value that is left out means something other than `null`. */
+  "x-raftkv-null-differs"?: true;
+  /** For stubs: a `number` holds the integer exactly. */
+  "x-raftkv-safe-integer"?: true;
 }
 
 export type Kind = "query" | "command" | "timer";
@@ -48,6 +52,8 @@ export interface Description {
   $defs: Record<string, Schema>;
   /** Whether the module imports `caller`. The interface leaves this out. */
   $caller: boolean;
+  /** `raftkv.strict` of `package.json`. The interface leaves this out. */
+  $strict: boolean;
 }
 
 /** The name by which callers know a class of errors. */

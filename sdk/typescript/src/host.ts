@@ -18,6 +18,17 @@ interface Host {
   lines: string;
   declare(declaration: string): void;
   log(level: number, line: string): void;
+  /** Logs a warning with the call's key and method. */
+  warn(problem: string): void;
+  /** Whether the object was stored before the call. */
+  exists(): boolean;
+  /** A bit for each source of time or entropy that was used since the last look. */
+  takeDraws(): number;
+  shiftTime(ms: number): void;
+  /** These two are the shortcuts of `rows.rs`. */
+  copier(plan: unknown, plain: object, mismatch: object): (value: unknown) => unknown;
+  isUntouched(value: unknown, stored: unknown): boolean;
+  hasLongNumber(json: string): boolean;
   random(): number;
   uuid(): string;
   /** These two are far faster than regular expressions, and accept what a Rust plugin does. */
@@ -45,8 +56,12 @@ interface Host {
 /** The engine calls these. An answer is `["", ...values]`, or a failure's code and message. */
 interface Hooks {
   explain: (thrown: unknown) => string;
+  validateConfig: (config: string) => string | undefined;
   call: (method: number, fields: string, values: string) => string[];
   checkFields: (fields: string) => string[];
+  /** These two read JSON as its type, and write it again. */
+  rewriteRow: (table: number, json: string) => string | undefined;
+  rewriteField: (field: number, json: string) => string | undefined;
   checkRow: (table: number, row: string) => string | undefined;
   step: (place: number, isUp: boolean, key: string, table: string | undefined, value: string) => string[];
 }
@@ -58,9 +73,10 @@ export const running: {
   kind?: Kind | undefined;
   /** Why stored data could not be read. It fails the call even if the method catches the exception. */
   unreadable?: string | undefined;
+  isDeleted?: boolean;
 } = {};
 
-/** Ends the promises of work that has failed. The timers of one wake share a memory, so the next would run them. */
+/** Ends the promises of work that has failed. The rows of a step share a memory, so the next would run them. */
 export function abandonJobs(): void {
   try {
     host.runJobs();

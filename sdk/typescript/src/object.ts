@@ -1,12 +1,16 @@
 /** Declares the author's class to the engine, and carries out its calls. */
 
-import { type Check, Checks, checked, encode } from "./checks.js";
+import { type Check, Checks, checked, checkedNoting, encode, rewrite, wrongType } from "./checks.js";
+import { configProblem } from "./config.js";
 import { type Cx, type TimerMethods, context } from "./cx.js";
 import { type Description, type Kind, keyParts } from "./description.js";
 import { InvalidArgument, failureOf } from "./errors.js";
 import { type Declaration, abandonJobs, host, requireCommand, running, unreadable } from "./host.js";
-import { type Options, checkLayout, stepper } from "./steps.js";
-import { type Binding, bind } from "./table.js";
+import { guardInitialValues, refuseRandomness } from "./initial.js";
+import { parse, stringify } from "./json.js";
+import { type Options, checkLayout, describeSteps, stepper } from "./steps.js";
+import { LATE_WRITE, objectTo, project, warn } from "./strict.js";
+import { type Binding, bind, storeEdits } from "./table.js";
 
 /** `codes::UNREADABLE` of the Rust SDK. */
 const UNREADABLE = "1000002";
@@ -18,16 +22,32 @@ interface Method {
   kind: Kind;
   run: (...values: unknown[]) => unknown;
   takesContext: boolean;
+  isTimer: boolean;
   parameters: { name: string; check: Check }[];
   result: Check;
   errors: string[];
 }
 
+interface Field {
+  property: string;
+  what: string;
+  check: Check;
+  /** Whether its type tells `undefined` from `null`. */
+  hasBoth: boolean;
+  isUnknown: boolean;
+  /** These two are set when a call loads the object. */
+  startsUndefined: boolean;
+  hasUnknownMembers: boolean;
+}
+
 class Plugin {
   private readonly methods: Method[];
-  private readonly fields: { property: string; what: string; check: Check }[];
+  private readonly fields: Field[];
   private readonly tables: (Binding & { property: string })[];
   private readonly cx: Cx<unknown>;
+  private object: Instance = {};
+  /** The fields at `cx.delete()`. */
+  private deleted: string | undefined;
 
   constructor(
     private readonly type: Class,
@@ -43,13 +63,22 @@ class Plugin {
         kind: method.kind,
         run,
         takesContext: method.$context,
+        isTimer: method.timer,
         parameters,
         result: checks.of(method.result),
         errors: method.errors.map(({ name }) => name),
       };
     });
     this.fields = Object.entries(description.fields).map(([property, schema]) => {
-      return { property, what: `the field ${property}`, check: checks.of(schema) };
+      return {
+        property,
+        what: `the field ${property}`,
+        check: checks.of(schema),
+        hasBoth: schema !== true && schema.$undefined === "also",
+        isUnknown: schema === true,
+        startsUndefined: false,
+        hasUnknownMembers: false,
+      };
     });
     this.tables = Object.entries(description.tables).map(([property, { key, value }], place) => {
       return {
@@ -60,10 +89,25 @@ class Plugin {
         hasDateKey: keyParts(key).includes("date-time"),
         refuseKey: (problem) => unreadable(`a key of the table ${property}`, problem),
         value: checks.of(value),
+        refuseRow: (problem) => unreadable(`a row of the table ${property}`, problem),
+        refuseNewKey: wrongType(`the key for ${property}`),
+        refuseNewRow: wrongType(`the value for ${property}`),
+        copyKey: checks.shortcut(key),
+        copyValue: checks.shortcut(value),
+        held: new Map(),
         writes: 0,
       };
     });
-    this.cx = context(timers, description.events ? checks.of(description.events) : undefined, description.$caller);
+    this.cx = context(
+      timers,
+      description.events ? checks.of(description.events) : undefined,
+      description.$caller,
+      () => {
+        this.tables.forEach(storeEdits);
+        this.deleted ??= snapshot(this.object, this.fields);
+        running.isDeleted = true;
+      },
+    );
   }
 
   /** Answers the result and the fields. Those of a query are left out. */
@@ -71,19 +115,26 @@ class Plugin {
     const method = this.methods[place] as Method;
     return answer(method, () => {
       const given = this.arguments(method, values);
-      const object = this.load(fields);
+      const unstored: string[] = [];
+      const object = (this.object = this.load(fields, unstored));
+      const guarded = method.kind === "query" ? guardInitialValues(this.type, object, unstored) : undefined;
+      const watched = guarded?.length ? this.fields.filter(({ property }) => !guarded.includes(property)) : this.fields;
       const tables = this.tables.map(({ property }) => object[property]);
-      const before = method.kind === "query" ? this.snapshot(object) : undefined;
+      const before = guarded && snapshot(object, watched);
       const result = method.run.apply(object, given);
       host.runJobs();
       if (this.tables.some(({ property }, place) => object[property] !== tables[place])) {
         throw new TypeError("a table cannot be replaced: empty it with `clear()`");
       }
       const answered = ["", encode(method.result, result, "the result")];
-      if (before === undefined) {
-        for (const { property, what, check } of this.fields) answered.push(encode(check, object[property], what));
-      } else if (this.snapshot(object) !== before) {
-        requireCommand("change a field");
+      this.tables.forEach(storeEdits);
+      if (before !== undefined) {
+        if (snapshot(object, watched) !== before) requireCommand("change a field");
+        refuseRandomness();
+      } else if (this.deleted === undefined) {
+        for (const field of this.fields) answered.push(encodeField(field, object[field.property]));
+      } else if (snapshot(object, watched) !== this.deleted) {
+        objectTo(LATE_WRITE);
       }
       return answered;
     });
@@ -91,43 +142,77 @@ class Plugin {
 
   checkFields(fields: string): string[] {
     return answer({ kind: "query", errors: [] }, () => {
-      this.load(fields);
+      this.load(fields, []);
       return [""];
     });
   }
 
   checkRow(place: number, row: string): string | undefined {
     let found: string | undefined;
-    checked((this.tables[place] as Binding).value, JSON.parse(row), (problem) => (found = problem.toWellFormed()));
+    checked((this.tables[place] as Binding).value, parse(row), (problem) => (found = problem.toWellFormed()));
     return found;
   }
 
+  rewriteRow(place: number, json: string): string | undefined {
+    return rewrite((this.tables[place] as Binding).value, json);
+  }
+
+  rewriteField(place: number, json: string): string | undefined {
+    return rewrite((this.fields[place] as Field).check, json);
+  }
+
   private arguments(method: Method, json: string): unknown[] {
-    const values = JSON.parse(json) as unknown[][];
+    const values = parse(json) as unknown[][];
     const given = method.parameters.map(({ name, check }, place) => {
       const value = values[place]?.[0];
-      return checked(check, value, (problem) => {
+      const unknown: string[] = [];
+      const copy = checkedNoting(unknown, check, value, (problem) => {
         throw new InvalidArgument(`the argument "${name}" is ${value === undefined ? "missing" : `wrong: ${problem}`}`);
       });
+      if (unknown[0] !== undefined) {
+        const problem = `the argument "${name}" has the unknown member ${JSON.stringify(unknown[0].slice(0, 60))}`;
+        // A timer that another version has set would be retried for ever.
+        if (method.isTimer) warn(problem);
+        else objectTo(problem, InvalidArgument);
+      }
+      return copy;
     });
     return method.takesContext ? [this.cx, ...given] : given;
   }
 
-  /** A field that was never stored keeps what the constructor gave it. */
-  private load(json: string): Instance {
-    const [object, stored] = [new this.type(), JSON.parse(json) as unknown[][]];
-    this.fields.forEach(({ property, what, check }, place) => {
-      for (const value of stored[place] ?? []) {
-        object[property] = checked(check, value, (problem) => unreadable(what, problem));
+  /** A field that was never stored keeps its initial value, and is added to `unstored` if it has one. */
+  private load(json: string, unstored: string[]): Instance {
+    const object = new this.type();
+    const stored = parse(json) as unknown[][];
+    this.fields.forEach((field, place) => {
+      const { property } = field;
+      const value = stored[place]?.[0];
+      field.startsUndefined = object[property] === undefined;
+      if (value !== undefined) {
+        const unknown: string[] = [];
+        object[property] = checkedNoting(unknown, field.check, value, (problem) => unreadable(field.what, problem));
+        field.hasUnknownMembers = unknown.length > 0;
+      } else if (!field.startsUndefined) {
+        unstored.push(property);
       }
     });
     for (const table of this.tables) bind(object[table.property], table);
     return object;
   }
+}
 
-  private snapshot(object: Instance): string {
-    return JSON.stringify(this.fields.map(({ property }) => object[property]));
+function snapshot(object: Instance, fields: Field[]): string {
+  return stringify(fields.map(({ property }) => object[property]));
+}
+
+/** A field as `new_field` in the engine takes it. JSON has no `undefined`, so such a field is not stored. */
+function encodeField(field: Field, value: unknown): string {
+  if (value === undefined && (field.hasBoth || field.isUnknown)) {
+    if (field.startsUndefined) return "";
+    objectTo(`${field.what} has an initial value, so it can only store \`undefined\` as \`null\`: assign \`null\``);
   }
+  const json = encode(field.check, value, field.what);
+  return field.hasUnknownMembers ? `+${json}` : json;
 }
 
 /** Turns refusals into failures. Other exceptions reach the engine, and end the call as a panic does. */
@@ -181,14 +266,19 @@ export function start(type: Class, json: string): void {
     tables: Object.entries(stored.tables).map(([name, { key }]) => ({ name, key: keyParts(key) })),
     layout,
     steps: steps.map((step) => ({ layout: step.layout, gradual: step.gradual === true })),
-    interface: JSON.stringify({ format: 1, layout, irreversible, ...stored }, (name, value: unknown) =>
-      ["$undefined", "$context", "$caller"].includes(name) ? undefined : value,
+    interface: JSON.stringify(
+      { format: 1, layout, irreversible, steps: describeSteps(steps), ...stored },
+      (name, value: unknown) => (["$undefined", "$context", "$caller", "$strict"].includes(name) ? undefined : value),
     ),
   };
   host.declare(JSON.stringify(declaration));
+  project.isStrict = description.$strict;
   const plugin = new Plugin(type, description);
   host.call = plugin.call.bind(plugin);
   host.checkFields = plugin.checkFields.bind(plugin);
+  host.validateConfig = (config) => configProblem(type.options ?? {}, config);
+  host.rewriteRow = plugin.rewriteRow.bind(plugin);
+  host.rewriteField = plugin.rewriteField.bind(plugin);
   host.checkRow = plugin.checkRow.bind(plugin);
   host.step = stepper(steps, stored);
 }

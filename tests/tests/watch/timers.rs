@@ -153,6 +153,20 @@ async fn assert_ticking_slowly(client: &RaftKVClient, when: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slot_with_a_backlog_gets_many_wakes_in_one_entry() {
+    let node = ticker().start();
+    let client = node.client().await;
+    client.apply("a", "spin").await.unwrap();
+    let began = Instant::now();
+    // Entries of wakes are at least 5 ms apart.
+    eventually("more wakes than entries", WITHIN, async || {
+        let ran = wakes(&client, "a").await;
+        (u128::from(ran) > 1000 + began.elapsed().as_millis() / 5).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spinning_and_failing_slots_hold_up_no_other_timer() {
     let node = ticker().start();
     let client = node.client().await;

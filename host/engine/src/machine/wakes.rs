@@ -5,7 +5,7 @@
 
 mod times;
 
-use std::{slice, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, slice, sync::Arc, time::Duration};
 
 use raft_kv_common::clock::thread_cpu_time;
 use raft_kv_topology::{RestoreStep, ShardChange};
@@ -68,7 +68,7 @@ impl BatchWakes {
     pub(super) fn among(calls: &[Call]) -> Self {
         let wakes = calls.iter().enumerate().filter(|(_, call)| call.is_wake);
         let places: Vec<_> =
-            wakes.map(|(place, call)| (place, Slot(call.slot), !call.payload.is_empty())).collect();
+            wakes.map(|(place, call)| (place, Slot(call.slot), call.payload[..] == [1])).collect();
         BatchWakes { began: (!places.is_empty()).then(thread_cpu_time), places }
     }
 
@@ -115,19 +115,24 @@ impl BatchWakes {
             false => 1.0,
         };
         woken.cost.time = thread_cpu_time().saturating_sub(began).mul_f64(share);
+        // A slot with a backlog has several wakes: whether any has succeeded, and whether the last has.
+        let mut slots = BTreeMap::<Slot, (bool, bool)>::new();
         for &(place, slot, _) in &self.places {
-            match results.get(place) {
-                Some(Ok(_)) => {
-                    let puts = overlay
-                        .writes(slot)
-                        .filter_map(|(key, value)| Some(key.len() + value?.len()));
-                    woken.cost.put_bytes += puts.sum::<usize>() as u64;
-                    if shard.wake_times.measures_growth() {
-                        woken.cost.growth_bytes += overlay.growth(slot)?;
-                    }
+            let Some(result) = results.get(place) else { break };
+            let (any, last) = slots.entry(slot).or_default();
+            (*any, *last) = (*any || result.is_ok(), result.is_ok());
+        }
+        for (slot, (any, last)) in slots {
+            if any {
+                let puts =
+                    overlay.writes(slot).filter_map(|(key, value)| Some(key.len() + value?.len()));
+                woken.cost.put_bytes += puts.sum::<usize>() as u64;
+                if shard.wake_times.measures_growth() {
+                    woken.cost.growth_bytes += overlay.growth(slot)?;
                 }
-                Some(Err(_)) => woken.failed.push(slot),
-                None => break,
+            }
+            if !last {
+                woken.failed.push(slot);
             }
         }
         Ok(Some(woken))

@@ -7,12 +7,12 @@ use std::ops::Bound;
 use chacha20::ChaCha20Rng;
 use chacha20::rand_core::{Rng, SeedableRng};
 use raft_kv_sdk::Level;
-use raft_kv_sdk::object::__private::CX;
+use raft_kv_sdk::object::__private::{self as sdk, CX};
 use raft_kv_sdk::prelude::{DateTime, Utc, Uuid};
 use rquickjs::{Ctx, Exception, Function, Object, Result};
 
-use crate::object::{Json, TableKey, table};
-use crate::program;
+use crate::object::{Json, TableKey, set_row, table};
+use crate::{draws, program};
 
 /// A page of a table ends once it has this many bytes.
 const PAGE_BYTES: usize = 64 * 1024;
@@ -60,17 +60,29 @@ fn is_in_call(what: &str) -> bool {
 }
 
 pub fn now_ms() -> f64 {
-    if is_in_call("the time") { CX.now().timestamp_millis() as f64 } else { 0.0 }
+    draws::note(draws::TIME);
+    if is_in_call("the time") {
+        CX.now().timestamp_millis() as f64 + draws::SHIFT_MS.get()
+    } else {
+        0.0
+    }
+}
+
+/// A random number for `crypto`.
+pub fn random() -> f64 {
+    draw(draws::SECRET)
 }
 
 /// 53 random bits, as a number from 0 to below 1.
-fn random() -> f64 {
+fn draw(source: u8) -> f64 {
+    draws::note(source);
     let has_entropy = is_in_call("Math.random()");
     GENERATOR.with_borrow_mut(|generator| {
         let generator = generator.get_or_insert_with(|| {
             let mut seed = [0; 32];
             if has_entropy {
-                getrandom::fill(&mut seed).expect("the SDK gives the log's entropy");
+                sdk::with_fixed_entropy(|| getrandom::fill(&mut seed))
+                    .expect("the SDK gives the log's entropy");
             }
             ChaCha20Rng::from_seed(seed)
         });
@@ -81,6 +93,7 @@ fn random() -> f64 {
 /// Discards the constant-seeded generator that was used during loading.
 pub fn forget_generator() {
     GENERATOR.take();
+    draws::take();
 }
 
 fn log(level: usize, line: String) {
@@ -124,6 +137,12 @@ fn page(ctx: Ctx<'_>, place: usize, start: String, end: String, limit: i32) -> R
     Ok(serde_json::to_string(&page).expect("they are JSON"))
 }
 
+/// The first parser is the faster one, and the second accepts more.
+pub fn parse_time(text: &str) -> Option<f64> {
+    let time = DateTime::parse_from_rfc3339(text).or_else(|_| text.parse());
+    Some(time.ok()?.timestamp_millis() as f64)
+}
+
 fn set_timer(name: String, time_ms: f64, method: usize, values: Vec<Option<String>>) {
     let method = &program::get().methods[method];
     let time = DateTime::from_timestamp_millis(time_ms as i64).unwrap_or(DateTime::<Utc>::MAX_UTC);
@@ -144,10 +163,18 @@ pub fn functions<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>> {
     add! {
         "declare" => |json: String| program::declare(&json),
         "log" => log,
-        "random" => random,
-        "uuid" => || CX.uuid().to_string(),
+        "warn" => |problem: String| sdk::warn(&problem),
+        "exists" => sdk::exists,
+        "takeDraws" => draws::take,
+        "shiftTime" => |ms: f64| draws::SHIFT_MS.set(ms),
+        "hasLongNumber" => |text: String| sdk::has_long_number(text.as_bytes()),
+        "random" => || draw(draws::RANDOM),
+        "uuid" => || {
+            draws::note(draws::SECRET);
+            CX.uuid().to_string()
+        },
         "parseUuid" => |text: String| Uuid::try_parse(&text).ok().map(|uuid| uuid.to_string()),
-        "parseTime" => |text: String| text.parse().ok().map(|time: DateTime<Utc>| time.timestamp_millis() as f64),
+        "parseTime" => |text: String| parse_time(&text),
         "key" => || CX.key(),
         "caller" => || CX.caller(),
         "config" => || String::from_utf8_lossy(&CX.config()).into_owned(),
@@ -163,13 +190,15 @@ pub fn functions<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>> {
             Ok(table(place).contains(&key(&ctx, place, &json)?))
         },
         "set" => |ctx: Ctx<'js>, place: usize, json: String, value: String| -> Result<_> {
-            key(&ctx, place, &json).map(|key| table(place).insert(&key, Json::new(value)))
+            key(&ctx, place, &json).map(|key| set_row(place, &key, &value))
         },
         "delete" => |ctx: Ctx<'js>, place: usize, json: String| -> Result<_> {
             Ok(table(place).remove(&key(&ctx, place, &json)?))
         },
         "clear" => |place: usize| table(place).clear(),
         "count" => |place: usize| table(place).len(),
+        "copier" => crate::rows::copier,
+        "isUntouched" => crate::rows::is_untouched,
         "page" => page,
     }
     Ok(host)

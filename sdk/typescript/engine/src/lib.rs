@@ -18,6 +18,7 @@ mod jobs;
 mod key;
 mod object;
 mod program;
+mod rows;
 mod script;
 mod steps;
 

@@ -5,7 +5,7 @@ use std::cell::Cell;
 
 use raft_kv_sdk::object::__private::schemars::{JsonSchema, Schema, SchemaGenerator};
 use raft_kv_sdk::object::__private::{
-    self as sdk, Description, Dynamic, Field, Inspection, Members, Method, Writer,
+    self as sdk, Description, Dynamic, Field, Inspection, Members, Method, Type, Writer,
 };
 use raft_kv_sdk::object::{Cx, Methods, Object, ObjectEvent, Table};
 use raft_kv_sdk::storage::{Key, KeyBytes};
@@ -94,7 +94,25 @@ pub fn table(place: usize) -> Table<TableKey, Json> {
     sdk::table(&program::get().tables[place].name)
 }
 
-/// The plain fields, in the order of the declaration. One that was never stored is `None`.
+pub fn set_row(place: usize, key: &TableKey, value: &str) {
+    let rewrite = |json: &str| script::hook("rewriteRow", (place, json));
+    let of = Type { rewrite: &rewrite, may_hide_members: false };
+    sdk::insert(&program::get().tables[place].name, key, value, of);
+}
+
+/// A field's new JSON with the unknown members of the stored one. The library marks the fields that had
+/// any with a leading `+`, and gives an empty text for one that is not to be stored.
+fn new_field(place: usize, stored: Option<&Json>, new: String) -> Option<Json> {
+    let Some((new, stored)) = new.strip_prefix('+').zip(stored) else {
+        return (!new.is_empty()).then(|| Json::new(new));
+    };
+    let rewrite = |json: &str| script::hook("rewriteField", (place, json));
+    let of = Type { rewrite: &rewrite, may_hide_members: false };
+    let merged = of.keep_unknown(stored.0.get().as_bytes(), new.as_bytes());
+    Some(Json::new(merged.unwrap_or_else(|| new.to_owned())))
+}
+
+/// The plain fields, in the order of the declaration. One that is not stored is `None`.
 pub struct Scripted(Vec<Option<Json>>);
 
 /// A JSON array with an array for each field or argument, which is empty or has its value.
@@ -121,7 +139,9 @@ pub fn call(object: &mut Scripted, _: &Cx, given: &mut Members<'_>) -> Result<Re
     let arguments = listed(&arguments.collect::<Result<Vec<_>, _>>()?);
     let mut values = answer(script::hook("call", (place, listed(&object.0), arguments)))?;
     let result = values.next().expect("the result comes first");
-    object.0 = values.map(|field| Some(Json::new(field))).collect();
+    for (place, (field, new)) in object.0.iter_mut().zip(values).enumerate() {
+        *field = new_field(place, field.as_ref(), new);
+    }
     Ok(result.into())
 }
 
@@ -139,8 +159,9 @@ impl Object for Scripted {
     }
 
     fn save(&self, stored: &mut Writer) -> Result<(), Failure> {
-        let mut fields = program::get().fields.iter().zip(self.0.iter().flatten());
-        fields.try_for_each(|(name, value)| value.save(name, stored))
+        let fields = program::get().fields.iter().zip(&self.0);
+        let mut fields = fields.filter_map(|(name, value)| Some((name, value.as_ref()?)));
+        fields.try_for_each(|(name, value)| stored.member(name, value))
     }
 
     fn inspect(inspection: &mut Inspection<'_, '_>) -> Result<(), Failure> {

@@ -105,7 +105,14 @@ async fn crates_use_the_logs_time_and_entropy_and_deploy_stops_a_version_that_br
         logs.wait_for("key \"empty\", method tear, at src/lib.rs:21:9: attempt to subtract", 1);
     assert!(said.lines().count() == 3 && !said.contains('\x1b'), "{said}");
 
+    let token = call("mine token");
+    assert!((token.text() + &token.stderr).contains("a query has no random numbers"));
+
     assert!(stdout_of(&mut deploy("")).ends_with("0.1.0 already\n"));
+    edit(&project, "src/lib.rs", "allow(deprecated)", "deny(deprecated)");
+    let said = refusal(&mut tool(&project, "build"));
+    assert!(said.contains("this edit is lost") && said.contains("src/lib.rs:34:9"), "{said}");
+    edit(&project, "src/lib.rs", "deny(deprecated)", "allow(deprecated)");
     edit(&project, "src/lib.rs", "pages: u32", "pages: std::num::Wrapping<i8>");
     edit(&project, "src/lib.rs", "(1001, self.pages)", "(1001, 0)");
     assert!(refusal(&mut deploy("")).contains("Cargo.toml"));

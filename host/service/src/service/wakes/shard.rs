@@ -58,6 +58,8 @@ pub(super) struct ShardWaker {
     group: GroupId,
     /// The most wakes in the next entry.
     most_wakes: usize,
+    /// The wakes of the last entry that succeeded at the first try, and the shard's time after it.
+    last: (Vec<Wake>, u64),
     /// The shard's applied time, and when this task first saw it.
     applied: (u64, Instant),
     /// While a replica's disk is nearly full: the bytes that wakes have added since, less those freed.
@@ -74,6 +76,7 @@ impl ShardWaker {
             node,
             group,
             most_wakes: RAMP,
+            last: (Vec::new(), 0),
             applied,
             growth_bytes: None,
             extra_bytes: 0,
@@ -142,7 +145,8 @@ impl ShardWaker {
         let (began, now_ms, times) = (Instant::now(), self.time_ms(shard), shard.wake_times());
         let mut due = times.earliest(self.most_wakes).unwrap_or_default();
         due.retain(|wake| wake.time_ms <= now_ms);
-        let Some(first) = due.first() else { return INTERVAL };
+        self.repeat_backlogs(&mut due);
+        let Some(&first) = due.first() else { return INTERVAL };
         // Other leaders have paid for the wakes so far.
         times.take_cost();
         let outcomes = match self.propose(&due, false).await {
@@ -154,7 +158,12 @@ impl ShardWaker {
             }
             outcomes => outcomes.inspect(|_| (self.growth_bytes, self.extra_bytes) = (None, 0)),
         };
-        let ran = self.count(shard, &due, outcomes.unwrap_or_default());
+        let outcomes = outcomes.unwrap_or_default();
+        let applied = due.iter().zip(&outcomes).filter(|(wake, outcome)| {
+            !wake.is_retry && matches!(outcome, CommandOutcome::Applied(_))
+        });
+        self.last = (applied.map(|(wake, _)| *wake).collect(), shard.applied().time_ms);
+        let ran = self.count(shard, &due, outcomes);
         self.charge(shard, ran, times.take_cost());
         if ran == 0 {
             return RETRY;
@@ -162,6 +171,19 @@ impl ShardWaker {
         // The estimate is too high while the clocks disagree. The plugin then asks for the same time again.
         let early = Duration::from_millis(first.time_ms.saturating_sub(shard.applied().time_ms));
         early.min(LONG_RETRY).max(INTERVAL.saturating_sub(began.elapsed()))
+    }
+
+    /// A wake may fire only one timer. So a slot that was still due after the last entry gets twice as many
+    /// wakes in this one, as far as there is room.
+    fn repeat_backlogs(&self, due: &mut Vec<Wake>) {
+        let (last, last_ms) = &self.last;
+        for wake in due.clone() {
+            if !wake.is_retry && wake.time_ms <= *last_ms && self.growth_bytes.is_none() {
+                let before = last.iter().filter(|other| other.slot == wake.slot).count();
+                let len = due.len() + (2 * before).saturating_sub(1);
+                due.resize(len.min(self.most_wakes), wake);
+            }
+        }
     }
 
     /// Wakes may free space, so they pass a nearly full disk, but slowly if they turn out to fill it.
