@@ -58,7 +58,11 @@ async function bundleWith(globals: string[], library: string, description: Descr
       target: "es2023",
       platform: "browser",
       conditions: ["worker", "module"],
-      define: { "process.env.NODE_ENV": '"production"', global: "globalThis" },
+      define: {
+        "process.env.NODE_ENV": '"production"',
+        global: "globalThis",
+        RAFTKV_STRICT: String(description.$strict),
+      },
       sourcemap: "external",
       sourcesContent: false,
       logLevel: "silent",

@@ -7,6 +7,7 @@ import { type Project, place, walk } from "./project.js";
 
 const COLLECTIONS = ["Array", "Map", "Set"];
 const MUTATORS = ["add", "set", "delete", "clear", "push", "pop", "shift", "unshift", "splice"];
+const NOT_ENGLISH = 'follows en-US only with `"raftkv": { "strict": true }` in package.json';
 const FORGOTTEN = "is reset after each call: keep a value that must last in a field or a table";
 
 /** `members` are the declarations in the object's class and its bases. */
@@ -22,6 +23,8 @@ export function warnings(project: Project, members: ts.Declaration[]): string[] 
     const callee = node.expression.getText();
     if (project.ownDeclaration(node.expression)) continue;
     if (/^(\w+\.)?uniqueId$/.test(callee)) warn(node, `the counter of \`uniqueId\` ${FORGOTTEN}`);
+    const localized = /\.(localeCompare|toLocale(Date|Time)?String)$/.exec(callee)?.[1];
+    if (localized && !project.isStrict) warn(node, `\`${localized}\` ${NOT_ENGLISH}`);
     if (/^Intl\.\w+$/.test(callee)) warn(node, `Intl: ${NO_LOCALES}`);
   }
   for (const method of members.filter(ts.isMethodDeclaration)) {

@@ -1,6 +1,7 @@
 /** The `toLocale…` methods for the default locale, `en-US`. They refuse a locale or options, which the engine ignores. */
 
 import { NO_LOCALES } from "../remedies.js";
+import { isStrict } from "./natives.js";
 
 /** Puts commas into a decimal number, which may have a sign and a fraction. */
 function grouped(text: string): string {
@@ -49,7 +50,7 @@ function define<T>({ prototype }: { prototype: object }, name: string, format?: 
   const plain = Reflect.get(prototype, name) as (this: T) => string;
   function value(this: T, locales?: unknown, options?: unknown): string {
     if (locales !== undefined || options !== undefined) throw new TypeError(`${name}: ${NO_LOCALES}`);
-    return format ? format(this) : plain.call(this);
+    return format && isStrict ? format(this) : plain.call(this);
   }
   Object.defineProperty(prototype, name, { value, writable: true, configurable: true });
 }
