@@ -9,7 +9,10 @@ use raft_kv_sandbox::{
 
 use super::commands::{Command, START_MS, Script};
 use super::outcome::Outcome;
-use super::wakes::{MAX_WAKES_IN_A_ROW, Wakes};
+use super::wakes::Wakes;
+
+/// A plugin may ask for wakes for ever, while no time passes. Each timer takes one.
+const MAX_WAKES_IN_A_ROW: usize = 320_000;
 
 /// Why a file was not run to its end.
 #[derive(Debug, thiserror::Error)]
@@ -145,6 +148,6 @@ mod tests {
     #[test]
     fn wakes_that_never_end_are_stopped() {
         let error = wakes("").unwrap_err().to_string();
-        assert!(error.contains("after 10000 wakes in a row"), "{error}");
+        assert!(error.contains("after 320000 wakes in a row"), "{error}");
     }
 }

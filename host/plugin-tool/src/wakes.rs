@@ -5,8 +5,6 @@ use raft_kv_sandbox::MemoryStorage;
 
 use crate::commands::{Command, SLOT};
 
-/// A plugin may ask for wakes for ever, while no time passes.
-pub(crate) const MAX_WAKES_IN_A_ROW: usize = 10_000;
 /// A leader's pauses after failed wakes double from the first to the longest.
 const FIRST_PAUSE_MS: u64 = 100;
 const LONGEST_PAUSE_MS: u64 = 30_000;

@@ -89,7 +89,7 @@ class TestObjects<T> {
     const all: State["tables"] = {};
     for (const table of Object.keys(first.tables)) {
       const rows: [unknown, unknown][] = (all[table] = []);
-      let page = first.tables[table];
+      let page: Shown["tables"][string] | undefined = first.tables[table];
       while (page) {
         for (const row of page.rows) rows.push([row.key, row.value]);
         page = page.cursor === null ? undefined : (await show({ table, after: page.cursor })).tables[table];

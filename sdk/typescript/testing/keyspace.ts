@@ -5,7 +5,7 @@ import path from "node:path";
 import type { Description } from "../src/description.js";
 import { ask } from "./tool.js";
 import { CallError, type LogLine, type Settings, SwitchError, type SwitchOptions } from "./types.js";
-import { revive } from "./values.js";
+import { parse, revive } from "./values.js";
 
 /** The most unread events, log lines and warnings of each kind. The oldest go first. */
 const MAX_UNREAD = 100_000;
@@ -84,7 +84,7 @@ export class Keyspace {
 
   private receive({ answer, failure, refusal, breaks, events, logs, warnings, timeMs }: Report): unknown {
     const { events: schema, $defs } = this.active.version.interface;
-    const revived = events.map(([key, json]) => ({ key, event: revive(JSON.parse(json), [schema], $defs) }));
+    const revived = events.map(([key, json]) => ({ key, event: revive(parse(json), [schema], $defs) }));
     this.timeMs = timeMs;
     append(this.events, revived);
     append(this.logs, logs);
@@ -95,6 +95,6 @@ export class Keyspace {
     }
     if (refusal !== null) throw new SwitchError(refusal, breaks);
     if (failure) throw new CallError(failure.code, failure.status, failure.message);
-    return JSON.parse(answer ?? "null");
+    return parse(answer ?? "null");
   }
 }

@@ -1,22 +1,39 @@
 /** Converts the values of a test to JSON and back, by the schemas of a module's interface. */
 
+import { randomUUID } from "node:crypto";
+
 import type { Keywords, MethodDescription, Schema } from "../src/description.js";
 
 type Definitions = Record<string, Schema>;
+
+/** Precedes the digits of a `bigint` while it passes through `JSON` as a string. */
+const BIG = `${randomUUID()}:`;
+
+/** Parses JSON. An integer that a number would round becomes a `bigint`. */
+export function parse(json: string): unknown {
+  const marked = json.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|[-\d][-+.\deE]*/g, (token) =>
+    /^-?\d{16,}$/.test(token) && String(Number(token)) !== token ? `"${BIG}${token}"` : token,
+  );
+  return JSON.parse(marked, (_, value: unknown) =>
+    typeof value === "string" && value.startsWith(BIG) ? BigInt(value.slice(BIG.length)) : value,
+  );
+}
 
 /** The JSON object with a call's arguments. It refuses values that `JSON.stringify` would replace silently. */
 export function encodeArguments(method: MethodDescription, values: unknown[]): string {
   if (values.length > method.arguments.length)
     throw new TypeError(`${method.name} takes ${method.arguments.length} arguments, and got ${values.length}`);
   const named = Object.fromEntries(method.arguments.map(({ name }, place) => [name, values[place]]));
-  return JSON.stringify(named, function (this: Record<string, unknown>, name, value: unknown) {
+  const json = JSON.stringify(named, function (this: Record<string, unknown>, name, value: unknown) {
     const given = this[name];
+    if (typeof given === "bigint") return `${BIG}${given}`;
     const kind = Object.prototype.toString.call(given).slice("[object ".length, -1);
     const isNumeric = kind === "Number" || kind === "Date";
     if (isNumeric ? Number.isFinite(Number(given)) : /^(Object|Array|String|Boolean|Null|Undefined)$/.test(kind))
       return value;
     throw new TypeError(`${method.name}: JSON cannot hold ${isNumeric ? String(given) : `a ${kind}`}, at "${name}"`);
   });
+  return json.replace(new RegExp(`"${BIG}(-?\\d+)"`, "g"), "$1");
 }
 
 /** Turns the times in parsed JSON into `Date`s. The value has one of the `schemas`. */
@@ -27,11 +44,6 @@ export function revive(value: unknown, schemas: (Schema | null | undefined)[], d
   if (typeof value === "string") {
     const isTime = cases.some(({ format }) => format === "date-time") && /^\d{4}-\d\d-\d\dT/.test(value);
     return isTime ? new Date(value) : value;
-  }
-  if (typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER) {
-    const types = cases.flatMap(({ type }) => type);
-    if (types.includes("integer") && !types.includes("number"))
-      throw new RangeError(`the plugin gave an integer near ${value}, which JavaScript cannot hold exactly`);
   }
   if (typeof value !== "object" || value === null) return value;
   if (Array.isArray(value))

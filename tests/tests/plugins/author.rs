@@ -332,7 +332,7 @@ fn a_file_of_commands_asserts_answers_and_failures() {
     fs::write(folder.path().join("echo.wasm"), wat::parse_str(ECHO).unwrap()).unwrap();
     for (commands, expected, words) in [
         ("a\n!", 0, "fails (trap)"),
-        ("!\n!", 1, "all commands of commands.txt fail"),
+        ("!\n!", 0, "warning: all commands of commands.txt failed"),
         ("!\n@fails\n!\r\n\r\n@fails\ttrap ", 0, "2 assertions passed"),
         ("a b\n@answers a b\nhex:\n@answers\nhex:ff\n@answers hex:FF", 0, "3 assertions passed"),
         ("{\"a\":[2.0],\"b\":\"ü\"}\n@answers {\"b\": \"\\u00fc\", \"a\": [2]}", 0, "passed"),

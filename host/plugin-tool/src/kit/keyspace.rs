@@ -16,7 +16,10 @@ use serde_json::Value;
 
 use super::{Report, Result, Version};
 use crate::commands::{Command, SLOT};
-use crate::wakes::{MAX_WAKES_IN_A_ROW, Wakes};
+use crate::wakes::Wakes;
+
+/// Ends a timer that keeps setting itself within seconds.
+const MAX_WAKES_IN_A_ROW: usize = 10_000;
 
 #[derive(Deserialize)]
 pub(super) struct MethodCall {

@@ -103,9 +103,13 @@ fn show(
         say(&format!("the next wake is due in {delay:?}: add a line with @wait to run it"))?;
     }
     match assertions.count() {
-        0 if failed == ran => Err(Failure::Plugin(format!(
-            "all commands of {file} fail: if they should, write @fails below each"
-        ))),
+        0 if failed == ran => {
+            to_stderr(&format_args!(
+                "warning: all commands of {file} failed, and nothing was checked: write @answers or \
+                 @fails below them"
+            ));
+            Ok(())
+        }
         0 => Ok(()),
         count if wrong == 0 => {
             say(&format!("{} passed", counted(count, "assertion", "assertions")))

@@ -17,6 +17,8 @@ test("calls have types, errors, a caller and a configuration", async () => {
   // @ts-expect-error An item is a number.
   await assert.rejects(shop.price("one"), { code: "invalid_argument" });
   await assert.rejects(shop.price(NaN), /JSON cannot hold NaN, at "item"/);
+  const exact = [-9007199254740993n, '"9007199254740993', 0.12345678901234568];
+  assert.deepEqual(await shop.echo(exact), exact);
   assert.equal(await shops.at("b", { caller: "ada" }).who(), "b ada eur");
   await shops.setConfig("usd");
   await assert.rejects(shops.setConfig("x".repeat(4097)), /at most 4096/);

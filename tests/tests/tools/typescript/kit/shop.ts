@@ -31,6 +31,10 @@ export default class Shop {
     cx.emit({ type: "sold", at: new Date() });
   }
 
+  echo(value: unknown): unknown {
+    return value;
+  }
+
   who(cx: QueryCx): string {
     return `${cx.key} ${cx.caller} ${cx.config}`;
   }
