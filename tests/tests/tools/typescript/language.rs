@@ -89,6 +89,14 @@ fn types_are_checked_and_each_fault_fails_its_call_alone() {
     assert!(draws(first).iter().zip(draws(second)).all(|(one, other)| *one != other), "{first}");
     assert!(String::from_utf8(output.stderr).unwrap().contains(r#"echo {"name":"a"} ü😀 aGk="#));
     stdout_of(&mut project.tool("test target/probe.wasm --determinism"));
+    for (language, method, part) in [
+        ("rust", "fn patch(", "note: Option<Option<&str>>"),
+        ("typescript", " thin(", "Promise<number>"),
+    ] {
+        let words = format!("generate target/probe.wasm --lang {language}");
+        let stub = stdout_of(&mut project.tool(&words));
+        assert!(stub.lines().any(|line| line.contains(method) && line.contains(part)), "{stub}");
+    }
     for (config, expected) in [
         ("early", "refuses the configuration: too_early: not yet"),
         ("2", "returned false"),
