@@ -60,9 +60,7 @@ fn rounded<'a>(given: &'a str, read: &str) -> Option<&'a str> {
     numbers(given).filter(|number| number.len() >= LONG_DIGITS && !is_float(number)).find(
         |digits| {
             digits.parse().is_ok_and(|float: f64| {
-                floats.contains(&float.to_bits())
-                    && float.to_string() != *digits
-                    && format!("{float:.0}") != *digits
+                floats.contains(&float.to_bits()) && float.to_string() != *digits
             })
         },
     )

@@ -48,8 +48,10 @@ impl Type<'_> {
             (merge.value(versions), merge.kept)
         };
         let reads_as_new = |text: &str| {
-            (self.rewrite)(text)
-                .is_some_and(|read| json::is_reordered(read.as_bytes(), new.as_bytes()))
+            let Some(read) = (self.rewrite)(text) else { return false };
+            let is_read = |other: &str| json::is_reordered(read.as_bytes(), other.as_bytes());
+            // A type may normalise the values that it reads.
+            is_read(new) || (self.rewrite)(new).is_some_and(|normal| is_read(&normal))
         };
         let is_ignored = |(text, names): &(String, BTreeSet<String>)| {
             !names.is_empty()
@@ -179,35 +181,46 @@ fn origins(old: &[&str], new: &[&str]) -> Vec<Option<usize>> {
     origins
 }
 
-/// Pairs the elements whose identity occurs once in each array.
+/// Pairs the elements whose identity occurs once in each array, unless their places fit as well.
 fn pair_by_identity(old: &[&str], new: &[&str], origins: &mut [Option<usize>]) {
-    let [old, new] = [old, new].map(|items| {
+    // The first string of an old element may be an unknown member.
+    let Some(name) = new.iter().find_map(|item| identity(item)) else { return };
+    let [old_places, new_places] = [old, new].map(|items| {
         let mut places = BTreeMap::new();
-        for (at, id) in items.iter().enumerate().filter_map(|(at, it)| Some((at, identity(it)?))) {
-            places.entry(id).and_modify(|place| *place = None).or_insert(Some(at));
+        for (at, item) in items.iter().enumerate() {
+            if let Some(id) = members(item).take(&name) {
+                places.entry(id.get()).and_modify(|place| *place = None).or_insert(Some(at));
+            }
         }
         places
     });
-    for (id, at) in new {
-        if let Some(at) = at {
-            origins[at] = origins[at].or(old.get(id).copied().flatten());
-        }
+    for (id, at) in new_places {
+        let Some((at, found)) = at.zip(old_places.get(id).copied().flatten()) else { continue };
+        let may_stay = at != found && name != "id" && old.len() == new.len();
+        let stays = may_stay && likeness(old[at], new[at]) >= likeness(old[found], new[at]);
+        origins[at] = origins[at].or(Some(if stays { at } else { found }));
     }
 }
 
-/// An element's member `id`, or else its first string.
-fn identity(item: &str) -> Option<&str> {
-    let mut members = members(item);
-    let id = members.take("id").map(RawValue::get);
-    id.or_else(|| members.texts().map(|(_, value)| value).find(|value| value.starts_with('"')))
+/// The name of the member that identifies an element: `id`, or else that of its first string.
+fn identity(item: &str) -> Option<String> {
+    let members = members(item);
+    let id = members.texts().find(|(name, _)| *name == "id");
+    let found = id.or_else(|| members.texts().find(|(_, value)| value.starts_with('"')));
+    found.map(|(name, _)| name.to_owned())
 }
 
-/// Whether `new` may be an edit of `old`: it has the same `id`, and no identity or an equal member.
+/// The number of equal members. A string counts twice, since it is less often equal by chance.
+fn likeness(old: &str, new: &str) -> usize {
+    let [old, new] = [old, new].map(members);
+    let equal = old.texts().filter(|member| new.texts().any(|other| other == *member));
+    equal.map(|(_, value)| 1 + usize::from(value.starts_with('"'))).sum()
+}
+
+/// Whether `new` may be an edit of `old`.
 fn is_similar(old: &str, new: &str) -> bool {
-    let is_anonymous = identity(old).is_none();
-    let [mut old, mut new] = [old, new].map(members);
-    match (old.take("id"), new.take("id")) {
-        (Some(old), Some(new)) => old.get() == new.get(),
-        _ => is_anonymous || old.texts().any(|member| new.texts().any(|other| other == member)),
+    match [old, new].map(|item| members(item).take("id")) {
+        [Some(old), Some(new)] => old.get() == new.get(),
+        _ => identity(old).is_none() || likeness(old, new) >= 2,
     }
 }

@@ -106,7 +106,12 @@ fn an_older_version_keeps_unknown_members_in_fields_and_rows() {
         lines(json!([line("b", 2), line("c", 1)]), json!([full("b", 2), line("c", 1)])),
         lines(json!([line("b", 1), line("a", 2)]), json!([full("b", 1), full("a", 2)])),
         lines(json!([line("a", 1), line("c", 3)]), json!([full("a", 1), line("c", 3)])),
-        lines(json!([line("z", 1)]), json!([{"sku": "z", "n": 1, "tax": "a"}])),
+        lines(json!([line("z", 1)]), json!([line("z", 1)])),
+        [
+            json!({"lines": [{"for": "b", "sku": "a", "n": 1}, {"for": "a", "sku": "b", "n": 1}]}),
+            json!({"lines": [line("a", 1)]}),
+            json!({"lines": [{"for": "b", "sku": "a", "n": 1}]}),
+        ],
     ] {
         let mut newer = TestObjects::<Newer>::new();
         newer.at("a").store(stored).unwrap();

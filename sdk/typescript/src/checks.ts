@@ -107,15 +107,6 @@ function time(value: unknown): Date | Mismatch {
   return date;
 }
 
-/** JSON may have a large integer where a `number` is expected. */
-function exactNumber(value: unknown): number | Mismatch {
-  if (typeof value !== "bigint") return new Mismatch("a finite number", value);
-  const number = Number(value);
-  return Number.isFinite(number) && BigInt(number) === value
-    ? number
-    : new Mismatch("a number that is not rounded", value);
-}
-
 /** By format, or else by type. */
 const SCALARS: Record<string, Check> = {
   boolean: (value) => (typeof value === "boolean" ? value : new Mismatch("true or false", value)),
@@ -127,7 +118,10 @@ const SCALARS: Record<string, Check> = {
         : new Mismatch(WHOLE_CHARACTERS, value),
   uuid: (value) => (isText(value) ? host.parseUuid(value) : undefined) ?? new Mismatch("a UUID", value),
   "date-time": time,
-  double: (value) => (typeof value === "number" && value - value === 0 ? value : exactNumber(value)),
+  double: (value) =>
+    typeof value === "number" && value - value === 0
+      ? value
+      : new Mismatch(typeof value === "bigint" ? "a number that is not rounded" : "a finite number", value),
   int64: (value) => (Number.isSafeInteger(value) ? value : new Mismatch("a whole number below 2^53", value)),
   uint32: (value) =>
     typeof value === "number" && value >>> 0 === value
