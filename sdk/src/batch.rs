@@ -12,6 +12,12 @@ use crate::{
 pub trait Options {
     /// The option `layout`.
     const LAYOUT: Option<Layout>;
+
+    /// The layout that gets the wakes. An interpreter knows it only at run time.
+    #[inline(always)]
+    fn layout() -> Option<Layout> {
+        Self::LAYOUT
+    }
 }
 
 /// The body of the export `apply`.
@@ -29,7 +35,7 @@ pub fn apply_or_wake<M: StateMachine + Wake, O: Options>() {
         let mut context = Context::new(Backend::new(), Some(place));
         // Checking the length first saves nearly all commands a host call.
         if command.len() <= AFTER_FAILURE.len() && imports::is_wake() {
-            match O::LAYOUT {
+            match O::layout() {
                 Some(layout) => layout.wake::<M>(&mut context, command)?,
                 None => wake::dispatch::<M>(&context, command)?,
             }

@@ -135,7 +135,8 @@ impl Step {
         match self.change {
             Change::Atomic { down, .. } => down(context),
             Change::Rows { down, .. } => {
-                let advice = "go back one layout at a time";
+                let advice =
+                    "go back one layout at a time, or release the old form as a new layout";
                 gradual::convert_at_once(context, down, advice)
             }
         }

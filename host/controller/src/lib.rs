@@ -40,7 +40,6 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
-pub use operations::activate::remarks::{breaks_in, partly_undone_in};
 pub use balance::BalancerConfig;
 pub use call::{ANSWER_WITHIN, Answer, Call, ChangeOutcome, Look};
 pub use context::{Now, Observation};
@@ -49,6 +48,7 @@ pub use error::ControlError;
 pub use exchange::{Action, CallId, Metric};
 pub use moves::{Leader, Move, NextMove, next_move};
 pub use observed::Observed;
+pub use operations::activate::remarks::{breaks_in, partly_undone_in};
 pub use operations::{activate::rollback::target as rollback_target, merge::MERGE_WITHIN};
 pub use repair::Rebuilds;
 pub use survey::{Found, Replica, Survey};

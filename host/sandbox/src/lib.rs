@@ -117,6 +117,7 @@ pub use limits::{
     Limits, MAX_EMITTED_BYTES, MAX_ENTRY_COST, MAX_LOG_LINES_PER_SECOND, MAX_MESSAGE_BYTES,
     MAX_OUTPUT_BYTES, MAX_RESPONSE_BYTES, MAX_WRITES, MAX_WRITTEN_BYTES,
 };
+pub use log::without_log;
 pub use manifest::{Manifest, is_plugin_name};
 pub use memory::{MemoryStorage, Sealed, Writes};
 pub use module::{ModuleHash, PluginModule, instrumentation_fault};

@@ -9,13 +9,17 @@ mod arguments;
 mod breaks;
 pub mod generate;
 mod openapi;
+mod rows;
 mod schema;
+mod steps;
 mod summary;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::Value;
+
+pub use rows::{Holder, holds_all_of, keeps_numbers, lost_fields};
 
 /// The custom section with the interface.
 pub const SECTION: &str = "raftkv.interface";
@@ -35,6 +39,8 @@ pub struct Interface {
     /// The layouts whose steps cannot be undone.
     #[serde(default)]
     pub irreversible: Vec<u32>,
+    #[serde(default)]
+    steps: Vec<steps::Step>,
     /// Its methods, in the author's order.
     pub methods: Vec<Method>,
     /// The schemas of its plain fields.

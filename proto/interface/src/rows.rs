@@ -2,7 +2,7 @@
 //!
 //! A general validator would not do: members that a schema does not name are valid, and are just what has to be found.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
@@ -55,36 +55,64 @@ impl Interface {
     /// Whether the two versions have the same types for all that is stored, timers included.
     pub fn stores_like(&self, other: &Interface) -> bool {
         let [own, others] = [self, other].map(|interface| {
-            let tables = interface.tables.iter().map(|(name, table)| (name, &table.value));
-            let timers = interface.methods.iter().filter(|method| method.timer).map(|method| {
-                (
-                    &method.name,
-                    Vec::from_iter(method.arguments.iter().map(|one| (&one.name, &one.schema))),
-                )
-            });
-            (
-                &interface.fields,
-                &interface.definitions,
-                Vec::from_iter(tables),
-                Vec::from_iter(timers),
-            )
+            let fields = interface.fields.iter().map(|(name, schema)| (["$fields", name], schema));
+            let tables =
+                interface.tables.iter().map(|(name, table)| (["$tables", name], &table.value));
+            let timers =
+                interface.methods.iter().filter(|method| method.timer).flat_map(|method| {
+                    let arguments = method
+                        .arguments
+                        .iter()
+                        .map(|one| ([&*method.name, &one.name], &one.schema));
+                    arguments.chain([([&*method.name, ""], &Value::Null)])
+                });
+            let stored = BTreeMap::from_iter(fields.chain(tables).chain(timers));
+            (interface.definitions_of(stored.values().copied().collect()), stored)
         });
         own == others
     }
 
     /// The method of a pending timer that has a number among its arguments, whose unit a step may outdate.
     pub fn timer_with_number(row: &[u8]) -> Option<&str> {
-        fn has_number(value: &Value) -> bool {
-            match value {
-                Value::Array(items) => items.iter().any(has_number),
-                Value::Object(members) => members.values().any(has_number),
-                other => other.is_number(),
+        let (name, arguments) = call_of(row)?;
+        leaves(&Value::Object(arguments)).any(Value::is_number).then_some(name)
+    }
+
+    /// The named schemas that these refer to, directly or not.
+    fn definitions_of<'a>(&'a self, mut waiting: Vec<&'a Value>) -> BTreeMap<&'a str, &'a Value> {
+        let mut found = BTreeMap::new();
+        while let Some(schema) = waiting.pop() {
+            for name in leaves(schema).filter_map(|leaf| leaf.as_str()?.strip_prefix("#/$defs/")) {
+                waiting.extend(
+                    self.definitions.get(name).filter(|named| found.insert(name, *named).is_none()),
+                );
             }
         }
-        call_of(row)
-            .filter(|(_, arguments)| arguments.values().any(has_number))
-            .map(|(name, _)| name)
+        found
     }
+}
+
+/// The values within a value that are no arrays or objects.
+fn leaves(value: &Value) -> impl Iterator<Item = &Value> {
+    let mut waiting = vec![value];
+    std::iter::from_fn(move || {
+        loop {
+            match waiting.pop()? {
+                Value::Array(items) => waiting.extend(items),
+                Value::Object(members) => waiting.extend(members.values()),
+                leaf => return Some(leaf),
+            }
+        }
+    })
+}
+
+/// Whether each number in the original JSON is somewhere in the value.
+pub fn keeps_numbers(value: &[u8], original: &[u8]) -> bool {
+    let numbers = |json| {
+        let value: Value = serde_json::from_slice(json).unwrap_or_default();
+        BTreeSet::from_iter(leaves(&value).filter_map(Value::as_f64).map(f64::to_bits))
+    };
+    value == original || numbers(original).is_subset(&numbers(value))
 }
 
 /// Whether a stored value has everything that another has. In JSON, the order of members and added ones do not count.

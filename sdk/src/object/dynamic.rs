@@ -59,7 +59,6 @@ pub mod exports {
     use crate::batch::{self, Options};
     use crate::imports::{self, Backend};
     use crate::object::Objects;
-    use crate::wake::AFTER_FAILURE;
     use crate::{Context, Failure, Layout, QueryContext, Response, StateMachine, Wake};
 
     /// For a machine that has no constant layout.
@@ -77,8 +76,12 @@ pub mod exports {
         O::layout().prepare(&mut context).map(|()| context)
     }
 
-    fn wake<O: Dynamic>(payload: &[u8]) -> Result<(), Failure> {
-        O::layout().wake::<Objects<O>>(&mut Context::new(Backend::new(), None), payload)
+    impl<O: Dynamic> Options for Machine<O> {
+        const LAYOUT: Option<Layout> = None;
+
+        fn layout() -> Option<Layout> {
+            Some(O::layout())
+        }
     }
 
     impl<O: Dynamic> StateMachine for Machine<O> {
@@ -95,18 +98,18 @@ pub mod exports {
     }
 
     impl<O: Dynamic> Wake for Machine<O> {
-        fn wake(_: &Context<'_>) -> Result<(), Failure> {
-            wake::<O>(&[])
+        fn wake(context: &Context<'_>) -> Result<(), Failure> {
+            Objects::<O>::wake(context)
         }
 
-        fn wake_after_failure(_: &Context<'_>) -> Result<(), Failure> {
-            wake::<O>(AFTER_FAILURE)
+        fn wake_after_failure(context: &Context<'_>) -> Result<(), Failure> {
+            Objects::<O>::wake_after_failure(context)
         }
     }
 
     /// The export `apply`.
     pub fn apply<O: Dynamic>() {
-        batch::apply_or_wake::<Machine<O>, NoLayout>();
+        batch::apply_or_wake::<Machine<O>, Machine<O>>();
     }
 
     /// The export `query`.

@@ -19,15 +19,15 @@ pub(super) struct Draws {
     unsettled: RefCell<Vec<&'static str>>,
 }
 
-/// Notes that `getrandom` was called, which fails a query.
+/// Notes that `getrandom` was called, and warns if that was in a query.
 #[cfg(target_arch = "wasm32")]
 pub(crate) fn note_entropy() {
     call::try_with(|call| {
         call.draws.entropy.set(true);
         if call.is_query() && !call.draws.is_entropy_allowed.get() {
-            let message =
-                "a query has no random numbers: make the method a command with `&mut self`";
-            call.check::<()>(Err(Error::new(ErrorKind::Internal, message).into()));
+            let line = "a query has no random numbers, and gets the same ones each time: make the \
+                        method a command with `&mut self`";
+            call.reader.log(crate::Level::Warn, line);
         }
     });
 }

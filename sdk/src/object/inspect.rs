@@ -47,6 +47,7 @@ pub(super) fn answer<O: Methods>(
     let request = || serde_json::from_slice(request).map_err(|e| json::invalid(e.to_string()));
     match name {
         b"$describe" => respond(&describe::interface::<O>()),
+        b"$steps" => respond(&describe::steps::<O>()),
         b"$list" => list(context, &request()?),
         b"$show" => show::<O>(context, &request()?),
         _ => Err(json::invalid("this version of the SDK does not know the query".to_owned())),

@@ -254,8 +254,8 @@ fn a_retreat_serves_the_new_layout_and_ends_in_a_switch_or_is_undone() {
                     model.insert(key, vec![b'+', b'+', step]);
                 }
             }
-            let all = model.iter().flat_map(|(key, value)| [&key[..], value].concat());
-            assert!(host.query(b"forward") == Ok(all.collect()), "{seed}");
+            let all = model.iter().map(|(key, value)| [&key[..], value].concat());
+            assert!(host.query(b"forward") == Ok(Vec::from_iter(all).concat()), "{seed}");
         }
         if seed % 2 == 0 {
             host.migrate_layout(&TWICE, 3, 3 - u32::from(layouts)).unwrap();

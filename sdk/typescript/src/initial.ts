@@ -46,10 +46,9 @@ export function guardInitialValues(type: new () => Instance, object: Instance, u
   return varying;
 }
 
-/** Runs after a query's method. `Math.random` has uses that need no entropy, such as a sort's pivot. */
+/** Runs after a query's method. */
 export function refuseRandomness(): void {
   const drawn = host.takeDraws();
   const problem = "a query has no random numbers: give the method a first parameter `cx: Cx` to make it a command";
-  if (drawn & SECRET) throw new TypeError(problem);
-  if (drawn & RANDOM) objectTo(problem);
+  if (drawn & (RANDOM | SECRET)) objectTo(problem);
 }

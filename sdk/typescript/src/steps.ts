@@ -102,7 +102,7 @@ class Row implements StoredRow {
   }
 
   field(name: string, change: (value: never) => unknown): void {
-    this.replace(name, (value) => ({ [name]: parse(json(change(value as never))) as unknown }));
+    this.replace(name, (value) => ({ [name]: parse(json(change(value as never))) }));
   }
 
   renameField(from: string, to: string): void {

@@ -305,7 +305,7 @@ fn order_response() -> peer::OrderResponse {
         bytes: 3,
         fuel: 4,
         micros: 5,
-        samples: Vec::new(),
+        ..Default::default()
     };
     peer::OrderResponse {
         error: Some(peer::ForwardError { kind: 1, message: "a".into(), node: 2 }),

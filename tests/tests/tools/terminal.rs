@@ -15,7 +15,7 @@ fn on_terminal(endpoint: &str, arguments: &str) -> String {
 
 fn typing(input: &str, endpoint: &str, arguments: &str) -> String {
     let mut script = Command::new("script")
-        .args(["--quiet", "--command", &format!("\"$PROGRAM\" {arguments}"), "/dev/null"])
+        .args(["--quiet", "--command", &format!("set -m; \"$PROGRAM\" {arguments}"), "/dev/null"])
         .env("PROGRAM", binary("raft-kv-client"))
         .envs([("RAFT_KV_ENDPOINTS", endpoint), ("TERM", "xterm"), ("SHELL", "/bin/sh")])
         .stdin(Stdio::piped())
@@ -62,4 +62,7 @@ fn a_terminal_asks_before_a_breaking_switch() {
             assert!(shown.contains("Switch anyway?") && shown.contains(outcome), "{shown:?}");
         }
     }
+    let script = "--version; sh -c '\"$PROGRAM\" plugin activate shop 0.2.0; true'";
+    let shown = on_terminal(&node.endpoint(), script);
+    assert!(!shown.contains("Switch anyway?") && shown.contains("from index"), "{shown:?}");
 }

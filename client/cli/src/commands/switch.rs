@@ -59,8 +59,12 @@ impl<W: Write> Session<'_, W> {
             let preview = self.preview(&admin, &switch).await?;
             return self.print_preview(&preview, checks.refuse_breaks);
         }
-        let can_ask =
-            self.output == Output::Text && io::stdin().is_terminal() && io::stderr().is_terminal();
+        // A shell makes a typed command the leader of a process group, but not one in a script.
+        let is_typed = rustix::process::getpgrp() == rustix::process::getpid();
+        let can_ask = is_typed
+            && self.output == Output::Text
+            && io::stdin().is_terminal()
+            && io::stderr().is_terminal();
         let refuse = checks.refuse_breaks;
         if can_ask && !checks.allow_breaking && !refuse {
             self.ask_about_breaks(&admin, &switch).await?;

@@ -43,7 +43,6 @@ pub(crate) enum Stage {
     Survey(GroupId, Purpose, ControlError),
     Checked(Box<Checking>),
     Trial(Box<ShardDescriptor>),
-    Retreated(Box<ShardDescriptor>),
     /// The reports of all replicas of a watched shard, whose leader has answered thus.
     Replicas(Box<Watch>, Box<Look>),
     Switched {
@@ -111,8 +110,7 @@ pub(crate) fn resume(at: &Attempt<'_>, activate: &Activate, stage: Stage, reply:
         }
         Stage::Replicas(watch, leader) => switching.judge(*watch, *leader, reply),
         Stage::Checked(checking) => switching.checked(*checking, reply),
-        Stage::Trial(shard) => switching.tried(shard, false, reply),
-        Stage::Retreated(shard) => switching.tried(shard, true, reply),
+        Stage::Trial(shard) => switching.tried(shard, reply),
         Stage::Switched { name } => match reply.outcome()? {
             ChangeOutcome::Applied(shard) => ask(Call::Failpoint("activated"))
                 .then_each(at.publish(&shard))
@@ -157,7 +155,13 @@ impl Switching<'_> {
     }
 
     /// Begins the rollback.
-    fn give_up(&self, reason: String) -> Next {
+    fn give_up(&self, mut reason: String) -> Next {
+        let retreating =
+            self.activate.switched.iter().filter(|(_, switch)| remarks::retreats(switch));
+        for shard in retreating.filter_map(|(group, _)| self.at.copy.shards.get(group)) {
+            let how = "some rows were converted back, and are converted up again after a minute";
+            reason += &remarks::not_restored(&shard.name, remarks::DIFFERS, how);
+        }
         let after = self.with(Activate { step: ActivateStep::Revert, ..self.activate.clone() });
         changed(Operation {
             message: format!("it is undone: {reason}"),
@@ -271,21 +275,28 @@ impl Switching<'_> {
     }
 
     /// Goes on after a shard's trial, or after a part of its retreat.
-    fn tried(&self, shard: Box<ShardDescriptor>, has_retreated: bool, reply: Reply) -> Next {
+    fn tried(&self, shard: Box<ShardDescriptor>, reply: Reply) -> Next {
         let trial = reply.response()?.trial.unwrap_or_default();
-        let reason = match () {
-            () if !trial.refusal.is_empty() => format!("shard {}: {}", shard.name, trial.refusal),
-            () if !trial.must_retreat => return self.propose(&shard),
-            () if self.is_cancelled() => "it was cancelled".to_owned(),
-            () => {
-                let retreat = self.goal(shard.group).into_trial(shard.group, true).retreating();
-                return ask(retreat).resume(Stage::Retreated(shard));
-            }
-        };
-        let how = "some rows were converted back, and are converted up again after a minute";
-        let remark =
-            has_retreated.then(|| remarks::not_restored(&shard.name, remarks::DIFFERS, how));
-        self.give_up(reason + &remark.unwrap_or_default())
+        if !trial.must_retreat {
+            return match trial.refusal.is_empty() {
+                true => self.propose(&shard),
+                false => self.give_up(format!("shard {}: {}", shard.name, trial.refusal)),
+            };
+        }
+        if self.is_cancelled() {
+            return wait("it was cancelled");
+        }
+        // A retreat changes rows, so it is on record first.
+        let mut after = self.activate.clone();
+        if let Some(switch) =
+            after.switched.get_mut(&shard.group).filter(|switch| !remarks::retreats(switch))
+        {
+            remarks::set_retreats(switch, true);
+            let message = format!("shard {} converts its rows back", shard.name);
+            return changed(Operation { message, ..self.with(after) });
+        }
+        ask(self.goal(shard.group).into_trial(shard.group, true).retreating())
+            .resume(Stage::Trial(shard))
     }
 
     /// Whether it was cancelled, also since this attempt began.
@@ -308,6 +319,7 @@ impl Switching<'_> {
     fn note_switched(&self, shard: &ShardDescriptor) -> Next {
         let (mut after, mut message) = (self.activate.clone(), self.at.operation.message.clone());
         if let Some(switch) = after.switched.get_mut(&shard.group) {
+            remarks::set_retreats(switch, false);
             switch.index = Some(shard.activated_at.max(1));
             message = format!("switched: {}", describe(self.activate, &shard.name, switch));
         }

@@ -14,6 +14,7 @@ mod orders;
 mod plugins;
 mod port;
 mod stop;
+mod trial;
 mod walk;
 
 use std::sync::Arc;

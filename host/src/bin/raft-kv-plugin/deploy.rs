@@ -23,8 +23,7 @@ pub(super) const CHECK: &str = "$check";
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 /// Nodes of this version check no rows. A node that is down has no version, and may be one of them.
 const VERSION_WITHOUT_CHECKS: &str = "0.1.0";
-const OUT_OF_TIME: &str = "nothing was activated: use `raft-kv-client plugin activate \
-    --refuse-breaks` with a longer --timeout, or add --allow-breaking";
+const OUT_OF_TIME: &str = "nothing was activated: give a longer --timeout, or --allow-breaking";
 
 #[derive(Debug, Args)]
 pub(super) struct Deploy {
@@ -50,6 +49,9 @@ pub(super) struct Deploy {
     /// How long one shard runs the new version before the others
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
     canary_time: Duration,
+    /// How long to wait for the activation beyond its canary time. The dry run gets half of it
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration::parse)]
+    timeout: Duration,
     /// Switch all shards without a canary
     #[arg(long, conflicts_with = "canary_time")]
     no_canary: bool,
@@ -153,10 +155,11 @@ impl Deploy {
             let settings = client.admin().keyspace(&keyspace).await?;
             activation = activation.limits(settings.fuel, settings.memory_bytes);
         }
-        self.judge(client.admin().preview_activation(activation.clone()).await?, known_breaks)?;
+        let admin = client.admin().timeout(self.timeout);
+        self.judge(admin.preview_activation(activation.clone()).await?, known_breaks)?;
         match shards.iter().max_by_key(|shard| shard.bytes).filter(|_| !self.no_canary) {
             Some(shard) => self.with_canary(&client, activation, shard, has_objects).await?,
-            None => drop(client.admin().change(Change::ActivatePlugin(activation)).await?),
+            None => drop(admin.change(Change::ActivatePlugin(activation)).await?),
         }
         say(&runs)
     }
@@ -208,8 +211,7 @@ impl Deploy {
         let advice = if has_objects { "" } else { "; it needs traffic, or else use --no-canary" };
         say(&format!("canary: shard {name} for {time}{advice}"))?;
         let keys = if has_objects { keys_on(client, shard).await? } else { Vec::new() };
-        let admin =
-            client.admin().timeout(self.canary_time.saturating_add(Duration::from_secs(600)));
+        let admin = client.admin().timeout(self.canary_time.saturating_add(self.timeout));
         let change = Change::ActivatePlugin(activation.canary(name, self.canary_time));
         tokio::select! {
             ended = admin.change(change) => Ok(ended.map(drop)?),

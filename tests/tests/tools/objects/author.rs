@@ -105,8 +105,8 @@ async fn crates_use_the_logs_time_and_entropy_and_deploy_stops_a_version_that_br
         logs.wait_for("key \"empty\", method tear, at src/lib.rs:21:9: attempt to subtract", 1);
     assert!(said.lines().count() == 3 && !said.contains('\x1b'), "{said}");
 
-    let token = call("mine token");
-    assert!((token.text() + &token.stderr).contains("a query has no random numbers"));
+    assert_eq!(call("mine token").code, 0);
+    logs.wait_for("a query has no random numbers", 1);
 
     assert!(stdout_of(&mut deploy("")).ends_with("0.1.0 already\n"));
     edit(&project, "src/lib.rs", "allow(deprecated)", "deny(deprecated)");

@@ -55,12 +55,13 @@ const STRICT: [(&str, &str); 16] = [
 ];
 
 /// The same for version 2, which is not strict.
-const LENIENT: [(&str, &str); 6] = [
+const LENIENT: [(&str, &str); 7] = [
     ("trial", "the field ends starts as a random value or a time"),
     ("account", "0/ba/1/0"),
     ("edit how=helper,iterate", "null"),
     ("account", "0/ba/1/0"),
     ("dice", "true"),
+    ("token", "-4"),
     (
         r#"order order={"junk":1,"address":"home","lines":[{"sku":"a","count":1,"note":"A"},{"sku":"b","count":1,"note":"B"}]}"#,
         "null",

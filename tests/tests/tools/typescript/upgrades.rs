@@ -198,14 +198,13 @@ fn what_a_step_leaves_out_a_changed_step_and_the_breaks_of_a_rollback_are_named(
             "the member phone in a row of the table people would be ignored",
             "a row of the table items cannot be read at qty (1 row",
             "a stored row of items has changed at qty, and no step converts it",
-            "timers that are set pass numbers to charge",
         ],
     );
 
     let wider = first.replace("qty: number", "qty: number | 'none'")
         + "sellOut(cx: Cx): void { this.items.set(0, { qty: 'none' }); cx.timer('again').after(1e9, this.sellOut); }";
     shop.upload("2.1.0", &(step("balance", 100) + &wider));
-    shop.plugin("activate shop 2.1.0").unwrap();
+    assert_says(&shop.plugin("activate shop 2.1.0").unwrap(), &["timers will pass to charge"]);
     shop.call("a/sellOut", &json!({}));
     shop.upload("2.2.0", &(step("balance", 1000) + &wider));
     let before = shop.rows();

@@ -5,7 +5,7 @@
  */
 
 import { useState } from "preact/hooks";
-import { json } from "../../api/http";
+import { ApiError, json } from "../../api/http";
 import type { DryRun, Operation, Trial } from "../../api/types";
 import { amount, count, size } from "../../lib/format";
 import { useAction } from "../../lib/hooks";
@@ -39,7 +39,7 @@ interface Props extends Parent {
   isDestructive?: boolean;
 }
 
-type Findings = DryRun & { choice?: string; isAccepted?: boolean };
+type Findings = DryRun & { choice?: string; isAccepted?: boolean; hasFailed?: boolean };
 
 export function SwitchDialog({ title, verb, request, terms, choice, refusal, isDestructive, children }: Props) {
   const [action, dryRun, dialog] = [useAction(), useAction(), useDialog()];
@@ -48,13 +48,18 @@ export function SwitchDialog({ title, verb, request, terms, choice, refusal, isD
   if (operation) return <Progress of={operation} />;
 
   const findings = latest?.choice === choice ? latest : undefined;
-  const { breaks = [], trials = [], isAccepted = false } = findings ?? {};
+  const { breaks = [], trials = [], isAccepted = false, hasFailed = false } = findings ?? {};
   const send = async <T,>(query: string, more: object): Promise<T> => {
     const { target, body } = await request();
     return json(target + query, { method: "POST", body: JSON.stringify({ ...body, ...more }), timeoutMs: TRIAL_MS });
   };
   const passesDryRun = async (): Promise<boolean> => {
-    const found = await send<DryRun>(`?timeout=${CHECK_TIME}`, { dry_run: true });
+    const found = await send<DryRun>(`?timeout=${CHECK_TIME}`, { dry_run: true }).catch((error: unknown) => {
+      // A rollback may be needed just when a shard cannot answer.
+      const isBadRequest = error instanceof ApiError && error.status >= 400 && error.status < 500;
+      if (!isBadRequest) setFindings({ breaks: [], trials: [], choice, hasFailed: true });
+      throw error;
+    });
     setFindings({ ...found, choice });
     return found.breaks.length === 0 && found.trials.every((trial) => trial.complete && !trial.refusal);
   };
@@ -64,7 +69,7 @@ export function SwitchDialog({ title, verb, request, terms, choice, refusal, isD
       throw new Error("nothing was switched, since the dry run found problems: open the dialog again to see them");
   };
   const isRefused = trials.some((trial) => trial.refusal);
-  const isPartial = !isRefused && trials.some((trial) => !trial.complete);
+  const isPartial = hasFailed || (!isRefused && trials.some((trial) => !trial.complete));
   const needsConsent = isPartial || (!isRefused && breaks.length > 0);
   const extra = (
     <Button refusal={dryRun.isBusy ? "Under way" : refusal} onClick={() => dryRun.run(passesDryRun)}>
@@ -107,7 +112,7 @@ export function SwitchDialog({ title, verb, request, terms, choice, refusal, isD
         <Check
           label="I accept this risk"
           value={isAccepted}
-          onChange={(isAccepted) => setFindings({ breaks, trials, choice, isAccepted })}
+          onChange={(isAccepted) => setFindings({ breaks, trials, choice, isAccepted, hasFailed })}
         />
       )}
     </Dialog>

@@ -1,6 +1,8 @@
 //! Breaks and partial undos in an activation's message. Its record has no other place for them that every
 //! release keeps.
 
+use raft_kv_topology::meta::Switch;
+
 const BREAKS: &str = "it breaks: ";
 const SEPARATOR: &str = " | ";
 /// Each step stores the message.
@@ -9,6 +11,19 @@ const MAX_BREAKS_BYTES: usize = 4 << 10;
 const SHARD: &str = "; shard ";
 pub(super) const STAYS: &str = " stays with it: ";
 pub(super) const DIFFERS: &str = " is not as it was: ";
+
+/// It begins the warning of a switch from the start of its retreat until it takes effect.
+const RETREATS: &str = "rows are converted back in the background; ";
+
+pub(super) fn retreats(switch: &Switch) -> bool {
+    switch.warning.as_ref().is_some_and(|warning| warning.starts_with(RETREATS))
+}
+
+pub(super) fn set_retreats(switch: &mut Switch, retreats: bool) {
+    let rest = switch.warning.as_deref().unwrap_or_default().trim_start_matches(RETREATS);
+    let warning = [if retreats { RETREATS } else { "" }, rest].concat();
+    switch.warning = Some(warning).filter(|warning| !warning.is_empty());
+}
 
 /// The warning that ends a message, if there are breaks.
 pub(super) fn warning(breaks: &[String]) -> Option<String> {

@@ -69,7 +69,7 @@ impl Switching<'_> {
         let loss = breaks_in(warning.unwrap_or_default())
             .into_iter()
             .find(|line| line.starts_with(LOSS) && is_here(line));
-        let trial = Goal::of_undo(switch).into_trial(shard.group, false).checking(Bytes::new());
+        let trial = Goal::of_undo(switch).into_trial(shard.group, true).checking(Bytes::new());
         ask(trial).resume(Stage::UndoTrial(Box::new(Undo { after, shard, loss })))
     }
 
@@ -80,10 +80,9 @@ impl Switching<'_> {
         let trial = reply.response()?.trial.unwrap_or_default();
         undo.loss =
             undo.loss.take().or(trial.breaks.into_iter().find(|line| line.starts_with(LOSS)));
-        let call = Goal::of_undo(switch).into_trial(group, false);
+        let call = Goal::of_undo(switch).into_trial(group, true);
         // Only a conversion can lose values, and the failed version runs for as long as the check takes.
-        if !trial.resume.is_empty() && undo.loss.is_none() && (trial.rows > 0 || trial.must_retreat)
-        {
+        if !trial.resume.is_empty() && (trial.rows > 0 || trial.must_retreat) {
             return ask(call.checking(trial.resume)).resume(Stage::UndoTrial(undo));
         }
         if trial.must_retreat {
@@ -109,6 +108,7 @@ impl Switching<'_> {
                     .before(self.reverted(*after, &remark.unwrap_or_default()))
             }
             ChangeOutcome::Refused(Refusal::Migration, reason) => {
+                let reason = [reason].into_iter().chain(loss).collect::<Vec<_>>().join("; ");
                 self.reverted(*after, &not_restored(&shard.name, STAYS, &reason))
             }
             ChangeOutcome::Refused(_, reason) => wait(reason),

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message;
-use raft_kv_interface::{Holder, Interface, SECTION, holds_all_of, lost_fields};
+use raft_kv_interface::{Holder, Interface, SECTION, holds_all_of, keeps_numbers, lost_fields};
 use raft_kv_topology::LOSS;
 use raft_lite::GroupId;
 
 use super::{
     AnyError, ExecutorPool, MAX_FUEL, MAX_ROWS, Machine, NotCarriedOver, Switch,
-    findings::Findings,
+    findings::{Findings, TIMER_NUMBERS},
     page::{self, Converter, Page},
     plan::{Migration, Plan, layout, manifest},
     retreat,
@@ -45,7 +45,7 @@ pub struct Check {
 type Checked<T> = Result<Result<T, NotCarriedOver>, AnyError>;
 
 impl Machine {
-    /// Begins or resumes the check of a switch that [`Machine::try_switch`] accepts. A forced one reads no rows.
+    /// Begins or resumes the check of a switch that [`Machine::try_switch`] accepts.
     ///
     /// # Errors
     /// If this node cannot check it.
@@ -108,7 +108,7 @@ impl Switch<'_> {
             }
         }
         let has_steps = layout(self.from).max(layout(self.to)) > 1;
-        let reads_rows = is_version && !self.force && (has_steps || checker.interfaces.is_some());
+        let reads_rows = is_version && (has_steps || checker.interfaces.is_some());
         let is_complete =
             if reads_rows { checker.run(executors, resume.is_empty())? } else { Ok(true) };
         let found = checker.found;
@@ -162,6 +162,14 @@ impl Checker<'_> {
                 self.found.rows += page.len() as u64;
                 page.extend(marker.clone().map(|marker| (MARKER_KEY.to_vec(), marker)));
                 if let Err(failure) = self.check_page(page)? {
+                    // A gradual step can wait at such a row, but nothing can roll it back.
+                    if self.switch.force && layout(from) <= layout(to) {
+                        self.found.note(&format!(
+                            "the check of {} ends at a failure: {}",
+                            record.name, failure.message
+                        ));
+                        return Ok(Ok(true));
+                    }
                     let by = self.forth.as_ref().map_or(to, |forth| forth.module).to_string();
                     return Ok(Err(NotCarriedOver::Failed {
                         by,
@@ -292,6 +300,8 @@ impl Checker<'_> {
         let Some((old, new)) = self.interfaces else { return };
         for (key, value) in after {
             let Some(row) = ObjectRow::of(key) else { continue };
+            self.found.changes_numbers = self.found.changes_numbers
+                || before.get(key).is_some_and(|before| !keeps_numbers(value, before));
             let mut misfits = new.misfits(row.holder, value);
             if let Some(value) = before.get(key).filter(|_| !misfits.is_empty()) {
                 misfits = &misfits - &old.misfits(row.holder, value);
@@ -301,7 +311,9 @@ impl Checker<'_> {
                 && misfits.is_empty()
                 && let Some(method) = Interface::timer_with_number(value)
             {
-                misfits.insert(format!("timers that are set pass numbers to {method}, which no step converts: check that they keep their meaning"));
+                misfits.insert(format!(
+                    "{TIMER_NUMBERS} {method}: check that they keep their meaning"
+                ));
             }
             misfits.iter().for_each(|problem| self.found.count(problem, || row.place()));
         }

@@ -5,6 +5,10 @@ use prost::Message;
 const MAX_FINDINGS: usize = 64;
 const MAX_CHARS: usize = 300;
 
+/// The first words of a finding that counts only if the steps change numbers.
+pub(super) const TIMER_NUMBERS: &str =
+    "the steps change numbers, but not those that timers will pass to";
+
 #[derive(Message)]
 pub(super) struct Findings {
     /// The slot and the key at which the check goes on.
@@ -23,6 +27,8 @@ pub(super) struct Findings {
     pub(super) is_irreversible: bool,
     #[prost(message, repeated, tag = "7")]
     found: Vec<Finding>,
+    #[prost(bool, tag = "8")]
+    pub(super) changes_numbers: bool,
 }
 
 #[derive(Message)]
@@ -54,6 +60,7 @@ impl Findings {
     /// A line for each finding. Those about rows come first, as a long list is cut.
     pub(super) fn lines(&self, shard: &str) -> Vec<String> {
         let mut found = Vec::from_iter(&self.found);
+        found.retain(|finding| self.changes_numbers || !finding.problem.starts_with(TIMER_NUMBERS));
         found.sort_by_key(|finding| finding.example.is_empty());
         let line = |Finding { problem, rows, example }: &Finding| match rows {
             _ if example.is_empty() => problem.clone(),

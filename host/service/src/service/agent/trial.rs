@@ -47,7 +47,11 @@ impl NodeAgent {
             plugin.map_err(|_| RequestError::Refused("a plugin's hash has 32 bytes".into()))?;
         let tenant = Tenant(route.keyspace.0);
         match order.retreat {
-            true => self.retreat(group, tenant, plugin).await,
+            true => match self.retreat(group, tenant, plugin).await {
+                // The switch passes a full disk, and converts the rest if that fits its limits.
+                Err(RequestError::DiskFull { .. }) => Ok(SwitchTrial::default()),
+                retreated => retreated,
+            },
             false => {
                 self.run_long(tenant, move |machine| try_and_check(machine, &plugin, order)).await
             }
@@ -152,11 +156,12 @@ fn try_and_check(
         }
         let trial = machine.try_switch(group, plugin, allowance, config.clone(), force)?;
         let must_retreat = trial.is_too_large() && machine.retreat(group, plugin)?.is_some();
+        // A node of the level 3 release asks for no check, and knows no retreat.
         let refusal = trial
             .outcome
             .as_ref()
             .err()
-            .filter(|_| !must_retreat)
+            .filter(|_| !must_retreat || check.is_none())
             .map(ToString::to_string)
             .unwrap_or_default();
         let CarriedOver { slots, rows, bytes, fuel, micros } = trial.outcome.unwrap_or_default();

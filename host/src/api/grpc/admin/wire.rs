@@ -27,7 +27,7 @@ pub(super) fn plugin_list(plugins: Vec<PluginView>) -> v1::ListPluginsResponse {
 /// Whether a request keeps the fuel, and the memory.
 pub(super) fn kept_limits(request: &v1::ActivatePluginRequest) -> (bool, bool) {
     // The restore of an older client repeats its request until the shards have exactly these limits.
-    let is_restore = request.force && !request.shards.is_empty() && request.config.is_some();
+    let is_restore = request.force && !request.shards.is_empty();
     let keeps = |limit: u64, default: Option<bool>| limit == 0 && !default.unwrap_or(is_restore);
     (keeps(request.fuel, request.default_fuel), keeps(request.memory_bytes, request.default_memory))
 }
