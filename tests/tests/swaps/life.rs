@@ -70,7 +70,7 @@ async fn a_trial_says_what_would_be_carried_over_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn what_one_shard_refuses_is_undone_on_the_others() {
+async fn what_one_shard_refuses_reaches_none_of_the_others() {
     let one = Version::new(1);
     let picky = Version { migrate: Migrate::TrapsAbove(3), ..Version::new(2) };
     let cluster = three_nodes(&one, 4);

@@ -129,6 +129,25 @@ fn a_shard_that_refuses_the_trial_keeps_all_from_switching() {
 }
 
 #[test]
+fn a_shard_that_refuses_only_after_the_rehearsal_has_the_others_switched_back() {
+    let (mut harness, id) = begin("");
+    harness.run_until("the first switch", |cluster| !switches(cluster, "shard_0").is_empty());
+    harness.cluster().named_mut("shard_1").trial.refusal = "its migration fails".to_owned();
+    harness.end_as(id, Outcome::RolledBack);
+    assert_eq!(switches(harness.cluster(), "shard_0"), [NEW_PLUGIN, FIRST_PLUGIN]);
+    assert!(switches(harness.cluster(), "shard_1").is_empty());
+}
+
+#[test]
+fn a_cancelled_retreat_is_reported_as_a_partial_undo() {
+    let (mut harness, id) = begin("");
+    harness.cluster().named_mut("shard_0").trial.must_retreat = true;
+    harness.run_until_call("retreat: true");
+    harness.cancel(id);
+    assert_eq!(crate::partly_undone_in(&harness.finish(id).message), ["shard_0"]);
+}
+
+#[test]
 fn the_breaks_of_all_shards_are_reported_whatever_fault_any_call_meets() {
     let begin_breaking = || {
         let (mut harness, id) = begin("shard_1");

@@ -224,17 +224,25 @@ impl Deploy {
 fn remedies(breaks: &str) -> String {
     const TIMERS: &str = "keep a method while timers may call it, marked `#[timer]` in Rust or \
                           `/** @timer */` in TypeScript, and raise the version";
-    const OTHERS: &str =
+    const DATA: &str =
         "stored data needs a new layout with a step; raise the version, or add --allow-breaking";
-    let remedy = |line: &str| {
-        if line.contains("timers that are set") || line.contains("pending timer") {
-            TIMERS
-        } else {
-            OTHERS
-        }
-    };
-    let is_needed = |one: &&str| breaks.trim().lines().any(|line| remedy(line) == *one);
-    Vec::from_iter([TIMERS, OTHERS].into_iter().filter(is_needed)).join("\n")
+    const NUMBERS: &str = "if a timer's number is in the old unit, wait until the timer has fired";
+    const OTHERS: &str = "correct the types or the step, and raise the version; --allow-breaking \
+                          goes on, and accepts any loss that is listed";
+    let remedies = [
+        ("timers that are set", TIMERS),
+        ("timers will pass", NUMBERS),
+        ("the layout is still", DATA),
+    ];
+    let mut needed = Vec::from_iter(
+        remedies.iter().filter(|(sign, _)| breaks.contains(sign)).map(|(_, remedy)| *remedy),
+    );
+    if !needed.contains(&DATA)
+        && breaks.trim().lines().any(|line| !line.contains("timers that are set"))
+    {
+        needed.push(OTHERS);
+    }
+    needed.join("\n")
 }
 
 /// Those of an upload's breaks that concern these shards: it has the versions of all keyspaces.

@@ -113,6 +113,7 @@ impl LocalPlugin<'_> {
     fn shard(&self) -> ShardDescriptor {
         let (allowance, config) = (self.allowance, self.config.clone());
         let mut shard = ShardDescriptor { allowance, config, ..ShardDescriptor::default() };
+        shard.name = "the keyspace".to_owned();
         shard.keyspace.slots = 1;
         shard.slots = vec![shard.keyspace.range()];
         shard
