@@ -43,7 +43,10 @@ pub(in crate::api) fn warnings(
     auth: &Auth,
     message: &v1::CreateKeyspaceRequest,
 ) -> Vec<String> {
-    let version = admin.version_warning(&message.plugin, &message.version);
+    let version = match &*message.version {
+        "" => admin.unused_version_warning(&message.keyspace, &message.plugin),
+        version => admin.version_warning(&message.plugin, version),
+    };
     version.into_iter().chain(roles_warning(auth, &message.keyspace)).collect()
 }
 

@@ -63,24 +63,30 @@ impl AdminFront {
         }
     }
 
-    /// The warning for a creation that gets a version which its caller may not expect.
+    /// The warning for a creation that gets a later patch of its plugin than it names.
     pub fn version_warning(&self, plugin: &str, version: &str) -> Option<String> {
         let plugin = if plugin.is_empty() { DEFAULT_PLUGIN_NAME } else { plugin };
-        if version.is_empty() {
-            return self.unused_version_warning(plugin);
-        }
         let later = self.plugins.later_patch(plugin, version)?;
         Some(format!(
             "{plugin} {version} is not uploaded, so the keyspace runs the later patch {later}"
         ))
     }
 
-    /// An upload stays the highest version after its activation was refused or rolled back.
-    fn unused_version_warning(&self, plugin: &str) -> Option<String> {
-        let highest = self.plugins.resolve_version(plugin, "").ok()?;
+    /// The warning for a creation that names no version, and gets one that no other keyspace runs. An upload
+    /// stays the highest version after its activation was refused or rolled back.
+    pub fn unused_version_warning(&self, keyspace: &str, plugin: &str) -> Option<String> {
+        let plugin = if plugin.is_empty() { DEFAULT_PLUGIN_NAME } else { plugin };
         let copy = self.meta.copy().clone();
+        // A retry finds the keyspace, with the version that was the highest then.
+        let own = copy.keyspace_named(keyspace).ok();
+        let highest = match &own {
+            Some(own) => copy.plugins.get(&own.plugin)?.description.version.clone(),
+            None => self.plugins.resolve_version(plugin, "").ok()?,
+        };
         copy.plugin_named(plugin, &highest).ok()?;
-        let running = copy.user_shards().filter_map(|shard| copy.plugins.get(&shard.plugin));
+        let own = own.map(|own| own.keyspace.id);
+        let others = copy.user_shards().filter(|shard| Some(shard.keyspace.id) != own);
+        let running = others.filter_map(|shard| copy.plugins.get(&shard.plugin));
         let running = running.map(|entry| &entry.description).filter(|one| one.name == plugin);
         let versions: BTreeSet<&str> = running.map(|one| one.version.as_str()).collect();
         (!versions.is_empty() && !versions.contains(highest.as_str())).then(|| {
