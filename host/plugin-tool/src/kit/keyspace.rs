@@ -119,13 +119,10 @@ impl Keyspace {
         let (config, allowance) =
             (Bytes::from(config), Allowance { fuel, memory_bytes, fresh_instances: false });
         self.index += 1;
-        let switch = LocalSwitch {
-            from: self.version.with(self.allowance, &self.config),
-            to: next.with(allowance, &config),
-            index: self.index,
-            time_ms: self.time_ms,
-            allow_breaking,
-        };
+        let (from, to) =
+            (self.version.with(self.allowance, &self.config), next.with(allowance, &config));
+        let mut switch = LocalSwitch::new(from, to, self.index, self.time_ms);
+        switch.allow_breaking = allow_breaking;
         let scratch = tempfile::tempdir()?;
         if let Some(refusal) = switch.run(&self.engine, &mut self.storage, scratch.path())? {
             (self.report.refusal, self.report.breaks) = (Some(refusal.reason), refusal.breaks);

@@ -47,11 +47,6 @@ impl Version {
     }
 
     pub(super) fn with(&self, allowance: Allowance, config: &Bytes) -> LocalPlugin<'_> {
-        LocalPlugin {
-            module: &self.module,
-            interface: &self.interface,
-            allowance,
-            config: config.clone(),
-        }
+        LocalPlugin::new(&self.module, &self.interface, allowance, config.clone())
     }
 }

@@ -20,6 +20,7 @@ use crate::{
 const SLOT: Slot = Slot(0);
 
 /// A version of a plugin with its settings.
+#[non_exhaustive]
 pub struct LocalPlugin<'a> {
     pub module: &'a PluginModule,
     pub interface: &'a Interface,
@@ -28,6 +29,7 @@ pub struct LocalPlugin<'a> {
 }
 
 /// A switch of slot 0.
+#[non_exhaustive]
 pub struct LocalSwitch<'a> {
     pub from: LocalPlugin<'a>,
     pub to: LocalPlugin<'a>,
@@ -37,6 +39,7 @@ pub struct LocalSwitch<'a> {
 }
 
 /// Why a switch did not take place.
+#[non_exhaustive]
 pub struct LocalRefusal {
     pub reason: String,
     pub breaks: Vec<String>,
@@ -44,7 +47,12 @@ pub struct LocalRefusal {
 
 type Tried = Result<Option<LocalRefusal>, AnyError>;
 
-impl LocalSwitch<'_> {
+impl<'a> LocalSwitch<'a> {
+    /// A switch at this log index and time. It refuses breaking changes.
+    pub fn new(from: LocalPlugin<'a>, to: LocalPlugin<'a>, index: u64, time_ms: u64) -> Self {
+        LocalSwitch { from, to, index, time_ms, allow_breaking: false }
+    }
+
     /// Migrates `rows`, unless the switch is refused. `scratch` is an empty folder.
     ///
     /// # Errors
@@ -109,7 +117,17 @@ impl LocalSwitch<'_> {
     }
 }
 
-impl LocalPlugin<'_> {
+impl<'a> LocalPlugin<'a> {
+    /// `interface` must be the module's.
+    pub fn new(
+        module: &'a PluginModule,
+        interface: &'a Interface,
+        allowance: Allowance,
+        config: Bytes,
+    ) -> Self {
+        LocalPlugin { module, interface, allowance, config }
+    }
+
     fn shard(&self) -> ShardDescriptor {
         let (allowance, config) = (self.allowance, self.config.clone());
         let mut shard = ShardDescriptor { allowance, config, ..ShardDescriptor::default() };
