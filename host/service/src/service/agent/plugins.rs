@@ -1,4 +1,4 @@
-//! Checks that no replica needs a plugin that is to be deleted.
+//! Refuses to delete a plugin while a replica needs it.
 
 use std::collections::BTreeMap;
 
