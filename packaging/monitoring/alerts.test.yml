@@ -14,6 +14,47 @@ tests:
           - exp_labels: { job: raftkv, instance: a, severity: warning }
             exp_annotations:
               summary: "a is down. Start it, or check the network and Prometheus's token."
+  - name: a job that is named after the Kubernetes manifest
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kv/raft-kv", instance="a"}', values: 0x30 }
+      - { series: 'up{job="other", instance="b"}', values: 0x30 }
+    alert_rule_test:
+      - { alertname: RaftKVNodeDown, eval_time: 0m }
+      - alertname: RaftKVNodeDown
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: kv/raft-kv, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a is down. Start it, or check the network and Prometheus's token."
+  - name: a pod that is gone, and not one that a single node misses
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_peer_connected{job="raft-kv", instance="a", peer="c"}', values: 1x5 0x25 }
+      - { series: 'raftkv_peer_connected{job="raft-kv", instance="a", peer="d"}', values: 0x30 }
+      - { series: 'raftkv_peer_connected{job="raft-kv", instance="b", peer="d"}', values: 1x30 }
+    alert_rule_test:
+      - { alertname: RaftKVNodeUnreachable, eval_time: 0m }
+      - alertname: RaftKVNodeUnreachable
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raft-kv, peer: c, severity: warning }
+            exp_annotations:
+              summary: "No node reaches c. Start it, or remove it from the cluster."
+  - name: all pods are gone, and not one that has a new address
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_ready{job="raft-kv", instance="a"}', values: 1x5 stale }
+      - { series: 'raftkv_ready{job="raftkv", instance="a"}', values: 1x5 stale }
+      - { series: 'raftkv_ready{job="raftkv", instance="b"}', values: _x6 1x25 }
+    alert_rule_test:
+      - { alertname: RaftKVClusterGone, eval_time: 0m }
+      - alertname: RaftKVClusterGone
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raft-kv, severity: critical }
+            exp_annotations:
+              summary: "Prometheus reaches no node of raft-kv. Check the nodes and their discovery."
   - name: a node that stays unready
     interval: 1m
     input_series:
@@ -166,6 +207,27 @@ tests:
           - exp_labels: { job: raftkv, keyspace: jobs, severity: warning }
             exp_annotations:
               summary: "The keyspace jobs refuses writes. Delete data, or raise its quota."
+  - name: late and parked timers
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_timer_lateness_seconds{job="raftkv", instance="a", keyspace="jobs"}', values: 0+60x30 }
+      - { series: 'raftkv_timer_lateness_seconds{job="raftkv", instance="a", keyspace="default"}', values: 2x30 }
+      - { series: 'raftkv_timers_parked_total{job="raftkv", instance="a"}', values: 0x10 3x20 }
+    alert_rule_test:
+      - { alertname: RaftKVTimersLate, eval_time: 3m }
+      - { alertname: RaftKVTimersParked, eval_time: 3m }
+      - alertname: RaftKVTimersLate
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, keyspace: jobs, severity: warning }
+            exp_annotations:
+              summary: "Timers of the keyspace jobs are late. See `timer list` and `plugin logs`."
+      - alertname: RaftKVTimersParked
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, severity: warning }
+            exp_annotations:
+              summary: "Timers keep failing, and are parked. See `timer list --parked`, then retry or drop them."
   - name: a clock that is behind
     interval: 1m
     input_series:
@@ -205,3 +267,55 @@ tests:
           - exp_labels: { job: raftkv, instance: a, severity: warning }
             exp_annotations:
               summary: "a cannot use its users file, so revocations are not in force. Its log has the fault."
+  - name: a certificate that expires soon
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_tls_expiry_timestamp_seconds{job="raft-kv", instance="a"}', values: 1000000x30 }
+      - { series: 'raftkv_tls_expiry_timestamp_seconds{job="raft-kv", instance="b"}', values: 2000000x30 }
+    alert_rule_test:
+      - { alertname: RaftKVCertificateExpires, eval_time: 0m }
+      - alertname: RaftKVCertificateExpires
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raft-kv, instance: a, severity: warning }
+            exp_annotations:
+              summary: "A certificate of a expires within 14 days, which cuts the node off. Renew it."
+  - name: TLS files that stay bad, and not a pair that is being copied
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_tls_reload_failures_total{job="raft-kv", instance="a"}', values: 0+60x30 }
+      - { series: 'raftkv_tls_reload_failures_total{job="raft-kv", instance="b"}', values: 0x18 1x10 }
+    alert_rule_test:
+      - { alertname: RaftKVCertificatesStale, eval_time: 0m }
+      - alertname: RaftKVCertificatesStale
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raft-kv, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a refuses its new TLS files, so revocations are not in force. Its log has the fault."
+  - name: audit lines that were just dropped
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_audit_dropped_lines_total{job="raft-kv", instance="a"}', values: 0x18 1x10 }
+      - { series: 'raftkv_audit_dropped_lines_total{job="raft-kv", instance="b"}', values: 5x30 }
+    alert_rule_test:
+      - { alertname: RaftKVAuditLinesDropped, eval_time: 0m }
+      - alertname: RaftKVAuditLinesDropped
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raft-kv, instance: a, severity: warning }
+            exp_annotations:
+              summary: "The audit log of a is incomplete. Check its disk, and look for a flood of refused calls."
+  - name: a machine that was paused
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_boot_clock_slow{job="raft-kv", instance="a"}', values: 0x18 1x10 }
+      - { series: 'raftkv_boot_clock_slow{job="raft-kv", instance="b"}', values: 0x30 }
+    alert_rule_test:
+      - { alertname: RaftKVMachinePaused, eval_time: 0m }
+      - alertname: RaftKVMachinePaused
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raft-kv, instance: a, severity: warning }
+            exp_annotations:
+              summary: "The time since boot fell behind on a. If its machine is migrated or suspended, set lease-reads = false."

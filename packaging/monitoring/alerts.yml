@@ -1,14 +1,28 @@
-# Prometheus alert rules for RaftKV. They expect one job for each cluster, with a name that begins with "raftkv".
+# Prometheus alert rules for RaftKV. They expect one job for each cluster, with "raftkv" or "raft-kv" in its name.
 # `promtool test rules alerts.test.yml` tests them.
 groups:
   - name: raftkv
     rules:
       - alert: RaftKVNodeDown
-        expr: up{job=~"raftkv.*"} == 0
+        expr: up{job=~".*raft-?kv.*"} == 0
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is down. Start it, or check the network and Prometheus's token."
+      - alert: RaftKVNodeUnreachable
+        # A pod that is gone has no series `up`, but the other nodes miss it.
+        expr: max by (job, peer) (raftkv_peer_connected) == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "No node reaches {{ $labels.peer }}. Start it, or remove it from the cluster."
+      - alert: RaftKVClusterGone
+        # It ends a day after the last node was seen.
+        expr: count by (job) (last_over_time(raftkv_ready[1d])) unless on (job) raftkv_ready
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Prometheus reaches no node of {{ $labels.job }}. Check the nodes and their discovery."
       - alert: RaftKVNodeNotReady
         expr: raftkv_ready == 0
         for: 1m
@@ -82,6 +96,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The keyspace {{ $labels.keyspace }} refuses writes. Delete data, or raise its quota."
+      - alert: RaftKVTimersLate
+        expr: max by (job, keyspace) (raftkv_timer_lateness_seconds) > 30
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Timers of the keyspace {{ $labels.keyspace }} are late. See `timer list` and `plugin logs`."
+      - alert: RaftKVTimersParked
+        expr: sum by (job) (increase(raftkv_timers_parked_total[1h])) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Timers keep failing, and are parked. See `timer list --parked`, then retry or drop them."
       - alert: RaftKVClockSkew
         expr: abs(raftkv_clock_offset_seconds) > 0.5
         for: 5m
@@ -100,3 +126,25 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot use its users file, so revocations are not in force. Its log has the fault."
+      - alert: RaftKVCertificateExpires
+        expr: min by (job, instance) (raftkv_tls_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires within 14 days, which cuts the node off. Renew it."
+      - alert: RaftKVCertificatesStale
+        expr: rate(raftkv_tls_reload_failures_total[3m]) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses its new TLS files, so revocations are not in force. Its log has the fault."
+      - alert: RaftKVAuditLinesDropped
+        expr: increase(raftkv_audit_dropped_lines_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The audit log of {{ $labels.instance }} is incomplete. Check its disk, and look for a flood of refused calls."
+      - alert: RaftKVMachinePaused
+        expr: raftkv_boot_clock_slow == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "The time since boot fell behind on {{ $labels.instance }}. If its machine is migrated or suspended, set lease-reads = false."

@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeSet, fs, process::Command, time::Duration};
 
-use raft_kv_tests::{Cluster, ClusterOptions, Metrics, Node, NodeOptions, wait_for, workspace};
+use raft_kv_tests::{
+    Cluster, ClusterOptions, Metrics, Node, NodeOptions, cli, wait_for, workspace,
+};
 use serde_json::{Value, json};
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -154,9 +156,19 @@ fn metrics_in(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn every_metric_of_the_dashboard_and_the_alerts_exists() {
-    let node = Node::start();
-    assert_eq!(node.http().request("PUT", "/kv/k", b"v").unwrap().status, 200);
-    let metrics = Metrics::of(&node);
+    // Some series need a certificate or a peer.
+    let certs = tempfile::tempdir().unwrap();
+    let folder = certs.path().to_str().unwrap();
+    for command in [&["init"][..], &["node", "a"]] {
+        assert_eq!(cli::run("", [&["certs", "--dir", folder], command].concat()).code, 0);
+    }
+    let options = NodeOptions::new()
+        .arg("--tls-mode=allow")
+        .arg(format!("--tls-cert={folder}/a.crt"))
+        .arg(format!("--tls-key={folder}/a.key"));
+    let cluster = ClusterOptions::new().nodes(2).node(options).start();
+    assert_eq!(cluster.request(0, "PUT", "/kv/k", "v").status, 200);
+    let metrics = Metrics::of(cluster.node(0));
     let samples = metrics.text().lines().filter_map(|line| line.split(['{', ' ']).next());
     let served: BTreeSet<&str> = samples.collect();
     for file in ["grafana-dashboard.json", "alerts.yml"] {

@@ -145,5 +145,11 @@ fn prometheus_scrapes_a_cluster_and_sees_a_node_fail() {
     }
     cluster.kill(2);
     prometheus.wait_until("sum(up)", 2.0);
+    let nodes_down = dashboard_queries().into_iter().find(|query| query.contains("(up{")).unwrap();
+    // A pod that is gone has no series `up`.
+    let without_it = format!("up{{instance!=\"{}\",", cluster.node(2).address());
+    for (targets, down) in [("up{", 1.0), (&without_it, 1.0), ("up{instance=\"none\",", 3.0)] {
+        prometheus.wait_until(&nodes_down.replace("up{", targets), down);
+    }
     prometheus.wait_until("min(raftkv_shards_under_replicated)", 4.0);
 }
