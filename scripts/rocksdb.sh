@@ -88,6 +88,8 @@ use_prebuilt() {
 compile() {
     local folder
     say "compiling RocksDB $version from source; the first time on a machine, this takes several minutes"
+    # For CRC32C in hardware. Plugins are compiled for SSE 4.2 anyway.
+    [[ $HOSTTYPE != x86_64 ]] || local -x CXXFLAGS="-msse4.2 ${CXXFLAGS:-}"
     # shellcheck disable=SC2086 # the flags are words
     folder=$(PATH=$PWD/scripts/unity:$PATH ROCKSDB_COMPILE=1 "${CARGO:-cargo}" check --release ${CARGO_FLAGS:-} \
         --package librocksdb-sys --target-dir "$cache/rocksdb-source" --message-format json-render-diagnostics 9>&- |
