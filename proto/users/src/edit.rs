@@ -7,9 +7,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{UserFile, UserFileError};
+use crate::{UserFile, UserFileError, comments};
 
-const HEADING: &str = "# The users of a RaftKV cluster. `raft-kv-client user` rewrites this file and drops comments.\n\n";
+/// Earlier releases began the file with this.
+const OLD_HEADING: &str = "# The users of a RaftKV cluster. `raft-kv-client user` rewrites this file and drops comments.\n\n";
 
 /// A file that is being changed. Other editors in its folder wait until this is dropped.
 #[derive(Debug)]
@@ -42,7 +43,7 @@ impl Editor {
         Ok(Editor { file, path, folder })
     }
 
-    /// Replaces the file durably. It keeps its owner and mode; a new file has mode 0600.
+    /// Replaces the file durably. It keeps its owner, mode and comments; a new file has mode 0600.
     ///
     /// # Errors
     /// If the content is not valid, or cannot be written.
@@ -56,6 +57,11 @@ impl Editor {
 
     fn replace(&self) -> io::Result<()> {
         let text = toml::to_string(&self.file).map_err(io::Error::other)?;
+        let old = raft_kv_text::read(&self.path).unwrap_or_default();
+        // The roles matter more than the comments, so the merged text has to read back the same.
+        let text = comments::carry_over(&old.replace(OLD_HEADING, ""), &text)
+            .filter(|text| toml::from_str::<UserFile>(text).is_ok_and(|read| read == self.file))
+            .unwrap_or(text);
         let draft_path = self.path.with_added_extension("tmp");
         // Remove a draft left by a crash, which would make `create_new` fail.
         let _ = fs::remove_file(&draft_path);
@@ -66,7 +72,7 @@ impl Editor {
             fchown(&draft, Some(old.uid()), Some(old.gid()))?;
             draft.set_permissions(old.permissions())?;
         }
-        draft.write_all(format!("{HEADING}{text}").as_bytes())?;
+        draft.write_all(text.as_bytes())?;
         draft.sync_all()?;
         fs::rename(&draft_path, &self.path)?;
         self.folder.sync_all()

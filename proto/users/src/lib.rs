@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod comments;
 mod edit;
 mod file;
 mod roles;
