@@ -1,4 +1,4 @@
-//! The classification of a request. No other part of the entrance decides by a path.
+//! The classification of a request. No later part of the entrance decides by a path.
 //!
 //! A route that is not listed here needs the role `admin` and is subject to all limits. An unlisted admin
 //! call is audited as a change.
@@ -190,8 +190,11 @@ impl Class {
             ("openapi.json", None) => Class { need: Need::User, ..self },
             ("whoami", None) => Class { need: Need::User, ..self },
             ("console", _) if is_read => Class { need: Need::Nothing, ..self },
-            ("admin", Some("plugin-log")) if is_read => {
+            ("admin", Some("plugin-log" | "timer")) if is_read => {
                 traced("/admin/{call}").role_in_keyspace(Role::Admin).audited(Audit::Read)
+            }
+            ("admin", Some("timer/retry" | "timer/drop")) if !is_read => {
+                traced("/admin/{call}").role_in_keyspace(Role::Admin).audited(Audit::Change)
             }
             ("admin", Some("shard")) if !is_read => {
                 traced("/admin/{call}").in_keyspace().audited(Audit::Change)
@@ -234,7 +237,10 @@ impl Class {
                 "Status" | "Cluster" | "ListKeyspaces" | "ListPlugins" | "Operation",
             ) => traced.role(Role::Monitor).audited(Audit::Read),
             ("raftkv.v1.Admin", "LogLevel" | "Checksum") => traced.audited(Audit::Read),
-            ("raftkv.v1.Admin", "PluginLogs") => {
+            ("raftkv.v1.Timers", "Retry" | "Remove") => {
+                traced.role_in_keyspace(Role::Admin).audited(Audit::Change)
+            }
+            ("raftkv.v1.Admin", "PluginLogs") | ("raftkv.v1.Timers", "List") => {
                 traced.role_in_keyspace(Role::Admin).audited(Audit::Read)
             }
             ("raftkv.v1.Admin", "ReadShard") => {

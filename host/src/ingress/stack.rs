@@ -1,5 +1,5 @@
 //! The layers that a request passes, in their order: the checks in [`Visitor::check`], and the wrappers of
-//! an admitted request in [`Visitor::serve`].
+//! an admitted request in [`Visitor::answer`].
 //!
 //! Invariants:
 //! - a check sees only the head, and never waits;
@@ -25,6 +25,7 @@ use super::{
     class::{Class, Kind},
     conform,
     connection::Guest,
+    event_source::EventSource,
     keyspace::Selection,
     limits::{
         ServerLimits,
@@ -32,6 +33,7 @@ use super::{
         throttle::{Charge, Throttle, Watched},
         turns::Paused,
     },
+    probe,
     refusal::Refusal,
     same_cluster,
     same_site::Hosts,
@@ -127,13 +129,35 @@ impl Visitor {
         Arc::strong_count(&self.watches) > 1
     }
 
-    pub(super) fn serve<B>(&self, request: Request<B>, handlers: &mut impl Handlers) -> Answering
+    pub(super) fn serve<B>(
+        &self,
+        mut request: Request<B>,
+        handlers: &mut impl Handlers,
+    ) -> Answering
+    where
+        B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Unpin + Send + 'static,
+    {
+        probe::rewrite(&mut request, self.arrival.etcd_port().is_some());
+        let class = Class::of(&request);
+        let source = EventSource::of(class, &request);
+        let answer = self.answer(class, request, handlers);
+        match source {
+            Some(source) => source.around(answer),
+            None => answer,
+        }
+    }
+
+    fn answer<B>(
+        &self,
+        class: Class,
+        request: Request<B>,
+        handlers: &mut impl Handlers,
+    ) -> Answering
     where
         B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Unpin + Send + 'static,
     {
         let (head, body) = request.into_parts();
         let mut head = Request::from_parts(head, ());
-        let class = Class::of(&head);
         let mut line = Line::begin(self.entrance.auth.audit(), class, &head, self.address);
         let mut keyspace = Selection::default();
         let checked = self.check(class, &mut head, &mut keyspace);

@@ -78,7 +78,7 @@ fn requests_that_make_no_sense_get_an_error_that_says_so() {
         ("GET", "/kv?limit=99999999999999999999", 400),
         ("GET", "/kv?prefix=%zz", 400),
         ("GET", "/kv?cursor=%zz", 400),
-        ("GET", "/", 404),
+        ("PUT", "/", 404),
         ("GET", "/nowhere", 404),
         ("GET", "/kvs/a", 404),
         ("POST", "/admin/nothing", 404),

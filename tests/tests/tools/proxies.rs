@@ -180,3 +180,27 @@ async fn the_documented_proxies_carry_the_largest_values_and_outlive_a_node() {
         });
     }
 }
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn the_default_checks_of_haproxy_select_the_ready_node() {
+    let mut waiting = ClusterOptions::new().create();
+    waiting.launch(0);
+    let ready = NodeOptions::new().shards(1).start();
+    wait_for("the waiting node", SOON, || waiting.node(0).is_listening().then_some(()));
+    for (check, protocol) in [("", ""), ("/readyz", ""), ("HEAD /", ""), ("", "proto h2")] {
+        // Servers count as up until their first check, which the ready one gets first.
+        let settings = format!(
+            "listen kv\n bind :8080\n mode http\n timeout connect 5s\n timeout client 60s\n \
+             timeout server 60s\n option httpchk {check}\n balance roundrobin\n \
+             default-server check inter 500ms {protocol}\n \
+             server ready 10.0.0.1:5001\n server waiting 10.0.0.2:5001\n"
+        );
+        let nodes = [ready.address(), waiting.node(0).address()];
+        let proxy = Proxy::start("haproxy", &settings, &nodes);
+        wait_for(format!("httpchk {check} {protocol} to select a node"), SOON, || {
+            let is_served = |_| proxy.request("GET", "/status", "localhost", b"").status == 200;
+            (0..4).all(is_served).then_some(())
+        });
+    }
+}
