@@ -229,8 +229,8 @@ impl Node {
         let raft = Arc::new(MultiRaft::start(raft, parts, machine.descriptors()?)?);
         machine.note_started()?;
         folder.note_begun()?;
-        // Mark it only now: a failed start has not used the folder, and `--folder-moved` applies to
-        // one start only.
+        // Mark it only now: a failed start has not used the folder, and the next one still needs
+        // the file `folder-moved`.
         origin::mark(&config.data_dir).map_err(|source| folder.error(source))?;
         network.start(Arc::clone(&raft));
         let metrics = Arc::new(Metrics::default());
@@ -265,6 +265,12 @@ impl Node {
             limits: config.limits.server,
             allowed_hosts: config.allowed_hosts,
         })
+    }
+
+    /// Keeps clients out of `default`, unless or until a backup was restored into it. Call it before
+    /// [`Node::serve`].
+    pub fn await_restore(&self) {
+        self.parts.routing.await_restore();
     }
 
     /// Where the node listens.

@@ -1,7 +1,7 @@
 //! Code that cannot work in a plugin, with its remedy: in a module that a node would accept, and among
 //! the dependencies of one that fails.
 
-use raft_kv_sandbox::ModuleInfo;
+use raft_kv_sandbox::{ModuleInfo, custom_section};
 
 /// Texts that Rust's standard library links into a module only with a function that does not work there.
 const UNSUPPORTED: [(&str, &str); 4] = [
@@ -25,13 +25,19 @@ const UNSUPPORTED: [(&str, &str); 4] = [
 const UNNUMBERED: &str = "`migrate` runs at every change of version, since the module has no layout \
      number: with one, each step runs once";
 
+const IGNORED_LAYOUT: &str = "`layout` and `takes-over` have no effect with `abi=1`: write `abi=1.1` in the section `raftkv`";
+
 /// The warnings for the module with these bytes.
 pub fn warnings(bytes: &[u8], info: &ModuleInfo) -> Vec<&'static str> {
     let has = |text: &str| bytes.windows(text.len()).any(|window| window == text.as_bytes());
     let linked = UNSUPPORTED.into_iter().filter_map(|(text, warning)| has(text).then_some(warning));
     let is_unnumbered = info.has_migrate && info.manifest.layout.is_none();
     let is_undescribed = crate::describe::lacks_interface(bytes);
+    let section = String::from_utf8_lossy(custom_section(bytes, "raftkv").unwrap_or_default());
+    let needs_abi = |line: &str| line.starts_with("layout=") || line.starts_with("takes-over=");
+    let is_ignored = info.manifest.layout.is_none() && section.lines().any(needs_abi);
     linked
+        .chain(is_ignored.then_some(IGNORED_LAYOUT))
         .chain(is_unnumbered.then_some(UNNUMBERED))
         .chain(is_undescribed.then_some(UNDESCRIBED))
         .collect()

@@ -12,9 +12,13 @@ mod pass;
 mod reload;
 mod users;
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    path::PathBuf,
+    sync::{Arc, Once},
+};
 
 use http::{HeaderMap, HeaderValue, Request, header};
+use raft_kv_etcd::{Method, Path};
 use raft_kv_users::TokenHash;
 
 use super::{
@@ -24,7 +28,7 @@ use super::{
     refusal::{Reason, Refusal},
     stack::Answering,
 };
-use crate::service::{Caller, ServiceError};
+use crate::service::{Caller, ServiceError, TenantLimits};
 pub(super) use pass::GuardedRequest;
 use pass::GuardedResponse;
 pub(crate) use pass::Pass;
@@ -37,6 +41,8 @@ pub struct Auth {
     pub file: Option<PathBuf>,
     /// A file that gets the audit log, besides the node's log.
     pub audit_file: Option<PathBuf>,
+    /// The caps on the plugin limits that the admins of keyspaces set.
+    pub tenant_limits: TenantLimits,
     users: Option<Arc<Users>>,
     audit: Arc<AuditLog>,
 }
@@ -53,6 +59,11 @@ impl Auth {
         counters::register();
         if self.file.is_none() && !limited.is_empty() {
             tracing::warn!("[user-limits] has no effect without a file of users (--auth-file)");
+        }
+        if self.file.is_none() && self.tenant_limits != TenantLimits::default() {
+            return Err("[tenant-limits] requires a file of users (--auth-file): without one, \
+                        every caller is the cluster's admin"
+                .to_owned());
         }
         let users = self.file.as_deref().map(|path| reload::follow(path, limited)).transpose();
         self.users = users.map_err(|error| format!("--auth-file: {error}"))?;
@@ -80,7 +91,13 @@ impl Auth {
         head: &mut Request<()>,
         keyspace: &mut Selection,
     ) -> Result<Option<Pass>, Refusal> {
-        let Some(users) = &self.users else { return Ok(None) };
+        let Some(users) = &self.users else {
+            let is_login = class.etcd.and_then(Path::method) == Some(Method::Authenticate);
+            if is_login || head.headers().contains_key(header::AUTHORIZATION) {
+                warn_of_unchecked_credentials();
+            }
+            return Ok(None);
+        };
         if class.etcd.is_some() {
             restate_etcd_token(head.headers_mut());
         }
@@ -101,6 +118,17 @@ impl Auth {
         let caller = self.users.as_ref()?.authenticate(&credential);
         Some(caller.inspect_err(counters::count_refusal).is_ok_and(|caller| caller.name() == user))
     }
+}
+
+/// It is no error, since clients get their tokens before a running cluster gets its users.
+fn warn_of_unchecked_credentials() {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        tracing::warn!(
+            "a client sent a token or password, but this node has no users and accepts any: start \
+             it with --auth-file"
+        );
+    });
 }
 
 /// Clients of etcd send a token as `token`, or as `authorization` without a scheme.

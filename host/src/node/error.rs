@@ -53,7 +53,7 @@ pub enum NodeError {
         "the data folder {folder} {reason}: it was brought back from a backup or an image, or \
          another process has joined with this node's id; started again, the node begins anew and \
          gets its data from the others (if it is to be used as it is, because nothing newer \
-         exists, start the node once with --folder-moved)"
+         exists, create an empty file folder-moved in it and start again)"
     )]
     Outdated { folder: String, reason: String },
     /// The Raft log can not be used.

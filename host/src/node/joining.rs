@@ -65,6 +65,13 @@ pub(super) async fn join(
     let answer =
         serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, asking).await;
     let answer = answer.map_err(|error| NodeError::Server(error.to_string()))??;
+    if answer.replaces_member {
+        tracing::warn!(
+            "this node replaces the member {}, which was down, and its earlier replicas are \
+             discarded: do not start that member with its old data folder",
+            config.node_id
+        );
+    }
     let identity = identity(config, folder.number(), answer)?;
     tracing::info!("node {} belongs to cluster {}", config.node_id, identity.cluster_id);
     folder.join(identity)?;

@@ -25,6 +25,8 @@ use crate::{
 };
 
 const FILE: &str = "origin";
+/// The operator's statement that this copy is the newest. Unlike `--folder-moved`, it ends with one start.
+const MOVED_FILE: &str = "folder-moved";
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 
 /// Checks whether the folder is safe to use. If not, the node rejoins as if it had lost its data.
@@ -33,6 +35,14 @@ pub(super) fn check(config: &NodeConfig, folder: &mut DataFolder) -> Result<(), 
     let shown = path.display();
     let copy = stored_copy(path);
     if config.folder_moved {
+        tracing::warn!(
+            "--folder-moved is set, so {shown} is used even if it is an old backup: remove the \
+             option before the next start. An empty file {MOVED_FILE} in the folder has the same \
+             effect for one start only"
+        );
+        folder.trust();
+    } else if path.join(MOVED_FILE).exists() {
+        tracing::info!("the data folder {shown} has the file {MOVED_FILE}, and is used as it is");
         folder.trust();
     } else if let Some(reason) = doubts(path, folder) {
         if is_alone(copy.as_ref(), folder) {
@@ -44,7 +54,7 @@ pub(super) fn check(config: &NodeConfig, folder: &mut DataFolder) -> Result<(), 
     if let Some(doubted) = folder.identity().and_then(|identity| identity.doubted.as_ref()) {
         let reason = &doubted.reason;
         let advice = "if it was moved on purpose while the node was stopped, or nothing newer \
-                      exists, start the node once with --folder-moved";
+                      exists, create an empty file folder-moved in it and start again";
         let number = node_number(&config.node_id);
         if let Some(shard) = copy.as_ref().and_then(|copy| copy.only_on(number).next()) {
             let shard = &shard.name;
@@ -97,6 +107,7 @@ fn said_by(file: &Path) -> Option<u64> {
 /// Writes the marker file, which makes this folder the node's current one.
 pub(super) fn mark(folder: &Path) -> io::Result<()> {
     stamp(folder)?;
+    remove(&folder.join(MOVED_FILE))?;
     File::open(folder)?.sync_all()
 }
 
@@ -134,12 +145,16 @@ fn renew(folder: &Path) -> io::Result<()> {
     }
 }
 
+fn remove(file: &Path) -> io::Result<()> {
+    match fs::remove_file(file) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
 fn write(file: &Path, says: Option<u64>) -> io::Result<u64> {
     let draft = draft_of(file);
-    match fs::remove_file(&draft) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    remove(&draft)?;
     let mut drafted = File::create(&draft)?;
     let made = says.unwrap_or(made_at(&drafted.metadata()?));
     writeln!(drafted, "{made}")?;

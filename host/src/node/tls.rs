@@ -1,6 +1,6 @@
 //! A node's TLS: its settings, and what they mean for listening and for calls to other nodes.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{fs::File, net::SocketAddr, sync::Arc};
 
 use raft_kv_tls::{Certificates, Files, TlsError};
 
@@ -46,6 +46,15 @@ impl TlsSettings {
 /// Loads the certificates, and follows their files from now on.
 pub(super) fn load(config: &NodeConfig, advertised: &Address) -> Result<Arc<NodeTls>, NodeError> {
     let TlsSettings { clients, peers, mode, .. } = config.tls.clone();
+    let cas = clients.iter().chain(&peers).filter_map(|files| files.ca.as_ref());
+    let mut keys = cas.map(|ca| ca.with_file_name("ca.key"));
+    if let Some(key) = keys.find(|key| key.is_file() && File::open(key).is_ok()) {
+        tracing::warn!(
+            "this node can read {}, which can issue a certificate for any node or client: keep the \
+             CA's key on another machine",
+            key.display()
+        );
+    }
     let has_client_ca = clients.as_ref().is_some_and(|files| files.ca.is_some());
     let has_users = config.auth.file.is_some();
     let unusable =

@@ -2,12 +2,14 @@
 
 import ts from "typescript";
 
+import { errorName } from "../src/description.js";
 import { NO_LOCALES } from "../src/remedies.js";
 import { type Project, place, walk } from "./project.js";
 
 const COLLECTIONS = ["Array", "Map", "Set"];
 const MUTATORS = ["add", "set", "delete", "clear", "push", "pop", "shift", "unshift", "splice"];
 const NOT_ENGLISH = 'follows en-US only with `"raftkv": { "strict": true }` in package.json';
+const ACRONYM = "to separate its words, write an acronym as in `HttpError`";
 const FORGOTTEN = "is reset after each call: keep a value that must last in a field or a table";
 
 /** `members` are the declarations in the object's class and its bases. */
@@ -21,6 +23,9 @@ export function warnings(project: Project, members: ts.Declaration[]): string[] 
     if (shared) warn(node, `\`${shared.getText()}\` ${FORGOTTEN}`);
     if (!ts.isCallExpression(node) && !ts.isNewExpression(node)) continue;
     const callee = node.expression.getText();
+    const error = ts.isNewExpression(node) ? errorClass(project, node) : undefined;
+    if (error?.valueDeclaration && /[A-Z]{2}[a-z]{2}/.test(error.name))
+      warn(error.valueDeclaration, `callers get \`${error.name}\` as \`${errorName(error.name)}\`: ${ACRONYM}`);
     if (project.ownDeclaration(node.expression)) continue;
     if (/^(\w+\.)?uniqueId$/.test(callee)) warn(node, `the counter of \`uniqueId\` ${FORGOTTEN}`);
     const localized = /\.(localeCompare|toLocale(Date|Time)?String)$/.exec(callee)?.[1];
@@ -40,6 +45,13 @@ export function warnings(project: Project, members: ts.Declaration[]): string[] 
     }
   }
   return [...found];
+}
+
+/** The class of a new object, if it extends one of the SDK's errors. */
+function errorClass(project: Project, node: ts.NewExpression): ts.Symbol | undefined {
+  const type = project.checker.getTypeAtLocation(node);
+  const status = type.getProperty("status")?.valueDeclaration;
+  return status && project.isLibrary(status) ? type.symbol : undefined;
 }
 
 /** All nodes below `roots`, and below the declarations that they name and `follows` accepts. */

@@ -310,11 +310,12 @@ async fn a_folder_that_was_moved_on_purpose_is_used_as_it_is() {
     let copy = cluster.node(1).folder().join("copy");
     copy_folder(cluster.node(1).data_dir(), &copy);
     put_back(cluster.node(1), &copy);
-    cluster.node_mut(1).add_argument("--folder-moved");
+    let declaration = cluster.node(1).data_dir().join("folder-moved");
+    fs::write(&declaration, "").unwrap();
     cluster.restart(1);
     cluster.wait_until_ready();
     assert_eq!(held_shards(&cluster, 1), 4);
-    cluster.node_mut(1).remove_last_arguments(1);
+    assert!(!declaration.exists(), "it must not vouch for a later backup");
     cluster.kill(1);
     cluster.restart(1);
     cluster.wait_until_ready();

@@ -11,6 +11,8 @@ mod full_disk;
 mod handles;
 mod machines;
 mod mistakes;
+mod pitfalls;
+mod probes;
 mod program;
 mod settings;
 mod small_disks;

@@ -15,6 +15,7 @@ fn print(words: &str, file: impl AsRef<[u8]>) -> Ran {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("node.toml"), file).unwrap();
     let mut program = Command::new(binary("raft-kv"));
+    program.env_remove("RUST_LOG");
     program.current_dir(folder.path()).args(["--print-config", "--config", "node.toml"]);
     for word in words.split_whitespace() {
         match word.split_once('=').filter(|_| !word.starts_with('-')) {

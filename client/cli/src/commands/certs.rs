@@ -1,7 +1,7 @@
 //! `certs`: a CA and its certificates, as files in one folder. No node is asked.
 
 use std::{
-    fs::{DirBuilder, Permissions},
+    fs::{self, DirBuilder, Permissions},
     io::{self, Write},
     os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
@@ -133,8 +133,24 @@ fn issue(
         pair.check_absent("add --renew to replace it")?;
     }
     let validity = Validity::lasting(lifetime.valid_for);
-    pair.write(&sign(&authority, validity).map_err(unusable)?)?;
+    let issued = sign(&authority, validity).map_err(unusable)?;
+    if pair.certificate.exists() {
+        let replaced = folder.join("replaced");
+        let kept = keep_copy(&pair.certificate, &replaced, name);
+        let kept = kept.map_err(|error| unwritable(&replaced, &error))?;
+        note(&format!("the previous certificate stays valid unless you revoke {}", kept.display()));
+    }
+    pair.write(&issued)?;
     Ok((pair, validity))
+}
+
+/// Copies a certificate to the first free `NAME.N.crt` in a folder: only its file can revoke it.
+fn keep_copy(certificate: &Path, folder: &Path, name: &str) -> io::Result<PathBuf> {
+    fs::create_dir_all(folder)?;
+    let mut copies = (1..u32::MAX).map(|number| folder.join(format!("{name}.{number}.crt")));
+    let copy = copies.find(|copy| !copy.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
+    fs::copy(certificate, &copy)?;
+    Ok(copy)
 }
 
 impl Pair {

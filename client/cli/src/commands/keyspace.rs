@@ -30,10 +30,22 @@ impl<W: Write> Session<'_, W> {
             KeyspaceCommand::Quota { name, quotas } => self.set_quota(&name, quotas).await,
             KeyspaceCommand::Configure { name, config } => {
                 let config = self.config(config)?.expect("the command requires one of the options");
-                let ended = self.admin().await?.configure_keyspace(&name, config).await;
-                self.ended(ended)
+                self.configure(&name, config).await
             }
         }
+    }
+
+    /// Shows the configuration that is replaced, since no rollback brings it back.
+    async fn configure(self, name: &str, config: Vec<u8>) -> Result<(), Failure> {
+        let admin = self.admin().await?;
+        let before = admin.keyspace(name).await?.config;
+        let is_lost = !before.is_empty() && before[..] != config[..];
+        let ended = admin.configure_keyspace(name, config).await;
+        if is_lost && ended.is_ok() {
+            let before = raft_kv_text::escape_bytes(&before);
+            self.warn(&format!("this replaces the whole configuration, which was: {before}"));
+        }
+        self.ended(ended)
     }
 
     async fn create_keyspace(self, create: CreateKeyspace) -> Result<(), Failure> {

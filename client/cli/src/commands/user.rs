@@ -67,6 +67,13 @@ fn hints(rights: &Rights) -> Vec<String> {
         ));
     }
     for (role, prefixes) in [(Role::Read, &rights.read), (Role::Write, &rights.write)] {
+        for prefix in prefixes.iter().filter(|prefix| prefix.ends_with(char::is_alphanumeric)) {
+            let longer = format!("{prefix}-old");
+            hints.push(format!(
+                "{prefix:?} also covers keys such as {longer:?}: to exclude those, revoke it and \
+                 grant a prefix that ends with a separator"
+            ));
+        }
         for prefix in prefixes.iter().filter(|prefix| prefix.contains(['*', ','])) {
             let meant = prefix.split(',').map(|part| part.split('*').next().unwrap_or(part).trim());
             let meant: Vec<String> = meant.map(|part| format!("--{role} {part:?}")).collect();

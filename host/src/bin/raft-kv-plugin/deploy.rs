@@ -168,6 +168,10 @@ impl Deploy {
     fn judge(&self, preview: ActivationPreview, mut breaks: Vec<String>) -> Result<(), Failure> {
         breaks.retain(|known| !preview.breaks.contains(known));
         breaks.extend_from_slice(&preview.breaks);
+        // The module itself declares a takeover, so that needs no further consent.
+        for takeover in breaks.extract_if(.., |line| line.starts_with("one-way takeover")) {
+            say(&format!("warning: {takeover}"))?;
+        }
         if let Some(trial) = preview.trials.iter().find(|trial| !trial.refusal.is_empty()) {
             let (shard, refusal, breaks) = (&trial.shard, &trial.refusal, listed(&breaks));
             return Err(Failure::Plugin(format!(

@@ -59,7 +59,7 @@ A file of commands has one on each line, as text or as hex:00ff. Other lines:
   @wait 10s     more time passes here; wakes run when they are due (bench runs none)
   @answers 5    the command above must give this answer: text, JSON or hex:00ff
   @fails WORDS  it must fail, with these words in its error
-In a file with @answers or @fails, all other commands must succeed. bench and --determinism skip both.";
+In a file with @answers or @fails, all other commands must succeed. bench skips both.";
 
 /// Makes, builds, tries and deploys plugins for RaftKV
 #[derive(Debug, Parser)]

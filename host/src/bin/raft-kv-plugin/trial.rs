@@ -52,7 +52,11 @@ pub(super) fn test(
     let (_, module) = load(path, &engine)?;
     let (script, assertions) = config.commands(commands)?;
     super::config::validate(&engine, &module, &script)?;
-    let Some(seed) = seed else { return show(&engine, &module, (&script, &assertions), commands) };
+    let play = |is_shown| play(&engine, &module, (&script, &assertions), commands, is_shown);
+    let Some(seed) = seed else {
+        show_plugin_log();
+        return play(true);
+    };
     let report = determinism::test(&engine, &module, &script, seed)?;
     if let Some(difference) = report.difference {
         return Err(Failure::Plugin(difference.to_string()));
@@ -70,6 +74,7 @@ pub(super) fn test(
         report.runs
     ))?;
     match report.failed == report.commands {
+        false if assertions.count() > 0 => play(false),
         false => Ok(()),
         true => Err(Failure::Plugin(format!(
             "all commands of {} fail: that shows little; give commands that succeed",
@@ -78,17 +83,20 @@ pub(super) fn test(
     }
 }
 
-fn show(
+/// Runs the commands once, and checks the assertions.
+fn play(
     engine: &PluginEngine,
     module: &PluginModule,
     (script, assertions): (&Script, &Assertions),
     file: &Path,
+    is_shown: bool,
 ) -> Result<(), Failure> {
-    show_plugin_log();
     let mut playback = Playback::new(engine, module, script, Reuse::Keep)?;
     let (file, mut ran, mut failed, mut wrong) = (file.display(), 0, 0, 0);
     while let Some((command, outcome)) = playback.step()? {
-        say(&format!("{}  {outcome}", label(&command, module.info())))?;
+        if is_shown {
+            say(&format!("{}  {outcome}", label(&command, module.info())))?;
+        }
         if command.is_wake {
             continue;
         }
@@ -99,7 +107,7 @@ fn show(
         ran += 1;
         failed += usize::from(outcome.has_failed());
     }
-    if let Some(delay) = playback.pending_wake() {
+    if let Some(delay) = playback.pending_wake().filter(|_| is_shown) {
         say(&format!("the next wake is due in {delay:?}: add a line with @wait to run it"))?;
     }
     match assertions.count() {

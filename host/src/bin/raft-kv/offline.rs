@@ -1,6 +1,12 @@
 //! The commands for the data folder of a stopped node: `raft-kv check`, `recover` and `migrate`.
 
-use std::{fmt::Display, io::Write, path::PathBuf, process::ExitCode};
+use std::{
+    fmt::Display,
+    io::Write,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
 use clap::{Args, Parser, ValueEnum};
 use raft_kv::node::offline::{Action, OfflineError, RecoverOptions, check, migrate, recover};
@@ -102,6 +108,7 @@ pub fn run() -> ExitCode {
             migrate(&data_dir, &to).map(|report| print(&report, output, 0))
         }
         Command::Recover(Recover { common, export, survivors, confirm, force }) => {
+            warn_of_other_owner(&common.data_dir);
             let action = match export {
                 Some(file) => Action::Export(file),
                 None if confirm => Action::Confirm { force },
@@ -114,6 +121,18 @@ pub fn run() -> ExitCode {
     printed.unwrap_or_else(|error: OfflineError| {
         complain(&error, if error.is_usage() { USAGE } else { FAILED })
     })
+}
+
+/// A recovery's files belong to the user who runs it, and the node has to write them.
+fn warn_of_other_owner(folder: &Path) {
+    let Ok(owner) = folder.join("identity.json").metadata().map(|file| file.uid()) else { return };
+    if owner != rustix::process::geteuid().as_raw() {
+        to_stderr(&format_args!(
+            "warning: the folder's files belong to user {owner}, who cannot use those that you \
+             create: recover as that user, or afterwards run `chown -R {owner} {}`",
+            folder.display()
+        ));
+    }
 }
 
 fn print(report: &(impl Display + Serialize), output: Output, code: u8) -> ExitCode {

@@ -120,9 +120,13 @@ pub struct Arguments {
     #[command(flatten)]
     joining: joining::JoinArguments,
     /// Use the data folder although it is a copy: it was moved on purpose while the node was
-    /// stopped, and nothing newer exists. For one start
+    /// stopped, and nothing newer exists. Prefer an empty file folder-moved in the folder, which
+    /// counts for one start only
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = <bool as Setting>::parse)]
     folder_moved: Option<bool>,
+    /// Keep clients out of the keyspace default until a backup is restored into it, for a new cluster
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = <bool as Setting>::parse)]
+    await_restore: Option<bool>,
     /// Replace the replicas of a node that is down for this long, such as 90s [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = OrSeconds::parse)]
     replace_after: Option<OrSeconds>,
@@ -160,6 +164,7 @@ pub struct Arguments {
 pub struct Settings {
     /// The node's settings.
     pub node: NodeConfig,
+    pub await_restore: bool,
     pub log: LogFilter,
     pub log_format: LogFormat,
     /// Threads for connections and requests.
@@ -244,6 +249,7 @@ impl Settings {
                 resources.memory_bytes >> 20
             ));
         }
+        let await_restore = sources.option("await-restore", arguments.await_restore, false)?;
         let log = sources.option("log", arguments.log, LogFilter::default())?;
         for target in log.unknown_targets() {
             sources.warn(format!("log: no known target begins with {target:?}"));
@@ -256,6 +262,7 @@ impl Settings {
         let print_config = arguments.print_config;
         Ok(Settings {
             node,
+            await_restore,
             log,
             log_format,
             server_threads,

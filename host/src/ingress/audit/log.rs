@@ -184,7 +184,15 @@ fn rotate(path: &Path) -> io::Result<()> {
     }
     let mut old = path.as_os_str().to_owned();
     old.push(OLD_SUFFIX);
-    fs::rename(path, old)
+    let old = Path::new(&old);
+    let replaces = old.exists();
+    fs::rename(path, old)?;
+    let lost = if replaces { "; the previous file of that name is deleted" } else { "" };
+    tracing::warn!(
+        "the full audit log is now {}: archive it before the next rotation replaces it{lost}",
+        old.display()
+    );
+    Ok(())
 }
 
 fn append_all(path: &Path, queue: &Receiver<String>) {

@@ -28,6 +28,8 @@ fn a_typo_of_a_variable_is_refused() {
 #[test]
 fn other_unknown_variables_get_a_warning() {
     for (words, ending) in [
+        ("RUST_LOG=debug", "variable is RAFT_KV_LOG"),
+        ("OTEL_EXPORTER_OTLP_ENDPOINT=http://127.0.0.1:1", "variable is RAFT_KV_TRACES_ENDPOINT"),
         ("RAFT_KV_VERSION=1", "no such variable"),
         ("RAFT_KV_HOSTS=a,b", "a similar one is RAFT_KV_ALLOWED_HOSTS"),
         ("RAFT_KV_LOG_LEVEL=debug", "a similar one is RAFT_KV_LOG"),

@@ -18,7 +18,8 @@ const IN_NODE: &str = "import('./src/expressions.js').then(({ expressions, excep
     console.log(JSON.stringify(rows));
 })";
 
-const WARNINGS: [&str; 4] = [
+const WARNINGS: [&str; 5] = [
+    "callers get `SKUNotFound` as `skunot_found`",
     "src/index.ts:15:29: warning: `calls` is reset after each call: keep a value that must last in a field",
     "`seen` is reset",
     "`Globals.next` is reset",

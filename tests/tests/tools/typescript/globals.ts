@@ -1,4 +1,4 @@
-import type { Cx } from "raftkv-plugin";
+import { type Cx, NotFound } from "raftkv-plugin";
 import * as z from "zod";
 
 // @ts-expect-error -- it has no types
@@ -26,6 +26,8 @@ class Base {
 
 class Middle extends Base {}
 
+class SKUNotFound extends NotFound {}
+
 export default class Globals extends Middle {
   private static next = 0;
 
@@ -35,6 +37,7 @@ export default class Globals extends Middle {
   }
 
   unchecked(orders: Order[]): number {
+    if (orders.length > 99) throw new SKUNotFound();
     seen.add("a");
     return orders.length + prepared.length + count() + Globals.next++;
   }

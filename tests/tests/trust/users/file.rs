@@ -52,6 +52,7 @@ fn a_prefix_that_looks_like_a_pattern_or_a_list_is_literal_and_gets_a_hint() {
         ("add shop --read orders/*", Some(r#"--read "orders/","#)),
         ("grant shop --write a/,b/", Some(r#"--write "a/" --write "b/","#)),
         ("grant shop --read *", Some(r#"--read "","#)),
+        ("grant shop --read cart", Some(r#"also covers keys such as "cart-old""#)),
         ("grant shop --read plain/", None),
         ("revoke shop --read *", None),
     ] {

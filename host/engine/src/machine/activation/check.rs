@@ -107,6 +107,17 @@ impl Switch<'_> {
                 checker.found.note(&format!("from {}: {line}", manifest(self.from).version));
             }
         }
+        let (former, next) = (&manifest(self.from).name, manifest(self.to));
+        if *former != next.name
+            && next.takes_over.contains(former)
+            && slots_with_data(self.record, view).next().transpose()?.is_some()
+        {
+            checker.found.note(&format!(
+                "one-way takeover: {} converts the rows of {former}, and only a backup brings them \
+                 back",
+                next.name
+            ));
+        }
         let has_steps = layout(self.from).max(layout(self.to)) > 1;
         let reads_rows = is_version && (has_steps || checker.interfaces.is_some());
         let is_complete =

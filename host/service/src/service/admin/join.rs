@@ -97,11 +97,18 @@ impl AdminFront {
             return Err(ServiceError::ShardUnavailable { shard, reason });
         };
         // This node's copy may predate the state that the joiner lost; meta's reply does not.
-        Ok(self.welcome(&answer?))
+        let welcome = self.welcome(&answer?, is_other);
+        if is_other {
+            tracing::warn!(
+                "node {node} has joined from {address} with another data folder: its earlier \
+                 replicas are discarded"
+            );
+        }
+        Ok(welcome)
     }
 
     /// The answer to a node whose folder is on record.
-    fn welcome(&self, answer: &MetaReply) -> JoinResponse {
+    fn welcome(&self, answer: &MetaReply, replaces_member: bool) -> JoinResponse {
         let noted = answer.folder_noted();
         let copy = self.meta.copy().clone();
         let member = |(id, entry): (&String, &crate::meta::NodeEntry)| v1::Member {
@@ -116,6 +123,7 @@ impl AdminFront {
             fresh_from: noted.fresh_from,
             since: noted.since,
             level: answer.level,
+            replaces_member,
             plugin,
             shards: copy.user_shards().count().max(1) as u32,
             members: copy.nodes.iter().map(member).collect(),

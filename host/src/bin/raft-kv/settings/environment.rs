@@ -1,8 +1,18 @@
 //! Finds the variables that no setting reads.
 
-use std::{collections::BTreeMap, ffi::OsString};
+use std::{
+    collections::BTreeMap,
+    ffi::{OsStr, OsString},
+};
 
 use raft_kv::client::variables::{self, OF_CLIENTS, Unknown};
+
+/// Variables that other programs read, and the node's own for the same purpose.
+const CUSTOMARY: [(&str, &str); 3] = [
+    ("RUST_LOG", "RAFT_KV_LOG"),
+    ("OTEL_EXPORTER_OTLP_ENDPOINT", "RAFT_KV_TRACES_ENDPOINT"),
+    ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "RAFT_KV_TRACES_ENDPOINT"),
+];
 
 /// Returns a warning for each unknown variable: it may be of a later release. `settings` has the
 /// node's variables, and whether a flag or the variable itself gives each setting.
@@ -24,5 +34,11 @@ pub(super) fn check(
         let (name, advice) = (unknown.name.escape_debug(), advice.unwrap_or_default());
         Ok(format!("{name} is ignored: this release has no such variable{advice}"))
     };
-    variables::unknown(environment, &known).into_iter().map(judge).collect()
+    let is_set = |name: &str| environment.get(OsStr::new(name)).is_some_and(|set| !set.is_empty());
+    let customary: Vec<_> = CUSTOMARY
+        .into_iter()
+        .filter(|(name, own)| is_set(name) && settings.get(*own) != Some(&true))
+        .map(|(name, own)| Ok(format!("{name} is ignored: the node's variable is {own}")))
+        .collect();
+    variables::unknown(environment, &known).into_iter().map(judge).chain(customary).collect()
 }
