@@ -39,6 +39,7 @@ mod executors;
 mod fences;
 #[cfg(test)]
 mod frozen;
+mod headroom;
 mod inline_readers;
 mod latest;
 mod latest_storage;
@@ -93,6 +94,9 @@ pub use events::*;
 use executors::ExecutorPool;
 use fences::Differed;
 pub use fences::Fences;
+use headroom::Headroom;
+#[doc(hidden)]
+pub use headroom::{Shortage, Verdict};
 use inline_readers::InlineReaders;
 pub use latest::{LatestRead, LatestReply};
 pub use log_tail::{apply_log_tail, read_log};
@@ -141,6 +145,8 @@ pub struct Shard {
     size: Arc<Mutex<Size>>,
     /// Reloaded whenever the slots change.
     wake_times: Arc<WakeTimes>,
+    /// Set at a leader while it admits commands by trial.
+    headroom: Arc<Mutex<Option<Box<Headroom>>>>,
     /// Tells waiting queries of writes.
     signal: Signal,
 }
@@ -176,6 +182,7 @@ impl Shard {
             outdated: AtomicBool::new(false),
             checkpoints: Arc::default(),
             size: Arc::default(),
+            headroom: Arc::default(),
             wake_times: Arc::default(),
         }
     }
@@ -240,6 +247,7 @@ impl Shard {
             outdated: AtomicBool::new(false),
             checkpoints: Arc::clone(&self.checkpoints),
             size: Arc::clone(&self.size),
+            headroom: Arc::clone(&self.headroom),
             wake_times: Arc::clone(&self.wake_times),
         }
     }

@@ -61,7 +61,7 @@ pub struct DiskFigures {
     pub state_room_bytes: u64,
     /// The room for a new replica, which passes through the folder of snapshots.
     pub replica_room_bytes: u64,
-    /// Whether the node takes only reads and deletes.
+    /// Whether the node refuses new data.
     pub is_nearly_full: bool,
 }
 
@@ -154,9 +154,9 @@ impl Metrics {
         let disks = self.disks();
         let help = "Bytes free on the node's disk with the least room";
         page.gauge("raftkv_storage_disk_free_bytes", help).set(disks.free_bytes);
-        let help = "Bytes that may be written before the node takes only reads and deletes";
+        let help = "Bytes that may be written before the node refuses new data";
         page.gauge("raftkv_storage_disk_room_bytes", help).set(disks.room_bytes);
-        let help = "1 if the node takes only reads and deletes because its disk is nearly full";
+        let help = "1 if the node refuses new data because its disk is nearly full";
         page.gauge("raftkv_storage_disk_nearly_full", help).set(u8::from(disks.is_nearly_full));
     }
 }

@@ -57,7 +57,7 @@ pub(super) fn construct(node: &LocalNode, copy: MetaState, config: &NodeConfig) 
         outbox: Outbox::new(config.limits.requests.answer_bytes, config.limits.server.silence),
         plugins,
         agent,
-        admin: Arc::new(admin),
+        admin: Arc::new(admin.with_tenant_limits(config.auth.tenant_limits)),
         throttle,
         auth: config.auth.clone(),
         requires_join_token,
@@ -75,7 +75,8 @@ pub(super) fn start_following(node: &LocalNode, parts: &Parts) -> JoinSet<()> {
     keep(&mut tasks, "level", &parts.agent, keep_level);
     keep(&mut tasks, "controller", &parts.agent, NodeAgent::control);
     keep(&mut tasks, "watches", &parts.watches, WatchFront::run);
-    keep(&mut tasks, "wakes", &Arc::new(WakeScheduler::new(node)), WakeScheduler::run);
+    let wakes = WakeScheduler::new(node).with_quotas(Arc::clone(&parts.routing));
+    keep(&mut tasks, "wakes", &Arc::new(wakes), WakeScheduler::run);
     tasks
 }
 

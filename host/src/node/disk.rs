@@ -253,7 +253,7 @@ impl Guard {
         match (was_full, is_nearly_full) {
             (false, true) => tracing::error!(
                 "the disk of {folder} is nearly full, {free} MiB are left: its shards take \
-                 reads and deletes only until there is more room"
+                 only reads and writes that free space until there is more room"
             ),
             (true, false) => tracing::info!("the disk of {folder} has {free} MiB left again"),
             _ => {}

@@ -41,7 +41,7 @@ pub use health::Failure;
 pub use keys::{SessionKey, data_key, group_of};
 pub use offline::copy_database;
 pub use options::{LEAST_BLOB_BYTES, StorageOptions};
-pub use overlay::{Overlay, RowSink, ScanBounds, Touched};
+pub use overlay::{Overlay, RowChanges, RowSink, ScanBounds, Touched};
 pub use raft_kv_common::{
     files::{draft_of, folder_bytes, open_parent, write_durably},
     folders::{SnapshotFolders, fetched, folder_of},

@@ -5,6 +5,7 @@
 //! layer first, then the batch layer, then the database. When it is sealed its
 //! layer is merged into the batch layer; when it is discarded it leaves no trace.
 
+mod changes;
 mod clock;
 mod gaps;
 mod sealed;
@@ -22,7 +23,9 @@ use std::{
 use raft_kv_topology::{Slot, SlotRange};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+pub use self::changes::RowChanges;
 use self::{
+    changes::Measuring,
     clock::ScanClock,
     sealed::{Sealed, SealedScan},
 };
@@ -137,6 +140,7 @@ pub struct Overlay {
     clock: ScanClock,
     /// Hash of each sealed command's writes, in the order sealed.
     write_hashes: Vec<u64>,
+    measuring: Option<Measuring>,
 }
 
 /// A scan in progress: the sealed rows, which do not change while a command runs,
@@ -157,6 +161,7 @@ impl Overlay {
             scans: BTreeMap::new(),
             clock: ScanClock::default(),
             write_hashes: Vec::new(),
+            measuring: None,
         }
     }
 
@@ -173,6 +178,7 @@ impl Overlay {
 
     /// Merges the running command's writes into the batch layer, and closes its scans.
     pub fn seal(&mut self) {
+        self.measure_command();
         self.write_hashes.push(hash_layer(&self.command));
         self.scans.clear();
         // Not `append`: that walks the whole batch layer for each command.
@@ -382,6 +388,7 @@ impl Overlay {
         self.begin(Slot(0));
         self.sealed.drain(|_, _| {});
         self.clock = ScanClock::default();
+        self.measuring = None;
         self.write_hashes.clear();
         self.write_hashes.shrink_to(KEPT_HASHES);
     }

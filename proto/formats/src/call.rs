@@ -5,8 +5,8 @@ use prost::bytes::Bytes;
 use crate::peer::{
     ActivityOrder, CatchUpOrder, ChangeOrder, CommandOutcome, FenceOrder, FlushOrder, FoundOrder,
     LevelOrder, LevelReport, LookOrder, MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse,
-    PluginLogOrder, QueryAnswer, QueryOrder, RecallOrder, ReplicaReport, ReportOrder, SlotIndexes,
-    SwitchTrial, TransferOrder, TrySwitchOrder, WaitOrder, order::Kind,
+    PluginLogOrder, QueryAnswer, QueryOrder, RecallOrder, ReplicaReport, ReportOrder, RoomOrder,
+    SlotIndexes, SwitchTrial, TransferOrder, TrySwitchOrder, WaitOrder, order::Kind,
 };
 
 /// An order from one node to another, and the type of its reply.
@@ -86,6 +86,7 @@ call!(MoveOrder, Move, required r#move: MoveAnswer);
 call!(TrySwitchOrder, TrySwitch, required trial: SwitchTrial);
 call!(QueryOrder, Query, answers: Vec<QueryAnswer>);
 call!(RecallOrder, Recall, answers: Vec<QueryAnswer>);
+call!(RoomOrder, Room, answers: Vec<QueryAnswer>);
 call!(LookOrder, Look, replica: Option<ReplicaReport>);
 call!(FoundOrder, Found);
 call!(FlushOrder, Flush);

@@ -186,8 +186,10 @@ async fn check_quotas(node: &Node) {
     let error = eventually("the quota", Duration::from_secs(120), fill).await;
     assert!(matches!(error, Error::QuotaExceeded { .. }), "{error:?}");
     let receive = r#"--keyspace jobs call q {"op":"receive","visibility_ms":1000}"#;
-    assert_fails(node, &format!("{receive} --output json"), 3, "quota_exceeded");
-    assert!(ok(node, &format!("{receive} --makes-room")).contains("xxx"));
+    assert!(ok(node, receive).contains("xxx"));
+    let send = format!("--keyspace jobs call q {send}");
+    assert_fails(node, &format!("{send} --output json"), 3, "quota_exceeded");
+    ok(node, &format!("{send} --makes-room"));
 }
 
 #[tokio::test]

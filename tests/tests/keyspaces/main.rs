@@ -11,3 +11,5 @@ mod fairness;
 mod plugins;
 mod requests;
 mod retries;
+mod room;
+mod shipped;

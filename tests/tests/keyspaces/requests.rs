@@ -110,8 +110,8 @@ fn quotas_refuse_their_own_keyspace_until_there_is_room_again() {
     assert_eq!(metrics.sum("raftkv_keyspace_operations_total", &[of_a, "over_bytes"]), 2.0);
 
     let delete = Command::Delete { key: b"k", expected: None }.encode();
-    assert_eq!(send(&node, "POST /ks/a/apply/k", &[], &delete).status, 507);
-    let marked = send(&node, "POST /ks/a/apply/k", &[("raftkv-makes-room", "1")], &delete);
+    assert_eq!(send(&node, "POST /ks/a/apply/k", &[], &delete).status, 200);
+    let marked = send(&node, "PUT /ks/a/kv/new", &[("raftkv-makes-room", "1")], "");
     assert_eq!(marked.status, 200);
     ok(&node, "DELETE /ks/a/kv/large", "");
     works("PUT /ks/a/kv/k");

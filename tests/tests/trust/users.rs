@@ -14,6 +14,7 @@ mod requests;
 mod revocation;
 mod routes;
 mod strangers;
+mod tenant_limits;
 mod variables;
 mod watches;
 

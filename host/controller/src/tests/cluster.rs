@@ -319,6 +319,7 @@ impl Cluster {
             Kind::Level(_) => panic!("the controller does not raise the level"),
             Kind::Query(_)
             | Kind::Recall(_)
+            | Kind::Room(_)
             | Kind::Wait(_)
             | Kind::Activity(_)
             | Kind::PluginLog(_) => {

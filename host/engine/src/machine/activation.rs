@@ -11,7 +11,7 @@ mod page;
 mod plan;
 mod retreat;
 mod sample;
-mod sdk_rows;
+pub(super) mod sdk_rows;
 mod trial;
 
 use std::{any::Any, ops::ControlFlow, sync::Arc, time::Instant};

@@ -63,14 +63,14 @@ impl Shard {
 
 /// The demands of a plugin on its commands.
 #[derive(Default)]
-struct Needs {
+pub(super) struct Needs {
     takes_key: bool,
     takes_caller: bool,
     protocols: Protocols,
 }
 
 impl Needs {
-    fn of(info: &ModuleInfo) -> Self {
+    pub(super) fn of(info: &ModuleInfo) -> Self {
         // Admission, sessions and the limits of an entry are versioned by `Accounting`.
         let (Accounting::V1 | Accounting::V2) = info.manifest.accounting;
         let is_kv = info.manifest.name == KV_PLUGIN;
@@ -78,7 +78,7 @@ impl Needs {
         Needs { takes_key: info.takes_key, takes_caller: info.takes_caller, protocols }
     }
 
-    fn check(&self, command: &Command) -> Result<(), Rejection> {
+    pub(super) fn check(&self, command: &Command) -> Result<(), Rejection> {
         check_protocol(command, self.protocols)?;
         check_key(command, self.takes_key)?;
         check_caller(command, self.takes_caller)
@@ -199,7 +199,12 @@ pub(super) fn membership_change(
 }
 
 #[inline]
-fn call(record: &ShardRecord, state: &ApplyState, position: usize, command: &Command) -> Call {
+pub(super) fn call(
+    record: &ShardRecord,
+    state: &ApplyState,
+    position: usize,
+    command: &Command,
+) -> Call {
     let (index, position) = (state.applied.index.0, position as u32);
     Call {
         slot: command.slot,

@@ -19,6 +19,7 @@ use super::{
     admission::Batch,
     applying::scheduling_fuel,
     counters,
+    headroom::MeasuredBatch,
     log_tail::Writer,
     outcomes::Outcomes,
     restore::apply_rows,
@@ -321,7 +322,8 @@ impl Machine {
         let no_plugin = || ApplyError { group: group.group, message: "it has no plugin".into() };
         let ShardPlugin { module, limits, meter, tally } =
             shard.plugin.as_ref().ok_or_else(no_plugin)?;
-        let overlay = self.overlays.take();
+        let mut overlay = self.overlays.take();
+        let measured = MeasuredBatch::begin(&shard, &calls, &mut overlay.0);
         let (wakes, started) = (BatchWakes::among(&calls), Instant::now());
         let outcome = self
             .appliers
@@ -334,11 +336,12 @@ impl Machine {
         let mut overlay = storage
             .downcast::<OverlayStorage>()
             .expect("the executor gives back what it was given");
+        measured.finish(&shard, &results, &mut overlay.0);
         let woken = wakes
             .finish(&shard, &results, (wake_fuel, fuel), &overlay.0)
             .map_err(|error| fail(&error))?;
         let fuel = scheduling_fuel(fuel, overlay.0.busy_scan_time());
-        wakes.count(&mut tally.lock(), &results, fuel);
+        wakes.count(&mut tally.lock(), module, &results, fuel);
         self.applying.note_fuel(shard.record.group, fuel, results.len());
         if asked > wakes.len() {
             self.applying.note_output(output_bytes);

@@ -104,10 +104,10 @@ pub enum Freshness {
 
 /// Answers queries from one state of a shard.
 pub struct ShardReader {
-    machine: Arc<Machine>,
-    shard: Arc<Shard>,
-    view: ReadView,
-    applied: ApplyState,
+    pub(super) machine: Arc<Machine>,
+    pub(super) shard: Arc<Shard>,
+    pub(super) view: ReadView,
+    pub(super) applied: ApplyState,
 }
 
 impl Machine {

@@ -23,6 +23,7 @@ mod shipped;
 mod status;
 mod survey;
 mod target_disk;
+mod tenant_limits;
 
 use std::sync::{Arc, atomic::AtomicBool};
 
@@ -57,6 +58,7 @@ pub use released::{KeyspaceView, OperationView, ShardTrial};
 pub use set_time::TimeChange;
 pub use status::{MemberStatus, NodeStatus, ShardStatus, Slots};
 pub use survey::{RebuildPreview, ReplicaView};
+pub use tenant_limits::TenantLimits;
 
 /// A node's admin front. See the module.
 pub struct AdminFront {
@@ -74,6 +76,7 @@ pub struct AdminFront {
     /// Whether this node has reached another since its start, or needed none.
     has_had_contact: AtomicBool,
     full_nodes: placement::FullNodes,
+    tenant_limits: TenantLimits,
 }
 
 impl AdminFront {
@@ -97,6 +100,7 @@ impl AdminFront {
             agent,
             has_had_contact: AtomicBool::new(false),
             full_nodes: placement::FullNodes::default(),
+            tenant_limits: TenantLimits::default(),
         }
     }
 

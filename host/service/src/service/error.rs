@@ -87,9 +87,9 @@ pub enum ServiceError {
     },
     /// The keyspace is above its byte quota. Nothing happened.
     #[error(
-        "keyspace {name} is above its quota of {max_bytes} bytes, and takes only reads and plain \
-         deletes: raise the quota with `raft-kv-client keyspace quota`, or remove data, in a plugin \
-         with `call --makes-room` (keyspace-bytes)"
+        "keyspace {name} is above its quota of {max_bytes} bytes, and takes only reads and writes \
+         that free space: remove data, or raise the quota with `raft-kv-client keyspace quota` \
+         (keyspace-bytes)"
     )]
     KeyspaceFull { name: String, max_bytes: u64 },
     /// A precondition on the cluster's state does not hold. Nothing happened.
@@ -140,8 +140,8 @@ pub enum ServiceError {
     },
     /// A disk is nearly full. Nothing happened.
     #[error(
-        "the disk of node {node} is nearly full: shard {shard} takes reads and deletes only; free \
-         space there, or move the replica away"
+        "the disk of node {node} is nearly full: shard {shard} takes only reads and writes that \
+         free space; make room there, or move the replica away"
     )]
     DiskFull { shard: String, node: String },
     /// An earlier attempt of the write took effect, but its response is not stored.

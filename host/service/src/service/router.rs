@@ -13,9 +13,11 @@ mod propose;
 mod read;
 mod recall;
 mod retries;
+mod room;
 mod slot_changes;
 mod slots;
 mod state_machine;
+pub(super) mod timers;
 mod together;
 
 use std::sync::Arc;

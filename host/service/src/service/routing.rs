@@ -4,6 +4,7 @@
 //! own replicas, which are often newer. It is rebuilt when a shard or a keyspace changes, or a shard's module is loaded;
 //! requests keep the one they began with.
 
+mod closed;
 mod fronts;
 mod fuel_window;
 mod keyspaces;
@@ -69,7 +70,7 @@ pub struct ShardRoute {
     pub session_ahead_ms: u64,
     /// The generation of its data.
     pub generation: u64,
-    /// Whether a backup is being restored into it.
+    /// Whether it is closed to clients until a restore has filled it.
     pub is_restoring: bool,
     /// Its plugin's name; empty if it is not known here.
     pub plugin: Arc<str>,
@@ -85,6 +86,8 @@ pub struct ShardRoute {
     /// Average size of recent variable-length responses.
     pub answer_bytes: Arc<AtomicUsize>,
     pub(super) fuel_window: Arc<FuelWindow>,
+    /// Held while commands are tried for lack of room, and proposed. All writes before its time are applied.
+    pub(super) trial_turn: Arc<tokio::sync::Mutex<Option<std::time::Instant>>>,
     /// When this node last advanced the shard's time, in Unix milliseconds by the cluster's clock.
     pub moved_on_ms: Arc<AtomicU64>,
 }
@@ -119,6 +122,8 @@ struct Sources {
     records: Table<GroupId, ShardDescriptor>,
     /// The shards' plugins, and whether each was loaded.
     loaded: BTreeMap<PluginId, bool>,
+    /// `default` is closed on this node until a restore has filled one of its shards.
+    awaits_restore: bool,
 }
 
 impl Routing {
@@ -136,6 +141,12 @@ impl Routing {
         };
         routing.update_table();
         routing
+    }
+
+    /// Keeps this node's clients out of `default`, unless or until a backup was restored into it.
+    pub fn await_restore(&self) {
+        *self.sources.lock() = Sources { awaits_restore: true, ..Sources::default() };
+        self.update_table();
     }
 
     /// Version of the routing table, a keyspace, and its shards with their leaders, as far as this
@@ -220,10 +231,14 @@ impl Routing {
         for record in records.values() {
             modules.entry(record.plugin).or_insert_with(|| self.machine.plugin(&record.plugin));
         }
+        let awaits_restore =
+            sources.awaits_restore && !records.values().any(closed::is_restored_default);
         let route = |record: &ShardDescriptor| {
+            let is_restoring = closed::is_closed(record, &copy, awaits_restore);
             let known = before.group(record.group);
             let module = &modules[&record.plugin];
             if let Some(known) = known
+                && known.is_restoring == is_restoring
                 && records.shares_row(&sources.records, &record.group)
                 && sources.loaded.get(&record.plugin) == Some(&module.is_some())
             {
@@ -242,12 +257,13 @@ impl Routing {
                 nodes: record.nodes.keys().copied().collect(),
                 session_ahead_ms: record.session_ahead_ms,
                 generation: record.lineage.generation.0,
-                is_restoring: record.is_restoring(),
+                is_restoring,
                 metrics: self.metrics.shard(name, &plugin),
                 hint: known.map(|route| Arc::clone(&route.hint)).unwrap_or_default(),
                 answer_bytes: known
                     .map(|route| Arc::clone(&route.answer_bytes))
                     .unwrap_or_default(),
+                trial_turn: known.map(|route| Arc::clone(&route.trial_turn)).unwrap_or_default(),
                 fuel_window: known.map(|route| Arc::clone(&route.fuel_window)).unwrap_or_default(),
                 moved_on_ms: known.map(|route| Arc::clone(&route.moved_on_ms)).unwrap_or_default(),
                 takes_key: Arc::new(AtomicBool::new(takes_key)),
@@ -265,7 +281,7 @@ impl Routing {
         let table = RoutingTable::new(copy.version, keyspaces, shards, meta);
         *self.table.write() = Arc::new(table);
         let loaded = modules.iter().map(|(id, module)| (*id, module.is_some())).collect();
-        *sources = Sources { records, loaded };
+        *sources = Sources { records, loaded, awaits_restore };
     }
 }
 
@@ -424,7 +440,7 @@ impl RoutingTable {
     pub fn owner(&self, id: KeyspaceId, slot: Slot) -> Result<&Arc<ShardRoute>, ServiceError> {
         let route = self.holder(id, slot)?;
         if route.is_restoring {
-            let reason = "a backup is being restored into it".to_owned();
+            let reason = "a backup is being restored into it, or is awaited".to_owned();
             return Err(ServiceError::ShardUnavailable { shard: route.name.to_string(), reason });
         }
         Ok(route)
@@ -478,6 +494,7 @@ mod tests {
             hint: Arc::default(),
             answer_bytes: Arc::default(),
             fuel_window: Arc::default(),
+            trial_turn: Arc::default(),
             moved_on_ms: Arc::default(),
         };
         RoutingTable::new(1, Arc::new(Keyspaces::new(1)), vec![Arc::new(route)], None)

@@ -70,6 +70,12 @@ impl<'a> ObjectRow<'a> {
     }
 }
 
+/// Whether a row holds the time of a timer, its place in the agenda, or its call.
+pub(in crate::machine) fn is_timer_row(key: &[u8]) -> bool {
+    key.get(1..).is_some_and(|name| name.starts_with(b"raftkv:timers"))
+        || ObjectRow::of(key).is_some_and(|row| matches!(row.holder, Holder::Timer))
+}
+
 fn split_string(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = bytes.windows(2).position(|pair| pair == [0, 1])?;
     Some((&bytes[..end], &bytes[end + 2..]))

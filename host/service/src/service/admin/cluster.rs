@@ -135,18 +135,19 @@ impl AdminFront {
         };
         let leader = replicas.iter().find(|(_, report)| report.leads).map(|(node, _)| *node);
         let leader = leader.and_then(|node| shard.nodes.get(&node)).cloned();
+        let closed = self.why_closed(shard.group).map(|why| format!("shard {} {why}", shard.name));
         ShardView {
             shard_id: shard.name.clone(),
             keyspace: keyspace_name(copy, shard.keyspace.id),
             group: shard.group.0,
             slots: Slots::within(shard.keyspace, &shard.slots),
             epoch: shard.epoch.0,
-            state: match (shard.is_frozen(), &leader) {
+            state: match (shard.is_frozen() || closed.is_some(), &leader) {
                 (true, _) => "frozen",
                 (_, None) => "no_leader",
                 _ => "serving",
             },
-            reason: why_unavailable(shard, leader.is_some(), replicas),
+            reason: why_unavailable(shard, leader.is_some(), replicas).or(closed),
             leader,
             replicas: shard.node_ids(&shard.membership.voters),
             learners: shard.node_ids(&shard.membership.learners),
@@ -341,8 +342,10 @@ async fn check_begin(
         Request::DeleteKeyspace(deletion) => check_name(&deletion.name)?,
         Request::ActivatePlugin(activation) if !is_repeated => {
             admin.keep_limits(activation, options).await;
+            admin.check_caps(activation.keyspace, activation.allowance()).await?;
             admin.prepare_activation(call, activation).await?
         }
+        Request::RollBackPlugin(back) if !is_repeated => admin.check_rollback_caps(back).await?,
         _ => {}
     }
     if options.refuse_breaks && !is_repeated {

@@ -126,6 +126,7 @@ impl AdminFront {
         options: SwitchOptions,
     ) -> Result<DryRun, ServiceError> {
         self.keep_limits(&mut activation, options).await;
+        self.check_caps(activation.keyspace, activation.allowance()).await?;
         let Activation { keyspace, plugin, version, shards, canary, config, .. } = &activation;
         Request::ActivatePlugin(activation.clone()).check_level(self.meta.level())?;
         let copy = self.meta.copy().clone();
@@ -157,6 +158,7 @@ impl AdminFront {
     ) -> Result<DryRun, ServiceError> {
         self.catch_up_briefly().await;
         self.rehearse(Request::RollBackPlugin(request.clone()), None)?;
+        self.check_rollback_caps(&request).await?;
         let copy = self.meta.copy().clone();
         let mut switches = Vec::new();
         for shard in copy.shards_among(request.keyspace, &request.shards) {

@@ -13,7 +13,7 @@ use raft_kv_proto::{
         ActivityOrder, CatchUpOrder, ChangeOrder, Checkpoint, FenceOrder, FlushOrder, FoundOrder,
         LevelOrder, LookOrder, MemberReport, MoveAnswer, MoveOrder, NodeReport, Order,
         OrderResponse, PluginLogOrder, QueryOrder, RecallOrder, RefusedSnapshot, ReplicaReport,
-        ReportOrder, TransferOrder, TrySwitchOrder, WaitOrder, order::Kind,
+        ReportOrder, RoomOrder, TransferOrder, TrySwitchOrder, WaitOrder, order::Kind,
     },
 };
 use raft_lite::{
@@ -57,6 +57,7 @@ impl NodeAgent {
             }
             Kind::Query(order) => self.router.answer_queries(order).await.map(QueryOrder::respond),
             Kind::Recall(order) => self.router.answer_recall(order).await.map(RecallOrder::respond),
+            Kind::Room(order) => self.router.answer_room(order).await.map(RoomOrder::respond),
             Kind::Wait(order) => self.router.wait_here(order).await.map(WaitOrder::respond),
             Kind::Flush(_) => self.flush_here().await.map(FlushOrder::respond),
             Kind::Transfer(TransferOrder { group, to }) => {

@@ -12,7 +12,7 @@ mod parts;
 use std::{
     cell::LazyCell,
     collections::BTreeSet,
-    sync::atomic::Ordering,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
@@ -29,7 +29,7 @@ use crate::{
     failpoint,
     metrics::OperationKind,
     network::{Forward, Forwarded, pending_reply},
-    service::{CallOptions, Reply, ServiceError, caller, routing::ShardRoute},
+    service::{CallOptions, KeyspaceRoute, Reply, ServiceError, caller, routing::ShardRoute},
     storage::Slot,
 };
 
@@ -100,8 +100,8 @@ pub(super) async fn pause_for_retry(pauses: &mut Backoff, deadline: Instant) -> 
 
 impl RequestRouter {
     /// Proposes commands of one shard, in order, and waits until they are applied. Once a full disk
-    /// has refused one, only deletes follow it, even if space is freed meanwhile. `options` must have
-    /// a deadline, so that all parts share it.
+    /// has refused one, only deletes and commands that pass a trial follow it, even if space is freed
+    /// meanwhile. `options` must have a deadline, so that all parts share it.
     pub(super) async fn propose(
         &self,
         route: &ShardRoute,
@@ -110,38 +110,56 @@ impl RequestRouter {
     ) -> Vec<Reply> {
         let commands = for_log_of(route, commands, options);
         let all = Asked { commands: &commands, operations };
-        let mut replies = self.propose_in_parts(route, all, options).await;
-        if replies.last().is_some_and(is_disk_full) && !operations.iter().all(removes) {
-            Box::pin(self.propose_deletes(route, all, &mut replies, options)).await;
+        if options.makes_room || operations.iter().all(removes) {
+            return self.propose_in_parts(route, all, None, options).await;
+        }
+        let is_full = |space: &&Arc<KeyspaceRoute>| space.is_full && !options.is_exempt;
+        let full = self.routing.table().keyspace(route.keyspace).ok().filter(is_full).cloned();
+        let refusal = full.as_ref().map(|space| space.full_error());
+        let mut replies = self.propose_in_parts(route, all, refusal.as_ref(), options).await;
+        if full.is_some() || replies.last().is_some_and(is_disk_full) {
+            Box::pin(self.propose_refused(route, all, &mut replies, options)).await;
+        }
+        if let Some(space) = full {
+            let tried = operations.iter().zip(&replies).filter(|(kind, _)| !removes(kind));
+            tried.for_each(|(_, reply)| space.count_tried(reply.as_ref().err()));
         }
         replies
     }
 
-    /// Proposes the deletes that a full disk refused along with other commands.
-    async fn propose_deletes(
+    /// Has the commands tried that a full disk refused. Then proposes the deletes that are still refused
+    /// for lack of room: they need no trial.
+    async fn propose_refused(
         &self,
         route: &ShardRoute,
         all: Asked<'_>,
         replies: &mut [Reply],
         options: CallOptions,
     ) {
+        if let Some(first) = replies.iter().position(is_disk_full) {
+            let refusal = replies[first].as_ref().err();
+            let tried = self.propose_in_parts(route, all.after(first), refusal, options).await;
+            replies[first..].clone_from_slice(&tried);
+        }
         let places: Vec<usize> = (0..replies.len())
-            .filter(|place| removes(&all.operations[*place]) && is_disk_full(&replies[*place]))
+            .filter(|place| removes(&all.operations[*place]) && lacks_room(&replies[*place]))
             .collect();
         let (commands, operations) = all.pick(&places);
         let deletes = Asked { commands: &commands, operations: &operations };
-        let deleted = self.propose_in_parts(route, deletes, options).await;
+        let deleted = self.propose_in_parts(route, deletes, None, options).await;
         for (place, reply) in places.into_iter().zip(deleted) {
             replies[place] = reply;
         }
     }
 
     /// Splits many or large commands into sequential proposals, to bound the size of a log entry.
-    /// If one command must be retried, so must all later ones.
+    /// If one command must be retried, so must all later ones. With a `refusal`, the leader tries the
+    /// commands first, and those that it does not admit get that error.
     async fn propose_in_parts(
         &self,
         route: &ShardRoute,
         all: Asked<'_>,
+        refusal: Option<&ServiceError>,
         options: CallOptions,
     ) -> Vec<Reply> {
         let Asked { commands, operations } = all;
@@ -161,8 +179,14 @@ impl RequestRouter {
                 continue;
             }
             let (_, fuel) = part.affordable(usual_fuel);
-            let asking = self.propose_part(route, part, Weight { output_bytes, fuel }, options);
-            let Answered { replies: answered, end } = asking.await;
+            let Answered { replies: answered, end } = match refusal {
+                None => {
+                    self.propose_part(route, part, Weight { output_bytes, fuel }, options).await
+                }
+                Some(refusal) => {
+                    Box::pin(self.try_part(route, (part, output_bytes), refusal, options)).await
+                }
+            };
             let is_stuck = answered.is_empty();
             let mut end = end
                 .or_else(|| first_passing(&answered))
@@ -221,6 +245,28 @@ impl RequestRouter {
         }
     }
 
+    /// Like `propose_part`, with a trial at the leader.
+    async fn try_part(
+        &self,
+        route: &ShardRoute,
+        (Asked { commands, .. }, output_bytes): (Asked<'_>, usize),
+        refusal: &ServiceError,
+        options: CallOptions,
+    ) -> Answered {
+        let _reserved = self.admission.answers.reserve(output_bytes);
+        let makes_room = matches!(refusal, ServiceError::DiskFull { .. });
+        let (group, until) = (route.group, self.admission.deadline(options));
+        let forward = Forward { group, commands, makes_room, output_bytes, until };
+        let ask = |target| self.ask_for_room(target, route, &forward, options);
+        let reply = |outcome: Option<_>| self.reply(outcome.ok_or_else(|| refusal.clone())?, route);
+        match self.at_leader(route, until, options, ask).await {
+            Ok(outcomes) => {
+                Answered { replies: outcomes.into_iter().map(reply).collect(), end: None }
+            }
+            Err(error) => Answered { replies: Vec::new(), end: Some(error) },
+        }
+    }
+
     /// Delivers one proposal to the leader.
     pub(in crate::service) async fn propose_one(
         &self,
@@ -228,14 +274,24 @@ impl RequestRouter {
         forward: Forward<'_>,
         options: CallOptions,
     ) -> Result<Vec<CommandOutcome>, ServiceError> {
-        let deadline = forward.until;
+        let ask = |target| self.ask(target, route, &forward, options);
+        self.at_leader(route, forward.until, options, ask).await
+    }
+
+    /// Asks the presumed leader, and others while the request has certainly had no effect.
+    async fn at_leader<T, F: Future<Output = Result<T, RequestError>>>(
+        &self,
+        route: &ShardRoute,
+        deadline: Instant,
+        options: CallOptions,
+        ask: impl Fn(Option<NodeId>) -> F,
+    ) -> Result<T, ServiceError> {
         let mut pauses = backoff();
         let mut target = self.routing.leader_of(route).or_else(|| self.routing.anybody(route));
         // Nodes whose replicas are unavailable, possibly only for now.
         let mut unable = BTreeSet::new();
         loop {
-            let asking = self.ask(target, route, &forward, options);
-            let Ok(result) = timeout_at(deadline.into(), asking).await else {
+            let Ok(result) = timeout_at(deadline.into(), ask(target)).await else {
                 Bound::RequestTimeout.reached();
                 let (shard, lost) = (&route.name, self.routing.lost_majority(route.group));
                 let reason =
@@ -329,7 +385,7 @@ impl RequestRouter {
         }
     }
 
-    async fn ask(
+    pub(super) async fn ask(
         &self,
         target: Option<NodeId>,
         route: &ShardRoute,
@@ -402,6 +458,10 @@ fn first_overtaken(commands: &[Command], replies: &[Reply]) -> Option<ServiceErr
         }
         _ => None,
     })
+}
+
+fn lacks_room(reply: &Reply) -> bool {
+    matches!(reply, Err(ServiceError::DiskFull { .. } | ServiceError::KeyspaceFull { .. }))
 }
 
 fn is_disk_full(reply: &Reply) -> bool {

@@ -112,7 +112,7 @@ impl RequestRouter {
     }
 
     /// Waits until the entries that this replica's log has now are applied or replaced.
-    async fn drain_log(
+    pub(super) async fn drain_log(
         &self,
         route: &ShardRoute,
         options: CallOptions,

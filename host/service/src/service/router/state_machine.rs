@@ -493,8 +493,13 @@ fn route_request<'a>(
     let slot = space.keyspace.slot_of(key);
     let route = table.owner_for(options.keyspace, slot, terms.operation)?;
     let makes_room = options.makes_room || removes(&terms.operation);
-    if !options.is_exempt {
-        space.admit(terms.kind == RequestKind::Apply && !makes_room, now)?;
+    let may_grow = terms.kind == RequestKind::Apply && !makes_room;
+    // An increment frees nothing, so it is refused without a trial.
+    let is_tried = space.is_full && may_grow && terms.operation != OperationKind::Increment;
+    match (options.is_exempt, is_tried) {
+        (true, _) => {}
+        (false, true) => space.charge_rate(now)?,
+        (false, false) => space.admit(may_grow, now)?,
     }
     Ok((terms, slot, route))
 }

@@ -7,7 +7,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use raft_kv_proto::{TokenBucket, keyspace::DEFAULT_KEYSPACE};
+use raft_kv_proto::{
+    TokenBucket,
+    keyspace::{DEFAULT_KEYSPACE, RestoreMark},
+};
 use raft_kv_topology::{EventMode, Keyspace, KeyspaceId};
 
 use crate::{
@@ -37,8 +40,9 @@ pub struct KeyspaceRoute {
 impl KeyspaceRoute {
     fn of(entry: &KeyspaceEntry, counts: Arc<KeyspaceCounts>) -> Self {
         let KeyspaceEntry { keyspace, quota, events, is_full, .. } = *entry;
-        let rate = (quota.max_rate != 0)
-            .then(|| Mutex::new(TokenBucket::full(quota.max_rate, BURST, Instant::now())));
+        let (_, max_rate) = RestoreMark::split(quota.max_rate);
+        let rate =
+            (max_rate != 0).then(|| Mutex::new(TokenBucket::full(max_rate, BURST, Instant::now())));
         let name = entry.name.as_str().into();
         KeyspaceRoute { keyspace, name, events, quota, is_full, counts, rate }
     }
@@ -50,14 +54,25 @@ impl KeyspaceRoute {
         may_grow: bool,
         now: impl FnOnce() -> Instant,
     ) -> Result<(), ServiceError> {
-        let (name, max_bytes) = (&self.name, self.quota.max_bytes);
         if self.is_full && may_grow {
             self.counts.over_bytes.fetch_add(1, Relaxed);
-            return Err(ServiceError::KeyspaceFull { name: name.to_string(), max_bytes });
+            return Err(self.full_error());
         }
         self.charge_rate(now)?;
         self.counts.admitted.fetch_add(1, Relaxed);
         Ok(())
+    }
+
+    pub(in crate::service) fn full_error(&self) -> ServiceError {
+        ServiceError::KeyspaceFull { name: self.name.to_string(), max_bytes: self.quota.max_bytes }
+    }
+
+    /// Counts an operation that was left to a trial.
+    pub(in crate::service) fn count_tried(&self, error: Option<&ServiceError>) {
+        match error {
+            Some(ServiceError::KeyspaceFull { .. }) => self.counts.over_bytes.fetch_add(1, Relaxed),
+            _ => self.counts.admitted.fetch_add(1, Relaxed),
+        };
     }
 
     /// Charges one operation to the rate quota, or refuses it.
@@ -66,11 +81,11 @@ impl KeyspaceRoute {
         &self,
         now: impl FnOnce() -> Instant,
     ) -> Result<(), ServiceError> {
-        let (name, max_rate) = (&self.name, self.quota.max_rate);
         if let Some(rate) = &self.rate {
             let (mut rate, now) = (rate.lock(), now());
             if let Some(wait) = rate.wait_for(1, now) {
                 self.counts.over_rate.fetch_add(1, Relaxed);
+                let (name, (_, max_rate)) = (&self.name, RestoreMark::split(self.quota.max_rate));
                 let limit = format!(
                     "keyspace {name} is at its quota of {max_rate} operations a second \
                      (keyspace-rate)"

@@ -21,6 +21,9 @@ impl AuthArguments {
     pub fn settings(self, sources: &mut Sources) -> Result<Auth, String> {
         let file = sources.optional("auth.file", self.auth_file, "every request is allowed")?;
         let audit_file = sources.optional("audit.file", self.audit_file, "only the node's log")?;
-        Ok(Auth::new(file, audit_file))
+        let mut auth = Auth::new(file, audit_file);
+        auth.tenant_limits.fuel = sources.get("tenant-limits.fuel", 0)?;
+        auth.tenant_limits.memory_bytes = sources.get("tenant-limits.memory-bytes", 0)?;
+        Ok(auth)
     }
 }
