@@ -47,6 +47,11 @@ pub enum Failure {
          `raft-kv-client status`, or give a longer --ttl"
     )]
     LockLost(String),
+    #[error(
+        "the lock {}, and processes of the command may still run ({survivors}): stop them yourself",
+        if *.was_lost { "was lost" } else { "ends with its TTL" }
+    )]
+    NotStopped { was_lost: bool, survivors: String },
     #[error("cannot run {}", .0.display())]
     CannotRun(PathBuf, #[source] io::Error),
     /// The program passes the code on, without a message.
@@ -96,7 +101,8 @@ impl Failure {
             Self::StillRunning(_) => (Exit::NotServed, "still_running"),
             Self::Output(_) | Self::Cut(_) => (Exit::NotServed, "output_failed"),
             Self::OtherPlugin(_) => (Exit::NotServed, "other_plugin"),
-            Self::LockLost(_) => (Exit::NotServed, "lock_lost"),
+            Self::NotStopped { was_lost: false, .. } => (Exit::NotServed, "still_running"),
+            Self::LockLost(_) | Self::NotStopped { .. } => (Exit::NotServed, "lock_lost"),
             Self::CannotRun(_, error) if error.kind() == io::ErrorKind::NotFound => {
                 (Exit::NoSuchProgram, "command_failed")
             }

@@ -1,129 +1,111 @@
-//! A child process that gets this program's signals, and can be stopped.
+//! Runs a command, and all processes that it starts, for no longer than a lock is held.
 //!
-//! It leads a process group, so that signals reach its own children too. If stdin is a terminal it
-//! stays in this program's group instead, since only that group may read the terminal.
+//! The command's parent is a second process of this program, the `supervisor`. It stops the command's
+//! process `tree` when this process is killed, or no longer tells it that the lease goes on.
+//!
+//! *Invariant:* a [`Report`] is made after the tree was seen to be empty, or names its survivors.
+
+mod link;
+pub mod supervisor;
+mod terminal;
+mod tree;
 
 use std::{
-    io::{self, IsTerminal},
-    os::unix::process::ExitStatusExt,
+    env, io,
+    os::{fd::AsRawFd, unix::net::UnixStream},
+    path::PathBuf,
     time::Duration,
 };
 
 use futures::{
     StreamExt,
-    stream::{self, BoxStream, SelectAll},
+    stream::{self, BoxStream},
 };
-use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
+use raft_kv_client::Lock;
+use rustix::{
+    io::{FdFlags, fcntl_setfd},
+    process::Signal,
+};
 use tokio::{
-    process::{Child, Command},
+    process::Command,
     signal::unix::{self, SignalKind},
-    time::{sleep, timeout},
+    time::sleep,
 };
 
-/// Shells report a process that a signal has ended as this plus the signal's number.
-const SIGNALLED: i32 = 128;
-/// After a signal to end, the child's own children get this long before they are killed.
-const LEFTOVER_GRACE: Duration = Duration::from_secs(30);
-const LEFTOVER_INTERVAL: Duration = Duration::from_millis(20);
+use crate::args;
+pub use link::{End, Report};
+use link::{Link, Order, Terms, now};
+use tree::Tree;
 
-pub struct Job {
-    child: Child,
-    /// The child's own process group, if it has one.
-    group: Option<Pid>,
-    to_forward: SelectAll<BoxStream<'static, Signal>>,
-    was_told_to_end: bool,
-}
+const TOKEN_VARIABLE: &str = "RAFT_KV_FENCING_TOKEN";
+/// These are forwarded as SIGTERM is. They are caught only after a child has started, so that it
+/// inherits those that are ignored, as under `nohup`.
+const OTHER_SIGNALS: [Signal; 5] =
+    [Signal::HUP, Signal::INT, Signal::QUIT, Signal::USR1, Signal::USR2];
+/// The supervisor hears of a renewal or a loss at least this soon.
+const MAX_INTERVAL: Duration = Duration::from_millis(200);
 
-impl Job {
-    pub fn start(mut command: Command) -> io::Result<Self> {
-        let has_group = !io::stdin().is_terminal();
-        if has_group {
-            command.process_group(0);
-        }
-        #[cfg(target_os = "linux")]
-        die_with_parent(&mut command);
-        let mut to_forward = stream::select_all([catch(Signal::TERM)?]);
-        let child = command.kill_on_drop(true).spawn()?;
-        // Caught only now, so that the child inherits those that are ignored, as under `nohup`.
-        to_forward.extend([catch(Signal::HUP)?, catch(Signal::USR1)?, catch(Signal::USR2)?]);
-        // A terminal sends these to all of this program's group itself.
-        let from_keyboard = [catch(Signal::INT)?, catch(Signal::QUIT)?];
-        if has_group {
-            to_forward.extend(from_keyboard);
-            // Ctrl-Z would suspend this program, and leave the child running.
-            drop(catch(Signal::TSTP)?);
-        }
-        Ok(Self {
-            group: pid_of(&child).filter(|_| has_group),
-            child,
-            to_forward,
-            was_told_to_end: false,
-        })
+/// Runs the command to its end. An error means that it has not started.
+pub async fn run(lock: &Lock, asked: &args::Lock) -> io::Result<Report> {
+    let (ours, theirs) = UnixStream::pair()?;
+    fcntl_setfd(&theirs, FdFlags::empty())?;
+    let mut link = Link::new(ours)?;
+    let mut command = Command::new(own_program()?);
+    command
+        .arg0(env!("CARGO_BIN_NAME"))
+        .arg(supervisor::ARGUMENT)
+        .arg(theirs.as_raw_fd().to_string());
+    command.args(&asked.command).env(TOKEN_VARIABLE, lock.token().to_string());
+    let mut tree = Tree::adopting();
+    let mut signals = stream::select_all([catch(Signal::TERM)?]);
+    let mut supervisor = command.spawn()?;
+    drop(theirs);
+    for signal in OTHER_SIGNALS {
+        signals.push(catch(signal)?);
     }
-
-    /// Gives the child's exit code. After a signal to end it also waits for the child's group, because a
-    /// shell ends at once while its commands still clean up.
-    pub async fn finish(&mut self) -> io::Result<u8> {
-        let code = self.wait().await?;
-        if let Some(group) = self.group.filter(|_| self.was_told_to_end) {
-            let emptied = async {
-                while test_kill_process_group(group).is_ok() {
-                    sleep(LEFTOVER_INTERVAL).await;
-                }
-            };
-            if timeout(LEFTOVER_GRACE, emptied).await.is_err() {
-                self.send(Signal::KILL);
+    if !terminal::is_shared() {
+        // Ctrl-Z would suspend this program, and leave the command running.
+        drop(catch(Signal::TSTP)?);
+    }
+    // The clock is read first, so that a pause here shortens the lease.
+    let until = || now() + lock.time_left();
+    // A lock that cannot be renewed counts as lost at least this long before its lease ends.
+    let grace = asked.ttl / 10;
+    link.send(&Terms { until: until(), grace, leave_running: asked.leave_running }).await;
+    let report = loop {
+        let order = tokio::select! {
+            report = link.receive::<Report>() => break report,
+            Some(signal) = signals.next() => Order::Forward(signal.as_raw()),
+            () = sleep(MAX_INTERVAL.min(asked.ttl / 50)) => Order::RunUntil(until()),
+        };
+        link.send(&order).await;
+    };
+    drop(supervisor.wait().await);
+    Ok(match report {
+        Some(report) => report,
+        None => {
+            // The supervisor was killed, and this process has adopted its children.
+            let survivors = tree.stop(grace).await;
+            Report {
+                end: End::Exited(tree::code_of(Signal::KILL.as_raw())),
+                leftovers: Vec::new(),
+                survivors,
             }
         }
-        Ok(code)
-    }
-
-    /// Forwards signals until the child ends, and gives its exit code. It is cancel-safe.
-    async fn wait(&mut self) -> io::Result<u8> {
-        let status = loop {
-            tokio::select! {
-                status = self.child.wait() => break status?,
-                Some(signal) = self.to_forward.next() => {
-                    self.was_told_to_end |= ![Signal::USR1, Signal::USR2].contains(&signal);
-                    self.send(signal);
-                }
-            }
-        };
-        Ok(status.code().unwrap_or(SIGNALLED + status.signal().unwrap_or(0)) as u8)
-    }
-
-    /// Sends SIGTERM, and SIGKILL once the child has ended or `grace` is over.
-    pub async fn stop(mut self, grace: Duration) {
-        self.send(Signal::TERM);
-        let _ = timeout(grace, self.wait()).await;
-        self.send(Signal::KILL);
-        let _ = self.wait().await;
-    }
-
-    fn send(&self, signal: Signal) {
-        // The processes may have ended.
-        let _ = match (self.group, pid_of(&self.child)) {
-            (Some(group), _) => kill_process_group(group, signal),
-            (None, Some(child)) => kill_process(child, signal),
-            (None, None) => Ok(()),
-        };
-    }
+    })
 }
 
-fn pid_of(child: &Child) -> Option<Pid> {
-    Pid::from_raw(child.id()?.try_into().ok()?)
+/// On Linux it is found even if an upgrade has replaced its file during the wait for the lock.
+fn own_program() -> io::Result<PathBuf> {
+    let running = PathBuf::from("/proc/self/exe");
+    if running.exists() {
+        return Ok(running);
+    }
+    env::current_exe().or_else(|error| env::args_os().next().map(PathBuf::from).ok_or(error))
 }
 
 /// The deliveries of a signal. Its default action stays off even if the stream is dropped.
 fn catch(signal: Signal) -> io::Result<BoxStream<'static, Signal>> {
     let mut caught = unix::signal(SignalKind::from_raw(signal.as_raw()))?;
     Ok(stream::poll_fn(move |context| caught.poll_recv(context)).map(move |()| signal).boxed())
-}
-
-#[cfg(target_os = "linux")]
-fn die_with_parent(command: &mut Command) {
-    use rustix::process::set_parent_process_death_signal;
-    let ask = || set_parent_process_death_signal(Some(Signal::KILL)).map_err(io::Error::from);
-    // SAFETY: the closure makes one system call, and neither allocates nor takes a lock.
-    unsafe { command.pre_exec(ask) };
 }

@@ -29,6 +29,11 @@ use progress::Progress;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let arguments: Vec<OsString> = env::args_os().collect();
+    if arguments.get(1).is_some_and(|first| first == job::supervisor::ARGUMENT) {
+        return job::supervisor::run(&arguments[2..])
+            .await
+            .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
     let args = match Args::read(&arguments) {
         Ok(args) => args,
         Err(error) if error.use_stderr() && args::asks_for_json(&arguments) => {

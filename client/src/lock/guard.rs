@@ -50,6 +50,11 @@ impl Lock {
         is_ahead(&self.held_until.borrow())
     }
 
+    /// The time until the lock counts as lost, unless it is renewed.
+    pub fn time_left(&self) -> Duration {
+        self.held_until.borrow().map_or(Duration::ZERO, |until| until - Instant::now())
+    }
+
     /// Resolves when the lock is lost: a renewal was refused, or none has succeeded for four
     /// fifths of the TTL. It is cancel-safe.
     pub async fn lost(&self) {

@@ -3,21 +3,44 @@
 use std::io::{self, Write};
 
 use raft_kv_client::{Error, Lock, LockOptions};
-use tokio::process::Command;
 
 use super::Session;
-use crate::{Failure, args, job::Job};
+use crate::{
+    Failure, args,
+    job::{self, End, Report},
+};
 
 /// The keyspace unless one is selected: `default` runs the key-value store.
 const DEFAULT_KEYSPACE: &str = "locks";
-const TOKEN_VARIABLE: &str = "RAFT_KV_FENCING_TOKEN";
 
 impl<W: Write> Session<'_, W> {
     pub(super) async fn lock(self, asked: args::Lock) -> Result<(), Failure> {
         let lock = self.acquire(&asked).await?;
         self.progress.clear();
-        let Some(ended) = run_under(&lock, &asked).await.transpose() else {
-            return Err(Failure::LockLost(asked.name));
+        let ended = match job::run(&lock, &asked).await {
+            Ok(Report { end, survivors: Some(survivors), .. }) => {
+                // Dropping it would release it.
+                std::mem::forget(lock);
+                return Err(Failure::NotStopped {
+                    was_lost: matches!(end, End::LockLost),
+                    survivors,
+                });
+            }
+            Ok(Report { end: End::NotStarted(number), .. }) => {
+                Err(io::Error::from_raw_os_error(number))
+            }
+            Ok(Report { end: End::Exited(code), leftovers, .. }) if lock.is_held() => {
+                if !leftovers.is_empty() {
+                    self.progress.warn(&format!(
+                        "processes outlived the command, and were stopped ({}): have it wait for \
+                         them, or add --leave-running",
+                        leftovers.join(", ")
+                    ));
+                }
+                Ok(code)
+            }
+            Ok(_) => return Err(Failure::LockLost(asked.name)),
+            Err(error) => Err(error),
         };
         if let Err(error) = lock.release().await {
             self.warn(&format!("the lock may stay until its TTL is over: {error}"));
@@ -49,20 +72,4 @@ impl<W: Write> Session<'_, W> {
             error => error.into(),
         })
     }
-}
-
-/// The command's exit code; `None` if the lock was lost before it was seen to end.
-async fn run_under(lock: &Lock, asked: &args::Lock) -> io::Result<Option<u8>> {
-    let mut command = Command::new(&asked.command[0]);
-    command.args(&asked.command[1..]).env(TOKEN_VARIABLE, lock.token().to_string());
-    let mut job = Job::start(command)?;
-    tokio::select! {
-        code = job.finish() => if lock.is_held() {
-            return code.map(Some);
-        },
-        () = lock.lost() => {}
-    }
-    // A lock that cannot be renewed counts as lost at least this long before its lease ends.
-    job.stop(asked.ttl / 10).await;
-    Ok(None)
 }
