@@ -6,6 +6,7 @@
 //!
 //! *Invariant:* a [`Stopped`] names every record that was written, and every one that may have been.
 
+mod ambiguity;
 mod csv;
 mod detect;
 mod json;
@@ -25,6 +26,7 @@ use crate::{
     error::{Error, Result},
     options::Options,
 };
+pub use ambiguity::Ambiguity;
 pub use report::{Cause, ImportFormat, Imported, Place, Span, Stopped};
 
 /// A batch ends at this many keys, or at this many bytes of keys and values.

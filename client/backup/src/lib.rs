@@ -45,7 +45,7 @@ mod writer;
 pub use create::create;
 pub use error::{Error, Result};
 pub use export::Export;
-pub use import::{Cause, Import, ImportFormat, Imported, Place, Span, Stopped, import};
+pub use import::{Ambiguity, Cause, Import, ImportFormat, Imported, Place, Span, Stopped, import};
 pub use manifest::{
     Checksum, FORMAT, FileSum, KEYSPACE_FORMAT, KeyspaceSettings, Manifest, Module, Part, SlotSum,
     Totals,

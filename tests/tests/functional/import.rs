@@ -294,3 +294,33 @@ async fn puts_that_get_no_answer_are_reported_as_perhaps_imported() {
     let message = stopped.unwrap_err().to_string();
     assert!(message.ends_with("; perhaps imported: line 2 to line 3"), "{message}");
 }
+
+#[test]
+fn ambiguous_input_is_imported_with_a_warning_that_names_its_place() {
+    let node = Node::start();
+    for (text, kind, said) in [
+        ("key,value\na,1\nTotal:,1", "totals", "line 3: \"Total:\" may label a row of totals"),
+        ("key,value\na,5\" disk\nb,3\"", "bare_quote", "line 2 and 1 more: "),
+        ("key,value\n'a',1", "other_quotes", "line 2: "),
+        ("key,value\na,\"1\nb,2\"", "joined_rows", "line 2: "),
+        ("key;value\na;1,23457E+15", "rounded_number", "line 2: "),
+        ("key,value\na,ZoÃ«", "encoding", "line 2: "),
+        ("key,value\na ,1", "spaces", "line 2: "),
+        ("key,value\n# old, unused", "comment spaces", "line 2: "),
+        ("key,value\na,1\nKey,Value", "repeated_header", "line 3: "),
+        ("a,1\nkey,value\nz,2", "skipped_row", "line 1: \"a,1\" is skipped"),
+        ("key,value,note\na,1,\nb,2,new", "ignored_column", "line 3: \"note\""),
+        ("key,value\na,1\na,2", "repeated_key", "line 3: \"a\""),
+        (r#"[{"key":"a","value":"1"},{"key":"a","value":"2"}]"#, "repeated_key", "record 2: "),
+        (r#"{"key":"a","value":"MQ=="}"#, "base64", "line 1: "),
+        ("Title\nkey,value\n\"#a \",\"5\"\"\"\nb,\"1E+15\"\nc,MQ==\nc,MQ==\nd,\"Zoë\nB\"", "", ""),
+        ("key, value\ntotal/a, 1", "", ""),
+    ] {
+        let ran = import(&node, &[], text);
+        assert_eq!((ran.code, ran.stderr.is_empty()), (0, said.is_empty()), "{text}: {ran:?}");
+        assert!(ran.stderr.contains(said), "{text}: {ran:?}");
+        let checked = import(&node, &["--dry-run", "--output", "json"], text).json().remove(0);
+        let found = checked["ambiguities"].as_array().unwrap().iter();
+        assert_eq!(Vec::from_iter(found.map(|one| one["kind"].as_str().unwrap())).join(" "), kind);
+    }
+}

@@ -3,9 +3,12 @@
 //! Quotes are those of RFC 4180. A quote that is never closed is an error: a lenient reader would store the
 //! rest of the file as one value.
 
+mod ambiguous;
+
 use std::io::BufRead;
 
 use super::{
+    ambiguity::Ambiguities,
     record::{
         Cell, Emit, FLAGS, Fields, KEY, KEY_BASE64, Name, TTL_MS, VALUE, VALUE_BASE64, letters,
     },
@@ -37,10 +40,16 @@ struct Column {
     has_content: bool,
 }
 
+struct Field {
+    bytes: Vec<u8>,
+    is_quoted: bool,
+}
+
 struct Table {
     dialect: Dialect,
     columns: Vec<Column>,
     skipped_lines: u64,
+    ambiguities: Ambiguities,
 }
 
 /// `indent` is the part of the current line that was already consumed.
@@ -62,6 +71,7 @@ pub(super) fn read(
             table.skipped_lines += 1;
             continue;
         }
+        table.note_ambiguities(place, &row);
         emit(table.fields(place, row).map_err(at)?.decode(ImportFormat::Csv)?)?;
     }
     let ignored = table.columns.into_iter().filter(|column| column.name.is_none());
@@ -70,6 +80,7 @@ pub(super) fn read(
         format: ImportFormat::Csv,
         skipped_lines: table.skipped_lines,
         ignored_columns: ignored.collect(),
+        ambiguities: table.ambiguities.0,
         ..Imported::default()
     })
 }
@@ -77,15 +88,30 @@ pub(super) fn read(
 fn find_header(source: &mut Source<impl BufRead>, mut line: Vec<u8>) -> Result<Table, Fault> {
     let start = Place::of_line(source.line());
     let (mut skipped_lines, mut problem) = (0, NO_HEADER);
+    // For each separator, the lines above the header that would be rows with it.
+    let mut above = SEPARATORS.map(|_| Ambiguities::default());
     for _ in 0..HEADER_WITHIN_LINES {
         let place = Place::of_line(source.line());
         let at = |problem: String| place.fault(problem);
         source.begin_record();
         source.take_while(&mut line, |byte| !is_line_end(byte)).map_err(at)?;
         source.skip_line_end().map_err(at)?;
-        if let Some((dialect, columns)) = SEPARATORS.into_iter().find_map(|by| header(&line, by)) {
-            check_columns(&columns).map_err(at)?;
-            return Ok(Table { dialect, columns, skipped_lines });
+        for (separator, rows) in SEPARATORS.into_iter().zip(&mut above) {
+            if let Some((dialect, columns)) = header(&line, separator) {
+                check_columns(&columns).map_err(at)?;
+                return Ok(Table {
+                    dialect,
+                    columns,
+                    skipped_lines,
+                    ambiguities: std::mem::take(rows),
+                });
+            }
+            let fields = line.split(|byte| *byte == separator);
+            if fields.filter(|field| !field.trim_ascii().is_empty()).count() > 1 {
+                let remark = "is skipped as a title, but looks like a row: move it below the header, \
+                              or remove it";
+                rows.note("skipped_row", place, &line, remark);
+            }
         }
         match line.trim_ascii_start() {
             [b'P', b'K', 3, 4, ..] | [0x1f, 0x8b, ..] if skipped_lines == 0 => {
@@ -107,8 +133,8 @@ fn find_header(source: &mut Source<impl BufRead>, mut line: Vec<u8>) -> Result<T
 /// Reads a line as a header, if it names a key and a value with this separator.
 fn header(line: &[u8], separator: u8) -> Option<(Dialect, Vec<Column>)> {
     let titles = Dialect { separator, is_padded: true }.row(&mut Source::new(line)).ok()??;
-    let column = |(number, title): (usize, &Vec<u8>)| {
-        let title = String::from_utf8_lossy(title).trim().to_owned();
+    let column = |(number, title): (usize, &Field)| {
+        let title = String::from_utf8_lossy(&title.bytes).trim().to_owned();
         let name = Name::find(&title).filter(|name| STORED.contains(name));
         let title = if title.is_empty() { format!("column {number}") } else { title };
         Column { title, name, has_content: false }
@@ -145,13 +171,13 @@ fn check_columns(columns: &[Column]) -> Result<(), String> {
 }
 
 /// Whether a row is the dashes that Markdown and SQL shells put under a header.
-fn is_rule(row: &[Vec<u8>]) -> bool {
-    let is_dashes = |field: &Vec<u8>| field.iter().all(|byte| b"-: ".contains(byte));
-    row.iter().all(is_dashes) && row.iter().filter(|field| field.len() >= 3).count() >= 2
+fn is_rule(row: &[Field]) -> bool {
+    let is_dashes = |field: &Field| field.bytes.iter().all(|byte| b"-: ".contains(byte));
+    row.iter().all(is_dashes) && row.iter().filter(|field| field.bytes.len() >= 3).count() >= 2
 }
 
 impl Table {
-    fn fields(&mut self, place: Place, row: Vec<Vec<u8>>) -> Result<Fields, String> {
+    fn fields(&mut self, place: Place, row: Vec<Field>) -> Result<Fields, String> {
         let (found, expected) = (row.len(), self.columns.len());
         if found > expected {
             let separator = char::from(self.dialect.separator);
@@ -165,7 +191,7 @@ impl Table {
             return Err(format!("it ends before the column {}", quoted(&column.title)));
         }
         let mut fields = Fields::new(place);
-        for (column, field) in self.columns.iter_mut().zip(row) {
+        for (column, Field { bytes: field, .. }) in self.columns.iter_mut().zip(row) {
             let is_blank = field.trim_ascii().is_empty();
             column.has_content |= !is_blank;
             match column.name {
@@ -188,13 +214,14 @@ impl Table {
 
 impl Dialect {
     /// Reads a row and its line end; `None` if the row is empty.
-    fn row(self, source: &mut Source<impl BufRead>) -> Result<Option<Vec<Vec<u8>>>, String> {
+    fn row(self, source: &mut Source<impl BufRead>) -> Result<Option<Vec<Field>>, String> {
         source.begin_record();
         let (mut row, mut has_content) = (Vec::new(), false);
         loop {
             source.skip_while(|byte| self.is_padded && byte == b' ')?;
             let mut field = Vec::new();
-            if source.skip(b'"')? {
+            let is_quoted = source.skip(b'"')?;
+            if is_quoted {
                 take_quoted(source, &mut field)?;
                 has_content |= !field.is_empty();
             } else {
@@ -205,7 +232,7 @@ impl Dialect {
                 }
                 has_content |= !field.trim_ascii().is_empty();
             }
-            row.push(field);
+            row.push(Field { bytes: field, is_quoted });
             if !source.skip(self.separator)? {
                 break;
             }

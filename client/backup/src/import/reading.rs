@@ -15,7 +15,9 @@ use tokio::{
 };
 
 use super::{
-    BATCH_BYTES, BATCH_KEYS, csv, json,
+    BATCH_BYTES, BATCH_KEYS,
+    ambiguity::RecordCheck,
+    csv, json,
     record::{Emit, Record},
     report::{Fault, ImportFormat, Imported, Place},
     source::{Source, is_line_end, unreadable},
@@ -106,7 +108,9 @@ fn parse_in_batches(
     };
     let (mut batch, mut bytes) = (Vec::new(), 0);
     let (mut keys, mut leased_keys, mut flagged_keys) = (0, 0, 0);
+    let mut check = RecordCheck::default();
     let parsed = parse(feed, format, &mut |record: Record| {
+        check.push(&record);
         keys += 1;
         leased_keys += u64::from(record.has_lease);
         flagged_keys += u64::from(record.has_flags);
@@ -119,7 +123,11 @@ fn parse_in_batches(
         send(mem::take(&mut batch))
     });
     send(batch)?;
-    Ok(Imported { keys, leased_keys, flagged_keys, ..parsed? })
+    let mut imported = Imported { keys, leased_keys, flagged_keys, ..parsed? };
+    let is_text = matches!(imported.format, ImportFormat::Json | ImportFormat::Csv);
+    imported.ambiguities.extend(check.finish(is_text && format.is_none()));
+    imported.ambiguities.sort_by_key(|ambiguity| ambiguity.place.line);
+    Ok(imported)
 }
 
 /// Tells JSON from CSV by the first character.

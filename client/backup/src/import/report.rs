@@ -4,6 +4,8 @@ use std::fmt;
 
 use raft_kv_client::Error as ClientError;
 
+use super::Ambiguity;
+
 /// A format that an import reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -37,6 +39,8 @@ pub struct Imported {
     pub skipped_lines: u64,
     /// The columns of a CSV file whose content is not stored.
     pub ignored_columns: Vec<String>,
+    /// The input that may have been meant otherwise than it was read, in the order of its lines.
+    pub ambiguities: Vec<Ambiguity>,
 }
 
 /// Where a record begins.

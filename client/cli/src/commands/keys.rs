@@ -46,6 +46,16 @@ impl<W: Write> Session<'_, W> {
             let client = self.builder.clone().connect().await?;
             import.run(&client, input, &self.bulk(&asked.rate)).await?
         };
+        let mut ambiguities = Vec::new();
+        for found in &imported.ambiguities {
+            self.warn(&found.to_string());
+            ambiguities.push(json!({
+                "kind": found.kind,
+                "place": found.place.to_string(),
+                "count": found.count,
+                "message": found.message,
+            }));
+        }
         let object = json!({
             "keys": imported.keys.to_string(),
             "dry_run": asked.dry_run,
@@ -55,6 +65,7 @@ impl<W: Write> Session<'_, W> {
             "partial_export": imported.is_partial,
             "skipped_lines": imported.skipped_lines,
             "ignored_columns": imported.ignored_columns,
+            "ambiguities": ambiguities,
         });
         self.print(&summary(&imported, &asked), [object])
     }
