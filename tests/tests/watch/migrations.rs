@@ -1,42 +1,25 @@
 //! The SDK's gradual steps and named timers, in built modules on a node.
 
-use std::{fs, ops::Range, path::Path, process::Command, thread, time::Duration};
+use std::{ops::Range, thread, time::Duration};
 
-use raft_kv_tests::{Node, NodeOptions, binary, cli, wait_for, workspace};
+use raft_kv_tests::{Node, NodeOptions, cli, wait_for};
+
+use crate::fixture;
 
 const LIMIT: Duration = Duration::from_secs(300);
 /// The rows of one call, well within its fuel.
 const PAGE: u64 = 5000;
 
-/// Versions 1.0.0 to 3.0.0 of `fixtures/prices.rs`. The manifest leaves the crate type to the tool.
+/// Versions 1.0.0 to 3.0.0 of `fixtures/prices.rs`.
 fn build_versions() -> Vec<Vec<u8>> {
-    // The project stays, because a new one may have to compile the standard library.
-    let project = Path::new(env!("CARGO_TARGET_TMPDIR")).join("prices");
-    fs::create_dir_all(project.join("src")).unwrap();
-    let lock = fs::File::create(project.join("lock")).unwrap();
-    lock.lock().unwrap();
     let build = |layout: u32, options: &str| {
-        let manifest = format!(
-            "package = {{ name = 'prices', version = '{layout}.0.0', edition = '2024' }}\n\
-             dependencies.raft-kv-sdk.path = '{}'\n[workspace]\n",
-            workspace().join("sdk").display()
-        );
-        fs::write(project.join("Cargo.toml"), manifest).unwrap();
         let source = include_str!("../../fixtures/prices.rs");
         let export = format!("raft_kv_sdk::plugin!(Shop, {options} layout: LAYOUT_{layout});");
-        fs::write(project.join("src/lib.rs"), [source, &export].concat()).unwrap();
-        let mut tool = Command::new(binary("raft-kv-plugin"));
-        let output = tool.arg("build").current_dir(&project).output().unwrap();
-        (output.status.code().unwrap(), String::from_utf8_lossy(&output.stderr).into_owned())
+        fixture::build("prices", &format!("{layout}.0.0"), &[source, &export].concat())
     };
-    let (code, error) = build(1, "");
-    assert!(code == 1 && error.contains("plugin!(Machine, wake)"), "{error}");
-    let modules = (1..=3).map(|layout| {
-        let (code, error) = build(layout, "wake,");
-        assert_eq!(code, 0, "{error}");
-        fs::read(project.join("target/prices.wasm")).unwrap()
-    });
-    modules.collect()
+    let error = build(1, "").unwrap_err();
+    assert!(error.contains("plugin!(Machine, wake)"), "{error}");
+    (1..=3).map(|layout| build(layout, "wake,").unwrap()).collect()
 }
 
 fn client(node: &Node, line: &str) -> Result<(), String> {
@@ -87,6 +70,10 @@ fn convert_with_a_restart(versions: &[Vec<u8>], items: u64) -> Node {
     set(&node, last..items, 700);
     assert_eq!(count(&node, 0..middle, 300), middle);
     wait_for_line(&node, "the next row failed");
+    wait_for("a warning of the stuck step", LIMIT, || {
+        let shown = cli::run(&node.endpoint(), ["keyspace", "show", "default"]);
+        (shown.text() + &shown.stderr).contains("gradual step").then_some(())
+    });
 
     node.kill();
     node.restart();
@@ -131,4 +118,29 @@ fn a_gradual_step_converts_a_slot_above_the_limit_of_a_switch() {
     going_back.join().unwrap();
     wait_for_line(&node, "runs prices 1.0.0");
     assert_eq!([3, 5, 7].map(|euros| count(&node, 0..600_000, euros)), [599_998, 1, 1]);
+}
+
+#[test]
+#[ignore = "needs a compiler for wasm32: make test runs it if there is one"]
+fn an_undo_reports_lost_values_however_long_the_list_of_breaks_is() {
+    let node = NodeOptions::new().shards(1).start();
+    for module in &build_versions()[..2] {
+        post(&node, "/admin/plugin", module);
+    }
+    // The breaks of 32 shards with such names exceed a message.
+    let name = "k".repeat(48);
+    client(&node, &format!("keyspace create {name} --plugin prices --shards 32")).unwrap();
+    for slot in 0..32 {
+        let mut keys = (0..10_000).map(|number| format!("k{number}"));
+        let key = keys.find(|key| raft_kv_proto::slot_of(key.as_bytes(), 32) == slot).unwrap();
+        post(&node, &format!("/ks/{name}/apply/{key}"), b"0,1,150");
+    }
+    for canary in [0, 31] {
+        // A canary without requests fails.
+        let line = format!(
+            "--keyspace {name} plugin activate prices 1.0.0 --canary {name}.{canary} --canary-time 1s"
+        );
+        let said = client(&node, &line).unwrap_err();
+        assert!(said.contains(&format!("partly undone: {name}.{canary} ")), "{said}");
+    }
 }

@@ -388,7 +388,8 @@ fn summary(copy: &MetaState, activate: &Activate) -> String {
         })
     };
     let shards: Vec<String> = activate.switched.iter().filter_map(described).collect();
-    let warning = activate.switched.values().find_map(|switch| switch.warning.as_ref());
+    let warning =
+        activate.switched.values().find_map(|switch| switch.warning.as_deref().map(remarks::shown));
     let warning = warning.map_or_else(String::new, |warning| format!("; warning: {warning}"));
     match (shards.as_slice(), activate.direction) {
         ([], _) => format!("the shards ran {label} already"),

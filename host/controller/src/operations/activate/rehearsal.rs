@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use raft_kv_topology::{PluginId, ShardDescriptor, meta::Switch};
+use raft_kv_topology::{LOSS, PluginId, ShardDescriptor, SlotRange, meta::Switch};
 use raft_lite::GroupId;
 
 use super::{Goal, Purpose, Stage, Switching, look, remarks};
@@ -26,19 +26,22 @@ pub(crate) struct Rehearsal {
     first: GroupId,
     tried: BTreeSet<GroupId>,
     breaks: Vec<String>,
+    /// The slots of the shards that lose values.
+    lossy: Vec<SlotRange>,
 }
 
 /// The check of one shard.
 pub(crate) struct Checking {
     rehearsal: Rehearsal,
     shard: String,
+    slots: Vec<SlotRange>,
     call: Call,
     failures: u32,
 }
 
 impl Rehearsal {
     pub(super) fn new(named: PluginId, first: GroupId) -> Self {
-        Rehearsal { named, first, tried: BTreeSet::new(), breaks: Vec::new() }
+        Rehearsal { named, first, tried: BTreeSet::new(), breaks: Vec::new(), lossy: Vec::new() }
     }
 }
 
@@ -56,7 +59,10 @@ impl Switching<'_> {
             Some(shard) => look(shard.group, Purpose::Rehearse(Box::new(rehearsal))),
             None => look(
                 rehearsal.first,
-                Purpose::Choose(rehearsal.named, remarks::warning(&rehearsal.breaks)),
+                Purpose::Choose(
+                    rehearsal.named,
+                    remarks::warning(&rehearsal.breaks, rehearsal.lossy),
+                ),
             ),
         }
     }
@@ -71,7 +77,14 @@ impl Switching<'_> {
         }
         let goal = Goal::of_switch(self.activate, &Switch::of(shard, to));
         let call = goal.into_trial(shard.group, self.activate.terms.force).checking(Bytes::new());
-        Checking { rehearsal, shard: shard.name.clone(), call, failures: 0 }.ask()
+        Checking {
+            rehearsal,
+            shard: shard.name.clone(),
+            slots: shard.slots.clone(),
+            call,
+            failures: 0,
+        }
+        .ask()
     }
 
     pub(super) fn checked(&self, checking: Checking, reply: Reply) -> Next {
@@ -96,6 +109,9 @@ impl Switching<'_> {
             .ask();
         }
         let mut rehearsal = checking.rehearsal;
+        if trial.breaks.iter().any(|line| line.starts_with(LOSS)) {
+            rehearsal.lossy.extend(checking.slots);
+        }
         for line in trial.breaks {
             if rehearsal.breaks.len() < MAX_BREAKS && !rehearsal.breaks.contains(&line) {
                 rehearsal.breaks.push(line);

@@ -1,12 +1,18 @@
 //! Breaks and partial undos in an activation's message. Its record has no other place for them that every
 //! release keeps.
 
-use raft_kv_topology::meta::Switch;
+use raft_kv_topology::{LOSS, Slot, SlotRange, meta::Switch, normalized, overlap};
 
 const BREAKS: &str = "it breaks: ";
 const SEPARATOR: &str = " | ";
 /// Each step stores the message.
 const MAX_BREAKS_BYTES: usize = 4 << 10;
+
+/// It ends a switch's warning, before the slots in which the activation loses values. The list of breaks
+/// may be cut, and shards may be split after their check.
+const LOSSY_SLOTS: &str = " | slots that lose values:";
+/// The last range covers any further ones, so an undo may report too many shards, but never too few.
+const MAX_LOSSY_RANGES: usize = 512;
 
 const SHARD: &str = "; shard ";
 pub(super) const STAYS: &str = " stays with it: ";
@@ -25,8 +31,8 @@ pub(super) fn set_retreats(switch: &mut Switch, retreats: bool) {
     switch.warning = Some(warning).filter(|warning| !warning.is_empty());
 }
 
-/// The warning that ends a message, if there are breaks.
-pub(super) fn warning(breaks: &[String]) -> Option<String> {
+/// The warning of the first switch, if there are breaks.
+pub(super) fn warning(breaks: &[String], lossy: Vec<SlotRange>) -> Option<String> {
     let mut bytes = 0;
     let fitting = breaks.iter().take_while(|line| {
         bytes += line.len();
@@ -36,7 +42,42 @@ pub(super) fn warning(breaks: &[String]) -> Option<String> {
     if lines.len() < breaks.len() {
         lines.push(format!("and {} more, which a dry run lists", breaks.len() - lines.len()));
     }
-    (!lines.is_empty()).then(|| format!("{BREAKS}{}", lines.join(SEPARATOR)))
+    let mut lossy = normalized(lossy);
+    if lossy.len() > MAX_LOSSY_RANGES {
+        lossy[MAX_LOSSY_RANGES - 1].end = lossy[lossy.len() - 1].end;
+        lossy.truncate(MAX_LOSSY_RANGES);
+    }
+    let mut slots =
+        Vec::from_iter(lossy.iter().map(|range| format!("{}..{}", range.start.0, range.end.0)));
+    if !slots.is_empty() {
+        slots.insert(0, LOSSY_SLOTS.to_owned());
+    }
+    (!lines.is_empty()).then(|| format!("{BREAKS}{}{}", lines.join(SEPARATOR), slots.join(" ")))
+}
+
+/// A switch's warning, if it has the activation's breaks.
+pub(super) fn with_breaks(switch: &Switch) -> Option<&str> {
+    switch.warning.as_deref().filter(|warning| warning.contains(BREAKS))
+}
+
+/// The part of a switch's warning that is for people.
+pub(super) fn shown(warning: &str) -> &str {
+    warning.rsplit_once(LOSSY_SLOTS).map_or(warning, |(shown, _)| shown)
+}
+
+/// The break by which a shard loses values, according to a switch's warning.
+pub(super) fn loss_in(warning: &str, shard: &str, slots: &[SlotRange]) -> Option<String> {
+    let (shown, lossy) = warning.rsplit_once(LOSSY_SLOTS)?;
+    let range = |text: &str| {
+        let (start, end) = text.split_once("..")?;
+        Some(SlotRange { start: Slot(start.parse().ok()?), end: Slot(end.parse().ok()?) })
+    };
+    let is_own = |line: &String| {
+        line.starts_with(LOSS)
+            && [':', ','].iter().any(|end| line.contains(&format!(" in {shard}{end}")))
+    };
+    overlap(&Vec::from_iter(lossy.split(' ').filter_map(range)), slots)
+        .then(|| breaks_in(shown).into_iter().find(is_own).unwrap_or_else(|| LOSS.to_owned()))
 }
 
 /// The breaks that an activation's message warns of.

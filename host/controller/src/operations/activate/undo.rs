@@ -9,7 +9,7 @@ use raft_lite::GroupId;
 
 use super::{
     Goal, Purpose, Stage, Switching, has_unknown_child, heirs, look,
-    remarks::{DIFFERS, STAYS, breaks_in, not_restored},
+    remarks::{DIFFERS, STAYS, loss_in, not_restored, with_breaks},
 };
 use crate::{
     attempt::{Next, ask, ask_each, changed, flush, stop_changes, undone, wait},
@@ -37,7 +37,8 @@ impl Switching<'_> {
         after.switched.remove(&group);
         add_heirs(&mut after, self.at.copy, group, switch);
         // One switch has the breaks of all.
-        if let Some(next) = after.switched.values_mut().next().filter(|_| switch.warning.is_some())
+        if let Some(next) =
+            after.switched.values_mut().next().filter(|_| with_breaks(switch).is_some())
         {
             next.warning.clone_from(&switch.warning);
         }
@@ -62,13 +63,8 @@ impl Switching<'_> {
             let asks = ask_each(self.at.publish(&shard)).then(stop_changes(&shard));
             return asks.resume(Stage::Voided(after));
         }
-        let warning = self.activate.switched.values().find_map(|switch| switch.warning.as_deref());
-        let is_here = |line: &str| {
-            [':', ','].iter().any(|end| line.contains(&format!(" in {}{end}", shard.name)))
-        };
-        let loss = breaks_in(warning.unwrap_or_default())
-            .into_iter()
-            .find(|line| line.starts_with(LOSS) && is_here(line));
+        let warning = self.activate.switched.values().find_map(with_breaks);
+        let loss = warning.and_then(|warning| loss_in(warning, &shard.name, &shard.slots));
         let trial = Goal::of_undo(switch).into_trial(shard.group, true).checking(Bytes::new());
         ask(trial).resume(Stage::UndoTrial(Box::new(Undo { after, shard, loss })))
     }

@@ -1,6 +1,7 @@
 //! The state of a check between two of its calls. The caller keeps it, so that a new leader can go on.
 
 use prost::Message;
+use raft_kv_topology::LOSS;
 
 const MAX_FINDINGS: usize = 64;
 const MAX_CHARS: usize = 300;
@@ -52,9 +53,14 @@ impl Findings {
         let problem = format!("{problem:.MAX_CHARS$}");
         if let Some(known) = self.found.iter_mut().find(|known| known.problem == problem) {
             known.rows += 1;
-        } else if self.found.len() < MAX_FINDINGS {
+        } else if self.found.len() < MAX_FINDINGS || self.is_first_loss(&problem) {
             self.found.push(Finding { problem, rows: 1, example: example() });
         }
+    }
+
+    /// An undo is reported by it, so it is kept beyond the limit.
+    fn is_first_loss(&self, problem: &str) -> bool {
+        problem.starts_with(LOSS) && !self.found.iter().any(|known| known.problem.starts_with(LOSS))
     }
 
     /// A line for each finding. Those about rows come first, as a long list is cut.
