@@ -40,8 +40,14 @@ pub async fn create(
     base: Option<&Path>,
     options: &Options,
 ) -> Result<Manifest> {
-    let Scope { admin, cluster, keyspace, slots } = Scope::of(client, options).await?;
-    let manifest = Manifest { keyspace, ..empty_manifest(cluster.cluster_id, slots) };
+    let scope = Scope::of(client, options).await?;
+    if scope.is_closed(options).await? {
+        let message =
+            "a backup is being restored into the keyspace: finish or abort that restore first";
+        return Err(Error::Refused(message.to_owned()));
+    }
+    let Scope { admin, cluster, keyspace, slots, events } = scope;
+    let manifest = Manifest { keyspace, events, ..empty_manifest(cluster.cluster_id, slots) };
     let base = match base {
         Some(base) => Some(Base::read(base.to_owned(), &manifest).await?),
         None => None,
@@ -74,6 +80,7 @@ pub(crate) fn empty_manifest(cluster_id: String, slots: u32) -> Manifest {
         plugins: Vec::new(),
         parts: Vec::new(),
         keyspace: KeyspaceSettings::default(),
+        events: None,
     }
 }
 

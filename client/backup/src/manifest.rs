@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, fmt, fs, io::ErrorKind, path::Path};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use raft_kv_client::RaftKVClient;
+use raft_kv_client::{EventMode, RaftKVClient};
 use raft_kv_proto::{
     keyspace::{DEFAULT_KEYSPACE, MAX_CONFIG_BYTES, MAX_KEYSPACE_SLOTS, check_keyspace_name},
     rows::Digest,
@@ -58,6 +58,10 @@ pub struct Manifest {
     /// The source keyspace.
     #[serde(default, skip_serializing_if = "KeyspaceSettings::is_implied")]
     pub keyspace: KeyspaceSettings,
+    /// The keyspace's setting `events`, unless that is the default. The id does not cover it, so
+    /// programs that do not know it still read the backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub events: Option<String>,
 }
 
 /// A keyspace's name and quotas.
@@ -195,6 +199,10 @@ impl Manifest {
         client.keyspace_name().unwrap_or(&self.keyspace.name)
     }
 
+    pub(crate) fn event_mode(&self) -> Option<EventMode> {
+        self.events.as_ref()?.parse().ok()
+    }
+
     fn least_format(&self) -> u32 {
         match self.keyspace.is_implied() && self.parts.iter().all(|part| part.config.is_empty()) {
             true => FORMAT,
@@ -207,12 +215,15 @@ impl Manifest {
     }
 
     fn own_checksum(&self) -> Checksum {
-        let unnamed = Manifest { id: Checksum(0), ..self.clone() };
+        let unnamed = Manifest { id: Checksum(0), events: None, ..self.clone() };
         Checksum(xxh3_64(&serde_json::to_vec(&unnamed).expect("a manifest has only plain fields")))
     }
 
     /// Validates the manifest. The error is phrased to follow the file's name.
     fn check(&self) -> Result<(), String> {
+        if self.events.is_some() && self.event_mode().is_none() {
+            return Err("has an unknown value of events".to_owned());
+        }
         if self.id != self.own_checksum() {
             return Err("does not match its own checksum".to_owned());
         }

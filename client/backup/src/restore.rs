@@ -1,6 +1,6 @@
 //! Restoring a backup into a new or empty keyspace.
 //!
-//! 1. The files are verified. The keyspace is created if need be (`keyspace`), and must have room (`fit`).
+//! 1. The files are verified. The keyspace is created closed if need be (`keyspace`), and must have room (`fit`).
 //! 2. Each shard gets the plugin of its slots while it is empty, and is closed to clients (`prepare`).
 //! 3. The rows go through the shards' logs (`rows`).
 //! 4. The shards' rows are read back and compared with the manifest.
@@ -81,7 +81,21 @@ pub(crate) async fn restore_verified(
     options.report(Stage::Opening, 0, (0, 0));
     restore.set_quotas().await?;
     take_step(&restore.scope.admin, Step::Seal, &shards, options).await?;
+    restore.scope.open(options).await?;
     take_step(&restore.scope.admin, Step::Open, &shards, options).await
+}
+
+/// Closes the keyspace that a backup was taken of, if it exists, ahead of its turn in a set.
+pub(crate) async fn close_existing(
+    client: &RaftKVClient,
+    folder: &Path,
+    manifest: &Manifest,
+    options: &Options,
+) -> Result<()> {
+    if let Some(scope) = Scope::find(client, &manifest.keyspace.name, options).await? {
+        Restore { scope, folder, manifest, options }.prepare().await?;
+    }
+    Ok(())
 }
 
 /// Whether a backup has yet to be restored into the keyspace that it was taken of. It changes nothing.
@@ -118,15 +132,19 @@ pub(crate) async fn is_pending(
 /// # Errors
 /// [`Error::Refused`] if the restore has all its rows and has begun to open the shards.
 pub async fn abort_restore(client: &RaftKVClient, options: &Options) -> Result<usize> {
-    let Scope { admin, slots, .. } = Scope::of(client, options).await?;
-    let shards = survey(&admin, slots, options).await?;
+    let scope = Scope::of(client, options).await?;
+    let shards = survey(&scope.admin, scope.slots, options).await?;
     if shards.iter().any(|shard| shard.is_sealed) {
         let message = "the restore is complete but for opening the shards, and cannot be aborted: \
                        run it again to finish it";
         return Err(Error::Refused(message.to_owned()));
     }
-    take_step(&admin, Step::Abort, &shards, options).await?;
-    Ok(shards.iter().filter(|shard| shard.restoring.is_some()).count())
+    let was_marked = scope.open(options).await?;
+    take_step(&scope.admin, Step::Abort, &shards, options).await?;
+    let was_closed = |shard: &&ShardPosition| {
+        shard.restoring.is_some() || (was_marked && shard.restored_from.is_none())
+    };
+    Ok(shards.iter().filter(was_closed).count())
 }
 
 impl Restore<'_> {

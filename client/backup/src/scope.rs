@@ -4,13 +4,15 @@
 //! gets its name or its slots. Below feature level 3 a cluster is the keyspace `default`, and is not asked
 //! for others: its nodes may not know those calls.
 
+mod mark;
+
 use raft_kv_client::{
-    Admin, ClusterKeyspace, ClusterShard, ClusterState, Error as ClientError, OperationState,
-    RaftKVClient,
+    Admin, ClusterKeyspace, ClusterShard, ClusterState, Error as ClientError, EventMode,
+    OperationState, RaftKVClient,
 };
 use raft_kv_proto::{
     FeatureLevel,
-    keyspace::DEFAULT_KEYSPACE,
+    keyspace::{DEFAULT_KEYSPACE, RestoreMark},
     v1::{ReadShardRequest, SlotRange},
 };
 
@@ -27,6 +29,8 @@ pub(crate) struct Scope {
     pub cluster: ClusterState,
     pub keyspace: KeyspaceSettings,
     pub slots: u32,
+    /// Its setting `events`, unless that is the default.
+    pub events: Option<String>,
 }
 
 impl Scope {
@@ -83,7 +87,7 @@ impl Scope {
             }
             check_owned(&cluster, name, &cluster.unowned_slots)?;
             let (keyspace, slots) = (KeyspaceSettings::default(), cluster.slots);
-            return Ok(Scope { admin, cluster, keyspace, slots });
+            return Ok(Scope { admin, cluster, keyspace, slots, events: None });
         }
         let found = admin.keyspace(name).await?;
         // Ids rise, so a lower one comes from a node that is behind.
@@ -100,9 +104,11 @@ impl Scope {
             )));
         }
         check_owned(&cluster, name, &found.unowned_slots)?;
-        let (max_rate, max_bytes) = (found.max_rate, found.max_bytes);
+        let (max_rate, max_bytes) = (RestoreMark::split(found.max_rate).1, found.max_bytes);
         let keyspace = KeyspaceSettings { name: name.to_owned(), max_rate, max_bytes };
-        Ok(Scope { admin, cluster, keyspace, slots: found.slots })
+        let events = Some(found.events)
+            .filter(|mode| mode.parse().is_ok_and(|mode: EventMode| mode != EventMode::default()));
+        Ok(Scope { admin, cluster, keyspace, slots: found.slots, events })
     }
 
     pub(crate) fn is_default(&self) -> bool {

@@ -16,7 +16,7 @@ use crate::{
     files::{self, blocking},
     manifest::Manifest,
     options::Options,
-    restore::{is_pending, restore_verified},
+    restore::{close_existing, is_pending, restore_verified},
     scope::confirmed_names,
     verify::{compare, verify},
 };
@@ -106,7 +106,8 @@ pub async fn compare_all(
 }
 
 /// Restores each backup of a set into the keyspace that it was taken of. All files and all keyspaces that
-/// exist are checked first. After a failure, call this again: it skips the keyspaces that are restored.
+/// exist are checked first, and then closed. After a failure, call this again:
+/// it skips the keyspaces that are restored.
 ///
 /// # Errors
 /// [`Error::Damaged`], or [`Error::InKeyspace`] with an error of [`restore`](crate::restore).
@@ -122,12 +123,15 @@ pub async fn restore_all(
         let was_skipped = !pending.map_err(Error::in_keyspace(&name))?;
         plan.push((folder, Restored { manifest, was_skipped }));
     }
-    for (folder, Restored { manifest, was_skipped }) in &plan {
-        if !was_skipped {
-            let name = &manifest.keyspace.name;
-            let done = restore_verified(&client.keyspace(name), folder, manifest, options).await;
-            done.map_err(Error::in_keyspace(name))?;
-        }
+    let pending = Vec::from_iter(plan.iter().filter(|(_, restored)| !restored.was_skipped));
+    for (folder, Restored { manifest, .. }) in &pending {
+        let closed = close_existing(client, folder, manifest, options).await;
+        closed.map_err(Error::in_keyspace(&manifest.keyspace.name))?;
+    }
+    for (folder, Restored { manifest, .. }) in pending {
+        let name = &manifest.keyspace.name;
+        let done = restore_verified(&client.keyspace(name), folder, manifest, options).await;
+        done.map_err(Error::in_keyspace(name))?;
     }
     Ok(plan.into_iter().map(|(_, restored)| restored).collect())
 }

@@ -1,4 +1,4 @@
-//! The names of keyspaces, the metadata that selects one, and their setting `events`.
+//! The names of keyspaces, the metadata that selects one, their setting `events`, and a restore's mark.
 
 use std::str::FromStr;
 
@@ -35,6 +35,41 @@ pub fn check_keyspace_name(name: &str) -> Result<(), String> {
         "{shown:?}: a keyspace's name has 1 to {MAX_NAME_BYTES} lower-case letters, digits, '-' \
          or '_', and begins with a letter or a digit"
     ))
+}
+
+/// A restore's mark on a keyspace. It is kept in the top 16 bits of the rate quota, which every
+/// release stores with the keyspace's creation. One that does not know the mark sees no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RestoreMark {
+    /// Only shards that a restore has filled serve. A change of the quota keeps this mark.
+    Closed = 0x7c15,
+    /// In a change of the quota: removes the mark.
+    Lifted = 0x7c16,
+}
+
+impl RestoreMark {
+    /// The view of a closed keyspace has this warning, and the quota without the mark.
+    pub const WARNING: &str = "a restore has closed it: if that was interrupted, run `restore` again, or `restore --abort`";
+    const RATE_BITS: u32 = 48;
+    const MAX_RATE: u64 = (1 << Self::RATE_BITS) - 1;
+
+    /// A rate quota with this mark.
+    pub fn on(self, max_rate: u64) -> u64 {
+        (self as u64) << Self::RATE_BITS | max_rate.min(Self::MAX_RATE)
+    }
+
+    /// The mark of a rate quota, and the quota without it.
+    pub fn split(max_rate: u64) -> (Option<Self>, u64) {
+        let is_set = |mark: &Self| *mark as u64 == max_rate >> Self::RATE_BITS;
+        let mark = [Self::Closed, Self::Lifted].into_iter().find(is_set);
+        (mark, mark.map_or(max_rate, |_| max_rate & Self::MAX_RATE))
+    }
+
+    /// Whether a rate quota has the mark [`Self::Closed`].
+    pub fn closes(max_rate: u64) -> bool {
+        Self::split(max_rate).0 == Some(Self::Closed)
+    }
 }
 
 /// The part of a keyspace's events that nodes keep for watches. Meta stores the numbers.

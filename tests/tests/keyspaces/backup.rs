@@ -1,5 +1,7 @@
 //! Backups, restores, exports and imports of keyspaces.
 
+mod closed;
+
 use std::{fs, path::PathBuf, pin::pin, time::Duration};
 
 use raft_kv_backup::{Error as BackupError, Manifest, Options, Stage};

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use raft_kv_client::{Admin, NewKeyspace, Quota, RaftKVClient};
+use raft_kv_proto::keyspace::RestoreMark;
 
 use super::{
     Restore,
@@ -53,7 +54,7 @@ impl<'a> Restore<'a> {
         Ok(restore)
     }
 
-    /// Sets those of the backup's quotas for which the keyspace has none of its own.
+    /// Sets those of the backup's quotas and settings for which the keyspace has none of its own.
     pub(super) async fn set_quotas(&self) -> Result<()> {
         let (own, saved) = (&self.scope.keyspace, &self.manifest.keyspace);
         let mut quota = Quota::new();
@@ -63,6 +64,9 @@ impl<'a> Restore<'a> {
         if own.max_bytes == 0 && saved.max_bytes != 0 {
             quota = quota.max_bytes(saved.max_bytes);
         }
+        if let Some(events) = self.manifest.event_mode().filter(|_| self.scope.events.is_none()) {
+            quota = quota.events(events);
+        }
         if quota != Quota::new() {
             persist(self.options, || self.scope.admin.set_keyspace_quota(&own.name, quota)).await?;
         }
@@ -70,9 +74,10 @@ impl<'a> Restore<'a> {
     }
 }
 
-/// A keyspace with as many slots and shards as the backup.
+/// A closed keyspace with as many slots and shards as the backup.
 fn same_shape(name: &str, manifest: &Manifest) -> NewKeyspace {
     NewKeyspace::new(name)
+        .max_rate(RestoreMark::Closed.on(0))
         .slots(manifest.slots)
         .shards(manifest.parts.len().min(MAX_FIRST_SHARDS) as u32)
 }

@@ -81,6 +81,9 @@ impl Restore<'_> {
                 self.check_fit().await?;
             }
             upload_modules(&self.scope.admin, self.folder, self.manifest, self.options).await?;
+            if rounds == 0 {
+                self.scope.close(self.options).await?;
+            }
             match self.advance(&shards).await {
                 Ok(()) => rounds += 1,
                 Err(error) => patience.after_conflict(error).await?,
@@ -135,6 +138,7 @@ impl Restore<'_> {
                 program_for(&self.scope.keyspace.name)
             )));
         }
+        self.scope.open(self.options).await?;
         take_step(&self.scope.admin, Step::Abort, shards, self.options).await?;
         Err(self.has_data(full))
     }

@@ -49,6 +49,7 @@ impl<W: Write> Session<'_, W> {
             }
             BackupCommand::Compare { dir, rate } => {
                 let (client, options) = (self.builder.clone().connect().await?, self.bulk(&rate));
+                self.warn_of_variable(&dir);
                 let all = match self.takes_all_in(&dir) {
                     true => backup::compare_all(&client, &dir, &options).await?,
                     false => vec![backup::compare(&client, &dir, &options).await?],
@@ -91,6 +92,7 @@ impl<W: Write> Session<'_, W> {
         let Some(dir) = restore.dir.filter(|_| !restore.abort) else {
             return self.abort_restore(&client, &options).await;
         };
+        self.warn_of_variable(&dir);
         let summaries = if self.takes_all_in(&dir) {
             let of_set = |Restored { manifest, was_skipped, .. }| {
                 let outcome = match was_skipped {
@@ -128,6 +130,21 @@ impl<W: Write> Session<'_, W> {
             _ => "the restore is aborted, and its data is removed\n".to_owned(),
         };
         self.print(&text, [json!({ "aborted_shards": shards })])
+    }
+
+    /// The variable does not choose where a backup goes.
+    fn warn_of_variable(&self, dir: &Path) {
+        if self.keyspace.is_none()
+            && let Ok(named) = std::env::var("RAFT_KV_KEYSPACE")
+            && let Ok(Manifest { keyspace, .. }) = Manifest::read(dir)
+            && !named.is_empty()
+            && named != keyspace.name
+        {
+            self.warn(&format!(
+                "this uses the backup's keyspace {}, not RAFT_KV_KEYSPACE: for {named}, add --keyspace",
+                keyspace.name
+            ));
+        }
     }
 
     fn takes_all_in(&self, dir: &Path) -> bool {

@@ -179,6 +179,9 @@ async fn serve(settings: Settings, stop: Stop) -> Result<(), NodeError> {
             return Ok(());
         }
     };
+    if settings.await_restore {
+        node.await_restore();
+    }
     stop.now_serving();
     tracing::info!("node {node_id} serves gRPC and HTTP on {}", node.address());
     tracing::info!("the console is at {scheme}://{}/console/", node.published_address());

@@ -1,11 +1,12 @@
 //! Shards that are lost during a restore, and replaced by empty ones.
 
 use raft_kv_backup::Stage;
-use raft_kv_client::RaftKVClient;
+use raft_kv_client::{Quota, RaftKVClient};
+use raft_kv_proto::keyspace::RestoreMark;
 use raft_kv_proto::v1::{
     ReadShardRequest, RestoreShardRequest, ShardContent, restore_shard_request::Step,
 };
-use raft_kv_tests::{ClusterOptions, NodeOptions, cli};
+use raft_kv_tests::{ClusterOptions, Node, NodeOptions, cli, http};
 
 use super::{Small, Watched, restore, seen, unfinished::interrupted};
 use crate::support::{done, slot_of};
@@ -22,6 +23,15 @@ async fn step(client: &RaftKVClient, old: &Small, shard: &str, step: Step) {
 /// A key of the first of three shards.
 fn key_of_shard_0() -> String {
     (0..1000).map(|number| format!("mine {number}")).find(|key| slot_of(key) < 64).unwrap()
+}
+
+/// Writes to a replaced shard, as a client of a node that does not know a restore's mark can.
+async fn write_too_early(node: &Node, client: &RaftKVClient) {
+    let path = http::path_of(key_of_shard_0().as_bytes());
+    assert_eq!(node.http().request("PUT", &path, b"").unwrap().status, 503);
+    let lifted = Quota::new().max_rate(RestoreMark::Lifted.on(0));
+    client.admin().set_keyspace_quota("default", lifted).await.unwrap();
+    client.put(key_of_shard_0(), "too early").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -57,7 +67,7 @@ async fn an_empty_shard_beside_sealed_and_opened_ones_is_filled() {
     step(&client, &old, "shard_0", Step::Seal).await;
     step(&client, &old, "shard_0", Step::Open).await;
     step(&client, &old, "shard_1", Step::Seal).await;
-    // It is empty and serves then, like a replacement.
+    // It is empty then, like a replacement.
     step(&client, &old, "shard_2", Step::Abort).await;
     client.put(key_of_shard_0(), "kept").await.unwrap();
     restore(&client, &old.folder("first")).await.unwrap();
@@ -70,7 +80,7 @@ async fn a_write_to_a_replaced_shard_does_not_cost_the_rows_of_the_others() {
     let old = Small::new().await;
     let (node, client) = interrupted(&old, Stage::Comparing, 10).await;
     step(&client, &old, "shard_0", Step::Abort).await;
-    client.put(key_of_shard_0(), "too early").await.unwrap();
+    write_too_early(&node, &client).await;
     let refused = restore(&client, &old.folder("first")).await.unwrap_err();
     assert!(refused.contains("shard shard_0 serves data"), "{refused}");
     let aborted = cli::run(&node.endpoint(), ["restore", "--abort", "--output", "json"]);
@@ -83,7 +93,7 @@ async fn a_replaced_shard_with_data_beside_a_sealed_one_is_not_taken_for_an_open
     let (node, client) = interrupted(&old, Stage::Comparing, 10).await;
     step(&client, &old, "shard_1", Step::Seal).await;
     step(&client, &old, "shard_0", Step::Abort).await;
-    client.put(key_of_shard_0(), "too early").await.unwrap();
+    write_too_early(&node, &client).await;
     let refused = restore(&client, &old.folder("first")).await.unwrap_err();
     assert!(refused.contains("shard shard_0 serves data"), "{refused}");
     for words in ["shard delete shard_0 --force", "shard create shard_0"] {

@@ -6,7 +6,10 @@ use std::{
 };
 
 use prost::Message;
-use raft_kv_proto::{FeatureLevel, keyspace::check_keyspace_name};
+use raft_kv_proto::{
+    FeatureLevel,
+    keyspace::{RestoreMark, check_keyspace_name},
+};
 use raft_kv_topology::{ETCD_PLUGIN, EventMode, KeyspaceId};
 use raft_lite::GroupId;
 use tokio::time::timeout;
@@ -162,8 +165,15 @@ impl AdminFront {
             self.router.catch_up_with_meta().await?;
             let feature = events.map_or("a quota", |_| "the setting events");
             self.meta.level().require(FeatureLevel::PLATFORM, feature)?;
-            let keyspace = self.meta.copy().keyspace_named(name)?.keyspace.id.0;
-            Ok(Change::SetQuota(SetQuota { keyspace, ..quota }))
+            let entry = self.meta.copy().keyspace_named(name)?;
+            let max_rate = max_rate.map(|asked| match RestoreMark::split(asked) {
+                (Some(RestoreMark::Lifted), rate) => rate,
+                (None, rate) if RestoreMark::closes(entry.quota.max_rate) => {
+                    RestoreMark::Closed.on(rate)
+                }
+                _ => asked,
+            });
+            Ok(Change::SetQuota(SetQuota { keyspace: entry.keyspace.id.0, max_rate, ..quota }))
         };
         call.apply(checked.await).await?;
         Ok(())
@@ -242,6 +252,8 @@ impl AdminFront {
             "a timer or a gradual step has failed on {failing} since the last activation, and may \
              be stuck: see `raft-kv-client plugin logs`"
         );
+        let closed =
+            RestoreMark::closes(entry.quota.max_rate).then(|| RestoreMark::WARNING.to_owned());
         let (keyspace, limits) = (entry.keyspace, limits_of(entry.allowance));
         let owned = normalized(shards.iter().flat_map(|shard| shard.slots.iter().copied()));
         KeyspaceDetails {
@@ -256,12 +268,12 @@ impl AdminFront {
             fuel: limits.fuel_per_command,
             memory_bytes: limits.memory_bytes as u64,
             bytes: reported().map(|(_, own)| own.bytes.0.unwrap_or(own.bytes.1)).sum(),
-            max_rate: entry.quota.max_rate,
+            max_rate: RestoreMark::split(entry.quota.max_rate).1,
             max_bytes: entry.quota.max_bytes,
             full: entry.is_full,
             events: entry.events.name(),
             running: running.iter().map(|id| self.plugin_of(copy, id)).collect(),
-            warnings: Vec::from_iter((!failing.is_empty()).then_some(warning)),
+            warnings: closed.into_iter().chain((!failing.is_empty()).then_some(warning)).collect(),
         }
     }
 }

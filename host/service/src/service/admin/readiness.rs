@@ -132,6 +132,14 @@ impl AdminFront {
         self.first_contact()
     }
 
+    /// Why a shard that could serve is closed, if it is; a sentence without its subject.
+    pub(super) fn why_closed(&self, group: GroupId) -> Option<&'static str> {
+        self.routing.table().group(group)?.is_restoring.then_some(
+            "is frozen until a backup is restored into it: run `restore`; to serve without one, run \
+             `restore --abort`, and start no node with --await-restore",
+        )
+    }
+
     /// Fails until another node was reached once. A later loss of contact may be the others' fault.
     fn first_contact(&self) -> Result<(), String> {
         if !self.has_had_contact.load(Relaxed) {
@@ -185,7 +193,9 @@ impl AdminFront {
         if status.role == Role::Leader && !self.raft.leads_settled(group) {
             return Some((APPLYING, "is applying its log".to_owned()));
         }
-        why_frozen(shard.record()).map(|reason| (FROZEN, reason.to_owned()))
+        why_frozen(shard.record())
+            .or_else(|| self.why_closed(group))
+            .map(|reason| (FROZEN, reason.to_owned()))
     }
 }
 

@@ -124,6 +124,9 @@ impl RequestRouter {
         }
         let moved_on = MovedOn::load(route);
         let is_fresh = consistency == Consistency::Linearizable;
+        if !is_fresh {
+            self.routing.check_generation(route)?;
+        }
         let mut is_confirmed = false;
         let latest = match requests {
             [request] if !is_long => {
@@ -210,6 +213,7 @@ impl RequestRouter {
     ) -> Result<ShardReader, ServiceError> {
         let open = || open_reader(self, route, consistency);
         if consistency == Consistency::Stale {
+            self.routing.check_generation(route)?;
             return open();
         }
         if self.raft.could_read(route.group) {

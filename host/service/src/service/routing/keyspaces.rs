@@ -47,17 +47,12 @@ impl KeyspaceRoute {
         KeyspaceRoute { keyspace, name, events, quota, is_full, counts, rate }
     }
 
-    /// Charges one operation to the quotas, or refuses it. `may_grow`: it may add data.
+    /// Counts one operation and charges it to the rate quota, or refuses it.
     #[inline]
     pub(in crate::service) fn admit(
         &self,
-        may_grow: bool,
         now: impl FnOnce() -> Instant,
     ) -> Result<(), ServiceError> {
-        if self.is_full && may_grow {
-            self.counts.over_bytes.fetch_add(1, Relaxed);
-            return Err(self.full_error());
-        }
         self.charge_rate(now)?;
         self.counts.admitted.fetch_add(1, Relaxed);
         Ok(())
