@@ -1,6 +1,7 @@
 //! Watches and waiting queries over plain gRPC and HTTP.
 
 mod bounds;
+mod browser;
 mod event_source;
 
 use std::time::Duration;

@@ -20,6 +20,10 @@ pub(super) struct EventSource {
 impl EventSource {
     /// Returns after the first progress mark.
     pub(super) async fn open(node: &Node, target: &str, last_id: &str) -> Self {
+        Self::try_open(node, target, last_id).await.expect("the first message is a progress mark")
+    }
+
+    pub(super) async fn try_open(node: &Node, target: &str, last_id: &str) -> Option<Self> {
         let stream = TokioIo::new(TcpStream::connect(node.address()).await.unwrap());
         let (mut sender, connection) = http1::handshake(stream).await.unwrap();
         tokio::spawn(connection);
@@ -30,8 +34,7 @@ impl EventSource {
         assert_eq!(answer.headers()["content-type"], "text/event-stream");
         let (body, unread, last_id) = (answer.into_body(), String::new(), String::new());
         let mut source = EventSource { body, unread, last_id };
-        assert_eq!(source.next().await.0, "progress");
-        source
+        (source.next().await.0 == "progress").then_some(source)
     }
 
     /// The type and the data of the next message.
