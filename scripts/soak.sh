@@ -7,6 +7,7 @@
 #   chaos      shards split, merge and move while real nodes are killed (tests/tests/chaos.rs)
 #   keyspaces  the same with five plugins, swaps and deleted keyspaces (tests/tests/keyspaces/chaos.rs)
 #   watch      50 watchers through faults, shard changes and swaps (tests/tests/watch/chaos.rs)
+#   strain     failing timers, a full queue and contended locks through faults (tests/tests/watch/strain.rs)
 #   sim        the simulator, one seed after the other, from SEED on
 #
 # Exit codes: 0 passed, 1 failed, 2 bad usage.
@@ -14,7 +15,7 @@ set -eu
 
 cd "$(dirname "$0")/.."
 usage() {
-    echo "usage: scripts/soak.sh disasters|chaos|keyspaces|watch|sim SECONDS [SEED]" >&2
+    echo "usage: scripts/soak.sh disasters|chaos|keyspaces|watch|strain|sim SECONDS [SEED]" >&2
     exit 2
 }
 
@@ -30,12 +31,16 @@ trap 'rm -f "$log"' EXIT
 result=passed
 
 case $name in
-    disasters | chaos | keyspaces | watch)
-        variable=RAFTKV_TEST_CHAOS filter=''
+    disasters | chaos | keyspaces | watch | strain)
+        variable=RAFTKV_TEST_CHAOS suite=$name
         [ "$name" != disasters ] || variable=RAFTKV_TEST_DISASTERS
-        case $name in keyspaces | watch) filter=chaos:: ;; esac
+        case $name in
+            keyspaces | watch) set -- chaos:: ;;
+            strain) suite='watch' && set -- --ignored strain:: ;;
+            *) set -- ;;
+        esac
         env "$variable=$seconds" "RAFTKV_TEST_SEED=$seed" \
-            cargo test --release --workspace --exclude raft-lite-sim --locked --test "$name" -- --nocapture "$filter" \
+            cargo test --release --workspace --exclude raft-lite-sim --locked --test "$suite" -- --nocapture "$@" \
             >"$log" 2>&1 || result=failed
         ;;
     sim)

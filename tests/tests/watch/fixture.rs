@@ -1,0 +1,28 @@
+//! Builds plugins from the sources in `tests/fixtures`.
+
+use std::{fs, path::Path, process::Command};
+
+use raft_kv_tests::{binary, workspace};
+
+/// The module, or the tool's error. The manifest leaves the crate type to the tool.
+pub fn build(name: &str, version: &str, source: &str) -> Result<Vec<u8>, String> {
+    // All share one project, which stays, because a new one may have to compile the standard library.
+    let project = Path::new(env!("CARGO_TARGET_TMPDIR")).join("prices");
+    fs::create_dir_all(project.join("src")).unwrap();
+    let lock = fs::File::create(project.join("lock")).unwrap();
+    lock.lock().unwrap();
+    let manifest = format!(
+        "package = {{ name = '{name}', version = '{version}', edition = '2024' }}\n\
+         dependencies.raft-kv-sdk.path = '{}'\n[workspace]\n",
+        workspace().join("sdk").display()
+    );
+    fs::write(project.join("Cargo.toml"), manifest).unwrap();
+    fs::write(project.join("src/lib.rs"), source).unwrap();
+    let mut tool = Command::new(binary("raft-kv-plugin"));
+    let output = tool.arg("build").current_dir(&project).output().unwrap();
+    match output.status.code() {
+        Some(0) => Ok(fs::read(project.join(format!("target/{name}.wasm"))).unwrap()),
+        Some(1) => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        _ => panic!("{output:?}"),
+    }
+}
