@@ -10,11 +10,13 @@ mod json;
 mod kv;
 mod log_level;
 mod objects;
+mod once;
 mod openapi;
 mod readiness;
 mod routes;
 mod scan;
 mod state_machine;
+mod timers;
 mod watch;
 mod whoami;
 
@@ -91,12 +93,13 @@ fn routes() -> Routes {
         .serve(Get, "/healthz", healthz)
         .serve(Get, "/readyz", readiness::readyz)
         .serve(Get, "/metrics", metrics);
-    let modules: [fn(Routes) -> Routes; 8] = [
+    let modules: [fn(Routes) -> Routes; 9] = [
         kv::add_to,
         scan::add_to,
         atomic::add_to,
         state_machine::add_to,
         objects::add_to,
+        timers::add_to,
         watch::add_to,
         whoami::add_to,
         admin::add_to,
@@ -109,8 +112,9 @@ pub(super) fn birth_router(introduction: Introduction) -> Router {
     let not_ready = |State(introduction): State<Introduction>| async move {
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_ready", introduction.waits_for())
     };
+    let alive = || async { ([(once::SESSIONS_HEADER, "1")], healthz().await) };
     Router::new()
-        .route("/healthz", get(healthz))
+        .route("/healthz", get(alive))
         .route("/readyz", get(not_ready))
         .route("/metrics", get(not_ready))
         .route("/kv/{*key}", any(not_ready))

@@ -13,9 +13,9 @@ use utoipa::openapi::path::HttpMethod::Post;
 use super::{
     Answer, AtKv, body,
     error::ApiError,
-    extract::IdempotencyKey,
     json,
     kv::ttl_ms,
+    once::WriteId,
     routes::Routes,
     scan::{Text, text_or_base64},
 };
@@ -141,11 +141,11 @@ struct AtomicResult {
 /// Runs all operations if all conditions hold, and otherwise none.
 #[utoipa::path(
     post, path = "/kv-atomic", tag = "kv",
-    params(IdempotencyKey),
+    params(WriteId),
     request_body = AtomicBatch,
     responses((status = 200, body = AtomicAnswer))
 )]
-async fn atomic(State(kv): AtKv, token: IdempotencyKey, body: Body) -> Answer {
+async fn atomic(State(kv): AtKv, token: WriteId, body: Body) -> Answer {
     let limits = kv.admission().limits();
     // Base64 takes a third more, escapes within JSON up to six times as much.
     let limit = 6 * (limits.key_bytes + limits.value_bytes);

@@ -17,7 +17,8 @@ use super::{
     body::{self, RawBytes},
     condition::{Precondition, entity_tag, is_unmodified, mismatch},
     error::{ApiError, ErrorBody},
-    extract::{Freshness, IdempotencyKey, KEY_HEADER, Key, call_of, parameters},
+    extract::{Freshness, KEY_HEADER, Key, call_of, parameters},
+    once::WriteId,
     routes::Routes,
 };
 use crate::{
@@ -133,7 +134,7 @@ async fn get_key(State(kv): AtKv, Key(key): Key, request: Request) -> Answer {
 /// Sets a key to the bytes of the body.
 #[utoipa::path(
     put, path = "/kv/{key}", tag = "kv",
-    params(Key, Expiry, Precondition, IdempotencyKey),
+    params(Key, Expiry, Precondition, WriteId),
     request_body(content = RawBytes, content_type = "application/octet-stream"),
     responses(
         (status = 200, body = Written, headers(
@@ -147,7 +148,7 @@ async fn put_key(
     Key(key): Key,
     uri: Uri,
     Precondition(condition): Precondition,
-    token: IdempotencyKey,
+    token: WriteId,
     body: Body,
 ) -> Answer {
     let Expiry { ttl } = parameters(&uri)?;
@@ -171,7 +172,7 @@ async fn put_key(
 /// Removes a key.
 #[utoipa::path(
     delete, path = "/kv/{key}", tag = "kv",
-    params(Key, Precondition, IdempotencyKey),
+    params(Key, Precondition, WriteId),
     responses(
         (status = 200, body = Deleted),
         (status = 412, description = "The condition does not hold.", body = ErrorBody),
@@ -181,7 +182,7 @@ async fn delete_key(
     State(kv): AtKv,
     Key(key): Key,
     Precondition(condition): Precondition,
-    token: IdempotencyKey,
+    token: WriteId,
 ) -> Answer {
     let options = token.options(kv.router(), &key)?;
     let existed = if condition == Some(Condition::Exists) {
@@ -199,10 +200,10 @@ async fn delete_key(
 /// With the key in `raftkv-key`, the path is `/kv/increment`.
 #[utoipa::path(
     post, path = "/kv/{key}/increment", tag = "kv",
-    params(Key, Step, IdempotencyKey),
+    params(Key, Step, WriteId),
     responses((status = 200, body = Incremented))
 )]
-async fn increment(State(kv): AtKv, token: IdempotencyKey, request: Request) -> Answer {
+async fn increment(State(kv): AtKv, token: WriteId, request: Request) -> Answer {
     let (head, _) = request.into_parts();
     let Some(path) = incremented_path(head.uri.path(), &head.headers) else {
         let message = "POST works only with /kv/{key}/increment, or with /kv/increment and the \

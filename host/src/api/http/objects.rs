@@ -14,9 +14,9 @@ use super::{
     Answer, Fronts, blocking, body,
     error::{ApiError, ErrorBody},
     extract::{
-        Freshness, IdempotencyKey, KEY_HEADER, Key, call_of, decode, parameters, query_pairs,
-        text_parameter,
+        Freshness, KEY_HEADER, Key, call_of, decode, parameters, query_pairs, text_parameter,
     },
+    once::WriteId,
     routes::Routes,
     scan::{CURSOR_HEADER, KeyRange, bytes_parameter, cursor_of},
 };
@@ -142,13 +142,13 @@ async fn show(State(Fronts(parts)): State<Fronts>, head: Parts) -> Answer {
 /// Calls a method with a JSON object of arguments. `/ks/{keyspace}/openapi.json` describes the methods.
 #[utoipa::path(
     post, path = "/objects/{object}/{method}", tag = "objects",
-    params(Target, ("method" = String, Path), IdempotencyKey, Freshness),
+    params(Target, ("method" = String, Path), WriteId, Freshness),
     request_body = Option<Object>,
     responses((status = 200, body = Value))
 )]
 async fn call(
     State(Fronts(parts)): State<Fronts>,
-    token: IdempotencyKey,
+    token: WriteId,
     head: Parts,
     body: Body,
 ) -> Answer {

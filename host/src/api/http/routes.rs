@@ -23,6 +23,7 @@ use super::{
     Fronts,
     error::ApiError,
     extract::{query_pairs, shortened},
+    once::SESSIONS_HEADER,
 };
 use crate::{
     api::idempotency,
@@ -116,6 +117,7 @@ impl Routes {
                 };
                 let no_store = HeaderValue::from_static("no-store");
                 response.headers_mut().insert(header::CACHE_CONTROL, no_store);
+                response.headers_mut().insert(SESSIONS_HEADER, HeaderValue::from_static("1"));
                 response
             }
         };

@@ -13,7 +13,8 @@ use super::{
     Answer, AtRouter, Fronts,
     body::{self, RawBytes},
     error::{ApiError, ErrorBody},
-    extract::{Freshness, IdempotencyKey, Key, call_of, duration, parameters},
+    extract::{Freshness, Key, call_of, duration, parameters},
+    once::WriteId,
     routes::Routes,
 };
 use crate::{bounds::Bound, service::Consistency};
@@ -35,19 +36,14 @@ pub(super) fn add_to(routes: Routes) -> Routes {
 /// Runs the body as a command of the plugin, on the shard that owns the key.
 #[utoipa::path(
     post, path = "/apply/{key}", tag = "state machine",
-    params(Key, IdempotencyKey),
+    params(Key, WriteId),
     request_body(content = RawBytes, content_type = "application/octet-stream"),
     responses(
         (status = 200, body = RawBytes, content_type = "application/octet-stream"),
         (status = 409, description = "The plugin refused the command.", body = ErrorBody),
     )
 )]
-async fn apply(
-    State(router): AtRouter,
-    Key(key): Key,
-    token: IdempotencyKey,
-    body: Body,
-) -> Answer {
+async fn apply(State(router): AtRouter, Key(key): Key, token: WriteId, body: Body) -> Answer {
     let limit = router.admission().limits().command_bytes();
     let command = body::read(body, "command", limit, Some(Bound::ValueBytes)).await?;
     let options = token.options(&router, &key)?;

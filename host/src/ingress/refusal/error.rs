@@ -120,9 +120,10 @@ impl From<ServiceError> for ApiError {
             ServiceError::InvalidArgument { field, .. } if field == "value" => {
                 (StatusCode::PAYLOAD_TOO_LARGE, "invalid_argument")
             }
-            // Over HTTP only `Idempotency-Key` makes sessions, and the node sets their times.
+            // Over HTTP, `Idempotency-Key` and `once` make sessions, and the node sets their times.
             ServiceError::InvalidArgument { field, .. } if field == "sequence" => {
-                let message = "the Idempotency-Key was used for another write of this key";
+                let message = "the Idempotency-Key was used for another write of this key, or the \
+                               number in `once` was used or acknowledged before";
                 let status = StatusCode::UNPROCESSABLE_ENTITY;
                 return ApiError::new(status, "idempotency_key_reused", message);
             }

@@ -1,4 +1,4 @@
-//! Deduplicates writes for clients that have an idempotency key instead of a session.
+//! Deduplicates writes over HTTP, where the node decides how long a write is remembered.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
@@ -21,15 +21,23 @@ impl RequestRouter {
         key: &[u8],
         token: &[u8],
     ) -> Result<Once, ServiceError> {
-        self.admission.check_key(key)?;
-        let table = self.routing.table();
-        let (_, route) = table.route(keyspace, key)?;
         let hash = xxh3_128_with_seed(key, xxh3_64(token));
         Ok(Once {
             session: ((hash >> 64) as u64).max(1),
             sequence: hash as u64,
-            not_after_ms: self.routing.time_of(route).saturating_add(REMEMBERED_MS),
+            not_after_ms: self.remembered_until(keyspace, key)?,
             acked_below: 0,
         })
+    }
+
+    /// The `not_after_ms` of a write of `key` that arrives now.
+    ///
+    /// # Errors
+    /// If the key is invalid, or no shard owns it.
+    pub fn remembered_until(&self, keyspace: KeyspaceId, key: &[u8]) -> Result<u64, ServiceError> {
+        self.admission.check_key(key)?;
+        let table = self.routing.table();
+        let (_, route) = table.route(keyspace, key)?;
+        Ok(self.routing.time_of(route).saturating_add(REMEMBERED_MS))
     }
 }
