@@ -8,7 +8,7 @@ use crate::{
     call::{Cluster, mismatched},
     error::{Error, Result},
     operation::{Operation, Outcome, PutOptions},
-    request::{Reply, Request, key_of_atomic},
+    request::{Reply, Request},
     value::{IntoBytes, Version},
 };
 
@@ -124,9 +124,7 @@ impl Atomic {
         let count = operations.len();
         let wire = |operation: Operation| operation.into_wire(&mut iter::empty());
         let operations = operations.into_iter().map(wire).collect();
-        let mut request = v1::AtomicRequest { compares, operations, once: None };
-        let ticket = cluster.ticket(key_of_atomic(&request));
-        request.once = Some(ticket.once());
+        let request = v1::AtomicRequest { compares, operations, once: None };
         let response = match cluster.run(Request::Atomic(request)).await? {
             Reply::Atomic(response) => response,
             _ => return Err(mismatched()),

@@ -196,6 +196,11 @@ impl Attempts {
         Err(self.verdict())
     }
 
+    /// Whether an attempt has timed out, perhaps because the request takes long to send.
+    pub fn was_late(&self) -> bool {
+        self.late > 0
+    }
+
     /// Whether a failed attempt may have taken effect.
     pub fn is_doubtful(&self) -> bool {
         self.doubt.is_some()

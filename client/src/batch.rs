@@ -16,6 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::FutureExt;
 use raft_kv_proto::{
     Backoff,
     v1::{self, BatchRequest, OperationResult, operation::Operation as Wire, operation_result},
@@ -27,7 +28,7 @@ use crate::{
     call::Cluster,
     error::{Error, Result, check_size},
     failure::{Failure, Kind},
-    operation::Outcome,
+    operation::{Operation, Outcome},
     request::parts,
     rpc::kv,
     session::Ticket,
@@ -60,23 +61,47 @@ struct Batch<'a> {
     advised: Duration,
 }
 
-/// Sends a batch, whose writes carry sequence numbers, until each operation has a final result or
-/// the request times out. Returns a result for each operation.
+/// Numbers a batch's writes, and sends it. Returns a result for each operation.
 ///
 /// # Errors
 /// If the first call fails as a whole.
 pub(crate) async fn send(
     cluster: &Arc<Cluster>,
-    request: BatchRequest,
+    operations: Vec<Operation>,
 ) -> Result<Vec<Result<Outcome>>> {
-    let sizes = request.operations.iter().map(parts);
-    check_size(sizes.map(|(key, value)| key.len() + value.len()).sum())?;
     let deadline = Instant::now() + cluster.request_timeout;
+    cluster.bind(cluster.request_timeout).await?;
+    let writes = Vec::from_iter((0..operations.len()).filter(|at| !operations[*at].is_read()));
+    for place in &writes {
+        if cluster.must_wait(operations[*place].key()) {
+            cluster.await_turn(operations[*place].key(), deadline).await?;
+        }
+    }
+    let tickets = cluster.tickets(writes.iter().map(|place| operations[*place].key()));
+    let results = persist(cluster, entries_of(operations, &tickets)?, deadline).boxed().await?;
+    tickets.into_iter().zip(writes).for_each(|(ticket, place)| ticket.end(&results[place]));
+    Ok(results)
+}
+
+fn entries_of(operations: Vec<Operation>, tickets: &[Ticket]) -> Result<Vec<Entry>> {
+    let mut onces = tickets.iter().map(Ticket::once);
+    let entry = |operation: Operation| Entry::new(operation.into_wire(&mut onces));
+    let entries: Vec<Entry> = operations.into_iter().map(entry).collect();
+    let sizes = entries.iter().map(|entry| parts(&entry.operation));
+    check_size(sizes.map(|(key, value)| key.len() + value.len()).sum())?;
+    Ok(entries)
+}
+
+/// Sends operations until each has a final result, or the request times out.
+async fn persist(
+    cluster: &Arc<Cluster>,
+    entries: Vec<Entry>,
+    deadline: Instant,
+) -> Result<Vec<Result<Outcome>>> {
     let left = || deadline.saturating_duration_since(Instant::now());
-    let entries = request.operations.into_iter().map(Entry::new).collect();
     let mut batch = Batch { cluster, entries, tickets: Vec::new(), advised: Duration::ZERO };
     let mut places = next_call(&batch.entries);
-    batch.call(&places, cluster.bind(left()).await?).await?;
+    batch.call(&places, left()).await?;
     let mut backoff = Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE);
     while batch.entries.iter().any(|entry| !entry.is_final) {
         let is_retry = places.iter().any(|place| !batch.entries[*place].is_final);

@@ -10,6 +10,7 @@
 //! make a slow cluster slower.
 
 mod binding;
+mod numbering;
 
 use std::{
     future::{Future, pending},
@@ -23,26 +24,38 @@ use tonic::{Response, Status};
 
 use crate::{
     attempts::{Attempts, Budget, Way},
-    channel::{Node, Pool},
+    channel::{ASKED_AFTER, Link, Node, Pool},
     error::{Error, Result, check_size},
     failure::{Failure, Kind, is_stream_limit},
     keyspace::Selection,
     pipeline::Lost,
     request::{Reply, Request, call_alone, is_stale, key_of, once_of, size_of},
     routing::{self, Routing},
-    rpc::{Connection, Heading, is_there, is_working},
-    session::{LONGEST_VALIDITY, Sessions, Ticket, VALIDITY_SLACK},
+    rpc::{Connection, Heading, is_working},
+    session::Sessions,
 };
 
 /// The initial timeout of a forwarded attempt.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// A node is probed for liveness after a call has been unanswered for this long.
-const ASKED_AFTER: Duration = Duration::from_secs(1);
 /// How long a new client waits for the routing table.
 const FIRST_REFRESH: Duration = Duration::from_millis(500);
 /// Requests larger than this do not share a stream with others: they would hold
 /// them up, and a node that refuses them may end the stream.
 const LARGEST_SHARED_BYTES: usize = 256 << 10;
+/// The same limit after a timeout, which a slow link may have caused.
+const LARGEST_SHARED_RETRY_BYTES: usize = 16 << 10;
+
+fn is_upload(request: &Request, attempts: &Attempts) -> bool {
+    let limit = if attempts.was_late() { LARGEST_SHARED_RETRY_BYTES } else { LARGEST_SHARED_BYTES };
+    size_of(request) > limit
+}
+
+/// Probes cannot tell whether a busy connection for uploads is silent, so a timeout retires it.
+fn end_upload(heading: &Heading, failure: &Failure) {
+    if let (Some(link), Error::Timeout { .. }) = (&heading.upload, &failure.error) {
+        link.retire();
+    }
+}
 
 /// A cluster, as the callers of one keyspace see it.
 #[derive(Debug)]
@@ -71,7 +84,7 @@ impl Target {
     /// The deadline of an attempt that begins now. A large forwarded request gets the full timeout:
     /// through a slow tunnel it would never arrive if it kept being restarted.
     fn until(&self, request: &Request, attempts: &Attempts, now: Instant) -> Instant {
-        if self.way == Way::Forwarded && size_of(request) > LARGEST_SHARED_BYTES {
+        if self.way == Way::Forwarded && is_upload(request, attempts) {
             return attempts.deadline;
         }
         attempts.until(now, self.way)
@@ -93,12 +106,12 @@ pub(crate) enum Probe {
 
 impl Probe {
     /// Resolves when the node fails a probe.
-    async fn fails(self, node: &Node, heading: &Heading) {
+    async fn fails(self, link: &Link, heading: &Heading) {
         loop {
             sleep(ASKED_AFTER).await;
             let has_passed = match self {
-                Probe::Prompt => is_there(node.channel(heading.clone())).await,
-                Probe::Patient => is_working(node.channel(heading.clone())).await,
+                Probe::Prompt => link.is_there(heading).await,
+                Probe::Patient => is_working(heading.clone().over(&link.channel)).await,
                 Probe::Never => pending().await,
             };
             if !has_passed {
@@ -129,26 +142,6 @@ impl Cluster {
         Self { pool, keyspace, heading, routing, sessions, budget, request_timeout }
     }
 
-    /// A sequence number for a write of this key that begins now.
-    pub fn ticket(&self, key: &[u8]) -> Ticket {
-        self.ticket_at(key, self.routing.session_time(key, Instant::now()))
-    }
-
-    /// Sequence numbers for writes of these keys that begin now.
-    pub fn tickets<'a>(&self, keys: impl Iterator<Item = &'a [u8]> + Clone) -> Vec<Ticket> {
-        let unix_ms = self.routing.unix_ms(Instant::now());
-        let ahead_ms = self.routing.ahead_ms(keys.clone());
-        let ticket = |(key, ahead_ms)| self.ticket_at(key, unix_ms.saturating_add(ahead_ms));
-        keys.zip(ahead_ms).map(ticket).collect()
-    }
-
-    /// A sequence number for a write of this key that begins at `unix_ms` by its shard's clock.
-    pub fn ticket_at(&self, key: &[u8], unix_ms: u64) -> Ticket {
-        let validity = (self.request_timeout.min(LONGEST_VALIDITY) + VALIDITY_SLACK).as_millis();
-        let validity = u64::try_from(validity).unwrap_or(u64::MAX);
-        self.sessions.begin(key, self.routing.slots(), unix_ms.saturating_add(validity))
-    }
-
     /// Records the addresses of all nodes.
     pub fn learn<'a>(&self, addresses: impl Iterator<Item = &'a str>) {
         self.pool.learn(addresses);
@@ -159,13 +152,17 @@ impl Cluster {
         self.pool.leave(node, Instant::now());
     }
 
-    /// Executes a single-key request.
+    /// Executes a single-key request. A write gets its sequence number here.
     pub fn run(self: &Arc<Self>, request: Request) -> impl Future<Output = Result<Reply>> {
         self.run_with(request, false)
     }
 
     /// [`Cluster::run`] for a request that may be marked as making room.
-    pub async fn run_with(self: &Arc<Self>, request: Request, makes_room: bool) -> Result<Reply> {
+    pub async fn run_with(
+        self: &Arc<Self>,
+        mut request: Request,
+        makes_room: bool,
+    ) -> Result<Reply> {
         let mut now = Instant::now();
         let mut attempts = Attempts::new(now, self.request_timeout, PATIENCE, &self.budget);
         attempts.makes_room = makes_room;
@@ -173,6 +170,15 @@ impl Cluster {
             // As a trait object, so that the type of each request's future stays shallow.
             self.bind(self.request_timeout).boxed().await?;
             now = Instant::now();
+        }
+        let is_write = once_of(&mut request).is_some();
+        if is_write && self.must_wait(key_of(&request)) {
+            self.await_turn(key_of(&request), attempts.deadline).boxed().await?;
+            now = Instant::now();
+        }
+        let ticket = is_write.then(|| self.ticket(key_of(&request)));
+        if let Some((once, ticket)) = once_of(&mut request).zip(ticket.as_ref()) {
+            *once = ticket.once();
         }
         let route = self.routing.route(key_of(&request), now);
         if route.is_old {
@@ -183,14 +189,18 @@ impl Cluster {
             Some(leader) if leader.health.admits(now) => Target::leader(leader),
             _ => Box::pin(self.find(key_of(&request), false, attempts.deadline)).await,
         };
-        match self.attempt(&target, &request, &attempts, now).await {
+        let result = match self.attempt(&target, &request, &attempts, now).await {
             Ok(reply) => {
                 self.budget.earn();
                 Ok(reply)
             }
             // On the heap, so that requests that succeed at once are small.
             Err(failure) => Box::pin(self.persist(request, target, failure, attempts)).await,
+        };
+        if let Some(ticket) = ticket {
+            ticket.end(&result);
         }
+        result
     }
 
     /// Retries a request whose first attempt failed.
@@ -344,12 +354,12 @@ impl Cluster {
     ) -> Result<Reply, Failure> {
         let (node, by) = (&*target.node, target.until(request, attempts, now));
         // On the heap: a gRPC call's future would be copied with every short request.
-        let alone = || Box::pin(self.attempt_alone(target, request, attempts.makes_room, by));
-        if attempts.makes_room || size_of(request) > LARGEST_SHARED_BYTES {
+        let alone = || Box::pin(self.attempt_alone(target, request, attempts, by));
+        if attempts.makes_room || is_upload(request, attempts) {
             return alone().await;
         }
         let pipeline = if target.way == Way::Leader { &node.direct } else { &node.forwarding };
-        let failure = match pipeline.ask(&self.heading, request, now, by).await {
+        let failure = match pipeline.ask(&self.heading, request, now, by..attempts.deadline).await {
             Ok(Reply::Error(error)) => Failure::from_operation(error),
             Ok(reply) => return Ok(reply),
             Err(Lost::NoStream) => return alone().await,
@@ -373,13 +383,19 @@ impl Cluster {
         &self,
         target: &Target,
         request: &Request,
-        makes_room: bool,
+        attempts: &Attempts,
         by: Instant,
     ) -> Result<Reply, Failure> {
         check_size(size_of(request)).map_err(|error| Failure { error, kind: Kind::Final })?;
-        let channel = target.node.channel(Heading { makes_room, ..self.heading_until(by) });
+        let mut heading = Heading { makes_room: attempts.makes_room, ..self.heading_until(by) };
+        if is_upload(request, attempts) {
+            heading.upload = Some(target.node.begin_upload(&self.heading, by).boxed().await);
+        }
+        let channel = target.node.channel(heading.clone());
         let answer = call_alone(channel, request.clone(), target.way == Way::Leader);
-        self.answer(&target.node, by, Probe::Prompt, answer).await
+        self.answer(&target.node, by, Probe::Prompt, answer)
+            .await
+            .inspect_err(|failure| end_upload(&heading, failure))
     }
 
     fn heading_until(&self, deadline: Instant) -> Heading {
@@ -395,7 +411,7 @@ impl Cluster {
     }
 
     /// Calls `send` until it succeeds, fails with a non-retryable error, or the request times out.
-    /// Nodes forward such calls. A write must carry a [`Ticket`]'s numbers, and a call that acts on
+    /// Nodes forward such calls. A write must carry a ticket's numbers, and a call that acts on
     /// the keyspace must follow [`Cluster::bind`].
     pub async fn call<Q, A, S, F>(self: &Arc<Self>, request: Q, send: S) -> Result<Called<A>>
     where
@@ -458,7 +474,12 @@ impl Cluster {
         }
         let mut node = self.pool.preferred(now);
         loop {
-            let answer = send(&node, self.heading_until(by));
+            let mut heading = self.heading_until(by);
+            if attempts.was_late() {
+                // The request may be large, and have held up the probe.
+                heading.upload = Some(node.begin_upload(&self.heading, by).boxed().await);
+            }
+            let answer = send(&node, heading.clone());
             let failure = match self.answer(&node, by, probe, answer).await {
                 Ok(answer) => {
                     self.budget.earn();
@@ -467,6 +488,7 @@ impl Cluster {
                 }
                 Err(failure) => failure,
             };
+            end_upload(&heading, &failure);
             let hint = match attempts.failed(failure)? {
                 Kind::NotLeader(leader) => self.pool.at(&leader.address),
                 Kind::OtherCluster if self.pool.is_lost() => return attempts.give_up(),
@@ -497,11 +519,12 @@ impl Cluster {
         probe: Probe,
         answer: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Failure> {
+        let link = node.link.get();
         let answered = tokio::select! {
             biased;
             answered = timeout_at(by.into(), answer) => answered,
             // On the heap, so that the futures of all requests stay small.
-            () = Box::pin(probe.fails(node, &self.heading)) => {
+            () = Box::pin(probe.fails(&link, &self.heading)) => {
                 node.health.silent(Instant::now());
                 return Err(Failure::late(&node.endpoint, self.request_timeout));
             }

@@ -1,10 +1,11 @@
-//! The nodes of a cluster and the connections to them: one HTTP/2 connection
-//! each, opened on first use and reopened when it breaks.
+//! The nodes of a cluster and the connections to them, which are opened on first use.
 //!
 //! The cluster's id is learned from the endpoints that were given, and no other address is used
 //! before. Each request names it, so that a node of another cluster refuses the request.
 
+mod link;
 mod long_calls;
+mod traffic;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,8 +20,10 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use raft_kv_proto::{ClusterId, Token};
 use raft_kv_tls::{Connector, TlsError};
 use tokio::time::timeout_at;
-use tonic::transport::{Channel, Endpoint as Transport};
+use tonic::transport::Endpoint as Transport;
 
+use link::Dialer;
+pub(crate) use link::{ASKED_AFTER, CurrentLink, Link};
 use long_calls::LongCalls;
 pub(crate) use long_calls::Seat;
 
@@ -41,6 +44,8 @@ const QUEUED_REQUESTS: usize = 4096;
 /// A dead peer is detected within the sum of these two.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// On the connection for uploads, a ping waits behind all the bytes in the buffers.
+const UPLOAD_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(130);
 /// How long an endpoint is still waited for once a later one in the list has connected.
 const HEAD_START: Duration = Duration::from_millis(25);
 /// The maximum number of discovered nodes, in addition to the given endpoints.
@@ -56,25 +61,50 @@ pub(crate) struct Node {
     pub forwarding: Pipeline,
     pub long_calls: LongCalls,
     pub health: Arc<Health>,
-    transport: Channel,
+    pub link: Arc<CurrentLink>,
+    /// For requests that take long to send. On `link` they would hold up other calls, and the
+    /// probes that tell whether the node is alive.
+    uploads: CurrentLink,
 }
 
 impl Node {
     fn new(
         endpoint: Endpoint,
-        transport: Channel,
-        long_calls: LongCalls,
+        connector: &Connector,
+        link: Option<Arc<Link>>,
         health: Health,
-    ) -> Arc<Self> {
-        let health = Arc::new(health);
-        let direct = Pipeline::new(true, &transport, &health);
-        let forwarding = Pipeline::new(false, &transport, &health);
-        Arc::new(Self { endpoint, direct, forwarding, long_calls, health, transport })
+    ) -> Result<Arc<Self>> {
+        let (transport, health) = (transport(&endpoint)?, Arc::new(health));
+        let dialer = Dialer::new(connector, transport.clone());
+        let link = Arc::new(CurrentLink::new(dialer, link));
+        let for_uploads = transport.clone().keep_alive_timeout(UPLOAD_KEEP_ALIVE_TIMEOUT);
+        Ok(Arc::new(Self {
+            endpoint,
+            direct: Pipeline::new(true, &link, &health),
+            forwarding: Pipeline::new(false, &link, &health),
+            long_calls: LongCalls::new(connector, transport),
+            health,
+            link,
+            uploads: CurrentLink::new(Dialer::new(connector, for_uploads), None),
+        }))
     }
 
     /// A connection whose calls carry this metadata.
-    pub fn channel(&self, heading: Heading) -> Connection {
-        heading.over(&self.transport)
+    pub fn channel(&self, mut heading: Heading) -> Connection {
+        let link = heading.upload.take().unwrap_or_else(|| self.link.get());
+        heading.over(&link.channel)
+    }
+
+    /// The connection for an upload, to be held until its end. An upload looks like silence, so an
+    /// idle connection is probed before.
+    pub async fn begin_upload(&self, heading: &Heading, by: Instant) -> Arc<Link> {
+        let link = self.uploads.get();
+        let is_idle = Arc::strong_count(&link) == 2;
+        if is_idle && link.traffic.is_established() {
+            // A silent connection is retired.
+            let _ = timeout_at(by.into(), link.is_there(heading)).await;
+        }
+        self.uploads.get()
     }
 }
 
@@ -106,23 +136,20 @@ impl Pool {
         token: Token,
     ) -> Result<Self> {
         let transports = endpoints.iter().map(transport).collect::<Result<Vec<_>>>()?;
-        let lazy = |transport: &Transport| connector.lazy_channel(transport.clone());
-        let mut channels: Vec<Channel> = transports.iter().map(lazy).collect();
-        let connected = first_to_connect(&connector, transports.clone()).await;
-        let (preferred, channel) = connected.map_err(|(place, error)| {
+        let connected = first_to_connect(&connector, transports).await;
+        let (preferred, link) = connected.map_err(|(place, error)| {
             if let Some(refusal) = TlsError::handshake_behind(&error) {
                 return Error::Tls { message: format!("{}: {refusal}", endpoints[place]) };
             }
             let names: Vec<String> = endpoints.iter().map(Endpoint::to_string).collect();
             Error::Connect { endpoint: names.join(", "), source: Arc::new(error) }
         })?;
-        channels[preferred] = channel;
         let (born, cluster) = (Instant::now(), ClusterId::default());
-        let nodes = endpoints.into_iter().zip(channels).zip(transports);
-        let node = |((endpoint, channel), transport)| {
-            Node::new(endpoint, channel, LongCalls::new(&connector, transport), Health::new(born))
+        let node = |(place, endpoint): (usize, Endpoint)| {
+            let link = (place == preferred).then(|| link.clone());
+            Node::new(endpoint, &connector, link, Health::new(born))
         };
-        let nodes: Vec<_> = nodes.map(node).collect();
+        let nodes = endpoints.into_iter().enumerate().map(node).collect::<Result<Vec<_>>>()?;
         Ok(Self {
             cluster,
             is_direct,
@@ -138,7 +165,7 @@ impl Pool {
     /// The metadata of calls for a keyspace, without a deadline.
     pub fn heading(&self, keyspace: Arc<Selection>) -> Heading {
         let (cluster, token) = (self.cluster.clone(), self.token.clone());
-        Heading { cluster, keyspace, token, until: None, makes_room: false }
+        Heading { cluster, keyspace, token, until: None, makes_room: false, upload: None }
     }
 
     /// The default target: the preferred node, or the next available one while that is in backoff.
@@ -247,9 +274,7 @@ impl Pool {
         if let Some(node) = known(&nodes) {
             return Ok(node);
         }
-        let channel = self.connector.lazy_channel(transport(&endpoint)?);
-        let long_calls = LongCalls::new(&self.connector, transport(&endpoint)?);
-        let node = Node::new(endpoint, channel, long_calls, Health::unproven(self.born));
+        let node = Node::new(endpoint, &self.connector, None, Health::unproven(self.born))?;
         if nodes.len() == self.given + LEARNED_NODES {
             // Evict the oldest discovered node. Callers that hold it can keep using it.
             nodes.remove(self.given);
@@ -265,11 +290,12 @@ impl Pool {
 async fn first_to_connect(
     connector: &Connector,
     transports: Vec<Transport>,
-) -> Result<(usize, Channel), (usize, tonic::transport::Error)> {
+) -> Result<(usize, Arc<Link>), (usize, tonic::transport::Error)> {
     let mut pending: BTreeSet<usize> = (0..transports.len()).collect();
     let mut connections = FuturesUnordered::new();
     for (place, transport) in transports.into_iter().enumerate() {
-        connections.push(async move { (place, connector.channel(transport).await) });
+        let dialer = Dialer::new(connector, transport);
+        connections.push(async move { (place, dialer.connect().await) });
     }
     let (mut connected, mut errors) = (BTreeMap::new(), BTreeMap::new());
     let mut until: Option<Instant> = None;

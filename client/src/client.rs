@@ -20,7 +20,6 @@ use crate::{
     request::{Reply, Request},
     rpc::admin,
     scan::Scan,
-    session::Ticket,
     value::{IntoBytes, Version, Versioned},
 };
 
@@ -241,8 +240,7 @@ impl RaftKVClient {
         options: PutOptions,
     ) -> Result<Version> {
         let key = key.into_bytes();
-        let ticket = self.cluster.ticket(&key);
-        let put = options.request(key, value.into_bytes(), Some(ticket.once()));
+        let put = options.request(key, value.into_bytes(), None);
         match self.cluster.run(Request::Put(put)).await {
             Ok(Reply::Put(response)) => Ok(Version(response.version)),
             Ok(_) => Err(mismatched()),
@@ -296,10 +294,8 @@ impl RaftKVClient {
     }
 
     async fn delete_if(&self, key: Bytes, expected: Option<Version>) -> Result<bool> {
-        let ticket = self.cluster.ticket(&key);
-        let once = Some(ticket.once());
         let expected_version = expected.map(|version| version.0);
-        let delete = v1::DeleteRequest { key, once, expected_version };
+        let delete = v1::DeleteRequest { key, once: None, expected_version };
         match self.cluster.run(Request::Delete(delete)).await? {
             Reply::Delete(response) => Ok(response.existed),
             _ => Err(mismatched()),
@@ -314,9 +310,7 @@ impl RaftKVClient {
     /// 5), or the sum overflows (code 6).
     pub async fn increment(&self, key: impl IntoBytes, delta: i64) -> Result<i64> {
         let key = key.into_bytes();
-        let ticket = self.cluster.ticket(&key);
-        let once = Some(ticket.once());
-        let increment = v1::IncrementRequest { key, delta, once };
+        let increment = v1::IncrementRequest { key, delta, once: None };
         match self.cluster.run(Request::Increment(increment)).await? {
             Reply::Increment(response) => Ok(response.value),
             _ => Err(mismatched()),
@@ -351,14 +345,7 @@ impl RaftKVClient {
     ) -> Result<Vec<Result<Outcome>>> {
         let operations: Vec<Operation> = operations.into_iter().collect();
         let comparisons: Vec<bool> = operations.iter().map(Operation::is_comparison).collect();
-        let writes = operations.iter().filter(|operation| !operation.is_read());
-        let tickets = self.cluster.tickets(writes.map(Operation::key));
-        let mut onces = tickets.iter().map(Ticket::once);
-        let operations = operations.into_iter();
-        let request = v1::BatchRequest {
-            operations: operations.map(|operation| operation.into_wire(&mut onces)).collect(),
-        };
-        let outcomes = batch::send(&self.cluster, request).await?;
+        let outcomes = batch::send(&self.cluster, operations).await?;
         let outcomes = outcomes.into_iter().zip(comparisons);
         Ok(outcomes
             .map(|(outcome, comparison)| match outcome {
@@ -391,8 +378,7 @@ impl RaftKVClient {
     }
 
     async fn command(&self, key: Bytes, command: Bytes, makes_room: bool) -> Result<Bytes> {
-        let ticket = self.cluster.ticket(&key);
-        let apply = v1::ApplyRequest { key, command, once: Some(ticket.once()) };
+        let apply = v1::ApplyRequest { key, command, once: None };
         match self.cluster.run_with(Request::Apply(apply), makes_room).await? {
             Reply::Apply(response) => Ok(response.response),
             _ => Err(mismatched()),

@@ -15,12 +15,14 @@
 //!   deadlines every few milliseconds.
 //! - A slow node is waited for, because retrying elsewhere would only add load. The requests count
 //!   as lost if the node also fails a liveness probe.
+//! - An attempt outlasts its timeout while a transfer arrives steadily: that may be its answer.
 
 mod sending;
 mod streams;
 
 use std::{
     convert::Infallible,
+    ops::Range,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -35,10 +37,11 @@ use tokio::{
 use tonic::{Code, Status};
 
 use crate::{
+    channel::Link,
     failure::{is_caller_limit, is_denial, is_keyspace_missing, is_of_other_cluster},
     health::Health,
     request::Reply,
-    rpc::{Connection, is_there, machine, set_direct},
+    rpc::{Connection, Heading, machine, set_direct},
 };
 
 use sending::Sending;
@@ -79,7 +82,8 @@ impl Lost {
 
 /// Drives a stream until it ends.
 async fn run(
-    channel: Connection,
+    link: Arc<Link>,
+    heading: Heading,
     direct: bool,
     queue: mpsc::Receiver<PipelineRequest>,
     waiting: Arc<Waiting>,
@@ -87,14 +91,15 @@ async fn run(
 ) {
     // Fails all waiters, however the task ends.
     let end = End(&waiting);
+    let client = machine(heading.clone().over(&link.channel));
     let why = tokio::select! {
         biased;
-        why = exchange(machine(channel.clone()), direct, queue, &waiting, &health) => why,
-        () = silence(&channel, &waiting) => {
+        why = exchange(client, direct, queue, &waiting, &health) => why,
+        () = silence(&link, &heading, &waiting) => {
             health.silent(Instant::now());
             Lost::Late
         }
-        never = sweep(&waiting) => match never {},
+        never = sweep(&link, &waiting) => match never {},
     };
     waiting.close(&why);
     drop(end);
@@ -153,12 +158,12 @@ fn nothing() -> Reply {
 }
 
 /// Times out overdue attempts. Sleeps while there are no waiters.
-async fn sweep(waiting: &Waiting) -> Infallible {
+async fn sweep(link: &Link, waiting: &Waiting) -> Infallible {
     loop {
         waiting.someone.notified().await;
         while !waiting.may_rest() {
             sleep(SWEEP_INTERVAL).await;
-            if waiting.sweep(Instant::now()) {
+            if waiting.sweep(Instant::now(), link.traffic.is_steady()) {
                 waiting.quiet.notify_one();
             }
         }
@@ -166,11 +171,11 @@ async fn sweep(waiting: &Waiting) -> Infallible {
 }
 
 /// Resolves when a silent node with pending requests fails a liveness probe.
-async fn silence(channel: &Connection, waiting: &Waiting) {
+async fn silence(link: &Link, heading: &Heading, waiting: &Waiting) {
     loop {
         waiting.quiet.notified().await;
         let asked = Instant::now();
-        let is_there = is_there(channel.clone()).await;
+        let is_there = link.is_there(heading).await;
         if !waiting.found_out(is_there, asked) {
             return;
         }
@@ -240,7 +245,8 @@ struct PlaceOf {
 struct Waiter {
     answer: oneshot::Sender<Result<Reply, Lost>>,
     since: Instant,
-    by: Instant,
+    /// From the attempt's timeout to the request's.
+    by: Range<Instant>,
     is_sent: bool,
 }
 
@@ -253,7 +259,7 @@ impl Waiting {
     fn enter(
         &self,
         since: Instant,
-        by: Instant,
+        by: Range<Instant>,
     ) -> Option<(u64, oneshot::Receiver<Result<Reply, Lost>>)> {
         let (answer, receiver) = oneshot::channel();
         let mut places = self.lock();
@@ -327,7 +333,7 @@ impl Waiting {
     }
 
     /// Times out overdue attempts. Returns whether a liveness probe is due.
-    fn sweep(&self, now: Instant) -> bool {
+    fn sweep(&self, now: Instant, is_receiving: bool) -> bool {
         let mut places = self.lock();
         if std::mem::take(&mut places.heard) {
             places.last_heard = Some(now);
@@ -340,7 +346,7 @@ impl Waiting {
         let last_heard = places.last_heard;
         let is_quiet = |waiter: &Waiter| {
             let heard = last_heard.map_or(waiter.since, |heard| heard.max(waiter.since));
-            let patience = (waiter.by.saturating_duration_since(waiter.since) / 2)
+            let patience = (waiter.by.start.saturating_duration_since(waiter.since) / 2)
                 .clamp(SHORTEST_SILENCE, LONGEST_SILENCE);
             now.saturating_duration_since(heard) >= patience
         };
@@ -348,7 +354,7 @@ impl Waiting {
         for index in 0..places.all.len() {
             let Some(waiter) = &places.all[index].waiter else { continue };
             quiet |= is_quiet(waiter);
-            if waiter.by > now {
+            if waiter.by.start > now || (is_receiving && waiter.by.end > now) {
                 continue;
             }
             if let Some(waiter) = places.all[index].waiter.take() {

@@ -73,7 +73,7 @@ pub(crate) fn once_of(request: &mut Request) -> Option<&mut v1::Once> {
         | Request::Put(v1::PutRequest { once, .. })
         | Request::Delete(v1::DeleteRequest { once, .. })
         | Request::Increment(v1::IncrementRequest { once, .. })
-        | Request::Atomic(v1::AtomicRequest { once, .. }) => once.as_mut(),
+        | Request::Atomic(v1::AtomicRequest { once, .. }) => Some(once.get_or_insert_default()),
         Request::Get(_) | Request::Query(_) => None,
     }
 }

@@ -13,7 +13,6 @@ use raft_kv_proto::{
         objects_client::ObjectsClient, state_machine_client::StateMachineClient,
     },
 };
-use tokio::time::timeout;
 use tonic::{
     Code, Request, Status,
     metadata::{AsciiMetadataKey, AsciiMetadataValue, MetadataMap},
@@ -21,14 +20,12 @@ use tonic::{
     transport::Channel,
 };
 
-use crate::keyspace::Selection;
+use crate::{channel::Link, keyspace::Selection};
 
 /// Above the largest message that a server sends or takes: several of the
 /// largest values, or a page of a scan, and their overhead.
 const MAX_MESSAGE_BYTES: usize = 72 << 20;
 
-/// The timeout of a liveness probe. Even a busy node answers within it.
-const SIGN_WITHIN: Duration = Duration::from_millis(500);
 /// Added to the deadline that is sent to the node, so that the caller times out first.
 const LEEWAY: Duration = Duration::from_millis(100);
 
@@ -43,12 +40,14 @@ pub(crate) struct Heading {
     pub token: Token,
     pub until: Option<Instant>,
     pub makes_room: bool,
+    /// The connection to take instead of the node's usual one.
+    pub upload: Option<Arc<Link>>,
 }
 
 impl Heading {
     /// A connection whose requests carry this.
     pub fn over(self, transport: &Channel) -> Connection {
-        InterceptedService::new(transport.clone(), self)
+        InterceptedService::new(transport.clone(), Self { upload: None, ..self })
     }
 }
 
@@ -80,11 +79,6 @@ impl Interceptor for Heading {
         }
         self.cluster.call(self.token.call(request)?)
     }
-}
-
-/// [`is_working`] with a short timeout.
-pub(crate) async fn is_there(connection: Connection) -> bool {
-    timeout(SIGN_WITHIN, is_working(connection)).await.unwrap_or(false)
 }
 
 /// The liveness probe. Any answer passes, even an error, except a stalled node's `Unavailable`.

@@ -10,16 +10,24 @@
 //!   for its result. A write is outstanding until its [`Ticket`] is dropped,
 //!   whether it was answered, given up or cancelled.
 //! - A retry carries an identical [`Once`].
+//! - A write that ends without a known outcome is *abandoned*. Later writes wait until their
+//!   `acked_below` passes it, so it cannot take effect after them.
 
 use std::{
     array,
     collections::VecDeque,
     num::NonZeroU32,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
 use raft_kv_proto::{slot_of, v1::Once};
+use tokio::sync::Notify;
+
+use crate::error::{Error, Result};
 
 /// A write stays valid this long beyond its request timeout, to allow for clock skew and delayed
 /// duplicates.
@@ -35,9 +43,13 @@ pub(crate) struct Sessions([OnceLock<Arc<Session>>; SESSIONS]);
 
 /// The session of one slot, or of neighbouring slots.
 #[derive(Debug)]
-struct Session {
+pub(crate) struct Session {
     id: u64,
     window: Mutex<Window>,
+    /// The highest abandoned number in the window, or 0. It changes only under the window's lock.
+    abandoned: AtomicU64,
+    /// Notified when a write ends while one in the window is abandoned.
+    moved: Notify,
 }
 
 /// The unsettled sequence numbers. They are removed in order, in amortised constant time.
@@ -54,6 +66,7 @@ struct Window {
 pub(crate) struct Ticket {
     session: Arc<Session>,
     once: Once,
+    has_outcome: bool,
 }
 
 impl Sessions {
@@ -65,16 +78,54 @@ impl Sessions {
     /// A number for a write of `key`, valid until `not_after_ms` by the cluster's
     /// clock, in milliseconds since 1970. `slots` is the keyspace's number of slots, if known.
     pub fn begin(&self, key: &[u8], slots: Option<NonZeroU32>, not_after_ms: u64) -> Ticket {
+        Session::begin(self.of(key, slots), not_after_ms)
+    }
+
+    pub fn of(&self, key: &[u8], slots: Option<NonZeroU32>) -> &Arc<Session> {
         let slots = slots.map_or(SESSIONS as u32, NonZeroU32::get);
         let session = &self.0[slot_of(key, slots) as usize * SESSIONS / slots as usize];
-        Session::begin(session.get_or_init(|| Arc::new(Session::new())), not_after_ms)
+        session.get_or_init(|| Arc::new(Session::new()))
     }
 }
 
 impl Session {
     fn new() -> Self {
         let window = Window { first: 1, outstanding: VecDeque::new() };
-        Self { id: rand::random_range(1..=u64::MAX), window: Mutex::new(window) }
+        Self {
+            id: rand::random_range(1..=u64::MAX),
+            window: Mutex::new(window),
+            abandoned: AtomicU64::new(0),
+            moved: Notify::new(),
+        }
+    }
+
+    /// Whether an outstanding write keeps an abandoned one from being acknowledged.
+    pub fn is_blocked(&self) -> bool {
+        self.abandoned.load(Ordering::Relaxed) != 0
+    }
+
+    /// Resolves when the window has passed the writes that are abandoned by now.
+    pub async fn unblocked(&self) {
+        let abandoned = self.abandoned.load(Ordering::Relaxed);
+        loop {
+            let moved = self.moved.notified();
+            if self.window().first > abandoned {
+                return;
+            }
+            moved.await;
+        }
+    }
+
+    fn end(&self, number: u64, has_outcome: bool) {
+        let mut window = self.window();
+        window.settle(number);
+        let abandoned = self.abandoned.load(Ordering::Relaxed);
+        let abandoned = if has_outcome { abandoned } else { abandoned.max(number) };
+        if abandoned != 0 {
+            let in_window = if abandoned < window.first { 0 } else { abandoned };
+            self.abandoned.store(in_window, Ordering::Relaxed);
+            self.moved.notify_waiters();
+        }
     }
 
     fn begin(this: &Arc<Self>, not_after_ms: u64) -> Ticket {
@@ -82,7 +133,7 @@ impl Session {
         let sequence = window.first + window.outstanding.len() as u64;
         window.outstanding.push_back(true);
         let once = Once { session: this.id, sequence, not_after_ms, acked_below: window.first };
-        Ticket { session: this.clone(), once }
+        Ticket { session: this.clone(), once, has_outcome: false }
     }
 
     fn window(&self) -> MutexGuard<'_, Window> {
@@ -95,11 +146,16 @@ impl Ticket {
     pub fn once(&self) -> Once {
         self.once
     }
+
+    /// Ends the write with its result. A ticket that is only dropped counts as abandoned.
+    pub fn end<T>(mut self, result: &Result<T>) {
+        self.has_outcome = !result.as_ref().is_err_and(Error::may_have_taken_effect);
+    }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        self.session.window().settle(self.once.sequence);
+        self.session.end(self.once.sequence, self.has_outcome);
     }
 }
 

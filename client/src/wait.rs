@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures::FutureExt;
 use raft_kv_proto::v1::WaitRequest;
 
 use crate::{
@@ -48,7 +49,14 @@ impl RaftKVClient {
             let wait_ms = wait.saturating_sub(start.elapsed()).as_millis().max(1) as u32;
             let (key, request, seat) = (key.clone(), request.clone(), node.long_calls.seat());
             let request = WaitRequest { key, request, after_index, wait_ms };
-            async move { machine(heading.over(&seat)).wait(request).await }
+            let mut machine = machine(heading.clone().over(&seat.channel));
+            let answer = async move { machine.wait(request).await }.boxed();
+            async move {
+                match after_index {
+                    0 => seat.unless_silent(&heading, answer).await,
+                    _ => answer.await,
+                }
+            }
         };
         let called = self.cluster.call_nodes(probe, wait + time, send).await;
         let answer = called.map_err(|error| error.of_feature("waiting queries"))?.answer;

@@ -4,10 +4,12 @@
 //! they stay off the connection of the other requests, and each has a [`Seat`] on a connection
 //! that has streams and credit enough for all its seats.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use raft_kv_tls::Connector;
-use tonic::transport::{Channel, Endpoint as Transport};
+use tonic::transport::Endpoint as Transport;
+
+use super::link::{CurrentLink, Dialer, Link};
 
 /// Nodes allow at least 128 streams, and RFC 9113 (6.5.2) recommends at least 100 to proxies.
 const SEATS: usize = 100;
@@ -19,40 +21,39 @@ const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 const _: () = assert!(SEATS as u32 * STREAM_WINDOW_BYTES < CONNECTION_WINDOW_BYTES);
 
 /// A reservation for one call on a connection, released on drop.
-pub(crate) type Seat = Arc<Channel>;
+pub(crate) type Seat = Arc<Link>;
 
 #[derive(Debug)]
 pub(crate) struct LongCalls {
-    connector: Connector,
-    transport: Transport,
-    /// A connection closes with its last seat.
-    connections: Mutex<Vec<Weak<Channel>>>,
+    dialer: Dialer,
+    /// A further connection closes with its last seat.
+    connections: Mutex<Vec<Weak<Link>>>,
     /// Keeps the first connection open between calls.
-    kept: OnceLock<Seat>,
+    kept: CurrentLink,
 }
 
 impl LongCalls {
     pub fn new(connector: &Connector, transport: Transport) -> Self {
-        Self {
-            connector: connector.clone(),
-            transport: transport
-                .initial_stream_window_size(STREAM_WINDOW_BYTES)
-                .initial_connection_window_size(CONNECTION_WINDOW_BYTES),
-            connections: Mutex::default(),
-            kept: OnceLock::new(),
-        }
+        let transport = transport
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+        let dialer = Dialer::new(connector, transport);
+        Self { kept: CurrentLink::new(dialer.clone(), None), dialer, connections: Mutex::default() }
     }
 
     pub fn seat(&self) -> Seat {
         let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
-        connections.retain(|connection| connection.strong_count() > 0);
+        let first = self.kept.get();
+        if Arc::strong_count(&first) <= SEATS {
+            return first;
+        }
+        connections.retain(|open| open.upgrade().is_some_and(|open| !open.is_retired()));
         let mut with_room = connections.iter().filter(|open| open.strong_count() < SEATS);
         if let Some(seat) = with_room.find_map(Weak::upgrade) {
             return seat;
         }
-        let seat = Arc::new(self.connector.lazy_channel(self.transport.clone()));
+        let seat = self.dialer.lazy();
         connections.push(Arc::downgrade(&seat));
-        self.kept.get_or_init(|| seat.clone());
         seat
     }
 }

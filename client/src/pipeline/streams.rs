@@ -6,16 +6,18 @@
 //! unary calls.
 
 use std::{
+    ops::Range,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use raft_kv_proto::v1::PipelineRequest;
 use tokio::{sync::mpsc, task::AbortHandle, time::timeout_at};
-use tonic::transport::Channel;
+use tonic::Code;
 
 use super::{Lost, Place, QUEUED_REQUESTS, Waiting, run};
 use crate::{
+    channel::{CurrentLink, Link},
     health::Health,
     request::{Reply, Request},
     rpc::Heading,
@@ -32,7 +34,7 @@ const KEPT_FOR: Duration = Duration::from_secs(1);
 pub(crate) struct Pipeline {
     /// Whether the node must not forward these streams' requests.
     direct: bool,
-    transport: Channel,
+    link: Arc<CurrentLink>,
     health: Arc<Health>,
     streams: Mutex<Vec<Entry>>,
 }
@@ -58,6 +60,7 @@ struct Open {
     requests: mpsc::Sender<PipelineRequest>,
     waiting: Arc<Waiting>,
     task: AbortHandle,
+    link: Arc<Link>,
 }
 
 impl Drop for Open {
@@ -67,18 +70,19 @@ impl Drop for Open {
 }
 
 impl Pipeline {
-    pub fn new(direct: bool, transport: &Channel, health: &Arc<Health>) -> Self {
-        let (transport, health) = (transport.clone(), health.clone());
-        Self { direct, transport, health, streams: Mutex::default() }
+    pub fn new(direct: bool, link: &Arc<CurrentLink>, health: &Arc<Health>) -> Self {
+        let (link, health) = (link.clone(), health.clone());
+        Self { direct, link, health, streams: Mutex::default() }
     }
 
-    /// Sends a request to the keyspace of `heading`, and waits for the answer until `by`.
+    /// Sends a request to the keyspace of `heading`, and waits for the answer until `by`, or
+    /// until `deadline` while a transfer arrives.
     pub async fn ask(
         &self,
         heading: &Heading,
         request: &Request,
         now: Instant,
-        by: Instant,
+        Range { start: by, end: deadline }: Range<Instant>,
     ) -> Result<Reply, Lost> {
         // Retry on a new stream if this one ends during the wait for queue space.
         for _ in 0..2 {
@@ -94,7 +98,7 @@ impl Pipeline {
                     }
                 }
             };
-            let Some((tag, answer)) = stream.waiting.enter(now, by) else {
+            let Some((tag, answer)) = stream.waiting.enter(now, by..deadline) else {
                 continue;
             };
             let mut place = Place { waiting: &stream.waiting, tag: Some(tag) };
@@ -103,6 +107,15 @@ impl Pipeline {
             room.send(PipelineRequest { tag, request: Some(request.clone()), timeout_ms });
             let answer = answer.await;
             place.tag = None;
+            if let Ok(Ok(Reply::Error(error))) = &answer
+                && Code::from(error.code) == Code::DeadlineExceeded
+                && Instant::now() >= by
+                && by < deadline
+                && stream.link.traffic.is_steady()
+            {
+                // The node has timed the attempt out in place of the sweep.
+                return Err(Lost::Late);
+            }
             return answer.unwrap_or_else(|_| Err(Lost::Broken("it ended".into())));
         }
         Err(Lost::not_sent("the stream ends as soon as it is opened"))
@@ -118,7 +131,7 @@ impl Pipeline {
         let keyspace = keyspace_of(heading);
         let mut streams = self.lock();
         if let Some(entry) = streams.iter_mut().find(|entry| entry.keyspace == keyspace) {
-            if entry.open.requests.is_closed() {
+            if entry.open.requests.is_closed() || entry.open.link.is_retired() {
                 entry.open = self.start(heading);
             }
             entry.used_at = now;
@@ -137,10 +150,10 @@ impl Pipeline {
     fn start(&self, heading: &Heading) -> Arc<Open> {
         let (requests, queue) = mpsc::channel(QUEUED_REQUESTS);
         let waiting = Arc::new(Waiting::default());
-        let channel = heading.clone().over(&self.transport);
-        let run = run(channel, self.direct, queue, waiting.clone(), self.health.clone());
+        let (link, health) = (self.link.get(), self.health.clone());
+        let run = run(link.clone(), heading.clone(), self.direct, queue, waiting.clone(), health);
         let task = tokio::spawn(run).abort_handle();
-        Arc::new(Open { requests, waiting, task })
+        Arc::new(Open { requests, waiting, task, link })
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Entry>> {
@@ -155,7 +168,6 @@ fn keyspace_of(heading: &Heading) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use raft_kv_proto::v1::RoutingResponse;
-    use tonic::transport::Endpoint;
 
     use super::*;
 
@@ -163,8 +175,7 @@ mod tests {
     #[tokio::test]
     async fn a_keyspace_takes_the_place_of_an_idle_stream_only() {
         let now = Instant::now();
-        let transport = Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
-        let pipeline = Pipeline::new(true, &transport, &Arc::new(Health::new(now)));
+        let pipeline = Pipeline::new(true, &CurrentLink::unused(), &Arc::new(Health::new(now)));
         let open = |id: usize, at| {
             let heading = Heading::default();
             let table = RoutingResponse { keyspace_id: id as u64, ..Default::default() };

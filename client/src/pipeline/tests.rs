@@ -1,10 +1,9 @@
 use std::pin::pin;
 
 use futures::{FutureExt, StreamExt};
-use tonic::transport::Endpoint;
 
 use super::*;
-use crate::{request::Request, rpc::Heading};
+use crate::{channel::CurrentLink, request::Request};
 
 fn reply() -> Reply {
     Reply::Get(raft_kv_proto::v1::GetResponse::default())
@@ -13,13 +12,13 @@ fn reply() -> Reply {
 #[test]
 fn an_answer_reaches_the_caller_of_its_tag_only() {
     let (waiting, now) = (Waiting::default(), Instant::now());
-    let (first, mut to_first) = waiting.enter(now, now).unwrap();
-    let (second, mut to_second) = waiting.enter(now, now).unwrap();
+    let (first, mut to_first) = waiting.enter(now, now..now).unwrap();
+    let (second, mut to_second) = waiting.enter(now, now..now).unwrap();
     waiting.answer(second, reply());
     assert!(to_second.try_recv().unwrap().is_ok());
     assert!(to_first.try_recv().is_err());
     drop(Place { waiting: &waiting, tag: Some(first) });
-    let (third, mut to_third) = waiting.enter(now, now).unwrap();
+    let (third, mut to_third) = waiting.enter(now, now..now).unwrap();
     assert_eq!(third as u32, first as u32, "the place is used again");
     waiting.answer(first, reply());
     assert!(to_third.try_recv().is_err(), "a late answer is nobody's");
@@ -32,17 +31,18 @@ fn an_answer_reaches_the_caller_of_its_tag_only() {
 fn what_is_late_ends_and_the_rest_goes_on() {
     let (waiting, start) = (Waiting::default(), Instant::now());
     let second = Duration::from_secs(1);
-    let (_, mut short) = waiting.enter(start, start + second).unwrap();
-    let (long, mut longer) = waiting.enter(start, start + 3 * second).unwrap();
-    assert!(!waiting.sweep(start + second / 4));
-    assert!(waiting.sweep(start + second), "nothing was heard");
-    assert!(!waiting.sweep(start + second), "it is just asked");
+    let (_, mut short) = waiting.enter(start, start + second..start + 9 * second).unwrap();
+    let (long, mut longer) = waiting.enter(start, start + 3 * second..start + 9 * second).unwrap();
+    assert!(!waiting.sweep(start + second / 4, false));
+    assert!(waiting.sweep(start + second, false), "nothing was heard");
+    assert!(!waiting.sweep(start + second, false), "it is just asked");
     assert!(!waiting.found_out(false, start + second));
     assert!(matches!(short.try_recv().unwrap(), Err(Lost::Late)));
     assert!(longer.try_recv().is_err());
-    let (_, mut other) = waiting.enter(start + second, start + 2 * second).unwrap();
+    let (_, mut other) =
+        waiting.enter(start + second, start + 2 * second..start + 9 * second).unwrap();
     waiting.answer(u64::MAX, reply());
-    assert!(!waiting.sweep(start + 2 * second), "a late answer is a sign of life");
+    assert!(!waiting.sweep(start + 2 * second, false), "a late answer is a sign of life");
     assert!(waiting.found_out(false, start + second), "and so it is while the node is asked");
     assert!(other.try_recv().unwrap().is_err());
     waiting.answer(long, reply());
@@ -66,13 +66,13 @@ fn the_queue_ends_with_its_stream_though_the_connection_keeps_it() {
 #[test]
 fn all_who_wait_learn_that_the_stream_broke() {
     let (waiting, now) = (Waiting::default(), Instant::now());
-    let mut answers: Vec<_> = (0..3).map(|_| waiting.enter(now, now).unwrap()).collect();
+    let mut answers: Vec<_> = (0..3).map(|_| waiting.enter(now, now..now).unwrap()).collect();
     assert!(answers.iter().all(|(tag, _)| waiting.release(*tag)));
     waiting.close(&Lost::Broken("x".into()));
     for (_, answer) in &mut answers {
         assert!(matches!(answer.try_recv().unwrap(), Err(Lost::Broken(_))));
     }
-    assert!(waiting.enter(now, now).is_none());
+    assert!(waiting.enter(now, now..now).is_none());
 }
 
 #[test]
@@ -83,10 +83,10 @@ fn a_request_whose_streams_end_as_they_are_opened_is_reported_as_not_sent() {
     drop(runtime);
     let _entered = handle.enter();
     let (heading, now) = (Heading::default(), Instant::now());
-    let channel = Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
-    let pipeline = Pipeline::new(false, &channel, &Arc::new(Health::new(now)));
+    let pipeline = Pipeline::new(false, &CurrentLink::unused(), &Arc::new(Health::new(now)));
     let put = Request::Put(raft_kv_proto::v1::PutRequest::default());
-    let answer = pipeline.ask(&heading, &put, now, now + Duration::from_secs(60)).now_or_never();
+    let by = now + Duration::from_secs(60);
+    let answer = pipeline.ask(&heading, &put, now, by..by).now_or_never();
     assert!(matches!(answer, Some(Err(Lost::Unreachable(_)))), "{answer:?}");
 }
 
@@ -97,7 +97,7 @@ fn a_request_still_queued_when_the_stream_breaks_is_reported_as_not_sent_and_nev
     let (_sending, sent) = Sending::begin(queue, waiting.clone());
     let mut sent = pin!(sent);
     let ask = || {
-        let (tag, answer) = waiting.enter(now, now).unwrap();
+        let (tag, answer) = waiting.enter(now, now..now).unwrap();
         requests.try_send(PipelineRequest { tag, ..PipelineRequest::default() }).unwrap();
         answer
     };
@@ -119,7 +119,7 @@ fn polls_that_send(answered: u64, steps: &[usize]) -> Vec<bool> {
     let mut sent = pin!(sent);
     let step = |&callers: &usize| {
         for _ in 0..callers {
-            let (tag, _) = waiting.enter(now, now).unwrap();
+            let (tag, _) = waiting.enter(now, now..now).unwrap();
             requests.try_send(PipelineRequest { tag, ..PipelineRequest::default() }).unwrap();
         }
         sent.next().now_or_never().is_some()

@@ -123,7 +123,9 @@ impl Feed {
 async fn connect(cluster: &Arc<Cluster>, options: &WatchOptions) -> Result<(Arc<Node>, Call)> {
     let time = cluster.bind(cluster.request_timeout).await?;
     let send = |node: &Node, heading: Heading| {
-        Call::open(node.long_calls.seat(), heading, options.clone()).boxed()
+        let seat = node.long_calls.seat();
+        let call = Call::open(seat.clone(), heading.clone(), options.clone()).boxed();
+        async move { seat.unless_silent(&heading, call).await }.boxed()
     };
     let called = cluster.call_nodes(Probe::Prompt, time, send).await;
     let called = called.map_err(|error| error.of_feature("watches"))?;
@@ -144,7 +146,7 @@ impl Call {
         heading: Heading,
         options: WatchOptions,
     ) -> Result<Response<Self>, Status> {
-        let connection = heading.over(&seat);
+        let connection = heading.over(&seat.channel);
         let batches = if options.is_topic {
             let request = open_ended(options.into_topic_request());
             let responses = machine(connection).watch(request).await?.into_inner();

@@ -218,7 +218,8 @@ impl Connector {
         self.with_scheme(endpoint).connect_with_connector_lazy(self.clone())
     }
 
-    fn with_scheme(&self, endpoint: Endpoint) -> Endpoint {
+    /// Prepares an endpoint for a connector that wraps this one.
+    pub fn with_scheme(&self, endpoint: Endpoint) -> Endpoint {
         match self.security {
             Security::Plain => endpoint,
             _ => as_https(endpoint),
