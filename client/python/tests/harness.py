@@ -57,7 +57,10 @@ class Cluster(ExitStack):
 
 
 class Proxy(socketserver.ThreadingTCPServer):
-    """Passes a node's bytes through `on_answer(request, data)`; None breaks the connection."""
+    """Passes a node's bytes through `on_answer(request, data)`; None breaks the connection.
+
+    The answers to probes pass unchanged.
+    """
 
     daemon_threads = True
 
@@ -80,6 +83,8 @@ class Proxy(socketserver.ThreadingTCPServer):
                     request = data if b" HTTP/1.1\r\n" in data else request + data
                     self.on_request(data)
                     node.sendall(data)
+                elif request.startswith(b"GET /healthz"):
+                    client.sendall(data)
                 elif (data := self.on_answer(request, data)) is None:
                     return
                 else:

@@ -1,8 +1,9 @@
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import httpx
 import pytest
-from harness import refusal, take
+from harness import PATIENCE, refusal, take
 
 import raftkv
 
@@ -50,6 +51,30 @@ def test_write_with_a_lost_answer_takes_effect_once(cluster, connect, proxy, dea
     assert db.increment(fault) == 1
     assert db.get(fault) == b"1"
     assert seen.is_set()
+
+
+def test_session_is_checked_by_every_node(cluster, db):
+    rows = [("7.2.1", 200), ("7.2.1", 200), ("7.4.4", 200), ("7.3.1", 422), ("7.2.1", 422)]
+    rows += [(bad, 400) for bad in ("", "7.5", "7.5.5.5", "0.5.5", "7.5.6", f"7.{2**64}.1")]
+    with httpx.Client(trust_env=False, timeout=PATIENCE) as http:
+        for place, (once, status) in enumerate(rows):
+            url = f"http://{cluster.endpoints[place % 3]}/kv/session/increment?once={once}"
+            assert http.post(url).status_code == status, once
+    assert db.get("session") == b"2"
+
+
+def test_upload_leaves_a_node_that_hangs(cluster, connect, proxy):
+    sent, over = threading.Event(), threading.Event()
+
+    def hang(data):
+        if b"PUT" in data:
+            sent.set()
+        if sent.is_set():
+            over.wait(2 * PATIENCE)
+
+    proxy.on_request = hang
+    connect(proxy.address, cluster.endpoints[1]).put("upload", bytes(2 << 20))
+    over.set()
 
 
 def test_refused_retry_leaves_the_outcome_unknown(connect, proxy):

@@ -28,7 +28,8 @@ def echo(connect, proxy):
 
     def on_answer(request, _):
         head, _, body = request.partition(b"\r\n\r\n")
-        method, arguments = head.split()[1].decode().rpartition("/")[2], json.loads(body)
+        path = head.split()[1].decode().partition("?once=")[0]
+        method, arguments = path.rpartition("/")[2], json.loads(body)
         return answer(200, json.dumps(arguments.get("value", [method, arguments])))
 
     proxy.on_answer = on_answer

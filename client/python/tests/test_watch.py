@@ -54,7 +54,7 @@ def test_compacted_ends_the_watch(connect, proxy):
 
 
 def test_watches_are_bounded_and_starve_no_call(cluster, connect, monkeypatch):
-    monkeypatch.setattr("raftkv._transport.MAX_STREAMS", 70)
+    monkeypatch.setattr("raftkv._pool.MAX_STREAMS", 70)
     db = connect(*cluster.endpoints)
     watches = [db.watch(key="many") for _ in range(70)]
     with pytest.raises(raftkv.ResourceExhausted):
@@ -75,7 +75,7 @@ def test_close_ends_iterations_and_later_calls(db):
 
 
 def test_cancellation_at_any_step_frees_the_connection(cluster, monkeypatch):
-    monkeypatch.setattr("raftkv._transport.MAX_STREAMS", 1)
+    monkeypatch.setattr("raftkv._pool.MAX_STREAMS", 1)
 
     async def main():
         async with raftkv.AsyncClient(cluster.endpoints, timeout=PATIENCE) as db:

@@ -1,7 +1,7 @@
 /** Atomic batches and their JSON. */
 
 import { stringify } from "lossless-json";
-import { type Bytes, bytes, checkFields, field, json, type Row, signed, ttl, unsigned } from "./encoding.js";
+import { type Bytes, bytes, checkFields, field, json, percent, type Row, signed, ttl, unsigned } from "./encoding.js";
 import { invalid } from "./errors.js";
 import { decoded, type Request } from "./transport.js";
 
@@ -43,7 +43,8 @@ export function atomicRequest(batch: AtomicBatch): Request<AtomicOutcome> {
     if (answer.held) return { held: true, results: answer.results.map(decodeResult) };
     return { held: false, compare: answer.failed.compare, version: BigInt(answer.failed.version) };
   });
-  return { method: "POST", path: "/kv-atomic", body: bytes("the batch", text), isWrite: true, read };
+  const key = percent("key", operations[0]?.key ?? "");
+  return { method: "POST", path: "/kv-atomic", key, body: bytes("the batch", text), isWrite: true, read };
 }
 
 function encodeCompare(compare: Compare): object {

@@ -1,31 +1,41 @@
 /**
  * Connections, failover and retries.
  *
+ * All attempts of a write that may be applied carry one id: its place in a session, or for nodes without
+ * sessions its Idempotency-Key.
+ *
  * Invariant: once an attempt of a write may have been applied, the call ends with the state machine's
  * answer or with `OutcomeUnknownError`. The refusal of a later attempt says nothing about the first.
  */
 
-import { randomUUID, X509Certificate } from "node:crypto";
+import { randomUUID } from "node:crypto";
 import * as http from "node:http";
 import * as https from "node:https";
-import { createSecureContext, type SecureContext } from "node:tls";
 import { checkFields, whole } from "./encoding.js";
 import {
   badResponse,
   errorOf,
   hasCode,
   invalid,
+  InvalidArgumentError,
   OutcomeUnknownError,
   RaftKVError,
   UnavailableError,
 } from "./errors.js";
 import { backoffMs, Scope } from "./scope.js";
+import { Sessions } from "./sessions.js";
+import { parseTls } from "./tls.js";
 
 /** Holds a full page of a scan in which JSON escapes every byte. */
 export const MAX_ANSWER_BYTES = 256 << 20;
-/** Below the 30 minutes for which a node remembers an Idempotency-Key. */
+/** Below the 30 minutes for which a node remembers a write. */
 const MAX_TIMEOUT_MS = 25 * 60_000;
 const FIRST_PATIENCE_MS = 2000;
+/** Buffers hide the progress of an upload. A larger body gets time for the slowest rate, while the node answers probes. */
+const UPLOAD_BYTES = 64 << 10;
+const SLOWEST_BYTES_PER_MS = 16;
+const NO_SESSIONS = 'the query parameter "once" is unknown';
+const PROBE: Request<unknown> = { method: "GET", path: "/healthz", read: (response) => readBody(response) };
 const POOLED_CONNECTIONS = 64;
 /** Below the node's idle timeout of 75 s. */
 const IDLE_MS = 30_000;
@@ -55,6 +65,8 @@ export interface Request<T> {
   headers?: Record<string, string>;
   body?: Buffer;
   isWrite?: boolean;
+  /** The percent-encoded key of a write that has none in its headers. */
+  key?: string;
   /** Neither waits for a pooled connection nor takes one. */
   isDedicated?: boolean;
   /** Makes it a long poll. */
@@ -74,6 +86,8 @@ interface Attempt {
   patienceMs: number;
   phase: "connecting" | "handshake" | "sent";
   retryAfterMs: number;
+  /** The head of the answer, once it has come. */
+  answer?: http.IncomingMessage;
 }
 
 export class Transport {
@@ -83,6 +97,9 @@ export class Transport {
   readonly #credentials: Record<string, string> = {};
   readonly #pooled: http.Agent;
   readonly #dedicated: http.Agent;
+  readonly #sessions = new Sessions();
+  /** Whether the node that answered last takes sessions. */
+  #hasSessions: boolean | undefined;
 
   constructor(endpoints: string | readonly string[], options: ClientOptions) {
     checkFields("options", options, ["timeoutMs", "token", "tls"]);
@@ -94,7 +111,7 @@ export class Transport {
       this.#credentials.authorization = `Bearer ${token.trim()}`;
     }
     const { Agent } = this.#endpoints[0].protocol === "https:" ? https : http;
-    const settings = { keepAlive: true, timeout: IDLE_MS, ...(tls !== undefined && { secureContext: parseTls(tls) }) };
+    const settings = { keepAlive: true, timeout: IDLE_MS, ...(tls !== undefined && parseTls(tls)) };
     this.#pooled = new Agent({ ...settings, maxSockets: POOLED_CONNECTIONS });
     this.#dedicated = new Agent(settings);
   }
@@ -117,7 +134,12 @@ export class Transport {
     call.abortAfter(timeoutMs + (request.waitMs ?? 0), () => {
       return new UnavailableError(last.code, `no node served the call within ${timeoutMs} ms: ${last.message}`);
     });
+    const ticket = request.isWrite ? this.#sessions.ticket(request.key ?? headers["raftkv-key"] ?? "") : undefined;
+    // At once, because the caller may begin its next write before this one rejects.
+    call.signal.addEventListener("abort", () => ticket?.end(false));
     try {
+      const place = ticket && (await call.race(ticket.once));
+      let once: string | undefined;
       for (let failures = 0; ; failures++) {
         call.signal.throwIfAborted();
         const [endpoint] = this.#endpoints;
@@ -125,24 +147,38 @@ export class Transport {
         const query = { ...request.query, wait: request.waitMs === undefined ? undefined : `${waitMs}ms` };
         const attempt: Attempt = { endpoint, patienceMs, phase: "connecting", retryAfterMs: 0 };
         try {
-          return await this.#attempt({ ...request, headers, query, waitMs }, attempt, call.signal);
+          const isUpload = (request.body?.length ?? 0) > UPLOAD_BYTES;
+          if (isUpload || (ticket && this.#hasSessions === undefined)) {
+            await this.#probe(attempt, call.signal, request.isDedicated);
+          }
+          if (!mayBeApplied) once = this.#hasSessions ? place : undefined;
+          const full = { ...request, headers, query: { ...query, once }, waitMs };
+          const result = await (isUpload
+            ? this.#upload(full, attempt, call.signal)
+            : this.#attempt(full, attempt, call.signal));
+          this.#hasSessions = hasSessions(attempt);
+          return result;
         } catch (error) {
           mayBeApplied ||= attempt.phase === "sent" && (call.signal.aborted || hasCode(error, ...AMBIGUOUS));
           call.signal.throwIfAborted();
-          if (!(error instanceof UnavailableError)) throw error;
+          if (error instanceof InvalidArgumentError && error.message.includes(NO_SESSIONS)) this.#hasSessions = false;
+          else if (!(error instanceof UnavailableError)) throw error;
           last = { code: error.code, message: `${endpoint.host}: ${error.message}` };
         }
         if (last.code === "tls_failed" && untrusted.add(endpoint).size === this.#endpoints.length) {
           throw new RaftKVError(last.code, last.message);
         }
         if (last.code === "timeout") patienceMs *= 2;
+        if (last.code === "timeout" || last.code === "connection_failed") this.#closeIdle();
         this.#leave(endpoint);
         await call.pause(Math.max(backoffMs(failures), attempt.retryAfterMs));
       }
     } catch (cause) {
       if (!request.isWrite || !mayBeApplied || hasCode(cause, ...ANSWERS_OF_STATE_MACHINE)) throw cause;
+      ticket?.end(false);
       throw new OutcomeUnknownError("outcome_unknown", `the write may have taken effect (${String(cause)})`, { cause });
     } finally {
+      ticket?.end(true);
       call.detach();
     }
   }
@@ -152,7 +188,44 @@ export class Transport {
     if (this.#endpoints[0] === endpoint) this.#endpoints.push(...this.#endpoints.splice(0, 1));
   }
 
+  /** A NAT or balancer that has dropped one connection has usually dropped the others too. */
+  #closeIdle(): void {
+    for (const agent of [this.#pooled, this.#dedicated]) {
+      for (const socket of Object.values(agent.freeSockets).flat()) socket?.destroy();
+    }
+  }
+
+  /** Any answer passes. The next request takes the connection that brought it. */
+  async #probe({ endpoint, patienceMs }: Attempt, signal: AbortSignal, isDedicated?: boolean): Promise<void> {
+    const attempt: Attempt = { endpoint, patienceMs, phase: "connecting", retryAfterMs: 0 };
+    await this.#attempt({ ...PROBE, headers: this.#credentials, isDedicated }, attempt, signal).catch(
+      (error: unknown) => {
+        if (!attempt.answer) throw error;
+      },
+    );
+    const status = attempt.answer?.statusCode ?? 0;
+    if (status < 500 && status !== 429) this.#hasSessions ??= hasSessions(attempt);
+  }
+
+  async #upload<T>(request: Request<T>, attempt: Attempt, signal: AbortSignal): Promise<T> {
+    const scope = new Scope(signal);
+    const supervise = async () => {
+      for (;;) {
+        await scope.pause(attempt.patienceMs / 2);
+        if (attempt.phase === "sent") await this.#probe(attempt, scope.signal, true);
+      }
+    };
+    supervise().catch(() => scope.abort(silence()));
+    const waitMs = (request.waitMs ?? 0) + (request.body?.length ?? 0) / SLOWEST_BYTES_PER_MS;
+    try {
+      return await this.#attempt({ ...request, waitMs }, attempt, scope.signal);
+    } finally {
+      scope.abort();
+    }
+  }
+
   async #attempt<T>(request: Request<T>, attempt: Attempt, signal: AbortSignal): Promise<T> {
+    signal.throwIfAborted();
     const { endpoint, patienceMs } = attempt;
     const isTls = endpoint.protocol === "https:";
     const query = Object.entries(request.query ?? {}).filter(([, value]) => value !== undefined);
@@ -163,12 +236,12 @@ export class Transport {
       agent: request.isDedicated ? this.#dedicated : this.#pooled,
     });
     const scope = new Scope(signal);
-    const silence = () => new UnavailableError("timeout", "no answer");
+    const progress = () => scope.abortAfter(patienceMs, silence);
     const sent = () => {
       attempt.phase = "sent";
       scope.abortAfter(patienceMs + (request.waitMs ?? 0), silence);
     };
-    scope.abortAfter(patienceMs, silence);
+    progress();
     outgoing.once("socket", (socket) => {
       if (!socket.connecting) sent();
       else if (!isTls) socket.once("connect", sent);
@@ -178,7 +251,9 @@ export class Transport {
       outgoing.on("response", resolve).on("error", reject).end(request.body);
     });
     try {
-      const response = await scope.race(head);
+      const response = (attempt.answer = await scope.race(head));
+      progress();
+      outgoing.socket?.on("data", progress);
       const { statusCode = 0, headers } = response;
       if (statusCode === 200) return await scope.race(request.read(response, () => this.#leave(endpoint)));
       if (statusCode === 429)
@@ -188,9 +263,18 @@ export class Transport {
       outgoing.destroy();
       throw failureOf(error, attempt.phase === "handshake");
     } finally {
+      outgoing.socket?.off("data", progress);
       scope.detach();
     }
   }
+}
+
+function silence(): RaftKVError {
+  return new UnavailableError("timeout", "no answer");
+}
+
+function hasSessions({ answer }: Attempt): boolean {
+  return answer?.headers["raftkv-sessions"] !== undefined;
 }
 
 /** Keeps no reference to the original error, which may hold the bytes of the exchange. */
@@ -198,7 +282,9 @@ export function failureOf(error: unknown, isInHandshake = false): RaftKVError {
   if (error instanceof RaftKVError) return error;
   const { code, message } = Object(error) as NodeJS.ErrnoException;
   if (code === undefined) return badResponse("its body is malformed");
-  const isTls = isInHandshake && !["ECONNRESET", "EPIPE", "ETIMEDOUT"].includes(code);
+  // With TLS 1.3 a proxy's refusal of the client's certificate arrives after the handshake.
+  const isRefusal = /^ERR_SSL_.*ALERT_.*(CERTIFICATE|UNKNOWN_CA)/.test(code);
+  const isTls = isRefusal || (isInHandshake && !["ECONNRESET", "EPIPE", "ETIMEDOUT"].includes(code));
   return new UnavailableError(isTls ? "tls_failed" : "connection_failed", message || code);
 }
 
@@ -232,16 +318,4 @@ function parseEndpoints(given: unknown, hasTls: boolean): [URL, ...URL[]] {
   });
   if (!first) throw invalid("endpoints must name at least one node");
   return [first, ...rest];
-}
-
-function parseTls(tls: NonNullable<ClientOptions["tls"]>): SecureContext {
-  checkFields("tls", tls, ["ca", "cert", "key"]);
-  if (!tls.cert !== !tls.key) throw invalid("tls.cert and tls.key must be given together");
-  try {
-    // Node.js would silently ignore a CA that is no certificate, such as a path.
-    if (tls.ca !== undefined) new X509Certificate(tls.ca);
-    return createSecureContext(tls);
-  } catch (error) {
-    throw invalid(`tls requires the contents of matching PEM files (${(error as NodeJS.ErrnoException).code})`);
-  }
 }

@@ -108,7 +108,8 @@ test("bad input is named", async () => {
 });
 
 test("no name collides with the client's own, nor with await", async (t) => {
-  const echo = await answering(t, async (request) => JSON.stringify([request.url, await json(request)]));
+  const target = ({ url }) => url.replace(/once=[\d.]+$/, "");
+  const echo = await answering(t, async (request) => JSON.stringify([target(request), await json(request)]));
   const handle = awkward.objects(echo).at("k");
   const args = { self: 1, stale: true, from: 2, signal: 3, timeoutMs: 4 };
   for (const name of ["call", "key", "at", "show", "then", "watch", "delete", "constructor", "toJSON"]) {

@@ -56,6 +56,14 @@ export class Cluster {
     }
   }
 
+  async createQueues(keyspace, flags = "") {
+    await this.cli(`keyspace create ${keyspace} --plugin queue${flags}`);
+    const query = { method: "POST", body: '{"op":"status"}' };
+    for (const endpoint of this.endpoints) {
+      while ((await (await fetch(`http://${endpoint}/ks/${keyspace}/query/a`, query)).json()).error);
+    }
+  }
+
   async kill(index) {
     this.nodes[index].node.kill("SIGKILL");
     await this.nodes[index].exit;
@@ -74,7 +82,7 @@ export function connect(t, endpoints, options) {
   return client;
 }
 
-/** `handle` gets each exchange, with `ask` for the node's answer and `pass` to relay it. */
+/** `handle` gets each exchange but the probes, with `ask` for the node's answer and `pass` to relay it. */
 export async function proxy(t, target, handle) {
   const server = http.createServer((request, response) => {
     const ask = async () => {
@@ -92,7 +100,8 @@ export async function proxy(t, target, handle) {
       pipeline(answer, response.writeHead(answer.statusCode, answer.headers), () => {});
     };
     const refuse = (status, code) => response.writeHead(status).end(JSON.stringify({ error: { code, message: code } }));
-    Promise.resolve(handle({ request, response, ask, pass, refuse })).catch(() => response.destroy());
+    const handled = request.url.startsWith("/healthz") ? pass() : handle({ request, response, ask, pass, refuse });
+    Promise.resolve(handled).catch(() => response.destroy());
   });
   t.after(() => server.close().closeAllConnections());
   return listen(server);

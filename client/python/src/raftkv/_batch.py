@@ -27,6 +27,7 @@ class Batch:
     def __init__(self) -> None:
         self._compares: list[Json] = []
         self._operations: list[Json] = []
+        self._key = b""
         self._readers: list[Callable[[Json], Result]] = []
 
     def if_version(self, key: Data, version: int) -> Self:
@@ -67,6 +68,7 @@ class Batch:
     def _add(self, kind: str, key: Data, fields: Json, read: Callable[[Json], Result]) -> Self:
         self._operations.append({kind: bytes_field("key", key) | fields})
         self._readers.append(read)
+        self._key = self._key or to_bytes("key", key)
         return self
 
     def _encode(self) -> bytes:

@@ -5,9 +5,10 @@ import copy
 import functools
 import os
 import ssl
+import sys
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
 from ._client import AsyncClient
 from ._config import Tls
@@ -16,6 +17,9 @@ from ._lock import AsyncLock
 from ._objects import AsyncObjects, AsyncObjectWatch, Handle, ObjectEvent, Proxy
 from ._values import Data, Entry, Event, Json
 from ._watch import AsyncWatch
+
+if TYPE_CHECKING:
+    from ._blocking_queue import Queue
 
 P = ParamSpec("P")
 Inner = TypeVar("Inner")
@@ -29,11 +33,20 @@ E = TypeVar("E")
 _loops: dict[int, asyncio.AbstractEventLoop] = {}
 
 
+class _LoopThread(threading.Thread):
+    pass
+
+
+def _can_wait() -> bool:
+    """False in a finalizer that runs after the loop's thread has stopped, or on that thread."""
+    return not sys.is_finalizing() and not isinstance(threading.current_thread(), _LoopThread)
+
+
 def _loop(pid: int) -> asyncio.AbstractEventLoop:
     if pid not in _loops:
         loop = asyncio.new_event_loop()
         if _loops.setdefault(pid, loop) is loop:
-            threading.Thread(target=loop.run_forever, name="raftkv", daemon=True).start()
+            _LoopThread(target=loop.run_forever, name="raftkv", daemon=True).start()
         else:
             loop.close()
     return _loops[pid]
@@ -47,12 +60,24 @@ class _Facade(Generic[Inner]):
         if self._pid != os.getpid():
             work.close()
             raise Closed("the client was made before a fork: make one in each process")
+        if not _can_wait():
+            work.close()
+            raise Closed("the client cannot be called from this finalizer: use `with` or atexit")
         future = asyncio.run_coroutine_threadsafe(work, _loop(self._pid))
         try:
             return future.result()
         finally:
             # Stops the call after a KeyboardInterrupt.
             future.cancel()
+
+    def _end(self, work: Coroutine[Any, Any, None]) -> None:
+        """Runs a clean-up, which a finalizer may ask for."""
+        if _can_wait():
+            self._run(work)
+        elif sys.is_finalizing() or self._pid != os.getpid():
+            work.close()
+        else:
+            asyncio.run_coroutine_threadsafe(work, _loop(self._pid))
 
     def __enter__(self) -> Self:
         return self
@@ -76,11 +101,21 @@ def _blocking(
     return _wrapping(method, lambda result: result)
 
 
+def _ending(
+    method: Callable[[Inner], Coroutine[Any, Any, None]],
+) -> Callable[[_Facade[Inner]], None]:
+    @functools.wraps(method)
+    def call(self: _Facade[Inner], /) -> None:
+        self._end(method(self._inner))
+
+    return call
+
+
 class Watch(_Facade[AsyncWatch]):
     """An iterator over batches of events, for one reader. Any thread may close it."""
 
     next = _blocking(AsyncWatch.next)
-    close = _blocking(AsyncWatch.close)
+    close = _ending(AsyncWatch.close)
 
     @property
     def token(self) -> str:
@@ -104,7 +139,7 @@ class Lock(_Facade[AsyncLock]):
     """A held lock. The background thread renews its lease until it is released or lost."""
 
     wait_lost = _blocking(AsyncLock.wait_lost)
-    release = _blocking(AsyncLock.release)
+    release = _ending(AsyncLock.release)
 
     @property
     def token(self) -> int:
@@ -141,7 +176,7 @@ class ObjectWatch(_Facade[AsyncObjectWatch[E]]):
 
     def close(self) -> None:
         """Frees the connection, and ends an iteration that is waiting."""
-        self._run(self._inner.close())
+        self._end(self._inner.close())
 
     @property
     def token(self) -> str:
@@ -238,7 +273,7 @@ class Client(_Facade[AsyncClient]):
     watch = _wrapping(AsyncClient.watch, Watch)
     list_and_watch = _wrapping(AsyncClient.list_and_watch, lambda both: (both[0], Watch(both[1])))
     lock = _wrapping(AsyncClient.lock, Lock)
-    close = _blocking(AsyncClient.close)
+    close = _ending(AsyncClient.close)
 
     def keyspace(self, name: str) -> Self:
         """Returns a client of another keyspace. It shares the connections, and so `close`."""
@@ -249,6 +284,12 @@ class Client(_Facade[AsyncClient]):
     def objects(self, keyspace: str | None = None) -> Objects[Object, Any]:
         """Returns the objects of a keyspace, by default of this client's."""
         return Objects(self, self._inner.objects(keyspace).typed(Object))
+
+    def queue(self, name: str) -> "Queue":
+        """Returns a queue. The keyspace must run the plugin `queue`."""
+        from ._blocking_queue import Queue  # It builds on this module.
+
+        return Queue(self._inner.queue(name))
 
     def scan(
         self, prefix: Data = b"", *, page_size: int = 1000, stale: bool = False

@@ -14,6 +14,7 @@ from ._config import Tls, keyspace_path
 from ._errors import InvalidArgument, NotFound
 from ._lock import AsyncLock, Remote
 from ._objects import AsyncObject, AsyncObjects
+from ._queue import AsyncQueue
 from ._transport import Request, Transport
 from ._values import (
     I64,
@@ -37,7 +38,7 @@ SILENT_INTERVALS = 3
 
 
 class AsyncClient:
-    """A client for one event loop. It connects at its first call.
+    """A client for one event loop at a time. It connects at its first call.
 
     `endpoints` is a list of `HOST:PORT` or URLs, or one string with commas. `timeout` bounds each
     call with all its retries. All times are in seconds, and a `str` stands for its UTF-8 bytes.
@@ -63,6 +64,10 @@ class AsyncClient:
     def objects(self, keyspace: str | None = None) -> AsyncObjects[AsyncObject, Any]:
         """Returns the objects of a keyspace, by default of this client's."""
         return AsyncObjects(self if keyspace is None else self.keyspace(keyspace), AsyncObject)
+
+    def queue(self, name: str) -> AsyncQueue:
+        """Returns a queue. The keyspace must run the plugin `queue`."""
+        return AsyncQueue(self, name)
 
     async def get(self, key: Data, *, stale: bool = False) -> bytes | None:
         """Returns the value, or None. With `stale`, a replica may answer with an earlier state."""
@@ -121,6 +126,7 @@ class AsyncClient:
         if not isinstance(batch, Batch):
             raise InvalidArgument(f"batch must be a raftkv.Batch, not {type(batch).__name__}")
         request = Request("POST", f"{self._root}/kv-atomic", body=batch._encode(), is_write=True)
+        request.key = batch._key
         return await self._transport.call(request, lambda got: batch._decode(got.json()))
 
     async def scan(

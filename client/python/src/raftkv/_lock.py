@@ -8,6 +8,8 @@ Invariants:
 
 import asyncio
 import json
+import os
+import random
 import threading
 from contextlib import suppress
 from time import monotonic
@@ -38,8 +40,13 @@ MAX_NAME_BYTES = 1024
 MAX_TTL_S = 86_400
 # Shares of the TTL. A shard's time may run a tenth fast, and the holder gets a tenth to stop.
 RENEWED_AFTER, LOST_AFTER = 1 / 3, 0.8
-# Below the idle timeouts of common proxies.
-LONGEST_WAIT_S = 30
+# Bounds the time for which a hung node delays a waiter.
+LONGEST_WAIT_S = 15
+# Any write to a lock's slot wakes all of its waiters. So each leaves a random gap between its
+# queries, of up to the time that it has waited, and at most this.
+LONGEST_GAP_S = 1
+# A lost race takes longer the more waiters run in it. The gap after it is a multiple of that.
+GAP_PER_RACE, LONGEST_GAP_AFTER_RACE_S = 50, 5
 
 
 class Remote:
@@ -79,17 +86,25 @@ class Remote:
             ) from None
 
     async def lock(self, wait: float) -> "AsyncLock":
-        deadline, backoff = monotonic() + wait, pauses()
+        start = next_look = monotonic()
+        deadline, backoff = start + wait, pauses()
         # A query comes first, so that no command reaches another plugin.
         owner, index = await self.holder()
         while True:
             left = deadline - monotonic()
             try:
                 if owner is None:
+                    sent = monotonic()
                     if lock := await AsyncLock._try(self):
                         return lock
+                    longest = min((monotonic() - sent) * GAP_PER_RACE, LONGEST_GAP_AFTER_RACE_S)
+                    await asyncio.sleep(min(random.uniform(0, longest), deadline - monotonic()))
                     owner, index = await self.holder()
                 elif left > 0:
+                    await asyncio.sleep(min(next_look - monotonic(), left))
+                    now = monotonic()
+                    next_look = now + random.uniform(0, min(now - start, LONGEST_GAP_S))
+                    left = max(0, deadline - now)
                     owner, index = await self.holder(index, min(left, LONGEST_WAIT_S))
                 else:
                     raise LockHeld(f"{owner} holds the lock {self.name!r}")
@@ -105,6 +120,7 @@ class AsyncLock:
     def __init__(self, remote: Remote) -> None:
         self._remote = remote
         self._token = 0
+        self._pid = os.getpid()
         self._held_until = 0.0
         # The blocking client reads `held` from other threads.
         self._guard = threading.RLock()
@@ -147,6 +163,8 @@ class AsyncLock:
 
     async def release(self) -> None:
         """Releases the lock, even if cancelled. After an error it is free when its TTL is over."""
+        if self._pid != os.getpid():
+            raise Closed("the lock was taken before a fork: only that process can release it")
         await asyncio.shield(self._let_go())
 
     async def _acquire(self) -> float:

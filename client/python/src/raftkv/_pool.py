@@ -4,13 +4,50 @@ httpx's own pool loses a slot for good when a request is cancelled just after co
 connection is an httpx transport of its own, and is reused only after a complete response.
 """
 
+import asyncio
+import os
 import ssl
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable
 
 import httpx
 
+from ._errors import Closed
+
+# Together they stay below the common limit of 1,024 open files.
+MAX_CALLS = 64
+MAX_STREAMS = 512
 MAX_IDLE_PER_NODE = 32
+ELSEWHERE = "other_event_loop"
+
+
+class Connections:
+    """A client's connections. They belong to one event loop in one process."""
+
+    def __init__(self, headers: dict[str, str], context: ssl.SSLContext) -> None:
+        self.pid, self.loop = os.getpid(), asyncio.get_running_loop()
+        self.turns = asyncio.Semaphore(MAX_CALLS)
+        self.open_calls = 0
+        self._pools = Pool(context, None), Pool(context, MAX_STREAMS)
+        self.calls, self.streams = (
+            httpx.AsyncClient(headers=headers, transport=pool, trust_env=False)
+            for pool in self._pools
+        )
+
+    @property
+    def are_usable(self) -> bool:
+        return self.pid == os.getpid() and self.loop is asyncio.get_running_loop()
+
+    def check(self, user: str) -> None:
+        if self.pid != os.getpid():
+            raise Closed(f"{user} was made before a fork: make one in each process", ELSEWHERE)
+        if not self.are_usable:
+            raise Closed(f"{user} belongs to another event loop: make one in each", ELSEWHERE)
+
+    async def close_idle(self) -> None:
+        """A NAT or balancer that has dropped one connection has usually dropped the others too."""
+        for connection in [idle for pool in self._pools for idle in pool.take_idle()]:
+            await connection.aclose()
 
 
 class Pool(httpx.AsyncBaseTransport):
@@ -44,6 +81,9 @@ class Pool(httpx.AsyncBaseTransport):
         assert isinstance(response.stream, httpx.AsyncByteStream), "the transport is async"
         response.stream = _Body(response.stream, give_back)
         return response
+
+    def take_idle(self) -> list[httpx.AsyncHTTPTransport]:
+        return [idle.pop() for idle in self._idle.values() for _ in range(len(idle))]
 
     async def aclose(self) -> None:
         connections = self._busy.union(*self._idle.values())

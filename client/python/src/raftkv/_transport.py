@@ -1,36 +1,42 @@
 """Connections, failover and retries.
 
 Invariants:
-- All attempts of a write carry one Idempotency-Key.
+- All attempts of a write that may be applied carry one id: its place in a session, or for nodes
+  without sessions its Idempotency-Key.
 - Once an attempt may have been applied, only the state machine's own answer settles the write.
   Any other end is OutcomeUnknown.
 """
 
 import asyncio
+import os
 import random
 import ssl
+import threading
 import uuid
 from collections.abc import Awaitable, Callable, Iterable, Iterator
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from time import monotonic
 from typing import Generic, TypeVar
+from urllib.parse import unquote_to_bytes
 
 import httpx
 
 from . import _errors as errors
 from ._config import Tls, authorization, endpoint_urls, tls_context
-from ._pool import Pool
+from ._pool import MAX_STREAMS, Connections
+from ._sessions import Sessions
 from ._values import duration, seconds
 
 T = TypeVar("T")
 
-# Together they stay below the common limit of 1,024 open files.
-MAX_CALLS = 64
-MAX_STREAMS = 512
-# Well within the 30 minutes for which a node remembers an Idempotency-Key.
+# Well within the 30 minutes for which a node remembers a write.
 MAX_TIMEOUT_S = 1200
 FIRST_PATIENCE_S = 2.0
+# Buffers hide the progress of an upload. A larger body gets time for the slowest rate, while the
+# node answers probes.
+UPLOAD_BYTES = 64 << 10
+SLOWEST_BYTES_PER_S = 16 << 10
 
 _SETTLED = (
     errors.VersionMismatch,
@@ -39,6 +45,9 @@ _SETTLED = (
     errors.AnswerNotKept,
 )
 _AMBIGUOUS = ("bad_response", "internal", "outcome_unknown")
+_NO_SESSIONS = 'the query parameter "once" is unknown'
+# The connections, watches and locks from before a fork. Their finalizers would act on the parent's.
+_inherited: list[object] = []
 
 
 def pauses() -> Iterator[float]:
@@ -64,6 +73,8 @@ class Request:
     silence: float | None = None
     # A lock's command has this timeout, and does not queue behind other calls.
     urgency: float | None = None
+    # The key of a write that has none in its headers.
+    key: bytes = b""
 
 
 class Transport:
@@ -81,15 +92,33 @@ class Transport:
         self.preferred = 0
         self.is_closed = False
         self.closers: set[Callable[[], Awaitable[None]]] = set()
-        self.turns = asyncio.Semaphore(MAX_CALLS)
-        headers, context = authorization(token), tls_context(Tls() if tls is None else tls)
+        self.sessions = Sessions()
+        # Whether the node that answered last takes sessions.
+        self.has_sessions: bool | None = None
+        self._settings = authorization(token), tls_context(Tls() if tls is None else tls)
+        self._connections: Connections | None = None
+        self._moving = threading.Lock()
 
-        def pool(size: int | None) -> httpx.AsyncClient:
-            return httpx.AsyncClient(
-                headers=headers, transport=Pool(context, size), trust_env=False
-            )
+    def connections(self) -> Connections:
+        """Those of the running loop. The client moves here unless another loop still uses it."""
+        if (current := self._connections) and current.are_usable:
+            return current
+        with self._moving:
+            if self._connections:
+                self._abandon(self._connections)
+            self._connections = Connections(*self._settings)
+            return self._connections
 
-        self.calls, self.streams = pool(None), pool(MAX_STREAMS)
+    def _abandon(self, old: Connections) -> None:
+        if old.pid != os.getpid():
+            if old.loop is asyncio.get_running_loop():
+                old.check("the event loop")
+            _inherited.append((old, self.closers))
+            self.sessions, self.closers = Sessions(), set()
+        elif not old.loop.is_closed() and (old.loop.is_running() or old.open_calls or self.closers):
+            old.check("the client")
+        else:
+            self.sessions.abandon_all()
 
     def leave(self, node: int) -> None:
         """Prefers the endpoint after a failed one, unless another call has moved on already."""
@@ -104,13 +133,14 @@ class Transport:
         return await Call(self, request, read).run()
 
     async def close(self) -> None:
+        connections = self.connections()
         try:
             # A lock that cannot be released expires.
             await asyncio.gather(*(close() for close in self.closers), return_exceptions=True)
         finally:
             self.is_closed = True
-            await self.calls.aclose()
-            await self.streams.aclose()
+            await connections.calls.aclose()
+            await connections.streams.aclose()
 
 
 class Call(Generic[T]):
@@ -122,7 +152,9 @@ class Call(Generic[T]):
         self._transport, self._request, self._read = transport, request, read
         self.node = transport.preferred
         self._is_stream = request.wait is not None or request.silence is not None
-        self._once = {"idempotency-key": str(uuid.uuid4())} if request.is_write else {}
+        self._connections = transport.connections()
+        self._once, self._uses_session = "", False
+        self._key = {"idempotency-key": str(uuid.uuid4())} if request.is_write else {}
         self._timeout = min(transport.timeout, request.urgency or transport.timeout)
         self._patience = min(FIRST_PATIENCE_S, self._timeout / 3)
         self._wait_ends = monotonic() + (request.wait or 0)
@@ -133,12 +165,13 @@ class Call(Generic[T]):
     async def run(self) -> T:
         skips_queue = self._is_stream or self._request.urgency
         limit = self._timeout + (self._request.wait or 0)
+        self._connections.open_calls += 1
         try:
             async with (
                 asyncio.timeout(limit),
-                nullcontext() if skips_queue else self._transport.turns,
+                nullcontext() if skips_queue else self._connections.turns,
             ):
-                return await self._retry()
+                return await (self._write() if self._request.is_write else self._retry())
         except _SETTLED:
             raise
         except errors.Error as final:
@@ -147,9 +180,23 @@ class Call(Generic[T]):
             last = self._failure
             kind = type(last) if isinstance(last, errors.TRANSIENT) else errors.Unavailable
             error = kind(f"gave up after {limit:g} s: {last}", last.code)
+        finally:
+            self._connections.open_calls -= 1
         if self._request.is_write and self._unsettled_attempts:
             raise errors.OutcomeUnknown(f"the write may have taken effect: {error}") from error
         raise error
+
+    async def _write(self) -> T:
+        key = self._request.key or unquote_to_bytes(self._request.headers.get("raftkv-key", ""))
+        async with self._transport.sessions.ticket(key) as ticket:
+            self._once = ticket.once
+            try:
+                result = await self._retry()
+            except BaseException as error:
+                ticket.has_outcome = isinstance(error, _SETTLED) or not self._unsettled_attempts
+                raise
+            ticket.has_outcome = True
+            return result
 
     async def _retry(self) -> T:
         transport, backoff, untrusted = self._transport, pauses(), set()
@@ -176,12 +223,13 @@ class Call(Generic[T]):
 
     async def _attempt(self) -> T:
         url = self._transport.urls[self.node]
-        pool = self._transport.streams if self._is_stream else self._transport.calls
-        request = self._build(pool, url)
+        is_upload = len(self._request.body) > UPLOAD_BYTES
         try:
-            # A watch's read timeout is its long limit on silence, which is too slow for failover.
-            async with asyncio.timeout(self._patience if self._request.silence else None):
-                return await self._receive(await pool.send(request, stream=True))
+            if is_upload or (self._once and self._transport.has_sessions is None):
+                await self._probe(url)
+            if self._once and not self._unsettled_attempts:
+                self._uses_session = bool(self._transport.has_sessions)
+            return await (self._upload(url) if is_upload else self._exchange(url))
         except errors.Error:
             raise
         except httpx.PoolTimeout:
@@ -189,24 +237,66 @@ class Call(Generic[T]):
             raise errors.ResourceExhausted(message) from None
         except (httpx.TimeoutException, TimeoutError):
             self._patience *= 2
+            await self._connections.close_idle()
             raise errors.Unavailable(f"{url} did not answer in time") from None
         except (httpx.RequestError, OSError) as error:
+            await self._connections.close_idle()
             raise _connection_error(url, error) from None
         except errors.MALFORMED:
             raise errors.Error(f"{url} does not answer as a RaftKV node", "bad_response") from None
 
-    def _build(self, pool: httpx.AsyncClient, url: str) -> httpx.Request:
+    async def _probe(self, url: str) -> None:
+        """Any answer passes. The next request takes the connection that brought it."""
+        if self._transport.is_closed:
+            raise errors.Closed("the client is closed")
+        response = await self._connections.calls.get(f"{url}/healthz", timeout=self._patience)
+        is_busy = response.is_server_error or response.status_code == httpx.codes.TOO_MANY_REQUESTS
+        if self._transport.has_sessions is None and not is_busy:
+            self._note_sessions(response)
+
+    def _note_sessions(self, response: httpx.Response) -> None:
+        self._transport.has_sessions = "raftkv-sessions" in response.headers
+
+    async def _upload(self, url: str) -> T:
+        async def supervise(limit: asyncio.Timeout) -> None:
+            with suppress(httpx.RequestError, OSError, errors.Closed):
+                while True:
+                    await asyncio.sleep(self._patience / 2)
+                    await self._probe(url)
+            limit.reschedule(0)
+
+        async with asyncio.timeout(None) as limit:
+            supervisor = asyncio.create_task(supervise(limit))
+            try:
+                return await self._exchange(url, len(self._request.body) / SLOWEST_BYTES_PER_S)
+            finally:
+                supervisor.cancel()
+
+    async def _exchange(self, url: str, sending: float = 0) -> T:
+        if self._transport.is_closed:
+            raise errors.Closed("the client is closed")
+        pool = self._connections.streams if self._is_stream else self._connections.calls
+        request = self._build(pool, url, sending)
+        # A watch's read timeout is its long limit on silence, which is too slow for failover.
+        async with asyncio.timeout(self._patience if self._request.silence else None):
+            return await self._receive(await pool.send(request, stream=True))
+
+    def _build(self, pool: httpx.AsyncClient, url: str, sending: float) -> httpx.Request:
         request, wait = self._request, max(0, self._wait_ends - monotonic())
         fields = request.query | ({} if request.wait is None else {"wait": duration(wait)})
+        if self._uses_session:
+            fields["once"] = self._once
         query = "&".join(f"{name}={value}" for name, value in fields.items())
         silence = request.silence or wait + self._patience
         try:
             return pool.build_request(
                 request.method,
                 url + request.path + (query and f"?{query}"),
-                headers=request.headers | self._once,
+                headers=request.headers | self._key,
                 content=request.body,
-                timeout=httpx.Timeout(self._patience, read=silence),
+                timeout=httpx.Timeout(
+                    self._patience, write=self._patience + sending, read=silence + sending
+                ),
                 extensions={"trace": self._trace},
             )
         except httpx.InvalidURL:
@@ -219,10 +309,14 @@ class Call(Generic[T]):
     async def _receive(self, response: httpx.Response) -> T:
         try:
             if response.status_code == httpx.codes.OK:
+                self._note_sessions(response)
                 return await self._read(response)
             error = errors.parse_error(await response.aread(), response.status_code)
             if error.code not in _AMBIGUOUS:
                 self._unsettled_attempts -= 1
+            if isinstance(error, errors.InvalidArgument) and _NO_SESSIONS in str(error):
+                self._transport.has_sessions = False
+                raise errors.Unavailable("the node's release has no sessions over HTTP")
             if response.status_code == httpx.codes.TOO_MANY_REQUESTS:
                 after = response.headers.get("retry-after", "")
                 self._retry_after = int(after) if after.isdecimal() else 0

@@ -15,6 +15,7 @@ import httpx
 from httpx_sse import EventSource
 
 from ._errors import MALFORMED, TRANSIENT, Closed, Error, Unavailable, parse_error
+from ._pool import ELSEWHERE
 from ._transport import Call, Request, Transport, pauses
 from ._values import Event, escaped, read_event, seconds
 
@@ -24,7 +25,7 @@ Messages = AsyncGenerator[Message, None]
 
 
 async def _messages(response: httpx.Response) -> Messages:
-    async with aclosing(response), aclosing(EventSource(response).aiter_sse()) as source:
+    async with aclosing(EventSource(response).aiter_sse()) as source:
         async for message in source:
             if message.event == "error":
                 raise parse_error(message.data, response.status_code)
@@ -33,9 +34,9 @@ async def _messages(response: httpx.Response) -> Messages:
     raise Unavailable("the watch's stream has ended")
 
 
-async def _begin(response: httpx.Response) -> tuple[Message, Messages]:
+async def _begin(response: httpx.Response) -> tuple[Message, Messages, httpx.Response]:
     messages = _messages(response)
-    return await anext(messages), messages
+    return await anext(messages), messages, response
 
 
 async def _feed(transport: Transport, request: Request) -> Messages:
@@ -44,9 +45,10 @@ async def _feed(transport: Transport, request: Request) -> Messages:
     while True:
         call, is_open = Call(transport, request, _begin), False
         try:
-            (token, events), messages = await call.run()
+            (token, events), messages, response = await call.run()
             is_open = True
-            async with aclosing(messages):
+            # A loop that ends closes all generators at once, so only this one may wait in closing.
+            async with aclosing(response), aclosing(messages):
                 yield token, events
                 async for token, events in messages:
                     backoff = pauses()
@@ -59,6 +61,7 @@ async def _feed(transport: Transport, request: Request) -> Messages:
         except MALFORMED:
             raise Error("a message of the watch is malformed", "bad_response") from None
         if is_open:
+            await transport.connections().close_idle()
             transport.leave(call.node)
         request = replace(request, query=request.query | {"token": escaped("token", token)})
         await asyncio.sleep(next(backoff))
@@ -79,7 +82,9 @@ class Stream(ABC, Generic[T]):
     async def __anext__(self) -> T:
         try:
             return await self.next()
-        except Closed:
+        except Closed as error:
+            if error.code == ELSEWHERE:
+                raise
             raise StopAsyncIteration from None
 
     async def __aenter__(self) -> Self:
@@ -96,6 +101,7 @@ class AsyncWatch(Stream[list[Event]]):
         self._transport, self._feed, self._token = transport, feed, token
         self._reading: asyncio.Task[Message] | None = None
         self._is_closed = False
+        self._connections = transport.connections()
         # The versions of the listed keys that have had no newer event.
         self._listed: dict[bytes, int] = {}
         transport.closers.add(self.close)
@@ -117,6 +123,7 @@ class AsyncWatch(Stream[list[Event]]):
         Raises TimeoutError after `timeout` seconds. Neither that nor a cancellation loses events.
         Any `Error` of the stream ends the watch, and later calls repeat it.
         """
+        self._connections.check("the watch")
         async with asyncio.timeout(None if timeout is None else seconds("timeout", timeout)):
             while not self._is_closed:
                 reading = self._reading = self._reading or asyncio.create_task(anext(self._feed))
@@ -144,6 +151,8 @@ class AsyncWatch(Stream[list[Event]]):
             return
         self._is_closed = True
         self._transport.closers.discard(self.close)
+        if not self._connections.are_usable:
+            return
         if self._reading:
             self._reading.cancel()
             await asyncio.gather(self._reading, return_exceptions=True)
