@@ -7,6 +7,7 @@ mod certificates;
 mod etcd;
 mod go;
 mod grpc_clients;
+mod guarantees;
 mod load;
 mod machines;
 mod objects;
