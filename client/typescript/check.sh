@@ -43,6 +43,7 @@ seats=$programs/seats.wasm
     seats=$here/../../plugins/seats/target/raft-kv-plugin-seats.wasm
 }
 cp "$seats" seats.wasm
+cp "$here/../../plugins/dist/queue-0.1.2.wasm" .
 cp "$here"/../../proto/interface/tests/stubs/{awkward.ts,samples.json} test/typed.ts .
 "$programs/raft-kv-plugin" generate seats.wasm --lang typescript --out seats.ts
 ../package/node_modules/.bin/tsc --strict --noUnusedLocals --skipLibCheck --module nodenext --lib es2023 \

@@ -1,6 +1,7 @@
 import os
 import shutil
 from contextlib import ExitStack, suppress
+from pathlib import Path
 
 import pytest
 from harness import PATIENCE, Cluster, Proxy, cli, reserve
@@ -30,6 +31,10 @@ def cluster(tmp_path_factory):
         cluster.start()
         await_nodes(cluster)
         cluster.admin("keyspace create locks --plugin lock")
+        cluster.admin("keyspace create jobs --plugin queue")
+        shutil.copy(Path(__file__).parents[3] / "plugins/dist/queue-0.1.2.wasm", cluster.folder)
+        cluster.admin("plugin upload queue-0.1.2.wasm")
+        cluster.admin("keyspace create released-jobs --plugin queue --version 0.1.2")
         shutil.copy(os.environ["RAFTKV_SEATS"], cluster.folder / "seats.wasm")
         cluster.admin("plugin upload seats.wasm")
         cluster.admin("keyspace create shows --plugin seats")

@@ -24,6 +24,8 @@ export class UnavailableError extends RaftKVError {}
 export class OutcomeUnknownError extends RaftKVError {}
 /** Another owner still held the lock at the wait limit. */
 export class LockHeldError extends RaftKVError {}
+/** A queue's message was delivered again or removed, or may be. */
+export class MessageLostError extends RaftKVError {}
 
 /** The plugin refused the call, or failed. */
 export class PluginError extends RaftKVError {

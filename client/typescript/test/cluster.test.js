@@ -16,6 +16,7 @@ before(async () => {
   locks = client.keyspace("locks");
   await client.put("ready", "yes");
   await cluster.cli("keyspace create locks --plugin lock");
+  await cluster.createQueues("jobs");
   await cluster.createShows();
   // Each node learns of the keyspace by itself.
   for (const endpoint of cluster.endpoints) {

@@ -2,8 +2,10 @@
 
 from ._batch import Batch
 from ._blocking import Client, Lock, Object, Objects, ObjectWatch, Stub, Watch
+from ._blocking_queue import Consumer, Message, Queue
 from ._client import AsyncClient
 from ._config import Tls
+from ._consumer import AsyncConsumer
 from ._errors import (
     AnswerNotKept,
     Closed,
@@ -12,6 +14,7 @@ from ._errors import (
     Error,
     InvalidArgument,
     LockHeld,
+    MessageLost,
     NotFound,
     ObjectError,
     OutcomeUnknown,
@@ -24,17 +27,22 @@ from ._errors import (
     VersionMismatch,
 )
 from ._lock import AsyncLock
+from ._message import AsyncMessage
 from ._objects import AsyncObject, AsyncObjects, AsyncObjectWatch, AsyncStub, ObjectEvent
+from ._queue import AsyncQueue, DeadLetter, QueueStatus
 from ._values import Entry, Event, Waited
 from ._watch import AsyncWatch
 
 __all__ = [
     "AnswerNotKept",
     "AsyncClient",
+    "AsyncConsumer",
     "AsyncLock",
+    "AsyncMessage",
     "AsyncObject",
     "AsyncObjectWatch",
     "AsyncObjects",
+    "AsyncQueue",
     "AsyncStub",
     "AsyncWatch",
     "Batch",
@@ -42,12 +50,16 @@ __all__ = [
     "Closed",
     "Compacted",
     "ConditionFailed",
+    "Consumer",
+    "DeadLetter",
     "Entry",
     "Error",
     "Event",
     "InvalidArgument",
     "Lock",
     "LockHeld",
+    "Message",
+    "MessageLost",
     "NotFound",
     "Object",
     "ObjectError",
@@ -57,6 +69,8 @@ __all__ = [
     "OutcomeUnknown",
     "PermissionDenied",
     "PluginError",
+    "Queue",
+    "QueueStatus",
     "ResourceExhausted",
     "Stub",
     "Tls",

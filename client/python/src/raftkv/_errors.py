@@ -67,6 +67,12 @@ class LockHeld(Error):
     code = "lock_held"
 
 
+class MessageLost(Error):
+    """A queue's message was delivered again or removed."""
+
+    code = "message_lost"
+
+
 class Unavailable(Error):
     """No node served the request in time. It had no effect."""
 
