@@ -4,10 +4,13 @@
 //! [`protocol`] has the commands and queries, which are JSON; [`Messages`] executes them. See
 //! `README.md` for the guarantees.
 
+mod dead;
 mod heap;
 mod machine;
 pub mod protocol;
+mod rows;
+mod stored;
 
 pub use machine::Messages;
 
-raft_kv_sdk::plugin!(raft_kv_sdk::Typed<Messages>, wake, name: "queue");
+raft_kv_sdk::plugin!(Messages, wake, name: "queue");

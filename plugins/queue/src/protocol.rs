@@ -39,6 +39,39 @@ pub enum Command {
         /// How long to hide it from now on.
         visibility_ms: u64,
     },
+    /// Sets the queue's limit on deliveries.
+    Configure {
+        /// A message becomes a dead letter after this many deliveries; 0 for no limit.
+        max_deliveries: u32,
+    },
+    /// Removes up to [`MAX_REMOVED`] messages, hidden ones included, but no dead letters.
+    // With braces, unknown fields are refused.
+    Purge {},
+    /// Sends dead letters again, with new ids.
+    Redrive {
+        /// The dead letter; up to [`MAX_REMOVED`] of them unless given.
+        #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+        id: Option<u64>,
+    },
+    /// Removes dead letters.
+    DropDead {
+        /// The dead letter; up to [`MAX_REMOVED`] of them unless given.
+        #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+        id: Option<u64>,
+    },
+}
+
+/// Refuses `null`, so that a caller's unset variable does not select all dead letters.
+fn given<'de, D: serde::Deserializer<'de>>(id: D) -> Result<Option<u64>, D::Error> {
+    u64::deserialize(id).map(Some)
+}
+
+fn full_page() -> usize {
+    MAX_RECEIVED
+}
+
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }
 
 fn one() -> usize {
@@ -55,6 +88,9 @@ pub struct Message {
     pub delivery: u32,
     /// When it becomes visible again.
     pub deadline_ms: u64,
+    /// Whether it becomes a dead letter unless this delivery is acknowledged.
+    #[serde(default)]
+    pub last: bool,
     /// Its content.
     pub body: String,
 }
@@ -73,6 +109,25 @@ pub enum Reply {
         /// When the message becomes visible again.
         deadline_ms: u64,
     },
+    /// To `configure`.
+    Configured {
+        /// The limit; 0 for none.
+        max_deliveries: u32,
+    },
+    /// To `purge`, and to `drop_dead`.
+    Removed {
+        /// The number that this command removed.
+        removed: usize,
+        /// The number of messages, or of dead letters, that are left.
+        remaining: u64,
+    },
+    /// To `redrive`.
+    Redriven {
+        /// The number that this command sent again.
+        redriven: usize,
+        /// The number of dead letters that are left.
+        remaining: u64,
+    },
     /// To `send`, and to `ack`.
     Done {
         /// The message.
@@ -86,10 +141,18 @@ pub enum Reply {
 pub enum Query {
     /// How full the queue is.
     Status,
+    /// A page of the dead letters, in the order of their ids.
+    Dead {
+        /// The cursor from the previous page; none for the first page.
+        after: Option<u64>,
+        /// The maximum number of dead letters; [`MAX_RECEIVED`] by default.
+        #[serde(default = "full_page")]
+        max: usize,
+    },
 }
 
 /// How full the queue is.
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
 pub struct Status {
     /// All messages, hidden ones included.
     pub messages: u64,
@@ -97,6 +160,12 @@ pub struct Status {
     pub next_ms: Option<u64>,
     /// Replicated time.
     pub now_ms: u64,
+    /// The dead letters, which `messages` does not count.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub dead: u64,
+    /// The limit on deliveries; 0 for none.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub max_deliveries: u32,
 }
 
 /// An event, whose topic is the queue's name. In JSON, `{"event": "ready"}`.
@@ -113,7 +182,7 @@ impl raft_kv_sdk::Event for Change {
 
 /// The codes that commands fail with, beside those of the SDK.
 pub mod failure {
-    /// The message is not there: it was acknowledged, or never sent.
+    /// The message is not there: it was acknowledged, purged or never sent, or is a dead letter.
     pub const NO_MESSAGE: u32 = 1;
     /// The delivery is not the latest: the message was redelivered since, or never delivered.
     pub const OTHER_DELIVERY: u32 = 2;
@@ -126,6 +195,9 @@ pub const MAX_VISIBILITY_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 
 /// How many messages can be received at once.
 pub const MAX_RECEIVED: usize = 32;
+
+/// How many messages one command purges, redrives or drops.
+pub const MAX_REMOVED: usize = 1_000;
 
 /// The longest body, in bytes: 64 KiB, so that a full `receive` fits into a response even if JSON
 /// escapes every byte as six.
