@@ -2,6 +2,7 @@
 
 use std::{fs, thread, time::Instant};
 
+use raft_kv_client::Operation;
 use raft_kv_tests::{ClusterOptions, Node, http::Response, shipped_version, wait_for, workspace};
 use serde_json::{Value, json};
 
@@ -111,6 +112,11 @@ fn assert_queues_and_keys_drain(node: &Node, queues: &[(&str, &str)]) {
         let answer = send(node, route, &[], body);
         assert_eq!(answer.status, status, "{route}: {}", answer.text());
     }
+    // A put must not overtake a refused one of its key.
+    let puts = [("2", "a longer value"), ("2", ""), ("3", "")];
+    let batch = async { node.client().await.batch(puts.map(|(k, v)| Operation::put(k, v))).await };
+    let results = tokio::runtime::Runtime::new().unwrap().block_on(batch).unwrap();
+    assert_eq!(Vec::from_iter(results.iter().map(Result::is_ok)), [false, false, true]);
 }
 
 /// Appends that race each other stop at their account, and leave the claims theirs.

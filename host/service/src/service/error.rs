@@ -278,6 +278,11 @@ impl ServiceError {
         matches!(self, ServiceError::StaleRouting { .. } | ServiceError::Frozen { .. })
     }
 
+    /// Whether a byte quota or a nearly full disk refused the request.
+    pub(super) fn lacks_room(&self) -> bool {
+        matches!(self, ServiceError::DiskFull { .. } | ServiceError::KeyspaceFull { .. })
+    }
+
     /// `node` is the id and address of the one that the error names.
     pub(super) fn of_request(
         error: RequestError,

@@ -139,7 +139,7 @@ impl ObjectFront {
         let caller = options.caller.filter(|_| takes_caller);
         let allowed =
             caller.map_or(Ok(()), |caller| caller.check_role_in(&space.name, Role::Backup));
-        self.router.admission.admitted(allowed.and_then(|()| space.admit(false, Instant::now)))
+        self.router.admission.admitted(allowed.and_then(|()| space.admit(Instant::now)))
     }
 
     /// Checks the role that everything here needs, and finds a key's slot and shard.

@@ -229,7 +229,7 @@ impl WatchFront {
             let message = "a watch requires feature level 3: upgrade all nodes, and see `raft-kv-client cluster level`";
             return Err(ServiceError::NoEvents(message.to_owned()));
         }
-        space.admit(false, Instant::now)?;
+        space.admit(Instant::now)?;
         Ok(selection)
     }
 

@@ -6,7 +6,7 @@
 //!
 //! A write that fails with a retryable error may be sent again, or may still take effect. So
 //! the later waves do not run the operations on its key: they would overtake it. On a full
-//! disk that holds for puts and increments only: reads and deletes must go on.
+//! disk or keyspace that holds for puts and increments only: reads and deletes must go on.
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -223,9 +223,8 @@ struct StoppedKeys(BTreeMap<Bytes, ServiceError>);
 impl StoppedKeys {
     fn check(&self, operation: &Operation) -> Result<(), ServiceError> {
         match (self.0.get(operation.key()), operation.kind()) {
-            (None, _) | (Some(ServiceError::DiskFull { .. }), KvKind::Get | KvKind::Delete) => {
-                Ok(())
-            }
+            (None, _) => Ok(()),
+            (Some(error), KvKind::Get | KvKind::Delete) if error.lacks_room() => Ok(()),
             (Some(error), _) => Err(error.clone()),
         }
     }
@@ -239,7 +238,7 @@ impl StoppedKeys {
             {
                 let stop = self.0.entry(operation.key().clone()).or_insert_with(|| error.clone());
                 // Any other error stops more operations.
-                if matches!(stop, ServiceError::DiskFull { .. }) {
+                if stop.lacks_room() {
                     *stop = error;
                 }
             }
@@ -263,6 +262,7 @@ fn error_of_successors(error: &ServiceError) -> Option<ServiceError> {
         | ServiceError::Frozen { .. }
         | ServiceError::NotOpen { .. }
         | ServiceError::DiskFull { .. }
+        | ServiceError::KeyspaceFull { .. }
         | ServiceError::CallerLimit { .. }
         | ServiceError::ResourceExhausted { .. } => Some(error.clone()),
         _ => None,

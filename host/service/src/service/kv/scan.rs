@@ -250,7 +250,7 @@ impl KvFront {
             self.admission.admitted(check_length(field, key.len(), limit, Bound::KeyBytes))?;
         }
         let space = self.admission.admitted(request.authorize(&self.routing))?;
-        self.admission.admitted(space.admit(false, Instant::now))?;
+        self.admission.admitted(space.admit(Instant::now))?;
         let left = request.limit.unwrap_or(u64::MAX);
         let mut counting = ScanCounting::default();
         counting.start_step();

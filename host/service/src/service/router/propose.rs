@@ -8,6 +8,7 @@
 //! proposal while it knows no leader, and retries stop shortly before the deadline.
 
 mod parts;
+mod without_room;
 
 use std::{
     cell::LazyCell,
@@ -115,41 +116,14 @@ impl RequestRouter {
         }
         let is_full = |space: &&Arc<KeyspaceRoute>| space.is_full && !options.is_exempt;
         let full = self.routing.table().keyspace(route.keyspace).ok().filter(is_full).cloned();
-        let refusal = full.as_ref().map(|space| space.full_error());
-        let mut replies = self.propose_in_parts(route, all, refusal.as_ref(), options).await;
-        if full.is_some() || replies.last().is_some_and(is_disk_full) {
+        if let Some(space) = full {
+            return Box::pin(self.propose_to_full_keyspace(&space, route, all, options)).await;
+        }
+        let mut replies = self.propose_in_parts(route, all, None, options).await;
+        if replies.last().is_some_and(is_disk_full) {
             Box::pin(self.propose_refused(route, all, &mut replies, options)).await;
         }
-        if let Some(space) = full {
-            let tried = operations.iter().zip(&replies).filter(|(kind, _)| !removes(kind));
-            tried.for_each(|(_, reply)| space.count_tried(reply.as_ref().err()));
-        }
         replies
-    }
-
-    /// Has the commands tried that a full disk refused. Then proposes the deletes that are still refused
-    /// for lack of room: they need no trial.
-    async fn propose_refused(
-        &self,
-        route: &ShardRoute,
-        all: Asked<'_>,
-        replies: &mut [Reply],
-        options: CallOptions,
-    ) {
-        if let Some(first) = replies.iter().position(is_disk_full) {
-            let refusal = replies[first].as_ref().err();
-            let tried = self.propose_in_parts(route, all.after(first), refusal, options).await;
-            replies[first..].clone_from_slice(&tried);
-        }
-        let places: Vec<usize> = (0..replies.len())
-            .filter(|place| removes(&all.operations[*place]) && lacks_room(&replies[*place]))
-            .collect();
-        let (commands, operations) = all.pick(&places);
-        let deletes = Asked { commands: &commands, operations: &operations };
-        let deleted = self.propose_in_parts(route, deletes, None, options).await;
-        for (place, reply) in places.into_iter().zip(deleted) {
-            replies[place] = reply;
-        }
     }
 
     /// Splits many or large commands into sequential proposals, to bound the size of a log entry.
@@ -241,28 +215,6 @@ impl RequestRouter {
                 Answered { replies: replies.collect(), end: None }
             }
             // Later commands must not overtake these.
-            Err(error) => Answered { replies: Vec::new(), end: Some(error) },
-        }
-    }
-
-    /// Like `propose_part`, with a trial at the leader.
-    async fn try_part(
-        &self,
-        route: &ShardRoute,
-        (Asked { commands, .. }, output_bytes): (Asked<'_>, usize),
-        refusal: &ServiceError,
-        options: CallOptions,
-    ) -> Answered {
-        let _reserved = self.admission.answers.reserve(output_bytes);
-        let makes_room = matches!(refusal, ServiceError::DiskFull { .. });
-        let (group, until) = (route.group, self.admission.deadline(options));
-        let forward = Forward { group, commands, makes_room, output_bytes, until };
-        let ask = |target| self.ask_for_room(target, route, &forward, options);
-        let reply = |outcome: Option<_>| self.reply(outcome.ok_or_else(|| refusal.clone())?, route);
-        match self.at_leader(route, until, options, ask).await {
-            Ok(outcomes) => {
-                Answered { replies: outcomes.into_iter().map(reply).collect(), end: None }
-            }
             Err(error) => Answered { replies: Vec::new(), end: Some(error) },
         }
     }
@@ -458,10 +410,6 @@ fn first_overtaken(commands: &[Command], replies: &[Reply]) -> Option<ServiceErr
         }
         _ => None,
     })
-}
-
-fn lacks_room(reply: &Reply) -> bool {
-    matches!(reply, Err(ServiceError::DiskFull { .. } | ServiceError::KeyspaceFull { .. }))
 }
 
 fn is_disk_full(reply: &Reply) -> bool {

@@ -494,12 +494,11 @@ fn route_request<'a>(
     let route = table.owner_for(options.keyspace, slot, terms.operation)?;
     let makes_room = options.makes_room || removes(&terms.operation);
     let may_grow = terms.kind == RequestKind::Apply && !makes_room;
-    // An increment frees nothing, so it is refused without a trial.
-    let is_tried = space.is_full && may_grow && terms.operation != OperationKind::Increment;
-    match (options.is_exempt, is_tried) {
+    match (options.is_exempt, space.is_full && may_grow) {
         (true, _) => {}
+        // The byte quota is applied when the command is proposed.
         (false, true) => space.charge_rate(now)?,
-        (false, false) => space.admit(may_grow, now)?,
+        (false, false) => space.admit(now)?,
     }
     Ok((terms, slot, route))
 }
