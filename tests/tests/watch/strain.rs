@@ -33,6 +33,7 @@ use tokio::{task::JoinSet, time::sleep};
 use crate::fixture;
 
 const NODES: usize = 3;
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Names, plugins and byte quotas.
 const KEYSPACES: [(&str, &str, u64); 3] =
     [("timers", "reminders", 0), ("jobs", "queue", queue::QUOTA_BYTES), ("locks", "lock", 0)];
@@ -103,7 +104,7 @@ async fn failing_timers_a_full_queue_and_contended_locks_keep_their_invariants()
     let mut cluster = ClusterOptions::new().nodes(NODES).node(node).proxies().start();
     cluster.stop_balancer();
     let builder = RaftKVClient::builder().endpoints(cluster.endpoints());
-    let client = builder.request_timeout(Duration::from_secs(60)).connect().await.unwrap();
+    let client = builder.request_timeout(TIMEOUT).connect().await.unwrap();
     let admin = client.admin();
     admin.upload_plugin(module.unwrap()).await.unwrap();
     let creations = KEYSPACES.map(|(name, plugin, bytes)| {

@@ -6,12 +6,13 @@
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex, MutexGuard},
+    time::Instant,
 };
 
 use raft_kv_client::{Error, RaftKVClient};
 use serde_json::{Value, json};
 
-use super::{Run, Situation, pause};
+use super::{Run, Situation, TIMEOUT, pause};
 
 pub(super) const QUOTA_BYTES: u64 = 32 << 10;
 const BODY_BYTES: usize = 1 << 10;
@@ -25,6 +26,7 @@ const NAME: &str = "mail";
 #[derive(Default)]
 struct Record {
     accepted: BTreeSet<u64>,
+    doubtful: BTreeSet<u64>,
     deliveries: BTreeSet<(u64, u64)>,
     ended: BTreeSet<u64>,
     acks: u64,
@@ -63,6 +65,7 @@ impl Queue {
         let (mut number, mut acks_at_refusal) = (0, None);
         while !self.run.is_over() || acks_at_refusal.is_some() {
             number += 1;
+            let began = Instant::now();
             let (acks, body) = (self.record().acks, format!("{number:BODY_BYTES$}"));
             match self.apply(json!({"op": "send", "body": body})).await {
                 Ok(_) => {
@@ -75,6 +78,10 @@ impl Queue {
                         self.run.note(Situation::AckedWhileFull);
                     }
                     acks_at_refusal = Some(self.record().acks);
+                }
+                // The quota can refuse the retry of an attempt that got no answer. That ends it early.
+                Err(error) if error.may_have_taken_effect() && began.elapsed() < TIMEOUT / 2 => {
+                    self.record().doubtful.insert(number);
                 }
                 Err(error) => panic!("send: {error:?}"),
             }
@@ -155,8 +162,16 @@ pub(super) async fn work(client: RaftKVClient, run: Arc<Run>) {
     queue.apply(json!({"op": "configure", "max_deliveries": MAX_DELIVERIES})).await.unwrap();
     let (largest, ..) =
         tokio::join!(queue.tend(), queue.produce(), queue.consume(), queue.consume());
-    let Record { accepted, ended, .. } = queue.record.into_inner().unwrap();
+    let Record { accepted, doubtful, ended, .. } = queue.record.into_inner().unwrap();
     assert_eq!(&accepted - &ended, BTreeSet::new(), "these were lost");
-    assert_eq!(&ended - &accepted, BTreeSet::new(), "these were refused, and yet delivered");
-    println!("the queue accepted {} messages, and held at most {largest}", accepted.len());
+    assert_eq!(
+        &ended - &(&accepted | &doubtful),
+        BTreeSet::new(),
+        "these were refused, and yet delivered"
+    );
+    println!(
+        "the queue accepted {} messages, left {} in doubt, and held at most {largest}",
+        accepted.len(),
+        doubtful.len()
+    );
 }
