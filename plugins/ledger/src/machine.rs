@@ -8,17 +8,24 @@
 //! - A transfer is stored under its id if and only if it was made. One that failed may be tried again
 //!   under the same id, as its writes were dropped with it.
 
-use raft_kv_sdk::storage::{Counter, Map};
-use raft_kv_sdk::{Context, Failure, Json, QueryContext, TypedMachine};
+use raft_kv_sdk::storage::{Counter, Key, KeyBytes, Map, Value};
+use raft_kv_sdk::{Context, Failure, Json, QueryContext, TypedMachine, codes};
 
 use crate::protocol::{Answer, Command, MAX_NAME_LEN, Query, Reply, Transfer, failure};
 
 /// The balance of each account.
 const BALANCES: Map<String, u64> = Map::new("balances");
+/// The beginning of its stored keys. An audit scans them without decoding each name.
+const BALANCE_ROWS: &[u8] = b"\x01balances\0\x01";
 /// All transfers that were made, by their ids.
 const TRANSFERS: Map<String, Json<Transfer>> = Map::new("transfers");
 /// The sum of all first deposits.
 const DEPOSITED: Counter = Counter::new("deposited");
+
+/// The most accounts in a page of an audit.
+const PAGE_LEN: u64 = 1_000;
+/// An upper bound on the fuel for adding up an account, beside a unit for every two bytes of its key.
+const ACCOUNT_FUEL: u64 = 500;
 
 /// The state machine.
 pub struct Ledger;
@@ -50,6 +57,12 @@ impl TypedMachine for Ledger {
                 Ok(Answer::Transfer { transfer: stored.map(|Json(transfer)| transfer) })
             }
             Query::Audit => audit(context),
+            Query::AuditPage { after } => {
+                after.as_deref().map(check_name).transpose()?;
+                let Total { accounts, sum, after } =
+                    add_up(context, &after.unwrap_or_default(), PAGE_LEN)?;
+                Ok(Answer::AuditPage { accounts, sum, deposited: DEPOSITED.get(context)?, after })
+            }
         }
     }
 }
@@ -119,13 +132,43 @@ fn balance(context: &QueryContext<'_>, account: &str) -> Result<u64, Failure> {
 }
 
 fn audit(context: &QueryContext<'_>) -> Result<Answer, Failure> {
-    let (mut accounts, mut sum) = (0, 0_u64);
-    for entry in BALANCES.scan(context) {
-        let (_, balance) = entry?;
-        accounts += 1;
-        sum = sum.checked_add(balance).expect("the sum of all balances fits");
+    let Total { accounts, sum, after } = add_up(context, "", u64::MAX)?;
+    if after.is_some() {
+        let message = format!(
+            "the keyspace's fuel ends an audit after {accounts} accounts: use `audit_page`"
+        );
+        return Err(Failure::new(failure::TOO_MANY_ACCOUNTS, message));
     }
     Ok(Answer::Audit { accounts, sum, deposited: DEPOSITED.get(context)? })
+}
+
+#[derive(Default)]
+struct Total {
+    accounts: u64,
+    sum: u64,
+    /// The last account that was added, if more follow.
+    after: Option<String>,
+}
+
+/// Adds up the accounts after a name, as far as `most` and the fuel allow.
+fn add_up(context: &QueryContext<'_>, after: &str, most: u64) -> Result<Total, Failure> {
+    let unreadable = || Failure::new(codes::UNREADABLE, "a stored account cannot be read");
+    let mut start = BALANCE_ROWS.to_vec();
+    after.encode_key(&mut start);
+    let mut rows = context.scan().prefix(BALANCE_ROWS).after(&start).rows();
+    let (mut total, mut fuel) = (Total::default(), context.fuel_limit() / 10 * 9);
+    while let Some(row) = rows.next_row() {
+        total.accounts += 1;
+        total.sum += u64::decode_value(row.value).map_err(|_| unreadable())?;
+        fuel = fuel.saturating_sub(ACCOUNT_FUEL + row.key.len() as u64 / 2);
+        if total.accounts == most || fuel == 0 {
+            let name =
+                String::decode_key(&mut &row.key[BALANCE_ROWS.len()..]).ok_or_else(unreadable)?;
+            total.after = rows.next_row().map(|_| name);
+            break;
+        }
+    }
+    Ok(total)
 }
 
 fn check_name(name: &str) -> Result<(), Failure> {

@@ -79,12 +79,30 @@ pub enum Query {
     },
     /// Adds all balances up.
     Audit,
+    /// Adds up the balances of up to 1,000 accounts, in the order of their names.
+    AuditPage {
+        /// The cursor from the previous page; none for the first page.
+        after: Option<String>,
+    },
 }
 
 /// The answer to a query.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(untagged)]
 pub enum Answer {
+    /// To `audit_page`.
+    AuditPage {
+        /// How many accounts the page has.
+        accounts: u64,
+        /// The sum of their balances.
+        sum: u64,
+        /// The sum of the opening balances of all pages.
+        deposited: u64,
+        /// The cursor for the next page; `null` at the end.
+        // Required, which tells this answer from the next.
+        #[serde(deserialize_with = "Option::deserialize")]
+        after: Option<String>,
+    },
     /// To `audit`.
     Audit {
         /// How many accounts there are.
@@ -118,6 +136,8 @@ pub mod failure {
     pub const OTHER_TRANSFER: u32 = 4;
     /// A name is empty or too long, the amount is 0, or an account would pay itself.
     pub const OUT_OF_RANGE: u32 = 5;
+    /// One `audit` cannot read this many accounts.
+    pub const TOO_MANY_ACCOUNTS: u32 = 6;
 }
 
 /// The longest name of an account or id of a transfer, in bytes.

@@ -20,6 +20,9 @@ const LEASE_FUEL: u64 = 2_000_000;
 
 /// How many leases one query looks at.
 const MAX_LOOKED_AT: usize = 1_000;
+/// Upper bounds on the fuel for listing a lease, and for each byte of its names, which JSON may escape.
+const LISTED_FUEL: u64 = 15_000;
+const LISTED_BYTE_FUEL: u64 = 500;
 
 /// The leases, at positions below `COUNT`. Some of them may have ended.
 const LEASES: Map<u64, Json<Held>> = Map::new("leases");
@@ -111,12 +114,15 @@ fn release(context: &Context<'_>, lock: &str, token: u64) -> Result<(), Failure>
 fn held(context: &QueryContext<'_>, after: Option<u64>, limit: usize) -> Result<Answer, Failure> {
     let end = COUNT.get(context)?.min(after.unwrap_or(u64::MAX));
     let (mut held, mut last) = (Vec::new(), Some(end));
+    let mut fuel = context.fuel_limit() / 4 * 3;
     for (looked_at, position) in (0..end).rev().enumerate() {
         // Bound the work too: many leases may have expired.
-        if held.len() == limit || looked_at == MAX_LOOKED_AT {
+        if held.len() == limit || looked_at == MAX_LOOKED_AT || fuel == 0 {
             return Ok(Answer::Held { held, after: last });
         }
         let entry = get(context, position)?;
+        let bytes = (entry.lock.len() + entry.lease.owner.len()) as u64;
+        fuel = fuel.saturating_sub(LISTED_FUEL + LISTED_BYTE_FUEL * bytes);
         last = Some(position);
         if is_held(context, &entry.lease) {
             held.push(entry);

@@ -2,6 +2,7 @@
 //! concatenated.
 
 use std::cmp::Reverse;
+use std::ffi::CStr;
 
 /// Ends a string or bytes within a key.
 pub(super) const END: [u8; 2] = [0x00, 0x01];
@@ -84,9 +85,16 @@ impl Key for bool {
     }
 }
 
+/// The number of bytes before the first zero. `CStr` searches by words, which saves fuel.
+fn plain_len(bytes: &[u8]) -> usize {
+    CStr::from_bytes_until_nul(bytes).map_or(bytes.len(), CStr::count_bytes)
+}
+
 impl KeyBytes for [u8] {
     fn encode_key(&self, bytes: &mut Vec<u8>) {
-        for &byte in self {
+        let (plain, rest) = self.split_at(plain_len(self));
+        bytes.extend_from_slice(plain);
+        for &byte in rest {
             match byte {
                 0 => bytes.extend_from_slice(&ZERO),
                 _ => bytes.push(byte),
@@ -106,7 +114,7 @@ impl Key for Vec<u8> {
     type First = Self;
 
     fn decode_key(bytes: &mut &[u8]) -> Option<Self> {
-        let mut key = Self::new();
+        let mut key = bytes.split_off(..plain_len(bytes))?.to_vec();
         loop {
             match bytes.split_off_first()? {
                 0 => match [0, *bytes.split_off_first()?] {

@@ -9,6 +9,7 @@ mod differential;
 mod faults;
 mod kubernetes;
 mod patroni;
+mod sizes;
 mod support;
 mod users;
 mod watches;

@@ -1,10 +1,9 @@
 //! The checks of a transaction that need no state. They cover both branches, in etcd's order.
 
-use std::collections::BTreeSet;
+use std::{cmp::Ordering, collections::BTreeSet};
 
 use crate::protocol::{
-    DeleteRangeRequest, MAX_KEY_BYTES, NO_END, Operation, Refusal, SortOrder, SortTarget,
-    TxnRequest, is_in_range,
+    MAX_KEY_BYTES, NO_END, Operation, Refusal, SortOrder, SortTarget, TxnRequest,
 };
 
 /// The most compares, or operations of a branch. A nested transaction gets what the outer ones leave.
@@ -60,11 +59,54 @@ fn check_range(key: &[u8], range_end: &[u8]) -> Result<(), Refusal> {
     }
 }
 
+/// A key that is compared by words. WebAssembly's `memcmp` takes fuel for each byte of a shared prefix.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Key<'a>(&'a [u8]);
+
+impl Ord for Key<'_> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let words = self.0.as_chunks::<16>().0.iter().zip(other.0.as_chunks::<16>().0);
+        let same = 16
+            * words
+                .take_while(|(a, b)| u128::from_le_bytes(**a) == u128::from_le_bytes(**b))
+                .count();
+        self.0[same..].cmp(&other.0[same..])
+    }
+}
+
+impl PartialOrd for Key<'_> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// The end of a range, and whether it is included.
+type End<'a> = (Key<'a>, bool);
+
+/// A union of ranges. Both their starts and their ends ascend, so one search finds a key.
+#[derive(Default)]
+struct Ranges<'a>(Vec<(Key<'a>, End<'a>)>);
+
+impl<'a> Ranges<'a> {
+    fn add(&mut self, start: Key<'a>, end: End<'a>) {
+        let at = self.0.partition_point(|one| one.0 <= start);
+        if at == 0 || self.0[at - 1].1 < end {
+            let covered = self.0[at..].iter().take_while(|one| one.1 <= end).count();
+            self.0.splice(at..at + covered, [(start, end)]);
+        }
+    }
+
+    fn contains(&self, key: Key<'a>) -> bool {
+        let at = self.0.partition_point(|one| one.0 <= key);
+        at > 0 && (key, true) <= self.0[at - 1].1
+    }
+}
+
 /// The writes that one branch can make.
 #[derive(Default)]
 struct Writes<'a> {
-    puts: BTreeSet<&'a [u8]>,
-    deletes: Vec<&'a DeleteRangeRequest>,
+    puts: BTreeSet<Key<'a>>,
+    deletes: Ranges<'a>,
 }
 
 impl<'a> Writes<'a> {
@@ -76,26 +118,32 @@ impl<'a> Writes<'a> {
             if let Operation::Delete(delete) = operation
                 && delete.range_end != NO_END
             {
-                writes.deletes.push(delete);
+                let last = match &delete.range_end[..] {
+                    [] => (Key(&delete.key), true),
+                    end => (Key(end), false),
+                };
+                writes.deletes.add(Key(&delete.key), last);
             }
         }
         for operation in txn.branch(branch) {
             if let Operation::Txn(inner) = operation {
                 let (then, otherwise) = (Writes::of(inner, true)?, Writes::of(inner, false)?);
-                then.puts.union(&otherwise.puts).try_for_each(|key| writes.add_put(key))?;
-                writes.deletes.extend(then.deletes.into_iter().chain(otherwise.deletes));
+                then.puts.union(&otherwise.puts).try_for_each(|key| writes.add_put(*key))?;
+                for (start, end) in then.deletes.0.into_iter().chain(otherwise.deletes.0) {
+                    writes.deletes.add(start, end);
+                }
             }
         }
         for operation in txn.branch(branch) {
             if let Operation::Put(put) = operation {
-                writes.add_put(&put.key)?;
+                writes.add_put(Key(&put.key))?;
             }
         }
         Ok(writes)
     }
 
-    fn add_put(&mut self, key: &'a [u8]) -> Result<(), Refusal> {
-        let is_deleted = self.deletes.iter().any(|one| is_in_range(key, &one.key, &one.range_end));
+    fn add_put(&mut self, key: Key<'a>) -> Result<(), Refusal> {
+        let is_deleted = self.deletes.contains(key);
         if is_deleted || !self.puts.insert(key) { Err(Refusal::DuplicateKey) } else { Ok(()) }
     }
 }

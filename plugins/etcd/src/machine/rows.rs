@@ -20,6 +20,8 @@ use crate::protocol::{KeyValue, Position};
 const STATE: &[u8] = b"s";
 pub(super) const HEADS: &[u8] = b"h";
 pub(super) const LEASES: &[u8] = b"l";
+/// A longer change keeps its buffer: a transaction has no fuel to copy 128 of the largest values.
+const LONGEST_COPIED: usize = 16 << 10;
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct State {
@@ -199,7 +201,12 @@ pub(super) fn load<M: Message + Default>(context: &QueryContext<'_>, key: &[u8])
 }
 
 pub(super) fn load_change(context: &QueryContext<'_>, position: Position) -> Option<KeyValue> {
-    load(context, &change_key(position))
+    let mut row = context.get(&change_key(position))?;
+    if row.len() <= LONGEST_COPIED {
+        return Some(decode(&row));
+    }
+    let shared = Bytes::from(std::mem::take::<Vec<u8>>(&mut row));
+    Some(KeyValue::decode(shared).expect("the plugin reads the rows that it wrote"))
 }
 
 pub(super) fn save(context: &Context<'_>, key: &[u8], row: &impl Message) {
