@@ -17,6 +17,7 @@ import { badResponse, hasCode, invalid } from "./errors.js";
 import { acquire, type Lock, type LockOptions } from "./lock.js";
 import { type AnyMethods, Objects } from "./objects.js";
 import { keyHeader, pluginRequest, waiting } from "./plugin.js";
+import { Queue } from "./queue.js";
 import { type CallOptions, type Channel, type ClientOptions, decoded, Transport } from "./transport.js";
 import {
   type KeyEvent,
@@ -229,6 +230,11 @@ export class Client implements Disposable {
       watch.close();
       throw error;
     }
+  }
+
+  /** A queue. The keyspace must run the plugin `queue`. */
+  queue(name: string): Queue {
+    return new Queue(this.#channel, name);
   }
 
   /** Waits until a lock is free, and takes it. The keyspace must run the plugin `lock`. */
