@@ -91,6 +91,7 @@ mod rpc;
 mod scan;
 mod session;
 pub mod size;
+mod timers;
 mod ttl;
 mod value;
 #[cfg(feature = "clap")]
@@ -123,8 +124,8 @@ pub use raft_kv_proto::v1::{
     StatusResponse, plugin_error::Kind as PluginErrorKind,
 };
 pub use raft_kv_proto::v1::{
-    DescribeObjectsResponse, ListObjectsResponse, PluginLogLine, PluginLogsResponse,
-    ShowObjectRequest,
+    DescribeObjectsResponse, FailingTimer, FailingTimersRequest, FailingTimersResponse,
+    ListObjectsResponse, PluginLogLine, PluginLogsResponse, ShowObjectRequest,
 };
 pub use raft_kv_tls::{ClientTls, TlsError};
 pub use scan::{Scan, ScanStream};

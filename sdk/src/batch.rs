@@ -3,7 +3,8 @@
 use std::sync::Once;
 
 use crate::imports::{self, Backend};
-use crate::wake::{self, AFTER_FAILURE};
+use crate::timers::failing;
+use crate::wake::AFTER_FAILURE;
 use crate::{
     Buffer, Context, Failure, Layout, Migrate, Migration, Response, StateMachine, Wake, codes,
 };
@@ -12,6 +13,8 @@ use crate::{
 pub trait Options {
     /// The option `layout`.
     const LAYOUT: Option<Layout>;
+    /// Whether the machine implements `Timers`.
+    const HAS_TIMERS: bool = false;
 
     /// The layout that gets the wakes. An interpreter knows it only at run time.
     #[inline(always)]
@@ -35,11 +38,10 @@ pub fn apply_or_wake<M: StateMachine + Wake, O: Options>() {
         let mut context = Context::new(Backend::new(), Some(place));
         // Checking the length first saves nearly all commands a host call.
         if command.len() <= AFTER_FAILURE.len() && imports::is_wake() {
-            match O::layout() {
-                Some(layout) => layout.wake::<M>(&mut context, command)?,
-                None => wake::dispatch::<M>(&context, command)?,
-            }
-            return Ok(Response::empty());
+            return match O::layout() {
+                Some(layout) => layout.wake::<M>(&mut context, command),
+                None => M::__dispatch(&context, command),
+            };
         }
         prepare::<O>(&mut context)?;
         M::apply(&context, command)
@@ -59,7 +61,8 @@ pub fn query<M: StateMachine, O: Options>() {
     run_batch(next, |request, ()| {
         let mut context = Context::new(Backend::new(), None);
         prepare::<O>(&mut context)?;
-        M::query(&context, request)
+        let timers = if O::HAS_TIMERS { failing::list(&context, request) } else { None };
+        timers.unwrap_or_else(|| M::query(&context, request))
     });
 }
 

@@ -13,8 +13,9 @@ mod view;
 pub(crate) use self::marker::Marker;
 pub(crate) use self::view::{Converting, View};
 use crate::storage::is_timer_row;
-use crate::wake::{self, AFTER_FAILURE};
-use crate::{Context, Failure, Layout, Row, Wake, codes, info, warn};
+use crate::timers::protocol::{NO_ROOM, REQUEST};
+use crate::wake::AFTER_FAILURE;
+use crate::{Context, Failure, Layout, Response, Row, Wake, codes, info, warn};
 
 /// The most rows and bytes of one wake. JSON of that size takes a fraction of a command's default fuel.
 const ROWS_PER_WAKE: u32 = 1024;
@@ -94,14 +95,19 @@ pub(crate) fn wake<M: Wake>(
     context: &mut Context<'_>,
     Converting { mut marker, layout }: Converting,
     payload: &[u8],
-) -> Result<(), Failure> {
+) -> Result<Response, Failure> {
     let now_ms = context.time_ms();
+    if payload == REQUEST {
+        context.wake_at(now_ms);
+        context.set_view(Converting { marker, layout });
+        return M::__dispatch(context, payload);
+    }
     if marker.is_plugins_turn || now_ms < marker.resume_ms {
         marker.is_plugins_turn = false;
         marker.store(context);
         context.wake_at(marker.resume_ms.max(now_ms));
         context.set_view(Converting { marker, layout });
-        return wake::dispatch::<M>(context, payload);
+        return M::__dispatch(context, payload);
     }
     context.wake_at(now_ms);
     marker.is_plugins_turn = true;
@@ -111,15 +117,18 @@ pub(crate) fn wake<M: Wake>(
             warn!(context, "{}; the next row failed, and is retried", marker.progress(context));
         }
         marker.batch_rows = 1;
+    } else if payload == NO_ROOM {
+        marker.resume_ms = now_ms.saturating_add(RETRY_MS);
+        warn!(context, "{}; the next rows wait for room", marker.progress(context));
     } else if marker.retreat.is_some() {
         retreat::undo(context, &mut marker, &layout)?;
     } else if advance(context, &mut marker, &layout)? {
         context.delete(Marker::KEY);
         info!(context, "slot {} is converted to layout {}", context.slot(), marker.layout);
-        return Ok(());
+        return Ok(Response::empty());
     }
     marker.store(context);
-    Ok(())
+    Ok(Response::empty())
 }
 
 /// Converts the next batch, and says whether it was the last.

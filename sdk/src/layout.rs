@@ -2,7 +2,7 @@
 
 use crate::gradual::{self, Converting, Marker};
 use crate::machine::request_value;
-use crate::{Context, ConvertFn, Failure, Migration, Row, Wake, codes, wake};
+use crate::{Context, ConvertFn, Failure, Migration, Response, Row, Wake, codes};
 
 /// Rewrites the rows of one slot. A failure refuses the switch for the whole shard.
 pub type StepFn = fn(&Context<'_>) -> Result<(), Failure>;
@@ -206,14 +206,14 @@ impl Layout {
         &self,
         context: &mut Context<'_>,
         payload: &[u8],
-    ) -> Result<(), Failure> {
+    ) -> Result<Response, Failure> {
         let converting = self.converting(context)?;
         if let Some(request) = gradual::retreat::Request::parse(payload) {
-            return request.run(context, *self, converting);
+            return request.run(context, *self, converting).map(|()| Response::empty());
         }
         match converting {
             Some(converting) => gradual::wake::<M>(context, converting, payload),
-            None => wake::dispatch::<M>(context, payload),
+            None => M::__dispatch(context, payload),
         }
     }
 

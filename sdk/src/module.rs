@@ -22,14 +22,22 @@ use crate::Layout;
 #[macro_export]
 macro_rules! plugin {
     ($machine:ty, wake $(, $($options:tt)*)?) => {
-        $crate::__module!(apply_or_wake, true, $machine $(, $($options)*)?);
+        $crate::__module!(
+            apply_or_wake, true, <$machine as $crate::Wake>::__HAS_TIMERS, $machine $(, $($options)*)?
+        );
         const _: () = {
             const fn takes_wakes<M: $crate::Wake>() {}
             takes_wakes::<$machine>();
+
+            // SAFETY: a custom section is no part of the program.
+            #[cfg(target_arch = "wasm32")]
+            #[used]
+            #[unsafe(link_section = "raftkv-timers")]
+            static RAFTKV_TIMERS: [u8; 1] = [<$machine as $crate::Wake>::__HAS_TIMERS as u8];
         };
     };
     ($machine:ty $(, $($options:tt)*)?) => {
-        $crate::__module!(apply, false, $machine $(, $($options)*)?);
+        $crate::__module!(apply, false, false, $machine $(, $($options)*)?);
     };
 }
 
@@ -76,15 +84,15 @@ pub fn problem_of<'a, T, E: std::fmt::Display>(
     validate(config).err().map(|error| error.to_string())
 }
 
-/// The rest of [`plugin!`], given the function behind the export `apply` and whether it takes wakes.
+/// The rest of [`plugin!`], given the function behind the export `apply` and whether it takes wakes and has timers.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __module {
     (
-        $apply:ident, $wakes:literal, $machine:ty $(, name: $name:expr)?, migrate
+        $apply:ident, $wakes:literal, $timers:expr, $machine:ty $(, name: $name:expr)?, migrate
         $(, instances: $instances:ident)? $(,)?
     ) => {
-        $crate::__module!($apply, $wakes, $machine $(, name: $name)? $(, instances: $instances)?);
+        $crate::__module!($apply, $wakes, $timers, $machine $(, name: $name)? $(, instances: $instances)?);
         const _: () = {
             // SAFETY: this is the name that the ABI reserves for this function.
             #[cfg(target_arch = "wasm32")]
@@ -100,7 +108,7 @@ macro_rules! __module {
         };
     };
     (
-        $apply:ident, $wakes:literal, $machine:ty $(, name: $name:expr)? $(, layout: $layout:expr)?
+        $apply:ident, $wakes:literal, $timers:expr, $machine:ty $(, name: $name:expr)? $(, layout: $layout:expr)?
         $(, instances: $instances:ident)? $(,)?
     ) => {
         const _: () = {
@@ -127,6 +135,7 @@ macro_rules! __module {
             #[cfg(target_arch = "wasm32")]
             impl $crate::__private::Options for RaftkvOptions {
                 const LAYOUT: ::core::option::Option<$crate::Layout> = RAFTKV_LAYOUT;
+                const HAS_TIMERS: bool = $timers;
             }
 
             // SAFETY: these are the names that the ABI reserves for these functions.

@@ -94,7 +94,7 @@ pub fn apply<M: StateMachine>(host: &mut dyn Host, command: &[u8]) -> Result<Res
 /// Runs one wake, whose payload is empty, or the byte 1 after a failed one. The host clears the slot's
 /// wake time first, and undoes that with the writes if the wake fails.
 pub fn wake<M: Wake>(host: &mut dyn Host, payload: &[u8]) -> Result<(), Failure> {
-    crate::wake::dispatch::<M>(&Context::new(Backend::new(host), None), payload)
+    M::__dispatch(&Context::new(Backend::new(host), None), payload).map(drop)
 }
 
 /// Answers one query. It does not call [`Host::put`] or [`Host::delete`].

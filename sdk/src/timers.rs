@@ -1,23 +1,20 @@
 //! Named timers for each routing key, kept in the plugin's rows and fired by the slot's wakes.
-//!
-//! A wake fires one timer, or a batch, which fails as a whole. After a failure the batch's timers get a
-//! wake each, and the one that fails alone is postponed.
 
+pub(crate) mod failing;
+mod firing;
+pub mod protocol;
+
+use self::protocol::{History, TimerId};
 use crate::storage::{Agenda, Map};
-use crate::{Context, Failure, QueryContext, Wake, warn};
-
-const FIRST_RETRY_MS: u64 = 1000;
-const LONGEST_RETRY_MS: u64 = 600_000;
-
-/// A routing key and a name.
-type TimerId = (Vec<u8>, String);
+use crate::wake::AFTER_FAILURE;
+use crate::{Context, Failure, QueryContext, Response, Wake};
 
 const NAME: &str = "raftkv:timers";
 /// Each timer's time, and the delay of its last retry or 0.
 const TIMERS: Map<TimerId, (u64, u64)> = Map::new(NAME);
 const AGENDA: Agenda<TimerId> = Agenda::new(NAME);
-/// The row with the number of timers that still get a wake each, in one byte. It is absent for none.
-const SUSPECTS: &[u8] = b"\x07raftkv:timers";
+/// A row counts only while its timer has a delay: a module of an older SDK does not remove it.
+const FAILURES: Map<TimerId, History> = Map::new("raftkv:timers:failed");
 
 /// Named timers for each routing key. They require `plugin!(Machine, wake)` and feature level 3.
 ///
@@ -26,7 +23,8 @@ const SUSPECTS: &[u8] = b"\x07raftkv:timers";
 /// - A command can run between that time and the handler. Where a deadline is strict, check it there too.
 /// - Timers are [rows](crate::storage#layout), so they survive restarts, splits, moves and restores.
 /// - If a handler fails, panics or exceeds a limit, its writes and events are dropped. It is retried
-///   after 1 s, and then after twice as long each time, up to 10 minutes. Other timers go on.
+///   after 1 s, and then after twice as long each time, up to 10 minutes. Other timers go first.
+///   After 20 failures it is *parked*: tried once a day, or when an operator retries it.
 ///
 /// ```
 /// use raft_kv_sdk::{Context, Failure, QueryContext, Response, StateMachine, Timers};
@@ -67,6 +65,11 @@ pub trait Timers {
     /// Handles a timer, with the routing key that set it and no caller. It may set the timer again.
     fn on_timer(context: &Context<'_>, name: &str) -> Result<(), Failure>;
 
+    /// Runs when an operator drops a failing timer, to remove rows that only its handler would have.
+    fn on_timer_dropped(_context: &Context<'_>, _name: &str) -> Result<(), Failure> {
+        Ok(())
+    }
+
     /// Sets the routing key's timer of this name, or moves it. A time in the past counts as now.
     ///
     /// # Errors
@@ -90,35 +93,25 @@ pub trait Timers {
 }
 
 impl<M: Timers> Wake for M {
+    const __HAS_TIMERS: bool = true;
+
     fn wake(context: &Context<'_>) -> Result<(), Failure> {
-        let suspects = suspects(context);
-        let due = AGENDA.peek_due(context, batch_len::<M>(suspects))?;
-        if suspects > 0 {
-            set_suspects(context, if due.is_empty() { 0 } else { suspects - 1 });
-        }
-        for (time_ms, id) in due {
-            AGENDA.remove(context, time_ms, &id)?;
-            // An earlier handler of this wake may have moved or cancelled it.
-            if TIMERS.get(context, &id)?.is_some_and(|(set_ms, _)| set_ms == time_ms) {
-                TIMERS.remove(context, &id)?;
-                context.with_own_key(&id.0, || M::on_timer(context, &id.1)).map_err(|failure| {
-                    Failure::new(failure.code, format!("{}: {}", describe(&id), failure.message))
-                })?;
-            }
-        }
-        AGENDA.rearm(context)
+        firing::fire::<M>(context, false).map(drop)
     }
 
     fn wake_after_failure(context: &Context<'_>) -> Result<(), Failure> {
-        let suspects = suspects(context);
-        match &AGENDA.peek_due(context, batch_len::<M>(suspects))?[..] {
-            [(_, id)] => {
-                postpone(context, id)?;
-                set_suspects(context, suspects.saturating_sub(1));
+        firing::set_aside::<M>(context, true).map(drop)
+    }
+
+    fn __dispatch(context: &Context<'_>, payload: &[u8]) -> Result<Response, Failure> {
+        let answer = match payload {
+            protocol::REQUEST => return failing::change::<M>(context),
+            AFTER_FAILURE | protocol::NO_ROOM => {
+                firing::set_aside::<M>(context, payload == AFTER_FAILURE)
             }
-            batch => set_suspects(context, batch.len() as u8),
-        }
-        AGENDA.rearm(context)
+            _ => firing::fire::<M>(context, payload == protocol::FIRST_ATTEMPTS),
+        };
+        answer.map(Response::from)
     }
 }
 
@@ -133,7 +126,8 @@ fn timer_id(context: &QueryContext<'_>, name: &str) -> TimerId {
 }
 
 fn describe((key, name): &TimerId) -> String {
-    format!("timer \"{}\" of key \"{}\"", name.as_bytes().escape_ascii(), key.escape_ascii())
+    let [name, key] = [name.as_bytes(), key].map(|text| text[..text.len().min(100)].escape_ascii());
+    format!("timer \"{name}\" of key \"{key}\"")
 }
 
 fn insert(context: &Context<'_>, id: &TimerId, timer: (u64, u64)) -> Result<(), Failure> {
@@ -144,32 +138,23 @@ fn insert(context: &Context<'_>, id: &TimerId, timer: (u64, u64)) -> Result<(), 
 
 fn remove(context: &Context<'_>, id: &TimerId) -> Result<Option<(u64, u64)>, Failure> {
     let timer = TIMERS.get(context, id)?;
-    if let Some((time_ms, _)) = timer {
+    if let Some((time_ms, delay_ms)) = timer {
         AGENDA.remove(context, time_ms, id)?;
         TIMERS.remove(context, id)?;
+        if delay_ms > 0 {
+            FAILURES.remove(context, id)?;
+        }
     }
     Ok(timer)
 }
 
-fn postpone(context: &Context<'_>, id: &TimerId) -> Result<(), Failure> {
-    let Some((_, delay_ms)) = remove(context, id)? else { return Ok(()) };
-    let delay_ms = delay_ms.saturating_mul(2).clamp(FIRST_RETRY_MS, LONGEST_RETRY_MS);
-    warn!(context, "{} failed, and is retried in {} s", describe(id), delay_ms / 1000);
-    insert(context, id, (context.time_ms().saturating_add(delay_ms), delay_ms))
-}
-
-fn batch_len<M: Timers>(suspects: u8) -> usize {
-    const { assert!(M::TIMERS_PER_WAKE > 0, "a wake fires at least one timer") };
-    if suspects > 0 { 1 } else { M::TIMERS_PER_WAKE.into() }
-}
-
-fn suspects(context: &Context<'_>) -> u8 {
-    context.get(SUSPECTS).and_then(|count| count.first().copied()).unwrap_or(0)
-}
-
-fn set_suspects(context: &Context<'_>, count: u8) {
-    match count {
-        0 => context.delete(SUSPECTS),
-        _ => context.put(SUSPECTS, &[count]),
+/// None unless the timer is failing.
+pub(crate) fn history(
+    context: &QueryContext<'_>,
+    id: &TimerId,
+) -> Result<Option<History>, Failure> {
+    match TIMERS.get(context, id)? {
+        Some((_, 1..)) => FAILURES.get(context, id),
+        _ => Ok(None),
     }
 }

@@ -126,6 +126,12 @@ impl<M: Migrate> Migrate for Typed<M> {
 }
 
 impl<M: Wake> Wake for Typed<M> {
+    const __HAS_TIMERS: bool = M::__HAS_TIMERS;
+
+    fn __dispatch(context: &Context<'_>, payload: &[u8]) -> Result<Response, Failure> {
+        M::__dispatch(context, payload)
+    }
+
     fn wake(context: &Context<'_>) -> Result<(), Failure> {
         M::wake(context)
     }

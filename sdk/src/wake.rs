@@ -1,8 +1,8 @@
 //! Wakes: commands that the host sends at a time that the plugin asked for.
 
-use crate::{Context, Failure};
+use crate::{Context, Failure, Response};
 
-/// The payload of a wake that follows a failed one. Other wakes have none.
+/// The payload of a wake that follows a failed one.
 pub(crate) const AFTER_FAILURE: &[u8] = &[1];
 
 /// A plugin that handles the wakes of [`Context::wake_at`] itself. Most implement
@@ -13,11 +13,14 @@ pub(crate) const AFTER_FAILURE: &[u8] = &[1];
 ///   [`Agenda`](crate::storage::Agenda), and compare them with the time.
 /// - It clears the slot's wake time. Do a bounded amount of work, and ask for the next wake.
 pub trait Wake {
+    #[doc(hidden)]
+    const __HAS_TIMERS: bool = false;
+
     /// Does the work that is due. The default does nothing, for a plugin whose wakes only drive a
     /// [gradual step](crate::Step::gradual).
     ///
     /// # Errors
-    /// The wake's writes and events are dropped, and the host retries it after a pause.
+    /// The wake's writes and events are dropped, and the host retries it.
     fn wake(_context: &Context<'_>) -> Result<(), Failure> {
         Ok(())
     }
@@ -27,9 +30,11 @@ pub trait Wake {
     fn wake_after_failure(context: &Context<'_>) -> Result<(), Failure> {
         Self::wake(context)
     }
-}
 
-/// Calls the handler that a wake's payload asks for.
-pub(crate) fn dispatch<M: Wake>(context: &Context<'_>, payload: &[u8]) -> Result<(), Failure> {
-    if payload == AFTER_FAILURE { M::wake_after_failure(context) } else { M::wake(context) }
+    /// Calls the handler that a wake's payload asks for.
+    #[doc(hidden)]
+    fn __dispatch(context: &Context<'_>, payload: &[u8]) -> Result<Response, Failure> {
+        let handler = if payload == AFTER_FAILURE { Self::wake_after_failure } else { Self::wake };
+        handler(context).map(|()| Response::empty())
+    }
 }

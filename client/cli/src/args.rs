@@ -9,6 +9,7 @@ mod lock;
 mod log_level;
 mod object;
 mod plugin;
+mod timer;
 mod user;
 mod watch;
 
@@ -39,6 +40,7 @@ pub use lock::Lock;
 pub use log_level::LogLevel;
 pub use object::ObjectCommand;
 pub use plugin::{Activate, Call, Checks, Logs, PluginCommand, RollBack, Rows};
+pub use timer::TimerCommand;
 pub use user::{Rights, UserCommand, Users};
 pub use watch::Watch;
 
@@ -279,6 +281,9 @@ pub enum Command {
     /// Call, list and show the objects of a keyspace.
     #[command(subcommand)]
     Object(ObjectCommand),
+    /// List, retry and drop a keyspace's failing timers.
+    #[command(subcommand)]
+    Timer(TimerCommand),
     /// Show the cluster's nodes, shards and recent operations.
     Status {
         /// Show one node's own view instead; this works without a quorum.

@@ -17,6 +17,7 @@ mod object;
 mod plugin;
 mod roles;
 mod switch;
+mod timer;
 mod top;
 mod user;
 mod watch;
@@ -116,6 +117,7 @@ async fn dispatch(args: Args, progress: &Progress, out: &mut impl Write) -> Resu
         Command::Plugin(command) => {
             session.plugin(command, without_endpoints, (&args.endpoints, !args.no_direct)).await
         }
+        Command::Timer(command) => session.timer(command).await,
         Command::Object(command) => session.object(command).await,
         Command::Call(call) => session.call(call).await,
         Command::Node(command) => session.node(command).await,

@@ -11,8 +11,8 @@ use std::fmt::Write;
 use raft_kv_client::{ClockStatus, ShardStatus, SlotRange, StatusResponse};
 use raft_kv_text::escape;
 
-pub use table::Layout;
-use table::{fields, table};
+use table::fields;
+pub use table::{Layout, table};
 
 /// The columns of the table of shards.
 const COLUMNS: [&str; 8] =

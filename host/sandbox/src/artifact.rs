@@ -74,7 +74,7 @@ impl PluginModule {
             return Err(ArtifactError::Damaged);
         }
         let module = deserialize(engine.engine(), code)?;
-        Ok(PluginModule::of(engine, hash, check(bytes)?, &module)?)
+        Ok(PluginModule::of(engine, (bytes, hash), check(bytes)?, &module)?)
     }
 
     /// Whether an artifact's header names this module and this engine. The code is not read.

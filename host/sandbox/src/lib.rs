@@ -123,7 +123,9 @@ pub use memory::{MemoryStorage, Sealed, Writes};
 pub use module::{ModuleHash, PluginModule, instrumentation_fault};
 pub use preload::Preloaded;
 pub use recent::{LogLine, RecentLines};
-pub use sections::{custom_section, takes_caller, with_custom_section, with_version};
+pub use sections::{
+    custom_section, has_named_timers, takes_caller, with_custom_section, with_version,
+};
 pub use seed::Seed;
 pub use stand_in::{StandIn, StandInFn};
 pub use startup::Startup;

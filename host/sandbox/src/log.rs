@@ -94,7 +94,9 @@ impl PluginLog {
     /// Warns of a panic, a trap or an exceeded limit, as one of the plugin's lines.
     #[cold]
     pub(super) fn fault(&self, failure: &PluginFailure, call: Option<(Entry, &Call)>) {
-        let key = call.and_then(|(_, call)| call.key.as_deref()).filter(|key| !key.is_empty());
+        let key = call.and_then(|(_, call)| {
+            call.key.as_deref().filter(|key| !call.is_wake && !key.is_empty())
+        });
         let key = key.map(|key| format!(" (key \"{}\")", key[..key.len().min(64)].escape_ascii()));
         let line = format!("a call of the plugin failed: {failure}");
         // The panic of an object's method names its key.

@@ -13,6 +13,7 @@ use super::error::{HostError, ModuleError, PluginFailure};
 use super::instrument::instrument;
 use super::log::PluginLog;
 use super::origin::Origin;
+use super::sections::has_named_timers;
 use super::stand_in::StandIn;
 use super::state::GuestState;
 use super::validate::{Halt, validate};
@@ -60,6 +61,7 @@ struct Inner {
     log: Arc<PluginLog>,
     pre: InstancePre<GuestState>,
     reuses_instances: bool,
+    has_named_timers: bool,
     origin: OnceLock<Origin>,
     stand_in: OnceLock<StandIn>,
 }
@@ -76,13 +78,13 @@ impl PluginModule {
             .map_err(|error| ModuleError::Invalid(error.message().to_owned()))?;
         let module =
             Module::from_binary(engine.engine(), &limited).map_err(ModuleError::Compile)?;
-        PluginModule::of(engine, ModuleHash::of(bytes), info, &module)
+        PluginModule::of(engine, (bytes, ModuleHash::of(bytes)), info, &module)
     }
 
     /// A module that was checked and compiled.
     pub(super) fn of(
         engine: &PluginEngine,
-        hash: ModuleHash,
+        (bytes, hash): (&[u8], ModuleHash),
         info: ModuleInfo,
         module: &Module,
     ) -> Result<PluginModule, ModuleError> {
@@ -93,7 +95,18 @@ impl PluginModule {
         let reuses_instances =
             info.manifest.reuse_instances || AUDITED_FOR_REUSE.contains(&&*hash.to_string());
         let (origin, stand_in) = (OnceLock::new(), OnceLock::new());
-        let inner = Inner { hash, info, label, log, pre, reuses_instances, origin, stand_in };
+        let has_named_timers = has_named_timers(bytes);
+        let inner = Inner {
+            hash,
+            info,
+            label,
+            log,
+            pre,
+            reuses_instances,
+            has_named_timers,
+            origin,
+            stand_in,
+        };
         Ok(PluginModule { inner: Arc::new(inner) })
     }
 
@@ -113,6 +126,12 @@ impl PluginModule {
     #[inline]
     pub fn reuses_instances(&self) -> bool {
         self.inner.reuses_instances
+    }
+
+    /// See [`has_named_timers`].
+    #[inline]
+    pub fn has_named_timers(&self) -> bool {
+        self.inner.has_named_timers
     }
 
     /// The initial state of its calls. The first caller runs the initialisers, using an executor's

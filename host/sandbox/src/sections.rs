@@ -23,6 +23,11 @@ pub fn takes_caller(module: &[u8]) -> bool {
     outline.is_ok_and(|outline| outline.imports.iter().any(|(_, name, _)| *name == "caller"))
 }
 
+/// Whether a module has the SDK's named timers, and takes a node's notes and requests about them.
+pub fn has_named_timers(module: &[u8]) -> bool {
+    custom_section(module, "raftkv-timers") == Some(&[1])
+}
+
 /// A valid module with this custom section in place of any of its name.
 pub fn with_custom_section(module: &[u8], name: &str, data: &[u8]) -> Vec<u8> {
     let mut changed = Module::new();

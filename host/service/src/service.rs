@@ -68,6 +68,7 @@ pub use plugins::{
 };
 pub use raft_kv_controller::BalancerConfig;
 pub use raft_kv_topology::{ETCD_PLUGIN, KeyspaceId};
+pub use router::timers::TimerAction;
 pub use router::{
     Request, RequestKind, RequestRouter, RequestTerms, ShardRequests, propose_together,
 };

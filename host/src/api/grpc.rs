@@ -10,6 +10,7 @@ mod raft;
 mod shortcut;
 mod standard;
 mod state_machine;
+mod timers;
 mod watch;
 
 use std::{
@@ -34,7 +35,7 @@ use raft_kv_proto::{
     DIRECT_METADATA, has_too_many_items,
     v1::{
         kv_server::KvServer, objects_server::ObjectsServer, raft_server::RaftServer,
-        state_machine_server::StateMachineServer,
+        state_machine_server::StateMachineServer, timers_server::TimersServer,
     },
 };
 use tokio::time::timeout_at;
@@ -83,6 +84,7 @@ pub(super) fn router(
         waits: Arc::clone(&parts.waits),
     });
     let objects = ObjectsServer::new(objects::ObjectsApi(Arc::clone(&parts.objects)));
+    let timers = TimersServer::new(timers::TimersApi(Arc::clone(&parts.router)));
     let pipelines =
         pipeline::Pipelines { front: Arc::clone(&parts.kv), paused, silence: limits.silence };
     let admin = admin::routes(&parts);
@@ -95,6 +97,7 @@ pub(super) fn router(
             state_machine.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX),
         )
         .add_service(objects.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX))
+        .add_service(timers)
         .add_service(raft);
     let finish = move |mut response: Response| {
         if let Some(status) = response.extensions().get::<Status>() {

@@ -93,17 +93,15 @@ pub mod exports {
             if request.starts_with(b"$describe") && context.key().is_empty() {
                 return Ok(O::interface().into());
             }
-            Objects::<O>::query(&*prepared::<O>()?, request)
+            let context = prepared::<O>()?;
+            crate::timers::failing::list(&context, request)
+                .unwrap_or_else(|| Objects::<O>::query(&context, request))
         }
     }
 
     impl<O: Dynamic> Wake for Machine<O> {
-        fn wake(context: &Context<'_>) -> Result<(), Failure> {
-            Objects::<O>::wake(context)
-        }
-
-        fn wake_after_failure(context: &Context<'_>) -> Result<(), Failure> {
-            Objects::<O>::wake_after_failure(context)
+        fn __dispatch(context: &Context<'_>, payload: &[u8]) -> Result<Response, Failure> {
+            Objects::<O>::__dispatch(context, payload)
         }
     }
 

@@ -12,6 +12,7 @@ use super::call::Running;
 use super::machine::{AnyTimers, Data, key_text, split, stored_fields};
 use super::{Error, ErrorKind, Methods, cx, describe, json, rows, table};
 use crate::storage::Key;
+use crate::timers::{history, protocol::ATTEMPTS};
 use crate::{Failure, QueryContext, Response, Timers};
 
 /// A page of keys or of a table ends once it has this many bytes.
@@ -158,11 +159,15 @@ impl Inspection<'_, '_> {
             let name: String = table::read_key(TIMERS, key)?;
             let due = context.with_own_key(object, || AnyTimers::timer(context, &name))?;
             let (method, arguments) = split(command);
-            let value = json!({
+            let mut value = json!({
                 "due": due.map(cx::time),
                 "method": String::from_utf8_lossy(method),
                 "arguments": table::read::<Value>(TIMERS, arguments)?,
             });
+            if let Some((_, attempts, error)) = history(context, &(object.into(), name.clone()))? {
+                value["failing"] =
+                    json!({ "attempts": attempts, "parked": attempts >= ATTEMPTS, "error": error });
+            }
             Ok(Row { key: as_json(&name)?, value: as_json(&value)? })
         })
     }

@@ -222,6 +222,10 @@ impl<O: Methods> Timers for Objects<O> {
             Ok(_) => Ok(()),
         }
     }
+
+    fn on_timer_dropped(context: &Context<'_>, name: &str) -> Result<(), Failure> {
+        rows::row(key_text(&context.key())?, rows::CALLS, name).map(|key| context.delete(&key))
+    }
 }
 
 /// For the functions of [`Timers`] that are the same for all machines.

@@ -103,6 +103,17 @@ impl<T: Key> Agenda<T> {
         due.keys().take(max).collect()
     }
 
+    /// The due items from this one on.
+    pub(crate) fn due_from<'c, 'h>(
+        &self,
+        context: &'c QueryContext<'h>,
+        time_ms: u64,
+        item: &T,
+    ) -> Result<impl Iterator<Item = Result<(u64, T), Failure>> + use<'c, 'h, T>, Failure> {
+        let start = self.key(context, time_ms, item)?;
+        Ok(self.scan_from(context, &start).up_to(&context.time_ms()).keys())
+    }
+
     /// Asks for the next wake. Before the earliest time that was [scheduled](Self::schedule) it writes
     /// nothing, so that the wake after a restore leaves the slot equal to its backup.
     pub fn rearm(&self, context: &Context<'_>) -> Result<(), Failure> {

@@ -56,6 +56,8 @@
 //! | [`Timers`](crate::Timers) | the `Map` `raftkv:timers`: routing key, name | `u64` time, `u64` delay of the last retry |
 //! | `Timers` | the `Agenda` `raftkv:timers`, of routing key and name | as above |
 //! | `Timers` | `0x07`, `raftkv:timers` | after a failure, the `u8` number of timers to fire one by one |
+//! | `Timers` | `0x07`, `raftkv:timers:frontier` | the time, routing key and name before which the agenda has only retries |
+//! | `Timers` | the `Map` `raftkv:timers:failed`: routing key, name | `u64` time that was set, `u32` failed attempts, last error |
 //! | an object's plain fields | `0x08`, routing key as it is | a JSON object |
 //!
 //! Names and routing keys are encoded as [`Key`]s, so that none is a prefix of another. Two

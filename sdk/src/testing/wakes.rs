@@ -2,7 +2,7 @@
 
 use super::TestHost;
 use crate::wake::AFTER_FAILURE;
-use crate::{Failure, Response, StateMachine, Wake};
+use crate::{Failure, StateMachine, Wake};
 
 /// The pause after a failed wake.
 const RETRY_MS: u64 = 100;
@@ -30,9 +30,7 @@ impl<M: StateMachine + Wake> TestHost<M> {
     fn send_wake(&mut self, payload: &[u8]) -> Result<(), Failure> {
         self.log_index += 1;
         let layout = self.layout;
-        let result = self.run("wake", 0, payload, |context| {
-            layout.wake::<M>(context, payload).map(|()| Response::empty())
-        });
+        let result = self.run("wake", 0, payload, |context| layout.wake::<M>(context, payload));
         if result.is_err() {
             self.retry_times.insert(self.slot, self.time_ms.saturating_add(RETRY_MS));
         }

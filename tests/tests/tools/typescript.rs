@@ -5,6 +5,7 @@ mod globals;
 mod kit;
 mod language;
 mod state;
+mod timers;
 mod upgrades;
 
 use std::{env, fs, os::unix::fs::symlink, path::PathBuf, process::Command, sync::OnceLock};

@@ -205,6 +205,25 @@ async fn wakes_pass_a_nearly_full_disk_and_slow_down_if_they_add_data() {
     assert!(node.stderr().contains("timers are slowed until there is room"));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn on_a_full_keyspace_only_the_slots_that_add_data_wait() {
+    let node = ticker().start();
+    let client = node.client().await;
+    client.apply("a", "tick").await.unwrap();
+    run(&node, "keyspace quota default --max-bytes 1");
+    let metric = |name| Metrics::of(&node).sum(name, &[]);
+    wait_for("a full keyspace", WITHIN, || (metric("raftkv_keyspace_full") > 0.0).then_some(()));
+    client.apply_making_room("b", "grow").await.unwrap();
+    for _ in 0..5 {
+        assert_ticking(&client, &["a"], "beside a slot that grows").await;
+    }
+    assert_eq!(wakes(&client, "b").await, 4, "64 KiB");
+    let is_late = || metric("raftkv_timer_lateness_seconds") > 1.0;
+    wait_for("the lateness to show", WITHIN, || is_late().then_some(()));
+    run(&node, "keyspace quota default --max-bytes 0");
+    assert_ticking(&client, &["b"], "once there is room").await;
+}
+
 fn folder_bytes(node: &Node, folder: &str) -> u64 {
     let folder = node.data_dir().join(folder);
     let files =

@@ -7,6 +7,7 @@ mod times;
 
 use std::{collections::BTreeMap, slice, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use raft_kv_common::clock::thread_cpu_time;
 use raft_kv_topology::{RestoreStep, ShardChange};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -14,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{Machine, Shard, Tally, activation::slots_with_data, apply::Progress};
 use crate::{
     storage::{Overlay, ReadView, ShardDescriptor, Slot, StorageError, WriteSet},
-    wasm::{Call, FailureKind, PluginResult},
+    wasm::{Call, FailureKind, PluginModule, PluginResult},
 };
 
 pub use times::{Wake, WakeTimes};
@@ -33,7 +34,8 @@ pub struct WakeCost {
 /// The wakes of a batch that ran.
 #[derive(Default)]
 pub(super) struct Woken {
-    failed: Vec<Slot>,
+    /// The slots whose last wake failed, and whether an earlier one succeeded.
+    failed: Vec<(Slot, bool)>,
     cost: WakeCost,
 }
 
@@ -57,8 +59,8 @@ impl WakeChanges {
 
 /// The wakes among a batch's calls.
 pub(super) struct BatchWakes {
-    /// Their places among the calls, in order, their slots, and whether they are retries.
-    places: Vec<(usize, Slot, bool)>,
+    /// Their places among the calls, in order, their slots, and the keys of those that are retries.
+    places: Vec<(usize, Slot, Option<Bytes>)>,
     /// The thread's processor time before the batch; none if it has no wakes.
     began: Option<Duration>,
 }
@@ -67,8 +69,10 @@ impl BatchWakes {
     #[inline]
     pub(super) fn among(calls: &[Call]) -> Self {
         let wakes = calls.iter().enumerate().filter(|(_, call)| call.is_wake);
+        let note =
+            |call: &Call| (call.payload[..] == [1]).then(|| call.key.clone().unwrap_or_default());
         let places: Vec<_> =
-            wakes.map(|(place, call)| (place, Slot(call.slot), call.payload[..] == [1])).collect();
+            wakes.map(|(place, call)| (place, Slot(call.slot), note(call))).collect();
         BatchWakes { began: (!places.is_empty()).then(thread_cpu_time), places }
     }
 
@@ -80,21 +84,33 @@ impl BatchWakes {
     /// commands. They have no input to refuse, so a failure is a fault. But a plugin may find its batch size by
     /// running out of fuel, so that counts only in a retry.
     #[inline]
-    pub(super) fn count(&self, tally: &mut Tally, results: &[PluginResult], fuel: u64) {
+    pub(super) fn count(
+        &self,
+        tally: &mut Tally,
+        module: &PluginModule,
+        results: &[PluginResult],
+        fuel: u64,
+    ) {
         if self.places.is_empty() {
             tally.count(results);
             return tally.note_fuel(fuel, results.len());
         }
         let mut wakes = self.places.iter().peekable();
         for (place, result) in results.iter().enumerate() {
-            let Some(&(_, _, is_retry)) = wakes.next_if(|(wake, ..)| *wake == place) else {
+            let Some((_, _, note)) = wakes.next_if(|(wake, ..)| *wake == place) else {
                 tally.count(slice::from_ref(result));
                 continue;
             };
-            if let Err(failure) = result
-                && (is_retry || failure.kind != FailureKind::OutOfFuel)
-            {
-                tally.count_fault(&format_args!("in a wake: {failure}"));
+            let fault = match (result, note, module.has_named_timers()) {
+                (Ok(answer), Some(note), true) => new_fault(note, answer),
+                (Err(failure), Some(_), _) => Some(failure.to_string()),
+                (Err(failure), None, false) if failure.kind != FailureKind::OutOfFuel => {
+                    Some(failure.to_string())
+                }
+                _ => None,
+            };
+            if let Some(fault) = fault {
+                tally.count_fault(&format_args!("in a wake: {fault}"));
             }
         }
     }
@@ -132,11 +148,22 @@ impl BatchWakes {
                 }
             }
             if !last {
-                woken.failed.push(slot);
+                woken.failed.push((slot, any));
             }
         }
         Ok(Some(woken))
     }
+}
+
+/// The fault that a module with named timers has set aside, from its answer and the leader's note
+/// (`sdk/src/timers/protocol.rs`). A timer that had failed before is no new fault: it may be an older version's.
+fn new_fault(note: &[u8], answer: &[u8]) -> Option<String> {
+    let (is_out_of_fuel, error) = match note {
+        [fuel, _, error @ .., _, _] => (*fuel == 1, error),
+        _ => (false, &b"see the plugin's log"[..]),
+    };
+    (answer == b"f" || (answer.is_empty() && !is_out_of_fuel))
+        .then(|| String::from_utf8_lossy(error).into_owned())
 }
 
 /// Whether the plugin has to look at its timers after a change: the module before it may have set no wake

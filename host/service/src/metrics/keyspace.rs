@@ -1,4 +1,4 @@
-//! The metrics of keyspaces: six lines for each, and one for each shard outside `default`.
+//! The metrics of keyspaces: seven lines for each, and one for each shard outside `default`.
 
 use std::sync::{
     Arc,
@@ -27,6 +27,8 @@ pub struct KeyspaceFigures {
     pub(crate) bytes: u64,
     pub(crate) max_bytes: u64,
     pub(crate) is_full: bool,
+    /// The age of the oldest due wake in the shards that this node leads.
+    pub(crate) wake_lateness_ms: u64,
 }
 
 pub(super) fn write(page: &mut Page, keyspaces: &[KeyspaceFigures]) {
@@ -50,6 +52,11 @@ pub(super) fn write(page: &mut Page, keyspaces: &[KeyspaceFigures]) {
     gauge("raftkv_keyspace_max_bytes", "A keyspace's byte quota; 0 for none", |one| one.max_bytes);
     let help = "1 if a keyspace refuses writes because of its byte quota";
     gauge("raftkv_keyspace_full", help, |one| one.is_full.into());
+    let help = "Age of a keyspace's oldest due timer in the shards that this node leads";
+    let mut family = page.gauge("raftkv_timer_lateness_seconds", help);
+    for one in keyspaces {
+        family.sample(&[("keyspace", &one.name)], one.wake_lateness_ms as f64 / 1000.0);
+    }
     let help = "Always 1; the labels name the keyspace of a shard that is not in default";
     let mut family = page.gauge("raftkv_keyspace_shard_info", help);
     for one in keyspaces.iter().filter(|one| &*one.name != DEFAULT_KEYSPACE) {

@@ -6,6 +6,8 @@
 
 mod budget;
 mod counters;
+mod plan;
+mod room;
 mod shard;
 
 use std::{collections::BTreeSet, panic::resume_unwind, sync::Arc};
@@ -13,7 +15,7 @@ use std::{collections::BTreeSet, panic::resume_unwind, sync::Arc};
 use raft_lite::MultiRaft;
 use tokio::task::{JoinError, JoinSet};
 
-use super::LocalNode;
+use super::{LocalNode, Routing};
 use crate::machine::Machine;
 use budget::WakeBudget;
 use shard::ShardWaker;
@@ -23,6 +25,7 @@ pub struct WakeScheduler {
     raft: Arc<MultiRaft>,
     machine: Arc<Machine>,
     budget: WakeBudget,
+    routing: Option<Arc<Routing>>,
 }
 
 impl WakeScheduler {
@@ -30,7 +33,13 @@ impl WakeScheduler {
     pub fn new(node: &LocalNode) -> Self {
         counters::register();
         let (raft, machine) = (Arc::clone(&node.raft), Arc::clone(&node.machine));
-        WakeScheduler { raft, machine, budget: WakeBudget::default() }
+        WakeScheduler { raft, machine, budget: WakeBudget::default(), routing: None }
+    }
+
+    /// Makes wakes obey the byte quotas of these keyspaces.
+    #[must_use]
+    pub fn with_quotas(self, routing: Arc<Routing>) -> Self {
+        WakeScheduler { routing: Some(routing), ..self }
     }
 
     /// Proposes wakes until it is dropped.

@@ -54,6 +54,11 @@ mod exports {
     #[unsafe(link_section = "raftkv")]
     static SECTION: [u8; MANIFEST.len()] = *MANIFEST.first_chunk().expect("it has this length");
 
+    // SAFETY: as above.
+    #[used]
+    #[unsafe(link_section = "raftkv-timers")]
+    static TIMERS: [u8; 1] = [1];
+
     // SAFETY: the ABI reserves this name, and the next two, for these functions.
     #[unsafe(no_mangle)]
     extern "C" fn apply() {

@@ -29,6 +29,13 @@ fn the_console_is_open_and_a_user_learns_its_own_roles_and_reads_only_its_own_pl
     assert_eq!(created.status, 200, "{}", created.text());
     assert_eq!(send(&node, &owner, "GET /admin/plugin-log", "").status, 200);
     assert_eq!(send(&node, &owner, "GET /ks/default/admin/plugin-log", "").status, 403);
+    for (method, call, body) in [("GET", "", ""), ("POST", "/retry", "{}"), ("POST", "/drop", "{}")]
+    {
+        for (keyspace, status) in [("jobs", 400), ("default", 403)] {
+            let route = format!("{method} /ks/{keyspace}/admin/timer{call}");
+            assert_eq!(send(&node, &owner, &route, body).status, status, "{route}");
+        }
+    }
 }
 
 /// Panics with its command as the message.

@@ -68,16 +68,17 @@ fn a_failed_wake_stays_stored_backs_off_and_is_a_fault_but_no_command_of_the_can
     let fixture = switched_to(SETS_WAKES);
     fixture.apply(vec![entry(7, 2, vec![set(1, 50)])]);
     assert_eq!(queued(&fixture), [(50, 1)]);
-    let backoffs = [100, 200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 30_000, 30_000];
+    let backoffs = [0, 100, 200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 30_000, 30_000];
     for (index, backoff_ms) in (8..).zip(backoffs) {
         fixture.apply(vec![entry(index, 1000, vec![wake_command(Slot(1), false)])]);
         assert_eq!(queued(&fixture), [(1000 + backoff_ms, 1)]);
     }
+    assert_eq!(fixture.machine.shard(GROUP).unwrap().wake_times().oldest_ms(), Some(50));
     assert_eq!(fixture.machine.storage().wake_time(Slot(1)).unwrap(), Some(50));
-    fixture.apply(vec![entry(19, 1000, vec![wake_command(Slot(1), true), set(2, 0)])]);
+    fixture.apply(vec![entry(20, 1000, vec![wake_command(Slot(1), true), set(2, 0)])]);
     assert_eq!(queued(&fixture), [(1000, 2)], "a time in the past does not jump the queue");
     let tally = fixture.machine.shard(GROUP).unwrap().tally();
-    assert_eq!((tally.commands(), tally.faults()), (2, 11));
+    assert_eq!((tally.commands(), tally.faults()), (2, 12));
     assert!(tally.first_fault().starts_with("in a wake: "));
 }
 

@@ -16,7 +16,8 @@ use tokio::sync::Notify;
 use super::{WakeChanges, WakeCost, Woken};
 use crate::storage::{Slot, SlotRange, Storage, StorageError};
 
-/// The pause after a failed wake doubles from the first to the second.
+/// A failed wake is retried at once, so that the plugin can set that work aside. The pause after further
+/// failures doubles from the first of these to the second.
 const SHORTEST_BACKOFF_MS: u64 = 100;
 const LONGEST_BACKOFF_MS: u64 = 30_000;
 
@@ -49,8 +50,10 @@ struct Queue {
 
 struct Armed {
     time_ms: u64,
-    /// Zero unless the last wake failed.
-    backoff_ms: u64,
+    /// The time that the plugin asked for; 0 for "at once", until a wake has failed.
+    asked_ms: u64,
+    /// None unless the last wake failed.
+    backoff_ms: Option<u64>,
 }
 
 impl Queue {
@@ -66,21 +69,31 @@ impl Queue {
     }
 
     /// Applies a batch that ended at `now_ms`. Returns whether the earliest time decreased.
-    fn update(&mut self, times: &[(Slot, Option<u64>)], failed: &[Slot], now_ms: u64) -> bool {
+    fn update(
+        &mut self,
+        times: &[(Slot, Option<u64>)],
+        failed: &[(Slot, bool)],
+        now_ms: u64,
+    ) -> bool {
         let earliest = |queue: &Queue| queue.by_time.first().map_or(u64::MAX, |first| first.0);
         let before_ms = earliest(self);
         for &(slot, time_ms) in times {
             self.remove(slot);
             if let Some(time_ms) = time_ms {
-                self.insert(slot, Armed { time_ms: time_ms.max(now_ms), backoff_ms: 0 });
+                self.insert(
+                    slot,
+                    Armed { time_ms: time_ms.max(now_ms), asked_ms: time_ms, backoff_ms: None },
+                );
             }
         }
-        for &slot in failed {
+        for &(slot, has_advanced) in failed {
             if let Some(armed) = self.remove(slot) {
-                let backoff_ms =
-                    (2 * armed.backoff_ms).clamp(SHORTEST_BACKOFF_MS, LONGEST_BACKOFF_MS);
+                let backoff_ms = armed.backoff_ms.filter(|_| !has_advanced).map_or(0, |last_ms| {
+                    (2 * last_ms).clamp(SHORTEST_BACKOFF_MS, LONGEST_BACKOFF_MS)
+                });
+                let asked_ms = if armed.asked_ms == 0 { now_ms } else { armed.asked_ms };
                 let time_ms = armed.time_ms.max(now_ms.saturating_add(backoff_ms));
-                self.insert(slot, Armed { time_ms, backoff_ms });
+                self.insert(slot, Armed { time_ms, asked_ms, backoff_ms: Some(backoff_ms) });
             }
         }
         earliest(self) < before_ms
@@ -96,9 +109,26 @@ impl WakeTimes {
         let wake = |&(time_ms, slot): &(u64, Slot)| Wake {
             slot,
             time_ms,
-            is_retry: by_slot[&slot].backoff_ms > 0,
+            is_retry: by_slot[&slot].backoff_ms.is_some(),
         };
         Some(by_time.iter().take(count).map(wake).collect())
+    }
+
+    /// The earliest time that a slot has asked for, and still waits for.
+    pub fn oldest_ms(&self) -> Option<u64> {
+        let queue = self.queue.lock();
+        let since = |armed: &Armed| [armed.asked_ms, armed.time_ms].into_iter().find(|ms| *ms > 0);
+        queue.as_ref()?.by_slot.values().filter_map(since).min()
+    }
+
+    /// Lets the other slots go first until this time, or until the slot's wake time is set again.
+    pub fn defer(&self, slot: Slot, until_ms: u64) {
+        if let Some(queue) = self.queue.lock().as_mut()
+            && let Some(armed) = queue.remove(slot)
+        {
+            let asked_ms = if armed.asked_ms == 0 { until_ms } else { armed.asked_ms };
+            queue.insert(slot, Armed { time_ms: armed.time_ms.max(until_ms), asked_ms, ..armed });
+        }
     }
 
     /// Resolves if, since it last did, the earliest time was lowered or the shard's record changed.
@@ -128,7 +158,7 @@ impl WakeTimes {
         let (mut kept, mut queue) = (self.queue.lock(), Queue::default());
         for slot in slots.iter().flat_map(|range| range.slots()) {
             if let Some(time_ms) = storage.wake_time(slot)? {
-                queue.insert(slot, Armed { time_ms, backoff_ms: 0 });
+                queue.insert(slot, Armed { time_ms, asked_ms: time_ms, backoff_ms: None });
             }
         }
         *kept = Some(queue);

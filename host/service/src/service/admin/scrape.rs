@@ -99,6 +99,13 @@ impl AdminFront {
                 let counted = self.machine.data_bytes(&shard, keyspace.max_bytes != 0);
                 keyspace.bytes += counted
                     .unwrap_or_else(|| self.machine.storage().approximate_bytes(&route.slots));
+                if shard.takes_wakes()
+                    && self.raft.leads(route.group)
+                    && let Some(due_ms) = shard.wake_times().oldest_ms()
+                {
+                    let late_ms = self.routing.time_of(route).saturating_sub(due_ms);
+                    keyspace.wake_lateness_ms = keyspace.wake_lateness_ms.max(late_ms);
+                }
             }
         }
         figures.into_values().collect()

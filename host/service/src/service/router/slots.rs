@@ -1,4 +1,4 @@
-//! Queries that the node itself sends to slots. Their routing key is empty, which no client's can be.
+//! Queries and wakes that the node itself sends to slots. A query's routing key is empty, which no client's can be.
 
 use bytes::Bytes;
 use raft_lite::Command;
@@ -30,5 +30,17 @@ impl RequestRouter {
         let asked = Asked { commands: &commands, operations: &operations };
         let options = CallOptions { direct: false, ..options };
         self.run_on_shard(RequestKind::Query(consistency), route, asked, options).await
+    }
+
+    /// Runs a wake that adds no data. The caller has checked the user's roles.
+    pub(in crate::service) async fn wake_slot(
+        &self,
+        route: &ShardRoute,
+        wake: Command,
+        options: CallOptions,
+    ) -> Result<Vec<Reply>, ServiceError> {
+        let asked = Asked { commands: &[wake], operations: &[OperationKind::Apply] };
+        let options = CallOptions { direct: false, makes_room: true, caller: None, ..options };
+        self.run_on_shard(RequestKind::Apply, route, asked, options).await
     }
 }

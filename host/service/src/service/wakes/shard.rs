@@ -8,20 +8,27 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_common::beat::next_beat;
-use raft_kv_topology::wake_command;
-use raft_lite::{CommandOutcome, GroupId, Proposal, RequestError};
+use raft_kv_common::{beat::next_beat, clock::thread_cpu_time};
+use raft_kv_sdk::__private::timers::PARKED;
+use raft_kv_topology::{ETCD_PLUGIN, KV_PLUGIN};
+use raft_lite::{Command, CommandOutcome, GroupId, Proposal, RequestError};
 use tokio::{
     sync::oneshot,
     task::spawn_blocking,
     time::{sleep, timeout},
 };
 
-use super::{WakeScheduler, counters::COUNTERS};
+use super::{
+    WakeScheduler,
+    counters::COUNTERS,
+    plan::{Planner, is_notice, no_room},
+    room::{PAUSE, Shortage},
+};
 use crate::{
-    machine::{Shard, Wake, WakeCost},
+    machine::{Freshness, Shard, Wake, WakeCost},
     network::{Forwarded, pending_reply},
     service::{ServiceError, router::LocalProposer},
+    storage::Slot,
 };
 
 /// Target apply time of one entry of wakes, which the shard's clients have to wait for.
@@ -33,7 +40,7 @@ const RAMP: usize = 4;
 const INTERVAL: Duration = Duration::from_millis(5);
 /// The pause while a wake is overdue and this replica cannot propose it.
 const RETRY: Duration = Duration::from_millis(100);
-/// The pause while the disk is full, and the longest one after wakes that came early.
+/// The pause after a failed read, and the longest one after wakes that came early.
 const LONG_RETRY: Duration = Duration::from_secs(1);
 /// A distant time is compared with the clocks this often, because they may have been wrong.
 const LONGEST_SLEEP: Duration = Duration::from_secs(10);
@@ -46,26 +53,17 @@ const ENTRY_WORK: Duration = Duration::from_micros(500);
 const NANOS_PER_BYTE: u64 = 10;
 /// On a nearly full disk it is 0.5 MB a second, so that sweeps keep up.
 const FULL_DISK_NANOS_PER_BYTE: u64 = 1000;
-/// On a nearly full disk, a shard's wakes pause after this much net growth.
-const FULL_DISK_GROWTH_BYTES: i64 = 64 << 10;
-/// Each pause allows this much more, because a plugin may have to add rows before it can free any.
-const GROWTH_BYTES_PER_PAUSE: i64 = 4 << 10;
-/// The pauses allow this much in all, so that timers do not use up the disk's reserve.
-const MOST_EXTRA_BYTES: i64 = 16 << 20;
 
 pub(super) struct ShardWaker {
     node: Arc<WakeScheduler>,
     group: GroupId,
     /// The most wakes in the next entry.
     most_wakes: usize,
-    /// The wakes of the last entry that succeeded at the first try, and the shard's time after it.
-    last: (Vec<Wake>, u64),
+    planner: Planner,
     /// The shard's applied time, and when this task first saw it.
     applied: (u64, Instant),
-    /// While a replica's disk is nearly full: the bytes that wakes have added since, less those freed.
-    growth_bytes: Option<i64>,
-    /// The bytes that pauses have allowed meanwhile.
-    extra_bytes: i64,
+    /// None while there is room.
+    shortage: Option<Shortage>,
     warned: Option<Instant>,
 }
 
@@ -76,10 +74,9 @@ impl ShardWaker {
             node,
             group,
             most_wakes: RAMP,
-            last: (Vec::new(), 0),
+            planner: Planner::default(),
             applied,
-            growth_bytes: None,
-            extra_bytes: 0,
+            shortage: None,
             warned: None,
         }
     }
@@ -145,72 +142,119 @@ impl ShardWaker {
         let (began, now_ms, times) = (Instant::now(), self.time_ms(shard), shard.wake_times());
         let mut due = times.earliest(self.most_wakes).unwrap_or_default();
         due.retain(|wake| wake.time_ms <= now_ms);
-        self.repeat_backlogs(&mut due);
         let Some(&first) = due.first() else { return INTERVAL };
         // Other leaders have paid for the wakes so far.
         times.take_cost();
-        let outcomes = match self.propose(&due, false).await {
-            Err(RequestError::DiskFull { .. }) => {
-                match self.propose_on_full_disk(shard, &due).await {
-                    Some(outcomes) => outcomes,
-                    None => return LONG_RETRY,
-                }
-            }
-            outcomes => outcomes.inspect(|_| (self.growth_bytes, self.extra_bytes) = (None, 0)),
-        };
+        let (commands, outcomes) = self.propose_due(shard, &due, now_ms).await;
         let outcomes = outcomes.unwrap_or_default();
-        let applied = due.iter().zip(&outcomes).filter(|(wake, outcome)| {
-            !wake.is_retry && matches!(outcome, CommandOutcome::Applied(_))
-        });
-        self.last = (applied.map(|(wake, _)| *wake).collect(), shard.applied().time_ms);
-        let ran = self.count(shard, &due, outcomes);
+        self.planner.learn(&commands, &outcomes, shard.applied().time_ms);
+        let ran = self.count(shard, &commands, outcomes);
         self.charge(shard, ran, times.take_cost());
         if ran == 0 {
-            return RETRY;
+            return if commands.is_empty() { INTERVAL } else { RETRY };
         }
         // The estimate is too high while the clocks disagree. The plugin then asks for the same time again.
         let early = Duration::from_millis(first.time_ms.saturating_sub(shard.applied().time_ms));
         early.min(LONG_RETRY).max(INTERVAL.saturating_sub(began.elapsed()))
     }
 
-    /// A wake may fire only one timer. So a slot that was still due after the last entry gets twice as many
-    /// wakes in this one, as far as there is room.
-    fn repeat_backlogs(&self, due: &mut Vec<Wake>) {
-        let (last, last_ms) = &self.last;
-        for wake in due.clone() {
-            if !wake.is_retry && wake.time_ms <= *last_ms && self.growth_bytes.is_none() {
-                let before = last.iter().filter(|other| other.slot == wake.slot).count();
-                let len = due.len() + (2 * before).saturating_sub(1);
-                due.resize(len.min(self.most_wakes), wake);
+    /// Gives the commands that were proposed for these slots, and their outcomes.
+    async fn propose_due(
+        &mut self,
+        shard: &Shard,
+        due: &[Wake],
+        now_ms: u64,
+    ) -> (Vec<Command>, Forwarded) {
+        let is_over_quota = self.is_over_quota(shard);
+        if !is_over_quota {
+            let commands = self.planner.entry(due, self.most_wakes, has_named_timers(shard));
+            let outcomes = self.propose(&commands, false).await;
+            if !is_disk_full(&outcomes) {
+                return (commands, outcomes.inspect(|_| self.shortage = None));
             }
         }
-    }
-
-    /// Wakes may free space, so they pass a nearly full disk, but slowly if they turn out to fill it.
-    async fn propose_on_full_disk(&mut self, shard: &Shard, due: &[Wake]) -> Option<Forwarded> {
-        let due = match self.growth_bytes {
-            Some(..=0) => due,
-            None | Some(1..FULL_DISK_GROWTH_BYTES) => &due[..1],
-            Some(bytes) => {
-                let allowed = GROWTH_BYTES_PER_PAUSE.min(MOST_EXTRA_BYTES - self.extra_bytes);
-                self.extra_bytes += allowed;
-                self.growth_bytes = Some(bytes - allowed);
-                COUNTERS.delayed_by_disk.inc();
-                self.warn(shard, "its wakes add data and a replica's disk is nearly full: timers are slowed until there is room");
-                return None;
-            }
-        };
-        self.growth_bytes.get_or_insert(0);
+        let mut shortage = self.shortage.take().unwrap_or_default();
+        shortage.is_disk_full = !is_over_quota;
+        let firsts = due.iter().map(|wake| self.planner.first(wake, has_named_timers(shard)));
+        let mut commands: Vec<_> = firsts.collect();
+        match shortage.untried() {
+            0 => commands = self.hold_growing(shard, commands, &mut shortage, now_ms).await,
+            count => commands.truncate(count),
+        }
         shard.wake_times().measure_growth(true);
-        let outcomes = self.propose(due, true).await;
+        let mut outcomes = self.propose(&commands, shortage.is_disk_full).await;
+        if is_disk_full(&outcomes) {
+            shortage.is_disk_full = true;
+            outcomes = self.propose(&commands, true).await;
+        }
         shard.wake_times().measure_growth(false);
-        Some(outcomes)
+        self.shortage = Some(shortage);
+        (commands, outcomes)
     }
 
-    async fn propose(&self, due: &[Wake], makes_room: bool) -> Forwarded {
-        let (group, (sender, receiver)) = (self.group, oneshot::channel());
-        let commands = due.iter().map(|wake| wake_command(wake.slot, wake.is_retry)).collect();
-        let reply = pending_reply(Box::new(LocalProposer(sender)), None, group, due.len());
+    /// The wakes of `kv` and `etcd` only expire and compact what is stored, though they may add rows first.
+    fn is_over_quota(&self, shard: &Shard) -> bool {
+        let name = shard.module().map(|module| &*module.info().manifest.name);
+        !matches!(name, Some(KV_PLUGIN | ETCD_PLUGIN))
+            && self.node.routing.as_ref().is_some_and(|routing| {
+                routing
+                    .table()
+                    .keyspace(shard.record().keyspace.id)
+                    .is_ok_and(|space| space.is_full)
+            })
+    }
+
+    /// Tries the first wakes. One that would add data gives way to a notice, or else its slot waits.
+    async fn hold_growing(
+        &mut self,
+        shard: &Shard,
+        commands: Vec<Command>,
+        shortage: &mut Shortage,
+        now_ms: u64,
+    ) -> Vec<Command> {
+        let (machine, group, wakes) =
+            (Arc::clone(&self.node.machine), self.group, commands.clone());
+        let trial = move || {
+            let began = thread_cpu_time();
+            let tried = machine.reader(group, Freshness::Latest).ok()?.try_wakes(&wakes, now_ms);
+            Some((tried.ok()?, thread_cpu_time().saturating_sub(began)))
+        };
+        let (tried, work) = spawn_blocking(trial).await.ok().flatten().unwrap_or_default();
+        self.node.budget.charge(shard.record().keyspace.id, work, Instant::now());
+        let (counter, reason) = match shortage.is_disk_full {
+            true => (&COUNTERS.delayed_by_disk, "a replica's disk is nearly full"),
+            false => (&COUNTERS.delayed_by_quota, "the keyspace is over its byte quota"),
+        };
+        let (mut kept, records) = (Vec::new(), has_named_timers(shard) && shortage.admits_record());
+        for (command, changes) in commands.into_iter().zip(tried) {
+            if shortage.admits(&changes) || (records && is_notice(&command)) {
+                kept.push(command);
+                continue;
+            }
+            let slot = Slot(command.slot);
+            match records {
+                true => kept.push(no_room(slot, &format!("it adds data, and {reason}"))),
+                false => shard.wake_times().defer(slot, now_ms + PAUSE.as_millis() as u64),
+            }
+            counter.inc();
+            shortage.note_pause();
+            self.warn(
+                shard,
+                &format!(
+                    "its wakes add data and {reason}: those timers are slowed until there is room"
+                ),
+            );
+        }
+        kept
+    }
+
+    async fn propose(&self, commands: &[Command], makes_room: bool) -> Forwarded {
+        if commands.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (group, commands, (sender, receiver)) =
+            (self.group, commands.to_vec(), oneshot::channel());
+        let reply = pending_reply(Box::new(LocalProposer(sender)), None, group, commands.len());
         self.node.raft.propose(Proposal { group, commands, makes_room, output_bytes: 0, reply });
         match timeout(PROPOSAL_TIMEOUT, receiver).await {
             Ok(outcomes) => outcomes.unwrap_or(Err(RequestError::Stopping)),
@@ -219,16 +263,22 @@ impl ShardWaker {
     }
 
     /// Counts and logs the outcomes. Returns the number of wakes that ran.
-    fn count(&mut self, shard: &Shard, due: &[Wake], outcomes: Vec<CommandOutcome>) -> usize {
+    fn count(&mut self, shard: &Shard, wakes: &[Command], outcomes: Vec<CommandOutcome>) -> usize {
         let mut ran = 0;
-        for (wake, outcome) in due.iter().zip(outcomes) {
+        for (wake, outcome) in wakes.iter().zip(outcomes) {
             match outcome {
-                CommandOutcome::Applied(_) => COUNTERS.succeeded.inc(),
+                CommandOutcome::Applied(answer) => {
+                    COUNTERS.succeeded.inc();
+                    COUNTERS.parked.inc_by((answer == PARKED && has_named_timers(shard)).into());
+                }
                 CommandOutcome::Failed(failure) => {
                     COUNTERS.failed.inc();
-                    let slot = shard.record().keyspace.relative(wake.slot);
+                    let slot = shard.record().keyspace.relative(Slot(wake.slot));
                     let error = ServiceError::from(failure).to_string();
-                    self.warn(shard, &format!("a wake failed in slot {slot}, and is retried until it succeeds: {error:?}"));
+                    self.warn(
+                        shard,
+                        &format!("a wake failed in slot {slot}, and is retried: {error:?}"),
+                    );
                 }
                 CommandOutcome::Rejected(_) => continue,
             }
@@ -238,13 +288,11 @@ impl ShardWaker {
     }
 
     fn charge(&mut self, shard: &Shard, ran: usize, cost: WakeCost) {
-        let nanos_per_byte = match &mut self.growth_bytes {
-            Some(bytes) => {
-                *bytes = bytes.saturating_add(cost.growth_bytes);
-                FULL_DISK_NANOS_PER_BYTE
-            }
-            None => NANOS_PER_BYTE,
-        };
+        let is_disk_full = self.shortage.as_ref().is_some_and(|shortage| shortage.is_disk_full);
+        let nanos_per_byte = if is_disk_full { FULL_DISK_NANOS_PER_BYTE } else { NANOS_PER_BYTE };
+        if let Some(shortage) = &mut self.shortage {
+            shortage.note_growth(cost.growth_bytes);
+        }
         let (record, writing) =
             (shard.record(), Duration::from_nanos(cost.put_bytes * nanos_per_byte));
         // This node applies other leaders' wakes in turn, so it pays for every replica of its own.
@@ -260,6 +308,14 @@ impl ShardWaker {
             tracing::warn!(group = self.group.0, "shard {}: {message}", shard.record().name);
         }
     }
+}
+
+fn has_named_timers(shard: &Shard) -> bool {
+    shard.module().is_some_and(|module| module.has_named_timers())
+}
+
+fn is_disk_full(outcomes: &Forwarded) -> bool {
+    matches!(outcomes, Err(RequestError::DiskFull { .. }))
 }
 
 /// Sleeps for at most `left` of a shard's time, which runs a tenth faster while it catches up.

@@ -1,0 +1,90 @@
+//! Lists, retries and drops failing timers.
+
+use std::{
+    io::Write,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use raft_kv_client::{FailingTimer, FailingTimersRequest};
+use raft_kv_text::escape_bytes;
+use serde_json::{Value, json};
+
+use super::{Session, write_json};
+use crate::{
+    Failure,
+    args::{Output, TimerCommand},
+    json::with_bytes,
+    text::table,
+};
+
+/// The last second of the year 9999.
+const LATEST_SHOWN_MS: u64 = 253_402_300_799_000;
+
+impl<W: Write> Session<'_, W> {
+    pub(super) async fn timer(self, command: TimerCommand) -> Result<(), Failure> {
+        let client = self.builder.clone().connect().await?;
+        let (selection, all, result) = match &command {
+            TimerCommand::List(selection) => (selection, true, ""),
+            TimerCommand::Retry(change) => (&change.selection, change.all, " made due"),
+            TimerCommand::Drop(change) => (&change.selection, change.all, " dropped"),
+        };
+        let (mut request, mut count) = (FailingTimersRequest::default(), 0);
+        request.key = selection.key.clone().unwrap_or_default().into();
+        request.name = selection.name.clone().unwrap_or_default();
+        (request.parked, request.all) = (selection.parked, all);
+        loop {
+            let page = match command {
+                TimerCommand::List(_) => client.failing_timers(request.clone()).await?,
+                TimerCommand::Retry(_) => client.retry_timers(request.clone()).await?,
+                TimerCommand::Drop(_) => client.drop_timers(request.clone()).await?,
+            };
+            if self.output == Output::Json {
+                page.timers.iter().try_for_each(|timer| write_json(self.out, &as_json(timer)))?;
+            } else if matches!(command, TimerCommand::List(_)) && !page.timers.is_empty() {
+                let header = ["KEY", "NAME", "STATE", "FAILURES", "NEXT ATTEMPT", "ERROR"];
+                let mut rows = vec![header.map(String::from)];
+                rows.extend(page.timers.iter().map(as_row));
+                self.out.write_all(table(&rows).as_bytes())?;
+            }
+            count += page.timers.len();
+            if page.cursor.is_empty() {
+                break;
+            }
+            request.cursor = page.cursor;
+        }
+        if self.output == Output::Text {
+            let plural = if count == 1 { "" } else { "s" };
+            writeln!(self.out, "{count} failing timer{plural}{result}")?;
+        }
+        Ok(())
+    }
+}
+
+fn as_row(timer: &FailingTimer) -> [String; 6] {
+    let next = UNIX_EPOCH + Duration::from_millis(timer.next_attempt_unix_ms.min(LATEST_SHOWN_MS));
+    let state = match timer.attempts {
+        0 => "waits",
+        _ if timer.parked => "parked",
+        _ => "failed",
+    };
+    [
+        escape_bytes(&timer.key),
+        timer.name.clone(),
+        state.to_owned(),
+        timer.attempts.to_string(),
+        humantime::format_rfc3339_seconds(next).to_string(),
+        timer.error.clone(),
+    ]
+}
+
+fn as_json(timer: &FailingTimer) -> Value {
+    let fields = json!({
+        "name": timer.name,
+        "due_unix_ms": timer.due_unix_ms,
+        "next_attempt_unix_ms": timer.next_attempt_unix_ms,
+        "attempts": timer.attempts,
+        "parked": timer.parked,
+        "error": timer.error,
+    });
+    with_bytes(fields, "key", &timer.key)
+}

@@ -1,0 +1,162 @@
+//! Lists, retries and drops a keyspace's failing timers, slot by slot. The module does the work on its rows.
+
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
+use raft_kv_proto::v1::{FailingTimer, FailingTimersRequest, FailingTimersResponse};
+use raft_kv_sdk::__private::timers::{ATTEMPTS, Page, QUERY, REQUEST, Request};
+use raft_kv_topology::wake_command;
+use raft_lite::Command;
+use tokio::task::spawn_blocking;
+
+use super::RequestRouter;
+use crate::{
+    bounds::Bound,
+    service::{
+        CallOptions, Consistency, Reply, ServiceError, admission::check_length, routing::ShardRoute,
+    },
+    storage::Slot,
+    wasm::has_named_timers,
+};
+
+/// A page ends once it has this many timers or bytes, or has taken this long.
+const PAGE_TIMERS: usize = 1000;
+const PAGE_BYTES: usize = 1 << 20;
+const PAGE_TIME: Duration = Duration::from_secs(1);
+
+/// What happens to the selected timers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TimerAction {
+    /// Nothing.
+    List,
+    /// They become due now.
+    Retry,
+    /// They are removed.
+    Drop,
+}
+
+impl RequestRouter {
+    /// Acts on one page of timers, and gives them. The ingress has checked the caller's role.
+    pub async fn failing_timers(
+        &self,
+        action: TimerAction,
+        asked: &FailingTimersRequest,
+        options: CallOptions,
+    ) -> Result<FailingTimersResponse, ServiceError> {
+        let (began, table) = (Instant::now(), self.routing.table());
+        let space = table.keyspace(options.keyspace)?;
+        let (keyspace, admission) = (space.keyspace, &self.admission);
+        let options = CallOptions { deadline: Some(admission.deadline(options)), ..options };
+        for (field, len) in [("key", asked.key.len()), ("name", asked.name.len())] {
+            check_length(field, len, admission.limits.key_bytes, Bound::KeyBytes)?;
+        }
+        let (mut place, mut request) = request_of(action, asked, keyspace.slots)?;
+        let mut end = keyspace.slots;
+        if !asked.key.is_empty() {
+            place = keyspace.slot_of(&asked.key).0 - keyspace.first.0;
+            end = place + 1;
+        }
+        let (mut response, mut bytes, mut checked) =
+            (FailingTimersResponse::default(), 0, BTreeSet::new());
+        while place < end {
+            let slot = Slot(keyspace.first.0 + place);
+            let route = table.owner(options.keyspace, slot)?;
+            if checked.insert(route.module) {
+                self.require_named_timers(route).await?;
+            }
+            let page = self.timers_in((route, slot), action, &request, options).await?;
+            for ((key, name), next_ms, (due_ms, attempts, error)) in page.timers {
+                bytes += key.len() + name.len() + error.len();
+                let mut timer = FailingTimer::default();
+                (timer.key, timer.name, timer.error) = (key.into(), name, error);
+                (timer.due_unix_ms, timer.next_attempt_unix_ms) = (due_ms, next_ms);
+                (timer.attempts, timer.parked) = (attempts, attempts >= ATTEMPTS);
+                response.timers.push(timer);
+            }
+            request.cursor = page.cursor;
+            place += u32::from(request.cursor.is_empty());
+            let is_full = response.timers.len() >= PAGE_TIMERS || bytes >= PAGE_BYTES;
+            if place < end && (is_full || began.elapsed() >= PAGE_TIME) {
+                response.cursor = format!("{place}.{}", BASE64.encode(&request.cursor));
+                break;
+            }
+        }
+        Ok(response)
+    }
+
+    /// A slot without such timers costs no log entry.
+    async fn timers_in(
+        &self,
+        (route, slot): (&ShardRoute, Slot),
+        action: TimerAction,
+        request: &Request,
+        options: CallOptions,
+    ) -> Result<Page, ServiceError> {
+        let read = |mut replies: Vec<Reply>| {
+            let answer = replies.pop().transpose()?.unwrap_or_default();
+            Page::decode(&answer).ok_or_else(|| ServiceError::ShardUnavailable {
+                shard: route.name.to_string(),
+                reason: "its plugin has just changed".to_owned(),
+            })
+        };
+        let (request, fresh) = (request.encode(), Consistency::Linearizable);
+        let query = [QUERY, &request].concat().into();
+        let page = read(self.query_slots((route, &[slot]), query, fresh, options).await?)?;
+        if action == TimerAction::List || page.timers.is_empty() {
+            return Ok(page);
+        }
+        let (payload, key) = (REQUEST.into(), Some(request.into()));
+        let wake = Command { payload, key, ..wake_command(slot, false) };
+        read(self.wake_slot(route, wake, options).await?)
+    }
+
+    async fn require_named_timers(&self, route: &ShardRoute) -> Result<(), ServiceError> {
+        let (machine, id, shard) = (Arc::clone(&self.machine), route.module, &route.name);
+        let read =
+            move || machine.plugins().bytes(&id).map(|module| has_named_timers(&module)).ok();
+        match spawn_blocking(read).await {
+            Ok(Some(true)) => Ok(()),
+            Ok(Some(false)) => {
+                let message = format!(
+                    "the plugin of shard {shard} has no named timers, or its SDK is too old to list \
+                     them: select another keyspace, or build the plugin again and activate it"
+                );
+                Err(ServiceError::invalid("keyspace", "one with named timers", &message))
+            }
+            _ => Err(ServiceError::ShardUnavailable {
+                shard: shard.to_string(),
+                reason: "this node cannot read its plugin yet".to_owned(),
+            }),
+        }
+    }
+}
+
+/// The slot to begin with, counted within the keyspace, and the request for it.
+fn request_of(
+    action: TimerAction,
+    asked: &FailingTimersRequest,
+    slots: u32,
+) -> Result<(u32, Request), ServiceError> {
+    let FailingTimersRequest { key, name, parked, all, cursor, .. } = asked;
+    if action != TimerAction::List && key.is_empty() && name.is_empty() && !parked && !all {
+        let message = "no timers are selected: give a key, a name, `parked` or `all`";
+        return Err(ServiceError::invalid("all", "true without another selection", message));
+    }
+    let cursor = if cursor.is_empty() { "0." } else { cursor };
+    let start = cursor.split_once('.').and_then(|(place, rest)| {
+        Some((place.parse().ok().filter(|place| *place < slots)?, BASE64.decode(rest).ok()?))
+    });
+    let Some((place, cursor)) = start else {
+        let message = "the cursor is not that of a previous page: begin without one";
+        return Err(ServiceError::invalid("cursor", "that of the previous page", message));
+    };
+    let mut request = Request::default();
+    (request.drops, request.only_parked) = (action == TimerAction::Drop, *parked);
+    (request.key, request.name, request.cursor) = (key.to_vec(), name.clone(), cursor);
+    Ok((place, request))
+}
