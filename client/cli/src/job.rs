@@ -71,7 +71,7 @@ pub async fn run(lock: &Lock, asked: &args::Lock) -> io::Result<Report> {
     let until = || now() + lock.time_left();
     // A lock that cannot be renewed counts as lost at least this long before its lease ends.
     let grace = asked.ttl / 10;
-    link.send(&Terms { until: until(), grace, leave_running: asked.leave_running }).await;
+    link.send(&Terms { until: until(), grace, stop_leftovers: asked.stop_leftovers }).await;
     let report = loop {
         let order = tokio::select! {
             report = link.receive::<Report>() => break report,

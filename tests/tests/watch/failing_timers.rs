@@ -30,6 +30,7 @@ async fn fired_ms(client: &RaftKVClient, key: &'static str, name: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a compiler for wasm32: make test runs it if there is one"]
 async fn healthy_timers_overtake_a_backlog_of_retries() {
     const FAILING: usize = 1100;
     let node = reminders().start();
@@ -57,6 +58,7 @@ async fn healthy_timers_overtake_a_backlog_of_retries() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a compiler for wasm32: make test runs it if there is one"]
 async fn failing_timers_are_listed_parked_retried_and_dropped_through_a_follower() {
     let cluster = ClusterOptions::new().node(reminders()).start();
     let client = cluster.client().await;

@@ -134,7 +134,7 @@ fn check(run: &Run, cause: Cause, start: &str) {
         Cause::Loss | Cause::Pause => ("3", "the command was stopped"),
         Cause::Term => ("143", ""),
         Cause::Kill | Cause::SupervisorKilled => ("137", ""),
-        Cause::Exit => ("7", "--leave-running"),
+        Cause::Exit => ("7", "and were stopped"),
     };
     assert_eq!(run.line("code"), code, "{}", run.text("said"));
     assert!(run.process("step").is_none(), "the step goes on");
@@ -160,7 +160,8 @@ fn no_process_of_the_command_outlives_the_lock() {
         for &cause in causes {
             for place in [Place::NoTerminal, Place::Terminal] {
                 let node = if cause == Loss { &lost } else { &node };
-                let run = Run::start(node, place, "--ttl 15s", &job, cause == SupervisorKilled);
+                let flags = if cause == Exit { "--ttl 15s --stop-leftovers" } else { "--ttl 15s" };
+                let run = Run::start(node, place, flags, &job, cause == SupervisorKilled);
                 run.line("step.pid");
                 runs.push((run, place, cause, start));
             }
@@ -197,10 +198,11 @@ fn a_command_that_prompts_gets_its_input_and_can_be_ended() {
 }
 
 #[test]
-fn a_daemon_stays_on_request() {
+fn a_daemon_stays_with_a_warning() {
     let node = node_with_locks();
     let job = "sleep 60 & echo $! >step.pid";
-    let run = Run::start(&node, Place::NoTerminal, "--leave-running", job, true);
+    let run = Run::start(&node, Place::NoTerminal, "", job, true);
     assert_eq!(run.line("code"), "0");
+    assert!(run.text("said").contains("--stop-leftovers"));
     assert!(run.process("step").is_some());
 }

@@ -19,9 +19,9 @@ pub struct Lock {
     /// The holder's name that others see (default: the process id).
     #[arg(long, value_name = "TEXT")]
     pub owner: Option<String>,
-    /// Do not stop the processes that outlive the command, such as a daemon that it starts.
+    /// When the command ends by itself, stop the processes that outlive it before the release.
     #[arg(long)]
-    pub leave_running: bool,
+    pub stop_leftovers: bool,
     /// The program to run, and its arguments.
     #[arg(last = true, required = true)]
     pub command: Vec<OsString>,

@@ -31,11 +31,13 @@ impl<W: Write> Session<'_, W> {
             }
             Ok(Report { end: End::Exited(code), leftovers, .. }) if lock.is_held() => {
                 if !leftovers.is_empty() {
-                    self.progress.warn(&format!(
-                        "processes outlived the command, and were stopped ({}): have it wait for \
-                         them, or add --leave-running",
-                        leftovers.join(", ")
-                    ));
+                    let names = leftovers.join(", ");
+                    let fate = match asked.stop_leftovers {
+                        true => "were stopped",
+                        false => "go on without the lock: wait for them, or add --stop-leftovers",
+                    };
+                    let warning = format!("processes outlived the command ({names}), and {fate}");
+                    self.progress.warn(&warning);
                 }
                 Ok(code)
             }

@@ -16,7 +16,7 @@ pub(super) struct Terms {
     pub until: Duration,
     /// The time from SIGTERM to SIGKILL after that.
     pub grace: Duration,
-    pub leave_running: bool,
+    pub stop_leftovers: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -29,7 +29,7 @@ pub(super) enum Order {
 #[derive(Serialize, Deserialize)]
 pub struct Report {
     pub end: End,
-    /// The processes that outlived the command, and were told to end.
+    /// The processes that outlived the command.
     pub leftovers: Vec<String>,
     /// Describes the processes that may still run.
     pub survivors: Option<String>,

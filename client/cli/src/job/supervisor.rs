@@ -93,7 +93,11 @@ impl Supervisor {
             let is_empty = self.tree.reap();
             if let Some(code) = self.tree.exit_code {
                 let since = now().saturating_sub(*ended_at.get_or_insert_with(now));
-                if is_empty || (self.terms.leave_running && !self.was_told_to_end) {
+                if is_empty {
+                    break (End::Exited(code), None);
+                }
+                if !self.terms.stop_leftovers && !self.was_told_to_end {
+                    leftovers = self.tree.names();
                     break (End::Exited(code), None);
                 }
                 if since >= LEFTOVER_GRACE {
