@@ -112,9 +112,8 @@ pub(super) fn birth_router(introduction: Introduction) -> Router {
     let not_ready = |State(introduction): State<Introduction>| async move {
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_ready", introduction.waits_for())
     };
-    let alive = || async { ([(once::SESSIONS_HEADER, "1")], healthz().await) };
     Router::new()
-        .route("/healthz", get(alive))
+        .route("/healthz", get(healthz))
         .route("/readyz", get(not_ready))
         .route("/metrics", get(not_ready))
         .route("/kv/{*key}", any(not_ready))

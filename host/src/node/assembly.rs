@@ -73,6 +73,7 @@ pub(super) fn start_following(node: &LocalNode, parts: &Parts) -> JoinSet<()> {
     keep(&mut tasks, "merges", &parts.agent, NodeAgent::end_merges);
     keep(&mut tasks, "plugins", &parts.plugins, PluginKeeper::keep_plugins);
     keep(&mut tasks, "level", &parts.agent, keep_level);
+    keep(&mut tasks, "releases", &parts.agent, NodeAgent::follow_releases);
     keep(&mut tasks, "controller", &parts.agent, NodeAgent::control);
     keep(&mut tasks, "watches", &parts.watches, WatchFront::run);
     let wakes = WakeScheduler::new(node).with_quotas(Arc::clone(&parts.routing));

@@ -13,11 +13,12 @@ mod moves;
 mod orders;
 mod plugins;
 mod port;
+mod releases;
 mod stop;
 mod trial;
 mod walk;
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicBool};
 
 use raft_kv_controller::BalancerConfig;
 use raft_lite::MultiRaft;
@@ -52,6 +53,7 @@ pub struct NodeAgent {
     founding: Arc<tokio::sync::Mutex<()>>,
     /// Whether the node was removed from the cluster.
     removed: watch::Sender<bool>,
+    is_upgraded: AtomicBool,
 }
 
 impl NodeAgent {
@@ -68,6 +70,7 @@ impl NodeAgent {
             admission: Arc::clone(&router.admission),
             founding: Arc::default(),
             removed: watch::Sender::new(false),
+            is_upgraded: AtomicBool::new(false),
             router,
             balancer,
         }

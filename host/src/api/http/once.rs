@@ -13,7 +13,7 @@ use super::{
 };
 use crate::service::{CallOptions, Once, RequestRouter, WriteOptions};
 
-/// In answers, it tells a client that the node takes the parameter `once`.
+/// In answers, it tells a client that all nodes take the parameter `once`, so a retry can fail over.
 pub(super) const SESSIONS_HEADER: HeaderName = HeaderName::from_static("raftkv-sessions");
 
 pub(super) enum WriteId {

@@ -102,6 +102,7 @@ impl Routes {
         let is_admin_change = is_admin && !is_read;
         let checked = move |State(fronts): State<Fronts>, request: Request| {
             let caller = is_admin.then(|| request.extensions().get::<Caller>().copied()).flatten();
+            let has_sessions = fronts.0.agent.is_cluster_upgraded();
             let answer = accepted.check(&request).and_then(|()| {
                 let request_id =
                     if is_admin_change { idempotency::request_id(&request)? } else { 0 };
@@ -117,7 +118,9 @@ impl Routes {
                 };
                 let no_store = HeaderValue::from_static("no-store");
                 response.headers_mut().insert(header::CACHE_CONTROL, no_store);
-                response.headers_mut().insert(SESSIONS_HEADER, HeaderValue::from_static("1"));
+                if has_sessions {
+                    response.headers_mut().insert(SESSIONS_HEADER, HeaderValue::from_static("1"));
+                }
                 response
             }
         };

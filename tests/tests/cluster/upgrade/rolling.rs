@@ -279,3 +279,29 @@ async fn founders_of_both_releases_make_a_cluster_of_the_older_level_that_both_c
         assert_guard_is_quiet(&cluster);
     }
 }
+
+#[test]
+#[ignore = "needs the previous release: make upgrade-test"]
+fn http_sessions_are_offered_only_while_all_members_take_them() {
+    let installed = Installed::new(Release::Previous);
+    let level = PREVIOUS.level.to_string();
+    let node = NodeOptions::new().default_plugin().env(HOLD, level).program(installed.path());
+    let mut cluster = ClusterOptions::new().node(node).start();
+    let write = |cluster: &Cluster| cluster.request(0, "PUT", "/kv/a?once=1.1.1", "a").status;
+    let previous_takes_them = write(&cluster) != 400;
+    for (place, release, is_offered) in [
+        (0, Release::This, previous_takes_them),
+        (1, Release::This, previous_takes_them),
+        (2, Release::This, true),
+        (1, Release::Previous, previous_takes_them),
+    ] {
+        installed.switch_to(release);
+        cluster.kill(place);
+        restart(&mut cluster, place);
+        wait_for("a write in a session", WITHIN, || (write(&cluster) == 200).then_some(()));
+        wait_for(format!("the offer to be {is_offered}"), WITHIN, || {
+            let answer = cluster.request(0, "GET", "/healthz", "");
+            (answer.header("raftkv-sessions").is_some() == is_offered).then_some(())
+        });
+    }
+}

@@ -72,6 +72,10 @@ impl RequestRouter {
         &self,
         order: RoomOrder,
     ) -> Result<Vec<QueryAnswer>, RequestError> {
+        if order.commands.is_empty() {
+            // The sender only asks whether this release knows the order.
+            return Ok(Vec::new());
+        }
         let route = self.routing.table().group(GroupId(order.group)).cloned();
         let route = route.ok_or_else(|| unavailable("it has no replica of the shard"))?;
         let commands: Result<Vec<_>, _> = order.commands.into_iter().map(Command::decode).collect();
