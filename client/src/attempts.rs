@@ -252,11 +252,18 @@ impl Attempts {
     /// outcome is unknown. A timeout is replaced by its cause.
     fn verdict(&mut self) -> Error {
         let last = self.last.take().expect("a verdict follows a failed attempt");
-        let error = match self.doubt.take() {
+        let mut error = match self.doubt.take() {
             Some(_) if self.is_read && matches!(last.kind, Kind::NoKeyspace) => last.error,
             Some(doubt) if last.is_without_effect() => doubt,
             _ => last.error,
         };
+        if let Error::Timeout { after, .. } = &mut error
+            && self.left() > LONGEST_PAUSE
+        {
+            // The request ends early, so it reports the time that it took.
+            let taken = self.request_timeout.saturating_sub(self.left());
+            *after = Duration::from_millis(taken.as_millis() as u64);
+        }
         match self.cause.take() {
             Some(cause) if matches!(error, Error::Timeout { .. }) => cause,
             _ => error,
@@ -296,6 +303,17 @@ mod tests {
         attempts.failed(answered(Code::DeadlineExceeded)).unwrap();
         let error = attempts.failed(answered(Code::FailedPrecondition)).unwrap_err();
         assert!(error.may_have_taken_effect(), "{error:?}");
+    }
+
+    #[test]
+    fn a_timeout_before_a_final_refusal_reports_the_time_taken() {
+        let (timeout, taken) = (Duration::from_secs(600), Duration::from_secs(2));
+        let mut attempts = attempts(timeout);
+        attempts.deadline -= taken;
+        attempts.failed(Failure::late(&"127.0.0.1:5001".parse().unwrap(), timeout)).unwrap();
+        let error = attempts.failed(answered(Code::FailedPrecondition)).unwrap_err();
+        let Error::Timeout { after, .. } = error else { panic!("{error:?}") };
+        assert!((taken..timeout).contains(&after), "{after:?}");
     }
 
     #[test]

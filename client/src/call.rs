@@ -69,6 +69,16 @@ pub(crate) struct Cluster {
     pub request_timeout: Duration,
 }
 
+/// What a write is exempt from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Privilege {
+    None,
+    /// It passes the byte quota and a nearly full disk.
+    MakesRoom,
+    /// It does not wait to fence off abandoned writes, because a lease's token makes them harmless.
+    SkipsTurn,
+}
+
 /// The node and route of an attempt.
 #[derive(Debug)]
 struct Target {
@@ -154,25 +164,25 @@ impl Cluster {
 
     /// Executes a single-key request. A write gets its sequence number here.
     pub fn run(self: &Arc<Self>, request: Request) -> impl Future<Output = Result<Reply>> {
-        self.run_with(request, false)
+        self.run_with(request, Privilege::None)
     }
 
-    /// [`Cluster::run`] for a request that may be marked as making room.
+    /// [`Cluster::run`] for a request that may have a privilege.
     pub async fn run_with(
         self: &Arc<Self>,
         mut request: Request,
-        makes_room: bool,
+        privilege: Privilege,
     ) -> Result<Reply> {
         let mut now = Instant::now();
         let mut attempts = Attempts::new(now, self.request_timeout, PATIENCE, &self.budget);
-        attempts.makes_room = makes_room;
+        attempts.makes_room = privilege == Privilege::MakesRoom;
         if !self.keyspace.is_ready() {
             // As a trait object, so that the type of each request's future stays shallow.
             self.bind(self.request_timeout).boxed().await?;
             now = Instant::now();
         }
         let is_write = once_of(&mut request).is_some();
-        if is_write && self.must_wait(key_of(&request)) {
+        if is_write && privilege != Privilege::SkipsTurn && self.must_wait(key_of(&request)) {
             self.await_turn(key_of(&request), attempts.deadline).boxed().await?;
             now = Instant::now();
         }

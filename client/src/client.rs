@@ -10,7 +10,7 @@ use crate::{
     atomic::Atomic,
     attempts::LONGEST_TIMEOUT,
     batch,
-    call::{Cluster, mismatched},
+    call::{Cluster, Privilege, mismatched},
     channel::Pool,
     endpoint::{Endpoint, IntoEndpoints},
     error::{Error, Result},
@@ -361,7 +361,7 @@ impl RaftKVClient {
     /// # Errors
     /// [`Error::Plugin`] if the plugin refuses or fails.
     pub async fn apply(&self, key: impl IntoBytes, command: impl IntoBytes) -> Result<Bytes> {
-        self.command(key.into_bytes(), command.into_bytes(), false).await
+        self.command(key.into_bytes(), command.into_bytes(), Privilege::None).await
     }
 
     /// [`apply`](Self::apply) for a command that removes data: it passes the keyspace's byte quota
@@ -374,12 +374,17 @@ impl RaftKVClient {
         key: impl IntoBytes,
         command: impl IntoBytes,
     ) -> Result<Bytes> {
-        self.command(key.into_bytes(), command.into_bytes(), true).await
+        self.command(key.into_bytes(), command.into_bytes(), Privilege::MakesRoom).await
     }
 
-    async fn command(&self, key: Bytes, command: Bytes, makes_room: bool) -> Result<Bytes> {
+    pub(crate) async fn command(
+        &self,
+        key: Bytes,
+        command: Bytes,
+        privilege: Privilege,
+    ) -> Result<Bytes> {
         let apply = v1::ApplyRequest { key, command, once: None };
-        match self.cluster.run_with(Request::Apply(apply), makes_room).await? {
+        match self.cluster.run_with(Request::Apply(apply), privilege).await? {
             Reply::Apply(response) => Ok(response.response),
             _ => Err(mismatched()),
         }

@@ -164,7 +164,7 @@ pub enum Error {
     Timeout {
         /// The endpoint asked last.
         endpoint: String,
-        /// The request timeout.
+        /// The request timeout, or the time taken if a refusal ended the retries early.
         after: Duration,
     },
     /// The node's response violates the protocol.

@@ -10,16 +10,16 @@
 //!   for its result. A write is outstanding until its [`Ticket`] is dropped,
 //!   whether it was answered, given up or cancelled.
 //! - A retry carries an identical [`Once`].
-//! - A write that ends without a known outcome is *abandoned*. Later writes wait until their
-//!   `acked_below` passes it, so it cannot take effect after them.
+//! - A write that ends without a known outcome is *abandoned*. Later writes of its key or `{tag}`
+//!   wait until their `acked_below` passes it, so it cannot take effect after them.
 
 use std::{
     array,
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     num::NonZeroU32,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -46,8 +46,8 @@ pub(crate) struct Sessions([OnceLock<Arc<Session>>; SESSIONS]);
 pub(crate) struct Session {
     id: u64,
     window: Mutex<Window>,
-    /// The highest abandoned number in the window, or 0. It changes only under the window's lock.
-    abandoned: AtomicU64,
+    /// Whether the window has abandoned writes. It changes only under the window's lock.
+    has_abandoned: AtomicBool,
     /// Notified when a write ends while one in the window is abandoned.
     moved: Notify,
 }
@@ -57,8 +57,17 @@ pub(crate) struct Session {
 struct Window {
     /// The least outstanding number; the next to be given if none is.
     first: u64,
-    /// Whether `first` and those after it are outstanding; the front always is.
-    outstanding: VecDeque<bool>,
+    /// Whether `first` and those after it are outstanding, and their tags. The front always is.
+    outstanding: VecDeque<(bool, Tag)>,
+    /// Each tag's highest abandoned number in the window.
+    abandoned: BTreeMap<Tag, u64>,
+}
+
+/// A hash of a key's `{tag}`, or of a key without one.
+type Tag = u32;
+
+fn tag_of(key: &[u8]) -> Tag {
+    slot_of(key, u32::MAX)
 }
 
 /// The sequence number of one write. It is outstanding until this is dropped.
@@ -78,7 +87,7 @@ impl Sessions {
     /// A number for a write of `key`, valid until `not_after_ms` by the cluster's
     /// clock, in milliseconds since 1970. `slots` is the keyspace's number of slots, if known.
     pub fn begin(&self, key: &[u8], slots: Option<NonZeroU32>, not_after_ms: u64) -> Ticket {
-        Session::begin(self.of(key, slots), not_after_ms)
+        Session::begin(self.of(key, slots), tag_of(key), not_after_ms)
     }
 
     pub fn of(&self, key: &[u8], slots: Option<NonZeroU32>) -> &Arc<Session> {
@@ -90,23 +99,27 @@ impl Sessions {
 
 impl Session {
     fn new() -> Self {
-        let window = Window { first: 1, outstanding: VecDeque::new() };
+        let window = Window { first: 1, outstanding: VecDeque::new(), abandoned: BTreeMap::new() };
         Self {
             id: rand::random_range(1..=u64::MAX),
             window: Mutex::new(window),
-            abandoned: AtomicU64::new(0),
+            has_abandoned: AtomicBool::new(false),
             moved: Notify::new(),
         }
     }
 
-    /// Whether an outstanding write keeps an abandoned one from being acknowledged.
-    pub fn is_blocked(&self) -> bool {
-        self.abandoned.load(Ordering::Relaxed) != 0
+    /// Whether an outstanding write keeps an abandoned one of this key's tag unacknowledged.
+    pub fn is_blocked(&self, key: &[u8]) -> bool {
+        self.has_abandoned.load(Ordering::Relaxed) && self.last_abandoned(key) != 0
     }
 
-    /// Resolves when the window has passed the writes that are abandoned by now.
-    pub async fn unblocked(&self) {
-        let abandoned = self.abandoned.load(Ordering::Relaxed);
+    fn last_abandoned(&self, key: &[u8]) -> u64 {
+        self.window().abandoned.get(&tag_of(key)).copied().unwrap_or(0)
+    }
+
+    /// Resolves when the window has passed the writes of this key's tag that are abandoned by now.
+    pub async fn unblocked(&self, key: &[u8]) {
+        let abandoned = self.last_abandoned(key);
         loop {
             let moved = self.moved.notified();
             if self.window().first > abandoned {
@@ -118,20 +131,17 @@ impl Session {
 
     fn end(&self, number: u64, has_outcome: bool) {
         let mut window = self.window();
-        window.settle(number);
-        let abandoned = self.abandoned.load(Ordering::Relaxed);
-        let abandoned = if has_outcome { abandoned } else { abandoned.max(number) };
-        if abandoned != 0 {
-            let in_window = if abandoned < window.first { 0 } else { abandoned };
-            self.abandoned.store(in_window, Ordering::Relaxed);
+        window.settle(number, has_outcome);
+        if !has_outcome || self.has_abandoned.load(Ordering::Relaxed) {
+            self.has_abandoned.store(!window.abandoned.is_empty(), Ordering::Relaxed);
             self.moved.notify_waiters();
         }
     }
 
-    fn begin(this: &Arc<Self>, not_after_ms: u64) -> Ticket {
+    fn begin(this: &Arc<Self>, tag: Tag, not_after_ms: u64) -> Ticket {
         let mut window = this.window();
         let sequence = window.first + window.outstanding.len() as u64;
-        window.outstanding.push_back(true);
+        window.outstanding.push_back((true, tag));
         let once = Once { session: this.id, sequence, not_after_ms, acked_below: window.first };
         Ticket { session: this.clone(), once, has_outcome: false }
     }
@@ -160,10 +170,17 @@ impl Drop for Ticket {
 }
 
 impl Window {
-    fn settle(&mut self, number: u64) {
+    fn settle(&mut self, number: u64, has_outcome: bool) {
         let place = usize::try_from(number - self.first).expect("the window fits in memory");
-        self.outstanding[place] = false;
-        while self.outstanding.front() == Some(&false) {
+        self.outstanding[place].0 = false;
+        if !has_outcome {
+            let last = self.abandoned.entry(self.outstanding[place].1).or_default();
+            *last = number.max(*last);
+        }
+        while let Some(&(false, tag)) = self.outstanding.front() {
+            if self.abandoned.get(&tag) == Some(&self.first) {
+                self.abandoned.remove(&tag);
+            }
             self.outstanding.pop_front();
             self.first += 1;
         }
@@ -181,7 +198,7 @@ mod tests {
     }
 
     fn begin(session: &Arc<Session>) -> Ticket {
-        Session::begin(session, 7)
+        Session::begin(session, 0, 7)
     }
 
     #[test]
@@ -260,5 +277,6 @@ mod tests {
         drop(odd);
         let window = session.window();
         assert_eq!((window.first, window.outstanding.len()), (1001, 0));
+        assert!(window.abandoned.is_empty());
     }
 }

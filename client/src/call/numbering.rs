@@ -33,13 +33,13 @@ impl Cluster {
 
     /// Whether a write of this key needs [`Cluster::await_turn`] before it takes its number.
     pub fn must_wait(&self, key: &[u8]) -> bool {
-        self.sessions.of(key, self.routing.slots()).is_blocked()
+        self.sessions.of(key, self.routing.slots()).is_blocked(key)
     }
 
-    /// Waits until a new write of this key would fence off all abandoned ones.
+    /// Waits until a new write of this key would fence off the abandoned ones of its tag.
     pub async fn await_turn(&self, key: &[u8], deadline: Instant) -> Result<()> {
         let session = self.sessions.of(key, self.routing.slots());
-        timeout_at(deadline.into(), session.unblocked()).await.map_err(|_| {
+        timeout_at(deadline.into(), session.unblocked(key)).await.map_err(|_| {
             let message = "the write was not sent: it follows a cancelled one, and an earlier \
                            write of its slot has neither ended nor been dropped";
             Error::ResourceExhausted { message: message.to_owned() }

@@ -7,6 +7,7 @@ use futures::FutureExt;
 use serde_json::{Value, json};
 
 use crate::{
+    call::Privilege,
     client::RaftKVClient,
     error::{Error, Result},
 };
@@ -15,6 +16,8 @@ use crate::{
 const HELD: u32 = 1;
 const NOT_HELD: u32 = 2;
 const MAX_NAME_BYTES: usize = 1024;
+/// The answer to `holder` for a free lock.
+const FREE: &str = r#"{"holder":null}"#;
 
 /// Below the idle timeouts of common proxies.
 const LONGEST_WAIT: Duration = Duration::from_secs(30);
@@ -63,24 +66,50 @@ pub(super) struct Remote {
 impl Remote {
     pub async fn look(&self) -> Result<Sighting> {
         check_name("name", &self.name)?;
-        self.holder(0, Duration::ZERO).await
+        self.holder(0, Duration::ZERO, None).await
     }
 
     /// Queries the lock once it may have changed, or after `limit`.
     pub async fn look_after(&self, seen: &Sighting, limit: Duration) -> Result<Sighting> {
+        self.wait(seen, limit, None).await
+    }
+
+    /// Queries the lock once it is free and this waiter's turn has come, or after `limit`.
+    pub async fn await_turn(&self, seen: &Sighting, limit: Duration) -> Result<Sighting> {
+        self.wait(seen, limit, Some(FREE)).await
+    }
+
+    async fn wait(
+        &self,
+        seen: &Sighting,
+        limit: Duration,
+        awaited: Option<&'static str>,
+    ) -> Result<Sighting> {
         let now_ms = self.client.cluster.routing.unix_ms(Instant::now());
         let lease = Duration::from_millis(seen.expires_ms.saturating_sub(now_ms));
-        match self.holder(seen.index, limit.min(lease + AFTER_EXPIRY).min(LONGEST_WAIT)).await {
+        let wait = limit.min(lease + AFTER_EXPIRY).min(LONGEST_WAIT);
+        match self.holder(seen.index, wait, awaited).await {
             // A shard that was rebuilt from an old replica may not have reached the index.
             Err(Error::InvalidArgument { .. }) => self.look().await,
             result => result,
         }
     }
 
-    async fn holder(&self, after_index: u64, wait: Duration) -> Result<Sighting> {
+    async fn holder(
+        &self,
+        after_index: u64,
+        wait: Duration,
+        awaited: Option<&'static str>,
+    ) -> Result<Sighting> {
         let query = json!({ "op": "holder", "lock": self.name }).to_string();
-        let seen = match self.client.wait(self.name.clone(), query, after_index, wait).boxed().await
-        {
+        let answer = self.client.wait_for(
+            self.name.clone().into(),
+            query.into(),
+            awaited,
+            after_index,
+            wait,
+        );
+        let seen = match answer.boxed().await {
             Ok((response, index)) => Sighting::parse(&response, index),
             Err(error) if error.plugin_code().is_some() => None,
             Err(error) => return Err(error),
@@ -109,7 +138,10 @@ impl Remote {
     /// The response; `None` if the plugin refuses with the code `expected`.
     async fn apply(&self, mut command: Value, expected: u32) -> Result<Option<Bytes>> {
         command["lock"] = self.name.as_str().into();
-        match self.client.apply(self.name.clone(), command.to_string()).boxed().await {
+        let has_token = command.get("token").is_some();
+        let privilege = if has_token { Privilege::SkipsTurn } else { Privilege::None };
+        let (key, command) = (Bytes::from(self.name.clone()), Bytes::from(command.to_string()));
+        match self.client.command(key, command, privilege).boxed().await {
             Err(error) if error.plugin_code() == Some(expected) => Ok(None),
             result => result.map(Some),
         }

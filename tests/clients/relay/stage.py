@@ -18,7 +18,7 @@ ENVIRONMENT = {name: text for name, text in os.environ.items() if not name.start
 
 
 class Nodes(ExitStack):
-    """A node without TLS, and one that requires a client certificate."""
+    """A node without TLS whose keys share a slot, and one that requires a client certificate."""
 
     def start(self, programs: Path) -> None:
         self.programs = programs
@@ -29,7 +29,7 @@ class Nodes(ExitStack):
         (self.folder / "ca.crt").write_bytes((self.folder / "certs/ca.crt").read_bytes())
         self.cli("certs revoke certs/node1.crt")
         (self.folder / "certs/ca.crt").rename(self.folder / "revoking.crt")
-        self.plain = self._launch("")
+        self.plain = self._launch("--slots 1")
         self.secure = self._launch(
             "--tls-cert certs/node1.crt --tls-key certs/node1.key --tls-client-ca ca.crt"
         )

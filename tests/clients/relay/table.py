@@ -80,6 +80,17 @@ async def cancelled_behind_another(stage: Stage) -> None:
     await stays_new(stage)
 
 
+async def cancelled_beside_another(stage: Stage) -> None:
+    """Another key of the slot does not wait. The timeout is longer than a row may take."""
+    await stage.connect(600)
+    seen = stage.relay.hold(b".stuck")
+    for _ in range(2):
+        await stage.do(f"begin KEY.stuck {LARGE}")
+        await seen.wait()
+    await stage.do("get KEY", 0)
+    await stage.do("replace KEY.other 1")
+
+
 async def timed_out_write(stage: Stage) -> None:
     await stage.connect(5)
     stage.relay.hold(OLD)
@@ -178,6 +189,7 @@ TABLE: list[tuple[str, Scenario, list[str]]] = [
     ("retry-at-older-node", partial(lost_answer, downgrade, "unknown: .*"), HTTP),
     ("timed-out-write", timed_out_write, ALL),
     ("cancelled-behind-another", cancelled_behind_another, ["rust", "async", "typescript"]),
+    ("cancelled-beside-another", cancelled_beside_another, ["rust", "async", "typescript"]),
     ("silent-watch", silent_watch, ALL),
     ("silent-calls", partial(silent_calls, 1), ALL),
     ("silent-upload", partial(silent_calls, LARGE), ALL),
