@@ -1,6 +1,7 @@
 import asyncio
 import sys
 import threading
+from contextlib import suppress
 from queue import SimpleQueue
 
 import pytest
@@ -130,6 +131,56 @@ def test_an_asyncio_handler_learns_that_its_message_is_lost(cluster, ending):
             await (db.close() if ending == "close" else consumer.stop(0))
             await consumer.wait()
             assert not message.held
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("reason", ["failed-release", "seen-loss", "caught-cancellation"])
+def test_a_return_from_unfinished_work_keeps_the_message(queue, cluster, reason, request):
+    async def main():
+        began = asyncio.Event()
+
+        async def handle(message):
+            await consumer.stop()
+            began.set()
+            with suppress(TimeoutError, asyncio.CancelledError):
+                if reason == "failed-release":
+                    async with asyncio.timeout(0):
+                        await message.release()
+                elif reason == "seen-loss":
+                    await message.extend(0)
+                    await message.wait_lost()
+                else:
+                    await asyncio.Future()
+
+        async with AsyncClient(cluster.endpoints, timeout=PATIENCE) as db:
+            consumer = await db.keyspace("jobs").queue(request.node.name).consume(handle)
+            await began.wait()
+            await consumer.stop(0 if reason == "caught-cancellation" else None)
+
+    queue.send("a")
+    asyncio.run(main())
+    assert queue.status().messages == 1
+
+
+def test_a_receiver_waits_for_no_slow_or_cancelled_write(proxy):
+    async def main():
+        async with AsyncClient(proxy.address, timeout=10 * PATIENCE) as db:
+            queue, stuck = db.keyspace("jobs").queue("stuck"), []
+            await queue.send("a")
+            (message,) = await queue.receive(visibility=PATIENCE)
+            proxy.on_answer = lambda sent, data: b"" if b": 777000" in sent else data
+            for call in queue.send("b", delay=777), queue.send("c", delay=777), message.extend(777):
+                seen = proxy.sees(b": 777000")
+                stuck.append(asyncio.create_task(call))
+                await asyncio.to_thread(seen.wait, PATIENCE)
+            for task in stuck[1:]:
+                task.cancel()
+            async with asyncio.timeout(PATIENCE):
+                await message.extend(PATIENCE)
+                await message.ack()
+                assert await queue.receive() == []
+            assert stuck[0].cancel()
 
     asyncio.run(main())
 

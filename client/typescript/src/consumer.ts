@@ -164,13 +164,16 @@ export class Consumer implements AsyncDisposable {
       if (earlier.length > 0) await this.#waitFor(earlier, visibilityMs);
       this.#life.signal.throwIfAborted();
       if (!message.held) message.signal.throwIfAborted();
+      message.isWatched = false;
       await inside.run(this, handler, message);
+      // A handler that watches for a loss may have stopped early.
+      if (message.isWatched && !message.hasSettlement) message.signal.throwIfAborted();
     } catch (error) {
       const delayMs = message.last ? 0 : Math.min(backoffMs * 2 ** Math.min(message.delivery - 1, 64), maxBackoffMs);
       settle = () => message.release({ ...this.#call, delayMs });
       await this.#report(error, message);
     }
-    if (!message.isSettled) await this.#persist(settle);
+    await this.#persist(message.hasSettlement ? () => message.finishSettlement(this.#call) : settle);
   }
 
   /** Extends the message. Rejects once it is lost or settled, or its handler is abandoned. */

@@ -54,7 +54,10 @@ export class Message {
   #timer: NodeJS.Timeout | undefined;
   #hiddenAt = 0;
   #heldUntil = 0;
-  #isSettled = false;
+  /** The latest `ack` or `release` that was asked for. */
+  #settlement: { command: Command; sent: Promise<void> } | undefined;
+  /** @internal Set by each use of `signal` or `held`. */
+  isWatched = false;
 
   /** @internal */
   constructor(apply: Apply, fields: Delivered, sent: number, visibilityMs: number) {
@@ -68,13 +71,15 @@ export class Message {
 
   /** Aborts when the message is lost, acknowledged or given back. */
   get signal(): AbortSignal {
+    this.isWatched = true;
     return this.#life.signal;
   }
 
   /** Whether it is still hidden from other receivers. Right even after the event loop was blocked. */
   get held(): boolean {
+    this.isWatched = true;
     if (performance.now() >= this.#heldUntil) this.lose("it was not extended in time");
-    return !this.signal.aborted;
+    return !this.#life.signal.aborted;
   }
 
   /** Removes the message. */
@@ -104,8 +109,14 @@ export class Message {
   }
 
   /** @internal */
-  get isSettled(): boolean {
-    return this.#isSettled;
+  get hasSettlement(): boolean {
+    return this.#settlement !== undefined;
+  }
+
+  /** @internal Waits for the latest `ack` or `release`, and repeats it if it has failed. */
+  async finishSettlement(options: CallOptions): Promise<void> {
+    const settlement = this.#settlement;
+    await settlement?.sent.catch(() => this.#settle(settlement.command, options));
   }
 
   /** @internal Extends it, and returns it with a signal that has not aborted meanwhile. */
@@ -125,7 +136,7 @@ export class Message {
     this.#hiddenAt = sent;
     this.#heldUntil = sent + visibilityMs * LOST_AFTER;
     clearTimeout(this.#timer);
-    if (this.signal.aborted) return;
+    if (this.#life.signal.aborted) return;
     const leftMs = Math.max(0, this.#heldUntil - performance.now());
     this.#timer = setTimeout(() => this.lose("it was not extended in time"), leftMs).unref();
   }
@@ -138,8 +149,9 @@ export class Message {
   async #settle(command: Command, { signal, timeoutMs }: CallOptions): Promise<void> {
     // The signal aborts first, so that no extension follows. It must not abort this call.
     this.#end(new RaftKVError("message_settled", `message ${this.id} was acknowledged or given back`));
-    await this.#send(command, { signal: signal === this.signal ? undefined : signal, timeoutMs });
-    this.#isSettled = true;
+    const sent = this.#send(command, { signal: signal === this.#life.signal ? undefined : signal, timeoutMs });
+    this.#settlement = { command, sent };
+    await sent;
   }
 
   async #send(command: Command, options: CallOptions): Promise<void> {

@@ -62,6 +62,12 @@ interface StatusAnswer {
   now_ms: number;
 }
 
+/** Of a receiver's commands, only the extensions of one message need an order. */
+function laneOf({ op, id }: Command): string {
+  if (op === "extend") return `extend ${String(id)}`;
+  return op === "receive" || op === "ack" ? op : "";
+}
+
 /** One queue. Its name is its routing key. A timeout applies to each request of a call. */
 export class Queue {
   readonly name: string;
@@ -222,6 +228,7 @@ export class Queue {
     const request = {
       ...pluginRequest(kind, this.name, stringifyExact(command)),
       isDedicated: command.op === "extend",
+      lane: laneOf(command),
     };
     try {
       return parseExact(String(await this.#channel.send(request, options))) as T;

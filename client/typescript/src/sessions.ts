@@ -4,6 +4,9 @@
  * Invariants:
  * - `acked_below` never passes a write whose caller still waits.
  * - It passes every write that was abandoned before this one began. The shard then refuses those.
+ *
+ * A *lane* is a further session of a key, for the commands of a lease. These never wait, so they fence off only
+ * the abandoned writes that no outstanding one of their lane precedes.
  */
 
 import { createHash, randomBytes } from "node:crypto";
@@ -29,9 +32,9 @@ export class Sessions {
   #numbers = 0;
 
   /** `key` is percent-encoded. */
-  ticket(key: string): Ticket {
+  ticket(key: string, lane = ""): Ticket {
     const tag = /%7B(.*?)(%7D|$)/i.exec(key);
-    const hash = createHash("sha256").update(this.#seed);
+    const hash = createHash("sha256").update(this.#seed).update(`${lane}:`);
     hash.update(tag?.[1] && tag[2] ? tag[1] : key);
     const [session, number] = [hash.digest().readBigUInt64BE() || 1n, ++this.#numbers];
     const window: Window = this.#windows.get(session) ?? { outstanding: new Map(), lastAbandoned: 0 };
@@ -42,7 +45,7 @@ export class Sessions {
       once: ackedBelow(window).then((first) => `${session}.${number}.${first}`),
       end: (hasOutcome) => {
         if (!window.outstanding.delete(number)) return;
-        if (!hasOutcome) window.lastAbandoned = Math.max(window.lastAbandoned, number);
+        if (!hasOutcome && !lane) window.lastAbandoned = Math.max(window.lastAbandoned, number);
         if (window.outstanding.size === 0) this.#windows.delete(session);
         ended();
       },

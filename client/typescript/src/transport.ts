@@ -67,6 +67,8 @@ export interface Request<T> {
   isWrite?: boolean;
   /** The percent-encoded key of a write that has none in its headers. */
   key?: string;
+  /** A write in a lane neither waits for others of its key, nor makes them wait. */
+  lane?: string;
   /** Neither waits for a pooled connection nor takes one. */
   isDedicated?: boolean;
   /** Makes it a long poll. */
@@ -98,7 +100,7 @@ export class Transport {
   readonly #pooled: http.Agent;
   readonly #dedicated: http.Agent;
   readonly #sessions = new Sessions();
-  /** Whether the node that answered last takes sessions. */
+  /** Whether the node that answered last offers sessions. */
   #hasSessions: boolean | undefined;
 
   constructor(endpoints: string | readonly string[], options: ClientOptions) {
@@ -134,7 +136,8 @@ export class Transport {
     call.abortAfter(timeoutMs + (request.waitMs ?? 0), () => {
       return new UnavailableError(last.code, `no node served the call within ${timeoutMs} ms: ${last.message}`);
     });
-    const ticket = request.isWrite ? this.#sessions.ticket(request.key ?? headers["raftkv-key"] ?? "") : undefined;
+    const key = request.key ?? headers["raftkv-key"] ?? "";
+    const ticket = request.isWrite ? this.#sessions.ticket(key, request.lane) : undefined;
     // At once, because the caller may begin its next write before this one rejects.
     call.signal.addEventListener("abort", () => ticket?.end(false));
     try {

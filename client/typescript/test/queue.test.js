@@ -146,6 +146,32 @@ describe("queues", { concurrency: true }, () => {
     });
   }
 
+  for (const [reason, giveUp] of Object.entries({
+    "a failed release": (message) => message.release({ signal: AbortSignal.abort() }).catch(() => {}),
+    "a release that is not awaited": (message) => void message.release().catch(() => {}),
+    "a loss that it sees": (message) => message.extend(0).then(() => aborted(message.signal)),
+  })) {
+    test(`a handler's return keeps the message after ${reason}`, async (t) => {
+      const queue = queueOf(t);
+      const handle = (message) => consumer.stop().then(() => giveUp(message));
+      const consumer = await queue.consume(handle, { onError: () => {} });
+      await queue.send("a");
+      await consumer.wait();
+      equal((await queue.status()).messages, 1);
+    });
+  }
+
+  test("a receiver waits for no slow or cancelled write", async (t) => {
+    const queue = await proxied(t, ({ request, pass }) => request.headers["content-length"] > 500 || pass());
+    await queue.send("a");
+    const [message] = await queue.receive({ visibilityMs: LONG_MS });
+    queue.send("b".repeat(500), { timeoutMs: 10 * LONG_MS }).catch(() => {});
+    await rejects(queue.send("c".repeat(500), { timeoutMs: 50 }));
+    await message.extend(LONG_MS);
+    await message.ack();
+    deepEqual(await queue.receive(), []);
+  });
+
   test("mistakes are named", async (t) => {
     const queue = queueOf(t);
     await rejects(queue.send({}), /body/);

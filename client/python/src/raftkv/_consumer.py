@@ -49,6 +49,7 @@ class AsyncConsumer:
         self._queue, self._settings = queue, settings
         self._stopping = asyncio.Event()
         self._jobs: set[asyncio.Task[None]] = set()
+        self._is_abandoned = False
         self._failure: Exception | None = None
         self._running = asyncio.create_task(self._run())
         closers = queue._client._transport.closers
@@ -76,6 +77,7 @@ class AsyncConsumer:
 
     async def _abandon(self) -> None:
         self._stopping.set()
+        self._is_abandoned = True
         tasks = [self._running, *self._jobs]
         for task in tasks:
             task.cancel()
@@ -133,9 +135,12 @@ class AsyncConsumer:
             failure = await self._handle(message, earlier)
             if failure is not None:
                 await self._report(failure, message)
-            if message._is_settled:
+            # An abandoned handler may have caught its cancellation.
+            if message._is_settled or self._is_abandoned:
                 return
-            if failure is None:
+            if settlement := message._settlement:
+                await self._persist(lambda: message._settle(*settlement))
+            elif failure is None:
                 await self._persist(message.ack)
             else:
                 doubled = settings.backoff * 2 ** min(message.delivery - 1, 64)
@@ -147,13 +152,15 @@ class AsyncConsumer:
     async def _handle(
         self, message: AsyncMessage, earlier: set[asyncio.Task[None]]
     ) -> BaseException | None:
-        keeping = asyncio.create_task(self._keep(message))
+        message._keeping = asyncio.create_task(self._keep(message))
         try:
             if earlier:
                 await asyncio.wait(earlier, timeout=self._settings.visibility)
             if not message.held:
                 return MessageLost(f"{message} was lost before its handler began")
             await _finish(self._settings.handler(message))
+            if message._is_loss_seen and not message._settlement:
+                return MessageLost(f"{message} was lost, so its handler may have stopped early")
             return None
         except (Exception, asyncio.CancelledError) as error:
             # Only a cancellation of this task is not the handler's own failure.
@@ -163,18 +170,18 @@ class AsyncConsumer:
             return error
         finally:
             message._ended.set()
-            keeping.cancel()
+            await asyncio.wait([message._keeping])
 
     def _until_extension(self, message: AsyncMessage) -> float:
         return message._hidden_at + self._settings.visibility * RENEWED_AFTER - monotonic()
 
     async def _keep(self, message: AsyncMessage) -> None:
-        await _race(self._extend(message), message.wait_lost())
+        await _race(self._extend(message), message._until_lost(math.inf))
         message._ended.set()
 
     async def _extend(self, message: AsyncMessage) -> None:
         visibility, backoff = self._settings.visibility, pauses()
-        while True:
+        while message._is_held():
             await asyncio.sleep(
                 max(self._until_extension(message), min(next(backoff), visibility / 10))
             )

@@ -196,6 +196,9 @@ class AsyncQueue:
         command = json.dumps({"op": op, **fields}, ensure_ascii=False).encode()
         request = self._client._write("POST", "/apply/", self.name, command)
         request.urgency = urgency
+        # Only the extensions of one message need an order.
+        if op in ("receive", "ack", "extend"):
+            request.lane = f"extend {fields['id']}" if op == "extend" else op
         transport = self._client._transport
         return await self._checked(op, lambda: transport.call(request, httpx.Response.json))
 

@@ -3,6 +3,9 @@
 Invariants:
 - `acked_below` never passes a write whose caller still waits.
 - It passes every write that was abandoned before this one began. The shard then refuses those.
+
+A *lane* is a further session of a key, for the commands of a lease. These never wait, so they fence
+off only the abandoned writes that no outstanding one of their lane precedes.
 """
 
 import asyncio
@@ -50,14 +53,16 @@ class Sessions:
         self._windows = {}
 
     @asynccontextmanager
-    async def ticket(self, key: bytes) -> AsyncIterator[Ticket]:
+    async def ticket(self, key: bytes, lane: str) -> AsyncIterator[Ticket]:
         tag = re.match(rb"[^{]*\{([^}]+)\}", key)
-        digest = hashlib.sha256(self._seed + (tag[1] if tag else key)).digest()
+        digest = hashlib.sha256(
+            self._seed + f"{lane}:".encode() + (tag[1] if tag else key)
+        ).digest()
         session, number, ticket = int.from_bytes(digest[:8]) or 1, next(self._numbers), Ticket()
         windows = self._windows
         window = windows.setdefault(session, _Window())
         cancelled = (earlier for earlier, its in window.outstanding.items() if its.is_cancelled)
-        abandoned = max([window.last_abandoned, *cancelled])
+        abandoned = 0 if lane else max([window.last_abandoned, *cancelled])
         window.outstanding[number] = ticket
         try:
             while (first := next(iter(window.outstanding))) <= abandoned:

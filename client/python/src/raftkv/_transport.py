@@ -75,6 +75,8 @@ class Request:
     urgency: float | None = None
     # The key of a write that has none in its headers.
     key: bytes = b""
+    # A write in a lane neither waits for others of its key, nor makes them wait.
+    lane: str = ""
 
 
 class Transport:
@@ -93,7 +95,7 @@ class Transport:
         self.is_closed = False
         self.closers: set[Callable[[], Awaitable[None]]] = set()
         self.sessions = Sessions()
-        # Whether the node that answered last takes sessions.
+        # Whether the node that answered last offers sessions.
         self.has_sessions: bool | None = None
         self._settings = authorization(token), tls_context(Tls() if tls is None else tls)
         self._connections: Connections | None = None
@@ -188,7 +190,7 @@ class Call(Generic[T]):
 
     async def _write(self) -> T:
         key = self._request.key or unquote_to_bytes(self._request.headers.get("raftkv-key", ""))
-        async with self._transport.sessions.ticket(key) as ticket:
+        async with self._transport.sessions.ticket(key, self._request.lane) as ticket:
             self._once = ticket.once
             try:
                 result = await self._retry()
