@@ -213,7 +213,16 @@ tests:
       - { series: 'raftkv_timer_lateness_seconds{job="raftkv", instance="a", keyspace="jobs"}', values: 0+60x30 }
       - { series: 'raftkv_timer_lateness_seconds{job="raftkv", instance="a", keyspace="default"}', values: 2x30 }
       - { series: 'raftkv_timers_parked_total{job="raftkv", instance="a"}', values: 0x10 3x20 }
+      - { series: 'raftkv_wake_delays_total{job="raftkv", instance="a", reason="quota"}', values: 0+4x30 }
+      - { series: 'raftkv_wake_delays_total{job="raftkv", instance="a", reason="budget"}', values: 0+4x30 }
     alert_rule_test:
+      - { alertname: RaftKVTimersWaitForRoom, eval_time: 3m }
+      - alertname: RaftKVTimersWaitForRoom
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, reason: quota, severity: warning }
+            exp_annotations:
+              summary: "Timers wait for room (quota). Delete data, or add room."
       - { alertname: RaftKVTimersLate, eval_time: 3m }
       - { alertname: RaftKVTimersParked, eval_time: 3m }
       - alertname: RaftKVTimersLate

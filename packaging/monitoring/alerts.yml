@@ -102,6 +102,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Timers of the keyspace {{ $labels.keyspace }} are late. See `timer list` and `plugin logs`."
+      - alert: RaftKVTimersWaitForRoom
+        expr: sum by (job, reason) (increase(raftkv_wake_delays_total{reason=~"quota|disk"}[5m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Timers wait for room ({{ $labels.reason }}). Delete data, or add room."
       - alert: RaftKVTimersParked
         expr: sum by (job) (increase(raftkv_timers_parked_total[1h])) > 0
         for: 1m

@@ -13,7 +13,7 @@ mod view;
 pub(crate) use self::marker::Marker;
 pub(crate) use self::view::{Converting, View};
 use crate::storage::is_timer_row;
-use crate::timers::protocol::{NO_ROOM, REQUEST};
+use crate::timers::protocol::{FIRST_ATTEMPTS, NO_ROOM, Note, REQUEST};
 use crate::wake::AFTER_FAILURE;
 use crate::{Context, Failure, Layout, Response, Row, Wake, codes, info, warn};
 
@@ -97,7 +97,7 @@ pub(crate) fn wake<M: Wake>(
     payload: &[u8],
 ) -> Result<Response, Failure> {
     let now_ms = context.time_ms();
-    if payload == REQUEST {
+    if M::__HAS_TIMERS && is_for_timers(context, payload) {
         context.wake_at(now_ms);
         context.set_view(Converting { marker, layout });
         return M::__dispatch(context, payload);
@@ -129,6 +129,14 @@ pub(crate) fn wake<M: Wake>(
     }
     marker.store(context);
     Ok(Response::empty())
+}
+
+/// Whether a wake concerns only named timers, and so takes no turn.
+fn is_for_timers(context: &Context<'_>, payload: &[u8]) -> bool {
+    match payload {
+        AFTER_FAILURE | NO_ROOM => Note::decode(&context.key()).skips_retries,
+        _ => matches!(payload, REQUEST | FIRST_ATTEMPTS),
+    }
 }
 
 /// Converts the next batch, and says whether it was the last.

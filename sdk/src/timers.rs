@@ -9,8 +9,11 @@ use crate::storage::{Agenda, Map};
 use crate::wake::AFTER_FAILURE;
 use crate::{Context, Failure, QueryContext, Response, Wake};
 
+const LONGEST_RETRY_MS: u64 = 600_000;
+
 const NAME: &str = "raftkv:timers";
-/// Each timer's time, and the delay of its last retry or 0.
+/// Each timer's time, and the delay of its last retry or 0. A parked timer has the time of its next
+/// attempt in place of the delay.
 const TIMERS: Map<TimerId, (u64, u64)> = Map::new(NAME);
 const AGENDA: Agenda<TimerId> = Agenda::new(NAME);
 /// A row counts only while its timer has a delay: a module of an older SDK does not remove it.
@@ -24,7 +27,7 @@ const FAILURES: Map<TimerId, History> = Map::new("raftkv:timers:failed");
 /// - Timers are [rows](crate::storage#layout), so they survive restarts, splits, moves and restores.
 /// - If a handler fails, panics or exceeds a limit, its writes and events are dropped. It is retried
 ///   after 1 s, and then after twice as long each time, up to 10 minutes. Other timers go first.
-///   After 20 failures it is *parked*: tried once a day, or when an operator retries it.
+///   After 20 failures on a node it is *parked*: tried once a day, or when an operator retries it.
 ///
 /// ```
 /// use raft_kv_sdk::{Context, Failure, QueryContext, Response, StateMachine, Timers};
@@ -88,7 +91,7 @@ pub trait Timers {
 
     /// The time of the routing key's timer of this name, if it is set; after a failure, of its retry.
     fn timer(context: &QueryContext<'_>, name: &str) -> Result<Option<u64>, Failure> {
-        Ok(TIMERS.get(context, &timer_id(context, name))?.map(|(time_ms, _)| time_ms))
+        Ok(TIMERS.get(context, &timer_id(context, name))?.map(next_attempt_ms))
     }
 }
 
@@ -119,6 +122,10 @@ impl<M: Timers> Wake for M {
 #[must_use]
 pub fn is_timer_row(stored_key: &[u8]) -> bool {
     matches!(stored_key, [1 | 5 | 7, rest @ ..] if rest.starts_with(NAME.as_bytes()))
+}
+
+fn next_attempt_ms((time_ms, delay_ms): (u64, u64)) -> u64 {
+    if delay_ms > LONGEST_RETRY_MS { time_ms.max(delay_ms) } else { time_ms }
 }
 
 fn timer_id(context: &QueryContext<'_>, name: &str) -> TimerId {

@@ -100,6 +100,8 @@ pub mod exports {
     }
 
     impl<O: Dynamic> Wake for Machine<O> {
+        const __HAS_TIMERS: bool = true;
+
         fn __dispatch(context: &Context<'_>, payload: &[u8]) -> Result<Response, Failure> {
             Objects::<O>::__dispatch(context, payload)
         }

@@ -53,7 +53,7 @@
 //! | [`Agenda`] | `0x05`, name | `u64` time, and perhaps the item, before which there is nothing |
 //! | [`Agenda`] | `0x05`, name, `u64` time, item | nothing |
 //! | any, `per_key` | `0x06`, routing key, then as above | as above |
-//! | [`Timers`](crate::Timers) | the `Map` `raftkv:timers`: routing key, name | `u64` time, `u64` delay of the last retry |
+//! | [`Timers`](crate::Timers) | the `Map` `raftkv:timers`: routing key, name | `u64` time, `u64` delay of the last retry, or above 600,000 the time until which it is parked |
 //! | `Timers` | the `Agenda` `raftkv:timers`, of routing key and name | as above |
 //! | `Timers` | `0x07`, `raftkv:timers` | after a failure, the `u8` number of timers to fire one by one |
 //! | `Timers` | `0x07`, `raftkv:timers:frontier` | the time, routing key and name before which the agenda has only retries |

@@ -1,16 +1,18 @@
 //! The wakes that fire timers, and that postpone those which fail.
 //!
 //! A wake fires one timer, or a batch, which fails as a whole. After a failure the batch's timers get a
-//! wake each, and the one that fails alone is postponed. Retries stay in the one agenda, even parked ones,
-//! so that they fire after a rollback to a module of an older SDK.
+//! wake each, and the one that fails alone is postponed. Retries stay in the one agenda, and parked timers
+//! pass its head every ten minutes, so that all fire after a rollback to a module of an older SDK.
 
 use super::protocol::{self, ATTEMPTS, Note, TimerId};
-use super::{AGENDA, FAILURES, TIMERS, Timers, describe, history, insert, remove};
+use super::{
+    AGENDA, FAILURES, LONGEST_RETRY_MS, TIMERS, Timers, describe, history, insert, next_attempt_ms,
+    remove,
+};
 use crate::storage::Key;
 use crate::{Context, Failure, warn};
 
 const FIRST_RETRY_MS: u64 = 1000;
-const LONGEST_RETRY_MS: u64 = 600_000;
 const LONGEST_WAIT_FOR_ROOM_MS: u64 = 16_000;
 const PARKED_MS: u64 = 86_400_000;
 /// One wake skips retries up to this size, of which each takes at least `LEAST_SKIPPED_BYTES`.
@@ -32,21 +34,28 @@ pub(super) fn fire<M: Timers>(context: &Context<'_>, skips_retries: bool) -> Ans
     if suspects > 0 {
         set_suspects(context, if due.is_none() { 0 } else { suspects - 1 });
     }
+    let mut answer = if due.is_none() { protocol::IDLE } else { &[] };
     for (time_ms, id) in due.iter().flatten() {
         AGENDA.remove(context, *time_ms, id)?;
         // An earlier handler of this wake may have moved or cancelled it.
         let timer = TIMERS.get(context, id)?.filter(|(set_ms, _)| set_ms == time_ms);
         let Some((_, delay_ms)) = timer else { continue };
+        let now_ms = context.time_ms();
+        if next_attempt_ms((*time_ms, delay_ms)) > now_ms {
+            insert(context, id, (delay_ms.min(now_ms.saturating_add(LONGEST_RETRY_MS)), delay_ms))?;
+            continue;
+        }
         TIMERS.remove(context, id)?;
         if delay_ms > 0 {
             FAILURES.remove(context, id)?;
+        } else {
+            answer = protocol::FIRED;
         }
         context.with_own_key(&id.0, || M::on_timer(context, &id.1)).map_err(|failure| {
             Failure::new(failure.code, format!("{}: {}", describe(id), failure.message))
         })?;
     }
-    AGENDA.rearm(context)?;
-    Ok(if due.is_none() { protocol::IDLE } else { &[] })
+    AGENDA.rearm(context).map(|()| answer)
 }
 
 /// Sets aside what the last wake tried. `has_failed`: otherwise it only lacks room.
@@ -143,7 +152,10 @@ fn postpone(context: &Context<'_>, id: &TimerId, error: &str, has_failed: bool) 
     let (delay_ms, answer) = match attempts {
         _ if !has_failed => (doubled_ms.min(LONGEST_WAIT_FOR_ROOM_MS), &[][..]),
         1 => (FIRST_RETRY_MS, protocol::FAILED),
-        ATTEMPTS.. => (PARKED_MS, protocol::PARKED),
+        // A node that sends no error has no command to retry a parked timer either.
+        ATTEMPTS.. if !error.is_empty() => {
+            (context.time_ms().saturating_add(PARKED_MS), protocol::PARKED)
+        }
         _ => (doubled_ms.min(LONGEST_RETRY_MS), protocol::FAILED_AGAIN),
     };
     let timer = describe(id);
@@ -156,7 +168,11 @@ fn postpone(context: &Context<'_>, id: &TimerId, error: &str, has_failed: bool) 
         }
         _ => warn!(context, "{timer} {state}, and is retried in {seconds} s{colon}{error}"),
     }
-    insert(context, id, (context.time_ms().saturating_add(delay_ms), delay_ms))?;
+    insert(
+        context,
+        id,
+        (context.time_ms().saturating_add(delay_ms.min(LONGEST_RETRY_MS)), delay_ms),
+    )?;
     FAILURES.put(context, id, &(due_ms, attempts, error.to_owned())).map(|()| answer)
 }
 

@@ -17,6 +17,8 @@ pub const QUERY: &[u8] = b"$timers ";
 
 /// The response of a wake that found nothing to do.
 pub const IDLE: &[u8] = b"i";
+/// The response of one that fired timers at their first attempt.
+pub const FIRED: &[u8] = b"t";
 /// The response after a timer's first failure.
 pub const FAILED: &[u8] = b"f";
 /// The response after a later one.
@@ -52,7 +54,7 @@ impl Note {
     }
 
     /// An older node sends no note.
-    pub(super) fn decode(mut bytes: &[u8]) -> Self {
+    pub(crate) fn decode(mut bytes: &[u8]) -> Self {
         let (is_out_of_fuel, skips_retries, error) =
             Key::decode_key(&mut bytes).unwrap_or_default();
         Self { is_out_of_fuel, skips_retries, error }
@@ -99,11 +101,13 @@ pub struct Page {
     pub timers: Vec<(TimerId, u64, History)>,
     /// Empty after the slot's last page.
     pub cursor: Vec<u8>,
+    /// Whether a wake would also remove records that a module of an older SDK has left.
+    pub has_orphans: bool,
 }
 
 impl Page {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut bytes = encode(&self.cursor);
+        let mut bytes = encode(&(&self.cursor, self.has_orphans));
         self.timers.iter().for_each(|timer| timer.encode_key(&mut bytes));
         bytes
     }
@@ -111,7 +115,8 @@ impl Page {
     /// None if the bytes are no page.
     #[must_use]
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let mut page = Self { timers: Vec::new(), cursor: Key::decode_key(&mut bytes)? };
+        let (cursor, has_orphans) = Key::decode_key(&mut bytes)?;
+        let mut page = Self { timers: Vec::new(), cursor, has_orphans };
         while !bytes.is_empty() {
             page.timers.push(Key::decode_key(&mut bytes)?);
         }

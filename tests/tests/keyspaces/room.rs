@@ -149,6 +149,14 @@ fn a_full_keyspace_is_drained_and_its_growth_is_bounded() {
         let full = raft_kv_tests::Metrics::of(&node).sum("raftkv_keyspace_full", &[]);
         (full as usize == keyspaces.len()).then_some(())
     });
+    let queue = |command| done(&node, "queue", &command);
+    queue(json!({"op": "configure", "max_deliveries": 1}));
+    wait_for("dead letters", PATIENCE, || {
+        queue(json!({"op": "receive", "visibility_ms": 1}));
+        let status = ok(&node, "POST /ks/queue/query/k", r#"{"op": "status"}"#).json();
+        (status["dead"] == MESSAGES).then_some(())
+    });
+    assert_eq!(queue(json!({"op": "redrive"}))["remaining"], 0);
     assert_queues_and_keys_drain(&node, &queues);
     assert_eq!(call(&node, "lock", &acquire("new")).status, 507);
     done(&node, "lock", &json!({"op": "renew", "lock": "held", "token": token, "ttl_ms": 500_000}));

@@ -83,6 +83,14 @@ async fn failing_timers_are_listed_parked_retried_and_dropped_through_a_follower
         async || Some(state(&client, "a", "fail").await[2]).filter(|ms| ms - due_ms > 86_400_000);
     eventually("a day's pause", WITHIN, next_ms).await;
 
+    let before = timers(node, "list --parked");
+    let jump = format!(r#"{{"to_unix_ms": {}}}"#, due_ms + 3_600_000);
+    let jumped = node.http().request("POST", "/admin/shard/shard_0/set-time", jump.as_bytes());
+    assert_eq!(jumped.unwrap().status, 200);
+    client.apply("a", "later 200").await.unwrap();
+    fired_ms(&client, "a", "later").await;
+    assert_eq!(timers(node, "list --parked"), before, "an hour later");
+
     for (words, code, part) in [
         ("timer list --parked", 0, "Z  on demand\n1 failing timer\n"),
         ("timer list --name panic", 0, "on demand (src/lib.rs"),

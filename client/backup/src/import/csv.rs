@@ -242,7 +242,8 @@ impl Dialect {
         }
         if !source.peek()?.is_none_or(is_line_end) {
             return Err(
-                "text follows a closing quote: write a quote within a field as \"\"".to_owned()
+                "text follows a closing quote: close each field, and write a quote in one as \"\""
+                    .to_owned(),
             );
         }
         source.skip_line_end()?;

@@ -56,6 +56,9 @@ impl<W: Write> Session<'_, W> {
             let plural = if count == 1 { "" } else { "s" };
             writeln!(self.out, "{count} failing timer{plural}{result}")?;
         }
+        if count == 0 && !all {
+            self.warn("nothing matches: `timer list` shows the keys and names of failing timers");
+        }
         Ok(())
     }
 }

@@ -34,8 +34,8 @@ pub struct WakeCost {
 /// The wakes of a batch that ran.
 #[derive(Default)]
 pub(super) struct Woken {
-    /// The slots whose last wake failed, and whether an earlier one succeeded.
-    failed: Vec<(Slot, bool)>,
+    /// The slots whose last wake failed, and if an earlier one succeeded, whether rows were written.
+    failed: Vec<(Slot, Option<bool>)>,
     cost: WakeCost,
 }
 
@@ -144,11 +144,14 @@ impl BatchWakes {
                     overlay.writes(slot).filter_map(|(key, value)| Some(key.len() + value?.len()));
                 woken.cost.put_bytes += puts.sum::<usize>() as u64;
                 if shard.wake_times.measures_growth() {
-                    woken.cost.growth_bytes += overlay.growth(slot)?;
+                    woken.cost.growth_bytes += match shard.wake_times.measures_quota() {
+                        true => overlay.quota_growth(slot)?,
+                        false => overlay.growth(slot)?,
+                    };
                 }
             }
             if !last {
-                woken.failed.push((slot, any));
+                woken.failed.push((slot, any.then(|| overlay.writes(slot).next().is_some())));
             }
         }
         Ok(Some(woken))

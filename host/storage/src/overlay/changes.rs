@@ -4,6 +4,7 @@ use std::mem;
 
 use super::Overlay;
 use crate::keys::{self, DATA_PREFIX_LEN};
+use crate::{Slot, StorageError};
 
 /// One command's changes of the plugin's rows. Bytes are those of keys and values, as a quota counts them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -15,6 +16,8 @@ pub struct RowChanges {
     pub timer_key_bytes: i64,
     /// Rows added, less those removed, without timers' rows.
     pub added_rows: i64,
+    /// Rows removed, without timers' rows.
+    pub removed_rows: i64,
     /// Existing rows that were replaced or removed.
     pub changed_rows: i64,
     /// Bytes of all puts, and of the keys of all deletes.
@@ -38,6 +41,16 @@ impl Overlay {
         self.measuring.as_mut().map(|one| mem::take(&mut one.changes)).unwrap_or_default()
     }
 
+    /// [`growth`](Self::growth) as a quota counts it: an overwritten row is freed in full.
+    pub fn quota_growth(&self, slot: Slot) -> Result<i64, StorageError> {
+        self.sealed_rows(slot).try_fold(0, |growth, (key, write)| {
+            let key_len = key.len() - DATA_PREFIX_LEN;
+            let bytes =
+                |value: Option<&[u8]>| value.map_or(0, |value| key_len + value.len()) as i64;
+            Ok(growth + bytes(write.as_deref()) - self.sealed.view.get(key, bytes)?)
+        })
+    }
+
     pub(super) fn measure_command(&mut self) {
         let Some(Measuring { is_timer, changes }) = &mut self.measuring else { return };
         let mut sum = RowChanges::default();
@@ -53,7 +66,10 @@ impl Overlay {
             let added = i64::from(new.is_some()) - i64::from(old.is_some());
             match is_timer(key) {
                 true => sum.timer_key_bytes += added * key.len() as i64,
-                false => sum.added_rows += added,
+                false => {
+                    sum.added_rows += added;
+                    sum.removed_rows += i64::from(added < 0);
+                }
             }
             sum.changed_rows += i64::from(old.is_some());
             sum.growth_bytes += new.unwrap_or(0) - old.unwrap_or(0);

@@ -52,6 +52,6 @@ fn timers_that_fail_or_lack_room_wait_alone() {
     wait_for("the timer that waited", WITHIN, || (counts()[1] > written).then_some(()));
     run("keyspace quota diary --max-bytes 1MiB");
     listed("it adds data");
-    assert_eq!(run("object call a halt"), "true\n");
     assert_eq!(run("timer drop --all"), "299 failing timers dropped\n");
+    assert_eq!(run("object call a halt"), "true\n");
 }

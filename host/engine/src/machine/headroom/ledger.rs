@@ -40,15 +40,19 @@ pub(super) struct Tried {
 }
 
 impl Tried {
-    /// Whether it works on stored items, and brings no new one. New rows pass only with an answer that is
-    /// longer than they are, as when an item is handed out under a lease.
+    /// Whether it works on stored items, and brings no new one. New rows pass in place of removed ones, with
+    /// an answer that is longer than they are, as when an item is handed out under a lease, or as a setting.
     fn is_step(&self) -> bool {
-        let RowChanges { growth_bytes, timer_key_bytes, added_rows, changed_rows, .. } =
-            self.changes;
-        let own_bytes = growth_bytes - timer_key_bytes;
+        let RowChanges { added_rows, removed_rows, changed_rows, .. } = self.changes;
+        let own_bytes = self.changes.growth_bytes - self.changes.timer_key_bytes;
+        if own_bytes <= STEP_BYTES_PER_ROW && self.method == (self.shortage.method_of)(b"configure")
+        {
+            return true;
+        }
         changed_rows > 0
             && own_bytes <= STEP_BYTES_PER_ROW * changed_rows
-            && (added_rows <= 0 || self.answer_bytes > own_bytes.max(self.payload_bytes))
+            && (added_rows <= 2 * removed_rows
+                || self.answer_bytes > own_bytes.max(self.payload_bytes))
     }
 
     /// Whether it hands something out or sets a timer, as a consumer's step does.

@@ -40,6 +40,7 @@ pub struct WakeTimes {
     changed: Notify,
     cost: Mutex<WakeCost>,
     measures_growth: AtomicBool,
+    measures_quota: AtomicBool,
 }
 
 #[derive(Default)]
@@ -72,7 +73,7 @@ impl Queue {
     fn update(
         &mut self,
         times: &[(Slot, Option<u64>)],
-        failed: &[(Slot, bool)],
+        failed: &[(Slot, Option<bool>)],
         now_ms: u64,
     ) -> bool {
         let earliest = |queue: &Queue| queue.by_time.first().map_or(u64::MAX, |first| first.0);
@@ -88,9 +89,11 @@ impl Queue {
         }
         for &(slot, has_advanced) in failed {
             if let Some(armed) = self.remove(slot) {
-                let backoff_ms = armed.backoff_ms.filter(|_| !has_advanced).map_or(0, |last_ms| {
-                    (2 * last_ms).clamp(SHORTEST_BACKOFF_MS, LONGEST_BACKOFF_MS)
-                });
+                let backoff_ms = match (has_advanced, armed.backoff_ms) {
+                    (Some(true), _) | (None, None) => 0,
+                    (Some(false), _) => SHORTEST_BACKOFF_MS,
+                    (None, Some(ms)) => (2 * ms).clamp(SHORTEST_BACKOFF_MS, LONGEST_BACKOFF_MS),
+                };
                 let asked_ms = if armed.asked_ms == 0 { now_ms } else { armed.asked_ms };
                 let time_ms = armed.time_ms.max(now_ms.saturating_add(backoff_ms));
                 self.insert(slot, Armed { time_ms, asked_ms, backoff_ms: Some(backoff_ms) });
@@ -144,6 +147,15 @@ impl WakeTimes {
     /// Sets whether the cost includes the growth, which takes a read for each written row.
     pub fn measure_growth(&self, measures: bool) {
         self.measures_growth.store(measures, Relaxed);
+    }
+
+    /// Sets whether that growth is the one of the quota, and not of the disk.
+    pub fn measure_quota(&self, measures: bool) {
+        self.measures_quota.store(measures, Relaxed);
+    }
+
+    pub(super) fn measures_quota(&self) -> bool {
+        self.measures_quota.load(Relaxed)
     }
 
     pub(super) fn measures_growth(&self) -> bool {

@@ -67,7 +67,7 @@ impl RequestRouter {
             let slot = Slot(keyspace.first.0 + place);
             let route = table.owner(options.keyspace, slot)?;
             if checked.insert(route.module) {
-                self.require_named_timers(route).await?;
+                self.require_named_timers(&space.name, route).await?;
             }
             let page = self.timers_in((route, slot), action, &request, options).await?;
             for ((key, name), next_ms, (due_ms, attempts, error)) in page.timers {
@@ -107,7 +107,7 @@ impl RequestRouter {
         let (request, fresh) = (request.encode(), Consistency::Linearizable);
         let query = [QUERY, &request].concat().into();
         let page = read(self.query_slots((route, &[slot]), query, fresh, options).await?)?;
-        if action == TimerAction::List || page.timers.is_empty() {
+        if action == TimerAction::List || (page.timers.is_empty() && !page.has_orphans) {
             return Ok(page);
         }
         let (payload, key) = (REQUEST.into(), Some(request.into()));
@@ -115,7 +115,11 @@ impl RequestRouter {
         read(self.wake_slot(route, wake, options).await?)
     }
 
-    async fn require_named_timers(&self, route: &ShardRoute) -> Result<(), ServiceError> {
+    async fn require_named_timers(
+        &self,
+        keyspace: &str,
+        route: &ShardRoute,
+    ) -> Result<(), ServiceError> {
         let (machine, id, shard) = (Arc::clone(&self.machine), route.module, &route.name);
         let read =
             move || machine.plugins().bytes(&id).map(|module| has_named_timers(&module)).ok();
@@ -123,8 +127,8 @@ impl RequestRouter {
             Ok(Some(true)) => Ok(()),
             Ok(Some(false)) => {
                 let message = format!(
-                    "the plugin of shard {shard} has no named timers, or its SDK is too old to list \
-                     them: select another keyspace, or build the plugin again and activate it"
+                    "the plugin of keyspace {keyspace} has no named timers, or its SDK is too old to list \
+                     them: select another (--keyspace), or build the plugin again and activate it"
                 );
                 Err(ServiceError::invalid("keyspace", "one with named timers", &message))
             }

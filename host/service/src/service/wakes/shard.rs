@@ -28,7 +28,7 @@ use crate::{
     machine::{Freshness, Shard, Wake, WakeCost},
     network::{Forwarded, pending_reply},
     service::{ServiceError, router::LocalProposer},
-    storage::Slot,
+    storage::{RowChanges, Slot},
 };
 
 /// Target apply time of one entry of wakes, which the shard's clients have to wait for.
@@ -175,16 +175,17 @@ impl ShardWaker {
         }
         let mut shortage = self.shortage.take().unwrap_or_default();
         shortage.is_disk_full = !is_over_quota;
-        let firsts = due.iter().map(|wake| self.planner.first(wake, has_named_timers(shard)));
-        let mut commands: Vec<_> = firsts.collect();
-        match shortage.untried() {
-            0 => commands = self.hold_growing(shard, commands, &mut shortage, now_ms).await,
-            count => commands.truncate(count),
+        let singles = due.iter().map(|wake| self.planner.single(wake, has_named_timers(shard)));
+        let mut commands: Vec<_> = singles.collect();
+        if shortage.needs_trials() {
+            commands = self.hold_growing(shard, commands, &mut shortage, now_ms).await;
         }
+        shard.wake_times().measure_quota(is_over_quota);
         shard.wake_times().measure_growth(true);
         let mut outcomes = self.propose(&commands, shortage.is_disk_full).await;
         if is_disk_full(&outcomes) {
             shortage.is_disk_full = true;
+            shard.wake_times().measure_quota(false);
             outcomes = self.propose(&commands, true).await;
         }
         shard.wake_times().measure_growth(false);
@@ -212,40 +213,51 @@ impl ShardWaker {
         shortage: &mut Shortage,
         now_ms: u64,
     ) -> Vec<Command> {
-        let (machine, group, wakes) =
-            (Arc::clone(&self.node.machine), self.group, commands.clone());
-        let trial = move || {
-            let began = thread_cpu_time();
-            let tried = machine.reader(group, Freshness::Latest).ok()?.try_wakes(&wakes, now_ms);
-            Some((tried.ok()?, thread_cpu_time().saturating_sub(began)))
-        };
-        let (tried, work) = spawn_blocking(trial).await.ok().flatten().unwrap_or_default();
-        self.node.budget.charge(shard.record().keyspace.id, work, Instant::now());
         let (counter, reason) = match shortage.is_disk_full {
             true => (&COUNTERS.delayed_by_disk, "a replica's disk is nearly full"),
             false => (&COUNTERS.delayed_by_quota, "the keyspace is over its byte quota"),
         };
-        let (mut kept, records) = (Vec::new(), has_named_timers(shard) && shortage.admits_record());
-        for (command, changes) in commands.into_iter().zip(tried) {
-            if shortage.admits(&changes) || (records && is_notice(&command)) {
-                kept.push(command);
-                continue;
+        let (mut kept, mut notices, is_named) = (Vec::new(), Vec::new(), has_named_timers(shard));
+        for (wake, tried) in self.try_first(shard, commands, now_ms).await {
+            if is_named && is_notice(&wake) {
+                notices.push(wake);
+            } else if shortage.admit(&tried) {
+                kept.push(wake);
+            } else {
+                notices.push(no_room(&wake, is_named, &format!("it adds data, and {reason}")));
+                counter.inc();
+                shortage.note_pause();
+                self.warn(shard, &format!("its wakes add data and {reason}: those timers are slowed until there is room"));
             }
-            let slot = Slot(command.slot);
-            match records {
-                true => kept.push(no_room(slot, &format!("it adds data, and {reason}"))),
-                false => shard.wake_times().defer(slot, now_ms + PAUSE.as_millis() as u64),
+        }
+        for (notice, tried) in self.try_first(shard, notices, now_ms).await {
+            match shortage.admit_notice(&tried, is_named) {
+                true => kept.push(notice),
+                false => {
+                    shard.wake_times().defer(Slot(notice.slot), now_ms + PAUSE.as_millis() as u64)
+                }
             }
-            counter.inc();
-            shortage.note_pause();
-            self.warn(
-                shard,
-                &format!(
-                    "its wakes add data and {reason}: those timers are slowed until there is room"
-                ),
-            );
         }
         kept
+    }
+
+    /// The first wakes, with the changes that they would make. None if the shard cannot be read now.
+    async fn try_first(
+        &self,
+        shard: &Shard,
+        wakes: Vec<Command>,
+        now_ms: u64,
+    ) -> Vec<(Command, RowChanges)> {
+        let (machine, group) = (Arc::clone(&self.node.machine), self.group);
+        let trial = move || {
+            let began = thread_cpu_time();
+            let tried = machine.reader(group, Freshness::Latest).ok()?.try_wakes(&wakes, now_ms);
+            let tried: Vec<_> = wakes.into_iter().zip(tried.ok()?).collect();
+            Some((tried, thread_cpu_time().saturating_sub(began)))
+        };
+        let (tried, work) = spawn_blocking(trial).await.ok().flatten().unwrap_or_default();
+        self.node.budget.charge(shard.record().keyspace.id, work, Instant::now());
+        tried
     }
 
     async fn propose(&self, commands: &[Command], makes_room: bool) -> Forwarded {
