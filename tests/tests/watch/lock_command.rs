@@ -9,7 +9,7 @@ use std::{
 };
 
 use raft_kv_tests::{Node, NodeOptions, Signal, binary, cli, wait_for};
-use rustix::process::{Pid, kill_process};
+use rustix::process::{Pid, kill_process, kill_process_group};
 use tempfile::TempDir;
 
 const LIMIT: Duration = Duration::from_secs(40);
@@ -46,6 +46,10 @@ enum Cause {
     Pause,
     SupervisorKilled,
     Exit,
+    CtrlC,
+    Hangup,
+    CommandKilled,
+    ExitAsInterrupted,
 }
 
 struct Run {
@@ -123,6 +127,10 @@ fn check(run: &Run, cause: Cause, start: &str) {
         Cause::Pause => run.signal("lock", Signal::STOP),
         Cause::SupervisorKilled => run.signal("parent", Signal::KILL),
         Cause::Exit => run.signal("job", Signal::USR1),
+        Cause::CtrlC => run.keys("\x03"),
+        Cause::Hangup => run.signal("lock", Signal::HUP),
+        Cause::CommandKilled => run.signal("job", Signal::KILL),
+        Cause::ExitAsInterrupted => run.signal("job", Signal::USR2),
     }
     if matches!(cause, Cause::Kill | Cause::Pause) {
         wait_for("the step's end", LIMIT, || run.process("step").is_none().then_some(()));
@@ -132,12 +140,15 @@ fn check(run: &Run, cause: Cause, start: &str) {
     }
     let (code, said) = match cause {
         Cause::Loss | Cause::Pause => ("3", "the command was stopped"),
-        Cause::Term => ("143", ""),
-        Cause::Kill | Cause::SupervisorKilled => ("137", ""),
+        Cause::Term | Cause::ExitAsInterrupted => ("143", ""),
+        Cause::CtrlC => ("130", ""),
+        Cause::Hangup => ("129", ""),
+        Cause::Kill | Cause::SupervisorKilled | Cause::CommandKilled => ("137", ""),
         Cause::Exit => ("7", "and were stopped"),
     };
     assert_eq!(run.line("code"), code, "{}", run.text("said"));
     assert!(run.process("step").is_none(), "the step goes on");
+    assert!(!run.text("said").contains("go on without"));
     assert!(run.text("said").contains(said), "{}", run.text("said"));
     // The kernel hangs up on a stopped process whose group loses its parent.
     assert!(start.contains("step st") || run.text("cleaned") == "yes\n", "no time to clean up");
@@ -146,19 +157,27 @@ fn check(run: &Run, cause: Cause, start: &str) {
 
 #[test]
 fn no_process_of_the_command_outlives_the_lock() {
-    use Cause::{Exit, Kill, Loss, Pause, SupervisorKilled, Term};
+    use Cause::{
+        CommandKilled, CtrlC, Exit, ExitAsInterrupted, Hangup, Kill, Loss, Pause, SupervisorKilled,
+        Term,
+    };
     let (node, lost) = (node_with_locks(), node_with_locks());
     let mut runs = Vec::new();
     for (start, causes) in [
         ("sh step; echo done", &[Loss, Term, Kill][..]),
         ("timeout 60 sh step; echo done", &[Loss, Term]),
         ("(setsid sh step &); sleep 60 & wait", &[Loss, Term, Kill, Pause, SupervisorKilled, Exit]),
+        ("sh step & wait", &[CtrlC, CommandKilled]),
+        ("trap 'exit 143' USR2; setsid sh step & wait", &[Hangup, ExitAsInterrupted]),
         ("setsid sh step stopped & wait", &[Loss, Term, Exit]),
         ("setsid sh step stubborn & wait", &[Loss, Kill]),
     ] {
         let job = format!("echo $$ >job.pid; echo $PPID >parent.pid; trap 'exit 7' USR1; {start}");
         for &cause in causes {
             for place in [Place::NoTerminal, Place::Terminal] {
+                if (cause, place) == (CtrlC, Place::NoTerminal) {
+                    continue;
+                }
                 let node = if cause == Loss { &lost } else { &node };
                 let flags = if cause == Exit { "--ttl 15s --stop-leftovers" } else { "--ttl 15s" };
                 let run = Run::start(node, place, flags, &job, cause == SupervisorKilled);
@@ -205,4 +224,18 @@ fn a_daemon_stays_with_a_warning() {
     assert_eq!(run.line("code"), "0");
     assert!(run.text("said").contains("--stop-leftovers"));
     assert!(run.process("step").is_some());
+}
+
+#[test]
+fn a_reload_spares_the_daemon_of_a_command() {
+    let node = node_with_locks();
+    for place in [Place::NoTerminal, Place::Terminal] {
+        let job = "trap 'echo yes >reloaded' HUP; setsid sh step & until [ -e reloaded ]; do sleep 0.1; done; exit 0";
+        let run = Run::start(&node, place, "", job, true);
+        run.line("step.pid");
+        run.signal("lock", Signal::HUP);
+        assert_eq!(run.line("code"), "0");
+        let daemon = run.process("step").expect("the daemon goes on");
+        kill_process_group(daemon, Signal::KILL).unwrap();
+    }
 }

@@ -96,7 +96,8 @@ impl Supervisor {
                 if is_empty {
                     break (End::Exited(code), None);
                 }
-                if !self.terms.stop_leftovers && !self.was_told_to_end {
+                if !self.terms.stop_leftovers && !self.was_told_to_end && !self.tree.was_interrupted
+                {
                     leftovers = self.tree.names();
                     break (End::Exited(code), None);
                 }
@@ -105,7 +106,9 @@ impl Supervisor {
                 }
                 // A second signal would cut their clean-up short.
                 if since >= LEFTOVER_PAUSE && !self.was_told_to_end {
-                    leftovers = self.tree.names();
+                    if !self.tree.was_interrupted {
+                        leftovers = self.tree.names();
+                    }
                     self.forward(Signal::TERM);
                 }
             }
@@ -140,7 +143,7 @@ impl Supervisor {
     }
 
     fn forward(&mut self, signal: Signal) {
-        if [Signal::USR1, Signal::USR2].contains(&signal) {
+        if [Signal::HUP, Signal::USR1, Signal::USR2].contains(&signal) {
             self.tree.signal_command(signal);
         } else if [Signal::INT, Signal::QUIT].contains(&signal) && terminal::is_shared() {
             // The keyboard has sent it to the command's group, which may well go on.

@@ -21,6 +21,7 @@ pub(super) const INTERVAL: Duration = Duration::from_millis(10);
 /// A process that SIGKILL has not ended by then belongs to another user, or waits for a device.
 const KILLED_WITHIN: Duration = Duration::from_secs(5);
 const NAMES_SHOWN: usize = 10;
+const INTERRUPTS: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM];
 
 struct Member {
     pid: Pid,
@@ -37,6 +38,8 @@ pub(super) struct Tree {
     /// The group that the command has started in.
     group: i32,
     pub exit_code: Option<u8>,
+    /// Whether a signal has ended the command, or its exit code says that it ended on one.
+    pub was_interrupted: bool,
     /// The signal that has last suspended the command.
     pub stopped_by: Option<i32>,
 }
@@ -67,6 +70,8 @@ impl Tree {
                     self.stopped_by = status.stopping_signal();
                     let code = status.exit_status().map(|code| code as u8);
                     self.exit_code = code.or(status.terminating_signal().map(code_of));
+                    self.was_interrupted = status.terminating_signal().is_some()
+                        || INTERRUPTS.iter().any(|signal| code == Some(code_of(signal.as_raw())));
                 }
                 Ok(Some(_)) => {}
                 Ok(None) => return false,
