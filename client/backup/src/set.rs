@@ -17,7 +17,7 @@ use crate::{
     manifest::Manifest,
     options::Options,
     restore::{close_existing, is_pending, restore_verified},
-    scope::confirmed_names,
+    scope::{Scope, confirmed_names},
     verify::{compare, verify},
 };
 pub use index::is_set;
@@ -122,6 +122,13 @@ pub async fn restore_all(
         let pending = is_pending(client, &folder, &manifest, options).await;
         let was_skipped = !pending.map_err(Error::in_keyspace(&name))?;
         plan.push((folder, Restored { manifest, was_skipped }));
+    }
+    // An earlier release may have finished the restore, and left the mark.
+    let skipped = Vec::from_iter(plan.iter().filter(|(_, restored)| restored.was_skipped));
+    for (_, restored) in skipped {
+        let name = &restored.manifest.keyspace.name;
+        let scope = Scope::named(client, name, options).await.map_err(Error::in_keyspace(name))?;
+        scope.open(options).await.map_err(Error::in_keyspace(name))?;
     }
     let pending = Vec::from_iter(plan.iter().filter(|(_, restored)| !restored.was_skipped));
     for (folder, Restored { manifest, .. }) in &pending {

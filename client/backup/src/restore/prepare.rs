@@ -74,11 +74,12 @@ impl Restore<'_> {
             let shards = survey(&self.scope.admin, self.manifest.slots, self.options).await?;
             self.check_restorable(&shards)?;
             self.check_empty(&shards).await?;
+            // Also if all have begun: earlier keyspaces of a set have taken room since.
+            if rounds == 0 && shards.iter().all(|shard| shard.is_empty && !shard.is_sealed) {
+                self.check_fit().await?;
+            }
             if self.unfilled(&shards).next().is_none() {
                 return Ok(shards);
-            }
-            if rounds == 0 && shards.iter().all(|shard| shard.is_empty) {
-                self.check_fit().await?;
             }
             upload_modules(&self.scope.admin, self.folder, self.manifest, self.options).await?;
             if rounds == 0 {

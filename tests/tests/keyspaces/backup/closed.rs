@@ -3,11 +3,11 @@
 use std::{thread, time::Duration};
 
 use raft_kv_backup::Stage;
-use raft_kv_client::NewKeyspace;
+use raft_kv_client::{NewKeyspace, Quota};
 use raft_kv_proto::keyspace::RestoreMark;
-use raft_kv_tests::{ClusterOptions, Node, wait_for};
+use raft_kv_tests::{ClusterOptions, Node, NodeOptions, wait_for};
 
-use super::{Shell, run_until, small_node, watch_for};
+use super::{RestoreShardRequest, Shell, Step, run_until, small_node, watch_for};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const ACQUIRE: &str = r#"{"op":"acquire","lock":"l","owner":"ann","ttl_ms":600000}"#;
@@ -115,6 +115,49 @@ async fn default_is_closed_from_the_start_of_a_set_or_of_a_node_that_awaits_it()
         assert_eq!(get(&node), 200);
         node.kill();
         node.restart();
+        assert_eq!(first_answer(&node, "/kv/key", ""), "tea");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_mark_ends_with_the_restore_even_if_the_client_does_not_know_marks() {
+    let (shell, old) = (Shell::new(), small_node().start());
+    for words in ["put key tea", "backup create ~/all --all-keyspaces"] {
+        shell.ok(&old, words);
+    }
+    let (folder, backup) = (shell.path("all/default"), shell.manifest("all/default").id.0);
+    for (steps, awaits, status) in [
+        (&[Step::Abort][..], false, 404),
+        (&[Step::Abort], true, 503),
+        (&[Step::Seal, Step::Open], true, 200),
+    ] {
+        let node = NodeOptions::new().default_plugin().shards(2);
+        let node = if awaits { node.arg("--await-restore") } else { node }.start();
+        shell.ok(&node, "keyspace quota default --max-rate 5000");
+        let (client, (options, written)) = (node.client().await, watch_for(Stage::Comparing));
+        run_until(written, raft_kv_backup::restore(&client, &folder, &options)).await;
+        let admin = client.admin();
+        let is_marked = async || {
+            let view = admin.keyspace("default").await.unwrap();
+            assert_eq!(view.max_rate, 5000);
+            view.warnings.iter().any(|warning| warning == RestoreMark::WARNING)
+        };
+        for &step in steps {
+            for shard in admin.cluster().await.unwrap().shards {
+                assert!(is_marked().await, "{step:?}");
+                let (group, step) = (shard.group, step.into());
+                let request = RestoreShardRequest { group, backup, step, ..Default::default() };
+                admin.restore_shard(request).await.unwrap();
+            }
+        }
+        assert!(!is_marked().await, "{steps:?}");
+        assert_eq!(node.http().get("/kv/key").unwrap().status, status, "{steps:?}");
+
+        // Through an earlier node the mark stays, until a set restores or skips the keyspace.
+        let marked = Quota::new().max_rate(RestoreMark::Closed.on(5000));
+        admin.set_keyspace_quota("default", marked).await.unwrap();
+        shell.ok(&node, "restore ~/all");
+        assert!(!is_marked().await, "{steps:?}");
         assert_eq!(first_answer(&node, "/kv/key", ""), "tea");
     }
 }

@@ -14,6 +14,21 @@ use crate::small_disks::SmallDisks;
 /// Of a shard that is moved. They fit into the memtables, so the shard reports a size of 0.
 const MOVED_VALUES: u64 = 10 * VALUES_PER_MIB;
 
+/// Leaves `default` as it is while it waits for its turn.
+#[tokio::main]
+async fn close_as_in_a_set(node: &Node, backup: &std::path::Path) {
+    let (sender, mut has_turn) = tokio::sync::watch::channel(false);
+    let options = raft_kv_backup::Options::new().on_progress(move |progress| {
+        sender.send_modify(|has| *has |= progress.stage == raft_kv_backup::Stage::Preparing);
+    });
+    let client = node.client().await;
+    tokio::select! {
+        biased;
+        _ = has_turn.wait_for(|has| *has) => {}
+        ended = raft_kv_backup::restore_all(&client, backup, &options) => panic!("{ended:?}"),
+    }
+}
+
 fn wait_for_less_room(node: &Node, mebibytes: u64) {
     wait_for("the node to see its room", WITHIN, || {
         (metric(node, "raftkv_storage_disk_room_bytes") <= mebibytes * MIB).then_some(())
@@ -36,9 +51,14 @@ fn a_backup_is_restored_only_if_it_fits_once_compressed() {
     (0..count).for_each(|number| assert_eq!(send(&old, "PUT", number, &plain), 200));
     assert_eq!(run(&old, &["backup", "create"], "plain").code, 0);
 
-    for (name, fits) in [("random", false), ("plain", true)] {
+    for (name, fits, is_closed) in
+        [("random", false, false), ("random", false, true), ("plain", true, false)]
+    {
         let mut node = small.node().start();
         let disk = small.move_folder(&mut node, "state", 128);
+        if is_closed {
+            close_as_in_a_set(&node, &folder.path().join(name));
+        }
         // The reserve is 32 MiB.
         disk.leave(42);
         wait_for_less_room(&node, 10);
@@ -46,7 +66,11 @@ fn a_backup_is_restored_only_if_it_fits_once_compressed() {
         if !fits {
             let words = ["does not fit", "node node1 would get about 13 MiB", "make room"];
             assert!(words.iter().all(|words| restored.stderr.contains(words)), "{restored:?}");
-            assert_eq!(send(&node, "GET", 0, b""), 404, "the cluster is still open");
+            if is_closed {
+                assert_eq!(node.http().get("/kv/k0").unwrap().status, 503);
+            } else {
+                assert_eq!(send(&node, "GET", 0, b""), 404, "the cluster is still open");
+            }
             disk.make_room();
             wait_for("the node to see its room", WITHIN, || {
                 (metric(&node, "raftkv_storage_disk_room_bytes") > 64 * MIB).then_some(())

@@ -6,18 +6,19 @@ use std::time::Duration;
 use raft_kv_controller::ChangeOutcome;
 use raft_kv_proto::{
     FeatureLevel,
+    keyspace::RestoreMark,
     rows::{MAX_BLOCK_BYTES, rows_of},
     v1::{self, restore_shard_request::Step},
 };
 use raft_kv_topology::{
-    BackupId, Generation, LastKnown, MAX_RESTORED_INDEX, RestoreStep, RestoreTerms,
+    BackupId, Generation, KeyspaceId, LastKnown, MAX_RESTORED_INDEX, RestoreStep, RestoreTerms,
 };
 use raft_lite::{CommandOutcome, GroupId, Rejection};
 
 use super::{BackupFront, set_time::LAST_UNIX_MS};
 use crate::{
     machine::{ShardChange, plugin_id},
-    meta::{Change, Delete, META_NAME, Observe, OperationKind},
+    meta::{Change, Delete, META_GROUP, META_NAME, Observe, OperationKind, SetQuota},
     network::Forward,
     service::{ServiceError, agent::catch_up_everywhere, caller, current_keyspace},
     storage::{Phase, ShardDescriptor},
@@ -63,7 +64,7 @@ impl BackupFront<'_> {
         if shard.phase == goal {
             check_ended_by(step, backup, &shard)?;
             catch_up_everywhere(&self.admin.agent, &shard).await;
-            return Ok(());
+            return self.lift_mark_after(step, keyspace).await;
         }
         let step = match step {
             RestoreStep::Begin(terms) => RestoreStep::Begin(self.beyond(backup, terms, &shard)),
@@ -75,7 +76,7 @@ impl BackupFront<'_> {
         match outcome.map_err(failed)? {
             ChangeOutcome::Applied(after) => {
                 catch_up_everywhere(&self.admin.agent, &after).await;
-                Ok(())
+                self.lift_mark_after(step, keyspace).await
             }
             ChangeOutcome::Refused(_, reason) => Err(ServiceError::Conflict {
                 message: format!("shard {} refuses this step of the restore: {reason}", shard.name),
@@ -84,6 +85,36 @@ impl BackupFront<'_> {
                 Err(ServiceError::of_rejection(Rejection::StaleEpoch, &shard.name))
             }
         }
+    }
+
+    /// Lifts the keyspace's mark if `step` has ended its restore: the client may not know marks.
+    async fn lift_mark_after(&self, step: RestoreStep, id: KeyspaceId) -> Result<(), ServiceError> {
+        if self.rate_to_restore(step, id).is_none() {
+            return Ok(());
+        }
+        // An old copy would bring back an old quota.
+        self.admin.router.catch_up_with_meta().await?;
+        if let max_rate @ Some(_) = self.rate_to_restore(step, id) {
+            let quota = SetQuota { keyspace: id.0, max_rate, ..SetQuota::default() };
+            self.admin.router.tell_meta(Change::SetQuota(quota)).await?;
+        }
+        Ok(())
+    }
+
+    /// The plain rate quota of a marked keyspace whose restore is over.
+    fn rate_to_restore(&self, step: RestoreStep, id: KeyspaceId) -> Option<u64> {
+        let stored = self.admin.meta.copy().keyspaces.get(&id)?.quota.max_rate;
+        let has_ended = |shard: &ShardDescriptor| match step {
+            // A shard that replaces a lost one has yet to be filled.
+            RestoreStep::Open => !shard.is_restoring() && shard.lineage.restored_from.is_some(),
+            RestoreStep::Abort => !shard.is_restoring(),
+            RestoreStep::Begin(_) | RestoreStep::Seal => false,
+        };
+        let is_own =
+            |shard: &&ShardDescriptor| shard.keyspace.id == id && shard.group != META_GROUP;
+        let is_over =
+            RestoreMark::closes(stored) && self.shards().values().filter(is_own).all(has_ended);
+        is_over.then_some(RestoreMark::split(stored).1)
     }
 
     /// Moves a backup's terms beyond what its cluster may have written since.

@@ -22,9 +22,11 @@ pub(super) fn is_closed(shard: &ShardDescriptor, meta: &MetaState, awaits_defaul
         || (is_awaited && shard.group != META_GROUP && shard.lineage.restored_from.is_none())
 }
 
-/// A merge or a rebuild may drop the note of the backup, but keeps a generation.
+/// A merge or a rebuild may drop the note of the backup, but keeps a generation. A generation alone
+/// proves nothing: an aborted restore leaves one too.
 pub(super) fn is_restored_default(shard: &ShardDescriptor) -> bool {
-    let has_ended = shard.lineage.generation.0 != 0 && !shard.is_restoring();
+    let may_lack_note = shard.rebuilt_from.is_some() || !shard.absorbed.is_empty();
+    let has_ended = may_lack_note && shard.lineage.generation.0 != 0 && !shard.is_restoring();
     shard.keyspace.id == KeyspaceId::DEFAULT
         && shard.group != META_GROUP
         && (has_ended || shard.lineage.restored_from.is_some())
