@@ -45,6 +45,8 @@ spec:
   replicas: 3
   # No node of a new cluster is ready before all have started.
   podManagementPolicy: Parallel
+  # In a rolling update, a restarted node gets time to catch up before the next one stops.
+  minReadySeconds: 30
   selector:
     matchLabels: {app.kubernetes.io/name: raft-kv}
   template:
@@ -128,9 +130,8 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-            # A restarted node gets 30 s to catch up before an update or an eviction stops the next.
-            # minReadySeconds would not delay evictions, nor updates before Kubernetes 1.34.
-            successThreshold: 15
+            # minReadySeconds delays neither evictions, nor updates before Kubernetes 1.34.
+            initialDelaySeconds: 30
           volumeMounts:
             - {name: data, mountPath: /var/lib/raft-kv}
             # The whole Secret: with a subPath, renewed certificates would not arrive.

@@ -74,6 +74,13 @@ def test_the_manifest_is_valid_and_its_selectors_match_its_pods():
         assert selector.get("matchLabels", selector) == objects[-1]["spec"]["template"]["metadata"]["labels"]
 
 
+def test_only_a_start_delays_a_pods_readiness() -> None:
+    spec = list(yaml.safe_load_all(MANIFEST.read_text()))[-1]["spec"]
+    probe = spec["template"]["spec"]["containers"][0]["readinessProbe"]
+    assert probe.get("successThreshold", 1) == 1
+    assert probe["initialDelaySeconds"] == spec["minReadySeconds"] == 30
+
+
 def test_the_manifests_image_has_the_programs_version(dist: Path) -> None:
     version = run(dist / "image/bin/raft-kv", "--version").split()[1]
     for manifest in [MANIFEST, dist / "kubernetes.yaml"]:
