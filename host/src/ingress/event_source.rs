@@ -15,7 +15,7 @@ use super::{
 
 const EVENT_STREAM: &str = "text/event-stream";
 
-/// A client that reconnects by the rules of `EventSource`.
+/// A browser that reconnects by the rules of `EventSource`.
 pub(super) struct EventSource {
     last_id: Option<HeaderValue>,
 }
@@ -29,10 +29,13 @@ impl EventSource {
         let headers = request.headers();
         let has = |name: HeaderName, value: &str| headers.get(name).is_some_and(|one| one == value);
         let last_id = headers.get("last-event-id").filter(|id| !id.is_empty()).cloned();
-        // Programs that go by the status send `Accept` too.
-        let is_browser =
-            has(header::ACCEPT, EVENT_STREAM) && has(header::CACHE_CONTROL, "no-cache");
-        (is_browser || last_id.is_some()).then_some(EventSource { last_id })
+        // Programs that go by the status send the other headers too. `Sec-Fetch-Mode` is no sign:
+        // Node.js sends it, and browsers omit it over plain HTTP.
+        let agent = headers.get(header::USER_AGENT)?;
+        let is_browser = agent.as_bytes().starts_with(b"Mozilla/")
+            && has(header::ACCEPT, EVENT_STREAM)
+            && has(header::CACHE_CONTROL, "no-cache");
+        is_browser.then_some(EventSource { last_id })
     }
 
     pub(super) fn around(self, answer: Answering) -> Answering {

@@ -96,9 +96,20 @@ impl utoipa::IntoParams for Opening {
 async fn watch(State(Fronts(parts)): State<Fronts>, request: Request) -> Answer {
     let opening = opening(request.into_parts().0)?;
     let format = EventStream { omits_data: opening.request.omits_data };
-    let pieces = opening.open(parts, format).await?.map(|piece| piece.or_else(last_message));
+    let last_id = opening.request.is_from_browser.then(|| opening.request.token.clone());
+    let body = match (opening.open(parts, format).await, last_id) {
+        // With `Last-Event-ID`, any client is accepted while a shard has no leader.
+        (
+            Err(error @ (ServiceError::ShardUnavailable { .. } | ServiceError::NotLeader { .. })),
+            Some(id),
+        ) => {
+            let fields = format!("id: {id}\nevent: error\n");
+            Body::from(message(fields, &ApiError::from(error).into_body()))
+        }
+        (pieces, _) => Body::from_stream(pieces?.map(|piece| piece.or_else(last_message))),
+    };
     let headers = [(header::CONTENT_TYPE, "text/event-stream"), (BUFFERING, "no")];
-    Ok((headers, Body::from_stream(pieces)).into_response())
+    Ok((headers, body).into_response())
 }
 
 fn opening(mut head: Parts) -> Result<Opening, ApiError> {

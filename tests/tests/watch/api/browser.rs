@@ -9,17 +9,19 @@ use super::{EventSource, PATIENCE, Response, create_keyspace, start};
 
 const TARGETS: [&str; 3] = ["/watch?prefix=a", "/watch?topic=a", "/ks/other/watch?key=a"];
 const ACCEPT: (&str, &str) = ("accept", "text/event-stream");
+const BROWSER: &str = "Mozilla/5.0 (X11; Linux x86_64)";
+const PROGRAM: &str = "node";
 
-/// Reads the whole answer to the request that Chromium sends.
-fn connect(node: &Node, target: &str, last_id: &str) -> Response {
-    let mut headers = vec![ACCEPT, ("cache-control", "no-cache")];
+/// Reads the whole answer to the request of an `EventSource`.
+fn connect(node: &Node, agent: &str, target: &str, last_id: &str) -> Response {
+    let mut headers = vec![ACCEPT, ("cache-control", "no-cache"), ("user-agent", agent)];
     headers.extend((!last_id.is_empty()).then_some(("last-event-id", last_id)));
     node.http().request_with_headers("GET", target, &headers, b"").unwrap()
 }
 
 /// Checks that the browser is told the error and will reconnect. Returns the id that it then sends.
-fn turned_away(node: &Node, target: &str, last_id: &str, codes: &[&str]) -> String {
-    let answer = connect(node, target, last_id);
+fn turned_away(node: &Node, agent: &str, target: &str, last_id: &str, codes: &[&str]) -> String {
+    let answer = connect(node, agent, target, last_id);
     let text = answer.text();
     assert_eq!(answer.status, 200, "{target} after {last_id:?}: {text}");
     assert_eq!(answer.header("content-type"), Some(ACCEPT.1));
@@ -44,10 +46,13 @@ async fn a_browser_resumes_after_a_lost_majority() {
         for (target, last_id) in &mut browsers {
             scope.spawn(move || {
                 // The node has noticed the outage by the end of the first stream.
-                *last_id = turned_away(node, target, last_id, codes);
-                thread::scope(|both| {
-                    both.spawn(|| assert_eq!(turned_away(node, target, "", codes), ""));
-                    *last_id = turned_away(node, target, last_id, codes);
+                *last_id = turned_away(node, PROGRAM, target, last_id, codes);
+                let id = last_id.clone();
+                thread::scope(|all| {
+                    all.spawn(|| turned_away(node, PROGRAM, target, &id, codes));
+                    all.spawn(|| assert_eq!(connect(node, PROGRAM, target, "").status, 503));
+                    all.spawn(|| assert_eq!(turned_away(node, BROWSER, target, "", codes), ""));
+                    *last_id = turned_away(node, BROWSER, target, last_id, codes);
                 });
             });
         }
@@ -71,7 +76,7 @@ async fn a_browser_gets_only_lasting_refusals_as_a_status() {
     unborn.launch(0);
     let full = ["[server]\nmax-watches = 1\n", "[caller-limits]\nstreams = 1\n"].map(start);
     for (target, status) in [("/watch", 400), ("/ks/none/watch?key=a", 404)] {
-        assert_eq!(connect(&full[0], target, "").status, status);
+        assert_eq!(connect(&full[0], BROWSER, target, "").status, status);
     }
     let open = |node| EventSource::open(node, TARGETS[0], "");
     let (first, _second) = tokio::join!(open(&full[0]), open(&full[1]));
@@ -83,7 +88,8 @@ async fn a_browser_gets_only_lasting_refusals_as_a_status() {
     ] {
         for target in TARGETS {
             for last_id in ["", &first.last_id] {
-                assert_eq!(turned_away(node, target, last_id, &[code]), last_id);
+                assert_eq!(turned_away(node, BROWSER, target, last_id, &[code]), last_id);
+                assert_eq!(connect(node, PROGRAM, target, last_id).status, status);
             }
             let to_program = node.http().request_with_headers("GET", target, &[ACCEPT], b"");
             assert_eq!(to_program.unwrap().status, status);
