@@ -24,13 +24,6 @@ const DEFAULT_TTL: Duration = Duration::from_secs(15);
 /// A shorter lease leaves no time to renew it; the plugin grants no longer one.
 const TTL: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(86_400);
 
-/// Any write to a lock's slot wakes all of its waiters. So each leaves a random gap between its queries,
-/// of up to the time that it has waited, and at most this.
-const LONGEST_GAP: Duration = Duration::from_secs(1);
-/// A lost race takes longer the more waiters run in it. The gap after it is up to this many times as long.
-const GAP_PER_RACE: u32 = 50;
-const LONGEST_GAP_AFTER_RACE: Duration = Duration::from_secs(5);
-
 /// The options of [`RaftKVClient::lock_with`].
 #[derive(Clone, Debug)]
 #[must_use = "options do nothing until they are passed to a lock"]
@@ -88,27 +81,17 @@ impl RaftKVClient {
         let left = || options.wait.saturating_sub(start.elapsed());
         // A query comes first, so that no command reaches another plugin.
         let mut seen = remote.look().await?;
-        let mut next_look = start;
         loop {
-            let round = Instant::now();
             let next: Result<Sighting> = match &seen.holder {
                 Some(holder) if left().is_zero() => {
                     return Err(Error::LockHeld { name: remote.name, owner: holder.owner.clone() });
                 }
-                Some(_) => {
-                    let gap = next_look.saturating_duration_since(Instant::now());
-                    tokio::time::sleep(gap.min(left())).await;
-                    let longest = start.elapsed().min(LONGEST_GAP);
-                    next_look = Instant::now() + longest.mul_f64(rand::random());
-                    remote.look_after(&seen, left()).await
-                }
+                Some(_) => remote.await_turn(&seen, left()).await,
                 None => match Lock::try_acquire(remote.clone(), options.clone()).await {
                     Ok(Some(lock)) => return Ok(lock),
-                    Ok(None) => {
-                        let longest = (round.elapsed() * GAP_PER_RACE).min(LONGEST_GAP_AFTER_RACE);
-                        tokio::time::sleep(longest.mul_f64(rand::random()).min(left())).await;
-                        remote.look().await
-                    }
+                    Ok(None) if left().is_zero() => remote.look().await,
+                    // The winner's lease is unknown, and probably as long as this one.
+                    Ok(None) => remote.await_turn(&seen, left().min(options.ttl)).await,
                     Err(error) => Err(error),
                 },
             };

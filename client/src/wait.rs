@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::FutureExt;
 use raft_kv_proto::v1::WaitRequest;
+use tonic::{Request, metadata::MetadataValue};
 
 use crate::{
     call::Probe,
@@ -35,7 +36,18 @@ impl RaftKVClient {
         after_index: u64,
         wait: Duration,
     ) -> Result<(Bytes, u64)> {
-        let (key, request) = (key.into_bytes(), request.into_bytes());
+        self.wait_for(key.into_bytes(), request.into_bytes(), None, after_index, wait).await
+    }
+
+    /// As [`wait`](Self::wait), but waits in turn for the response `awaited`. Older nodes ignore that.
+    pub(crate) async fn wait_for(
+        &self,
+        key: Bytes,
+        request: Bytes,
+        awaited: Option<&'static str>,
+        after_index: u64,
+        wait: Duration,
+    ) -> Result<(Bytes, u64)> {
         check_duration("wait", wait, Duration::ZERO..=LONGEST_WAIT)?;
         check_size(key.len() + request.len())?;
         let time = self.cluster.bind(self.cluster.request_timeout).await?;
@@ -48,7 +60,10 @@ impl RaftKVClient {
             // A retry waits for the rest of the time. To a node, 0 means its default.
             let wait_ms = wait.saturating_sub(start.elapsed()).as_millis().max(1) as u32;
             let (key, request, seat) = (key.clone(), request.clone(), node.long_calls.seat());
-            let request = WaitRequest { key, request, after_index, wait_ms };
+            let mut request = Request::new(WaitRequest { key, request, after_index, wait_ms });
+            if let Some(awaited) = awaited {
+                request.metadata_mut().insert("raftkv-await", MetadataValue::from_static(awaited));
+            }
             let mut machine = machine(heading.clone().over(&seat.channel));
             let answer = async move { machine.wait(request).await }.boxed();
             async move {

@@ -65,6 +65,34 @@ def test_lock_granted_to_a_cancelled_call_is_released(locks, proxy):
     asyncio.run(main())
 
 
+def test_waiters_are_woken_only_for_their_turn(locks, connect, proxy):
+    far, waits = connect(proxy.address).keyspace("locks"), threading.Semaphore(0)
+    proxy.on_request = lambda data: b"index=" in data and b"index=0" not in data and waits.release()
+    with ThreadPoolExecutor(10) as pool:
+        with locks.lock("line", ttl=600) as lock:
+            done = pool.map(lambda _: far.lock("line").release(), range(10))
+            assert all(waits.acquire(timeout=PATIENCE) for _ in range(10))
+            renew = {"op": "renew", "lock": "line", "token": lock.token, "ttl_ms": 600_000}
+            for _ in range(20):
+                locks.apply("line", json.dumps(renew))
+        list(done)
+    assert not all(waits.acquire(blocking=False) for _ in range(30))
+
+
+def test_unused_turns_pass_on(locks, proxy):
+    query, free = '{"op":"holder","lock":"idle"}', '{"holder":null}'
+    lock = locks.lock("idle", ttl=600)
+    _, index = locks.wait("idle", query)
+
+    async def main():
+        async with raftkv.AsyncClient(proxy.address) as db, asyncio.timeout(PATIENCE):
+            calls = (db.keyspace("locks")._wait("idle", query, index, 300, free) for _ in range(10))
+            *answers, _ = await asyncio.gather(*calls, asyncio.to_thread(lock.release))
+        assert {response for response, _ in answers} == {free.encode()}
+
+    asyncio.run(main())
+
+
 def test_close_ends_a_wait(locks, connect, proxy):
     db, waiting = connect(proxy.address), threading.Event()
     proxy.on_request = lambda data: b"POST" in data and b"index=0" not in data and waiting.set()

@@ -27,16 +27,10 @@ const LOST_AFTER = 0.8;
 /** The plugin's failure codes. */
 const HELD = 1;
 const NOT_HELD = 2;
+/** The answer to `holder` for a free lock. A node gives it to one waiter at a time. */
+const FREE = '{"holder":null}';
 /** Bounds the time for which a hung node delays a waiter. */
 const LONGEST_WAIT_MS = 15_000;
-/**
- * Any write to a lock's slot wakes all of its waiters. So each leaves a random gap between its queries,
- * of up to the time that it has waited, and at most this.
- */
-const LONGEST_GAP_MS = 1000;
-/** A lost race takes longer the more waiters run in it. The gap after it is up to this many times as long. */
-const GAP_PER_RACE = 50;
-const LONGEST_GAP_AFTER_RACE_MS = 5000;
 
 /** The timeout applies to each request, and the signal only until the lock is taken. */
 export interface LockOptions extends CallOptions {
@@ -58,6 +52,7 @@ class Remote {
 
   async look(after: bigint, waitMs: number, options: CallOptions): Promise<{ owner?: string; index: bigint }> {
     const query = pluginRequest("query", this.name, JSON.stringify({ op: "holder", lock: this.name }));
+    query.headers = { ...query.headers, "raftkv-await": FREE };
     try {
       const { response, index } = await this.channel.send(waiting(query, after, waitMs), options);
       const holder = (JSON.parse(String(response)) as { holder?: { owner: string } | null } | null)?.holder;
@@ -77,7 +72,10 @@ class Remote {
   async apply(command: object, expected: number, options: CallOptions): Promise<Buffer | undefined> {
     const request = pluginRequest("apply", this.name, stringify({ ...command, lock: this.name }) ?? "");
     try {
-      return await this.channel.send({ ...request, isDedicated: true }, options);
+      return await this.channel.send(
+        { ...request, isDedicated: true, lane: "token" in command ? "lease" : "" },
+        options,
+      );
     } catch (error) {
       if (error instanceof PluginError && error.pluginCode === expected) return undefined;
       throw error;
@@ -111,9 +109,7 @@ export async function acquire(channel: Channel, name: string, options: LockOptio
   checkName("name", name);
   checkName("owner", owner);
   const remote = new Remote(channel, name, whole("ttlMs", ttlMs, 1000, 86_400_000));
-  const start = performance.now();
-  let nextLook = start;
-  const end = start + (waitMs === Infinity ? waitMs : whole("waitMs", waitMs, 0));
+  const end = performance.now() + (waitMs === Infinity ? waitMs : whole("waitMs", waitMs, 0));
   const leftMs = () => Math.max(0, Math.floor(end - performance.now()));
   const scope = new Scope(channel.closed, options.signal);
   const call = { signal: scope.signal, timeoutMs };
@@ -124,17 +120,10 @@ export async function acquire(channel: Channel, name: string, options: LockOptio
     for (let failures = 0; seen.owner === undefined || leftMs() > 0;) {
       try {
         if (seen.owner === undefined) {
-          const sent = performance.now();
           taking = remote.take(owner, { timeoutMs });
           const lock = await scope.race(taking);
           if (lock) return lock;
-          const longest = Math.min((performance.now() - sent) * GAP_PER_RACE, LONGEST_GAP_AFTER_RACE_MS);
-          await scope.pause(Math.min(Math.random() * longest, leftMs()));
-          seen.index = 0n;
-        } else {
-          await scope.pause(Math.max(0, Math.min(nextLook - performance.now(), leftMs())));
-          const now = performance.now();
-          nextLook = now + Math.random() * Math.min(now - start, LONGEST_GAP_MS);
+          if (leftMs() === 0) seen.index = 0n;
         }
         seen = await remote.look(seen.index, Math.min(leftMs(), LONGEST_WAIT_MS), call);
       } catch (error) {

@@ -215,6 +215,17 @@ test("a lock is renewed, and is lost once renewals stop", async (t) => {
   await next.release();
 });
 
+test("a release wakes one waiter", async (t) => {
+  let calls = 0;
+  const counting = await front(t, ({ request, pass }) => {
+    if (/apply|query/.test(request.url)) calls++;
+    return pass();
+  });
+  const far = connect(t, counting).keyspace("locks");
+  await Promise.all(Array.from({ length: 30 }, async () => (await far.lock("line")).release()));
+  ok(calls < 30 * 10, `${calls} calls`);
+});
+
 test("a lock whose lease is gone is lost", async () => {
   const lock = await locks.lock("gone", { ttlMs: 3000 });
   await locks

@@ -169,10 +169,17 @@ class AsyncClient:
 
         Index 0 answers at once. The response may be unchanged, so call this in a loop.
         """
+        return await self._wait(key, query, after_index, wait)
+
+    async def _wait(
+        self, key: Data, query: Data, after_index: int, wait: float, awaited: str | None = None
+    ) -> Waited:
         index = integer("after_index", after_index, U64)
         seconds("wait", wait, 0, 300)
         request = self._query(key, query, {"after_index": str(index)})
         request.wait = wait if index else 0
+        if awaited:
+            request.headers["raftkv-await"] = awaited
         return await self._transport.call(
             request, lambda got: Waited(got.content, int(got.headers["raftkv-index"]))
         )

@@ -9,7 +9,6 @@ Invariants:
 import asyncio
 import json
 import os
-import random
 import threading
 from contextlib import suppress
 from time import monotonic
@@ -42,11 +41,8 @@ MAX_TTL_S = 86_400
 RENEWED_AFTER, LOST_AFTER = 1 / 3, 0.8
 # Bounds the time for which a hung node delays a waiter.
 LONGEST_WAIT_S = 15
-# Any write to a lock's slot wakes all of its waiters. So each leaves a random gap between its
-# queries, of up to the time that it has waited, and at most this.
-LONGEST_GAP_S = 1
-# A lost race takes longer the more waiters run in it. The gap after it is a multiple of that.
-GAP_PER_RACE, LONGEST_GAP_AFTER_RACE_S = 50, 5
+# The answer to `holder` for a free lock. A node gives it to one waiter at a time.
+FREE = '{"holder":null}'
 
 
 class Remote:
@@ -64,13 +60,14 @@ class Remote:
         command = json.dumps({"op": op, "lock": self.name, **fields})
         request = self._client._write("POST", "/apply/", self.name, command.encode())
         request.urgency = self.ttl / 2 if op == "renew" else self.transport.timeout
+        request.lane = "lease" if "token" in fields else ""
         return await self.transport.call(request, httpx.Response.json)
 
     async def holder(self, index: int = 0, wait: float = 0) -> tuple[str | None, int]:
-        """Returns the owner and an index, once the lock may have changed after `index`."""
+        """Returns the owner and an index, at this waiter's turn or after `wait`."""
         query = json.dumps({"op": "holder", "lock": self.name})
         try:
-            response, index = await self._client.wait(self.name, query, index, wait=wait)
+            response, index = await self._client._wait(self.name, query, index, wait, FREE)
             lease = json.loads(response)["holder"]
             return lease and lease["owner"], index
         except InvalidArgument:
@@ -86,28 +83,18 @@ class Remote:
             ) from None
 
     async def lock(self, wait: float) -> "AsyncLock":
-        start = next_look = monotonic()
-        deadline, backoff = start + wait, pauses()
+        deadline, backoff = monotonic() + wait, pauses()
         # A query comes first, so that no command reaches another plugin.
         owner, index = await self.holder()
         while True:
-            left = deadline - monotonic()
             try:
                 if owner is None:
-                    sent = monotonic()
                     if lock := await AsyncLock._try(self):
                         return lock
-                    longest = min((monotonic() - sent) * GAP_PER_RACE, LONGEST_GAP_AFTER_RACE_S)
-                    await asyncio.sleep(min(random.uniform(0, longest), deadline - monotonic()))
-                    owner, index = await self.holder()
-                elif left > 0:
-                    await asyncio.sleep(min(next_look - monotonic(), left))
-                    now = monotonic()
-                    next_look = now + random.uniform(0, min(now - start, LONGEST_GAP_S))
-                    left = max(0, deadline - now)
-                    owner, index = await self.holder(index, min(left, LONGEST_WAIT_S))
-                else:
+                elif monotonic() >= deadline:
                     raise LockHeld(f"{owner} holds the lock {self.name!r}")
+                left = max(0, deadline - monotonic())
+                owner, index = await self.holder(index if left else 0, min(left, LONGEST_WAIT_S))
             except TRANSIENT:
                 if monotonic() >= deadline:
                     raise

@@ -4,6 +4,7 @@
 //! linearizable query. The index that it returns was applied before that query began. So a caller who
 //! passes it back may see a state twice, and never misses the latest one.
 
+mod lines;
 mod polls;
 
 use std::{sync::Arc, time::Duration};
@@ -18,6 +19,7 @@ use super::{
     CallOptions, Consistency, RequestKind, RequestRouter, ServiceError, caller::ending_before,
 };
 use crate::{bounds::Bound, storage::Slot};
+use lines::{Lines, Turn};
 use polls::Polls;
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(30);
@@ -32,12 +34,13 @@ pub struct WaitFront {
     router: Arc<RequestRouter>,
     room: Arc<Budget>,
     polls: Polls,
+    lines: Lines,
 }
 
 impl WaitFront {
     pub fn new(router: Arc<RequestRouter>) -> Self {
         let room = Budget::new(router.admission.limits.node_request_bytes / ROOM_DIVISOR);
-        WaitFront { router, room, polls: Polls::default() }
+        WaitFront { router, room, polls: Polls::default(), lines: Lines::default() }
     }
 
     /// Answers a query once the key's slot has changed after an index, or the wait is over; at once
@@ -57,26 +60,92 @@ impl WaitFront {
         let (admission, wait) = (&self.router.admission, wait.unwrap_or(DEFAULT_WAIT));
         // The leader may change during the wait.
         let options = CallOptions { direct: false, ..options };
-        let room = admission.admitted(self.admit(key, &request, wait, options))?;
+        let room = admission.admitted(self.admit(key, &request, 0, wait, options))?;
         let until = Instant::now() + ending_before(options.deadline, wait);
+        let index = self.index_unless_stopped(key, after_index, until, options).await?;
+        drop(room);
+        Ok((self.query(key, request, options).await?, index))
+    }
+
+    /// As [`wait`](Self::wait), but goes on waiting until the response is `awaited`, if that is given.
+    /// This node's callers with the same key, request and `awaited` get it one at a time.
+    ///
+    /// # Errors
+    /// As [`wait`](Self::wait).
+    pub async fn wait_for(
+        &self,
+        key: &[u8],
+        request: Bytes,
+        awaited: Option<Bytes>,
+        after_index: u64,
+        wait: Option<Duration>,
+        options: CallOptions,
+    ) -> Result<(Bytes, u64), ServiceError> {
+        let Some(awaited) = awaited.filter(|_| after_index > 0) else {
+            return self.wait(key, request, after_index, wait, options).await;
+        };
+        let (admission, wait) = (&self.router.admission, wait.unwrap_or(DEFAULT_WAIT));
+        let options = CallOptions { direct: false, ..options };
+        let line_bytes = key.len() + request.len() + awaited.len();
+        let _room = admission.admitted(self.admit(key, &request, line_bytes, wait, options))?;
+        admission.admitted(self.authorized_slot(key, options))?;
+        let until = Instant::now() + ending_before(options.deadline, wait);
+        let subject = [Bytes::copy_from_slice(key), request.clone(), awaited.clone()];
+        let line = self.lines.join((options.keyspace, subject));
+        // When the node stops, each waiter fails at the front and so lets the next one in.
+        let mut front = timeout_at(until, line.front.lock()).await.ok();
+        let mut previous = front.as_deref_mut().and_then(Option::take);
+        let mut index = previous.map_or(after_index, |turn| turn.index.max(after_index));
+        loop {
+            let latest = previous.map_or(until, |turn| turn.ends.min(until));
+            index = self.index_unless_stopped(key, index, latest, options).await?;
+            let response = self.query(key, request.clone(), options).await?;
+            if response == awaited
+                && let Some(turn) = front.as_deref_mut()
+            {
+                *turn = Some(Turn::after(previous, index));
+                return Ok((response, index));
+            }
+            if Instant::now() >= until {
+                return Ok((response, index));
+            }
+            previous = None;
+        }
+    }
+
+    async fn query(
+        &self,
+        key: &[u8],
+        request: Bytes,
+        options: CallOptions,
+    ) -> Result<Bytes, ServiceError> {
+        // Boxed, so that a waiter does not hold its large future.
+        Box::pin(self.router.query(key, request, Consistency::Linearizable, options)).await
+    }
+
+    async fn index_unless_stopped(
+        &self,
+        key: &[u8],
+        after: u64,
+        until: Instant,
+        options: CallOptions,
+    ) -> Result<u64, ServiceError> {
+        let admission = &self.router.admission;
         let index = tokio::select! {
-            index = self.next_index(key, after_index, until, options) => index,
+            index = self.next_index(key, after, until, options) => index,
             () = admission.stopped() => {
                 let reason = RequestError::Stopping.to_string();
                 Err(ServiceError::ShardUnavailable { shard: String::new(), reason })
             }
         };
-        let index = admission.admitted(index)?;
-        drop(room);
-        // Boxed, so that a waiter does not hold its large future.
-        let query = Box::pin(self.router.query(key, request, Consistency::Linearizable, options));
-        Ok((query.await?, index))
+        admission.admitted(index)
     }
 
     fn admit(
         &self,
         key: &[u8],
         request: &[u8],
+        line_bytes: usize,
         wait: Duration,
         options: CallOptions,
     ) -> Result<Permit, ServiceError> {
@@ -89,7 +158,7 @@ impl WaitFront {
             return Err(ServiceError::invalid("wait", &limit, &message));
         }
         self.router.meta.level().require(FeatureLevel::PLATFORM, "a waiting query")?;
-        let bytes = key.len() + request.len() + OVERHEAD_BYTES;
+        let bytes = key.len() + request.len() + line_bytes + OVERHEAD_BYTES;
         let room = self.room.take_for(Tenant(options.keyspace.0), bytes);
         room.ok_or_else(|| ServiceError::of_bound(Bound::NodeRequestBytes))
     }

@@ -50,10 +50,13 @@ impl StateMachine for StateMachineApi {
         request: Request<v1::WaitRequest>,
     ) -> Result<Response<v1::WaitResponse>, Status> {
         let call = call_of(&request);
+        let awaited = request.metadata().get("raftkv-await");
+        let awaited = awaited.map(|value| Bytes::copy_from_slice(value.as_encoded_bytes()));
         let v1::WaitRequest { key, request, after_index, wait_ms } = request.into_inner();
         // The fields share the buffer of their message, which unknown fields can make far longer.
         let [key, request] = [key, request].map(|field| Bytes::copy_from_slice(&field));
-        let answer = self.waits.wait(&key, request, after_index, interval(wait_ms), call).await;
+        let answer =
+            self.waits.wait_for(&key, request, awaited, after_index, interval(wait_ms), call).await;
         let (response, index) = answer.map_err(status_of)?;
         Ok(Response::new(v1::WaitResponse { response, index }))
     }

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{bounds::Bound, service::Consistency};
 
+const AWAIT_HEADER: HeaderName = HeaderName::from_static("raftkv-await");
 const INDEX_HEADER: HeaderName = HeaderName::from_static("raftkv-index");
 
 #[derive(utoipa::OpenApi)]
@@ -64,7 +65,10 @@ struct LongPoll {
 /// Runs the body as a query of the plugin, on the shard that owns the key.
 #[utoipa::path(
     post, path = "/query/{key}", tag = "state machine",
-    params(Key, Freshness, LongPoll),
+    params(
+        Key, Freshness, LongPoll,
+        ("raftkv-await" = Option<String>, Header, nullable = false, description = "The response that a long poll waits for, in turn with equal polls."),
+    ),
     request_body(content = RawBytes, content_type = "application/octet-stream"),
     responses(
         (
@@ -78,6 +82,7 @@ async fn query(State(Fronts(parts)): State<Fronts>, Key(key): Key, request: Requ
     let (head, body) = request.into_parts();
     let consistency = Freshness::of(&head.uri)?;
     let LongPoll { after_index, wait } = parameters(&head.uri)?;
+    let awaited = head.headers.get(AWAIT_HEADER).map(|value| value.as_bytes().to_vec().into());
     let wait = wait.map(|text| duration("wait", &text)).transpose()?;
     let call = call_of(&head.extensions);
     drop(head);
@@ -90,7 +95,8 @@ async fn query(State(Fronts(parts)): State<Fronts>, Key(key): Key, request: Requ
     if consistency == Consistency::Stale {
         return Err(ApiError::bad_request("a long poll is linearizable: leave stale out"));
     }
-    let answer = parts.waits.wait(&key, request, after_index.unwrap_or(0), wait, call).await;
+    let answer =
+        parts.waits.wait_for(&key, request, awaited, after_index.unwrap_or(0), wait, call).await;
     let (response, index) = answer.map_err(ApiError::of_any_plugin)?;
     Ok(([(INDEX_HEADER, index)], RawBytes(response)).into_response())
 }

@@ -146,7 +146,30 @@ async fn contend(sizes: [u64; 2]) {
             .await;
         let (each, seconds) = ((calls() - before) / size as f64, start.elapsed().as_secs_f64());
         println!("{size} waiters: {each} calls each in {seconds} s");
-        // Two rounds a second, of up to three calls, and more in the first second.
-        assert!(each < 40.0 + 6.0 * seconds);
+        // A waiter also renews its wait every 10 to 15 s.
+        assert!(each < 9.0 + seconds / 5.0);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_locks_of_the_slot_do_not_cost_a_query_of_every_waiter() {
+    let locks = Plugin::start("lock").await;
+    let acquire =
+        |lock: &str| json!({"op": "acquire", "lock": lock, "owner": "ann", "ttl_ms": HOUR_MS});
+    let token = &locks.apply(acquire("door")).await["token"];
+    let waiters =
+        (0..100).map(async |_| locks.client.lock("door").await.unwrap().release().await.unwrap());
+    let others = async {
+        let (before, start) = (locks.metric("queries", &[]), Instant::now());
+        for number in 0..30 {
+            locks.apply(acquire(&number.to_string())).await;
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        let queries = locks.metric("queries", &[]) - before;
+        // A few for each write, and one of each waiter for every 30 s.
+        let most = 3 * 30 + 100 * (1 + start.elapsed().as_secs() / 30);
+        assert!(queries <= most as f64, "{queries}");
+        locks.apply(json!({"op": "release", "lock": "door", "token": token})).await;
+    };
+    tokio::join!(join_all(waiters), others);
 }
