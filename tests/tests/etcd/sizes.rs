@@ -1,6 +1,6 @@
 //! The plugin's fuel at its limits, and among many keys.
 
-use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
+use etcd_client::{Compare, CompareOp, DeleteOptions, PutOptions, Txn, TxnOp};
 use futures::future::join_all;
 use raft_kv_tests::Metrics;
 
@@ -49,4 +49,32 @@ async fn a_key_with_a_lease_costs_the_same_among_many() {
     }
     println!("grant, put and revoke: {costs:?}");
     assert!(costs[1] < 1.5 * costs[0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_longest_ranges_and_leases_fit_the_default_fuel() {
+    let rows = [(20_000, false, false), (8_900, true, false), (8_900, true, true)];
+    join_all(rows.map(async |(count, is_leased, revokes)| {
+        let node = node();
+        let mut client = connect(etcd_address(&node)).await;
+        let lease = if is_leased { client.lease_grant(3600, None).await.unwrap().id() } else { 0 };
+        let options = PutOptions::new().with_lease(lease);
+        let key = |number: i64| format!("k{number:031}");
+        let put = |n| TxnOp::put(key(n), vec![1; 1024], Some(options.clone()));
+        for first in (0..count).step_by(100) {
+            let puts = Vec::from_iter((first..first + 100).map(&put));
+            client.txn(Txn::new().and_then(puts)).await.unwrap();
+        }
+        let values = Compare::value("k", CompareOp::NotEqual, "other").with_range(key(5000));
+        for compare in [Compare::version("k", CompareOp::Equal, 1).with_prefix(), values] {
+            assert!(client.txn(Txn::new().when([compare])).await.unwrap().succeeded());
+        }
+        if revokes {
+            client.lease_revoke(lease).await.unwrap();
+        }
+        let deleted = client.delete("k", Some(DeleteOptions::new().with_prefix())).await;
+        let deleted = deleted.unwrap_or_else(|error| panic!("{count} keys: {error}")).deleted();
+        assert_eq!(deleted, if revokes { 0 } else { count });
+    }))
+    .await;
 }

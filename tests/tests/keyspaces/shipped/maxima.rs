@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use raft_kv_client::WatchOptions;
+use raft_kv_client::{Atomic, WatchOptions};
 use serde_json::json;
 
 use super::{HOUR_MS, Plugin};
@@ -111,6 +111,37 @@ async fn atomic_batches_with_ttls_reach_the_size_of_a_put() {
             });
             puts.send().await.unwrap_or_else(|error| panic!("{count} of {key_len}: {error}"));
         }
-        keys().fold(kv.client.atomic(), raft_kv_client::Atomic::delete).send().await.unwrap();
+        keys().fold(kv.client.atomic(), Atomic::delete).send().await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_atomic_batch_fits_within_its_bound_and_gets_advice_beyond_the_fuel() {
+    let kv = Plugin::start("kv").await;
+    let (client, ttl) = (&kv.client, Duration::from_millis(HOUR_MS));
+    for (count, key_len, value_len) in [(1, 4, 8 << 20), (5000, 4, 1680), (5000, 1680, 1)] {
+        let keys = || (0..count).map(|number| format!("{number:\0>key_len$}"));
+        let put = |all: Atomic, key| all.put_with_ttl(key, vec![b'1'; value_len], ttl);
+        for _ in 0..2 {
+            keys().fold(client.atomic(), put).send().await.unwrap();
+        }
+        keys().fold(client.atomic(), Atomic::get).send().await.unwrap();
+        if value_len == 1 {
+            keys()
+                .fold(client.atomic(), |all, key| all.increment(key, i64::MIN))
+                .send()
+                .await
+                .unwrap();
+        }
+        keys().fold(client.atomic(), Atomic::delete).send().await.unwrap();
+    }
+    let longest = || (0..100_000).fold(client.atomic(), |all, n| all.put(n.to_string(), "v"));
+    let refused = longest().send().await.unwrap_err().to_string();
+    assert_eq!(refused.matches("split the atomic batch").count(), 1, "{refused}");
+    assert!(client.get("0").await.unwrap().is_none());
+    kv.run(&format!(
+        "plugin activate kv {} --fuel 400000000",
+        raft_kv_tests::shipped_version("kv")
+    ));
+    longest().send().await.unwrap();
 }
