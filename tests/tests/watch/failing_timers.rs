@@ -32,7 +32,7 @@ async fn fired_ms(client: &RaftKVClient, key: &'static str, name: &str) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a compiler for wasm32: make test runs it if there is one"]
 async fn healthy_timers_overtake_a_backlog_of_retries() {
-    const FAILING: usize = 1100;
+    const FAILING: usize = 3000;
     let node = reminders().start();
     let client = &node.client().await;
     let set = |at| async move {
@@ -48,7 +48,7 @@ async fn healthy_timers_overtake_a_backlog_of_retries() {
     client.apply("{a}good", "next 0").await.unwrap();
     let fired_ms = fired_ms(client, "{a}good", "next").await;
     let is_overtaken =
-        |timer: &&Value| timer["next_attempt_unix_ms"].as_u64() < Some(fired_ms - 1000);
+        |timer: &&Value| timer["next_attempt_unix_ms"].as_u64() < Some(fired_ms - 100);
     assert!(timers(&node, "list").iter().filter(is_overtaken).count() > 0);
 
     assert_eq!(timers(&node, "drop {a}bad").len(), FAILING);

@@ -250,7 +250,7 @@ impl AdminFront {
         let failing = Vec::from_iter(failing.map(|(shard, _)| shard.name.as_str())).join(", ");
         let warning = format!(
             "a timer or a gradual step has failed on {failing} since the last activation, and may \
-             be stuck: see `raft-kv-client plugin logs`"
+             be stuck: see `raft-kv-client plugin logs` and `timer list`"
         );
         let closed =
             RestoreMark::closes(entry.quota.max_rate).then(|| RestoreMark::WARNING.to_owned());

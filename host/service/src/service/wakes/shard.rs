@@ -155,7 +155,9 @@ impl ShardWaker {
         }
         // The estimate is too high while the clocks disagree. The plugin then asks for the same time again.
         let early = Duration::from_millis(first.time_ms.saturating_sub(shard.applied().time_ms));
-        early.min(LONG_RETRY).max(INTERVAL.saturating_sub(began.elapsed()))
+        // Each failing timer takes an entry, so only the budget paces those.
+        let interval = if due.iter().any(|wake| wake.is_retry) { Duration::ZERO } else { INTERVAL };
+        early.min(LONG_RETRY).max(interval.saturating_sub(began.elapsed()))
     }
 
     /// Gives the commands that were proposed for these slots, and their outcomes.
