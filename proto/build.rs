@@ -27,6 +27,7 @@ const VIEWS: &[&str] = &[
     "ActiveShard",
     "ClockStatus",
     "FailedReplica",
+    "KeyspaceBacklog",
     "LevelStatus",
     "NodeInfo",
     "PluginInfo",
@@ -53,8 +54,9 @@ const VIEW_FIELDS: &[(&str, &str)] = &[
 const UNLESS_EMPTY: &str = r#"skip_serializing_if = "String::is_empty""#;
 
 fn main() -> Result<()> {
-    let files = ["kv", "state_machine", "objects", "timers", "admin", "cuts", "raft_service"]
-        .map(|name| format!("raftkv/v1/{name}.proto"));
+    let files =
+        ["kv", "state_machine", "objects", "timers", "outbox", "admin", "cuts", "raft_service"]
+            .map(|name| format!("raftkv/v1/{name}.proto"));
     println!("cargo:rerun-if-changed=proto");
 
     // The imported file belongs to another crate, whose folder a packaged crate cannot reach.
@@ -71,12 +73,21 @@ fn main() -> Result<()> {
         "FailingTimer",
         "FailingTimersRequest",
         "FailingTimersResponse",
+        "OutboxRequest",
+        "OutboxResponse",
+        "OutboxMessage",
+        "BacklogsRequest",
+        "BacklogsResponse",
+        "KeyspaceBacklog",
         "TakeCutRequest",
         "TakeCutResponse",
         "CutModule",
         "GetLeaderZoneRequest",
         "SetLeaderZoneRequest",
         "LeaderZoneResponse",
+        "GrantRequest",
+        "ListGrantsRequest",
+        "GrantsResponse",
         "ReadCutRequest",
         "CutLeaseRequest",
         "CutLeaseResponse",

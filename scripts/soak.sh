@@ -8,6 +8,7 @@
 #   keyspaces  the same with five plugins, swaps and deleted keyspaces (tests/tests/keyspaces/chaos.rs)
 #   watch      50 watchers through faults, shard changes and swaps (tests/tests/watch/chaos.rs)
 #   strain     failing timers, a full queue and contended locks through faults (tests/tests/watch/strain.rs)
+#   shop       the example shop through faults, shard changes and swaps (tests/tests/tools/shop_chaos.rs)
 #   sim        the simulator, one seed after the other, from SEED on
 #
 # Exit codes: 0 passed, 1 failed, 2 bad usage.
@@ -15,7 +16,7 @@ set -eu
 
 cd "$(dirname "$0")/.."
 usage() {
-    echo "usage: scripts/soak.sh disasters|chaos|keyspaces|watch|strain|sim SECONDS [SEED]" >&2
+    echo "usage: scripts/soak.sh disasters|chaos|keyspaces|watch|strain|shop|sim SECONDS [SEED]" >&2
     exit 2
 }
 
@@ -31,12 +32,13 @@ trap 'rm -f "$log"' EXIT
 result=passed
 
 case $name in
-    disasters | chaos | keyspaces | watch | strain)
+    disasters | chaos | keyspaces | watch | strain | shop)
         variable=RAFTKV_TEST_CHAOS suite=$name
         [ "$name" != disasters ] || variable=RAFTKV_TEST_DISASTERS
         case $name in
             keyspaces | watch) set -- chaos:: ;;
             strain) suite='watch' && set -- --ignored strain:: ;;
+            shop) suite='tools' && set -- --ignored shop_chaos:: ;;
             *) set -- ;;
         esac
         env "$variable=$seconds" "RAFTKV_TEST_SEED=$seed" \

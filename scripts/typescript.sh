@@ -54,6 +54,8 @@ lint() {
     mkdir -p "$copy/examples"
     cp -R sdk/typescript/src sdk/typescript/builder sdk/typescript/testing sdk/typescript/*.js* "$copy"
     cp plugins/seats-ts/src/index.ts "$copy/examples/seats.ts"
+    cp plugins/shop-ts/src/index.ts "$copy/examples/shop.ts"
+    cp tests/tests/tools/typescript/messages/probe.ts "$copy/examples/messages.ts"
     cp host/plugin-tool/src/template/typescript/index.ts.txt "$copy/examples/template.ts"
     cp tests/tests/tools/typescript/probe.ts tests/tests/tools/typescript/state.ts "$copy/examples"
     cd "$copy"

@@ -5,6 +5,7 @@
 
 mod backup;
 mod change;
+mod grants;
 mod join_token;
 mod keyspace;
 mod level;
@@ -38,6 +39,7 @@ use crate::{
 
 pub use backup::ShardStream;
 pub use change::Change;
+pub use grants::{Grantee, Grants};
 pub use join_token::JoinToken;
 pub use keyspace::{CreatedKeyspace, NewKeyspace, Quota};
 pub use plugin::{Activation, PluginDetails, Upload};

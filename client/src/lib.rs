@@ -84,6 +84,7 @@ mod lock;
 mod object_type;
 mod objects;
 mod operation;
+mod outbox;
 mod pipeline;
 mod proxy;
 mod request;
@@ -102,9 +103,9 @@ mod wait;
 mod watch;
 
 pub use admin::{
-    Activation, ActivationPreview, Admin, Change, ClusterState, CreatedKeyspace, JoinToken,
-    NewKeyspace, PluginDetails, Quota, RebuildPreview, Rollback, ShardCheck, ShardStream,
-    TimeChange, Upload,
+    Activation, ActivationPreview, Admin, Change, ClusterState, CreatedKeyspace, Grantee, Grants,
+    JoinToken, NewKeyspace, PluginDetails, Quota, RebuildPreview, Rollback, ShardCheck,
+    ShardStream, TimeChange, Upload,
 };
 pub use atomic::{Atomic, AtomicOutcome};
 pub use client::{ClientBuilder, RaftKVClient};
@@ -125,8 +126,9 @@ pub use raft_kv_proto::v1::{
     StatusResponse, plugin_error::Kind as PluginErrorKind,
 };
 pub use raft_kv_proto::v1::{
-    DescribeObjectsResponse, FailingTimer, FailingTimersRequest, FailingTimersResponse,
-    ListObjectsResponse, PluginLogLine, PluginLogsResponse, ShowObjectRequest,
+    BacklogsResponse, DescribeObjectsResponse, FailingTimer, FailingTimersRequest,
+    FailingTimersResponse, KeyspaceBacklog, ListObjectsResponse, OutboxMessage, OutboxRequest,
+    OutboxResponse, PluginLogLine, PluginLogsResponse, ShowObjectRequest,
 };
 pub use raft_kv_tls::{ClientTls, TlsError};
 pub use scan::{Scan, ScanStream};

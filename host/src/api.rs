@@ -9,6 +9,7 @@ mod http;
 mod idempotency;
 mod log_level;
 mod operation;
+mod outbox;
 mod watch;
 
 use std::{io, sync::Arc};

@@ -27,6 +27,7 @@ pub use auth::Auth;
 pub(crate) use auth::Pass;
 pub(crate) use class::{acts_on_keyspace, is_grpc};
 pub(crate) use connection::{Claim, EtcdPort, Listener, accept};
+pub(crate) use follow::{Cause, Followed, Follower};
 pub(crate) use keyspace::{KeyspaceInPath, call_of};
 pub use limits::{
     ServerLimits,

@@ -7,6 +7,7 @@ mod checks;
 mod disk;
 #[cfg(test)]
 mod documented;
+mod endpoints;
 mod error;
 mod format;
 mod founding;
@@ -52,6 +53,7 @@ pub use crate::{
 pub use checks::check as check_config;
 use disk::{Disks, Watched};
 pub use disk::{usual_log_bytes, usual_storage};
+pub use endpoints::EndpointsFile;
 pub use error::NodeError;
 use founding::PluginFile;
 pub use identity::IdentityError;
@@ -284,6 +286,12 @@ impl Node {
     /// [`Node::serve`].
     pub fn await_restore(&self) {
         self.parts.routing.await_restore();
+    }
+
+    /// Lets plugins call the file's endpoints, and reloads it when it changes. Call it once, before
+    /// [`Node::serve`].
+    pub fn follow_endpoints(&self, file: EndpointsFile) -> Result<(), NodeError> {
+        file.follow(self.parts.router.endpoints()).map_err(NodeError::Server)
     }
 
     /// Where the node listens.

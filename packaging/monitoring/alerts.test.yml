@@ -256,6 +256,30 @@ tests:
           - exp_labels: { job: raftkv, severity: warning }
             exp_annotations:
               summary: "Timers keep failing, and are parked. See `timer list --parked`, then retry or drop them."
+  - name: late messages and dead letters
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_outbox_oldest_age_seconds{job="raftkv", instance="a", keyspace="shop"}', values: 0+60x20 0x10 }
+      - { series: 'raftkv_outbox_oldest_age_seconds{job="raftkv", instance="a", keyspace="busy"}', values: 2x30 }
+      - { series: 'raftkv_outbox_dead_letters{job="raftkv", instance="a", keyspace="shop"}', values: 0x10 3x10 0x10 }
+      - { series: 'raftkv_outbox_dead_letters{job="raftkv", instance="b", keyspace="shop"}', values: 0x30 }
+    alert_rule_test:
+      - { alertname: RaftKVMessagesLate, eval_time: 4m }
+      - alertname: RaftKVMessagesLate
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: raftkv, keyspace: shop, severity: warning }
+            exp_annotations:
+              summary: "Messages of the keyspace shop have waited for over 5 minutes. `status` and `outbox list` say why."
+      - { alertname: RaftKVMessagesLate, eval_time: 25m }
+      - { alertname: RaftKVDeadLetters, eval_time: 4m }
+      - alertname: RaftKVDeadLetters
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: raftkv, keyspace: shop, severity: warning }
+            exp_annotations:
+              summary: "The keyspace shop has dead letters. See `outbox list --dead`, then retry or drop them."
+      - { alertname: RaftKVDeadLetters, eval_time: 25m }
   - name: a clock that is behind
     interval: 1m
     input_series:
@@ -295,6 +319,19 @@ tests:
           - exp_labels: { job: raftkv, instance: a, severity: warning }
             exp_annotations:
               summary: "a cannot use its users file, so revocations are not in force. Its log has the fault."
+  - name: an endpoints file that cannot be used
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_endpoints_file_stale{job="raftkv", instance="a"}', values: 1x30 }
+      - { series: 'raftkv_endpoints_file_stale{job="raftkv", instance="b"}', values: 0x30 }
+    alert_rule_test:
+      - { alertname: RaftKVEndpointsFileStale, eval_time: 0m }
+      - alertname: RaftKVEndpointsFileStale
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a cannot use its endpoints file, and would not start with it. Its log has the fault."
   - name: a certificate that expires soon
     interval: 1m
     input_series:

@@ -121,6 +121,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Timers keep failing, and are parked. See `timer list --parked`, then retry or drop them."
+      - alert: RaftKVMessagesLate
+        expr: max by (job, keyspace) (raftkv_outbox_oldest_age_seconds) > 300
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Messages of the keyspace {{ $labels.keyspace }} have waited for over 5 minutes. `status` and `outbox list` say why."
+      - alert: RaftKVDeadLetters
+        expr: sum by (job, keyspace) (raftkv_outbox_dead_letters) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The keyspace {{ $labels.keyspace }} has dead letters. See `outbox list --dead`, then retry or drop them."
       - alert: RaftKVClockSkew
         expr: abs(raftkv_clock_offset_seconds) > 0.5
         for: 5m
@@ -139,6 +151,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot use its users file, so revocations are not in force. Its log has the fault."
+      - alert: RaftKVEndpointsFileStale
+        expr: raftkv_endpoints_file_stale == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its endpoints file, and would not start with it. Its log has the fault."
       - alert: RaftKVCertificateExpires
         expr: min by (job, instance) (raftkv_tls_expiry_timestamp_seconds) - time() < 14 * 86400
         for: 5m

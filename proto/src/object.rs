@@ -26,7 +26,7 @@ pub fn method_call(method: &str, arguments: &[u8]) -> Bytes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ObjectError<'a> {
-    /// Its HTTP status: 400, 403, 404, 409, 412 or 500.
+    /// Its HTTP status: 400, 403, 404, 409, 412 or 500; or 429 for `outbox_full`.
     pub status: u16,
     /// Its name for programs, such as `not_found` or one of the plugin's own.
     pub name: &'a str,
@@ -39,10 +39,7 @@ impl<'a> ObjectError<'a> {
     pub fn of(code: u32, message: &'a str) -> Option<Self> {
         let status = u16::try_from(code.checked_sub(FIRST_CODE)?).ok()?;
         let (name, message) = message.split_once(": ")?;
-        matches!(status, 400 | 403 | 404 | 409 | 412 | 500).then_some(Self {
-            status,
-            name,
-            message,
-        })
+        matches!((status, name), (400 | 403 | 404 | 409 | 412 | 500, _) | (429, "outbox_full"))
+            .then_some(Self { status, name, message })
     }
 }

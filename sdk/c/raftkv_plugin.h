@@ -62,6 +62,12 @@ RAFTKV_STATIC_ASSERT(sizeof(void *) == 4, "plugins are built for wasm32");
 /* Optional, with a layout only: the other plugins whose data this one accepts, such as "kv,notes". */
 #define RAFTKV_TAKES_OVER(names) RAFTKV_MANIFEST("takes-over=" names "\\n")
 
+/* Optional, from feature level 4: the number of slots of a new keyspace, a literal such as "1". */
+#define RAFTKV_SLOTS(count) RAFTKV_MANIFEST("slots=" count "\\n")
+
+/* Optional, from feature level 4: "kv" or "etcd". Nodes serve the plugin through that API. */
+#define RAFTKV_PROTOCOL(name) RAFTKV_MANIFEST("protocol=" name "\\n")
+
 /* Optional: a command may run on the memory that earlier ones left. That is faster, but replicas differ
  * if anything left there reaches a result. */
 #define RAFTKV_REUSE_INSTANCES() RAFTKV_MANIFEST("instances=reuse\\n")
@@ -95,6 +101,32 @@ RAFTKV_STATIC_ASSERT(sizeof(void *) == 4, "plugins are built for wasm32");
 #define RAFTKV_MAX_CALLER_LEN UINT32_C(64)
 /* No configuration is longer. */
 #define RAFTKV_MAX_CONFIG_LEN UINT32_C(4096)
+
+/* The key, payload, sending key and token of one message. */
+#define RAFTKV_MAX_MESSAGE_LEN (UINT32_C(256) * 1024)
+
+/* The kinds of raftkv_send. */
+#define RAFTKV_TO_OWN_KEYSPACE UINT32_C(0)
+#define RAFTKV_TO_KEYSPACE UINT32_C(1)
+#define RAFTKV_TO_ENDPOINT UINT32_C(2)
+
+/* Its results. */
+#define RAFTKV_SENT 0
+#define RAFTKV_OUTBOX_FULL 1
+#define RAFTKV_MESSAGE_TOO_LARGE 2
+#define RAFTKV_INVALID_DESTINATION 3
+#define RAFTKV_TOO_MANY_DESTINATIONS 4
+
+/* The first byte of raftkv_origin. */
+#define RAFTKV_ORIGIN_OWN_KEYSPACE 1
+#define RAFTKV_ORIGIN_KEYSPACE 2
+#define RAFTKV_ORIGIN_CALLBACK 3
+
+/* The second byte of a callback's. Only a refused message certainly had no effect. */
+#define RAFTKV_OUTCOME_DONE 0
+#define RAFTKV_OUTCOME_ANSWER_NOT_KEPT 1
+#define RAFTKV_OUTCOME_REFUSED 2
+#define RAFTKV_OUTCOME_UNKNOWN 3
 
 /* How much a line of the log matters. */
 #define RAFTKV_LOG_ERROR UINT32_C(0)
@@ -216,6 +248,19 @@ RAFTKV_IMPORT(is_wake) int32_t raftkv_is_wake(void);
  * It requires feature level 3. */
 RAFTKV_IMPORT(emit)
 void raftkv_emit(const void *topic, uint32_t topic_len, const void *data, uint32_t data_len);
+
+/* Sends a message to a routing key, or a request to an endpoint, if the command succeeds. to is empty for the
+ * own keyspace, from is a routing key of the running slot, and an empty token asks for no callback. Nothing is
+ * sent unless it gives RAFTKV_SENT. Not in queries or migrate. It requires feature level 4. */
+RAFTKV_IMPORT(send) __attribute__((warn_unused_result))
+int32_t raftkv_send(uint32_t kind, const char *to, uint32_t to_len, const void *key, uint32_t key_len,
+                    const void *payload, uint32_t payload_len, const void *from, uint32_t from_len,
+                    const void *token, uint32_t token_len);
+
+/* The source of a message or callback: a size, or RAFTKV_NONE for any other call. After the first byte, a
+ * message has a uint8_t length, its keyspace's name, and the sending key. A callback has the outcome's byte, a
+ * uint32_t code, a uint32_t length, the token, and the data, without padding. It requires feature level 4. */
+RAFTKV_IMPORT(origin) int64_t raftkv_origin(void *buf, uint32_t cap);
 
 /* The shard's setting for the fuel of one command. It requires feature level 3. */
 RAFTKV_IMPORT(fuel_limit) uint64_t raftkv_fuel_limit(void);

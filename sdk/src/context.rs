@@ -141,7 +141,7 @@ impl<'h> QueryContext<'h> {
     /// replica. The node takes it from the user's token or certificate, so a client cannot choose it.
     ///
     /// `None` must get the least rights. It stands for a node without users, a migration, a timer,
-    /// and a scan of the `Kv` service.
+    /// a message, a callback, and a scan of the `Kv` service.
     ///
     /// Only the commands of a plugin that calls this carry their callers in the log. Such a plugin
     /// requires a cluster at feature level 2.

@@ -7,6 +7,7 @@
 use std::marker::PhantomData;
 
 use crate::context::{Level, Place};
+use crate::mail::Message;
 use crate::scan::ScanRange;
 use crate::{Buffer, Failure, MAX_CALLER_LEN};
 
@@ -43,6 +44,20 @@ mod raw {
         pub safe fn fuel_limit() -> u64;
         pub safe fn is_wake() -> u32;
         pub fn emit(topic: *const u8, topic_len: usize, data: *const u8, data_len: usize);
+        pub fn send(
+            kind: u32,
+            to: *const u8,
+            to_len: usize,
+            key: *const u8,
+            key_len: usize,
+            payload: *const u8,
+            payload_len: usize,
+            from: *const u8,
+            from_len: usize,
+            token: *const u8,
+            token_len: usize,
+        ) -> u32;
+        pub fn origin(buf: *mut u8, cap: usize) -> i64;
         pub fn log(level: u32, ptr: *const u8, len: usize);
         pub fn abort(ptr: *const u8, len: usize) -> !;
     }
@@ -184,6 +199,33 @@ impl Backend<'_> {
     pub fn emit(&self, topic: &[u8], data: &[u8]) {
         // SAFETY: both are slices.
         unsafe { raw::emit(topic.as_ptr(), topic.len(), data.as_ptr(), data.len()) }
+    }
+
+    pub fn send(&self, Message { to, key, payload, from, token }: &Message<'_>) -> u32 {
+        let (kind, to) = to.parts();
+        // SAFETY: all are slices.
+        unsafe {
+            raw::send(
+                kind,
+                to.as_ptr(),
+                to.len(),
+                key.as_ptr(),
+                key.len(),
+                payload.as_ptr(),
+                payload.len(),
+                from.as_ptr(),
+                from.len(),
+                token.as_ptr(),
+                token.len(),
+            )
+        }
+    }
+
+    pub fn origin(&self, record: &mut Vec<u8>) -> bool {
+        append(record, |buf, cap| {
+            // SAFETY: `append` gives a buffer of `cap` bytes.
+            unsafe { raw::origin(buf, cap) }
+        })
     }
 
     pub fn log(&self, level: Level, message: &str) {

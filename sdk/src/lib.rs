@@ -53,6 +53,7 @@
 //!   stored data changes between versions.
 //! - [`Context`], [`QueryContext`], [`Scan`]: what it may do.
 //! - [`Timers`], or [`Wake`] below them: work at a later time. [`Event`]: messages for watchers.
+//! - [`mail`], [`http`]: messages to other keys, keyspaces and HTTP endpoints.
 //! - [`plugin!`]: makes it a module. [`validate_config!`]: refuses a wrong configuration.
 //! - [`TypedMachine`], [`Typed`]: commands that are types instead of bytes, in JSON (feature `json`),
 //!   protocol buffers (feature `prost`), or a format of one's own.
@@ -75,10 +76,12 @@ mod entropy;
 mod event;
 mod formats;
 mod gradual;
+pub mod http;
 mod layout;
 mod limits;
 mod logging;
 mod machine;
+pub mod mail;
 mod module;
 #[cfg(feature = "objects")]
 pub mod object;

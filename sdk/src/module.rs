@@ -41,6 +41,34 @@ macro_rules! plugin {
     };
 }
 
+/// Adds lines to the plugin's manifest, for objects and byte-level plugins alike. They require feature
+/// level 4.
+///
+/// | key | meaning |
+/// |---|---|
+/// | `slots: 1` | the number of slots of a new keyspace, unless its creation names one: 1 to 16,384 |
+/// | `protocol: "kv"` | nodes serve the plugin through the API of `kv` or of `etcd`, whose commands it takes |
+///
+/// ```
+/// raft_kv_sdk::manifest!(slots: 1);
+/// ```
+#[macro_export]
+macro_rules! manifest {
+    ($($key:ident: $value:expr),+ $(,)?) => {
+        const _: () = {
+            const RAFTKV_LINES: $crate::__private::Section =
+                $crate::__private::Section::EMPTY$(.$key($value))+;
+            const _: usize = RAFTKV_LINES.size();
+
+            // SAFETY: a custom section is no part of the program. The linker joins its parts.
+            #[cfg(target_arch = "wasm32")]
+            #[used]
+            #[unsafe(link_section = "raftkv")]
+            static RAFTKV_MORE: [u8; RAFTKV_LINES.size()] = RAFTKV_LINES.bytes();
+        };
+    };
+}
+
 /// Validates the plugin's [configuration](crate::QueryContext::config) before a keyspace gets it, for
 /// objects and byte-level plugins alike.
 ///
@@ -186,14 +214,16 @@ pub struct Section {
 }
 
 impl Section {
+    /// No lines.
+    pub const EMPTY: Self = Self { bytes: [0; MAX_SECTION_BYTES], len: 0 };
+
     /// The lines that name the plugin, its ABI and its layout.
     pub const fn new(name: &str, version: &str, layout: Option<Layout>) -> Self {
         assert!(
             matches!(version.len(), 1..=64),
             "the version of a plugin has at most 64 characters"
         );
-        let empty = Self { bytes: [0; MAX_SECTION_BYTES], len: 0 };
-        let named = empty.text("name=").name(name).text("\nversion=").text(version);
+        let named = Self::EMPTY.text("name=").name(name).text("\nversion=").text(version);
         let Some(Layout { number, takeovers, .. }) = layout else { return named.text("\nabi=1\n") };
         assert!(takeovers.len() <= MAX_TAKEOVERS, "a plugin takes over from at most 16 others");
         let mut section = named.text("\nabi=1.1\nlayout=").number(number);
@@ -227,6 +257,18 @@ impl Section {
             "with the feature `entropy`, generators keep state in memory, so instances cannot be reused"
         );
         self.text("instances=").text(value).text("\n")
+    }
+
+    /// Adds the line `protocol`.
+    pub const fn protocol(self, value: &str) -> Self {
+        assert!(matches!(value.as_bytes(), b"kv" | b"etcd"), "the protocol is `kv` or `etcd`");
+        self.text("protocol=").text(value).text("\n")
+    }
+
+    /// Adds the line `slots`.
+    pub const fn slots(self, count: u32) -> Self {
+        assert!(matches!(count, 1..=16_384), "a keyspace has 1 to 16,384 slots");
+        self.text("slots=").number(count).text("\n")
     }
 
     /// Adds the line `source-hash`, if there is a hash.

@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 
+use crate::mail::Message;
 use crate::values;
 use crate::{
     Context, Failure, Level, Migrate, Migration, Place, QueryContext, Response, ScanRange,
@@ -81,6 +82,19 @@ pub trait Host {
 
     /// Takes an event of the running command. A host without watchers ignores it.
     fn emit(&mut self, _topic: &[u8], _data: &[u8]) {}
+
+    /// Takes a message of the running command, and gives the result of the ABI's `send`: 0 if it is sent.
+    ///
+    /// # Panics
+    /// On a host without messages, which would lose it.
+    fn send_message(&mut self, _message: &Message<'_>) -> u32 {
+        panic!("this host does not deliver messages")
+    }
+
+    /// The record of the ABI's `origin`, if the running command is a message or a callback.
+    fn message_origin(&self) -> Option<&[u8]> {
+        None
+    }
 
     /// A line for the log of the node.
     fn log(&mut self, level: Level, message: &str);
@@ -212,6 +226,18 @@ impl<'h> Backend<'h> {
 
     pub(crate) fn emit(&self, topic: &[u8], data: &[u8]) {
         self.0.borrow_mut().emit(topic, data);
+    }
+
+    pub(crate) fn send(&self, message: &Message<'_>) -> u32 {
+        self.0.borrow_mut().send_message(message)
+    }
+
+    pub(crate) fn origin(&self, record: &mut Vec<u8>) -> bool {
+        self.0
+            .borrow()
+            .message_origin()
+            .inspect(|origin| record.extend_from_slice(origin))
+            .is_some()
     }
 
     pub(crate) fn log(&self, level: Level, message: &str) {

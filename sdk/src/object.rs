@@ -44,6 +44,7 @@
 mod added;
 mod arguments;
 mod call;
+mod callback;
 mod cx;
 mod describe;
 mod dynamic;
@@ -53,8 +54,12 @@ mod inspect;
 mod json;
 mod machine;
 mod migrate;
+mod post;
+mod reply;
 mod rows;
+pub mod shipped;
 mod table;
+mod to;
 mod unknown;
 
 pub use self::added::CxOf;
@@ -66,9 +71,13 @@ pub use self::error::{Error, ErrorKind, Refusal, Result};
 pub(crate) use self::initial::note_entropy;
 pub use self::machine::{Methods, Object, ObjectEvent, Objects};
 pub use self::migrate::StoredRow;
+pub use self::reply::Answer;
 #[cfg(not(target_arch = "wasm32"))]
 pub(crate) use self::rows::Address;
 pub use self::table::{Edit, Iter, Table};
+pub use self::to::{Endpoint, Keyspace, Receiver, To};
+// Not in the prelude, where it would clash with a plugin's own `Outcome` from another glob import.
+pub use crate::mail::Outcome;
 
 /// Support for the macros. It may change with every release.
 #[doc(hidden)]
@@ -77,6 +86,7 @@ pub mod __private {
 
     pub use super::added::{AddedType, Emits};
     pub use super::arguments::has_long_number;
+    pub use super::callback::{is_from_endpoint, outcome};
     pub use super::cx::Scheduled;
     pub use super::describe::Description;
     #[cfg(target_arch = "wasm32")]
@@ -89,7 +99,10 @@ pub mod __private {
     pub use super::json::{Members, Writer};
     pub use super::machine::{Call, Data, Field, Kind, Method, Outcome};
     pub use super::migrate::{convert, irreversible};
+    pub use super::post::{Post, fail, post, post_http};
+    pub use super::reply::{Callback, NoReply, Reply, Takes, typed_outcome};
     pub use super::table::LostEdit;
+    pub use super::to::Own;
     pub use super::unknown::Type;
     pub use crate::timers::Scope;
 

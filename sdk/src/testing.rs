@@ -8,9 +8,11 @@
 //! module in the real sandbox: both must give the same results.
 
 mod command;
+mod delivery;
 mod events;
 #[cfg(feature = "objects")]
 mod objects;
+mod outbox;
 mod record;
 mod slot;
 mod wakes;
@@ -22,6 +24,8 @@ use self::command::{Command, Effects, seed};
 pub use self::events::Emitted;
 #[cfg(feature = "objects")]
 pub use self::objects::{TestObject, TestObjects, TestType};
+use self::outbox::Outbox;
+pub use self::outbox::{DeadLetter, Sent};
 use self::record::{Ran, Record};
 use crate::native::{Backend, DEFAULT_FUEL_LIMIT};
 use crate::{
@@ -65,6 +69,10 @@ pub struct TestHost<M> {
     time_ms: u64,
     logs: Vec<(Level, String)>,
     events: Vec<Emitted>,
+    outbox: Outbox,
+    mocks: delivery::Mocks,
+    /// That of the next call, if it is a message or a callback.
+    origin: Option<Vec<u8>>,
     wake_times: BTreeMap<u32, u64>,
     /// For each slot whose last wake failed, the time of the next attempt.
     retry_times: BTreeMap<u32, u64>,
@@ -91,6 +99,9 @@ impl<M: StateMachine> TestHost<M> {
             time_ms: 0,
             logs: Vec::new(),
             events: Vec::new(),
+            outbox: Outbox::default(),
+            mocks: BTreeMap::new(),
+            origin: None,
             wake_times: BTreeMap::new(),
             retry_times: BTreeMap::new(),
             layout: Layout::new(1, &[]),
@@ -276,8 +287,11 @@ impl<M: StateMachine> TestHost<M> {
             key: if has_client { &self.key } else { &[] },
             caller: self.caller.as_deref().filter(|_| has_client),
             config: &self.config,
+            origin: self.origin.take(),
+            met_full_outbox: false.into(),
         };
-        let mut command = Command::new(&ran, stored, &mut self.logs);
+        let load = self.outbox.load(self.slot).clone();
+        let mut command = Command::new(&ran, stored, &mut self.logs, load);
         let result = {
             let mut context = Context::new(Backend::new(&mut command), None);
             let prepared = if has_client { self.layout.prepare(&mut context) } else { Ok(()) };
@@ -298,6 +312,7 @@ impl<M: StateMachine> TestHost<M> {
             self.wake_times.insert(self.slot, time_ms);
         }
         self.events.extend(effects.events);
+        effects.sent.into_iter().for_each(|sent| self.outbox.push_new(sent));
         result
     }
 }

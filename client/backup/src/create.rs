@@ -6,10 +6,14 @@
 use std::{path::Path, time::SystemTime};
 
 use raft_kv_client::{Admin, PluginInfo, RaftKVClient};
-use raft_kv_proto::v1::{ShardContent, ShardPosition};
+use raft_kv_proto::{
+    FeatureLevel,
+    rows::MAIL_MARK,
+    v1::{ShardContent, ShardPosition},
+};
 
 use crate::{
-    cut::Source,
+    cut::{Source, warn_of_messages},
     error::{Error, Result},
     files::{self, RowWriter, blocking},
     folder::Folder,
@@ -90,8 +94,8 @@ impl Plan {
             created_unix_ms: source.unix_ms(),
             ..empty_manifest(cluster.cluster_id.clone(), *slots)
         };
-        let (folder, base, walk) =
-            (self.folder.clone(), self.base.clone(), Walk::of(source, *slots));
+        let (folder, base) = (self.folder.clone(), self.base.clone());
+        let walk = Walk::of(source, *slots).with_mail(self.scope.may_have_mail());
         let mut backup = Backup { admin, source, folder, base, options, walk, manifest };
         let mut patience = Patience::new(options);
         while let Some(slot) = backup.walk.next_slot() {
@@ -102,6 +106,7 @@ impl Plan {
         }
         let Backup { mut manifest, folder, .. } = backup;
         manifest.consistency = Some(source.consistency(manifest.parts.len())?);
+        warn_of_messages(&manifest, options);
         blocking(move || manifest.write(&folder)).await
     }
 }
@@ -148,7 +153,10 @@ impl Base {
                 )));
             }
         }
-        Ok(Base { folder, parts: manifest.parts })
+        // A client of an earlier release leaves out the marks of delivered messages.
+        let may_lack_mail = manifest.consistency.is_none()
+            && FeatureLevel::from_wire(manifest.feature_level) >= FeatureLevel::APPLICATIONS;
+        Ok(Base { folder, parts: if may_lack_mail { Vec::new() } else { manifest.parts } })
     }
 
     /// Removes and returns the part with these slots at exactly this position, if there is one.
@@ -200,8 +208,8 @@ impl Backup<'_> {
                 part
             }
             None => {
-                let written = self.write_rows(&mut visit, name).await?;
-                part_of(visit.position, plugin, ranges_of(&slots), written)
+                let (written, has_messages) = self.write_rows(&mut visit, name).await?;
+                Part { has_messages, ..part_of(visit.position, plugin, ranges_of(&slots), written) }
             }
         };
         self.manifest.feature_level = self.manifest.feature_level.max(level);
@@ -225,14 +233,20 @@ impl Backup<'_> {
         Ok((self.walk.visit(self.admin, request).await?, None))
     }
 
-    async fn write_rows(&self, visit: &mut Visit, name: String) -> Result<(FileSum, Digests)> {
+    /// Also returns whether there were mail rows.
+    async fn write_rows(
+        &self,
+        visit: &mut Visit,
+        name: String,
+    ) -> Result<((FileSum, Digests), bool)> {
         let folder = self.folder.clone();
         let mut writer = blocking(move || RowWriter::create(&folder, &name)).await?;
-        let (mut received, mut bytes) = (Received::default(), self.bytes());
+        let (mut received, mut bytes, mut has_mail) = (Received::default(), self.bytes(), false);
         let (done, total) = self.walk.counts();
         while let Some(message) = visit.stream.next().await? {
             let (slot, rows) = (message.slot, message.rows);
             bytes += rows.len() as u64;
+            has_mail |= slot & MAIL_MARK != 0;
             if !rows.is_empty() {
                 writer = blocking(move || writer.push(slot, &rows).map(|()| writer)).await?;
             }
@@ -245,7 +259,7 @@ impl Backup<'_> {
         if received.of(&visit.slots)? != digests {
             return Err(Error::bad_response("with rows that do not match their checksums"));
         }
-        Ok((file, digests))
+        Ok(((file, digests), has_mail))
     }
 
     /// Fetches a module now: the cluster may forget it once the shard runs another.
@@ -301,6 +315,7 @@ pub(crate) fn part_of(
         file,
         digests: digests.into_iter().map(SlotSum::of).collect(),
         config: shard.config.into(),
+        has_messages: false,
     }
 }
 

@@ -59,9 +59,23 @@ pub struct Consistency {
 
 /// Warns once if one of these backups is known not to be one moment.
 pub(crate) fn warn_of_moments<'a>(all: impl IntoIterator<Item = &'a Manifest>, options: &Options) {
-    let mut records = all.into_iter().filter_map(|manifest| manifest.consistency.as_ref());
+    let all = Vec::from_iter(all);
+    let mut records = all.iter().filter_map(|manifest| manifest.consistency.as_ref());
     if let Some(record) = records.find(|record| !record.one_moment) {
         options.warn(&format!("{NOT_ONE_MOMENT}: {}", record.reason));
+    }
+    all.into_iter().for_each(|manifest| warn_of_messages(manifest, options));
+}
+
+/// Warns of a backup that has messages and is not one moment, even if no pause was allowed.
+pub(crate) fn warn_of_messages(manifest: &Manifest, options: &Options) {
+    let is_torn = manifest.consistency.as_ref().is_some_and(|record| !record.one_moment);
+    if is_torn && manifest.has_messages() {
+        options.warn(&format!(
+            "keyspace {} uses messages and its backup is not one moment, so a restore may lose a \
+             message or repeat its effect: take backups with --require-one-moment",
+            manifest.keyspace.name
+        ));
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! A file of rows is a sequence of blocks in the order of their slots. Each is the slot and the length of
 //! the block, 4 bytes each and little endian, then rows as [`raft_kv_proto::rows`] encodes them.
+//! A block's slot keeps its mark for mail rows.
 
 use std::{
     io::{Read, Write},
@@ -9,7 +10,7 @@ use std::{
     path::PathBuf,
 };
 
-use raft_kv_proto::rows::{MAX_BLOCK_BYTES, rows_of};
+use raft_kv_proto::rows::{MAX_BLOCK_BYTES, rows_of, split_mail_mark};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use crate::{
@@ -50,9 +51,13 @@ pub(crate) fn read_whole(folder: &Folder, sum: &FileSum) -> Result<Vec<u8>> {
 /// Adds a block's rows to the digests; false if it is malformed.
 fn digest_block(digests: &mut Digests, slot: u32, block: &[u8]) -> bool {
     let Some(rows) = rows_of(block).filter(|rows| !rows.is_empty()) else { return false };
+    let (slot, is_mail) = split_mail_mark(slot);
     let digest = digests.entry(slot).or_default();
     for (key, value) in rows {
-        digest.add(key, value);
+        match is_mail {
+            true => digest.add_mail(key, value),
+            false => digest.add(key, value),
+        }
     }
     true
 }
@@ -137,7 +142,9 @@ impl RowReader {
 pub(crate) fn check_part(folder: &Folder, part: &Part, read: &mut dyn FnMut(u64)) -> Result<()> {
     let (mut reader, mut digests) = (RowReader::open(folder, &part.file)?, Digests::new());
     while let Some((slot, block)) = reader.next_block()? {
-        if !part.holds(slot) || !digest_block(&mut digests, slot, &block) {
+        let (plain, is_mail) = split_mail_mark(slot);
+        let is_listed = part.holds(plain) && (part.has_messages || !is_mail);
+        if !is_listed || !digest_block(&mut digests, slot, &block) {
             return Err(Error::damaged(&reader.path, "has a malformed block"));
         }
         read(block.len() as u64);

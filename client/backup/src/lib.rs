@@ -60,8 +60,8 @@ pub use import::{Ambiguity, Cause, Import, ImportFormat, Imported, Place, Span, 
 pub use keys::{Identities, Recipients};
 pub use list::{Listed, State, describe, list, verify_stored};
 pub use manifest::{
-    Checksum, FORMAT, FileSum, KEYSPACE_FORMAT, KeyspaceSettings, Manifest, Module, Part, SlotSum,
-    Totals,
+    Checksum, FORMAT, FileSum, KEYSPACE_FORMAT, KeyspaceSettings, MESSAGES_FORMAT, Manifest,
+    Module, Part, SlotSum, Totals,
 };
 pub use options::{Options, Progress, Stage};
 pub use restore::{abort_restore, restore};

@@ -23,8 +23,10 @@ use crate::{
 
 /// The format of a backup of `default` without quotas and configuration. Programs without keyspaces read it.
 pub const FORMAT: u32 = 1;
-/// The format of any other backup, and of a set.
+/// The format of any other backup without messages, and of a set.
 pub const KEYSPACE_FORMAT: u32 = 2;
+/// The format of a backup with rows of messages. Number 3 is taken by the outline of an encrypted backup.
+pub const MESSAGES_FORMAT: u32 = 4;
 
 pub(crate) const FILE: &str = "manifest.json";
 
@@ -40,7 +42,7 @@ pub struct Checksum(pub u64);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Manifest {
-    /// [`FORMAT`] or [`KEYSPACE_FORMAT`].
+    /// [`FORMAT`], [`KEYSPACE_FORMAT`] or [`MESSAGES_FORMAT`].
     pub format: u32,
     /// The checksum of the rest of the manifest. It names the backup.
     pub id: Checksum,
@@ -85,7 +87,7 @@ pub struct KeyspaceSettings {
 /// A summary of all rows of a keyspace. It does not depend on its nodes or shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
-    /// The plugins' rows. This is no count of keys: the key-value store has further rows for TTLs.
+    /// The rows of plugins and messages. This is no count of keys: the key-value store has further rows for TTLs.
     pub rows: u64,
     /// Their keys and values, and 8 bytes for each row.
     pub bytes: u64,
@@ -143,6 +145,9 @@ pub struct Part {
     #[serde(rename = "config_base64", default, skip_serializing_if = "Vec::is_empty")]
     #[serde(serialize_with = "to_base64", deserialize_with = "from_base64")]
     pub config: Vec<u8>,
+    /// Whether it has rows of messages: waiting ones, dead letters, or the record of those that ran.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_messages: bool,
 }
 
 /// A file of a backup.
@@ -247,7 +252,14 @@ impl Manifest {
         self.events.as_ref()?.parse().ok()
     }
 
+    pub(crate) fn has_messages(&self) -> bool {
+        self.parts.iter().any(|part| part.has_messages)
+    }
+
     fn least_format(&self) -> u32 {
+        if self.has_messages() {
+            return MESSAGES_FORMAT;
+        }
         match self.keyspace.is_implied() && self.parts.iter().all(|part| part.config.is_empty()) {
             true => FORMAT,
             false => KEYSPACE_FORMAT,
@@ -315,9 +327,9 @@ pub(crate) fn parse_json<T: de::DeserializeOwned>(path: &Path, text: &str) -> Re
     }
     let malformed = |error| Error::damaged(path, format!("is malformed ({error})"));
     let Format { format } = serde_json::from_str(text).map_err(malformed)?;
-    if !(FORMAT..=KEYSPACE_FORMAT).contains(&format) {
+    if ![FORMAT, KEYSPACE_FORMAT, MESSAGES_FORMAT].contains(&format) {
         let problem = format!(
-            "has format {format}, and this program reads {FORMAT} to {KEYSPACE_FORMAT}: use a newer one"
+            "has format {format}, and this program reads {FORMAT}, {KEYSPACE_FORMAT} and {MESSAGES_FORMAT}: use a newer one"
         );
         return Err(Error::damaged(path, problem));
     }

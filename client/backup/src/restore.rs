@@ -156,7 +156,8 @@ impl Restore<'_> {
     async fn read_back(&self, shards: &[ShardPosition]) -> Result<Digests> {
         let is_alone = self.scope.shards().count() == self.scope.cluster.shards.len();
         let options = if is_alone { &self.options.clone().rate(0) } else { self.options };
-        let mut found = digests(&self.scope.admin, self.manifest.slots, options).await?;
+        let with_mail = self.manifest.has_messages();
+        let mut found = digests(&self.scope.admin, self.manifest.slots, with_mail, options).await?;
         let mut wanted = self.manifest.digests();
         for slot in shards.iter().filter(|shard| shard.restoring.is_none()).flat_map(slots_of) {
             match wanted.remove(&slot) {

@@ -34,6 +34,10 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
+    pub(crate) fn may_have_mail(&self) -> bool {
+        level_of(&self.cluster) >= FeatureLevel::APPLICATIONS
+    }
+
     /// The keyspace of a client's requests.
     pub(crate) async fn of(client: &RaftKVClient, options: &Options) -> Result<Self> {
         let name = match client.keyspace_name() {

@@ -5,7 +5,7 @@
 
 use raft_kv_client::{Admin, ShardStream};
 use raft_kv_proto::{
-    rows::Digest,
+    rows::{Digest, MAIL_MARK},
     v1::{ReadShardRequest, ShardContent, ShardPosition, SlotDigest},
 };
 
@@ -22,6 +22,8 @@ pub(crate) struct Walk<'a> {
     done: Vec<bool>,
     /// Without one, the shards are read as they are now.
     source: Option<&'a Source<'a>>,
+    /// Whether it asks for mail rows too, which requires feature level 4.
+    with_mail: bool,
 }
 
 /// A snapshot of one shard.
@@ -34,11 +36,15 @@ pub(crate) struct Visit {
 
 impl<'a> Walk<'a> {
     pub(crate) fn new(slots: u32) -> Self {
-        Walk { done: vec![false; slots as usize], source: None }
+        Walk { done: vec![false; slots as usize], source: None, with_mail: false }
     }
 
     pub(crate) fn of(source: &'a Source<'a>, slots: u32) -> Self {
         Walk { source: Some(source), ..Self::new(slots) }
+    }
+
+    pub(crate) fn with_mail(self, with_mail: bool) -> Self {
+        Walk { with_mail, ..self }
     }
 
     /// The lowest slot that is not done.
@@ -60,7 +66,8 @@ impl<'a> Walk<'a> {
     }
 
     pub(crate) async fn visit(&self, admin: &Admin, request: ReadShardRequest) -> Result<Visit> {
-        let slot = request.slot;
+        let (slot, mark) = (request.slot, if self.with_mail { MAIL_MARK } else { 0 });
+        let request = ReadShardRequest { slot: slot | mark, ..request };
         let (position, stream) = match self.source {
             Some(source) => source.read_shard(admin, request).await?,
             None => admin.read_shard(request).await?,
@@ -104,6 +111,7 @@ pub(crate) struct Received {
 
 impl Received {
     pub(crate) fn note(&mut self, slot: u32, SlotDigest { rows, bytes, hash }: SlotDigest) {
+        let slot = slot & !MAIL_MARK;
         self.slots.push(slot);
         if rows > 0 {
             self.digests.insert(slot, Digest { rows, bytes, hash });
@@ -146,8 +154,13 @@ pub(crate) async fn survey(
 }
 
 /// The digests of all slots. The nodes read all rows for them, and send none.
-pub(crate) async fn digests(admin: &Admin, slots: u32, options: &Options) -> Result<Digests> {
-    let (mut walk, mut all) = (Walk::new(slots), Digests::new());
+pub(crate) async fn digests(
+    admin: &Admin,
+    slots: u32,
+    with_mail: bool,
+    options: &Options,
+) -> Result<Digests> {
+    let (mut walk, mut all) = (Walk::new(slots).with_mail(with_mail), Digests::new());
     let mut patience = Patience::new(options);
     while let Some(slot) = walk.next_slot() {
         let bytes = all.values().map(|digest| digest.bytes).sum();

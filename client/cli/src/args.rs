@@ -8,6 +8,7 @@ mod keyspace;
 mod lock;
 mod log_level;
 mod object;
+mod outbox;
 mod plugin;
 mod timer;
 mod user;
@@ -39,6 +40,7 @@ pub use keyspace::{Config, CreateKeyspace, KeyspaceCommand, Quotas};
 pub use lock::Lock;
 pub use log_level::LogLevel;
 pub use object::ObjectCommand;
+pub use outbox::OutboxCommand;
 pub use plugin::{Activate, Call, Checks, Logs, PluginCommand, RollBack, Rows};
 pub use timer::TimerCommand;
 pub use user::{Rights, UserCommand, Users};
@@ -284,6 +286,9 @@ pub enum Command {
     /// List, retry and drop a keyspace's failing timers.
     #[command(subcommand)]
     Timer(TimerCommand),
+    /// List, retry and drop a keyspace's waiting messages and dead letters.
+    #[command(subcommand)]
+    Outbox(OutboxCommand),
     /// Show the cluster's nodes, shards and recent operations.
     Status {
         /// Show one node's own view instead; this works without a quorum.

@@ -14,6 +14,7 @@ mod lock;
 mod log_level;
 mod manual;
 mod object;
+mod outbox;
 mod plugin;
 mod roles;
 mod switch;
@@ -118,6 +119,7 @@ async fn dispatch(args: Args, progress: &Progress, out: &mut impl Write) -> Resu
             session.plugin(command, without_endpoints, (&args.endpoints, !args.no_direct)).await
         }
         Command::Timer(command) => session.timer(command).await,
+        Command::Outbox(command) => session.outbox(command).await,
         Command::Object(command) => session.object(command).await,
         Command::Call(call) => session.call(call).await,
         Command::Node(command) => session.node(command).await,

@@ -2,6 +2,7 @@
 
 pub mod cluster;
 pub mod keyspace;
+pub mod outbox;
 pub mod plugin;
 mod table;
 pub mod top;

@@ -36,6 +36,20 @@ def echo(connect, proxy):
     return connect(proxy.address).keyspace("shows")
 
 
+def test_a_full_outbox_is_not_retried(connect, proxy):
+    error = {"code": "object_error", "name": "outbox_full", "message": "no room"}
+    calls = []
+
+    def on_answer(request, _):
+        calls.append(request)
+        return answer(429, json.dumps({"error": error}))
+
+    proxy.on_answer = on_answer
+    with pytest.raises(raftkv.ObjectError) as caught:
+        connect(proxy.address).objects("shows")["full"].cancel()
+    assert (caught.value.name, caught.value.status, len(calls)) == ("outbox_full", 429, 1)
+
+
 def test_methods_are_called_and_refuse_by_name(shows):
     show = shows["calls"]
     token = show.hold(seat="A7", who="ada")

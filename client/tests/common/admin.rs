@@ -296,6 +296,18 @@ impl Admin for Node {
         Err(Status::unimplemented(""))
     }
 
+    async fn grant(&self, _: Request<v1::GrantRequest>) -> Answer<v1::GrantsResponse> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn revoke(&self, _: Request<v1::GrantRequest>) -> Answer<v1::GrantsResponse> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn list_grants(&self, _: Request<v1::ListGrantsRequest>) -> Answer<v1::GrantsResponse> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn get_leader_zone(
         &self,
         _: Request<v1::GetLeaderZoneRequest>,

@@ -50,6 +50,14 @@ test("methods are called, and refuse by name", async () => {
   await rejects(show.cancel({}, { stale: true }), { name: "not_a_query" });
 });
 
+test("a full outbox is not retried", async (t) => {
+  const error = { code: "object_error", name: "outbox_full", message: "no room" };
+  const refuse = t.mock.fn(({ response }) => response.writeHead(429).end(JSON.stringify({ error })));
+  const full = seats.objects(connect(t, await front(t, refuse)), "shows").at("full");
+  await rejects(full.cancel(), { name: "outbox_full", status: 429 });
+  equal(refuse.mock.callCount(), 1);
+});
+
 test("any text is a key", async () => {
   for (const key of [".", "..", "-", "a/b", "%2F +?#&", "\ufeffé😀\n", "é".repeat(2000)]) {
     const watch = await shows.watch(key);

@@ -34,8 +34,15 @@ const INTERFACE = {
 const literal = (text) =>
   `"${[...Buffer.from(text)].map((byte) => `\\${byte.toString(16).padStart(2, "0")}`).join("")}"`;
 
-/** With `panics`, every command does. `method` is the name that the interface declares, and `added` has more types. */
-export function echoModule(version, { panics = false, method = "echo", added = [], plugin = "echo" } = {}) {
+/** Sends the command to the keyspace `overdrawn`, with `PANIC` as both keys. */
+const SEND = `(drop (call $send (i32.const 1) (i32.const 3) (i32.const 9) (i32.const 0) (i32.const ${PANIC.length})
+  (i32.const 1024) (local.get $length) (i32.const 0) (i32.const ${PANIC.length}) (i32.const 0) (i32.const 0)))`;
+
+/** With `panics` or `sends`, every command does. `method` is the name in the interface, and `added` has more types. */
+export function echoModule(
+  version,
+  { panics = false, method = "echo", added = [], plugin = "echo", sends = false } = {},
+) {
   const methods = [{ ...INTERFACE.methods[0], name: method }];
   const types = added.map((name) => ({ name, methods }));
   const empty = '{"keys":[],"more":false,"fields":{},"tables":{}}';
@@ -45,6 +52,7 @@ export function echoModule(version, { panics = false, method = "echo", added = [
     (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
     (import "raftkv_v1" "respond" (func $respond (param i32 i32)))
     (import "raftkv_v1" "abort" (func $abort (param i32 i32)))
+    ${sends ? `(import "raftkv_v1" "send" (func $send (param ${"i32 ".repeat(11)}) (result i32)))` : ""}
     (memory (export "memory") 1)
     (data (i32.const 0) ${literal(PANIC)})
     (data (i32.const 128) ${literal(empty)})
@@ -53,6 +61,7 @@ export function echoModule(version, { panics = false, method = "echo", added = [
       (loop $again
         (if (i32.lt_s (local.tee $length (call $pull)) (i32.const 0)) (then (return)))
         ${panics ? `(call $abort (i32.const 0) (i32.const ${PANIC.length}))` : ""}
+        ${sends ? SEND : ""}
         (call $respond (i32.const ${1024 + "echo ".length}) (i32.sub (local.get $length) (i32.const ${"echo ".length})))
         (br $again)))
     (func (export "query")

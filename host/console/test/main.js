@@ -7,6 +7,7 @@ import { accessTests } from "./access.js";
 import { failureTests } from "./failures.js";
 import { keyTests } from "./keys.js";
 import { objectTests } from "./objects.js";
+import { outboxTests } from "./outbox.js";
 import { pluginTests } from "./plugins.js";
 import { shardTests } from "./shards.js";
 import { zoneTests } from "./zones.js";
@@ -21,6 +22,7 @@ describe("the console", () => {
   describe("keys", keyTests);
   describe("objects", objectTests);
   describe("plugins", pluginTests);
+  describe("outbox", outboxTests);
   describe("failures", failureTests);
   describe("zones", zoneTests);
 });

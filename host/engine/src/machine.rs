@@ -12,6 +12,7 @@
 //! |---|---|---|
 //! | commands | slot routed to this shard | each: slot owned, shard not frozen, `not_after` not passed, not answered before |
 //! | wakes | due by the leader's estimate | as commands, and the module takes wakes; not whether they are due |
+//! | orders of messages | feature level 4, a grant | slot owned, shard not frozen, the keyspace's id |
 //! | change of members | the rules of `Membership::after`, promoted learners caught up, exact epoch | those rules, exact epoch, shard neither prepared nor frozen nor retired |
 //! | leaving a joint configuration | the group is joint | exact epoch |
 //! | split | leader, exact epoch, not joint, no other change under way | exact epoch, serving, all replicas voters, a newer group than any its slots had, slots owned, some left |
@@ -33,6 +34,7 @@ mod checkpoints;
 mod cluster;
 mod compiler;
 mod config;
+mod contents;
 mod counters;
 mod events;
 mod executors;
@@ -44,6 +46,7 @@ mod inline_readers;
 mod latest;
 mod latest_storage;
 mod log_tail;
+mod mail;
 mod meter;
 mod outcomes;
 mod overlays;
@@ -100,6 +103,7 @@ pub use headroom::{Shortage, Verdict};
 use inline_readers::InlineReaders;
 pub use latest::{LatestRead, LatestReply};
 pub use log_tail::{apply_log_tail, read_log};
+pub use mail::{Mailbox, Subscription};
 pub use meter::{PluginCounts, PluginMeter};
 use overlays::Overlays;
 pub use plugin_storage::OverlayStorage;
@@ -145,6 +149,8 @@ pub struct Shard {
     size: Arc<Mutex<Size>>,
     /// Reloaded whenever the slots change.
     wake_times: Arc<WakeTimes>,
+    /// Replaced whenever the slots change.
+    mailbox: Arc<Mailbox>,
     /// Set at a leader while it admits commands by trial.
     headroom: Arc<Mutex<Option<Box<Headroom>>>>,
     /// Tells waiting queries of writes.
@@ -184,6 +190,7 @@ impl Shard {
             size: Arc::default(),
             headroom: Arc::default(),
             wake_times: Arc::default(),
+            mailbox: Arc::default(),
         }
     }
 
@@ -249,13 +256,14 @@ impl Shard {
             size: Arc::clone(&self.size),
             headroom: Arc::clone(&self.headroom),
             wake_times: Arc::clone(&self.wake_times),
+            mailbox: Arc::clone(&self.mailbox),
         }
     }
 
     /// The same replica with other slots. Its session cache, size and wake times are reset.
     fn with_slots(&self, record: ShardRecord) -> Shard {
-        let (sessions, size, wake_times) = Default::default();
-        Shard { sessions, size, wake_times, ..self.with_record(record) }
+        let (sessions, size, wake_times, mailbox) = Default::default();
+        Shard { sessions, size, wake_times, mailbox, ..self.with_record(record) }
     }
 
     /// Whether this is the same replica as `before`, and its slots have not changed since.

@@ -13,8 +13,8 @@ use prost::Message;
 use raft_kv_plugin_etcd::protocol::{LeaseIds, ROUTING_KEY, Reply, Request};
 use raft_kv_proto::encode_message;
 use raft_kv_service::service::{
-    Admission, CallOptions, Caller, Consistency, ETCD_PLUGIN, KeyspaceRoute, ServiceError,
-    ShardRoute, WriteOptions,
+    Admission, CallOptions, Caller, Consistency, KeyspaceRoute, ServiceError, ShardRoute,
+    WriteOptions,
 };
 use tokio::time::sleep;
 use tonic::Status;
@@ -195,7 +195,7 @@ fn locate(
     let space = table.keyspace(options.keyspace)?;
     let (_, route) = table.route(options.keyspace, ROUTING_KEY)?;
     match &*route.plugin {
-        ETCD_PLUGIN => Ok((Arc::clone(space), Arc::clone(route))),
+        _ if route.is_etcd() => Ok((Arc::clone(space), Arc::clone(route))),
         "" => Err(ServiceError::ShardUnavailable {
             shard: route.name.to_string(),
             reason: "this node does not have its plugin yet".to_owned(),

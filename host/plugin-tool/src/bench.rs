@@ -17,6 +17,7 @@ use raft_kv_sandbox::{
     PluginModule, PluginResult, PluginStorage, QueryResult, Reuse, Seed, idle_module,
 };
 use raft_kv_storage::{Overlay, ReadView, Storage, StorageError, StorageOptions, WriteSet};
+use raft_kv_topology::mail::HEAD_KEY;
 use serde::Serialize;
 
 use super::commands::{Command, START_MS};
@@ -238,10 +239,16 @@ impl<'a> Bench<'a> {
     fn write(&self, storage: Box<dyn PluginStorage>) -> Result<u64, BenchError> {
         let storage: Box<dyn Any> = storage;
         let mut writes = WriteSet::new();
+        let mut letters = None;
         if let Ok(mut overlay) = storage.downcast::<OverlayStorage>() {
             overlay.0.drain_into(&mut writes);
+            letters = overlay.0.take_letters();
         }
         let bytes = writes.bytes();
+        // Nothing delivers the messages, so the outbox starts anew before it fills.
+        if let Some((slot, _)) = letters.iter().flatten().next() {
+            writes.put_mail_row(*slot, HEAD_KEY, &[]);
+        }
         self.storage.write(writes)?;
         Ok(bytes)
     }

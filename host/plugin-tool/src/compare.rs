@@ -11,7 +11,7 @@ use raft_kv_sandbox::{
     PluginEngine, PluginFailure, PluginModule, PluginResult, QueryResult, Reuse, Seed,
 };
 
-use super::outcome::{Effects, Outcome, shown_bytes};
+use super::outcome::{Effects, Outcome, Sent, shown_bytes};
 
 /// The environment variable that makes test hosts write records into a folder.
 pub const RECORD_FOLDER: &str = "RAFTKV_TEST_RECORD";
@@ -71,6 +71,7 @@ struct RecordedCall {
     key: Vec<u8>,
     caller: Option<Vec<u8>>,
     config: Vec<u8>,
+    origin: Option<Box<[u8]>>,
 }
 
 /// The result of a replay.
@@ -182,6 +183,7 @@ impl Host<'_> {
             key,
             caller,
             config,
+            origin,
         } = recorded.clone();
         let seed = Seed::Given(seed);
         let call = Call {
@@ -200,9 +202,14 @@ impl Host<'_> {
         let storage = Box::new(std::mem::take(&mut self.storage));
         let (module, limits) = (self.module, self.limits);
         let batch = match what {
-            What::Apply | What::Wake => {
-                self.executor.apply(module, &limits, vec![call.clone()], storage)?
-            }
+            What::Apply | What::Wake => match origin {
+                Some(origin) => {
+                    self.executor
+                        .apply_mail(module, &limits, call.clone(), (origin.into(), 1), storage)?
+                        .0
+                }
+                None => self.executor.apply(module, &limits, vec![call.clone()], storage)?,
+            },
             What::Migrate => self.executor.migrate(
                 module,
                 &limits,
@@ -274,6 +281,7 @@ fn take(record: &mut Record, open: &mut Option<Open>, line: &str) -> Option<()> 
                 caller: value(fields.next().unwrap_or("-"))?,
                 generation: fields.next().unwrap_or("0").parse().ok()?,
                 config: bytes(fields.next().unwrap_or("."))?,
+                origin: None,
             };
             *open = Some(Open { what, call, result: None, effects: Effects::default() });
         }
@@ -290,6 +298,15 @@ fn take(record: &mut Record, open: &mut Option<Open>, line: &str) -> Option<()> 
         ("emitted", Some(run)) => {
             run.effects.events.push((bytes(fields.next()?)?, bytes(fields.next()?)?));
         }
+        ("origin", Some(run)) => run.call.origin = Some(bytes(rest)?.into()),
+        ("sent", Some(run)) => run.effects.sent.push(Sent {
+            kind: fields.next()?.parse().ok()?,
+            to: bytes(fields.next()?)?,
+            key: bytes(fields.next()?)?,
+            payload: bytes(fields.next()?)?,
+            from: bytes(fields.next()?)?,
+            token: bytes(fields.next()?)?,
+        }),
         ("armed", Some(run)) => run.effects.wake_ms = Some(fields.next()?.parse().ok()?),
         ("done", Some(_)) => {
             let Open { what, call, result, effects } = open.take()?;

@@ -2,8 +2,8 @@
 //!
 //! The same commands run repeatedly with different batching: first each on a fresh instance; then
 //! on kept instances, as on nodes, one by one, all at once, in random batches, and on an instance
-//! that has already run them all. A command's result, writes, events and wake time must be the same
-//! each time. The first run schedules the wakes, as a leader does, and the others replay its log,
+//! that has already run them all. A command's result, writes, events, messages and wake time must be
+//! the same each time. The first run schedules the wakes, as a leader does, and the others replay its log,
 //! as replicas do.
 
 use std::{fmt, iter, time::Duration};

@@ -2,6 +2,7 @@
 //! JSON. The tool writes the other side into each project, so the two are always of one version.
 
 mod keyspace;
+mod mail;
 mod report;
 mod version;
 
@@ -17,6 +18,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::keyspace::{Activation, Keyspace, MethodCall};
+use self::mail::{Ending, Letter};
 use self::report::Report;
 use self::version::Version;
 
@@ -44,6 +46,9 @@ enum Action {
     /// An object of this added type, or of the main one if the name is empty.
     Show(String, Value),
     RunFor(u64),
+    /// A message from the keyspace of this name, or from its own if that is empty.
+    Handle(String, Box<Letter>),
+    Callback(Box<Letter>, Ending),
     Activate(usize, Activation),
 }
 
@@ -112,6 +117,8 @@ impl Kit {
             Action::Call(call) => keyspace.call(call),
             Action::Show(of, request) => keyspace.show(&of, &request),
             Action::RunFor(time_ms) => keyspace.run_for(time_ms),
+            Action::Handle(source, letter) => keyspace.handle(&source, *letter),
+            Action::Callback(letter, ending) => keyspace.call_back(*letter, ending),
             Action::Activate(version, activation) => {
                 keyspace.activate(version_at(&self.versions, version)?, activation)
             }

@@ -3,7 +3,8 @@
 use std::{fmt, time::Duration};
 
 use raft_kv_sandbox::{
-    BatchOutcome, Call, FailureKind, MemoryStorage, PluginFailure, PluginResult, Sealed, Writes,
+    BatchOutcome, Call, FailureKind, MemoryStorage, Outgoing, PluginFailure, PluginResult, Sealed,
+    Writes,
 };
 
 /// Rust's standard library panics with this when a module reads a clock.
@@ -28,6 +29,41 @@ pub(super) struct Effects {
     pub(super) events: Vec<(Vec<u8>, Vec<u8>)>,
     /// The earliest wake that the call asked for.
     pub(super) wake_ms: Option<u64>,
+    pub(super) sent: Vec<Sent>,
+}
+
+/// The arguments of a call of `send`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Sent {
+    pub(super) kind: u8,
+    pub(super) to: Vec<u8>,
+    pub(super) key: Vec<u8>,
+    pub(super) payload: Vec<u8>,
+    pub(super) from: Vec<u8>,
+    pub(super) token: Vec<u8>,
+}
+
+impl Sent {
+    fn of(Outgoing { kind, to, key, payload, from, token, .. }: Outgoing) -> Self {
+        let [key, payload, from, token] = [key, payload, from, token].map(Vec::from);
+        Sent { kind: kind as u8, to: to.into(), key, payload, from, token }
+    }
+}
+
+impl fmt::Display for Sent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [key, payload, from] = [&self.key, &self.payload, &self.from].map(|b| shown_bytes(b));
+        write!(f, "{payload} from {from} to {key}")?;
+        match self.kind {
+            0 => {}
+            1 => write!(f, " in the keyspace {}", self.to.escape_ascii())?,
+            _ => write!(f, " at the endpoint {}", self.to.escape_ascii())?,
+        }
+        if !self.token.is_empty() {
+            write!(f, " with the callback {}", shown_bytes(&self.token))?;
+        }
+        Ok(())
+    }
 }
 
 impl Outcome {
@@ -43,14 +79,21 @@ impl Outcome {
         storage: &mut MemoryStorage,
     ) -> Vec<Outcome> {
         *storage = MemoryStorage::back(batch.storage).unwrap_or_default();
-        let mut sealed = storage.take_sealed().into_iter();
+        let mut sealed = storage.take_sealed().into_iter().enumerate();
+        let mut outgoing = storage.take_sent_with_places().into_iter().peekable();
         let mut emitted = batch.events.iter().peekable();
         let outcomes = calls.iter().zip(batch.results).map(|(call, result)| {
-            let Sealed { writes, wake_ms } =
-                result.as_ref().ok().and_then(|_| sealed.next()).unwrap_or_default();
+            let (place, changes) = result.as_ref().ok().and_then(|_| sealed.next()).unzip();
+            let Sealed { writes, wake_ms } = changes.unwrap_or_default();
+            let own = std::iter::from_fn(|| outgoing.next_if(|(of, _)| Some(*of) == place));
+            let sent = own.map(|(_, message)| Sent::of(message)).collect();
             let own = std::iter::from_fn(|| emitted.next_if(|event| event.index == call.index));
             let events = own.map(|event| (event.topic.to_vec(), event.data.to_vec())).collect();
-            Outcome { time_ms: call.time_ms, result, effects: Effects { writes, events, wake_ms } }
+            Outcome {
+                time_ms: call.time_ms,
+                result,
+                effects: Effects { writes, events, wake_ms, sent },
+            }
         });
         outcomes.collect()
     }
@@ -63,6 +106,8 @@ impl Outcome {
             format!("writes {}", shown_writes(&self.effects.writes))
         } else if self.effects.events != other.effects.events {
             format!("emits {}", self.shown_events())
+        } else if self.effects.sent != other.effects.sent {
+            format!("sends {}", self.shown_sent())
         } else {
             format!("asks for {}", self.shown_wake())
         }
@@ -73,6 +118,11 @@ impl Outcome {
         let shown: Vec<String> = events
             .map(|(topic, data)| format!("{}: {}", shown_bytes(topic), shown_bytes(data)))
             .collect();
+        if shown.is_empty() { "nothing".to_owned() } else { shown.join(", ") }
+    }
+
+    fn shown_sent(&self) -> String {
+        let shown = Vec::from_iter(self.effects.sent.iter().map(Sent::to_string));
         if shown.is_empty() { "nothing".to_owned() } else { shown.join(", ") }
     }
 
@@ -94,6 +144,9 @@ impl fmt::Display for Outcome {
         }
         if !self.effects.events.is_empty() {
             write!(f, "; emits {}", self.shown_events())?;
+        }
+        if !self.effects.sent.is_empty() {
+            write!(f, "; sends {}", self.shown_sent())?;
         }
         if self.effects.wake_ms.is_some() {
             write!(f, "; asks for {}", self.shown_wake())?;

@@ -1,7 +1,7 @@
 //! Code that cannot work in a plugin, with its remedy: in a module that a node would accept, and among
 //! the dependencies of one that fails.
 
-use raft_kv_sandbox::{ModuleInfo, custom_section};
+use raft_kv_sandbox::{Declared, ModuleInfo, custom_section};
 
 /// Texts that Rust's standard library links into a module only with a function that does not work there.
 const UNSUPPORTED: [(&str, &str); 4] = [
@@ -38,6 +38,7 @@ pub fn warnings(bytes: &[u8], info: &ModuleInfo) -> Vec<&'static str> {
     let is_ignored = info.manifest.layout.is_none() && section.lines().any(needs_abi);
     linked
         .chain(is_ignored.then_some(IGNORED_LAYOUT))
+        .chain(Declared::of(bytes).fault)
         .chain(is_unnumbered.then_some(UNNUMBERED))
         .chain(is_undescribed.then_some(UNDESCRIBED))
         .collect()
@@ -46,8 +47,7 @@ pub fn warnings(bytes: &[u8], info: &ModuleInfo) -> Vec<&'static str> {
 const UNDESCRIBED: &str = "the module has objects and no interface, so a node serves no methods by \
      name: make it with `raft-kv-plugin build`";
 
-const NO_NETWORK: &str =
-    "a plugin has no network: remove it, emit an event, and let a client do that work";
+const NO_NETWORK: &str = "a plugin has no network: remove it, and call an endpoint with `cx.http`";
 
 /// The remedies for those of a project's crates, given with their features, that cannot work in a plugin.
 pub fn remedies(crates: &[(String, Vec<String>)]) -> Vec<String> {

@@ -3,6 +3,8 @@
 //! The builder in `sdk/typescript` checks the types and bundles the code. The prebuilt engine then loads
 //! the bundle in the sandbox, and the memory that this leaves becomes the module's.
 
+mod imports;
+
 use std::{
     fs, io,
     path::Path,
@@ -57,21 +59,21 @@ pub(crate) fn compile(
     source_hash: &str,
 ) -> Result<(String, Vec<u8>), BuildError> {
     let built = run(script(project, "main", &TOOLS)?.env("RAFTKV_ENTRY", entry))?;
-    let [name, version, has_caller, source] = Vec::from_iter(built.splitn(4, '\n'))[..] else {
+    let [name, version, features, source] = Vec::from_iter(built.splitn(4, '\n'))[..] else {
         return Err(BuildError::Script("the builder has written no bundle".to_owned()));
     };
-    let Preloaded { mut module, response } = load(source, work)?
+    let Preloaded { module, response } = load(source, work)?
         .map_err(|failure| BuildError::Script(format!("it does not load: {}", failure.message)))?;
     let response = String::from_utf8_lossy(&response);
     let (interface, log) = response.split_once('\n').unwrap_or((&response, ""));
     log.lines().for_each(|line| to_stderr(&format_args!("loading: {}", escape_lines(line))));
     let layout = Interface::parse(interface.as_bytes()).map_err(BuildError::Script)?.layout;
-    if has_caller != "true" {
-        drop_caller(&mut module);
-    }
+    let mut module = imports::keep_only(&Vec::from_iter(features.split(' ')), &module)
+        .expect("the engine is a valid module");
+    let slots = slots_line(project)?;
     let manifest = format!(
         "name={name}\nversion={version}\nabi=1.1\nlayout={layout}\naccounting=2\n\
-         source-hash={source_hash}\n"
+         {slots}source-hash={source_hash}\n"
     );
     raft_kv_sandbox::Manifest::parse(manifest.as_bytes()).map_err(|error| {
         BuildError::Script(format!("package.json does not suit a plugin: {error}"))
@@ -82,6 +84,23 @@ pub(crate) fn compile(
         module = with_custom_section(&module, section, data);
     }
     Ok((name.to_owned(), module))
+}
+
+/// The manifest's line for `"raftkv": {"slots": N}` in `package.json`, which the builder has parsed.
+fn slots_line(project: &Path) -> Result<String, BuildError> {
+    let fault = |problem: String| BuildError::Script(format!("package.json: {problem}"));
+    let text = fs::read(project.join("package.json")).map_err(|error| fault(error.to_string()))?;
+    let package: serde_json::Value =
+        serde_json::from_str(String::from_utf8_lossy(&text).trim_start_matches('\u{feff}'))
+            .map_err(|error| fault(error.to_string()))?;
+    let Some(slots) = package["raftkv"].get("slots") else { return Ok(String::new()) };
+    let most = u64::from(raft_kv_sandbox::Declared::MAX_SLOTS);
+    match slots.as_u64().filter(|slots| (1..=most).contains(slots)) {
+        Some(slots) => Ok(format!("slots={slots}\n")),
+        None => {
+            Err(fault(format!("raftkv.slots is {slots}, and must be a number from 1 to {most}")))
+        }
+    }
 }
 
 /// Checks and runs a project's tests, whose kit starts `tool`.
@@ -162,15 +181,6 @@ impl From<HostError> for BuildError {
     }
 }
 
-/// A module that imports `caller` has its callers in the log, and hides its states from readers. One that
-/// never asks imports `config` in its place, which has the same type and a name of the same length.
-fn drop_caller(module: &mut [u8]) {
-    const IMPORT: &[u8] = b"\x09raftkv_v1\x06caller";
-    let start = module.windows(IMPORT.len()).position(|bytes| bytes == IMPORT);
-    let end = start.expect("the engine imports `caller`") + IMPORT.len();
-    module[end - 6..end].copy_from_slice(b"config");
-}
-
 #[cfg(test)]
 mod tests {
     use raft_kv_sandbox::check_module;
@@ -183,13 +193,5 @@ mod tests {
         let sources = String::from_utf8(Command::new(script).arg("hash").output().unwrap().stdout);
         let built = check_module(ENGINE).unwrap().manifest.source_hash.map(hex::encode);
         assert_eq!(built.unwrap(), sources.unwrap().trim(), "run `make plugins`");
-    }
-
-    #[test]
-    fn a_plugin_that_never_asks_for_its_caller_does_not_import_it() {
-        let mut module = ENGINE.to_vec();
-        drop_caller(&mut module);
-        assert!(check_module(ENGINE).unwrap().takes_caller);
-        assert!(!check_module(&module).unwrap().takes_caller);
     }
 }

@@ -36,6 +36,10 @@ pub(super) const IS_WAKE: &str = "is_wake";
 pub(super) const EMIT: &str = "emit";
 /// The import that gives the shard's fuel setting.
 pub(super) const FUEL_LIMIT: &str = "fuel_limit";
+/// The import that appends a message to the slot's outbox.
+pub(super) const SEND: &str = "send";
+/// The import that tells a message or a callback from a client's command.
+pub(super) const ORIGIN: &str = "origin";
 
 /// The initialiser of a module that is linked as a reactor.
 pub(super) const INITIALIZE: &str = "_initialize";
@@ -93,7 +97,7 @@ const fn import(
 }
 
 /// Every import there is.
-pub(super) const IMPORTS: [ImportType; 22] = [
+pub(super) const IMPORTS: [ImportType; 24] = [
     import("next_command", &[I32, I32], &[I64]),
     import("exchange", &[I32, I32, I32, I32, I32], &[I64]),
     import("get", &[I32, I32, I32, I32], &[I64]),
@@ -114,6 +118,8 @@ pub(super) const IMPORTS: [ImportType; 22] = [
     import(IS_WAKE, &[], &[I32]),
     import(EMIT, &[I32, I32, I32, I32], &[]),
     import(FUEL_LIMIT, &[], &[I64]),
+    import(SEND, &[I32; 11], &[I32]),
+    import(ORIGIN, &[I32, I32], &[I64]),
     import("log", &[I32, I32, I32], &[]),
     import("abort", &[I32, I32], &[]),
 ];

@@ -6,6 +6,8 @@ mod config;
 
 use std::mem;
 
+use bytes::Bytes;
+
 use super::engine::{PluginEngine, Seat};
 use super::error::{FailureKind, HostError, PluginFailure, PluginResult};
 use super::events::Events;
@@ -127,11 +129,35 @@ impl Executor {
         if module.info().emits {
             job.expect_events();
         }
-        let mut budget = Budget::full(limits);
-        self.run(module, &mut budget, &mut job)?;
+        self.run(module, &mut Budget::full(limits), &mut job)?;
+        Ok(self.outcome_of(module, job))
+    }
+
+    /// Runs a message's handler or a callback. `origin` has the bytes of that import, and the hops of the
+    /// messages that it sends. Also gives its part of [`MAX_ENTRY_COST`](super::MAX_ENTRY_COST).
+    ///
+    /// # Errors
+    /// If this node failed.
+    pub fn apply_mail(
+        &mut self,
+        module: &PluginModule,
+        limits: &Limits,
+        call: Call,
+        origin: (Bytes, u32),
+        storage: Box<dyn PluginStorage>,
+    ) -> Result<(BatchOutcome, u64), HostError> {
+        let mut job = Job::new(Entry::Apply, vec![call], storage);
+        job.origin = Some(origin);
+        self.run(module, &mut Budget::full(limits), &mut job)?;
+        let cost = job.entry_cost;
+        Ok((self.outcome_of(module, job), cost))
+    }
+
+    #[inline]
+    fn outcome_of(&self, module: &PluginModule, job: Job) -> BatchOutcome {
         let kept = self.kept.last().filter(|(hash, _)| *hash == module.hash());
         let memory_bytes = kept.map_or(0, |(_, instance)| instance.memory_bytes());
-        Ok(BatchOutcome {
+        BatchOutcome {
             results: job.results,
             events: job.events,
             output_bytes: job.output_bytes,
@@ -139,7 +165,7 @@ impl Executor {
             fuel: job.fuel,
             wake_fuel: job.wake_fuel,
             memory_bytes,
-        })
+        }
     }
 
     /// Answers queries. With `inline_fuel`, the first that needs more fuel than that is given up,

@@ -7,6 +7,7 @@
 //! Nothing here allocates on the way of a short `get`, a `put` or `delete`; a `respond` copies its
 //! bytes once, because they outlive the instance.
 
+mod messages;
 mod notices;
 mod system;
 
@@ -30,6 +31,7 @@ const MAX_KEPT_SCRATCH_BYTES: usize = 64 << 10;
 
 /// Puts all imports into `linker`.
 pub(super) fn link(linker: &mut Linker<GuestState>, slots: SlotRule) -> wasmtime::Result<()> {
+    messages::link(linker, SlotRule::clone(&slots))?;
     let module = abi::IMPORT_MODULE;
     linker
         .func_wrap(module, "next_command", next_command)?

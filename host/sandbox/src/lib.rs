@@ -66,6 +66,7 @@ mod accounting;
 mod artifact;
 mod call_graph;
 mod check;
+mod declared;
 mod engine;
 mod environment;
 mod error;
@@ -86,6 +87,7 @@ mod manifest;
 mod memory;
 mod module;
 mod origin;
+mod outgoing;
 mod outline;
 mod preload;
 mod read_cost;
@@ -107,6 +109,7 @@ pub use artifact::ArtifactError;
 pub use check::{
     MAX_MODULE_BYTES, ModuleInfo, check as check_module, check_wanted, interface_faults,
 };
+pub use declared::{Declared, Protocol};
 pub use engine::PluginEngine;
 pub use environment::Environment;
 pub use error::{FailureKind, HostError, ModuleError, PluginFailure, PluginResult, StorageError};
@@ -121,10 +124,12 @@ pub use log::without_log;
 pub use manifest::{Manifest, is_plugin_name};
 pub use memory::{MemoryStorage, Sealed, Writes};
 pub use module::{ModuleHash, PluginModule, instrumentation_fault};
+pub use outgoing::Outgoing;
 pub use preload::Preloaded;
 pub use recent::{LogLine, RecentLines};
 pub use sections::{
-    custom_section, has_named_timers, takes_caller, with_custom_section, with_version,
+    custom_section, has_named_timers, takes_caller, uses_messages, with_custom_section,
+    with_version,
 };
 pub use seed::Seed;
 pub use stand_in::{StandIn, StandInFn};

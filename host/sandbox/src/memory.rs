@@ -4,6 +4,7 @@ use std::{any::Any, collections::BTreeMap, ops::Bound};
 
 use super::{
     error::StorageError,
+    outgoing::Outgoing,
     storage::{PluginStorage, RowFn, ScanId, ScanRange},
 };
 
@@ -37,6 +38,9 @@ pub struct MemoryStorage {
     scans: BTreeMap<u8, Vec<Row>>,
     /// The changes of each sealed command, in order.
     sealed: Vec<Sealed>,
+    /// The messages of the running command, and those of the sealed ones with their places in `sealed`.
+    sending: Vec<Outgoing>,
+    sent: Vec<(usize, Outgoing)>,
 }
 
 impl MemoryStorage {
@@ -49,6 +53,16 @@ impl MemoryStorage {
     /// Takes the changes of each command that succeeded since the last call, in order.
     pub fn take_sealed(&mut self) -> Vec<Sealed> {
         std::mem::take(&mut self.sealed)
+    }
+
+    /// Takes the messages of the commands that succeeded since the last call, in order.
+    pub fn take_sent(&mut self) -> Vec<Outgoing> {
+        self.sent.drain(..).map(|(_, message)| message).collect()
+    }
+
+    /// The same, each with its command's place in the result of [`take_sealed`](Self::take_sealed).
+    pub fn take_sent_with_places(&mut self) -> Vec<(usize, Outgoing)> {
+        std::mem::take(&mut self.sent)
     }
 
     /// The time at which a slot is to be woken.
@@ -129,11 +143,13 @@ impl PluginStorage for MemoryStorage {
             let stored = self.wake_times.entry(self.slot).or_insert(asked);
             *stored = asked.min(*stored);
         }
+        self.sent.extend(self.sending.drain(..).map(|message| (self.sealed.len(), message)));
         self.sealed.push(Sealed { writes: layer, wake_ms });
     }
 
     fn discard(&mut self) {
         self.layer.clear();
+        self.sending.clear();
         self.has_cleared_wake = false;
         self.wake_ms = None;
     }
@@ -165,6 +181,11 @@ impl PluginStorage for MemoryStorage {
     fn clear_wake(&mut self) -> Result<(), StorageError> {
         self.has_cleared_wake = true;
         Ok(())
+    }
+
+    fn send(&mut self, message: Outgoing) -> Result<u32, StorageError> {
+        self.sending.push(message);
+        Ok(0)
     }
 
     fn scan_open(&mut self, scan: ScanId, range: ScanRange<'_>) -> Result<usize, StorageError> {

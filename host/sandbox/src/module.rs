@@ -8,6 +8,7 @@ use wasmtime::{InstancePre, Module};
 
 use super::accounting::Accounting;
 use super::check::{self, ModuleInfo};
+use super::declared::Declared;
 use super::engine::{FEATURES, PluginEngine};
 use super::error::{HostError, ModuleError, PluginFailure};
 use super::instrument::instrument;
@@ -57,11 +58,13 @@ pub struct PluginModule {
 struct Inner {
     hash: ModuleHash,
     info: ModuleInfo,
+    declared: Declared,
     label: Arc<str>,
     log: Arc<PluginLog>,
     pre: InstancePre<GuestState>,
     reuses_instances: bool,
     has_named_timers: bool,
+    takes_origin: bool,
     origin: OnceLock<Origin>,
     stand_in: OnceLock<StandIn>,
 }
@@ -99,11 +102,13 @@ impl PluginModule {
         let inner = Inner {
             hash,
             info,
+            declared: Declared::of(bytes),
             label,
             log,
             pre,
             reuses_instances,
             has_named_timers,
+            takes_origin: module.imports().any(|import| import.name() == super::abi::ORIGIN),
             origin,
             stand_in,
         };
@@ -122,6 +127,12 @@ impl PluginModule {
         &self.inner.info
     }
 
+    /// Its protocol and slots.
+    #[inline]
+    pub fn declared(&self) -> Declared {
+        self.inner.declared
+    }
+
     /// Whether a call may find what earlier ones left in memory, instead of the clean image.
     #[inline]
     pub fn reuses_instances(&self) -> bool {
@@ -132,6 +143,11 @@ impl PluginModule {
     #[inline]
     pub fn has_named_timers(&self) -> bool {
         self.inner.has_named_timers
+    }
+
+    /// Whether it imports `origin`, and so can take callbacks.
+    pub fn takes_origin(&self) -> bool {
+        self.inner.takes_origin
     }
 
     /// The initial state of its calls. The first caller runs the initialisers, using an executor's

@@ -19,8 +19,17 @@ pub fn custom_section<'a>(module: &'a [u8], name: &str) -> Option<&'a [u8]> {
 
 /// Whether a module imports `caller`.
 pub fn takes_caller(module: &[u8]) -> bool {
+    imports_any(module, &[abi::CALLER])
+}
+
+/// Whether a module imports `send` or `origin`.
+pub fn uses_messages(module: &[u8]) -> bool {
+    imports_any(module, &[abi::SEND, abi::ORIGIN])
+}
+
+fn imports_any(module: &[u8], names: &[&str]) -> bool {
     let outline = super::outline::Outline::read(module);
-    outline.is_ok_and(|outline| outline.imports.iter().any(|(_, name, _)| *name == "caller"))
+    outline.is_ok_and(|outline| outline.imports.iter().any(|(_, name, _)| names.contains(name)))
 }
 
 /// Whether a module has the SDK's named timers, and takes a node's notes and requests about them.

@@ -123,7 +123,9 @@ pub(super) struct Job {
     /// The part of `output_bytes` that belongs to the current log entry.
     entry_bytes: usize,
     /// The cost of that entry so far, the same on every replica: see [`MAX_ENTRY_COST`].
-    entry_cost: u64,
+    pub(super) entry_cost: u64,
+    /// If its only call is a message or a callback: the bytes of `origin`, and the hops of what it sends.
+    pub(super) origin: Option<(Bytes, u32)>,
 }
 
 impl Job {
@@ -156,6 +158,7 @@ impl Job {
             output_bytes: 0,
             entry_bytes: 0,
             entry_cost: 0,
+            origin: None,
         }
     }
 
@@ -261,6 +264,8 @@ pub(super) struct GuestState {
     written_bytes: usize,
     /// Its puts and deletes.
     writes: usize,
+    /// Its calls of `send`.
+    pub(super) sends: u64,
     /// Bytes of its packed events.
     emitted_bytes: usize,
     /// The earliest time that it has given to `wake_at`.
@@ -287,6 +292,7 @@ impl GuestState {
             open_scans: 0,
             written_bytes: 0,
             writes: 0,
+            sends: 0,
             emitted_bytes: 0,
             wake_ms: None,
             reads: ReadCost::default(),
@@ -348,6 +354,7 @@ impl GuestState {
         self.job.storage.begin(slot);
         self.written_bytes = 0;
         self.writes = 0;
+        self.sends = 0;
         self.emitted_bytes = 0;
         self.wake_ms = None;
         self.reads.reset();

@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::ops::ControlFlow;
 
-use super::error::StorageError;
+use super::{error::StorageError, outgoing::Outgoing};
 
 /// Names one of a command's open scans: 0 to 15, given out by the executor, free again after
 /// [`PluginStorage::scan_close`].
@@ -87,6 +87,14 @@ pub trait PluginStorage: Any + Send {
     /// If the layer cannot take it, or the storage serves only queries.
     fn clear_wake(&mut self) -> Result<(), StorageError> {
         Err(no_wake_times())
+    }
+
+    /// Appends a message to the slot's outbox in the command's layer. Gives the result of the import `send`.
+    ///
+    /// # Errors
+    /// If the state cannot be read, or the storage has no outbox.
+    fn send(&mut self, _message: Outgoing) -> Result<u32, StorageError> {
+        Err(StorageError::new("a command sent a message on a storage without an outbox"))
     }
 
     /// Opens a scan under an id that is not in use. It does not see writes made after this call.

@@ -10,7 +10,7 @@
 //! 1. [`MetaWatch`]: the copy of the cluster's state.
 //! 2. [`Routing`]: the routing table and the leaders.
 //! 3. [`Admission`]: limits and budgets.
-//! 4. [`RequestRouter`]: commands and queries for any plugin.
+//! 4. [`RequestRouter`]: commands and queries for any plugin, and the [`Couriers`] of their messages.
 //! 5. [`KvFront`], [`ObjectFront`], [`WatchFront`], [`WaitFront`], [`PluginKeeper`] and [`NodeAgent`], which do not know each other.
 //! 6. [`AdminFront`]: operations and views.
 
@@ -19,6 +19,8 @@ mod admin;
 mod admission;
 mod agent;
 mod caller;
+mod courier;
+mod endpoints;
 mod error;
 mod kv;
 mod meta_watch;
@@ -53,10 +55,14 @@ pub use crate::{
 pub use access::Caller;
 pub use admin::*;
 pub use admission::{Admission, Answers, Pacer, RequestLimits, Share, heavy_cpu_percent};
-pub use agent::{COPY_FILE, LevelKeeper, LevelView, NodeAgent, keep_level, transfer_leaderships};
+pub use agent::{
+    COPY_FILE, LevelKeeper, LevelView, NodeAgent, OutboxAction, keep_level, transfer_leaderships,
+};
 pub use caller::{
     current_keyspace, request_id_of, with_caller, with_deadline, with_keyspace, with_request_id,
 };
+pub use courier::{Backlog, Couriers, Trouble};
+pub use endpoints::{Endpoint, Endpoints};
 pub use error::{FailureKind, ServiceError};
 pub use kv::{
     AtomicReply, AtomicRequest, Compare, Condition, Expected, KvFront, KvKind, Number, Operation,
@@ -66,6 +72,7 @@ pub use meta_watch::MetaWatch;
 pub use objects::{Described, KeyPage, ListRequest, MethodCall, ObjectFront, ShowRequest};
 pub use plugins::{
     ActiveShard, Plugin, PluginKeeper, PluginView, describe_plugin, level_of_module,
+    level_of_plugin,
 };
 pub use raft_kv_controller::BalancerConfig;
 pub use raft_kv_topology::{ETCD_PLUGIN, KeyspaceId};

@@ -5,6 +5,7 @@ mod atomic;
 pub(super) mod framing;
 mod kv;
 mod objects;
+mod outbox;
 mod pipeline;
 mod raft;
 mod shortcut;
@@ -34,8 +35,9 @@ use http_body::Frame;
 use raft_kv_proto::{
     DIRECT_METADATA, has_too_many_items,
     v1::{
-        kv_server::KvServer, objects_server::ObjectsServer, raft_server::RaftServer,
-        state_machine_server::StateMachineServer, timers_server::TimersServer,
+        kv_server::KvServer, objects_server::ObjectsServer, outbox_server::OutboxServer,
+        raft_server::RaftServer, state_machine_server::StateMachineServer,
+        timers_server::TimersServer,
     },
 };
 use tokio::time::timeout_at;
@@ -98,6 +100,7 @@ pub(super) fn router(
         )
         .add_service(objects.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX))
         .add_service(timers)
+        .add_service(OutboxServer::new(outbox::OutboxApi(Arc::clone(&parts.agent))))
         .add_service(raft);
     let finish = move |mut response: Response| {
         if let Some(status) = response.extensions().get::<Status>() {

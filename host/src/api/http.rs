@@ -12,6 +12,7 @@ mod log_level;
 mod objects;
 mod once;
 mod openapi;
+mod outbox;
 mod readiness;
 mod routes;
 mod scan;
@@ -93,13 +94,14 @@ fn routes() -> Routes {
         .serve(Get, "/healthz", healthz)
         .serve(Get, "/readyz", readiness::readyz)
         .serve(Get, "/metrics", metrics);
-    let modules: [fn(Routes) -> Routes; 9] = [
+    let modules: [fn(Routes) -> Routes; 10] = [
         kv::add_to,
         scan::add_to,
         atomic::add_to,
         state_machine::add_to,
         objects::add_to,
         timers::add_to,
+        outbox::add_to,
         watch::add_to,
         whoami::add_to,
         admin::add_to,
@@ -126,6 +128,8 @@ pub(super) fn birth_router(introduction: Introduction) -> Router {
         .route("/query/{*key}", any(not_ready))
         .route("/objects", any(not_ready))
         .route("/objects/{*path}", any(not_ready))
+        .route("/outbox", any(not_ready))
+        .route("/outbox/{*path}", any(not_ready))
         .route("/watch", get(not_ready))
         .route("/openapi.json", get(openapi::describe_node))
         .route("/status", get(not_ready))

@@ -190,6 +190,11 @@ impl Class {
             ("openapi.json", None) => Class { need: Need::User, ..self },
             ("whoami", None) => Class { need: Need::User, ..self },
             ("console", _) if is_read => Class { need: Need::Nothing, ..self },
+            ("outbox", _) => traced("/outbox").role_in_keyspace(Role::Admin).audited(if is_read {
+                Audit::Read
+            } else {
+                Audit::Change
+            }),
             ("admin", Some("plugin-log" | "timer")) if is_read => {
                 traced("/admin/{call}").role_in_keyspace(Role::Admin).audited(Audit::Read)
             }
@@ -234,14 +239,16 @@ impl Class {
             ("raftkv.v1.Kv" | "raftkv.v1.StateMachine" | "raftkv.v1.Objects", _) => traced,
             (
                 "raftkv.v1.Admin",
-                "Status" | "Cluster" | "ListKeyspaces" | "GetLeaderZone" | "ListPlugins"
-                | "Operation",
+                "Status" | "Cluster" | "ListKeyspaces" | "GetLeaderZone" | "ListGrants"
+                | "ListPlugins" | "Operation",
             ) => traced.role(Role::Monitor).audited(Audit::Read),
             ("raftkv.v1.Admin", "LogLevel" | "Checksum") => traced.audited(Audit::Read),
-            ("raftkv.v1.Timers", "Retry" | "Remove") => {
+            ("raftkv.v1.Outbox", "Backlogs") => traced.role(Role::Monitor).audited(Audit::Read),
+            ("raftkv.v1.Timers" | "raftkv.v1.Outbox", "Retry" | "Remove") => {
                 traced.role_in_keyspace(Role::Admin).audited(Audit::Change)
             }
-            ("raftkv.v1.Admin", "PluginLogs") | ("raftkv.v1.Timers", "List") => {
+            ("raftkv.v1.Admin", "PluginLogs")
+            | ("raftkv.v1.Timers" | "raftkv.v1.Outbox", "List") => {
                 traced.role_in_keyspace(Role::Admin).audited(Audit::Read)
             }
             ("raftkv.v1.Cuts", "Renew" | "Release") => {
@@ -348,6 +355,7 @@ fn is_view(path: &str) -> bool {
             path,
             "cluster"
                 | "activity"
+                | "outbox"
                 | "balancer"
                 | "level"
                 | "keyspace"
@@ -357,7 +365,7 @@ fn is_view(path: &str) -> bool {
                 | "plugin"
         ),
         Some(("keyspace", item)) => {
-            !item.strip_suffix("/leader-zone").unwrap_or(item).contains('/')
+            matches!(item.split_once('/'), None | Some((_, "leader-zone" | "grants")))
         }
         Some(("shard" | "node" | "operation" | "plugin", item)) => !item.contains('/'),
         Some(_) => false,

@@ -1,4 +1,4 @@
-//! Reloads files that an operator replaces while the node runs: the users and the certificates.
+//! Reloads files that an operator replaces while the node runs: users, certificates and endpoints.
 //!
 //! The files are polled through their symbolic links, which works for Kubernetes' secrets and for
 //! network file systems. A change is loaded once two consecutive polls agree, so that a writer can
@@ -28,7 +28,7 @@ const LOOKS_PER_RETRY: u64 = 5;
 
 /// Why files are loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cause {
+pub(crate) enum Cause {
     Change,
     /// The last attempt failed. A retry can succeed without a change, as when a certificate becomes
     /// valid.
@@ -36,7 +36,7 @@ pub(super) enum Cause {
 }
 
 /// The state that is kept in step with the files. Its methods run on the follower's thread.
-pub(super) trait Followed: Send + 'static {
+pub(crate) trait Followed: Send + 'static {
     /// The follower ends when this is dropped.
     type Target: Send + Sync + 'static;
 
@@ -45,6 +45,11 @@ pub(super) trait Followed: Send + 'static {
 
     /// Runs after each poll.
     fn tick(&mut self, _target: &Self::Target) {}
+
+    /// The files to follow from now on, if one file names others.
+    fn paths(&self) -> Option<&[PathBuf]> {
+        None
+    }
 }
 
 /// Hashes of the files' metadata and of their contents.
@@ -55,7 +60,7 @@ struct Version {
 }
 
 /// Follows a set of files that belong together.
-pub(super) struct Follower {
+pub(crate) struct Follower {
     paths: Vec<PathBuf>,
     looks: u64,
     seen: Option<Version>,
@@ -66,18 +71,18 @@ pub(super) struct Follower {
 
 impl Follower {
     /// Its first polls load the files, unless [`Follower::skip_current`] is called.
-    pub(super) fn new(paths: Vec<PathBuf>) -> Self {
+    pub(crate) fn new(paths: Vec<PathBuf>) -> Self {
         Follower { paths, looks: 0, seen: None, loaded: None, is_refused: false }
     }
 
     /// Marks the current files as loaded. The caller loads them afterwards, so no change is missed.
-    pub(super) fn skip_current(&mut self) {
+    pub(crate) fn skip_current(&mut self) {
         self.seen = Some(Version { metadata: self.metadata(), contents: self.contents() });
         self.loaded = self.seen;
     }
 
     /// Follows the files on a thread with this name, until `target` is dropped.
-    pub(super) fn start<F: Followed>(
+    pub(crate) fn start<F: Followed>(
         mut self,
         name: &'static str,
         target: &Arc<F::Target>,
@@ -89,6 +94,9 @@ impl Follower {
                 let step = AssertUnwindSafe(|| {
                     self.look(|cause| followed.load(&target, cause));
                     followed.tick(&target);
+                    if let Some(paths) = followed.paths() {
+                        paths.clone_into(&mut self.paths);
+                    }
                 });
                 if catch_unwind(step).is_err() {
                     count_restart(name);

@@ -11,8 +11,8 @@ use crate::{
     ingress::Throttle,
     meta::MetaState,
     service::{
-        AdminFront, Admission, KvFront, LocalNode, MetaWatch, NodeAgent, ObjectFront, PluginKeeper,
-        RequestRouter, Routing, WaitFront, WakeScheduler, WatchFront, keep_level,
+        AdminFront, Admission, Couriers, KvFront, LocalNode, MetaWatch, NodeAgent, ObjectFront,
+        PluginKeeper, RequestRouter, Routing, WaitFront, WakeScheduler, WatchFront, keep_level,
     },
     supervisor::supervise,
 };
@@ -84,6 +84,7 @@ pub(super) fn start_following(node: &LocalNode, parts: &Parts) -> JoinSet<()> {
     keep(&mut tasks, "watches", &parts.watches, WatchFront::run);
     let wakes = WakeScheduler::new(node).with_quotas(Arc::clone(&parts.routing));
     keep(&mut tasks, "wakes", &Arc::new(wakes), WakeScheduler::run);
+    keep(&mut tasks, "messages", &parts.router, Couriers::run);
     tasks
 }
 

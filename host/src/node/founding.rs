@@ -23,7 +23,7 @@ use crate::{
         NodeEntry, OperationId, PluginEntry, REPLICAS,
     },
     network::{Born, Dialer, Founding, Introduction, Member, Route, find_cluster},
-    service::{describe_plugin, level_of_module},
+    service::{describe_plugin, level_of_plugin},
     storage::{PluginId, ShardDescriptor, Slot, SlotRange, first_replica, node_number},
     wasm::{Executor, Limits, ModuleHash, ModuleInfo, Reuse, check_module},
 };
@@ -70,14 +70,14 @@ pub(super) async fn settle(
         plugin.check_initialisers(config)?;
     }
     let slots = config.initial.slots.unwrap_or(DEFAULT_SLOTS);
-    let plugin = plugin.map_or_else(|| ModuleHash::of(DEFAULT_PLUGIN), PluginFile::hash);
-    let fallback = (plugin == ModuleHash::of(DEFAULT_PLUGIN))
+    let hash = plugin.map_or_else(|| ModuleHash::of(DEFAULT_PLUGIN), PluginFile::hash);
+    let fallback = (hash == ModuleHash::of(DEFAULT_PLUGIN))
         .then(|| ModuleHash::of(PREVIOUS_DEFAULT_PLUGIN).to_string());
     let founding = Founding {
         members: members(config),
         slots,
         shards: config.initial.shards.unwrap_or(DEFAULT_SHARDS.min(slots)),
-        plugin: plugin.to_string(),
+        plugin: hash.to_string(),
     };
     let me = me(config, folder.number());
     let introduction = Introduction::unborn(me.clone(), founding)
@@ -86,7 +86,16 @@ pub(super) async fn settle(
         .with_fallback_plugin(fallback);
     let others = others(config, &me, &tls::dialer(config, listener));
     // Answer the other members while searching for them.
-    let searching = find_cluster(&introduction, &others, |born| join(folder, &me, born));
+    let searching = find_cluster(&introduction, &others, |born| {
+        // An older release ignores what a manifest declares, so it agrees to such a module.
+        if let Some(plugin) = plugin
+            && !is_default(&hash.to_string())
+            && !born.knew_another_folder(&me)
+        {
+            plugin.check_level(born.level)?;
+        }
+        join(folder, &me, born)
+    });
     let born =
         serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, searching).await;
     let born = born.map_err(|error| NodeError::Server(error.to_string()))?;
@@ -283,12 +292,13 @@ impl<'a> PluginFile<'a> {
 
     /// Checks that a cluster that starts at `level` may run the module.
     fn check_level(&self, level: FeatureLevel) -> Result<(), NodeError> {
-        let (needed, feature) = level_of_module(&self.info);
+        let (needed, feature) = level_of_plugin(&self.bytes, &self.info);
         if level >= needed {
             return Ok(());
         }
         Err(NodeError::Config(format!(
-            "--plugin {}: {feature} requires feature level {needed}; leave upgrade.hold-level out",
+            "--plugin {}: {feature} requires feature level {needed}; leave upgrade.hold-level out, \
+             and run this release on all initial nodes",
             self.path.display()
         )))
     }

@@ -1,4 +1,4 @@
-//! Counts the plugin's data in some slots by reading it, a part at a time.
+//! Counts the plugin's data and the mail rows in some slots by reading it, a part at a time.
 
 use std::time::{Duration, Instant};
 
@@ -44,7 +44,7 @@ impl ByteCount {
                         return Ok(None);
                     }
                 }
-                if keys::is_data(key) {
+                if keys::is_data(key) || keys::is_mail(key) {
                     self.bytes += (key.len() - keys::DATA_PREFIX_LEN + value.len()) as u64;
                 }
                 let (large, small) = &mut self.stored_bytes;
@@ -76,14 +76,15 @@ mod tests {
         for slot in [1, 2, 3, MAX_SLOTS - 1].map(Slot) {
             storage.flush().unwrap();
             let mut writes = WriteSet::new();
-            writes.put_row(slot, b"key", &[0; 97]);
+            writes.put_row(slot, b"key", &[0; 57]);
+            writes.put_mail_row(slot, b"h", &[0; 39]);
             writes.put_session((slot, 7), b"session");
             storage.write(writes).unwrap();
         }
         let ranges = [(1, 3), (4, MAX_SLOTS)]
             .map(|(start, end)| SlotRange { start: Slot(start), end: Slot(end) });
         let (snapshot, mut count) = (OwnedSnapshot::new(storage), ByteCount::default());
-        let parts = [(); 6].map(|()| count.advance(&snapshot, &ranges, Duration::ZERO).unwrap());
-        assert_eq!(parts, [None, None, None, None, None, Some(300)]);
+        let parts = [(); 9].map(|()| count.advance(&snapshot, &ranges, Duration::ZERO).unwrap());
+        assert_eq!(parts, [None, None, None, None, None, None, None, None, Some(300)]);
     }
 }

@@ -20,6 +20,8 @@ const SESSION_SPACE: u8 = 1;
 const OUTCOME_SPACE: u8 = 2;
 /// The space of the slot's wake time, which is its only row.
 const WAKE_SPACE: u8 = 3;
+/// The space of the outbox, dead letters and marks. Level 4.
+const MAIL_SPACE: u8 = 4;
 /// The prefix of per-group keys, which sorts after every slot.
 const GROUP_PREFIX: [u8; 2] = [0xff, 0xff];
 const RECORD_KIND: u8 = b'r';
@@ -109,6 +111,24 @@ pub(super) fn outcome_key(session: SessionKey, sequence: u64) -> [u8; 19] {
 pub(super) fn wake_key(slot: Slot) -> [u8; 3] {
     let [high, low, _] = data_prefix(slot);
     [high, low, WAKE_SPACE]
+}
+
+/// The stored key of a mail row.
+pub(super) fn mail_key(slot: Slot, key: &[u8]) -> Vec<u8> {
+    let [high, low, _] = data_prefix(slot);
+    [&[high, low, MAIL_SPACE], key].concat()
+}
+
+/// The first stored key after a slot's mail rows.
+pub(super) fn mail_end(slot: Slot) -> [u8; 3] {
+    let [high, low, _] = data_prefix(slot);
+    [high, low, MAIL_SPACE + 1]
+}
+
+/// Whether a stored key is a mail row's.
+#[inline]
+pub(super) fn is_mail(key: &[u8]) -> bool {
+    key.get(2) == Some(&MAIL_SPACE)
 }
 
 /// The slot of a stored key that is in one.

@@ -19,6 +19,7 @@ mod garbage;
 mod health;
 mod iterator;
 mod keys;
+mod mail;
 mod offline;
 mod options;
 mod overlay;

@@ -20,7 +20,8 @@ use std::{
     vec,
 };
 
-use raft_kv_topology::{Slot, SlotRange};
+use bytes::Bytes;
+use raft_kv_topology::{Slot, SlotRange, mail};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::changes::RowChanges;
@@ -141,6 +142,8 @@ pub struct Overlay {
     /// Hash of each sealed command's writes, in the order sealed.
     write_hashes: Vec<u64>,
     measuring: Option<Measuring>,
+    /// The letters that were drained; none unless an outbox has changed.
+    letters: Option<Vec<(Slot, Vec<u8>)>>,
 }
 
 /// A scan in progress: the sealed rows, which do not change while a command runs,
@@ -162,6 +165,7 @@ impl Overlay {
             clock: ScanClock::default(),
             write_hashes: Vec::new(),
             measuring: None,
+            letters: None,
         }
     }
 
@@ -267,6 +271,22 @@ impl Overlay {
         self.command.insert(keys::wake_key(self.slot).into(), None);
     }
 
+    /// A mail row of the running command's slot.
+    pub fn mail_row(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.get_stored(&keys::mail_key(self.slot, key), |row| row.map(Bytes::copy_from_slice))
+    }
+
+    /// Sets or removes a mail row of the running command's slot.
+    pub fn set_mail_row(&mut self, key: &[u8], value: Option<&[u8]>) {
+        self.command.insert(keys::mail_key(self.slot, key).into(), value.map(Shared::from));
+    }
+
+    /// The slots and keys of the letters that [`drain_into`](Self::drain_into) has put, if it changed an outbox.
+    #[inline]
+    pub fn take_letters(&mut self) -> Option<Vec<(Slot, Vec<u8>)>> {
+        self.letters.take()
+    }
+
     /// Makes `self.key` the stored key of a key of the running command's slot.
     #[inline]
     fn locate(&mut self, key: &[u8]) {
@@ -336,6 +356,12 @@ impl Overlay {
         layer_range(self.sealed.batch(), &keys::data_prefix(slot), &keys::data_end(slot))
     }
 
+    /// Those, and their writes to its mail rows.
+    fn counted_rows(&self, slot: Slot) -> impl Iterator<Item = (&Shared, &Write)> {
+        let (start, end) = (keys::mail_key(slot, &[]), keys::mail_end(slot));
+        self.sealed_rows(slot).chain(layer_range(self.sealed.batch(), &start, &end))
+    }
+
     /// How many of the plugin's rows in a slot the sealed commands have written, and their bytes.
     pub fn written(&self, slot: Slot) -> (u64, u64) {
         self.sealed_rows(slot).fold((0, 0), |(rows, bytes), (key, write)| {
@@ -351,7 +377,7 @@ impl Overlay {
 
     /// The bytes that the sealed commands add to a slot; negative if they free some. It reads each row.
     pub fn growth(&self, slot: Slot) -> Result<i64, StorageError> {
-        self.sealed_rows(slot).try_fold(0, |growth, (key, write)| {
+        self.counted_rows(slot).try_fold(0, |growth, (key, write)| {
             let bytes = |value: Option<&[u8]>| value.map(|value| key.len() + value.len());
             let (added, freed) = match (bytes(write.as_deref()), self.sealed.view.get(key, bytes)?)
             {
@@ -368,7 +394,14 @@ impl Overlay {
         let mut touched = Touched::default();
         self.sealed.drain(|key, write| {
             let slot = keys::slot_in(&key);
-            if !keys::is_data(&key) {
+            if keys::is_mail(&key) {
+                let own = &key[DATA_PREFIX_LEN..];
+                let is_letter = write.is_some() && mail::split_letter_key(own).is_some();
+                if is_letter || own == mail::HEAD_KEY {
+                    let letters = self.letters.get_or_insert_default();
+                    letters.extend(is_letter.then(|| (slot, own.to_vec())));
+                }
+            } else if !keys::is_data(&key) {
                 let time_ms = wake_time::decode(slot, write.as_deref());
                 touched.wake_times.push((slot, time_ms.expect("the overlay encoded it")));
             } else if touched.slots.last() != Some(&slot) {
@@ -389,6 +422,7 @@ impl Overlay {
         self.sealed.drain(|_, _| {});
         self.clock = ScanClock::default();
         self.measuring = None;
+        self.letters = None;
         self.write_hashes.clear();
         self.write_hashes.shrink_to(KEPT_HASHES);
     }

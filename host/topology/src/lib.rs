@@ -13,6 +13,7 @@
 //! - [`check_key`]: whether a command may run without its routing key.
 //! - [`check_caller`], [`check_protocol`]: whether it fits the plugin in other respects.
 //! - [`Zones`]: the nodes' zones, and which of them a group could lose.
+//! - [`mail`]: the rules of messages between objects.
 //! - [`meta`]: the cluster's metadata.
 //!
 //! *Architecture invariant:* everything here is a pure function of its arguments. This crate uses
@@ -25,6 +26,7 @@
 mod frozen;
 mod keyspace;
 mod lineage;
+pub mod mail;
 pub mod meta;
 mod ownership;
 mod plugin_fit;
@@ -40,8 +42,8 @@ pub use keyspace::{Keyspace, KeyspaceId, MAX_KEYSPACE_SLOTS};
 pub use lineage::{Generation, INDEXES_SKIPPED, LastKnown, Lineage, MAX_RESTORED_INDEX};
 pub use ownership::unowned;
 pub use plugin_fit::{
-    ETCD_PLUGIN, KV_PLUGIN, KV_PROTOCOL, LOSS, Protocols, WAKE_PROTOCOL, check_caller,
-    check_protocol, wake_command,
+    DECLARED_KV_PROTOCOL, ETCD_PLUGIN, KV_PLUGIN, KV_PROTOCOL, LOSS, Protocols, WAKE_PROTOCOL,
+    check_caller, check_protocol, wake_command,
 };
 pub use raft_kv_formats::{keyspace::EventMode, rows};
 pub use record::{

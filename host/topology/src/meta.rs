@@ -19,6 +19,7 @@
 mod begin;
 mod command;
 mod feed;
+mod grant;
 mod join_token;
 mod keyspace;
 mod kinds;
@@ -42,6 +43,7 @@ pub use command::{
     PutNode, PutPlugin, Step,
 };
 pub use feed::{History, Watcher};
+pub use grant::{Grantee, Grants, SetGrant};
 pub use join_token::{JoinToken, MAX_JOIN_TOKENS, PutJoinToken, SpendJoinToken};
 pub use keyspace::{KeyspaceEntry, KeyspaceState, NoteSizes, Quota, SetQuota};
 pub use kinds::*;

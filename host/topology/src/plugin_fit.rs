@@ -15,6 +15,8 @@ pub const KV_PLUGIN: &str = "kv";
 pub const ETCD_PLUGIN: &str = "etcd";
 /// The `protocol` of a [`Command`] that a node encoded for the key-value store.
 pub const KV_PROTOCOL: u32 = 1;
+/// The same from feature level 4. It also fits a plugin of another name that declares the store's protocol.
+pub const DECLARED_KV_PROTOCOL: u32 = 5;
 /// The `protocol` of a wake. No request has this field, so a client cannot make one.
 pub const WAKE_PROTOCOL: u32 = 2;
 
@@ -34,6 +36,8 @@ pub fn wake_command(slot: Slot, is_retry: bool) -> Command {
 pub struct Protocols {
     /// Those of the key-value store.
     pub is_kv: bool,
+    /// The same by its name, which is all that nodes below feature level 4 look at.
+    pub is_named_kv: bool,
     /// Wakes.
     pub takes_wakes: bool,
 }
@@ -50,7 +54,8 @@ pub fn check_caller(command: &Command, plugin_takes_caller: bool) -> Result<(), 
 pub fn check_protocol(command: &Command, plugin: Protocols) -> Result<(), Rejection> {
     match command.protocol {
         0 => Ok(()),
-        KV_PROTOCOL if plugin.is_kv => Ok(()),
+        KV_PROTOCOL if plugin.is_named_kv => Ok(()),
+        DECLARED_KV_PROTOCOL if plugin.is_kv => Ok(()),
         WAKE_PROTOCOL if plugin.takes_wakes => Ok(()),
         _ => Err(Rejection::OtherProtocol),
     }

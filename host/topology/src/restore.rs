@@ -16,6 +16,7 @@
 //!   lost shard. A split passes the note on; a merge keeps it only if both shards have it.
 //! - A deletion does not wait for the restore to end: it would then take rows that were reported as restored.
 //!   It can be late for other reasons, so nodes propose neither `Seal` nor `Open` while a forced one is under way.
+//! - `Begin` and `Abort` remove all mail rows. A mark that is newer than the backup would bury its messages.
 //! - The index that the plugin sees and the shard's time go on above the backup's.
 
 use bytes::Bytes;
@@ -24,6 +25,7 @@ use raft_lite::{Command, Rejection};
 use crate::{
     lineage::Generation,
     record::{ApplyState, Phase, PluginId, ShardDescriptor},
+    rows::MAIL_MARK,
     shard_change::{Refusal, Surroundings},
     slots::Slot,
 };
@@ -69,6 +71,11 @@ impl BackupId {
     pub fn rows_command(self, slot: Slot, block: Bytes) -> Command {
         Command { slot: slot.0 | ROWS_MARK, sequence: self.0, payload: block, ..Command::default() }
     }
+
+    /// The same for a block of mail rows. It requires feature level 4.
+    pub fn mail_command(self, slot: Slot, block: Bytes) -> Command {
+        self.rows_command(Slot(slot.0 | MAIL_MARK), block)
+    }
 }
 
 impl ShardDescriptor {
@@ -96,7 +103,7 @@ impl ShardDescriptor {
     /// # Errors
     /// If it is a client's command, or the shard does not take these rows.
     pub fn check_rows(&self, command: &Command) -> Result<Slot, Rejection> {
-        let slot = Slot(command.slot & !ROWS_MARK);
+        let slot = Slot(command.slot & !(ROWS_MARK | MAIL_MARK));
         let taking = Phase::Restoring { backup: BackupId(command.sequence), is_sealed: false };
         if !self.owns(slot) {
             Err(Rejection::SlotNotOwned)

@@ -9,3 +9,4 @@ pub mod protocol;
 pub use machine::Etcd;
 
 raft_kv_sdk::plugin!(Etcd, wake, name: "etcd", instances: reuse);
+raft_kv_sdk::manifest!(protocol: "etcd", slots: 1);

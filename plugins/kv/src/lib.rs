@@ -9,3 +9,4 @@ pub mod protocol;
 pub use machine::KeyValue;
 
 raft_kv_sdk::plugin!(KeyValue, wake, name: "kv", instances: reuse);
+raft_kv_sdk::manifest!(protocol: "kv");

@@ -3,11 +3,11 @@
 use prost::bytes::Bytes;
 
 use crate::peer::{
-    ActivityOrder, CatchUpOrder, ChangeOrder, CommandOutcome, CutOrder, CutReport, FenceOrder,
-    FlushOrder, FoundOrder, LevelOrder, LevelReport, LookOrder, MoveAnswer, MoveOrder, NodeReport,
-    Order, OrderResponse, PluginLogOrder, QueryAnswer, QueryOrder, RecallOrder, ReplicaReport,
-    ReportOrder, RoomOrder, SlotIndexes, SwitchTrial, TransferOrder, TrySwitchOrder, WaitOrder,
-    ZoneTable, order::Kind,
+    ActivityOrder, BacklogOrder, CatchUpOrder, ChangeOrder, CommandOutcome, CutOrder, CutReport,
+    FenceOrder, FlushOrder, FoundOrder, LevelOrder, LevelReport, LookOrder, MoveAnswer, MoveOrder,
+    NodeReport, Order, OrderResponse, OutboxOrder, PluginLogOrder, QueryAnswer, QueryOrder,
+    RecallOrder, ReplicaReport, ReportOrder, RoomOrder, SlotIndexes, SwitchTrial, TransferOrder,
+    TrySwitchOrder, WaitOrder, ZoneTable, order::Kind,
 };
 
 /// An order from one node to another, and the type of its reply.
@@ -100,3 +100,5 @@ call!(CutOrder, Cut, required cut: CutReport);
 call!(WaitOrder, Wait, required slot: SlotIndexes);
 call!(ActivityOrder, Activity, view: Bytes);
 call!(PluginLogOrder, PluginLog, view: Bytes);
+call!(OutboxOrder, Outbox, view: Bytes);
+call!(BacklogOrder, Backlog, view: Bytes);

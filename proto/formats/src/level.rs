@@ -19,11 +19,13 @@ impl FeatureLevel {
     /// Data layouts, entropy and initialisers of plugins, generations of shards, fingerprints of admin
     /// requests, keyspaces, and configurations of plugins.
     pub const PLATFORM: Self = FeatureLevel(3);
+    /// Messages, grants, and protocols that plugins declare.
+    pub const APPLICATIONS: Self = FeatureLevel(4);
 
     /// The lowest level that this build runs at.
     pub const OLDEST: Self = Self::BASE;
     /// The highest level that this build runs at.
-    pub const NEWEST: Self = Self::PLATFORM;
+    pub const NEWEST: Self = Self::APPLICATIONS;
 
     /// Reads a field of a message or a file. It is absent, and so 0, at level 1.
     pub fn from_wire(number: u32) -> Self {

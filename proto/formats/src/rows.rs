@@ -2,6 +2,8 @@
 //!
 //! A *block* holds rows of one slot in the order of their keys. Each row is the length of its key and
 //! the length of its value, 4 bytes each and little endian, then the key and the value.
+//!
+//! A slot's *mail rows*, which hold its messages, follow its plugin's rows in blocks of their own.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -11,6 +13,14 @@ pub const BLOCK_BYTES: usize = 1 << 20;
 pub const MAX_BLOCK_BYTES: usize = 12 << 20;
 /// Bytes of a row besides its key and value.
 pub const ROW_OVERHEAD: usize = 8;
+
+/// Set in the slot of a block of mail rows, and in that of a request which asks for such blocks too.
+pub const MAIL_MARK: u32 = 1 << 30;
+
+/// A slot without its [`MAIL_MARK`], and whether it had one.
+pub fn split_mail_mark(slot: u32) -> (u32, bool) {
+    (slot & !MAIL_MARK, slot & MAIL_MARK != 0)
+}
 
 /// Appends a row to a block. The key and the value must each be shorter than 4 GiB.
 pub fn push_row(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
@@ -46,6 +56,12 @@ pub struct Digest {
 }
 
 impl Digest {
+    /// Adds the next mail row.
+    pub fn add_mail(&mut self, key: &[u8], value: &[u8]) {
+        self.hash = !self.hash;
+        self.add(key, value);
+    }
+
     /// Adds the next row.
     pub fn add(&mut self, key: &[u8], value: &[u8]) {
         self.rows += 1;

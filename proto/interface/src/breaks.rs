@@ -1,5 +1,5 @@
 //! Finds the breaking changes between two versions of an interface: for callers, watchers, pending
-//! timers, and stored data. Values that a step converts can be judged only by their rows.
+//! timers and messages, and stored data. Values that a step converts can be judged only by their rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,8 +64,14 @@ impl<'a> Report<'a> {
         let name = &old.name;
         let new = self.new.methods.iter().find(|new| new.name == *name);
         let is_public = old.kind != Kind::Timer;
-        if old.timer && new.is_none_or(|new| new.kind == Kind::Query) {
+        if old.timer && new.is_none_or(|new| !new.takes_timers()) {
             self.lines.push(format!("timers that are set cannot call {name} any more"));
+        }
+        if old.message && new.is_none_or(|new| new.kind == Kind::Timer && !new.message) {
+            self.lines.push(format!("messages under way cannot call {name} any more"));
+        }
+        if old.callback && new.is_none_or(|new| !new.callback) {
+            self.lines.push(format!("messages under way cannot reply to {name} any more"));
         }
         if is_public && new.is_none_or(|new| new.kind == Kind::Timer) {
             self.lines.push(format!("the method {name} is removed"));
@@ -100,7 +106,7 @@ impl<'a> Report<'a> {
                     .push(format!("{name} no longer fails with {} ({})", error.name, error.status));
             }
         }
-        if is_public && old.result["type"] != "null" {
+        if (is_public || old.message) && old.result["type"] != "null" {
             self.compare(&format!("the result of {name}"), &old.result, &new.result, Flow::Out);
         }
     }

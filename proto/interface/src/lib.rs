@@ -61,6 +61,10 @@ pub struct Interface {
     /// The named schemas. The main type has those of all types.
     #[serde(default, rename = "$defs")]
     pub definitions: BTreeMap<String, Value>,
+    #[serde(default)]
+    endpoints: Value,
+    #[serde(default)]
+    keyspaces: Value,
     #[serde(skip)]
     added: Vec<Interface>,
     /// None in the main type.
@@ -78,6 +82,12 @@ pub struct Method {
     /// Whether timers may call it.
     #[serde(default)]
     pub timer: bool,
+    /// Whether the plugin's own messages call it.
+    #[serde(default)]
+    pub message: bool,
+    /// Whether it takes the outcome of a message. Its arguments are then the stored ones.
+    #[serde(default)]
+    pub callback: bool,
     /// Its documentation.
     #[serde(default)]
     pub description: String,
@@ -90,6 +100,12 @@ pub struct Method {
     pub errors: Vec<Refusal>,
 }
 
+impl Method {
+    fn takes_timers(&self) -> bool {
+        self.kind != Kind::Query && !self.callback
+    }
+}
+
 /// The kind of a method.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
@@ -98,7 +114,7 @@ pub enum Kind {
     Query,
     /// It goes through the log.
     Command,
-    /// Only timers call it.
+    /// Clients cannot call it: it is for timers, messages or their outcomes.
     Timer,
 }
 
@@ -167,6 +183,16 @@ impl Interface {
         Ok(interface)
     }
 
+    /// The endpoints that the plugin's source names. It may compute further names.
+    pub fn endpoints(&self) -> impl Iterator<Item = &str> {
+        strings(&self.endpoints)
+    }
+
+    /// Likewise, the keyspaces that it sends messages to.
+    pub fn keyspaces(&self) -> impl Iterator<Item = &str> {
+        strings(&self.keyspaces)
+    }
+
     /// The methods that clients can call.
     pub fn public_methods(&self) -> impl Iterator<Item = &Method> {
         self.methods.iter().filter(|method| method.kind != Kind::Timer)
@@ -180,6 +206,10 @@ impl Interface {
         };
         owner.public_methods().find(|method| method.name == name)
     }
+}
+
+fn strings(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
 fn check_names<'a>(names: impl IntoIterator<Item = &'a String>) -> Result<(), String> {

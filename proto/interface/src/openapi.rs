@@ -89,6 +89,9 @@ impl Interface {
             self.tables.iter().map(|(name, rows)| (name.clone(), page(&rows.key, &rows.value)));
         let mut tables: Map<_, _> = tables.collect();
         tables.insert("$timers".to_owned(), page(&json!({ "type": "string" }), &json!({})));
+        if self.methods.iter().any(|method| method.callback) {
+            tables.insert("$callbacks".to_owned(), tables["$timers"].clone());
+        }
         record(json!({
             "key": { "type": "string" },
             "fields": { "type": "object", "properties": self.fields },
@@ -179,7 +182,7 @@ fn operation(owner: &Interface, method: &Method, id_suffix: &str, parameters: Ve
 fn responses(result: &Value) -> Value {
     json!({
         "200": { "description": "Done.", "content": content(result) },
-        "default": failure("An error. Only 429 and 503 are worth a retry."),
+        "default": failure("An error. Only 429 and 503 are worth a retry; after `outbox_full`, with a new Idempotency-Key."),
     })
 }
 

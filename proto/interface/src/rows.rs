@@ -6,12 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-use crate::{Interface, Kind, breaks::range, schema::Case};
+use crate::{Interface, breaks::range, schema::Case};
 
 /// The alternatives that the check of a row looks at: this many, and some for each of its bytes.
 const STEPS: usize = 20_000;
 const STEPS_PER_BYTE: usize = 16;
 const MAX_UNREAD: usize = 16;
+/// The method of a timer that sends a delayed message. No interface lists it.
+const SEND: &str = "$send";
 
 /// The part of an object that a stored row holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +25,8 @@ pub enum Holder<'a> {
     Table(&'a str),
     /// A pending timer's method and arguments.
     Timer,
+    /// The callback of a message under way, and its arguments.
+    Callback,
 }
 
 impl Interface {
@@ -34,7 +38,7 @@ impl Interface {
             lines: BTreeSet::new(),
         };
         match (holder, serde_json::from_slice(row)) {
-            (Holder::Timer, _) => fit.timer(row),
+            (Holder::Timer | Holder::Callback, _) => fit.call(holder == Holder::Callback, row),
             (Holder::Table(name), Ok(value)) => {
                 fit.part(
                     ("a row of the table", name),
@@ -52,7 +56,7 @@ impl Interface {
         fit.lines
     }
 
-    /// Whether the two versions have the same types for all that is stored, timers included.
+    /// Whether the two versions have the same types for all that is stored, timers and callbacks included.
     pub fn stores_like(&self, other: &Interface) -> bool {
         self.added.len() == other.added.len()
             && self.types().all(|own| {
@@ -66,23 +70,36 @@ impl Interface {
             let tables =
                 interface.tables.iter().map(|(name, table)| (["$tables", name], &table.value));
             let timers =
-                interface.methods.iter().filter(|method| method.timer).flat_map(|method| {
-                    let arguments = method
-                        .arguments
-                        .iter()
-                        .map(|one| ([&*method.name, &one.name], &one.schema));
-                    arguments.chain([([&*method.name, ""], &Value::Null)])
-                });
+                interface.methods.iter().filter(|method| method.timer || method.callback).flat_map(
+                    |method| {
+                        let arguments = method
+                            .arguments
+                            .iter()
+                            .map(|one| ([&*method.name, &one.name], &one.schema));
+                        arguments.chain([([&*method.name, ""], &Value::Null)])
+                    },
+                );
             let stored = BTreeMap::from_iter(fields.chain(tables).chain(timers));
             (interface.definitions_of(stored.values().copied().collect()), stored)
         });
         own == others
     }
 
-    /// The method of a pending timer that has a number among its arguments, whose unit a step may outdate.
+    /// The method of a pending timer or callback that has a number among its arguments, whose unit a step may outdate.
     pub fn timer_with_number(row: &[u8]) -> Option<&str> {
         let (name, arguments) = call_of(row)?;
-        leaves(&Value::Object(arguments)).any(Value::is_number).then_some(name)
+        let has_number =
+            |arguments: &Map<_, _>| arguments.values().flat_map(leaves).any(Value::is_number);
+        if name != SEND {
+            return has_number(&arguments).then_some(name);
+        }
+        let calls = ["payload", "reply"]
+            .map(|part| call_of(arguments.get(part)?["text"].as_str()?.as_bytes()));
+        calls
+            .iter()
+            .flatten()
+            .any(|(_, arguments)| has_number(arguments))
+            .then_some("delayed messages")
     }
 
     /// The named schemas that these refer to, directly or not.
@@ -197,13 +214,16 @@ impl<'a> Fit<'a> {
         }
     }
 
-    fn timer(&mut self, row: &[u8]) {
-        let Some((name, mut given)) = call_of(row) else { return };
+    fn call(&mut self, is_callback: bool, row: &[u8]) {
+        let Some((name, mut given)) = call_of(row).filter(|(name, _)| *name != SEND) else {
+            return;
+        };
         let method = self
             .interface
             .methods
             .iter()
-            .find(|method| method.name == name && method.kind != Kind::Query);
+            .find(|method| method.name == name)
+            .filter(|method| if is_callback { method.callback } else { method.takes_timers() });
         let fits = method.is_some_and(|method| {
             method.arguments.iter().all(|argument| match given.remove(&argument.name) {
                 Some(value) => self.value(&argument.schema, &value).is_ok(),
@@ -211,7 +231,10 @@ impl<'a> Fit<'a> {
             })
         });
         if !fits || !given.is_empty() {
-            self.lines.insert(format!("timers that are set would fail to call {name}"));
+            self.lines.insert(match is_callback {
+                true => format!("messages under way would fail to reply to {name}"),
+                false => format!("timers that are set would fail to call {name}"),
+            });
         }
     }
 

@@ -30,6 +30,17 @@ pub fn read_from(input: impl Read) -> io::Result<String> {
     decode(&bytes)
 }
 
+/// Names the line of a fault at this byte offset, and does not quote it: it may hold a secret.
+pub fn fault_at(text: &str, offset: usize, fault: &str) -> String {
+    let before = text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+    let line = text.lines().nth(before).unwrap_or_default();
+    let is_pasted = |c: &char| !c.is_ascii() && !c.is_alphanumeric();
+    let advice = line.chars().find(is_pasted).map(|character| {
+        format!("; the line has the character U+{:04X}: retype it in ASCII", u32::from(character))
+    });
+    format!("line {}: {fault}{}", before + 1, advice.unwrap_or_default())
+}
+
 /// The text of these bytes, with each line end (CRLF, CR or LF) as a line feed.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
     let utf8 = to_utf8(bytes)?;

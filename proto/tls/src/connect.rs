@@ -96,6 +96,12 @@ impl From<ClientConfig> for ClientTls {
     }
 }
 
+impl From<&ClientTls> for ClientConfig {
+    fn from(tls: &ClientTls) -> Self {
+        ClientConfig::clone(&tls.0)
+    }
+}
+
 impl fmt::Debug for ClientTls {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("ClientTls").finish_non_exhaustive()

@@ -1,6 +1,8 @@
 //! `#[methods]`: the table of an object's methods, their description, the functions that set timers,
 //! the handle for tests, and the module's exports.
 
+mod mail;
+
 use proc_macro2::{Span, TokenStream as Tokens};
 use quote::{format_ident, quote, quote_spanned};
 use syn::{
@@ -16,6 +18,8 @@ struct Method {
     about: String,
     is_public: bool,
     is_timer: bool,
+    is_message: bool,
+    is_callback: bool,
     writes: bool,
     takes_cx: bool,
     arguments: Vec<(Ident, Type)>,
@@ -50,6 +54,8 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
         methods.iter().filter(|method| method.is_timer).map(Method::timer).unzip();
     let in_test = methods.iter().filter(|method| method.is_public).map(Method::in_test);
     let test_object = quote!(::raft_kv_sdk::testing::TestObject<'a, #object>);
+    let (mail, receiver) = (mail::members(&methods), mail::receiver(object, &methods));
+    let destinations = mail::destinations(quote!(#item));
     let warnings = lost_edits::warnings(item);
     let (of, exports) = if is_added {
         narrow_contexts(item);
@@ -67,8 +73,13 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
 
             fn describe_methods(description: &mut #private::Description) {
                 #(#descriptions)*
+                #destinations
             }
+
+            #mail
         }
+
+        #receiver
 
         /// The methods that a timer can call.
         #[allow(dead_code, clippy::wrong_self_convention, clippy::too_many_arguments)]
@@ -163,13 +174,13 @@ pub fn writes(signature: &Signature) -> Option<bool> {
 }
 
 impl Method {
-    /// None for a helper: a function that is neither `pub` nor a timer's.
+    /// None for a helper: a function that is neither `pub` nor marked.
     fn of(function: &mut ImplItemFn) -> syn::Result<Option<Self>> {
-        let marks = take(&mut function.attrs, "timer");
-        marks.iter().try_for_each(|mark| mark.meta.require_path_only().map(drop))?;
-        let (is_public, is_timer) =
-            (matches!(function.vis, Visibility::Public(_)), !marks.is_empty());
-        if !is_public && !is_timer {
+        let marks = ["timer", "message", "callback"].map(|mark| take(&mut function.attrs, mark));
+        marks.iter().flatten().try_for_each(|mark| mark.meta.require_path_only().map(drop))?;
+        let [is_timer, is_message, is_callback] = marks.map(|marks| !marks.is_empty());
+        let is_public = matches!(function.vis, Visibility::Public(_));
+        if !(is_public || is_timer || is_message || is_callback) {
             return Ok(None);
         }
         let signature = &function.sig;
@@ -209,18 +220,21 @@ impl Method {
             ReturnType::Default => (quote!(::raft_kv_sdk::object::Result), false),
         };
         let (ident, about) = (signature.ident.clone(), documentation(&function.attrs));
-        Ok(Some(Self {
+        mail::prepare(Self {
             ident,
             name,
             about,
             is_public,
             is_timer,
+            is_message,
+            is_callback,
             writes,
             takes_cx,
             arguments,
             outcome,
             returns_result,
-        }))
+        })
+        .map(Some)
     }
 
     fn kind(&self) -> Tokens {
@@ -228,6 +242,8 @@ impl Method {
         match (self.is_public, self.writes) {
             (true, false) => quote!(#private::Kind::Query),
             (true, true) => quote!(#private::Kind::Command),
+            (false, _) if self.is_callback => quote!(#private::Kind::Callback),
+            (false, _) if self.is_message => quote!(#private::Kind::Handler),
             (false, _) => quote!(#private::Kind::Timer),
         }
     }
@@ -242,7 +258,8 @@ impl Method {
         let (private, kind, names) = (private(), self.kind(), self.names());
         let cx = self.takes_cx.then(|| quote!(_cx,));
         let types = self.arguments.iter().map(|(_, kind)| kind);
-        let call = quote!(object.#ident(#cx #(_arguments.argument::<#types>(#names)?),*));
+        let answer = self.is_callback.then(|| quote!(#private::typed_outcome()?,));
+        let call = quote!(object.#ident(#cx #answer #(_arguments.argument::<#types>(#names)?),*));
         let call = if self.returns_result { call } else { quote!(Ok(#call)) };
         let settled = (!self.writes).then(|| match used_fields::of(block, ident) {
             Some(fields) => quote!(#private::require_settled(Some(&[#(#fields),*]))?;),
@@ -266,9 +283,12 @@ impl Method {
         let Self { name, is_timer, about, outcome, .. } = self;
         let (kind, names) = (self.kind(), self.names());
         let types = self.arguments.iter().map(|(_, kind)| kind);
+        let marks = [(self.is_message, "message"), (self.is_callback, "callback")];
+        let marks = marks.into_iter().filter_map(|(is_set, mark)| is_set.then_some(mark));
         quote! {
             #(description.argument::<#types>(#names);)*
             description.method::<#outcome>(#name, #kind, #is_timer, #about);
+            #(description.mark(#marks);)*
         }
     }
 

@@ -6,7 +6,7 @@ use std::ops::Deref;
 use super::describe::{self, Description};
 use super::inspect::{self, Reader};
 use super::machine::{self, Access};
-use super::{Cx, Methods, Timer, cx};
+use super::{Cx, Methods, Timer, callback, cx};
 use crate::timers::Scope;
 use crate::{Context, Failure, Response};
 
@@ -15,6 +15,8 @@ pub struct AddedType {
     pub(super) scope: &'static Scope,
     pub(super) call: fn(&'static Scope, Access<'_, '_>, &[u8]) -> Result<Response, Failure>,
     pub(super) on_timer: fn(&'static Scope, &Context<'_>, &str) -> Result<(), Failure>,
+    pub(super) on_callback: fn(&'static Scope, &Context<'_>, &str) -> Result<Response, Failure>,
+    takes_mail: bool,
     pub(super) check: Reader,
     pub(super) show: Reader,
     pub(super) describe: fn(&mut Description) -> serde_json::Value,
@@ -43,6 +45,8 @@ impl AddedType {
             scope,
             call: machine::call::<O>,
             on_timer: machine::on_timer::<O>,
+            on_callback: callback::run::<O>,
+            takes_mail: O::TAKES_MAIL,
             check: inspect::check::<O>,
             show: inspect::show::<O>,
             describe: describe::object_type::<O>,
@@ -64,6 +68,15 @@ impl AddedType {
             (name, types) = (next.scope.name, rest);
         }
     }
+}
+
+/// Whether any type of the plugin has a handler or a callback.
+pub(super) const fn takes_mail<O: Methods>() -> bool {
+    let mut types = O::ADDED;
+    while let [AddedType { takes_mail: false, .. }, rest @ ..] = types {
+        types = rest;
+    }
+    O::TAKES_MAIL || !types.is_empty()
 }
 
 pub(super) fn find<O: Methods>(name: &[u8]) -> Option<&'static AddedType> {

@@ -45,13 +45,12 @@ impl<'c, 'h> Running<'c, 'h> {
         method: &'c str,
     ) -> Self {
         let (failure, is_deleted, exists, draws, has_late_write) = Default::default();
-        let owner = if O::SCOPE.is_main() { TypeId::of::<()>() } else { TypeId::of::<O>() };
         Self {
             reader,
             writer,
             object,
             method,
-            owner,
+            owner: owner::<O>(),
             failure,
             is_deleted,
             exists,
@@ -90,6 +89,10 @@ impl<'c, 'h> Running<'c, 'h> {
         }
     }
 
+    pub(super) fn is_of<O: super::Methods>(&self) -> bool {
+        self.owner == owner::<O>()
+    }
+
     pub(super) fn is_query(&self) -> bool {
         self.writer.is_none()
     }
@@ -108,6 +111,10 @@ impl<'c, 'h> Running<'c, 'h> {
     pub(super) fn writer(&self) -> &Context<'h> {
         self.writer.expect("only a method with `&mut self` can write")
     }
+}
+
+fn owner<O: super::Methods>() -> TypeId {
+    if O::SCOPE.is_main() { TypeId::of::<()>() } else { TypeId::of::<O>() }
 }
 
 pub(super) fn try_with<R>(work: impl FnOnce(&Running<'_, '_>) -> R) -> Option<R> {

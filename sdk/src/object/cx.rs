@@ -81,6 +81,7 @@ impl Cx {
     }
 
     /// Deletes the object with its tables and timers, when the method has ended without an error.
+    /// That cancels its callbacks and delayed messages. Its other messages still go.
     pub fn delete(&self) {
         call::with(|call| call.is_deleted.set(true));
     }
@@ -128,6 +129,11 @@ pub(super) fn time(ms: u64) -> DateTime<Utc> {
     time.unwrap_or(DateTime::<Utc>::MAX_UTC)
 }
 
+pub(super) fn time_after(delay: Duration) -> u64 {
+    let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
+    call::with(|call| call.reader.time_ms()).saturating_add(delay_ms)
+}
+
 /// A named timer of an object: `cx.timer("hold").after(minutes(5)).release(seat)` sets or moves it.
 /// [`Timers`](crate::Timers) has the guarantees. `O` is its object's type, if that is an added one.
 #[must_use = "call `after`, `at` or `cancel`"]
@@ -143,9 +149,7 @@ impl<O> Timer<O> {
 
     /// Chooses a time from now on.
     pub fn after(self, delay: Duration) -> Scheduled<O> {
-        let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
-        let now_ms = call::with(|call| call.reader.time_ms());
-        Scheduled { timer: self, time_ms: now_ms.saturating_add(delay_ms) }
+        Scheduled { timer: self, time_ms: time_after(delay) }
     }
 
     /// Chooses a time. One in the past counts as now.

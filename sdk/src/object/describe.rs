@@ -24,6 +24,8 @@ pub struct Description {
     methods: Vec<Value>,
     /// The arguments of the next method.
     arguments: Vec<Value>,
+    /// The lists `endpoints` and `keyspaces`.
+    destinations: Map<String, Value>,
 }
 
 impl Description {
@@ -74,19 +76,34 @@ impl Description {
             json!({ "name": name, "status": *kind as u16, "description": about })
         });
         let method = json!({
-            "name": name,
-            "kind": match kind {
-                Kind::Query => "query",
-                Kind::Command => "command",
-                Kind::Timer => "timer",
-            },
-            "timer": is_timer,
-            "description": about,
-            "arguments": take(&mut self.arguments),
-            "result": self.schema::<R::Value>(),
-            "errors": Vec::from_iter(errors),
-        });
+                    "name": name,
+                    "kind": match kind {
+                        Kind::Query => "query",
+                        Kind::Command => "command",
+                        // Released readers know no other kind.
+        Kind::Timer | Kind::Handler | Kind::Callback => "timer",
+                    },
+                    "timer": is_timer,
+                    "description": about,
+                    "arguments": take(&mut self.arguments),
+                    "result": self.schema::<R::Value>(),
+                    "errors": Vec::from_iter(errors),
+                });
         self.methods.push(method);
+    }
+
+    /// Marks the last method as `message` or `callback`.
+    pub fn mark(&mut self, mark: &str) {
+        self.methods.last_mut().expect("a method precedes its mark")[mark] = true.into();
+    }
+
+    /// Adds a name to the list `endpoints` or `keyspaces`.
+    pub fn destination(&mut self, list: &str, name: &str) {
+        if let Value::Array(names) = self.destinations.entry(list).or_insert(json!([]))
+            && !names.contains(&name.into())
+        {
+            names.push(name.into());
+        }
     }
 }
 
@@ -127,6 +144,9 @@ pub(super) fn interface<O: Methods>() -> Value {
     if !O::added().is_empty() {
         interface["types"] =
             O::added().iter().map(|added| (added.describe)(&mut description)).collect();
+    }
+    for (list, names) in description.destinations {
+        interface[&list] = names;
     }
     interface["$defs"] = description.schemas.take_definitions(true).into();
     interface

@@ -25,16 +25,19 @@ pub enum ErrorKind {
     Precondition = 412,
     /// A fault of the plugin or its data: 500, `INTERNAL`.
     Internal = 500,
+    /// A bound is reached for now, as with a full outbox: 429, `RESOURCE_EXHAUSTED`.
+    Exhausted = 429,
 }
 
 impl ErrorKind {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Invalid,
         Self::Forbidden,
         Self::NotFound,
         Self::Conflict,
         Self::Precondition,
         Self::Internal,
+        Self::Exhausted,
     ];
 
     const fn name(self) -> &'static str {
@@ -45,11 +48,12 @@ impl ErrorKind {
             Self::Conflict => "conflict",
             Self::Precondition => "precondition",
             Self::Internal => "internal",
+            Self::Exhausted => "exhausted",
         }
     }
 }
 
-/// A refusal by a method. The call's writes, timers and events are dropped.
+/// A refusal by a method. The call's writes, timers, events and messages are dropped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
     kind: ErrorKind,

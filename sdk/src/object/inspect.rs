@@ -22,6 +22,8 @@ const PAGE_BYTES: usize = 128 * 1024;
 const CHECKED_ROWS: usize = 16;
 /// The name by which an object's timers are paged like a table.
 const TIMERS: &str = "$timers";
+/// The same for the callbacks that it waits for.
+const CALLBACKS: &str = "$callbacks";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -146,7 +148,10 @@ pub(super) fn show<O: Methods>(
     let mut inspection = Inspection { scope, context, request, pages: Some(BTreeMap::new()) };
     O::inspect(&mut inspection)?;
     inspection.timers()?;
-    let tables = inspection.pages.unwrap_or_default();
+    inspection.callbacks()?;
+    let mut tables = inspection.pages.unwrap_or_default();
+    tables
+        .retain(|name, page| name != CALLBACKS || !page.rows.is_empty() || request.table.is_some());
     if let Some(name) = request.table.as_deref().filter(|name| !tables.contains_key(*name)) {
         return Err(json::invalid(format!(
             "the object has no table {:?}: leave it out to see all",
@@ -207,12 +212,8 @@ impl Inspection<'_, '_> {
         self.page(TIMERS, rows::CALLS, &|key, command| {
             let name: String = table::read_key(TIMERS, key)?;
             let due = context.with_own_key(object, || scope.due(context, &name))?;
-            let (method, arguments) = split(command);
-            let mut value = json!({
-                "due": due.map(cx::time),
-                "method": String::from_utf8_lossy(method),
-                "arguments": table::read::<Value>(TIMERS, arguments)?,
-            });
+            let mut value = stored_call(TIMERS, command)?;
+            value["due"] = json!(due.map(cx::time));
             if let Some((_, attempts, error)) =
                 scope.history(context, &(object.into(), name.clone()))?
             {
@@ -220,6 +221,13 @@ impl Inspection<'_, '_> {
                     json!({ "attempts": attempts, "parked": attempts >= ATTEMPTS, "error": error });
             }
             Ok(Row { key: as_json(&name)?, value: as_json(&value)? })
+        })
+    }
+
+    fn callbacks(&mut self) -> Result<(), Failure> {
+        self.page(CALLBACKS, rows::CALLBACKS, &|key, command| {
+            let id: String = table::read_key(CALLBACKS, key)?;
+            Ok(Row { key: as_json(&id)?, value: as_json(&stored_call(CALLBACKS, command)?)? })
         })
     }
 
@@ -248,6 +256,12 @@ impl Inspection<'_, '_> {
         }
         Ok(())
     }
+}
+
+fn stored_call(table: &str, command: &[u8]) -> Result<Value, Failure> {
+    let (method, arguments) = split(command);
+    let arguments = table::read::<Value>(table, arguments)?;
+    Ok(json!({ "method": String::from_utf8_lossy(method), "arguments": arguments }))
 }
 
 type ReadRow<'a> = dyn Fn(&[u8], &[u8]) -> Result<Row, Failure> + 'a;

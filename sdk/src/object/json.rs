@@ -17,6 +17,11 @@ pub(super) fn shown(text: &str) -> &str {
     &text[..text.floor_char_boundary(SHOWN_BYTES)]
 }
 
+/// A method's name in a call, after that of its added type.
+pub(super) fn qualified<'a>(of: &str, method: &'a str) -> Cow<'a, str> {
+    if of.is_empty() { method.into() } else { [of, ".", method].concat().into() }
+}
+
 /// The members of a JSON object that were not taken yet.
 #[derive(Default)]
 pub struct Members<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
@@ -66,10 +71,16 @@ impl<'a> Members<'a> {
     }
 
     /// Refuses an unknown or repeated argument.
-    pub(super) fn check_names(&self, method: &str, known: &[&str]) -> Result<(), Failure> {
+    pub(super) fn check_names(
+        &self,
+        of: &str,
+        method: &str,
+        known: &[&str],
+    ) -> Result<(), Failure> {
         for (place, (name, _)) in self.0.iter().enumerate() {
             let name = shown(name);
             if !known.contains(&name) {
+                let method = qualified(of, method);
                 let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
                 return Err(invalid(format!(
                     "{method} has no argument {name:?}; it takes {known}"

@@ -1,5 +1,6 @@
 //! The state machine of an object type: loads the fields, calls a method, and stores what changed.
 
+use std::any::TypeId;
 use std::marker::PhantomData;
 
 use schemars::JsonSchema;
@@ -11,7 +12,8 @@ use super::describe::Description;
 use super::inspect::{self, Inspection};
 use super::json::{self, Members, Writer};
 use super::rows::Address;
-use super::{Cx, Error, ErrorKind, Refusal, Table, cx, rows};
+use super::{Cx, Error, ErrorKind, Refusal, Table, callback, cx, post, rows};
+use crate::mail::{Origin, Sender};
 use crate::storage::Key;
 use crate::timers::Scope;
 use crate::{Context, Failure, Layout, QueryContext, Response, StateMachine, Timers, codes};
@@ -48,6 +50,14 @@ pub trait Object: Sized {
 pub trait Methods: Object + 'static {
     #[doc(hidden)]
     const METHODS: &[Method<Self>];
+    /// Whether it has a handler or a callback. Only then does the dispatch import `send` and `origin`.
+    #[doc(hidden)]
+    const TAKES_MAIL: bool = false;
+    /// The callback whose function has this type.
+    #[doc(hidden)]
+    fn callback(_id: TypeId) -> Option<&'static Method<Self>> {
+        None
+    }
     #[doc(hidden)]
     fn added() -> &'static [AddedType] {
         Self::ADDED
@@ -180,6 +190,10 @@ pub enum Kind {
     Command,
     /// Private, with `#[timer]`.
     Timer,
+    /// Private, with `#[message]`.
+    Handler,
+    /// Private, with `#[callback]`.
+    Callback,
 }
 
 /// Reads a method's arguments, and calls it.
@@ -203,6 +217,12 @@ pub struct Objects<O>(PhantomData<fn() -> O>);
 
 impl<O: Methods> StateMachine for Objects<O> {
     fn apply(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
+        if const { added::takes_mail::<O>() }
+            && command.is_empty()
+            && let Some(Origin::Callback { token, .. }) = context.origin()
+        {
+            return callback::route::<O>(context, &token);
+        }
         route::<O>((context, Some(context)), command)
     }
 
@@ -228,6 +248,9 @@ impl<O: Methods> Timers for Objects<O> {
     }
 
     fn __on_timer(scope: &'static Scope, context: &Context<'_>, name: &str) -> Result<(), Failure> {
+        if const { added::takes_mail::<O>() } && post::send_delayed(scope, context, name)? {
+            return Ok(());
+        }
         match added::find::<O>(scope.name.as_bytes()) {
             Some(added) => (added.on_timer)(scope, context, name),
             None => Self::on_timer(context, name),
@@ -259,9 +282,12 @@ pub(super) fn call<O: Methods>(
     access: Access<'_, '_>,
     message: &[u8],
 ) -> Result<Response, Failure> {
-    let (method, arguments) = public::<O>(scope, message)?;
+    let (method, arguments) = callable::<O>(scope, access.0, message)?;
     if access.1.is_none() && method.kind != Kind::Query {
-        let message = format!("{} changes the object, so it cannot be a query", method.name);
+        let message = format!(
+            "{} changes the object, so it cannot be a query",
+            json::qualified(scope.name, method.name)
+        );
         return Err(Error::named(ErrorKind::Invalid, "not_a_query", message).into());
     }
     run(scope, method, arguments, access).map_err(for_caller)
@@ -276,7 +302,9 @@ pub(super) fn on_timer<O: Methods>(
     let Some(command) = context.get(&key) else { return Ok(()) };
     context.delete(&key);
     let (name, arguments) = split(&command);
-    let mut commands = O::methods(scope.name).iter().filter(|method| method.kind != Kind::Query);
+    let mut commands = O::methods(scope.name)
+        .iter()
+        .filter(|method| !matches!(method.kind, Kind::Query | Kind::Callback));
     let method = commands.find(|method| method.name.as_bytes() == name).ok_or_else(|| {
         let message = format!("its method {} no longer exists", name.escape_ascii());
         Failure::new(codes::UNREADABLE, message)
@@ -297,14 +325,26 @@ pub(super) fn split(message: &[u8]) -> (&[u8], &[u8]) {
     message.split_at(message.iter().position(|byte| *byte == b' ').unwrap_or(message.len()))
 }
 
-fn public<'m, O: Methods>(
+/// The method that a client or a message names. Handlers exist only for messages of the own keyspace.
+fn callable<'m, O: Methods>(
     scope: &Scope,
+    context: &QueryContext<'_>,
     message: &'m [u8],
 ) -> Result<(&'static Method<O>, &'m [u8]), Failure> {
     let (name, arguments) = split(message);
-    let methods = || O::methods(scope.name).iter().filter(|method| method.kind != Kind::Timer);
-    let method = methods().find(|method| method.name.as_bytes() == name).ok_or_else(|| {
-        let known = methods().map(|method| method.name).collect::<Vec<_>>().join(", ");
+    let is_callable = |method: &&Method<O>| match method.kind {
+        Kind::Query | Kind::Command => true,
+        Kind::Handler => {
+            O::TAKES_MAIL
+                && matches!(context.origin(), Some(Origin::Message(Sender { keyspace: None, .. })))
+        }
+        Kind::Timer | Kind::Callback => false,
+    };
+    let methods = || O::methods(scope.name).iter();
+    let method = methods().find(|method| method.name.as_bytes() == name);
+    let method = method.filter(is_callable).ok_or_else(|| {
+        let known =
+            methods().filter(is_callable).map(|method| method.name).collect::<Vec<_>>().join(", ");
         let name = String::from_utf8_lossy(name);
         let name = json::shown(&name);
         let message = match scope.name {
@@ -327,7 +367,7 @@ pub(super) fn stored_fields(row: &[u8]) -> Result<Members<'_>, Failure> {
     Members::parse(row).map_err(|error| json::unreadable("the object's fields", &error))
 }
 
-fn run<O: Methods>(
+pub(super) fn run<O: Methods>(
     scope: &'static Scope,
     method: &Method<O>,
     arguments: &[u8],
@@ -335,7 +375,7 @@ fn run<O: Methods>(
 ) -> Result<Response, Failure> {
     let mut arguments = Members::parse(arguments)
         .map_err(|error| json::invalid(format!("the arguments are no JSON object: {error}")))?;
-    arguments.check_names(method.name, method.arguments)?;
+    arguments.check_names(scope.name, method.name, method.arguments)?;
     let key = reader.key();
     let writer = writer.filter(|_| method.kind != Kind::Query);
     let call =
@@ -367,7 +407,7 @@ fn run<O: Methods>(
     })
 }
 
-/// Deletes an object's timers and tables.
+/// Deletes an object's timers, callbacks and tables.
 fn delete_rows(call: &Running<'_, '_>) -> Result<(), Failure> {
     let prefix = call.object.tables()?;
     let mut stored = call.reader.scan().prefix(&prefix).rows();

@@ -152,7 +152,9 @@ pub fn convert(
 ) -> Result<Option<Vec<u8>>, Failure> {
     let (object, table) = match (rows::owner(of, row.key), rows::split(of, row.key)) {
         (Some(key), _) => (String::from_utf8_lossy(key).into_owned(), None),
-        (_, Some((object, table, _))) if table != rows::CALLS => (object, Some(table)),
+        (_, Some((object, table, _))) if table != rows::CALLS && table != rows::CALLBACKS => {
+            (object, Some(table))
+        }
         _ => return Ok(None),
     };
     let mut stored =

@@ -17,6 +17,8 @@ const MAP: u8 = 1;
 const ADDED_TOPIC: u8 = 0xff;
 /// The table with the call of each timer.
 pub(super) const CALLS: &str = "raftkv:calls";
+/// The table with the callback of each message that is under way.
+pub(super) const CALLBACKS: &str = "raftkv:callbacks";
 
 /// An object's type and key.
 #[derive(Clone, Copy)]
@@ -108,8 +110,12 @@ fn check_len(what: &str, len: usize, max: usize) -> Result<(), Failure> {
     Err(Failure::new(codes::TOO_LONG, format!("{what} has {len} bytes; the limit is {max}")))
 }
 
+pub(super) fn check_value(value: &[u8]) -> Result<(), Failure> {
+    check_len("a stored value", value.len(), MAX_VALUE_LEN)
+}
+
 pub(super) fn put(context: &Context<'_>, key: &[u8], value: &[u8]) -> Result<(), Failure> {
-    check_len("a stored value", value.len(), MAX_VALUE_LEN)?;
+    check_value(value)?;
     context.put(key, value);
     Ok(())
 }

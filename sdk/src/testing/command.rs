@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::vec::IntoIter;
 
+use super::outbox::{Load, Sent};
 use super::record::Ran;
 use super::{Emitted, KeySpace, slot};
+use crate::mail::{Message, status};
 use crate::native::{Host, append_row, row_len};
 use crate::{
     Level, MAX_EMITTED_LEN, MAX_KEY_LEN, MAX_OPEN_SCANS, MAX_TOPIC_LEN, MAX_VALUE_LEN, Place,
@@ -44,6 +46,7 @@ pub(super) struct Command<'a> {
     next_scan: u32,
     effects: Effects,
     emitted_len: usize,
+    load: Load,
 }
 
 /// The effects of a command that succeeded.
@@ -51,6 +54,7 @@ pub(super) struct Command<'a> {
 pub(super) struct Effects {
     pub(super) written: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     pub(super) events: Vec<Emitted>,
+    pub(super) sent: Vec<Sent>,
     /// The earliest wake that it asked for.
     pub(super) wake_ms: Option<u64>,
 }
@@ -60,6 +64,7 @@ impl<'a> Command<'a> {
         ran: &'a Ran<'a>,
         stored: &'a mut KeySpace,
         logs: &'a mut Vec<(Level, String)>,
+        load: Load,
     ) -> Self {
         Self {
             ran,
@@ -71,6 +76,7 @@ impl<'a> Command<'a> {
             next_scan: 0,
             effects: Effects::default(),
             emitted_len: 0,
+            load,
         }
     }
 
@@ -199,6 +205,24 @@ impl Host for Command<'_> {
             data: data.to_vec(),
             place: self.ran.place,
         });
+    }
+
+    fn send_message(&mut self, message: &Message<'_>) -> u32 {
+        assert!(self.ran.what != "migrate", "bad call: a migration cannot send");
+        assert!(self.is_in_slot(message.from), "bad call: the sending key is outside the slot");
+        let sent = Sent::new(message, self.ran.place);
+        let status = self.load.admit(&sent, self.ran.origin.is_none());
+        if status == status::SENT {
+            self.load.add(&sent);
+            self.effects.sent.push(sent);
+        } else {
+            self.ran.met_full_outbox.set(true);
+        }
+        status
+    }
+
+    fn message_origin(&self) -> Option<&[u8]> {
+        self.ran.origin.as_deref()
     }
 
     fn log(&mut self, level: Level, message: &str) {

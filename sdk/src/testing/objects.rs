@@ -18,7 +18,7 @@ const START_MS: u64 = 1_893_456_000_000;
 /// The objects of a plugin with the main type `O`, in memory. Their time begins at 2030-01-01 00:00 UTC.
 ///
 /// Calls take the path that they take on a node, through JSON and the stored rows. It derefs to a
-/// [`TestHost`], for the caller, the configuration and the log.
+/// [`TestHost`], for the caller, the configuration, the log, mocks and dead letters.
 pub struct TestObjects<O>(TestHost<Objects<O>>);
 
 /// One object of [`TestObjects`]. `#[methods]` wraps it in a type with the object's public methods.
@@ -83,10 +83,15 @@ impl<O: Methods> TestObjects<O> {
         TestType { host: &mut self.0, scope, object: PhantomData }
     }
 
-    /// Lets time pass, and fires the timers that become due.
+    /// [`TestHost::deliver`], with the first new dead letter's error.
+    pub fn deliver(&mut self) -> Result {
+        Ok(self.0.deliver()?)
+    }
+
+    /// Lets time pass, fires the timers that become due, and delivers messages.
     ///
     /// # Errors
-    /// The first failure of a timer.
+    /// The first failure of a timer, or of a new dead letter.
     pub fn run_for(&mut self, time: Duration) -> Result {
         Ok(self.0.run_for_ms(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))?)
     }
@@ -110,7 +115,7 @@ impl<O: Methods> TestObjects<O> {
     }
 
     /// Switches to another version of the type, with the steps up or down, as an activation does.
-    /// Gradual steps are finished, and timers that are due fire.
+    /// Gradual steps are finished, and timers that are due fire. Messages keep waiting, and mocks stay.
     pub fn switch_to<N: Methods>(mut self) -> Result<TestObjects<N>> {
         let mut next = TestObjects::<N>::new();
         next.0.set_time_ms(self.0.time_ms());
@@ -122,8 +127,9 @@ impl<O: Methods> TestObjects<O> {
         }
         *next.0.stored() = std::mem::take(self.0.stored());
         next.0.migrate_layout(&N::LAYOUT, from.min(to), to)?;
+        (next.0.outbox, next.0.mocks) = (self.0.outbox, self.0.mocks);
         next.0.wake()?;
-        next.run_for(Duration::ZERO)?;
+        next.0.pass_time(0, |_| Ok(()))?;
         Ok(next)
     }
 }

@@ -8,15 +8,19 @@
 //! row SLOT KEY VALUE|-                  the test itself changed what is stored
 //! fuel LIMIT                            it set the fuel limit of the calls that follow
 //! apply|query|migrate|wake SLOT INDEX TIME POSITION SEED INPUT ROUTING-KEY CALLER|- GENERATION CONFIG
+//! origin RECORD                         if it is a message or a callback
 //! ok RESPONSE  or  failed CODE MESSAGE  what that came to
 //! wrote KEY VALUE|-                     each key that it wrote, in order
 //! emitted TOPIC DATA                    each event, in order
+//! sent KIND TO KEY PAYLOAD FROM TOKEN   each message, in order
 //! armed TIME                            the earliest wake that it asked for, if any
 //! done
 //! ```
 //!
-//! A command that panics ends the test, and is not in it.
+//! A command that panics ends the test, and is not in it. Nor is one that met a full outbox, since the
+//! replay keeps none: its writes appear as `row` lines.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::File;
@@ -48,6 +52,8 @@ pub(super) struct Ran<'a> {
     pub(super) key: &'a [u8],
     pub(super) caller: Option<&'a str>,
     pub(super) config: &'a [u8],
+    pub(super) origin: Option<Vec<u8>>,
+    pub(super) met_full_outbox: Cell<bool>,
 }
 
 impl Record {
@@ -92,6 +98,9 @@ impl Record {
         result: &Result<Vec<u8>, Failure>,
         effects: &Effects,
     ) {
+        if ran.met_full_outbox.get() {
+            return;
+        }
         let Place { log_index, time_ms, slot, position } = ran.place;
         let (seed, input, key) = (hex(&ran.seed), hex(ran.input), hex(ran.key));
         let caller = ran.caller.map_or_else(|| "-".to_owned(), |name| hex(name.as_bytes()));
@@ -101,6 +110,9 @@ impl Record {
             ran.generation,
             hex(ran.config)
         );
+        if let Some(origin) = &ran.origin {
+            lines += &format!("origin {}\n", hex(origin));
+        }
         lines += &match result {
             Ok(response) => format!("ok {}\n", hex(response)),
             Err(Failure { code, message }) => {
@@ -118,6 +130,12 @@ impl Record {
         }
         for event in &effects.events {
             lines += &format!("emitted {} {}\n", hex(&event.topic), hex(&event.data));
+        }
+        for sent in &effects.sent {
+            let (kind, to) = sent.to().parts();
+            let fields =
+                [to.as_bytes(), &sent.key, &sent.payload, &sent.from, &sent.token].map(hex);
+            lines += &format!("sent {kind} {}\n", fields.join(" "));
         }
         if let Some(time_ms) = effects.wake_ms {
             lines += &format!("armed {time_ms}\n");

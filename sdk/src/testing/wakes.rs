@@ -39,15 +39,25 @@ impl<M: StateMachine + Wake> TestHost<M> {
 
     /// Lets `ms` milliseconds pass, and sends the wakes of all slots, each at its time. With 0 it sends
     /// those that are due, which also finishes a [gradual step](crate::Step::gradual).
+    /// It [delivers](Self::deliver) messages first, after each wake, and at the end.
     ///
     /// # Errors
-    /// The first failure of a wake. All the time passes even so, and a failed wake is retried after 100 ms.
+    /// The first failure of a wake, or of a new dead letter. All the time passes even so, and a failed wake
+    /// is retried after 100 ms.
     ///
     /// # Panics
     /// After 100,000 wakes at one time.
     pub fn run_for_ms(&mut self, ms: u64) -> Result<(), Failure> {
+        self.pass_time(ms, Self::deliver)
+    }
+
+    pub(super) fn pass_time(
+        &mut self,
+        ms: u64,
+        deliver: fn(&mut Self) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         let (slot_in_use, end_ms) = (self.slot, self.time_ms.saturating_add(ms));
-        let (mut result, mut at_once) = (Ok(()), 0);
+        let (mut result, mut at_once) = (deliver(self), 0);
         while let Some((time_ms, slot)) = self.next_wake().filter(|(time_ms, _)| *time_ms <= end_ms)
         {
             at_once = if time_ms > self.time_ms { 0 } else { at_once + 1 };
@@ -56,10 +66,10 @@ impl<M: StateMachine + Wake> TestHost<M> {
                 "slot {slot} keeps asking for a wake at {time_ms} ms"
             );
             (self.slot, self.time_ms) = (slot, self.time_ms.max(time_ms));
-            result = result.and(self.wake());
+            result = result.and(self.wake()).and(deliver(self));
         }
         (self.slot, self.time_ms) = (slot_in_use, end_ms);
-        result
+        result.and(deliver(self))
     }
 
     fn next_wake(&self) -> Option<(u64, u32)> {

@@ -8,6 +8,7 @@ mod config;
 mod gradual;
 mod host;
 mod layouts;
+mod messages;
 mod objects;
 mod state;
 mod storage;

@@ -43,11 +43,13 @@ export async function bundle(library: string, description: Description): Promise
 
 async function bundleWith(globals: string[], library: string, description: Description): Promise<string> {
   const [imported, added] = description.types ? ["main, { types }", "types"] : ["main", "{}"];
+  const messages = description.$messages ? "Messages" : "";
   const contents = `
     ${["globals.ts", ...globals].map((file) => `import ${JSON.stringify(path.join(library, file))};`).join("")}
     import { start } from ${JSON.stringify(path.join(library, "plugin.ts"))};
+    ${messages && `import { Messages } from ${JSON.stringify(path.join(library, "messages.ts"))};`}
     import ${imported} from ${JSON.stringify(`./${ENTRY}`)};
-    start(main, ${added}, ${JSON.stringify(JSON.stringify(description))});`;
+    start(main, ${added}, ${JSON.stringify(JSON.stringify(description))}, ${messages});`;
   const { outputFiles } = await esbuild
     .build({
       stdin: { contents, resolveDir: "." },

@@ -11,6 +11,7 @@ import {
   keyParts,
 } from "../src/description.js";
 import { type ObjectClass, addedClasses, constructed, mainClass } from "./classes.js";
+import { CALLBACK, MessageSurvey } from "./messages.js";
 import { Fault, type Project, fault, isCode, reached, walk } from "./project.js";
 import { Schemas, isRequired } from "./schemas.js";
 import { notListed, unlisted, warnings } from "./warnings.js";
@@ -22,6 +23,7 @@ const RESERVED_ERRORS = ["invalid_argument", "unknown_method", "not_a_query"];
 export class Describer {
   private readonly checker: ts.TypeChecker;
   private readonly schemas: Schemas;
+  private readonly messages: MessageSurvey;
   /** The declarations that the source gives to a timer. */
   private readonly timers = new Set<ts.Node>();
   /** The type of events in each parameter `cx: Cx<Event>`. */
@@ -33,13 +35,19 @@ export class Describer {
   constructor(private readonly project: Project) {
     this.checker = project.checker;
     this.schemas = new Schemas(project);
+    this.messages = new MessageSurvey(project);
   }
 
   describe(): Description {
     const main = mainClass(this.project);
     const added = addedClasses(this.project, main);
-    for (const file of this.project.files()) walk(file, (node) => this.attempt(() => this.survey(node)));
     const classes = [main, ...added];
+    for (const file of this.project.files()) {
+      walk(file, (node) => {
+        this.attempt(() => this.survey(node));
+        this.attempt(() => this.messages.visit(node, classes));
+      });
+    }
     this.unlisted = unlisted(this.project, classes);
     const code = new Map(added.length > 0 ? classes.map((one) => [one, this.codeOf(one, classes)]) : []);
     const has = (owner: ObjectClass, node: ts.Node): boolean => code.get(owner)?.has(node) === true;
@@ -47,6 +55,7 @@ export class Describer {
     const description: Description = {
       ...this.objectType(main, (node) => has(main, node) || !added.some((one) => has(one, node))),
       ...(added.length > 0 && { types: added.map((one) => this.objectType(one, (node) => has(one, node))) }),
+      ...this.messages.summary(),
       $defs: this.schemas.definitions,
       $caller: this.hasCaller,
       $strict: this.project.isStrict,
@@ -68,7 +77,7 @@ export class Describer {
       const other = others.find(({ declaration }) => made.includes(declaration));
       if (!other) continue;
       const problem = `\`new\` gives no stored ${other.name}, since a method of ${owner.name} sees only its own object`;
-      this.attempt(() => fault(node, `${problem}: keep the other's key, and call it from the client`));
+      this.attempt(() => fault(node, `${problem}: send it a message with \`cx.to(${other.name}, key)\``));
     }
     return new Set(nodes);
   }
@@ -126,20 +135,11 @@ export class Describer {
     return this.project.symbolAt(node)?.valueDeclaration;
   }
 
-  /** Whether a node names the context's `caller`, after a dot, in brackets or in a pattern. */
-  private isCaller(node: ts.Node): boolean {
-    if (!(ts.isIdentifier(node) || ts.isStringLiteralLike(node)) || node.text !== "caller") return false;
-    const symbol = ts.isBindingElement(node.parent)
-      ? this.checker.getTypeAtLocation(node.parent.parent).getProperty("caller")
-      : this.checker.getSymbolAtLocation(node);
-    return symbol?.declarations?.some((declaration) => this.project.isLibrary(declaration)) === true;
-  }
-
   /** Notes the types of events, the methods of timers, and any use of the caller. */
   private survey(node: ts.Node): void {
-    if (this.isCaller(node)) this.hasCaller = true;
+    if (this.project.namesMember(node, "caller")) this.hasCaller = true;
     if (node.kind === ts.SyntaxKind.AsyncKeyword)
-      fault(node, "a function or a method cannot be async: use a timer to go on later");
+      fault(node, "a function or a method cannot be async: use a timer to go on later, or `reply` for an answer");
     if (ts.isParameter(node) && node.type) {
       const type = this.checker.getTypeFromTypeNode(node.type);
       const [events] = this.project.is(type, "Cx") ? this.checker.getTypeArguments(type as ts.TypeReference) : [];
@@ -172,21 +172,28 @@ export class Describer {
     description.tables[member.name] = { key: schema, value: this.schemas.of(value, node) };
   }
 
-  /** Whether the source gives a method to a timer, or one that it overrides. */
-  private isTimer(node: ts.Node, name: string): boolean {
-    if (this.timers.has(node) || ts.getJSDocTags(node).some((tag) => tag.tagName.text === "timer")) return true;
+  /** Whether a method, or one that it overrides, has the tag or is among those `named`. */
+  private isMarked(node: ts.Node, name: string, tag: string, named?: Set<ts.Node>): boolean {
+    if (named?.has(node) || ts.getJSDocTags(node).some(({ tagName }) => tagName.text === tag)) return true;
     const owner = this.checker.getTypeAtLocation(node.parent).getSymbol();
     const bases = (owner && this.checker.getDeclaredTypeOfSymbol(owner).getBaseTypes()) ?? [];
-    return bases.some((base) => base.getProperty(name)?.declarations?.some((one) => this.isTimer(one, name)));
+    return bases.some((base) =>
+      base.getProperty(name)?.declarations?.some((one) => this.isMarked(one, name, tag, named)),
+    );
   }
 
-  /** None for a helper: a method that is neither public nor a timer's. */
+  /** None for a helper: a method that is not public, and that no timer, message or outcome calls. */
   private method(member: ts.Symbol, node: ts.MethodDeclaration): MethodDescription[] {
     const isHidden = ts.getCombinedModifierFlags(node) & ts.ModifierFlags.NonPublicAccessibilityModifier;
     const isPublic = !isHidden && !ts.isPrivateIdentifier(node.name);
     const isNamed = this.timers.has(node) || member.getJsDocTags().some((tag) => tag.name === "timer");
-    const timer = isNamed || this.isTimer(node, member.name);
-    if (!isPublic && !timer) return [];
+    const timer = isNamed || this.isMarked(node, member.name, "timer", this.timers);
+    const isHandler = this.isMarked(node, member.name, "message") && this.messages.acceptsTag(node);
+    if (isPublic && !isHandler) this.messages.checkUntagged(node);
+    const $answer = this.messages.answer(member, node, this.schemas);
+    if (!isPublic && !timer && !isHandler && !$answer) return [];
+    if ($answer && (!isHidden || timer || isHandler))
+      fault(node, `only outcomes call a callback, and no client, timer or message: declare it as ${CALLBACK}`);
     if (!/^[A-Za-z_]\w*$/.test(member.name))
       fault(node, "a method's name has ASCII letters, digits and _; mark a helper `private`");
     const [signature, overload] = this.checker.getTypeOfSymbol(member).getCallSignatures();
@@ -196,12 +203,17 @@ export class Describer {
     const $context = writes || (first !== undefined && this.project.is(first, "QueryCx"));
     // An override may leave out the parameters that it does not use.
     if (isNamed && !writes) fault(node, "a timer's method is a command: give it a first parameter `cx: Cx`");
+    if (isHandler && !writes) fault(node, "a handler is a command: give it a first parameter `cx: Cx`");
     const method: MethodDescription = {
       name: member.name,
-      kind: !isPublic ? "timer" : writes ? "command" : "query",
+      kind: !isPublic || isHandler ? "timer" : writes ? "command" : "query",
       timer: timer && (writes || !isPublic),
+      ...((isHandler || this.messages.targets.has(node)) && { message: true }),
+      ...($answer && { callback: true, $answer }),
       description: this.project.about(member),
-      arguments: signature.parameters.slice($context ? 1 : 0).map((parameter) => this.argument(parameter)),
+      arguments: signature.parameters
+        .slice($answer ? 2 : $context ? 1 : 0)
+        .map((parameter) => this.argument(parameter)),
       result: this.schemas.of(signature.getReturnType(), node),
       errors: this.errors(node),
       $context,

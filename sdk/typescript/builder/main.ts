@@ -1,8 +1,8 @@
 /**
  * Checks and bundles the project in the current folder, for `raft-kv-plugin`. Its argument is the library's folder.
  *
- * It prints four parts, each on a new line: the name, the version, whether the plugin uses its callers, and the
- * bundle. After a mistake of the author it exits with 10.
+ * It prints four parts, each on a new line: the name, the version, the optional features that the plugin uses, and
+ * the bundle. After a mistake of the author it exits with 10.
  */
 
 import { readFileSync, realpathSync } from "node:fs";
@@ -32,9 +32,8 @@ try {
   const library = realpathSync(process.argv.at(-1) ?? "");
   const project = Project.checked(library);
   const description = new Describer(project).describe();
-  process.stdout.write(
-    [...nameAndVersion(), String(description.$caller), await bundle(library, description)].join("\n"),
-  );
+  const features = [description.$caller ? "caller" : "", description.$messages ? "messages" : ""].join(" ");
+  process.stdout.write([...nameAndVersion(), features, await bundle(library, description)].join("\n"));
 } catch (error) {
   if (!(error instanceof Fault || error instanceof SyntaxError)) throw error;
   console.error(error instanceof Fault ? error.message : `package.json: error: ${error.message}`);

@@ -13,6 +13,8 @@ export const LIBRARY = "raftkv-plugin";
 
 /** The names in `web.d.ts`. */
 const WEB_GLOBALS = /\b(URL|URLSearchParams|structuredClone|queueMicrotask)\b/;
+/** An error about the members of `Messaging`. */
+const MESSAGING = /'Cx<.*(sender, to|'(sender|to|keyspace|http)')/s;
 /** The compiler's code for an expected error that is gone, as happens when the library gains a feature. */
 const UNUSED_EXPECTATION = 2578;
 
@@ -48,10 +50,11 @@ const SWITCHES = ["strict", "types"] as const;
 export function isSet(name: (typeof SWITCHES)[number]): boolean {
   const { raftkv = {} } = JSON.parse(ts.sys.readFile("package.json") ?? "{}") as { raftkv?: unknown };
   const json = JSON.stringify(raftkv);
-  const isSwitch = ([key, value]: [string, unknown]): boolean =>
-    SWITCHES.some((known) => known === key) && typeof value === "boolean";
-  if (!json.startsWith("{") || !Object.entries(raftkv as object).every(isSwitch)) {
-    const rule = 'write { "strict": true } or { "strict": false }, and optionally "types": true';
+  // `raft-kv-plugin` checks `slots`.
+  const isKnown = ([key, value]: [string, unknown]): boolean =>
+    key === "slots" || (SWITCHES.some((known) => known === key) && typeof value === "boolean");
+  if (!json.startsWith("{") || !Object.entries(raftkv as object).every(isKnown)) {
+    const rule = 'write { "strict": true } or { "strict": false }, and optionally "types": true and "slots": 16';
     throw new Fault(`package.json: error: "raftkv" is ${json}: ${rule}`);
   }
   return json.includes(`"${name}":true`);
@@ -67,9 +70,15 @@ export class Project {
     const project = new Project(library);
     const errors = project.errors();
     if (errors.length === 0) return project;
+    const omitted: string[] = [];
     // A project with a polyfill has its own declaration, which conflicts with the library's.
-    if (project.files().some((file) => WEB_GLOBALS.test(file.text))) {
-      const plain = new Project(library, path.join(library, "web.d.ts"));
+    if (project.files().some((file) => WEB_GLOBALS.test(file.text))) omitted.push("web.d.ts");
+    const attempts = omitted.length > 0 ? [omitted] : [];
+    // An older project may implement or extend `Cx`, which then had no messages.
+    if (!project.isStrict && errors.some((error) => MESSAGING.test(describe(error))))
+      attempts.push(...[[], ...attempts].map((files) => [...files, "messages/types.ts"]));
+    for (const files of attempts) {
+      const plain = new Project(library, files);
       if (plain.errors().length === 0) return plain;
     }
     throw new Fault(errors.map(describe).join("\n"));
@@ -77,7 +86,7 @@ export class Project {
 
   private constructor(
     private readonly library: string,
-    omittedFile?: string,
+    omittedFiles: string[] = [],
   ) {
     const stop = (diagnostic: ts.Diagnostic): never => {
       throw new Fault(describe(diagnostic));
@@ -97,7 +106,8 @@ export class Project {
     const declarations = config?.fileNames.filter((name) => name.endsWith(".d.ts")) ?? [];
     const options = { ...config?.options, paths };
     const host = ts.createCompilerHost(options);
-    host.readFile = (name) => (path.resolve(name) === omittedFile ? "" : ts.sys.readFile(name));
+    host.readFile = (name) =>
+      omittedFiles.some((file) => path.join(library, file) === path.resolve(name)) ? "" : ts.sys.readFile(name);
     this.program = ts.createProgram([...roots, ...declarations], options, host);
     this.checker = this.program.getTypeChecker();
   }
@@ -130,9 +140,27 @@ export class Project {
   /** Its declaration, if that is the author's. One name may have both a type's and a value's. */
   ownDeclaration(node: ts.Node): ts.Declaration | undefined {
     const symbol = this.symbolAt(node);
+    if (this.messageTarget(symbol)) return undefined;
     const type = symbol?.declarations?.find((one) => one !== symbol.valueDeclaration);
     const found = ts.isPartOfTypeNode(node) ? type : (symbol?.valueDeclaration ?? type);
     return found && !found.getSourceFile().isDeclarationFile && !this.isLibrary(found) ? found : undefined;
+  }
+
+  /** The method that a member of a `Message` stands for. It runs in another call. */
+  messageTarget(symbol: ts.Symbol | undefined): ts.Declaration | undefined {
+    const method = symbol?.declarations?.find(ts.isMethodDeclaration);
+    if (!symbol || !method || symbol.valueDeclaration) return undefined;
+    const declarations = this.checker.getTypeOfSymbol(symbol).getSymbol()?.declarations;
+    return declarations?.some((node) => this.isLibrary(node)) ? method : undefined;
+  }
+
+  /** Whether a node names the library's member of this name, after a dot, in brackets or in a pattern. */
+  namesMember(node: ts.Node, name: string): boolean {
+    if (!(ts.isIdentifier(node) || ts.isStringLiteralLike(node)) || node.text !== name) return false;
+    const symbol = ts.isBindingElement(node.parent)
+      ? this.checker.getTypeAtLocation(node.parent.parent).getProperty(name)
+      : this.checker.getSymbolAtLocation(node);
+    return symbol?.declarations?.some((declaration) => this.isLibrary(declaration)) === true;
   }
 
   /** Whether a type is the library's of this name. */

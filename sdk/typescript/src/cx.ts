@@ -2,6 +2,7 @@
 
 import { type Check, WHOLE_CHARACTERS, encode } from "./checks.js";
 import { host, requireCall, requireCommand } from "./host.js";
+import type { Messaging } from "./messages/types.js";
 import { requireAlive } from "./strict.js";
 
 /** The context of a query, which a method may take as its first parameter. */
@@ -17,7 +18,7 @@ export interface QueryCx {
 }
 
 /** The first parameter of a command. `Event` is the type of the object's events. */
-export interface Cx<Event = never> extends QueryCx {
+export interface Cx<Event = never> extends QueryCx, Messaging {
   /** The object's timer of this name, to set or cancel it. */
   timer(name: string): Timer;
   /** Sends an event to the watchers of the object's key, if the call succeeds. */
@@ -25,6 +26,15 @@ export interface Cx<Event = never> extends QueryCx {
   /** Deletes the object with its tables and timers, when the method has ended without an error. */
   delete(): void;
 }
+
+/** A parameter of the type `any` is no context. */
+export type WithoutContext<P extends unknown[]> = P extends [infer First, ...infer Rest]
+  ? unknown extends First
+    ? P
+    : [First] extends [QueryCx]
+      ? Rest
+      : P
+  : P;
 
 /** A named timer: `cx.timer("hold").after(minutes(5), this.release, seat)` sets or moves it. */
 export interface Timer {
@@ -94,13 +104,21 @@ class NamedTimer implements Timer {
   }
 }
 
-/** The one context of all calls. */
+function refuseMessage(): never {
+  throw new TypeError("the plugin sends no messages unless its own source has `cx.to`, `cx.keyspace` or `cx.http`");
+}
+
+/** For a package that sends, which the builder does not see. */
+const REFUSING = { value: refuseMessage, writable: true };
+export const NO_MESSAGES = { to: REFUSING, keyspace: REFUSING, http: REFUSING };
+
+/** The one context of all calls, without its messages. */
 export function context(
   methods: TimerMethods,
   event: Check | undefined,
   hasCaller: boolean,
   onDelete: () => void,
-): Cx<unknown> {
+): Omit<Cx<unknown>, keyof Messaging> {
   return {
     get key() {
       requireCall("cx.key");

@@ -28,12 +28,22 @@ export interface Keywords {
   "x-raftkv-safe-integer"?: true;
 }
 
+/** Clients cannot call a method of the kind "timer", which handlers and callbacks have too. */
 export type Kind = "query" | "command" | "timer";
+
+/** How a callback reads an answer. A schema stands for JSON. */
+export type Answer = Schema | "ignored" | "bytes" | "kv" | "response";
 
 export interface MethodDescription {
   name: string;
   kind: Kind;
   timer: boolean;
+  /** The plugin's messages call it. */
+  message?: true;
+  /** It takes an outcome before its `arguments`. */
+  callback?: true;
+  /** That of a callback. The interface leaves this out. */
+  $answer?: Answer;
   description: string;
   arguments: { name: string; schema: Schema; required: boolean }[];
   result: Schema;
@@ -61,6 +71,11 @@ export interface Description extends TypeDescription {
   $defs: Record<string, Schema>;
   /** Whether the module imports `caller`. The interface leaves this out. */
   $caller: boolean;
+  /** The same for `send` and `origin`. */
+  $messages?: true;
+  /** The destinations that the source names literally. */
+  endpoints?: string[];
+  keyspaces?: string[];
   /** `raftkv.strict` of `package.json`. The interface leaves this out. */
   $strict: boolean;
 }

@@ -52,6 +52,19 @@ export class InvalidArgument extends Invalid {}
 /** `codes::OBJECT` of the Rust SDK. */
 const FIRST_CODE = 1_000_000;
 
+/** A message or a request was not sent. A method that catches this goes on without it. */
+export class NotSent extends Refusal {
+  readonly status: number;
+  /** `outbox_full`, `message_too_large`, `invalid_destination` or `invalid_request`. */
+  readonly code: string;
+
+  constructor(failureCode: number, message: string) {
+    super(message);
+    this.status = failureCode - FIRST_CODE;
+    this.code = message.slice(0, message.indexOf(":"));
+  }
+}
+
 /**
  * The code and message of the failure that an exception stands for. None means a fault of the plugin.
  * `listed` has the names in the interface.
@@ -59,6 +72,7 @@ const FIRST_CODE = 1_000_000;
 export function failureOf(thrown: unknown, listed: string[]): [string, string] | undefined {
   const refusal = thrown instanceof Refusal ? thrown : ofValidator(thrown);
   if (!refusal) return undefined;
+  if (refusal instanceof NotSent) return [String(FIRST_CODE + refusal.status), refusal.message];
   // The bundler numbers a class whose name is taken.
   const bundled = errorName(refusal.constructor.name);
   const name = listed.includes(bundled) ? bundled : bundled.replace(/\d+$/, "");

@@ -5,7 +5,11 @@ import type { Kind } from "./description.js";
 /** `program.rs` in the engine reads this. */
 export interface Declaration {
   /** The main type is the first, and has the name "". */
-  types: { name: string; methods: { name: string; kind: Kind; arguments: string[] }[]; fields: string[] }[];
+  types: {
+    name: string;
+    methods: { name: string; kind: Kind | "handler" | "callback"; arguments: string[] }[];
+    fields: string[];
+  }[];
   tables: { of: string; name: string; key: (string | undefined)[] }[];
   layout: number;
   steps: { layout: number; of: string; gradual: boolean }[];

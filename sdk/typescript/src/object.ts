@@ -1,12 +1,13 @@
 /** Carries out the calls of one object type. */
 
 import { type Check, type Checks, checkedNoting, encode, rewrite, wrongType } from "./checks.js";
-import { type Cx, type TimerMethods, context } from "./cx.js";
+import { NO_MESSAGES, type TimerMethods, context } from "./cx.js";
 import { type Kind, type TypeDescription, keyParts } from "./description.js";
 import { InvalidArgument, failureOf } from "./errors.js";
 import { abandonJobs, host, requireCommand, running, unreadable } from "./host.js";
 import { guardInitialValues, refuseRandomness } from "./initial.js";
 import { parse, stringify } from "./json.js";
+import type { Messages } from "./messages.js";
 import type { Options } from "./steps.js";
 import { LATE_WRITE, objectTo, warn } from "./strict.js";
 import { type Binding, bind, storeEdits } from "./table.js";
@@ -22,6 +23,8 @@ interface Method {
   run: (...values: unknown[]) => unknown;
   takesContext: boolean;
   isTimer: boolean;
+  /** Set for a callback. */
+  outcome: (() => unknown) | undefined;
   parameters: { name: string; check: Check }[];
   result: Check;
   errors: string[];
@@ -43,6 +46,7 @@ interface Field {
 export interface Shared {
   checks: Checks;
   hasCaller: boolean;
+  messages?: Messages;
   /** Each type appends its tables. */
   tables: Binding[];
 }
@@ -51,7 +55,7 @@ export class ObjectType {
   private readonly methods: Method[];
   private readonly fields: Field[];
   private readonly tables: (Binding & { property: string })[];
-  private readonly cx: Cx<unknown>;
+  private readonly cx: object;
   private object: Instance = {};
   /** The fields at `cx.delete()`. */
   private deleted: string | undefined;
@@ -59,7 +63,7 @@ export class ObjectType {
   constructor(
     private readonly type: Class,
     description: TypeDescription,
-    { checks, hasCaller, tables }: Shared,
+    { checks, hasCaller, messages, tables }: Shared,
   ) {
     const timers: TimerMethods = new Map();
     this.methods = description.methods.map((method, place) => {
@@ -71,6 +75,7 @@ export class ObjectType {
         run,
         takesContext: method.$context,
         isTimer: method.timer,
+        outcome: method.$answer && messages?.outcomeReader(method.$answer),
         parameters,
         result: checks.of(method.result),
         errors: method.errors.map(({ name }) => name),
@@ -111,6 +116,8 @@ export class ObjectType {
       this.deleted ??= snapshot(this.object, this.fields);
       running.isDeleted = true;
     });
+    const members = messages && Object.getOwnPropertyDescriptors(messages.context(type, description));
+    Object.defineProperties(this.cx, members ?? NO_MESSAGES);
   }
 
   /** Answers the result and the fields. Those of a query are left out. */
@@ -164,12 +171,13 @@ export class ObjectType {
       });
       if (unknown[0] !== undefined) {
         const problem = `the argument "${name}" has the unknown member ${JSON.stringify(unknown[0].slice(0, 60))}`;
-        // A timer that another version has set would be retried for ever.
-        if (method.isTimer) warn(problem);
+        // A timer that another version has set would be retried for ever, and a callback would fail.
+        if (method.isTimer || method.outcome) warn(problem);
         else objectTo(problem, InvalidArgument);
       }
       return copy;
     });
+    if (method.outcome) given.unshift(method.outcome());
     return method.takesContext ? [this.cx, ...given] : given;
   }
 

@@ -5,10 +5,14 @@ import { configProblem } from "./config.js";
 import { type Description, type TypeDescription, keyParts } from "./description.js";
 import { type Declaration, host } from "./host.js";
 import { parse } from "./json.js";
+import type { Messages } from "./messages.js";
 import { type Class, ObjectType, type Shared } from "./object.js";
 import { type NamedStep, type Options, checkLayout, describeSteps, nameSteps, stepper } from "./steps.js";
 import { project } from "./strict.js";
 import type { Binding } from "./table.js";
+
+/** The members of a description that its interface leaves out. */
+const INTERNAL = ["$undefined", "$context", "$caller", "$strict", "$messages", "$answer"];
 
 interface Declared {
   /** The stored name, which is "" for the main type. */
@@ -19,7 +23,7 @@ interface Declared {
 }
 
 /** The bundle's last statement. */
-export function start(main: Class, added: Record<string, Class>, json: string): void {
+export function start(main: Class, added: Record<string, Class>, json: string, Mail?: typeof Messages): void {
   const description = JSON.parse(json) as Description;
   const options = main.options ?? {};
   const types = [description, ...(description.types ?? [])].map((described, place): Declared => {
@@ -34,6 +38,7 @@ export function start(main: Class, added: Record<string, Class>, json: string): 
   host.declare(JSON.stringify(declaration(types, layout, steps)));
   project.isStrict = description.$strict;
   const shared: Shared = { checks: new Checks(description.$defs), hasCaller: description.$caller, tables: [] };
+  if (Mail) shared.messages = new Mail(types, shared.checks);
   const objects = types.map(({ type, described }) => new ObjectType(type, described, shared));
   serve(objects, shared.tables);
   host.validateConfig = configProblem.bind(undefined, options);
@@ -102,9 +107,9 @@ function declaration(types: Declared[], layout: number, steps: NamedStep[]): Dec
   return {
     types: types.map(({ name, stored }) => ({
       name,
-      methods: stored.methods.map(({ name, kind, arguments: all }) => ({
+      methods: stored.methods.map(({ name, kind, message, callback, arguments: all }) => ({
         name,
-        kind,
+        kind: callback ? "callback" : message && kind === "timer" ? "handler" : kind,
         arguments: all.map((one) => one.name),
       })),
       fields: Object.keys(stored.fields),
@@ -123,7 +128,7 @@ function declaration(types: Declared[], layout: number, steps: NamedStep[]): Dec
         ...main,
         ...(added.length > 0 && { types: added }),
       },
-      (name, value: unknown) => (["$undefined", "$context", "$caller", "$strict"].includes(name) ? undefined : value),
+      (name, value: unknown) => (INTERNAL.includes(name) ? undefined : value),
     ),
   };
 }

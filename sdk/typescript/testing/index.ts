@@ -2,16 +2,17 @@
 
 import type { TypeDescription } from "../src/description.js";
 import { Keyspace, type Version, load, whole } from "./keyspace.js";
+import { askKeyspace } from "./letters.js";
 import { ask } from "./tool.js";
-import { CallError } from "./types.js";
+import { CallError, type HttpMock, type KeyspaceMock, type SentMessage } from "./types.js";
 import type { EventOf, Handle, LogLine, StartOptions, State, SwitchOptions } from "./types.js";
 import { encodeArguments, revive } from "./values.js";
 
 export * from "./types.js";
 export type { TestObjects };
 
-/** The name under which `$show` lists timers. */
-const TIMERS = "$timers";
+/** The names under which `$show` lists timers and callbacks. */
+const [TIMERS, CALLBACKS] = ["$timers", "$callbacks"];
 const ROWS_PER_PAGE = 100;
 
 interface Shown {
@@ -26,8 +27,10 @@ interface Shown {
  */
 export async function testObjects<T>(source = "src/index.ts", options: StartOptions = {}): Promise<TestObjects<T>> {
   const timeMs = whole("the time in milliseconds since 1970", options.time?.getTime() ?? Date.UTC(2030, 0));
+  const { name = "test" } = options;
+  if (!/^[\w.-]{1,64}$/.test(name)) throw new RangeError(`"${name}" cannot name a keyspace`);
   const version = await load(source);
-  const keyspace = new Keyspace(await ask({ create: [version.module, timeMs] }), { version });
+  const keyspace = new Keyspace(await ask({ create: [version.module, timeMs] }), name, { version });
   await keyspace.activate({ version }, options);
   return new TestObjects(keyspace, version);
 }
@@ -61,7 +64,7 @@ class TestObjects<T> {
     const { $defs } = this.version.interface;
     const prefix = this.typeName && `${this.typeName}.`;
     const calls = this.type.methods
-      .filter(({ kind }) => kind !== "timer")
+      .filter(({ kind, message }) => kind !== "timer" || message)
       .map((method) => [
         method.name,
         async (...values: unknown[]) => {
@@ -82,6 +85,48 @@ class TestObjects<T> {
     await this.keyspace.run({ runFor: whole("the time in milliseconds", milliseconds) });
   }
 
+  /**
+   * Delivers messages and runs callbacks, until all that are left wait for a mock or a retry, or for this many steps.
+   * Gives the number of steps. A message's handler is one, and its callback another.
+   */
+  async deliver(steps?: number): Promise<number> {
+    return this.keyspace.outbox.deliver(steps === undefined ? steps : whole("the number of steps", steps));
+  }
+
+  /** Answers the requests to an endpoint. After 401, 408, 429 or 5xx, the next `deliver` retries. */
+  onHttp(endpoint: string, mock: HttpMock): void {
+    this.keyspace.outbox.endpoints.set(endpoint, mock);
+  }
+
+  /** Gives the messages for another keyspace to a mock, or to one from `testObjects`. */
+  onKeyspace<Other>(name: string, target: KeyspaceMock | TestObjects<Other>): void {
+    this.keyspace.outbox.keyspaces.set(name, (letter) =>
+      target instanceof TestObjects
+        ? target.keyspace.runMail({ handle: [this.keyspace.name, letter] })
+        : askKeyspace(target, letter),
+    );
+  }
+
+  /** The waiting messages of all types. A delayed one is a timer until it is due. */
+  outbox(): SentMessage[] {
+    return this.keyspace.outbox.waiting();
+  }
+
+  /** The messages that failed without a callback, or whose callback failed. */
+  deadLetters(): SentMessage[] {
+    return this.keyspace.outbox.deadLetters();
+  }
+
+  /** Has the next `deliver` send the dead letters again, or run their callbacks if those failed. */
+  retryDeadLetters(): void {
+    this.keyspace.outbox.retryDeadLetters();
+  }
+
+  /** Has the next `deliver` end the undelivered messages as "unknown", as `outbox drop` does. */
+  dropMessages(): void {
+    this.keyspace.outbox.drop();
+  }
+
   /** Takes this type's events so far. */
   events<Event = EventOf<T>>(): { key: string; event: Event }[] {
     return this.keyspace.takeEvents(this.typeName) as { key: string; event: Event }[];
@@ -92,7 +137,7 @@ class TestObjects<T> {
     return this.keyspace.logs.splice(0);
   }
 
-  /** Takes the warnings so far, of calls and timers that used more than half of their fuel. They are also printed. */
+  /** Takes the warnings so far, of dead letters, missing mocks, and high use of fuel. They are also printed. */
   warnings(): string[] {
     return this.keyspace.warnings.splice(0);
   }
@@ -114,8 +159,13 @@ class TestObjects<T> {
         page = page.cursor === null ? undefined : (await show({ table, after: page.cursor })).tables[table];
       }
     }
-    const { [TIMERS]: timers = [], ...tables } = all;
-    return { fields: first.fields, tables, timers: Object.fromEntries(timers) as State["timers"] };
+    const { [TIMERS]: timers = [], [CALLBACKS]: callbacks, ...tables } = all;
+    return {
+      fields: first.fields,
+      tables,
+      timers: Object.fromEntries(timers) as State["timers"],
+      ...(callbacks && { callbacks: callbacks.map(([, call]) => call) }),
+    };
   }
 
   /** Sets the keyspace's configuration. It rejects with a `SwitchError` if the plugin refuses that. */

@@ -3,6 +3,8 @@
 import path from "node:path";
 
 import type { Description, TypeDescription } from "../src/description.js";
+import type { Ending, Letter } from "./letters.js";
+import { Outbox } from "./outbox.js";
 import { ask } from "./tool.js";
 import { CallError, type LogLine, type Settings, SwitchError, type SwitchOptions } from "./types.js";
 import { parse, revive } from "./values.js";
@@ -27,6 +29,9 @@ interface Report {
   refusal: string | null;
   breaks: string[];
   events: [type: string, key: string, json: string][];
+  sent: Letter[];
+  /** That of a handler or a callback. */
+  ending: Ending | null;
   logs: LogLine[];
   warnings: string[];
   timeMs: number;
@@ -58,6 +63,7 @@ function append<T>(unread: T[], more: T[]): void {
 export class Keyspace {
   readonly logs: LogLine[] = [];
   readonly warnings: string[] = [];
+  readonly outbox = new Outbox(this);
   previous: Activation | undefined;
   timeMs = 0;
   private events: { type: string; key: string; event: unknown }[] = [];
@@ -65,12 +71,28 @@ export class Keyspace {
 
   constructor(
     private readonly id: number,
+    readonly name: string,
     public active: Activation,
   ) {}
 
   /** Runs an action, and gives its answer as parsed JSON. */
   async run(action: object): Promise<unknown> {
     return this.receive(await ask({ act: [this.id, action] }));
+  }
+
+  /** Runs a handler or a callback. */
+  async runMail(action: object): Promise<Ending> {
+    const report = await ask<Report>({ act: [this.id, action] });
+    this.receive(report);
+    return report.ending as Ending;
+  }
+
+  warn(warnings: string[]): void {
+    append(this.warnings, warnings);
+    for (const warning of warnings) {
+      if (!this.printed.has(warning)) console.warn(`warning: ${warning}`);
+      this.printed.add(warning);
+    }
   }
 
   /** Takes the events of one object type. */
@@ -94,7 +116,7 @@ export class Keyspace {
     this.receive(report);
   }
 
-  private receive({ answer, failure, refusal, breaks, events, logs, warnings, timeMs }: Report): unknown {
+  private receive({ answer, failure, refusal, breaks, events, sent, logs, warnings, timeMs }: Report): unknown {
     const { version } = this.active;
     const revived = events.map(([type, key, json]) => {
       return { type, key, event: revive(parse(json), [typeOf(version, type)?.events], version.interface.$defs) };
@@ -102,11 +124,8 @@ export class Keyspace {
     this.timeMs = timeMs;
     append(this.events, revived);
     append(this.logs, logs);
-    append(this.warnings, warnings);
-    for (const warning of warnings) {
-      if (!this.printed.has(warning)) console.warn(`warning: ${warning}`);
-      this.printed.add(warning);
-    }
+    this.warn(warnings);
+    this.outbox.add(sent);
     if (refusal !== null) throw new SwitchError(refusal, breaks);
     if (failure) throw new CallError(failure.code, failure.status, failure.message);
     return parse(answer ?? "null");

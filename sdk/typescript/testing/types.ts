@@ -1,15 +1,6 @@
 /** The types and errors that a test sees. */
 
-import type { Cx, QueryCx } from "../src/cx.js";
-
-/** A parameter of the type `any` is no context. */
-type WithoutContext<P extends unknown[]> = P extends [infer First, ...infer Rest]
-  ? unknown extends First
-    ? P
-    : [First] extends [QueryCx]
-      ? Rest
-      : P
-  : P;
+import type { Cx, WithoutContext } from "../src/cx.js";
 
 /** JSON has no `undefined`. */
 type Answer<R> = R extends void ? null : R;
@@ -47,6 +38,8 @@ export interface Settings {
 export interface StartOptions extends Settings {
   /** By default 2030-01-01 00:00 UTC. */
   time?: Date;
+  /** The name that other keyspaces see in `cx.sender`; by default `test`. */
+  name?: string;
 }
 
 export interface SwitchOptions extends Settings {
@@ -66,7 +59,50 @@ export interface State {
   fields: Record<string, unknown>;
   tables: Record<string, [key: unknown, value: unknown][]>;
   timers: Record<string, { due: string; method: string; arguments: Record<string, unknown> }>;
+  /** The callbacks that await their outcomes, if there are any. */
+  callbacks?: unknown[];
 }
+
+/** A message, or a request to an endpoint. */
+export interface SentMessage {
+  /** The sender's key. */
+  from: string;
+  /** A message within the keyspace has neither of these two. */
+  keyspace?: string;
+  endpoint?: string;
+  request?: MockRequest;
+  /** The target's key. */
+  key?: string;
+  /** Such as `Stock.reserve`, with its arguments as plain JSON. */
+  method?: string;
+  arguments?: Record<string, unknown>;
+  /** A command that is not the call of a method. */
+  payload?: Uint8Array;
+  /** Why it waits, or is a dead letter. */
+  error?: string;
+}
+
+export interface MockRequest {
+  method: string;
+  path: string;
+  /** By their names in lower case, with `idempotency-key`. */
+  headers: Record<string, string | undefined>;
+  body: Uint8Array;
+  text(): string;
+  json(): unknown;
+}
+
+export interface MockResponse {
+  status: number;
+  headers?: Record<string, string>;
+  /** JSON, unless it is a string or a `Uint8Array`. */
+  body?: unknown;
+}
+
+export type HttpMock = (request: MockRequest) => MockResponse | Promise<MockResponse>;
+
+/** Gives the answer, which is JSON unless it is a `Uint8Array`. It refuses by throwing a `CallError`. */
+export type KeyspaceMock = (message: SentMessage) => unknown;
 
 /** A call or a timer failed, and changed nothing. */
 export class CallError extends Error {

@@ -8,6 +8,8 @@
 mod level_2;
 #[path = "formats/level_3.rs"]
 mod level_3;
+#[path = "formats/level_4.rs"]
+mod level_4;
 
 use bytes::Bytes;
 use prost::Message;

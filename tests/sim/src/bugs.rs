@@ -31,6 +31,20 @@ pub const RULES: &[Bug] = &[
     ("source goes before its target", "a frozen replica is removed before it was taken in"),
 ];
 
+/// Broken rules of messages, in `raft-kv-topology`.
+pub const MAIL: &[Bug] = &[
+    ("window overtakes an unsettled one", "the target's mark buries the earlier letters"),
+    ("repeated letter counts as done", "a refusal whose receipt was lost looks like a success"),
+    ("release names no letter", "a late release erases a newer outcome"),
+    ("stream outlives a restore", "new letters get numbers that their target has seen"),
+    ("handler finds its outbox full", "work that was accepted fails in a burst"),
+    ("own messages wait for the quota", "an outbox that fills its keyspace never drains"),
+    ("callback overtakes a held one", "callbacks run out of order during an activation"),
+    ("order ignores its keyspace", "a late order runs in the keyspace that has its slot by now"),
+    ("final under any module", "a late order fails a message that the next version would hold"),
+    ("unknown letter is retried", "a dropped message takes effect twice without force"),
+];
+
 /// Bugs of `raft-lite`.
 pub const RAFT: &[Bug] = &[
     ("lease from acknowledgement", "a lease counts from when it was confirmed, not asked for"),
@@ -67,6 +81,6 @@ pub const NODE: &[Bug] = &[
 ];
 
 pub fn find(name: &str) -> Option<&'static str> {
-    let mut all = [RULES, RAFT, NODE].into_iter().flatten();
+    let mut all = [RULES, MAIL, RAFT, NODE].into_iter().flatten();
     all.find(|bug| bug.0 == name).map(|bug| bug.0)
 }

@@ -58,7 +58,9 @@ fn work(next: &AtomicU64, end: u64, arguments: &Arguments, sum: &Mutex<Summary>)
         }
         let run = move || {
             bugs::plant(bug);
-            crate::run(seed, options)
+            let mut summary = crate::mail::run(seed);
+            summary += crate::run(seed, options);
+            summary
         };
         let thread = thread::Builder::new().name(format!("seed {seed}")).spawn(run);
         match thread.expect("a thread can be started").join() {

@@ -10,6 +10,8 @@
 //! A run has a fault phase (the *storm*) and a recovery phase (the *peace*). *True time* is the
 //! simulation's global time, as opposed to a node's clocks.
 //!
+//! Each seed also runs the simulation of messages in `mail.rs`.
+//!
 //! *Architecture invariant:* the decisions of raft-lite, the rules and the controller stay in those
 //! crates. This crate provides only their environment and workload.
 //!
@@ -33,6 +35,7 @@ mod keyspaces;
 mod log;
 mod losses;
 mod machine;
+mod mail;
 mod members;
 mod network;
 mod node;

@@ -79,6 +79,17 @@ counts! {
     closings,
     /// Keyspaces that took writes in the slots of an earlier one with data.
     reused_ranges,
+    /// Messages that clients sent. The counts from here on are those of `mail.rs`.
+    messages,
+    full_outboxes,
+    holds,
+    mended_letters,
+    merged_outboxes,
+    orders_over_quota,
+    orders_of_deposed_couriers,
+    orders_for_deleted_keyspaces,
+    restored_cuts,
+    losses_of_writes,
 }
 
 impl fmt::Display for Summary {

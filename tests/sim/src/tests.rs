@@ -198,7 +198,15 @@ fn a_snapshot_is_released_although_the_log_was_longer_when_a_generation_ended() 
 }
 
 #[test]
+fn messages_keep_their_guarantee() {
+    for seed in 0..1000 {
+        assert!(std::panic::catch_unwind(|| crate::mail::run(seed)).is_ok(), "seed {seed}");
+    }
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run() {
+    assert_eq!(crate::mail::run(7), crate::mail::run(7));
     let first = run(7, Options::default());
     assert_eq!(first, run(7, Options::default()));
     assert_ne!(first, run(8, Options::default()));

@@ -72,6 +72,7 @@ fn retries_after_a_crash_get_the_first_answers_and_change_nothing() {
         ("POST /admin/plugin", b"no module", 400),
         ("POST /admin/plugin", &module, 200),
         ("DELETE /admin/plugin/kv/0.1.0", b"", 200),
+        ("PUT /admin/keyspace/default/grants/keyspace/none", b"", 404),
         ("POST /admin/level/hold", b"", 200),
         ("POST /admin/level/raise", b"", 200),
         ("PUT /admin/log", br#"{"filter": "warn"}"#, 200),

@@ -5,6 +5,7 @@ mod keyspaces;
 mod level_2;
 mod level_3;
 mod levels;
+mod messages;
 mod recorded;
 mod rolling;
 mod superseded;

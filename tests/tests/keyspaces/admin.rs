@@ -1,5 +1,6 @@
 //! The admin calls for keyspaces, over HTTP and gRPC.
 
+mod grants;
 mod recovery;
 
 use std::{fs, thread, time::Duration};

@@ -1,6 +1,7 @@
 //! Backups, restores, exports and imports of keyspaces.
 
 mod closed;
+mod messages;
 
 use std::{fs, path::PathBuf, pin::pin, time::Duration};
 

@@ -18,6 +18,7 @@ mod proxies;
 mod readme;
 mod s3;
 mod seats;
+mod shop_chaos;
 mod terminal;
 mod typescript;
 mod unity;

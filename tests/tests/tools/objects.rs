@@ -1,6 +1,7 @@
 //! Objects on real nodes, with modules that `raft-kv-plugin` builds.
 
 mod author;
+mod messages;
 mod serving;
 #[path = "../../../proto/interface/tests/stubs/seats.rs"]
 pub mod stub;

@@ -4,6 +4,7 @@ mod cluster;
 mod globals;
 mod kit;
 mod language;
+mod messages;
 mod state;
 mod timers;
 mod types;

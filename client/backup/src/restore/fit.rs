@@ -4,6 +4,7 @@
 //! reserve, like any other writes.
 
 use raft_kv_client::ClusterNode;
+use raft_kv_proto::rows::MAIL_MARK;
 
 use super::Restore;
 use crate::{
@@ -61,7 +62,7 @@ fn compressed_sizes(folder: &Folder, manifest: &Manifest) -> Result<Vec<u64>> {
     for part in &manifest.parts {
         let mut reader = RowReader::open(folder, &part.file)?;
         while let Some((slot, rows)) = reader.next_block()? {
-            if let Some(bytes) = sizes.get_mut(slot as usize) {
+            if let Some(bytes) = sizes.get_mut((slot & !MAIL_MARK) as usize) {
                 *bytes += lz4_flex::block::compress(&rows).len().min(rows.len()) as u64;
             }
         }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Instant};
 
 use futures::{StreamExt, stream::FuturesUnordered};
-use raft_kv_proto::v1::RestoreRowsRequest;
+use raft_kv_proto::{rows::MAIL_MARK, v1::RestoreRowsRequest};
 use tokio::sync::mpsc;
 
 use super::Restore;
@@ -80,7 +80,7 @@ fn read_blocks(
     for file in files {
         let mut reader = RowReader::open(folder, file)?;
         while let Some(block) = reader.next_block()? {
-            if slots.contains(&block.0) && sender.blocking_send(block).is_err() {
+            if slots.contains(&(block.0 & !MAIL_MARK)) && sender.blocking_send(block).is_err() {
                 return Ok(());
             }
         }

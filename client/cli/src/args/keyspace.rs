@@ -4,7 +4,7 @@
 use std::{ffi::OsString, path::PathBuf};
 
 use clap::Subcommand;
-use raft_kv_client::{EventMode, size};
+use raft_kv_client::{EventMode, Grantee, size};
 use raft_kv_proto::keyspace::MAX_KEYSPACE_SLOTS;
 
 #[derive(Debug, Subcommand)]
@@ -45,6 +45,15 @@ pub enum KeyspaceCommand {
         #[arg(long, conflicts_with = "zone")]
         clear: bool,
     },
+    /// Let a keyspace send messages to another keyspace, or call an endpoint.
+    Grant(KeyspaceGrant),
+    /// Remove a grant; messages that need it wait in their outbox.
+    Revoke(KeyspaceGrant),
+    /// List the keyspaces and endpoints that a keyspace may send to.
+    Grants {
+        /// The keyspace's name.
+        name: String,
+    },
     /// Replace the configuration of a keyspace's plugin; the plugin, its version and its limits stay.
     #[command(mut_group("configuration", |group| group.required(true)))]
     Configure {
@@ -53,6 +62,27 @@ pub enum KeyspaceCommand {
         #[command(flatten)]
         config: Config,
     },
+}
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("destination").required(true))]
+pub struct KeyspaceGrant {
+    /// The sending keyspace.
+    pub name: String,
+    /// The receiving keyspace.
+    #[arg(long, value_name = "KEYSPACE", group = "destination")]
+    to: Option<String>,
+    /// The name of an endpoint in the nodes' endpoints file.
+    #[arg(long, value_name = "NAME", group = "destination")]
+    endpoint: Option<String>,
+}
+
+impl KeyspaceGrant {
+    pub fn grantee(&self) -> Grantee {
+        let endpoint = self.endpoint.as_ref().map(Grantee::endpoint);
+        let keyspace = self.to.as_ref().map(Grantee::keyspace);
+        keyspace.or(endpoint).expect("the command requires one of the options")
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -66,7 +96,7 @@ pub struct CreateKeyspace {
     #[arg(long)]
     pub version: Option<String>,
     /// The number of slots, which never changes; with 1, an atomic batch takes any keys (default:
-    /// 16, or 1 for etcd, or --shards if that is more).
+    /// the plugin's own number or 16, or --shards if that is more).
     #[arg(
         long,
         value_name = "N",

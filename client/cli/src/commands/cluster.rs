@@ -6,7 +6,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use raft_kv_client::{Admin, Change, ClientBuilder, ClusterOperation, ClusterState, Error};
+use raft_kv_client::{
+    Admin, Change, ClientBuilder, ClusterOperation, ClusterState, Error, KeyspaceBacklog,
+};
+use raft_kv_proto::FeatureLevel;
 use serde_json::Value;
 
 use super::{Session, endpoints::disagreement, write_json};
@@ -26,11 +29,29 @@ impl<W: Write> Session<'_, W> {
         endpoints: &str,
     ) -> Result<(), Failure> {
         let cluster = self.cluster().await?;
-        if let Some(warning) = disagreement(builder, endpoints, self.timeout).await {
+        let (warning, backlogs) =
+            tokio::join!(disagreement(builder, endpoints, self.timeout), self.backlogs(&cluster));
+        if let Some(warning) = warning {
             self.warn(&warning);
         }
-        let text = text::cluster::overview(&cluster, now());
-        self.print(&text, [json::cluster::state(&cluster)])
+        let backlogs = backlogs.unwrap_or_else(|error| {
+            self.warn(&format!("the outboxes are not shown: {error}"));
+            Vec::new()
+        });
+        let text = text::cluster::overview(&cluster, now()) + &text::outbox::backlogs(&backlogs);
+        let mut object = json::cluster::state(&cluster);
+        if !backlogs.is_empty() {
+            object["outboxes"] = json::of(&backlogs);
+        }
+        self.print(&text, [object])
+    }
+
+    async fn backlogs(&self, cluster: &ClusterState) -> Result<Vec<KeyspaceBacklog>, Error> {
+        let level = cluster.level.as_ref().map_or(0, |status| status.level);
+        if FeatureLevel::from_wire(level) < FeatureLevel::APPLICATIONS {
+            return Ok(Vec::new());
+        }
+        Ok(self.builder.clone().connect().await?.backlogs().await?.keyspaces)
     }
 
     pub(super) async fn shard(self, command: ShardCommand) -> Result<(), Failure> {

@@ -9,9 +9,10 @@ use std::{
 use futures::future::join_all;
 use raft_kv_client::{Admin, ClientBuilder, Error};
 use raft_kv_proto::{
-    rows::rows_of,
+    FeatureLevel,
+    rows::{MAIL_MARK, rows_of},
     slot_of,
-    v1::{PluginLogLine, ReadShardRequest},
+    v1::{PluginLogLine, ReadShardRequest, ShardContent},
 };
 use raft_kv_text::{escape, escape_bytes};
 use serde_json::json;
@@ -170,18 +171,32 @@ impl<W: Write> Session<'_, W> {
         let only = rows.slot.or(rows.slot_of.map(|key| slot_of(key.as_bytes(), slots)));
         let mut left: BTreeSet<u32> =
             only.map_or_else(|| (0..slots).collect(), |slot| [slot].into());
+        // A shard that sends messages gives its rows only together with theirs.
+        let content = ShardContent::Position.into();
+        let look = ReadShardRequest { slot: only.unwrap_or(0), content, ..Default::default() };
+        let (position, mut stream) = client.admin().read_shard(look).await?;
+        while stream.next().await?.is_some() {}
+        let has_mail =
+            FeatureLevel::from_wire(position.feature_level) >= FeatureLevel::APPLICATIONS;
+        let mark = if has_mail { MAIL_MARK } else { 0 };
         let mut room = rows.limit.unwrap_or(u64::MAX);
         while let Some(&slot) = left.first().filter(|_| room > 0) {
             let mut skipped = vec![0; slots.div_ceil(8) as usize];
             for other in (0..slots).filter(|other| !left.contains(other)) {
                 skipped[other as usize / 8] |= 1 << (other % 8);
             }
-            let request =
-                ReadShardRequest { slot, skipped_slots: skipped.into(), ..Default::default() };
+            let request = ReadShardRequest {
+                slot: slot | mark,
+                skipped_slots: skipped.into(),
+                ..Default::default()
+            };
             let (position, mut stream) = client.admin().read_shard(request).await?;
             while room > 0
                 && let Some(block) = stream.next().await?
             {
+                if block.slot & MAIL_MARK != 0 {
+                    continue;
+                }
                 let malformed = || Error::BadResponse { message: "with malformed rows".to_owned() };
                 for (key, value) in
                     rows_of(&block.rows).ok_or_else(malformed)?.into_iter().take(room as usize)

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use raft_kv_client::{CreatedKeyspace, NewKeyspace, Quota};
+use raft_kv_client::{CreatedKeyspace, Grants, NewKeyspace, Quota};
 
 use super::Session;
 use crate::{
@@ -31,11 +31,34 @@ impl<W: Write> Session<'_, W> {
             KeyspaceCommand::LeaderZone { name, zone, clear } => {
                 self.leader_zone(&name, zone, clear).await
             }
+            KeyspaceCommand::Grant(grant) => {
+                let grants = self.admin().await?.grant(&grant.name, grant.grantee()).await?;
+                self.print_grants(&grant.name, &grants)
+            }
+            KeyspaceCommand::Revoke(grant) => {
+                let grants = self.admin().await?.revoke(&grant.name, grant.grantee()).await?;
+                self.print_grants(&grant.name, &grants)
+            }
+            KeyspaceCommand::Grants { name } => {
+                let grants = self.admin().await?.grants(&name).await?;
+                self.print_grants(&name, &grants)
+            }
             KeyspaceCommand::Configure { name, config } => {
                 let config = self.config(config)?.expect("the command requires one of the options");
                 self.configure(&name, config).await
             }
         }
+    }
+
+    fn print_grants(self, name: &str, grants: &Grants) -> Result<(), Failure> {
+        let Grants { keyspaces, endpoints, .. } = grants;
+        let sends = keyspaces.iter().map(|to| format!("{name} may send to keyspace {to}\n"));
+        let calls = endpoints.iter().map(|to| format!("{name} may call endpoint {to}\n"));
+        let mut text: String = sends.chain(calls).collect();
+        if text.is_empty() {
+            text = format!("{name} has no grants\n");
+        }
+        self.print(&text, [serde_json::json!({"keyspaces": keyspaces, "endpoints": endpoints})])
     }
 
     /// Shows the configuration that is replaced, since no rollback brings it back.

@@ -98,6 +98,14 @@ export interface Keyspace {
   full: boolean;
 }
 
+export interface Backlog {
+  keyspace: string;
+  waiting: number;
+  dead: number;
+  oldest_age_ms: number;
+  warnings: string[];
+}
+
 export interface Plugin extends PluginName {
   bytes: number;
   uploaded_unix_ms: number;

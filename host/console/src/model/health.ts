@@ -1,7 +1,7 @@
 /** The reasons why a cluster is not healthy, each with the page that shows more. */
 
 import type { Cluster, Node, Shard, Zone } from "../api/types";
-import { count, percent, plural, slotCount, some, versionOf } from "../lib/format";
+import { count, duration, percent, plural, slotCount, some, versionOf } from "../lib/format";
 import { member } from "../lib/json";
 import { link } from "../lib/route";
 import type { Deployment } from "./deployments";
@@ -13,6 +13,8 @@ export const FAILURE_SHARE = 0.01;
 const REPLICAS = 3;
 /** With fewer zones, no placement survives the loss of each. */
 const ZONES_NEEDED = 3;
+/** A message that has waited this long is a problem, as in the alert rules. */
+const LATE_MS = 300_000;
 
 export interface Problem {
   /** `bad` if requests fail, `warn` if they may soon. */
@@ -28,6 +30,7 @@ export function problemsOf(reading: Reading, rates: Rates | undefined, deploymen
     ...ofShards(reading.cluster),
     ...reading.cluster.nodes.flatMap((node) => [...ofNode(node, reading, rates)]),
     ...ofKeyspaces(reading, deployments),
+    ...ofOutboxes(reading),
     ...ofOperations(rates, deployments),
     ...ofZones(reading.cluster),
   ];
@@ -143,6 +146,20 @@ function* ofKeyspaces({ keyspaces }: Reading, deployments: Deployment[]): Genera
         link: link(["shards"]),
       };
     }
+  }
+}
+
+function* ofOutboxes({ backlogs }: Reading): Generator<Problem> {
+  for (const { keyspace, waiting, dead, oldest_age_ms: age, warnings } of backlogs) {
+    const about = { tone: "warn", link: link(["keyspaces", keyspace, "outbox"]) } as const;
+    if (warnings.length || age > LATE_MS) {
+      const title = waiting
+        ? `${keyspace} has ${plural(waiting, "waiting message")}`
+        : `Messages of ${keyspace} would wait`;
+      yield { ...about, title, detail: warnings.join("; ") || `The oldest has waited ${duration(age)}.` };
+    }
+    if (dead)
+      yield { ...about, title: `${keyspace} has ${plural(dead, "dead letter")}`, detail: "Retry or drop them." };
   }
 }
 

@@ -1,7 +1,7 @@
 /** Polls the cluster, and keeps the history of the charts. The node keeps none. */
 
 import { hasCode, json } from "../api/http";
-import type { Activity, Cluster, Keyspace, Operation, Plugin } from "../api/types";
+import type { Activity, Backlog, Cluster, Keyspace, Operation, Plugin } from "../api/types";
 import { Cell } from "../lib/cell";
 import { pause, repeat } from "../lib/time";
 import { type Deployment, deployments } from "./deployments";
@@ -47,6 +47,7 @@ export interface Reading {
   at: number;
   cluster: Cluster;
   activity: Activity;
+  backlogs: Backlog[];
   /** When `keyspaces` and `plugins` were read, by `performance.now()`. */
   listedAt: number;
   keyspaces: Keyspace[];
@@ -106,10 +107,21 @@ export async function keepMonitoring(signal: AbortSignal): Promise<void> {
   }, signal);
 }
 
+async function readBacklogs(): Promise<Backlog[]> {
+  try {
+    return (await json<{ keyspaces: Backlog[] }>("admin/outbox", CALL)).keyspaces;
+  } catch (error) {
+    // A proxy may have chosen a node of an older release.
+    if (hasCode(error, "unknown_path", "permission_denied")) return [];
+    throw error;
+  }
+}
+
 async function read(last?: Reading): Promise<Reading> {
-  const [cluster, activity] = await Promise.all([
+  const [cluster, activity, backlogs] = await Promise.all([
     json<Cluster>("admin/cluster", CALL),
     json<Activity>("admin/activity", CALL),
+    readBacklogs(),
   ]);
   const isKnown =
     last?.cluster.version === cluster.version &&
@@ -126,6 +138,7 @@ async function read(last?: Reading): Promise<Reading> {
     at: Date.now(),
     cluster,
     activity,
+    backlogs,
     listedAt: isKnown ? last.listedAt : performance.now(),
     keyspaces,
     plugins,

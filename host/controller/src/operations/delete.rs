@@ -40,7 +40,9 @@ pub(crate) fn resume(at: &Attempt<'_>, delete: &Delete, stage: Stage, reply: Rep
             }
             ChangeOutcome::Refused(Refusal::NotEmpty, _) => {
                 let name = &delete.shard;
-                undone(format!("shard {name} is not empty: delete it with force to lose its data"))
+                undone(format!(
+                    "shard {name} is not empty: delete it with force to lose its data and messages"
+                ))
             }
             ChangeOutcome::Refused(Refusal::Unsettled, _) => settle(at, delete.group),
             ChangeOutcome::Refused(refusal, _) => wait(refusal.to_string()),

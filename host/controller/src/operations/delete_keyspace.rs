@@ -140,7 +140,7 @@ fn stopped(
         ChangeOutcome::Refused(Refusal::NotEmpty, _) => {
             let reason = format!(
                 "keyspace {} is not empty (shard {name} has data): delete it with force to lose its \
-                 data",
+                 data and messages",
                 delete.name
             );
             give_up(at, reason)

@@ -328,6 +328,8 @@ impl Cluster {
             | Kind::Cut(_)
             | Kind::Wait(_)
             | Kind::Activity(_)
+            | Kind::Outbox(_)
+            | Kind::Backlog(_)
             | Kind::PluginLog(_) => {
                 panic!("the controller reads no data")
             }

@@ -226,16 +226,19 @@ impl Machine {
         (state, entropy): (ApplyState, Option<[u8; 16]>),
         force: bool,
         writes: &mut WriteSet,
-    ) -> Result<Result<Switched, NotCarriedOver>, AnyError> {
+    ) -> Result<Result<Switched, String>, AnyError> {
         let module = self.plugins.module(&after.plugin)?;
         let from = shard.module().ok_or("it has no plugin")?;
         let view = ReadView::Latest(Arc::clone(&self.storage));
         let before = &shard.record.shard;
         let switch = Switch { record: after, before, from, to: &module, state, entropy, force };
+        if let Some(refusal) = switch.strands_messages(&view)? {
+            return Ok(Err(refusal));
+        }
         let mut overlay = Overlay::new(view.clone());
         let carried = match switch.carry_over(&self.appliers, &view, &mut overlay)? {
             Ok(carried) => carried,
-            Err(refusal) => return Ok(Err(refusal)),
+            Err(refusal) => return Ok(Err(refusal.to_string())),
         };
         let hashes = overlay.take_write_hashes();
         let hash =
@@ -451,6 +454,19 @@ impl Switch<'_> {
         let storage = storage.downcast::<OverlayStorage>();
         *overlay = storage.expect("the executor gives back what it was given").0;
         Ok(results.pop().transpose().map(|_| fuel))
+    }
+
+    /// Refuses an unforced switch to another plugin while the shard has messages. No `migrate` converts those.
+    fn strands_messages(&self, view: &ReadView) -> Result<Option<String>, StorageError> {
+        let [from, to] = [self.from, self.to].map(|module| &module.info().manifest.name);
+        let strands =
+            !self.force && from != to && super::contents::has_messages(self.record, view)?;
+        Ok(strands.then(|| {
+            format!(
+                "the shard has waiting messages or dead letters of plugin {from}: let them finish, \
+                 drop them with `raft-kv-client outbox drop`, or use force to leave them to {to}"
+            )
+        }))
     }
 
     fn has_data(&self, view: &ReadView) -> Result<bool, StorageError> {

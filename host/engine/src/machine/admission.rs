@@ -5,6 +5,7 @@ use std::cell::LazyCell;
 
 use raft_kv_topology::{
     KV_PLUGIN, Protocols, WAKE_PROTOCOL, check_caller, check_key, check_protocol,
+    mail::{MAIL_PROTOCOL, Order},
 };
 use raft_lite::{
     ApplyError, Command, CommandOutcome, Entry, EntryKind, Epoch, GroupId, MembershipChange,
@@ -15,11 +16,12 @@ use super::{
     Machine, Shard,
     apply::{change_members, in_service, is_membership},
     environment_of,
+    mail::Admitted,
     sessions::{Admission, BatchRows, MAX_ENTRY_BYTES},
 };
 use crate::{
     storage::{ApplyState, ShardRecord, Slot},
-    wasm::{Accounting, Call, ModuleInfo, Seed},
+    wasm::{Accounting, Call, PluginModule, Protocol, Seed},
 };
 
 /// Entries between two periodic session sweeps, each of one slot.
@@ -32,6 +34,8 @@ pub(super) struct Batch {
     pub(super) admissions: Vec<Admission>,
     /// The commands that run.
     pub(super) calls: Vec<Call>,
+    /// The host commands, which are all in its last entry.
+    pub(super) orders: Vec<Admitted>,
     /// The number of entries that were admitted.
     pub(super) entries: usize,
     pub(super) sessions: BatchRows,
@@ -42,6 +46,17 @@ pub(super) struct Batch {
 }
 
 impl Batch {
+    /// An order that passes counts as rejected until it is applied.
+    fn admit_order(&mut self, record: &ShardRecord, command: &Command, now_ms: u64) {
+        let (place, slot) = (self.admissions.len(), Slot(command.slot));
+        let checked = record.check(command, now_ms).and_then(|()| {
+            let (order, measures) = Order::of_command(command, record.keyspace.id)?;
+            self.orders.push(Admitted { place, slot, order, measures });
+            Ok(())
+        });
+        self.admissions.push(Admission::Rejected(checked.err().unwrap_or(Rejection::EntryFull)));
+    }
+
     /// How many of its `entries` it takes to hold the first `calls` calls; at least one.
     pub(super) fn entries_for(&self, calls: usize, entries: &[Entry]) -> usize {
         let (mut admissions, mut found) = (self.admissions.iter(), 0);
@@ -70,11 +85,13 @@ pub(super) struct Needs {
 }
 
 impl Needs {
-    pub(super) fn of(info: &ModuleInfo) -> Self {
+    pub(super) fn of(module: &PluginModule) -> Self {
+        let info = module.info();
         // Admission, sessions and the limits of an entry are versioned by `Accounting`.
         let (Accounting::V1 | Accounting::V2) = info.manifest.accounting;
-        let is_kv = info.manifest.name == KV_PLUGIN;
-        let protocols = Protocols { is_kv, takes_wakes: info.takes_wakes };
+        let is_kv = module.declared().protocol == Some(Protocol::Kv);
+        let is_named_kv = info.manifest.name == KV_PLUGIN;
+        let protocols = Protocols { is_kv, is_named_kv, takes_wakes: info.takes_wakes };
         Needs { takes_key: info.takes_key, takes_caller: info.takes_caller, protocols }
     }
 
@@ -87,7 +104,7 @@ impl Needs {
 
 impl Machine {
     /// Checks the commands of a group's entries in order. Stops at an earlier entry if the batch's
-    /// session rows reach the memory bound.
+    /// session rows reach the memory bound, or after one with host commands.
     pub(super) fn admit(
         &self,
         shard: &Shard,
@@ -99,13 +116,14 @@ impl Machine {
             state: shard.applied(),
             admissions: Vec::with_capacity(commands),
             calls: Vec::with_capacity(commands),
+            orders: Vec::new(),
             entries: 0,
             sessions: BatchRows::default(),
             changes: Vec::new(),
             record: in_service(&shard.record),
         };
         for entry in entries {
-            if batch.sessions.bytes() >= MAX_ENTRY_BYTES {
+            if batch.sessions.bytes() >= MAX_ENTRY_BYTES || !batch.orders.is_empty() {
                 break;
             }
             batch.state.applied = entry.position;
@@ -136,9 +154,13 @@ impl Machine {
         let now_ms = record.session_time(batch.state.time_ms);
         batch.sessions.begin_entry();
         let mut is_full = false;
-        let plugin = shard.module().map(|module| Needs::of(module.info())).unwrap_or_default();
+        let plugin = shard.module().map(Needs::of).unwrap_or_default();
         let (first, mut calls) = (batch.admissions.len(), batch.calls.len());
         for command in &entry.commands {
+            if command.protocol == MAIL_PROTOCOL {
+                batch.admit_order(record, command, now_ms);
+                continue;
+            }
             let checked = record.check(command, now_ms).and_then(|()| plugin.check(command));
             let admission = match checked {
                 // Once the entry is full, all later commands are rejected too, to preserve order.

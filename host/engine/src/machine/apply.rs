@@ -21,6 +21,7 @@ use super::{
     counters,
     headroom::MeasuredBatch,
     log_tail::Writer,
+    mail::Ordered,
     outcomes::Outcomes,
     restore::apply_rows,
     sessions::BatchRows,
@@ -266,6 +267,8 @@ pub(super) struct Progress {
     /// The slots in which commands put or deleted a row of the plugin.
     pub(super) written: Vec<Slot>,
     pub(super) wakes: Option<Box<WakeChanges>>,
+    /// The letters that commands sent, if they changed an outbox.
+    pub(super) letters: Option<Vec<(Slot, Vec<u8>)>>,
 }
 
 impl Progress {
@@ -286,6 +289,7 @@ impl Progress {
             has_migrated: false,
             written: Vec::new(),
             wakes: None,
+            letters: None,
         }
     }
 }
@@ -320,8 +324,8 @@ impl Machine {
         }
         let asked = calls.len();
         let no_plugin = || ApplyError { group: group.group, message: "it has no plugin".into() };
-        let ShardPlugin { module, limits, meter, tally } =
-            shard.plugin.as_ref().ok_or_else(no_plugin)?;
+        let plugin = shard.plugin.as_ref().ok_or_else(no_plugin)?;
+        let ShardPlugin { module, limits, meter, tally } = plugin;
         let mut overlay = self.overlays.take();
         let measured = MeasuredBatch::begin(&shard, &calls, &mut overlay.0);
         let (wakes, started) = (BatchWakes::among(&calls), Instant::now());
@@ -353,16 +357,25 @@ impl Machine {
             batch = admit(&group.entries[..batch.entries_for(ran.len(), &group.entries)])?;
             ran.resize(batch.calls.len(), CommandOutcome::Rejected(Rejection::EntryFull));
         }
+        let (mut ordered, mut events) = (Ordered::default(), events);
+        if !batch.orders.is_empty() {
+            let entry = &group.entries[batch.entries - 1];
+            (overlay, ordered) = self
+                .apply_orders((&shard, plugin), (&mut batch, entry), overlay, &mut events)
+                .map_err(|error| fail(&*error))?;
+        }
         let Batch { mut state, admissions, entries, mut sessions, changes, record, .. } = batch;
         sessions.finish(&ran, writes);
-        let bytes = output_bytes + sessions.bytes();
+        let bytes = output_bytes + ordered.bytes + sessions.bytes();
         let is_structural =
             changes.iter().any(|outcome| matches!(outcome, CommandOutcome::Applied(_)));
         let applied = Outcomes { entries: &group.entries[..entries], admissions, ran, changes };
-        let hashes = applied.fold_into(&mut state.state_hash, overlay.0.write_hashes());
+        let mut hashes = applied.fold_into(&mut state.state_hash, overlay.0.write_hashes());
+        ordered.fold_into(&mut state.state_hash, &mut hashes);
         applied.append_to(outcomes);
         let touched = overlay.0.drain_into(writes);
         let (written, wakes) = (touched.slots, WakeChanges::of(touched.wake_times, woken));
+        let letters = overlay.0.take_letters();
         self.overlays.give_back(overlay);
         writes.put_apply_state(group.group, &state);
         if let Some(record) = &record {
@@ -377,6 +390,7 @@ impl Machine {
             events,
             written,
             wakes,
+            letters,
             ..progress
         };
         Ok(Part { progress, entries, bytes })

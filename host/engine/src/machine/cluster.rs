@@ -16,10 +16,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
     Machine, OpenError, Shard,
-    activation::{Switched, slots_with_data},
+    activation::Switched,
     admission::membership_change,
     apply::{Progress, change_members, host_failure, in_service, is_membership},
-    limits_of,
+    contents, limits_of,
     restore::remove_rows,
     wakes,
 };
@@ -41,8 +41,7 @@ impl Surroundings for Machine {
 
     fn is_empty(&self, record: &ShardDescriptor) -> Result<bool, String> {
         let view = ReadView::Latest(Arc::clone(&self.storage));
-        let slot = slots_with_data(record, &view).next().transpose();
-        slot.map(|slot| slot.is_none()).map_err(|error| error.to_string())
+        contents::is_empty(record, &view).map_err(|error| error.to_string())
     }
 }
 
@@ -71,7 +70,7 @@ impl Machine {
                 match self.switch(&shard, &changed.record, (state, entry.entropy), *force, writes) {
                     Ok(Ok(carried)) => switch = Some(carried),
                     Ok(Err(refusal)) => {
-                        reason = Some(refusal.to_string());
+                        reason = Some(refusal);
                         applied = Err(Refusal::Migration);
                     }
                     Err(error) => return Err(host_failure(group, &*error)),
@@ -83,7 +82,11 @@ impl Machine {
                         let (shard, before_ms) = (&before.name, state.time_ms);
                         tracing::warn!(shard, before_ms, time_ms, "the shard's time was set");
                     }
-                    if let ShardChange::Restore { step: RestoreStep::Abort, .. } = change {
+                    if let ShardChange::Restore {
+                        step: RestoreStep::Begin(_) | RestoreStep::Abort,
+                        ..
+                    } = change
+                    {
                         remove_rows(&self.storage, before, writes)
                             .map_err(|error| host_failure(group, &error))?;
                     }
@@ -206,6 +209,9 @@ impl Machine {
         }
         *shard.applied.lock() = state;
         shard.signal.note(&progress.written, shard.record.shown_index(state.applied.index));
+        if let Some(letters) = progress.letters {
+            shard.mailbox.note(letters);
+        }
         if let Some(changes) = progress.wakes {
             shard.wake_times.note(*changes, state.time_ms);
         }

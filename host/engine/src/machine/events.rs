@@ -10,13 +10,13 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-use raft_kv_topology::{KV_PLUGIN, KeyspaceId};
+use raft_kv_topology::KeyspaceId;
 use raft_lite::{GroupId, Index};
 
 use super::{Machine, apply::Progress};
 use crate::{
     storage::{Phase, ShardDescriptor, SlotRange},
-    wasm::Events,
+    wasm::{Events, Protocol},
 };
 
 pub use page::{EventFilter, EventPage, EventRead, Position};
@@ -88,14 +88,15 @@ impl Machine {
     /// Records a stored batch. It must precede the batch's publication.
     pub(super) fn record_events(&self, progress: &Progress) {
         let shard = &progress.shard;
-        let Some(info) = shard.module().map(|module| module.info()) else { return };
+        let Some(module) = shard.module() else { return };
+        let info = module.info();
         let next = progress.plugin.as_ref().map(|plugin| plugin.module.info());
         let is_replaced =
             next.is_some_and(|next| !next.emits || next.manifest.name != info.manifest.name);
         if !info.emits || is_replaced || progress.has_migrated {
             return;
         }
-        let is_kv = info.manifest.name == KV_PLUGIN;
+        let is_kv = module.declared().protocol == Some(Protocol::Kv);
         let record = |of: &ShardDescriptor, from, to, events: &Events| {
             let (Some(from), Some(to)) = (from, to) else { return };
             let (keyspace, slots) = (of.keyspace.id, &of.slots[..]);

@@ -84,7 +84,7 @@ impl ShardReader {
         let mut state =
             ApplyState { time_ms: self.applied.time_ms.max(shortage.time_ms), ..self.applied };
         state.applied.index.0 += 1;
-        let needs = Needs::of(plugin.module.info());
+        let needs = Needs::of(&plugin.module);
         let mut overlay = Overlay::new(self.view.clone());
         let (mut verdicts, mut admitted) = (Vec::new(), Vec::new());
         for command in commands {

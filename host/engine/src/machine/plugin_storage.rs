@@ -2,7 +2,7 @@
 
 use crate::{
     storage::{Overlay, Slot},
-    wasm::{PluginStorage, RowFn, ScanId, ScanRange, StorageError},
+    wasm::{Outgoing, PluginStorage, RowFn, ScanId, ScanRange, StorageError},
 };
 
 /// An [`Overlay`] as the storage of a plugin.
@@ -42,6 +42,10 @@ impl PluginStorage for OverlayStorage {
     fn clear_wake(&mut self) -> Result<(), StorageError> {
         self.0.clear_wake();
         Ok(())
+    }
+
+    fn send(&mut self, message: Outgoing) -> Result<u32, StorageError> {
+        super::mail::send(&mut self.0, message)
     }
 
     fn scan_open(&mut self, scan: ScanId, range: ScanRange<'_>) -> Result<usize, StorageError> {

@@ -252,7 +252,7 @@ impl ShardReader {
 
     /// Call after reading. When a replica is removed or loses slots, files are deleted from under
     /// its snapshots, unless they are pinned, so the read may have missed rows.
-    fn check_present(&self) -> Result<(), QueryError> {
+    pub(super) fn check_present(&self) -> Result<(), QueryError> {
         let group = self.shard.record.group;
         let has_kept = |now: Arc<Shard>| now.kept_slots(&self.shard);
         let is_pinned = || matches!(&self.view, ReadView::Snapshot(view) if view.is_pinned());

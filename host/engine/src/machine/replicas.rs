@@ -156,5 +156,6 @@ fn outdate(left: Option<Arc<Shard>>) {
         shard.outdated.store(true, Ordering::Release);
         shard.signal.end();
         shard.wake_times.notify();
+        shard.mailbox.notify();
     }
 }

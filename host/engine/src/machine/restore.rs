@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_kv_topology::rows::rows_of;
+use raft_kv_topology::rows::{rows_of, split_mail_mark};
 use raft_lite::{ApplyError, Command, CommandOutcome, Epoch, GroupEntries, Rejection};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -14,6 +14,7 @@ use super::{
     admission::membership_change,
     apply::{Part, Progress, change_members, in_service},
     cluster::advanced,
+    contents::has_mail_rows,
 };
 use crate::{
     storage::{ReadView, ShardDescriptor, Storage, StorageError, WriteSet},
@@ -71,14 +72,18 @@ fn write_rows(
     writes: &mut WriteSet,
 ) -> Result<(), Rejection> {
     let slot = shard.check_rows(command)?;
+    let (_, is_mail) = split_mail_mark(command.slot);
     // The proposer has checked the block; a malformed one is treated like a client's command.
     for (key, value) in rows_of(&command.payload).ok_or(Rejection::Frozen)? {
-        writes.put_row(slot, key, value);
+        match is_mail {
+            true => writes.put_mail_row(slot, key, value),
+            false => writes.put_row(slot, key, value),
+        }
     }
     Ok(())
 }
 
-/// Removes the rows of a restore that is aborted. The sessions of earlier clients stay.
+/// Removes the rows of a shard whose restore begins or is aborted. The sessions of earlier clients stay.
 pub(super) fn remove_rows(
     storage: &Arc<Storage>,
     shard: &ShardDescriptor,
@@ -87,6 +92,11 @@ pub(super) fn remove_rows(
     let view = ReadView::Latest(Arc::clone(storage));
     for slot in slots_with_data(shard, &view) {
         writes.delete_rows(slot?);
+    }
+    for slot in shard.slots.iter().flat_map(|range| range.slots()) {
+        if has_mail_rows(slot, &view)? {
+            writes.delete_mail_rows(slot);
+        }
     }
     Ok(())
 }

@@ -98,7 +98,7 @@ impl Shard {
 }
 
 impl Machine {
-    /// Bytes of the plugin's keys and values in a shard, uncompressed, as last counted. `None` before the first
+    /// Bytes of a shard's plugin rows and mail rows, uncompressed, as last counted. `None` before the first
     /// count, and for the keyspace `default` unless it has a byte quota. This reads no file.
     /// `has_quota` says whether the shard's keyspace has one: other shards are counted less often.
     pub fn data_bytes(&self, shard: &Shard, has_quota: bool) -> Option<u64> {

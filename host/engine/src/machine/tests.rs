@@ -6,6 +6,7 @@ mod flushes;
 mod keys;
 mod keyspaces;
 mod latest;
+mod mail;
 mod meta_rows;
 mod refound;
 mod shipped;

@@ -11,10 +11,11 @@ use raft_kv_sandbox::{
     QueryResult, Reuse, Seed,
 };
 use raft_kv_storage::Allowance;
+use raft_kv_topology::mail::{origin_of_callback, origin_of_message};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{Report, Result, Version};
+use super::{Ending, Letter, Report, Result, Version};
 use crate::commands::{Command, SLOT};
 use crate::wakes::Wakes;
 
@@ -75,7 +76,7 @@ impl Keyspace {
         };
         let (result, is_costly) =
             match self.version.interface.method(&method).map(|method| method.kind) {
-                Some(Kind::Command) => self.apply(&command)?,
+                Some(Kind::Command) => self.apply(&command, None)?,
                 _ => self.query(&command)?,
             };
         if is_costly && result.is_ok() {
@@ -89,6 +90,37 @@ impl Keyspace {
         let method = if of.is_empty() { "$show".to_owned() } else { format!("$show.{of}") };
         let (result, _) = self.query(&self.command(&method, &request.to_string()))?;
         self.report.answer(result);
+        Ok(())
+    }
+
+    pub(super) fn handle(&mut self, source: &str, letter: Letter) -> Result<()> {
+        let origin = origin_of_message(source, &letter.from.0);
+        self.run_mail("a message's handler", (letter.key.0, letter.payload.0), origin)
+    }
+
+    pub(super) fn call_back(&mut self, letter: Letter, ending: Ending) -> Result<()> {
+        if !self.version.module.takes_origin() {
+            let problem = "this version uses no messages, so it takes no callbacks";
+            self.report.ending = Some(Ending::Refused(0, problem.to_owned()));
+            return Ok(());
+        }
+        let origin = origin_of_callback(&letter.token.0, &ending.outcome());
+        self.run_mail("a callback", (letter.from.0, Bytes::new()), origin)
+    }
+
+    fn run_mail(
+        &mut self,
+        what: &str,
+        (key, payload): (Bytes, Bytes),
+        origin: Bytes,
+    ) -> Result<()> {
+        let (config, time_ms) = (self.config.clone(), self.time_ms);
+        let command = Command { key, config, time_ms, ..Command::new(payload) };
+        let (result, is_costly) = self.apply(&command, Some(origin))?;
+        if is_costly && result.is_ok() {
+            self.report.warn_of_fuel(what, self.fuel());
+        }
+        self.report.ending = Some(Ending::of(result));
         Ok(())
     }
 
@@ -174,22 +206,26 @@ impl Keyspace {
     }
 
     fn wake(&mut self) -> Result<(PluginResult, bool)> {
-        let ran = self.apply(&self.wakes.command(self.time_ms, self.config.clone()))?;
+        let ran = self.apply(&self.wakes.command(self.time_ms, self.config.clone()), None)?;
         self.wakes.ran(self.time_ms, ran.0.is_err());
         Ok(ran)
     }
 
     /// Gives the result, and whether it took more than half of the fuel.
-    fn apply(&mut self, command: &Command) -> Result<(PluginResult, bool)> {
+    fn apply(&mut self, command: &Command, origin: Option<Bytes>) -> Result<(PluginResult, bool)> {
         self.index += 1;
-        let mut batch = Executor::new(&self.engine, Reuse::Never)?.apply(
-            &self.version.module,
-            &limits_of(self.allowance),
-            vec![command.call(self.index)],
-            Box::new(mem::take(&mut self.storage)),
-        )?;
+        let (module, limits) = (&self.version.module, &limits_of(self.allowance));
+        let mut executor = Executor::new(&self.engine, Reuse::Never)?;
+        let (call, storage) = (command.call(self.index), Box::new(mem::take(&mut self.storage)));
+        let mut batch = match origin {
+            Some(origin) => executor.apply_mail(module, limits, call, (origin, 1), storage)?.0,
+            None => executor.apply(module, limits, vec![call], storage)?,
+        };
         self.storage = MemoryStorage::back(batch.storage).unwrap_or_default();
         self.storage.take_sealed();
+        for sent in self.storage.take_sent() {
+            self.report.sent.push(Letter::of(sent)?);
+        }
         self.report.emit(&batch.events);
         let result = batch.results.pop().expect("the first command of a batch always runs");
         Ok((result, batch.fuel > self.fuel() / 2))

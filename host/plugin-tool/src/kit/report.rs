@@ -5,6 +5,8 @@ use raft_kv_sandbox::{Events, LogLine, PluginFailure, PluginResult};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::{Ending, Letter};
+
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Report {
@@ -15,6 +17,9 @@ pub(super) struct Report {
     pub(super) breaks: Vec<String>,
     /// Types, keys, and events as JSON.
     events: Vec<(String, String, String)>,
+    pub(super) sent: Vec<Letter>,
+    /// The result of a handler or a callback.
+    pub(super) ending: Option<Ending>,
     logs: Vec<Value>,
     warnings: Vec<String>,
     pub(super) time_ms: u64,

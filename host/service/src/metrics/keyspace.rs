@@ -1,11 +1,11 @@
-//! The metrics of keyspaces: seven lines for each, and one for each shard outside `default`.
+//! The metrics of keyspaces: ten lines for each, and one for each shard outside `default`.
 
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use raft_kv_proto::keyspace::DEFAULT_KEYSPACE;
+use raft_kv_proto::{keyspace::DEFAULT_KEYSPACE, v1::KeyspaceBacklog};
 
 use super::page::Page;
 
@@ -29,6 +29,8 @@ pub struct KeyspaceFigures {
     pub(crate) is_full: bool,
     /// The age of the oldest due wake in the shards that this node leads.
     pub(crate) wake_lateness_ms: u64,
+    /// The outboxes of those shards.
+    pub(crate) backlog: KeyspaceBacklog,
 }
 
 pub(super) fn write(page: &mut Page, keyspaces: &[KeyspaceFigures]) {
@@ -52,6 +54,15 @@ pub(super) fn write(page: &mut Page, keyspaces: &[KeyspaceFigures]) {
     gauge("raftkv_keyspace_max_bytes", "A keyspace's byte quota; 0 for none", |one| one.max_bytes);
     let help = "1 if a keyspace refuses writes because of its byte quota";
     gauge("raftkv_keyspace_full", help, |one| one.is_full.into());
+    let help = "A keyspace's waiting messages in the shards that this node leads";
+    gauge("raftkv_outbox_waiting_messages", help, |one| one.backlog.waiting);
+    let help = "A keyspace's dead letters in the shards that this node leads";
+    gauge("raftkv_outbox_dead_letters", help, |one| one.backlog.dead);
+    let help = "Age of a keyspace's oldest waiting message in the shards that this node leads";
+    let mut family = page.gauge("raftkv_outbox_oldest_age_seconds", help);
+    for one in keyspaces {
+        family.sample(&[("keyspace", &one.name)], one.backlog.oldest_age_ms as f64 / 1000.0);
+    }
     let help = "Age of a keyspace's oldest due timer in the shards that this node leads";
     let mut family = page.gauge("raftkv_timer_lateness_seconds", help);
     for one in keyspaces {

@@ -10,6 +10,7 @@ mod checksum;
 mod cluster;
 mod cut;
 mod dry_run;
+mod grants;
 mod join;
 mod join_token;
 mod keyspace;

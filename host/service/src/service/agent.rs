@@ -3,6 +3,7 @@
 //! It carries out orders, sends orders to other nodes, keeps the node's replicas in line with the cluster's
 //! state, and runs the controller.
 
+mod backlog;
 mod catch_up;
 mod cut;
 mod driver;
@@ -12,6 +13,7 @@ mod inspect;
 mod level;
 mod moves;
 mod orders;
+mod outbox;
 mod plugins;
 mod port;
 mod releases;
@@ -37,6 +39,7 @@ pub(super) use cut::LONGEST_PAUSE;
 pub use follow::COPY_FILE;
 pub(super) use inspect::ask_all;
 pub use level::{LevelKeeper, LevelView, keep_level};
+pub use outbox::OutboxAction;
 pub(super) use port::{reports_within, survey};
 pub use stop::transfer_leaderships;
 

@@ -31,7 +31,7 @@ use crate::{
     wasm::{ModuleHash, ModuleInfo, PluginModule},
 };
 
-pub use level::level_of_module;
+pub use level::{level_of_module, level_of_plugin};
 pub(super) use shipped::Shipped;
 use upload::Uploads;
 use view::view_of;
@@ -76,18 +76,18 @@ impl PluginKeeper {
         }
     }
 
-    /// Registers a locally compiled module of size `bytes` with meta. Only a registered module can
+    /// Registers a locally compiled module with meta. Only a registered module can
     /// be activated, and the level never falls, so this is the one place that checks a module's
     /// level.
     async fn make_plugin_known(
         &self,
         module: &PluginModule,
-        bytes: usize,
+        bytes: &[u8],
     ) -> Result<(), ServiceError> {
-        let (needed, feature) = level_of_module(module.info());
+        let (needed, feature) = level_of_plugin(bytes, module.info());
         self.meta.level().require(needed, feature)?;
         let (node, folder) = (self.info.node_id.clone(), self.network.folder().0);
-        let put = PutPlugin { description: describe_plugin(module, bytes), node, folder };
+        let put = PutPlugin { description: describe_plugin(module, bytes.len()), node, folder };
         self.router.tell_meta(Change::PutPlugin(put)).await?;
         Ok(())
     }
@@ -195,8 +195,8 @@ impl PluginKeeper {
             if copy.plugins.contains_key(&module.hash().0) {
                 continue;
             }
-            let bytes = self.stored_module(module.hash().0).await.map_or(0, |bytes| bytes.len());
-            if let Err(error) = self.make_plugin_known(module, bytes).await {
+            let bytes = self.stored_module(module.hash().0).await.unwrap_or_default();
+            if let Err(error) = self.make_plugin_known(module, &bytes).await {
                 tracing::debug!("cannot make {module} known: {error}");
                 return;
             }

@@ -25,7 +25,10 @@ use std::sync::Arc;
 use raft_lite::MultiRaft;
 use tokio::sync::Mutex;
 
-use super::{LocalNode, NodeInfo, admission::Admission, meta_watch::MetaWatch, routing::Routing};
+use super::{
+    Couriers, Endpoints, LocalNode, NodeInfo, admission::Admission, meta_watch::MetaWatch,
+    routing::Routing,
+};
 use crate::{machine::Machine, network::Network};
 
 pub(super) use admin_call::{AdminCall, Claim};
@@ -40,7 +43,9 @@ pub struct RequestRouter {
     network: Arc<Network>,
     machine: Arc<Machine>,
     info: NodeInfo,
+    couriers: Couriers,
     question: Mutex<keyspace::Question>,
+    endpoints: Arc<Endpoints>,
     pub(super) meta: Arc<MetaWatch>,
     pub(super) routing: Arc<Routing>,
     pub(super) admission: Arc<Admission>,
@@ -58,11 +63,23 @@ impl RequestRouter {
             network: Arc::clone(&node.network),
             machine: Arc::clone(&node.machine),
             info: node.info.clone(),
+            couriers: Couriers::new(node),
             question: Mutex::default(),
+            endpoints: Arc::default(),
             meta,
             routing,
             admission,
         }
+    }
+
+    /// The HTTP services that plugins can call.
+    pub fn endpoints(&self) -> &Arc<Endpoints> {
+        &self.endpoints
+    }
+
+    /// The carriers of this node's messages.
+    pub fn couriers(&self) -> &Couriers {
+        &self.couriers
     }
 
     /// The limits and budgets that requests are held to.

@@ -20,7 +20,8 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
-use raft_kv_topology::{KV_PLUGIN, KeyspaceId};
+use raft_kv_proto::FeatureLevel;
+use raft_kv_topology::KeyspaceId;
 use raft_lite::{Epoch, GroupId, MultiRaft, NodeId, RequestError};
 
 use super::{LocalNode, NodeInfo, ServiceError, meta_watch::MetaWatch};
@@ -30,6 +31,7 @@ use crate::{
     metrics::{Metrics, OperationKind, ShardMetrics},
     network::Network,
     storage::{PluginId, ShardDescriptor, Slot, SlotRange},
+    wasm::Protocol,
 };
 
 pub use fronts::ClusterMember;
@@ -74,6 +76,8 @@ pub struct ShardRoute {
     pub is_restoring: bool,
     /// Its plugin's name; empty if it is not known here.
     pub plugin: Arc<str>,
+    /// The API that serves its plugin, besides commands and queries.
+    pub(super) protocol: Option<Protocol>,
     /// Its plugin's module.
     pub module: PluginId,
     /// Whether its plugin asks for routing keys, according to the module or to a rejection.
@@ -124,6 +128,8 @@ struct Sources {
     loaded: BTreeMap<PluginId, bool>,
     /// `default` is closed on this node until a restore has filled one of its shards.
     awaits_restore: bool,
+    /// Whether the feature level lets a plugin declare its protocol.
+    may_declare: bool,
 }
 
 impl Routing {
@@ -174,6 +180,11 @@ impl Routing {
         self.table.read().keyspaces.by_name.get(name).copied()
     }
 
+    /// Whether a keyspace may send to a destination, by this node's copy of meta.
+    pub fn is_granted(&self, source: KeyspaceId, to: &crate::meta::Grantee) -> bool {
+        self.meta.copy().grants().allow(source, to)
+    }
+
     /// Where all nodes of the cluster are reached, as far as this node knows.
     pub fn node_addresses(&self) -> Vec<String> {
         self.meta.copy().nodes.values().map(|node| node.address.clone()).collect()
@@ -219,7 +230,9 @@ impl Routing {
         let is_as_it_was =
             |(id, was_loaded): (&PluginId, &bool)| self.machine.plugin(id).is_some() == *was_loaded;
         let keyspaces = before.keyspaces.after(&copy);
+        let may_declare = copy.level >= FeatureLevel::APPLICATIONS;
         if keyspaces.is_none()
+            && may_declare == sources.may_declare
             && records == sources.records
             && sources.loaded.iter().all(is_as_it_was)
         {
@@ -238,7 +251,7 @@ impl Routing {
             let known = before.group(record.group);
             let module = &modules[&record.plugin];
             if let Some(known) = known
-                && known.is_restoring == is_restoring
+                && (known.is_restoring, sources.may_declare) == (is_restoring, may_declare)
                 && records.shares_row(&sources.records, &record.group)
                 && sources.loaded.get(&record.plugin) == Some(&module.is_some())
             {
@@ -248,6 +261,7 @@ impl Routing {
             let plugin: Arc<str> = info.map_or("", |info| info.manifest.name.as_str()).into();
             let takes_key = info.is_some_and(|info| info.takes_key);
             let takes_caller = info.is_some_and(|info| info.takes_caller);
+            let declared = module.as_ref().and_then(|module| module.declared().protocol);
             let name = record.name.as_str();
             Arc::new(ShardRoute {
                 group: record.group,
@@ -270,6 +284,7 @@ impl Routing {
                 takes_caller: Arc::new(AtomicBool::new(takes_caller)),
                 name: name.into(),
                 module: record.plugin,
+                protocol: if may_declare { declared } else { Protocol::named(&plugin) },
                 plugin,
             })
         };
@@ -281,7 +296,7 @@ impl Routing {
         let table = RoutingTable::new(copy.version, keyspaces, shards, meta);
         *self.table.write() = Arc::new(table);
         let loaded = modules.iter().map(|(id, module)| (*id, module.is_some())).collect();
-        *sources = Sources { records, loaded, awaits_restore };
+        *sources = Sources { records, loaded, awaits_restore, may_declare };
     }
 }
 
@@ -314,9 +329,14 @@ impl ShardRoute {
             || self.plugin.is_empty()
     }
 
+    /// Whether the shard's plugin is known to understand the commands of etcd's API.
+    pub fn is_etcd(&self) -> bool {
+        self.protocol == Some(Protocol::Etcd)
+    }
+
     /// Whether the shard's plugin understands the commands of the key-value store.
     pub fn check_is_kv(&self) -> Result<(), ServiceError> {
-        if &*self.plugin == KV_PLUGIN || self.plugin.is_empty() {
+        if self.protocol == Some(Protocol::Kv) || self.plugin.is_empty() {
             return Ok(());
         }
         let (shard, plugin) = (self.name.to_string(), self.plugin.to_string());
@@ -470,6 +490,8 @@ impl RoutingTable {
 
 #[cfg(test)]
 mod tests {
+    use raft_kv_topology::KV_PLUGIN;
+
     use super::*;
 
     const ID: KeyspaceId = KeyspaceId::DEFAULT;
@@ -487,6 +509,7 @@ mod tests {
             generation: 0,
             is_restoring: false,
             plugin: plugin.into(),
+            protocol: Protocol::named(plugin),
             module: PluginId::default(),
             takes_key: Arc::default(),
             takes_caller: Arc::default(),

@@ -17,7 +17,8 @@ use tokio::task::{JoinError, JoinSet};
 
 use super::{LocalNode, Routing};
 use crate::machine::Machine;
-use budget::WakeBudget;
+pub(super) use budget::WakeBudget;
+pub(super) use counters::series;
 use shard::ShardWaker;
 
 /// A node's scheduler of wakes. See the module.

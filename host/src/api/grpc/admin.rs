@@ -282,6 +282,23 @@ impl Admin for AdminApi {
         Ok(leader_zone_response(zone))
     }
 
+    async fn grant(&self, request: Request<v1::GrantRequest>) -> Answer<v1::GrantsResponse> {
+        let grants = keyspace::set_grant(&self.admin, request.get_ref(), true).await;
+        grants.map(Response::new).map_err(status_of)
+    }
+
+    async fn revoke(&self, request: Request<v1::GrantRequest>) -> Answer<v1::GrantsResponse> {
+        let grants = keyspace::set_grant(&self.admin, request.get_ref(), false).await;
+        grants.map(Response::new).map_err(status_of)
+    }
+
+    async fn list_grants(
+        &self,
+        request: Request<v1::ListGrantsRequest>,
+    ) -> Answer<v1::GrantsResponse> {
+        self.admin.grants(&request.get_ref().keyspace).await.map(Response::new).map_err(status_of)
+    }
+
     async fn set_keyspace_quota(
         &self,
         request: Request<v1::SetKeyspaceQuotaRequest>,
@@ -430,7 +447,8 @@ impl Admin for AdminApi {
         request: Request<v1::ReadShardRequest>,
     ) -> Answer<Self::ReadShardStream> {
         let request = backup::in_named_keyspace(request)?;
-        audit::describe(&format!("slot {}, {}", request.slot, request.content().as_str_name()));
+        let (slot, _) = raft_kv_proto::rows::split_mail_mark(request.slot);
+        audit::describe(&format!("slot {slot}, {}", request.content().as_str_name()));
         let shard = BackupFront::of(&self.admin).read_shard(request).await.map_err(status_of)?;
         Ok(Response::new(backup::responses(shard)))
     }
@@ -465,7 +483,8 @@ impl Admin for AdminApi {
         request: Request<v1::RestoreRowsRequest>,
     ) -> Answer<v1::RestoreRowsResponse> {
         let request = backup::in_named_keyspace(request)?;
-        audit::describe_block(request.backup, request.slot, request.rows.len());
+        let (slot, _) = raft_kv_proto::rows::split_mail_mark(request.slot);
+        audit::describe_block(request.backup, slot, request.rows.len());
         let (front, rows) = (BackupFront::of(&self.admin), request.rows.clone());
         let keyspace = current_keyspace().0.to_le_bytes();
         let arguments: [&[u8]; 4] =

@@ -130,6 +130,7 @@ fn status(error: ServiceError) -> Status {
         404 => Code::NotFound,
         409 => Code::AlreadyExists,
         412 => Code::FailedPrecondition,
+        429 => Code::ResourceExhausted,
         _ => Code::Internal,
     };
     let plain = status_of(error.clone());

@@ -4,6 +4,7 @@
 //! timeout.
 
 mod answer;
+mod grants;
 mod join_token;
 mod keyspace;
 mod level;
@@ -65,7 +66,7 @@ static DETACHED_TRANSFERS: Semaphore = Semaphore::const_new(1024);
 struct Description;
 
 pub(super) fn add_to(routes: Routes) -> Routes {
-    let routes = keyspace::add_to(join_token::add_to(level::add_to(routes)));
+    let routes = grants::add_to(keyspace::add_to(join_token::add_to(level::add_to(routes))));
     operation::table::add_to(plugin::add_to(routes))
         .describe::<Description>()
         .serve(Get, "/admin/cluster", cluster)

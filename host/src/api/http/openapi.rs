@@ -83,7 +83,7 @@ fn document() -> Value {
             }
         }
         responses["default"] = json!({
-            "description": "An error. 429 and 503 carry `Retry-After`.",
+            "description": "An error. 429 and 503 carry `Retry-After`, except for `outbox_full`.",
             "content": {"application/json": {"schema": {"$ref": "#/components/schemas/ErrorBody"}}},
         });
     }

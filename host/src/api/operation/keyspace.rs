@@ -92,3 +92,18 @@ pub(in crate::api) async fn prefer_zone(
     audit::describe(&format!("keyspace {keyspace}, leader zone {}", zone.unwrap_or("cleared")));
     admin.set_leader_zone(keyspace, zone).await
 }
+
+/// Adds or removes a grant.
+pub(in crate::api) async fn set_grant(
+    admin: &AdminFront,
+    request: &v1::GrantRequest,
+    is_granted: bool,
+) -> Result<v1::GrantsResponse, ServiceError> {
+    let verb = if is_granted { "grant" } else { "revoke" };
+    let (kind, name) = match request.endpoint.is_empty() {
+        true => ("keyspace", &request.to),
+        false => ("endpoint", &request.endpoint),
+    };
+    audit::describe(&format!("keyspace {}, {verb} {kind} {name}", request.keyspace));
+    admin.set_grant(request, is_granted).await
+}

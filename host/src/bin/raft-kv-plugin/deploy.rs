@@ -15,7 +15,7 @@ use raft_kv_interface::Interface;
 use raft_kv_proto::{keyspace::check_keyspace_name, slot_of};
 use tokio::{runtime, time::sleep};
 
-use super::{Configuration, Failure, build, check, counted, say};
+use super::{Configuration, Failure, build, check, counted, outside::warn_of_missing_grants, say};
 
 /// The objects of each type that are listed to find some on the canary's shard.
 const LISTED_OBJECTS: u32 = 10_000;
@@ -120,11 +120,16 @@ pub(super) fn run(deploy: Deploy) -> Result<(), Failure> {
         false => check(&deploy.source, true).map(|_| deploy.source.clone())?,
     };
     let module = build::read(&path)?;
-    runtime()?.block_on(async { deploy.to(builder.connect().await?, module).await })
+    runtime()?.block_on(async {
+        let client = builder.connect().await?;
+        let keyspace = deploy.to(&client, module.clone()).await?;
+        warn_of_missing_grants(&client, &keyspace, &module, None).await
+    })
 }
 
 impl Deploy {
-    async fn to(&self, client: RaftKVClient, module: Vec<u8>) -> Result<(), Failure> {
+    /// Gives the keyspace's name.
+    async fn to(&self, client: &RaftKVClient, module: Vec<u8>) -> Result<String, Failure> {
         let has_objects = describe::interface_of(&module).is_ok_and(|found| found.is_some());
         let upload = client.admin().upload(module).await.map_err(|error| match error {
             Error::Conflict { message } if message.contains("version") => {
@@ -136,8 +141,8 @@ impl Deploy {
         let keyspace = keyspace_name(self.keyspace.as_deref(), &plugin.name)?;
         let runs = format!("keyspace {keyspace} runs {} {}", plugin.name, plugin.version);
         say(&format!("uploaded {} {}", plugin.name, plugin.version))?;
-        if create_if_missing(&client, (&keyspace, &plugin), &self.config).await? {
-            return say(&format!("the new {runs}"));
+        if create_if_missing(client, (&keyspace, &plugin), &self.config).await? {
+            return say(&format!("the new {runs}")).map(|()| keyspace);
         }
         let ClusterState { mut shards, nodes, .. } = client.admin().cluster().await?;
         shards.retain(|shard| shard.keyspace == keyspace && shard.plugin.as_ref() != Some(&plugin));
@@ -146,7 +151,7 @@ impl Deploy {
             activation = activation.config(self.config.bytes()?);
         }
         if shards.is_empty() && activation.config.is_none() {
-            return say(&format!("{runs} already"));
+            return say(&format!("{runs} already")).map(|()| keyspace);
         }
         let client = client.keyspace(&keyspace);
         let mut known_breaks = Vec::new();
@@ -162,7 +167,7 @@ impl Deploy {
             Some(shard) => self.with_canary(&client, activation, shard, has_objects).await?,
             None => drop(admin.change(Change::ActivatePlugin(activation)).await?),
         }
-        say(&runs)
+        say(&runs).map(|()| keyspace)
     }
 
     /// Stops at a dry run's refusal, and at its breaking changes or those that are known already.
@@ -229,6 +234,8 @@ impl Deploy {
 fn remedies(breaks: &str) -> String {
     const TIMERS: &str = "keep a method while timers may call it, marked `#[timer]` in Rust or \
                           `/** @timer */` in TypeScript, and raise the version";
+    const MESSAGES: &str = "keep a handler or callback until `raft-kv-client outbox list` and the \
+                            timers have no message for it; then add --allow-breaking";
     const DATA: &str =
         "stored data needs a new layout with a step; raise the version, or add --allow-breaking";
     const NUMBERS: &str = "if a timer's number is in the old unit, wait until the timer has fired";
@@ -239,16 +246,18 @@ fn remedies(breaks: &str) -> String {
                          type, delete its objects first";
     let remedies = [
         ("timers that are set", TIMERS),
+        ("messages under way", MESSAGES),
         ("timers will pass", NUMBERS),
+        ("replies will pass", "if a callback's number is in the old unit, let the outbox drain"),
         ("the layout is still", DATA),
         ("are suspended until", TYPES),
     ];
     let mut needed = Vec::from_iter(
         remedies.iter().filter(|(sign, _)| breaks.contains(sign)).map(|(_, remedy)| *remedy),
     );
-    if !needed.contains(&DATA)
-        && breaks.trim().lines().any(|line| !line.contains("timers that are set"))
-    {
+    let is_call =
+        |line: &str| line.contains("timers that are set") || line.contains("messages under way");
+    if !needed.contains(&DATA) && !breaks.trim().lines().all(is_call) {
         needed.push(OTHERS);
     }
     needed.join("\n")

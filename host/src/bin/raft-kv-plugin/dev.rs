@@ -16,12 +16,16 @@ use raft_kv::{
         pitfalls,
         toolchain::{self, Profile},
     },
-    client::{Activation, Change, Error, RaftKVClient},
+    client::{Activation, Change, Error, Grantee, RaftKVClient},
     wasm::{check_module, with_version},
 };
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
-use super::{Configuration, Failure, build, deploy, say};
+use super::{
+    Configuration, Failure, build, deploy,
+    outside::{DevEndpoints, warn_of_missing_grants},
+    say,
+};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The node of an earlier run may still be stopping.
@@ -49,13 +53,15 @@ pub(super) struct Dev {
     keyspace: Option<String>,
     #[command(flatten)]
     config: Configuration,
+    #[command(flatten)]
+    endpoints: DevEndpoints,
 }
 
 /// The node's process. It stops when this process exits for any reason.
 struct Node(Child);
 
 impl Node {
-    fn start(port: u16, data: &Path) -> Result<Self, Failure> {
+    fn start(port: u16, data: &Path, endpoints: &DevEndpoints) -> Result<Self, Failure> {
         let began = Instant::now();
         while let Err(error) = TcpListener::bind(("127.0.0.1", port)) {
             if began.elapsed() > PORT_FREE_WITHIN {
@@ -69,6 +75,7 @@ impl Node {
             Command::new(beside.ok().filter(|path| path.is_file()).unwrap_or("raft-kv".into()));
         command.args(["--node-id", "dev", "--shards", "1", "--log", "warn,plugin=debug"]);
         command.arg("--port").arg(port.to_string()).arg("--data-dir").arg(data);
+        endpoints.add_to(command.stdin(Stdio::null()))?;
         // The settings of the author's real cluster must not reach it.
         let settings =
             env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("RAFT_KV_"));
@@ -77,7 +84,7 @@ impl Node {
             || set_parent_process_death_signal(Some(Signal::TERM)).map_err(io::Error::from);
         // SAFETY: the closure makes one system call, and allocates nothing.
         unsafe { command.pre_exec(end_with_parent) };
-        let started = command.stdin(Stdio::null()).process_group(0).spawn();
+        let started = command.process_group(0).spawn();
         started.map(Node).map_err(|error| Failure::Here(format!("cannot run raft-kv: {error}")))
     }
 
@@ -113,7 +120,7 @@ impl Drop for Node {
 pub(super) fn run(dev: Dev) -> Result<(), Failure> {
     let mut built = toolchain::sources_changed_at(&dev.dir)?;
     let data = dev.data_dir.clone().unwrap_or_else(|| dev.dir.join("data/dev"));
-    let (mut node, runtime) = (Node::start(dev.port, &data)?, deploy::runtime()?);
+    let (mut node, runtime) = (Node::start(dev.port, &data, &dev.endpoints)?, deploy::runtime()?);
     let (port, folder) = (dev.port, data.display());
     say(&format!(
         "Ctrl-C stops the node. To begin with no data, delete {folder} after that. To call it:\n    \
@@ -169,7 +176,8 @@ impl Dev {
                 _ = admin.delete_plugin(&old.name, &old.version).await;
             }
         }
-        let upload = admin.upload(module).await?;
+        let endpoints = self.endpoints.names()?;
+        let upload = admin.upload(module.clone()).await?;
         let plugin = &upload.plugin;
         let keyspace = deploy::keyspace_name(self.keyspace.as_deref(), &plugin.name)?;
         if !deploy::create_if_missing(&client, (&keyspace, plugin), &self.config).await? {
@@ -186,6 +194,10 @@ impl Dev {
         if let Some(error) = first_unreadable(&client.keyspace(&keyspace)).await {
             say(&format!("warning: {error}\n{STEP_ADVICE}"))?;
         }
+        for name in &endpoints {
+            admin.grant(&keyspace, Grantee::endpoint(name.as_str())).await?;
+        }
+        warn_of_missing_grants(&client, &keyspace, &module, Some(&endpoints)).await?;
         Ok(keyspace)
     }
 }

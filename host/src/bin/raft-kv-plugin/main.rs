@@ -8,6 +8,7 @@ mod deploy;
 mod dev;
 mod generate;
 mod manifest;
+mod outside;
 mod report;
 mod trial;
 
@@ -29,7 +30,7 @@ use raft_kv::{
     },
     client::duration::parse_or_seconds,
     meta::FeatureLevel,
-    service::level_of_module,
+    service::level_of_plugin,
     wasm::{
         Executor, HostError, Limits, ModuleError, ModuleHash, PluginEngine, PluginModule, Reuse,
         interface_faults,
@@ -347,7 +348,7 @@ fn check(path: &Path, is_brief: bool) -> Result<PluginModule, Failure> {
         [] => "nothing".to_owned(),
         names => names.join(", "),
     };
-    let level = match level_of_module(info) {
+    let level = match level_of_plugin(&bytes, info) {
         (FeatureLevel::BASE, _) => "any feature level".to_owned(),
         (level, feature) => format!("{feature} requires feature level {level}"),
     };
@@ -385,6 +386,12 @@ fn check(path: &Path, is_brief: bool) -> Result<PluginModule, Failure> {
         ("module hash", module.hash().to_string()),
     ] {
         detail(&format!("{fact:<13}{value}"))?;
+    }
+    if let Some(protocol) = module.declared().protocol {
+        detail(&format!("{:<13}{}", "protocol", protocol.name()))?;
+    }
+    if let Some(slots) = module.declared().slots {
+        detail(&format!("{:<13}{slots}", "slots"))?;
     }
     if let Some(interface) = interface {
         let types = Vec::from_iter(interface.types().map(|one| &*one.name)).join(", ");

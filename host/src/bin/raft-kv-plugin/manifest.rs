@@ -5,13 +5,23 @@ use std::path::PathBuf;
 use clap::Args;
 use raft_kv::{
     author::toolchain,
-    wasm::{ModuleError, check_module, custom_section, with_custom_section},
+    wasm::{Declared, ModuleError, check_module, custom_section, with_custom_section},
 };
 
 use super::{Failure, build, say};
 
-const KEYS: [&str; 8] =
-    ["name", "version", "abi", "layout", "takes-over", "accounting", "instances", "source-hash"];
+const KEYS: [&str; 10] = [
+    "name",
+    "version",
+    "abi",
+    "layout",
+    "takes-over",
+    "accounting",
+    "instances",
+    "protocol",
+    "slots",
+    "source-hash",
+];
 
 #[derive(Debug, Args)]
 pub(super) struct Manifest {
@@ -58,12 +68,17 @@ pub(super) fn run(Manifest { module: path, lines }: Manifest) -> Result<(), Fail
         Err(error) => return Err(Failure::Plugin(refused(error))),
     }
     let before = String::from_utf8_lossy(custom_section(&module, "raftkv").unwrap_or_default());
+    let declares =
+        lines.iter().any(|line| line.starts_with("protocol=") || line.starts_with("slots="));
     let module = with_custom_section(&module, "raftkv", merged(&before, lines).as_bytes());
     let manifest = match check_module(&module) {
         Ok(info) => info.manifest,
         Err(error @ ModuleError::Manifest(_)) => return Err(Failure::Usage(error.to_string())),
         Err(error) => return Err(Failure::Plugin(refused(error))),
     };
+    if let Some(fault) = Declared::of(&module).fault.filter(|_| declares) {
+        return Err(Failure::Usage(fault.to_owned()));
+    }
     toolchain::publish(&path, &module)?;
     say(&format!("{} is now {} {}", path.display(), manifest.name, manifest.version))
 }

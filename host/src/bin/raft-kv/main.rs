@@ -20,7 +20,7 @@ use clap::Parser;
 use raft_kv::{
     logging,
     machine::{COMPILE, compile_in_this_process},
-    node::{Node, NodeError, Resources, check_config},
+    node::{EndpointsFile, Node, NodeError, Resources, check_config},
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use settings::{Arguments, Settings};
@@ -71,10 +71,11 @@ fn run() -> ExitCode {
         tracing::warn!("{warning}");
     }
     if settings.print_config {
-        if let Err(error) = check_config(&settings.node) {
-            return complain(&error.to_string(), USAGE);
-        }
-        return match std::io::stdout().write_all(settings.report.as_bytes()) {
+        let report = match checked_report(settings) {
+            Ok(report) => report,
+            Err(error) => return complain(&error.to_string(), USAGE),
+        };
+        return match std::io::stdout().write_all(report.as_bytes()) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => complain(&format!("cannot print the settings: {error}"), FAILED),
         };
@@ -112,6 +113,18 @@ fn run() -> ExitCode {
         }
         Err(error) => complain(&format!("cannot start the runtime: {error}"), FAILED),
     }
+}
+
+/// The output of `--print-config`.
+fn checked_report(settings: Settings) -> Result<String, NodeError> {
+    check_config(&settings.node)?;
+    let mut report = settings.report;
+    if let Some(path) = &settings.endpoints_file {
+        let file = EndpointsFile::read(path)?;
+        report.push('\n');
+        report.extend(file.endpoints().iter().map(|endpoint| format!("# endpoint {endpoint}\n")));
+    }
+    Ok(report)
 }
 
 /// RocksDB allocates with the C library, which gives threads arenas of their own. Any thread fills the block
@@ -172,6 +185,7 @@ fn start(runtime: &Runtime, mut settings: Settings, stop: Stop) -> ExitCode {
 async fn serve(settings: Settings, stop: Stop) -> Result<(), NodeError> {
     let node_id = settings.node.node_id.clone();
     let scheme = if settings.node.tls.clients.is_some() { "https" } else { "http" };
+    let endpoints = settings.endpoints_file.as_deref().map(EndpointsFile::read).transpose()?;
     let node = tokio::select! {
         node = Node::start_in_zone(settings.node, settings.zone) => node?,
         () = stop.clone().asked() => {
@@ -179,6 +193,9 @@ async fn serve(settings: Settings, stop: Stop) -> Result<(), NodeError> {
             return Ok(());
         }
     };
+    if let Some(file) = endpoints {
+        node.follow_endpoints(file)?;
+    }
     if settings.await_restore {
         node.await_restore();
     }

@@ -118,6 +118,9 @@ pub struct Arguments {
     etcd_ports: Option<String>,
     #[command(flatten)]
     auth: auth::AuthArguments,
+    /// File of the HTTP services that plugins can call, reloaded when it changes [default: none]
+    #[arg(long, value_name = "FILE.toml")]
+    endpoints_file: Option<PathBuf>,
     /// All nodes of a new cluster, the same on each: node1=127.0.0.1:5001,node2=...
     #[arg(long, value_name = "NODES")]
     cluster: Option<String>,
@@ -170,6 +173,7 @@ pub struct Settings {
     pub node: NodeConfig,
     pub zone: Option<String>,
     pub await_restore: bool,
+    pub endpoints_file: Option<PathBuf>,
     pub log: LogFilter,
     pub log_format: LogFormat,
     /// Threads for connections and requests.
@@ -256,6 +260,8 @@ impl Settings {
         }
         let zone = zone(&mut sources, arguments.zone)?;
         let await_restore = sources.option("await-restore", arguments.await_restore, false)?;
+        let endpoints_file =
+            sources.optional("endpoints-file", arguments.endpoints_file, "none")?;
         let log = sources.option("log", arguments.log, LogFilter::default())?;
         for target in log.unknown_targets() {
             sources.warn(format!("log: no known target begins with {target:?}"));
@@ -270,6 +276,7 @@ impl Settings {
             node,
             zone,
             await_restore,
+            endpoints_file,
             log,
             log_format,
             server_threads,

@@ -46,7 +46,7 @@ impl Target {
             | "MergeShards" | "AddReplica" | "RemoveReplica" | "TransferLeader"
             | "SetShardTime" | "Checksum" => Kind::Named("shard"),
             "CreateKeyspace" | "DeleteKeyspace" | "SetKeyspaceQuota" | "GetLeaderZone"
-            | "SetLeaderZone" => Kind::Named("keyspace"),
+            | "SetLeaderZone" | "Grant" | "Revoke" | "ListGrants" => Kind::Named("keyspace"),
             "AddNode" | "RemoveNode" | "CreateJoinToken" => Kind::Named("node"),
             "ActivatePlugin"
             | "RollBackPlugin"

@@ -45,7 +45,7 @@ impl Overlay {
 
     /// [`growth`](Self::growth) as a quota counts it: an overwritten row is freed in full.
     pub fn quota_growth(&self, slot: Slot) -> Result<i64, StorageError> {
-        self.sealed_rows(slot).try_fold(0, |growth, (key, write)| {
+        self.counted_rows(slot).try_fold(0, |growth, (key, write)| {
             let key_len = key.len() - DATA_PREFIX_LEN;
             let bytes =
                 |value: Option<&[u8]>| value.map_or(0, |value| key_len + value.len()) as i64;
@@ -56,7 +56,8 @@ impl Overlay {
     pub(super) fn measure_command(&mut self) {
         let Some(Measuring { is_timer, changes }) = &mut self.measuring else { return };
         let mut sum = RowChanges::default();
-        for (stored, write) in self.command.iter().filter(|(key, _)| keys::is_data(key)) {
+        let is_counted = |key: &[u8]| keys::is_data(key) || keys::is_mail(key);
+        for (stored, write) in self.command.iter().filter(|(key, _)| is_counted(key)) {
             let key = &stored[DATA_PREFIX_LEN..];
             let bytes = |value: Option<&[u8]>| value.map(|value| (key.len() + value.len()) as i64);
             let old = match self.sealed.batch().get(stored) {
@@ -66,7 +67,7 @@ impl Overlay {
             };
             let new = bytes(write.as_deref());
             let added = i64::from(new.is_some()) - i64::from(old.is_some());
-            match is_timer(key) {
+            match keys::is_data(stored) && is_timer(key) {
                 true => sum.timer_key_bytes += added * key.len() as i64,
                 false => {
                     sum.written_rows += 1;

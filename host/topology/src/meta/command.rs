@@ -6,6 +6,7 @@ use raft_kv_formats::LevelTooLow;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    grant::SetGrant,
     join_token::{PutJoinToken, SpendJoinToken},
     keyspace::{NoteSizes, SetQuota},
     kinds::Request,
@@ -49,9 +50,17 @@ impl From<LevelTooLow> for MetaError {
 /// A command.
 #[derive(Clone, PartialEq, Message)]
 pub struct MetaCommand {
-    /// `None` if this release does not know the command.
+    /// `None` for a [`SetGrant`], or if this release does not know the command.
     #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 40, 41, 42")]
     pub change: Option<Change>,
+}
+
+/// The commands from level 4 on. They continue the tags of [`MetaCommand`], because programs match
+/// [`Change`] exhaustively.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct LaterCommand {
+    #[prost(message, optional, tag = "60")]
+    pub(super) set_grant: Option<SetGrant>,
 }
 
 /// The kinds of command.

@@ -144,7 +144,7 @@ impl Attempt {
             None => now_ms.saturating_add(KEPT_MS),
         };
         if let Some(command) = command {
-            receipt.carry_out(command, state, now_ms);
+            receipt.carry_out(&command, state, now_ms);
         }
         if let Some(refusal) = &mut receipt.refusal {
             cut(&mut refusal.message);
@@ -161,12 +161,13 @@ impl Receipt {
         known.is_pending && !self.is_pending && self.fingerprint == known.fingerprint
     }
 
-    fn carry_out(&mut self, command: Bytes, state: &mut MetaState, now_ms: u64) {
-        let outcome = match MetaCommand::decode(command).ok().and_then(|command| command.change) {
+    fn carry_out(&mut self, command: &Bytes, state: &mut MetaState, now_ms: u64) {
+        let change = MetaCommand::decode(command.clone()).ok().and_then(|command| command.change);
+        let outcome = match change {
             Some(change @ Change::Begin(_)) => state.carry_out(change, now_ms).map(Some),
             Some(change @ Change::Cancel(id)) => state.carry_out(change, now_ms).map(|_| Some(id)),
             Some(change) => state.carry_out(change, now_ms).map(|_| None),
-            None => Err(unknown_command()),
+            None => state.carry_out_later(command, now_ms).map(|()| None),
         };
         match outcome {
             Ok(operation) => self.operation = operation,

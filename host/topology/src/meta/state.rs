@@ -10,7 +10,7 @@ use raft_lite::{Epoch, GroupId, NodeId, planted};
 use super::{
     META_GROUP,
     begin::{begin, invalid},
-    command::{Change, EndShard, MetaCommand, MetaError, MetaReply, Observe, Step},
+    command::{Change, EndShard, LaterCommand, MetaCommand, MetaError, MetaReply, Observe, Step},
     join_token::{JoinToken, remove_expired},
     keyspace::{self, KeyspaceEntry},
     kinds::{Create, MoveReplica, OperationKind, RebuildShard, RebuildShardStep},
@@ -74,7 +74,7 @@ pub struct MetaState {
     /// The outcomes of recent admin requests, by their ids. Level 3.
     pub receipts: Table<u64, Receipt>,
     /// `default` has a row only while it has a quota, and nothing else in it: [`MetaState::keyspace`]
-    /// completes it. Level 3.
+    /// completes it. Level 3. The table also carries [`MetaState::grants`].
     pub keyspaces: Table<KeyspaceId, KeyspaceEntry>,
     /// No keyspace ever had a higher id.
     pub last_keyspace: KeyspaceId,
@@ -92,9 +92,10 @@ impl MetaState {
             Some(Change::SpendJoinToken(spend)) => spend.put.node.clone(),
             _ => String::new(),
         };
-        let carried_out = change
-            .ok_or_else(level::unknown_command)
-            .and_then(|change| self.carry_out(change, now_ms));
+        let carried_out = match change {
+            Some(change) => self.carry_out(change, now_ms),
+            None => self.carry_out_later(command, now_ms).map(|()| 0),
+        };
         let reply = MetaReply {
             version: self.version,
             level: self.level.to_wire(),
@@ -163,12 +164,24 @@ impl MetaState {
                 }
             }
         };
+        self.conclude(has_changed, now_ms);
+        Ok(operation)
+    }
+
+    /// Carries out a command that is no [`Change`].
+    pub(super) fn carry_out_later(&mut self, command: &[u8], now_ms: u64) -> Result<(), MetaError> {
+        let grant = LaterCommand::decode(command).ok().and_then(|command| command.set_grant);
+        let has_changed = grant.ok_or_else(level::unknown_command)?.apply(self)?;
+        self.conclude(has_changed, now_ms);
+        Ok(())
+    }
+
+    fn conclude(&mut self, has_changed: bool, now_ms: u64) {
         if has_changed {
             remove_expired(self, now_ms);
             receipt::remove_expired(self, now_ms);
         }
         self.version = self.version.saturating_add(u64::from(has_changed));
-        Ok(operation)
     }
 
     /// Stores a shard's record if it is newer than the known one. Returns whether it was.

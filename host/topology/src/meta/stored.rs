@@ -12,6 +12,7 @@ use raft_kv_formats::FeatureLevel;
 use raft_lite::{Epoch, GroupId};
 
 use super::{
+    grant::StoredGrant,
     join_token::JoinToken,
     node::{FolderId, NodeEntry},
     operation::OperationId,
@@ -68,6 +69,8 @@ struct StoredState {
     keyspaces: Vec<StoredKeyspace>,
     #[prost(uint64, tag = "42")]
     last_keyspace: u64,
+    #[prost(message, repeated, tag = "60")]
+    grants: Vec<StoredGrant>,
 }
 
 /// [`NodeEntry`] as it is stored and sent.
@@ -135,6 +138,7 @@ impl MetaState {
             removed_nodes: self.removed_nodes.clone(),
             receipts: self.receipts.values().cloned().collect(),
             keyspaces: self.keyspaces.values().map(StoredKeyspace::of).collect(),
+            grants: self.grants().iter().map(StoredGrant::of).collect(),
             ..StoredState::header_of(self)
         }
         .encode_to_vec()
@@ -159,6 +163,9 @@ impl MetaState {
         for row in stored.keyspaces {
             let row = row.read()?;
             keyspaces.insert(row.keyspace.id, row);
+        }
+        for grant in stored.grants {
+            keyspaces.grants.set(grant.read(), true);
         }
         Ok(MetaState {
             version: stored.version,

@@ -10,52 +10,59 @@ use std::{
     sync::Arc,
 };
 
+use super::Grants;
+
 // Named, because an opaque iterator would keep its table borrowed to the end of its scope.
 type Values<'a, K, V> = Map<btree_map::Values<'a, K, Arc<V>>, fn(&'a Arc<V>) -> &'a V>;
 
 /// Rows by their keys, with the methods of a [`BTreeMap`]. See the module.
 #[derive(Clone, Debug)]
-pub struct Table<K, V>(Arc<BTreeMap<K, Arc<V>>>);
+pub struct Table<K, V> {
+    rows: Arc<BTreeMap<K, Arc<V>>>,
+    /// Empty except in the table of keyspaces. They lie here because programs construct `MetaState` and
+    /// its rows field by field, so those can gain none.
+    pub(super) grants: Grants,
+}
 
 impl<K: Ord + Clone, V: Clone> Table<K, V> {
     /// The row with a key.
     pub fn get(&self, key: &K) -> Option<&V> {
-        self.0.get(key).map(Arc::as_ref)
+        self.rows.get(key).map(Arc::as_ref)
     }
 
     /// Whether there is a row with a key.
     pub fn contains_key(&self, key: &K) -> bool {
-        self.0.contains_key(key)
+        self.rows.contains_key(key)
     }
 
     /// Whether another table has the very same row under a key: a quick proof that it is unchanged.
     pub fn shares_row(&self, other: &Self, key: &K) -> bool {
-        self.0.get(key).zip(other.0.get(key)).is_some_and(|(a, b)| Arc::ptr_eq(a, b))
+        self.rows.get(key).zip(other.rows.get(key)).is_some_and(|(a, b)| Arc::ptr_eq(a, b))
     }
 
     /// The number of rows.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.rows.len()
     }
 
     /// Whether there are no rows.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.rows.is_empty()
     }
 
     /// The keys, in order.
     pub fn keys(&self) -> btree_map::Keys<'_, K, Arc<V>> {
-        self.0.keys()
+        self.rows.keys()
     }
 
     /// The rows, in the order of their keys.
     pub fn values(&self) -> Values<'_, K, V> {
-        self.0.values().map(Arc::as_ref)
+        self.rows.values().map(Arc::as_ref)
     }
 
     /// The row with a key, which is no longer shared afterwards.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        Arc::make_mut(&mut self.0).get_mut(key).map(Arc::make_mut)
+        Arc::make_mut(&mut self.rows).get_mut(key).map(Arc::make_mut)
     }
 
     /// The rows that pass a test. The others stay shared.
@@ -63,29 +70,32 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
         &mut self,
         is_meant: impl Fn(&V) -> bool,
     ) -> impl Iterator<Item = &mut V> {
-        Arc::make_mut(&mut self.0).values_mut().filter(move |row| is_meant(row)).map(Arc::make_mut)
+        Arc::make_mut(&mut self.rows)
+            .values_mut()
+            .filter(move |row| is_meant(row))
+            .map(Arc::make_mut)
     }
 
     /// Adds or replaces a row.
     pub fn insert(&mut self, key: K, row: V) {
-        Arc::make_mut(&mut self.0).insert(key, Arc::new(row));
+        Arc::make_mut(&mut self.rows).insert(key, Arc::new(row));
     }
 
     /// Adds or replaces the rows that another table has.
     pub(super) fn insert_all(&mut self, other: &Self) {
-        for (key, row) in other.0.iter() {
-            Arc::make_mut(&mut self.0).insert(key.clone(), Arc::clone(row));
+        for (key, row) in other.rows.iter() {
+            Arc::make_mut(&mut self.rows).insert(key.clone(), Arc::clone(row));
         }
     }
 
     /// Removes the row with a key, and returns it.
     pub fn remove(&mut self, key: &K) -> Option<Arc<V>> {
-        if self.contains_key(key) { Arc::make_mut(&mut self.0).remove(key) } else { None }
+        if self.contains_key(key) { Arc::make_mut(&mut self.rows).remove(key) } else { None }
     }
 
     /// Removes the rows that fail a test, which sees them in order.
     pub fn retain(&mut self, mut keeps: impl FnMut(&K, &V) -> bool) {
-        Arc::make_mut(&mut self.0).retain(|key, row| keeps(key, row));
+        Arc::make_mut(&mut self.rows).retain(|key, row| keeps(key, row));
     }
 
     /// Calls `changed` with each row that differs from `before`, and with none for a removed one.
@@ -93,8 +103,8 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
     where
         V: PartialEq,
     {
-        if !Arc::ptr_eq(&self.0, &before.0) {
-            diff(&before.0, &self.0, is_same, |key, row| changed(key, row.map(Arc::as_ref)));
+        if !Arc::ptr_eq(&self.rows, &before.rows) {
+            diff(&before.rows, &self.rows, is_same, |key, row| changed(key, row.map(Arc::as_ref)));
         }
     }
 }
@@ -124,16 +134,17 @@ pub(super) fn diff<K: Ord, V>(
 
 impl<K, V> Default for Table<K, V> {
     fn default() -> Self {
-        Table(Arc::default())
+        Table { rows: Arc::default(), grants: Grants::default() }
     }
 }
 
 impl<K: PartialEq, V: PartialEq> PartialEq for Table<K, V> {
     fn eq(&self, other: &Self) -> bool {
-        let mut pairs = self.0.iter().zip(other.0.iter());
-        Arc::ptr_eq(&self.0, &other.0)
-            || (self.0.len() == other.0.len()
-                && pairs.all(|(a, b)| a.0 == b.0 && is_same(a.1, b.1)))
+        let mut pairs = self.rows.iter().zip(other.rows.iter());
+        let has_same_rows = Arc::ptr_eq(&self.rows, &other.rows)
+            || (self.rows.len() == other.rows.len()
+                && pairs.all(|(a, b)| a.0 == b.0 && is_same(a.1, b.1)));
+        has_same_rows && self.grants == other.grants
     }
 }
 
@@ -141,13 +152,14 @@ impl<K: Ord, V> Index<&K> for Table<K, V> {
     type Output = V;
 
     fn index(&self, key: &K) -> &V {
-        &self.0[key]
+        &self.rows[key]
     }
 }
 
 impl<K: Ord, V> FromIterator<(K, V)> for Table<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(rows: I) -> Self {
-        Table(Arc::new(rows.into_iter().map(|(key, row)| (key, Arc::new(row))).collect()))
+        let rows = rows.into_iter().map(|(key, row)| (key, Arc::new(row))).collect();
+        Table { rows: Arc::new(rows), grants: Grants::default() }
     }
 }
 

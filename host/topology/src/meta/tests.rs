@@ -1,3 +1,4 @@
+mod grants;
 mod join_tokens;
 mod keyspaces;
 mod levels;

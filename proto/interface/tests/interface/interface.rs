@@ -1,6 +1,6 @@
 //! Reading interfaces, arguments as text, and breaking changes.
 
-use raft_kv_interface::Interface;
+use raft_kv_interface::{Holder, Interface};
 use serde_json::{Value, json};
 
 fn base() -> Value {
@@ -96,6 +96,24 @@ fn each_kind_of_break_is_named() {
         matches!(&one_way[..], [line] if line.contains("layout 2 has no `down`")),
         "{one_way:?}"
     );
+}
+
+#[test]
+fn stored_callbacks_and_delayed_messages_are_checked_like_timers() {
+    let mut with_callback = base();
+    with_callback["methods"][2]["callback"] = true.into();
+    let [with, without] = [with_callback, base()].map(|one| parse(&one).unwrap());
+    let delayed = r#"$send {"to":"own","payload":{"text":"pay {\"sum\":5}"},"reply":null}"#;
+    for (interface, holder, row, fits) in [
+        (&with, Holder::Callback, "release {}", true),
+        (&with, Holder::Callback, r#"release {"seat":1}"#, false),
+        (&without, Holder::Callback, "release {}", false),
+        (&with, Holder::Timer, "release {}", false),
+        (&with, Holder::Timer, delayed, true),
+    ] {
+        assert_eq!(interface.misfits(holder, row.as_bytes()).is_empty(), fits, "{row}");
+    }
+    assert_eq!(Interface::timer_with_number(delayed.as_bytes()), Some("delayed messages"));
 }
 
 #[test]

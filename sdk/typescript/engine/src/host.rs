@@ -200,6 +200,7 @@ pub fn functions<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>> {
         "copier" => crate::rows::copier,
         "isUntouched" => crate::rows::is_untouched,
         "page" => page,
+        "mail" => crate::mail::functions,
     }
     Ok(host)
 }

@@ -16,6 +16,7 @@ mod globals;
 mod host;
 mod jobs;
 mod key;
+mod mail;
 mod object;
 mod program;
 mod rows;

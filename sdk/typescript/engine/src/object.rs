@@ -180,6 +180,7 @@ impl Object for Scripted {
 
 impl Methods for Scripted {
     const METHODS: &[Method<Self>] = &[];
+    const TAKES_MAIL: bool = true;
     #[cfg(not(target_arch = "wasm32"))]
     type Handle<'a> = raft_kv_sdk::testing::TestObject<'a, Self>;
 

@@ -74,6 +74,8 @@ pub fn declare(json: &str) {
         kind: match &*kind {
             "query" => Kind::Query,
             "command" => Kind::Command,
+            "handler" => Kind::Handler,
+            "callback" => Kind::Callback,
             _ => Kind::Timer,
         },
         arguments: Vec::from_iter(arguments.into_iter().map(|name| &*name.leak())).leak(),

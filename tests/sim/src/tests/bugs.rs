@@ -12,7 +12,7 @@ use raft_kv_golden::all_hold;
 
 use super::*;
 use crate::{
-    bugs::{Bug, NODE, RAFT, RULES, plant},
+    bugs::{Bug, MAIL, NODE, RAFT, RULES, plant},
     machine::SimMachine,
 };
 
@@ -41,6 +41,9 @@ fn storm(bug: &str, seed: u64) {
         "follower read without lease" => read_in_a_minority(seed),
         "log truncated ahead of state" => storm_in(seed, |climate| climate.writes_per_flush = 50),
         "snapshot behind commit" => storm_in(seed, |climate| climate.late = 0.02),
+        _ if MAIL.iter().any(|(name, _)| *name == bug) => {
+            crate::mail::run(seed);
+        }
         _ => {
             run(seed, Options::default());
         }
@@ -87,6 +90,11 @@ fn broken_rules_of_shards_are_found() {
     assert_eq!(missed(RULES), [""; 0], "not found within {SEEDS} seeds");
 }
 
+#[test]
+fn broken_rules_of_messages_are_found() {
+    assert_eq!(missed(MAIL), [""; 0], "not found within {SEEDS} seeds");
+}
+
 /// Collects the names of the bugs planted in a folder's source files.
 fn planted_in(folder: &Path, found: &mut BTreeSet<String>) {
     for entry in fs::read_dir(folder).unwrap() {
@@ -110,6 +118,7 @@ fn every_bug_in_the_code_is_listed() {
     for folder in ["src", "../../raft-lite/src", "../../host/topology/src"] {
         planted_in(&here.join(folder), &mut found);
     }
-    let listed = [RULES, RAFT, NODE].into_iter().flatten().map(|(name, _)| (*name).to_owned());
+    let listed =
+        [RULES, MAIL, RAFT, NODE].into_iter().flatten().map(|(name, _)| (*name).to_owned());
     assert_eq!(found, listed.collect());
 }

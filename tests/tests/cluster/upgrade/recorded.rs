@@ -117,7 +117,7 @@ fn a_data_folder_of_level_1_is_replayed_served_and_raised() {
     assert_eq!(format_of(&node), 9);
 
     run(&node, "shard merge --sources shard_0,shard_2 --target shard_0");
-    assert_eq!(cluster_command(&node, "raise-level").text(), "feature level 3\n");
+    assert_eq!(cluster_command(&node, "raise-level").text(), "feature level 4\n");
     run(&node, "increment counter");
     node.kill();
     node.restart();

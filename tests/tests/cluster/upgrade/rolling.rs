@@ -12,6 +12,7 @@ use tempfile::TempDir;
 use super::{
     HOLD, SETTLE, WITHIN, cluster_command, format_of,
     keyspaces::{self, Shipped},
+    messages,
     recorded::run,
     restart, strict_load, wait_for_level, wait_for_reason,
 };
@@ -171,6 +172,11 @@ async fn roll(
             let refused = cluster_command(cluster.node(0), "raise-level");
             assert!(refused.stderr.contains("node node3 runs an older release"), "{refused:?}");
         }
+        match to {
+            _ if PREVIOUS.level >= 4 => {}
+            Release::This => messages::assert_refused(cluster.node(place)),
+            Release::Previous => messages::assert_no_grant(cluster.node(place)),
+        }
         if to == Release::This && !previous_has_keyspaces() {
             keyspaces::assert_refused(cluster.node(place));
         }
@@ -235,6 +241,8 @@ async fn a_cluster_rolls_forward_back_and_forward_under_load_and_is_raised() {
     keyspaces::create(cluster.node(0), "load/counter");
     load.wait_for_acknowledged(300).await;
     keyspaces::check(cluster.node(2), "load/counter");
+    let target = if previous_has_keyspaces() { "old-ledger" } else { "jobs" };
+    messages::assert_delivered(cluster.node(1), target);
     load.stop().await;
     println!("{:?}", load.tally());
     load.check(&client).await;
@@ -278,6 +286,24 @@ async fn founders_of_both_releases_make_a_cluster_of_the_older_level_that_both_c
         cluster.assert_replicas_identical().await;
         assert_guard_is_quiet(&cluster);
     }
+}
+
+#[test]
+#[ignore = "needs the previous release: make upgrade-test"]
+fn no_cluster_is_founded_on_a_declaration_that_one_founder_ignores() {
+    if PREVIOUS.level >= 4 {
+        return;
+    }
+    let installed = Installed::new(Release::This);
+    let options = NodeOptions::new().plugin_module(messages::declaring());
+    let mut cluster =
+        ClusterOptions::new().nodes(2).node(options.program(installed.path())).create();
+    cluster.launch(0);
+    wait_for("the node", WITHIN, || cluster.node(0).is_listening().then_some(()));
+    installed.switch_to(Release::Previous);
+    cluster.launch(1);
+    assert_eq!(cluster.node_mut(0).wait_until_ended(WITHIN).code(), Some(2));
+    assert!(cluster.node(0).stderr().contains("run this release on all initial nodes"));
 }
 
 #[test]

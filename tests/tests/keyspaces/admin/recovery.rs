@@ -42,8 +42,14 @@ fn survivors_of_different_ages_keep_their_keyspaces_apart() {
     fill(&[cluster.node(outer), cluster.node(stale)], "old");
     cluster.node_mut(stale).stop();
     fill(&[cluster.node(outer)], "kept");
-    cluster.node_mut(outer).stop();
+    for to in ["keyspace/old", "keyspace/default", "endpoint/payments"] {
+        ok(cluster.node(outer), &format!("PUT /admin/keyspace/kept/grants/{to}"), "");
+    }
     let copy_file = cluster.node(outer).data_dir().join("cluster.state");
+    wait_for("the stored grant", WITHIN, || {
+        String::from_utf8_lossy(&fs::read(&copy_file).unwrap()).find("payments")
+    });
+    cluster.node_mut(outer).stop();
     let early_copy = fs::read(&copy_file).unwrap();
     cluster.restart(outer);
     cluster.wait_until_ready();
@@ -86,6 +92,8 @@ fn survivors_of_different_ages_keep_their_keyspaces_apart() {
     assert_eq!(column(listed, "keyspace"), json!(["default", "kept", "recovered-3", "later"]));
     assert_eq!(column(listed, "config"), json!(["", "kept", "new", "later"]));
     assert_eq!(column(listed, "max_rate"), json!([0, 9000, 0, 9000]));
+    let grants = ok(node, "GET /admin/keyspace/kept/grants", "");
+    assert_eq!(grants, json!({"keyspaces": ["default"], "endpoints": ["payments"]}));
     // This node had the rows of `old` in the same slots.
     ok(node, "POST /admin/shard/new.0/migrate", json!({"from": "node6", "to": "node4"}));
     for (name, key) in [("kept", "kept"), ("recovered-3", "new"), ("later", "later")] {

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use raft_kv_tests::{Cluster, NodeOptions, ReservedPort, binary, cli, wait_for};
+use raft_kv_tests::{Cluster, MockEndpoint, NodeOptions, ReservedPort, binary, cli, wait_for};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -186,15 +186,19 @@ fn a_plugin_that_decides_by_the_caller_shows_its_data_only_to_backups_and_admins
 fn dev_swaps_after_each_save_and_keeps_the_data_through_errors_and_restarts() {
     let ((_folder, project), port) = (project(), ReservedPort::take());
     let (number, endpoint) = (port.number(), format!("127.0.0.1:{}", port.number()));
-    let start = || {
-        Running::start(&mut tool(&project, &format!("dev --port {number}")), project.join("log"))
-    };
+    let payments = MockEndpoint::start(|_| None);
+    let words = format!("dev --port {number} --endpoint payments={}", payments.url());
+    let start = || Running::start(&mut tool(&project, &words), project.join("log"));
     let call =
         |words: &str| client(&endpoint, &format!("--keyspace diary object call mine {words}"));
     let mut dev = start();
     dev.wait_for("serving keyspace diary", 1);
     call("write note=1");
     dev.wait_for("page 1", 1);
+    let mut http = raft_kv_tests::http::Connection::open(port.address()).unwrap();
+    for path in ["/admin/keyspace/diary/grants", "/metrics"] {
+        assert!(http.get(path).unwrap().text().contains("\"payments\""), "{path}");
+    }
 
     edit(&project, "src/lib.rs", "(1001, self.pages)", "(1002, self.pages,, )");
     dev.wait_for("not swapped: the plugin does not compile", 1);

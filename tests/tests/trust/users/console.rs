@@ -29,6 +29,14 @@ fn the_console_is_open_and_a_user_learns_its_own_roles_and_reads_only_its_own_pl
     assert_eq!(created.status, 200, "{}", created.text());
     assert_eq!(send(&node, &owner, "GET /admin/plugin-log", "").status, 200);
     assert_eq!(send(&node, &owner, "GET /ks/default/admin/plugin-log", "").status, 403);
+    for (method, call, own) in
+        [("GET", "", 200), ("POST", "/0-1/retry", 404), ("DELETE", "/0-1", 404)]
+    {
+        for (keyspace, status) in [("jobs", own), ("default", 403)] {
+            let route = format!("{method} /ks/{keyspace}/outbox{call}");
+            assert_eq!(send(&node, &owner, &route, "").status, status, "{route}");
+        }
+    }
     for (method, call, body) in [("GET", "", ""), ("POST", "/retry", "{}"), ("POST", "/drop", "{}")]
     {
         for (keyspace, status) in [("jobs", 400), ("default", 403)] {

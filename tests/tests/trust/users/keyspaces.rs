@@ -35,6 +35,11 @@ async fn a_role_holds_in_its_keyspace_alone() {
         (&owner, "POST /ks/shop/admin/shard", r#"{"shard_id": "more"}"#, 403),
         (&owner, "POST /admin/keyspace/shop/quota", r#"{"max_rate": 0}"#, 403),
         (&owner, "DELETE /admin/keyspace/shop", "", 403),
+        (&owner, "PUT /admin/keyspace/shop/grants/keyspace/default", "", 403),
+        (&owner, "PUT /admin/keyspace/default/grants/keyspace/shop", "", 403),
+        (&users.root, "PUT /admin/keyspace/shop/grants/endpoint/pay", "", 200),
+        (&owner, "DELETE /admin/keyspace/shop/grants/endpoint/pay", "", 403),
+        (&owner, "GET /admin/keyspace/shop/grants", "", 200),
     ] {
         let answer = send(&node, token, route, body);
         assert_eq!(answer.status, status, "{route} {body}: {}", answer.text());
@@ -42,6 +47,7 @@ async fn a_role_holds_in_its_keyspace_alone() {
     assert_eq!(send(&node, &owner, "GET /ks/shop/kv/a", "").text(), "of shop");
     assert_eq!(send(&node, &old, "GET /kv/a", "").text(), "of default");
     wait_for("the audit line", PATIENCE, || node.stderr().find("keyspace shop: "));
+    wait_for("the grant's line", PATIENCE, || node.stderr().find("shop, grant endpoint pay"));
 
     let is_denied = |error: Error| matches!(error, Error::PermissionDenied { .. });
     let shop = client(&node, &owner).await.keyspace("shop");

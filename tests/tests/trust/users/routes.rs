@@ -55,11 +55,12 @@ pub(super) const KEYS: [&str; 30] = [
     "/raftkv.v1.StateMachine/Wait",
     "/raftkv.v1.StateMachine/Watch",
 ];
-const MONITOR: [&str; 23] = [
+const MONITOR: [&str; 27] = [
     "GET /status",
     "GET /metrics",
     "GET /admin/cluster",
     "GET /admin/activity",
+    "GET /admin/outbox",
     "GET /admin/balancer",
     "GET /admin/level",
     "GET /admin/shard",
@@ -67,6 +68,7 @@ const MONITOR: [&str; 23] = [
     "GET /admin/keyspace",
     "GET /admin/keyspace/{name}",
     "GET /admin/keyspace/{name}/leader-zone",
+    "GET /admin/keyspace/{name}/grants",
     "GET /admin/node",
     "GET /admin/node/{node}",
     "GET /admin/operation",
@@ -77,8 +79,10 @@ const MONITOR: [&str; 23] = [
     "/raftkv.v1.Admin/Cluster",
     "/raftkv.v1.Admin/ListKeyspaces",
     "/raftkv.v1.Admin/GetLeaderZone",
+    "/raftkv.v1.Admin/ListGrants",
     "/raftkv.v1.Admin/ListPlugins",
     "/raftkv.v1.Admin/Operation",
+    "/raftkv.v1.Outbox/Backlogs",
 ];
 const BACKUP: [&str; 6] = [
     "/raftkv.v1.Cuts/TakeCut",

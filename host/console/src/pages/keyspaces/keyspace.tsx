@@ -10,7 +10,7 @@ import { type Route, link } from "../../lib/route";
 import { versionsOf } from "../../model/deployments";
 import type { Description } from "../../model/interface";
 import type { View } from "../../model/monitor";
-import { prefixes } from "../../model/session";
+import { isAdminOf, prefixes } from "../../model/session";
 import { Select, optionsOf } from "../../ui/form";
 import { Await, Empty, NeedsRole, Page } from "../../ui/parts";
 import { Text } from "../../ui/text";
@@ -18,6 +18,7 @@ import { RawCall } from "./call";
 import { Events } from "./events";
 import { Keys } from "./keys";
 import { Objects } from "./objects";
+import { Outbox } from "./outbox";
 
 /** The key-value store, objects with their description, or a plugin with a protocol of its own. */
 type Contents = "keys" | "bytes" | Description;
@@ -30,7 +31,6 @@ async function contentsOf(keyspace: string, plugin: string | undefined, signal: 
   };
   const described = await text(path`ks/${keyspace}/openapi.json`, { signal }).catch(unlessOther);
   if (described) return parseExact(described) as Description;
-  if (plugin) return "bytes";
   return (await get(keyspace, toBytes("a"), signal).catch(unlessOther)) === undefined ? "bytes" : "keys";
 }
 
@@ -76,10 +76,13 @@ function Tabs({
   plugin?: string;
 }) {
   const showsEvents = at.segments[2] === "events";
+  const showsOutbox = at.segments[2] === "outbox";
   const described = typeof contents === "string" ? undefined : contents;
   const named = at.query.get("type") ?? "";
   const type = described && named !== described.info.title ? named : "";
   const data = () => {
+    if (showsOutbox)
+      return isAdminOf(keyspace) ? <Outbox keyspace={keyspace} /> : <NeedsRole role="admin" what="The outbox" />;
     if (contents === "keys") return <Keys keyspace={keyspace} />;
     if (contents === "bytes") return <RawCall keyspace={keyspace} plugin={plugin} />;
     return <Objects key={type} keyspace={keyspace} type={type} description={contents} chosen={at.query.get("key")} />;
@@ -87,7 +90,10 @@ function Tabs({
   return (
     <>
       <nav class="tabs" aria-label="Views of the keyspace">
-        <a href={link(["keyspaces", keyspace], typeQuery(type))} aria-current={showsEvents ? undefined : "page"}>
+        <a
+          href={link(["keyspaces", keyspace], typeQuery(type))}
+          aria-current={showsEvents || showsOutbox ? undefined : "page"}
+        >
           {contents === "keys" ? "Keys" : contents === "bytes" ? "Call" : "Objects"}
         </a>
         <a
@@ -96,8 +102,16 @@ function Tabs({
         >
           Events
         </a>
+        {(contents !== "keys" || showsOutbox) && (
+          <a
+            href={link(["keyspaces", keyspace, "outbox"], typeQuery(type))}
+            aria-current={showsOutbox ? "page" : undefined}
+          >
+            Outbox
+          </a>
+        )}
       </nav>
-      {described?.tags && (
+      {described?.tags && !showsOutbox && (
         <div class="row inline">
           <Select
             label="Type"

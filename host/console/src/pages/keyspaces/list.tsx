@@ -119,7 +119,7 @@ function Create({ view }: { view: View }) {
         hint="Its highest version is used."
       />
       <p class="muted">
-        It gets one shard and 16 slots. <code>raft-kv-client keyspace create</code> has more options.
+        It gets one shard, and usually 16 slots. <code>raft-kv-client keyspace create</code> has more options.
       </p>
     </OperationDialog>
   );

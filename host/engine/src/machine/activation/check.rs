@@ -89,6 +89,9 @@ impl Switch<'_> {
         [old, new]: [Option<&Interface>; 2],
         resume: &[u8],
     ) -> Checked<Check> {
+        if let refusal @ Some(_) = self.strands_messages(view)? {
+            return Ok(Ok(Check { refusal, ..Check::default() }));
+        }
         let mut checker = Checker {
             switch: self,
             view,
@@ -359,13 +362,14 @@ impl Checker<'_> {
             if let Some((old, value)) = old.zip(before.get(key)).filter(|_| !misfits.is_empty()) {
                 misfits = &misfits - &old.misfits(row.holder, value);
             }
-            if row.holder == Holder::Timer
+            if matches!(row.holder, Holder::Timer | Holder::Callback)
                 && self.forth.is_some()
                 && misfits.is_empty()
                 && let Some(method) = Interface::timer_with_number(value)
             {
+                let who = if row.holder == Holder::Timer { "timers" } else { "replies" };
                 misfits.insert(format!(
-                    "{TIMER_NUMBERS} {method}: check that they keep their meaning"
+                    "{TIMER_NUMBERS} {who} will pass to {method}: check that they keep their meaning"
                 ));
             }
             for problem in misfits {

@@ -7,8 +7,7 @@ const MAX_FINDINGS: usize = 64;
 const MAX_CHARS: usize = 300;
 
 /// The words after the label of a finding that counts only if the steps change that type's numbers.
-pub(super) const TIMER_NUMBERS: &str =
-    "the steps change numbers, but not those that timers will pass to";
+pub(super) const TIMER_NUMBERS: &str = "the steps change numbers, but not those that";
 
 #[derive(Message)]
 pub(super) struct Findings {

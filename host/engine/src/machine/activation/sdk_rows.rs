@@ -76,6 +76,7 @@ impl<'a> ObjectRow<'a> {
         let (table, entry) = split_string(rest.strip_prefix(&[1])?)?;
         let holder = match str::from_utf8(table).ok()? {
             "raftkv:calls" => Holder::Timer,
+            "raftkv:callbacks" => Holder::Callback,
             table => Holder::Table(table),
         };
         Some(ObjectRow { added, object, holder, entry })

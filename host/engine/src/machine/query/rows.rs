@@ -6,7 +6,7 @@ use raft_kv_topology::rows::{Digest, ROW_OVERHEAD, push_row};
 
 use super::{QueryError, ShardReader};
 use crate::{
-    machine::activation::slots_with_data,
+    machine::contents,
     storage::{ApplyState, OwnedSnapshot, ReadView, ShardDescriptor, Slot},
     wasm::PluginModule,
 };
@@ -20,6 +20,8 @@ pub struct ShardRows {
     /// The key at which the next block begins, and the digest of the slot's rows before it.
     from: Vec<u8>,
     digest: Digest,
+    with_mail: bool,
+    is_at_mail: bool,
 }
 
 /// Some rows of one slot.
@@ -48,7 +50,25 @@ impl ShardRows {
         let mut slots: Vec<Slot> = owned.filter(|slot| wanted(*slot)).collect();
         slots.reverse();
         let (from, digest) = (Vec::new(), Digest::default());
-        Ok(ShardRows { reader, snapshot, slots, from, digest })
+        Ok(ShardRows { reader, snapshot, slots, from, digest, with_mail: false, is_at_mail: false })
+    }
+
+    /// Whether each slot's mail rows follow its plugin's rows. By default they do not.
+    #[must_use]
+    pub fn with_mail(self, with_mail: bool) -> Self {
+        ShardRows { with_mail, ..self }
+    }
+
+    /// Whether the next block has mail rows.
+    pub fn is_at_mail(&self) -> bool {
+        self.is_at_mail
+    }
+
+    /// Whether any of the shard's slots has ever sent a message.
+    pub fn has_sent(&self) -> Result<bool, QueryError> {
+        let has_sent = contents::has_sent(self.shard(), &self.reader.view)?;
+        self.reader.check_present()?;
+        Ok(has_sent)
     }
 
     /// The shard at this position.
@@ -66,11 +86,11 @@ impl ShardRows {
         self.reader.shard.module()
     }
 
-    /// Whether the plugin has stored nothing in any of the shard's slots.
+    /// Whether the plugin has stored nothing in any of the shard's slots, and they have no messages.
     pub fn is_empty(&self) -> Result<bool, QueryError> {
-        let first = slots_with_data(self.shard(), &self.reader.view).next().transpose()?;
+        let is_empty = contents::is_empty(self.shard(), &self.reader.view)?;
         self.reader.check_present()?;
-        Ok(first.is_none())
+        Ok(is_empty)
     }
 
     /// The next block: at most `bytes` long, or a single row. Each slot has at least one, which may be
@@ -81,18 +101,29 @@ impl ShardRows {
     pub fn next_block(&mut self, bytes: usize) -> Result<Option<RowBlock>, QueryError> {
         let Some(&slot) = self.slots.last() else { return Ok(None) };
         let (mut rows, mut next) = (Vec::new(), None);
-        let digest = &mut self.digest;
-        self.snapshot.scan_uncached(slot, &self.from, &mut |key, value| {
+        let (digest, is_mail) = (&mut self.digest, self.is_at_mail);
+        let mut take = |key: &[u8], value: &[u8]| {
             if !rows.is_empty() && rows.len() + ROW_OVERHEAD + key.len() + value.len() > bytes {
                 next = Some(key.to_vec());
                 return ControlFlow::Break(());
             }
             push_row(&mut rows, key, value);
-            digest.add(key, value);
+            match is_mail {
+                true => digest.add_mail(key, value),
+                false => digest.add(key, value),
+            }
             ControlFlow::Continue(())
-        })?;
+        };
+        match is_mail {
+            true => self.reader.view.scan_mail(slot, &self.from, None, &mut take)?,
+            false => self.snapshot.scan_uncached(slot, &self.from, &mut take)?,
+        }
+        if next.is_none() {
+            self.is_at_mail =
+                self.with_mail && !is_mail && contents::has_mail_rows(slot, &self.reader.view)?;
+        }
         self.reader.check_present()?;
-        let digest = next.is_none().then(|| std::mem::take(&mut self.digest));
+        let digest = (next.is_none() && !self.is_at_mail).then(|| std::mem::take(&mut self.digest));
         if digest.is_some() {
             self.slots.pop();
         }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use raft_kv_proto::{
     TokenBucket,
-    rows::{BLOCK_BYTES, Digest},
+    rows::{BLOCK_BYTES, Digest, MAIL_MARK, split_mail_mark},
     v1,
 };
 use raft_kv_topology::{Keyspace, PluginId, meta::Table};
@@ -98,7 +98,7 @@ impl<'a> BackupFront<'a> {
         &self,
         request: v1::ReadShardRequest,
     ) -> Result<ShardStream, ServiceError> {
-        let (_, slot, route) = self.locate(request.slot)?;
+        let (_, slot, route) = self.locate(split_mail_mark(request.slot).0)?;
         if self.admin.routing.is_elsewhere(&route) {
             return Err(self.refusal_without_replica(&route).await);
         }
@@ -124,7 +124,7 @@ impl<'a> BackupFront<'a> {
         place: Permit,
         lease: Option<Weak<()>>,
     ) -> Result<ShardStream, ServiceError> {
-        let content = request.content();
+        let (content, (_, with_mail)) = (request.content(), split_mail_mark(request.slot));
         let v1::ReadShardRequest { skipped_slots, bytes_per_second, .. } = request;
         let (shard, keyspace) = (reader.shard().name.clone(), reader.shard().keyspace);
         let is_wanted = move |slot| {
@@ -133,12 +133,21 @@ impl<'a> BackupFront<'a> {
             content != v1::ShardContent::Position && (bits >> (slot % 8)) & 1 == 0
         };
         let feature_level = self.admin.meta.level().number();
-        let (rows, position) = off_thread(&shard, move || {
-            let rows = ShardRows::new(reader, is_wanted)?;
+        let (rows, position, loses_mail) = off_thread(&shard, move || {
+            let rows = ShardRows::new(reader, is_wanted)?.with_mail(with_mail);
             let position = v1::ShardPosition { feature_level, ..position_of(&rows, keyspace)? };
-            Ok((rows, position))
+            // Also if none waits: a shard that was read earlier may lack a message that is settled by now.
+            let loses_mail = content == v1::ShardContent::Rows && !with_mail && rows.has_sent()?;
+            Ok((rows, position, loses_mail))
         })
         .await?;
+        if loses_mail {
+            let message = format!(
+                "shard {shard} sends messages, which a backup by this client would lose: use \
+                 release 0.2.0 or later of the client"
+            );
+            return Err(ServiceError::Conflict { message });
+        }
         Ok(ShardStream {
             shard,
             keyspace,
@@ -259,6 +268,7 @@ impl ShardStream {
             0 => BLOCK_BYTES,
             rate => (rate / BLOCKS_A_SECOND).clamp(LEAST_BLOCK_BYTES, BLOCK_BYTES as u64) as usize,
         };
+        let mark = if rows.is_at_mail() { MAIL_MARK } else { 0 };
         let read = move || rows.next_block(bytes).map(|block| (rows, block));
         let (rest, block) = off_thread(&self.shard, read).await?;
         let Some(RowBlock { slot, rows, digest }) = block else { return Ok(None) };
@@ -266,7 +276,7 @@ impl ShardStream {
         self.pace.take(rows.len(), now);
         Ok(Some(v1::ReadShardResponse {
             position: None,
-            slot: self.keyspace.relative(slot),
+            slot: self.keyspace.relative(slot) | mark,
             rows: if self.with_rows { rows.into() } else { Bytes::new() },
             digest: digest.map(|Digest { rows, bytes, hash }| v1::SlotDigest { rows, bytes, hash }),
         }))

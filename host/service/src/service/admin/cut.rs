@@ -86,7 +86,7 @@ impl BackupFront<'_> {
         request: v1::ReadShardRequest,
     ) -> Result<ShardStream, ServiceError> {
         let AdminFront { agent, routing, .. } = self.admin;
-        let (keyspace, slot) = (current_keyspace(), request.slot);
+        let (keyspace, slot) = (current_keyspace(), request.slot & !raft_kv_proto::rows::MAIL_MARK);
         if let Some((reader, lease)) = agent.pinned(cut, keyspace, slot) {
             return self.stream(reader, request, self.long_read()?, Some(lease)).await;
         }

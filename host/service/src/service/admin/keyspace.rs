@@ -10,7 +10,7 @@ use raft_kv_proto::{
     FeatureLevel,
     keyspace::{RestoreMark, check_keyspace_name},
 };
-use raft_kv_topology::{ETCD_PLUGIN, EventMode, KeyspaceId};
+use raft_kv_topology::{EventMode, KeyspaceId};
 use raft_lite::GroupId;
 use tokio::time::timeout;
 
@@ -117,8 +117,8 @@ impl AdminFront {
         creation.version = self.plugins.resolve_version(&creation.plugin, &creation.version)?;
         creation.shards = creation.shards.max(1);
         if creation.slots == 0 {
-            let usual = if creation.plugin == ETCD_PLUGIN { 1 } else { DEFAULT_SLOTS };
-            creation.slots = usual.max(creation.shards);
+            let declared = self.plugins.declared(&creation.plugin, &creation.version).await?;
+            creation.slots = declared.slots.unwrap_or(DEFAULT_SLOTS).max(creation.shards);
         }
         creation.nodes = self.nodes_of_keyspace().await?;
         let shipped = self.plugins.shipped_only(&creation.plugin, &creation.version);

@@ -7,11 +7,12 @@ use raft_kv_controller::ChangeOutcome;
 use raft_kv_proto::{
     FeatureLevel,
     keyspace::RestoreMark,
-    rows::{MAX_BLOCK_BYTES, rows_of},
+    rows::{MAX_BLOCK_BYTES, rows_of, split_mail_mark},
     v1::{self, restore_shard_request::Step},
 };
 use raft_kv_topology::{
     BackupId, Generation, KeyspaceId, LastKnown, MAX_RESTORED_INDEX, RestoreStep, RestoreTerms,
+    mail,
 };
 use raft_lite::{CommandOutcome, GroupId, Rejection};
 
@@ -183,9 +184,16 @@ impl BackupFront<'_> {
                 &format!("a block has to be {limit}"),
             ));
         }
-        let (_, absolute, route) = self.locate(slot)?;
-        let (options, commands) =
-            (caller::options(), [BackupId(backup).rows_command(absolute, rows)]);
+        let (slot, is_mail) = split_mail_mark(slot);
+        let (keyspace, absolute, route) = self.locate(slot)?;
+        let command = if is_mail {
+            self.admin.meta.level().require(FeatureLevel::APPLICATIONS, "a restore of messages")?;
+            check_mail(&rows, keyspace.slots)?;
+            BackupId(backup).mail_command(absolute, rows)
+        } else {
+            BackupId(backup).rows_command(absolute, rows)
+        };
+        let (options, commands) = (caller::options(), [command]);
         let forward = Forward {
             group: route.group,
             commands: &commands,
@@ -210,6 +218,15 @@ impl BackupFront<'_> {
             }),
         }
     }
+}
+
+fn check_mail(block: &[u8], slots: u32) -> Result<(), ServiceError> {
+    let mut rows = rows_of(block).into_iter().flatten();
+    if rows.all(|(key, value)| mail::is_restorable(key, value, slots)) {
+        return Ok(());
+    }
+    let limit = format!("rows of messages from a backup with {slots} slots");
+    Err(ServiceError::invalid("rows", &limit, &format!("this block has to be {limit}")))
 }
 
 /// Completing and aborting a restore both leave a shard serving. Rejects the step that did not

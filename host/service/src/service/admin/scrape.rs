@@ -88,12 +88,14 @@ impl AdminFront {
     }
 
     fn keyspace_figures(&self, table: &RoutingTable) -> Vec<KeyspaceFigures> {
+        let mut backlogs = self.agent.own_backlogs();
         let figures = table.keyspaces().map(|space| {
             let figures = KeyspaceFigures {
                 name: Arc::clone(&space.name),
                 counts: Arc::clone(&space.counts),
                 max_bytes: space.quota.max_bytes,
                 is_full: space.is_full,
+                backlog: backlogs.remove(&space.keyspace.id).unwrap_or_default(),
                 ..KeyspaceFigures::default()
             };
             (space.keyspace.id, figures)

@@ -18,7 +18,9 @@ use super::{
 };
 use crate::{
     machine::{Refusal, ShardChange},
-    meta::{Change, EndShard, FeatureLevel, META_GROUP, MetaState, Observe, PutNode, Table},
+    meta::{
+        Change, EndShard, FeatureLevel, Grants, META_GROUP, MetaState, Observe, PutNode, Table,
+    },
     storage::{Frozen, Phase, ShardDescriptor, ShardRecord, write_durably},
 };
 
@@ -33,7 +35,7 @@ impl NodeAgent {
         let (mut copies, mut records) = (self.meta.subscribe(), self.machine.changes());
         let (mut nodes, mut only_here) = (BTreeMap::new(), BTreeSet::new());
         let (mut level, mut removed) = (FeatureLevel::OLDEST, BTreeMap::<String, u64>::new());
-        let mut keyspaces = Table::default();
+        let (mut keyspaces, mut grants) = (Table::default(), Grants::default());
         // A stored copy implies that the node was a member.
         let mut was_member = self.meta.copy().version > 0;
         loop {
@@ -59,7 +61,10 @@ impl NodeAgent {
             // Without a replica of meta, only the copy has the keyspaces' names after a restart.
             let lacks_names =
                 self.machine.shard(META_GROUP).is_none() && copy.keyspaces != keyspaces;
-            if is_news || lacks_names || alone != only_here || copy.level != level {
+            // A restart must not bring a revoked grant back.
+            let has_other_rules = copy.level != level || *copy.grants() != grants;
+            if is_news || lacks_names || alone != only_here || has_other_rules {
+                grants = copy.grants().clone();
                 (only_here, level, keyspaces) = (alone, copy.level, copy.keyspaces.clone());
                 // A newly joined node may follow a node that does not know of it yet.
                 let is_member = copy.version > 0 && copy.nodes.contains_key(&self.info.node_id);

@@ -10,10 +10,11 @@ use raft_kv_controller::{ChangeOutcome, Look};
 use raft_kv_proto::{
     Backoff,
     v1::{
-        ActivityOrder, CatchUpOrder, ChangeOrder, Checkpoint, CutOrder, FenceOrder, FlushOrder,
-        FoundOrder, LevelOrder, LookOrder, MemberReport, MoveAnswer, MoveOrder, NodeReport, Order,
-        OrderResponse, PluginLogOrder, QueryOrder, RecallOrder, RefusedSnapshot, ReplicaReport,
-        ReportOrder, RoomOrder, TransferOrder, TrySwitchOrder, WaitOrder, ZoneTable, order::Kind,
+        ActivityOrder, BacklogOrder, CatchUpOrder, ChangeOrder, Checkpoint, CutOrder, FenceOrder,
+        FlushOrder, FoundOrder, LevelOrder, LookOrder, MemberReport, MoveAnswer, MoveOrder,
+        NodeReport, Order, OrderResponse, OutboxOrder, PluginLogOrder, QueryOrder, RecallOrder,
+        RefusedSnapshot, ReplicaReport, ReportOrder, RoomOrder, TransferOrder, TrySwitchOrder,
+        WaitOrder, ZoneTable, order::Kind,
     },
 };
 use raft_lite::{
@@ -87,6 +88,8 @@ impl NodeAgent {
             }
             Kind::Activity(_) => Ok(ActivityOrder::respond(inspect::activity_here(self))),
             Kind::PluginLog(order) => Ok(PluginLogOrder::respond(inspect::log_here(self, order))),
+            Kind::Outbox(order) => self.search_outbox_here(order).await.map(OutboxOrder::respond),
+            Kind::Backlog(_) => Ok(BacklogOrder::respond(self.backlog_here())),
             Kind::Fence(order) => self.fence_here(order).await.map(FenceOrder::respond),
         }
     }

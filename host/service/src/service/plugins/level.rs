@@ -2,9 +2,20 @@
 
 use raft_kv_proto::FeatureLevel;
 
-use crate::wasm::{Accounting, ModuleInfo};
+use crate::wasm::{Accounting, Declared, ModuleInfo, uses_messages};
 
 /// The lowest level at which a cluster may know a module, and the kind of plugin that requires it.
+pub fn level_of_plugin(module: &[u8], info: &ModuleInfo) -> (FeatureLevel, &'static str) {
+    if uses_messages(module) {
+        (FeatureLevel::APPLICATIONS, "a plugin that uses messages")
+    } else if Declared::of(module).is_beyond_name {
+        (FeatureLevel::APPLICATIONS, "a plugin that declares its protocol or slots")
+    } else {
+        level_of_module(info)
+    }
+}
+
+/// [`level_of_plugin`] up to level 3: a [`ModuleInfo`] does not show the later features.
 pub fn level_of_module(info: &ModuleInfo) -> (FeatureLevel, &'static str) {
     let is_deep = info.manifest.accounting == Accounting::V2;
     let features = [

@@ -4,6 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use raft_kv_proto::{FeatureLevel, keyspace::MAX_KEYSPACE_SLOTS};
 use tokio::{task::spawn_blocking, time::timeout};
 
 use super::PluginKeeper;
@@ -11,7 +12,10 @@ use crate::{
     meta::{META_NAME, MetaState},
     service::{ServiceError, caller},
     storage::{Allowance, PluginId},
+    wasm::Declared,
 };
+
+const _: () = assert!(Declared::MAX_SLOTS == MAX_KEYSPACE_SLOTS);
 
 /// Time for nodes to fetch and compile a module.
 const SPREAD_WITHIN: Duration = Duration::from_secs(60);
@@ -44,6 +48,24 @@ impl PluginKeeper {
                 message: format!("node {node} cannot run plugin {name} {version}: {reason}"),
             }),
         }
+    }
+
+    /// The protocol and slots of an uploaded or shipped plugin, at the cluster's feature level.
+    pub(in crate::service) async fn declared(
+        &self,
+        name: &str,
+        version: &str,
+    ) -> Result<Declared, ServiceError> {
+        if self.meta.level() < FeatureLevel::APPLICATIONS {
+            return Ok(Declared::of_name(name));
+        }
+        if let Some(shipped) = self.shipped_only(name, version) {
+            return Ok(Declared::of(&shipped.module));
+        }
+        let id = self.await_plugin(name, version, &[&self.info.node_id]).await?;
+        let plugins = Arc::clone(self.machine.plugins());
+        let module = spawn_blocking(move || plugins.module(&id)).await.map_err(internal)?;
+        Ok(module.map_err(internal)?.declared())
     }
 
     /// Tries a plugin that meta knows. The allowance has to be within the ceilings.

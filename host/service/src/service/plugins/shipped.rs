@@ -8,7 +8,7 @@ use bytes::Bytes;
 use raft_kv_proto::FeatureLevel;
 use semver::Version;
 
-use super::{PluginKeeper, describe_module, level_of_module};
+use super::{PluginKeeper, describe_module, level_of_plugin};
 use crate::{
     machine::embedded_plugins,
     meta::PluginDescription,
@@ -25,7 +25,11 @@ static SHIPPED: LazyLock<Vec<Shipped>> = LazyLock::new(|| {
     let read = |(_, module): (&str, &'static [u8])| {
         let info = check_module(module).expect("a shipped module is valid");
         let description = describe_module(ModuleHash::of(module), &info, module.len());
-        Shipped { description, level: level_of_module(&info), module: Bytes::from_static(module) }
+        Shipped {
+            description,
+            level: level_of_plugin(module, &info),
+            module: Bytes::from_static(module),
+        }
     };
     tokio::task::block_in_place(|| embedded_plugins().map(read).collect())
 });
@@ -33,7 +37,7 @@ static SHIPPED: LazyLock<Vec<Shipped>> = LazyLock::new(|| {
 /// A module in the node's program.
 pub(in crate::service) struct Shipped {
     pub description: PluginDescription,
-    /// See [`level_of_module`].
+    /// See [`level_of_plugin`].
     pub(super) level: (FeatureLevel, &'static str),
     pub(super) module: Bytes,
 }

@@ -94,7 +94,7 @@ impl PluginKeeper {
         self.check_interface(&module).await?;
         let turn = self.uploads.turn.lock().await;
         let compiled = self.compile(&turn, module.clone()).await?;
-        self.confirm(&compiled, module.len()).await?;
+        self.confirm(&compiled, &module).await?;
         drop(turn);
         let plugin = Plugin::of(&compiled);
         let (name, version) = (plugin.name.clone(), plugin.version.clone());
@@ -122,7 +122,7 @@ impl PluginKeeper {
             if let Some(allowance) = limits {
                 self.try_limits(compiled.hash().0, allowance, config.clone()).await?;
             }
-            match self.confirm(&compiled, shipped.module.len()).await {
+            match self.confirm(&compiled, &shipped.module).await {
                 // Another module has taken the name and version meanwhile.
                 Err(ServiceError::Conflict { .. }) => {}
                 outcome => return outcome,
@@ -160,7 +160,7 @@ impl PluginKeeper {
     }
 
     /// Makes an unconfirmed module known to the cluster, or removes it if that is refused.
-    async fn confirm(&self, compiled: &PluginModule, bytes: usize) -> Result<(), ServiceError> {
+    async fn confirm(&self, compiled: &PluginModule, bytes: &[u8]) -> Result<(), ServiceError> {
         let made_known = self.make_plugin_known(compiled, bytes).await;
         let id = compiled.hash().0;
         let is_refused = matches!(made_known, Err(ServiceError::Conflict { .. }));

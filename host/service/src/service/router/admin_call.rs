@@ -4,6 +4,7 @@
 //! Any other first claims its id, then acts, and then records its outcome: [`AdminCall::perform`].
 //! Without an id, or below feature level 3, both only carry the call out.
 
+use bytes::Bytes;
 use prost::Message;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -64,8 +65,16 @@ impl<'a> AdminCall<'a> {
             };
             return Ok((reply?.begun(), answer));
         };
+        self.commit_once(id, checked.map(|(change, answer)| (change.to_bytes(), answer))).await
+    }
+
+    async fn commit_once<T: Message + Default>(
+        &self,
+        id: u64,
+        checked: Result<(Bytes, T)>,
+    ) -> Result<(OperationId, T)> {
         let (command, outcome) = match checked {
-            Ok((change, answer)) => (Some(change.to_bytes()), Ok(answer)),
+            Ok((command, answer)) => (Some(command), Ok(answer)),
             Err(error) => (None, Err(error)),
         };
         let receipt = self.receipt(id, outcome)?;
@@ -75,6 +84,14 @@ impl<'a> AdminCall<'a> {
     /// [`Self::commit`] for a call that needs no answer kept.
     pub async fn apply(&self, checked: Result<Change>) -> Result<OperationId> {
         Ok(self.commit(checked.map(|change| (change, ()))).await?.0)
+    }
+
+    /// [`Self::apply`] for a command that is no [`Change`].
+    pub async fn apply_encoded(&self, checked: Result<Bytes>) -> Result<()> {
+        match self.id {
+            Some(id) => self.commit_once(id, checked.map(|command| (command, ()))).await.map(drop),
+            None => self.router.propose_to_meta(checked?).await.map(drop),
+        }
     }
 
     /// Reserves the id with a plan, or keeps the refusal of the checks, unless an earlier attempt did.

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use raft_kv_proto::FeatureLevel;
-use raft_kv_topology::KV_PROTOCOL;
+use raft_kv_topology::{DECLARED_KV_PROTOCOL, KV_PROTOCOL};
 use raft_lite::Command;
 
 use crate::{
@@ -37,9 +37,11 @@ pub(super) fn name_protocol(
     if level < FeatureLevel::TRUST {
         return;
     }
+    let protocol =
+        if level < FeatureLevel::APPLICATIONS { KV_PROTOCOL } else { DECLARED_KV_PROTOCOL };
     for (command, operation) in commands.iter_mut().zip(operations) {
         if *operation != OperationKind::Apply {
-            command.protocol = KV_PROTOCOL;
+            command.protocol = protocol;
         }
     }
 }
@@ -91,5 +93,7 @@ mod tests {
         };
         assert_eq!(protocols(FeatureLevel::from_wire(1)), [0, 0]);
         assert_eq!(protocols(FeatureLevel::TRUST), [KV_PROTOCOL, 0]);
+        assert_eq!(protocols(FeatureLevel::PLATFORM), [KV_PROTOCOL, 0]);
+        assert_eq!(protocols(FeatureLevel::APPLICATIONS), [DECLARED_KV_PROTOCOL, 0]);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use raft_kv_proto::Backoff;
 use tokio::time::timeout_at;
@@ -21,15 +22,15 @@ impl RequestRouter {
         &self,
         change: Change,
     ) -> BoxFuture<'_, Result<MetaReply, ServiceError>> {
-        Box::pin(self.propose_to_meta(change))
+        Box::pin(self.propose_to_meta(change.to_bytes()))
     }
 
-    async fn propose_to_meta(&self, change: Change) -> Result<MetaReply, ServiceError> {
+    pub(super) async fn propose_to_meta(&self, command: Bytes) -> Result<MetaReply, ServiceError> {
         let route = self.routing.table().group(META_GROUP).cloned().ok_or_else(|| {
             let reason = "the cluster's own group is not known here yet".to_owned();
             ServiceError::ShardUnavailable { shard: crate::meta::META_NAME.to_owned(), reason }
         })?;
-        let reply = self.propose_raw(&route, change.to_bytes()).await?;
+        let reply = self.propose_raw(&route, command).await?;
         let strange = |error: prost::DecodeError| ServiceError::Internal(error.to_string());
         let reply = <MetaReply as prost::Message>::decode(reply).map_err(strange)?;
         let version = reply.version;

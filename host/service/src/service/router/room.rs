@@ -12,7 +12,6 @@ use std::{
 
 use prost::Message;
 use raft_kv_proto::v1::{QueryAnswer, RoomOrder};
-use raft_kv_topology::{ETCD_PLUGIN, KV_PLUGIN};
 use raft_lite::{Command, CommandOutcome, GroupId, NodeId, Rejection, RequestError};
 use tokio::{sync::OwnedMutexGuard, time::timeout_at};
 
@@ -149,7 +148,7 @@ impl RequestRouter {
         let behind_ms = self.raft.time_behind(route.group).as_millis() as u64;
         let shortage = Shortage {
             is_disk_full: forward.makes_room,
-            has_deletes: [KV_PLUGIN, ETCD_PLUGIN].contains(&&*route.plugin),
+            has_deletes: route.protocol.is_some(),
             time_ms: self.raft.unix_ms().saturating_sub(behind_ms),
             method_of,
         };

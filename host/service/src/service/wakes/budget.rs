@@ -1,4 +1,4 @@
-//! The share of a node's time that its wakes may take.
+//! The share of a node's time that its wakes may take. Long chains of messages have another such share.
 //!
 //! A keyspace is charged after its wakes have run, and waits until it has paid. The keyspaces that owe
 //! something share the rate equally, and none waits for another's debt.
@@ -28,7 +28,7 @@ const SHARDS_AT_ONCE: usize = 8;
 
 /// The accounts of the keyspaces that have had wakes lately.
 #[derive(Default)]
-pub(super) struct WakeBudget(Mutex<BTreeMap<KeyspaceId, Account>>);
+pub(in crate::service) struct WakeBudget(Mutex<BTreeMap<KeyspaceId, Account>>);
 
 struct Account {
     paid_at: Instant,
@@ -47,13 +47,20 @@ impl WakeBudget {
         let new = || Account::new(Instant::now());
         let turns = Arc::clone(&self.0.lock().entry(keyspace).or_insert_with(new).turns);
         let turn = turns.acquire_owned().await.expect("the semaphore is never closed");
+        if !self.wait(keyspace, Instant::now()).is_zero() {
+            COUNTERS.delayed_by_budget.inc();
+            self.until_paid(keyspace).await;
+        }
+        turn
+    }
+
+    /// Waits until the keyspace's present debt is paid.
+    pub(in crate::service) async fn until_paid(&self, keyspace: KeyspaceId) {
         let now = Instant::now();
         let wait = self.wait(keyspace, now);
         if !wait.is_zero() {
-            COUNTERS.delayed_by_budget.inc();
             sleep_until((now + wait).into()).await;
         }
-        turn
     }
 
     fn wait(&self, keyspace: KeyspaceId, now: Instant) -> Duration {
@@ -61,7 +68,7 @@ impl WakeBudget {
         paid_at.saturating_duration_since(now + BURST)
     }
 
-    pub(super) fn charge(&self, keyspace: KeyspaceId, work: Duration, now: Instant) {
+    pub(in crate::service) fn charge(&self, keyspace: KeyspaceId, work: Duration, now: Instant) {
         let mut accounts = self.0.lock();
         accounts
             .retain(|_, account| account.paid_at > now || Arc::strong_count(&account.turns) > 1);

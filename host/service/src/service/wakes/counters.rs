@@ -26,7 +26,7 @@ pub(super) static COUNTERS: LazyLock<Counters> = LazyLock::new(|| {
     Counters { succeeded, failed, delayed_by_budget, delayed_by_disk, delayed_by_quota, parked }
 });
 
-fn series<const N: usize>(
+pub(in crate::service) fn series<const N: usize>(
     name: &str,
     help: &str,
     label: &str,

@@ -10,7 +10,6 @@ use std::{
 
 use raft_kv_common::{beat::next_beat, clock::thread_cpu_time};
 use raft_kv_sdk::__private::timers::PARKED;
-use raft_kv_topology::{ETCD_PLUGIN, KV_PLUGIN};
 use raft_lite::{Command, CommandOutcome, GroupId, Proposal, RequestError};
 use tokio::{
     sync::oneshot,
@@ -203,8 +202,7 @@ impl ShardWaker {
 
     /// The wakes of `kv` and `etcd` only expire and compact what is stored, though they may add rows first.
     fn is_over_quota(&self, shard: &Shard) -> bool {
-        let name = shard.module().map(|module| &*module.info().manifest.name);
-        !matches!(name, Some(KV_PLUGIN | ETCD_PLUGIN))
+        shard.module().is_none_or(|module| module.declared().protocol.is_none())
             && self.node.routing.as_ref().is_some_and(|routing| {
                 routing
                     .table()

@@ -26,7 +26,8 @@ impl Cuts for CutsApi {
     ) -> Answer<Self::ReadShardStream> {
         let v1::ReadCutRequest { cut, shard, .. } = backup::in_named_keyspace(request)?;
         let request = shard.unwrap_or_default();
-        audit::describe(&format!("slot {}, {}", request.slot, request.content().as_str_name()));
+        let (slot, _) = raft_kv_proto::rows::split_mail_mark(request.slot);
+        audit::describe(&format!("slot {slot}, {}", request.content().as_str_name()));
         let shard = BackupFront::of(&self.0).read_cut(cut, request).await.map_err(status_of)?;
         Ok(Response::new(backup::responses(shard)))
     }

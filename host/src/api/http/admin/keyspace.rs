@@ -51,7 +51,7 @@ struct CreateKeyspace {
     plugin: Option<String>,
     /// The highest by default.
     version: Option<String>,
-    /// The number of slots, which never changes; 0 for 16, or for `shards` if that is more.
+    /// The number of slots, which never changes; 0 for the plugin's own number or 16, or for `shards` if that is more.
     #[serde(default, deserialize_with = "json::whole")]
     slots: Option<u32>,
     /// 0 for one.

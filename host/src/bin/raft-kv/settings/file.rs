@@ -68,17 +68,11 @@ pub(super) fn parse(
     Ok(values)
 }
 
-/// Names the line and does not quote it: it may hold a secret.
 fn syntax_error(text: &str, error: &toml::de::Error) -> String {
-    let before = error.span().and_then(|span| text.get(..span.start));
-    let Some(before) = before else { return error.message().to_owned() };
-    let number = before.split('\n').count();
-    let line = text.lines().nth(number - 1).unwrap_or_default();
-    let is_pasted = |c: &char| !c.is_ascii() && !c.is_alphanumeric();
-    let advice = line.chars().find(is_pasted).map(|character| {
-        format!("; the line has the character U+{:04X}: retype it in ASCII", u32::from(character))
-    });
-    format!("line {number}: {}{}", error.message(), advice.unwrap_or_default())
+    match error.span() {
+        Some(span) => raft_kv_text::fault_at(text, span.start, error.message()),
+        None => error.message().to_owned(),
+    }
 }
 
 fn scalar(key: &str, value: Value) -> Result<String, String> {

@@ -99,6 +99,7 @@ impl Plan<'_> {
             rows.push(row);
         }
         self.after.keyspaces = rows.into_iter().map(|row| (row.keyspace.id, row)).collect();
+        self.after.keep_grants(self.before.grants());
         if self.after.level >= FeatureLevel::PLATFORM {
             let last =
                 created(self.survivors).into_keys().fold(self.before.last_keyspace, Ord::max);

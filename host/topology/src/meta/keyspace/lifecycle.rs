@@ -124,6 +124,10 @@ fn set_state(state: &mut MetaState, id: KeyspaceId, to: KeyspaceState) {
     if let Some(row) = state.keyspaces.get_mut(&id) {
         row.state = to;
     }
+    if to == KeyspaceState::Deleting {
+        let grants = state.grants().clone();
+        state.keep_grants(&grants);
+    }
 }
 
 /// The row after an activation or a rollback that was for all shards, or has left them all alike.

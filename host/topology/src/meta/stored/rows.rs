@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use prost::Message;
 use raft_lite::GroupId;
 
-use super::{StoredKeyspace, StoredNode, StoredOperation, StoredState};
+use super::{StoredGrant, StoredKeyspace, StoredNode, StoredOperation, StoredState};
 use crate::{
     KeyspaceId, PluginId,
     meta::{operation::OperationId, state::MetaState, table::diff},
@@ -27,6 +27,8 @@ const JOIN_TOKEN: u8 = b'j';
 const REMOVED_NODE: u8 = b'g';
 const RECEIPT: u8 = b'r';
 const KEYSPACE: u8 = b'k';
+/// Its id is its encoding.
+const GRANT: u8 = b'a';
 
 /// The rows in which a state differs from an earlier one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -124,6 +126,13 @@ impl MetaState {
                 stored.keyspaces.push(StoredKeyspace::of(row));
             });
         });
+        self.grants().diff(before.grants(), |grant, is_granted| {
+            let grant = StoredGrant::of(grant);
+            let id = grant.encode_to_vec();
+            rows.note((GRANT, &id), is_granted.then_some(grant), |stored, grant| {
+                stored.grants.push(grant);
+            });
+        });
         rows
     }
 
@@ -184,6 +193,9 @@ impl MetaState {
         next.removed_nodes.extend(put.removed_nodes);
         next.receipts.insert_all(&put.receipts);
         next.keyspaces.insert_all(&put.keyspaces);
+        for grant in put.keyspaces.grants.iter() {
+            next.keyspaces.grants.set(grant.clone(), true);
+        }
         Ok(next)
     }
 }
@@ -203,6 +215,7 @@ fn remove_row(state: &mut MetaState, key: &[u8]) -> Option<()> {
         REMOVED_NODE => _ = state.removed_nodes.remove(str::from_utf8(id).ok()?),
         RECEIPT => _ = state.receipts.remove(&number()?),
         KEYSPACE => _ = state.keyspaces.remove(&KeyspaceId(number()?)),
+        GRANT => state.keyspaces.grants.set(StoredGrant::decode(id).ok()?.read(), false),
         _ => return None,
     }
     Some(())

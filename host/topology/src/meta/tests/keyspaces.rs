@@ -3,7 +3,7 @@
 use super::*;
 use crate::{EventMode, Keyspace, KeyspaceId, MAX_KEYSPACE_SLOTS, MAX_SLOTS};
 
-fn platform() -> MetaState {
+pub(super) fn platform() -> MetaState {
     let plugin = vec![7; 32].into();
     let description = PluginDescription { plugin, name: "p".into(), ..Default::default() };
     let plugins = [([7; 32], PluginEntry::held_by(description, Default::default()))].into();
@@ -29,7 +29,7 @@ fn conclude(state: &mut MetaState, id: OperationId, outcome: Outcome) -> Result<
 }
 
 /// Creates a keyspace, and returns its shard.
-fn add(state: &mut MetaState, name: &str, slots: u32) -> ShardDescriptor {
+pub(super) fn add(state: &mut MetaState, name: &str, slots: u32) -> ShardDescriptor {
     let id = begin(state, Request::CreateKeyspace(terms(name, slots))).unwrap();
     let OperationKind::CreateKeyspace(create) = &state.operations[&id].kind else { panic!() };
     let closed = create.first_shard().first_record(state, MergeId(1), "node1", [0; 32]);
@@ -39,7 +39,7 @@ fn add(state: &mut MetaState, name: &str, slots: u32) -> ShardDescriptor {
     shard
 }
 
-fn remove(state: &mut MetaState, name: &str) {
+pub(super) fn remove(state: &mut MetaState, name: &str) {
     let id = begin(state, deletion(name, true)).unwrap();
     assert!(conclude(state, id, Outcome::Done).is_err(), "the range is freed last");
     assert!(conclude(state, id, Outcome::RolledBack).is_err());

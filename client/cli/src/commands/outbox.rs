@@ -1,0 +1,100 @@
+//! Lists, retries and drops waiting messages and dead letters.
+
+use std::io::Write;
+
+use raft_kv_client::{OutboxMessage, OutboxRequest};
+use serde_json::{Value, json};
+
+use super::{Session, write_json};
+use crate::{
+    Failure,
+    args::{OutboxCommand, Output},
+    json::with_bytes,
+    text,
+};
+
+impl<W: Write> Session<'_, W> {
+    pub(super) async fn outbox(self, command: OutboxCommand) -> Result<(), Failure> {
+        let client = self.builder.clone().connect().await?;
+        let mut request = request_of(&command);
+        let (mut waiting, mut dead, mut skipped, mut skip_reason) = (0, 0, 0, String::new());
+        let result = loop {
+            let asked = request.clone();
+            let (page, result) = match command {
+                OutboxCommand::List(_) => (client.outbox(asked).await?, ""),
+                OutboxCommand::Retry { .. } => (client.retry_messages(asked).await?, " retried"),
+                OutboxCommand::Drop(_) => (client.drop_messages(asked).await?, " dropped"),
+            };
+            if self.output == Output::Json {
+                page.messages.iter().try_for_each(|one| write_json(self.out, &as_json(one)))?;
+            } else if matches!(command, OutboxCommand::List(_)) && !page.messages.is_empty() {
+                self.out.write_all(text::outbox::messages(&page.messages).as_bytes())?;
+            }
+            for message in &page.messages {
+                *if message.state == "dead" { &mut dead } else { &mut waiting } += 1;
+            }
+            if skipped == 0 {
+                skip_reason = page.skip_reason;
+            }
+            skipped += u64::from(page.skipped);
+            if page.cursor.is_empty() {
+                break result;
+            }
+            request.cursor = page.cursor;
+        };
+        let is_only_dead = request.all && request.state.is_empty();
+        if self.output == Output::Text {
+            let state = if is_only_dead { "dead" } else { &request.state };
+            writeln!(self.out, "{}{result}", text::outbox::counts(waiting, dead, state))?;
+        }
+        if skipped > 0 {
+            self.warn(&format!("skipped {skipped}; the first is {skip_reason}"));
+        }
+        match command {
+            OutboxCommand::Drop(_) if waiting > 0 => self.warn(
+                "a dropped message may still take effect: its callback gets an unknown outcome, \
+                 and without a callback it becomes a dead letter",
+            ),
+            OutboxCommand::Drop(_) if is_only_dead && dead == 0 => {
+                self.warn("to drop the waiting messages, add --waiting");
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+fn request_of(command: &OutboxCommand) -> OutboxRequest {
+    let mut request = OutboxRequest::default();
+    let selection = match command {
+        OutboxCommand::List(selection) => selection,
+        OutboxCommand::Retry { change, .. } | OutboxCommand::Drop(change) => {
+            (request.id, request.all) = (change.id.clone().unwrap_or_default(), change.all);
+            &change.selection
+        }
+    };
+    request.force = matches!(command, OutboxCommand::Retry { force: true, .. });
+    request.destination = selection.to.clone().unwrap_or_default();
+    if selection.dead || selection.waiting {
+        request.state = if selection.dead { "dead" } else { "waiting" }.to_owned();
+    }
+    request
+}
+
+fn as_json(message: &OutboxMessage) -> Value {
+    let fields = json!({
+        "id": message.id,
+        "state": message.state,
+        "sent_unix_ms": message.sent_unix_ms,
+        "age_ms": message.age_ms,
+        "kind": message.kind,
+        "destination": message.destination,
+        "method": message.method,
+        "bytes": message.bytes,
+        "error": message.error,
+        "attempts": message.attempts,
+        "outcome": message.outcome,
+        "callback_failed": message.callback_failed,
+    });
+    with_bytes(with_bytes(fields, "sender", &message.sender), "key", &message.key)
+}

@@ -1,0 +1,49 @@
+//! Waiting messages and dead letters.
+
+use raft_kv_proto::v1::{
+    BacklogsRequest, BacklogsResponse, OutboxRequest, OutboxResponse, outbox_client::OutboxClient,
+};
+
+use crate::{Error, RaftKVClient, Result};
+
+macro_rules! calls {
+    ($($(#[$doc:meta])* $name:ident = $method:ident;)*) => {
+        impl RaftKVClient {$(
+            $(#[$doc])*
+            /// It needs the keyspace's role `admin`.
+            pub async fn $name(&self, request: OutboxRequest) -> Result<OutboxResponse> {
+                let left = self.cluster.bind(self.cluster.request_timeout).await?;
+                let ask =
+                    |channel, request| async move { OutboxClient::new(channel).$method(request).await };
+                Ok(self.cluster.call_within(left, request, ask).await.map_err(explain)?.answer)
+            }
+        )*}
+    };
+}
+
+calls! {
+    /// A page of the keyspace's waiting messages and dead letters.
+    outbox = list;
+    /// Retries one message or a page of them, and gives them.
+    retry_messages = retry;
+    /// Drops one message or a page of them, and gives them. A waiting one ends with an unknown outcome.
+    drop_messages = remove;
+}
+
+impl RaftKVClient {
+    /// The totals of all keyspaces' outboxes, and why messages wait. It needs the role `monitor`.
+    pub async fn backlogs(&self) -> Result<BacklogsResponse> {
+        let ask =
+            |channel, request| async move { OutboxClient::new(channel).backlogs(request).await };
+        Ok(self.cluster.call(BacklogsRequest::default(), ask).await.map_err(explain)?.answer)
+    }
+}
+
+fn explain(error: Error) -> Error {
+    match error {
+        Error::Unsupported { .. } => {
+            Error::Unsupported { message: "its release has no messages".to_owned() }
+        }
+        other => other,
+    }
+}

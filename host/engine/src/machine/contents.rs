@@ -1,0 +1,44 @@
+//! Whether a shard has anything to lose. Its plugin's rows, waiting messages and dead letters are data. Heads
+//! and marks are not: they only record messages that have ended.
+
+use std::ops::ControlFlow;
+
+use raft_kv_topology::mail::{DEAD_LETTERS, HEAD_KEY, OUTBOX};
+
+use super::activation::slots_with_data;
+use crate::storage::{ReadView, ShardDescriptor, Slot, StorageError};
+
+type Found = Result<bool, StorageError>;
+
+pub(super) fn is_empty(shard: &ShardDescriptor, view: &ReadView) -> Found {
+    Ok(slots_with_data(shard, view).next().transpose()?.is_none() && !has_messages(shard, view)?)
+}
+
+/// Whether there is a waiting message or a dead letter.
+pub(super) fn has_messages(shard: &ShardDescriptor, view: &ReadView) -> Found {
+    let has = |slot, [start, end]: [&[u8]; 2]| has_row(view, slot, start, Some(end));
+    any_slot(shard, |slot| Ok(has(slot, DEAD_LETTERS)? || has(slot, OUTBOX)?))
+}
+
+/// Whether any slot has ever sent a message.
+pub(super) fn has_sent(shard: &ShardDescriptor, view: &ReadView) -> Found {
+    any_slot(shard, |slot| Ok(view.mail_row(slot, HEAD_KEY)?.is_some()))
+}
+
+pub(super) fn has_mail_rows(slot: Slot, view: &ReadView) -> Found {
+    has_row(view, slot, &[], None)
+}
+
+fn any_slot(shard: &ShardDescriptor, has: impl Fn(Slot) -> Found) -> Found {
+    let mut slots = shard.slots.iter().flat_map(|range| range.slots());
+    slots.try_fold(false, |found, slot| Ok(found || has(slot)?))
+}
+
+fn has_row(view: &ReadView, slot: Slot, start: &[u8], end: Option<&[u8]>) -> Found {
+    let mut found = false;
+    view.scan_mail(slot, start, end, &mut |_, _| {
+        found = true;
+        ControlFlow::Break(())
+    })?;
+    Ok(found)
+}

@@ -1,0 +1,247 @@
+//! What a courier's orders are subject to: grants, room, holds during activations, and the pace of long chains.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use prometheus::IntCounter;
+use prost::Message;
+use raft_kv_topology::mail::{Final, Hold, Order, Receipt, Terms};
+use raft_lite::CommandOutcome;
+use tokio::time::timeout;
+
+use super::{Trouble, shard::Courier};
+use crate::{
+    meta::{Grantee, OperationKind},
+    network::Forward,
+    service::{CallOptions, KeyspaceId, RequestRouter, ServiceError, ShardRoute, wakes::series},
+    storage::Slot,
+};
+
+/// By how much a node's orders may grow a keyspace that is out of room.
+const CREDIT_BYTES: i64 = 4 << 20;
+/// A shortage is over when no order has met it for this long.
+const SHORTAGE_LASTS: Duration = Duration::from_secs(60);
+const LONGEST_HOLD: Duration = Duration::from_secs(3600);
+const META_PATIENCE: Duration = Duration::from_secs(1);
+/// Letters with more hops share the node's budget, so that an endless exchange is only slow.
+const FREE_HOPS: u32 = 16;
+/// The budget is charged this for a flight's entries, and a nanosecond for each unit of fuel.
+const FLIGHT_WORK: Duration = Duration::from_millis(2);
+
+pub(super) static COUNTERS: LazyLock<[IntCounter; 3]> = LazyLock::new(|| {
+    let help = "Steps of the messages from the shards that this node leads";
+    series("raftkv_messages_total", help, "result", ["delivered", "held", "settled"])
+});
+
+type Answers = Vec<Result<Receipt, ServiceError>>;
+
+impl RequestRouter {
+    /// Proposes orders for slots of one shard together. With `makes_room` they pass a nearly full disk, and are
+    /// measured. Only a letter may lead to an order: it shows that the cluster has level 4.
+    pub(in crate::service) async fn order_mail(
+        &self,
+        route: &ShardRoute,
+        orders: &[(Slot, Order)],
+        makes_room: bool,
+    ) -> Result<Answers, ServiceError> {
+        if orders.is_empty() {
+            return Ok(Vec::new());
+        }
+        let command =
+            |(slot, order): (_, Order)| order.into_command(route.keyspace, slot, makes_room);
+        let commands: Vec<_> = orders.iter().cloned().map(command).collect();
+        let options = CallOptions { keyspace: route.keyspace, ..CallOptions::default() };
+        let (group, until) = (route.group, self.admission.deadline(options));
+        let forward = Forward { group, commands: &commands, makes_room, output_bytes: 0, until };
+        let answer = |outcome| match outcome {
+            CommandOutcome::Applied(receipt) => {
+                Receipt::decode(receipt).map_err(|error| ServiceError::Internal(error.to_string()))
+            }
+            CommandOutcome::Failed(failure) => Err(failure.into()),
+            CommandOutcome::Rejected(why) => Err(ServiceError::of_rejection(why, &route.name)),
+        };
+        Ok(self.propose_one(route, forward, options).await?.into_iter().map(answer).collect())
+    }
+}
+
+/// What orders may do to the size of their keyspace.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Passage {
+    /// They run its plugin for another keyspace.
+    Foreign,
+    /// They run its plugin for itself.
+    Own,
+    /// They run no plugin.
+    Shrinks,
+}
+
+/// For each keyspace that is out of room: its growth by this node's orders, and when that was last asked for.
+#[derive(Default)]
+pub(super) struct Credits(Mutex<BTreeMap<KeyspaceId, (i64, Instant)>>);
+
+impl Credits {
+    /// Adds to the growth, and tells whether credit is left.
+    fn charge(&self, keyspace: KeyspaceId, bytes: i64) -> bool {
+        let (mut accounts, now) = (self.0.lock(), Instant::now());
+        accounts.retain(|_, (_, asked)| now < *asked + SHORTAGE_LASTS);
+        let account = accounts.entry(keyspace).or_insert((0, now));
+        *account = ((account.0 + bytes).max(-CREDIT_BYTES), now);
+        account.0 < CREDIT_BYTES
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Stage {
+    Deliver,
+    Settle,
+}
+
+/// The misfits of a channel or a call, for each [`Stage`].
+#[derive(Clone, Default)]
+pub(super) struct Holds([Misfit; 2]);
+
+#[derive(Clone, Default)]
+struct Misfit {
+    /// The one that holds the next letter, and since when.
+    held: Option<(Hold, Instant)>,
+    finality: Option<Final>,
+}
+
+impl Holds {
+    pub(super) fn finality(&self, stage: Stage) -> Option<Final> {
+        self.0[stage as usize].finality.clone()
+    }
+}
+
+impl Stage {
+    /// Counts the answer to an order, and takes note of its hold. A refusal reads as an empty receipt.
+    pub(super) fn read(
+        self,
+        answer: Result<Receipt, ServiceError>,
+        holds: &mut Option<Box<Holds>>,
+    ) -> (Receipt, Option<Trouble>) {
+        let mut receipt = match answer {
+            Ok(receipt) => receipt,
+            Err(error) => return (Receipt::default(), Some(Trouble::new(&error))),
+        };
+        let [delivered, held, settled] = &*COUNTERS;
+        delivered.inc_by(receipt.outcomes.len() as u64);
+        settled.inc_by(receipt.passed.into());
+        let before = holds.as_mut().and_then(|holds| holds.0[self as usize].held.take());
+        let Some(mut hold) = receipt.hold.take() else { return (receipt, None) };
+        held.inc();
+        let what = ["a handler", "a callback"][self as usize];
+        let error =
+            format!("held until an activation ends, because {what} fails: {:.512}", hold.error);
+        // The hash would keep the memory of the whole answer.
+        (hold.module, hold.error) = (hold.module.to_vec().into(), String::new());
+        let since = before.map_or_else(Instant::now, |(_, since)| since);
+        holds.get_or_insert_default().0[self as usize].held = Some((hold, since));
+        (receipt, Some(Trouble { is_hold: true, ..Trouble::new(&error) }))
+    }
+}
+
+impl Courier {
+    pub(super) fn own_name(&self) -> Result<Arc<str>, String> {
+        let table = self.router.routing.table();
+        let space = table.keyspace(self.desk.keyspace).map_err(|error| error.to_string())?;
+        Ok(Arc::clone(&space.name))
+    }
+
+    pub(super) fn own_route(&self) -> Result<Arc<ShardRoute>, String> {
+        match self.router.routing.route_of(self.desk.group) {
+            Ok(route) if route.is_restoring => Err("its shard awaits a restore".to_owned()),
+            other => other.map_err(|error| error.to_string()),
+        }
+    }
+
+    /// Also checks that the shard is open.
+    pub(super) fn check_grant(&self, grantee: &Grantee, name: &str) -> Result<(), String> {
+        self.own_route()?;
+        if self.router.routing.is_granted(self.desk.keyspace, grantee) {
+            return Ok(());
+        }
+        let (kind, flag) = match grantee {
+            Grantee::Keyspace(_) => ("keyspace", "to"),
+            _ => ("endpoint", "endpoint"),
+        };
+        let own = self.own_name()?;
+        Err(format!(
+            "there is no grant for {kind} {name}: run `raft-kv-client keyspace grant {own} --{flag} {name}`"
+        ))
+    }
+
+    pub(super) async fn propose(
+        &self,
+        route: &ShardRoute,
+        orders: &[(Slot, Order)],
+        passage: Passage,
+    ) -> Result<Answers, String> {
+        let (table, text) = (self.router.routing.table(), |error: ServiceError| error.to_string());
+        let space = table.keyspace(route.keyspace).map_err(text)?;
+        let shortage = match space.is_full {
+            true => space.full_error(),
+            false => match self.router.order_mail(route, orders, false).await {
+                Err(error @ ServiceError::DiskFull { .. }) => error,
+                other => return other.map_err(text),
+            },
+        };
+        let credits = &self.router.couriers().credits;
+        if Terms::without_room(passage != Passage::Foreign) == Terms::Waits
+            || (passage == Passage::Own && !credits.charge(route.keyspace, 0))
+        {
+            return Err(text(shortage));
+        }
+        let answers = self.router.order_mail(route, orders, true).await.map_err(text)?;
+        credits.charge(route.keyspace, answers.iter().flatten().map(|it| it.growth_bytes).sum());
+        Ok(answers)
+    }
+
+    /// Makes the misfits final that no activation can mend, each up to a number.
+    pub(super) async fn judge(&self, held: Vec<(&mut Holds, u64)>, target: KeyspaceId) {
+        let mut is_current = None;
+        for (holds, through) in held {
+            for (misfit, keyspace) in holds.0.iter_mut().zip([target, self.desk.keyspace]) {
+                let Some((hold, since)) = &misfit.held else { continue };
+                if is_current.is_none() && self.is_steady(keyspace, hold) {
+                    let asked = timeout(META_PATIENCE, self.router.catch_up_with_meta()).await;
+                    is_current = Some(matches!(asked, Ok(Ok(()))));
+                }
+                if since.elapsed() >= LONGEST_HOLD
+                    || (is_current == Some(true) && self.is_steady(keyspace, hold))
+                {
+                    misfit.finality = Some(hold.finality(through));
+                }
+            }
+        }
+    }
+
+    /// Whether all of a keyspace's shards run the module, and no activation is under way there.
+    fn is_steady(&self, keyspace: KeyspaceId, hold: &Hold) -> bool {
+        let meta = Arc::clone(&self.router.meta.copy());
+        let mut shards = meta.user_shards().filter(|shard| shard.keyspace.id == keyspace);
+        let mut running = meta.operations_in(keyspace);
+        shards.all(|shard| shard.plugin[..] == hold.module)
+            && !running.any(|operation| matches!(operation.kind, OperationKind::Activate(_)))
+    }
+
+    /// Pays for those of some ended letters that belong to long chains.
+    pub(super) async fn pace(&self, hops: &[u32], fuel: u64) {
+        let long = hops.iter().filter(|hops| **hops > FREE_HOPS).count();
+        if long > 0 {
+            let budget = &self.router.couriers().budget;
+            let replicas = self.own_route().map_or(1, |route| route.nodes.len() as u64);
+            let work = FLIGHT_WORK + Duration::from_nanos(fuel.saturating_mul(replicas));
+            budget.charge(
+                self.desk.keyspace,
+                work * long as u32 / hops.len() as u32,
+                Instant::now(),
+            );
+            budget.until_paid(self.desk.keyspace).await;
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! The calls on a keyspace's outbox, for gRPC and HTTP.
+
+use raft_kv_proto::v1::{OutboxRequest, OutboxResponse};
+
+use super::audit;
+use crate::service::{CallOptions, NodeAgent, OutboxAction, ServiceError};
+
+/// Acts on one page. The audit line gets the selection, and the number of messages.
+pub(super) async fn run(
+    agent: &NodeAgent,
+    action: OutboxAction,
+    request: &OutboxRequest,
+    options: CallOptions,
+) -> Result<OutboxResponse, ServiceError> {
+    let OutboxRequest { id, state, destination, force, .. } = request;
+    let mut selection = if id.is_empty() { "all".to_owned() } else { format!("message {id:.32}") };
+    for (name, value) in [("state", state), ("to", destination)] {
+        if !value.is_empty() {
+            selection += &format!(", {name} {value:.64}");
+        }
+    }
+    if *force {
+        selection += ", forced";
+    }
+    audit::describe(&selection);
+    let page = agent.outbox(action, request, options).await?;
+    audit::describe(&format!("{selection}; count {}", page.messages.len()));
+    Ok(page)
+}

@@ -1,0 +1,137 @@
+//! The format of the file of endpoints.
+//!
+//! A misplaced secret can be any key or value, so an error gives the line and does not quote it.
+//! Serde's errors would.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    path::{Path, PathBuf},
+};
+
+use raft_kv_client::duration;
+use raft_kv_tls::ClientTls;
+use toml::{
+    Spanned,
+    de::{DeTable, DeValue},
+};
+
+use crate::service::Endpoint;
+
+const MAX_ENDPOINTS: usize = 256;
+const SHAPE: &str = "write each endpoint as a table [endpoints.NAME] with a line url = \"…\"";
+const KEYS: &str = "unknown key: an endpoint has url, headers, ca, timeout, concurrency and \
+                    retry-statuses";
+
+type Value<'a> = Spanned<DeValue<'a>>;
+/// An offset in the text, and the rule that is broken there.
+type Fault = (usize, String);
+
+#[derive(Default)]
+pub(super) struct File {
+    pub(super) endpoints: Vec<Endpoint>,
+    /// By their files. `None` stands for the system's.
+    pub(super) cas: BTreeMap<Option<PathBuf>, ClientTls>,
+}
+
+pub(super) fn read(path: &Path) -> Result<File, String> {
+    let text = raft_kv_text::read(path).map_err(|error| error.to_string())?;
+    parse(&text, path.parent().unwrap_or(path))
+        .map_err(|(offset, rule)| raft_kv_text::fault_at(&text, offset, &rule))
+}
+
+fn parse(text: &str, folder: &Path) -> Result<File, Fault> {
+    let top = DeTable::parse(text)
+        .map_err(|error| (error.span().unwrap_or_default().start, error.message().to_owned()))?;
+    if let Some(key) = top.get_ref().keys().find(|key| key.get_ref() != "endpoints") {
+        return Err(at(key, SHAPE));
+    }
+    // An empty file is more likely a failed write than a decision.
+    let all = top.get_ref().get("endpoints");
+    let all = all.ok_or_else(|| (0, format!("{SHAPE}; for none, write only [endpoints]")))?;
+    let mut file = File::default();
+    for (name, value) in table(all, SHAPE)? {
+        if file.endpoints.len() == MAX_ENDPOINTS {
+            return Err(at(name, format!("a node has at most {MAX_ENDPOINTS} endpoints")));
+        }
+        let settings = table(value, SHAPE)?;
+        let url = settings.get("url").ok_or_else(|| at(name, SHAPE))?;
+        let mut endpoint =
+            Endpoint::new(name.get_ref(), string(url)?).map_err(|rule| at(url, rule))?;
+        for (key, value) in settings {
+            set(&mut endpoint, key.get_ref(), value)?;
+        }
+        match (endpoint.uses_tls(), settings.get("ca")) {
+            (true, ca) => {
+                let path = ca.map(string).transpose()?.map(|ca| folder.join(ca));
+                endpoint.set_tls(file.ca(path).map_err(|rule| at(ca.unwrap_or(url), rule))?);
+            }
+            (false, Some(ca)) => return Err(at(ca, "ca requires a URL with https://")),
+            (false, None) => {}
+        }
+        file.endpoints.push(endpoint);
+    }
+    Ok(file)
+}
+
+impl File {
+    fn ca(&mut self, path: Option<PathBuf>) -> Result<&ClientTls, String> {
+        let new = match self.cas.entry(path) {
+            Entry::Occupied(known) => return Ok(known.into_mut()),
+            Entry::Vacant(new) => new,
+        };
+        let path = new.key().as_deref();
+        let tls = ClientTls::from_files(path, None).map_err(|error| match path {
+            Some(path) if path.exists() => error.to_string(),
+            Some(_) => "ca names no file; a relative path starts at this file's folder".into(),
+            None => "the system has no usable CAs: install them, or set ca".into(),
+        })?;
+        Ok(new.insert(tls))
+    }
+}
+
+fn set(endpoint: &mut Endpoint, key: &str, value: &Value<'_>) -> Result<(), Fault> {
+    let here = |rule: String| at(value, rule);
+    match key {
+        "url" | "ca" => Ok(()),
+        "headers" => {
+            let headers = table(value, "write headers = { Name = \"value\" }")?;
+            headers.iter().try_for_each(|(name, value)| {
+                endpoint.add_header(name.get_ref(), string(value)?).map_err(|rule| at(name, rule))
+            })
+        }
+        "timeout" => {
+            let timeout = string(value).ok().and_then(|text| duration::parse(text).ok());
+            let timeout = timeout.ok_or_else(|| at(value, "write a timeout such as \"10s\""))?;
+            endpoint.set_timeout(timeout).map_err(here)
+        }
+        "concurrency" => endpoint.set_concurrency(number(value)?).map_err(here),
+        "retry-statuses" | "retry_statuses" => {
+            let statuses = value.get_ref().as_array();
+            let statuses = statuses.ok_or_else(|| at(value, "write a list such as [404, 423]"))?;
+            statuses
+                .iter()
+                .try_for_each(|one| endpoint.add_retry_status(number(one)?).map_err(here))
+        }
+        _ => Err(at(value, KEYS)),
+    }
+}
+
+fn at<T>(item: &Spanned<T>, rule: impl Into<String>) -> Fault {
+    (item.span().start, rule.into())
+}
+
+fn table<'a, 'i>(value: &'a Value<'i>, rule: &str) -> Result<&'a DeTable<'i>, Fault> {
+    value.get_ref().as_table().ok_or_else(|| at(value, rule))
+}
+
+fn string<'a>(value: &'a Value<'_>) -> Result<&'a str, Fault> {
+    value.get_ref().as_str().ok_or_else(|| at(value, "the value must be a string in quotes"))
+}
+
+fn number(value: &Value<'_>) -> Result<usize, Fault> {
+    let number = match value.get_ref() {
+        DeValue::Integer(number) => usize::from_str_radix(number.as_str(), number.radix()).ok(),
+        other => other.as_str().and_then(|text| text.trim().parse().ok()),
+    };
+    number.ok_or_else(|| at(value, "the value must be a whole number above 0"))
+}

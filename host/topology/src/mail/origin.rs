@@ -1,0 +1,16 @@
+//! The bytes of the import `origin`, as `docs/plugin-abi.md` defines them.
+
+use bytes::Bytes;
+
+use super::Outcome;
+
+/// `keyspace` is the sender's, and empty if that is the target's own.
+pub fn origin_of_message(keyspace: &str, from: &[u8]) -> Bytes {
+    let kind = if keyspace.is_empty() { 1 } else { 2 };
+    [&[kind, keyspace.len() as u8], keyspace.as_bytes(), from].concat().into()
+}
+
+pub fn origin_of_callback(token: &[u8], outcome: &Outcome) -> Bytes {
+    let (code, len) = (outcome.code.to_le_bytes(), (token.len() as u32).to_le_bytes());
+    [&[3, outcome.kind as u8][..], &code, &len, token, &outcome.data].concat().into()
+}

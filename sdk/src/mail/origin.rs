@@ -1,0 +1,134 @@
+//! The record of the import `origin`: a message's sender, or a callback's outcome.
+
+use crate::{Failure, http};
+
+const OWN_KEYSPACE: u8 = 1;
+const OTHER_KEYSPACE: u8 = 2;
+const CALLBACK: u8 = 3;
+
+const DONE: u8 = 0;
+const ANSWER_NOT_KEPT: u8 = 1;
+const REFUSED: u8 = 2;
+const UNKNOWN: u8 = 3;
+
+/// The cause of a command that no client sent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Origin {
+    /// The command is a message.
+    Message(Sender),
+    /// A message of this key has ended. The command is empty, and its failure makes a dead letter.
+    Callback {
+        /// The message's token.
+        token: Vec<u8>,
+        /// Its end.
+        outcome: Outcome,
+    },
+}
+
+/// The sender of a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Sender {
+    /// `None` for the plugin's own keyspace.
+    pub keyspace: Option<String>,
+    /// The sending key. It does not tell an object's type.
+    pub key: Vec<u8>,
+}
+
+/// The end of a message or an HTTP call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Outcome<T = Vec<u8>> {
+    /// It took effect. The answer is `None` if it exceeded 16 KiB, or 256 KiB from an endpoint.
+    Done(Option<T>),
+    /// It had no effect.
+    Refused(Refused),
+    /// It may have taken effect, so do not undo it. The text has the reason.
+    Unknown(String),
+}
+
+/// A target's failure, or an endpoint's final 4xx response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Refused {
+    /// The failure's code, or the HTTP status.
+    pub code: u32,
+    /// The failure's message, or the encoded response.
+    pub data: Vec<u8>,
+}
+
+impl Refused {
+    /// The endpoint's response, if one refused.
+    #[must_use]
+    pub fn response(&self) -> Option<http::Response> {
+        http::Response::decode(&self.data).ok().filter(|response| {
+            (400..500).contains(&self.code) && u32::from(response.status) == self.code
+        })
+    }
+
+    /// The target's failure, or one with the endpoint's status.
+    #[must_use]
+    pub fn failure(&self) -> Failure {
+        match self.response() {
+            Some(_) => Failure::new(self.code, format!("the endpoint answered {}", self.code)),
+            None => Failure::new(self.code, String::from_utf8_lossy(&self.data)),
+        }
+    }
+}
+
+impl From<Failure> for Refused {
+    fn from(Failure { code, message }: Failure) -> Self {
+        Self { code, data: message.into() }
+    }
+}
+
+impl Origin {
+    pub(super) fn decode(record: &[u8]) -> Option<Self> {
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        match *record {
+            [kind @ (OWN_KEYSPACE | OTHER_KEYSPACE), len, ref rest @ ..] => {
+                let (name, key) = rest.split_at_checked(len.into())?;
+                let keyspace = (kind == OTHER_KEYSPACE).then(|| text(name));
+                Some(Self::Message(Sender { keyspace, key: key.into() }))
+            }
+            [CALLBACK, kind, ref rest @ ..] => {
+                let (code, rest) = rest.split_first_chunk()?;
+                let (len, rest) = rest.split_first_chunk()?;
+                let (token, data) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+                let code = u32::from_le_bytes(*code);
+                let outcome = match kind {
+                    DONE => Outcome::Done(Some(data.into())),
+                    ANSWER_NOT_KEPT => Outcome::Done(None),
+                    REFUSED => Outcome::Refused(Refused { code, data: data.into() }),
+                    UNKNOWN.. => Outcome::Unknown(text(data)),
+                };
+                Some(Self::Callback { token: token.into(), outcome })
+            }
+            _ => None,
+        }
+    }
+
+    #[cfg(not(target_arch = "wasm32"))]
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        match self {
+            Self::Message(Sender { keyspace: None, key }) => {
+                [&[OWN_KEYSPACE, 0], &key[..]].concat()
+            }
+            Self::Message(Sender { keyspace: Some(name), key }) => {
+                [&[OTHER_KEYSPACE, name.len() as u8], name.as_bytes(), key].concat()
+            }
+            Self::Callback { token, outcome } => {
+                let (kind, code, data): (_, u32, &[u8]) = match outcome {
+                    Outcome::Done(Some(answer)) => (DONE, 0, answer),
+                    Outcome::Done(None) => (ANSWER_NOT_KEPT, 0, &[]),
+                    Outcome::Refused(Refused { code, data }) => (REFUSED, *code, data),
+                    Outcome::Unknown(reason) => (UNKNOWN, 0, reason.as_bytes()),
+                };
+                let len = token.len() as u32;
+                [&[CALLBACK, kind][..], &code.to_le_bytes(), &len.to_le_bytes(), token, data]
+                    .concat()
+            }
+        }
+    }
+}

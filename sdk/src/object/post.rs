@@ -1,0 +1,190 @@
+//! Sends an object's messages, at once or by a timer.
+//!
+//! A delayed message is a timer whose method is `$send`. A module that cannot send lacks that method, so
+//! after a rollback the timer fails and waits for the next upgrade.
+
+use serde::{Deserialize, Serialize};
+
+use super::callback::{self, Token};
+use super::rows::{self, Address};
+use super::{Error, ErrorKind, call, json, machine::key_text};
+use crate::mail::{Destination, Message};
+use crate::timers::Scope;
+use crate::{Context, Failure, http};
+
+const TIMER_PREFIX: &str = "raftkv:send:";
+const METHOD: &[u8] = b"$send ";
+
+/// A message of the running call's object.
+#[derive(Clone, Copy)]
+pub struct Post<'a> {
+    /// Its keyspace or endpoint.
+    pub to: Destination<'a>,
+    /// The target's routing key.
+    pub key: &'a [u8],
+    /// The target's command.
+    pub payload: &'a [u8],
+    /// A callback's name, a space and its arguments.
+    pub reply: Option<&'a [u8]>,
+    /// The time of a delayed message.
+    pub time_ms: Option<u64>,
+}
+
+/// Sends a message, or schedules it.
+pub fn post(post: Post<'_>) -> Result<(), Failure> {
+    call::with(|call| {
+        if post.reply.is_some() || post.time_ms.is_some() {
+            call.note_write();
+        }
+        match post.time_ms {
+            Some(time_ms) => schedule(call.writer(), call.object, post, time_ms),
+            None => send(call.writer(), call.object, post),
+        }
+    })
+}
+
+/// The same for a request to an endpoint.
+pub fn post_http(
+    endpoint: &str,
+    request: &http::Request,
+    reply: Option<&[u8]>,
+    time_ms: Option<u64>,
+) -> Result<(), Failure> {
+    let to = Destination::Endpoint(endpoint);
+    request.check().map_err(|problem| {
+        Error::named(ErrorKind::Invalid, "invalid_request", format!("{to}: {problem}"))
+    })?;
+    let (key, payload) = request.encode();
+    post(Post { to, key: &key, payload: &payload, reply, time_ms })
+}
+
+/// Makes a failure the result of the running call.
+pub fn fail(failure: Failure) {
+    call::with(|call| call.check::<()>(Err(failure)));
+}
+
+/// Gives `work` the message, and then returns its callback's stored key. A failure comes before any write.
+fn with_message(
+    context: &Context<'_>,
+    object: Address<'_>,
+    post: Post<'_>,
+    work: impl FnOnce(Message<'_>) -> Result<(), Failure>,
+) -> Result<Option<crate::Buffer>, Failure> {
+    let message = Message::new(post.to, post.key, post.payload).with_sender(object.key.as_bytes());
+    let Some(reply) = post.reply else { return work(message).map(|()| None) };
+    let id = callback::new_id(context);
+    let is_http = matches!(post.to, Destination::Endpoint(_));
+    let row = object.row(rows::CALLBACKS, &id)?;
+    rows::check_value(reply)?;
+    work(message.with_token(&Token { of: object.scope.name, is_http, id: &id }.encode()))?;
+    Ok(Some(row))
+}
+
+fn send(context: &Context<'_>, object: Address<'_>, post: Post<'_>) -> Result<(), Failure> {
+    let row = with_message(context, object, post, |message| context.send(message))?;
+    if let Some((row, reply)) = row.zip(post.reply) {
+        context.put(&row, reply);
+    }
+    Ok(())
+}
+
+/// The arguments of `$send`. The callback's row is written when the message goes.
+#[derive(Serialize, Deserialize)]
+struct Delayed {
+    to: Target,
+    key: Bytes,
+    payload: Bytes,
+    reply: Option<Bytes>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Target {
+    Own,
+    Keyspace(String),
+    Endpoint(String),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Bytes {
+    Text(String),
+    /// One character for each byte.
+    Latin1(String),
+}
+
+impl Bytes {
+    fn new(bytes: &[u8]) -> Self {
+        match str::from_utf8(bytes) {
+            Ok(text) => Self::Text(text.into()),
+            Err(_) => Self::Latin1(bytes.iter().copied().map(char::from).collect()),
+        }
+    }
+
+    fn into_vec(self) -> Vec<u8> {
+        match self {
+            Self::Text(text) => text.into(),
+            Self::Latin1(text) => text.chars().map(|one| one as u8).collect(),
+        }
+    }
+}
+
+fn schedule(
+    context: &Context<'_>,
+    object: Address<'_>,
+    post: Post<'_>,
+    time_ms: u64,
+) -> Result<(), Failure> {
+    with_message(context, object, post, |message| message.check())?;
+    let delayed = Delayed {
+        to: match post.to {
+            Destination::Own => Target::Own,
+            Destination::Keyspace(name) => Target::Keyspace(name.into()),
+            Destination::Endpoint(name) => Target::Endpoint(name.into()),
+        },
+        key: Bytes::new(post.key),
+        payload: Bytes::new(post.payload),
+        reply: post.reply.map(Bytes::new),
+    };
+    let mut command = METHOD.to_vec();
+    json::write(&mut command, "the message", &delayed)?;
+    rows::check_value(&command)?;
+    // Timers of one time fire in the order of their names.
+    let (index, position, ordinal) =
+        (context.log_index(), context.position(), context.next_generator());
+    let unique = &callback::new_id(context)[..16];
+    let name = format!("{TIMER_PREFIX}{index:016x}{position:06x}{ordinal:06x}{unique}");
+    let row = object.row(rows::CALLS, &name)?;
+    object.scope.set(context, &name, time_ms)?;
+    context.put(&row, &command);
+    Ok(())
+}
+
+/// Sends a timer's delayed message, and says whether it had one.
+pub(super) fn send_delayed(
+    scope: &'static Scope,
+    context: &Context<'_>,
+    name: &str,
+) -> Result<bool, Failure> {
+    if !name.starts_with(TIMER_PREFIX) {
+        return Ok(false);
+    }
+    let own_key = context.key();
+    let object = Address { scope, key: key_text(&own_key)? };
+    let row = object.row(rows::CALLS, name)?;
+    let command = context.get(&row);
+    let Some(stored) = command.as_ref().and_then(|command| command.strip_prefix(METHOD)) else {
+        return Ok(false);
+    };
+    let Delayed { to, key, payload, reply } = serde_json::from_slice(stored)
+        .map_err(|error| json::unreadable("a delayed message", &error))?;
+    let to = match &to {
+        Target::Own => Destination::Own,
+        Target::Keyspace(name) => Destination::Keyspace(name),
+        Target::Endpoint(name) => Destination::Endpoint(name),
+    };
+    let (key, payload, reply) = (&key.into_vec(), &payload.into_vec(), reply.map(Bytes::into_vec));
+    context.delete(&row);
+    send(context, object, Post { to, key, payload, reply: reply.as_deref(), time_ms: None })?;
+    Ok(true)
+}

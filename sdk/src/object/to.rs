@@ -1,0 +1,183 @@
+//! The builders of messages and HTTP calls: `cx.to`, `cx.keyspace` and `cx.http`.
+
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::json::{self, Writer};
+use super::post::{Post, fail, post, post_http};
+use super::reply::{self, Callback, NoReply, Reply, Takes};
+use super::{Cx, Methods, QueryCx, call, cx};
+use crate::Failure;
+use crate::http::{Request, Response};
+use crate::mail::{Destination, Origin, Sender};
+
+/// An object type with `#[message]` methods.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` takes no messages",
+    note = "add `#[message]` to the methods that other objects call"
+)]
+pub trait Receiver: Methods {
+    /// The result of [`Cx::to`]. It has `reply`, `after`, and a function for each `#[message]` method.
+    type To: From<To<Own>>;
+}
+
+impl Cx {
+    /// Begins a message to an object of this plugin: `cx.to::<Stock>(sku).reply(Self::reserved, ()).reserve(2)`.
+    /// With `.after(delay)` a timer sends it, unless this object is deleted first.
+    pub fn to<O: Receiver>(&self, key: impl ToString) -> O::To {
+        // An added type can be tested alone, in the place of the main one.
+        let of =
+            call::with(|call| if call.is_of::<O>() { call.object.scope } else { O::SCOPE }).name;
+        To::new(Own { of, key: key.to_string(), time_ms: None }).into()
+    }
+
+    /// Begins a message to another keyspace. It waits until the operator grants that.
+    pub fn keyspace(&self, name: impl ToString) -> To<Keyspace> {
+        To::new(Keyspace(name.to_string()))
+    }
+
+    /// Begins a request to an endpoint that the operator names and grants.
+    pub fn http(&self, endpoint: impl ToString) -> To<Endpoint> {
+        To::new(Endpoint { name: endpoint.to_string(), headers: Vec::new() })
+    }
+}
+
+impl QueryCx {
+    /// The sender, if the call is a message. A message has no [caller](Self::caller).
+    #[must_use]
+    pub fn sender(&self) -> Option<Sender> {
+        match call::with(|call| call.reader.origin())? {
+            Origin::Message(sender) => Some(sender),
+            Origin::Callback { .. } => None,
+        }
+    }
+}
+
+/// A message that is being put together; [`mail`](crate::mail) has the guarantees.
+///
+/// If it cannot be sent, the whole call fails when its method returns: as `outbox_full`,
+/// `message_too_large`, `invalid_destination` or `invalid_request`.
+#[must_use = "nothing is sent until you name the method or the request"]
+pub struct To<D, R = NoReply> {
+    destination: D,
+    reply: Option<Vec<u8>>,
+    mark: PhantomData<*const R>,
+}
+
+/// The destination of [`Cx::to`].
+pub struct Own {
+    of: &'static str,
+    key: String,
+    time_ms: Option<u64>,
+}
+
+/// The destination of [`Cx::keyspace`].
+pub struct Keyspace(String);
+
+/// The destination of [`Cx::http`].
+pub struct Endpoint {
+    name: String,
+    headers: Vec<(String, String)>,
+}
+
+impl<D> To<D> {
+    fn new(destination: D) -> Self {
+        Self { destination, reply: None, mark: PhantomData }
+    }
+
+    /// Names the `#[callback]` method that gets the outcome, and its further arguments: `()`, one value, or
+    /// a tuple. Without one, a refusal makes a dead letter.
+    pub fn reply<S, M: Callback<S>>(
+        self,
+        _method: M,
+        arguments: M::Arguments,
+    ) -> To<D, Reply<M::Answer>> {
+        let reply = reply::command::<S, M>(arguments).map_err(fail).ok();
+        To { destination: self.destination, reply, mark: PhantomData }
+    }
+}
+
+#[doc(hidden)]
+impl<R> To<Own, R> {
+    pub fn __after(mut self, delay: Duration) -> Self {
+        self.destination.time_ms = Some(cx::time_after(delay));
+        self
+    }
+
+    pub fn __call(self, method: &str, arguments: impl FnOnce(&mut Writer) -> Result<(), Failure>) {
+        let Own { of, key, time_ms } = self.destination;
+        let mut command = Writer::new(&json::qualified(of, method));
+        let (to, key, reply) = (Destination::Own, key.as_bytes(), self.reply.as_deref());
+        arguments(&mut command)
+            .and_then(|()| post(Post { to, key, payload: &command.finish(), reply, time_ms }))
+            .unwrap_or_else(fail);
+    }
+}
+
+impl<R> To<Keyspace, R> {
+    /// Calls a public method of an object, such as `add` or `Stock.supply`. The arguments are a struct or a
+    /// map with their names, or `()`.
+    pub fn call(self, key: &str, method: &str, arguments: &impl Serialize) {
+        let mut command = format!("{method} ").into_bytes();
+        json::write(&mut command, "the arguments", arguments).unwrap_or_else(fail);
+        self.send(key, command.strip_suffix(b" null").unwrap_or(&command));
+    }
+
+    /// Sends a command in the bytes that the keyspace's plugin takes.
+    pub fn send(self, key: impl AsRef<[u8]>, command: impl AsRef<[u8]>) {
+        let (to, reply) = (Destination::Keyspace(&self.destination.0), self.reply.as_deref());
+        post(Post { to, key: key.as_ref(), payload: command.as_ref(), reply, time_ms: None })
+            .unwrap_or_else(fail);
+    }
+}
+
+impl<R: Takes<Response>> To<Endpoint, R> {
+    /// Adds a header.
+    pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.destination.headers.push((name.into(), value.into()));
+        self
+    }
+
+    /// Sends a `GET` for a path below the endpoint's URL.
+    pub fn get(self, path: &str) {
+        self.send(Request::new("GET", path));
+    }
+
+    /// Sends a `DELETE`.
+    pub fn delete(self, path: &str) {
+        self.send(Request::new("DELETE", path));
+    }
+
+    /// Sends a `POST` with a JSON body.
+    pub fn post(self, path: &str, body: &impl Serialize) {
+        self.send_json(Request::new("POST", path), body);
+    }
+
+    /// Sends a `PUT` with a JSON body.
+    pub fn put(self, path: &str, body: &impl Serialize) {
+        self.send_json(Request::new("PUT", path), body);
+    }
+
+    /// Sends a `PATCH` with a JSON body.
+    pub fn patch(self, path: &str, body: &impl Serialize) {
+        self.send_json(Request::new("PATCH", path), body);
+    }
+
+    /// Sends any request.
+    pub fn send(self, mut request: Request) {
+        let Endpoint { name, headers } = self.destination;
+        request.headers.extend(headers);
+        post_http(&name, &request, self.reply.as_deref(), None).unwrap_or_else(fail);
+    }
+
+    fn send_json(mut self, mut request: Request, body: &impl Serialize) {
+        json::write(&mut request.body, "the body", body).unwrap_or_else(fail);
+        request.headers.append(&mut self.destination.headers);
+        if request.header("content-type").is_none() {
+            request = request.with_header("content-type", "application/json");
+        }
+        self.send(request);
+    }
+}

@@ -1,0 +1,206 @@
+//! Delivers a test host's messages to its own keys and to mocks, and runs their callbacks.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem::{replace, take};
+use std::sync::{Mutex, PoisonError};
+
+use super::{DeadLetter, Sent, TestHost};
+use crate::http::{Request, Response};
+use crate::mail::{Destination, MAX_ANSWER_LEN, MAX_MESSAGE_LEN, Origin, Outcome, Refused, Sender};
+use crate::{Failure, StateMachine, codes};
+
+/// More handlers and callbacks than this in one delivery are taken for an endless exchange.
+const MAX_STEPS: u32 = 200_000;
+const GIVE_UP_MS: u64 = 86_400_000;
+
+/// Gives `None` if the attempt is to be repeated. The mutex keeps a test host `Sync`.
+type Mock = Mutex<Box<dyn FnMut(&Sent) -> Option<Outcome> + Send>>;
+pub(super) type Mocks = BTreeMap<(u32, String), Mock>;
+
+impl<M: StateMachine> TestHost<M> {
+    /// Delivers the waiting messages, those that they cause, and their callbacks. A message to a keyspace
+    /// or endpoint without a mock keeps waiting, as one without a grant does. A handler runs in its sender's slot.
+    ///
+    /// # Errors
+    /// The failure of the first new dead letter. The other messages are delivered even so.
+    ///
+    /// # Panics
+    /// After 200,000 handlers and callbacks.
+    pub fn deliver(&mut self) -> Result<(), Failure> {
+        let (mut held, mut result, mut steps) = (VecDeque::new(), Ok(()), 0);
+        while let Some(mut sent) = self.outbox.waiting.pop_front() {
+            if let Some(outcome) = sent.outcome.clone() {
+                result = result.and(self.settle(sent, outcome));
+            } else {
+                sent.outcome = self.attempt(&sent);
+                if sent.outcome.is_none() {
+                    held.push_back(sent);
+                    continue;
+                }
+                self.outbox.waiting.push_back(sent);
+            }
+            steps += 1;
+            assert!(steps <= MAX_STEPS, "the handlers and callbacks keep sending messages");
+        }
+        self.outbox.waiting = held;
+        result
+    }
+
+    /// Sets the mock of an endpoint. Its requests have an `idempotency-key`. After a status that a node
+    /// retries, each delivery tries once more, and the outcome is unknown after 24 hours.
+    pub fn on_http(
+        &mut self,
+        endpoint: &str,
+        mut mock: impl FnMut(&Request) -> Response + Send + 'static,
+    ) {
+        self.mock(Destination::Endpoint(endpoint), move |sent| {
+            match Request::decode(&sent.key, &sent.payload) {
+                Ok(request) => {
+                    let key = format!("{:032x}", sent.number);
+                    of_response(&mock(&request.with_header("idempotency-key", key)))
+                }
+                Err(problem) => {
+                    let message = format!("invalid_request: {problem}");
+                    Some(of_result(Err(Failure::new(codes::OBJECT + 400, message))))
+                }
+            }
+        });
+    }
+
+    /// Sets the mock of another keyspace. It may pass the message to another test host's
+    /// [`receive`](Self::receive).
+    pub fn on_keyspace(
+        &mut self,
+        name: &str,
+        mut mock: impl FnMut(&Sent) -> Result<Vec<u8>, Failure> + Send + 'static,
+    ) {
+        self.mock(Destination::Keyspace(name), move |sent| Some(of_result(mock(sent))));
+    }
+
+    /// Applies a command to the [key in use](Self::set_key) as a message from the key `from` of a keyspace,
+    /// or with `None` of its own.
+    pub fn receive(
+        &mut self,
+        keyspace: Option<&str>,
+        from: impl AsRef<[u8]>,
+        command: &[u8],
+    ) -> Result<Vec<u8>, Failure> {
+        let sender = Sender { keyspace: keyspace.map(Into::into), key: from.as_ref().into() };
+        self.apply_mail(self.slot, &self.key.clone(), &Origin::Message(sender), command)
+    }
+
+    /// The messages that wait, oldest first.
+    #[must_use]
+    pub fn outbox(&self) -> &VecDeque<Sent> {
+        &self.outbox.waiting
+    }
+
+    /// The dead letters, oldest first.
+    #[must_use]
+    pub fn dead_letters(&self) -> &[DeadLetter] {
+        &self.outbox.dead
+    }
+
+    /// Sends all dead letters again, or runs only the callback where that failed. Then it
+    /// [delivers](Self::deliver).
+    pub fn retry_dead_letters(&mut self) -> Result<(), Failure> {
+        for DeadLetter { mut message, .. } in take(&mut self.outbox.dead) {
+            if message.token.is_empty() {
+                (message.outcome, message.place.time_ms) = (None, self.time_ms);
+            }
+            self.outbox.push(message);
+        }
+        self.deliver()
+    }
+
+    /// Ends the waiting messages as unknown, as an operator's `outbox drop` does.
+    ///
+    /// # Errors
+    /// The failure of the first new dead letter.
+    pub fn drop_waiting(&mut self) -> Result<(), Failure> {
+        let mut result = Ok(());
+        for sent in take(&mut self.outbox.waiting) {
+            result =
+                result.and(self.settle(sent, Outcome::Unknown("an operator dropped it".into())));
+        }
+        result
+    }
+
+    fn mock(
+        &mut self,
+        to: Destination<'_>,
+        mock: impl FnMut(&Sent) -> Option<Outcome> + Send + 'static,
+    ) {
+        let (kind, name) = to.parts();
+        self.mocks.insert((kind, name.into()), Mutex::new(Box::new(mock)));
+    }
+
+    fn attempt(&mut self, sent: &Sent) -> Option<Outcome> {
+        if sent.to() == Destination::Own {
+            let origin = Origin::Message(Sender { keyspace: None, key: sent.from.clone() });
+            return Some(of_result(self.apply_mail(
+                sent.place.slot,
+                &sent.key,
+                &origin,
+                &sent.payload,
+            )));
+        }
+        let mock = self.mocks.get_mut(&sent.to)?.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let is_late = self.time_ms.saturating_sub(sent.place.time_ms) >= GIVE_UP_MS;
+        mock(sent).or_else(|| is_late.then(|| Outcome::Unknown("it failed for 24 hours".into())))
+    }
+
+    fn settle(&mut self, mut message: Sent, outcome: Outcome) -> Result<(), Failure> {
+        self.outbox.load(message.place.slot).remove(&message);
+        message.outcome = Some(outcome.clone());
+        let result = match outcome {
+            outcome if !message.token.is_empty() => {
+                let origin = Origin::Callback { token: message.token.clone(), outcome };
+                self.apply_mail(message.place.slot, &message.from, &origin, &[]).map(drop)
+            }
+            Outcome::Done(_) => Ok(()),
+            Outcome::Refused(refused) => Err(refused.failure()),
+            Outcome::Unknown(reason) => {
+                Err(Failure::new(codes::OBJECT + 500, format!("outcome_unknown: {reason}")))
+            }
+        };
+        result.inspect_err(|failure| {
+            self.outbox.dead.push(DeadLetter { message, failure: failure.clone() })
+        })
+    }
+
+    fn apply_mail(
+        &mut self,
+        slot: u32,
+        key: &[u8],
+        origin: &Origin,
+        command: &[u8],
+    ) -> Result<Vec<u8>, Failure> {
+        let in_use =
+            (replace(&mut self.slot, slot), replace(&mut self.key, key.into()), self.caller.take());
+        self.origin = Some(origin.encode());
+        let result = self.apply(command);
+        (self.slot, self.key, self.caller) = in_use;
+        result
+    }
+}
+
+fn of_result(result: Result<Vec<u8>, Failure>) -> Outcome {
+    match result {
+        Ok(answer) => Outcome::Done((answer.len() <= MAX_ANSWER_LEN).then_some(answer)),
+        Err(failure) => Outcome::Refused(failure.into()),
+    }
+}
+
+fn of_response(response: &Response) -> Option<Outcome> {
+    let mut data = response.encode();
+    Some(match response.status {
+        _ if response.is_retried() => return None,
+        200..300 => Outcome::Done((data.len() <= MAX_MESSAGE_LEN).then_some(data)),
+        status @ 400..500 => {
+            data.truncate(MAX_MESSAGE_LEN);
+            Outcome::Refused(Refused { code: status.into(), data })
+        }
+        status => Outcome::Unknown(format!("the endpoint answered {status}")),
+    })
+}

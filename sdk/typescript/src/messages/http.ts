@@ -1,0 +1,45 @@
+/** Requests to endpoints, and their responses. */
+
+import { type Check, encode } from "../checks.js";
+import type { Pair } from "../globals/natives.js";
+import { parse } from "../json.js";
+import type { Draft } from "./draft.js";
+import { type Data, type RawResponse, mail, text } from "./natives.js";
+import type { HttpCall, HttpResponse } from "./types.js";
+
+function encodeBody(body: unknown, any: Check): [body: Data, contentType?: string] {
+  if (body === undefined) return [""];
+  if (body instanceof Uint8Array) return [body, "application/octet-stream"];
+  if (typeof body === "string") return [text("the body", body), "text/plain; charset=utf-8"];
+  // The class's full name would add it to every bundle.
+  if (Object.prototype.toString.call(body).endsWith("SearchParams]"))
+    return [(body as { toString(): string }).toString(), "application/x-www-form-urlencoded"];
+  return [encode(any, body, "the body"), "application/json"];
+}
+
+export function httpCall(endpoint: string, any: Check, draft: Draft, headers: Pair[] = []): HttpCall {
+  const sender = (method: string) => (path: string, given?: unknown) => {
+    const [body, type] = encodeBody(given, any);
+    const needsType = type !== undefined && !headers.some(([name]) => name.toLowerCase() === "content-type");
+    const all: Pair[] = needsType ? [...headers, ["content-type", type]] : headers;
+    draft.send((options) => mail.request(endpoint, [method, text("the path", path)], all, body, options));
+  };
+  return {
+    reply: (callback, ...values) => httpCall(endpoint, any, draft.reply(callback, values), headers),
+    after: (delay) => httpCall(endpoint, any, draft.after(delay), headers),
+    header: (name, value) =>
+      httpCall(endpoint, any, draft, [...headers, [text("a header's name", name), text(`the header ${name}`, value)]]),
+    get: sender("GET"),
+    head: sender("HEAD"),
+    post: sender("POST"),
+    put: sender("PUT"),
+    patch: sender("PATCH"),
+    delete: sender("DELETE"),
+  };
+}
+
+export function httpResponse([status, pairs, body]: RawResponse): HttpResponse {
+  const headers = Object.create(null) as Record<string, string>;
+  for (const [name, value] of pairs) headers[name] = name in headers ? `${headers[name]}, ${value}` : value;
+  return { status, headers, body, text: () => mail.text(body), json: () => parse(mail.text(body)) };
+}

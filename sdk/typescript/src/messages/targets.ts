@@ -1,0 +1,97 @@
+/** Messages to objects, and to the keys of other keyspaces. */
+
+import { type Check, encode } from "../checks.js";
+import { TYPE_NAME } from "../description.js";
+import { type Draft, type Signature, encodeCall } from "./draft.js";
+import { kvCommand } from "./kv.js";
+import { type Data, data, mail, text } from "./natives.js";
+
+/** An object type of this plugin, with the methods that messages can call. */
+export interface TargetType {
+  name: string;
+  methods: Map<string, Signature & { isHandler: boolean }>;
+}
+
+/** Writes the command for a method's call. */
+type Encoder = (method: string, values: unknown[]) => Data;
+
+interface Unsent {
+  draft: Draft;
+  keyspace: string | undefined;
+  key: Data;
+  encoder: Encoder;
+}
+
+function sender({ draft, keyspace, key, encoder }: Unsent, method: string | symbol): unknown {
+  // Logging a message or resolving a promise with it must not send it.
+  if (typeof method !== "string" || method === "toJSON" || method === "then") return undefined;
+  return (...values: unknown[]) => draft.send((options) => mail.post(keyspace, key, encoder(method, values), options));
+}
+
+const MESSAGE: ProxyHandler<Unsent> = {
+  get(unsent, name) {
+    const changed = (draft: Draft): unknown => new Proxy({ ...unsent, draft }, MESSAGE);
+    if (name === "reply") return (method: unknown, ...values: unknown[]) => changed(unsent.draft.reply(method, values));
+    if (name === "after") return (delay: number | Date) => changed(unsent.draft.after(delay));
+    return name === "$methods" ? new Proxy(unsent, { get: sender }) : sender(unsent, name);
+  },
+};
+
+function unknownMethod(target: string, method: string, known: Iterable<string>): never {
+  throw new TypeError(`${target} has no method ${method} for messages; it has: ${[...known].join(", ") || "none"}`);
+}
+
+/** `OtherKeyspace`, and without a name the plugin's own. */
+export class Targets {
+  constructor(
+    private readonly plugin: { types: Map<unknown, TargetType>; any: Check },
+    private readonly draft: Draft,
+    private readonly keyspace?: string,
+  ) {}
+
+  to(type: unknown, key: string): unknown {
+    const target = this.plugin.types.get(type);
+    if (!target) throw new TypeError("`to` takes the default class, or one in the export `types`");
+    return this.message(text("an object's key", key), (name, values) => {
+      const method = target.methods.get(name) ?? unknownMethod(target.name, name, target.methods.keys());
+      if (method.isHandler && this.keyspace !== undefined)
+        throw new TypeError(`${method.name} has \`@message\`, so only its own keyspace can call it: use \`cx.to\``);
+      return encodeCall(method, values);
+    });
+  }
+
+  object(key: string, type?: string): unknown {
+    if (type !== undefined && !TYPE_NAME.test(type))
+      throw new TypeError(`"${type}" cannot name a type: write \`object(key, "Stock")\``);
+    return this.message(text("an object's key", key), (method, [named = {}, ...more]) => {
+      const json = encode(this.plugin.any, named, `the argument of ${method}`);
+      if (!/^[A-Za-z_]\w*$/.test(method)) throw new TypeError(`"${method}" cannot name a method`);
+      if (more.length > 0 || !json.startsWith("{"))
+        throw new TypeError(`another plugin takes arguments by name: write \`${method}({ name: value })\``);
+      return `${type === undefined ? "" : `${type}.`}${method} ${json}`;
+    });
+  }
+
+  kv(key: string): unknown {
+    return this.message(
+      text("a key", key),
+      (method, values) => kvCommand(key, method, values) ?? unknownMethod("kv", method, ["put", "delete", "increment"]),
+    );
+  }
+
+  queue(name: string): unknown {
+    return this.message(text("a queue's name", name), (op, [body]) =>
+      op === "send" ? JSON.stringify({ op, body: text("the body", body) }) : unknownMethod("queue", op, ["send"]),
+    );
+  }
+
+  bytes(key: Data): unknown {
+    return this.message(data("a key", key), (method, [command]) =>
+      method === "send" ? data("the command", command) : unknownMethod("bytes", method, ["send"]),
+    );
+  }
+
+  private message(key: Data, encoder: Encoder): unknown {
+    return new Proxy({ draft: this.draft, keyspace: this.keyspace, key, encoder }, MESSAGE);
+  }
+}

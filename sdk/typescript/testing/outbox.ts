@@ -1,0 +1,118 @@
+/** A keyspace's waiting messages and dead letters, and the courier that a node would run for them. */
+
+import type { Keyspace } from "./keyspace.js";
+import { type Ending, type Letter, askEndpoint, errorOf, isRetried, shown, textOf } from "./letters.js";
+import type { HttpMock, SentMessage } from "./types.js";
+
+/** Ends an exchange that never stops. */
+const MAX_STEPS = 10_000;
+const MAX_KEPT = 100_000;
+/** A node retries a request for this long. */
+const RETRY_MS = 24 * 3_600_000;
+
+interface Entry {
+  letter: Letter;
+  /** Set once only its callback is left. */
+  ending?: Ending;
+  firstAttemptMs?: number;
+  error?: string;
+}
+
+const show = ({ letter, error }: Entry): SentMessage => ({ ...shown(letter), ...(error !== undefined && { error }) });
+
+export class Outbox {
+  readonly endpoints = new Map<string, HttpMock>();
+  readonly keyspaces = new Map<string, (letter: Letter) => Promise<Ending>>();
+  /** In the order of their next steps. */
+  private readonly entries = new Set<Entry>();
+  private readonly dead: Entry[] = [];
+  private isDelivering = false;
+
+  constructor(private readonly keyspace: Keyspace) {}
+
+  add(letters: Letter[]): void {
+    for (const letter of letters) this.entries.add({ letter });
+    if (letters.length > 0 && this.entries.size + this.dead.length > MAX_KEPT)
+      throw new RangeError(`a test's keyspace keeps ${MAX_KEPT} messages and dead letters: call \`deliver\` earlier`);
+  }
+
+  waiting(): SentMessage[] {
+    return [...this.entries].map(show);
+  }
+
+  deadLetters(): SentMessage[] {
+    return this.dead.map(show);
+  }
+
+  retryDeadLetters(): void {
+    for (const { letter, ending } of this.dead.splice(0))
+      this.entries.add(ending && letter.token ? { letter, ending } : { letter });
+  }
+
+  drop(): void {
+    for (const entry of this.entries) entry.ending ??= { unknown: "the message was dropped" };
+  }
+
+  /** Tries each message once, also those that are sent meanwhile. */
+  async deliver(limit: number | undefined): Promise<number> {
+    if (this.isDelivering) throw new Error("`deliver` is running already: await it first");
+    this.isDelivering = true;
+    try {
+      let steps = 0;
+      for (const entry of this.entries) {
+        if (steps === limit) break;
+        if (limit === undefined && steps === MAX_STEPS)
+          throw new Error(`stopped after ${MAX_STEPS} steps: if the exchange has an end, call \`deliver(steps)\``);
+        if (await this.step(entry)) steps++;
+      }
+      return steps;
+    } finally {
+      this.isDelivering = false;
+    }
+  }
+
+  private async step(entry: Entry): Promise<boolean> {
+    const { letter } = entry;
+    if (entry.ending && letter.token) {
+      const error = errorOf(await this.keyspace.runMail({ callback: [letter, entry.ending] }));
+      this.end(entry, error === undefined ? error : `its callback failed: ${error}`);
+      return true;
+    }
+    const ending = entry.ending ?? (await this.attempt(entry));
+    if (typeof ending === "string") {
+      entry.error = ending;
+      return false;
+    }
+    if (letter.token) this.entries.add({ letter, ending });
+    this.end(entry, letter.token ? undefined : errorOf(ending));
+    return true;
+  }
+
+  /** A text is the reason why the message waits. */
+  private async attempt(entry: Entry): Promise<Ending | string> {
+    const { letter } = entry;
+    const { to, request } = letter;
+    if (to === "") return this.keyspace.runMail({ handle: ["", letter] });
+    if (!request) return this.keyspaces.get(to)?.(letter) ?? this.unmocked(`onKeyspace("${to}", …)`);
+    const mock = this.endpoints.get(to);
+    if (!mock) return this.unmocked(`onHttp("${to}", …)`);
+    const ending = await askEndpoint(mock, request);
+    if (!isRetried(ending)) return ending;
+    const { timeMs } = this.keyspace;
+    const error = String(errorOf(ending));
+    return timeMs - (entry.firstAttemptMs ??= timeMs) < RETRY_MS ? error : { unknown: `${error} for 24 hours` };
+  }
+
+  private unmocked(remedy: string): string {
+    const error = `a message waits for its destination: call \`${remedy}\``;
+    this.keyspace.warn([error]);
+    return error;
+  }
+
+  private end(entry: Entry, error: string | undefined): void {
+    this.entries.delete(entry);
+    if (error === undefined) return;
+    this.dead.push({ ...entry, error });
+    this.keyspace.warn([`a message from "${textOf(entry.letter.from)}" is a dead letter: ${error}`]);
+  }
+}
