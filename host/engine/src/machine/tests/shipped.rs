@@ -22,11 +22,11 @@ const MODULES: [(&str, &str); 13] = [
     ("ledger 0.1.1", "b31e9d12fbf6639f7428b3a792d6984de55b780e3d6840b25c48fc2b8540d608"),
     ("etcd 0.1.0", "cea899479860f4554e1d77bfe20f0c3d9bbb9df90c7b33f18e0da3feecbb92d6"),
     // Version 0.2.0.
-    ("kv 0.5.1", "e5dca67b505398a5e82e77b36ddbcca177ac2f3c0ede6c2c90b3a95bb19cab8b"),
-    ("lock 0.1.3", "7eb50180b2581bc4a1f55acac430a7f6cb6863c60487e717e5631bb4b7ecbd5f"),
-    ("queue 0.1.3", "45ad176639336a5f1754a7ba7e811acefdfe328a80ece134861fdf121f836561"),
-    ("ledger 0.1.2", "71fa073f8e95eda6b09fe598b31479bd0d72c1554495902bb7296f2b696c09bf"),
-    ("etcd 0.1.1", "a191a73178ad8a6ed3158ff0e0df30e4bf26f3e0f4c0d0a6a1ce2e2fde8571d2"),
+    ("kv 0.5.1", "9301d33b9181cc92509d417f6c9e9981075f48045bdeaa178d5740415462a067"),
+    ("lock 0.1.3", "4b839ae37c687dc49d970a28250b0b8243b5daa0d6299e864b5dfaeb38224677"),
+    ("queue 0.1.3", "bdf14350bf5d61ddea3b30704e0ae093acc99a6d277a9461364b82c89eec25e5"),
+    ("ledger 0.1.2", "6322579290f13ec744a1080b702b05a4a3ed41d6a3ab5e2934ab83fb74be3894"),
+    ("etcd 0.1.1", "5b2c1866c5ad6f11252c8dfaa7f01da7c3d37de626b62d3bf1399083b71db7cd"),
 ];
 
 #[test]
