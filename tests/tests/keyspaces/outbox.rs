@@ -117,7 +117,7 @@ async fn messages_are_listed_retried_and_dropped_through_any_node() {
             (0..3).map(of).sum::<f64>().ceil() as u64
         })
     };
-    wait_for("the gauges", WITHIN, || matches!(gauges(), [1, 2, 1..]).then_some(()));
+    wait_for("the gauges", WITHIN, || matches!(gauges(), [1, 2, (1..)]).then_some(()));
 
     check(
         node,

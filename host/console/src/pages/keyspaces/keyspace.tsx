@@ -102,7 +102,7 @@ function Tabs({
         >
           Events
         </a>
-        {(contents !== "keys" || showsOutbox) && (
+        {(isAdminOf(keyspace) || showsOutbox) && (
           <a
             href={link(["keyspaces", keyspace, "outbox"], typeQuery(type))}
             aria-current={showsOutbox ? "page" : undefined}

@@ -15,7 +15,10 @@ import { Prose, Text } from "../../ui/text";
 import { Methods } from "./call";
 import { usePrefix } from "./prefix";
 
-const TIMERS = "$timers";
+const SDK_TABLES = new Map([
+  ["$timers", "Timers"],
+  ["$callbacks", "Callbacks"],
+]);
 
 const pageOf = (type: string): string => `?limit=${PAGE_ROWS}` + (type && path`&type=${type}`);
 
@@ -160,7 +163,7 @@ function ObjectState({ changes, ...target }: Target & { changes: number }) {
   const state = useLoad(`${changes} ${reloads}`, (signal) => show(target, signal));
   const fields = Object.entries(state.data?.fields ?? {}).map(([key, value]) => ({ key, value }));
   const tables = Object.entries(state.data?.tables ?? {}).sort(
-    ([one], [other]) => Number(one === TIMERS) - Number(other === TIMERS),
+    ([one], [other]) => Number(SDK_TABLES.has(one)) - Number(SDK_TABLES.has(other)),
   );
   const reload = (
     <Button kind="small" onClick={() => setReloads(reloads + 1)}>
@@ -192,7 +195,7 @@ function ObjectTable({ target, name, first }: { target: Target; name: string; fi
     cursor ? (member((await show(target, signal, name, cursor))?.tables, name) ?? { rows: [], cursor: null }) : first,
   );
   return (
-    <Card title={name === TIMERS ? "Timers" : <Text of={`Table ${name}`} />}>
+    <Card title={SDK_TABLES.get(name) ?? <Text of={`Table ${name}`} />}>
       <Await on={page}>
         {({ rows, cursor: next }) => (
           <>

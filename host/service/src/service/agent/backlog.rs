@@ -74,6 +74,7 @@ impl NodeAgent {
         totals(self.shard_backlogs().iter())
     }
 
+    /// Reads from the disk.
     pub(super) fn backlog_here(&self) -> Bytes {
         let table = self.routing.table();
         let granted = table.keyspaces().flat_map(|space| self.granted_endpoints(space.keyspace.id));

@@ -89,7 +89,9 @@ impl NodeAgent {
             Kind::Activity(_) => Ok(ActivityOrder::respond(inspect::activity_here(self))),
             Kind::PluginLog(order) => Ok(PluginLogOrder::respond(inspect::log_here(self, order))),
             Kind::Outbox(order) => self.search_outbox_here(order).await.map(OutboxOrder::respond),
-            Kind::Backlog(_) => Ok(BacklogOrder::respond(self.backlog_here())),
+            Kind::Backlog(_) => {
+                Ok(BacklogOrder::respond(task::block_in_place(|| self.backlog_here())))
+            }
             Kind::Fence(order) => self.fence_here(order).await.map(FenceOrder::respond),
         }
     }

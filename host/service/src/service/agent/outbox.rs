@@ -15,14 +15,14 @@ use raft_kv_proto::{
     FeatureLevel,
     v1::{OutboxOrder, OutboxRequest, OutboxResponse},
 };
-use raft_kv_topology::mail::{MendAction, Order};
+use raft_kv_topology::mail::{MendAction, Order, Receipt};
 use raft_lite::RequestError;
 use tokio::time::timeout_at;
 
 use super::NodeAgent;
 use crate::{
     bounds::Bound,
-    service::{CallOptions, KeyspaceId, ServiceError, ShardRoute, router::backoff},
+    service::{CallOptions, KeyspaceId, ServiceError, router::backoff},
     storage::Slot,
 };
 use request::{cursor_of, search_of};
@@ -90,7 +90,7 @@ impl NodeAgent {
             }
             search.limit =
                 if action == OutboxAction::List { room } else { room.min(MENDED_AT_ONCE) };
-            let (route, found) = self.search_outbox((keyspace.id, slot), &search, deadline).await?;
+            let found = self.search_outbox((keyspace.id, slot), &search, deadline).await?;
             room = room.saturating_sub(found.items.len() as u32);
             search.from = found.next;
             let mut mends = Vec::new();
@@ -102,7 +102,7 @@ impl NodeAgent {
                     page.messages.push(item.message);
                 }
             }
-            self.mend(&route, mends, &mut page, deadline).await?;
+            self.mend(keyspace.id, mends, &mut page, deadline).await?;
             let is_full = room == 0 || page.encoded_len() >= PAGE_BYTES;
             if search.from.slot < search.end_slot && (is_full || began.elapsed() >= PAGE_TIME) {
                 page.cursor = cursor_of(&search.from);
@@ -125,7 +125,7 @@ impl NodeAgent {
         (keyspace, slot): (KeyspaceId, Slot),
         search: &Search,
         deadline: Instant,
-    ) -> Result<(Arc<ShardRoute>, Found), ServiceError> {
+    ) -> Result<Found, ServiceError> {
         let mut pauses = backoff();
         let mut error = RequestError::Unavailable("no answer in time".to_owned());
         loop {
@@ -141,7 +141,7 @@ impl NodeAgent {
             let asking = self.call_leader(route.group, order, FIND_WITHIN);
             let Ok(answer) = timeout_at(deadline.into(), asking).await else { continue };
             match answer.and_then(|view| Found::decode(view).map_err(unavailable)) {
-                Ok(found) => return Ok((route, found)),
+                Ok(found) => return Ok(found),
                 Err(latest) => error = latest,
             }
             pauses.wait().await;
@@ -151,20 +151,30 @@ impl NodeAgent {
     /// Proposes the items' changes until each is decided, and adds them to the page.
     async fn mend(
         &self,
-        route: &Arc<ShardRoute>,
+        keyspace: KeyspaceId,
         mut items: Vec<Item>,
         page: &mut OutboxResponse,
         deadline: Instant,
     ) -> Result<(), ServiceError> {
-        while !items.is_empty() {
+        let mut pauses = backoff();
+        while let Some(first) = items.first() {
             if Instant::now() >= deadline {
                 return Err(ServiceError::of_bound(Bound::RequestTimeout));
             }
+            let route = Arc::clone(self.routing.table().owner(keyspace, Slot(first.slot))?);
+            let count = items.len();
             let order = |item: &Item| (Slot(item.slot), Order::Mend(item.mend.clone()));
             let orders: Vec<_> = items.iter().map(order).collect();
-            let receipts = self.router.order_mail(route, &orders, true).await?;
+            let receipts = self.router.order_mail(&route, &orders, true).await?;
             for (item, receipt) in std::mem::take(&mut items).into_iter().zip(receipts) {
-                let receipt = receipt?;
+                let receipt = match receipt {
+                    Err(
+                        ServiceError::StaleRouting { .. }
+                        | ServiceError::Frozen { .. }
+                        | ServiceError::ResourceExhausted { .. },
+                    ) => Receipt::default(),
+                    receipt => receipt?,
+                };
                 if let Some(refusal) = receipt.refusal {
                     if page.skipped == 0 {
                         page.skip_reason =
@@ -176,6 +186,9 @@ impl NodeAgent {
                 } else {
                     items.push(item);
                 }
+            }
+            if items.len() == count {
+                pauses.wait().await;
             }
         }
         Ok(())
