@@ -103,7 +103,7 @@ fn placement(shards: &[ClusterShard]) -> BTreeSet<(u32, String)> {
 
 /// The shipped module with the major version 9, and the old and new versions.
 fn renumbered_kv() -> (Vec<u8>, [String; 2]) {
-    const MANIFEST: &[u8] = b"raftkvname=kv\nversion=";
+    const MANIFEST: &[u8] = b"name=kv\nversion=";
     let mut module = fs::read(workspace().join("plugins/dist/kv.wasm")).unwrap();
     let at = module.windows(MANIFEST.len()).position(|bytes| bytes == MANIFEST).unwrap()
         + MANIFEST.len();
