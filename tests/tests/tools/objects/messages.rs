@@ -20,7 +20,8 @@ async fn rust_objects_reach_each_other_other_keyspaces_and_an_endpoint() {
     fs::remove_dir_all(project.join("tests")).unwrap();
     fs::write(project.join("src/lib.rs"), include_str!("../../../fixtures/accounts.rs")).unwrap();
     fs::write(project.join("commands.txt"), "forward {\"to\":\"bob\"}\n").unwrap();
-    stdout_of(&mut tool(&project, "test --compare"));
+    stdout_of(&mut tool(&project, "build"));
+    stdout_of(&mut tool(&project, "test target/accounts.wasm --compare"));
 
     let payments = MockEndpoint::start(|request| {
         let status = if request.path.ends_with("/charges") { 201 } else { 402 };
