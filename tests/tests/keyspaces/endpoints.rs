@@ -13,7 +13,9 @@ use futures::future::join_all;
 use raft_kv_client::{Grantee, RaftKVClient};
 use raft_kv_proto::v1::{self, objects_client::ObjectsClient};
 use raft_kv_sdk::http::{Request, Response};
-use raft_kv_tests::{Metrics, MockEndpoint, Node, NodeOptions, binary, eventually, wait_for};
+use raft_kv_tests::{
+    Metrics, MockEndpoint, Node, NodeOptions, Resolver, binary, eventually, wait_for,
+};
 use tempfile::TempDir;
 
 const CALLER: &str = include_str!("../../fixtures/caller.wat");
@@ -130,7 +132,9 @@ async fn each_request_stays_at_its_endpoint_and_each_answer_has_its_outcome() {
     let settings = format!("headers.X-Key = '{SECRET}'\nretry-statuses = [423]");
     let file =
         entry("api", &mock, &settings) + &entry("hasty", &mock, &(settings + "\ntimeout = '1s'"));
-    let options = NodeOptions::new().env("http_proxy", other.url()).env("ALL_PROXY", other.url());
+    let (file, names) = (file.replacen("127.0.0.1", "api.test", 1), Resolver::create());
+    names.set("api.test", Duration::ZERO, &["127.0.0.1"]);
+    let options = names.node().env("http_proxy", other.url()).env("ALL_PROXY", other.url());
     let site = Site::start(options.env("NO_PROXY", "").env("no_proxy", ""), &file).await;
     let shop = site.tenant("shop", &["api", "hasty"]).await;
     let away = ["http://", "//", "@"]

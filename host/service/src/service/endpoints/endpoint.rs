@@ -214,6 +214,7 @@ fn base_url(text: &str) -> Result<Url, String> {
 }
 
 /// The client requires TLS settings even for plain HTTP.
+#[allow(deprecated, reason = "all of the node's TLS uses ring")]
 fn no_trust() -> ClientConfig {
     ClientConfig::builder_with_provider(ring::default_provider().into())
         .with_safe_default_protocol_versions()
