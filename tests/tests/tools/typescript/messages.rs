@@ -39,6 +39,9 @@ fn messages_end_alike_on_a_node_and_in_the_kit() {
         scope.spawn(|| stdout_of(&mut project.tool("test")));
         on_a_node(&project);
     });
+    write("commands.txt", r#"run {"how":"moved"}"#);
+    let shown = stdout_of(&mut project.tool("test probe.wasm"));
+    assert!(shown.contains(r#"to "GET /302" at the endpoint api with the callback"#), "{shown}");
 }
 
 fn on_a_node(project: &Project) {
@@ -70,7 +73,7 @@ fn on_a_node(project: &Project) {
         });
         assert_eq!(noted, expected, "{how}");
     }
-    let stored = run("scan");
+    let stored = run("scan greeting") + &run("scan old");
     assert!(stored.contains("hello") && !stored.contains("old"), "{stored}");
 }
 
@@ -79,7 +82,7 @@ fn on_a_node(project: &Project) {
 fn the_shop_passes_its_tests() {
     let project = Project::new("shop");
     fs::remove_file(project.folder.join("tests/counter.test.ts")).unwrap();
-    for file in ["src/index.ts", "tests/shop.test.ts", "commands.txt"] {
+    for file in ["src/index.ts", "tests/shop.test.ts"] {
         fs::copy(workspace().join("plugins/shop-ts").join(file), project.folder.join(file))
             .unwrap();
     }

@@ -101,7 +101,7 @@ test("a version without messages loses none", async () => {
   await probes.switchTo("plain.wasm", { allowBreaking: true });
   await probes.deliver();
   await assert.rejects(probes.runFor(minutes(5)));
-  await probes.rollback();
+  await probes.rollback({ allowBreaking: true });
   probes.retryDeadLetters();
   await probes.runFor(minutes(5));
   await probes.deliver();

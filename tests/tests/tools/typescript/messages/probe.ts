@@ -60,7 +60,7 @@ export default class Probe {
         cx.keyspace("default").kv("zähler").put("7");
         cx.keyspace("default").kv("zähler").reply(this.counted).increment(-2);
       },
-      queue: () => cx.keyspace("jobs").queue("mail").reply(this.note).send("job"),
+      queue: () => cx.keyspace("jobs").queue("mail").reply(this.queued).send("job"),
       json: () => api.post("/200", { at: epoch }),
       form: () => api.put("/201", new URLSearchParams({ a: "b c" })),
       declined: () => api.header("Content-Type", "text/csv").post("/402", "a,b"),
@@ -105,6 +105,9 @@ export default class Probe {
   }
   private counted(cx: Cx, outcome: Outcome<KvAnswer>): void {
     this.notes.push(outcome.kind === "done" ? String(outcome.answer?.value) : outcome.message);
+  }
+  private queued(cx: Cx, outcome: Outcome<{ id: Int }>): void {
+    this.notes.push(outcome.kind === "done" ? typeof outcome.answer?.id : outcome.message);
   }
   private ended(cx: Cx, outcome: Outcome): void {
     this.notes.push(outcome.kind);
