@@ -85,7 +85,11 @@ impl PluginKeeper {
         bytes: &[u8],
     ) -> Result<(), ServiceError> {
         let (needed, feature) = level_of_plugin(bytes, module.info());
-        self.meta.level().require(needed, feature)?;
+        // An earlier release took modules whose manifest has keys that it ignored.
+        let is_known = self.meta.copy().plugins.contains_key(&module.hash().0);
+        if !is_known {
+            self.meta.level().require(needed, feature)?;
+        }
         let (node, folder) = (self.info.node_id.clone(), self.network.folder().0);
         let put = PutPlugin { description: describe_plugin(module, bytes.len()), node, folder };
         self.router.tell_meta(Change::PutPlugin(put)).await?;

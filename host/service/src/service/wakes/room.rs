@@ -27,6 +27,8 @@ pub(super) const PAUSE: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct Shortage {
     pub(super) is_disk_full: bool,
+    /// Whether the plugin has the protocol of `kv` or `etcd`. Its pauses are forgiven under a quota too.
+    pub(super) is_store: bool,
     /// The bytes that wakes have added, less those freed or forgiven, and the records.
     growth_bytes: i64,
     /// The growth that the trials expect of the next entry.
@@ -91,7 +93,9 @@ impl Shortage {
     }
 
     pub(super) fn note_pause(&mut self) {
-        if self.is_disk_full && self.paused.is_none_or(|paused| paused.elapsed() >= PAUSE) {
+        if (self.is_disk_full || self.is_store)
+            && self.paused.is_none_or(|paused| paused.elapsed() >= PAUSE)
+        {
             let bytes = BYTES_PER_PAUSE.min(MOST_FORGIVEN_BYTES - self.forgiven_bytes);
             (self.forgiven_bytes, self.paused) =
                 (self.forgiven_bytes + bytes, Some(Instant::now()));

@@ -28,6 +28,7 @@ use crate::{
     network::{Forwarded, pending_reply},
     service::{ServiceError, router::LocalProposer},
     storage::{RowChanges, Slot},
+    wasm::Protocol,
 };
 
 /// Target apply time of one entry of wakes, which the shard's clients have to wait for.
@@ -176,6 +177,8 @@ impl ShardWaker {
         }
         let mut shortage = self.shortage.take().unwrap_or_default();
         shortage.is_disk_full |= !is_over_quota;
+        shortage.is_store =
+            shard.module().is_some_and(|module| module.declared().protocol.is_some());
         let singles = due.iter().map(|wake| self.planner.single(wake, has_named_timers(shard)));
         let mut commands: Vec<_> = singles.collect();
         if shortage.needs_trials() {
@@ -201,8 +204,9 @@ impl ShardWaker {
     }
 
     /// The wakes of `kv` and `etcd` only expire and compact what is stored, though they may add rows first.
+    /// Those of a fork may do anything.
     fn is_over_quota(&self, shard: &Shard) -> bool {
-        shard.module().is_none_or(|module| module.declared().protocol.is_none())
+        shard.module().is_none_or(|module| Protocol::named(&module.info().manifest.name).is_none())
             && self.node.routing.as_ref().is_some_and(|routing| {
                 routing
                     .table()
