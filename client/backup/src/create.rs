@@ -7,7 +7,6 @@ use std::{path::Path, time::SystemTime};
 
 use raft_kv_client::{Admin, PluginInfo, RaftKVClient};
 use raft_kv_proto::{
-    FeatureLevel,
     rows::MAIL_MARK,
     v1::{ShardContent, ShardPosition},
 };
@@ -153,10 +152,10 @@ impl Base {
                 )));
             }
         }
-        // A client of an earlier release leaves out the marks of delivered messages.
-        let may_lack_mail = manifest.consistency.is_none()
-            && FeatureLevel::from_wire(manifest.feature_level) >= FeatureLevel::APPLICATIONS;
-        Ok(Base { folder, parts: if may_lack_mail { Vec::new() } else { manifest.parts } })
+        Ok(Base {
+            folder,
+            parts: if manifest.may_lack_mail() { Vec::new() } else { manifest.parts },
+        })
     }
 
     /// Removes and returns the part with these slots at exactly this position, if there is one.

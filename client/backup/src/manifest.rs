@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, fmt, path::Path};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use raft_kv_client::{EventMode, RaftKVClient};
 use raft_kv_proto::{
+    FeatureLevel,
     keyspace::{DEFAULT_KEYSPACE, MAX_CONFIG_BYTES, MAX_KEYSPACE_SLOTS, check_keyspace_name},
     rows::Digest,
 };
@@ -254,6 +255,12 @@ impl Manifest {
 
     pub(crate) fn has_messages(&self) -> bool {
         self.parts.iter().any(|part| part.has_messages)
+    }
+
+    /// A client of an earlier release leaves out the marks of delivered messages.
+    pub(crate) fn may_lack_mail(&self) -> bool {
+        self.consistency.is_none()
+            && FeatureLevel::from_wire(self.feature_level) >= FeatureLevel::APPLICATIONS
     }
 
     fn least_format(&self) -> u32 {
