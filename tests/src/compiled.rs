@@ -2,10 +2,11 @@
 //!
 //! The first cluster of a build leaves its compiled module beside the test programs. Later ones still start
 //! on empty folders, and get a copy while they look for each other. A node that is quicker compiles as usual.
+//! [`Cluster::precompile`] shares the code of any other module.
 
 use std::{env, fs, io, path::PathBuf, sync::LazyLock, time::Duration};
 
-use crate::{Node, binary, files::sha256, wait_for, workspace};
+use crate::{Cluster, Node, NodeOptions, binary, files::sha256, wait_for, workspace};
 
 /// The name of the compiled default plugin in a node's folder `plugins`.
 static NAME: LazyLock<String> = LazyLock::new(|| {
@@ -39,6 +40,23 @@ pub(crate) fn give(node: &mut Node) -> io::Result<()> {
     let plugins = node.data_dir().join("plugins");
     fs::create_dir_all(&plugins)?;
     fs::rename(draft, plugins.join(&*NAME))
+}
+
+impl Cluster {
+    /// Compiles a module once for all nodes, ahead of its upload. One in TypeScript takes each node seconds.
+    pub async fn precompile(&self, module: &[u8]) {
+        let compiler = NodeOptions::new().default_plugin().shards(1).start();
+        compiler.client().await.admin().upload_plugin(module.to_vec()).await.unwrap();
+        let name = format!("{}.compiled", sha256(module));
+        for node in (0..self.size()).map(|place| self.node(place)) {
+            let draft = node.folder().join(&name);
+            fs::copy(compiler.data_dir().join("plugins").join(&name), &draft).unwrap();
+            if let Some(disk) = &node.disk {
+                disk.adopt(&draft);
+            }
+            fs::rename(draft, node.data_dir().join("plugins").join(&name)).unwrap();
+        }
+    }
 }
 
 /// Keeps the module of a ready node, unless one of this build is kept already.

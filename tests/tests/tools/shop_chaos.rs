@@ -111,7 +111,7 @@ async fn no_item_is_oversold_and_each_order_is_charged_under_one_key() {
     let mut cluster = ClusterOptions::new().nodes(NODES).node(node).proxies().start();
     let builder = RaftKVClient::builder().endpoints(cluster.endpoints());
     let client = builder.request_timeout(Duration::from_secs(60)).connect().await.unwrap();
-    let mut operator = Operator::open_shop(&client, rng()).await;
+    let mut operator = Operator::open_shop(&cluster, &client, rng()).await;
     let shop = client.keyspace("shop");
     let customers = Customers::start(&shop, rng()).await;
     let backups = tempfile::tempdir().unwrap();

@@ -8,6 +8,7 @@ use std::{
 
 use raft_kv_client::{Activation, Admin, Change, Grantee, NewKeyspace, RaftKVClient, Rollback};
 use raft_kv_tests::{
+    Cluster,
     chaos::{ENDS_WITHIN, Reshape, is_done},
     shop_module,
 };
@@ -42,14 +43,16 @@ pub struct Operator {
 
 impl Operator {
     /// Creates the keyspace `shop`.
-    pub async fn open_shop(client: &RaftKVClient, rng: StdRng) -> Self {
+    pub async fn open_shop(cluster: &Cluster, client: &RaftKVClient, rng: StdRng) -> Self {
         let admin = client.admin();
         admin.set_balancer(false).await.unwrap();
-        admin.upload_plugin(fs::read(shop_module(OLD)).unwrap()).await.unwrap();
+        let [old, new] = [OLD, NEW].map(|version| fs::read(shop_module(version)).unwrap());
+        tokio::join!(cluster.precompile(&old), cluster.precompile(&new));
+        admin.upload_plugin(old).await.unwrap();
         let keyspace = NewKeyspace::new("shop").plugin("shop").slots(8).shards(3);
         admin.create_keyspace(keyspace).await.unwrap();
         admin.grant("shop", Grantee::endpoint("payments")).await.unwrap();
-        admin.upload_plugin(fs::read(shop_module(NEW)).unwrap()).await.unwrap();
+        admin.upload_plugin(new).await.unwrap();
         Operator { admin: client.keyspace("shop").admin(), rng, done: BTreeMap::new() }
     }
 
