@@ -1,8 +1,36 @@
 """The scenarios by name. Each has a file of its own."""
 
-from . import base, cold, etcd_api, figures, large, messages, peers, plugin_chart, real_size, scale_out, shards, tls, watch
+from . import (
+    base,
+    cold,
+    etcd_api,
+    figures,
+    large,
+    messages,
+    peers,
+    plugin_chart,
+    real_size,
+    scale_out,
+    shards,
+    tls,
+    watch,
+)
 
 SCENARIOS = {
     module.SCENARIO.name: module.SCENARIO
-    for module in (real_size, large, cold, scale_out, shards, peers, figures, watch, etcd_api, messages, base, tls, plugin_chart)
+    for module in (
+        real_size,
+        large,
+        cold,
+        scale_out,
+        shards,
+        peers,
+        figures,
+        watch,
+        etcd_api,
+        messages,
+        base,
+        tls,
+        plugin_chart,
+    )
 }

@@ -90,7 +90,9 @@ def measure(bench: Bench) -> None:
         run(client("balancer", "off"))
         run(client("plugin", "upload", module))
         for name in PLAIN, SENDS:
-            run(client("keyspace", "create", name, "--plugin=relay", "--slots=16", "--shards", SHARDS, "--config", name))
+            run(
+                client("keyspace", "create", name, "--plugin=relay", "--slots=16", "--shards", SHARDS, "--config", name)
+            )
             for shard in range(SHARDS):
                 run(client("shard", "transfer-leader", f"{name}.{shard}", cluster.nodes[shard].name))
         bench.interleave({"idle": {name: partial(when_idle, cluster, name) for name in (PLAIN, SENDS)}})
