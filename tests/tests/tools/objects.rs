@@ -21,6 +21,12 @@ pub fn tool(folder: &Path, words: &str) -> Command {
     command
 }
 
+/// Makes a project on the workspace's SDK, so that such projects compile it only once.
+fn new_project(folder: &Path, name: &str) {
+    let sdk = raft_kv_tests::workspace().join("sdk");
+    stdout_of(tool(folder, &format!("new {name} --sdk")).arg(sdk));
+}
+
 /// The output of `raft-kv-client` with these words, which has to succeed.
 pub fn client(endpoint: &str, words: &str) -> String {
     let ran = cli::run(endpoint, words.split(' '));

@@ -223,7 +223,7 @@ fn dev_swaps_after_each_save_and_keeps_the_data_through_errors_and_restarts() {
 #[ignore = "needs other tools: make test-tools"]
 fn the_template_passes_its_tests_and_compile_errors_point_at_their_lines() {
     let folder = tempfile::tempdir().unwrap();
-    stdout_of(&mut tool(folder.path(), "new fresh"));
+    super::new_project(folder.path(), "fresh");
     let project = folder.path().join("fresh");
     assert!(!stdout_of(&mut tool(&project, "build")).contains("warning"));
     assert!(

@@ -16,7 +16,7 @@ const WITHIN: Duration = Duration::from_secs(30);
 async fn rust_objects_reach_each_other_other_keyspaces_and_an_endpoint() {
     let folder = tempfile::tempdir().unwrap();
     let project = folder.path().join("accounts");
-    stdout_of(&mut tool(folder.path(), "new accounts"));
+    super::new_project(folder.path(), "accounts");
     fs::remove_dir_all(project.join("tests")).unwrap();
     fs::write(project.join("src/lib.rs"), include_str!("../../../fixtures/accounts.rs")).unwrap();
     fs::write(project.join("commands.txt"), "forward {\"to\":\"bob\"}\n").unwrap();

@@ -50,7 +50,7 @@ impl Shop {
 #[ignore = "needs other tools: make test-tools"]
 async fn an_added_type_survives_a_rollback_during_a_gradual_step() {
     let (cluster, folder) = (Cluster::start(), tempfile::tempdir().unwrap());
-    stdout_of(&mut tool(folder.path(), "new shop"));
+    super::new_project(folder.path(), "shop");
     let (shop, project) = (Shop(cluster.node(0).endpoint()), folder.path().join("shop"));
     let fill = |of: &str, other: &str, price: u64| {
         shop.call(&format!("tea {of}fill rows={ROWS} price={price}"));
