@@ -1,6 +1,7 @@
 // A shop without a worker: a cart places an order, which reserves stock and charges at the endpoint `payments`.
 
-import { Conflict, type Cx, type HttpResponse, type Int, type Outcome, Precondition, type Uint32 } from "raftkv-plugin";
+import { Conflict, Invalid, Precondition } from "raftkv-plugin";
+import type { Cx, HttpResponse, Int, Outcome, Uint32 } from "raftkv-plugin";
 
 interface Line {
   sku: string;
@@ -15,7 +16,9 @@ export default class Cart {
   private placed: Int = 0;
 
   add(cx: Cx, sku: string, count: Uint32): void {
-    if (sku === "" || sku.length > 100 || this.lines.length >= 50) throw new Precondition("this cannot be added");
+    if (sku === "" || sku.length > 100) throw new Invalid("a SKU has 1 to 100 characters");
+    if (count < 1 || count > 10_000) throw new Invalid("a count is from 1 to 10,000");
+    if (this.lines.length >= 50) throw new Precondition("the cart is full");
     this.lines.push({ sku, count });
   }
   /** Orders the cart's contents, and returns the order's key. */

@@ -172,12 +172,15 @@ export class Describer {
     description.tables[member.name] = { key: schema, value: this.schemas.of(value, node) };
   }
 
-  /** Whether a method, or one that it overrides, has the tag or is among those `named`. */
+  /** Whether a method, or one that it overrides or implements, has the tag or is among those `named`. */
   private isMarked(node: ts.Node, name: string, tag: string, named?: Set<ts.Node>): boolean {
     if (named?.has(node) || ts.getJSDocTags(node).some(({ tagName }) => tagName.text === tag)) return true;
     const owner = this.checker.getTypeAtLocation(node.parent).getSymbol();
     const bases = (owner && this.checker.getDeclaredTypeOfSymbol(owner).getBaseTypes()) ?? [];
-    return bases.some((base) =>
+    // An interface marks handlers, but no timers.
+    const clauses = tag !== "timer" && ts.isClassLike(node.parent) ? (node.parent.heritageClauses ?? []) : [];
+    const implemented = clauses.flatMap(({ types }) => types.map((type) => this.checker.getTypeAtLocation(type)));
+    return [...bases, ...implemented].some((base) =>
       base.getProperty(name)?.declarations?.some((one) => this.isMarked(one, name, tag, named)),
     );
   }

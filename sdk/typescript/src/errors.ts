@@ -55,13 +55,14 @@ const FIRST_CODE = 1_000_000;
 /** A message or a request was not sent. A method that catches this goes on without it. */
 export class NotSent extends Refusal {
   readonly status: number;
-  /** `outbox_full`, `message_too_large`, `invalid_destination` or `invalid_request`. */
+  /** `outbox_full`, `message_too_large`, `invalid_destination`, `invalid_request` or `too_long`. */
   readonly code: string;
 
   constructor(failureCode: number, message: string) {
-    super(message);
-    this.status = failureCode - FIRST_CODE;
-    this.code = message.slice(0, message.indexOf(":"));
+    const isNamed = failureCode >= FIRST_CODE + 400;
+    super(isNamed ? message : `too_long: ${message}`);
+    this.status = isNamed ? failureCode - FIRST_CODE : 400;
+    this.code = this.message.slice(0, this.message.indexOf(":"));
   }
 }
 

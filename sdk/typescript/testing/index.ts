@@ -93,7 +93,7 @@ class TestObjects<T> {
     return this.keyspace.outbox.deliver(steps === undefined ? steps : whole("the number of steps", steps));
   }
 
-  /** Answers the requests to an endpoint. After 401, 408, 429 or 5xx, the next `deliver` retries. */
+  /** Answers the requests to an endpoint. Where a node would retry, the next `deliver` does. */
   onHttp(endpoint: string, mock: HttpMock): void {
     this.keyspace.outbox.endpoints.set(endpoint, mock);
   }
@@ -117,7 +117,7 @@ class TestObjects<T> {
     return this.keyspace.outbox.deadLetters();
   }
 
-  /** Has the next `deliver` send the dead letters again, or run their callbacks if those failed. */
+  /** Has the next `deliver` send the refused dead letters again, or run their callbacks if those failed. */
   retryDeadLetters(): void {
     this.keyspace.outbox.retryDeadLetters();
   }

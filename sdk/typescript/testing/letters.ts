@@ -19,11 +19,10 @@ export interface Letter {
   request: { method: string; path: string; headers: Pairs; body: string } | null;
 }
 
+export type Response = [status: number, headers: Pairs, body: string];
+
 export type Ending =
-  | { done: string }
-  | { refused: [code: number, message: string] }
-  | { unknown: string }
-  | { response: [status: number, headers: Pairs, body: string] };
+  { done: string } | { refused: [code: number, message: string] } | { unknown: string } | { response: Response };
 
 const bytesOf = (digits: string): Uint8Array => new Uint8Array(Buffer.from(digits, "hex"));
 export const textOf = (digits: string): string => Buffer.from(digits, "hex").toString();
@@ -49,7 +48,7 @@ export function shown({ to, key, payload, from, request }: Letter): SentMessage 
   }
 }
 
-export async function askEndpoint(mock: HttpMock, request: NonNullable<Letter["request"]>): Promise<Ending> {
+export async function askEndpoint(mock: HttpMock, request: NonNullable<Letter["request"]>): Promise<Response> {
   const answer = await mock(requestOf(request));
   const { status, headers = {}, body = "" } = { ...answer };
   if (!Number.isInteger(status) || status < 200 || status > 599)
@@ -59,7 +58,7 @@ export async function askEndpoint(mock: HttpMock, request: NonNullable<Letter["r
   const isJson = typeof body !== "string" && !(body instanceof Uint8Array);
   const all = new Map(isJson ? [["content-type", "application/json"]] : []);
   for (const [name, value] of Object.entries(headers)) all.set(name.toLowerCase(), value);
-  return { response: [status, [...all], hex(isJson ? JSON.stringify(body) : body)] };
+  return [status, [...all], hex(isJson ? JSON.stringify(body) : body)];
 }
 
 export async function askKeyspace(mock: KeyspaceMock, letter: Letter): Promise<Ending> {
@@ -79,7 +78,6 @@ export function errorOf(ending: Ending): string | undefined {
   return "response" in ending && ending.response[0] >= 300 ? `the endpoint answered ${ending.response[0]}` : undefined;
 }
 
-/** As `Response::is_retried` in the Rust SDK. */
-export function isRetried(ending: Ending): boolean {
-  return "response" in ending && (ending.response[0] >= 500 || [401, 408, 429].includes(ending.response[0]));
+export function isUnknown(ending: Ending): boolean {
+  return "unknown" in ending || ("response" in ending && Math.floor(ending.response[0] / 100) === 3);
 }

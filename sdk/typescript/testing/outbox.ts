@@ -1,20 +1,19 @@
 /** A keyspace's waiting messages and dead letters, and the courier that a node would run for them. */
 
+import { Attempts } from "./attempts.js";
 import type { Keyspace } from "./keyspace.js";
-import { type Ending, type Letter, askEndpoint, errorOf, isRetried, shown, textOf } from "./letters.js";
+import { type Ending, type Letter, askEndpoint, errorOf, isUnknown, shown, textOf } from "./letters.js";
 import type { HttpMock, SentMessage } from "./types.js";
 
 /** Ends an exchange that never stops. */
 const MAX_STEPS = 10_000;
 const MAX_KEPT = 100_000;
-/** A node retries a request for this long. */
-const RETRY_MS = 24 * 3_600_000;
 
 interface Entry {
   letter: Letter;
-  /** Set once only its callback is left. */
+  /** Set once it has an outcome. */
   ending?: Ending;
-  firstAttemptMs?: number;
+  attempts?: Attempts;
   error?: string;
 }
 
@@ -45,8 +44,12 @@ export class Outbox {
   }
 
   retryDeadLetters(): void {
-    for (const { letter, ending } of this.dead.splice(0))
-      this.entries.add(ending && letter.token ? { letter, ending } : { letter });
+    for (const entry of this.dead.splice(0)) {
+      const { letter, ending } = entry;
+      if (ending && letter.token) this.entries.add({ letter, ending });
+      else if (ending && isUnknown(ending)) this.dead.push(entry);
+      else this.entries.add({ letter });
+    }
   }
 
   drop(): void {
@@ -83,6 +86,7 @@ export class Outbox {
       entry.error = ending;
       return false;
     }
+    entry.ending = ending;
     if (letter.token) this.entries.add({ letter, ending });
     this.end(entry, letter.token ? undefined : errorOf(ending));
     return true;
@@ -96,11 +100,8 @@ export class Outbox {
     if (!request) return this.keyspaces.get(to)?.(letter) ?? this.unmocked(`onKeyspace("${to}", …)`);
     const mock = this.endpoints.get(to);
     if (!mock) return this.unmocked(`onHttp("${to}", …)`);
-    const ending = await askEndpoint(mock, request);
-    if (!isRetried(ending)) return ending;
     const { timeMs } = this.keyspace;
-    const error = String(errorOf(ending));
-    return timeMs - (entry.firstAttemptMs ??= timeMs) < RETRY_MS ? error : { unknown: `${error} for 24 hours` };
+    return (entry.attempts ??= new Attempts(timeMs)).judge(await askEndpoint(mock, request), timeMs);
   }
 
   private unmocked(remedy: string): string {

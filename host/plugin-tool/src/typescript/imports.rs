@@ -12,11 +12,12 @@ use wasmparser::{FunctionBody, ImportSectionReader, Operator, Parser, Payload, R
 const FILLER: &str = "config";
 
 /// The builder's name of a feature, an import that only it needs, that import's parameters, and its result
-/// in a plugin without the feature. A delayed message from another version gets "invalid name", and waits.
+/// in a plugin without the feature.
+/// A delayed message from another version gets a status that no node gives, and waits.
 const OPTIONAL: [(&str, &str, usize, Instruction<'static>); 3] = [
     ("caller", "caller", 2, Instruction::I64Const(-1)),
     ("messages", "origin", 2, Instruction::I64Const(-1)),
-    ("messages", "send", 11, Instruction::I32Const(3)),
+    ("messages", "send", 11, Instruction::I32Const(5)),
 ];
 
 /// The code that replaces a call, by the function's index.

@@ -81,6 +81,26 @@ test("a message waits for its time and for its destination", async () => {
   assert.equal(await probes.at("a").noted(), "404 gone,/a,unknown");
 });
 
+test("a 4xx is no refusal while another attempt may have had an effect", async () => {
+  const cases = { "500 400": "unknown", "503 400": "refused 400", "500 402": "refused 402", "409 200": "done 200" };
+  for (const [statuses, expected] of Object.entries(cases)) {
+    const probes = await after("json");
+    for (const status of statuses.split(" ").map(Number)) {
+      probes.onHttp("api", () => ({ status }));
+      await probes.deliver();
+    }
+    assert.equal(await probes.at("a").noted(), expected);
+  }
+});
+
+test("a dead letter that may have had an effect is not sent again", async () => {
+  const probes = await after("dead");
+  probes.dropMessages();
+  await probes.deliver();
+  probes.retryDeadLetters();
+  assert.deepEqual([probes.outbox().length, probes.deadLetters().length], [0, 1]);
+});
+
 test("a deletion cancels callbacks and delayed messages", async () => {
   const probes = await after("dates", "later");
   assert.equal((await probes.state("a"))?.callbacks?.length, 1);

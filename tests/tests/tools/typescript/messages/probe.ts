@@ -13,8 +13,12 @@ import {
 
 class Closed extends Conflict {}
 
-export class Desk {
+interface Stamping {
   /** @message */
+  stamp(cx: Cx<number>, time: Date): Date;
+}
+
+export class Desk implements Stamping {
   stamp(cx: Cx<number>, time: Date, days: Int = 1): Date {
     if (days === 0) throw new Closed("not today");
     if (days < 0) throw new RangeError("backwards");
