@@ -16,7 +16,7 @@ pub(super) async fn run(
     let mut selection = if id.is_empty() { "all".to_owned() } else { format!("message {id:.32}") };
     for (name, value) in [("state", state), ("to", destination)] {
         if !value.is_empty() {
-            selection += &format!(", {name} {value:.64}");
+            selection += &format!(", {name} {value:.80}");
         }
     }
     if *force {

@@ -26,9 +26,12 @@ pub struct MessageSelection {
     /// Only waiting messages.
     #[arg(long)]
     pub waiting: bool,
-    /// Only those to this keyspace or endpoint.
+    /// Only those to this keyspace.
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub to: Option<String>,
+    /// Only those to this endpoint.
+    #[arg(long, value_name = "NAME", conflicts_with = "to", value_parser = NonEmptyStringValueParser::new())]
+    pub endpoint: Option<String>,
 }
 
 #[derive(Debug, Args)]

@@ -51,7 +51,17 @@ impl<W: Write> Session<'_, W> {
         if FeatureLevel::from_wire(level) < FeatureLevel::APPLICATIONS {
             return Ok(Vec::new());
         }
-        Ok(self.builder.clone().connect().await?.backlogs().await?.keyspaces)
+        let totals = self.builder.clone().connect().await?.backlogs().await?;
+        let mut silent = totals.missing_nodes;
+        silent
+            .retain(|node| cluster.shards.iter().any(|shard| shard.leader.as_ref() == Some(node)));
+        if !silent.is_empty() {
+            self.warn(&format!(
+                "the outboxes of the shards led by {} are not shown",
+                silent.join(", ")
+            ));
+        }
+        Ok(totals.keyspaces)
     }
 
     pub(super) async fn shard(self, command: ShardCommand) -> Result<(), Failure> {

@@ -17,6 +17,11 @@ impl<W: Write> Session<'_, W> {
     pub(super) async fn outbox(self, command: OutboxCommand) -> Result<(), Failure> {
         let client = self.builder.clone().connect().await?;
         let mut request = request_of(&command);
+        if matches!(command, OutboxCommand::Drop(_)) && !request.all {
+            // The state tells a waiting message from the dead letter that its drop leaves.
+            let found = client.outbox(request.clone()).await?.messages.pop();
+            request.state = found.map_or(request.state, |message| message.state);
+        }
         let (mut waiting, mut dead, mut skipped, mut skip_reason) = (0, 0, 0, String::new());
         let result = loop {
             let asked = request.clone();
@@ -74,7 +79,11 @@ fn request_of(command: &OutboxCommand) -> OutboxRequest {
         }
     };
     request.force = matches!(command, OutboxCommand::Retry { force: true, .. });
-    request.destination = selection.to.clone().unwrap_or_default();
+    request.destination = match (&selection.to, &selection.endpoint) {
+        (Some(name), _) => format!("keyspace:{name}"),
+        (_, Some(name)) => format!("endpoint:{name}"),
+        _ => String::new(),
+    };
     if selection.dead || selection.waiting {
         request.state = if selection.dead { "dead" } else { "waiting" }.to_owned();
     }

@@ -40,7 +40,7 @@ pub(super) fn add_to(routes: Routes) -> Routes {
 struct MessageSelection {
     /// `waiting` or `dead`. By default a list has both, and a change covers dead letters.
     state: Option<String>,
-    /// Only the messages to this keyspace or endpoint.
+    /// Only the messages to `keyspace:NAME` or `endpoint:NAME`.
     destination: Option<String>,
     /// A change requires this.
     all: Option<bool>,
@@ -75,7 +75,7 @@ struct Force {
 #[derive(Deserialize, utoipa::IntoParams)]
 #[into_params(parameter_in = Query)]
 struct InState {
-    /// Only if it is `waiting`, or `dead`. A dropped message can become a dead letter of the same id.
+    /// Only if it is `waiting`, or `dead`. A dead letter with an unknown outcome requires it.
     state: Option<String>,
 }
 

@@ -38,7 +38,7 @@ pub(super) fn search_of(
         takes_waiting: state == WAITING || takes_both,
         destination: asked.destination.clone(),
         limit: if asked.limit == 0 { PAGE_MESSAGES } else { asked.limit },
-        hurries: action == OutboxAction::Retry,
+        hurries: action == OutboxAction::Retry && state != DEAD,
     };
     if id.is_empty() {
         return Ok(search);
@@ -61,6 +61,10 @@ fn check(action: OutboxAction, asked: &OutboxRequest) -> Result<(), ServiceError
     }
     if !["", WAITING, DEAD].contains(&state.as_str()) {
         Err(invalid("state", "waiting or dead"))
+    } else if !destination.is_empty()
+        && !matches!(destination.split_once(':'), Some(("keyspace" | "endpoint", _)))
+    {
+        Err(invalid("destination", "keyspace:NAME or endpoint:NAME"))
     } else if *limit > PAGE_MESSAGES {
         Err(invalid("limit", &format!("at most {PAGE_MESSAGES}")))
     } else if action != OutboxAction::List && *all != id.is_empty() {

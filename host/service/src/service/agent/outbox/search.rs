@@ -12,7 +12,7 @@ use raft_kv_topology::mail::{
 };
 use raft_lite::{GroupId, RequestError};
 
-use super::{NodeAgent, PAGE_BYTES, unavailable, view};
+use super::{NodeAgent, PAGE_BYTES, WAITING, unavailable, view};
 use crate::{
     machine::ShardReader,
     service::{CallOptions, Consistency, RequestRouter},
@@ -56,12 +56,12 @@ pub(super) struct Search {
     pub(super) takes_dead: bool,
     #[prost(bool, tag = "5")]
     pub(super) takes_waiting: bool,
-    /// Empty for any.
+    /// `KIND:NAME`, or empty for any.
     #[prost(string, tag = "6")]
     pub(super) destination: String,
     #[prost(uint32, tag = "7")]
     pub(super) limit: u32,
-    /// Whether the shard's back-offs end afterwards.
+    /// Whether the shard's back-offs end: once in a pass over all slots, or if the one letter waits.
     #[prost(bool, tag = "8")]
     pub(super) hurries: bool,
 }
@@ -84,6 +84,8 @@ pub(super) struct Item {
     /// Names the letter. The caller sets its action.
     #[prost(message, required, tag = "3")]
     pub(super) mend: Mend,
+    #[prost(bool, tag = "4")]
+    pub(super) has_callback: bool,
 }
 
 impl NodeAgent {
@@ -99,6 +101,10 @@ impl NodeAgent {
         let (route, hurries) = (self.routing.route_of(group)?, search.hurries);
         let reader = self.router.reader(&route, Consistency::Linearizable, CallOptions::default());
         let reader = reader.await.map_err(unavailable)?;
+        let slot = Slot(reader.shard().keyspace.first.0.saturating_add(search.from.slot));
+        let enters_shard = search.from.last.is_none()
+            && reader.shard().slots.iter().flat_map(|range| range.slots()).next() == Some(slot);
+        let is_by_id = search.number.is_some();
         let table = self.routing.table();
         let scan = Scan {
             router: Arc::clone(&self.router),
@@ -112,7 +118,9 @@ impl NodeAgent {
         };
         let found = self.admission.run_long_for(reader.tenant(), move || scan.run(&reader));
         let found = found.await.map_err(unavailable)??;
-        if hurries {
+        let waits = found.items.iter().any(|item| item.message.state == WAITING);
+        let is_due = if is_by_id { waits } else { enters_shard };
+        if hurries && is_due {
             self.router.couriers().hurry(group);
         }
         Ok(found.encode_to_vec().into())
@@ -213,7 +221,8 @@ impl Scan {
             }
             (message, letter)
         };
-        let is_wanted = destination.is_empty() || *destination == message.destination;
+        let is_wanted = destination.is_empty()
+            || destination.split_once(':') == Some((&*message.kind, &*message.destination));
         if is_wanted && Some(letter.number) <= from.last {
             message.id = format!("{}-{}", from.slot, letter.number);
             message.age_ms = self.now_ms.saturating_sub(letter.sent_ms);
@@ -222,6 +231,7 @@ impl Scan {
                 message,
                 slot: slot.0,
                 mend: Mend::of(&letter, MendAction::Retry),
+                has_callback: !letter.token.is_empty(),
             });
         }
         Ok(ControlFlow::Continue(()))
