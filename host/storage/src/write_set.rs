@@ -53,6 +53,8 @@ impl WriteSet {
         // RocksDB bounds the tombstones that a hasty scan passes, and can count only its own.
         if keys::is_data(key) {
             self.batch.bypass();
+        }
+        if keys::is_data(key) || keys::is_mail(key) {
             self.deletes.get_or_insert_default().add_key(key);
         }
         self.push(key, None);

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use prost::Message;
 
 pub use channel::{Channel, Window};
-pub use keys::{DEAD_LETTERS, HEAD_KEY, OUTBOX, dead_key, letter_key, split_letter_key};
+pub use keys::{DEAD_LETTERS, HEAD_KEY, OUTBOX, dead_key, is_mark, letter_key, split_letter_key};
 pub use orders::{
     Deliver, Final, Hold, MAIL_PROTOCOL, Mend, MendAction, Order, Receipt, Settle, Settlement,
     Terms,
@@ -36,6 +36,8 @@ pub const WINDOW: usize = 256;
 pub const MAX_ANSWER_BYTES: usize = 16 << 10;
 /// The destinations besides its own keyspace for which a slot may have messages waiting.
 pub const MAX_DESTINATIONS: usize = 16;
+/// Couriers pace the letters with more hops, so that an endless exchange is only slow.
+pub const FREE_HOPS: u32 = 16;
 /// The channels from a slot to another keyspace, whose number of slots the sender does not know.
 pub const FOREIGN_BUCKETS: u32 = 256;
 
@@ -97,7 +99,7 @@ impl Failure {
         let is_misfit = match code {
             1_000_001..=1_000_007 => true,
             1_000_400..=1_000_599 => {
-                matches!(name, Some("unknown_method" | "invalid_argument"))
+                matches!(name, Some("unknown_method" | "unknown_type" | "invalid_argument"))
             }
             _ => false,
         };

@@ -119,6 +119,8 @@ fn scripted(elsewhere: String) -> MockEndpoint {
         }
         let body = if request.path.contains("large") { "x".repeat(300_000) } else { "fine".into() };
         let response = Response::new(step.parse().ok()?).with_header("location", &elsewhere);
+        let response = response
+            .with_header("idempotent-replayed", request.path.contains("replayed").to_string());
         Some(
             response.with_header("set-cookie", SECRET).with_header("x-key", SECRET).with_body(body),
         )
@@ -135,7 +137,7 @@ async fn each_request_stays_at_its_endpoint_and_each_answer_has_its_outcome() {
     let (file, names) = (file.replacen("127.0.0.1", "api.test", 1), Resolver::create());
     names.set("api.test", Duration::ZERO, &["127.0.0.1"]);
     let options = names.node().env("http_proxy", other.url()).env("ALL_PROXY", other.url());
-    let site = Site::start(options.env("NO_PROXY", "").env("no_proxy", ""), &file).await;
+    let mut site = Site::start(options.env("NO_PROXY", "").env("no_proxy", ""), &file).await;
     let shop = site.tenant("shop", &["api", "hasty"]).await;
     let away = ["http://", "//", "@"]
         .map(|start| format!("GET {}", other.url().replace("http://", start)));
@@ -151,6 +153,11 @@ async fn each_request_stays_at_its_endpoint_and_each_answer_has_its_outcome() {
         ("api", "POST /?408,429,200", "\n", "done", ""),
         ("api", "POST /?423,hang-up,200", "\n", "done", ""),
         ("api", "POST /?409,200", "\n", "done", ""),
+        ("api", "POST /?hang-up,404", "\n", "unknown", "status 404"),
+        ("api", "POST /?504,403", "\n", "unknown", "status 403"),
+        ("api", "POST /?503,403", "\n", "refused 403", ""),
+        ("api", "POST /?hang-up,402", "\n", "refused 402", ""),
+        ("api", "POST /replayed?hang-up,409", "\n", "refused 409", ""),
         ("hasty", "POST /?409", "\n", "refused 409", ""),
         ("hasty", "POST /?silence,silence,409,200", "\n", "done", ""),
         ("api", "GET /a/../../b", "\n", invalid, "segment"),
@@ -184,7 +191,17 @@ async fn each_request_stays_at_its_endpoint_and_each_answer_has_its_outcome() {
     assert_eq!(Vec::from_iter(custom.map(|(_, value)| value)), [SECRET, "3"]);
     assert_eq!(other.requests(), []);
     let labels = ["endpoint=\"api\"", "result=\"retry\""];
-    assert_eq!(Metrics::of(&site.node).sum("raftkv_endpoint_attempts_total", &labels), 7.0);
+    assert_eq!(Metrics::of(&site.node).sum("raftkv_endpoint_attempts_total", &labels), 12.0);
+
+    // A new leader doubts the calls of its predecessor, and only those.
+    let (inherited, own) = ("POST /?silence,404", "POST /?404");
+    shop.send("api", inherited, "\n").await;
+    wait_for("the attempt", PATIENCE, || (mock.requests().len() > requests.len()).then_some(()));
+    site.node.kill();
+    site.node.restart();
+    assert!(shop.outcome(inherited).await.starts_with("unknown"));
+    shop.send("api", own, "\n").await;
+    assert!(shop.outcome(own).await.starts_with("refused 404"));
 }
 
 #[tokio::test]
@@ -251,8 +268,8 @@ fn a_faulty_file_is_refused_with_its_line_and_without_its_secrets() {
 
 #[tokio::test]
 async fn calls_are_bounded_and_a_second_keyspace_does_not_wait_for_the_backlog_of_the_first() {
-    // The bound of an endpoint, and that of the node.
-    for (concurrency, second_endpoint) in [(2, "api"), (256, "mail")] {
+    // The bound of an endpoint, and that of the node without its reserve.
+    for (concurrency, second_endpoint) in [(2, "api"), (224, "mail")] {
         let (release, released) = mpsc::channel::<()>();
         let released = Mutex::new(released);
         let mock = MockEndpoint::start(move |request| {
@@ -285,7 +302,9 @@ async fn calls_are_bounded_and_a_second_keyspace_does_not_wait_for_the_backlog_o
                 .then_some(())
         });
         let is_served = (1..50).any(|freed| {
-            release.send(()).unwrap();
+            if second_endpoint == "api" {
+                release.send(()).unwrap();
+            }
             let all = arrived(concurrency + freed);
             assert_eq!(all.len(), concurrency + freed);
             all.last().unwrap().path.ends_with("quiet")

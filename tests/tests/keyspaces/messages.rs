@@ -93,6 +93,7 @@ async fn a_full_outbox_stops_only_its_destination_and_drains_in_order_through_ne
     for place in 0..3 {
         cluster.kill(place);
         cluster.restart(place);
+        cluster.wait_until_ready();
     }
     let answers = String::from_iter(expected.chars().flat_map(|letter| ['0', letter]));
     await_text(cluster.node(0), "default", "far", &format!("0near{answers}"));
@@ -134,4 +135,32 @@ fn messages_that_multiply_stop_at_the_quota_and_other_keyspaces_go_on() {
     await_text(&node, "default", "t", "");
     run(&node, "keyspace quota default --max-bytes 0");
     await_text(&node, "other", "default", "0in");
+}
+
+#[test]
+fn an_outbox_that_fills_its_keyspace_drains() {
+    let node = options().start();
+    // Two versions hold the messages back. The last one stores none of their long answers.
+    let versions = [
+        ("1.1.0", "(then unreachable)"),
+        ("1.2.0", "(then (call $respond (i32.const 0) (i32.const 16000)) (return))"),
+    ];
+    for (version, handler) in versions {
+        let text = POSTMAN.replace("1.0.0", version).replace("(then unreachable)", handler);
+        let file = node.folder().join("later.wasm");
+        std::fs::write(&file, wat::parse_str(text).unwrap()).unwrap();
+        run(&node, &format!("plugin upload {}", file.display()));
+    }
+    run(&node, "plugin activate postman 1.1.0 --shards shard_0");
+    (0..400).for_each(|key| assert_eq!(apply(&node, &key.to_string(), ">01?"), "0"));
+    run(&node, "keyspace quota default --max-bytes 1KiB");
+    let is_full = || {
+        send(&node, &format!("POST /apply/big-{}", rand::random::<u64>()), &[], "+".repeat(20_000))
+            .status
+            == 507
+    };
+    wait_for("the quota", PATIENCE, || is_full().then_some(()));
+    run(&node, "plugin activate postman 1.2.0");
+    await_gauges(&node, 0.0, 0.0);
+    await_text(&node, "default", "399", "0tno\0");
 }

@@ -131,15 +131,18 @@ async fn messages_are_listed_retried_and_dropped_through_any_node() {
             ("outbox drop --all --to far", 0, "add --waiting"),
             ("outbox drop --all --waiting", 0, "1 waiting message dropped"),
             (&format!("DELETE /outbox/{far}?state=waiting"), 404, "no waiting message"),
+            (&format!("DELETE /outbox/{far}"), 409, "set `state` to dead"),
+            ("outbox drop --all --endpoint far", 0, "0 dead letters"),
             ("outbox retry --all --to far", 0, "skipped 1"),
             (&format!("POST /outbox/{far}/retry"), 409, "force"),
             (&format!("outbox retry {far} --force"), 0, "1 dead letter retried"),
             (&format!("POST /outbox/{far}/retry?force=true"), 404, "there is no message"),
             (r#"POST /outbox/drop {"all":true,"state":"waiting"}"#, 200, r#""destination":"far""#),
-            ("outbox drop --all --to far", 0, "1 dead letter dropped"),
             ("keyspace grant default --endpoint bank", 0, ""),
         ],
     );
+    let dropped = id_of(&listed(node, "list --to far", 1)[0]);
+    check(node, &[(&format!("outbox drop {dropped}"), 0, "1 dead letter dropped")]);
     wait_for_status(node, "endpoint bank is missing on node1, node2, node3");
     let audit = format!("message {far}, forced; count 1");
     wait_for("the audit line", WITHIN, || {
@@ -198,7 +201,9 @@ async fn a_refused_call_shows_its_status_and_bad_selections_change_nothing() {
             (r#"POST /outbox/drop {"all":true,"destination":""}"#, 400, "empty"),
             (r#"POST /outbox/drop {"all":true,"to":"x"}"#, 400, "unknown field"),
             ("GET /outbox", 200, r#""sender_base64":"/w==""#),
-            ("outbox list", 0, "far (endpoint)  /pay  POST"),
+            ("GET /outbox?destination=far", 400, "endpoint:NAME"),
+            ("outbox drop --all --to far", 0, "0 dead letters"),
+            ("outbox list --endpoint far", 0, "far (endpoint)  /pay  POST"),
         ],
     );
     let mut forced = OutboxRequest::default();

@@ -207,7 +207,8 @@ impl Machine {
         if !sessions.is_empty() {
             shard.sessions.lock().keep(sessions);
         }
-        *shard.applied.lock() = state;
+        let before = std::mem::replace(&mut *shard.applied.lock(), state);
+        shard.mailbox.note_applied(&before, &state);
         shard.signal.note(&progress.written, shard.record.shown_index(state.applied.index));
         if let Some(letters) = progress.letters {
             shard.mailbox.note(letters);

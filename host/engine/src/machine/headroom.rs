@@ -168,6 +168,13 @@ impl ShardReader {
 }
 
 impl Shard {
+    /// Enters the growth by an order of messages, if the shard is short of room.
+    pub(super) fn note_order(&self, growth_bytes: i64) {
+        if let Some(headroom) = self.headroom.lock().as_mut() {
+            headroom.ledger.note_wake(growth_bytes);
+        }
+    }
+
     fn note_admitted(&self, admitted: Vec<(u64, Tried)>) {
         if admitted.is_empty() {
             return;

@@ -6,7 +6,7 @@
 mod mailbox;
 mod reading;
 
-use std::{any::Any, error::Error, slice, time::Instant};
+use std::{any::Any, error::Error, mem, slice, time::Instant};
 
 use bytes::Bytes;
 use prost::Message;
@@ -18,6 +18,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{
     Machine, OverlayStorage, Shard, ShardPlugin,
     admission::{Batch, call},
+    applying::scheduling_fuel,
     sessions::Admission,
 };
 use crate::{
@@ -110,6 +111,7 @@ impl Machine {
             events,
             overlay: Some(overlay),
             slot: Slot(0),
+            was_held: false,
             calls: 0,
             bytes: 0,
             cost: 0,
@@ -139,6 +141,8 @@ struct EntryHost<'a> {
     events: &'a mut Events,
     overlay: Option<Box<OverlayStorage>>,
     slot: Slot,
+    /// Whether the next call repeats one that was held.
+    was_held: bool,
     calls: usize,
     bytes: usize,
     /// See [`MAX_ENTRY_COST`]. Unlike `fuel`, it is the same on all replicas.
@@ -148,7 +152,12 @@ struct EntryHost<'a> {
 
 impl EntryHost<'_> {
     fn apply(&mut self, admitted: &Admitted, hash: &mut u64) -> Result<Receipt, Box<dyn Error>> {
-        let fuel_before = self.fuel;
+        let (fuel_before, scanned) = (self.fuel, self.overlay().busy_scan_time());
+        self.was_held = match &admitted.order {
+            Order::Deliver(deliver) => deliver.was_held,
+            Order::Settle(settle) => settle.was_held,
+            _ => false,
+        };
         self.slot = admitted.slot;
         if admitted.measures {
             self.overlay().measure(|_| false);
@@ -159,9 +168,12 @@ impl EntryHost<'_> {
         let agreed = receipt.encode_to_vec();
         self.bytes += agreed.len();
         *hash = xxh3_64_with_seed(&agreed, *hash);
-        receipt.fuel = self.fuel - fuel_before;
+        let scanned = self.overlay().busy_scan_time().saturating_sub(scanned);
+        receipt.fuel = scheduling_fuel(self.fuel - fuel_before, scanned);
+        self.fuel = fuel_before + receipt.fuel;
         let changes = self.overlay().take_changes();
         receipt.growth_bytes = changes.iter().map(|changes| changes.growth_bytes).sum();
+        self.shard.note_order(receipt.growth_bytes);
         Ok(receipt)
     }
 
@@ -240,7 +252,11 @@ impl Host for EntryHost<'_> {
         outcome.events.iter().for_each(|event| self.events.push(event));
         let result = outcome.results.pop().expect("a job runs its first call");
         meter.count_commands(slice::from_ref(&result), outcome.fuel, started.elapsed());
-        tally.lock().count(slice::from_ref(&result));
+        // The retries of one refused letter would look like a regression.
+        let is_refused = result.as_ref().is_err_and(|it| it.kind == FailureKind::Failed);
+        if !(mem::take(&mut self.was_held) && is_refused) {
+            tally.lock().count(slice::from_ref(&result));
+        }
         Ok(result.map_err(|failure| match failure.kind {
             FailureKind::Failed => Failure::refusal(failure.code, failure.message),
             _ => Failure::fault(&failure.to_string()),

@@ -8,6 +8,7 @@ mod flight;
 mod plan;
 mod proposing;
 mod shard;
+mod shares;
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -29,8 +30,9 @@ use crate::{
     storage::Slot,
 };
 use shard::{Courier, Desk};
+use shares::Shares;
 
-/// The letters that a node has under way to shards.
+/// The letters that a node has under way to shards, and again the long answers that it keeps for a retry.
 const MEMORY_BYTES: usize = 32 << 20;
 /// The threads that read outboxes at once.
 const READERS: usize = 4;
@@ -40,11 +42,14 @@ pub struct Couriers {
     raft: Arc<MultiRaft>,
     machine: Arc<Machine>,
     desks: Mutex<BTreeMap<GroupId, Arc<Desk>>>,
-    memory: Semaphore,
+    memory: Arc<Semaphore>,
+    /// A keyspace gets a quarter of `memory`, so that its unavailable shards stall no other.
+    memory_shares: Shares<KeyspaceId>,
+    answers: Arc<Semaphore>,
     readers: Semaphore,
     budget: WakeBudget,
     credits: proposing::Credits,
-    places: calls::Places,
+    places: Shares<(KeyspaceId, String)>,
 }
 
 /// Why a message waits.
@@ -96,11 +101,13 @@ impl Couriers {
             raft: Arc::clone(&node.raft),
             machine: Arc::clone(&node.machine),
             desks: Mutex::default(),
-            memory: Semaphore::new(MEMORY_BYTES),
+            memory: Arc::new(Semaphore::new(MEMORY_BYTES)),
+            memory_shares: Shares::new(MEMORY_BYTES / 4),
+            answers: Arc::new(Semaphore::new(MEMORY_BYTES)),
             readers: Semaphore::new(READERS),
             budget: WakeBudget::default(),
             credits: proposing::Credits::default(),
-            places: calls::Places::default(),
+            places: Shares::new(calls::PLACES),
         }
     }
 

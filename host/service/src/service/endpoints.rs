@@ -2,12 +2,11 @@
 //!
 //! A [`Turn`] makes one attempt. Grants, back-off and the outcome's delivery are the courier's.
 //!
-//! *Architecture invariant:* no error, outcome, metric or log line of the node has an endpoint's
-//! headers or the path of its URL.
+//! *Architecture invariant:* no error, metric or log line of the node has an endpoint's headers.
 
 mod answer;
-mod conflicts;
 mod counters;
+mod doubts;
 mod endpoint;
 mod places;
 
@@ -18,18 +17,20 @@ use raft_kv_sdk::http::Request;
 use raft_kv_topology::mail::{Letter, Outcome};
 
 use super::KeyspaceId;
-use conflicts::Unanswered;
+use doubts::Doubts;
 pub use endpoint::Endpoint;
 use places::{Place, Places};
 
 /// The most calls that a node makes at once.
 const MAX_CALLS: usize = 256;
+/// Of those, the ones that a keyspace with a hanging endpoint leaves to others.
+const RESERVED_CALLS: usize = 32;
 
 /// A node's endpoints. By default it has none.
 pub struct Endpoints {
     by_name: Mutex<BTreeMap<String, Entry>>,
     places: Arc<Places>,
-    unanswered: Arc<Unanswered>,
+    doubts: Arc<Doubts>,
 }
 
 #[derive(Clone)]
@@ -42,9 +43,8 @@ struct Entry {
 impl Default for Endpoints {
     fn default() -> Self {
         counters::register();
-        let places = Arc::new(Places::default());
-        places.resize(MAX_CALLS);
-        Self { by_name: Mutex::default(), places, unanswered: Arc::default() }
+        let places = Arc::new(Places::with_reserve(MAX_CALLS, RESERVED_CALLS));
+        Self { by_name: Mutex::default(), places, doubts: Arc::default() }
     }
 }
 
@@ -79,8 +79,8 @@ impl Endpoints {
         let at_node = Arc::clone(&self.places).take(keyspace).await;
         // A reload may have changed or removed it meanwhile.
         let endpoint = self.entry(name)?.endpoint;
-        let unanswered = Arc::clone(&self.unanswered);
-        Ok(Turn { endpoint, unanswered, _places: [at_node, at_endpoint] })
+        let doubts = Arc::clone(&self.doubts);
+        Ok(Turn { endpoint, doubts, _places: [at_node, at_endpoint] })
     }
 
     fn entry(&self, name: &str) -> Result<Entry, String> {
@@ -97,24 +97,30 @@ impl Endpoints {
 /// The right to one attempt.
 pub(crate) struct Turn {
     endpoint: Arc<Endpoint>,
-    unanswered: Arc<Unanswered>,
+    doubts: Arc<Doubts>,
     _places: [Place; 2],
 }
 
 impl Turn {
-    /// `trying_for` is the time since this leader's first attempt. An error says why the call has
-    /// to be repeated.
+    /// `trying_for` is the time since this leader's first attempt. If the letter `is_inherited`,
+    /// another leader may have made attempts. An error says why the call has to be repeated.
     pub(crate) async fn call(
         self,
         letter: &Letter,
         trying_for: Duration,
+        is_inherited: bool,
     ) -> Result<Outcome, String> {
-        let result = self.attempt(letter, trying_for).await;
+        let result = self.attempt(letter, trying_for, is_inherited).await;
         counters::count(&self.endpoint.name, result.as_ref().ok());
         result.map_err(|what| format!("the endpoint {} {what}", self.endpoint.name))
     }
 
-    async fn attempt(&self, letter: &Letter, trying_for: Duration) -> Result<Outcome, String> {
+    async fn attempt(
+        &self,
+        letter: &Letter,
+        trying_for: Duration,
+        is_inherited: bool,
+    ) -> Result<Outcome, String> {
         let (endpoint, key) = (&*self.endpoint, hex::encode(&letter.idempotency_key));
         let request = Request::decode(&letter.key, &letter.payload);
         let request = match request.and_then(|request| endpoint.request(request, &key)) {
@@ -122,25 +128,25 @@ impl Turn {
             Err(reason) => return Ok(answer::invalid_request(&reason)),
         };
         let client = endpoint.client()?;
+        let mut attempt = self.doubts.begin(&key);
         let answer = async { answer::read(client.execute(request).await?, endpoint).await }.await;
-        let answer = answer.map_err(|error| {
-            if !error.is_connect() {
-                self.unanswered.note(&key);
-            }
-            endpoint.explain(error)
-        })?;
+        attempt.is_conclusive = match &answer {
+            Ok(answer) => !doubts::INCONCLUSIVE.contains(&answer.response.status),
+            Err(error) => error.is_connect(),
+        };
+        drop(attempt);
+        let answer = answer.map_err(|error| endpoint.explain(error))?;
         let status = answer.response.status;
-        if conflicts::OF_GATEWAYS.contains(&status) {
-            self.unanswered.note(&key);
-        }
         if answer.response.is_retried() || endpoint.retry_statuses.contains(&status) {
             let advice = if status == 401 { ": check its headers" } else { "" };
             return Err(format!("answered with status {status}{advice}"));
         }
-        if status == conflicts::STATUS
-            && let Some(result) = self.unanswered.judge(&key, trying_for < 2 * endpoint.timeout)
-        {
-            return result;
+        if (400..500).contains(&status) {
+            let doubt = self.doubts.age(&key).or(is_inherited.then_some(trying_for));
+            let is_early = trying_for < 2 * endpoint.timeout;
+            if let Some(result) = doubts::judge(&answer.response, doubt, is_early) {
+                return result;
+            }
         }
         Ok(answer.into_outcome())
     }

@@ -2,6 +2,8 @@
 
 use std::mem;
 
+use raft_kv_topology::mail::is_mark;
+
 use super::Overlay;
 use crate::keys::{self, DATA_PREFIX_LEN};
 use crate::{Slot, StorageError};
@@ -56,7 +58,10 @@ impl Overlay {
     pub(super) fn measure_command(&mut self) {
         let Some(Measuring { is_timer, changes }) = &mut self.measuring else { return };
         let mut sum = RowChanges::default();
-        let is_counted = |key: &[u8]| keys::is_data(key) || keys::is_mail(key);
+        // A mark grows only until its letters are settled, which must not wait for room.
+        let is_counted = |key: &[u8]| {
+            keys::is_data(key) || (keys::is_mail(key) && !is_mark(&key[DATA_PREFIX_LEN..]))
+        };
         for (stored, write) in self.command.iter().filter(|(key, _)| is_counted(key)) {
             let key = &stored[DATA_PREFIX_LEN..];
             let bytes = |value: Option<&[u8]>| value.map(|value| (key.len() + value.len()) as i64);

@@ -33,7 +33,7 @@ impl Deliver {
             source: source.to_owned(),
             floor: first.number,
             letters: letters.take(WINDOW).map(for_target).collect(),
-            finality: None,
+            ..Deliver::default()
         })
     }
 

@@ -30,6 +30,10 @@ pub fn split_letter_key(key: &[u8]) -> Option<(&[u8], u64)> {
     Some((channel, u64::from_be_bytes(*number)))
 }
 
+pub fn is_mark(key: &[u8]) -> bool {
+    key.starts_with(b"m")
+}
+
 pub(super) fn mark_key(stream: &[u8], channel: &[u8]) -> Vec<u8> {
     [b"m", stream, channel].concat()
 }

@@ -98,6 +98,9 @@ pub struct Deliver {
     pub letters: Vec<Letter>,
     #[prost(message, optional, tag = "6")]
     pub finality: Option<Final>,
+    /// Its first letter was held before, and has been counted for the canary.
+    #[prost(bool, tag = "7")]
+    pub was_held: bool,
 }
 
 /// Ends letters of one channel at their source, in order.
@@ -112,6 +115,9 @@ pub struct Settle {
     pub settlements: Vec<Settlement>,
     #[prost(message, optional, tag = "4")]
     pub finality: Option<Final>,
+    /// Its first letter was held before, and has been counted for the canary.
+    #[prost(bool, tag = "5")]
+    pub was_held: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -5,7 +5,8 @@ use prost::Message;
 use raft_lite::planted;
 
 use super::{
-    FOREIGN_BUCKETS, HEAD_KEY, Head, Lane, Letter, MAX_DESTINATIONS, Rows, Scope, letter_key,
+    FOREIGN_BUCKETS, FREE_HOPS, HEAD_KEY, Head, Lane, Letter, MAX_DESTINATIONS, Rows, Scope,
+    letter_key,
 };
 use crate::slot_of;
 
@@ -55,8 +56,11 @@ pub fn send<R: Rows>(
     let lane = &mut head.lanes[place];
     // Handlers that found each other's outboxes full would lose work that was accepted.
     let is_new_work = letter.hops == 0 || planted("handler finds its outbox full");
-    if is_new_work && (lane.letters >= most_letters || lane.bytes >= most_bytes) {
-        return Ok(Err(NotSent::Full));
+    if lane.letters >= most_letters || lane.bytes >= most_bytes {
+        if is_new_work {
+            return Ok(Err(NotSent::Full));
+        }
+        letter.hops = letter.hops.max(FREE_HOPS + 1);
     }
     lane.letters += 1;
     lane.bytes += letter.size();

@@ -53,7 +53,7 @@ pub struct Letter {
     /// By its shard's time.
     #[prost(uint64, tag = "9")]
     pub sent_ms: u64,
-    /// The handlers and callbacks between it and a client's command or a wake.
+    /// The handlers and callbacks between it and a client's command or a wake; more if it found its lane full.
     #[prost(uint32, tag = "10")]
     pub hops: u32,
     /// 16 bytes in a call to an endpoint.

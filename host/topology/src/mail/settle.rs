@@ -23,7 +23,7 @@ impl Settle {
             stream: first.stream.clone(),
             channel: first.channel().into(),
             settlements: letters.iter().zip(outcomes).map(settlement).collect(),
-            finality: None,
+            ..Settle::default()
         })
     }
 

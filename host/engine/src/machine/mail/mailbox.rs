@@ -5,7 +5,10 @@ use std::{mem, sync::Arc};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::{machine::Shard, storage::Slot};
+use crate::{
+    machine::Shard,
+    storage::{ApplyState, Slot},
+};
 
 /// A subscription ends if it falls this many letters behind.
 const MOST_UNREAD: usize = 100_000;
@@ -19,6 +22,8 @@ pub struct Mailbox {
     /// None without a subscription.
     unread: Mutex<Option<Keys>>,
     changed: Notify,
+    /// The shard's time when the present term began, or else this mailbox. None before its first batch.
+    began_ms: Mutex<Option<u64>>,
 }
 
 impl Mailbox {
@@ -31,6 +36,20 @@ impl Mailbox {
         }
         drop(unread);
         self.notify();
+    }
+
+    /// Takes the states around each stored batch.
+    pub(in crate::machine) fn note_applied(&self, before: &ApplyState, after: &ApplyState) {
+        let mut began_ms = self.began_ms.lock();
+        *began_ms = match before.applied.term == after.applied.term {
+            true => began_ms.or(Some(before.time_ms)),
+            false => Some(after.time_ms),
+        };
+    }
+
+    /// Whether an earlier leader, or that of another shard, may have had a letter of this time.
+    pub fn is_inherited(&self, sent_ms: u64) -> bool {
+        self.began_ms.lock().is_none_or(|began_ms| sent_ms <= began_ms)
     }
 
     /// Ends the present or the next wait in [`Mailbox::changed`].

@@ -96,6 +96,7 @@ impl NodeAgent {
             let mut mends = Vec::new();
             for mut item in found.items {
                 if let Some(mend) = action.on(&item, asked.force) {
+                    check_repeat(mend, asked, &item)?;
                     item.mend.set_action(mend);
                     mends.push(item);
                 } else {
@@ -165,7 +166,10 @@ impl NodeAgent {
             let count = items.len();
             let order = |item: &Item| (Slot(item.slot), Order::Mend(item.mend.clone()));
             let orders: Vec<_> = items.iter().map(order).collect();
-            let receipts = self.router.order_mail(&route, &orders, true).await?;
+            let calls_back = items
+                .iter()
+                .any(|item| item.has_callback && item.mend.action() != MendAction::DropDead);
+            let receipts = self.router.order_mends(&route, &orders, calls_back).await?;
             for (item, receipt) in std::mem::take(&mut items).into_iter().zip(receipts) {
                 let receipt = match receipt {
                     Err(
@@ -193,6 +197,19 @@ impl NodeAgent {
         }
         Ok(())
     }
+}
+
+/// A dropped message can become a dead letter of the same id, which a repeated request must not remove.
+fn check_repeat(mend: MendAction, asked: &OutboxRequest, item: &Item) -> Result<(), ServiceError> {
+    let takes_any_state = !asked.id.is_empty() && asked.state.is_empty();
+    if mend == MendAction::DropDead && takes_any_state && item.message.outcome == "unknown" {
+        let message = format!(
+            "message {} is a dead letter with an unknown outcome: to remove it, set `state` to dead",
+            asked.id
+        );
+        return Err(ServiceError::Conflict { message });
+    }
+    Ok(())
 }
 
 fn unavailable(error: impl std::fmt::Display) -> RequestError {

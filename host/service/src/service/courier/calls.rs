@@ -2,13 +2,11 @@
 //! failing delays no other.
 
 use std::{
-    collections::BTreeMap,
     slice,
-    sync::{Arc, Weak},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
-use parking_lot::Mutex;
 use raft_kv_topology::mail::{Letter, MAX_ANSWER_BYTES, Order, Outcome, Settle, letter_key};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -21,30 +19,15 @@ use super::{
     proposing::{Holds, Passage, Stage},
     shard::Courier,
 };
-use crate::{meta::Grantee, service::KeyspaceId};
+use crate::meta::Grantee;
 
 /// The calls of a keyspace to an endpoint that a node makes or retries. Later ones wait in their outboxes.
-const PLACES: usize = 1024;
+pub(super) const PLACES: usize = 1024;
 const PLACE_PATIENCE: Duration = Duration::from_secs(1);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// A call that fails at this age ends as unknown.
 const GIVE_UP_MS: u64 = 24 * 3600 * 1000;
-
-#[derive(Default)]
-pub(super) struct Places(Mutex<BTreeMap<(KeyspaceId, String), Weak<Semaphore>>>);
-
-impl Places {
-    fn of(&self, keyspace: KeyspaceId, endpoint: &str) -> Arc<Semaphore> {
-        let (mut all, key) = (self.0.lock(), (keyspace, endpoint.to_owned()));
-        all.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            all.retain(|_, places| places.strong_count() > 0);
-            let places = Arc::new(Semaphore::new(PLACES));
-            all.insert(key, Arc::downgrade(&places));
-            places
-        })
-    }
-}
 
 pub(super) struct Call {
     endpoint: String,
@@ -55,6 +38,7 @@ pub(super) struct Call {
     first_tried: Option<Instant>,
     /// Once the endpoint has answered.
     settle: Option<Settle>,
+    memory: Option<OwnedSemaphorePermit>,
     holds: Option<Box<Holds>>,
     _place: Option<OwnedSemaphorePermit>,
 }
@@ -84,7 +68,7 @@ impl Courier {
     async fn take_places(&self, flight: &Flight) -> Result<OwnedSemaphorePermit, String> {
         let name = &flight.to.name;
         self.check_grant(&Grantee::Endpoint(name.clone()), name)?;
-        let places = self.router.couriers().places.of(self.desk.keyspace, name);
+        let places = self.router.couriers().places.of((self.desk.keyspace, name.clone()));
         let Ok(Ok(mut taken)) = timeout(PLACE_PATIENCE, Arc::clone(&places).acquire_owned()).await
         else {
             return Err(format!("{PLACES} earlier calls to endpoint {name} have not ended"));
@@ -120,16 +104,15 @@ impl Courier {
             None => self.ask(call).await.map_err(plain)?,
         };
         let Some(mut settle) = settle else { return Ok(()) };
-        let is_long = settle.settlements.iter().any(|it| it.outcome.data.len() > MAX_ANSWER_BYTES);
-        // A long answer is not kept through a pause, but asked for again under the same key.
-        call.settle = (!is_long).then(|| settle.clone());
-        settle.finality = call.holds.as_ref().and_then(|holds| holds.finality(Stage::Settle));
+        call.keep(settle.clone(), &self.router.couriers().answers);
+        (settle.finality, settle.was_held) = Stage::Settle.terms(call.holds.as_deref());
         let (route, orders) =
             (self.own_route().map_err(plain)?, [(call.id.0, Order::Settle(settle))]);
         let answer = self.propose(&route, &orders, call.passage).await.map_err(plain)?.pop();
         let answer = answer.unwrap_or_else(|| Ok(Default::default()));
         let (receipt, trouble) = Stage::Settle.read(answer, &mut call.holds);
         if receipt.passed > 0 {
+            self.charge(&[call.hops], receipt.fuel);
             return Ok(());
         }
         let held = call.holds.as_deref_mut().map(|holds| (holds, call.number));
@@ -139,13 +122,15 @@ impl Courier {
 
     /// One request. None if the letter is gone.
     async fn ask(&self, call: &mut Call) -> Result<Option<Settle>, String> {
-        self.pace(&[call.hops], 0).await;
+        self.pace(&[call.hops]).await;
         let turn = self.router.endpoints().turn(self.desk.keyspace, &call.endpoint).await?;
         self.check_grant(&Grantee::Endpoint(call.endpoint.clone()), &call.endpoint)?;
         let Some(letter) = self.letter_of(call).await? else { return Ok(None) };
         let trying_for = call.first_tried.get_or_insert_with(Instant::now).elapsed();
         let age_ms = self.router.couriers().raft.unix_ms().saturating_sub(letter.sent_ms);
-        let outcome = match turn.call(&letter, trying_for).await {
+        let shard = self.router.couriers().machine.shard(self.desk.group);
+        let is_inherited = shard.is_none_or(|shard| shard.mailbox().is_inherited(letter.sent_ms));
+        let outcome = match turn.call(&letter, trying_for, is_inherited).await {
             Ok(outcome) => outcome,
             // A call that has only waited, for a grant or in a backup, still gets some attempts.
             Err(error) if age_ms < GIVE_UP_MS || trying_for < 10 * LONGEST_PAUSE => {
@@ -169,15 +154,29 @@ impl Courier {
 }
 
 impl Call {
+    /// Keeps the outcome for a retry. A long answer loses its body if the node has no memory for it.
+    fn keep(&mut self, mut settle: Settle, memory: &Arc<Semaphore>) {
+        let outcome = &mut settle.settlements[0].outcome;
+        if outcome.data.len() > MAX_ANSWER_BYTES && self.memory.is_none() {
+            match Arc::clone(memory).try_acquire_many_owned(outcome.data.len() as u32) {
+                Ok(permit) => self.memory = Some(permit),
+                Err(_) if outcome.is_done() => *outcome = Outcome::answer_not_kept(),
+                Err(_) => outcome.data = outcome.data[..MAX_ANSWER_BYTES].to_vec().into(),
+            }
+        }
+        self.settle = Some(settle);
+    }
+
     fn of(id: ChannelId, letter: &Letter, place: Option<OwnedSemaphorePermit>) -> Self {
         Call {
             endpoint: letter.to.name.clone(),
             id,
             number: letter.number,
             hops: letter.hops,
-            passage: if letter.token.is_empty() { Passage::Shrinks } else { Passage::Own },
+            passage: if letter.token.is_empty() { Passage::Free } else { Passage::Own },
             first_tried: None,
             settle: None,
+            memory: None,
             holds: None,
             _place: place,
         }

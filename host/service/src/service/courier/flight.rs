@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use raft_kv_topology::mail::{Deliver, Letter, Order, Settle, WINDOW};
-use tokio::sync::SemaphorePermit;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     plan::{Flight, Parcel, Release},
@@ -21,6 +21,8 @@ use crate::{
 const FLIGHT_BYTES: usize = 1 << 20;
 /// What a letter takes in memory besides its contents.
 const LETTER_BYTES: usize = 512;
+/// The budget's price of a letter's contents.
+const NANOS_PER_BYTE: u64 = 10;
 /// Outcomes up to this size stay in their mark until the channel's next delivery.
 const UNRELEASED_BYTES: usize = 128;
 
@@ -38,6 +40,7 @@ impl Courier {
         self.settle(flight, settles).await?;
         drop(memory);
         let letters = flight.parcels.iter().flat_map(|parcel| &parcel.letters[..parcel.ended]);
+        let bytes: u64 = letters.clone().map(Letter::size).sum();
         let hops: Vec<u32> = letters.map(|letter| letter.hops).collect();
         for parcel in &mut flight.parcels {
             parcel.letters.truncate(parcel.ended + 1);
@@ -47,27 +50,31 @@ impl Courier {
             Some((parcel.progress.holds.as_deref_mut()?, parcel.window.range.end - 1))
         });
         self.judge(held.collect(), space.keyspace.id).await;
-        self.pace(&hops, flight.fuel).await;
+        self.charge(&hops, flight.fuel + NANOS_PER_BYTE * bytes);
+        self.pace(&hops).await;
         Ok(())
     }
 
-    /// Fills the first parcels. The permit stands for their memory.
+    /// Fills the first parcels. The permits stand for their memory.
     pub(super) async fn read_letters(
         &self,
         flight: &mut Flight,
-    ) -> Result<Option<SemaphorePermit<'_>>, String> {
+    ) -> Result<[Option<OwnedSemaphorePermit>; 2], String> {
         let node = self.router.couriers();
-        let memory = node.memory.acquire_many(FLIGHT_BYTES as u32).await;
-        let wanted: Vec<_> =
-            flight.parcels.iter().map(|it| (it.id.clone(), it.window.clone())).collect();
+        let share = node.memory_shares.of(self.desk.keyspace);
+        let share = share.acquire_many_owned(FLIGHT_BYTES as u32).await;
+        let memory = Arc::clone(&node.memory).acquire_many_owned(FLIGHT_BYTES as u32).await;
+        let wish = |it: &Parcel| (it.id.clone(), it.window.clone(), flight.most_of(it));
+        let wanted: Vec<_> = flight.parcels.iter().map(wish).collect();
+        let most_bytes = if flight.is_probe { FLIGHT_BYTES / 16 } else { FLIGHT_BYTES };
         let (mut left, mut bytes) = (flight.most_letters, 0);
         let read = move |reader: &ShardReader| {
             let mut found = Vec::new();
-            for ((slot, channel), window) in wanted {
-                if left == 0 || bytes >= FLIGHT_BYTES {
+            for ((slot, channel), window, most) in wanted {
+                if left == 0 || bytes >= most_bytes {
                     break;
                 }
-                let most = (left.min(WINDOW), FLIGHT_BYTES - bytes);
+                let most = (left.min(most), most_bytes - bytes);
                 let (letters, rest) = reader.letters((slot, &channel), &window, most)?;
                 left -= letters.len();
                 bytes += letters.iter().map(|it| LETTER_BYTES + it.size() as usize).sum::<usize>();
@@ -79,7 +86,7 @@ impl Courier {
         for (parcel, found) in flight.parcels.iter_mut().zip(found) {
             (parcel.letters, parcel.rest) = found;
         }
-        Ok(memory.ok().and_then(|mut memory| memory.split(bytes.min(FLIGHT_BYTES))))
+        Ok([share, memory].map(|permit| permit.ok()?.split(bytes.min(FLIGHT_BYTES))))
     }
 
     fn target_of(&self, flight: &Flight) -> Result<Arc<KeyspaceRoute>, String> {
@@ -88,7 +95,12 @@ impl Courier {
             format!("there is no keyspace {name}: create and grant it, or drop the messages")
         })?;
         self.check_grant(&Grantee::Keyspace(id), name)?;
-        table.keyspace(id).cloned().map_err(|error| error.to_string())
+        match table.keyspace(id) {
+            Ok(space) if space.is_full && id != self.desk.keyspace => {
+                Err(space.full_error().to_string())
+            }
+            other => other.cloned().map_err(|error| error.to_string()),
+        }
     }
 
     /// Keeps of each parcel the first letters with one target slot, if that is in the flight's shard. Gives the
@@ -104,7 +116,8 @@ impl Courier {
             let Some(first) = parcel.letters.first() else { continue };
             let slot = keyspace.slot_of(&first.key);
             parcel.progress.target = Some(keyspace.relative(slot));
-            if table.holder(keyspace.id, slot).ok().map(|route| route.group) != flight.shard {
+            let holder = table.holder(keyspace.id, slot).ok().map(|route| route.group);
+            if holder != flight.shard || (flight.is_probe && found.is_some()) {
                 parcel.cut(0);
                 continue;
             }
@@ -115,8 +128,12 @@ impl Courier {
                 }
                 refusal.is_none()
             };
-            let fits = |letter: &&Letter| keyspace.slot_of(&letter.key) == slot && is_within_rate();
-            parcel.cut(parcel.letters.iter().take_while(fits).count());
+            let run =
+                parcel.letters.iter().take_while(|it| keyspace.slot_of(&it.key) == slot).count();
+            if run < parcel.letters.len() || parcel.progress.run.is_some() {
+                parcel.progress.run = Some(run);
+            }
+            parcel.cut((0..run).take_while(|_| is_within_rate()).count());
             found = found.or((!parcel.letters.is_empty()).then_some(route));
         }
         match (found, refusal) {
@@ -138,8 +155,8 @@ impl Courier {
         };
         let order = |(place, parcel): (usize, &Parcel)| {
             let mut deliver = Deliver::of(&parcel.letters, &source)?;
-            deliver.finality =
-                parcel.progress.holds.as_ref().and_then(|it| it.finality(Stage::Deliver));
+            (deliver.finality, deliver.was_held) =
+                Stage::Deliver.terms(parcel.progress.holds.as_deref());
             Some((place, (space.keyspace.slot_of(&parcel.letters[0].key), Order::Deliver(deliver))))
         };
         let (places, orders): (Vec<_>, Vec<_>) =
@@ -163,11 +180,12 @@ impl Courier {
         flight: &mut Flight,
         settles: Vec<(usize, Settle, Option<Target>)>,
     ) -> Result<(), String> {
-        let (mut places, mut orders, mut passage) = (Vec::new(), Vec::new(), Passage::Shrinks);
+        let (mut places, mut orders, mut passage) = (Vec::new(), Vec::new(), Passage::Free);
+        let is_foreign = self.keyspace_of(&flight.to) != Some(self.desk.keyspace);
         for (place, mut settle, to_release) in settles {
             let Parcel { id, letters, progress, .. } = &flight.parcels[place];
-            settle.finality = progress.holds.as_ref().and_then(|it| it.finality(Stage::Settle));
-            if letters.iter().any(|letter| !letter.token.is_empty()) {
+            (settle.finality, settle.was_held) = Stage::Settle.terms(progress.holds.as_deref());
+            if is_foreign && letters.iter().any(|letter| !letter.token.is_empty()) {
                 passage = Passage::Own;
             }
             places.push((place, to_release));
@@ -197,7 +215,7 @@ impl Courier {
         }
         for (route, orders) in by_shard.into_values() {
             for part in orders.chunks(WINDOW) {
-                if self.propose(route, part, Passage::Shrinks).await.is_err() {
+                if self.propose(route, part, Passage::Free).await.is_err() {
                     break;
                 }
             }

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_topology::mail::{Channel, Deliver, Destination, Letter, Window};
+use raft_kv_topology::mail::{Channel, Deliver, Destination, Letter, WINDOW, Window};
 use raft_lite::GroupId;
 
 use super::{Trouble, proposing::Holds};
@@ -41,7 +41,7 @@ pub(super) struct Plan {
     asleep: BTreeSet<(Instant, ChannelId)>,
     /// The last size of a flight, with which a new line begins.
     usual_letters: Option<usize>,
-    releases: HashMap<ChannelId, Release>,
+    releases: HashMap<(ChannelId, Slot), Release>,
     release_at: Option<Instant>,
     /// The calls to endpoints that have left their channels, by slot and number, and when they were sent.
     pub(super) calls: BTreeMap<(Slot, u64), (u64, Option<Trouble>)>,
@@ -61,6 +61,8 @@ struct Tracked {
 pub(super) struct Progress {
     /// The relative slot of its next target, once a letter was read.
     pub(super) target: Option<u32>,
+    /// How many letters in a row had that target, if it has several.
+    pub(super) run: Option<usize>,
     pub(super) oldest_ms: Option<u64>,
     pub(super) trouble: Option<Trouble>,
     pub(super) holds: Option<Box<Holds>>,
@@ -78,6 +80,8 @@ pub(super) struct Flight {
     pub(super) to: Destination,
     pub(super) shard: Option<GroupId>,
     pub(super) most_letters: usize,
+    /// Its line has failed, so it delivers one letter.
+    pub(super) is_probe: bool,
     pub(super) parcels: Vec<Parcel>,
     /// That of its handlers and callbacks.
     pub(super) fuel: u64,
@@ -148,11 +152,23 @@ impl Plan {
         let mut flights = Vec::new();
         for ((to, shard), line) in &mut self.lines {
             line.paused_until.take_if(|until| *until <= now);
-            while line.paused_until.is_none() && line.flights < FLIGHTS && !line.queue.is_empty() {
+            let is_probe = line.trouble.is_some();
+            let most_flights = if is_probe { 1 } else { FLIGHTS };
+            while line.paused_until.is_none()
+                && line.flights < most_flights
+                && !line.queue.is_empty()
+            {
                 let (most_letters, shard) = (line.most_letters, *shard);
                 let ids = line.queue.drain(..line.queue.len().min(most_letters));
                 let parcels = ids.map(|id| self.channels[&id].parcel(id)).collect();
-                flights.push(Flight { to: to.clone(), shard, most_letters, parcels, fuel: 0 });
+                flights.push(Flight {
+                    to: to.clone(),
+                    shard,
+                    most_letters,
+                    is_probe,
+                    parcels,
+                    fuel: 0,
+                });
                 line.flights += 1;
             }
         }
@@ -195,7 +211,7 @@ impl Plan {
     fn take_back(&mut self, parcel: Parcel) {
         let Parcel { id, mut progress, letters, rest, ended, trouble, release, .. } = parcel;
         if let Some(release) = release {
-            self.releases.insert(id.clone(), release);
+            self.releases.insert((id.clone(), release.1), release);
             self.release_at.get_or_insert_with(|| Instant::now() + RELEASE_AFTER);
         }
         let tracked = self.channels.get_mut(&id).expect("only its landing removes a channel");
@@ -219,13 +235,12 @@ impl Plan {
         tracked.progress = progress;
     }
 
-    /// The releases that are due. A busy channel needs none: its next delivery has that effect.
+    /// The releases that are due.
     pub(super) fn releases(&mut self, now: Instant) -> Vec<Release> {
         if self.release_at.take_if(|due| *due <= now).is_none() {
             return Vec::new();
         }
-        let all = mem::take(&mut self.releases).into_iter();
-        all.filter(|(id, _)| !self.channels.contains_key(id)).map(|(_, it)| it).collect()
+        mem::take(&mut self.releases).into_values().collect()
     }
 
     /// The end of the first pause.
@@ -267,6 +282,16 @@ impl Tracked {
         let (window, progress) = (self.channel.window(), self.progress.clone());
         let (letters, ended, trouble, release) = Default::default();
         Parcel { id, rest: window.range.start, window, progress, letters, ended, trouble, release }
+    }
+}
+
+impl Flight {
+    /// How many of a parcel's letters are worth reading.
+    pub(super) fn most_of(&self, Parcel { progress, .. }: &Parcel) -> usize {
+        match self.is_probe || progress.trouble.is_some() {
+            true => 1,
+            false => progress.run.map_or(WINDOW, |run| WINDOW.min(2 * run)),
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use std::{
 use parking_lot::Mutex;
 use prometheus::IntCounter;
 use prost::Message;
-use raft_kv_topology::mail::{Final, Hold, Order, Receipt, Terms};
+use raft_kv_topology::mail::{FREE_HOPS, Final, Hold, Order, Receipt, Terms};
 use raft_lite::CommandOutcome;
 use tokio::time::timeout;
 
@@ -27,8 +27,6 @@ const CREDIT_BYTES: i64 = 4 << 20;
 const SHORTAGE_LASTS: Duration = Duration::from_secs(60);
 const LONGEST_HOLD: Duration = Duration::from_secs(3600);
 const META_PATIENCE: Duration = Duration::from_secs(1);
-/// Letters with more hops share the node's budget, so that an endless exchange is only slow.
-const FREE_HOPS: u32 = 16;
 /// The budget is charged this for a flight's entries, and a nanosecond for each unit of fuel.
 const FLIGHT_WORK: Duration = Duration::from_millis(2);
 
@@ -40,6 +38,43 @@ pub(super) static COUNTERS: LazyLock<[IntCounter; 3]> = LazyLock::new(|| {
 type Answers = Vec<Result<Receipt, ServiceError>>;
 
 impl RequestRouter {
+    /// Proposes an operator's decisions. Without room, their callbacks share the couriers' credit.
+    pub(in crate::service) async fn order_mends(
+        &self,
+        route: &ShardRoute,
+        orders: &[(Slot, Order)],
+        calls_back: bool,
+    ) -> Result<Answers, ServiceError> {
+        let passage = if calls_back { Passage::Own } else { Passage::Free };
+        self.order_within_room(route, orders, passage).await
+    }
+
+    async fn order_within_room(
+        &self,
+        route: &ShardRoute,
+        orders: &[(Slot, Order)],
+        passage: Passage,
+    ) -> Result<Answers, ServiceError> {
+        let table = self.routing.table();
+        let space = table.keyspace(route.keyspace)?;
+        let shortage = match space.is_full {
+            true => space.full_error(),
+            false => match self.order_mail(route, orders, false).await {
+                Err(error @ ServiceError::DiskFull { .. }) => error,
+                other => return other,
+            },
+        };
+        let credits = &self.couriers().credits;
+        if Terms::without_room(passage != Passage::Foreign) == Terms::Waits
+            || (passage == Passage::Own && !credits.charge(route.keyspace, 0))
+        {
+            return Err(shortage);
+        }
+        let answers = self.order_mail(route, orders, true).await?;
+        credits.charge(route.keyspace, answers.iter().flatten().map(|it| it.growth_bytes).sum());
+        Ok(answers)
+    }
+
     /// Proposes orders for slots of one shard together. With `makes_room` they pass a nearly full disk, and are
     /// measured. Only a letter may lead to an order: it shows that the cluster has level 4.
     pub(in crate::service) async fn order_mail(
@@ -75,8 +110,8 @@ pub(super) enum Passage {
     Foreign,
     /// They run its plugin for itself.
     Own,
-    /// They run no plugin.
-    Shrinks,
+    /// They run no plugin, or end what an order of the kind above began, and so give its credit back.
+    Free,
 }
 
 /// For each keyspace that is out of room: its growth by this node's orders, and when that was last asked for.
@@ -111,13 +146,13 @@ struct Misfit {
     finality: Option<Final>,
 }
 
-impl Holds {
-    pub(super) fn finality(&self, stage: Stage) -> Option<Final> {
-        self.0[stage as usize].finality.clone()
-    }
-}
-
 impl Stage {
+    /// The `finality` and `was_held` of the next order.
+    pub(super) fn terms(self, holds: Option<&Holds>) -> (Option<Final>, bool) {
+        let misfit = holds.map(|holds| &holds.0[self as usize]);
+        misfit.map_or((None, false), |misfit| (misfit.finality.clone(), misfit.held.is_some()))
+    }
+
     /// Counts the answer to an order, and takes note of its hold. A refusal reads as an empty receipt.
     pub(super) fn read(
         self,
@@ -181,24 +216,10 @@ impl Courier {
         orders: &[(Slot, Order)],
         passage: Passage,
     ) -> Result<Answers, String> {
-        let (table, text) = (self.router.routing.table(), |error: ServiceError| error.to_string());
-        let space = table.keyspace(route.keyspace).map_err(text)?;
-        let shortage = match space.is_full {
-            true => space.full_error(),
-            false => match self.router.order_mail(route, orders, false).await {
-                Err(error @ ServiceError::DiskFull { .. }) => error,
-                other => return other.map_err(text),
-            },
-        };
-        let credits = &self.router.couriers().credits;
-        if Terms::without_room(passage != Passage::Foreign) == Terms::Waits
-            || (passage == Passage::Own && !credits.charge(route.keyspace, 0))
-        {
-            return Err(text(shortage));
-        }
-        let answers = self.router.order_mail(route, orders, true).await.map_err(text)?;
-        credits.charge(route.keyspace, answers.iter().flatten().map(|it| it.growth_bytes).sum());
-        Ok(answers)
+        self.router
+            .order_within_room(route, orders, passage)
+            .await
+            .map_err(|error| error.to_string())
     }
 
     /// Makes the misfits final that no activation can mend, each up to a number.
@@ -229,8 +250,15 @@ impl Courier {
             && !running.any(|operation| matches!(operation.kind, OperationKind::Activate(_)))
     }
 
+    /// Waits for the budget, if any of some letters belongs to a long chain.
+    pub(super) async fn pace(&self, hops: &[u32]) {
+        if hops.iter().any(|hops| *hops > FREE_HOPS) {
+            self.router.couriers().budget.until_paid(self.desk.keyspace).await;
+        }
+    }
+
     /// Pays for those of some ended letters that belong to long chains.
-    pub(super) async fn pace(&self, hops: &[u32], fuel: u64) {
+    pub(super) fn charge(&self, hops: &[u32], fuel: u64) {
         let long = hops.iter().filter(|hops| **hops > FREE_HOPS).count();
         if long > 0 {
             let budget = &self.router.couriers().budget;
@@ -241,7 +269,6 @@ impl Courier {
                 work * long as u32 / hops.len() as u32,
                 Instant::now(),
             );
-            budget.until_paid(self.desk.keyspace).await;
         }
     }
 }

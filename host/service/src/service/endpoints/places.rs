@@ -8,12 +8,16 @@ use tokio::sync::oneshot;
 
 use super::KeyspaceId;
 
+/// A keyspace that holds this many places gets none of the reserve.
+const FEW: usize = 4;
+
 #[derive(Default)]
 pub(super) struct Places(Mutex<State>);
 
 #[derive(Default)]
 struct State {
     size: usize,
+    reserve: usize,
     taken: usize,
     /// Numbers arrivals and admissions.
     clock: u64,
@@ -37,6 +41,10 @@ pub(super) struct Place {
 }
 
 impl Places {
+    pub(super) fn with_reserve(size: usize, reserve: usize) -> Self {
+        Self(Mutex::new(State { size, reserve, ..State::default() }))
+    }
+
     pub(super) fn resize(&self, size: usize) {
         let mut state = self.0.lock();
         state.size = size;
@@ -68,6 +76,9 @@ impl State {
             let Some(share) = waiting.min_by_key(|share| (share.taken, share.served)) else {
                 return;
             };
+            if self.taken + self.reserve >= self.size && share.taken >= FEW {
+                return;
+            }
             (self.taken, self.clock) = (self.taken + 1, self.clock + 1);
             (share.taken, share.served) = (share.taken + 1, self.clock);
             let (_, admit) = share.waiting.pop_first().expect("it waits");

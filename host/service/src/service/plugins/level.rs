@@ -9,7 +9,7 @@ pub fn level_of_plugin(module: &[u8], info: &ModuleInfo) -> (FeatureLevel, &'sta
     if uses_messages(module) {
         (FeatureLevel::APPLICATIONS, "a plugin that uses messages")
     } else if Declared::of(module).is_beyond_name {
-        (FeatureLevel::APPLICATIONS, "a plugin that declares its protocol or slots")
+        (FeatureLevel::APPLICATIONS, "a plugin that declares its protocol")
     } else {
         level_of_module(info)
     }

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use raft_kv_proto::{FeatureLevel, keyspace::MAX_KEYSPACE_SLOTS};
+use raft_kv_proto::keyspace::MAX_KEYSPACE_SLOTS;
 use tokio::{task::spawn_blocking, time::timeout};
 
 use super::PluginKeeper;
@@ -50,15 +50,12 @@ impl PluginKeeper {
         }
     }
 
-    /// The protocol and slots of an uploaded or shipped plugin, at the cluster's feature level.
+    /// The protocol and slots of an uploaded or shipped plugin.
     pub(in crate::service) async fn declared(
         &self,
         name: &str,
         version: &str,
     ) -> Result<Declared, ServiceError> {
-        if self.meta.level() < FeatureLevel::APPLICATIONS {
-            return Ok(Declared::of_name(name));
-        }
         if let Some(shipped) = self.shipped_only(name, version) {
             return Ok(Declared::of(&shipped.module));
         }
