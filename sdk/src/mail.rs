@@ -48,6 +48,9 @@ pub const MAX_ANSWER_LEN: usize = 16 * 1024;
 const MAX_NAME_LEN: usize = 64;
 const MAX_ROUTING_KEY_LEN: usize = 65_536;
 
+/// Begins the message of a failure that passes when the outbox has room.
+pub(crate) const OUTBOX_FULL: &str = "outbox_full: ";
+
 /// The results of the import `send`.
 pub(crate) mod status {
     pub(crate) const SENT: u32 = 0;
@@ -55,6 +58,8 @@ pub(crate) mod status {
     pub(crate) const TOO_LARGE: u32 = 2;
     pub(crate) const INVALID: u32 = 3;
     pub(crate) const TOO_MANY_DESTINATIONS: u32 = 4;
+    /// From the stub in a TypeScript plugin without messages.
+    pub(crate) const NO_MESSAGES: u32 = 5;
 }
 
 /// The receiver of a message. Without the operator's grant, a message to a name waits.
@@ -154,11 +159,16 @@ impl<'a> Message<'a> {
         let (to, size, key) = (self.to, self.size(), self.key.len());
         let (http_status, message) = match status {
             status::FULL => {
-                (429, format!("outbox_full: too many messages wait for {to}: {ADVICE}"))
+                (429, format!("{OUTBOX_FULL}too many messages wait for {to}: {ADVICE}"))
             }
             status::TOO_MANY_DESTINATIONS => (
                 429,
-                format!("outbox_full: messages wait for 16 destinations other than {to}: {ADVICE}"),
+                format!("{OUTBOX_FULL}messages wait for 16 destinations other than {to}: {ADVICE}"),
+            ),
+            status::NO_MESSAGES => (
+                412,
+                "no_messages: this version of the plugin sends no messages: upgrade it again"
+                    .into(),
             ),
             status::TOO_LARGE => (
                 400,

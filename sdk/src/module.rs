@@ -41,8 +41,8 @@ macro_rules! plugin {
     };
 }
 
-/// Adds lines to the plugin's manifest, for objects and byte-level plugins alike. They require feature
-/// level 4.
+/// Adds lines to the plugin's manifest, for objects and byte-level plugins alike. A protocol requires
+/// feature level 4.
 ///
 /// | key | meaning |
 /// |---|---|

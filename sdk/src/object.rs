@@ -75,7 +75,7 @@ pub use self::reply::Answer;
 #[cfg(not(target_arch = "wasm32"))]
 pub(crate) use self::rows::Address;
 pub use self::table::{Edit, Iter, Table};
-pub use self::to::{Endpoint, Keyspace, Receiver, To};
+pub use self::to::{Endpoint, Keyspace, MessageCx, Receiver, To};
 // Not in the prelude, where it would clash with a plugin's own `Outcome` from another glob import.
 pub use crate::mail::Outcome;
 

@@ -72,7 +72,12 @@ pub(super) fn run<O: Methods>(
 fn running() -> (Vec<u8>, Outcome) {
     match call::with(|call| call.reader.origin()) {
         Some(Origin::Callback { token, outcome }) => (token, outcome),
-        _ => panic!("only a callback has an outcome"),
+        // Only the timer `$refuse` runs a callback without one.
+        _ => {
+            let message = "an operator dropped the delayed message before it was sent";
+            let failure = Failure::from(Error::named(ErrorKind::Precondition, "dropped", message));
+            (Vec::new(), Outcome::Refused(failure.into()))
+        }
     }
 }
 

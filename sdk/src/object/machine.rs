@@ -13,7 +13,7 @@ use super::inspect::{self, Inspection};
 use super::json::{self, Members, Writer};
 use super::rows::Address;
 use super::{Cx, Error, ErrorKind, Refusal, Table, callback, cx, post, rows};
-use crate::mail::{Origin, Sender};
+use crate::mail::{OUTBOX_FULL, Origin, Sender};
 use crate::storage::Key;
 use crate::timers::Scope;
 use crate::{Context, Failure, Layout, QueryContext, Response, StateMachine, Timers, codes};
@@ -248,7 +248,7 @@ impl<O: Methods> Timers for Objects<O> {
     }
 
     fn __on_timer(scope: &'static Scope, context: &Context<'_>, name: &str) -> Result<(), Failure> {
-        if const { added::takes_mail::<O>() } && post::send_delayed(scope, context, name)? {
+        if const { added::takes_mail::<O>() } && post::send_delayed::<O>(scope, context, name)? {
             return Ok(());
         }
         match added::find::<O>(scope.name.as_bytes()) {
@@ -262,8 +262,13 @@ impl<O: Methods> Timers for Objects<O> {
         context: &Context<'_>,
         name: &str,
     ) -> Result<(), Failure> {
-        context.delete(&Address { scope, key: key_text(&context.key())? }.row(rows::CALLS, name)?);
-        Ok(())
+        let row = Address { scope, key: key_text(&context.key())? }.row(rows::CALLS, name)?;
+        let Some(refusal) = context.get(&row).and_then(|command| post::refusal(&command)) else {
+            context.delete(&row);
+            return Ok(());
+        };
+        scope.set(context, name, context.time_ms())?;
+        rows::put(context, &row, &refusal)
     }
 }
 
@@ -310,6 +315,7 @@ pub(super) fn on_timer<O: Methods>(
         Failure::new(codes::UNREADABLE, message)
     })?;
     match run(scope, method, arguments, (context, Some(context))) {
+        Err(failure) if failure.message.starts_with(OUTBOX_FULL) => Err(failure),
         Err(failure) => Err(Failure::new(failure.code, Error::from(failure).message())),
         Ok(_) => Ok(()),
     }

@@ -2,18 +2,20 @@
 //!
 //! A delayed message is a timer whose method is `$send`. A module that cannot send lacks that method, so
 //! after a rollback the timer fails and waits for the next upgrade.
+//! If an operator drops it, a timer with the method `$refuse` runs its callback.
 
 use serde::{Deserialize, Serialize};
 
 use super::callback::{self, Token};
 use super::rows::{self, Address};
-use super::{Error, ErrorKind, call, json, machine::key_text};
+use super::{Error, ErrorKind, Methods, call, json, machine::key_text};
 use crate::mail::{Destination, Message};
 use crate::timers::Scope;
 use crate::{Context, Failure, http};
 
 const TIMER_PREFIX: &str = "raftkv:send:";
 const METHOD: &[u8] = b"$send ";
+const REFUSE: &[u8] = b"$refuse ";
 
 /// A message of the running call's object.
 #[derive(Clone, Copy)]
@@ -160,8 +162,16 @@ fn schedule(
     Ok(())
 }
 
-/// Sends a timer's delayed message, and says whether it had one.
-pub(super) fn send_delayed(
+/// The call that replaces a dropped timer's, if that was a delayed message with a callback.
+pub(super) fn refusal(command: &[u8]) -> Option<Vec<u8>> {
+    // Every plugin has this code, so it does without the parser.
+    let stored =
+        command.strip_prefix(METHOD).filter(|json| !json.ends_with(br#""reply":null}"#))?;
+    Some([REFUSE, stored].concat())
+}
+
+/// Sends or refuses a timer's delayed message, and says whether it had one.
+pub(super) fn send_delayed<O: Methods>(
     scope: &'static Scope,
     context: &Context<'_>,
     name: &str,
@@ -173,7 +183,8 @@ pub(super) fn send_delayed(
     let object = Address { scope, key: key_text(&own_key)? };
     let row = object.row(rows::CALLS, name)?;
     let command = context.get(&row);
-    let Some(stored) = command.as_ref().and_then(|command| command.strip_prefix(METHOD)) else {
+    let command = command.as_deref().map_or(&[][..], Vec::as_slice);
+    let Some(stored) = command.strip_prefix(METHOD).or(command.strip_prefix(REFUSE)) else {
         return Ok(false);
     };
     let Delayed { to, key, payload, reply } = serde_json::from_slice(stored)
@@ -185,6 +196,15 @@ pub(super) fn send_delayed(
     };
     let (key, payload, reply) = (&key.into_vec(), &payload.into_vec(), reply.map(Bytes::into_vec));
     context.delete(&row);
-    send(context, object, Post { to, key, payload, reply: reply.as_deref(), time_ms: None })?;
+    match reply.as_deref() {
+        Some(reply) if command.starts_with(REFUSE) => {
+            context.put(&object.row(rows::CALLBACKS, "")?, reply);
+            callback::route::<O>(
+                context,
+                &Token { of: scope.name, is_http: false, id: "" }.encode(),
+            )?;
+        }
+        reply => send(context, object, Post { to, key, payload, reply, time_ms: None })?,
+    }
     Ok(true)
 }

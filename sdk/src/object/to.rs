@@ -1,6 +1,7 @@
 //! The builders of messages and HTTP calls: `cx.to`, `cx.keyspace` and `cx.http`.
 
 use std::marker::PhantomData;
+use std::ops::Deref;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -44,8 +45,19 @@ impl Cx {
     }
 }
 
-impl QueryCx {
-    /// The sender, if the call is a message. A message has no [caller](Self::caller).
+/// Gives both contexts `sender`. Being behind them, it yields to a plugin's own trait with that method.
+pub struct MessageCx(());
+
+impl Deref for QueryCx {
+    type Target = MessageCx;
+
+    fn deref(&self) -> &MessageCx {
+        &MessageCx(())
+    }
+}
+
+impl MessageCx {
+    /// The sender, if the call is a message. A message has no [caller](QueryCx::caller).
     #[must_use]
     pub fn sender(&self) -> Option<Sender> {
         match call::with(|call| call.reader.origin())? {

@@ -12,9 +12,12 @@ use crate::{Failure, StateMachine, codes};
 /// More handlers and callbacks than this in one delivery are taken for an endless exchange.
 const MAX_STEPS: u32 = 200_000;
 const GIVE_UP_MS: u64 = 86_400_000;
+/// How long a 409 is retried: twice the default timeout, and after an attempt that may be running.
+const CONFLICT_MS: u64 = 20_000;
+const PATIENCE_MS: u64 = 600_000;
 
-/// Gives `None` if the attempt is to be repeated. The mutex keeps a test host `Sync`.
-type Mock = Mutex<Box<dyn FnMut(&Sent) -> Option<Outcome> + Send>>;
+/// Makes an attempt at a time, and gives `None` if it is to be repeated. The mutex keeps a test host `Sync`.
+type Mock = Mutex<Box<dyn FnMut(&mut Sent, u64) -> Option<Outcome> + Send>>;
 pub(super) type Mocks = BTreeMap<(u32, String), Mock>;
 
 impl<M: StateMachine> TestHost<M> {
@@ -32,7 +35,7 @@ impl<M: StateMachine> TestHost<M> {
             if let Some(outcome) = sent.outcome.clone() {
                 result = result.and(self.settle(sent, outcome));
             } else {
-                sent.outcome = self.attempt(&sent);
+                sent.outcome = self.attempt(&mut sent);
                 if sent.outcome.is_none() {
                     held.push_back(sent);
                     continue;
@@ -53,11 +56,11 @@ impl<M: StateMachine> TestHost<M> {
         endpoint: &str,
         mut mock: impl FnMut(&Request) -> Response + Send + 'static,
     ) {
-        self.mock(Destination::Endpoint(endpoint), move |sent| {
+        self.mock(Destination::Endpoint(endpoint), move |sent, now_ms| {
             match Request::decode(&sent.key, &sent.payload) {
                 Ok(request) => {
                     let key = format!("{:032x}", sent.number);
-                    of_response(&mock(&request.with_header("idempotency-key", key)))
+                    of_response(&mock(&request.with_header("idempotency-key", key)), sent, now_ms)
                 }
                 Err(problem) => {
                     let message = format!("invalid_request: {problem}");
@@ -74,7 +77,7 @@ impl<M: StateMachine> TestHost<M> {
         name: &str,
         mut mock: impl FnMut(&Sent) -> Result<Vec<u8>, Failure> + Send + 'static,
     ) {
-        self.mock(Destination::Keyspace(name), move |sent| Some(of_result(mock(sent))));
+        self.mock(Destination::Keyspace(name), move |sent, _| Some(of_result(mock(sent))));
     }
 
     /// Applies a command to the [key in use](Self::set_key) as a message from the key `from` of a keyspace,
@@ -101,11 +104,15 @@ impl<M: StateMachine> TestHost<M> {
         &self.outbox.dead
     }
 
-    /// Sends all dead letters again, or runs only the callback where that failed. Then it
-    /// [delivers](Self::deliver).
+    /// Sends the dead letters again, or runs only the callback where that failed. Then it
+    /// [delivers](Self::deliver). Like `outbox retry --all`, it sends none whose outcome is unknown.
     pub fn retry_dead_letters(&mut self) -> Result<(), Failure> {
-        for DeadLetter { mut message, .. } in take(&mut self.outbox.dead) {
+        for DeadLetter { mut message, failure } in take(&mut self.outbox.dead) {
             if message.token.is_empty() {
+                if let Some(Outcome::Unknown(_)) = message.outcome {
+                    self.outbox.dead.push(DeadLetter { message, failure });
+                    continue;
+                }
                 (message.outcome, message.place.time_ms) = (None, self.time_ms);
             }
             self.outbox.push(message);
@@ -129,13 +136,13 @@ impl<M: StateMachine> TestHost<M> {
     fn mock(
         &mut self,
         to: Destination<'_>,
-        mock: impl FnMut(&Sent) -> Option<Outcome> + Send + 'static,
+        mock: impl FnMut(&mut Sent, u64) -> Option<Outcome> + Send + 'static,
     ) {
         let (kind, name) = to.parts();
         self.mocks.insert((kind, name.into()), Mutex::new(Box::new(mock)));
     }
 
-    fn attempt(&mut self, sent: &Sent) -> Option<Outcome> {
+    fn attempt(&mut self, sent: &mut Sent) -> Option<Outcome> {
         if sent.to() == Destination::Own {
             let origin = Origin::Message(Sender { keyspace: None, key: sent.from.clone() });
             return Some(of_result(self.apply_mail(
@@ -147,7 +154,8 @@ impl<M: StateMachine> TestHost<M> {
         }
         let mock = self.mocks.get_mut(&sent.to)?.get_mut().unwrap_or_else(PoisonError::into_inner);
         let is_late = self.time_ms.saturating_sub(sent.place.time_ms) >= GIVE_UP_MS;
-        mock(sent).or_else(|| is_late.then(|| Outcome::Unknown("it failed for 24 hours".into())))
+        mock(sent, self.time_ms)
+            .or_else(|| is_late.then(|| Outcome::Unknown("it failed for 24 hours".into())))
     }
 
     fn settle(&mut self, mut message: Sent, outcome: Outcome) -> Result<(), Failure> {
@@ -192,12 +200,21 @@ fn of_result(result: Result<Vec<u8>, Failure>) -> Outcome {
     }
 }
 
-fn of_response(response: &Response) -> Option<Outcome> {
+fn of_response(response: &Response, sent: &mut Sent, now_ms: u64) -> Option<Outcome> {
+    if matches!(response.status, 500 | 502 | 504) {
+        sent.doubt_ms = Some(now_ms);
+    }
+    let is_final = response.status == 402 || response.header("idempotent-replayed") == Some("true");
+    let may_be_running = match sent.doubt_ms {
+        Some(doubt_ms) => now_ms.saturating_sub(doubt_ms) < PATIENCE_MS,
+        None => now_ms.saturating_sub(sent.place.time_ms) < CONFLICT_MS,
+    };
     let mut data = response.encode();
     Some(match response.status {
         _ if response.is_retried() => return None,
         200..300 => Outcome::Done((data.len() <= MAX_MESSAGE_LEN).then_some(data)),
-        status @ 400..500 => {
+        409 if may_be_running && !is_final => return None,
+        status @ 400..500 if is_final || sent.doubt_ms.is_none() => {
             data.truncate(MAX_MESSAGE_LEN);
             Outcome::Refused(Refused { code: status.into(), data })
         }

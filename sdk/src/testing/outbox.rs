@@ -25,6 +25,8 @@ pub struct Sent {
     pub(super) to: (u32, String),
     pub(super) place: Place,
     pub(super) number: u64,
+    /// The time of the last attempt that may have had an effect.
+    pub(super) doubt_ms: Option<u64>,
 }
 
 impl Sent {
@@ -32,7 +34,17 @@ impl Sent {
         let (kind, name) = message.to.parts();
         let [key, payload, from, token] =
             [message.key, message.payload, message.from, message.token].map(Vec::from);
-        Self { key, payload, from, token, outcome: None, to: (kind, name.into()), place, number: 0 }
+        Self {
+            key,
+            payload,
+            from,
+            token,
+            outcome: None,
+            to: (kind, name.into()),
+            place,
+            number: 0,
+            doubt_ms: None,
+        }
     }
 
     /// Its keyspace or endpoint.

@@ -6,6 +6,7 @@
 
 use super::protocol::{self, ATTEMPTS, Note, TimerId};
 use super::{LONGEST_RETRY_MS, Scope, Timers, each, next_attempt_ms, rearm};
+use crate::mail::OUTBOX_FULL;
 use crate::storage::Key;
 use crate::{Context, Failure, warn};
 
@@ -177,6 +178,9 @@ fn postpone(
     error: &str,
     has_failed: bool,
 ) -> Answer {
+    let timer = scope.describe(id);
+    let error = error.strip_prefix(&format!("{timer}: ")).unwrap_or(error);
+    let has_failed = has_failed && !error.starts_with(OUTBOX_FULL);
     let known = scope.history(context, id)?;
     let Some((time_ms, delay_ms)) = scope.remove(context, id)? else { return Ok(&[]) };
     // An older SDK kept only the delay.
@@ -192,8 +196,6 @@ fn postpone(
         }
         _ => (doubled_ms.min(LONGEST_RETRY_MS), protocol::FAILED_AGAIN),
     };
-    let timer = scope.describe(id);
-    let error = error.strip_prefix(&format!("{timer}: ")).unwrap_or(error);
     let colon = if error.is_empty() { "" } else { ": " };
     let (state, seconds) = (if has_failed { "failed" } else { "waits" }, delay_ms / 1000);
     match answer {

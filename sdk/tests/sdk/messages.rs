@@ -5,6 +5,10 @@ mod accounts;
 
 use std::sync::mpsc;
 
+use raft_kv_sdk::__private::timers;
+use raft_kv_sdk::{
+    Context, Failure, QueryContext, StateMachine, Wake, object::Objects, testing::TestHost,
+};
 use raft_kv_sdk::{http::Response, object::Outcome, prelude::*, testing::TestObjects};
 use serde_json::json;
 
@@ -251,4 +255,75 @@ fn the_interface_marks_handlers_and_callbacks_and_names_destinations() -> Result
         json!([["cache", "jobs"], ["payments"]])
     );
     Ok(())
+}
+
+#[test]
+fn a_refusal_after_an_inconclusive_attempt_is_unknown() -> Result {
+    for (statuses, note) in [
+        ([500, 404], "unknown"),
+        ([500, 402], "status 402"),
+        ([503, 404], "status 404"),
+        ([409, 200], "b"),
+        ([409, 409], "status 409"),
+    ] {
+        let (mut accounts, mut next) = (Accounts::new(), statuses.into_iter());
+        accounts.on_http("payments", move |request| {
+            Response::new(next.next().unwrap()).with_body(&*request.body)
+        });
+        accounts.of::<Bank>().at("b").charge("/charges".into())?;
+        accounts.run_for(minutes(1))?;
+        assert_eq!(notes(&mut accounts), [note], "{statuses:?}");
+    }
+    Ok(())
+}
+
+/// Takes each command for a wake, whose key carries a node's note or an operator's request.
+struct Wakes;
+
+impl StateMachine for Wakes {
+    fn apply(context: &Context<'_>, wake: &[u8]) -> Result<raft_kv_sdk::Response, Failure> {
+        Objects::<Account>::__dispatch(context, wake)
+    }
+
+    fn query(context: &QueryContext<'_>, query: &[u8]) -> Result<raft_kv_sdk::Response, Failure> {
+        Objects::<Account>::query(context, query)
+    }
+}
+
+fn wake(accounts: &mut Accounts, key: &[u8], payload: &[u8]) {
+    let mut host = TestHost::<Wakes>::new();
+    host.set_time_ms(accounts.time_ms());
+    host.set_key(key);
+    std::mem::swap(host.stored(), accounts.stored());
+    host.apply(payload).unwrap();
+    std::mem::swap(host.stored(), accounts.stored());
+}
+
+#[test]
+fn a_delayed_message_waits_for_room_and_is_refused_if_dropped() -> Result {
+    let mut accounts = Accounts::new();
+    while accounts.at("eve").tell("b".repeat(60_000), String::new()).is_ok() {}
+    accounts.at("ada").pay("bob".into(), 5, Some(0))?;
+    let failure = accounts.wake().unwrap_err();
+    wake(&mut accounts, &timers::Note::encode(false, false, &failure.message), &[1]);
+    let shown = accounts.show("ada")?;
+    assert_eq!(shown["tables"]["$timers"]["rows"][0]["value"]["failing"]["attempts"], 0);
+    let mut request = timers::Request::default();
+    (request.drops, request.key) = (true, b"ada".to_vec());
+    wake(&mut accounts, &request.encode(), timers::REQUEST);
+    wake(&mut accounts, b"-", &[]);
+    let ada = accounts.at("ada").state()?;
+    assert_eq!((ada.balance, ada.refunded, rows_of(&mut accounts, b"ada")), (0, 1, 1));
+    Ok(())
+}
+
+#[test]
+fn a_plugins_own_sender_method_wins() {
+    trait Auth {
+        fn sender(&self) -> u8 {
+            1
+        }
+    }
+    impl Auth for QueryCx {}
+    assert_eq!(raft_kv_sdk::object::__private::CX.sender(), 1);
 }
