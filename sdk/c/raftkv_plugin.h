@@ -62,7 +62,7 @@ RAFTKV_STATIC_ASSERT(sizeof(void *) == 4, "plugins are built for wasm32");
 /* Optional, with a layout only: the other plugins whose data this one accepts, such as "kv,notes". */
 #define RAFTKV_TAKES_OVER(names) RAFTKV_MANIFEST("takes-over=" names "\\n")
 
-/* Optional, from feature level 4: the number of slots of a new keyspace, a literal such as "1". */
+/* Optional: the number of slots of a new keyspace, a literal such as "1". */
 #define RAFTKV_SLOTS(count) RAFTKV_MANIFEST("slots=" count "\\n")
 
 /* Optional, from feature level 4: "kv" or "etcd". Nodes serve the plugin through that API. */
@@ -121,6 +121,7 @@ RAFTKV_STATIC_ASSERT(sizeof(void *) == 4, "plugins are built for wasm32");
 #define RAFTKV_ORIGIN_OWN_KEYSPACE 1
 #define RAFTKV_ORIGIN_KEYSPACE 2
 #define RAFTKV_ORIGIN_CALLBACK 3
+#define RAFTKV_ORIGIN_DROPPED 4 /* a failed callback will not be retried; its token follows */
 
 /* The second byte of a callback's. Only a refused message certainly had no effect. */
 #define RAFTKV_OUTCOME_DONE 0

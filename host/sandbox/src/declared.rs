@@ -1,6 +1,6 @@
 //! The manifest's keys `protocol` and `slots`: how nodes serve a plugin.
 //!
-//! Nodes below feature level 4 ignore them, so a stored module can have any values there. An invalid one
+//! Releases before feature level 4 ignore them, so a stored module can have any values there. An invalid one
 //! is therefore ignored, and never keeps a module from loading.
 
 use super::{abi, sections::custom_section};
@@ -42,7 +42,7 @@ pub struct Declared {
     pub protocol: Option<Protocol>,
     /// The number of slots of a new keyspace whose creation names none.
     pub slots: Option<u32>,
-    /// Whether they differ from those that its name implies, which requires feature level 4.
+    /// Whether the protocol differs from the one that its name implies, which requires feature level 4.
     pub is_beyond_name: bool,
     /// Why a key is ignored.
     pub fault: Option<&'static str>,
@@ -58,7 +58,7 @@ impl Declared {
         Self::parse(&String::from_utf8_lossy(section))
     }
 
-    /// The meaning of a plugin's name alone, which holds below feature level 4.
+    /// The meaning of a plugin's name alone.
     pub fn of_name(name: &str) -> Self {
         let protocol = Protocol::named(name);
         let slots = protocol.and_then(Protocol::slots);
@@ -83,7 +83,7 @@ impl Declared {
             None
         };
         let slots = slots.or(protocol.and_then(Protocol::slots));
-        let is_beyond_name = (protocol, slots) != (by_name.protocol, by_name.slots);
+        let is_beyond_name = protocol != by_name.protocol;
         Declared { protocol, slots, is_beyond_name, fault }
     }
 }
@@ -101,7 +101,7 @@ mod tests {
             ("name=etcd", (Some(Etcd), Some(1), false, false)),
             ("name=etcd\nprotocol=etcd\nslots=1", (Some(Etcd), Some(1), false, false)),
             ("name=kv\nprotocol=etcd", (Some(Kv), None, false, true)),
-            ("name=kv\nslots=4", (Some(Kv), Some(4), true, false)),
+            ("name=kv\nslots=4", (Some(Kv), Some(4), false, false)),
             ("name=a\nprotocol=etcd", (Some(Etcd), Some(1), true, false)),
             ("name=a\nprotocol=mqtt", (None, None, false, true)),
             ("name=a\nslots=0", (None, None, false, true)),

@@ -27,7 +27,7 @@ fn modules() -> [(Vec<u8>, String); 3] {
     [
         (relay(), "uses messages"),
         (idle("", origin), "uses messages"),
-        (declaring(), "declares its protocol or slots"),
+        (declaring(), "declares its protocol"),
     ]
     .map(|(module, feature)| (module, format!("{feature} requires feature level 4")))
 }
@@ -53,7 +53,7 @@ pub(super) fn assert_refused(node: &Node) {
 pub(super) fn assert_delivered(node: &Node, target: &str) {
     let answer = node.http().request("POST", "/admin/plugin", &relay()).unwrap();
     assert_eq!(answer.status, 200, "{}", answer.text());
-    run(node, "keyspace create relay --plugin relay --shards 2");
+    run(node, "keyspace create relay --plugin relay --version 1.0.0 --shards 2");
     run(node, &format!("--keyspace {target} plugin activate relay 1.0.0 --force"));
     run(node, &format!("keyspace grant relay --to {target}"));
     for (from, to) in [("relay", "-"), ("relay", target), (target, "-")] {
@@ -87,6 +87,11 @@ fn a_module_of_level_4_gets_in_by_no_bootstrap_upload_or_restore_before_the_rais
     let ran = cli::run(&node.endpoint(), ["restore", &backup]);
     assert!(ran.code == 3 && ran.stderr.contains("requires feature level 4"), "{ran:?}");
     assert_refused(&node);
+    // Slots need no level: the node that creates a keyspace fills them in.
+    let answer = node.http().request("POST", "/admin/plugin", &idle(r"slots=4\n", "")).unwrap();
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    run(&node, "keyspace create four --plugin relay");
+    assert_eq!(node.http().get("/admin/keyspace/four").unwrap().json()["slots"], 4);
     assert_eq!(cluster_command(&node, "raise-level").text(), "feature level 4\n");
     assert_delivered(&node, "default");
 }
