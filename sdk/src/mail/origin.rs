@@ -5,6 +5,7 @@ use crate::{Failure, http};
 const OWN_KEYSPACE: u8 = 1;
 const OTHER_KEYSPACE: u8 = 2;
 const CALLBACK: u8 = 3;
+const DROPPED: u8 = 4;
 
 const DONE: u8 = 0;
 const ANSWER_NOT_KEPT: u8 = 1;
@@ -23,6 +24,12 @@ pub enum Origin {
         token: Vec<u8>,
         /// Its end.
         outcome: Outcome,
+    },
+    /// An operator dropped a dead letter whose callback had failed: remove the rows kept for it. The command
+    /// is empty, and its failure is ignored.
+    Dropped {
+        /// The message's token.
+        token: Vec<u8>,
     },
 }
 
@@ -105,6 +112,7 @@ impl Origin {
                 };
                 Some(Self::Callback { token: token.into(), outcome })
             }
+            [DROPPED, ref token @ ..] => Some(Self::Dropped { token: token.into() }),
             _ => None,
         }
     }
@@ -118,6 +126,7 @@ impl Origin {
             Self::Message(Sender { keyspace: Some(name), key }) => {
                 [&[OTHER_KEYSPACE, name.len() as u8], name.as_bytes(), key].concat()
             }
+            Self::Dropped { token } => [&[DROPPED], &token[..]].concat(),
             Self::Callback { token, outcome } => {
                 let (kind, code, data): (_, u32, &[u8]) = match outcome {
                     Outcome::Done(Some(answer)) => (DONE, 0, answer),

@@ -69,6 +69,14 @@ pub(super) fn run<O: Methods>(
     machine::run(scope, method, arguments, (context, Some(context)))
 }
 
+/// Removes a callback that will never run.
+pub(super) fn forget(context: &Context<'_>, token: &[u8]) -> Result<Response, Failure> {
+    if let Some(Token { of, id, .. }) = Token::decode(token) {
+        context.delete(&rows::callback(of, key_text(&context.key())?, id)?);
+    }
+    Ok(Response::empty())
+}
+
 fn running() -> (Vec<u8>, Outcome) {
     match call::with(|call| call.reader.origin()) {
         Some(Origin::Callback { token, outcome }) => (token, outcome),

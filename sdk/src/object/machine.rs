@@ -217,11 +217,14 @@ pub struct Objects<O>(PhantomData<fn() -> O>);
 
 impl<O: Methods> StateMachine for Objects<O> {
     fn apply(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
-        if const { added::takes_mail::<O>() }
-            && command.is_empty()
-            && let Some(Origin::Callback { token, .. }) = context.origin()
-        {
-            return callback::route::<O>(context, &token);
+        if const { added::takes_mail::<O>() } && command.is_empty() {
+            match context.origin() {
+                Some(Origin::Callback { token, .. }) => {
+                    return callback::route::<O>(context, &token);
+                }
+                Some(Origin::Dropped { token }) => return callback::forget(context, &token),
+                _ => {}
+            }
         }
         route::<O>((context, Some(context)), command)
     }

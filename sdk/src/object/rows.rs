@@ -81,6 +81,13 @@ fn prefix([main, added]: [u8; 2], of: &str) -> Buffer {
     prefix
 }
 
+/// The row of a callback, also of a type that this version lacks.
+pub(super) fn callback(of: &str, key: &str, id: &str) -> Result<Buffer, Failure> {
+    let mut stored = prefix(TABLES, of);
+    (key, MAP, CALLBACKS, id).encode_key(&mut stored);
+    checked(stored)
+}
+
 fn strip_prefix<'k>(first: [u8; 2], of: &str, stored: &'k [u8]) -> Option<&'k [u8]> {
     let rest = stored.strip_prefix(&[first[usize::from(!of.is_empty())]])?;
     if of.is_empty() { Some(rest) } else { stored.strip_prefix(&prefix(first, of)[..]) }

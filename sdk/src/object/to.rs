@@ -62,7 +62,7 @@ impl MessageCx {
     pub fn sender(&self) -> Option<Sender> {
         match call::with(|call| call.reader.origin())? {
             Origin::Message(sender) => Some(sender),
-            Origin::Callback { .. } => None,
+            Origin::Callback { .. } | Origin::Dropped { .. } => None,
         }
     }
 }

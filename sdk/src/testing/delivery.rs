@@ -120,6 +120,18 @@ impl<M: StateMachine> TestHost<M> {
         self.deliver()
     }
 
+    /// Removes the dead letters, as an operator's `outbox drop --all` does.
+    pub fn drop_dead_letters(&mut self) {
+        for DeadLetter { message: Sent { place, from, token, .. }, .. } in
+            take(&mut self.outbox.dead)
+        {
+            if !token.is_empty() {
+                // A node ignores its failure too.
+                let _ = self.apply_mail(place.slot, &from, &Origin::Dropped { token }, &[]);
+            }
+        }
+    }
+
     /// Ends the waiting messages as unknown, as an operator's `outbox drop` does.
     ///
     /// # Errors

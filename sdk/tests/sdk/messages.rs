@@ -234,6 +234,9 @@ fn a_dropped_payment_is_not_refunded_and_an_unreadable_answer_is_a_dead_letter()
     let error = accounts.deliver().unwrap_err();
     assert!(error.message().contains("callback deleted cannot read its answer"), "{error}");
     assert_eq!(accounts.dead_letters().len(), 3);
+    assert_eq!(rows_of(&mut accounts, b"raftkv:callbacks"), 3);
+    accounts.drop_dead_letters();
+    assert_eq!(rows_of(&mut accounts, b"raftkv:callbacks"), 0);
     Ok(())
 }
 

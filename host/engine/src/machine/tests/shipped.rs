@@ -22,11 +22,11 @@ const MODULES: [(&str, &str); 13] = [
     ("ledger 0.1.1", "b31e9d12fbf6639f7428b3a792d6984de55b780e3d6840b25c48fc2b8540d608"),
     ("etcd 0.1.0", "cea899479860f4554e1d77bfe20f0c3d9bbb9df90c7b33f18e0da3feecbb92d6"),
     // Version 0.2.0.
-    ("kv 0.5.1", "5f03c1d031b46c8097607014647824eaa607c760f484eec78b9ed17279314fe2"),
-    ("lock 0.1.3", "5d1f764810b14a64d801f855cacd33b9a9c8fd2a4d6ddf0224fce523c525f7a1"),
-    ("queue 0.1.3", "730742d7fbdacae290551026e641cb7fbd59598c49313844c9d7f9ac4a250308"),
-    ("ledger 0.1.2", "a3ae71c36f2fe2d9d46f49089f30c9e4d6c667a86fcc752ad32e8029662d0c0e"),
-    ("etcd 0.1.1", "d7f1ad0d8bc774e80ae29fcd4f6fbb98fc7ca0f87d4cdf51bfa3eda6a48b3423"),
+    ("kv 0.5.1", "9647912bcf2acda2c46d95e1344e3735eec4b09b9f8e1928e83a4fb09c88ed30"),
+    ("lock 0.1.3", "2c68bb560d09b540ceb8078ebb7c15072f30a0609c9e0f2b2aceb1b3d6b480fe"),
+    ("queue 0.1.3", "57b10aee6ea8b60c35dfb29938aa2c0094af557e5b41c46dcf662244f9a0feed"),
+    ("ledger 0.1.2", "773ef8963b5f3d1357d77608e410610841ff39edf6f535555934339f53c1583a"),
+    ("etcd 0.1.1", "17c982164eb97497adaf5904e982a3c7886a32242b069f67961ff9cf6ea575da"),
 ];
 
 #[test]
