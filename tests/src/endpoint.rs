@@ -62,7 +62,9 @@ impl MockEndpoint {
 
     fn listen(answer: Box<Answer>, tls: Option<Arc<ServerConfig>>) -> Self {
         let port = ReservedPort::take();
-        let listener = TcpListener::bind(port.address()).unwrap();
+        // A child of another thread holds the socket that tried the port until it starts its program.
+        let bind = || TcpListener::bind(port.address()).ok();
+        let listener = crate::wait_for("the port", std::time::Duration::from_secs(30), bind);
         let state = Arc::new(State { answer, requests: Mutex::default(), tls });
         let weak = Arc::downgrade(&state);
         thread::spawn(move || {
