@@ -36,7 +36,12 @@ impl<W: Write> Session<'_, W> {
                 self.print_grants(&grant.name, &grants)
             }
             KeyspaceCommand::Revoke(grant) => {
-                let grants = self.admin().await?.revoke(&grant.name, grant.grantee()).await?;
+                let admin = self.admin().await?;
+                let before = admin.grants(&grant.name).await?;
+                let grants = admin.revoke(&grant.name, grant.grantee()).await?;
+                if grants == before {
+                    self.warn(&format!("{} had no such grant, so nothing changed", grant.name));
+                }
                 self.print_grants(&grant.name, &grants)
             }
             KeyspaceCommand::Grants { name } => {

@@ -33,7 +33,7 @@ fn grants_end_with_either_keyspace_and_are_in_no_backup() {
         ("keyspace grant shop --endpoint pay", 0, "shop may call endpoint pay"),
         ("keyspace grant shop --endpoint pay", 0, "shop may call endpoint pay"),
         ("keyspace revoke shop --endpoint pay", 0, "no grants"),
-        ("keyspace revoke shop --endpoint pay", 0, "no grants"),
+        ("keyspace revoke shop --endpoint pay", 0, "had no such grant"),
         ("keyspace grant shop --to default", 0, "shop may send to keyspace default"),
         ("keyspace grant default --to shop", 0, ""),
         ("keyspace quota default --max-rate 0", 0, ""),
