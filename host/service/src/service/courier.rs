@@ -11,7 +11,7 @@ mod shard;
 mod shares;
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     panic::resume_unwind,
     sync::{Arc, LazyLock, atomic::Ordering::Relaxed},
 };
@@ -91,8 +91,8 @@ pub struct Backlog {
     pub dead: u64,
     /// When the oldest waiting message was sent.
     pub oldest_ms: Option<u64>,
-    /// The most persistent reason for which messages wait.
-    pub trouble: Option<String>,
+    /// The reasons for which messages wait.
+    pub troubles: BTreeSet<String>,
 }
 
 impl Couriers {
@@ -158,9 +158,9 @@ impl Couriers {
             let Desk { group, keyspace, .. } = *desk;
             let reader = self.machine.reader(group, Freshness::Any).ok()?;
             let (waiting, dead) = desk.count(&reader).ok()?;
-            let (oldest_ms, trouble) =
-                if waiting == 0 { (None, None) } else { desk.plan.lock().survey() };
-            Some(Backlog { group, keyspace, waiting, dead, oldest_ms, trouble })
+            let (oldest_ms, troubles) =
+                if waiting == 0 { Default::default() } else { desk.plan.lock().survey() };
+            Some(Backlog { group, keyspace, waiting, dead, oldest_ms, troubles })
         };
         desks.into_iter().filter_map(backlog).collect()
     }

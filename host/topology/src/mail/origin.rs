@@ -14,3 +14,7 @@ pub fn origin_of_callback(token: &[u8], outcome: &Outcome) -> Bytes {
     let (code, len) = (outcome.code.to_le_bytes(), (token.len() as u32).to_le_bytes());
     [&[3, outcome.kind as u8][..], &code, &len, token, &outcome.data].concat().into()
 }
+
+pub(super) fn origin_of_dropped(token: &[u8]) -> Bytes {
+    [&[4], token].concat().into()
+}

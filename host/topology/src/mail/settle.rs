@@ -6,7 +6,9 @@ use raft_lite::planted;
 
 use super::{
     DeadLetter, Failure, Hold, Host, Letter, MAX_DESTINATIONS, Mend, MendAction, Outcome,
-    OutcomeKind, Receipt, Run, Settle, Settlement, dead_key, letter_key, origin_of_callback,
+    OutcomeKind, Receipt, Run, Settle, Settlement, dead_key, letter_key,
+    origin::origin_of_dropped,
+    origin_of_callback,
     outbox::{change_head, remove},
     send,
 };
@@ -74,7 +76,7 @@ impl Mend {
         let dead = host.read::<DeadLetter>(&key)?.filter(|it| it.letter.stream == self.stream);
         let Some(mut dead) = dead else { return Ok(Some(GONE.to_owned())) };
         match action {
-            MendAction::DropDead => {}
+            MendAction::DropDead => tell_dropped(host, dead.letter)?,
             _ if dead.callback_error.is_some() => {
                 if let Some(failure) = call_back(host, &dead.letter, &dead.outcome)? {
                     let refusal = format!("its callback failed again: {}", failure.message);
@@ -87,8 +89,7 @@ impl Mend {
                 if dead.outcome.kind() == OutcomeKind::Unknown
                     && !planted("unknown letter is retried") =>
             {
-                let refusal =
-                    "it may have taken effect: to risk that twice, retry it by its id with force";
+                let refusal = "it may have taken effect: to risk that twice, retry it by its id with force (--force)";
                 return Ok(Some(refusal.to_owned()));
             }
             _ => {
@@ -134,6 +135,15 @@ fn call_back<H: Host>(
         hops: letter.hops.saturating_add(1),
     };
     Ok(host.run(call)?.err())
+}
+
+/// Lets the plugin forget a callback that will never run. Its failure changes nothing.
+fn tell_dropped<H: Host>(host: &mut H, letter: Letter) -> Result<(), H::Error> {
+    if letter.token.is_empty() || !host.takes_origin() {
+        return Ok(());
+    }
+    let (origin, hops) = (origin_of_dropped(&letter.token), letter.hops.saturating_add(1));
+    host.run(Run { key: letter.from, payload: Bytes::new(), origin, hops }).map(drop)
 }
 
 fn end<H: Host>(

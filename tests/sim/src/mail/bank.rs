@@ -253,6 +253,10 @@ impl Host for Applier<'_> {
 
     fn run(&mut self, call: Run) -> Result<Result<Bytes, Failure>, Infallible> {
         self.room = self.room.checked_sub(1).expect("a call runs in a full entry");
+        // The notice of a dropped callback.
+        if call.origin[0] == 4 {
+            return Ok(Ok(Bytes::new()));
+        }
         let ran = if call.payload.is_empty() { self.call_back(&call) } else { self.deposit(&call) };
         Ok(ran.map(|account| {
             assert_eq!(call.key[..], account.key);

@@ -38,8 +38,8 @@ struct ShardBacklog {
     dead: u64,
     #[prost(uint64, tag = "5")]
     oldest_age_ms: u64,
-    #[prost(string, optional, tag = "6")]
-    trouble: Option<String>,
+    #[prost(string, repeated, tag = "6")]
+    troubles: Vec<String>,
 }
 
 impl NodeAgent {
@@ -94,7 +94,7 @@ impl NodeAgent {
                 waiting: backlog.waiting,
                 dead: backlog.dead,
                 oldest_age_ms: backlog.oldest_ms.map_or(0, age_ms),
-                trouble: backlog.trouble,
+                troubles: backlog.troubles.into_iter().take(MAX_WARNINGS + 1).collect(),
             })
         });
         shards.collect()
@@ -119,11 +119,13 @@ fn totals<'a>(
         total.waiting += shard.waiting;
         total.dead += shard.dead;
         total.oldest_age_ms = total.oldest_age_ms.max(shard.oldest_age_ms);
-        if let Some(trouble) = &shard.trouble
-            && total.warnings.len() < MAX_WARNINGS
-            && !total.warnings.contains(trouble)
-        {
-            total.warnings.push(trouble.clone());
+        for trouble in &shard.troubles {
+            match total.warnings.len() {
+                _ if total.warnings.contains(trouble) => {}
+                ..MAX_WARNINGS => total.warnings.push(trouble.clone()),
+                MAX_WARNINGS => total.warnings.push("`outbox list` shows further reasons".into()),
+                _ => {}
+            }
         }
     }
     totals
@@ -134,7 +136,7 @@ fn lack_warning(endpoint: &str, nodes: &BTreeMap<String, NodeBacklog>) -> Option
     let names = Vec::from_iter(lacking.map(|(name, _)| name.as_str())).join(", ");
     (!names.is_empty()).then(|| {
         format!(
-            "the granted endpoint {endpoint} is missing on {names}: add it to the endpoints file"
+            "the granted endpoint {endpoint} is missing on {names}: add it to the endpoints file, or see the log if that was not loaded"
         )
     })
 }

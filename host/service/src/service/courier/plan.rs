@@ -265,15 +265,16 @@ impl Plan {
         line.and_then(|line| line.trouble.clone()).or_else(|| tracked.progress.trouble.clone())
     }
 
-    /// When the oldest letter was sent, and the most persistent trouble.
-    pub(super) fn survey(&self) -> (Option<u64>, Option<String>) {
+    /// When the oldest letter was sent, and the distinct troubles.
+    pub(super) fn survey(&self) -> (Option<u64>, BTreeSet<String>) {
         let channels =
             self.channels.values().map(|it| (it.progress.oldest_ms, &it.progress.trouble));
         let calls = self.calls.values().map(|(sent_ms, trouble)| (Some(*sent_ms), trouble));
         let lines = self.lines.values().map(|line| (None, &line.trouble));
         let all = channels.chain(calls).chain(lines).chain([(None, &self.failure)]);
-        let worst = all.clone().filter_map(|(_, it)| it.as_ref()).max_by_key(|it| it.attempts);
-        (all.filter_map(|(sent_ms, _)| sent_ms).min(), worst.map(Trouble::summary))
+        let troubles =
+            all.clone().filter_map(|(_, it)| it.as_ref().map(Trouble::summary)).collect();
+        (all.filter_map(|(sent_ms, _)| sent_ms).min(), troubles)
     }
 }
 
