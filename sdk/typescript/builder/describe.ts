@@ -51,9 +51,11 @@ export class Describer {
     this.unlisted = unlisted(this.project, classes);
     const code = new Map(added.length > 0 ? classes.map((one) => [one, this.codeOf(one, classes)]) : []);
     const has = (owner: ObjectClass, node: ts.Node): boolean => code.get(owner)?.has(node) === true;
+    // Any type may implement an interface.
+    const isDeclared = (node: ts.Node): boolean => ts.isMethodSignature(node.parent);
     // The main type comes first, so that added ones do not change the names of its definitions.
     const description: Description = {
-      ...this.objectType(main, (node) => has(main, node) || !added.some((one) => has(one, node))),
+      ...this.objectType(main, (node) => has(main, node) || !added.some((one) => has(one, node) || isDeclared(node))),
       ...(added.length > 0 && { types: added.map((one) => this.objectType(one, (node) => has(one, node))) }),
       ...this.messages.summary(),
       $defs: this.schemas.definitions,

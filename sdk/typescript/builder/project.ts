@@ -193,8 +193,15 @@ function describe({ file, start = 0, length = 0, messageText }: ts.Diagnostic): 
   const hint =
     isChange && !isSet("strict")
       ? ' If this is a value of a table, `set` a changed copy, or put `"raftkv": { "strict": true }` in package.json.'
-      : "";
+      : hintForMessages(message, file?.text ?? "");
   return `${file ? `${place(file, start)}: ` : ""}error: ${remedy ? `${word}: ${remedy}` : message}${hint}`;
+}
+
+function hintForMessages(error: string, source: string): string {
+  if (!/\bcx\s*\.(to|http|keyspace)\(/.test(source)) return "";
+  if (/^[^\n]*type 'void'|^'await'/i.test(error))
+    return " A message or a request gives no result and cannot be awaited: get its outcome with `.reply(this.method)`.";
+  return /'string'.*'new \(\) =>/.test(error) ? " Name the class itself, as in `cx.to(Stock, key)`." : "";
 }
 
 /** Calls `visit` for a node and all below it. */

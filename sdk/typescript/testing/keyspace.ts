@@ -37,11 +37,17 @@ interface Report {
   timeMs: number;
 }
 
+/** It keeps failures too, so that a mistake costs one build. */
+const loaded = new Map<string, Promise<Version>>();
+
 /** Builds a source file or a project, or reads a module, once for each process. */
 export function load(source: string): Promise<Version> {
   if (typeof source !== "string")
     throw new TypeError('give the class as a type and its file as a path, as in `testObjects<Cart>("src/index.ts")`');
-  return ask({ load: path.resolve(source) });
+  const file = path.resolve(source);
+  const version = loaded.get(file) ?? ask<Version>({ load: file });
+  loaded.set(file, version);
+  return version;
 }
 
 /** Throws unless a number is whole and not negative. */

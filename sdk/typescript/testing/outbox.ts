@@ -96,7 +96,7 @@ export class Outbox {
   private async attempt(entry: Entry): Promise<Ending | string> {
     const { letter } = entry;
     const { to, request } = letter;
-    if (to === "") return this.keyspace.runMail({ handle: ["", letter] });
+    if (to === "" || (!request && to === this.keyspace.name)) return this.keyspace.runMail({ handle: ["", letter] });
     if (!request) return this.keyspaces.get(to)?.(letter) ?? this.unmocked(`onKeyspace("${to}", …)`);
     const mock = this.endpoints.get(to);
     if (!mock) return this.unmocked(`onHttp("${to}", …)`);

@@ -99,6 +99,8 @@ fn the_build_names_mistakes_in_messages() {
         ("d(cx: Cx) { cx.to(Cart, 'k').reply(this.got); }", "[count: number]"),
         ("e(cx: Cx) { cx.http('api').reply(this.got, 1).get('/'); }", "is not assignable"),
         ("f(cx: QueryCx) { cx.http('api').get('/'); }", "'http' does not exist"),
+        ("g(cx: Cx): number { return cx.to(Cart, 'k').add(2); }", "gives no result"),
+        ("h(cx: Cx) { cx.to('Cart', 'k'); }", "Name the class itself"),
     ];
     let of_the_builder = [
         ("a(cx: Cx) { cx.to(Stock, 'k').take(); }", "Stock is no object type"),
