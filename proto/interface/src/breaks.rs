@@ -14,6 +14,11 @@ const MAX_BREAKS: usize = 50;
 const MAX_LINE_CHARACTERS: usize = 300;
 
 impl Interface {
+    fn names_messages(&self) -> bool {
+        self.endpoints().chain(self.keyspaces()).next().is_some()
+            || self.types().flat_map(|one| &one.methods).any(|one| one.message || one.callback)
+    }
+
     /// One line for each thing that works with `self` and may fail with `next`; at most 50.
     pub fn broken_by(&self, next: &Interface) -> Vec<String> {
         let (mut lines, mut steps) = (Vec::from_iter(self.type_moved_in(next)), 0);
@@ -22,9 +27,13 @@ impl Interface {
             format!("the type {name} is removed: its calls fail, and its objects and timers are suspended until it returns")
         }));
         lines.extend(self.steps_of_absent_types(next));
+        if self.names_messages() && !next.names_messages() {
+            lines.push("messages under way that are delayed may never go: this version names no handler, callback or destination".to_owned());
+        }
+        let has_callbacks = next.types().flat_map(|one| &one.methods).any(|method| method.callback);
         for old in self.types() {
             let Some(new) = next.stored_as(old.added_name()) else { continue };
-            let mut report = Report { old, new, lines: Vec::new(), steps };
+            let mut report = Report { old, new, has_callbacks, lines: Vec::new(), steps };
             old.methods.iter().for_each(|method| report.method(method));
             report.events();
             report.stored();
@@ -55,6 +64,8 @@ enum Flow {
 struct Report<'a> {
     old: &'a Interface,
     new: &'a Interface,
+    /// In any type of the new version.
+    has_callbacks: bool,
     lines: Vec<String>,
     steps: usize,
 }
@@ -105,6 +116,11 @@ impl<'a> Report<'a> {
                 self.lines
                     .push(format!("{name} no longer fails with {} ({})", error.name, error.status));
             }
+        }
+        // A callback of the new version also reads the answers of the old one.
+        if old.message && self.has_callbacks && new.result["type"] != "null" {
+            let what = format!("for messages under way, the result of {name}");
+            self.compare(&what, &old.result, &new.result, Flow::In);
         }
         if (is_public || old.message) && old.result["type"] != "null" {
             self.compare(&format!("the result of {name}"), &old.result, &new.result, Flow::Out);

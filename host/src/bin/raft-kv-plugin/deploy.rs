@@ -123,7 +123,7 @@ pub(super) fn run(deploy: Deploy) -> Result<(), Failure> {
     runtime()?.block_on(async {
         let client = builder.connect().await?;
         let keyspace = deploy.to(&client, module.clone()).await?;
-        warn_of_missing_grants(&client, &keyspace, &module, None).await
+        warn_of_missing_grants((&client, &deploy.endpoints), &keyspace, &module, None).await
     })
 }
 
@@ -234,8 +234,8 @@ impl Deploy {
 fn remedies(breaks: &str) -> String {
     const TIMERS: &str = "keep a method while timers may call it, marked `#[timer]` in Rust or \
                           `/** @timer */` in TypeScript, and raise the version";
-    const MESSAGES: &str = "keep a handler or callback until `raft-kv-client outbox list` and the \
-                            timers have no message for it; then add --allow-breaking";
+    const MESSAGES: &str = "keep a handler or callback until `raft-kv-client --keyspace NAME outbox \
+                            list` and the timers have no message for it; then add --allow-breaking";
     const DATA: &str =
         "stored data needs a new layout with a step; raise the version, or add --allow-breaking";
     const NUMBERS: &str = "if a timer's number is in the old unit, wait until the timer has fired";

@@ -197,7 +197,8 @@ impl Dev {
         for name in &endpoints {
             admin.grant(&keyspace, Grantee::endpoint(name.as_str())).await?;
         }
-        warn_of_missing_grants(&client, &keyspace, &module, Some(&endpoints)).await?;
+        let node = format!("127.0.0.1:{}", self.port);
+        warn_of_missing_grants((&client, &node), &keyspace, &module, Some(&endpoints)).await?;
         Ok(keyspace)
     }
 }

@@ -71,7 +71,7 @@ fn table_of(key: &str, value: impl Into<Value>) -> Table {
 /// Warns of each destination that the running plugin names and cannot reach. `of_dev` are the
 /// endpoints of `dev`'s node. The plugin runs already, so a failure to ask is no error.
 pub(super) async fn warn_of_missing_grants(
-    client: &RaftKVClient,
+    (client, nodes): (&RaftKVClient, &str),
     keyspace: &str,
     module: &[u8],
     of_dev: Option<&[String]>,
@@ -83,7 +83,8 @@ pub(super) async fn warn_of_missing_grants(
     }
     let Ok(grants) = client.admin().grants(keyspace).await else { return Ok(()) };
     let lacks = |granted: &[String], name: &str| !granted.iter().any(|one| one == name);
-    let grant = format!("it is granted: raft-kv-client keyspace grant {keyspace}");
+    let grant =
+        format!("it is granted: raft-kv-client --endpoints {nodes} keyspace grant {keyspace}");
     for name in used.endpoints().filter(|name| lacks(of_dev.unwrap_or(&grants.endpoints), name)) {
         let until = match of_dev {
             Some(_) => format!("dev is started with --endpoint {name}=URL"),

@@ -117,6 +117,21 @@ fn stored_callbacks_and_delayed_messages_are_checked_like_timers() {
 }
 
 #[test]
+fn messages_under_way_need_their_answers_read_and_a_version_that_sends() {
+    let (mut old, mut calling) = (base(), base());
+    calling["endpoints"] = json!(["payments"]);
+    old["methods"][1]["message"] = true.into();
+    (old["methods"][2]["callback"], old["methods"][2]["timer"]) = (true.into(), false.into());
+    let mut answering = old.clone();
+    answering["methods"][1]["result"] = json!({"type": "integer"});
+    for (old, new, words) in [(old, answering, "the result of taken"), (calling, base(), "delayed")]
+    {
+        let lines = parse(&old).unwrap().broken_by(&parse(&new).unwrap());
+        assert!(matches!(&lines[..], [line] if line.contains(words)), "{lines:?}");
+    }
+}
+
+#[test]
 fn members_beside_a_reference_or_alternatives_and_the_keys_of_maps_are_compared() {
     let tagged = |tag| json!({"$ref": "#/$defs/Seat", "properties": {"type": {"const": tag}}});
     let flattened = |kind| json!({"properties": {"id": {"type": kind}}, "oneOf": [tagged("a")]});
