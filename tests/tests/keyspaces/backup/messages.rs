@@ -73,7 +73,7 @@ impl Relay {
 
     /// Waits for these numbers of waiting messages and dead letters.
     fn await_outbox(&self, keyspace: &str, counts: [usize; 2]) {
-        wait_for(&format!("{counts:?} messages in {keyspace}"), PATIENCE, || {
+        wait_for(format!("{counts:?} messages in {keyspace}"), PATIENCE, || {
             let all = self.ok(&format!("--keyspace {keyspace} --output json outbox list")).json();
             let count = |state: &str| all.iter().filter(|one| one["state"] == state).count();
             (["waiting", "dead"].map(count) == counts).then_some(())
