@@ -142,7 +142,9 @@ async fn messages_are_listed_retried_and_dropped_through_any_node() {
         ],
     );
     let dropped = id_of(&listed(node, "list --to far", 1)[0]);
-    check(node, &[(&format!("outbox drop {dropped}"), 0, "1 dead letter dropped")]);
+    let repeated = cli::run(&node.endpoint(), ["outbox", "drop", &dropped]);
+    assert!(repeated.code != 0 && repeated.stderr.contains("--dead"), "{repeated:?}");
+    check(node, &[(&format!("outbox drop {dropped} --dead"), 0, "1 dead letter dropped")]);
     wait_for_status(node, "endpoint bank is missing on node1, node2, node3");
     let audit = format!("message {far}, forced; count 1");
     wait_for("the audit line", WITHIN, || {

@@ -18,9 +18,10 @@ impl<W: Write> Session<'_, W> {
         let client = self.builder.clone().connect().await?;
         let mut request = request_of(&command);
         if matches!(command, OutboxCommand::Drop(_)) && !request.all {
-            // The state tells a waiting message from the dead letter that its drop leaves.
+            // A resent request must not meet the dead letter that the drop leaves.
             let found = client.outbox(request.clone()).await?.messages.pop();
-            request.state = found.map_or(request.state, |message| message.state);
+            let waiting = found.map(|message| message.state).filter(|state| state == "waiting");
+            request.state = waiting.unwrap_or(request.state);
         }
         let (mut waiting, mut dead, mut skipped, mut skip_reason) = (0, 0, 0, String::new());
         let result = loop {

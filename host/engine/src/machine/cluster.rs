@@ -208,11 +208,9 @@ impl Machine {
             shard.sessions.lock().keep(sessions);
         }
         let before = std::mem::replace(&mut *shard.applied.lock(), state);
-        shard.mailbox.note_applied(&before, &state);
         shard.signal.note(&progress.written, shard.record.shown_index(state.applied.index));
-        if let Some(letters) = progress.letters {
-            shard.mailbox.note(letters);
-        }
+        let is_break = before.applied.term != state.applied.term || shard.record.is_frozen();
+        shard.mailbox.note(progress.letters, is_break);
         if let Some(changes) = progress.wakes {
             shard.wake_times.note(*changes, state.time_ms);
         }

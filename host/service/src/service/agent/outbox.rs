@@ -204,7 +204,7 @@ fn check_repeat(mend: MendAction, asked: &OutboxRequest, item: &Item) -> Result<
     let takes_any_state = !asked.id.is_empty() && asked.state.is_empty();
     if mend == MendAction::DropDead && takes_any_state && item.message.outcome == "unknown" {
         let message = format!(
-            "message {} is a dead letter with an unknown outcome: to remove it, set `state` to dead",
+            "message {} is a dead letter with an unknown outcome: to remove it, set `state` to dead (--dead)",
             asked.id
         );
         return Err(ServiceError::Conflict { message });

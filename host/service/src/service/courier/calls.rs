@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raft_kv_sdk::http::Response;
 use raft_kv_topology::mail::{Letter, MAX_ANSWER_BYTES, Order, Outcome, Settle, letter_key};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -129,7 +130,8 @@ impl Courier {
         let trying_for = call.first_tried.get_or_insert_with(Instant::now).elapsed();
         let age_ms = self.router.couriers().raft.unix_ms().saturating_sub(letter.sent_ms);
         let shard = self.router.couriers().machine.shard(self.desk.group);
-        let is_inherited = shard.is_none_or(|shard| shard.mailbox().is_inherited(letter.sent_ms));
+        let is_inherited =
+            shard.is_none_or(|shard| shard.mailbox().is_inherited(call.id.0, call.number));
         let outcome = match turn.call(&letter, trying_for, is_inherited).await {
             Ok(outcome) => outcome,
             // A call that has only waited, for a grant or in a backup, still gets some attempts.
@@ -154,14 +156,14 @@ impl Courier {
 }
 
 impl Call {
-    /// Keeps the outcome for a retry. A long answer loses its body if the node has no memory for it.
+    /// Keeps the outcome for a retry. A long answer loses its contents if the node has no memory for it.
     fn keep(&mut self, mut settle: Settle, memory: &Arc<Semaphore>) {
         let outcome = &mut settle.settlements[0].outcome;
         if outcome.data.len() > MAX_ANSWER_BYTES && self.memory.is_none() {
             match Arc::clone(memory).try_acquire_many_owned(outcome.data.len() as u32) {
                 Ok(permit) => self.memory = Some(permit),
                 Err(_) if outcome.is_done() => *outcome = Outcome::answer_not_kept(),
-                Err(_) => outcome.data = outcome.data[..MAX_ANSWER_BYTES].to_vec().into(),
+                Err(_) => outcome.data = Response::new(outcome.code as u16).encode().into(),
             }
         }
         self.settle = Some(settle);
