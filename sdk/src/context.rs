@@ -62,6 +62,9 @@ pub struct QueryContext<'h> {
     generators: Cell<u32>,
     /// Set while a gradual step converts the slot.
     view: Option<Box<dyn View + Send>>,
+    /// The number of the plugin's layout.
+    #[cfg(feature = "objects")]
+    pub(crate) layout: u32,
 }
 
 impl<'h> QueryContext<'h> {
@@ -72,11 +75,18 @@ impl<'h> QueryContext<'h> {
             other_key: Cell::new(None),
             generators: Cell::new(0),
             view: None,
+            #[cfg(feature = "objects")]
+            layout: 1,
         }
     }
 
     pub(crate) const fn backend(&self) -> &Backend<'h> {
         &self.backend
+    }
+
+    #[cfg(feature = "objects")]
+    pub(crate) fn view(&self) -> Option<&(dyn View + Send)> {
+        self.view.as_deref()
     }
 
     pub(crate) fn scan_next(&self, handle: u32, max_bytes: usize, rows: &mut Vec<u8>) {
@@ -287,6 +297,11 @@ pub struct Context<'h>(QueryContext<'h>);
 impl<'h> Context<'h> {
     pub(crate) fn new(backend: Backend<'h>, place: Option<Place>) -> Self {
         Self(QueryContext::new(backend, place))
+    }
+
+    #[cfg(feature = "objects")]
+    pub(crate) fn set_layout(&mut self, number: u32) {
+        self.0.layout = number;
     }
 
     pub(crate) fn set_view(&mut self, view: impl View + Send + 'static) {

@@ -30,14 +30,35 @@ const MIB_PER_SWITCH: usize = 64;
 /// nothing but the row, and may be called for it many times.
 pub type ConvertFn = fn(Row<'_>) -> Result<Option<Vec<u8>>, Failure>;
 
-pub(crate) fn convert(function: ConvertFn, row: Row<'_>) -> Result<Option<Vec<u8>>, Failure> {
+/// `layouts` are those before and after the function.
+#[cfg_attr(not(feature = "objects"), allow(unused_variables))]
+pub(crate) fn convert(
+    function: ConvertFn,
+    layouts: [u32; 2],
+    row: Row<'_>,
+) -> Result<Option<Vec<u8>>, Failure> {
     if is_timer_row(row.key) {
         return Ok(None);
+    }
+    #[cfg(feature = "objects")]
+    if let Some(value) = crate::object::convert_index_row(row, function, layouts) {
+        return Ok(Some(value));
     }
     function(row).map_err(|Failure { code, message }| {
         let key = row.key.escape_ascii();
         Failure::new(code, format!("the row \"{key}\" cannot be converted: {message}"))
     })
+}
+
+/// Whether a key has this prefix. It converts no row, so it also works at one that cannot be converted.
+#[cfg(feature = "objects")]
+pub(crate) fn has_rows(context: &crate::QueryContext<'_>, prefix: &[u8]) -> bool {
+    let (backend, end, mut rows) = (context.backend(), crate::scan::successor(prefix), Vec::new());
+    let end = end.as_deref().map(Vec::as_slice);
+    let handle = backend.scan_open(&crate::scan::ScanRange { start: prefix, end, reverse: false });
+    backend.scan_next(handle, 1, &mut rows);
+    backend.scan_close(handle);
+    !rows.is_empty()
 }
 
 fn check_marker_key(context: &Context<'_>) -> Result<(), Failure> {
@@ -62,6 +83,7 @@ pub(crate) fn begin(context: &Context<'_>, layout: u32) -> Result<(), Failure> {
 pub(crate) fn convert_at_once(
     context: &Context<'_>,
     function: ConvertFn,
+    layouts: [u32; 2],
     advice: &str,
 ) -> Result<(), Failure> {
     let marker = Marker::load(context);
@@ -71,8 +93,11 @@ pub(crate) fn convert_at_once(
     let (mut rows, mut written, mut bytes) = (context.scan().rows(), 0, 0);
     while let Some(row) = rows.next_row() {
         let value = marker.as_ref().map_or(Some(row.value), |marker| marker.new_value(row));
+        // The unfinished conversion may have discarded indexes before it got to this row.
+        #[cfg(feature = "objects")]
+        let value = value.or(crate::object::is_sweep(row.key).then_some(row.value));
         let Some(value) = value else { continue };
-        let converted = convert(function, Row { value, ..row })?;
+        let converted = convert(function, layouts, Row { value, ..row })?;
         let value = converted.as_deref().unwrap_or(value);
         if value != row.value {
             written += 1;

@@ -116,17 +116,18 @@ impl Step {
 
     /// Runs the step for a module whose own layout is `newest`.
     fn up(&self, context: &Context<'_>, newest: u32) -> Result<(), Failure> {
+        let layouts = [self.layout - 1, self.layout];
         match self.change {
             Change::Atomic { up, .. } => up(context),
             Change::Rows { begin: Some(begin), .. } if self.layout == newest => {
                 begin(context, newest)
             }
             Change::Rows { up, begin: None, .. } => {
-                gradual::convert_at_once(context, up, "mark the step as `gradual`")
+                gradual::convert_at_once(context, up, layouts, "mark the step as `gradual`")
             }
             Change::Rows { up, .. } => {
                 let advice = format!("activate a version with layout {} first", self.layout);
-                gradual::convert_at_once(context, up, &advice)
+                gradual::convert_at_once(context, up, layouts, &advice)
             }
         }
     }
@@ -137,7 +138,7 @@ impl Step {
             Change::Rows { down, .. } => {
                 let advice =
                     "go back one layout at a time, or release the old form as a new layout";
-                gradual::convert_at_once(context, down, advice)
+                gradual::convert_at_once(context, down, [self.layout, self.layout - 1], advice)
             }
         }
     }
@@ -195,6 +196,8 @@ impl Layout {
 
     /// Makes the context of a command or query show this layout, if the slot is still being converted.
     pub(crate) fn prepare(&self, context: &mut Context<'_>) -> Result<(), Failure> {
+        #[cfg(feature = "objects")]
+        context.set_layout(self.number);
         if let Some(converting) = self.converting(context)? {
             context.set_view(converting);
         }
@@ -207,6 +210,8 @@ impl Layout {
         context: &mut Context<'_>,
         payload: &[u8],
     ) -> Result<Response, Failure> {
+        #[cfg(feature = "objects")]
+        context.set_layout(self.number);
         let converting = self.converting(context)?;
         if let Some(request) = gradual::retreat::Request::parse(payload) {
             return request.run(context, *self, converting).map(|()| Response::empty());
@@ -267,7 +272,9 @@ impl Layout {
         for lower in (from..to).chain((to..from).rev()) {
             let (up, down) = self.row_step(lower)?;
             let row = Row { value: converted.as_deref().unwrap_or(row.value), ..row };
-            converted = gradual::convert(if from < to { up } else { down }, row)?.or(converted);
+            let (step, layouts) =
+                if from < to { (up, [lower, lower + 1]) } else { (down, [lower + 1, lower]) };
+            converted = gradual::convert(step, layouts, row)?.or(converted);
         }
         Ok(converted)
     }

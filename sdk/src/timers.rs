@@ -94,6 +94,11 @@ pub trait Timers {
     }
 
     #[doc(hidden)]
+    fn __after_wake() -> Option<AfterWake> {
+        None
+    }
+
+    #[doc(hidden)]
     fn __on_timer(_: &'static Scope, context: &Context<'_>, name: &str) -> Result<(), Failure> {
         Self::on_timer(context, name)
     }
@@ -108,6 +113,10 @@ pub trait Timers {
     }
 }
 
+/// Ends each wake of a plugin that fires one timer a wake. It learns whether a module without such a function has had
+/// the slot since: an activation wakes every slot.
+pub(crate) type AfterWake = fn(&Context<'_>, bool) -> Result<(), Failure>;
+
 impl<M: Timers> Wake for M {
     const __TIMERS: Option<Scopes> = Some(M::__scope);
 
@@ -120,14 +129,19 @@ impl<M: Timers> Wake for M {
     }
 
     fn __dispatch(context: &Context<'_>, payload: &[u8]) -> Result<Response, Failure> {
+        let after = M::__after_wake().map(|after| (after, !firing::is_marked(context)));
         let answer = match payload {
             protocol::REQUEST => return failing::change::<M>(context),
             AFTER_FAILURE | protocol::NO_ROOM => {
                 firing::set_aside::<M>(context, payload == AFTER_FAILURE)
             }
             _ => firing::fire::<M>(context, payload == protocol::FIRST_ATTEMPTS),
-        };
-        answer.map(Response::from)
+        }?;
+        if let Some((after, is_resumed)) = after {
+            firing::mark(context);
+            after(context, is_resumed)?;
+        }
+        Ok(answer.into())
     }
 }
 

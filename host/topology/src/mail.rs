@@ -88,7 +88,7 @@ pub struct Run {
 pub struct Failure {
     pub code: u32,
     pub message: String,
-    /// Whether another version of the plugin might take the call.
+    /// Whether another version of the plugin might take the call, or this one once its index is built.
     pub is_misfit: bool,
 }
 
@@ -99,7 +99,10 @@ impl Failure {
         let is_misfit = match code {
             1_000_001..=1_000_007 => true,
             1_000_400..=1_000_599 => {
-                matches!(name, Some("unknown_method" | "unknown_type" | "invalid_argument"))
+                matches!(
+                    name,
+                    Some("unknown_method" | "unknown_type" | "invalid_argument" | "index_building")
+                )
             }
             _ => false,
         };

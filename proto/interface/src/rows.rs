@@ -14,6 +14,8 @@ const STEPS_PER_BYTE: usize = 16;
 const MAX_UNREAD: usize = 16;
 /// The method of a timer that sends a delayed message. No interface lists it.
 const SEND: &str = "$send";
+/// Likewise, those of a workflow's timers.
+const OF_WORKFLOWS: [&str; 2] = ["$resume", "$forget"];
 
 /// The part of an object that a stored row holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +41,7 @@ impl Interface {
         };
         match (holder, serde_json::from_slice(row)) {
             (Holder::Timer | Holder::Callback, _) => fit.call(holder == Holder::Callback, row),
+            (Holder::Table("raftkv:workflows"), _) => {}
             (Holder::Table(name), Ok(value)) => {
                 fit.part(
                     ("a row of the table", name),
@@ -215,7 +218,9 @@ impl<'a> Fit<'a> {
     }
 
     fn call(&mut self, is_callback: bool, row: &[u8]) {
-        let Some((name, mut given)) = call_of(row).filter(|(name, _)| *name != SEND) else {
+        let Some((name, mut given)) =
+            call_of(row).filter(|(name, _)| *name != SEND && !OF_WORKFLOWS.contains(name))
+        else {
             return;
         };
         let method = self

@@ -1,5 +1,7 @@
 //! `#[object]`: loading, storing and describing a struct's fields, and its place among the plugin's types.
 
+mod index;
+
 use std::collections::BTreeSet;
 
 use proc_macro2::TokenStream as Tokens;
@@ -9,6 +11,7 @@ use syn::{
     parse::Parse, parse::Parser, spanned::Spanned,
 };
 
+use self::index::Index;
 use crate::steps::{self, Step};
 use crate::{documentation, private, refuse, take};
 
@@ -45,14 +48,15 @@ pub fn expand(options: Tokens, item: &mut ItemStruct) -> syn::Result<Tokens> {
     }
     let (private, ident) = (private(), &item.ident);
     let [mut load, mut save, mut inspect, mut describe] = [(); 4].map(|()| Tokens::new());
-    let mut names = BTreeSet::new();
+    let (mut names, mut indexes) = (BTreeSet::new(), Vec::new());
     for (field, attributes) in item.fields.iter().zip(attributes) {
         let (ident, kind) = (field.ident.as_ref().expect("the fields have names"), &field.ty);
-        let (name, default) = field_options(&attributes)?;
+        let (name, default, declared) = field_options(&attributes)?;
         let name = name.map_or_else(|| ident.unraw().to_string(), |name| name.value());
         if name.contains(['$', ':']) || !names.insert(name.clone()) {
             return refuse(ident, "a field's stored name must be unique, and have no `$` or `:`");
         }
+        indexes.extend(declared.iter().map(|index| index.expand(field, &name)));
         let span = kind.span();
         let default = default.map_or_else(
             || quote_spanned!(span=> ::core::default::Default::default()),
@@ -76,14 +80,17 @@ pub fn expand(options: Tokens, item: &mut ItemStruct) -> syn::Result<Tokens> {
         if options.is_added { options.added(ident)? } else { options.main(ident)? };
     let layout = steps::layout(options.layout.as_ref(), &options.steps)?;
     let (events, about) = (options.events.as_slice(), documentation(&item.attrs));
+    let [readers, indexes] = index::items(ident, indexes, &options.with)?;
     let irreversible = steps::irreversible(&options.steps);
     let result = |value| quote!(::core::result::Result<#value, ::raft_kv_sdk::Failure>);
     let (loaded, done) = (result(quote!(Self)), result(quote!(())));
     Ok(quote! {
         #items
+        #readers
 
         impl ::raft_kv_sdk::object::Object for #ident {
             #constants
+            #indexes
             const NAMES: &[&str] = &[#(#names),*];
             const LAYOUT: ::raft_kv_sdk::Layout = #layout;
 
@@ -107,17 +114,26 @@ pub fn expand(options: Tokens, item: &mut ItemStruct) -> syn::Result<Tokens> {
     })
 }
 
-/// A field's stored name and default.
-fn field_options(attributes: &[Attribute]) -> syn::Result<(Option<LitStr>, Option<Expr>)> {
-    let (mut name, mut default) = (None, None);
+/// A field's stored name, default and indexes.
+fn field_options(
+    attributes: &[Attribute],
+) -> syn::Result<(Option<LitStr>, Option<Expr>, Vec<Index>)> {
+    let (mut name, mut default, mut indexes) = (None, None, Vec::new());
     for attribute in attributes {
         attribute.parse_nested_meta(|meta| match () {
             () if meta.path.is_ident("name") => set(&mut name, &meta),
             () if meta.path.is_ident("default") => set(&mut default, &meta),
-            () => Err(meta.error("a field's options are `default = VALUE` and `name = \"NAME\"`")),
+            () if meta.path.is_ident("index") => {
+                let content;
+                syn::parenthesized!(content in meta.input);
+                content.parse().map(|index| indexes.push(index))
+            }
+            () => Err(meta.error(
+                "a field's options are `default = VALUE`, `name = \"NAME\"` and `index(..)`",
+            )),
         })?;
     }
-    Ok((name, default))
+    Ok((name, default, indexes))
 }
 
 fn set<T: Parse>(option: &mut Option<T>, meta: &syn::meta::ParseNestedMeta<'_>) -> syn::Result<()> {

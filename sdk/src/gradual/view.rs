@@ -8,6 +8,9 @@ use crate::{Buffer, Layout, Row};
 /// Stands between a context and its backend. It is a trait so that modules without a layout do not
 /// contain its code.
 pub(crate) trait View {
+    #[cfg(feature = "objects")]
+    fn is_retreating(&self) -> bool;
+
     fn get(&self, backend: &Backend<'_>, key: &[u8], value: &mut Vec<u8>) -> bool;
 
     /// Puts a value, or deletes the key.
@@ -32,6 +35,11 @@ impl Converting {
 }
 
 impl View for Converting {
+    #[cfg(feature = "objects")]
+    fn is_retreating(&self) -> bool {
+        self.marker.retreat.is_some()
+    }
+
     fn get(&self, backend: &Backend<'_>, key: &[u8], value: &mut Vec<u8>) -> bool {
         let start = value.len();
         if key == Marker::KEY || !backend.get(key, value) {

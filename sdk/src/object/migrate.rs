@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::value::RawValue;
 
 use super::machine::Data;
-use super::{Error, ErrorKind, Result, json, rows};
+use super::{Error, ErrorKind, Result, index, json, rows};
 use crate::{Failure, Row};
 
 /// One stored row in a step: an object's plain fields, or a row of one of its tables.
@@ -102,6 +102,8 @@ impl StoredRow {
         }
         if self.table.as_deref() == Some(name) {
             self.value = changed(&format!("a row of the table {name}"), &self.value, change)?;
+        } else if self.table.as_ref().and_then(|own| own.strip_prefix(index::PROBE)) == Some(name) {
+            self.value = b"true".to_vec();
         }
         Ok(())
     }
@@ -152,9 +154,7 @@ pub fn convert(
 ) -> Result<Option<Vec<u8>>, Failure> {
     let (object, table) = match (rows::owner(of, row.key), rows::split(of, row.key)) {
         (Some(key), _) => (String::from_utf8_lossy(key).into_owned(), None),
-        (_, Some((object, table, _))) if table != rows::CALLS && table != rows::CALLBACKS => {
-            (object, Some(table))
-        }
+        (_, Some((object, table, _))) if !table.starts_with("raftkv:") => (object, Some(table)),
         _ => return Ok(None),
     };
     let mut stored =
@@ -165,6 +165,9 @@ pub fn convert(
             format!("{label}, {noun} {:?}: {}", json::shown(&stored.object), error.message());
         Failure::new(crate::codes::NO_MIGRATION, message)
     })?;
+    if row.value.ends_with(&[index::SEAL]) && !stored.value.ends_with(&[index::SEAL]) {
+        stored.value.push(index::SEAL);
+    }
     Ok(Some(stored.value).filter(|value| value != row.value))
 }
 

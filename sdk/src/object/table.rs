@@ -7,7 +7,7 @@ use std::ops::{Bound, Deref, DerefMut, RangeBounds};
 
 use super::machine::Data;
 use super::unknown::Type;
-use super::{call, json, rows};
+use super::{call, index, json, rows};
 use crate::storage::{Key, KeyBytes};
 use crate::{Buffer, Failure, codes};
 
@@ -19,6 +19,7 @@ const PAGE_BYTES: usize = 64 * 1024;
 ///
 /// Keys are strings, integers, `bool`, `Uuid`, `DateTime<Utc>`, or tuples of those. Values are stored as JSON.
 /// If a row cannot be read or written, the function returns nothing, and the call fails when its method ends.
+/// A [`TableIndex`](super::TableIndex) gives its rows in another order.
 pub struct Table<K, V> {
     pub(super) name: &'static str,
     types: PhantomData<*const (K, V)>,
@@ -65,6 +66,7 @@ impl<K: Key, V: Data> Table<K, V> {
         K: Borrow<Q>,
     {
         let remove = |call: &call::Running<'_, '_>, key: &Buffer| {
+            index::before_write(call, self.name, key, None)?;
             Ok(call.reader.contains(key).then(|| call.writer().delete(key)))
         };
         self.at(key, remove).flatten().is_some()
@@ -84,7 +86,7 @@ impl<K: Key, V: Data> Table<K, V> {
     pub fn clear(&mut self) {
         self.at(&[0_u8; 0], |call, prefix| {
             rows::delete_all(call.writer(), prefix);
-            Ok(())
+            index::clear(call, self.name)
         });
     }
 
@@ -177,12 +179,13 @@ fn write<V: Data>(
 ) -> Result<(), Failure> {
     let mut bytes = Buffer::new();
     json::write_stored(&mut bytes, table, value)?;
-    Type::with::<V, _>(|of| put(call, key, &bytes, of))
+    Type::with::<V, _>(|of| put(call, table, key, &bytes, of))
 }
 
 /// Stores a row with the unknown members of the one that it replaces.
 pub(super) fn put(
     call: &call::Running<'_, '_>,
+    table: &str,
     key: &[u8],
     value: &[u8],
     of: Type<'_>,
@@ -190,7 +193,9 @@ pub(super) fn put(
     call.note_write();
     let stored = value.contains(&b'{').then(|| call.reader.get(key)).flatten();
     let merged = stored.and_then(|stored| of.keep_unknown(&stored, value));
-    rows::put(call.writer(), key, merged.as_ref().map_or(value, String::as_bytes))
+    let value = merged.as_ref().map_or(value, String::as_bytes);
+    index::before_write(call, table, key, Some(value))?;
+    rows::put(call.writer(), key, value)
 }
 
 /// The warnings of `#[methods]`.

@@ -212,6 +212,16 @@ fn postpone(
     scope.failures().put(context, id, &(due_ms, attempts, error.to_owned())).map(|()| answer)
 }
 
+/// Leaves a mark that the next wake of a module of any SDK removes. It changes nothing for a plugin that gives each
+/// timer a wake anyway.
+pub(super) fn mark(context: &Context<'_>) {
+    set_suspects(context, u8::MAX);
+}
+
+pub(super) fn is_marked(context: &Context<'_>) -> bool {
+    suspects(context) == u8::MAX
+}
+
 fn suspects(context: &Context<'_>) -> u8 {
     context.get(SUSPECTS).and_then(|count| count.first().copied()).unwrap_or(0)
 }

@@ -147,6 +147,8 @@ class Row implements StoredRow {
         `the object has no table ${JSON.stringify(name)}: correct the name, or name its type with \`of\``,
       );
     if (name === this.tableName) this.value = json(change(parse(this.value) as never));
+    // The SDK asks in this way whether the table's indexes have to be built again.
+    else if (this.tableName === `$${name}`) this.value = "true";
   }
 
   field(name: string, change: (value: never) => unknown): void {

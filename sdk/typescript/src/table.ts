@@ -3,6 +3,7 @@
 import { type Check, checked, truncated } from "./checks.js";
 import { Invalid } from "./errors.js";
 import { host, requireCall, requireCommand, running } from "./host.js";
+import { type AnyTable, Index, type Indexed, type Member, type RowOf } from "./indexes.js";
 import { parse, stringify } from "./json.js";
 import { SWITCH, objectTo, project, requireAlive, warn } from "./strict.js";
 
@@ -92,6 +93,28 @@ export interface Binding {
 export class Table<K, V> {
   /** Set after the object's constructor has run. */
   private binding: Binding | undefined;
+
+  /** Declares an index of one member, as in `players = new Table<string, Player>().index("score")`, for `by.score`. */
+  index<T extends AnyTable, Name extends Member<RowOf<T>>>(this: T, member: Name): Indexed<T, Name, [Name]>;
+  /** Declares an index of up to three members. A `-` before a member reverses its order. */
+  index<T extends AnyTable, Name extends string, const M extends readonly `${"" | "-"}${Member<RowOf<T>>}`[]>(
+    this: T,
+    name: Name,
+    members: M,
+  ): Indexed<T, Name, M>;
+  index(name: string): unknown {
+    if (this.binding) throw new TypeError(`an index is declared with its field, and read as \`by.${name}\``);
+    ((this as { by?: Record<string, unknown> }).by ??= {})[name] = new Index({
+      ask: (request) => askIndex(this.bound(), name, request),
+      key: (key) => JSON.stringify(ownKey(this.bound(), key)),
+      row: ([stored, value]) => {
+        const table = this.bound();
+        const key = readKey(table, stored);
+        return [key, read(table, idOf(key), stored, value)];
+      },
+    });
+    return this;
+  }
 
   /** The value of a key, if it has one. */
   get(key: K): Copy<V> | undefined {
@@ -195,6 +218,14 @@ export function storeEdits(table: Binding): void {
       warn(`an edit of a row of the table ${table.name} is dropped: ${remedy}`);
     }
   });
+}
+
+function askIndex(table: Binding, name: string, request: object): unknown {
+  if (project.isStrict && running.kind !== "query") storeEdits(table);
+  const answer = host.index(table.place, name, JSON.stringify(request));
+  // If the SDK has failed the call, its reason replaces this one.
+  if (answer === undefined) throw new Invalid(`a bound for the index ${name} has text that is not valid Unicode`);
+  return parse(answer);
 }
 
 /** Compares only the members that would be stored. */

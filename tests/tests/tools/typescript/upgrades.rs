@@ -14,9 +14,9 @@ use crate::{objects::client, stdout_of};
 const WITHIN: Duration = Duration::from_secs(120);
 
 /// A node with the keyspace `shop`, and the project of its plugin.
-struct Shop {
-    node: Node,
-    project: Project,
+pub struct Shop {
+    pub node: Node,
+    pub project: Project,
 }
 
 impl Shop {
@@ -38,7 +38,7 @@ impl Shop {
         );
     }
 
-    fn upload_source(&self, version: &str, source: &str) {
+    pub fn upload_source(&self, version: &str, source: &str) {
         self.project.write(source);
         let path = self.project.folder.join("package.json");
         let mut package: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
@@ -50,18 +50,18 @@ impl Shop {
         assert_eq!(ran.code, 0, "{ran:?}");
     }
 
-    fn try_call(&self, path: &str, arguments: &Value) -> Result<Value, String> {
+    pub fn try_call(&self, path: &str, arguments: &Value) -> Result<Value, String> {
         let (target, body) = (format!("/ks/shop/objects/{path}"), arguments.to_string());
         let response = self.node.http().request("POST", &target, body.as_bytes()).unwrap();
         if response.status == 200 { Ok(response.json()) } else { Err(response.text()) }
     }
 
-    fn call(&self, path: &str, arguments: &Value) -> Value {
+    pub fn call(&self, path: &str, arguments: &Value) -> Value {
         self.try_call(path, arguments).unwrap()
     }
 
     /// All that `raft-kv-client plugin` prints.
-    fn plugin(&self, words: &str) -> Result<String, String> {
+    pub fn plugin(&self, words: &str) -> Result<String, String> {
         let ran =
             cli::run(&self.node.endpoint(), format!("--keyspace shop plugin {words}").split(' '));
         let said = ran.text() + &ran.stderr;

@@ -10,7 +10,7 @@ use raft_lite::Tenant;
 use super::{
     AnyError, ExecutorPool, MAX_FUEL, Switch, limits_of,
     plan::Migration,
-    sdk_rows::{MARKER_KEY, Marker},
+    sdk_rows::{MARKER_KEY, Marker, is_index_state},
 };
 use crate::{
     storage::{ReadView, ScanBounds, Slot, StorageError, data_key},
@@ -25,12 +25,15 @@ const LATER_MS: u64 = 3_600_000;
 
 pub(super) type Page = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The rows of a slot from a key on, without its marker.
+/// The rows of a slot from a key on, without its marker and the state of its indexes.
 pub(super) fn read(view: &ReadView, slot: Slot, start: &[u8]) -> Result<Page, StorageError> {
     let (mut page, mut bytes) = (Page::new(), 0);
     let prefix_len = data_key(slot, b"").len();
     view.scan(&ScanBounds::new(slot, start.max(&[0]), None, false), &mut |key, value| {
         let key = &key[prefix_len..];
+        if is_index_state(key) {
+            return ControlFlow::Continue(());
+        }
         page.insert(key.to_vec(), value.to_vec());
         bytes += key.len() + value.len();
         if page.len() < PAGE_ROWS && bytes < PAGE_BYTES {
@@ -44,9 +47,17 @@ pub(super) fn read(view: &ReadView, slot: Slot, start: &[u8]) -> Result<Page, St
 
 /// The value of a slot's marker.
 pub(super) fn marker(view: &ReadView, slot: Slot) -> Result<Option<Vec<u8>>, StorageError> {
-    let mut found = None;
-    view.scan(&ScanBounds::new(slot, MARKER_KEY, Some(&[0]), false), &mut |_, value| {
-        found = Marker::of(value).map(|_| value.to_vec());
+    Ok(row(view, slot, MARKER_KEY)?.filter(|value| Marker::of(value).is_some()))
+}
+
+pub(super) fn row(
+    view: &ReadView,
+    slot: Slot,
+    key: &[u8],
+) -> Result<Option<Vec<u8>>, StorageError> {
+    let (mut found, end) = (None, [key, &[0]].concat());
+    view.scan(&ScanBounds::new(slot, key, Some(&end), false), &mut |_, value| {
+        found = Some(value.to_vec());
         ControlFlow::Break(())
     })?;
     Ok(found)

@@ -10,6 +10,8 @@ const FIELDS: u8 = 8;
 /// The same for an added type, whose name follows.
 const ADDED_TABLES: u8 = 10;
 const ADDED_FIELDS: u8 = 9;
+/// The first byte of the keys of the summaries of workflow runs.
+pub(super) const RUNS: u8 = 11;
 const STRING_END: [u8; 2] = [0, 1];
 
 /// The key of the marker of a slot's unfinished conversion.
@@ -31,6 +33,12 @@ impl Marker {
             [0, 0, 0, 0, ..] => Marker::Retreating,
             _ => Marker::Advancing,
         })
+    }
+
+    /// A value without the tag that it got if it was written under this marker.
+    pub(super) fn untagged<'v>(marker: &[u8], value: &'v [u8]) -> &'v [u8] {
+        let tag = marker.get(MAGIC.len() + size_of::<u32>()..).and_then(<[u8]>::first_chunk::<16>);
+        tag.and_then(|tag| value.strip_prefix(tag)).unwrap_or(value)
     }
 
     /// Changes an advancing marker so that the next wake converts rows, and runs no timer.
@@ -95,13 +103,53 @@ impl<'a> ObjectRow<'a> {
     }
 }
 
+/// The summary of a workflow run that has not ended.
+pub(super) struct RunningRun<'a> {
+    pub(super) key: &'a [u8],
+    pub(super) workflow: &'a str,
+    pub(super) journal_key: Vec<u8>,
+}
+
+impl<'a> RunningRun<'a> {
+    pub(super) fn of(key: &'a [u8], summary: &'a [u8]) -> Option<Self> {
+        let rest = summary.strip_prefix(br#"{"status":"running","workflow":""#)?;
+        let (workflow, _) = str::from_utf8(rest).ok()?.split_once('"')?;
+        let (added, rest) = split_string(key.strip_prefix(&[RUNS])?)?;
+        let (object, name) = split_string(rest)?;
+        let [tables, _] = prefixes(str::from_utf8(added).ok().filter(|name| !name.is_empty()));
+        let parts: [&[u8]; 6] =
+            [&tables, object, &STRING_END, b"\x01raftkv:workflows", &STRING_END, name];
+        Some(RunningRun { key, workflow, journal_key: parts.concat() })
+    }
+}
+
 /// Whether a row holds the time of a timer, its place in the agenda, or its call.
 pub(in crate::machine) fn is_timer_row(key: &[u8]) -> bool {
     key.get(1..).is_some_and(|name| name.starts_with(b"raftkv:timers"))
         || ObjectRow::of(key).is_some_and(|row| matches!(row.holder, Holder::Timer))
 }
 
+/// Whether a row records the state of indexes, which steps reset on purpose.
+pub(super) fn is_index_state(key: &[u8]) -> bool {
+    key.ends_with(b"\xffraftkv:indexes")
+}
+
 fn split_string(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = bytes.windows(2).position(|pair| pair == STRING_END)?;
     Some((&bytes[..end], &bytes[end + 2..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_that_was_written_during_a_gradual_step_leads_to_its_journal() {
+        let marker = [MAGIC, &[0, 0, 0, 2], &[7; 16], &STRING_END].concat();
+        let summary = [&[7; 16][..], br#"{"status":"running","workflow":"buy"}"#].concat();
+        let key = b"\x0b\0\x01a\0\xff\0\x01run\0\x01";
+        let run = RunningRun::of(key, Marker::untagged(&marker, &summary)).unwrap();
+        assert_eq!(run.workflow, "buy");
+        assert_eq!(run.journal_key, b"\x06a\0\xff\0\x01\x01raftkv:workflows\0\x01run\0\x01");
+    }
 }

@@ -26,6 +26,8 @@ const CREDIT_BYTES: i64 = 4 << 20;
 /// A shortage is over when no order has met it for this long.
 const SHORTAGE_LASTS: Duration = Duration::from_secs(60);
 const LONGEST_HOLD: Duration = Duration::from_secs(3600);
+/// Shorter, since nothing else ends the hold of a build that is stuck.
+const LONGEST_WAIT_FOR_INDEX: Duration = Duration::from_secs(300);
 const META_PATIENCE: Duration = Duration::from_secs(1);
 /// The budget is charged this for a flight's entries, and a nanosecond for each unit of fuel.
 const FLIGHT_WORK: Duration = Duration::from_millis(2);
@@ -143,6 +145,7 @@ pub(super) struct Holds([Misfit; 2]);
 struct Misfit {
     /// The one that holds the next letter, and since when.
     held: Option<(Hold, Instant)>,
+    awaits_index: bool,
     finality: Option<Final>,
 }
 
@@ -170,12 +173,14 @@ impl Stage {
         let Some(mut hold) = receipt.hold.take() else { return (receipt, None) };
         held.inc();
         let what = ["a handler", "a callback"][self as usize];
-        let error =
-            format!("held until an activation ends, because {what} fails: {:.512}", hold.error);
+        let awaits_index = hold.error.starts_with("index_building: ");
+        let until = if awaits_index { "an index is built" } else { "an activation ends" };
+        let error = format!("held until {until}, because {what} fails: {:.512}", hold.error);
         // The hash would keep the memory of the whole answer.
         (hold.module, hold.error) = (hold.module.to_vec().into(), String::new());
         let since = before.map_or_else(Instant::now, |(_, since)| since);
-        holds.get_or_insert_default().0[self as usize].held = Some((hold, since));
+        let misfit = &mut holds.get_or_insert_default().0[self as usize];
+        (misfit.held, misfit.awaits_index) = (Some((hold, since)), awaits_index);
         (receipt, Some(Trouble { is_hold: true, ..Trouble::new(&error) }))
     }
 }
@@ -228,6 +233,9 @@ impl Courier {
         for (holds, through) in held {
             for (misfit, keyspace) in holds.0.iter_mut().zip([target, self.desk.keyspace]) {
                 let Some((hold, since)) = &misfit.held else { continue };
+                if misfit.awaits_index && since.elapsed() < LONGEST_WAIT_FOR_INDEX {
+                    continue;
+                }
                 if is_current.is_none() && self.is_steady(keyspace, hold) {
                     let asked = timeout(META_PATIENCE, self.router.catch_up_with_meta()).await;
                     is_current = Some(matches!(asked, Ok(Ok(()))));
