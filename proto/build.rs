@@ -54,9 +54,19 @@ const VIEW_FIELDS: &[(&str, &str)] = &[
 const UNLESS_EMPTY: &str = r#"skip_serializing_if = "String::is_empty""#;
 
 fn main() -> Result<()> {
-    let files =
-        ["kv", "state_machine", "objects", "timers", "outbox", "admin", "cuts", "raft_service"]
-            .map(|name| format!("raftkv/v1/{name}.proto"));
+    let files = [
+        "kv",
+        "state_machine",
+        "objects",
+        "timers",
+        "outbox",
+        "admin",
+        "cuts",
+        "live",
+        "workflows",
+        "raft_service",
+    ]
+    .map(|name| format!("raftkv/v1/{name}.proto"));
     println!("cargo:rerun-if-changed=proto");
 
     // The imported file belongs to another crate, whose folder a packaged crate cannot reach.
@@ -91,6 +101,16 @@ fn main() -> Result<()> {
         "ReadCutRequest",
         "CutLeaseRequest",
         "CutLeaseResponse",
+        "SubscribeRequest",
+        "SubscribeResponse",
+        "LiveQuery",
+        "RunId",
+        "WorkflowRun",
+        "ListRunsRequest",
+        "ListRunsResponse",
+        "WaitForRunRequest",
+        "CancelRunRequest",
+        "CancelRunResponse",
     ] {
         builder = builder.message_attribute(format!(".raftkv.v1.{message}"), "#[non_exhaustive]");
     }

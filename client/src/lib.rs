@@ -88,6 +88,7 @@ mod outbox;
 mod pipeline;
 mod proxy;
 mod request;
+mod resume;
 mod routing;
 mod rpc;
 mod scan;
@@ -116,7 +117,7 @@ pub use error::{Error, Result};
 pub use keyspace::KeyspaceInfo;
 #[cfg(feature = "lock")]
 pub use lock::{Election, Lease, Lock, LockOptions, Observer};
-pub use objects::Objects;
+pub use objects::{Objects, Subscription};
 pub use operation::{Operation, Outcome, PutOptions};
 pub use raft_kv_proto::keyspace::EventMode;
 pub use raft_kv_proto::object::ObjectError;
@@ -127,8 +128,9 @@ pub use raft_kv_proto::v1::{
 };
 pub use raft_kv_proto::v1::{
     BacklogsResponse, DescribeObjectsResponse, FailingTimer, FailingTimersRequest,
-    FailingTimersResponse, KeyspaceBacklog, ListObjectsResponse, OutboxMessage, OutboxRequest,
-    OutboxResponse, PluginLogLine, PluginLogsResponse, ShowObjectRequest,
+    FailingTimersResponse, KeyspaceBacklog, ListObjectsResponse, ListRunsRequest, ListRunsResponse,
+    OutboxMessage, OutboxRequest, OutboxResponse, PluginLogLine, PluginLogsResponse,
+    ShowObjectRequest, WorkflowRun,
 };
 pub use raft_kv_tls::{ClientTls, TlsError};
 pub use scan::{Scan, ScanStream};

@@ -1,5 +1,8 @@
 //! The objects of a keyspace, with JSON as text. `raft-kv-plugin generate` writes typed stubs on top.
 
+mod live;
+mod runs;
+
 use bytes::Bytes;
 use raft_kv_proto::{
     object::{ObjectError, method_call},
@@ -8,6 +11,7 @@ use raft_kv_proto::{
 use tonic::Request;
 
 use crate::{Error, PluginErrorKind, RaftKVClient, Result, object_type::ObjectType, rpc::objects};
+pub use live::Subscription;
 
 /// The objects of a client's keyspace; see [`RaftKVClient::objects`].
 #[derive(Clone, Debug)]

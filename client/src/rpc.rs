@@ -11,6 +11,7 @@ use raft_kv_proto::{
     v1::{
         RoutingRequest, admin_client::AdminClient, cuts_client::CutsClient, kv_client::KvClient,
         objects_client::ObjectsClient, state_machine_client::StateMachineClient,
+        workflows_client::WorkflowsClient,
     },
 };
 use tonic::{
@@ -109,6 +110,11 @@ pub(crate) fn machine(channel: Connection) -> StateMachineClient<Connection> {
 /// The objects' service over a connection.
 pub(crate) fn objects(channel: Connection) -> ObjectsClient<Connection> {
     ObjectsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+/// The service for workflow runs over a connection.
+pub(crate) fn workflows(channel: Connection) -> WorkflowsClient<Connection> {
+    WorkflowsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 /// Marks a call as not to be forwarded.

@@ -7,6 +7,7 @@ mod etcd;
 mod grpc;
 mod http;
 mod idempotency;
+mod live;
 mod log_level;
 mod operation;
 mod outbox;
@@ -22,7 +23,7 @@ use crate::{
     metrics::WatchFigures,
     network::{Introduction, Network},
     service::{
-        AdminFront, Admission, KvFront, MetaWatch, NodeAgent, ObjectFront, PluginKeeper,
+        AdminFront, Admission, KvFront, LiveFront, MetaWatch, NodeAgent, ObjectFront, PluginKeeper,
         RequestRouter, Routing, WaitFront, WatchFront,
     },
 };
@@ -42,6 +43,7 @@ pub struct Parts {
     pub objects: Arc<ObjectFront>,
     pub watches: Arc<WatchFront>,
     pub waits: Arc<WaitFront>,
+    pub live: Arc<LiveFront>,
     pub etcd: Arc<EtcdFront>,
     pub outbox: Outbox,
     pub plugins: Arc<PluginKeeper>,

@@ -76,6 +76,7 @@ fn lists_of(message: TypeId) -> Option<(&'static str, &'static [Field])> {
         (TypeId::of::<v1::ActivatePluginRequest>(), "shards", THIRD),
         (TypeId::of::<v1::RollBackPluginRequest>(), "shards", SECOND),
         (TypeId::of::<v1::TakeCutRequest>(), "keyspaces", FIRST),
+        (TypeId::of::<v1::SubscribeRequest>(), "queries", FIRST),
         (TypeId::of::<v1::MeetRequest>(), "members", MEET),
         (TypeId::of::<v1::OrderRequest>(), "queries", ORDER),
         (TypeId::of::<v1::ScanShardRequest>(), "slots", SLOTS),

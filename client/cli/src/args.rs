@@ -13,6 +13,7 @@ mod plugin;
 mod timer;
 mod user;
 mod watch;
+mod workflow;
 
 use std::{
     ffi::OsString,
@@ -39,12 +40,13 @@ pub use cluster::{
 pub use keyspace::{Config, CreateKeyspace, KeyspaceCommand, Quotas};
 pub use lock::Lock;
 pub use log_level::LogLevel;
-pub use object::ObjectCommand;
+pub use object::{Method, ObjectCommand};
 pub use outbox::OutboxCommand;
 pub use plugin::{Activate, Call, Checks, Logs, PluginCommand, RollBack, Rows};
 pub use timer::TimerCommand;
 pub use user::{Rights, UserCommand, Users};
 pub use watch::Watch;
+pub use workflow::{Run, WorkflowCommand};
 
 /// The name of the program, which differs from that of its package.
 pub const PROGRAM: &str = "raft-kv-client";
@@ -187,6 +189,7 @@ impl Command {
                 | Self::Watch(_)
                 | Self::Call(_)
                 | Self::Object(_)
+                | Self::Workflow(_)
         )
     }
 
@@ -289,6 +292,9 @@ pub enum Command {
     /// List, retry and drop a keyspace's waiting messages and dead letters.
     #[command(subcommand)]
     Outbox(OutboxCommand),
+    /// List, show, await and cancel a keyspace's workflow runs.
+    #[command(subcommand)]
+    Workflow(WorkflowCommand),
     /// Show the cluster's nodes, shards and recent operations.
     Status {
         /// Show one node's own view instead; this works without a quorum.

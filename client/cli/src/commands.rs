@@ -22,6 +22,7 @@ mod timer;
 mod top;
 mod user;
 mod watch;
+mod workflow;
 
 use std::{
     ffi::OsString,
@@ -120,6 +121,7 @@ async fn dispatch(args: Args, progress: &Progress, out: &mut impl Write) -> Resu
         }
         Command::Timer(command) => session.timer(command).await,
         Command::Outbox(command) => session.outbox(command).await,
+        Command::Workflow(command) => session.workflow(command).await,
         Command::Object(command) => session.object(command).await,
         Command::Call(call) => session.call(call).await,
         Command::Node(command) => session.node(command).await,

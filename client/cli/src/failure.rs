@@ -20,6 +20,12 @@ pub enum Failure {
     #[error("{0}")]
     NoSuchBackup(String),
     #[error("{0}")]
+    NoSuchRun(String),
+    #[error("the run has not ended yet")]
+    RunGoesOn,
+    #[error("the run has ended as {0}")]
+    RunNotDone(String),
+    #[error("{0}")]
     BackupTooOld(String),
     #[error("there is no shard {0}")]
     NoSuchShard(String),
@@ -96,6 +102,7 @@ impl Failure {
         match self {
             Self::NoSuchKey(_)
             | Self::NoSuchBackup(_)
+            | Self::NoSuchRun(_)
             | Self::NoSuchShard(_)
             | Self::NoSuchPlugin(_)
             | Self::NoSuchUser(..) => (Exit::NotFound, "not_found"),
@@ -104,7 +111,8 @@ impl Failure {
             Self::WouldBeRefused(..) | Self::WouldBreak => (Exit::Refused, "activation_refused"),
             Self::ConditionFailed { .. } => (Exit::Refused, "condition_failed"),
             Self::BackupTooOld(_) => (Exit::Refused, "backup_too_old"),
-            Self::StillRunning(_) => (Exit::NotServed, "still_running"),
+            Self::RunNotDone(_) => (Exit::Refused, "run_not_done"),
+            Self::StillRunning(_) | Self::RunGoesOn => (Exit::NotServed, "still_running"),
             Self::Output(_) | Self::Cut(_) => (Exit::NotServed, "output_failed"),
             Self::OtherPlugin(_) => (Exit::NotServed, "other_plugin"),
             Self::NotStopped { was_lost: false, .. } => (Exit::NotServed, "still_running"),

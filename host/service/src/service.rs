@@ -12,7 +12,7 @@
 //! 3. [`Admission`]: limits and budgets.
 //! 4. [`RequestRouter`]: commands and queries for any plugin, and the [`Couriers`] of their messages.
 //! 5. [`KvFront`], [`ObjectFront`], [`WatchFront`], [`WaitFront`], [`PluginKeeper`] and [`NodeAgent`], which do not know each other.
-//! 6. [`AdminFront`]: operations and views.
+//! 6. [`AdminFront`]: operations and views. [`LiveFront`]: live queries.
 
 mod access;
 mod admin;
@@ -23,6 +23,7 @@ mod courier;
 mod endpoints;
 mod error;
 mod kv;
+mod live;
 mod meta_watch;
 mod objects;
 mod plugins;
@@ -68,8 +69,11 @@ pub use kv::{
     AtomicReply, AtomicRequest, Compare, Condition, Expected, KvFront, KvKind, Number, Operation,
     OperationReply, Pair, PutTerms, ScanRequest, Scanner, Versioned,
 };
+pub use live::{LiveFront, LiveOutcome, LiveUpdate, MAX_LIVE_RESULT_BYTES, Subscription};
 pub use meta_watch::MetaWatch;
-pub use objects::{Described, KeyPage, ListRequest, MethodCall, ObjectFront, ShowRequest};
+pub use objects::{
+    Described, EndUser, KeyPage, ListRequest, MethodCall, ObjectFront, ShowRequest, Visitor,
+};
 pub use plugins::{
     ActiveShard, Plugin, PluginKeeper, PluginView, describe_plugin, level_of_module,
     level_of_plugin,

@@ -4,6 +4,7 @@ mod admin;
 mod atomic;
 pub(super) mod framing;
 mod kv;
+mod live;
 mod objects;
 mod outbox;
 mod pipeline;
@@ -13,6 +14,7 @@ mod standard;
 mod state_machine;
 mod timers;
 mod watch;
+mod workflows;
 
 use std::{
     io,
@@ -37,7 +39,7 @@ use raft_kv_proto::{
     v1::{
         kv_server::KvServer, objects_server::ObjectsServer, outbox_server::OutboxServer,
         raft_server::RaftServer, state_machine_server::StateMachineServer,
-        timers_server::TimersServer,
+        timers_server::TimersServer, workflows_server::WorkflowsServer,
     },
 };
 use tokio::time::timeout_at;
@@ -100,6 +102,7 @@ pub(super) fn router(
         )
         .add_service(objects.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX))
         .add_service(timers)
+        .add_service(WorkflowsServer::new(workflows::WorkflowsApi(Arc::clone(&parts))))
         .add_service(OutboxServer::new(outbox::OutboxApi(Arc::clone(&parts.agent))))
         .add_service(raft);
     let finish = move |mut response: Response| {
@@ -114,7 +117,7 @@ pub(super) fn router(
         async move { response }
     };
     let router = routes.into_axum_router().layer(middleware::map_response(finish));
-    let router = watch::add_to(router, &parts);
+    let router = live::add_to(watch::add_to(router, &parts), &parts);
     Ok(router.route(PIPELINE, post(pipeline::serve).with_state(pipelines)))
 }
 

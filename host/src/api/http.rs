@@ -8,6 +8,7 @@ mod console;
 mod extract;
 mod json;
 mod kv;
+mod live;
 mod log_level;
 mod objects;
 mod once;
@@ -19,7 +20,9 @@ mod scan;
 mod state_machine;
 mod timers;
 mod watch;
+mod webhooks;
 mod whoami;
+mod workflows;
 
 use std::sync::Arc;
 
@@ -94,15 +97,18 @@ fn routes() -> Routes {
         .serve(Get, "/healthz", healthz)
         .serve(Get, "/readyz", readiness::readyz)
         .serve(Get, "/metrics", metrics);
-    let modules: [fn(Routes) -> Routes; 10] = [
+    let modules: [fn(Routes) -> Routes; 13] = [
         kv::add_to,
         scan::add_to,
         atomic::add_to,
         state_machine::add_to,
         objects::add_to,
+        live::add_to,
+        workflows::add_to,
         timers::add_to,
         outbox::add_to,
         watch::add_to,
+        webhooks::add_to,
         whoami::add_to,
         admin::add_to,
     ];
@@ -128,6 +134,9 @@ pub(super) fn birth_router(introduction: Introduction) -> Router {
         .route("/query/{*key}", any(not_ready))
         .route("/objects", any(not_ready))
         .route("/objects/{*path}", any(not_ready))
+        .route("/webhooks/{name}", any(not_ready))
+        .route("/live", any(not_ready))
+        .route("/workflows", any(not_ready))
         .route("/outbox", any(not_ready))
         .route("/outbox/{*path}", any(not_ready))
         .route("/watch", get(not_ready))

@@ -24,7 +24,7 @@ use crate::{
     },
 };
 pub(crate) use outbox::Outbox;
-use outbox::Reservation;
+pub(super) use outbox::Reservation;
 pub(super) use outlet::{Outlet, PIECE_BYTES};
 
 /// The reason that clients are given for [`End::Stopping`].

@@ -11,8 +11,9 @@ use crate::{
     ingress::Throttle,
     meta::MetaState,
     service::{
-        AdminFront, Admission, Couriers, KvFront, LocalNode, MetaWatch, NodeAgent, ObjectFront,
-        PluginKeeper, RequestRouter, Routing, WaitFront, WakeScheduler, WatchFront, keep_level,
+        AdminFront, Admission, Couriers, KvFront, LiveFront, LocalNode, MetaWatch, NodeAgent,
+        ObjectFront, PluginKeeper, RequestRouter, Routing, WaitFront, WakeScheduler, WatchFront,
+        keep_level,
     },
     supervisor::supervise,
 };
@@ -40,6 +41,7 @@ pub(super) fn construct(
     );
     let objects = Arc::new(ObjectFront::new(node, Arc::clone(&router)));
     let waits = Arc::new(WaitFront::new(Arc::clone(&router)));
+    let live = LiveFront::new(Arc::clone(&router), Arc::clone(&objects), Arc::clone(&waits));
     let max_watches = config.limits.server.watches;
     let etcd =
         EtcdFront::new(Arc::clone(&router), Arc::clone(&routing), Arc::clone(&waits), max_watches);
@@ -58,6 +60,7 @@ pub(super) fn construct(
         objects,
         watches,
         waits,
+        live: Arc::new(live),
         etcd,
         outbox: Outbox::new(config.limits.requests.answer_bytes, config.limits.server.silence),
         plugins,

@@ -11,13 +11,18 @@ pub fn build(name: &str, version: &str, source: &str) -> Result<Vec<u8>, String>
     fs::create_dir_all(project.join("src")).unwrap();
     let lock = fs::File::create(project.join("lock")).unwrap();
     lock.lock().unwrap();
+    let features = if source.contains("#[object") { "'objects'" } else { "" };
     let manifest = format!(
         "package = {{ name = '{name}', version = '{version}', edition = '2024' }}\n\
-         dependencies.raft-kv-sdk.path = '{}'\n[workspace]\n",
+         dependencies.raft-kv-sdk = {{ path = '{}', features = [{features}] }}\n[workspace]\n",
         workspace().join("sdk").display()
     );
-    fs::write(project.join("Cargo.toml"), manifest).unwrap();
-    fs::write(project.join("src/lib.rs"), source).unwrap();
+    // An untouched file spares cargo a build.
+    for (file, text) in [("Cargo.toml", &*manifest), ("src/lib.rs", source)] {
+        if !fs::read_to_string(project.join(file)).is_ok_and(|old| old == text) {
+            fs::write(project.join(file), text).unwrap();
+        }
+    }
     let mut tool = Command::new(binary("raft-kv-plugin"));
     let output = tool.arg("build").current_dir(&project).output().unwrap();
     match output.status.code() {

@@ -9,6 +9,7 @@ mod expiry;
 mod failing_timers;
 mod fixture;
 mod history;
+mod live;
 mod load;
 mod lock_command;
 mod migrations;

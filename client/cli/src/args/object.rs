@@ -1,23 +1,18 @@
 //! The commands on objects.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub enum ObjectCommand {
     /// Call a method, and print its result as JSON.
-    Call {
-        /// The object's key.
-        #[arg(id = "object", value_name = "KEY")]
-        key: String,
-        /// The method; for an added type, TYPE.METHOD.
-        method: String,
-        /// The object type, unless METHOD names it; by default the plugin's main type.
-        #[arg(long = "type", value_name = "TYPE")]
-        object_type: Option<String>,
-        /// Each NAME=VALUE, with strings as they are and other values as JSON; or one JSON object, or `-`
-        /// to read that from stdin.
-        #[arg(value_name = "NAME=VALUE")]
-        arguments: Vec<String>,
+    Call(Method),
+    /// Print a query's result as a line of JSON, and again whenever it changes.
+    Subscribe {
+        #[command(flatten)]
+        query: Method,
+        /// Exit after N results.
+        #[arg(long, value_name = "N")]
+        count: Option<u64>,
     },
     /// Print the keys of the objects, in order.
     List {
@@ -54,4 +49,20 @@ pub enum ObjectCommand {
     },
     /// List the methods of all types, with their arguments; with --output json, print the whole interface.
     Methods,
+}
+
+#[derive(Debug, Args)]
+pub struct Method {
+    /// The object's key.
+    #[arg(id = "object", value_name = "KEY")]
+    pub key: String,
+    /// The method; for an added type, TYPE.METHOD.
+    pub method: String,
+    /// The object type, unless METHOD names it; by default the plugin's main type.
+    #[arg(long = "type", value_name = "TYPE")]
+    pub object_type: Option<String>,
+    /// Each NAME=VALUE, with strings as they are and other values as JSON; or one JSON object, or `-`
+    /// to read that from stdin.
+    #[arg(value_name = "NAME=VALUE")]
+    pub arguments: Vec<String>,
 }

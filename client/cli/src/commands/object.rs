@@ -7,10 +7,10 @@ use raft_kv_interface::{Interface, Kind};
 use raft_kv_text::escape;
 use serde_json::{Value, json};
 
-use super::{Session, write_json};
+use super::{Session, watch::stdout_closed, write_json};
 use crate::{
     Failure,
-    args::{ObjectCommand, Output},
+    args::{Method, ObjectCommand, Output},
 };
 
 /// The keys that one request asks for.
@@ -19,12 +19,7 @@ const PAGE_KEYS: u64 = 1000;
 impl<W: Write> Session<'_, W> {
     pub(super) async fn object(self, command: ObjectCommand) -> Result<(), Failure> {
         let objects = self.builder.clone().connect().await?.objects();
-        self.on_objects(&objects, command).await.map_err(|failure| match failure {
-            Failure::Client(error @ Error::OtherPlugin { .. }) => Failure::OtherPlugin(format!(
-                "{error} (add --keyspace NAME; `keyspace list` shows them)"
-            )),
-            other => other,
-        })
+        self.on_objects(&objects, command).await.map_err(suggest_keyspace)
     }
 
     async fn on_objects(self, objects: &Objects, command: ObjectCommand) -> Result<(), Failure> {
@@ -32,18 +27,18 @@ impl<W: Write> Session<'_, W> {
             name.map_or_else(|| objects.clone(), |name| objects.of_type(name))
         };
         match command {
-            ObjectCommand::Call { key, method, object_type, arguments } => {
-                let method =
-                    object_type.map(|name| name + ".").unwrap_or_default() + method.as_str();
-                let (interface, _) = interface_of(objects).await?;
-                let method = interface.sent_name(&method);
-                let arguments = arguments_of(&interface, method, &arguments)?;
-                let result = match interface.method(method).map(|known| known.kind) {
-                    Some(Kind::Command) => objects.call(&key, method, &arguments).await?,
-                    _ => objects.query(&key, method, &arguments).await?,
+            ObjectCommand::Call(call) => {
+                let (method, kind, arguments) = resolve(objects, &call).await?;
+                let result = match kind {
+                    Some(Kind::Command) => objects.call(&call.key, &method, &arguments).await?,
+                    _ => objects.query(&call.key, &method, &arguments).await?,
                 };
                 self.print_json(&String::from_utf8_lossy(&result))
             }
+            ObjectCommand::Subscribe { query, count } => tokio::select! {
+                result = self.subscribe(objects, &query, count.unwrap_or(u64::MAX)) => result,
+                () = stdout_closed() => Ok(()),
+            },
             ObjectCommand::List { prefix, object_type, limit, after } => {
                 self.list_objects(&of_type(object_type), &prefix, after, limit.unwrap_or(u64::MAX))
                     .await
@@ -76,6 +71,35 @@ impl<W: Write> Session<'_, W> {
         }
     }
 
+    async fn subscribe(
+        self,
+        objects: &Objects,
+        query: &Method,
+        mut left: u64,
+    ) -> Result<(), Failure> {
+        let (method, _, arguments) = resolve(objects, query).await?;
+        let mut results = objects.subscribe(&query.key, &method, &arguments).await?;
+        self.progress.clear();
+        while left > 0 {
+            match results.next().await {
+                Ok(result) => {
+                    let result = String::from_utf8_lossy(&result);
+                    writeln!(self.out, "{}", raft_kv_text::escape_json(&result))?;
+                    self.out.flush()?;
+                    left -= 1;
+                }
+                Err(error) if results.is_ended() || is_misuse(&error) => return Err(error.into()),
+                Err(error) if self.output == Output::Json => {
+                    raft_kv_text::to_stderr(&raft_kv_text::escape_json(
+                        &Failure::from(error).json().to_string(),
+                    ));
+                }
+                Err(error) => self.warn(&Failure::from(error).message()),
+            }
+        }
+        Ok(())
+    }
+
     async fn list_objects(
         self,
         objects: &Objects,
@@ -98,7 +122,7 @@ impl<W: Write> Session<'_, W> {
     }
 
     /// Indents JSON for people, unless that would round a number.
-    fn print_json(self, text: &str) -> Result<(), Failure> {
+    pub(super) fn print_json(self, text: &str) -> Result<(), Failure> {
         let is_exact =
             !text.split(|letter: char| !letter.is_ascii_digit()).any(|run| run.len() > 15);
         let parsed = serde_json::from_str::<Value>(text).ok();
@@ -111,6 +135,31 @@ impl<W: Write> Session<'_, W> {
             .try_for_each(|line| writeln!(self.out, "{}", raft_kv_text::escape_json(line)))?;
         Ok(())
     }
+}
+
+pub(super) fn suggest_keyspace(failure: Failure) -> Failure {
+    let Failure::Client(error @ Error::OtherPlugin { .. }) = failure else { return failure };
+    Failure::OtherPlugin(format!("{error} (add --keyspace NAME; `keyspace list` shows them)"))
+}
+
+/// Whether the query itself is wrong, whatever the object's state.
+fn is_misuse(error: &Error) -> bool {
+    let name = error.object_error().map(|refusal| refusal.name);
+    matches!(name, Some("unknown_method" | "not_a_query" | "invalid_argument"))
+        || matches!(error, Error::InvalidArgument { .. })
+}
+
+/// A method's name as the plugin takes it, its kind, and its arguments as JSON.
+async fn resolve(
+    objects: &Objects,
+    call: &Method,
+) -> Result<(String, Option<Kind>, String), Failure> {
+    let owner = call.object_type.as_ref().map(|name| format!("{name}."));
+    let method = owner.unwrap_or_default() + call.method.as_str();
+    let (interface, _) = interface_of(objects).await?;
+    let method = interface.sent_name(&method);
+    let arguments = arguments_of(&interface, method, &call.arguments)?;
+    Ok((method.to_owned(), interface.method(method).map(|known| known.kind), arguments))
 }
 
 async fn interface_of(objects: &Objects) -> Result<(Interface, String), Error> {

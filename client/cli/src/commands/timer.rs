@@ -64,8 +64,12 @@ impl<W: Write> Session<'_, W> {
     }
 }
 
+pub(super) fn time_of(unix_ms: u64) -> String {
+    let time = UNIX_EPOCH + Duration::from_millis(unix_ms.min(LATEST_SHOWN_MS));
+    humantime::format_rfc3339_seconds(time).to_string()
+}
+
 fn as_row(timer: &FailingTimer) -> [String; 6] {
-    let next = UNIX_EPOCH + Duration::from_millis(timer.next_attempt_unix_ms.min(LATEST_SHOWN_MS));
     let state = match timer.attempts {
         0 => "waits",
         _ if timer.parked => "parked",
@@ -79,7 +83,7 @@ fn as_row(timer: &FailingTimer) -> [String; 6] {
         timer.name.clone(),
         state.to_owned(),
         timer.attempts.to_string(),
-        humantime::format_rfc3339_seconds(next).to_string(),
+        time_of(timer.next_attempt_unix_ms),
         timer.error.clone(),
     ]
 }

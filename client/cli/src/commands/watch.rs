@@ -116,7 +116,7 @@ fn suggest_topics(failure: Failure) -> Failure {
 }
 
 /// Resolves when stdout is a pipe without a reader. The next write would tell, but may never come.
-async fn stdout_closed() {
+pub(super) async fn stdout_closed() {
     // SAFETY: the descriptor of stdout is never closed or replaced.
     match unsafe { AsyncFd::register_with_interest(io::stdout(), Interest::ERROR) } {
         Ok(stdout) if stdout.ready(Interest::ERROR).await.is_ok() => {}

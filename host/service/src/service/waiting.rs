@@ -22,7 +22,7 @@ use crate::{bounds::Bound, storage::Slot};
 use lines::{Lines, Turn};
 use polls::Polls;
 
-const DEFAULT_WAIT: Duration = Duration::from_secs(30);
+pub(super) const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 const LONGEST_WAIT: Duration = Duration::from_secs(300);
 /// Waiting requests may hold this fraction of `node-request-bytes`, apart from those that run.
 const ROOM_DIVISOR: usize = 4;
@@ -113,6 +113,26 @@ impl WaitFront {
         }
     }
 
+    /// The index of the last change of a key's slot, once it is above `after`. That change was applied before
+    /// this returns.
+    pub(super) async fn last_change(
+        &self,
+        key: &[u8],
+        after: Option<u64>,
+        options: CallOptions,
+    ) -> Result<u64, ServiceError> {
+        let slot = (options.keyspace, self.authorized_slot(key, options)?);
+        let Some(after) = after else {
+            return Ok(Box::pin(self.router.poll_slot(slot, None, None)).await?.changed);
+        };
+        loop {
+            let changed = self.polls.join(&self.router, slot, after).await?.changed;
+            if changed > after {
+                return Ok(changed);
+            }
+        }
+    }
+
     async fn query(
         &self,
         key: &[u8],
@@ -123,7 +143,7 @@ impl WaitFront {
         Box::pin(self.router.query(key, request, Consistency::Linearizable, options)).await
     }
 
-    async fn index_unless_stopped(
+    pub(super) async fn index_unless_stopped(
         &self,
         key: &[u8],
         after: u64,
@@ -141,7 +161,7 @@ impl WaitFront {
         admission.admitted(index)
     }
 
-    fn admit(
+    pub(super) fn admit(
         &self,
         key: &[u8],
         request: &[u8],

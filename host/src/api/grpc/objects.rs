@@ -122,7 +122,7 @@ fn json(reply: Result<Bytes, ServiceError>) -> Result<String, Status> {
 }
 
 /// A method's error gets the code of its kind, and keeps its detail.
-fn status(error: ServiceError) -> Status {
+pub(super) fn status(error: ServiceError) -> Status {
     let Some(refusal) = error.object_error() else { return status_of(error) };
     let code = match refusal.status {
         400 => Code::InvalidArgument,

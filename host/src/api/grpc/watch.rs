@@ -1,6 +1,9 @@
 //! `Kv.Watch` and `StateMachine.Watch`. They bypass tonic, whose buffers never shrink (see [`framing`]).
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use axum::{
     Router,
@@ -10,7 +13,7 @@ use axum::{
     routing::post,
 };
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use prost::Message;
 use raft_kv_proto::{
     object::TYPE_METADATA,
@@ -50,11 +53,13 @@ async fn serve(
     State((parts, subject)): State<(Arc<Parts>, Subject)>,
     request: Request,
 ) -> Response {
-    open(parts, subject, request).await.unwrap_or_else(|status| {
-        let mut response = status.into_http();
-        complete(response.headers_mut());
-        response
-    })
+    open(parts, subject, request).await.unwrap_or_else(refusal)
+}
+
+pub(super) fn refusal(status: Status) -> Response {
+    let mut response = status.into_http();
+    complete(response.headers_mut());
+    response
 }
 
 async fn open(parts: Arc<Parts>, subject: Subject, request: Request) -> Result<Response, Status> {
@@ -66,31 +71,39 @@ async fn open(parts: Arc<Parts>, subject: Subject, request: Request) -> Result<R
     let metadata = MetadataMap::from_headers(head.headers);
     let call = call_of(&tonic::Request::from_parts(metadata, head.extensions, ()));
     let request = match subject {
-        Subject::Keys => of_keys(message(body).await?).map_err(status_of)?,
-        Subject::Topics => of_topics(message(body).await?),
+        Subject::Keys => of_keys(message(body, REQUEST_BYTES).await?).map_err(status_of)?,
+        Subject::Topics => of_topics(message(body, REQUEST_BYTES).await?),
     };
     let opening =
         Opening { subject, object_type, request, call, pass }.open(parts, Protobuf(subject));
     let pieces = until(call.deadline, opening).await?.map_err(status_of)?;
-    let frames = pieces.map_err(|end| match end {
-        End::Stopping => node_unavailable(STOPPING.to_owned()),
-        End::Failed(error) | End::Cut(error) => status_of(error),
-    });
-    let mut response = match call.deadline {
-        Some(deadline) => {
-            let late = stream::once(async { Err(past_deadline()) });
-            framing::response(frames.take_until(sleep_until(deadline.into())).chain(late))
-        }
-        None => framing::response(frames),
-    };
+    let mut response = streaming(pieces, call.deadline, STOPPING);
     if let Some(name) = named {
         response.headers_mut().insert(TYPE_METADATA, name);
     }
     Ok(response)
 }
 
-async fn message<U: Message + Default + 'static>(body: Body) -> Result<U, Status> {
-    let first = Messages::new(body, REQUEST_BYTES).next().await;
+/// A response that lasts until its end or the caller's deadline. `stopping` says what to do when the node stops.
+pub(super) fn streaming(
+    pieces: impl Stream<Item = Result<Bytes, End>> + Send + 'static,
+    deadline: Option<Instant>,
+    stopping: &'static str,
+) -> Response {
+    let frames = pieces.map_err(move |end| match end {
+        End::Stopping => node_unavailable(stopping.to_owned()),
+        End::Failed(error) | End::Cut(error) => status_of(error),
+    });
+    let Some(deadline) = deadline else { return framing::response(frames) };
+    let late = stream::once(async { Err(past_deadline()) });
+    framing::response(frames.take_until(sleep_until(deadline.into())).chain(late))
+}
+
+pub(super) async fn message<U: Message + Default + 'static>(
+    body: Body,
+    limit: usize,
+) -> Result<U, Status> {
+    let first = Messages::new(body, limit).next().await;
     first.unwrap_or_else(|| Err(Status::invalid_argument("the call has no message")))
 }
 

@@ -31,7 +31,7 @@ use crate::{
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// Tells nginx to pass each message on at once.
-const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+pub(super) const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 /// An event's names, punctuation, kind and version take at most this.
 const EVENT_OVERHEAD_BYTES: usize = 96;
 /// The parameters that select events, and whether each is a prefix.

@@ -13,7 +13,7 @@ const SHARE_OF_ANSWERS: usize = 4;
 const SHARE_OF_SILENCE: u32 = 10;
 
 /// Reserved bytes, released on drop.
-pub(super) type Reservation = OwnedSemaphorePermit;
+pub(in crate::api) type Reservation = OwnedSemaphorePermit;
 
 /// Gives out room in the order of arrival. A message longer than the limit takes all of it.
 pub struct Outbox {

@@ -1,0 +1,110 @@
+//! Lists, shows, awaits and cancels workflow runs.
+
+use std::{io::Write, time::Duration};
+
+use raft_kv_client::{ListRunsRequest, Objects, WorkflowRun};
+use raft_kv_text::escape_json;
+use serde_json::{Value, json};
+
+use super::{Session, object::suggest_keyspace, timer::time_of, write_json};
+use crate::{
+    Failure,
+    args::{Output, Run, WorkflowCommand},
+    text::table,
+};
+
+/// The runs that one request asks for, and that one table has.
+const PAGE_RUNS: usize = 1000;
+
+impl<W: Write> Session<'_, W> {
+    pub(super) async fn workflow(self, command: WorkflowCommand) -> Result<(), Failure> {
+        let objects = self.builder.clone().connect().await?.objects();
+        self.on_runs(&objects, command).await.map_err(|failure| {
+            if let Failure::Client(error) = &failure
+                && let Some(refusal) = error.object_error().filter(|it| it.name == "unknown_run")
+            {
+                return Failure::NoSuchRun(refusal.message.to_owned());
+            }
+            suggest_keyspace(failure)
+        })
+    }
+
+    async fn on_runs(self, objects: &Objects, command: WorkflowCommand) -> Result<(), Failure> {
+        let owner = |run: &Run| {
+            run.object_type.as_ref().map_or_else(|| objects.clone(), |name| objects.of_type(name))
+        };
+        match command {
+            WorkflowCommand::List { prefix, object_type, status, limit } => {
+                let mut request = ListRunsRequest::default();
+                request.object_type = object_type.unwrap_or_default();
+                (request.prefix, request.status) = (prefix, status.unwrap_or_default());
+                self.list_runs(objects, request, limit.unwrap_or(u64::MAX)).await
+            }
+            WorkflowCommand::Show(run) => {
+                self.print_json(&owner(&run).run(&run.key, &run.name).await?.json)
+            }
+            WorkflowCommand::Wait { run, within } => {
+                let wait = within.unwrap_or(Duration::MAX);
+                let run = owner(&run).await_run(&run.key, &run.name, wait).await?;
+                self.print_json(&run.json)?;
+                match &*run.status {
+                    "done" => Ok(()),
+                    "running" => Err(Failure::RunGoesOn),
+                    _ => Err(Failure::RunNotDone(run.status)),
+                }
+            }
+            WorkflowCommand::Cancel { run, force } => {
+                owner(&run).cancel_run(&run.key, &run.name, force).await?;
+                match self.output {
+                    Output::Text => {
+                        writeln!(self.out, "OK: `workflow wait` shows how the run ends")?
+                    }
+                    Output::Json => {
+                        write_json(self.out, &json!({ "key": run.key, "name": run.name }))?
+                    }
+                }
+                Ok(())
+            }
+        }
+    }
+
+    async fn list_runs(
+        self,
+        objects: &Objects,
+        mut request: ListRunsRequest,
+        mut left: u64,
+    ) -> Result<(), Failure> {
+        let header = ["TYPE", "KEY", "NAME", "WORKFLOW", "STATUS", "STARTED", "ERROR"];
+        let mut rows = vec![header.map(String::from)];
+        while left > 0 {
+            request.limit = left.min(PAGE_RUNS as u64) as u32;
+            let page = objects.runs(request.clone()).await?;
+            left = if page.cursor.is_empty() {
+                0
+            } else {
+                left.saturating_sub(page.runs.len() as u64)
+            };
+            request.cursor = page.cursor;
+            for run in page.runs {
+                match self.output {
+                    Output::Text => rows.push(as_row(run)),
+                    Output::Json => writeln!(self.out, "{}", escape_json(&run.json))?,
+                }
+            }
+            if self.output == Output::Text && (left == 0 || rows.len() > PAGE_RUNS) {
+                self.out.write_all(table(&rows).as_bytes())?;
+                rows.truncate(1);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn as_row(run: WorkflowRun) -> [String; 7] {
+    let all: Value = serde_json::from_str(&run.json).unwrap_or_default();
+    let is_cancelling = run.status == "running" && all["cancelling"] == true;
+    let status = if is_cancelling { "cancelling".to_owned() } else { run.status };
+    let started = all["started_ms"].as_u64().map(time_of).unwrap_or_default();
+    let error = all["error"]["message"].as_str().unwrap_or_default().to_owned();
+    [run.object_type, run.key, run.name, run.workflow, status, started, error]
+}

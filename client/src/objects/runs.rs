@@ -1,0 +1,97 @@
+//! The workflow runs of objects.
+
+use std::time::{Duration, Instant};
+
+use futures::FutureExt;
+use raft_kv_proto::v1::{
+    CancelRunRequest, ListRunsRequest, ListRunsResponse, RunId, WaitForRunRequest, WorkflowRun,
+};
+
+use super::Objects;
+use crate::{
+    Result,
+    call::{Called, Probe},
+    channel::Node,
+    rpc::{Heading, workflows},
+};
+
+/// A longer wait takes several calls, since proxies end silent ones.
+const LONGEST_POLL: Duration = Duration::from_secs(30);
+
+impl Objects {
+    /// A page of workflow runs: of the request's type, else that of [`of_type`](Self::of_type), else of all types.
+    pub async fn runs(&self, mut request: ListRunsRequest) -> Result<ListRunsResponse> {
+        if request.object_type.is_empty() {
+            request.object_type = self.object_type.0.clone().unwrap_or_default();
+        }
+        let ask = |channel, request| async move { workflows(channel).list(request).await };
+        answer(self.client.cluster.call_within(self.bind().await?, request, ask).await)
+    }
+
+    /// A run with its steps. Without [`of_type`](Self::of_type), the object has the only type with workflows,
+    /// or else the main type.
+    ///
+    /// # Errors
+    /// The [object error](crate::Error::object_error) `unknown_run` if the object has no such run.
+    pub async fn run(&self, key: &str, name: &str) -> Result<WorkflowRun> {
+        let ask = |channel, request| async move { workflows(channel).show(request).await };
+        answer(
+            self.client.cluster.call_within(self.bind().await?, self.run_id(key, name), ask).await,
+        )
+    }
+
+    /// A run once it has ended. If `wait` is over first, its status is `running`.
+    ///
+    /// # Errors
+    /// As [`run`](Self::run). A failed run is no error.
+    pub async fn await_run(&self, key: &str, name: &str, wait: Duration) -> Result<WorkflowRun> {
+        let start = Instant::now();
+        loop {
+            let time = self.bind().await?;
+            let (poll, polled) =
+                (wait.saturating_sub(start.elapsed()).min(LONGEST_POLL), Instant::now());
+            let send = |node: &Node, heading: Heading| {
+                let (mut request, seat) = (WaitForRunRequest::default(), node.long_calls.seat());
+                request.run = Some(self.run_id(key, name));
+                // A retry waits for the rest of the time. To a node, 0 means its default.
+                request.wait_ms = poll.saturating_sub(polled.elapsed()).as_millis() as u32 + 1;
+                let call = async move {
+                    let answer = workflows(heading.over(&seat.channel)).wait(request).await;
+                    drop(seat);
+                    answer
+                };
+                call.boxed()
+            };
+            let run =
+                answer(self.client.cluster.call_nodes(Probe::Never, poll + time, send).await)?;
+            if run.status != "running" || start.elapsed() >= wait {
+                return Ok(run);
+            }
+        }
+    }
+
+    /// Cancels a run, which may go on to compensate. With `force` it ends at once, and none of its code runs.
+    /// A retry takes effect once.
+    pub async fn cancel_run(&self, key: &str, name: &str, force: bool) -> Result<()> {
+        let (cluster, time) = (&self.client.cluster, self.bind().await?);
+        cluster.await_turn(key.as_bytes(), Instant::now() + time).await?;
+        let (mut request, ticket) = (CancelRunRequest::default(), cluster.ticket(key.as_bytes()));
+        request.run = Some(self.run_id(key, name));
+        (request.force, request.once) = (force, Some(ticket.once()));
+        let ask = |channel, request| async move { workflows(channel).cancel(request).await };
+        let result = answer(cluster.call_within(time, request, ask).await);
+        ticket.end(&result);
+        result.map(drop)
+    }
+
+    fn run_id(&self, key: &str, name: &str) -> RunId {
+        let mut id = RunId::default();
+        id.object_type = self.object_type.0.clone().unwrap_or_default();
+        (id.key, id.name) = (key.to_owned(), name.to_owned());
+        id
+    }
+}
+
+fn answer<T>(called: Result<Called<T>>) -> Result<T> {
+    Ok(called.map_err(|error| error.of_feature("workflows"))?.answer)
+}
