@@ -20,6 +20,10 @@ mod backend {
 
     fn fill(bytes: &mut [u8]) -> Result<(), getrandom02::Error> {
         #[cfg(feature = "objects")]
+        if crate::object::workflow::__private::fill_random(bytes) {
+            return Ok(());
+        }
+        #[cfg(feature = "objects")]
         crate::object::note_entropy();
         let seed = crate::imports::Backend::new().seed();
         super::fill(seed, STREAM.fetch_add(1, Ordering::Relaxed), bytes);

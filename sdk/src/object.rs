@@ -49,6 +49,7 @@ mod cx;
 mod describe;
 mod dynamic;
 mod error;
+mod index;
 mod initial;
 mod inspect;
 mod json;
@@ -61,12 +62,16 @@ pub mod shipped;
 mod table;
 mod to;
 mod unknown;
+mod web;
+pub mod workflow;
 
 pub use self::added::CxOf;
 #[cfg(target_arch = "wasm32")]
 pub(crate) use self::call::describe as describe_call;
 pub use self::cx::{Cx, Now, QueryCx, Timer, days, hours, minutes, seconds};
 pub use self::error::{Error, ErrorKind, Refusal, Result};
+pub use self::index::{IndexIter, IndexPrefix, Sortable, TableIndex};
+pub(crate) use self::index::{convert as convert_index_row, is_sweep};
 #[cfg(target_arch = "wasm32")]
 pub(crate) use self::initial::note_entropy;
 pub use self::machine::{Methods, Object, ObjectEvent, Objects};
@@ -76,6 +81,9 @@ pub use self::reply::Answer;
 pub(crate) use self::rows::Address;
 pub use self::table::{Edit, Iter, Table};
 pub use self::to::{Endpoint, Keyspace, MessageCx, Receiver, To};
+#[cfg(not(target_arch = "wasm32"))]
+pub(crate) use self::web::CALLER as WEB_CALLER;
+pub use self::web::{User, WebhookRequest};
 // Not in the prelude, where it would clash with a plugin's own `Outcome` from another glob import.
 pub use crate::mail::Outcome;
 
@@ -94,17 +102,26 @@ pub mod __private {
     pub use super::dynamic::{
         CX, Dynamic, exists, insert, method, object_type, row_parts, row_type, table, warn,
     };
+    pub use super::index::{
+        IndexDefinition, IndexMember, IndexReader, json_members, member_value, typed_members,
+    };
     pub use super::initial::{initial, require_settled, with_fixed_entropy};
     pub use super::inspect::Inspection;
     pub use super::json::{Members, Writer};
     pub use super::machine::{Call, Data, Field, Kind, Method, Outcome};
     pub use super::migrate::{convert, irreversible};
     pub use super::post::{Post, fail, post, post_http};
-    pub use super::reply::{Callback, NoReply, Reply, Takes, typed_outcome};
+    pub use super::reply::{Callback, NoReply, Posted, Reply, Takes, typed_outcome};
     pub use super::table::LostEdit;
     pub use super::to::Own;
     pub use super::unknown::Type;
+    pub use super::workflow::__private as workflow;
     pub use crate::timers::Scope;
+
+    /// The visitor of the running call.
+    pub mod web {
+        pub use crate::object::web::{User, WebhookRequest, request, user};
+    }
 
     /// Tells `raft-kv-plugin build` to ask the module for its interface.
     pub const MARK: [u8; 1] = *b"1";

@@ -2,6 +2,8 @@
 //! the handle for tests, and the module's exports.
 
 mod mail;
+mod web;
+mod workflows;
 
 use proc_macro2::{Span, TokenStream as Tokens};
 use quote::{format_ident, quote, quote_spanned};
@@ -20,6 +22,9 @@ struct Method {
     is_timer: bool,
     is_message: bool,
     is_callback: bool,
+    is_web: bool,
+    is_webhook: bool,
+    is_workflow: bool,
     writes: bool,
     takes_cx: bool,
     arguments: Vec<(Ident, Type)>,
@@ -35,6 +40,8 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
     });
     // All are visited before an error is returned, so that no `#[timer]` is left.
     let methods = functions.collect::<Vec<_>>().into_iter().collect::<syn::Result<Vec<_>>>()?;
+    let (workflows, methods): (Vec<_>, Vec<_>) =
+        methods.into_iter().partition(|method| method.is_workflow);
     let is_added = !options.is_empty();
     if is_added && options.to_string() != "added" {
         return refuse(options, "the only option is `added`");
@@ -53,9 +60,13 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
     let (timer_heads, timer_bodies): (Vec<_>, Vec<_>) =
         methods.iter().filter(|method| method.is_timer).map(Method::timer).unzip();
     let in_test = methods.iter().filter(|method| method.is_public).map(Method::in_test);
+    let (web, webhooks) = (web::members(&methods), web::in_test(&methods));
     let test_object = quote!(::raft_kv_sdk::testing::TestObject<'a, #object>);
     let (mail, receiver) = (mail::members(&methods), mail::receiver(object, &methods));
     let destinations = mail::destinations(quote!(#item));
+    let (replay, starter) =
+        (workflows::members(&workflows), workflows::starter(object, ident, is_added, &workflows));
+    let descriptions = descriptions.chain(workflows.iter().map(workflows::describe));
     let warnings = lost_edits::warnings(item);
     let (of, exports) = if is_added {
         narrow_contexts(item);
@@ -77,9 +88,12 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
             }
 
             #mail
+            #web
+            #replay
         }
 
         #receiver
+        #starter
 
         /// The methods that a timer can call.
         #[allow(dead_code, clippy::wrong_self_convention, clippy::too_many_arguments)]
@@ -100,6 +114,7 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
         #[allow(dead_code, missing_docs, private_interfaces, clippy::all)]
         impl<'a> #handle<'a> {
             #(#in_test)*
+            #webhooks
         }
 
         #[cfg(not(target_arch = "wasm32"))]
@@ -176,25 +191,31 @@ pub fn writes(signature: &Signature) -> Option<bool> {
 impl Method {
     /// None for a helper: a function that is neither `pub` nor marked.
     fn of(function: &mut ImplItemFn) -> syn::Result<Option<Self>> {
-        let marks = ["timer", "message", "callback"].map(|mark| take(&mut function.attrs, mark));
+        let marks = ["timer", "message", "callback", "web", "webhook", "workflow"]
+            .map(|mark| take(&mut function.attrs, mark));
         marks.iter().flatten().try_for_each(|mark| mark.meta.require_path_only().map(drop))?;
-        let [is_timer, is_message, is_callback] = marks.map(|marks| !marks.is_empty());
+        let [is_timer, is_message, is_callback, is_web, is_webhook, is_workflow] =
+            marks.each_ref().map(|marks| !marks.is_empty());
         let is_public = matches!(function.vis, Visibility::Public(_));
-        if !(is_public || is_timer || is_message || is_callback) {
+        let marks = marks.iter().flatten().count();
+        if !is_public && marks == 0 {
             return Ok(None);
         }
         let signature = &function.sig;
-        let Some(writes) = writes(signature) else {
+        if is_workflow {
+            workflows::check(function, is_public || marks > 1)?;
+        }
+        let Some(writes) = writes(signature).or(is_workflow.then_some(true)) else {
             let message = "a method takes `&self` or `&mut self`; leave `pub` out for a helper";
             return refuse(&signature.ident, message);
         };
         if is_timer && !writes {
             return refuse(&signature.ident, "a timer's method takes `&mut self`");
         }
-        if signature.asyncness.is_some() {
+        if signature.asyncness.is_some() && !is_workflow {
             return refuse(
                 signature.asyncness,
-                "a method cannot be async: use a timer to go on later",
+                "a method cannot be async: use a timer or a `#[workflow]` to go on later",
             );
         }
         if !signature.generics.params.is_empty() {
@@ -205,20 +226,7 @@ impl Method {
             return refuse(&signature.ident, "a method's name must be ASCII");
         }
         let (takes_cx, arguments) = arguments(signature, writes)?;
-        let (outcome, returns_result) = match &signature.output {
-            ReturnType::Type(_, kind) if matches!(**kind, Type::Reference(_)) => {
-                return refuse(kind, "a result must be owned, such as `String` for `&str`");
-            }
-            ReturnType::Type(_, kind)
-                if last_name(kind).is_some_and(|name| name.to_string().ends_with("Result")) =>
-            {
-                (quote!(#kind), true)
-            }
-            ReturnType::Type(_, kind) => {
-                (quote_spanned!(kind.span()=> ::raft_kv_sdk::object::Result<#kind>), false)
-            }
-            ReturnType::Default => (quote!(::raft_kv_sdk::object::Result), false),
-        };
+        let (outcome, returns_result) = outcome(signature)?;
         let (ident, about) = (signature.ident.clone(), documentation(&function.attrs));
         mail::prepare(Self {
             ident,
@@ -228,12 +236,16 @@ impl Method {
             is_timer,
             is_message,
             is_callback,
+            is_web,
+            is_webhook,
+            is_workflow,
             writes,
             takes_cx,
             arguments,
             outcome,
             returns_result,
         })
+        .and_then(web::prepare)
         .map(Some)
     }
 
@@ -242,6 +254,7 @@ impl Method {
         match (self.is_public, self.writes) {
             (true, false) => quote!(#private::Kind::Query),
             (true, true) => quote!(#private::Kind::Command),
+            (false, _) if self.is_webhook => quote!(#private::Kind::Webhook),
             (false, _) if self.is_callback => quote!(#private::Kind::Callback),
             (false, _) if self.is_message => quote!(#private::Kind::Handler),
             (false, _) => quote!(#private::Kind::Timer),
@@ -254,12 +267,15 @@ impl Method {
     }
 
     fn row(&self, block: &ItemImpl) -> Tokens {
-        let Self { ident, name, outcome, .. } = self;
+        let Self { ident, name, outcome, is_web, .. } = self;
         let (private, kind, names) = (private(), self.kind(), self.names());
         let cx = self.takes_cx.then(|| quote!(_cx,));
         let types = self.arguments.iter().map(|(_, kind)| kind);
         let answer = self.is_callback.then(|| quote!(#private::typed_outcome()?,));
-        let call = quote!(object.#ident(#cx #answer #(_arguments.argument::<#types>(#names)?),*));
+        let request = self.is_webhook.then(|| quote!(#private::web::request(),));
+        let personal = web::personal(self, block);
+        let call =
+            quote!(object.#ident(#cx #answer #request #(_arguments.argument::<#types>(#names)?),*));
         let call = if self.returns_result { call } else { quote!(Ok(#call)) };
         let settled = (!self.writes).then(|| match used_fields::of(block, ident) {
             Some(fields) => quote!(#private::require_settled(Some(&[#(#fields),*]))?;),
@@ -269,8 +285,10 @@ impl Method {
             #private::Method {
                 name: #name,
                 kind: #kind,
+                is_web: #is_web,
                 arguments: &[#(#names),*],
                 call: |object, _cx, _arguments| {
+                    #personal
                     #settled
                     #[allow(clippy::unit_arg)]
                     <#outcome as #private::Outcome>::respond(#call)
@@ -283,7 +301,12 @@ impl Method {
         let Self { name, is_timer, about, outcome, .. } = self;
         let (kind, names) = (self.kind(), self.names());
         let types = self.arguments.iter().map(|(_, kind)| kind);
-        let marks = [(self.is_message, "message"), (self.is_callback, "callback")];
+        let marks = [
+            (self.is_message, "message"),
+            (self.is_callback, "callback"),
+            (self.is_web, "web"),
+            (self.is_webhook, "webhook"),
+        ];
         let marks = marks.into_iter().filter_map(|(is_set, mark)| is_set.then_some(mark));
         quote! {
             #(description.argument::<#types>(#names);)*
@@ -359,4 +382,22 @@ fn arguments(signature: &Signature, writes: bool) -> syn::Result<(bool, Vec<(Ide
         return refuse(input, problem);
     }
     Ok((takes_cx, arguments))
+}
+
+/// The type of a result as a `Result`, and whether it is one already.
+fn outcome(signature: &Signature) -> syn::Result<(Tokens, bool)> {
+    Ok(match &signature.output {
+        ReturnType::Type(_, kind) if matches!(**kind, Type::Reference(_)) => {
+            return refuse(kind, "a result must be owned, such as `String` for `&str`");
+        }
+        ReturnType::Type(_, kind)
+            if last_name(kind).is_some_and(|name| name.to_string().ends_with("Result")) =>
+        {
+            (quote!(#kind), true)
+        }
+        ReturnType::Type(_, kind) => {
+            (quote_spanned!(kind.span()=> ::raft_kv_sdk::object::Result<#kind>), false)
+        }
+        ReturnType::Default => (quote!(::raft_kv_sdk::object::Result), false),
+    })
 }

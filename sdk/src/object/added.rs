@@ -6,7 +6,7 @@ use std::ops::Deref;
 use super::describe::{self, Description};
 use super::inspect::{self, Reader};
 use super::machine::{self, Access};
-use super::{Cx, Methods, Timer, callback, cx};
+use super::{Cx, Error, ErrorKind, Methods, Timer, callback, cx, json, workflow};
 use crate::timers::Scope;
 use crate::{Context, Failure, Response};
 
@@ -16,7 +16,8 @@ pub struct AddedType {
     pub(super) call: fn(&'static Scope, Access<'_, '_>, &[u8]) -> Result<Response, Failure>,
     pub(super) on_timer: fn(&'static Scope, &Context<'_>, &str) -> Result<(), Failure>,
     pub(super) on_callback: fn(&'static Scope, &Context<'_>, &str) -> Result<Response, Failure>,
-    takes_mail: bool,
+    pub(super) replay: workflow::Code,
+    uses: Uses,
     pub(super) check: Reader,
     pub(super) show: Reader,
     pub(super) describe: fn(&mut Description) -> serde_json::Value,
@@ -46,7 +47,8 @@ impl AddedType {
             call: machine::call::<O>,
             on_timer: machine::on_timer::<O>,
             on_callback: callback::run::<O>,
-            takes_mail: O::TAKES_MAIL,
+            replay: O::__replay,
+            uses: Uses::of::<O>(),
             check: inspect::check::<O>,
             show: inspect::show::<O>,
             describe: describe::object_type::<O>,
@@ -70,17 +72,50 @@ impl AddedType {
     }
 }
 
-/// Whether any type of the plugin has a handler or a callback.
-pub(super) const fn takes_mail<O: Methods>() -> bool {
-    let mut types = O::ADDED;
-    while let [AddedType { takes_mail: false, .. }, rest @ ..] = types {
+/// The features whose code and imports a module has only if it uses them.
+pub(super) struct Uses {
+    pub(super) mail: bool,
+    pub(super) workflows: bool,
+    pub(super) web: bool,
+}
+
+impl Uses {
+    const fn of<O: Methods>() -> Self {
+        Self {
+            mail: O::TAKES_MAIL || O::HAS_WORKFLOWS,
+            workflows: O::HAS_WORKFLOWS,
+            web: O::HAS_WEB,
+        }
+    }
+}
+
+/// The features that any type of the plugin uses.
+pub(super) const fn uses<O: Methods>() -> Uses {
+    let (mut all, mut types) = (Uses::of::<O>(), O::ADDED);
+    while let [AddedType { uses, .. }, rest @ ..] = types {
+        all.mail |= uses.mail;
+        all.workflows |= uses.workflows;
+        all.web |= uses.web;
         types = rest;
     }
-    O::TAKES_MAIL || !types.is_empty()
+    all
 }
 
 pub(super) fn find<O: Methods>(name: &[u8]) -> Option<&'static AddedType> {
     O::added().iter().find(|added| added.scope.name.as_bytes() == name)
+}
+
+/// The scope of an added type, or for the empty name of the main one.
+pub(super) fn scope<O: Methods>(name: &[u8]) -> Result<&'static Scope, Failure> {
+    if name.is_empty() { Ok(Scope::MAIN) } else { Ok(require::<O>(name)?.scope) }
+}
+
+pub(super) fn require<O: Methods>(name: &[u8]) -> Result<&'static AddedType, Failure> {
+    find::<O>(name).ok_or_else(|| {
+        let (name, hint) = (String::from_utf8_lossy(name), hint::<O>());
+        let message = format!("there is no added type {:?}{hint}", json::shown(&name));
+        Error::named(ErrorKind::NotFound, "unknown_type", message).into()
+    })
 }
 
 /// The added type that a call names, and the call without that name.

@@ -26,7 +26,10 @@ pub(super) struct Running<'c, 'h> {
     /// Whether the object was stored before the call.
     pub(super) exists: Cell<bool>,
     pub(super) draws: Draws,
+    pub(super) indexes: super::index::Indexes,
     has_late_write: Cell<bool>,
+    /// The workflow runs that advance when the method has returned.
+    pub(super) due_runs: RefCell<Vec<String>>,
 }
 
 /// Restores the previous `CURRENT` on drop, also on a panic.
@@ -55,7 +58,9 @@ impl<'c, 'h> Running<'c, 'h> {
             is_deleted,
             exists,
             draws,
+            indexes: Default::default(),
             has_late_write,
+            due_runs: RefCell::default(),
         }
     }
 

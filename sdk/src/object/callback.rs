@@ -37,7 +37,9 @@ pub(super) fn new_id(context: &QueryContext<'_>) -> String {
 
 pub(super) fn route<O: Methods>(context: &Context<'_>, token: &[u8]) -> Result<Response, Failure> {
     let Token { of, id, .. } = Token::decode(token).ok_or_else(|| {
-        Failure::new(codes::MALFORMED, "the callback's token is another plugin's")
+        let message =
+            "the callback's token is another plugin's, or a workflow's while this version has none";
+        Failure::new(codes::MALFORMED, message)
     })?;
     if of.is_empty() {
         return run::<O>(Scope::MAIN, context, id);

@@ -8,7 +8,8 @@ use chrono::{DateTime, Utc};
 use uuid::Uuid;
 
 use super::json::Writer;
-use super::{ObjectEvent, call, rows};
+use super::workflow::{check_timer, moment};
+use super::{ObjectEvent, call, rows, web};
 use crate::{Buffer, Event, Failure, Json, Level};
 
 /// The context of a query, which a method may take after `&self`.
@@ -31,9 +32,10 @@ impl QueryCx {
     }
 
     /// The [user](crate::QueryContext::caller) who called. `None` must get the least rights.
+    /// An end user or a webhook is none.
     #[must_use]
     pub fn caller(&self) -> Option<String> {
-        call::with(|call| call.reader.caller())
+        call::with(|call| call.reader.caller()).filter(|name| name != web::CALLER)
     }
 
     /// The keyspace's [configuration](crate::QueryContext::config).
@@ -63,10 +65,12 @@ impl Cx {
     #[must_use]
     pub fn uuid(&self) -> Uuid {
         let mut bytes = [0; 16];
-        call::with(|call| {
-            let stream = u64::from(call.reader.next_generator());
-            crate::entropy::fill(call.reader.seed(), stream, &mut bytes);
-        });
+        if !moment::fill_random(&mut bytes) {
+            call::with(|call| {
+                let stream = u64::from(call.reader.next_generator());
+                crate::entropy::fill(call.reader.seed(), stream, &mut bytes);
+            });
+        }
         uuid::Builder::from_random_bytes(bytes).into_uuid()
     }
 
@@ -119,9 +123,13 @@ impl Now for Utc {
     fn now() -> DateTime<Utc> {
         call::with(|call| {
             call.draws.time.set(true);
-            time(call.reader.time_ms())
+            time(now_ms())
         })
     }
+}
+
+fn now_ms() -> u64 {
+    moment::time_ms().unwrap_or_else(|| call::with(|call| call.reader.time_ms()))
 }
 
 pub(super) fn time(ms: u64) -> DateTime<Utc> {
@@ -131,7 +139,7 @@ pub(super) fn time(ms: u64) -> DateTime<Utc> {
 
 pub(super) fn time_after(delay: Duration) -> u64 {
     let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
-    call::with(|call| call.reader.time_ms()).saturating_add(delay_ms)
+    now_ms().saturating_add(delay_ms)
 }
 
 /// A named timer of an object: `cx.timer("hold").after(minutes(5)).release(seat)` sets or moves it.
@@ -159,7 +167,10 @@ impl<O> Timer<O> {
 
     /// Cancels the timer, and says whether it was set.
     pub fn cancel(self) -> bool {
-        call::with(|call| call.check(cancel(call, &self.name))) == Some(true)
+        call::with(|call| {
+            call.check(check_timer(call.reader, call.object, &self.name))?;
+            call.check(cancel(call, &self.name))
+        }) == Some(true)
     }
 }
 
@@ -183,6 +194,7 @@ impl<O: 'static> Scheduled<O> {
             call.require_owner::<O>("the timer's method");
             call.note_write();
             call.check(arguments(&mut command).and_then(|()| {
+                check_timer(call.reader, call.object, name)?;
                 let key = call.object.row(rows::CALLS, name)?;
                 call.object.scope.set(call.writer(), name, self.time_ms)?;
                 rows::put(call.writer(), &key, &command.finish())

@@ -22,6 +22,7 @@ pub struct Description {
     irreversible: &'static [u32],
     steps: Vec<(u32, &'static str, StepFn, StepFn)>,
     methods: Vec<Value>,
+    workflows: Vec<Value>,
     /// The arguments of the next method.
     arguments: Vec<Value>,
     /// The lists `endpoints` and `keyspaces`.
@@ -81,7 +82,7 @@ impl Description {
                         Kind::Query => "query",
                         Kind::Command => "command",
                         // Released readers know no other kind.
-        Kind::Timer | Kind::Handler | Kind::Callback => "timer",
+        Kind::Timer | Kind::Handler | Kind::Callback | Kind::Webhook => "timer",
                     },
                     "timer": is_timer,
                     "description": about,
@@ -92,7 +93,18 @@ impl Description {
         self.methods.push(method);
     }
 
-    /// Marks the last method as `message` or `callback`.
+    /// Adds a workflow.
+    pub fn workflow<R: Outcome>(&mut self, name: &str, about: &str) {
+        let workflow = json!({
+            "name": name,
+            "description": about,
+            "arguments": take(&mut self.arguments),
+            "result": self.schema::<R::Value>(),
+        });
+        self.workflows.push(workflow);
+    }
+
+    /// Marks the last method as `message`, `callback`, `web` or `webhook`.
     pub fn mark(&mut self, mark: &str) {
         self.methods.last_mut().expect("a method precedes its mark")[mark] = true.into();
     }
@@ -125,14 +137,18 @@ pub(super) fn steps<O: Methods>() -> Value {
 pub(super) fn object_type<O: Methods>(description: &mut Description) -> Value {
     O::describe(description);
     O::describe_methods(description);
-    json!({
+    let mut members = json!({
         "name": description.name,
         "description": description.about,
         "methods": take(&mut description.methods),
         "fields": take(&mut description.fields),
         "tables": take(&mut description.tables),
         "events": description.events.take(),
-    })
+    });
+    if O::HAS_WORKFLOWS {
+        members["workflows"] = take(&mut description.workflows).into();
+    }
+    members
 }
 
 pub(super) fn interface<O: Methods>() -> Value {

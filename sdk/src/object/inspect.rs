@@ -11,19 +11,21 @@ use serde_json::{Value, json, value::RawValue};
 use super::call::Running;
 use super::machine::{Data, key_text, split, stored_fields};
 use super::rows::Address;
-use super::{Error, ErrorKind, Methods, added, cx, describe, json, rows, table};
+use super::{Error, ErrorKind, Methods, added, cx, describe, json, rows, table, workflow};
 use crate::storage::Key;
 use crate::timers::{Scope, protocol::ATTEMPTS};
 use crate::{Failure, QueryContext, Response};
 
 /// A page of keys or of a table ends once it has this many bytes.
-const PAGE_BYTES: usize = 128 * 1024;
+pub(super) const PAGE_BYTES: usize = 128 * 1024;
 /// The rows of each table that `$check` reads.
 const CHECKED_ROWS: usize = 16;
 /// The name by which an object's timers are paged like a table.
 const TIMERS: &str = "$timers";
 /// The same for the callbacks that it waits for.
 const CALLBACKS: &str = "$callbacks";
+/// And for its workflow runs.
+const WORKFLOWS: &str = "$workflows";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -57,6 +59,17 @@ pub(super) fn answer<O: Methods>(
         let message = "queries that begin with $ are the node's own";
         return Err(Error::named(ErrorKind::NotFound, "unknown_method", message).into());
     }
+    if const { added::uses::<O>().workflows } {
+        let mut parts = name.splitn(2, |byte| *byte == b'.');
+        match (parts.next().unwrap_or_default(), parts.next().unwrap_or_default()) {
+            (b"$run", of) => return workflow::show(added::scope::<O>(of)?, context, request),
+            (b"$runs", of) => return workflow::list(added::scope::<O>(of)?, context, request),
+            (b"$replay", _) => {
+                return workflow::check::<O>(context, request.get(1..).unwrap_or_default());
+            }
+            _ => {}
+        }
+    }
     let request = || serde_json::from_slice(request).map_err(|e| json::invalid(e.to_string()));
     if let Some(of) = name.strip_prefix(b"$list.") {
         return match added::find::<O>(of) {
@@ -65,11 +78,7 @@ pub(super) fn answer<O: Methods>(
         };
     }
     if let Some(of) = name.strip_prefix(b"$show.") {
-        let added = added::find::<O>(of).ok_or_else(|| {
-            let (of, hint) = (String::from_utf8_lossy(of), added::hint::<O>());
-            let message = format!("there is no added type {:?}{hint}", json::shown(&of));
-            Error::named(ErrorKind::NotFound, "unknown_type", message)
-        })?;
+        let added = added::require::<O>(of)?;
         return (added.show)(added.scope, context, &request()?);
     }
     match name {
@@ -81,7 +90,7 @@ pub(super) fn answer<O: Methods>(
     }
 }
 
-fn respond(value: &impl Serialize) -> Result<Response, Failure> {
+pub(super) fn respond(value: &impl Serialize) -> Result<Response, Failure> {
     let mut bytes = Vec::new();
     json::write(&mut bytes, "the answer", value)?;
     Ok(bytes.into())
@@ -149,9 +158,15 @@ pub(super) fn show<O: Methods>(
     O::inspect(&mut inspection)?;
     inspection.timers()?;
     inspection.callbacks()?;
+    if O::HAS_WORKFLOWS {
+        inspection.workflows()?;
+    }
     let mut tables = inspection.pages.unwrap_or_default();
-    tables
-        .retain(|name, page| name != CALLBACKS || !page.rows.is_empty() || request.table.is_some());
+    tables.retain(|name, page| {
+        ![CALLBACKS, WORKFLOWS].contains(&&**name)
+            || !page.rows.is_empty()
+            || request.table.is_some()
+    });
     if let Some(name) = request.table.as_deref().filter(|name| !tables.contains_key(*name)) {
         return Err(json::invalid(format!(
             "the object has no table {:?}: leave it out to see all",
@@ -228,6 +243,13 @@ impl Inspection<'_, '_> {
         self.page(CALLBACKS, rows::CALLBACKS, &|key, command| {
             let id: String = table::read_key(CALLBACKS, key)?;
             Ok(Row { key: as_json(&id)?, value: as_json(&stored_call(CALLBACKS, command)?)? })
+        })
+    }
+
+    fn workflows(&mut self) -> Result<(), Failure> {
+        self.page(WORKFLOWS, rows::JOURNALS, &|key, journal| {
+            let name: String = table::read_key(WORKFLOWS, key)?;
+            Ok(Row { key: as_json(&name)?, value: as_json(&workflow::summary(journal)?)? })
         })
     }
 

@@ -9,10 +9,12 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::added::{self, AddedType};
 use super::call::Running;
 use super::describe::Description;
+use super::index::{self, IndexDefinition};
 use super::inspect::{self, Inspection};
 use super::json::{self, Members, Writer};
 use super::rows::Address;
-use super::{Cx, Error, ErrorKind, Refusal, Table, callback, cx, post, rows};
+use super::workflow::{self, __private::End};
+use super::{Cx, Error, ErrorKind, Refusal, Table, callback, cx, post, rows, web};
 use crate::mail::{OUTBOX_FULL, Origin, Sender};
 use crate::storage::Key;
 use crate::timers::Scope;
@@ -40,6 +42,16 @@ pub trait Object: Sized {
     fn inspect(inspection: &mut Inspection<'_, '_>) -> Result<(), Failure>;
     #[doc(hidden)]
     fn describe(description: &mut Description);
+    /// The indexes of this type, or of the added type with this name.
+    #[doc(hidden)]
+    fn __indexes(_of: &str) -> &'static [IndexDefinition] {
+        &[]
+    }
+    /// Whether it or an added type has any.
+    #[doc(hidden)]
+    fn __has_indexes() -> bool {
+        false
+    }
 }
 
 /// An object with a `#[methods]` block.
@@ -53,6 +65,16 @@ pub trait Methods: Object + 'static {
     /// Whether it has a handler or a callback. Only then does the dispatch import `send` and `origin`.
     #[doc(hidden)]
     const TAKES_MAIL: bool = false;
+    /// Whether it has a method for end users or webhooks. Only then does the dispatch import `caller`.
+    #[doc(hidden)]
+    const HAS_WEB: bool = false;
+    #[doc(hidden)]
+    const HAS_WORKFLOWS: bool = false;
+    /// Runs a workflow until it ends, or with `None` has to wait.
+    #[doc(hidden)]
+    fn __replay(_workflow: &str, _arguments: &str) -> Result<Option<End>, Failure> {
+        Err(workflow::__private::mismatch("the workflow no longer exists"))
+    }
     /// The callback whose function has this type.
     #[doc(hidden)]
     fn callback(_id: TypeId) -> Option<&'static Method<Self>> {
@@ -194,6 +216,8 @@ pub enum Kind {
     Handler,
     /// Private, with `#[callback]`.
     Callback,
+    /// Private, with `#[webhook]`.
+    Webhook,
 }
 
 /// Reads a method's arguments, and calls it.
@@ -205,6 +229,8 @@ pub struct Method<O> {
     pub name: &'static str,
     /// Its kind.
     pub kind: Kind,
+    /// Whether end users may call it.
+    pub is_web: bool,
     /// The names of its arguments.
     pub arguments: &'static [&'static str],
     /// Its code.
@@ -217,19 +243,43 @@ pub struct Objects<O>(PhantomData<fn() -> O>);
 
 impl<O: Methods> StateMachine for Objects<O> {
     fn apply(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
-        if const { added::takes_mail::<O>() } && command.is_empty() {
+        if let Some(answer) = visit::<O>((context, Some(context)), command) {
+            return answer;
+        }
+        if const { added::uses::<O>().mail } && command.is_empty() {
             match context.origin() {
-                Some(Origin::Callback { token, .. }) => {
+                Some(Origin::Callback { token, outcome }) => {
+                    if const { added::uses::<O>().workflows }
+                        && let Some(token) = workflow::Token::decode(&token)
+                    {
+                        return workflow::on_callback::<O>(context, &token, outcome);
+                    }
                     return callback::route::<O>(context, &token);
                 }
-                Some(Origin::Dropped { token }) => return callback::forget(context, &token),
+                Some(Origin::Dropped { token }) => {
+                    if const { added::uses::<O>().workflows }
+                        && let Some(token) = workflow::Token::decode(&token)
+                    {
+                        return workflow::on_dropped::<O>(context, &token);
+                    }
+                    return callback::forget(context, &token);
+                }
                 _ => {}
             }
+        }
+        if const { added::uses::<O>().workflows }
+            && let Some(rest @ [b' ' | b'.', ..]) = command.strip_prefix(b"$cancel")
+            && context.origin().is_none()
+        {
+            return workflow::on_cancel::<O>(context, rest);
         }
         route::<O>((context, Some(context)), command)
     }
 
     fn query(context: &QueryContext<'_>, request: &[u8]) -> Result<Response, Failure> {
+        if let Some(answer) = visit::<O>((context, None), request) {
+            return answer;
+        }
         if request.starts_with(b"$") {
             return inspect::answer::<O>(context, request);
         }
@@ -250,8 +300,17 @@ impl<O: Methods> Timers for Objects<O> {
         place.checked_sub(1).map_or(Some(Scope::MAIN), |place| Some(O::added().get(place)?.scope))
     }
 
+    fn __after_wake() -> Option<crate::timers::AfterWake> {
+        O::__has_indexes().then_some(index::after_wake::<O>)
+    }
+
     fn __on_timer(scope: &'static Scope, context: &Context<'_>, name: &str) -> Result<(), Failure> {
-        if const { added::takes_mail::<O>() } && post::send_delayed::<O>(scope, context, name)? {
+        index::on_timer::<O>(scope, context, name)?;
+        if const { added::uses::<O>().workflows } && workflow::on_timer::<O>(scope, context, name)?
+        {
+            return Ok(());
+        }
+        if const { added::uses::<O>().mail } && post::send_delayed::<O>(scope, context, name)? {
             return Ok(());
         }
         match added::find::<O>(scope.name.as_bytes()) {
@@ -265,6 +324,12 @@ impl<O: Methods> Timers for Objects<O> {
         context: &Context<'_>,
         name: &str,
     ) -> Result<(), Failure> {
+        index::on_timer_dropped::<O>(scope, context, name)?;
+        if const { added::uses::<O>().workflows }
+            && workflow::on_timer_dropped::<O>(scope, context, name)?
+        {
+            return Ok(());
+        }
         let row = Address { scope, key: key_text(&context.key())? }.row(rows::CALLS, name)?;
         let Some(refusal) = context.get(&row).and_then(|command| post::refusal(&command)) else {
             context.delete(&row);
@@ -277,6 +342,14 @@ impl<O: Methods> Timers for Objects<O> {
 
 /// A call's context, and unless it is a query, the same for writing.
 pub(super) type Access<'c, 'h> = (&'c QueryContext<'h>, Option<&'c Context<'h>>);
+
+/// The answer to a call that comes from an end user or a webhook, or claims to.
+fn visit<O: Methods>(access: Access<'_, '_>, message: &[u8]) -> Option<Result<Response, Failure>> {
+    if const { added::uses::<O>().web } && web::is_caller(access.0) {
+        return Some(web::open(message, |call| route::<O>(access, call)));
+    }
+    message.starts_with(web::ENVELOPE).then(|| Err(web::closed()))
+}
 
 fn route<O: Methods>(access: Access<'_, '_>, message: &[u8]) -> Result<Response, Failure> {
     match added::addressed::<O>(message) {
@@ -306,13 +379,18 @@ pub(super) fn on_timer<O: Methods>(
     context: &Context<'_>,
     name: &str,
 ) -> Result<(), Failure> {
-    let key = Address { scope, key: key_text(&context.key())? }.row(rows::CALLS, name)?;
+    let own_key = context.key();
+    let object = Address { scope, key: key_text(&own_key)? };
+    let key = object.row(rows::CALLS, name)?;
     let Some(command) = context.get(&key) else { return Ok(()) };
     context.delete(&key);
+    if workflow::expire(context, object, name, &command)? {
+        return Ok(());
+    }
     let (name, arguments) = split(&command);
     let mut commands = O::methods(scope.name)
         .iter()
-        .filter(|method| !matches!(method.kind, Kind::Query | Kind::Callback));
+        .filter(|method| !matches!(method.kind, Kind::Query | Kind::Callback | Kind::Webhook));
     let method = commands.find(|method| method.name.as_bytes() == name).ok_or_else(|| {
         let message = format!("its method {} no longer exists", name.escape_ascii());
         Failure::new(codes::UNREADABLE, message)
@@ -347,10 +425,13 @@ fn callable<'m, O: Methods>(
             O::TAKES_MAIL
                 && matches!(context.origin(), Some(Origin::Message(Sender { keyspace: None, .. })))
         }
-        Kind::Timer | Kind::Callback => false,
+        Kind::Timer | Kind::Callback | Kind::Webhook => false,
     };
     let methods = || O::methods(scope.name).iter();
     let method = methods().find(|method| method.name.as_bytes() == name);
+    if let Some(is_admitted) = web::admits(method) {
+        return Ok((method.filter(|_| is_admitted).ok_or_else(web::closed)?, arguments));
+    }
     let method = method.filter(is_callable).ok_or_else(|| {
         let known =
             methods().filter(is_callable).map(|method| method.name).collect::<Vec<_>>().join(", ");
@@ -394,6 +475,7 @@ pub(super) fn run<O: Methods>(
         let row = reader.get(&row_key);
         let mut fields = stored_fields(row.as_deref().map_or(&[], Vec::as_slice))?;
         call.exists.set(row.is_some());
+        index::open(&call, O::__indexes(scope.name), row.as_ref())?;
         let changed = writer.map(|_| Writer::replacing(&fields));
         let mut object = O::load(&mut fields)?;
         let response = (method.call)(&mut object, &Cx::new(), &mut arguments)?;
@@ -405,27 +487,35 @@ pub(super) fn run<O: Methods>(
         object.save(&mut changed)?;
         // Fields of another version stay, so that a rollback and a second upgrade lose nothing.
         fields.write_to(&mut changed)?;
-        let changed = changed.finish();
+        let changed = call.indexes.sealed(changed.finish());
         if row.as_ref().is_none_or(|row| row[..] != changed[..]) {
             O::load(&mut stored_fields(&changed)?).map_err(|failure| {
                 json::no_round_trip(failure.message.trim_end_matches(json::ADVICE))
             })?;
             rows::put(context, &row_key, &changed)?;
         }
+        if O::HAS_WORKFLOWS {
+            workflow::advance_due(&call, O::__replay)?;
+        }
         Ok(response)
     })
 }
 
-/// Deletes an object's timers, callbacks and tables.
+/// Deletes an object's timers, callbacks, runs and tables.
 fn delete_rows(call: &Running<'_, '_>) -> Result<(), Failure> {
     let prefix = call.object.tables()?;
     let mut stored = call.reader.scan().prefix(&prefix).rows();
     while let Some(row) = stored.next_row() {
         call.writer().delete(row.key);
-        if let Some((_, table, name)) = rows::split(call.object.scope.name, row.key)
-            && table == rows::CALLS
-        {
-            cx::cancel(call, &super::table::read_key::<String>(&table, name)?)?;
+        if let Some((_, table, name)) = rows::split(call.object.scope.name, row.key) {
+            let name = || super::table::read_key::<String>(&table, name);
+            match &*table {
+                rows::CALLS => _ = cx::cancel(call, &name()?)?,
+                rows::JOURNALS => {
+                    call.writer().delete(&workflow::summary_key(call.object, &name()?))
+                }
+                _ => {}
+            }
         }
     }
     Ok(())

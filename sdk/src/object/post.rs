@@ -53,11 +53,15 @@ pub fn post_http(
     time_ms: Option<u64>,
 ) -> Result<(), Failure> {
     let to = Destination::Endpoint(endpoint);
-    request.check().map_err(|problem| {
-        Error::named(ErrorKind::Invalid, "invalid_request", format!("{to}: {problem}"))
-    })?;
+    check_request(to, request)?;
     let (key, payload) = request.encode();
     post(Post { to, key: &key, payload: &payload, reply, time_ms })
+}
+
+pub(super) fn check_request(to: Destination<'_>, request: &http::Request) -> Result<(), Failure> {
+    request.check().map_err(|problem| {
+        Error::named(ErrorKind::Invalid, "invalid_request", format!("{to}: {problem}")).into()
+    })
 }
 
 /// Makes a failure the result of the running call.
@@ -107,23 +111,28 @@ enum Target {
     Endpoint(String),
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Bytes {
+pub(super) enum Bytes {
     Text(String),
     /// One character for each byte.
     Latin1(String),
 }
 
 impl Bytes {
-    fn new(bytes: &[u8]) -> Self {
+    pub(super) fn new(bytes: &[u8]) -> Self {
         match str::from_utf8(bytes) {
             Ok(text) => Self::Text(text.into()),
             Err(_) => Self::Latin1(bytes.iter().copied().map(char::from).collect()),
         }
     }
 
-    fn into_vec(self) -> Vec<u8> {
+    pub(super) fn len(&self) -> usize {
+        let (Self::Text(text) | Self::Latin1(text)) = self;
+        text.len()
+    }
+
+    pub(super) fn into_vec(self) -> Vec<u8> {
         match self {
             Self::Text(text) => text.into(),
             Self::Latin1(text) => text.chars().map(|one| one as u8).collect(),

@@ -4,6 +4,7 @@ use std::any::{TypeId, type_name};
 use std::marker::PhantomData;
 
 use super::json::{self, Writer};
+use super::post::{Post, fail, post, post_http};
 use super::{Cx, Methods, call, callback, machine::Data};
 use crate::mail::Outcome;
 use crate::{Buffer, Failure, codes, http};
@@ -76,10 +77,46 @@ pub struct Reply<T>(PhantomData<T>);
 
 /// A mark that suits the answer `T`.
 #[diagnostic::on_unimplemented(message = "the callback must take `Outcome<{T}>`")]
-pub trait Takes<T> {}
+pub trait Takes<T> {
+    /// Nothing, or a workflow's step.
+    type Sent;
+    /// Sends a message.
+    fn post(message: Post<'_>) -> Self::Sent;
+    /// Sends a request to an endpoint.
+    fn request(endpoint: &str, request: &http::Request, reply: Option<&[u8]>) -> Self::Sent;
+}
 
-impl<T> Takes<T> for NoReply {}
-impl<T> Takes<T> for Reply<T> {}
+/// The mark of a method's message, which nothing awaits.
+pub trait Posted: Takes<Self::Answer, Sent = ()> {
+    /// The answer that its callback takes.
+    type Answer;
+}
+
+impl Posted for NoReply {
+    type Answer = ();
+}
+
+impl<T> Posted for Reply<T> {
+    type Answer = T;
+}
+
+macro_rules! posted {
+    ($($mark:ty),*) => {$(
+        impl<T> Takes<T> for $mark {
+            type Sent = ();
+
+            fn post(message: Post<'_>) {
+                post(message).unwrap_or_else(fail);
+            }
+
+            fn request(endpoint: &str, request: &http::Request, reply: Option<&[u8]>) {
+                post_http(endpoint, request, reply, None).unwrap_or_else(fail);
+            }
+        }
+    )*};
+}
+
+posted!(NoReply, Reply<T>);
 
 /// A method with the signature of a callback. `S` tells the signatures apart.
 #[diagnostic::on_unimplemented(

@@ -19,6 +19,8 @@ const ADDED_TOPIC: u8 = 0xff;
 pub(super) const CALLS: &str = "raftkv:calls";
 /// The table with the callback of each message that is under way.
 pub(super) const CALLBACKS: &str = "raftkv:callbacks";
+/// The table with the journal of each workflow run.
+pub(super) const JOURNALS: &str = "raftkv:workflows";
 
 /// An object's type and key.
 #[derive(Clone, Copy)]

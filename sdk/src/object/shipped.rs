@@ -14,49 +14,57 @@ const HAS_TTL: u8 = 2;
 
 impl<R> To<Keyspace, R> {
     /// Sets a key of `kv`.
-    pub fn put(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>)
+    pub fn put(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> R::Sent
     where
         R: Takes<Written>,
     {
-        self.send_put(&[PUT, 0], key.as_ref(), value.as_ref());
+        self.send_put(&[PUT, 0], key.as_ref(), value.as_ref())
     }
 
     /// The same for a value that expires. The TTL counts from the delivery.
-    pub fn put_with_ttl(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, ttl: Duration)
+    pub fn put_with_ttl(
+        self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> R::Sent
     where
         R: Takes<Written>,
     {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1);
         let head = [&[PUT, HAS_TTL][..], &ttl_ms.to_le_bytes()].concat();
-        self.send_put(&head, key.as_ref(), value.as_ref());
+        self.send_put(&head, key.as_ref(), value.as_ref())
     }
 
     /// Removes a key of `kv`.
-    pub fn delete(self, key: impl AsRef<[u8]>)
+    pub fn delete(self, key: impl AsRef<[u8]>) -> R::Sent
     where
         R: Takes<Deleted>,
     {
-        self.send(&key, [&[DELETE], key.as_ref()].concat());
+        self.post(&key, [&[DELETE], key.as_ref()].concat())
     }
 
     /// Adds to a number of `kv`.
-    pub fn increment(self, key: impl AsRef<[u8]>, delta: i64)
+    pub fn increment(self, key: impl AsRef<[u8]>, delta: i64) -> R::Sent
     where
         R: Takes<Incremented>,
     {
-        self.send(&key, [&[INCREMENT][..], &delta.to_le_bytes(), key.as_ref()].concat());
+        self.post(&key, [&[INCREMENT][..], &delta.to_le_bytes(), key.as_ref()].concat())
     }
 
     /// Appends to a queue of `queue`.
-    pub fn enqueue(self, queue: &str, body: &str)
+    pub fn enqueue(self, queue: &str, body: &str) -> R::Sent
     where
         R: Takes<Enqueued>,
     {
-        self.send(queue, format!(r#"{{"op":"send","body":{}}}"#, serde_json::Value::from(body)));
+        self.post(queue, format!(r#"{{"op":"send","body":{}}}"#, serde_json::Value::from(body)))
     }
 
-    fn send_put(self, head: &[u8], key: &[u8], value: &[u8]) {
-        self.send(key, [head, &(key.len() as u32).to_le_bytes(), key, value].concat());
+    fn send_put(self, head: &[u8], key: &[u8], value: &[u8]) -> R::Sent
+    where
+        R: Takes<Written>,
+    {
+        self.post(key, [head, &(key.len() as u32).to_le_bytes(), key, value].concat())
     }
 }
 

@@ -7,8 +7,9 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::json::{self, Writer};
-use super::post::{Post, fail, post, post_http};
-use super::reply::{self, Callback, NoReply, Reply, Takes};
+use super::post::{Post, fail};
+use super::reply::{self, Callback, NoReply, Posted, Reply, Takes};
+use super::workflow::__private::Awaited;
 use super::{Cx, Methods, QueryCx, call, cx};
 use crate::Failure;
 use crate::http::{Request, Response};
@@ -22,6 +23,8 @@ use crate::mail::{Destination, Origin, Sender};
 pub trait Receiver: Methods {
     /// The result of [`Cx::to`]. It has `reply`, `after`, and a function for each `#[message]` method.
     type To: From<To<Own>>;
+    /// The same for [`Workflow::to`](super::workflow::Workflow::to), whose functions give steps.
+    type Steps: From<To<Own, Awaited>>;
 }
 
 impl Cx {
@@ -31,21 +34,22 @@ impl Cx {
         // An added type can be tested alone, in the place of the main one.
         let of =
             call::with(|call| if call.is_of::<O>() { call.object.scope } else { O::SCOPE }).name;
-        To::new(Own { of, key: key.to_string(), time_ms: None }).into()
+        To::own(of, key.to_string()).into()
     }
 
     /// Begins a message to another keyspace. It waits until the operator grants that.
     pub fn keyspace(&self, name: impl ToString) -> To<Keyspace> {
-        To::new(Keyspace(name.to_string()))
+        To::keyspace(name.to_string())
     }
 
     /// Begins a request to an endpoint that the operator names and grants.
     pub fn http(&self, endpoint: impl ToString) -> To<Endpoint> {
-        To::new(Endpoint { name: endpoint.to_string(), headers: Vec::new() })
+        To::endpoint(endpoint.to_string())
     }
 }
 
-/// Gives both contexts `sender`. Being behind them, it yields to a plugin's own trait with that method.
+/// Gives both contexts `sender`, `user` and `run`. Being behind them, it yields to a plugin's own trait with
+/// such a method.
 pub struct MessageCx(());
 
 impl Deref for QueryCx {
@@ -94,11 +98,13 @@ pub struct Endpoint {
     headers: Vec<(String, String)>,
 }
 
-impl<D> To<D> {
+impl<D, R> To<D, R> {
     fn new(destination: D) -> Self {
         Self { destination, reply: None, mark: PhantomData }
     }
+}
 
+impl<D> To<D> {
     /// Names the `#[callback]` method that gets the outcome, and its further arguments: `()`, one value, or
     /// a tuple. Without one, a refusal makes a dead letter.
     pub fn reply<S, M: Callback<S>>(
@@ -113,39 +119,72 @@ impl<D> To<D> {
 
 #[doc(hidden)]
 impl<R> To<Own, R> {
+    pub(super) fn own(of: &'static str, key: String) -> Self {
+        Self::new(Own { of, key, time_ms: None })
+    }
+
     pub fn __after(mut self, delay: Duration) -> Self {
         self.destination.time_ms = Some(cx::time_after(delay));
         self
     }
 
-    pub fn __call(self, method: &str, arguments: impl FnOnce(&mut Writer) -> Result<(), Failure>) {
+    pub fn __call<T>(
+        self,
+        method: &str,
+        arguments: impl FnOnce(&mut Writer) -> Result<(), Failure>,
+    ) -> R::Sent
+    where
+        R: Takes<T>,
+    {
         let Own { of, key, time_ms } = self.destination;
         let mut command = Writer::new(&json::qualified(of, method));
         let (to, key, reply) = (Destination::Own, key.as_bytes(), self.reply.as_deref());
-        arguments(&mut command)
-            .and_then(|()| post(Post { to, key, payload: &command.finish(), reply, time_ms }))
-            .unwrap_or_else(fail);
+        arguments(&mut command).unwrap_or_else(fail);
+        R::post(Post { to, key, payload: &command.finish(), reply, time_ms })
     }
 }
 
 impl<R> To<Keyspace, R> {
+    pub(super) fn keyspace(name: String) -> Self {
+        Self::new(Keyspace(name))
+    }
+
+    pub(super) fn post_call<T>(self, key: &str, method: &str, arguments: &impl Serialize) -> R::Sent
+    where
+        R: Takes<T>,
+    {
+        let mut command = format!("{method} ").into_bytes();
+        json::write(&mut command, "the arguments", arguments).unwrap_or_else(fail);
+        self.post(key, command.strip_suffix(b" null").unwrap_or(&command))
+    }
+
+    pub(super) fn post<T>(self, key: impl AsRef<[u8]>, command: impl AsRef<[u8]>) -> R::Sent
+    where
+        R: Takes<T>,
+    {
+        let (to, reply) = (Destination::Keyspace(&self.destination.0), self.reply.as_deref());
+        R::post(Post { to, key: key.as_ref(), payload: command.as_ref(), reply, time_ms: None })
+    }
+}
+
+impl<R: Posted> To<Keyspace, R> {
     /// Calls a public method of an object, such as `add` or `Stock.supply`. The arguments are a struct or a
     /// map with their names, or `()`.
     pub fn call(self, key: &str, method: &str, arguments: &impl Serialize) {
-        let mut command = format!("{method} ").into_bytes();
-        json::write(&mut command, "the arguments", arguments).unwrap_or_else(fail);
-        self.send(key, command.strip_suffix(b" null").unwrap_or(&command));
+        self.post_call(key, method, arguments);
     }
 
     /// Sends a command in the bytes that the keyspace's plugin takes.
     pub fn send(self, key: impl AsRef<[u8]>, command: impl AsRef<[u8]>) {
-        let (to, reply) = (Destination::Keyspace(&self.destination.0), self.reply.as_deref());
-        post(Post { to, key: key.as_ref(), payload: command.as_ref(), reply, time_ms: None })
-            .unwrap_or_else(fail);
+        self.post(key, command);
     }
 }
 
 impl<R: Takes<Response>> To<Endpoint, R> {
+    pub(super) fn endpoint(name: String) -> Self {
+        Self::new(Endpoint { name, headers: Vec::new() })
+    }
+
     /// Adds a header.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.destination.headers.push((name.into(), value.into()));
@@ -153,43 +192,43 @@ impl<R: Takes<Response>> To<Endpoint, R> {
     }
 
     /// Sends a `GET` for a path below the endpoint's URL.
-    pub fn get(self, path: &str) {
-        self.send(Request::new("GET", path));
+    pub fn get(self, path: &str) -> R::Sent {
+        self.send(Request::new("GET", path))
     }
 
     /// Sends a `DELETE`.
-    pub fn delete(self, path: &str) {
-        self.send(Request::new("DELETE", path));
+    pub fn delete(self, path: &str) -> R::Sent {
+        self.send(Request::new("DELETE", path))
     }
 
     /// Sends a `POST` with a JSON body.
-    pub fn post(self, path: &str, body: &impl Serialize) {
-        self.send_json(Request::new("POST", path), body);
+    pub fn post(self, path: &str, body: &impl Serialize) -> R::Sent {
+        self.send_json(Request::new("POST", path), body)
     }
 
     /// Sends a `PUT` with a JSON body.
-    pub fn put(self, path: &str, body: &impl Serialize) {
-        self.send_json(Request::new("PUT", path), body);
+    pub fn put(self, path: &str, body: &impl Serialize) -> R::Sent {
+        self.send_json(Request::new("PUT", path), body)
     }
 
     /// Sends a `PATCH` with a JSON body.
-    pub fn patch(self, path: &str, body: &impl Serialize) {
-        self.send_json(Request::new("PATCH", path), body);
+    pub fn patch(self, path: &str, body: &impl Serialize) -> R::Sent {
+        self.send_json(Request::new("PATCH", path), body)
     }
 
     /// Sends any request.
-    pub fn send(self, mut request: Request) {
+    pub fn send(self, mut request: Request) -> R::Sent {
         let Endpoint { name, headers } = self.destination;
         request.headers.extend(headers);
-        post_http(&name, &request, self.reply.as_deref(), None).unwrap_or_else(fail);
+        R::request(&name, &request, self.reply.as_deref())
     }
 
-    fn send_json(mut self, mut request: Request, body: &impl Serialize) {
+    fn send_json(mut self, mut request: Request, body: &impl Serialize) -> R::Sent {
         json::write(&mut request.body, "the body", body).unwrap_or_else(fail);
         request.headers.append(&mut self.destination.headers);
         if request.header("content-type").is_none() {
             request = request.with_header("content-type", "application/json");
         }
-        self.send(request);
+        self.send(request)
     }
 }

@@ -62,6 +62,7 @@
 //! | those of an added type | `0x09`, type, routing key as it is | a JSON object |
 //! | its tables | `0x0A`, type, then as after `0x06` | JSON |
 //! | its timers | as `Timers`, with `raftkv:timers:TYPE` for `raftkv:timers`; the `u8` is shared | as above |
+//! | the list of workflow runs | `0x0B`, type or an empty string, routing key, name | JSON |
 //!
 //! Names and routing keys are encoded as [`Key`]s, so that none is a prefix of another. Two
 //! collections of one kind must have different names; different kinds may share one. A plugin's raw

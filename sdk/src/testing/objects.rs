@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{Emitted, TestHost};
 use crate::Failure;
 use crate::object::__private::{Data, Kind, Scope, Writer};
-use crate::object::{Address, Methods, Objects, Result};
+use crate::object::{Address, Methods, Objects, Result, User, WEB_CALLER, WebhookRequest};
 
 /// 2030-01-01 00:00 UTC.
 const START_MS: u64 = 1_893_456_000_000;
@@ -28,6 +28,8 @@ pub struct TestObject<'a, O>(TestType<'a, O>);
 pub struct TestType<'a, O> {
     host: &'a mut dyn Host,
     scope: &'static Scope,
+    /// The end user who makes the calls.
+    user: Option<User>,
     object: PhantomData<fn() -> O>,
 }
 
@@ -35,6 +37,7 @@ pub struct TestType<'a, O> {
 trait Host: Send + Sync + RefUnwindSafe {
     fn select(&mut self, key: &str);
     fn call(&mut self, kind: Kind, message: &[u8]) -> Result<Vec<u8>, Failure>;
+    fn visit(&mut self, kind: Kind, head: &Value, message: &[u8]) -> Result<Vec<u8>, Failure>;
     fn builtin(&mut self, query: &str) -> Result<Value>;
     fn emitted(&mut self) -> &mut Vec<Emitted>;
 }
@@ -46,6 +49,14 @@ impl<O: Methods> Host for TestHost<Objects<O>> {
 
     fn call(&mut self, kind: Kind, message: &[u8]) -> Result<Vec<u8>, Failure> {
         if kind == Kind::Query { self.query(message) } else { self.apply(message) }
+    }
+
+    fn visit(&mut self, kind: Kind, head: &Value, message: &[u8]) -> Result<Vec<u8>, Failure> {
+        let caller = self.caller.replace(WEB_CALLER.to_owned());
+        let answer =
+            Host::call(self, kind, &[format!("$web {head}\n").as_bytes(), message].concat());
+        self.caller = caller;
+        answer
     }
 
     fn builtin(&mut self, query: &str) -> Result<Value> {
@@ -80,7 +91,7 @@ impl<O: Methods> TestObjects<O> {
     pub fn of<T: Methods>(&mut self) -> TestType<'_, T> {
         // An added type can be tested alone, in the place of the main one.
         let scope = if T::SCOPE.name == O::SCOPE.name { Scope::MAIN } else { T::SCOPE };
-        TestType { host: &mut self.0, scope, object: PhantomData }
+        TestType { host: &mut self.0, scope, user: None, object: PhantomData }
     }
 
     /// [`TestHost::deliver`], with the first new dead letter's error.
@@ -161,6 +172,41 @@ impl<'a, O: Methods> TestType<'a, O> {
         self.host.builtin(&format!("$show{}{} {request}", self.dot(), self.scope.name))
     }
 
+    /// Makes the calls as an end user: `chat.of::<Room>().with_user(User::new("ada")).at("hall").say(text)`.
+    #[must_use]
+    pub fn with_user(self, user: User) -> Self {
+        Self { user: Some(user), ..self }
+    }
+
+    /// A workflow's run as the node shows it, with its `status`, `result`, `error` and `steps`.
+    pub fn run(self, key: &str, name: &str) -> Result<Value> {
+        let request = json!({ "key": key, "name": name });
+        self.host.builtin(&format!("$run{}{} {request}", self.dot(), self.scope.name))
+    }
+
+    /// All runs as the node lists them, in the order of their keys and names.
+    pub fn runs(self) -> Result<Vec<Value>> {
+        let (mut runs, mut after) = (Vec::new(), Value::Null);
+        loop {
+            let request = json!({ "after": after, "limit": 100 });
+            let mut page =
+                self.host.builtin(&format!("$runs{}{} {request}", self.dot(), self.scope.name))?;
+            runs.extend(page["runs"].as_array().into_iter().flatten().cloned());
+            after = page["next"].take();
+            if after.is_null() {
+                return Ok(runs);
+            }
+        }
+    }
+
+    /// Cancels a run as an operator does. With `force` it ends at once, and none of its code runs.
+    pub fn cancel(self, key: &str, name: &str, force: bool) -> Result {
+        let request = json!({ "name": name, "force": force });
+        let command = format!("$cancel{}{} {request}", self.dot(), self.scope.name);
+        self.host.select(key);
+        Ok(self.host.call(Kind::Command, command.as_bytes()).map(drop)?)
+    }
+
     fn dot(&self) -> &'static str {
         if self.scope.is_main() { "" } else { "." }
     }
@@ -176,7 +222,17 @@ impl<O: Methods> TestObject<'_, O> {
     ) -> Result<T> {
         let mut message = Writer::new(&[self.0.scope.name, self.0.dot(), method].concat());
         arguments(&mut message)?;
-        Ok(read(&self.0.host.call(kind, &message.finish())?))
+        Ok(read(&match &self.0.user {
+            Some(user) => self.0.host.visit(kind, &json!({ "user": user }), &message.finish())?,
+            None => self.0.host.call(kind, &message.finish())?,
+        }))
+    }
+
+    #[doc(hidden)]
+    pub fn __webhook<T: Data>(&mut self, method: &str, request: &WebhookRequest) -> Result<T> {
+        let name = [self.0.scope.name, self.0.dot(), method, " "].concat();
+        let message = [name.as_bytes(), &request.body].concat();
+        Ok(read(&self.0.host.visit(Kind::Webhook, &json!({ "webhook": request }), &message)?))
     }
 }
 

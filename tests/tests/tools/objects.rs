@@ -6,6 +6,7 @@ mod serving;
 #[path = "../../../proto/interface/tests/stubs/seats.rs"]
 pub mod stub;
 mod types;
+mod workflows;
 
 use std::{path::Path, process::Command};
 

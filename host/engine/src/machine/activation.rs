@@ -10,6 +10,7 @@ mod local;
 mod page;
 mod plan;
 mod retreat;
+mod runs;
 mod sample;
 pub(super) mod sdk_rows;
 mod trial;

@@ -65,7 +65,7 @@ pub(super) fn receiver(object: &Type, methods: &[Method]) -> Option<Tokens> {
             (method, method.forwarding());
         quote! {
             #[doc = #about]
-            pub fn #ident(self, #parameters)
+            pub fn #ident(self, #parameters) -> __R::Sent
             where
                 __R: #private::Takes<<#outcome as #private::Outcome>::Value>,
             {
@@ -81,10 +81,11 @@ pub(super) fn receiver(object: &Type, methods: &[Method]) -> Option<Tokens> {
 
             impl #sdk::Receiver for #object {
                 type To = __Messages<#private::NoReply>;
+                type Steps = __Messages<#private::workflow::Awaited>;
             }
 
-            impl ::core::convert::From<#sdk::To<#private::Own>> for __Messages<#private::NoReply> {
-                fn from(to: #sdk::To<#private::Own>) -> Self {
+            impl<__R> ::core::convert::From<#sdk::To<#private::Own, __R>> for __Messages<__R> {
+                fn from(to: #sdk::To<#private::Own, __R>) -> Self {
                     Self(to)
                 }
             }
@@ -100,7 +101,7 @@ pub(super) fn receiver(object: &Type, methods: &[Method]) -> Option<Tokens> {
 
             impl<__R> __Messages<__R> {
                 /// Delays the message. Deleting its sender cancels it.
-                pub fn after(self, delay: ::core::time::Duration) -> Self {
+                pub fn after(self, delay: ::core::time::Duration) -> Self where __R: #private::Posted {
                     Self(self.0.__after(delay))
                 }
 
@@ -110,7 +111,7 @@ pub(super) fn receiver(object: &Type, methods: &[Method]) -> Option<Tokens> {
     })
 }
 
-/// Describes the literal names in `cx.http("..")` and `cx.keyspace("..")`, so that `deploy` can name missing grants.
+/// Describes the literal names in `http("..")` and `keyspace("..")` of `cx` and `wf`, so that `deploy` can name missing grants.
 pub(super) fn destinations(code: Tokens) -> Tokens {
     use TokenTree::{Group, Ident, Punct};
     let (tokens, mut found) = (Vec::from_iter(code), Tokens::new());
@@ -118,7 +119,7 @@ pub(super) fn destinations(code: Tokens) -> Tokens {
         let Group(group) = token else { continue };
         found.extend(destinations(group.stream()));
         if let [.., Ident(cx), Punct(_), Ident(function)] = &tokens[..at]
-            && cx == "cx"
+            && (cx == "cx" || cx == "wf")
             && (function == "http" || function == "keyspace")
             && let Ok(name) = syn::parse2::<LitStr>(group.stream())
         {

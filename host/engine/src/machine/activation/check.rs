@@ -1,4 +1,4 @@
-//! Finds what a switch would break: in the interface, and in each stored row. Nothing is written.
+//! Finds what a switch would break: in the interface, in each stored row, and in each workflow run. Nothing is written.
 //!
 //! A shard may have any size, so one call works for a short time, and says where the next goes on.
 
@@ -16,6 +16,7 @@ use super::{
     page::{self, Converter, Page},
     plan::{Migration, Plan, layout, manifest},
     retreat,
+    runs::RunChecker,
     sample::{excerpt, sample},
     sdk_rows::{MARKER_KEY, Marker, ObjectRow, prefixes},
     slots_with_data,
@@ -131,8 +132,11 @@ impl Switch<'_> {
         }
         let has_steps = layout(self.from).max(layout(self.to)) > 1;
         let reads_rows = is_version && (has_steps || checker.interfaces.is_some());
-        let is_complete =
-            if reads_rows { checker.run(executors, resume.is_empty())? } else { Ok(true) };
+        let is_complete = if reads_rows {
+            checker.rows_and_runs(executors, resume.is_empty())?
+        } else {
+            Ok(true)
+        };
         let found = checker.found;
         Ok(is_complete.map(|is_complete| Check {
             breaks: found.lines(&self.record.name),
@@ -154,6 +158,15 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
+    /// Says whether it got to the end of both.
+    fn rows_and_runs(&mut self, executors: &ExecutorPool, is_first: bool) -> Checked<bool> {
+        let deadline = Instant::now() + TIME_PER_CALL;
+        let rows = if self.found.is_at_runs { Ok(true) } else { self.run(executors, is_first)? };
+        let (Ok(true), Some((old, new))) = (&rows, self.interfaces) else { return Ok(rows) };
+        let runs = RunChecker { switch: self.switch, executors, view: self.view, old, new };
+        runs.run(&mut self.found, deadline).map(Ok)
+    }
+
     /// Says whether it got to the last row.
     fn run(&mut self, executors: &ExecutorPool, is_first: bool) -> Checked<bool> {
         let (&Switch { record, from, to, .. }, began) = (self.switch, Instant::now());

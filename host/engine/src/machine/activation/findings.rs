@@ -30,6 +30,9 @@ pub(super) struct Findings {
     /// The labels of the types in whose rows the steps change numbers.
     #[prost(string, repeated, tag = "9")]
     pub(super) changes_numbers: Vec<String>,
+    /// Whether all rows are checked, and `slot` and `start` are a place among the workflow runs.
+    #[prost(bool, tag = "10")]
+    pub(super) is_at_runs: bool,
 }
 
 #[derive(Message)]

@@ -1,0 +1,154 @@
+//! The steps of a Rust workflow as futures, their errors, and the functions that combine them.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::marker::PhantomData;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+
+use super::executor::TASK;
+use super::journal::CANCELLED;
+use super::replay::{self, mismatch};
+use crate::Failure;
+use crate::mail::{Outcome, Refused};
+use crate::object::{Answer, Error, ErrorKind, Refusal};
+
+/// A step of a workflow. It begins when it is made, so two steps run at the same time if both are made before
+/// the first is awaited. Dropping one does not stop its message.
+#[must_use = "the step begins at once, but only `.await` waits for it and sees its error"]
+pub struct Step<T> {
+    number: usize,
+    is_signal: bool,
+    answer: PhantomData<fn() -> T>,
+}
+
+/// The reason why a step has no answer. With `?` it becomes an [`Error`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StepError {
+    /// It had no effect.
+    Refused(Refused),
+    /// It may have taken effect, so do not undo it. The text has the reason.
+    Unknown(String),
+    /// The run was cancelled, and the step had no effect. Later steps work, for compensation.
+    Cancelled,
+}
+
+impl<T> Step<T> {
+    pub(super) fn new(number: usize) -> Self {
+        replay::listen(number, false);
+        Self { number, is_signal: false, answer: PhantomData }
+    }
+
+    pub(super) fn signal(name: &str) -> Self {
+        let mut step = Self::new(replay::wait(name));
+        step.is_signal = true;
+        step
+    }
+}
+
+impl<T: Answer> Future for Step<T> {
+    type Output = Result<T, StepError>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let Some(settled) = TASK.with_borrow_mut(|task| task.settled.remove(&self.number)) else {
+            TASK.with_borrow_mut(|task| task.wakers.insert(self.number, context.waker().clone()));
+            replay::listen(self.number, true);
+            return Poll::Pending;
+        };
+        Poll::Ready(match settled.outcome {
+            None => Err(StepError::Cancelled),
+            Some(Outcome::Refused(refused)) => Err(StepError::Refused(refused)),
+            Some(Outcome::Unknown(reason)) => Err(StepError::Unknown(reason)),
+            Some(Outcome::Done(None)) => {
+                Err(StepError::Unknown("it took effect, but its answer is too long".to_owned()))
+            }
+            Some(Outcome::Done(Some(answer))) => match T::read(&answer) {
+                Ok(answer) => Ok(answer),
+                // It may be a caller's value, which must not be able to block the run.
+                Err(problem) if self.is_signal => {
+                    let message = format!("the signal's value cannot be read: {problem}");
+                    let error = Error::named(ErrorKind::Invalid, "invalid_signal", message);
+                    Err(StepError::Refused(Failure::from(error).into()))
+                }
+                Err(problem) => {
+                    let step = self.number + 1;
+                    replay::fault(mismatch(format!(
+                        "the answer of step {step} cannot be read: {problem}"
+                    )));
+                    return Poll::Pending;
+                }
+            },
+        })
+    }
+}
+
+impl<T> Drop for Step<T> {
+    fn drop(&mut self) {
+        replay::listen(self.number, false);
+    }
+}
+
+impl From<StepError> for Error {
+    fn from(error: StepError) -> Self {
+        match error {
+            StepError::Refused(refused) if refused.response().is_some() => {
+                Self::named(ErrorKind::Precondition, "http_error", refused.failure().message)
+            }
+            StepError::Refused(refused) => refused.error(),
+            StepError::Unknown(reason) => {
+                Self::named(ErrorKind::Internal, "outcome_unknown", reason)
+            }
+            StepError::Cancelled => {
+                Self::named(ErrorKind::Precondition, CANCELLED, "the run was cancelled")
+            }
+        }
+    }
+}
+
+impl Refusal for StepError {}
+
+impl fmt::Display for StepError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Error::from(self.clone()).fmt(formatter)
+    }
+}
+
+impl std::error::Error for StepError {}
+
+/// Runs steps or `async` blocks together, and gives their results in their order. It waits for every one,
+/// also after an error, so the caller knows which to undo.
+pub async fn all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
+    let mut futures = Vec::from_iter(futures.into_iter().map(|one| (Box::pin(one), None)));
+    poll_fn(|context| {
+        let mut all = Poll::Ready(());
+        for (future, result) in futures.iter_mut().filter(|(_, result)| result.is_none()) {
+            match future.as_mut().poll(context) {
+                Poll::Ready(value) => *result = Some(value),
+                Poll::Pending => all = Poll::Pending,
+            }
+        }
+        all
+    })
+    .await;
+    futures.into_iter().filter_map(|(_, result)| result).collect()
+}
+
+/// The result of [`race`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Winner<A, B> {
+    /// The first future ended first, or both had ended.
+    First(A),
+    /// The second one did.
+    Second(B),
+}
+
+/// Waits for one of two steps or `async` blocks, and drops the other. Pass `&mut step` to keep it.
+pub async fn race<A: Future, B: Future>(first: A, second: B) -> Winner<A::Output, B::Output> {
+    let (mut first, mut second) = (pin!(first), pin!(second));
+    poll_fn(|context| match first.as_mut().poll(context) {
+        Poll::Ready(value) => Poll::Ready(Winner::First(value)),
+        Poll::Pending => second.as_mut().poll(context).map(Winner::Second),
+    })
+    .await
+}

@@ -1,0 +1,178 @@
+//! The `wf` of a Rust workflow.
+
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use serde::Serialize;
+use serde_json::value::RawValue;
+use uuid::Uuid;
+
+use super::executor::{TASK, json};
+use super::{Step, moment, replay};
+use crate::http::Request;
+use crate::object::json::Writer;
+use crate::object::machine::Data;
+use crate::object::post::Post;
+use crate::object::reply::Takes;
+use crate::object::{Answer, Cx, Endpoint, Keyspace, Object, Receiver, To, call, cx};
+use crate::{Buffer, Failure, Level, Random, codes};
+
+/// The first parameter of a `#[workflow]`. It makes the [steps](Step), and can be passed to `async` helpers.
+#[derive(Clone, Copy)]
+pub struct Workflow {
+    /// The declared name of its object's type.
+    of: &'static str,
+    parameters: &'static [&'static str],
+    thread: PhantomData<*const ()>,
+}
+
+impl Workflow {
+    #[doc(hidden)]
+    pub fn __new<O: Object>(parameters: &'static [&'static str]) -> Self {
+        Self { of: O::SCOPE.name, parameters, thread: PhantomData }
+    }
+
+    /// The key of the run's object.
+    #[must_use]
+    pub fn key(self) -> String {
+        Cx::new().key()
+    }
+
+    /// The run's name.
+    #[must_use]
+    pub fn name(self) -> String {
+        replay::name()
+    }
+
+    /// The time of the latest outcome, or of the start.
+    #[must_use]
+    pub fn now(self) -> DateTime<Utc> {
+        Cx::new().now()
+    }
+
+    /// A random UUID that is the same in each replay.
+    #[must_use]
+    pub fn uuid(self) -> Uuid {
+        Cx::new().uuid()
+    }
+
+    /// Random numbers that are the same in each replay. Each call gives another generator.
+    #[must_use]
+    pub fn random(self) -> Random {
+        let mut seed = [0; 32];
+        moment::fill_random(&mut seed);
+        Random::from_seed(seed)
+    }
+
+    /// Writes a line to the plugin's log, as `info!(wf, "…")` does. A replay does not repeat it.
+    pub fn log(self, level: Level, message: &str) {
+        if !moment::is_replaying() {
+            Cx::new().log(level, message);
+        }
+    }
+
+    /// Calls a `#[message]` method of an object of this plugin: `wf.to::<Stock>(sku).reserve(2).await?`.
+    pub fn to<O: Receiver>(self, key: impl ToString) -> O::Steps {
+        // An added type can be tested alone, in the place of the main one.
+        let is_own = O::SCOPE.name == self.of;
+        let scope = if is_own { call::with(|call| call.object.scope) } else { O::SCOPE };
+        To::own(scope.name, key.to_string()).into()
+    }
+
+    /// Calls another keyspace, like [`Cx::keyspace`].
+    pub fn keyspace(self, name: impl ToString) -> To<Keyspace, Awaited> {
+        To::keyspace(name.to_string())
+    }
+
+    /// Calls an endpoint, like [`Cx::http`].
+    pub fn http(self, endpoint: impl ToString) -> To<Endpoint, Awaited> {
+        To::endpoint(endpoint.to_string())
+    }
+
+    /// Waits for a time from [now](Self::now) on.
+    pub fn sleep(self, time: Duration) -> Step<()> {
+        Step::new(replay::sleep(cx::time_after(time)))
+    }
+
+    /// Waits until a time. One in the past counts as now.
+    pub fn sleep_until(self, time: DateTime<Utc>) -> Step<()> {
+        Step::new(replay::sleep(time.timestamp_millis().try_into().unwrap_or(0)))
+    }
+
+    /// Waits for the next value that a method gives with `cx.signal`. Earlier ones are kept until then.
+    /// A value of another type is a refusal named `invalid_signal`.
+    pub fn signal<T: Data + 'static>(self, name: &str) -> Step<T> {
+        Step::signal(name)
+    }
+
+    /// Whether to take the newer code of this name: `false` in the runs that passed this place before it
+    /// was added.
+    #[must_use]
+    pub fn patched(self, name: &str) -> bool {
+        replay::patched(name)
+    }
+
+    /// Keeps a cancellation from rejecting any further step. Call it before a compensation.
+    pub fn ignore_cancel(self) {
+        replay::ignore_cancel();
+    }
+
+    /// Begins the run again with an empty journal: `return wf.restart(round + 1).await`. The arguments are
+    /// `()`, one value, or a tuple. Kept signals stay, and the outcomes of calls under way are ignored.
+    pub async fn restart<T>(self, arguments: impl Data) -> T {
+        match json(&arguments).and_then(|json| self.by_name(&json)) {
+            Ok(named) => TASK.with_borrow_mut(|task| task.restart = Some(named)),
+            Err(failure) => replay::fault(failure),
+        }
+        std::future::pending().await
+    }
+
+    fn by_name(self, json: &str) -> Result<String, Failure> {
+        let list = match (self.parameters, json) {
+            ([], "null") => "[]",
+            ([_], _) => &format!("[{json}]"),
+            _ => json,
+        };
+        let values = serde_json::from_str::<Vec<&RawValue>>(list).ok();
+        let values =
+            values.filter(|values| values.len() == self.parameters.len()).ok_or_else(|| {
+                let message = format!("`wf.restart` takes ({})", self.parameters.join(", "));
+                Failure::new(codes::UNWRITABLE, message)
+            })?;
+        let mut writer = Writer::new("");
+        self.parameters
+            .iter()
+            .zip(&values)
+            .try_for_each(|(name, value)| writer.member(name, value))?;
+        Ok(String::from_utf8_lossy(&writer.finish()).into_owned())
+    }
+}
+
+/// Marks a message that is a workflow's step.
+pub struct Awaited;
+
+impl<T> Takes<T> for Awaited {
+    type Sent = Step<T>;
+
+    fn post(Post { to, key, payload, .. }: Post<'_>) -> Step<T> {
+        Step::new(replay::call(to, key, payload))
+    }
+
+    fn request(endpoint: &str, request: &Request, _: Option<&[u8]>) -> Step<T> {
+        Step::new(replay::http(endpoint, request))
+    }
+}
+
+impl To<Keyspace, Awaited> {
+    /// Calls a public method of an object, such as `add` or `Stock.supply`. The arguments are a struct or a
+    /// map with their names, or `()`.
+    pub fn call<T: Answer>(self, key: &str, method: &str, arguments: &impl Serialize) -> Step<T> {
+        self.post_call(key, method, arguments)
+    }
+
+    /// Sends a command in the bytes that the keyspace's plugin takes.
+    pub fn send(self, key: impl AsRef<[u8]>, command: impl AsRef<[u8]>) -> Step<Buffer> {
+        self.post(key, command)
+    }
+}

@@ -1,0 +1,197 @@
+//! Runs as methods and operators see them: `cx.run`, and the queries `$run` and `$runs`.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json, value::RawValue};
+
+use super::journal::{Entry, Journal, Kind, Problem, Status, Summary};
+use super::store::{RunId, SUMMARIES, parse, summary_key};
+use crate::mail::Outcome;
+use crate::object::inspect::{PAGE_BYTES, respond};
+use crate::object::rows::Address;
+use crate::object::{MessageCx, call, json};
+use crate::storage::{Key, KeyBytes};
+use crate::timers::Scope;
+use crate::{Failure, MAX_KEY_LEN, QueryContext, Response, codes, http};
+
+/// `$run` shows this much of each step's outcome.
+const SHOWN_BYTES: usize = 2048;
+
+/// The state of a run, from [`MessageCx::run`].
+#[derive(Clone, Debug, Serialize)]
+pub struct Run {
+    status: Status,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<Problem>,
+}
+
+impl Run {
+    fn of(journal: &Journal) -> Self {
+        let Summary { status, error, .. } = journal.summary.clone();
+        let result = (status == Status::Done).then(|| journal.result.clone().unwrap_or_default());
+        Self { status, result, error }
+    }
+
+    /// Whether it is running, or how it has ended.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        self.status
+    }
+
+    /// Its result, once it is done.
+    ///
+    /// # Errors
+    /// If the result is not of this type.
+    pub fn result<T: serde::de::DeserializeOwned>(&self) -> crate::object::Result<Option<T>> {
+        Ok(self.result.as_ref().map(|result| parse(result.get().as_bytes())).transpose()?)
+    }
+
+    /// The name and the message of the error that ended it.
+    #[must_use]
+    pub fn error(&self) -> Option<(&str, &str)> {
+        self.error.as_ref().map(|Problem { name, message }| (&**name, &**message))
+    }
+}
+
+impl MessageCx {
+    /// The object's run of this name, if it is running or ended in the last 7 days.
+    #[must_use]
+    pub fn run(&self, name: &str) -> Option<Run> {
+        call::with(|call| call.check(state(name)))?
+    }
+}
+
+/// A run of the running call's object.
+pub fn state(name: &str) -> Result<Option<Run>, Failure> {
+    let journal = call::with(|call| RunId { object: call.object, name }.load(call.reader))?;
+    Ok(journal.as_ref().map(Run::of))
+}
+
+/// The summary in a stored journal.
+pub(crate) fn summary(journal: &[u8]) -> Result<impl Serialize, Failure> {
+    Ok(parse::<Journal>(journal)?.summary)
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Request {
+    key: String,
+    name: String,
+    prefix: String,
+    after: Option<(String, String)>,
+    limit: usize,
+    status: Option<Status>,
+}
+
+impl Request {
+    fn parse(text: &[u8]) -> Result<Self, Failure> {
+        serde_json::from_slice(text).map_err(|error| json::invalid(error.to_string()))
+    }
+}
+
+#[derive(Serialize)]
+struct Listed {
+    key: String,
+    name: String,
+    #[serde(flatten)]
+    summary: Summary,
+}
+
+/// The slot's first runs. `next` is the last one that was examined, if there may be more.
+pub(crate) fn list(
+    scope: &'static Scope,
+    context: &QueryContext<'_>,
+    request: &[u8],
+) -> Result<Response, Failure> {
+    #[derive(Default, Serialize)]
+    struct Page {
+        runs: Vec<Listed>,
+        next: Option<(String, String)>,
+    }
+    let Request { prefix, after, limit, status, .. } = Request::parse(request)?;
+    let (mut start, (key, name)) = (Vec::new(), after.unwrap_or_default());
+    (SUMMARIES, scope.name, prefix).encode_key(&mut start);
+    // Without the two bytes that end a string, it begins all longer keys.
+    start.truncate(MAX_KEY_LEN.min(start.len() - 2));
+    let mut after = summary_key(Address { scope, key: &key }, &name);
+    after.truncate(MAX_KEY_LEN);
+    let mut rows = context.scan().prefix(&start).after(&after).expect_rows(limit).rows();
+    let (mut page, mut bytes) = (Page::default(), 0);
+    while page.next.is_none()
+        && let Some(row) = rows.next_row()
+    {
+        let (_, _, key, name) = <(u8, String, String, String)>::decode_key(&mut &*row.key)
+            .ok_or_else(|| Failure::new(codes::UNREADABLE, "a run's key cannot be read"))?;
+        let summary: Summary = parse(row.value)?;
+        let run = RunId { object: Address { scope, key: &key }, name: &name };
+        if status.is_none_or(|status| status == summary.status) && context.contains(&run.row()?) {
+            page.runs.push(Listed { key: key.clone(), name: name.clone(), summary });
+        }
+        bytes += row.key.len() + row.value.len();
+        page.next = (page.runs.len() >= limit || bytes >= PAGE_BYTES).then_some((key, name));
+    }
+    respond(&page)
+}
+
+/// One run with its steps.
+pub(crate) fn show(
+    scope: &'static Scope,
+    context: &QueryContext<'_>,
+    request: &[u8],
+) -> Result<Response, Failure> {
+    #[derive(Serialize)]
+    struct Shown {
+        #[serde(flatten)]
+        run: Listed,
+        arguments: Box<RawValue>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        result: Option<Box<RawValue>>,
+        steps: Vec<Value>,
+    }
+    let Request { key, name, .. } = Request::parse(request)?;
+    let journal = RunId { object: Address { scope, key: &key }, name: &name }.require(context)?;
+    respond(&Shown {
+        result: Run::of(&journal).result,
+        steps: journal.steps.iter().map(step).collect(),
+        run: Listed { key, name, summary: journal.summary },
+        arguments: journal.arguments,
+    })
+}
+
+fn step(entry: &Entry) -> Value {
+    let Entry { kind, target, method, started_ms, due_ms, end, .. } = entry;
+    let data = |data: &[u8]| match (*kind == Kind::Http).then(|| http::Response::decode(data)) {
+        Some(Ok(response)) => json!({ "status": response.status, "body": excerpt(&response.body) }),
+        _ => excerpt(data),
+    };
+    let (status, outcome) = match end.as_ref().map(|(_, ending)| ending.outcome()) {
+        None => (if entry.is_pending() { "waiting" } else { "done" }, None),
+        Some(None) => ("cancelled", None),
+        Some(Some(Outcome::Done(answer))) => ("done", answer.as_deref().map(data)),
+        Some(Some(Outcome::Refused(refused))) => ("refused", Some(data(&refused.data))),
+        Some(Some(Outcome::Unknown(reason))) => ("unknown", Some(reason.into())),
+    };
+    let mut step = json!({
+        "kind": kind,
+        "target": target,
+        "method": method,
+        "status": status,
+        "started_ms": started_ms,
+        "ended_ms": end.as_ref().map(|(ended_ms, _)| ended_ms),
+        "due_ms": due_ms,
+        "outcome": outcome,
+    });
+    if let Value::Object(members) = &mut step {
+        members.retain(|_, value| !value.is_null());
+    }
+    step
+}
+
+/// Short JSON as it is, and anything else as text.
+fn excerpt(data: &[u8]) -> Value {
+    if data.len() > SHOWN_BYTES {
+        return format!("{}…", String::from_utf8_lossy(&data[..SHOWN_BYTES])).into();
+    }
+    serde_json::from_slice(data).unwrap_or_else(|_| String::from_utf8_lossy(data).into())
+}
