@@ -1,11 +1,11 @@
 //! Finds the breaking changes between two versions of an interface: for callers, watchers, pending
-//! timers and messages, and stored data. Values that a step converts can be judged only by their rows.
+//! timers, messages and runs, and stored data. Values that a step converts can be judged only by their rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::{Interface, Kind, Method, schema::Case, steps::Crossing};
+use crate::{Argument, Interface, Kind, Method, Workflow, schema::Case, steps::Crossing};
 
 /// The most pairs of alternatives that one comparison of interfaces looks at, and their deepest nesting.
 const MAX_STEPS: usize = 200_000;
@@ -27,14 +27,16 @@ impl Interface {
             format!("the type {name} is removed: its calls fail, and its objects and timers are suspended until it returns")
         }));
         lines.extend(self.steps_of_absent_types(next));
-        if self.names_messages() && !next.names_messages() {
+        if self.names_messages() && !next.names_messages() && !next.has_workflows() {
             lines.push("messages under way that are delayed may never go: this version names no handler, callback or destination".to_owned());
         }
-        let has_callbacks = next.types().flat_map(|one| &one.methods).any(|method| method.callback);
+        let has_callbacks = next.types().flat_map(|one| &one.methods).any(|method| method.callback)
+            || next.has_workflows();
         for old in self.types() {
             let Some(new) = next.stored_as(old.added_name()) else { continue };
             let mut report = Report { old, new, has_callbacks, lines: Vec::new(), steps };
             old.methods.iter().for_each(|method| report.method(method));
+            old.workflows.iter().for_each(|workflow| report.workflow(workflow));
             report.events();
             report.stored();
             lines.extend(report.lines.iter().map(|line| old.label() + line));
@@ -64,7 +66,7 @@ enum Flow {
 struct Report<'a> {
     old: &'a Interface,
     new: &'a Interface,
-    /// In any type of the new version.
+    /// In any type of the new version. Workflows count, since they read answers too.
     has_callbacks: bool,
     lines: Vec<String>,
     steps: usize,
@@ -86,27 +88,17 @@ impl<'a> Report<'a> {
         }
         if is_public && new.is_none_or(|new| new.kind == Kind::Timer) {
             self.lines.push(format!("the method {name} is removed"));
+        } else if old.web && new.is_some_and(|new| !new.web) {
+            self.lines.push(format!("end users cannot call {name} any more"));
+        }
+        if old.webhook && new.is_none_or(|new| !new.webhook) {
+            self.lines.push(format!("webhooks cannot call {name} any more"));
         }
         let Some(new) = new else { return };
         if (old.kind, new.kind) == (Kind::Query, Kind::Command) {
             self.lines.push(format!("{name} is no longer a query"));
         }
-        for before in &old.arguments {
-            if new.arguments.iter().all(|after| after.name != before.name) {
-                self.lines.push(format!("{name} no longer takes {}", before.name));
-            }
-        }
-        for after in &new.arguments {
-            let before = old.arguments.iter().find(|before| before.name == after.name);
-            let what = format!("the argument {} of {name}", after.name);
-            match before {
-                Some(before) if before.required || !after.required => {
-                    self.compare(&what, &before.schema, &after.schema, Flow::In);
-                }
-                _ if after.required => self.lines.push(format!("{what} is now required")),
-                _ => {}
-            }
-        }
+        self.arguments(name, &old.arguments, &new.arguments);
         for error in old.errors.iter().filter(|_| is_public) {
             if !new
                 .errors
@@ -124,6 +116,38 @@ impl<'a> Report<'a> {
         }
         if (is_public || old.message) && old.result["type"] != "null" {
             self.compare(&format!("the result of {name}"), &old.result, &new.result, Flow::Out);
+        }
+    }
+
+    /// Only a replay can tell whether its steps still fit.
+    fn workflow(&mut self, old: &'a Workflow) {
+        let name = format!("the workflow {}", old.name);
+        let Some(new) = self.new.workflows.iter().find(|new| new.name == old.name) else {
+            self.lines.push(format!("{name} is removed, so its runs cannot go on"));
+            return;
+        };
+        self.arguments(&name, &old.arguments, &new.arguments);
+        if old.result["type"] != "null" {
+            self.compare(&format!("the result of {name}"), &old.result, &new.result, Flow::Out);
+        }
+    }
+
+    fn arguments(&mut self, name: &str, old: &'a [Argument], new: &'a [Argument]) {
+        for before in old {
+            if new.iter().all(|after| after.name != before.name) {
+                self.lines.push(format!("{name} no longer takes {}", before.name));
+            }
+        }
+        for after in new {
+            let before = old.iter().find(|before| before.name == after.name);
+            let what = format!("the argument {} of {name}", after.name);
+            match before {
+                Some(before) if before.required || !after.required => {
+                    self.compare(&what, &before.schema, &after.schema, Flow::In);
+                }
+                _ if after.required => self.lines.push(format!("{what} is now required")),
+                _ => {}
+            }
         }
     }
 

@@ -65,6 +65,8 @@ pub struct Interface {
     endpoints: Value,
     #[serde(default)]
     keyspaces: Value,
+    #[serde(default)]
+    workflows: Vec<Workflow>,
     #[serde(skip)]
     added: Vec<Interface>,
     /// None in the main type.
@@ -88,6 +90,12 @@ pub struct Method {
     /// Whether it takes the outcome of a message. Its arguments are then the stored ones.
     #[serde(default)]
     pub callback: bool,
+    /// Whether end users may call it.
+    #[serde(default)]
+    pub web: bool,
+    /// Whether it takes the request of a webhook. Nothing else can then call it.
+    #[serde(default)]
+    pub webhook: bool,
     /// Its documentation.
     #[serde(default)]
     pub description: String,
@@ -102,8 +110,23 @@ pub struct Method {
 
 impl Method {
     fn takes_timers(&self) -> bool {
-        self.kind != Kind::Query && !self.callback
+        self.kind != Kind::Query && !self.callback && !self.webhook
     }
+}
+
+/// A workflow, which the methods of its type start.
+#[derive(Clone, Debug, Deserialize)]
+#[non_exhaustive]
+pub struct Workflow {
+    /// Its name.
+    pub name: String,
+    /// Its documentation.
+    #[serde(default)]
+    pub description: String,
+    /// Its arguments, in the author's order.
+    pub arguments: Vec<Argument>,
+    /// The schema of its result.
+    pub result: Value,
 }
 
 /// The kind of a method.
@@ -114,7 +137,7 @@ pub enum Kind {
     Query,
     /// It goes through the log.
     Command,
-    /// Clients cannot call it: it is for timers, messages or their outcomes.
+    /// Clients cannot call it: it is for timers, webhooks, messages or their outcomes.
     Timer,
 }
 
@@ -173,11 +196,12 @@ impl Interface {
         interface.steps.sort_by(|one, other| one.id().cmp(&other.id()));
         interface.add_types(serde_json::from_slice(section).map_err(unreadable)?).map_err(wrong)?;
         check_names(interface.types().map(|one| &one.name)).map_err(wrong)?;
-        for Interface { methods, .. } in interface.types() {
+        for Interface { methods, workflows, .. } in interface.types() {
             check_names(methods.iter().map(|method| &method.name)).map_err(wrong)?;
-            for method in methods {
-                check_names(method.arguments.iter().map(|argument| &argument.name))
-                    .map_err(wrong)?;
+            check_names(workflows.iter().map(|workflow| &workflow.name)).map_err(wrong)?;
+            let of_methods = methods.iter().map(|method| &method.arguments);
+            for arguments in of_methods.chain(workflows.iter().map(|one| &one.arguments)) {
+                check_names(arguments.iter().map(|argument| &argument.name)).map_err(wrong)?;
             }
         }
         Ok(interface)
@@ -193,6 +217,16 @@ impl Interface {
         strings(&self.keyspaces)
     }
 
+    /// The workflows of this type.
+    pub fn workflows(&self) -> &[Workflow] {
+        &self.workflows
+    }
+
+    /// Whether any of the plugin's types has one.
+    pub fn has_workflows(&self) -> bool {
+        self.types().any(|one| !one.workflows.is_empty())
+    }
+
     /// The methods that clients can call.
     pub fn public_methods(&self) -> impl Iterator<Item = &Method> {
         self.methods.iter().filter(|method| method.kind != Kind::Timer)
@@ -200,11 +234,20 @@ impl Interface {
 
     /// The public method of this name, which may begin with a type: `Stock.reserve`.
     pub fn method(&self, name: &str) -> Option<&Method> {
+        self.any_method(name).filter(|method| method.kind != Kind::Timer)
+    }
+
+    /// Likewise, the method for webhooks.
+    pub fn webhook(&self, name: &str) -> Option<&Method> {
+        self.any_method(name).filter(|method| method.webhook)
+    }
+
+    fn any_method(&self, name: &str) -> Option<&Method> {
         let (owner, name) = match name.split_once('.') {
             Some((owner, name)) => (self.types().find(|one| one.name == owner)?, name),
             None => (self, name),
         };
-        owner.public_methods().find(|method| method.name == name)
+        owner.methods.iter().find(|method| method.name == name)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The OpenAPI 3.1 description of a keyspace's objects.
 
 mod portable;
+mod workflows;
 
 use serde_json::{Map, Value, json};
 
@@ -38,6 +39,7 @@ impl Interface {
             let tag = |one: &Interface| json!({ "name": one.name, "description": one.description, "x-raftkv-events": one.events });
             document["tags"] = self.added.iter().map(tag).collect();
         }
+        self.describe_runs(keyspace, &mut document);
         portable::rewrite(&mut document);
         document
     }
@@ -91,6 +93,9 @@ impl Interface {
         tables.insert("$timers".to_owned(), page(&json!({ "type": "string" }), &json!({})));
         if self.methods.iter().any(|method| method.callback) {
             tables.insert("$callbacks".to_owned(), tables["$timers"].clone());
+        }
+        if !self.workflows.is_empty() {
+            tables.insert("$workflows".to_owned(), tables["$timers"].clone());
         }
         record(json!({
             "key": { "type": "string" },
@@ -172,6 +177,9 @@ fn operation(owner: &Interface, method: &Method, id_suffix: &str, parameters: Ve
         "parameters": parameters,
         "responses": responses,
     });
+    if method.web {
+        operation["x-raftkv-web"] = true.into();
+    }
     // Generators make a class of each tag, so a tag on the main type would move its callers' methods.
     if let Some(name) = owner.added_name() {
         operation["tags"] = json!([name]);

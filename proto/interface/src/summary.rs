@@ -2,38 +2,52 @@
 
 use serde_json::Value;
 
-use crate::{Interface, Kind};
+use crate::{Argument, Interface, Kind};
 
 /// The deepest nesting of lists that is spelt out.
 const MAX_DEPTH: usize = 2;
 const MAX_ALTERNATIVES: usize = 4;
 
 impl Interface {
-    /// Each public method of each type with its arguments, and the first line of its documentation.
+    /// Each public method, webhook and workflow with its arguments, and the first line of its documentation.
     pub fn summary(&self) -> String {
         self.types().map(Interface::own_summary).collect()
     }
 
     fn own_summary(&self) -> String {
+        let methods = self.methods.iter().filter_map(|method| {
+            let kind = match method.kind {
+                Kind::Query => "query",
+                Kind::Command => "command",
+                Kind::Timer => method.webhook.then_some("webhook")?,
+            };
+            let signature = self.signature(&method.name, &method.arguments, &method.result);
+            Some((kind, signature + if method.web { "  [web]" } else { "" }, &method.description))
+        });
+        let workflows = self.workflows.iter().map(|one| {
+            ("workflow", self.signature(&one.name, &one.arguments, &one.result), &one.description)
+        });
         let mut text = String::new();
-        for method in self.public_methods() {
-            let arguments = method.arguments.iter().map(|argument| {
-                let mark = if argument.required { "" } else { "?" };
-                format!("{}{mark}: {}", argument.name, self.type_name(&argument.schema, 0))
-            });
-            let (arguments, result) =
-                (Vec::from_iter(arguments), self.type_name(&method.result, 0));
-            let kind = if method.kind == Kind::Query { "query  " } else { "command" };
-            text += &format!(
-                "{kind}  {}({}) -> {result}\n",
-                self.qualified(&method.name),
-                arguments.join(", ")
-            );
-            if let Some(line) = method.description.lines().next() {
+        for (kind, signature, description) in methods.chain(workflows) {
+            text += &format!("{kind:8} {signature}\n");
+            if let Some(line) = description.lines().next() {
                 text += &format!("           {line}\n");
             }
         }
         text
+    }
+
+    fn signature(&self, name: &str, arguments: &[Argument], result: &Value) -> String {
+        let arguments = Vec::from_iter(arguments.iter().map(|argument| {
+            let mark = if argument.required { "" } else { "?" };
+            format!("{}{mark}: {}", argument.name, self.type_name(&argument.schema, 0))
+        }));
+        format!(
+            "{}({}) -> {}",
+            self.qualified(name),
+            arguments.join(", "),
+            self.type_name(result, 0)
+        )
     }
 
     fn type_name(&self, schema: &Value, depth: usize) -> String {

@@ -93,11 +93,20 @@ fn a_call_of_an_added_type_names_it() {
     assert_eq!(error.to_string(), format!(r#"Async.paint {{"colour":{colour}}}"#));
 }
 
+#[test]
+fn a_live_query_has_the_types_of_its_method() {
+    let object = awkward::Objects::new(&RaftKVClient).live("key");
+    let mut results = now(object.external(&External::Unit)).unwrap();
+    assert_eq!(now(results.next()).unwrap(), External::Unit);
+    assert!(matches!(now(results.next()), Err(awkward::Error::Json(_))) && !results.is_ended());
+}
+
 mod stand_in {
     #[derive(Clone)]
     pub struct RaftKVClient;
     #[derive(Clone)]
     pub struct Objects(String);
+    pub struct Subscription(Vec<u8>);
     pub struct WatchOptions;
     pub struct Watch(&'static str);
 
@@ -132,6 +141,25 @@ mod stand_in {
 
         pub async fn query(&self, _: &str, _: &str, arguments: &str) -> Result<Vec<u8>, Error> {
             Ok(arguments[r#"{"value":"#.len()..arguments.len() - 1].into())
+        }
+
+        pub async fn subscribe(
+            &self,
+            key: &str,
+            method: &str,
+            arguments: &str,
+        ) -> Result<Subscription, Error> {
+            self.query(key, method, arguments).await.map(Subscription)
+        }
+    }
+
+    impl Subscription {
+        pub async fn next(&mut self) -> Result<Vec<u8>, Error> {
+            Ok(std::mem::take(&mut self.0))
+        }
+
+        pub fn is_ended(&self) -> bool {
+            false
         }
     }
 

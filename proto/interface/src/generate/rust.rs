@@ -20,6 +20,7 @@ const ANY: &str = "serde_json::Value";
 const COMMON: &str = include_str!("rust.txt");
 /// The code for each object type.
 const ACCESSORS: &str = include_str!("rust_objects.txt");
+const LIVE: &str = include_str!("rust_live.txt");
 
 /// The stub in Rust. UUIDs and times are strings, so that it needs no crate for them.
 pub fn rust(interface: &Interface) -> String {
@@ -30,23 +31,34 @@ pub fn rust(interface: &Interface) -> String {
             None => kind.to_owned(),
         })
     }));
+    let live = model.scope.claim("LiveQuery");
+    let live_names = Vec::from_iter(
+        model.classes.iter().map(|it| model.scope.claim(&format!("Live{}", it.name))),
+    );
     let model = &model;
     let mut printer = Printer { model, items: String::new(), within: None };
     for (index, definition) in model.definitions.iter().enumerate() {
         printer.definition(index, definition);
     }
-    let classes = joined(model.classes.iter().map(|class| printer.class(class)), "");
-    let accessors = model.classes.iter().zip(&names).map(|(class, [objects, watch])| {
+    let classes =
+        joined(model.classes.iter().map(|class| printer.class(class, &class.name, None)), "");
+    // The types of the queries are printed already, so this printer's are dropped.
+    let mut again = Printer { model, items: String::new(), within: None };
+    let named = model.classes.iter().zip(&names).zip(&live_names);
+    let accessors = named.map(|((class, [objects, watch]), queries)| {
         let view = class.added.as_ref().map(|name| format!(".of_type({name:?})"));
-        ACCESSORS
-            .replace("$Objects", objects)
-            .replace("$Watch", watch)
-            .replace("$Class", &class.name)
-            .replace("$Event", &printer.ty(&class.events))
-            .replace("$OfType", &view.unwrap_or_default())
+        again.class(class, queries, Some(&live))
+            + &ACCESSORS
+                .replace("$Live", queries)
+                .replace("$Objects", objects)
+                .replace("$Watch", watch)
+                .replace("$Class", &class.name)
+                .replace("$Event", &printer.ty(&class.events))
+                .replace("$OfType", &view.unwrap_or_default())
     });
     let common = COMMON.replace("$Accessors", &joined(accessors, "\n"));
-    let body = format!("{}{classes}{}\n{common}", printer.items, errors(model));
+    let live = LIVE.replace("$LiveQuery", &live);
+    let body = format!("{}{classes}{}\n{common}\n{live}", printer.items, errors(model));
     format!(
         "// {NOTICE}\n\n#[allow(unused_imports)]\npub use self::stub::*;\n\n#[rustfmt::skip]\n\
          #[allow(dead_code, missing_docs, nonstandard_style, clippy::all, clippy::pedantic, rustdoc::all)]\n\
@@ -101,17 +113,22 @@ impl Printer<'_> {
         };
     }
 
-    fn class(&mut self, Class { name, docs, functions, .. }: &Class) -> String {
+    /// With `live`, the name of the type of subscriptions, it has the queries alone.
+    fn class(&mut self, class: &Class, name: &str, live: Option<&str>) -> String {
         let mut scope = Scope::new(KEYWORDS);
-        let methods = functions.iter().map(|it| self.method(&scope.claim(&snake(&it.name)), it));
-        let (about, methods) = (comment(docs), prefixed("    ", &joined(methods, "\n")));
+        let named = class.functions.iter().map(|it| (scope.claim(&snake(&it.name)), it));
+        let chosen = named.filter(|(_, it)| live.is_none() || it.is_query);
+        let methods = chosen.map(|(name, it)| self.method(&name, it, live));
+        let about =
+            comment(if live.is_some() { "The live queries of one object." } else { &class.docs });
+        let methods = prefixed("    ", &joined(methods, "\n"));
         format!(
             "{about}#[derive(Clone)]\npub struct {name} {{\n    target: _Target,\n}}\n\n\
              impl {name} {{\n{methods}}}\n\n"
         )
     }
 
-    fn method(&mut self, name: &str, function: &Function) -> String {
+    fn method(&mut self, name: &str, function: &Function, live: Option<&str>) -> String {
         let (mut scope, mut parameters, mut members) =
             (Scope::new(KEYWORDS), String::new(), vec![]);
         for argument in &function.arguments {
@@ -131,7 +148,10 @@ impl Printer<'_> {
             members.push(member);
         }
         let (about, result) = (comment(&function.docs), self.ty(&function.result));
-        let kind = if function.is_query { "query" } else { "call" };
+        let (kind, result) = match live {
+            Some(live) => ("subscribe", format!("{live}<{result}>")),
+            None => (if function.is_query { "query" } else { "call" }, result),
+        };
         let (wire, members) = (&function.name, members.join(", "));
         format!(
             "{about}pub async fn {name}(&self{parameters}) -> Result<{result}, Error> {{\n    \

@@ -454,6 +454,74 @@ mod stub {
 
     impl std::error::Error for Error {}
 
+    /// The live queries of one object.
+    #[derive(Clone)]
+    pub struct LiveWatch_ {
+        target: _Target,
+    }
+
+    impl LiveWatch_ {
+        pub async fn colour(&self, value: &Colour) -> Result<LiveQuery<Colour>, Error> {
+            self.target.subscribe("colour", &[_member("value", &value)?]).await
+        }
+
+        pub async fn external(&self, value: &External) -> Result<LiveQuery<External>, Error> {
+            self.target.subscribe("external", &[_member("value", &value)?]).await
+        }
+
+        pub async fn internal(&self, value: &Internal) -> Result<LiveQuery<Internal>, Error> {
+            self.target.subscribe("internal", &[_member("value", &value)?]).await
+        }
+
+        pub async fn adjacent(&self, value: &Adjacent) -> Result<LiveQuery<Adjacent>, Error> {
+            self.target.subscribe("adjacent", &[_member("value", &value)?]).await
+        }
+
+        pub async fn untagged(&self, value: &Untagged) -> Result<LiveQuery<Untagged>, Error> {
+            self.target.subscribe("untagged", &[_member("value", &value)?]).await
+        }
+
+        pub async fn mixed(&self, value: &Mixed) -> Result<LiveQuery<Mixed>, Error> {
+            self.target.subscribe("mixed", &[_member("value", &value)?]).await
+        }
+
+        pub async fn tree(&self, value: &Tree) -> Result<LiveQuery<Tree>, Error> {
+            self.target.subscribe("tree", &[_member("value", &value)?]).await
+        }
+
+        pub async fn forest(&self, value: &Forest) -> Result<LiveQuery<Forest>, Error> {
+            self.target.subscribe("forest", &[_member("value", &value)?]).await
+        }
+
+        pub async fn flat(&self, value: &Flat) -> Result<LiveQuery<Flat>, Error> {
+            self.target.subscribe("flat", &[_member("value", &value)?]).await
+        }
+
+        pub async fn open(&self, value: &Open) -> Result<LiveQuery<Open>, Error> {
+            self.target.subscribe("open", &[_member("value", &value)?]).await
+        }
+
+        pub async fn error(&self, value: &Error_) -> Result<LiveQuery<Error_>, Error> {
+            self.target.subscribe("error", &[_member("value", &value)?]).await
+        }
+
+        pub async fn promise(&self, value: &Promise) -> Result<LiveQuery<Promise>, Error> {
+            self.target.subscribe("promise", &[_member("value", &value)?]).await
+        }
+
+        pub async fn objects(&self, value: &Objects_) -> Result<LiveQuery<Objects_>, Error> {
+            self.target.subscribe("objects", &[_member("value", &value)?]).await
+        }
+
+        pub async fn list(&self, value: &[(String, Option<ResultOfUint8OrString>)]) -> Result<LiveQuery<Vec<(String, Option<ResultOfUint8OrString>)>>, Error> {
+            self.target.subscribe("list", &[_member("value", &value)?]).await
+        }
+
+        pub async fn patch(&self, value: &Patch) -> Result<LiveQuery<Patch>, Error> {
+            self.target.subscribe("patch", &[_member("value", &value)?]).await
+        }
+    }
+
     /// The objects of a keyspace.
     #[derive(Clone)]
     pub struct Objects {
@@ -469,6 +537,11 @@ mod stub {
         /// One object, which need not exist.
         pub fn at(&self, key: impl Into<String>) -> Watch_ {
             Watch_ { target: _Target { objects: self.untyped(), key: key.into() } }
+        }
+
+        /// The queries of one object, to subscribe to.
+        pub fn live(&self, key: impl Into<String>) -> LiveWatch_ {
+            LiveWatch_ { target: self.at(key).target }
         }
 
         /// The same objects without types, to list their keys.
@@ -523,6 +596,15 @@ mod stub {
         }
     }
 
+    /// The live queries of one object.
+    #[derive(Clone)]
+    pub struct LiveAsync {
+        target: _Target,
+    }
+
+    impl LiveAsync {
+    }
+
     /// The objects of a keyspace.
     #[derive(Clone)]
     pub struct AsyncObjects {
@@ -538,6 +620,11 @@ mod stub {
         /// One object, which need not exist.
         pub fn at(&self, key: impl Into<String>) -> Async {
             Async { target: _Target { objects: self.untyped(), key: key.into() } }
+        }
+
+        /// The queries of one object, to subscribe to.
+        pub fn live(&self, key: impl Into<String>) -> LiveAsync {
+            LiveAsync { target: self.at(key).target }
         }
 
         /// The same objects without types, to list their keys.
@@ -592,6 +679,15 @@ mod stub {
         }
     }
 
+    /// The live queries of one object.
+    #[derive(Clone)]
+    pub struct LiveTree_ {
+        target: _Target,
+    }
+
+    impl LiveTree_ {
+    }
+
     /// The objects of a keyspace.
     #[derive(Clone)]
     pub struct TreeObjects {
@@ -607,6 +703,11 @@ mod stub {
         /// One object, which need not exist.
         pub fn at(&self, key: impl Into<String>) -> Tree_ {
             Tree_ { target: _Target { objects: self.untyped(), key: key.into() } }
+        }
+
+        /// The queries of one object, to subscribe to.
+        pub fn live(&self, key: impl Into<String>) -> LiveTree_ {
+            LiveTree_ { target: self.at(key).target }
         }
 
         /// The same objects without types, to list their keys.
@@ -696,5 +797,30 @@ mod stub {
     /// Reads a member that is present, even as null, as `Some`.
     fn _present<'de, _D: serde::Deserializer<'de>, _T: serde::Deserialize<'de>>(from: _D) -> Result<Option<_T>, _D::Error> {
         _T::deserialize(from).map(Some)
+    }
+
+    /// A subscription to a query. Dropping it unsubscribes.
+    pub struct LiveQuery<_T> {
+        subscription: raft_kv_client::Subscription,
+        result: std::marker::PhantomData<fn() -> _T>,
+    }
+
+    impl<_T: serde::de::DeserializeOwned> LiveQuery<_T> {
+        /// Waits for the first result, and after that for a changed one.
+        pub async fn next(&mut self) -> Result<_T, Error> {
+            serde_json::from_slice(&self.subscription.next().await.map_err(Error::Client)?).map_err(Error::Json)
+        }
+
+        /// Whether the last error was final. After any other, results go on.
+        pub fn is_ended(&self) -> bool {
+            self.subscription.is_ended()
+        }
+    }
+
+    impl _Target {
+        async fn subscribe<_T>(&self, method: &str, members: &[String]) -> Result<LiveQuery<_T>, Error> {
+            let subscription = self.objects.subscribe(&self.key, method, &_object(members)).await;
+            Ok(LiveQuery { subscription: subscription.map_err(Error::Client)?, result: std::marker::PhantomData })
+        }
     }
 }

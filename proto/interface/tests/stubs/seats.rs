@@ -130,6 +130,29 @@ mod stub {
 
     impl std::error::Error for Error {}
 
+    /// The live queries of one object.
+    #[derive(Clone)]
+    pub struct LiveShow {
+        target: _Target,
+    }
+
+    impl LiveShow {
+        /// The seats that are held or sold, in order.
+        pub async fn taken(&self) -> Result<LiveQuery<Vec<String>>, Error> {
+            self.target.subscribe("taken", &[]).await
+        }
+
+        /// The guest who holds a seat, or has bought it.
+        pub async fn guest(&self, seat: &str) -> Result<LiveQuery<Option<String>>, Error> {
+            self.target.subscribe("guest", &[_member("seat", &seat)?]).await
+        }
+
+        /// The number of seats that are sold.
+        pub async fn sold(&self) -> Result<LiveQuery<u32>, Error> {
+            self.target.subscribe("sold", &[]).await
+        }
+    }
+
     /// The objects of a keyspace.
     #[derive(Clone)]
     pub struct Objects {
@@ -145,6 +168,11 @@ mod stub {
         /// One object, which need not exist.
         pub fn at(&self, key: impl Into<String>) -> Show {
             Show { target: _Target { objects: self.untyped(), key: key.into() } }
+        }
+
+        /// The queries of one object, to subscribe to.
+        pub fn live(&self, key: impl Into<String>) -> LiveShow {
+            LiveShow { target: self.at(key).target }
         }
 
         /// The same objects without types, to list their keys.
@@ -234,5 +262,30 @@ mod stub {
     /// Reads a member that is present, even as null, as `Some`.
     fn _present<'de, _D: serde::Deserializer<'de>, _T: serde::Deserialize<'de>>(from: _D) -> Result<Option<_T>, _D::Error> {
         _T::deserialize(from).map(Some)
+    }
+
+    /// A subscription to a query. Dropping it unsubscribes.
+    pub struct LiveQuery<_T> {
+        subscription: raft_kv_client::Subscription,
+        result: std::marker::PhantomData<fn() -> _T>,
+    }
+
+    impl<_T: serde::de::DeserializeOwned> LiveQuery<_T> {
+        /// Waits for the first result, and after that for a changed one.
+        pub async fn next(&mut self) -> Result<_T, Error> {
+            serde_json::from_slice(&self.subscription.next().await.map_err(Error::Client)?).map_err(Error::Json)
+        }
+
+        /// Whether the last error was final. After any other, results go on.
+        pub fn is_ended(&self) -> bool {
+            self.subscription.is_ended()
+        }
+    }
+
+    impl _Target {
+        async fn subscribe<_T>(&self, method: &str, members: &[String]) -> Result<LiveQuery<_T>, Error> {
+            let subscription = self.objects.subscribe(&self.key, method, &_object(members)).await;
+            Ok(LiveQuery { subscription: subscription.map_err(Error::Client)?, result: std::marker::PhantomData })
+        }
     }
 }
