@@ -21,7 +21,9 @@ mod same_site;
 mod screen;
 mod stack;
 mod tls;
+pub(crate) mod toml_file;
 mod traced;
+mod web;
 
 pub use auth::Auth;
 pub(crate) use auth::Pass;
@@ -36,7 +38,7 @@ pub use limits::{
 pub(crate) use limits::{
     intake::{PREFIX_BYTES, message_length},
     throttle::{Account, REFUSAL_DELAY, Throttle},
-    turns::Paused,
+    turns::{Paused, Turns},
 };
 pub(crate) use refusal::{error, etcd::etcd_refusal, status};
 pub(crate) use same_site::Hosts;
@@ -44,5 +46,7 @@ pub(crate) use screen::EtcdArrival;
 pub(crate) use stack::{Entrance, Handlers, Member, Stage};
 pub use tls::{NodeTls, TlsMode};
 pub(crate) use traced::parent_of;
+pub use web::sign_token;
+pub(crate) use web::{BodyLimit, Webhook};
 #[cfg(test)]
 pub(crate) use {limits::intake::MAX_HEALTH_CALLS, tls::MAX_HANDSHAKES};

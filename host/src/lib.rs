@@ -20,6 +20,8 @@ pub mod systemd;
 
 #[doc(hidden)]
 pub use api::recode_scan_url;
+#[doc(hidden)]
+pub use ingress::sign_token;
 pub use raft_kv_common::{bounds, failpoint, trace};
 pub use raft_kv_engine as machine;
 use raft_kv_peer as network;

@@ -332,6 +332,23 @@ tests:
           - exp_labels: { job: raftkv, instance: a, severity: warning }
             exp_annotations:
               summary: "a cannot use its endpoints file, and would not start with it. Its log has the fault."
+  - name: a web file or keys that cannot be used
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_web_file_stale{job="raftkv", instance="a"}', values: 1x30 }
+      - { series: 'raftkv_web_key_failures_total{job="raftkv", instance="b"}', values: 0+4x30 }
+      - { series: 'raftkv_web_key_failures_total{job="raftkv", instance="c"}', values: 50x30 }
+    alert_rule_test:
+      - { alertname: RaftKVWebFileStale, eval_time: 0m }
+      - alertname: RaftKVWebFileStale
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a cannot use its web file or fetch the keys of an issuer. Its log has the fault."
+          - exp_labels: { job: raftkv, instance: b, severity: warning }
+            exp_annotations:
+              summary: "b cannot use its web file or fetch the keys of an issuer. Its log has the fault."
   - name: a certificate that expires soon
     interval: 1m
     input_series:

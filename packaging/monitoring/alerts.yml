@@ -157,6 +157,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot use its endpoints file, and would not start with it. Its log has the fault."
+      - alert: RaftKVWebFileStale
+        expr: raftkv_web_file_stale == 1 or increase(raftkv_web_key_failures_total[5m]) > 10
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its web file or fetch the keys of an issuer. Its log has the fault."
       - alert: RaftKVCertificateExpires
         expr: min by (job, instance) (raftkv_tls_expiry_timestamp_seconds) - time() < 14 * 86400
         for: 5m

@@ -47,6 +47,7 @@ mod shop;
 mod view;
 mod wait;
 mod wall_clock;
+pub mod web;
 
 pub use binaries::binary;
 pub use cluster::{Cluster, ClusterOptions};

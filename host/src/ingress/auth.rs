@@ -27,12 +27,15 @@ use super::{
     keyspace::Selection,
     refusal::{Reason, Refusal},
     stack::Answering,
+    web::{self, Web, WebFile},
 };
 use crate::service::{Caller, ServiceError, TenantLimits};
+pub(super) use counters::count_refusal;
 pub(super) use pass::GuardedRequest;
-use pass::GuardedResponse;
 pub(crate) use pass::Pass;
+use pass::{GuardedResponse, UserPass};
 use users::{Credential, Users};
+pub(super) use users::{bearer, unauthenticated};
 
 /// A node's users and its audit log. The default has no users, and lets every request in.
 #[derive(Clone, Debug, Default)]
@@ -43,7 +46,10 @@ pub struct Auth {
     pub audit_file: Option<PathBuf>,
     /// The caps on the plugin limits that the admins of keyspaces set.
     pub tenant_limits: TenantLimits,
+    /// The file that opens keyspaces to end users and webhooks.
+    pub web_file: Option<PathBuf>,
     users: Option<Arc<Users>>,
+    web: Option<Arc<Web>>,
     audit: Arc<AuditLog>,
 }
 
@@ -57,6 +63,7 @@ impl Auth {
     /// `limited` are the users that have limits of their own.
     pub(crate) fn open(&mut self, limited: Vec<String>) -> Result<(), String> {
         counters::register();
+        web::register_metrics();
         if self.file.is_none() && !limited.is_empty() {
             tracing::warn!("[user-limits] has no effect without a file of users (--auth-file)");
         }
@@ -67,9 +74,32 @@ impl Auth {
         }
         let users = self.file.as_deref().map(|path| reload::follow(path, limited)).transpose();
         self.users = users.map_err(|error| format!("--auth-file: {error}"))?;
+        self.web = self.named_web_file().map(WebFile::follow).transpose()?;
         let audit = AuditLog::open(self.audit_file.as_deref(), self.users.is_some());
         self.audit = Arc::new(audit.map_err(|error| format!("--audit-file: {error}"))?);
         Ok(())
+    }
+
+    /// Reads the web file, if there is one, and the files that it names.
+    ///
+    /// # Errors
+    /// If a node would not start with them.
+    pub fn check_web_file(&self) -> Result<(), String> {
+        self.named_web_file().map_or(Ok(()), WebFile::check)
+    }
+
+    fn named_web_file(&self) -> Option<WebFile> {
+        Some(WebFile::new(self.web_file.as_deref()?, self.file.is_some()))
+    }
+
+    pub(super) fn web(&self) -> Option<&Arc<Web>> {
+        self.web.as_ref()
+    }
+
+    /// Whether a token is a user's.
+    pub(super) fn knows(&self, token: &[u8]) -> bool {
+        let credential = || Credential::Token(TokenHash::of(token));
+        self.users.as_ref().is_some_and(|users| users.authenticate(&credential()).is_ok())
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -93,7 +123,8 @@ impl Auth {
     ) -> Result<Option<Pass>, Refusal> {
         let Some(users) = &self.users else {
             let is_login = class.etcd.and_then(Path::method) == Some(Method::Authenticate);
-            if is_login || head.headers().contains_key(header::AUTHORIZATION) {
+            let has_token = head.headers().contains_key(header::AUTHORIZATION);
+            if is_login || (has_token && (self.web.is_none() || class.need != Need::Nothing)) {
                 warn_of_unchecked_credentials();
             }
             return Ok(None);
@@ -102,7 +133,7 @@ impl Auth {
             restate_etcd_token(head.headers_mut());
         }
         admit(users, class, head, keyspace).map_err(|error| {
-            counters::count_refusal(&error);
+            count_refusal(&error);
             // Clients of etcd take this error as the request to authenticate.
             match class.etcd.is_some() && Credential::of(head.headers(), head.extensions()).is_err()
             {
@@ -116,7 +147,7 @@ impl Auth {
     pub(crate) fn is_token_of(&self, user: &str, token: &str) -> Option<bool> {
         let credential = Credential::Token(TokenHash::of(token.as_bytes().trim_ascii()));
         let caller = self.users.as_ref()?.authenticate(&credential);
-        Some(caller.inspect_err(counters::count_refusal).is_ok_and(|caller| caller.name() == user))
+        Some(caller.inspect_err(count_refusal).is_ok_and(|caller| caller.name() == user))
     }
 }
 
@@ -178,10 +209,7 @@ fn admit(
     request.extensions_mut().insert(caller);
     keyspace.or_home_of(class, caller);
     let (users, need, keyspace) = (Arc::clone(users), class.need, keyspace.clone());
-    let pass = Pass { users, credential, caller, need, keyspace, generation };
+    let pass = UserPass { users, credential, caller, need, keyspace, generation };
     pass.check_roles()?;
-    if class.kind == Kind::Watch {
-        request.extensions_mut().insert(pass.clone());
-    }
-    Ok(Some(pass))
+    Ok(Some(Pass::User(pass)))
 }

@@ -17,6 +17,8 @@ pub(super) struct Class {
     pub(super) is_grpc: bool,
     pub(super) is_head: bool,
     pub(super) need: Need,
+    /// Whether an end user's token can stand in for `need`.
+    pub(super) takes_end_users: bool,
     pub(super) scope: Scope,
     pub(super) kind: Kind,
     pub(super) framing: Framing,
@@ -29,7 +31,7 @@ pub(super) struct Class {
 /// The authorization that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Need {
-    /// Health probes, the console's files, and the peer protocol, which knows nodes by their certificates.
+    /// Health probes, the console's files, webhooks, and the peer protocol, which knows nodes by their certificates.
     Nothing,
     /// Any user; for a keyspace other than `default`, one of its users or a monitor.
     User,
@@ -59,6 +61,8 @@ pub(super) enum Kind {
     Watch,
     /// A query that waits for a change.
     Wait,
+    /// Its credential is a signature of its body.
+    Webhook,
     /// A request for the routing table.
     Routing,
     /// Orchestrators ask for these without a certificate.
@@ -103,6 +107,7 @@ impl Class {
             is_grpc: is_grpc(request.headers()),
             is_head: method == Method::HEAD,
             need: Need::Role(Role::Admin),
+            takes_end_users: false,
             scope: Scope::Cluster,
             kind: Kind::Ordinary,
             framing: Framing::Bytes,
@@ -178,7 +183,21 @@ impl Class {
             ("kv-atomic", None) => traced("/kv-atomic").role_in_keyspace(Role::Read),
             ("apply", Some(_)) => traced("/apply/{key}").role_in_keyspace(Role::Read),
             ("objects", None) => traced("/objects").role_in_keyspace(Role::Read),
-            ("objects", Some(_)) => traced("/objects/{key}").role_in_keyspace(Role::Read),
+            ("objects", Some(path)) => {
+                let class = traced("/objects/{key}").role_in_keyspace(Role::Read);
+                match path.split('/').count() {
+                    2 => Class { takes_end_users: true, ..class },
+                    3 if is_read && query.is_some_and(is_long_poll) => self.lasting(Kind::Wait),
+                    _ => class,
+                }
+            }
+            ("workflows", None) => traced("/workflows").role_in_keyspace(Role::Read),
+            ("live", None) => {
+                Class { takes_end_users: true, ..traced("/live") }.lasting(Kind::Watch)
+            }
+            ("webhooks", Some(name)) if !name.contains('/') => {
+                Class { kind: Kind::Webhook, need: Need::Nothing, ..self }.in_keyspace()
+            }
             ("watch", None) => traced("/watch").lasting(Kind::Watch),
             ("query", Some(_)) if query.is_some_and(is_long_poll) => self.lasting(Kind::Wait),
             ("query", Some(_)) => traced("/query/{key}").role_in_keyspace(Role::Read),
@@ -224,6 +243,7 @@ impl Class {
                 "Put" | "Get" | "Delete" | "Increment" | "Atomic" | "Scan" | "Batch",
             )
             | ("raftkv.v1.StateMachine", "Apply" | "Query")
+            | ("raftkv.v1.Workflows", "List" | "Show" | "Cancel")
             | ("raftkv.v1.Objects", "Call" | "List" | "Show" | "Describe") => {
                 traced.role_in_keyspace(Role::Read)
             }
@@ -231,8 +251,9 @@ impl Class {
                 Class { kind: Kind::Pipeline, framing: Framing::Messages, ..self }
                     .role_in_keyspace(Role::Read)
             }
-            ("raftkv.v1.Kv" | "raftkv.v1.StateMachine", "Watch") => traced.lasting(Kind::Watch),
-            ("raftkv.v1.StateMachine", "Wait") => self.lasting(Kind::Wait),
+            ("raftkv.v1.Kv" | "raftkv.v1.StateMachine", "Watch")
+            | ("raftkv.v1.Live", "Subscribe") => traced.lasting(Kind::Watch),
+            ("raftkv.v1.StateMachine" | "raftkv.v1.Workflows", "Wait") => self.lasting(Kind::Wait),
             ("raftkv.v1.StateMachine", "Routing") => {
                 Class { kind: Kind::Routing, need: Need::User, ..traced }.in_keyspace()
             }

@@ -12,7 +12,7 @@ use axum::{
     body::{Body, HttpBody},
     response::{IntoResponse, Response},
 };
-use http::{HeaderValue, Request, Version, header};
+use http::{HeaderValue, Request, StatusCode, Version, header};
 use http_body_util::BodyExt;
 use tokio::{
     sync::Semaphore,
@@ -47,6 +47,8 @@ pub(super) enum Reason {
     Json(ApiError),
     /// For nodes, whatever their content type, and for clients of etcd.
     Grpc(Status),
+    /// A browser asks whether a page may call. It may, and no handler is needed to say so.
+    Preflight,
 }
 
 impl From<ServiceError> for Refusal {
@@ -113,6 +115,7 @@ impl Refusal {
             (Reason::Either(_, status) | Reason::Grpc(status), is_grpc) if class.etcd.is_some() => {
                 etcd::etcd_refusal(status, !is_grpc)
             }
+            (Reason::Preflight, _) => StatusCode::NO_CONTENT.into_response(),
             (Reason::Service(error), true) => status::status_of(error).into_http(),
             (Reason::Service(error), false) => ApiError::from(error).into_response(),
             (Reason::Either(_, status), true) | (Reason::Grpc(status), _) => status.into_http(),

@@ -47,6 +47,11 @@ impl Hosts {
         Err(Refusal::new(Reason::Json(ApiError::new(StatusCode::FORBIDDEN, "cross_site", message))))
     }
 
+    /// The same decision, for a page whose preflights may have passed.
+    pub(super) fn admits(&self, head: &Request<()>) -> bool {
+        objection(head, self).is_none()
+    }
+
     fn lists(&self, name: &str) -> bool {
         self.names.iter().any(|own| name.eq_ignore_ascii_case(own))
     }
@@ -77,7 +82,10 @@ fn objection(request: &Request<()>, hosts: &Hosts) -> Option<&'static str> {
     });
     let is_foreign_site = site.is_some_and(|site| !matches!(site, "same-origin" | "none"));
     if is_foreign_origin || is_foreign_site {
-        return Some("requests from web pages of other sites are refused (Origin, Sec-Fetch-Site)");
+        return Some(
+            "requests from web pages of other sites are refused (Origin, Sec-Fetch-Site), unless \
+             --web-file lists their origin for the keyspace",
+        );
     }
     let is_checked = hosts.checks_all || origin.is_some();
     (is_checked && !hosts.includes(name_of(host?))).then_some(

@@ -38,7 +38,7 @@ use super::{
     same_cluster,
     same_site::Hosts,
     screen::Arrival,
-    traced,
+    traced, web,
 };
 use crate::{
     network::{Introduction, Network},
@@ -140,7 +140,11 @@ impl Visitor {
         probe::rewrite(&mut request, self.arrival.etcd_port().is_some());
         let class = Class::of(&request);
         let source = EventSource::of(class, &request);
-        let answer = self.answer(class, request, handlers);
+        let cors = self.entrance.auth.web().and_then(|web| web.cors(&request));
+        let mut answer = self.answer(class, request, handlers);
+        if let Some(cors) = cors {
+            answer = cors.around(answer);
+        }
         match source {
             Some(source) => source.around(answer),
             None => answer,
@@ -202,13 +206,22 @@ impl Visitor {
         let Entrance { stage, auth, hosts, room, .. } = &*self.entrance;
         self.arrival.check(class, head)?;
         self.guest.check(class, head)?;
-        hosts.check(class, head)?;
+        let end_user = web::check(auth, hosts, class, head)?;
         stage.member().map_or(Ok(()), |member| same_cluster::check(&member.routing, head))?;
         *keyspace = Selection::of(class, head)?;
         self.arrival.etcd_port().map_or(Ok(()), |port| keyspace.bind(class, &port.keyspace))?;
-        let pass = auth.check(class, head, keyspace)?;
-        self.guest.note_admitted(class);
-        let charge = self.throttle.check(class, head)?;
+        let (pass, charge) = match end_user {
+            // Its connection stays a stranger's, so end users cannot keep the operator's clients out.
+            Some((visit, charge)) => (Some(Pass::EndUser(Box::new(visit))), charge),
+            None => {
+                let pass = auth.check(class, head, keyspace)?;
+                self.guest.note_admitted(class);
+                (pass, self.throttle.check(class, head)?)
+            }
+        };
+        if let (Kind::Watch, Some(pass)) = (class.kind, &pass) {
+            head.extensions_mut().insert(pass.clone());
+        }
         conform::check(class, head)?;
         let ticket = room.check(class, self.address.ip(), || keyspace.tenant(stage.member()))?;
         Ok((pass, charge, ticket))

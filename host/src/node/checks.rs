@@ -3,6 +3,7 @@
 use raft_kv_topology::MAX_KEYSPACE_SLOTS;
 
 use super::{DEFAULT_SHARDS, DEFAULT_SLOTS, NodeConfig, NodeError};
+use crate::network::{host_and_port, is_loopback};
 
 /// Runs the checks that have no side effects.
 ///
@@ -35,7 +36,25 @@ pub fn check(config: &NodeConfig) -> Result<(), NodeError> {
     if !(1..=slots).contains(&shards) {
         return fail(format!("--shards {shards}: must be 1 to the number of slots, {slots}"));
     }
-    Ok(())
+    check_web(config)
+}
+
+/// Without users, a request without a token is an admin's. Such a node takes end users only for development.
+fn check_web(config: &NodeConfig) -> Result<(), NodeError> {
+    let listed = config.cluster.as_ref().and_then(|cluster| cluster.get(&config.node_id));
+    let is_local = is_loopback(&host_and_port(&config.host, 1))
+        && config.advertise.as_ref().is_none_or(|address| address.is_loopback())
+        && listed.is_none_or(|address| is_loopback(address))
+        && config.allowed_hosts.is_empty();
+    if config.auth.web_file.is_none() || config.auth.file.is_some() || is_local {
+        return Ok(());
+    }
+    Err(NodeError::Config(
+        "--web-file requires --auth-file on a node that other machines can reach (--host, \
+         --advertise, --allowed-hosts): without users, every visitor could leave its token out and \
+         be the cluster's admin (docs/operate/web.md)"
+            .to_owned(),
+    ))
 }
 
 fn check_node_id(option: &str, id: &str) -> Result<(), NodeError> {

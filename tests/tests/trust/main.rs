@@ -7,3 +7,4 @@ mod limits;
 mod refusals;
 mod tls;
 mod users;
+mod web;

@@ -12,7 +12,7 @@ mod limits;
 mod programs;
 mod requests;
 mod revocation;
-mod routes;
+pub(crate) mod routes;
 mod strangers;
 mod tenant_limits;
 mod variables;

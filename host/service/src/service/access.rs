@@ -3,7 +3,7 @@
 use std::{
     fmt,
     hash::{Hash, Hasher},
-    sync::Arc,
+    sync::{Arc, LazyLock},
 };
 
 use arc_swap::ArcSwap;
@@ -15,6 +15,9 @@ use super::ServiceError;
 
 /// Most bytes of a key that a refusal repeats.
 const SHOWN_BYTES: usize = 64;
+
+/// The caller that plugins see for end users and webhooks. No user's name has a `$`.
+const WEB: &str = "$web";
 
 /// A user whose token or certificate the node has accepted.
 ///
@@ -35,6 +38,12 @@ impl Caller {
     /// A caller without roles. Its memory is never freed, so make one for each name, not for each request.
     pub fn new(name: &str) -> Self {
         Caller(Box::leak(Box::new(Account { name: name.into(), roles: ArcSwap::default() })))
+    }
+
+    /// The node itself, when it calls a plugin for an end user or a webhook. It may do nothing else.
+    pub(super) fn web() -> Self {
+        static CALLER: LazyLock<Caller> = LazyLock::new(|| Caller::new(WEB));
+        *CALLER
     }
 
     /// The user's name: 1 to [`Caller::MAX_NAME_BYTES`] ASCII characters, the same on every node.
@@ -114,6 +123,9 @@ impl Caller {
 
     /// Only its plugin knows the keys of an opaque command or query, whatever its routing key is.
     pub(super) fn check_opaque(self, keyspace: &str, role: Role) -> Result<(), ServiceError> {
+        if self.name() == WEB {
+            return Ok(());
+        }
         self.check(keyspace, role, b"", || "on all keys, which a call of a plugin needs".to_owned())
     }
 

@@ -6,10 +6,14 @@
 
 mod interfaces;
 mod list;
+mod runs;
 mod types;
+mod web;
 
 use std::{sync::Arc, time::Instant};
 
+use bytes::Bytes;
+use parking_lot::Mutex;
 use raft_kv_interface::{Interface, Kind};
 use raft_kv_proto::object::{ObjectError, method_call};
 use raft_kv_users::Role;
@@ -25,6 +29,7 @@ pub use interfaces::Described;
 use interfaces::Interfaces;
 pub(super) use interfaces::interface_in;
 pub use list::{KeyPage, ListRequest};
+pub use web::{EndUser, Visitor};
 
 /// Default number of keys or rows per page.
 const DEFAULT_LIMIT: u64 = 100;
@@ -63,12 +68,14 @@ pub struct ShowRequest<'a> {
 pub struct ObjectFront {
     router: Arc<RequestRouter>,
     interfaces: Interfaces,
+    /// When a visitor's unmarked method may next make this node ask meta.
+    next_question: Mutex<Instant>,
 }
 
 impl ObjectFront {
     pub fn new(node: &LocalNode, router: Arc<RequestRouter>) -> Self {
         let interfaces = Interfaces::new(Arc::clone(&node.machine), Arc::clone(&router.meta));
-        ObjectFront { router, interfaces }
+        ObjectFront { router, interfaces, next_question: Mutex::new(Instant::now()) }
     }
 
     /// The keyspace's name, and the interface of the shard that holds `key`, or else its first slot.
@@ -83,11 +90,8 @@ impl ObjectFront {
 
     /// Calls a method, and gives its result as JSON.
     pub async fn call(&self, call: MethodCall<'_>, options: WriteOptions) -> Reply {
-        let MethodCall { key, method, arguments, consistency, only_reads } = call;
-        if method.len() > MAX_NAME_BYTES || method.contains([' ', '$']) {
-            let message = format!("{:?} cannot be the name of a method", format!("{method:.64}"));
-            return Err(ServiceError::invalid("method", "a method's name", &message));
-        }
+        let MethodCall { key, method, arguments, .. } = call;
+        check_method_name(method)?;
         let described = match self.describe(Some(key), options.call).await {
             Ok((_, described)) => described,
             Err(refusal) => {
@@ -98,6 +102,19 @@ impl ObjectFront {
         };
         let message = method_call(described.interface.sent_name(method), arguments);
         let kind = described.interface.method(method).map(|method| method.kind);
+        let reply = self.send(&call, kind, message, options).await;
+        reply.map_err(|error| types::explain(error, &described.interface, method))
+    }
+
+    /// Sends a call's message as a query, or as a command if its method is one.
+    async fn send(
+        &self,
+        call: &MethodCall<'_>,
+        kind: Option<Kind>,
+        message: Bytes,
+        options: WriteOptions,
+    ) -> Reply {
+        let MethodCall { key, consistency, only_reads, .. } = *call;
         let may_write = !only_reads && consistency == Consistency::Linearizable;
         if kind != Some(Kind::Command) || !may_write {
             let reply = match may_write && options.once.is_some() {
@@ -108,7 +125,7 @@ impl ObjectFront {
             };
             let refusal = reply.as_ref().err().and_then(ServiceError::object_error);
             if !may_write || refusal.is_none_or(|refusal| refusal.name != "not_a_query") {
-                return reply.map_err(|error| types::explain(error, &described.interface, method));
+                return reply;
             }
         }
         self.router.apply(key, message, options).await
@@ -187,6 +204,14 @@ impl ObjectFront {
         }
         Ok(asked.unwrap_or(DEFAULT_LIMIT).min(most) as usize)
     }
+}
+
+fn check_method_name(method: &str) -> Result<(), ServiceError> {
+    if method.len() > MAX_NAME_BYTES || method.contains([' ', '$']) {
+        let message = format!("{:?} cannot be the name of a method", format!("{method:.64}"));
+        return Err(ServiceError::invalid("method", "a method's name", &message));
+    }
+    Ok(())
 }
 
 fn text<'a>(field: &str, bytes: &'a [u8]) -> Result<&'a str, ServiceError> {

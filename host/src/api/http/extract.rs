@@ -4,7 +4,7 @@ use std::{borrow::Cow, time::Duration};
 
 use axum::extract::{FromRequestParts, Query};
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, Uri, request::Parts};
+use http::{Extensions, HeaderMap, HeaderName, Uri, request::Parts};
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, de::DeserializeOwned};
 use utoipa::openapi::{
@@ -17,6 +17,7 @@ use super::error::ApiError;
 pub(super) use crate::ingress::call_of;
 use crate::{
     api::idempotency,
+    ingress::BodyLimit,
     service::{CallOptions, Consistency, RequestRouter, WriteOptions},
 };
 
@@ -35,6 +36,11 @@ pub(super) fn text_parameter(name: &str, place: ParameterIn, description: &str) 
         .description(Some(description))
         .schema(Some(<String as utoipa::PartialSchema>::schema()))
         .build()
+}
+
+/// The most bytes of a request's body: `usual`, or less for an end user.
+pub(super) fn body_limit(extensions: &Extensions, usual: usize) -> usize {
+    extensions.get().map_or(usual, |BodyLimit(bytes)| usual.min(*bytes))
 }
 
 /// The beginning of a text that may be of any length.

@@ -14,7 +14,8 @@ use super::{
     Answer, Fronts, blocking, body,
     error::{ApiError, ErrorBody},
     extract::{
-        Freshness, KEY_HEADER, Key, call_of, decode, parameters, query_pairs, text_parameter,
+        Freshness, KEY_HEADER, Key, body_limit, call_of, decode, parameters, query_pairs,
+        text_parameter,
     },
     once::WriteId,
     routes::Routes,
@@ -23,7 +24,8 @@ use super::{
 use crate::{
     bounds::Bound,
     service::{
-        CallOptions, Consistency, Described, ListRequest, MethodCall, ShowRequest, WriteOptions,
+        CallOptions, Consistency, Described, ListRequest, MethodCall, ShowRequest, Visitor,
+        WriteOptions,
     },
 };
 
@@ -44,7 +46,7 @@ pub(super) fn add_to(routes: Routes) -> Routes {
 }
 
 /// The key and the method in a path.
-struct Target {
+pub(super) struct Target {
     key: Bytes,
     method: String,
 }
@@ -58,9 +60,13 @@ impl Target {
     }
 }
 
-fn key_in(segment: &str, headers: &HeaderMap) -> Result<Bytes, ApiError> {
+pub(super) fn key_in(segment: &str, headers: &HeaderMap) -> Result<Bytes, ApiError> {
     let is_in_header = segment == "-" && headers.contains_key(KEY_HEADER);
     Ok(Key::at(if is_in_header { "" } else { segment }, headers)?.0)
+}
+
+fn visitor_of(head: &Parts) -> Option<Visitor> {
+    head.extensions.get().cloned().map(Visitor::User)
 }
 
 impl utoipa::IntoParams for Target {
@@ -169,9 +175,11 @@ async fn call(
     body: Body,
 ) -> Answer {
     let (Target { key, method }, consistency) = (Target::of(&head)?, Freshness::of(&head.uri)?);
+    let (visitor, usual) = (visitor_of(&head), parts.admission.limits().command_bytes());
+    let limit = body_limit(&head.extensions, usual);
     drop(head);
-    let limit = parts.admission.limits().command_bytes();
-    let body = body::read(body, "command", limit, Some(Bound::ValueBytes)).await?;
+    let body =
+        body::read(body, "command", limit, (limit == usual).then_some(Bound::ValueBytes)).await?;
     let arguments = raft_kv_text::to_utf8(&body)
         .map_err(|error| ApiError::bad_request(format!("the arguments are wrong: {error}")))?;
     let call = MethodCall {
@@ -181,7 +189,8 @@ async fn call(
         consistency,
         only_reads: false,
     };
-    let result = parts.objects.call(call, token.options(&parts.router, &key)?).await;
+    let result =
+        parts.objects.call_as(visitor.as_ref(), call, token.options(&parts.router, &key)?).await;
     json(result.map_err(ApiError::of_objects)?)
 }
 
@@ -194,8 +203,14 @@ async fn call(
 )]
 async fn read(State(Fronts(parts)): State<Fronts>, head: Parts) -> Answer {
     let (Target { key, method }, call) = (Target::of(&head)?, call_of(&head.extensions));
-    let (_, described) = parts.objects.describe(Some(&key), call).await?;
-    let known = described.interface.method(&method);
+    let visitor = visitor_of(&head);
+    let described = match visitor {
+        Some(_) => parts.objects.objects_at(&key, call).await?,
+        None => Some(parts.objects.describe(Some(&key), call).await?.1),
+    };
+    let interface = described.as_ref().map(|described| &described.interface);
+    let known = interface.and_then(|interface| interface.method(&method));
+    let known = known.filter(|known| known.web || visitor.is_none());
     if known.is_some_and(|known| known.kind == Kind::Command) {
         let refusal = ApiError::new(
             StatusCode::METHOD_NOT_ALLOWED,
@@ -212,7 +227,7 @@ async fn read(State(Fronts(parts)): State<Fronts>, head: Parts) -> Answer {
         texts.push((name, value.map_err(|_| ApiError::bad_request("arguments must be UTF-8"))?));
     }
     let texts = texts.iter().map(|(name, value)| (&**name, &**value));
-    let arguments = described.interface.arguments(&method, texts);
+    let arguments = interface.map(|one| one.arguments(&method, texts)).unwrap_or_default();
     let query = MethodCall {
         key: &key,
         method: &method,
@@ -224,7 +239,8 @@ async fn read(State(Fronts(parts)): State<Fronts>, head: Parts) -> Answer {
         },
         only_reads: true,
     };
-    let result = parts.objects.call(query, WriteOptions { call, once: None }).await;
+    let result =
+        parts.objects.call_as(visitor.as_ref(), query, WriteOptions { call, once: None }).await;
     json(result.map_err(ApiError::of_objects)?)
 }
 
@@ -236,7 +252,7 @@ pub(super) async fn describe(Fronts(parts): Fronts, call: CallOptions) -> Answer
 }
 
 /// The body is the plugin's, so a browser must not guess another type.
-fn json(body: Bytes) -> Answer {
+pub(super) fn json(body: Bytes) -> Answer {
     let headers =
         [(header::CONTENT_TYPE, "application/json"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
     Ok((headers, body).into_response())

@@ -118,6 +118,7 @@ fn run() -> ExitCode {
 /// The output of `--print-config`.
 fn checked_report(settings: Settings) -> Result<String, NodeError> {
     check_config(&settings.node)?;
+    settings.node.auth.check_web_file().map_err(NodeError::Config)?;
     let mut report = settings.report;
     if let Some(path) = &settings.endpoints_file {
         let file = EndpointsFile::read(path)?;

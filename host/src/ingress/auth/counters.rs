@@ -37,7 +37,7 @@ pub(super) fn register() {
     LazyLock::force(&STALE);
 }
 
-pub(super) fn count_refusal(error: &ServiceError) {
+pub(in crate::ingress) fn count_refusal(error: &ServiceError) {
     let is_known = matches!(error, ServiceError::PermissionDenied { .. });
     REFUSALS.with_label_values(&[if is_known { PERMISSION_DENIED } else { UNAUTHENTICATED }]).inc();
 }

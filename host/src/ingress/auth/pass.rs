@@ -25,13 +25,29 @@ use super::{
     users::{Credential, Users, unauthenticated},
 };
 use crate::{
-    ingress::{class::Need, is_grpc, keyspace::Selection, status::status_of},
+    ingress::{class::Need, is_grpc, keyspace::Selection, status::status_of, web::Visit},
     service::{Caller, ServiceError},
 };
 
 /// The gate's decision about a request, and what it was based on.
 #[derive(Clone)]
-pub(crate) struct Pass {
+pub(crate) enum Pass {
+    User(UserPass),
+    EndUser(Box<Visit>),
+}
+
+impl Pass {
+    /// Decides again if the basis has changed.
+    pub(crate) fn renew(&mut self) -> Result<(), ServiceError> {
+        match self {
+            Pass::User(pass) => pass.renew(),
+            Pass::EndUser(visit) => visit.renew(),
+        }
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct UserPass {
     pub(super) users: Arc<Users>,
     pub(super) credential: Credential,
     pub(super) caller: Caller,
@@ -41,9 +57,8 @@ pub(crate) struct Pass {
     pub(super) generation: u64,
 }
 
-impl Pass {
-    /// Decides again if the users have changed.
-    pub(crate) fn renew(&mut self) -> Result<(), ServiceError> {
+impl UserPass {
+    fn renew(&mut self) -> Result<(), ServiceError> {
         let generation = self.users.generation();
         if generation != self.generation {
             self.check().inspect_err(counters::count_refusal)?;

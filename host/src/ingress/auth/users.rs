@@ -29,18 +29,11 @@ impl Credential {
     /// The request's token, or without one its connection's certificate. A node's certificate is not
     /// a user's.
     pub(super) fn of(headers: &HeaderMap, extensions: &Extensions) -> Result<Self, ServiceError> {
-        let mut values = headers.get_all(header::AUTHORIZATION).iter();
-        match (values.next(), extensions.get::<Identity>()) {
-            (Some(value), _) => match value.as_bytes().split_at_checked(b"Bearer ".len()) {
-                Some((scheme, token))
-                    if scheme.eq_ignore_ascii_case(b"Bearer ") && values.next().is_none() =>
-                {
-                    Ok(Credential::Token(TokenHash::of(token.trim_ascii())))
-                }
-                _ => Err(unauthenticated(
-                    "the header authorization has to come once, as \"Bearer TOKEN\"",
-                )),
-            },
+        match (bearer(headers), extensions.get::<Identity>()) {
+            (Some(token), _) => Ok(Credential::Token(TokenHash::of(token))),
+            _ if headers.contains_key(header::AUTHORIZATION) => Err(unauthenticated(
+                "the header authorization has to come once, as \"Bearer TOKEN\"",
+            )),
             (None, Some(Identity::Client(name))) => Ok(Credential::Certificate(Arc::clone(name))),
             (None, _) => Err(unauthenticated(
                 "the request has no credentials: send a user's token (--token, or the header \
@@ -50,7 +43,14 @@ impl Credential {
     }
 }
 
-pub(super) fn unauthenticated(message: impl Into<String>) -> ServiceError {
+/// The token of a request that has exactly one.
+pub(in crate::ingress) fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
+    let mut values = headers.get_all(header::AUTHORIZATION).iter();
+    let (scheme, token) = values.next()?.as_bytes().split_at_checked(b"Bearer ".len())?;
+    (scheme.eq_ignore_ascii_case(b"Bearer ") && values.next().is_none()).then(|| token.trim_ascii())
+}
+
+pub(in crate::ingress) fn unauthenticated(message: impl Into<String>) -> ServiceError {
     ServiceError::Unauthenticated { message: message.into() }
 }
 

@@ -116,7 +116,7 @@ impl Room {
         tenant: impl FnOnce() -> Tenant,
     ) -> Result<Ticket, Refusal> {
         let (places, bound) = match class.kind {
-            Kind::Probe | Kind::Metrics | Kind::HealthCheck | Kind::Node => {
+            Kind::Probe | Kind::Metrics | Kind::HealthCheck | Kind::Node | Kind::Webhook => {
                 return Ok(Ticket::Free);
             }
             Kind::HealthWatch => {

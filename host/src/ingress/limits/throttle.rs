@@ -41,6 +41,7 @@ use connection::Connection;
 pub(crate) use connection::Watched;
 use metered::Metered;
 use table::Accounts;
+pub(in crate::ingress) use table::EndUsers;
 pub use table::TRACKED_CALLERS;
 
 /// A refusal is delayed by this time, and so is the next read of a pipeline. A client that ignores

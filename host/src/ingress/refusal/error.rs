@@ -97,6 +97,10 @@ impl ApiError {
         ))
     }
 
+    pub(crate) fn status(&self) -> StatusCode {
+        self.status
+    }
+
     pub(crate) fn into_body(self) -> ErrorBody {
         let ApiError { code, message, plugin_code, name, .. } = self;
         ErrorBody { error: ErrorFields { code, message, plugin_code, name } }

@@ -1,7 +1,4 @@
 //! The format of the file of endpoints.
-//!
-//! A misplaced secret can be any key or value, so an error gives the line and does not quote it.
-//! Serde's errors would.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -10,21 +7,17 @@ use std::{
 
 use raft_kv_client::duration;
 use raft_kv_tls::ClientTls;
-use toml::{
-    Spanned,
-    de::{DeTable, DeValue},
-};
+use toml::de::DeTable;
 
-use crate::service::Endpoint;
+use crate::{
+    ingress::toml_file::{self, Fault, Value, at, cas, number, string, table},
+    service::Endpoint,
+};
 
 const MAX_ENDPOINTS: usize = 256;
 const SHAPE: &str = "write each endpoint as a table [endpoints.NAME] with a line url = \"…\"";
 const KEYS: &str = "unknown key: an endpoint has url, headers, ca, timeout, concurrency and \
                     retry-statuses";
-
-type Value<'a> = Spanned<DeValue<'a>>;
-/// An offset in the text, and the rule that is broken there.
-type Fault = (usize, String);
 
 #[derive(Default)]
 pub(super) struct File {
@@ -34,19 +27,15 @@ pub(super) struct File {
 }
 
 pub(super) fn read(path: &Path) -> Result<File, String> {
-    let text = raft_kv_text::read(path).map_err(|error| error.to_string())?;
-    parse(&text, path.parent().unwrap_or(path))
-        .map_err(|(offset, rule)| raft_kv_text::fault_at(&text, offset, &rule))
+    toml_file::read(path, parse)
 }
 
-fn parse(text: &str, folder: &Path) -> Result<File, Fault> {
-    let top = DeTable::parse(text)
-        .map_err(|error| (error.span().unwrap_or_default().start, error.message().to_owned()))?;
-    if let Some(key) = top.get_ref().keys().find(|key| key.get_ref() != "endpoints") {
+fn parse(top: &DeTable<'_>, folder: &Path) -> Result<File, Fault> {
+    if let Some(key) = top.keys().find(|key| key.get_ref() != "endpoints") {
         return Err(at(key, SHAPE));
     }
     // An empty file is more likely a failed write than a decision.
-    let all = top.get_ref().get("endpoints");
+    let all = top.get("endpoints");
     let all = all.ok_or_else(|| (0, format!("{SHAPE}; for none, write only [endpoints]")))?;
     let mut file = File::default();
     for (name, value) in table(all, SHAPE)? {
@@ -79,12 +68,7 @@ impl File {
             Entry::Occupied(known) => return Ok(known.into_mut()),
             Entry::Vacant(new) => new,
         };
-        let path = new.key().as_deref();
-        let tls = ClientTls::from_files(path, None).map_err(|error| match path {
-            Some(path) if path.exists() => error.to_string(),
-            Some(_) => "ca names no file; a relative path starts at this file's folder".into(),
-            None => "the system has no usable CAs: install them, or set ca".into(),
-        })?;
+        let tls = cas(new.key().as_deref())?;
         Ok(new.insert(tls))
     }
 }
@@ -114,24 +98,4 @@ fn set(endpoint: &mut Endpoint, key: &str, value: &Value<'_>) -> Result<(), Faul
         }
         _ => Err(at(value, KEYS)),
     }
-}
-
-fn at<T>(item: &Spanned<T>, rule: impl Into<String>) -> Fault {
-    (item.span().start, rule.into())
-}
-
-fn table<'a, 'i>(value: &'a Value<'i>, rule: &str) -> Result<&'a DeTable<'i>, Fault> {
-    value.get_ref().as_table().ok_or_else(|| at(value, rule))
-}
-
-fn string<'a>(value: &'a Value<'_>) -> Result<&'a str, Fault> {
-    value.get_ref().as_str().ok_or_else(|| at(value, "the value must be a string in quotes"))
-}
-
-fn number(value: &Value<'_>) -> Result<usize, Fault> {
-    let number = match value.get_ref() {
-        DeValue::Integer(number) => usize::from_str_radix(number.as_str(), number.radix()).ok(),
-        other => other.as_str().and_then(|text| text.trim().parse().ok()),
-    };
-    number.ok_or_else(|| at(value, "the value must be a whole number above 0"))
 }

@@ -34,6 +34,15 @@ async fn grpc_codes(node: &Node, token: &str) -> Vec<(&'static str, Code)> {
     let call = v1::CallObjectRequest { key: "b".into(), ..Default::default() };
     let show = v1::ShowObjectRequest { key: "b".into(), ..Default::default() };
     let (list, describe) = (v1::ListObjectsRequest::default(), v1::DescribeObjectsRequest {});
+    let mut workflows = v1::workflows_client::WorkflowsClient::new(node.channel().await);
+    let mut run = v1::RunId::default();
+    (run.key, run.name) = ("b".into(), "run".into());
+    let (mut end, mut cancel) = (v1::WaitForRunRequest::default(), v1::CancelRunRequest::default());
+    (end.run, cancel.run) = (Some(run.clone()), Some(run.clone()));
+    let runs = v1::ListRunsRequest::default();
+    let mut live = v1::live_client::LiveClient::new(node.channel().await);
+    let mut queries = v1::SubscribeRequest::default();
+    queries.queries.push(v1::LiveQuery::default());
     let key = || Bytes::from("b");
     let put = v1::PutRequest { key: key(), ..Default::default() };
     let get = v1::GetRequest { key: key(), ..Default::default() };
@@ -70,6 +79,11 @@ async fn grpc_codes(node: &Node, token: &str) -> Vec<(&'static str, Code)> {
         ("/raftkv.v1.Kv/Watch", code(kv.watch(signed(token, watch)).await)),
         ("/raftkv.v1.StateMachine/Watch", code(machine.watch(signed(token, topic)).await)),
         ("/raftkv.v1.StateMachine/Wait", code(machine.wait(signed(token, wait)).await)),
+        ("/raftkv.v1.Live/Subscribe", code(live.subscribe(signed(token, queries)).await)),
+        ("/raftkv.v1.Workflows/List", code(workflows.list(signed(token, runs)).await)),
+        ("/raftkv.v1.Workflows/Show", code(workflows.show(signed(token, run)).await)),
+        ("/raftkv.v1.Workflows/Wait", code(workflows.wait(signed(token, end)).await)),
+        ("/raftkv.v1.Workflows/Cancel", code(workflows.cancel(signed(token, cancel)).await)),
         ("/raftkv.v1.Objects/Call", code(objects.call(signed(token, call)).await)),
         ("/raftkv.v1.Objects/List", code(objects.list(signed(token, list)).await)),
         ("/raftkv.v1.Objects/Show", code(objects.show(signed(token, show)).await)),
@@ -89,8 +103,12 @@ async fn every_route_with_keys_refuses_a_key_outside_the_users_prefixes() {
             tried.insert(route);
         }
         for route in KEYS.into_iter().filter(|route| !route.starts_with('/')) {
-            let is_atomic = route == "POST /kv-atomic";
-            let body = if is_atomic { r#"{"operations":[{"get":{"key":"b"}}]}"# } else { "" };
+            let body = match route {
+                "POST /kv-atomic" => r#"{"operations":[{"get":{"key":"b"}}]}"#,
+                // An accepted stream would never end.
+                "POST /live" if is_denied => r#"{"queries":[{"id":"1","key":"b","method":"m"}]}"#,
+                _ => "",
+            };
             // The body of a watch never ends.
             let target = route
                 .replace("{key}", "b")

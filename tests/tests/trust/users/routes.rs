@@ -13,8 +13,13 @@ use tower::ServiceExt;
 
 use super::{PATIENCE, Users, send};
 
-const OPEN: [&str; 4] =
-    ["GET /healthz", "GET /readyz", "/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"];
+const OPEN: [&str; 5] = [
+    "GET /healthz",
+    "GET /readyz",
+    "POST /webhooks/{name}",
+    "/grpc.health.v1.Health/Check",
+    "/grpc.health.v1.Health/Watch",
+];
 const ANY_USER: [&str; 5] = [
     "GET /whoami",
     "GET /openapi.json",
@@ -23,7 +28,7 @@ const ANY_USER: [&str; 5] = [
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
 ];
 /// Their keys are checked one by one, so `keys` has to try each of them.
-pub(super) const KEYS: [&str; 30] = [
+pub(super) const KEYS: [&str; 39] = [
     "GET /kv",
     "GET /kv/{key}",
     "PUT /kv/{key}",
@@ -37,6 +42,15 @@ pub(super) const KEYS: [&str; 30] = [
     "GET /objects/{object}",
     "GET /objects/{object}/{method}",
     "POST /objects/{object}/{method}",
+    "POST /live",
+    "GET /workflows",
+    "GET /objects/{object}/workflows/{run}",
+    "DELETE /objects/{object}/workflows/{run}",
+    "/raftkv.v1.Live/Subscribe",
+    "/raftkv.v1.Workflows/List",
+    "/raftkv.v1.Workflows/Show",
+    "/raftkv.v1.Workflows/Wait",
+    "/raftkv.v1.Workflows/Cancel",
     "/raftkv.v1.Objects/Call",
     "/raftkv.v1.Objects/List",
     "/raftkv.v1.Objects/Show",
@@ -94,7 +108,7 @@ const BACKUP: [&str; 6] = [
 ];
 
 /// The routes of the node's OpenAPI description, and the methods of its services for clients.
-fn all_routes(node: &Node, token: &str) -> BTreeSet<String> {
+pub(crate) fn all_routes(node: &Node, token: &str) -> BTreeSet<String> {
     let mut routes = BTreeSet::new();
     let description = send(node, token, "GET /openapi.json", "").json();
     for (path, item) in description["paths"].as_object().unwrap() {

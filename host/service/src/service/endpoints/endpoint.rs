@@ -151,7 +151,9 @@ impl Endpoint {
         Ok(request)
     }
 
-    pub(super) fn client(&self) -> Result<Client, String> {
+    /// The node also fetches the keys of issuers with this.
+    #[doc(hidden)]
+    pub fn client(&self) -> Result<Client, String> {
         let build = || {
             let builder = Client::builder()
                 .tls_backend_preconfigured(self.tls.as_ref().map_or_else(no_trust, Into::into))

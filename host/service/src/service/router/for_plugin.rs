@@ -20,6 +20,12 @@ fn caller_of(options: CallOptions) -> Bytes {
     options.caller.map_or_else(Bytes::new, |caller| Bytes::from_static(caller.name().as_bytes()))
 }
 
+/// A command without the line that names its end user or webhook. A retry may bring a newer token.
+pub(super) fn without_visitor(payload: &[u8]) -> &[u8] {
+    let rest = payload.strip_prefix(b"$web {\"");
+    rest.and_then(|rest| rest.splitn(2, |byte| *byte == b'\n').nth(1)).unwrap_or(payload)
+}
+
 /// Attaches the caller to all queries: unlike commands, they take no log space.
 pub(super) fn name_caller(queries: &mut [Command], options: CallOptions) {
     if options.caller.is_some() {

@@ -24,7 +24,11 @@ use raft_lite::{Command, CommandOutcome, NodeId, Proposal, Proposer, Rejection, 
 use tokio::{sync::oneshot, time::timeout_at};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{RequestRouter, RequestTerms, for_plugin::for_log_of, together::propose_here};
+use super::{
+    RequestRouter, RequestTerms,
+    for_plugin::{for_log_of, without_visitor},
+    together::propose_here,
+};
 use crate::{
     bounds::Bound,
     failpoint,
@@ -62,7 +66,7 @@ pub(super) fn command(slot: Slot, key: &[u8], payload: Bytes, terms: RequestTerm
         // The payloads of the key-value store contain their keys. A retry has the same fingerprint
         // whether or not its key enters the log.
         let seed = if terms.operation == OperationKind::Apply { xxh3_64(key) } else { 0 };
-        let hash = xxh3_64_with_seed(&command.payload, seed);
+        let hash = xxh3_64_with_seed(without_visitor(&command.payload), seed);
         command.fingerprint = FINGERPRINT | (hash as u32 >> 8);
     }
     command

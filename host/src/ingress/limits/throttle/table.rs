@@ -11,10 +11,10 @@ use std::{
 use parking_lot::Mutex;
 
 use super::{
-    CallerLimits, Quota,
+    CallerLimits, Charge, Quota,
     account::{ANY_ADDRESS, ANY_USER, Account},
 };
-use crate::bounds::Bound;
+use crate::{bounds::Bound, service::ServiceError};
 
 /// Addresses that have an account of their own at once, and as many users: four times the default of
 /// `max-connections`.
@@ -69,6 +69,23 @@ impl Accounts {
             address => (address, ""),
         };
         self.addresses.lock().account(network, || format!("address {network}{suffix}"), now)
+    }
+}
+
+/// The accounts of one keyspace's end users, by their identities.
+pub(in crate::ingress) struct EndUsers(Mutex<Table<[u8; 32]>>);
+
+impl EndUsers {
+    pub(in crate::ingress) fn new(quota: Quota) -> Self {
+        EndUsers(Mutex::new(Table::new(TRACKED_CALLERS, "(end user)", quota, Instant::now())))
+    }
+
+    pub(in crate::ingress) fn admit(&self, identity: [u8; 32]) -> Result<Charge, ServiceError> {
+        let now = Instant::now();
+        let account = self.0.lock().account(identity, || "this end user".to_owned(), now);
+        let stream = account.open_stream()?;
+        account.admit(0, now)?;
+        Ok(Charge::Caller(stream, None))
     }
 }
 

@@ -4,6 +4,8 @@
 use serde::Deserialize;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::service::router::for_plugin::without_visitor;
+
 #[derive(Deserialize)]
 struct Tagged<'a> {
     #[serde(alias = "method", alias = "type", alias = "command")]
@@ -12,7 +14,7 @@ struct Tagged<'a> {
 
 /// Identifies the method of a command.
 pub(super) fn method_of(payload: &[u8]) -> u64 {
-    xxh3_64(name_in(payload))
+    xxh3_64(name_in(without_visitor(payload)))
 }
 
 /// The tag of a JSON object, or else the first word, or else the first byte.

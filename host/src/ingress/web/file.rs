@@ -1,0 +1,289 @@
+//! The format of the web file.
+
+use std::{
+    collections::HashMap,
+    ops::RangeInclusive,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use http::HeaderName;
+use jsonwebtoken::DecodingKey;
+use raft_kv_proto::keyspace::check_keyspace_name;
+use reqwest::Url;
+use ring::hmac;
+use toml::de::DeTable;
+
+use super::{
+    Site, Sites,
+    keys::{self, Key, Keys},
+    token::Issuer,
+    webhook::{KeySource, Scheme, Webhook},
+};
+use crate::{
+    ingress::{
+        Quota,
+        limits::throttle::EndUsers,
+        toml_file::{self, Fault, Value, at, cas, number, string, table},
+    },
+    network::is_loopback,
+    service::Endpoint,
+};
+
+const SHAPE: &str = "write each keyspace as a table [keyspaces.NAME]";
+const SITE_KEYS: &str = "origins, issuers, webhooks, rate, streams, body-bytes";
+const ISSUER_KEYS: &str = "issuer, audience, claims, secret, keys, keys-url, ca";
+const WEBHOOK_KEYS: &str =
+    "method, key, key-from, headers, signature, signature-header, secret, body-bytes";
+/// A shorter one can be guessed from a token (RFC 7518, 3.2).
+const LEAST_SECRET_BYTES: usize = 32;
+const BODY_BYTES: RangeInclusive<usize> = 1..=1 << 20;
+
+/// The keyspaces, and the other files that were read for them.
+pub(super) fn read(path: &Path, has_users: bool) -> Result<(Sites, Vec<PathBuf>), String> {
+    toml_file::read(path, |top, folder| {
+        if let Some(key) = top.keys().find(|key| key.get_ref() != "keyspaces") {
+            return Err(at(key, SHAPE));
+        }
+        // An empty file is more likely a failed write than a decision.
+        let all = top.get("keyspaces");
+        let all = all.ok_or_else(|| (0, format!("{SHAPE}; for none, write only [keyspaces]")))?;
+        let (mut sites, mut reader) = (Sites::new(), Reader { folder, has_users, paths: vec![] });
+        for (name, value) in table(all, SHAPE)? {
+            check_keyspace_name(name.get_ref())
+                .map_err(|_| at(name, "no keyspace can have this name"))?;
+            sites.insert(name.get_ref().to_string(), Arc::new(reader.site(value)?));
+        }
+        Ok((sites, reader.paths))
+    })
+}
+
+/// A table whose keys are all known.
+struct Section<'a> {
+    whole: &'a Value<'a>,
+    entries: &'a DeTable<'a>,
+}
+
+impl<'a> Section<'a> {
+    fn of(whole: &'a Value<'a>, known: &str) -> Result<Self, Fault> {
+        let entries = table(whole, &format!("the value must be a table with the keys {known}"))?;
+        match entries.keys().find(|key| !known.split(", ").any(|one| key.get_ref() == one)) {
+            Some(key) => Err(at(key, format!("unknown key: this table has {known}"))),
+            None => Ok(Section { whole, entries }),
+        }
+    }
+
+    fn get(&self, key: &str) -> Option<&'a Value<'a>> {
+        self.entries.get(key)
+    }
+
+    fn required(&self, key: &str) -> Result<&'a Value<'a>, Fault> {
+        let value = self.get(key).filter(|value| !items(Some(value)).is_empty());
+        value.ok_or_else(|| at(self.whole, format!("this table requires {key}")))
+    }
+
+    fn number(
+        &self,
+        key: &str,
+        usual: usize,
+        range: RangeInclusive<usize>,
+    ) -> Result<usize, Fault> {
+        let Some(value) = self.get(key) else { return Ok(usual) };
+        let rule = || format!("{key} must be a number from {} to {}", range.start(), range.end());
+        number(value).ok().filter(|found| range.contains(found)).ok_or_else(|| at(value, rule()))
+    }
+}
+
+/// One value stands for a list of it.
+fn items<'a>(value: Option<&'a Value<'a>>) -> Vec<&'a Value<'a>> {
+    match value.and_then(|value| value.get_ref().as_array()) {
+        Some(list) => list.iter().collect(),
+        None => value.into_iter().collect(),
+    }
+}
+
+fn each<'a, T>(
+    value: Option<&'a Value<'a>>,
+    read: impl FnMut(&'a Value<'a>) -> Result<T, Fault>,
+) -> Result<Vec<T>, Fault> {
+    items(value).into_iter().map(read).collect()
+}
+
+fn text(value: &Value<'_>) -> Result<String, Fault> {
+    match string(value)? {
+        "" => Err(at(value, "the value must not be empty")),
+        text => Ok(text.to_owned()),
+    }
+}
+
+struct Reader<'a> {
+    folder: &'a Path,
+    has_users: bool,
+    paths: Vec<PathBuf>,
+}
+
+impl Reader<'_> {
+    fn site(&mut self, value: &Value<'_>) -> Result<Site, Fault> {
+        let section = Section::of(value, SITE_KEYS)?;
+        let origins = each(section.get("origins"), |origin| self.origin(origin))?;
+        let mut issuers: Vec<Issuer> = Vec::new();
+        for value in items(section.get("issuers")) {
+            let issuer = self.issuer(value)?;
+            if issuers.iter().any(|earlier| earlier.name == issuer.name) {
+                return Err(at(value, "this issuer is repeated: audience and secret can be lists"));
+            }
+            issuers.push(issuer);
+        }
+        if issuers.is_empty() && !origins.is_empty() {
+            return Err(at(value, "pages need tokens: add a table [[keyspaces.NAME.issuers]]"));
+        }
+        let shape = "write each webhook as a table [keyspaces.NAME.webhooks.NAME]";
+        let mut webhooks = HashMap::new();
+        if let Some(all) = section.get("webhooks") {
+            for (name, value) in table(all, shape)? {
+                let webhook = webhook(name.get_ref(), value)?;
+                webhooks.insert(webhook.name.clone(), Arc::new(webhook));
+            }
+        }
+        let accounts = EndUsers::new(Quota {
+            requests_per_second: section.number("rate", 50, 1..=1_000_000_000)? as u64,
+            streams: section.number("streams", 64, 1..=1_000_000)? as u64,
+            ..Quota::default()
+        });
+        let body_bytes = section.number("body-bytes", 64 << 10, BODY_BYTES)?;
+        Ok(Site { origins, issuers, webhooks, body_bytes, accounts })
+    }
+
+    /// An origin as browsers write it.
+    fn origin(&self, value: &Value<'_>) -> Result<String, Fault> {
+        let rule = "write an origin such as \"https://app.example\", without a path or a wildcard";
+        let url = Url::parse(string(value)?).map_err(|_| at(value, rule))?;
+        let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
+        let origin = format!("{}://{}{port}", url.scheme(), url.host_str().unwrap_or("*"));
+        if origin.contains('*') || url.as_str().trim_end_matches('/') != origin {
+            return Err(at(value, rule));
+        }
+        if !self.has_users && !is_local(&url) {
+            let rule = "an origin beyond localhost requires --auth-file: without users, every \
+                        visitor could leave its token out and be the cluster's admin";
+            return Err(at(value, rule));
+        }
+        Ok(origin)
+    }
+
+    fn issuer(&mut self, value: &Value<'_>) -> Result<Issuer, Fault> {
+        let section = Section::of(value, ISSUER_KEYS)?;
+        let keys = match ["secret", "keys", "keys-url", "ca"].map(|key| section.get(key)) {
+            [Some(_), None, None, None] => {
+                Keys::fixed(each(Some(section.required("secret")?), token_secret)?)
+            }
+            [None, Some(file), None, None] => {
+                let text = raft_kv_text::read(self.path(file)?).map_err(|error| {
+                    format!("{}; a relative path starts at this file's folder", error.kind())
+                });
+                let keys = text.and_then(|text| keys::parse(&text));
+                Keys::fixed(keys.map_err(|rule| at(file, format!("the file of keys: {rule}")))?)
+            }
+            [None, None, Some(url), ca] => self.keys_at(url, ca)?,
+            _ => {
+                let rule = "an issuer has one of secret, keys and keys-url; only the last takes ca";
+                return Err(at(value, rule));
+            }
+        };
+        Ok(Issuer {
+            name: text(section.required("issuer")?)?,
+            audiences: each(Some(section.required("audience")?), text)?,
+            claims: each(section.get("claims"), text)?,
+            keys: Arc::new(keys),
+        })
+    }
+
+    fn keys_at(&mut self, value: &Value<'_>, ca: Option<&Value<'_>>) -> Result<Keys, Fault> {
+        let is_safe = |url: &Url| url.scheme() == "https" || (is_local(url) && ca.is_none());
+        let url = Url::parse(string(value)?).ok().filter(is_safe);
+        let url = url.ok_or_else(|| at(value, "keys-url must be a URL with https://"))?;
+        let here = |rule: String| at(value, rule);
+        let mut server =
+            Endpoint::new("keys", &url.origin().ascii_serialization()).map_err(here)?;
+        if server.uses_tls() {
+            let path = ca.map(|ca| self.path(ca)).transpose()?;
+            server.set_tls(&cas(path.as_deref()).map_err(|rule| at(ca.unwrap_or(value), rule))?);
+        }
+        Ok(Keys::at(url, server.client().map_err(here)?))
+    }
+
+    fn path(&mut self, value: &Value<'_>) -> Result<PathBuf, Fault> {
+        let path = self.folder.join(string(value)?);
+        self.paths.push(path.clone());
+        Ok(path)
+    }
+}
+
+fn is_local(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default();
+    host.ends_with(".localhost") || is_loopback(&format!("{host}:1"))
+}
+
+fn token_secret(value: &Value<'_>) -> Result<Key, Fault> {
+    let secret = string(value)?;
+    if secret.contains("-----BEGIN") {
+        return Err(at(value, "a PEM key is no secret: put it in a file, and name that in keys"));
+    }
+    let key = DecodingKey::from_secret(secret.as_bytes()).ok();
+    key.filter(|_| secret.len() >= LEAST_SECRET_BYTES).map(Key::new).ok_or_else(|| {
+        at(value, "a secret must have 32 bytes or more: `openssl rand -hex 32` makes one")
+    })
+}
+
+fn webhook(name: &str, value: &Value<'_>) -> Result<Webhook, Fault> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+    if !(1..=64).contains(&name.len()) || !name.bytes().all(is_plain) {
+        return Err(at(value, "a webhook's name has 1 to 64 ASCII letters, digits, _ or -"));
+    }
+    let section = Section::of(value, WEBHOOK_KEYS)?;
+    let key = match (section.get("key"), section.get("key-from")) {
+        (Some(key), None) => KeySource::Fixed(text(key)?),
+        (None, Some(from)) if string(from)?.starts_with('/') => KeySource::Pointer(text(from)?),
+        (None, Some(from)) => return Err(at(from, "write a JSON pointer such as \"/order/id\"")),
+        _ => return Err(at(value, "a webhook has one of key and key-from")),
+    };
+    let signature = section.required("signature")?;
+    let scheme = match (string(signature)?, section.get("signature-header")) {
+        ("github", None) => Scheme::Body(HeaderName::from_static("x-hub-signature-256")),
+        ("stripe", None) => Scheme::Stripe,
+        ("standard", None) => Scheme::Standard,
+        ("hmac-sha256", Some(name)) => Scheme::Body(header_name(name)?),
+        ("none", None) if section.get("secret").is_none() => Scheme::Unsigned,
+        _ => {
+            let rule = "signature is \"github\", \"stripe\", \"standard\", \"hmac-sha256\" with a \
+                        signature-header, or \"none\" without a secret";
+            return Err(at(signature, rule));
+        }
+    };
+    let secrets = (scheme != Scheme::Unsigned).then(|| section.required("secret")).transpose()?;
+    Ok(Webhook {
+        name: name.to_owned(),
+        method: text(section.required("method")?)?,
+        body_bytes: section.number("body-bytes", 256 << 10, BODY_BYTES)?,
+        key,
+        headers: each(section.get("headers"), header_name)?,
+        secrets: each(secrets, |secret| webhook_secret(&scheme, secret))?,
+        scheme,
+    })
+}
+
+fn webhook_secret(scheme: &Scheme, value: &Value<'_>) -> Result<hmac::Key, Fault> {
+    let secret = text(value)?;
+    let bytes = match scheme {
+        Scheme::Standard => (BASE64_STANDARD.decode(secret.trim_start_matches("whsec_")).ok())
+            .filter(|bytes| !bytes.is_empty())
+            .ok_or_else(|| at(value, "a secret of Standard Webhooks is whsec_ and Base64"))?,
+        _ => secret.into_bytes(),
+    };
+    Ok(hmac::Key::new(hmac::HMAC_SHA256, &bytes))
+}
+
+fn header_name(value: &Value<'_>) -> Result<HeaderName, Fault> {
+    string(value)?.parse().map_err(|_| at(value, "no header can have this name"))
+}

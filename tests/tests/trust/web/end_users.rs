@@ -1,0 +1,190 @@
+//! Tokens, origins, marks and limits.
+
+use std::{fs, process::Command};
+
+use raft_kv_tests::{
+    binary,
+    http::RawConnection,
+    wait_for,
+    web::{ISSUER, SECRET, WebFile, claims, now, sign, token},
+};
+use serde_json::{Value, json};
+
+use super::{COUNT, MIRROR, PAGE, PATIENCE, SAY, Site, assert_refused, mirrored, open_to_page};
+use crate::users::{Users, routes::all_routes};
+
+/// Ada's token with one claim changed.
+fn ada_with(name: &str, value: Value) -> String {
+    let mut claims = claims("ada", 600);
+    claims[name] = value;
+    claims.as_object_mut().unwrap().retain(|_, value| !value.is_null());
+    sign(SECRET, &claims)
+}
+
+#[test]
+fn a_method_gets_the_identity_of_a_valid_token_and_no_other_token_passes() {
+    let site = Site::start(open_to_page());
+    let valid = ada_with("email", json!("not listed"));
+    let payload = valid.split('.').nth(1).unwrap();
+    for (token, words) in [
+        (token("ada", -1), "has expired"),
+        (format!("eyJhbGciOiJub25lIn0.{payload}."), "unsigned"),
+        (format!("{}.", valid.rsplit_once('.').unwrap().0), "signature"),
+        (sign("another", &claims("ada", 600)), "signature"),
+        (ada_with("iss", json!("https://other.example")), "(iss)"),
+        (ada_with("iss", Value::Null), "(iss)"),
+        (ada_with("aud", json!("other")), "(aud)"),
+        (ada_with("aud", Value::Null), "claim aud"),
+        (ada_with("exp", Value::Null), "claim exp"),
+        (ada_with("sub", Value::Null), "(sub)"),
+        (ada_with("sub", json!("")), "(sub)"),
+        (ada_with("nbf", json!(now() + 600)), "(nbf)"),
+        (ada_with("name", json!("a".repeat(9000))), "8 KiB"),
+        ("..".to_owned(), "malformed"),
+    ] {
+        assert_refused(&site.call(&token, SAY, &[], ""), 401, words);
+    }
+    for (route, headers) in
+        [("POST /ks/other/objects/hall/say", &[][..]), (COUNT, &[("raftkv-keyspace", "other")])]
+    {
+        assert_refused(&site.call(&valid, route, headers, ""), 401, "takes no end users");
+    }
+    let user = json!({"user": {"id": "ada", "issuer": ISSUER, "claims": {"name": "ada"}}});
+    assert_eq!(mirrored(&site.call(&valid, SAY, &[], "{}")), (1, user, &b"say {}"[..]));
+    let odd = "a\"}}\npurge {}";
+    assert_eq!(mirrored(&site.call(&token(odd, 600), SAY, &[], "")).1["user"]["id"], odd);
+    assert_eq!(site.call(&ada_with("exp", json!(u64::MAX / 2)), COUNT, &[], "").text(), "2");
+    assert_refused(&site.call(&valid, SAY, &[], "!"), 500, "plugin_error");
+    assert!(site.send(SAY, &[], b"!").text().contains("s3cr3t"), "an operator sees the fault");
+}
+
+#[test]
+fn an_end_user_reaches_only_marked_methods_with_and_without_users() {
+    let users = Users::new();
+    let boss = users.edit("add boss --admin");
+    for site in [Site::on(users.node(), open_to_page()), Site::start(open_to_page())] {
+        let namesake = token("boss", 600);
+        for route in all_routes(&site.node, &boss) {
+            let others = ["ealth", "/readyz", "/webhooks/", "/{method}", "POST /live"];
+            if !others.iter().any(|part| route.contains(part)) {
+                let method = if route.starts_with('/') { "POST " } else { "" };
+                let route = format!("{method}{}", route.replace(['{', '}'], ""));
+                assert_refused(&site.call(&namesake, &route, &[], ""), 403, "an end user can only");
+            }
+        }
+        for method in ["purge", "Room.purge", "audit", "paid", "absent", "Other.say"] {
+            for verb in ["GET", "POST"] {
+                let answer =
+                    site.call(&namesake, &format!("{verb} /objects/hall/{method}"), &[], "");
+                assert_refused(&answer, 403, "for end users");
+            }
+        }
+        assert_refused(&site.call(&namesake, "POST /objects/hall/$show", &[], ""), 400, "name");
+        assert_eq!(mirrored(&site.call(&namesake, "POST /objects/hall/Room.say", &[], "")).0, 1);
+        assert!(!site.call(&boss, SAY, &[], "").text().contains("$web"));
+        assert_refused(&site.call(&boss, SAY, &[("origin", PAGE)], ""), 401, "JWT");
+        assert_eq!(site.call(&boss, COUNT, &[], "").text(), "2");
+    }
+}
+
+#[test]
+fn only_pages_of_a_listed_origin_are_served_and_they_can_read_their_refusals() {
+    let (site, ada) = (Site::start(open_to_page()), token("ada", 600));
+    let page = [("origin", PAGE), ("sec-fetch-site", "cross-site")];
+    let preflight = site.send("OPTIONS /ks/default/objects/-/say", &page, b"");
+    assert!(preflight.header("access-control-allow-headers").unwrap().contains("raftkv-key"));
+    for (answer, status) in [
+        (preflight, 204),
+        (site.send("OPTIONS /live", &page, b""), 204),
+        (site.call(&ada, SAY, &page, ""), 200),
+        (site.send(SAY, &page, b""), 401),
+        (site.send("PUT /kv/a", &page, b""), 403),
+        (site.send("OPTIONS /raftkv.v1.Raft/Join", &page, b""), 403),
+        (site.call(&ada, SAY, &page, &" ".repeat(65_537)), 413),
+    ] {
+        let allowed = answer.header("access-control-allow-origin");
+        assert_eq!((answer.status, allowed), (status, Some(PAGE)), "{}", answer.text());
+    }
+    for (route, origin) in [
+        (SAY, "http://localhost:30000"),
+        (SAY, "https://localhost:3000"),
+        (SAY, "null"),
+        ("OPTIONS /live", "https://other.example"),
+        ("OPTIONS /ks/other/live", PAGE),
+    ] {
+        let answer = site.call(&ada, route, &[("origin", origin)], "");
+        assert_refused(&answer, 403, "cross_site");
+        assert_eq!(answer.header("access-control-allow-origin"), None);
+    }
+    let proxied = site.send("GET /status", &[("x-forwarded-for", "192.0.2.1")], b"");
+    assert_refused(&proxied, 401, "--auth-file");
+}
+
+#[test]
+fn a_retry_gets_its_own_users_answer_with_a_newer_token_and_after_the_mark_is_gone() {
+    let site = Site::start(open_to_page());
+    let (key, session) = ([("idempotency-key", "same")], format!("{SAY}?once=7.1.0"));
+    let tokens = [token("ada", 600), token("bob", 600), ada_with("name", json!("Ada"))];
+    let counts = |route: &str| {
+        tokens.each_ref().map(|token| mirrored(&site.call(token, route, &key, "{}")).0)
+    };
+    assert_eq!([counts(SAY), counts(&session)], [[1, 2, 1], [3, 4, 3]]);
+    assert_refused(&site.call(&tokens[0], SAY, &key, "{ }"), 422, "idempotency_key_reused");
+
+    let module = site.file.path().with_file_name("closed.wasm");
+    let closed = MIRROR.replace("0.1.0", "0.2.0").replace(":true", ":false");
+    fs::write(&module, wat::parse_str(closed).unwrap()).unwrap();
+    let mut tool = Command::new(binary("raft-kv-plugin"));
+    tool.args([
+        "deploy",
+        "--keyspace",
+        "default",
+        "--allow-breaking",
+        "--no-canary",
+        "--endpoints",
+    ]);
+    let output = tool.arg(site.node.endpoint()).arg(module).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    site.wait_for_status(&tokens[0], 403);
+    assert_eq!(counts(SAY), [1, 2, 1]);
+    assert_refused(&site.call(&token("eve", 600), SAY, &key, "{}"), 403, "for end users");
+}
+
+#[test]
+fn each_end_user_has_a_rate_that_new_tokens_do_not_reset() {
+    let site = Site::start(WebFile::open_to("default", "rate = 1"));
+    let mut answers = (600..700).map(|seconds| site.call(&token("ada", seconds), COUNT, &[], ""));
+    let refused = answers.find(|answer| answer.status != 200).unwrap();
+    assert_refused(&refused, 429, "this end user");
+    assert_eq!(refused.header("retry-after"), Some("1"));
+    assert_eq!(site.call(&token("bob", 600), COUNT, &[], "").status, 200);
+}
+
+fn subscribe(site: &Site, token: &str) -> RawConnection {
+    let body = r#"{"queries":[{"id":"1","key":"hall","method":"count"}]}"#;
+    let request = format!(
+        "POST /live HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer {token}\r\n\
+         content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let mut http = site.node.raw_http();
+    http.send(request.as_bytes()).unwrap();
+    http
+}
+
+#[test]
+fn a_stream_counts_for_its_user_and_ends_when_its_key_is_removed() {
+    let site = Site::start(WebFile::open_to("default", "streams = 2\nrate = 1000"));
+    let (ada, mut streams) = (token("ada", 600), Vec::new());
+    wait_for("the limit", PATIENCE, || {
+        streams.push(subscribe(&site, &ada));
+        site.call(&ada, COUNT, &[], "").text().contains("2 requests and streams").then_some(())
+    });
+    site.edit("s3cr3t", "rotated");
+    site.wait_for_status(&ada, 401);
+    assert_eq!(site.send(SAY, &[], b"").status, 200);
+    let mut answers = streams.iter_mut().map(|stream| stream.receive().unwrap());
+    let text = answers.find(|answer| answer.status == 200).unwrap().text();
+    assert!(text.contains("event: end") && text.contains("signature"), "{text}");
+    assert!(!text.contains("\"result\":1"), "{text}");
+}
