@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks the package in a copy below WORK, so that nothing is left in the tree.
 #
-# Usage: check.sh lint WORK            runs ESLint and the type checker
+# Usage: check.sh lint WORK            runs ESLint and the type checker, and compares bundle/ with a new build
 #        check.sh test WORK PROGRAMS   tests the packed package against the nodes in the folder PROGRAMS
 #
 # The test builds plugins/seats, unless PROGRAMS has a seats.wasm.
@@ -22,12 +22,17 @@ export npm_config_audit=false npm_config_fund=false npm_config_update_notifier=f
 rm -rf "$work"
 mkdir -p "$work/package"
 cd "$work/package"
-cp -R "$here"/{src,test,README.md,package.json,package-lock.json,tsconfig.json,eslint.config.js,../../LICENSE} .
+cp -R "$here"/{src,test,README.md,package.json,package-lock.json,tsconfig*.json,bundle.js,eslint.config.js,../../LICENSE} .
 npm ci --ignore-scripts
 
 if [[ $1 == lint ]]; then
     node_modules/.bin/tsc --noEmit
     node_modules/.bin/eslint --max-warnings 0
+    node bundle.js
+    diff --brief bundle "$here/bundle" || {
+        echo "run \`npm ci && npm run bundle\` in client/typescript, and commit the result" >&2
+        exit 1
+    }
     exit
 fi
 
@@ -43,9 +48,12 @@ seats=$programs/seats.wasm
     seats=$here/../../plugins/seats/target/raft-kv-plugin-seats.wasm
 }
 cp "$seats" seats.wasm
+cp "$("$here/../tests/board/build.sh" "$(dirname "$work")" "$programs")" board.wasm
 cp "$here/../../plugins/dist/queue-0.1.2.wasm" .
-cp "$here"/../../proto/interface/tests/stubs/{awkward.ts,samples.json} test/typed.ts .
+cp "$here"/../../proto/interface/tests/stubs/{awkward.ts,samples.json} test/{typed,page}.ts .
 "$programs/raft-kv-plugin" generate seats.wasm --lang typescript --out seats.ts
 ../package/node_modules/.bin/tsc --strict --noUnusedLocals --skipLibCheck --module nodenext --lib es2023 \
-    --typeRoots ../package/node_modules/@types typed.ts
+    --typeRoots ../package/node_modules/@types typed.ts page.ts
+../package/node_modules/.bin/tsc --strict --noEmit --skipDefaultLibCheck --module preserve --target es2023 \
+    --customConditions browser --typeRoots none page.ts
 PROGRAMS=$programs node --test --test-concurrency 1 --test-timeout 180000 --test-reporter spec test/*.test.js

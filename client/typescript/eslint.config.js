@@ -4,7 +4,7 @@ import globals from "globals";
 import ts from "typescript-eslint";
 
 export default defineConfig(
-  { ignores: ["dist"] },
+  { ignores: ["bundle", "dist"] },
   js.configs.recommended,
   { languageOptions: { globals: globals.nodeBuiltin } },
   {

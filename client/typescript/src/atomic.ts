@@ -1,7 +1,8 @@
 /** Atomic batches and their JSON. */
 
 import { stringify } from "lossless-json";
-import { type Bytes, bytes, checkFields, field, json, percent, type Row, signed, ttl, unsigned } from "./encoding.js";
+import { checkFields } from "./checks.js";
+import { type Bytes, bytes, field, json, percent, type Row, signed, ttl, unsigned } from "./encoding.js";
 import { invalid } from "./errors.js";
 import { decoded, type Request } from "./transport.js";
 

@@ -1,24 +1,15 @@
 import { type AtomicBatch, type AtomicOutcome, atomicRequest, type Operation } from "./atomic.js";
-import {
-  type Bytes,
-  bytes,
-  checkOptions,
-  field,
-  flag,
-  json,
-  percent,
-  type Row,
-  signed,
-  ttl,
-  unsigned,
-  whole,
-} from "./encoding.js";
-import { badResponse, hasCode, invalid } from "./errors.js";
+import { checkOptions, flag, keyspacePath, whole } from "./checks.js";
+import { type Bytes, bytes, field, json, percent, type Row, signed, ttl, unsigned } from "./encoding.js";
+import { badResponse, hasCode } from "./errors.js";
+import type { AnyMethods } from "./handle.js";
 import { acquire, type Lock, type LockOptions } from "./lock.js";
-import { type AnyMethods, Objects } from "./objects.js";
+import { Objects } from "./objects.js";
 import { keyHeader, pluginRequest, waiting } from "./plugin.js";
 import { Queue } from "./queue.js";
-import { type CallOptions, type Channel, type ClientOptions, decoded, Transport } from "./transport.js";
+import type { CallOptions, ReadOptions } from "./retry.js";
+import type { Token } from "./token.js";
+import { type Channel, type ClientOptions, decoded, Transport } from "./transport.js";
 import {
   type KeyEvent,
   type Keys,
@@ -29,6 +20,7 @@ import {
   watchKeys,
   watchTopics,
 } from "./watch.js";
+import { Workflows } from "./workflows.js";
 
 export interface Entry {
   value: Buffer;
@@ -41,11 +33,6 @@ export interface Pair {
   key: Buffer;
   value: Buffer;
   version: bigint;
-}
-
-export interface ReadOptions extends CallOptions {
-  /** Lets any replica answer, possibly with an earlier state. */
-  stale?: boolean;
 }
 
 /** A write takes at most one of these. */
@@ -81,30 +68,33 @@ export class Client implements Disposable {
   #pathPrefix = "";
 
   /** `endpoints` are `host:port` or URLs, in an array or separated by commas. */
-  constructor(endpoints: string | readonly string[], options?: ClientOptions);
+  constructor(endpoints: string | readonly string[], options?: ClientOptions<Token>);
   /** @internal */
   constructor(shared: Transport);
-  constructor(endpoints: string | readonly string[] | Transport, options: ClientOptions = {}) {
+  constructor(endpoints: string | readonly string[] | Transport, options: ClientOptions<Token> = {}) {
     this.#transport = endpoints instanceof Transport ? endpoints : new Transport(endpoints, options);
     this.#channel = {
       closed: this.#transport.life.signal,
       send: (request, call) => this.#transport.send({ ...request, path: this.#pathPrefix + request.path }, call),
+      subscribe: (subscriber) => this.#transport.live.subscribe(this.#pathPrefix, subscriber),
     };
   }
 
   /** A client of another keyspace, over the same connections. */
   keyspace(name: string): Client {
-    if (typeof name !== "string" || !/^[a-z0-9][a-z0-9_-]{0,47}$/.test(name)) {
-      throw invalid("a keyspace's name has 1 to 48 of a-z, 0-9, - and _, and begins with a letter or a digit");
-    }
     const client = new Client(this.#transport);
-    client.#pathPrefix = `/ks/${name}`;
+    client.#pathPrefix = keyspacePath(name);
     return client;
   }
 
   /** The objects of a keyspace, by default of this client's. A generated stub supplies `M` and `E`. */
   objects<M = AnyMethods, E = unknown>(keyspace?: string): Objects<M, E> {
     return new Objects((keyspace === undefined ? this : this.keyspace(keyspace)).#channel);
+  }
+
+  /** The runs of a keyspace's workflows, by default of this client's. */
+  workflows(keyspace?: string): Workflows {
+    return new Workflows((keyspace === undefined ? this : this.keyspace(keyspace)).#channel);
   }
 
   /** Returns `undefined` if the key does not exist. */
@@ -242,7 +232,7 @@ export class Client implements Disposable {
     return acquire(this.#channel, name, options);
   }
 
-  /** Ends the calls, watches and lock renewals of all keyspaces that share these connections. */
+  /** Ends the calls, watches, subscriptions and lock renewals of all keyspaces that share these connections. */
   close(): void {
     this.#transport.close();
   }

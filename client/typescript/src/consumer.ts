@@ -8,12 +8,12 @@
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
-import { checkFields, checkOptions, whole } from "./encoding.js";
+import { checkFields, checkOptions, whole } from "./checks.js";
 import { hasCode, invalid, OutcomeUnknownError, UnavailableError } from "./errors.js";
 import { MAX_HIDDEN_MS, MAX_RECEIVED, type Message, spreadMs } from "./message.js";
 import type { Queue } from "./queue.js";
+import type { CallOptions } from "./retry.js";
 import { Scope } from "./scope.js";
-import type { CallOptions } from "./transport.js";
 
 const MAX_CONCURRENCY = 256;
 /** A share of the visibility timeout. */

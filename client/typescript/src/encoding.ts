@@ -1,6 +1,7 @@
-/** Checks of arguments, and their forms on the wire. */
+/** Bytes and numbers, and their forms on the wire. */
 
 import { types } from "node:util";
+import { wellFormed, whole } from "./checks.js";
 import { invalid } from "./errors.js";
 
 /** Any bytes. A string stands for its UTF-8. */
@@ -10,8 +11,7 @@ export type Bytes = string | Uint8Array;
 export function bytes(name: string, value: unknown): Buffer {
   if (types.isUint8Array(value)) return Buffer.from(value);
   if (typeof value !== "string") throw invalid(`${name} must be a string or a Uint8Array`);
-  if (/\p{Surrogate}/u.test(value)) throw invalid(`${name} has a lone surrogate, which UTF-8 cannot encode`);
-  return Buffer.from(value);
+  return Buffer.from(wellFormed(name, value));
 }
 
 export function percent(name: string, value: unknown): string {
@@ -19,11 +19,6 @@ export function percent(name: string, value: unknown): string {
   return bytes(name, value)
     .toString("latin1")
     .replace(/[^\w.~-]/g, escape);
-}
-
-export function whole(name: string, value: number, least: number, most = Number.MAX_SAFE_INTEGER): number {
-  if (Number.isInteger(value) && value >= least && value <= most) return value;
-  throw invalid(`${name} must be a whole number from ${least} to ${most}`);
 }
 
 export function signed(name: string, value: bigint | number): bigint {
@@ -37,24 +32,8 @@ export function unsigned(name: string, value: unknown): bigint {
   throw invalid(`${name} must be an unsigned 64-bit bigint`);
 }
 
-export function flag(name: string, value: unknown): true | undefined {
-  if (value !== undefined && typeof value !== "boolean") throw invalid(`${name} must be a boolean`);
-  return value || undefined;
-}
-
 export function ttl(ms: number | undefined): string | undefined {
   return ms === undefined ? undefined : `${whole("ttlMs", ms, 1)}ms`;
-}
-
-/** Refuses unknown fields: a misspelt condition would otherwise make a write unconditional. */
-export function checkFields(name: string, value: unknown, known: string[]): void {
-  if (typeof value !== "object" || value === null) throw invalid(`${name} must be an object with: ${known.join(", ")}`);
-  const unknown = Object.keys(value).find((field) => !known.includes(field));
-  if (unknown !== undefined) throw invalid(`unknown field ${unknown} in ${name}; the fields are ${known.join(", ")}`);
-}
-
-export function checkOptions(options: unknown, ...known: string[]): void {
-  checkFields("options", options, [...known, "signal", "timeoutMs"]);
 }
 
 /** An object in a node's JSON, with bytes as text or in base64. */

@@ -1,6 +1,6 @@
 export type { AtomicBatch, AtomicOutcome, Compare, Operation, OperationResult } from "./atomic.js";
 export { Client } from "./client.js";
-export type { Condition, Entry, Pair, PutOptions, ReadOptions, ScanOptions, WaitOptions } from "./client.js";
+export type { Condition, Entry, Pair, PutOptions, ScanOptions, WaitOptions } from "./client.js";
 export type { ConsumeOptions, Consumer, Handler } from "./consumer.js";
 export type { Bytes } from "./encoding.js";
 export {
@@ -16,10 +16,10 @@ export {
   UnavailableError,
   VersionMismatchError,
 } from "./errors.js";
+export type { AnyMethods, LiveQueries } from "./handle.js";
 export type { Lock, LockOptions } from "./lock.js";
 export type { DelayOptions, Message } from "./message.js";
 export type {
-  AnyMethods,
   KeysOptions,
   ObjectEvent,
   Objects,
@@ -29,6 +29,10 @@ export type {
   ShowOptions,
 } from "./objects.js";
 export type { DeadLetter, DeadLetterOptions, Queue, QueueStatus, ReceiveOptions } from "./queue.js";
+export type { CallOptions, ReadOptions } from "./retry.js";
 export type { Shape, Shapes } from "./shapes.js";
-export type { CallOptions, ClientOptions } from "./transport.js";
+export type { OnError, OnResult } from "./subscriber.js";
+export type { Token } from "./token.js";
+export type { ClientOptions } from "./transport.js";
 export type { KeyEvent, Keys, TopicEvent, Topics, Watch, WatchOptions } from "./watch.js";
+export type { Run, RunOptions, RunsOptions, RunStatus, RunSummary, Step, Workflows } from "./workflows.js";

@@ -5,11 +5,9 @@
  * `lossless-json` does not serve here: it drops a member named `__proto__`.
  */
 
-import { randomUUID } from "node:crypto";
-import { types } from "node:util";
 import { invalid } from "./errors.js";
 
-const MARK = randomUUID();
+const MARK = crypto.getRandomValues(new Uint32Array(4)).join("-");
 const MARKED = new RegExp(`"${MARK}([^"]*)"`, "g");
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 
@@ -37,9 +35,11 @@ function replace(this: Record<string, unknown>, name: string, value: unknown): u
   // `value` has already been through `toJSON`.
   const given = this[name];
   if (typeof given === "bigint") return `${MARK}${given}`;
-  if (types.isUint8Array(given) || types.isSet(given)) return [...given];
-  if (types.isMap(given)) return Object.fromEntries(given as Map<string, unknown>);
-  if (types.isDate(given) && value === null) throw new Error(`${name} is an invalid date`);
+  // Unlike `instanceof`, this knows the values of another frame or context.
+  const kind = typeof given === "object" && Object.prototype.toString.call(given).slice(8, -1);
+  if (kind === "Uint8Array" || kind === "Set") return [...(given as Iterable<unknown>)];
+  if (kind === "Map") return Object.fromEntries(given as Map<string, unknown>);
+  if (kind === "Date" && value === null) throw new Error(`${name} is an invalid date`);
   if (typeof value === "function" || typeof value === "symbol") throw new Error(`${name} is a ${typeof value}`);
   if (typeof value !== "number") return value;
   if (!Number.isFinite(value)) throw new Error(`${name} is ${value}`);

@@ -7,7 +7,8 @@
  */
 
 import { parse, stringify } from "lossless-json";
-import { bytes, checkOptions, whole } from "./encoding.js";
+import { checkOptions, whole } from "./checks.js";
+import { bytes } from "./encoding.js";
 import {
   hasCode,
   invalid,
@@ -18,8 +19,9 @@ import {
   UnavailableError,
 } from "./errors.js";
 import { pluginRequest, waiting } from "./plugin.js";
+import type { CallOptions } from "./retry.js";
 import { backoffMs, Scope } from "./scope.js";
-import type { CallOptions, Channel } from "./transport.js";
+import type { Channel } from "./transport.js";
 
 /** Shares of the TTL. A shard's time may run a tenth fast, and a tenth is left for the holder to stop. */
 const RENEWED_AFTER = 1 / 3;

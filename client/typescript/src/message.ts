@@ -5,9 +5,9 @@
  * in the cluster.
  */
 
-import { checkOptions, whole } from "./encoding.js";
+import { checkOptions, whole } from "./checks.js";
 import { MessageLostError, PluginError, RaftKVError } from "./errors.js";
-import type { CallOptions } from "./transport.js";
+import type { CallOptions } from "./retry.js";
 
 /** The plugin's limits, and its codes for a message that is gone or was delivered again. */
 export const MAX_HIDDEN_MS = 7 * 86_400_000;

@@ -1,21 +1,15 @@
-/**
- * Objects: calls of their methods, their keys, their state and their events.
- *
- * Invariant: a handle has no property of its own, and options never share an object with arguments.
- * So a plugin may use any name for either.
- */
+/** Objects as an operator's user sees them: with their keys, their state and their events. */
 
-import type { ReadOptions } from "./client.js";
-import { checkFields, checkOptions, flag, json, percent, whole } from "./encoding.js";
-import { invalid, ObjectError, RaftKVError } from "./errors.js";
-import { parseExact, stringifyExact } from "./json.js";
+import { checkFields, checkOptions, objectKey, typeName, whole } from "./checks.js";
+import { json, percent } from "./encoding.js";
+import { ObjectError, RaftKVError } from "./errors.js";
+import { type AnyMethods, Handles, type Link } from "./handle.js";
+import { parseExact } from "./json.js";
 import { keyHeader } from "./plugin.js";
-import { memberOf, NO_SHAPES, type Shapes, withFloats } from "./shapes.js";
-import { type CallOptions, type Channel, decoded } from "./transport.js";
+import type { CallOptions } from "./retry.js";
+import { NO_SHAPES, type Shapes, withFloats } from "./shapes.js";
+import { type Channel, decoded } from "./transport.js";
 import { type TopicEvent, Watch, type WatchOptions, watchTopics } from "./watch.js";
-
-/** The methods of an object without a generated stub. */
-export type AnyMethods = Record<string, (args?: object, options?: ReadOptions) => Promise<unknown>>;
 
 export interface KeysOptions extends CallOptions {
   /** 1 to 10,000 keys; 1,000 by default. */
@@ -46,28 +40,42 @@ export interface ObjectEvent<E> {
 
 export type ObjectWatchOptions = Omit<WatchOptions, "keysOnly" | "yieldProgress">;
 
-const NAME = /^[\p{Alphabetic}\p{N}_]+$/u;
-
 const readJson = decoded((body) => parseExact(body.toString()));
 
+function linkOf(channel: Channel): Link {
+  return {
+    subscribe: channel.subscribe,
+    call: ({ key, method, args }, options) => {
+      const path = `/objects/-/${percent("method", method)}`;
+      const request = { method: "POST", path, headers: keyHeader(key), query: { stale: options.stale || undefined } };
+      // Only the node knows whether the method writes.
+      return channel.send({ ...request, body: Buffer.from(args), isWrite: true, read: readJson }, options);
+    },
+  };
+}
+
 /** The objects of a keyspace, with the methods `M` and the events `E`. Iterating yields their keys. */
-export class Objects<M = AnyMethods, E = unknown> implements AsyncIterable<string> {
+export class Objects<M = AnyMethods, E = unknown> extends Handles<M> implements AsyncIterable<string> {
   readonly #channel: Channel;
   readonly #shapes: Shapes;
-  /** Percent-encoded; none for the main type. */
+  /** None for the main type. */
   readonly #type: string | undefined;
 
   /** @internal */
   constructor(channel: Channel, shapes = NO_SHAPES, type?: string) {
+    super(linkOf(channel), shapes, type);
     this.#channel = channel;
     this.#shapes = shapes;
     this.#type = type;
   }
 
+  get #encodedType(): string | undefined {
+    return this.#type && percent("type", this.#type);
+  }
+
   /** The objects of another of the plugin's types. */
   ofType<Methods = AnyMethods, Events = unknown>(name: string): Objects<Methods, Events> {
-    if (typeof name !== "string" || !NAME.test(name)) throw invalid("type must be a name of letters, digits and _");
-    return new Objects(this.#channel, NO_SHAPES, percent("type", name));
+    return new Objects(this.#channel, NO_SHAPES, typeName(name));
   }
 
   /** A view with the types of a generated stub, in which a float is a `number` at any size. */
@@ -75,45 +83,10 @@ export class Objects<M = AnyMethods, E = unknown> implements AsyncIterable<strin
     return new Objects(this.#channel, shapes, this.#type);
   }
 
-  /** A handle of one object, which need not exist: `at(key).method({ name: value }, options)`. */
-  at(key: string): M {
-    checked(key);
-    const handle = (isAwaited: boolean): object => {
-      const get = (_: object, method: string | symbol) => {
-        if (method === Symbol.toPrimitive) return () => key;
-        if (typeof method === "symbol" || (isAwaited && method === "then")) return undefined;
-        return (args?: object | string, options?: ReadOptions) => {
-          // `await` and `JSON.stringify` make these two calls, with values that no method takes.
-          if (method === "then" && typeof args === "function") return (args as (it: object) => void)(handle(true));
-          if (method === "toJSON" && typeof args === "string") return key;
-          return this.call(key, method, args as object, options);
-        };
-      };
-      return new Proxy({}, { get });
-    };
-    return handle(false) as M;
-  }
-
-  /** Calls a method by name. A refusal rejects with an `ObjectError`. */
-  async call(key: string, method: string, args: object = {}, options: ReadOptions = {}): Promise<unknown> {
-    checkOptions(options, "stale");
-    if (typeof method !== "string" || !method.split(".").every((part, at) => at < 2 && NAME.test(part))) {
-      throw invalid("method must be a name of letters, digits and _, or Type.name");
-    }
-    const body = typeof args === "object" ? stringifyExact(args) : "";
-    if (!body.startsWith("{")) throw invalid(`${method} takes an object with its arguments by name`);
-    const path = `/objects/-/${this.#type ? `${this.#type}.` : ""}${percent("method", method)}`;
-    const request = { path, headers: keyHeader(checked(key)), query: { stale: flag("stale", options.stale) } };
-    // Only the node knows whether the method writes.
-    const call = { ...request, method: "POST", body: Buffer.from(body), isWrite: true, read: readJson };
-    const { results, definitions } = this.#shapes;
-    return withFloats(await this.#channel.send(call, options), memberOf(results, method), definitions);
-  }
-
   /** The keys with a prefix, in order. The timeout applies to each page. */
   async *keys(prefix = "", options: KeysOptions = {}): AsyncGenerator<string, void> {
     checkOptions(options, "pageSize");
-    const query = { type: this.#type, limit: whole("pageSize", options.pageSize ?? 1000, 1, 10_000) };
+    const query = { type: this.#encodedType, limit: whole("pageSize", options.pageSize ?? 1000, 1, 10_000) };
     const headers: Record<string, string> = { "raftkv-prefix": percent("prefix", prefix) };
     const request = { method: "GET", path: "/objects", query, headers };
     const read = decoded((body) => {
@@ -133,11 +106,11 @@ export class Objects<M = AnyMethods, E = unknown> implements AsyncIterable<strin
     checkOptions(options, "table", "cursor", "limit");
     const { table, cursor, limit } = options;
     const query = {
-      type: this.#type,
+      type: this.#encodedType,
       table: table === undefined ? undefined : percent("table", table),
       limit: limit === undefined ? undefined : whole("limit", limit, 1, 10_000),
     };
-    const headers = { ...keyHeader(checked(key)), "raftkv-cursor": percent("cursor", cursor ?? "") };
+    const headers = { ...keyHeader(objectKey(key)), "raftkv-cursor": percent("cursor", cursor ?? "") };
     const request = { method: "GET", path: "/objects/-", headers, query, read: readJson };
     try {
       return (await this.#channel.send(request, options)) as ObjectState;
@@ -154,8 +127,11 @@ export class Objects<M = AnyMethods, E = unknown> implements AsyncIterable<strin
   ): Promise<ObjectWatch<E>> {
     checkOptions(options, "token", "progressMs");
     if (typeof which !== "string") checkFields("the selector", which, ["prefix"]);
-    const topics = typeof which === "string" ? { topic: checked(which), routingKey: which } : which;
-    return new ObjectWatch(await Watch.open(this.#channel, watchTopics(topics, this.#type), options), this.#shapes);
+    const topics = typeof which === "string" ? { topic: objectKey(which), routingKey: which } : which;
+    return new ObjectWatch(
+      await Watch.open(this.#channel, watchTopics(topics, this.#encodedType), options),
+      this.#shapes,
+    );
   }
 
   [Symbol.asyncIterator](): AsyncGenerator<string, void> {
@@ -225,9 +201,4 @@ function dataOf({ data }: TopicEvent): unknown {
   } catch {
     throw new RaftKVError("other_plugin", "the event is not that of an object");
   }
-}
-
-function checked(key: unknown): string {
-  if (typeof key !== "string" || key === "") throw invalid("an object's key must be a string that is not empty");
-  return key;
 }

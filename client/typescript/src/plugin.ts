@@ -1,6 +1,7 @@
 /** Requests for any plugin. */
 
-import { type Bytes, bytes, percent, unsigned, whole } from "./encoding.js";
+import { whole } from "./checks.js";
+import { type Bytes, bytes, percent, unsigned } from "./encoding.js";
 import { invalid } from "./errors.js";
 import { decoded, type Request } from "./transport.js";
 

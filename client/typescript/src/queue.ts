@@ -1,7 +1,8 @@
 /** Queues, on a keyspace that runs the plugin `queue`. */
 
+import { checkOptions, whole } from "./checks.js";
 import { type ConsumeOptions, Consumer, type Handler, settingsOf } from "./consumer.js";
-import { bytes, checkOptions, unsigned, whole } from "./encoding.js";
+import { bytes, unsigned } from "./encoding.js";
 import { hasCode, invalid, PluginError, RaftKVError } from "./errors.js";
 import { parseExact, stringifyExact } from "./json.js";
 import {
@@ -14,8 +15,9 @@ import {
   spreadMs,
 } from "./message.js";
 import { pluginRequest, waiting } from "./plugin.js";
+import type { CallOptions } from "./retry.js";
 import { Scope } from "./scope.js";
-import type { CallOptions, Channel } from "./transport.js";
+import type { Channel } from "./transport.js";
 
 const UNKNOWN_REQUEST = 1_000_001;
 /** Bounds the time for which a hung node delays a waiter. */

@@ -1,6 +1,5 @@
 /** Cancellation and pauses. */
 
-import { setTimeout as sleep } from "node:timers/promises";
 import { invalid } from "./errors.js";
 
 /** One listener on a signal serves all its scopes, because Node.js warns beyond ten. */
@@ -18,7 +17,7 @@ function childrenOf(signal: AbortSignal): Set<Scope> {
 /** Aborts with its parents or at a time. Unlike `AbortSignal.any`, it can leave a long-lived parent. */
 export class Scope extends AbortController {
   readonly #parents: AbortSignal[];
-  #timer: NodeJS.Timeout | undefined;
+  #timer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(...parents: (AbortSignal | undefined)[]) {
     super();
@@ -56,10 +55,12 @@ export class Scope extends AbortController {
   }
 
   async pause(ms: number): Promise<void> {
-    await sleep(Math.max(ms, 0), undefined, { signal: this.signal }).catch(() => this.signal.throwIfAborted());
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    const over = new Promise((resolve) => (timer = setTimeout(resolve, Math.max(ms, 0))));
+    await this.race(over).finally(() => clearTimeout(timer));
   }
 }
 
-export function backoffMs(failures: number): number {
-  return Math.min(20 * 2 ** failures, 500) * (0.5 + Math.random() / 2);
+export function backoffMs(failures: number, mostMs = 500): number {
+  return Math.min(20 * 2 ** failures, mostMs) * (0.5 + Math.random() / 2);
 }

@@ -12,7 +12,7 @@ import {
   createSecureContext,
   type DetailedPeerCertificate,
 } from "node:tls";
-import { checkFields } from "./encoding.js";
+import { checkFields } from "./checks.js";
 import { invalid } from "./errors.js";
 import type { ClientOptions } from "./transport.js";
 

@@ -11,50 +11,44 @@
 import { randomUUID } from "node:crypto";
 import * as http from "node:http";
 import * as https from "node:https";
-import { checkFields, whole } from "./encoding.js";
+import { checkFields, parseEndpoints, whole } from "./checks.js";
+import { badResponse, errorOf, hasCode, InvalidArgumentError, RaftKVError, UnavailableError } from "./errors.js";
+import type { Link } from "./handle.js";
+import { Live, type LiveOptions, type Stream } from "./live.js";
 import {
-  badResponse,
-  errorOf,
-  hasCode,
-  invalid,
-  InvalidArgumentError,
-  OutcomeUnknownError,
-  RaftKVError,
-  UnavailableError,
-} from "./errors.js";
+  AMBIGUOUS,
+  ANSWERS_OF_STATE_MACHINE,
+  type CallOptions,
+  FIRST_PATIENCE_MS,
+  gaveUp,
+  leave,
+  MAX_ANSWER_BYTES,
+  MAX_TIMEOUT_MS,
+  outcomeUnknown,
+  retryAfterMs,
+  silence,
+  SLOWEST_BYTES_PER_MS,
+} from "./retry.js";
 import { backoffMs, Scope } from "./scope.js";
 import { Sessions } from "./sessions.js";
 import { parseTls } from "./tls.js";
+import { Credentials, type Token } from "./token.js";
 
-/** Holds a full page of a scan in which JSON escapes every byte. */
-export const MAX_ANSWER_BYTES = 256 << 20;
-/** Below the 30 minutes for which a node remembers a write. */
-const MAX_TIMEOUT_MS = 25 * 60_000;
-const FIRST_PATIENCE_MS = 2000;
 /** Buffers hide the progress of an upload. A larger body gets time for the slowest rate, while the node answers probes. */
 const UPLOAD_BYTES = 64 << 10;
-const SLOWEST_BYTES_PER_MS = 16;
 const NO_SESSIONS = 'the query parameter "once" is unknown';
 const PROBE: Request<unknown> = { method: "GET", path: "/healthz", read: (response) => readBody(response) };
 const POOLED_CONNECTIONS = 64;
 /** Below the node's idle timeout of 75 s. */
 const IDLE_MS = 30_000;
-const AMBIGUOUS = ["outcome_unknown", "internal", "bad_response", "timeout", "connection_failed"];
-const ANSWERS_OF_STATE_MACHINE = ["plugin_error", "object_error", "version_mismatch", "answer_not_kept"];
 
-export interface ClientOptions {
+export interface ClientOptions<T extends Token = string> extends LiveOptions {
   /** For a call with all its retries; 10,000 by default. */
   timeoutMs?: number;
-  /** A user's bearer token. */
-  token?: string;
+  /** A user's bearer token, or a function that gives one. */
+  token?: T;
   /** The contents of PEM files. */
   tls?: { ca?: string | Buffer; cert?: string | Buffer; key?: string | Buffer };
-}
-
-export interface CallOptions {
-  signal?: AbortSignal;
-  /** Replaces the client's timeout. */
-  timeoutMs?: number;
 }
 
 export interface Request<T> {
@@ -80,6 +74,7 @@ export interface Request<T> {
 /** The transport as seen from one keyspace. */
 export interface Channel {
   send<T>(request: Request<T>, options: CallOptions): Promise<T>;
+  subscribe: Link["subscribe"];
   closed: AbortSignal;
 }
 
@@ -94,24 +89,23 @@ interface Attempt {
 
 export class Transport {
   readonly life = new Scope();
+  readonly live: Live;
   readonly #endpoints: [URL, ...URL[]];
   readonly #timeoutMs: number;
-  readonly #credentials: Record<string, string> = {};
+  readonly #credentials: Credentials;
   readonly #pooled: http.Agent;
   readonly #dedicated: http.Agent;
   readonly #sessions = new Sessions();
   /** Whether the node that answered last offers sessions. */
   #hasSessions: boolean | undefined;
 
-  constructor(endpoints: string | readonly string[], options: ClientOptions) {
-    checkFields("options", options, ["timeoutMs", "token", "tls"]);
+  constructor(endpoints: string | readonly string[], options: ClientOptions<Token>) {
+    checkFields("options", options, ["timeoutMs", "token", "tls", "onConnection"]);
     const { timeoutMs = 10_000, token, tls } = options;
     this.#endpoints = parseEndpoints(endpoints, tls !== undefined);
     this.#timeoutMs = whole("timeoutMs", timeoutMs, 1, MAX_TIMEOUT_MS);
-    if (token !== undefined) {
-      if (typeof token !== "string" || !/^[!-~]+$/.test(token.trim())) throw invalid("token must be one word of ASCII");
-      this.#credentials.authorization = `Bearer ${token.trim()}`;
-    }
+    this.#credentials = new Credentials(token, this.life);
+    this.live = new Live((...request) => this.#stream(...request), this.life.signal, options);
     const { Agent } = this.#endpoints[0].protocol === "https:" ? https : http;
     const settings = { keepAlive: true, timeout: IDLE_MS, ...(tls !== undefined && parseTls(tls)) };
     this.#pooled = new Agent({ ...settings, maxSockets: POOLED_CONNECTIONS });
@@ -126,16 +120,15 @@ export class Transport {
 
   async send<T>(request: Request<T>, { signal, timeoutMs = this.#timeoutMs }: CallOptions): Promise<T> {
     let patienceMs = Math.min(FIRST_PATIENCE_MS, whole("timeoutMs", timeoutMs, 1, MAX_TIMEOUT_MS) / 3);
-    const headers = { ...request.headers, ...this.#credentials };
+    const headers = { ...request.headers };
     if (request.isWrite) headers["idempotency-key"] = randomUUID();
     const waitEnd = performance.now() + (request.waitMs ?? 0);
     const untrusted = new Set<URL>();
     let last = { code: "timeout", message: "no answer" };
     let mayBeApplied = false;
+    let isRenewed = false;
     const call = new Scope(this.life.signal, signal);
-    call.abortAfter(timeoutMs + (request.waitMs ?? 0), () => {
-      return new UnavailableError(last.code, `no node served the call within ${timeoutMs} ms: ${last.message}`);
-    });
+    call.abortAfter(timeoutMs + (request.waitMs ?? 0), () => gaveUp(timeoutMs, last));
     const key = request.key ?? headers["raftkv-key"] ?? "";
     const ticket = request.isWrite ? this.#sessions.ticket(key, request.lane) : undefined;
     // At once, because the caller may begin its next write before this one rejects.
@@ -145,6 +138,8 @@ export class Transport {
       let once: string | undefined;
       for (let failures = 0; ; failures++) {
         call.signal.throwIfAborted();
+        const credentials = this.#credentials.current ?? (await this.#credentials.ask(call));
+        Object.assign(headers, credentials);
         const [endpoint] = this.#endpoints;
         const waitMs = Math.max(1, Math.floor(waitEnd - performance.now()));
         const query = { ...request.query, wait: request.waitMs === undefined ? undefined : `${waitMs}ms` };
@@ -164,6 +159,10 @@ export class Transport {
         } catch (error) {
           mayBeApplied ||= attempt.phase === "sent" && (call.signal.aborted || hasCode(error, ...AMBIGUOUS));
           call.signal.throwIfAborted();
+          if (this.#credentials.discards(credentials, error) && !isRenewed) {
+            isRenewed = true;
+            continue;
+          }
           if (error instanceof InvalidArgumentError && error.message.includes(NO_SESSIONS)) this.#hasSessions = false;
           else if (!(error instanceof UnavailableError)) throw error;
           last = { code: error.code, message: `${endpoint.host}: ${error.message}` };
@@ -173,22 +172,26 @@ export class Transport {
         }
         if (last.code === "timeout") patienceMs *= 2;
         if (last.code === "timeout" || last.code === "connection_failed") this.#closeIdle();
-        this.#leave(endpoint);
+        leave(this.#endpoints, endpoint);
         await call.pause(Math.max(backoffMs(failures), attempt.retryAfterMs));
       }
     } catch (cause) {
       if (!request.isWrite || !mayBeApplied || hasCode(cause, ...ANSWERS_OF_STATE_MACHINE)) throw cause;
       ticket?.end(false);
-      throw new OutcomeUnknownError("outcome_unknown", `the write may have taken effect (${String(cause)})`, { cause });
+      throw outcomeUnknown(cause);
     } finally {
       ticket?.end(true);
       call.detach();
     }
   }
 
-  /** Rotates the endpoints once, however many calls fail on the first. */
-  #leave(endpoint: URL): void {
-    if (this.#endpoints[0] === endpoint) this.#endpoints.push(...this.#endpoints.splice(0, 1));
+  #stream(path: string, body: string, signal: AbortSignal): Promise<Stream> {
+    const read: Request<Stream>["read"] = (response, leave) => {
+      const chunks = response.setEncoding("utf8")[Symbol.asyncIterator]() as AsyncIterator<string, undefined>;
+      return Promise.resolve({ read: async () => (await chunks.next()).value, close: () => response.destroy(), leave });
+    };
+    const headers = { "content-type": "application/json" };
+    return this.send({ method: "POST", path, headers, body: Buffer.from(body), isDedicated: true, read }, { signal });
   }
 
   /** A NAT or balancer that has dropped one connection has usually dropped the others too. */
@@ -201,7 +204,7 @@ export class Transport {
   /** Any answer passes. The next request takes the connection that brought it. */
   async #probe({ endpoint, patienceMs }: Attempt, signal: AbortSignal, isDedicated?: boolean): Promise<void> {
     const attempt: Attempt = { endpoint, patienceMs, phase: "connecting", retryAfterMs: 0 };
-    await this.#attempt({ ...PROBE, headers: this.#credentials, isDedicated }, attempt, signal).catch(
+    await this.#attempt({ ...PROBE, headers: this.#credentials.current, isDedicated }, attempt, signal).catch(
       (error: unknown) => {
         if (!attempt.answer) throw error;
       },
@@ -258,9 +261,8 @@ export class Transport {
       progress();
       outgoing.socket?.on("data", progress);
       const { statusCode = 0, headers } = response;
-      if (statusCode === 200) return await scope.race(request.read(response, () => this.#leave(endpoint)));
-      if (statusCode === 429)
-        attempt.retryAfterMs = Math.min(Number(headers["retry-after"]) * 1000, MAX_TIMEOUT_MS) || 0;
+      if (statusCode === 200) return await scope.race(request.read(response, () => leave(this.#endpoints, endpoint)));
+      if (statusCode === 429) attempt.retryAfterMs = retryAfterMs(headers["retry-after"]);
       throw errorOf(statusCode, String(await scope.race(readBody(response))));
     } catch (error) {
       outgoing.destroy();
@@ -270,10 +272,6 @@ export class Transport {
       scope.detach();
     }
   }
-}
-
-function silence(): RaftKVError {
-  return new UnavailableError("timeout", "no answer");
 }
 
 function hasSessions({ answer }: Attempt): boolean {
@@ -306,19 +304,4 @@ async function readBody(response: AsyncIterable<Buffer>): Promise<Buffer> {
     chunks.push(chunk);
   }
   return Buffer.concat(chunks);
-}
-
-function parseEndpoints(given: unknown, hasTls: boolean): [URL, ...URL[]] {
-  const list: unknown[] = typeof given === "string" ? given.split(",") : Array.isArray(given) ? given : [];
-  const texts = list.map((text) => (typeof text === "string" ? text.trim() : ""));
-  const scheme = hasTls || texts.some((text) => /^https:/i.test(text)) ? "https:" : "http:";
-  const [first, ...rest] = texts.map((text, index) => {
-    const full = text.includes("://") ? text : `${scheme}//${text}`;
-    const url = URL.canParse(full) ? new URL(full) : undefined;
-    if (url?.protocol === scheme && url.href === `${url.origin}/`) return url;
-    // The text is not quoted, because it may hold a password.
-    throw invalid(`endpoint ${index + 1} must be host:port or ${scheme}//host:port`);
-  });
-  if (!first) throw invalid("endpoints must name at least one node");
-  return [first, ...rest];
 }

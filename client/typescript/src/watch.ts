@@ -6,10 +6,12 @@
 
 import type { IncomingMessage } from "node:http";
 import { createParser, type EventSourceMessage } from "eventsource-parser";
-import { type Bytes, checkFields, checkOptions, field, flag, json, percent, type Row, whole } from "./encoding.js";
+import { checkFields, checkOptions, flag, whole } from "./checks.js";
+import { type Bytes, field, json, percent, type Row } from "./encoding.js";
 import { badResponse, errorOf, invalid, RaftKVError, UnavailableError } from "./errors.js";
+import { type CallOptions, MAX_ANSWER_BYTES } from "./retry.js";
 import { backoffMs, Scope } from "./scope.js";
-import { type CallOptions, type Channel, failureOf, MAX_ANSWER_BYTES, type Request } from "./transport.js";
+import { type Channel, failureOf, type Request } from "./transport.js";
 
 /** A node is given up after this many progress intervals without a byte. */
 const SILENT_INTERVALS = 3;

@@ -1,0 +1,144 @@
+/** The runs of workflows: listing, showing, awaiting and cancelling them. */
+
+import { checkOptions, flag, objectKey, typeName, whole } from "./checks.js";
+import { json, percent } from "./encoding.js";
+import { invalid, ObjectError, UnavailableError } from "./errors.js";
+import { parseExact } from "./json.js";
+import type { KeysOptions } from "./objects.js";
+import { keyHeader } from "./plugin.js";
+import type { CallOptions } from "./retry.js";
+import { type Channel, decoded } from "./transport.js";
+
+const POLL_MS = 30_000;
+
+export type RunStatus = "running" | "done" | "failed" | "cancelled";
+
+/** Times are milliseconds since 1970. */
+export interface RunSummary {
+  /** The type and key of the object that started it. */
+  type: string;
+  key: string;
+  name: string;
+  workflow: string;
+  status: RunStatus;
+  cancelling: boolean;
+  startedMs: number;
+  endedMs?: number;
+  error?: { name: string; message: string };
+}
+
+export interface Run<R = unknown> extends RunSummary {
+  arguments: unknown;
+  result?: R;
+  steps: Step[];
+}
+
+export interface Step {
+  kind: "call" | "http" | "sleep" | "signal" | "patch";
+  target: string;
+  method: string;
+  status: "waiting" | "done" | "refused" | "unknown" | "cancelled";
+  startedMs: number;
+  endedMs?: number;
+  dueMs?: number;
+  outcome?: unknown;
+}
+
+export interface RunOptions extends CallOptions {
+  /** The object's type, if several types have workflows. */
+  type?: string;
+}
+
+export interface RunsOptions extends RunOptions, KeysOptions {
+  /** Of the objects' keys. */
+  prefix?: string;
+  status?: RunStatus;
+}
+
+/** The runs of a keyspace. An object's key and the name that its method chose identify one. */
+export class Workflows {
+  readonly #channel: Channel;
+
+  /** @internal */
+  constructor(channel: Channel) {
+    this.#channel = channel;
+  }
+
+  /** The runs, without their steps. The timeout applies to each page. */
+  async *list(options: RunsOptions = {}): AsyncGenerator<RunSummary, void> {
+    checkOptions(options, "type", "prefix", "status", "pageSize");
+    const { prefix = "", status, pageSize = 1000 } = options;
+    const query = {
+      type: typeOf(options),
+      status: status === undefined ? undefined : percent("status", status),
+      limit: whole("pageSize", pageSize, 1, 10_000),
+    };
+    const headers: Record<string, string> = { "raftkv-prefix": percent("prefix", prefix) };
+    const read = decoded((body) => {
+      const { runs, cursor } = json<{ runs: RunSummary[]; cursor: string | null }>(body);
+      return { runs: runs.map(renamed), cursor };
+    });
+    for (;;) {
+      const page = await this.#channel.send({ method: "GET", path: "/workflows", query, headers, read }, options);
+      yield* page.runs;
+      if (!page.cursor) return;
+      headers["raftkv-cursor"] = page.cursor;
+    }
+  }
+
+  /** A run with its steps, or `undefined` if it does not exist. */
+  async show<R = unknown>(key: string, name: string, options: RunOptions = {}): Promise<Run<R> | undefined> {
+    checkOptions(options, "type");
+    try {
+      return await this.#channel.send(reading<R>(key, name, options), options);
+    } catch (error) {
+      if (error instanceof ObjectError && error.name === "unknown_run") return undefined;
+      throw error;
+    }
+  }
+
+  /** The run once it has ended in any way, or as it is after `waitMs`. The wait goes on through outages. */
+  async wait<R = unknown>(key: string, name: string, options: RunOptions & { waitMs?: number } = {}): Promise<Run<R>> {
+    checkOptions(options, "type", "waitMs");
+    const { waitMs: limitMs = Infinity } = options;
+    const end = performance.now() + (limitMs === Infinity ? limitMs : whole("waitMs", limitMs, 0));
+    const request = reading<R>(key, name, options);
+    let run = await this.#channel.send(request, options);
+    while (run.status === "running" && performance.now() < end) {
+      const waitMs = Math.min(POLL_MS, end - performance.now());
+      try {
+        run = await this.#channel.send({ ...request, waitMs, isDedicated: true }, options);
+      } catch (error) {
+        if (!(error instanceof UnavailableError) || options.signal?.aborted || performance.now() >= end) throw error;
+      }
+    }
+    return run;
+  }
+
+  /** Asks a run to stop, so that it can compensate. `force` ends it at once, without running its code. */
+  async cancel(key: string, name: string, options: RunOptions & { force?: boolean } = {}): Promise<void> {
+    checkOptions(options, "type", "force");
+    const request = reading(key, name, options);
+    const query = { ...request.query, force: flag("force", options.force) };
+    await this.#channel.send({ ...request, method: "DELETE", query, isWrite: true, read: decoded(json) }, options);
+  }
+}
+
+function typeOf({ type }: RunOptions): string | undefined {
+  return type === undefined ? undefined : percent("type", typeName(type));
+}
+
+function reading<R>(key: string, name: string, options: RunOptions) {
+  if (typeof name !== "string" || name === "") throw invalid("a run's name must be a string that is not empty");
+  const query = { name: percent("name", name), type: typeOf(options) };
+  const read = decoded((body) => {
+    const run = parseExact(body.toString()) as Run<R>;
+    return { ...renamed(run), steps: run.steps.map(renamed) };
+  });
+  return { method: "GET", path: "/objects/-/workflows/-", headers: keyHeader(objectKey(key)), query, read };
+}
+
+/** `started_ms` becomes `startedMs`. Arguments and results keep their names. */
+function renamed<T extends object>(fields: T): T {
+  return Object.fromEntries(Object.entries(fields).map(([name, value]) => [name.replace(/_ms$/, "Ms"), value])) as T;
+}
