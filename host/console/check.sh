@@ -81,7 +81,8 @@ test)
         "$PROGRAMS/raft-kv-plugin" build "$here/../../plugins/seats"
         SEATS=$here/../../plugins/seats/target/raft-kv-plugin-seats.wasm
     }
-    node --test-reporter spec test/main.js
+    board=$("$here/../../client/tests/board/build.sh" "$work" "$PROGRAMS")
+    BOARD=$board node --test-reporter spec test/main.js
     ;;
 cost)
     find_browser

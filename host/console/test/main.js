@@ -10,6 +10,7 @@ import { objectTests } from "./objects.js";
 import { outboxTests } from "./outbox.js";
 import { pluginTests } from "./plugins.js";
 import { shardTests } from "./shards.js";
+import { workflowTests } from "./workflows.js";
 import { zoneTests } from "./zones.js";
 
 describe("bytes", bytesTests);
@@ -23,6 +24,7 @@ describe("the console", () => {
   describe("objects", objectTests);
   describe("plugins", pluginTests);
   describe("outbox", outboxTests);
+  describe("workflows", workflowTests);
   describe("failures", failureTests);
   describe("zones", zoneTests);
 });

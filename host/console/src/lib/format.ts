@@ -23,9 +23,12 @@ export const percent = known((share) => (share > 0 && share < 0.001 ? "< 0.1 %" 
 export const clock = known((unixMs) => time.format(unixMs));
 
 /** The time of day, or the date if that is not today. */
-export const moment = known((unixMs) =>
-  (new Date(unixMs).toDateString() === new Date().toDateString() ? time : date).format(unixMs),
-);
+export const moment = known((unixMs) => {
+  const day = new Date(unixMs);
+  // A run can sleep beyond the range of dates.
+  if (Number.isNaN(day.getTime())) return DASH;
+  return (day.toDateString() === new Date().toDateString() ? time : date).format(day);
+});
 
 export const size = known((bytes) => {
   const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];

@@ -19,6 +19,8 @@ import { Events } from "./events";
 import { Keys } from "./keys";
 import { Objects } from "./objects";
 import { Outbox } from "./outbox";
+import { RunDetails } from "./run";
+import { Workflows } from "./workflows";
 
 /** The key-value store, objects with their description, or a plugin with a protocol of its own. */
 type Contents = "keys" | "bytes" | Description;
@@ -77,12 +79,16 @@ function Tabs({
 }) {
   const showsEvents = at.segments[2] === "events";
   const showsOutbox = at.segments[2] === "outbox";
+  const showsRuns = at.segments[2] === "workflows";
   const described = typeof contents === "string" ? undefined : contents;
   const named = at.query.get("type") ?? "";
   const type = described && named !== described.info.title ? named : "";
   const data = () => {
     if (showsOutbox)
       return isAdminOf(keyspace) ? <Outbox keyspace={keyspace} /> : <NeedsRole role="admin" what="The outbox" />;
+    const [key, name] = [at.query.get("key"), at.query.get("run")];
+    if (showsRuns && key && name) return <RunDetails keyspace={keyspace} id={{ type: named, key, name }} />;
+    if (showsRuns) return <Workflows keyspace={keyspace} />;
     if (contents === "keys") return <Keys keyspace={keyspace} />;
     if (contents === "bytes") return <RawCall keyspace={keyspace} plugin={plugin} />;
     return <Objects key={type} keyspace={keyspace} type={type} description={contents} chosen={at.query.get("key")} />;
@@ -92,7 +98,7 @@ function Tabs({
       <nav class="tabs" aria-label="Views of the keyspace">
         <a
           href={link(["keyspaces", keyspace], typeQuery(type))}
-          aria-current={showsEvents || showsOutbox ? undefined : "page"}
+          aria-current={showsEvents || showsOutbox || showsRuns ? undefined : "page"}
         >
           {contents === "keys" ? "Keys" : contents === "bytes" ? "Call" : "Objects"}
         </a>
@@ -102,6 +108,14 @@ function Tabs({
         >
           Events
         </a>
+        {(described?.paths[`/ks/${keyspace}/workflows`] || showsRuns) && (
+          <a
+            href={link(["keyspaces", keyspace, "workflows"], typeQuery(type))}
+            aria-current={showsRuns ? "page" : undefined}
+          >
+            Workflows
+          </a>
+        )}
         {(isAdminOf(keyspace) || showsOutbox) && (
           <a
             href={link(["keyspaces", keyspace, "outbox"], typeQuery(type))}
@@ -111,7 +125,7 @@ function Tabs({
           </a>
         )}
       </nav>
-      {described?.tags && !showsOutbox && (
+      {described?.tags && !showsOutbox && !showsRuns && (
         <div class="row inline">
           <Select
             label="Type"

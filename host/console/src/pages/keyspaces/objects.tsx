@@ -14,10 +14,12 @@ import { type Column, Table, useCursors } from "../../ui/table";
 import { Prose, Text } from "../../ui/text";
 import { Methods } from "./call";
 import { usePrefix } from "./prefix";
+import { RunLink } from "./run";
 
 const SDK_TABLES = new Map([
   ["$timers", "Timers"],
   ["$callbacks", "Callbacks"],
+  ["$workflows", "Runs"],
 ]);
 
 const pageOf = (type: string): string => `?limit=${PAGE_ROWS}` + (type && path`&type=${type}`);
@@ -62,7 +64,7 @@ export function Objects({ keyspace, type, description, chosen }: Props) {
               description={description}
               onChange={() => setChanges((old) => old + 1)}
             />
-            <ObjectState keyspace={keyspace} type={type} object={chosen} changes={changes} />
+            <ObjectState keyspace={keyspace} type={title} object={chosen} changes={changes} />
           </>
         ) : (
           <Card title={<Text of={title} />}>
@@ -194,6 +196,9 @@ function ObjectTable({ target, name, first }: { target: Target; name: string; fi
   const page = useLoad(cursor, async (signal) =>
     cursor ? (member((await show(target, signal, name, cursor))?.tables, name) ?? { rows: [], cursor: null }) : first,
   );
+  const runLink = ({ key }: Entry) => (
+    <RunLink keyspace={target.keyspace} id={{ type: target.type, key: target.object, name: String(key) }} />
+  );
   return (
     <Card title={SDK_TABLES.get(name) ?? <Text of={`Table ${name}`} />}>
       <Await on={page}>
@@ -201,7 +206,9 @@ function ObjectTable({ target, name, first }: { target: Target; name: string; fi
           <>
             <Table
               rows={rows}
-              columns={columnsOf("Key")}
+              columns={
+                name === "$workflows" ? columnsOf("Key").with(0, { title: "Run", cell: runLink }) : columnsOf("Key")
+              }
               keyOf={(_, place) => place}
               empty={<p class="padded muted">None.</p>}
             />

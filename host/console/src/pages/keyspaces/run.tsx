@@ -1,0 +1,168 @@
+/** One run of a workflow, with its steps. */
+
+import { useState } from "preact/hooks";
+import { type Run, type RunId, type RunSummary, type Step, cancelRun, showRun } from "../../api/workflows";
+import { duration, moment } from "../../lib/format";
+import { useAction, useLoad } from "../../lib/hooks";
+import { link } from "../../lib/route";
+import { prefixes } from "../../model/session";
+import { Dialog, openDialog, useDialog } from "../../ui/dialog";
+import { Check } from "../../ui/form";
+import { Await, Badge, Button, Card, Notice, type Tone } from "../../ui/parts";
+import { type Column, Table } from "../../ui/table";
+import { Block, Text } from "../../ui/text";
+
+const INTERVAL_MS = 2000;
+const TONES: Record<(Run | Step)["status"], Tone> = {
+  running: "info",
+  waiting: "info",
+  done: "good",
+  failed: "bad",
+  refused: "bad",
+  unknown: "warn",
+  cancelled: "plain",
+};
+
+interface Props {
+  keyspace: string;
+  id: RunId;
+}
+
+export const lasted = ({ started_ms, ended_ms }: RunSummary | Step): string =>
+  duration(ended_ms && ended_ms - started_ms);
+
+export function Status({ of }: { of: RunSummary | Step }) {
+  if (of.status === "running" && of.cancelling) return <Badge tone="warn">cancelling</Badge>;
+  return <Badge tone={TONES[of.status]}>{of.status}</Badge>;
+}
+
+export function ObjectLink({ keyspace, id: { type, key } }: Props) {
+  return (
+    <a class="mono" href={link(["keyspaces", keyspace], { type, key })}>
+      <Text of={key} limit={40} />
+    </a>
+  );
+}
+
+export function RunLink({ keyspace, id: { type, key, name } }: Props) {
+  return (
+    <a class="mono" href={link(["keyspaces", keyspace, "workflows"], { type, key, run: name })}>
+      <Text of={name} limit={40} />
+    </a>
+  );
+}
+
+const COLUMNS: Column<Step & { number: number }>[] = [
+  { title: "Step", kind: "number", cell: ({ number }) => number },
+  { title: "Kind", cell: ({ kind }) => <Text of={kind} /> },
+  {
+    title: "Target",
+    cell: ({ target, method, due_ms }) => (
+      <>
+        <Text of={[target, method].filter(Boolean).join(" · ")} limit={64} />
+        {due_ms !== undefined && <div class="muted">until {moment(due_ms)}</div>}
+      </>
+    ),
+  },
+  { title: "Status", cell: (step) => <Status of={step} /> },
+  { title: "Started", cell: ({ started_ms }) => moment(started_ms) },
+  { title: "Took", kind: "number", cell: lasted },
+  {
+    title: "Outcome",
+    kind: "wide",
+    cell: ({ outcome }) =>
+      outcome != null && (
+        <span class="mono">
+          <Text of={JSON.stringify(outcome)} limit={400} />
+        </span>
+      ),
+  },
+];
+
+export function RunDetails({ keyspace, id }: Props) {
+  const loaded = useLoad(JSON.stringify([keyspace, id]), (signal) => showRun(keyspace, id, signal), INTERVAL_MS);
+  const cancel = (
+    <Button
+      onClick={() => openDialog(<Cancel keyspace={keyspace} id={id} onChange={loaded.reload} />)}
+      refusal={prefixes(keyspace, "write").includes("") ? undefined : "Requires the role write on all keys"}
+    >
+      Cancel run…
+    </Button>
+  );
+  return (
+    <Await on={loaded}>
+      {(run) => (
+        <>
+          <Card
+            title={
+              <>
+                Run <Text of={run.name} limit={80} />
+              </>
+            }
+            actions={run.status === "running" && cancel}
+          >
+            <Facts keyspace={keyspace} run={run} />
+          </Card>
+          <Card title="Steps">
+            <Table
+              rows={run.steps.map((step, place) => ({ ...step, number: place + 1 }))}
+              columns={COLUMNS}
+              keyOf={({ number }) => number}
+              empty={<p class="padded muted">None.</p>}
+            />
+          </Card>
+        </>
+      )}
+    </Await>
+  );
+}
+
+function Facts({ keyspace, run }: { keyspace: string; run: Run }) {
+  const value = (title: string, json: unknown) =>
+    json !== undefined && (
+      <div class="stack tight">
+        <span class="muted">{title}</span>
+        <Block of={JSON.stringify(json, null, 2)} />
+      </div>
+    );
+  return (
+    <div class="padded stack">
+      <p>
+        <Status of={run} /> <Text of={`${run.type}.${run.workflow}`} /> of <ObjectLink keyspace={keyspace} id={run} /> ·
+        started {moment(run.started_ms)}
+        {run.ended_ms !== undefined && ` · took ${lasted(run)}`}
+      </p>
+      {run.error && (
+        <Notice tone={run.status === "cancelled" ? "info" : "bad"}>
+          <Text of={`${run.error.name}: ${run.error.message}`} keepsLines />
+        </Notice>
+      )}
+      {value("Arguments", run.arguments)}
+      {value("Result", run.result)}
+    </div>
+  );
+}
+
+function Cancel({ keyspace, id, onChange }: Props & { onChange: () => void }) {
+  const [action, dialog] = [useAction(), useDialog()];
+  const [force, setForce] = useState(false);
+  const work = () => cancelRun(keyspace, id, force).then(dialog.close).finally(onChange);
+  return (
+    <Dialog
+      title={
+        <>
+          Cancel the run <Text of={id.name} limit={80} />
+        </>
+      }
+      action={action}
+      submit={{ text: "Stop the run", work, isDestructive: true, ignoresEnter: true }}
+    >
+      <p>
+        {force
+          ? "None of its code runs, so nothing is compensated. Calls under way may still take effect."
+          : "Its sleeps and signals fail, and its code can then compensate. Calls under way still finish."}
+      </p>
+      <Check label="End it at once" value={force} onChange={setForce} />
+    </Dialog>
+  );
+}

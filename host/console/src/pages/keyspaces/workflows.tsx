@@ -1,0 +1,63 @@
+/** The list of a keyspace's runs. */
+
+import { useState } from "preact/hooks";
+import { type RunSummary, listRuns } from "../../api/workflows";
+import { moment } from "../../lib/format";
+import { useLoad } from "../../lib/hooks";
+import { Select, optionsOf } from "../../ui/form";
+import { Await, Button, Card, Empty } from "../../ui/parts";
+import { type Column, Table, useCursors } from "../../ui/table";
+import { Text } from "../../ui/text";
+import { usePrefix } from "./prefix";
+import { ObjectLink, RunLink, Status, lasted } from "./run";
+
+const STATUSES: [string, string][] = [["", "all"], ...optionsOf(["running", "done", "failed", "cancelled"])];
+
+const columnsOf = (keyspace: string): Column<RunSummary>[] => [
+  { title: "Object", cell: (run) => <ObjectLink keyspace={keyspace} id={run} /> },
+  { title: "Run", cell: (run) => <RunLink keyspace={keyspace} id={run} /> },
+  { title: "Workflow", cell: ({ type, workflow }) => <Text of={`${type}.${workflow}`} limit={48} /> },
+  { title: "Status", cell: (run) => <Status of={run} /> },
+  { title: "Started", cell: ({ started_ms }) => moment(started_ms) },
+  { title: "Took", kind: "number", cell: lasted },
+  { title: "Error", kind: "wide", cell: ({ error }) => error && <Text of={error.message} limit={200} /> },
+];
+
+/** A search reads all slots, so it is not repeated by itself. */
+export function Workflows({ keyspace }: { keyspace: string }) {
+  const [status, setStatus] = useState("");
+  const [searches, setSearches] = useState(0);
+  const prefix = usePrefix(keyspace, "Search", () => setSearches(searches + 1));
+  const { cursor, pager } = useCursors(`${searches} ${status}`);
+  const page = useLoad(`${keyspace} ${searches} ${status} ${cursor}`, (signal) =>
+    listRuns(keyspace, { prefix: prefix.bytes, status, cursor }, signal),
+  );
+  const actions = (
+    <div class="row inline">
+      <Select label="Status" value={status} onChange={setStatus} options={STATUSES} />
+      {prefix.form}
+      <Button onClick={page.reload}>Reload</Button>
+    </div>
+  );
+  return (
+    <Card title="Runs" actions={actions}>
+      <Await on={page}>
+        {({ runs, cursor: next }) => (
+          <>
+            <Table
+              rows={runs}
+              columns={columnsOf(keyspace)}
+              keyOf={(_, place) => place}
+              empty={
+                <Empty title={next || cursor ? "No runs on this page" : "No runs found"}>
+                  An object's method starts a run, which is listed until 7 days after its end.
+                </Empty>
+              }
+            />
+            {pager(next)}
+          </>
+        )}
+      </Await>
+    </Card>
+  );
+}

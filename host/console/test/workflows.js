@@ -1,0 +1,44 @@
+/** Runs and their steps. */
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import { button, cluster, go, region, row, screenshot, sees, visit } from "./support.js";
+
+export function workflowTests() {
+  test("an operator finds runs, follows their steps, and cancels them", async (t) => {
+    await cluster.json("POST /admin/plugin", readFileSync(process.env.BOARD));
+    await cluster.json("POST /admin/keyspace", { keyspace: "boards", plugin: "board", slots: 4 });
+    t.after(() => cluster.cli("keyspace delete boards --force"));
+    const call = (method, args) => cluster.json(`POST /ks/boards/objects/hall/${method}`, args);
+    const marked = "<b>a/b ?&#</b>";
+    for (const name of [marked, "..", "forced"]) await call("begin", { name });
+    const page = await visit(t, "keyspaces/boards?key=hall");
+    const [steps, dialog] = [region(page, "Steps"), page.getByRole("dialog")];
+    const open = (name) => region(page, "Runs").getByRole("link", { name, exact: true }).click();
+
+    await open(marked);
+    await sees(row(steps, "verdict"), "waiting");
+    await sees(row(steps, "sleep"), "until");
+    await call("answer", { name: marked, verdict: "<b>yes</b>" });
+    await sees(region(page, `Run ${marked}`), "<b>yes</b>");
+    assert.equal(await page.locator(".card b").count(), 0);
+    await screenshot(page, "run");
+
+    for (const [name, calls] of Object.entries({ "..": 2, forced: 1 })) {
+      await go(page, "Workflows");
+      await open(name);
+      await button(page, "Cancel run…").click();
+      await dialog.getByLabel("End it at once").setChecked(name === "forced");
+      await button(dialog, "Stop the run").click();
+      await sees(region(page, `Run ${name}`), /^cancelled$/);
+      assert.equal(await row(steps, "add").count(), calls);
+    }
+
+    await go(page, "Workflows");
+    await row(page, "forced").waitFor();
+    await screenshot(page, "runs");
+    await page.getByLabel("Status").selectOption("running");
+    await sees(page, "No runs found");
+  });
+}
