@@ -17,7 +17,7 @@ use raft_kv_sandbox::PluginEngine;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use self::keyspace::{Activation, Keyspace, MethodCall};
+use self::keyspace::{Activation, Keyspace, MethodCall, WebhookCall};
 use self::mail::{Ending, Letter};
 use self::report::Report;
 use self::version::Version;
@@ -43,8 +43,9 @@ enum Request {
 #[serde(rename_all = "camelCase")]
 enum Action {
     Call(MethodCall),
-    /// An object of this added type, or of the main one if the name is empty.
-    Show(String, Value),
+    Webhook(WebhookCall),
+    /// One of the SDK's queries without a routing key, such as `$show`.
+    Inspect(String, Value),
     RunFor(u64),
     /// A message from the keyspace of this name, or from its own if that is empty.
     Handle(String, Box<Letter>),
@@ -115,7 +116,8 @@ impl Kit {
         let keyspace = self.keyspaces.get_mut(keyspace).ok_or("there is no such keyspace")?;
         let done = match action {
             Action::Call(call) => keyspace.call(call),
-            Action::Show(of, request) => keyspace.show(&of, &request),
+            Action::Webhook(call) => keyspace.webhook(call),
+            Action::Inspect(query, request) => keyspace.inspect(&query, &request),
             Action::RunFor(time_ms) => keyspace.run_for(time_ms),
             Action::Handle(source, letter) => keyspace.handle(&source, *letter),
             Action::Callback(letter, ending) => keyspace.call_back(*letter, ending),

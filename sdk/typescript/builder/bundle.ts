@@ -43,13 +43,15 @@ export async function bundle(library: string, description: Description): Promise
 
 async function bundleWith(globals: string[], library: string, description: Description): Promise<string> {
   const [imported, added] = description.types ? ["main, { types }", "types"] : ["main", "{}"];
-  const messages = description.$messages ? "Messages" : "";
+  const used = { Messages: description.$messages, Workflows: description.$workflows, Visitors: description.$visitors };
+  const parts = Object.entries(used).flatMap(([name, isUsed]) => (isUsed ? name : []));
+  const fileOf = (part: string): string => JSON.stringify(path.join(library, `${part.toLowerCase()}.ts`));
   const contents = `
     ${["globals.ts", ...globals].map((file) => `import ${JSON.stringify(path.join(library, file))};`).join("")}
     import { start } from ${JSON.stringify(path.join(library, "plugin.ts"))};
-    ${messages && `import { Messages } from ${JSON.stringify(path.join(library, "messages.ts"))};`}
+    ${parts.map((part) => `import { ${part} } from ${fileOf(part)};`).join("")}
     import ${imported} from ${JSON.stringify(`./${ENTRY}`)};
-    start(main, ${added}, ${JSON.stringify(JSON.stringify(description))}, ${messages});`;
+    start(main, ${added}, ${JSON.stringify(JSON.stringify(description))}, { ${parts.join(", ")} });`;
   const { outputFiles } = await esbuild
     .build({
       stdin: { contents, resolveDir: "." },

@@ -1,4 +1,4 @@
-/** Reads each object type's fields, tables, methods, errors and events from its class. */
+/** Reads each object type's fields, tables, methods, workflows, errors and events from its class. */
 
 import ts from "typescript";
 
@@ -7,14 +7,19 @@ import {
   type MethodDescription,
   type Schema,
   type TypeDescription,
+  type WorkflowDescription,
   errorName,
   keyParts,
 } from "../src/description.js";
 import { type ObjectClass, addedClasses, constructed, mainClass } from "./classes.js";
+import { indexesOf, tableTypes } from "./indexes.js";
 import { CALLBACK, MessageSurvey } from "./messages.js";
 import { Fault, type Project, fault, isCode, reached, walk } from "./project.js";
 import { Schemas, isRequired } from "./schemas.js";
+import { Signals } from "./signals.js";
+import { VisitorSurvey } from "./visitors.js";
 import { notListed, unlisted, warnings } from "./warnings.js";
+import { WorkflowSurvey, refuseAsync } from "./workflows.js";
 
 const KEY_PARTS = ["string", "boolean", "int64", "uint32", "uuid", "date-time"];
 /** The names that the SDK gives its own errors, and that nodes and clients act on. */
@@ -24,6 +29,8 @@ export class Describer {
   private readonly checker: ts.TypeChecker;
   private readonly schemas: Schemas;
   private readonly messages: MessageSurvey;
+  private readonly workflows: WorkflowSurvey;
+  private readonly visitors: VisitorSurvey;
   /** The declarations that the source gives to a timer. */
   private readonly timers = new Set<ts.Node>();
   /** The type of events in each parameter `cx: Cx<Event>`. */
@@ -36,6 +43,8 @@ export class Describer {
     this.checker = project.checker;
     this.schemas = new Schemas(project);
     this.messages = new MessageSurvey(project);
+    this.workflows = new WorkflowSurvey(project);
+    this.visitors = new VisitorSurvey(project);
   }
 
   describe(): Description {
@@ -46,8 +55,13 @@ export class Describer {
       walk(file, (node) => {
         this.attempt(() => this.survey(node));
         this.attempt(() => this.messages.visit(node, classes));
+        this.attempt(() => this.workflows.visit(node));
+        this.attempt(() => this.visitors.visit(node, classes));
       });
     }
+    const workflows = classes.flatMap((one) => this.workflows.of(one));
+    if (workflows.length === 0) this.workflows.asyncs.forEach((node) => this.attempt(() => refuseAsync(node)));
+    this.messages.isUsed ||= this.workflows.isUsed;
     this.unlisted = unlisted(this.project, classes);
     const code = new Map(added.length > 0 ? classes.map((one) => [one, this.codeOf(one, classes)]) : []);
     const has = (owner: ObjectClass, node: ts.Node): boolean => code.get(owner)?.has(node) === true;
@@ -58,8 +72,10 @@ export class Describer {
       ...this.objectType(main, (node) => has(main, node) || !added.some((one) => has(one, node) || isDeclared(node))),
       ...(added.length > 0 && { types: added.map((one) => this.objectType(one, (node) => has(one, node))) }),
       ...this.messages.summary(),
+      ...(this.workflows.isUsed && { $workflows: true }),
+      ...(this.visitors.isUsed && { $visitors: true }),
       $defs: this.schemas.definitions,
-      $caller: this.hasCaller,
+      $caller: this.hasCaller || this.visitors.hasMarks,
       $strict: this.project.isStrict,
     };
     if (this.faults.size > 0) throw new Fault([...this.faults].join("\n"));
@@ -85,7 +101,8 @@ export class Describer {
   }
 
   /** `isOwn` says whether a parameter belongs to this type's code. */
-  private objectType({ name, symbol, declaration }: ObjectClass, isOwn: (node: ts.Node) => boolean): TypeDescription {
+  private objectType(owner: ObjectClass, isOwn: (node: ts.Node) => boolean): TypeDescription {
+    const { name, symbol, declaration } = owner;
     const events = this.events(isOwn);
     const description: TypeDescription = {
       name,
@@ -102,7 +119,38 @@ export class Describer {
         else if (node && !ts.isAccessor(node)) this.field(member, node, description);
       });
     }
-    return description;
+    return this.workflows.isUsed ? { ...description, ...this.workflowsOf(owner) } : description;
+  }
+
+  private workflowsOf(owner: ObjectClass): Pick<TypeDescription, "workflows" | "$signals"> {
+    const { ofMethods, ofWorkflows } = this.workflows.code(owner);
+    const signals = new Signals(this.project, this.schemas);
+    for (const node of ofWorkflows) {
+      this.attempt(() => this.workflows.checkInWorkflow(node));
+      this.attempt(() => signals.noteAwaited(node));
+    }
+    for (const node of ofMethods) {
+      this.attempt(() => this.workflows.checkInMethod(node, owner));
+      signals.checkSent(node);
+    }
+    const workflows = this.workflows.of(owner).flatMap((node) => this.attempt(() => this.workflow(node)) ?? []);
+    return workflows.length > 0 ? { workflows, $signals: [...signals.types] } : {};
+  }
+
+  private workflow(node: ts.MethodDeclaration): WorkflowDescription {
+    const member = this.project.symbolAt(node.name) as ts.Symbol;
+    const signature = this.signature(member, node);
+    const result = this.checker.getAwaitedType(signature.getReturnType());
+    if (!result || result === signature.getReturnType()) fault(node, "a workflow is `async`; mark a helper `private`");
+    const callback = node.parameters.find((one) => reached(this.project, [one]).some(ts.isFunctionTypeNode));
+    if (callback) fault(callback, "a workflow's arguments are stored, so none is a function; mark a helper `private`");
+    return {
+      name: member.name,
+      description: this.project.about(member),
+      arguments: signature.parameters.slice(1).map((parameter) => this.argument(parameter)),
+      result: this.schemas.of(result, node),
+      $errorNames: this.errors(node).map(({ name }) => name),
+    };
   }
 
   /** The widest type of events that an object type's code names. */
@@ -140,8 +188,6 @@ export class Describer {
   /** Notes the types of events, the methods of timers, and any use of the caller. */
   private survey(node: ts.Node): void {
     if (this.project.namesMember(node, "caller")) this.hasCaller = true;
-    if (node.kind === ts.SyntaxKind.AsyncKeyword)
-      fault(node, "a function or a method cannot be async: use a timer to go on later, or `reply` for an answer");
     if (ts.isParameter(node) && node.type) {
       const type = this.checker.getTypeFromTypeNode(node.type);
       const [events] = this.project.is(type, "Cx") ? this.checker.getTypeArguments(type as ts.TypeReference) : [];
@@ -160,7 +206,7 @@ export class Describer {
   private field(member: ts.Symbol, node: ts.Declaration, description: TypeDescription): void {
     if (member.name.startsWith("#")) fault(node, "a field with # cannot be stored: declare it `private`");
     const type = this.checker.getTypeOfSymbol(member);
-    const [key, value] = this.project.is(type, "Table") ? this.checker.getTypeArguments(type as ts.TypeReference) : [];
+    const [key, value] = tableTypes(this.project, type);
     if (!key || !value) {
       description.fields[member.name] = this.schemas.of(type, node);
       return;
@@ -171,7 +217,8 @@ export class Describer {
     if (!keyParts(schema).every((part) => KEY_PARTS.includes(part ?? "")) || schema.prefixItems?.length === 1) {
       fault(node, "a table's key is a string, a whole number, a boolean, a Date, or a tuple of two or more of those");
     }
-    description.tables[member.name] = { key: schema, value: this.schemas.of(value, node) };
+    const indexes = indexesOf(this.project, type, node);
+    description.tables[member.name] = { key: schema, value: this.schemas.of(value, node), ...indexes };
   }
 
   /** Whether a method, or one that it overrides or implements, has the tag or is among those `named`. */
@@ -187,7 +234,7 @@ export class Describer {
     );
   }
 
-  /** None for a helper: a method that is not public, and that no timer, message or outcome calls. */
+  /** None for a helper: a method that is not public, and that no timer, message, outcome or webhook calls. */
   private method(member: ts.Symbol, node: ts.MethodDeclaration): MethodDescription[] {
     const isHidden = ts.getCombinedModifierFlags(node) & ts.ModifierFlags.NonPublicAccessibilityModifier;
     const isPublic = !isHidden && !ts.isPrivateIdentifier(node.name);
@@ -196,13 +243,13 @@ export class Describer {
     const isHandler = this.isMarked(node, member.name, "message") && this.messages.acceptsTag(node);
     if (isPublic && !isHandler) this.messages.checkUntagged(node);
     const $answer = this.messages.answer(member, node, this.schemas);
-    if (!isPublic && !timer && !isHandler && !$answer) return [];
+    const marks = this.visitors.marks(node, isPublic && !isHandler);
+    if (!isPublic && !timer && !isHandler && !$answer && !marks.webhook) return [];
+    if (marks.webhook && (timer || isHandler || this.messages.targets.has(node)))
+      fault(node, "only its webhook calls this method, and no timer or message: move the shared part to another");
     if ($answer && (!isHidden || timer || isHandler))
       fault(node, `only outcomes call a callback, and no client, timer or message: declare it as ${CALLBACK}`);
-    if (!/^[A-Za-z_]\w*$/.test(member.name))
-      fault(node, "a method's name has ASCII letters, digits and _; mark a helper `private`");
-    const [signature, overload] = this.checker.getTypeOfSymbol(member).getCallSignatures();
-    if (!signature || overload || node.typeParameters) fault(node, "a method can be neither generic nor overloaded");
+    const signature = this.signature(member, node);
     const first = signature.parameters[0] && this.checker.getTypeOfSymbol(signature.parameters[0]);
     const writes = first !== undefined && this.project.is(first, "Cx");
     const $context = writes || (first !== undefined && this.project.is(first, "QueryCx"));
@@ -211,19 +258,28 @@ export class Describer {
     if (isHandler && !writes) fault(node, "a handler is a command: give it a first parameter `cx: Cx`");
     const method: MethodDescription = {
       name: member.name,
-      kind: !isPublic || isHandler ? "timer" : writes ? "command" : "query",
+      kind: !isPublic || isHandler || marks.webhook ? "timer" : writes ? "command" : "query",
       timer: timer && (writes || !isPublic),
       ...((isHandler || this.messages.targets.has(node)) && { message: true }),
       ...($answer && { callback: true, $answer }),
+      ...marks,
       description: this.project.about(member),
       arguments: signature.parameters
-        .slice($answer ? 2 : $context ? 1 : 0)
+        .slice($answer || marks.webhook ? 2 : $context ? 1 : 0)
         .map((parameter) => this.argument(parameter)),
       result: this.schemas.of(signature.getReturnType(), node),
       errors: this.errors(node),
       $context,
     };
     return [method];
+  }
+
+  private signature(member: ts.Symbol, node: ts.MethodDeclaration): ts.Signature {
+    if (!/^[A-Za-z_]\w*$/.test(member.name))
+      fault(node, "a method's name has ASCII letters, digits and _; mark a helper `private`");
+    const [signature, overload] = this.checker.getTypeOfSymbol(member).getCallSignatures();
+    if (!signature || overload || node.typeParameters) fault(node, "a method can be neither generic nor overloaded");
+    return signature;
   }
 
   private argument(parameter: ts.Symbol): MethodDescription["arguments"][number] {

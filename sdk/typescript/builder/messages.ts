@@ -16,7 +16,7 @@ export class MessageSurvey {
   readonly targets = new Set<ts.Node>();
   private readonly checker: ts.TypeChecker;
   private readonly names = { http: new Set<string>(), keyspace: new Set<string>() };
-  private isUsed = false;
+  isUsed = false;
 
   constructor(private readonly project: Project) {
     this.checker = project.checker;

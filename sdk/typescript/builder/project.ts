@@ -13,8 +13,9 @@ export const LIBRARY = "raftkv-plugin";
 
 /** The names in `web.d.ts`. */
 const WEB_GLOBALS = /\b(URL|URLSearchParams|structuredClone|queueMicrotask)\b/;
-/** An error about the members of `Messaging`. */
-const MESSAGING = /'Cx<.*(sender, to|'(sender|to|keyspace|http)')/s;
+/** The files with the members that the contexts have gained, and an error about those. */
+const LATER_MEMBERS = ["messages/types.ts", "visitors/types.ts", "workflows/types.ts"];
+const ABOUT_LATER_MEMBERS = /Cx\b|\b(sender|to|keyspace|http|user|requireUser|run|start|signal|cancel)['",]/;
 /** The compiler's code for an expected error that is gone, as happens when the library gains a feature. */
 const UNUSED_EXPECTATION = 2578;
 
@@ -74,9 +75,9 @@ export class Project {
     // A project with a polyfill has its own declaration, which conflicts with the library's.
     if (project.files().some((file) => WEB_GLOBALS.test(file.text))) omitted.push("web.d.ts");
     const attempts = omitted.length > 0 ? [omitted] : [];
-    // An older project may implement or extend `Cx`, which then had no messages.
-    if (!project.isStrict && errors.some((error) => MESSAGING.test(describe(error))))
-      attempts.push(...[[], ...attempts].map((files) => [...files, "messages/types.ts"]));
+    // An older project may implement or extend `Cx`, which then had fewer members.
+    if (!project.isStrict && errors.some((error) => ABOUT_LATER_MEMBERS.test(describe(error))))
+      attempts.push(...[[], ...attempts].map((files) => [...files, ...LATER_MEMBERS]));
     for (const files of attempts) {
       const plain = new Project(library, files);
       if (plain.errors().length === 0) return plain;
@@ -154,13 +155,24 @@ export class Project {
     return declarations?.some((node) => this.isLibrary(node)) ? method : undefined;
   }
 
-  /** Whether a node names the library's member of this name, after a dot, in brackets or in a pattern. */
-  namesMember(node: ts.Node, name: string): boolean {
+  /**
+   * Whether a node names the library's member of this name, after a dot, in brackets or in a pattern. With `owners`, it
+   * must be a member of one of these interfaces.
+   */
+  namesMember(node: ts.Node, name: string, owners?: string[]): boolean {
     if (!(ts.isIdentifier(node) || ts.isStringLiteralLike(node)) || node.text !== name) return false;
     const symbol = ts.isBindingElement(node.parent)
       ? this.checker.getTypeAtLocation(node.parent.parent).getProperty(name)
       : this.checker.getSymbolAtLocation(node);
-    return symbol?.declarations?.some((declaration) => this.isLibrary(declaration)) === true;
+    const isOwned = ({ parent }: ts.Node): boolean =>
+      !owners || (ts.isInterfaceDeclaration(parent) && owners.includes(parent.name.text));
+    return symbol?.declarations?.some((declaration) => this.isLibrary(declaration) && isOwned(declaration)) === true;
+  }
+
+  /** The arguments, if a node calls this member of one of the library's interfaces. */
+  argumentsOf(node: ts.Node, owner: string, member: string): readonly ts.Expression[] | undefined {
+    if (!ts.isCallExpression(node) || !ts.isPropertyAccessExpression(node.expression)) return undefined;
+    return this.namesMember(node.expression.name, member, [owner]) ? node.arguments : undefined;
   }
 
   /** Whether a type is the library's of this name. */
@@ -193,8 +205,24 @@ function describe({ file, start = 0, length = 0, messageText }: ts.Diagnostic): 
   const hint =
     isChange && !isSet("strict")
       ? ' If this is a value of a table, `set` a changed copy, or put `"raftkv": { "strict": true }` in package.json.'
-      : hintForMessages(message, file?.text ?? "");
-  return `${file ? `${place(file, start)}: ` : ""}error: ${remedy ? `${word}: ${remedy}` : message}${hint}`;
+      : hintForWorkflows(message, file?.text ?? "") || hintForMessages(message, file?.text ?? "");
+  const text = remedy ? `${word}: ${remedy}` : message;
+  return `${file ? `${place(file, start)}: ` : ""}error: ${text.replace(/$/m, () => hint)}`;
+}
+
+const OWN_OBJECT = "`await wf.to(Class, wf.key).method()`";
+const WORKFLOW_HINTS: [error: RegExp, hint: string][] = [
+  [/not exist on type 'typeof |Cannot find name 'cx'/, `A workflow has no fields and no \`cx\`: use ${OWN_OBJECT}.`],
+  [/not exist on type 'Workflow'/, `Pass a value as an argument, or use ${OWN_OBJECT}.`],
+  [/not exist on type 'Steps</, "A step calls a public method, which `/** @message */` hides from clients."],
+  [/'Cx<.*parameter of type 'Workflow'/, 'Begin a workflow with `cx.start("name", Class.workflow, ...values)`.'],
+  [/parameter of type '\(wf: Workflow/, "Name a `static async` method with a first parameter `wf: Workflow`."],
+  [/'(start|signal|cancel)' does not exist on type 'QueryCx'/, "Only a command can, which takes `cx: Cx`."],
+];
+
+function hintForWorkflows(error: string, source: string): string {
+  const found = /:\s*Workflow\b|\bcx\.start\(/.test(source) && WORKFLOW_HINTS.find(([pattern]) => pattern.test(error));
+  return found ? ` ${found[1]}` : "";
 }
 
 function hintForMessages(error: string, source: string): string {

@@ -16,10 +16,13 @@ const FORMATS: Record<string, Keywords> = {
 const REMEDIES: Record<string, string> = {
   Map: "use a `Table` as a field, or a `Record` if callers do not choose the keys",
   Set: "use an array, or a `Table` as a field",
-  Promise: "a method cannot be async: use a timer to go on later",
+  Promise: "a method cannot be async: start a workflow with `cx.start`",
   Table: "a `Table` must be a field by itself",
   Uint8Array: "use a string, such as base64",
   Cx: "the context is a method's first parameter",
+  Workflow: "it is the first parameter of a `static async` method",
+  WebhookRequest: "write `/** @webhook */` above the method, or mark a helper `private`",
+  HttpResponse: "use its `status`, `text()` or `json()`",
   QueryCx: "the context is a method's first parameter",
 };
 

@@ -4,12 +4,14 @@ import { type Check, WHOLE_CHARACTERS, encode } from "./checks.js";
 import { host, requireCall, requireCommand } from "./host.js";
 import type { Messaging } from "./messages/types.js";
 import { requireAlive } from "./strict.js";
+import type { Identity } from "./visitors/types.js";
+import type { RunControl, RunReading } from "./workflows/types.js";
 
 /** The context of a query, which a method may take as its first parameter. */
-export interface QueryCx {
+export interface QueryCx extends Identity, RunReading {
   /** The object's key. */
   readonly key: string;
-  /** The user who called. None must get the least rights. */
+  /** The operator's user who called, and never an end user. None must get the least rights. */
   readonly caller: string | undefined;
   /** The keyspace's configuration, as UTF-8 text. */
   readonly config: string;
@@ -18,7 +20,7 @@ export interface QueryCx {
 }
 
 /** The first parameter of a command. `Event` is the type of the object's events. */
-export interface Cx<Event = never> extends QueryCx, Messaging {
+export interface Cx<Event = never> extends QueryCx, Messaging, RunControl {
   /** The object's timer of this name, to set or cancel it. */
   timer(name: string): Timer;
   /** Sends an event to the watchers of the object's key, if the call succeeds. */
@@ -104,21 +106,23 @@ class NamedTimer implements Timer {
   }
 }
 
-function refuseMessage(): never {
-  throw new TypeError("the plugin sends no messages unless its own source has `cx.to`, `cx.keyspace` or `cx.http`");
+function refusing(name: string): [string, PropertyDescriptor] {
+  const value = (): never => {
+    throw new TypeError(`a package cannot use \`cx.${name}\` unless the plugin's own source does`);
+  };
+  return [name, { value, writable: true, configurable: true }];
 }
 
-/** For a package that sends, which the builder does not see. */
-const REFUSING = { value: refuseMessage, writable: true };
-export const NO_MESSAGES = { to: REFUSING, keyspace: REFUSING, http: REFUSING };
+/** They stand in for the parts of the library that the bundle lacks, since the builder does not see into packages. */
+export const UNUSED_MEMBERS = Object.fromEntries(["to", "keyspace", "http", "requireUser"].map(refusing));
 
-/** The one context of all calls, without its messages. */
+/** The one context of all calls, without its messages, users and runs. */
 export function context(
   methods: TimerMethods,
   event: Check | undefined,
   hasCaller: boolean,
   onDelete: () => void,
-): Omit<Cx<unknown>, keyof Messaging> {
+): Omit<Cx<unknown>, keyof (Messaging & Identity & RunReading & RunControl)> {
   return {
     get key() {
       requireCall("cx.key");

@@ -28,7 +28,7 @@ export interface Keywords {
   "x-raftkv-safe-integer"?: true;
 }
 
-/** Clients cannot call a method of the kind "timer", which handlers and callbacks have too. */
+/** Clients cannot call a method of the kind "timer", which handlers, callbacks and webhooks have too. */
 export type Kind = "query" | "command" | "timer";
 
 /** How a callback reads an answer. A schema stands for JSON. */
@@ -42,6 +42,10 @@ export interface MethodDescription {
   message?: true;
   /** It takes an outcome before its `arguments`. */
   callback?: true;
+  /** End users may call it. */
+  web?: true;
+  /** Only a webhook calls it, with its request in place of arguments. */
+  webhook?: true;
   /** That of a callback. The interface leaves this out. */
   $answer?: Answer;
   description: string;
@@ -52,16 +56,30 @@ export interface MethodDescription {
   $context: boolean;
 }
 
+export type WorkflowDescription = Pick<MethodDescription, "name" | "description" | "arguments" | "result"> & {
+  /** The names of the author's errors that it makes. The interface leaves this out. */
+  $errorNames: string[];
+};
+
 /** The names that an added type can have, as in the Rust SDK. */
 export const TYPE_NAME = /^[A-Z]\w{0,63}$/;
+
+/** An index of a table. The whole value is the member without a name. */
+export interface IndexDescription {
+  name: string;
+  members: { name: string; time: boolean; reversed: boolean }[];
+}
 
 export interface TypeDescription {
   name: string;
   description: string;
   methods: MethodDescription[];
   fields: Record<string, Schema>;
-  tables: Record<string, { key: Schema; value: Schema }>;
+  tables: Record<string, { key: Schema; value: Schema; indexes?: IndexDescription[] }>;
   events: Schema | null;
+  workflows?: WorkflowDescription[];
+  /** The types of its workflows' signals. The interface leaves this out. */
+  $signals?: [name: string, schema: Schema][];
 }
 
 /** A plugin, with its main type at the top. */
@@ -73,6 +91,9 @@ export interface Description extends TypeDescription {
   $caller: boolean;
   /** The same for `send` and `origin`. */
   $messages?: true;
+  /** Whether the bundle needs these parts of the library. The interface leaves them out. */
+  $workflows?: true;
+  $visitors?: true;
   /** The destinations that the source names literally. */
   endpoints?: string[];
   keyspaces?: string[];

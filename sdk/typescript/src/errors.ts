@@ -2,18 +2,20 @@
 
 import { errorName } from "./description.js";
 
-/** The base of all kinds. Extend a kind to give an error a name of its own: `class Taken extends Conflict {}`. */
-export abstract class Refusal extends Error {
-  /** The HTTP status of its kind. */
-  abstract readonly status: number;
-
-  /** It has no stack trace, which would cost more than the rest of the call. */
+/** An error without a stack trace, which would cost more than the rest of the call. */
+export class Untraced extends Error {
   constructor(message?: string) {
     const frames: unknown = Reflect.get(Error, "stackTraceLimit");
     Reflect.set(Error, "stackTraceLimit", 0);
     super(message);
     Reflect.set(Error, "stackTraceLimit", frames);
   }
+}
+
+/** The base of all kinds. Extend a kind to give an error a name of its own: `class Taken extends Conflict {}`. */
+export abstract class Refusal extends Untraced {
+  /** The HTTP status of its kind. */
+  abstract readonly status: number;
 }
 
 /** An argument is wrong in any state. */

@@ -7,7 +7,7 @@ import { explain } from "./explain.js";
 import { warn } from "./globals/console.js";
 import "./globals/encoding.js";
 import { DOMException, natives } from "./globals/natives.js";
-import { host, requireCall } from "./host.js";
+import { host, requireCall, running } from "./host.js";
 import { REFUSED_GLOBALS } from "./remedies.js";
 
 /** The limit of the Web Cryptography API. */
@@ -17,11 +17,11 @@ const TRACED_FRAMES = 40;
 
 const crypto = {
   randomUUID(): string {
-    requireCall("crypto.randomUUID()");
+    if (!running.isWorkflow) requireCall("crypto.randomUUID()");
     return host.uuid();
   },
   getRandomValues<T extends ArrayBufferView>(array: T): T {
-    requireCall("crypto.getRandomValues()");
+    if (!running.isWorkflow) requireCall("crypto.getRandomValues()");
     if (!ArrayBuffer.isView(array) || !/int/i.test(String(Reflect.get(array, Symbol.toStringTag))))
       throw new DOMException("getRandomValues: pass an array of integers, such as a Uint8Array", "TypeMismatchError");
     if (array.byteLength > MAX_RANDOM_BYTES)

@@ -7,10 +7,11 @@ export interface Declaration {
   /** The main type is the first, and has the name "". */
   types: {
     name: string;
-    methods: { name: string; kind: Kind | "handler" | "callback"; arguments: string[] }[];
+    methods: { name: string; kind: Kind | "handler" | "callback" | "webhook"; web: boolean; arguments: string[] }[];
     fields: string[];
+    workflows: string[];
   }[];
-  tables: { of: string; name: string; key: (string | undefined)[] }[];
+  tables: { of: string; name: string; key: (string | undefined)[]; indexes?: object[] }[];
   layout: number;
   steps: { layout: number; of: string; gradual: boolean }[];
   interface: string;
@@ -52,6 +53,7 @@ interface Host {
   delete(table: number, key: string): boolean;
   clear(table: number): void;
   count(table: number): number;
+  index(table: number, name: string, request: string): string | undefined;
   page(table: number, start: string, end: string, limit: number): string;
   /** Runs the callbacks of promises, and throws what none of them has caught. */
   runJobs(): void;
@@ -62,6 +64,8 @@ interface Hooks {
   explain: (thrown: unknown) => string;
   validateConfig: (config: string) => string | undefined;
   call: (type: number, method: number, fields: string, values: string) => string[];
+  /** Its answer is `End` in `workflows/replay.ts`. */
+  replay: (type: number, workflow: number, values: string) => string[];
   checkFields: (type: number, fields: string) => string[];
   /** These two read JSON as its type, and write it again. */
   rewriteRow: (table: number, json: string) => string | undefined;
@@ -73,11 +77,12 @@ interface Hooks {
 export const host = (globalThis as unknown as { __raftkv: Host & Hooks }).__raftkv;
 
 export const running: {
-  /** None while the plugin loads, and in a step. */
+  /** None while the plugin loads, in a step and in a workflow. */
   kind?: Kind | undefined;
   /** Why stored data could not be read. It fails the call even if the method catches the exception. */
   unreadable?: string | undefined;
   isDeleted?: boolean;
+  isWorkflow?: boolean;
 } = {};
 
 /** Ends the promises of work that has failed. The rows of a step share a memory, so the next would run them. */
@@ -91,7 +96,9 @@ export function abandonJobs(): void {
 
 /** Throws unless a method is running. */
 export function requireCall(what: string): void {
-  if (!running.kind) throw new TypeError(`${what} works only in a method, not while the plugin loads or in a step`);
+  if (running.kind) return;
+  const now = running.isWorkflow ? "in a workflow" : "while the plugin loads or in a step";
+  throw new TypeError(`${what} works only in a method, not ${now}`);
 }
 
 /** Throws unless the running method may write. */

@@ -7,6 +7,9 @@ export type { HttpCall, HttpResponse, KvAnswer, Message, OtherKeyspace, Outcome,
 export type { Options, Step, StoredRow } from "./steps.js";
 export { Table } from "./table.js";
 export type { Copy, Range } from "./table.js";
+export type { User, WebhookRequest } from "./visitors/types.js";
+export { Cancelled, StepRefused, StepUnknown } from "./workflows/errors.js";
+export type { Run, Workflow } from "./workflows/types.js";
 
 /** A whole number that JavaScript holds exactly: up to 2^53 - 1, of either sign. */
 export type Int = number & { readonly raftkvFormat?: "int64" };

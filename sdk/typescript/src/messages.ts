@@ -7,7 +7,7 @@ import { Draft, type Signature } from "./messages/draft.js";
 import { httpCall } from "./messages/http.js";
 import { mail, text } from "./messages/natives.js";
 import { outcomeReader } from "./messages/outcome.js";
-import { type TargetType, Targets } from "./messages/targets.js";
+import { type TargetType, Targets, message } from "./messages/targets.js";
 import type { Class } from "./object.js";
 
 export class Messages {
@@ -22,8 +22,14 @@ export class Messages {
     this.any = checks.any;
     for (const { name, type, described } of types) {
       const methods: TargetType["methods"] = new Map();
-      for (const method of described.methods.filter(({ kind, message }) => kind !== "timer" || message))
-        methods.set(method.name, { ...this.signature(method, name && `${name}.`), isHandler: method.kind === "timer" });
+      for (const method of described.methods.filter((one) => one.kind !== "timer" || one.message)) {
+        const isVoid = method.result !== true && method.result.type === "null" && method.result.$undefined === "only";
+        methods.set(method.name, {
+          ...this.signature(method, name && `${name}.`),
+          isHandler: method.kind === "timer",
+          result: isVoid ? undefined : checks.of(method.result),
+        });
+      }
       this.types.set(type, { name: described.name, methods });
     }
   }
@@ -32,7 +38,8 @@ export class Messages {
   context(type: Class, { methods }: TypeDescription): object {
     const callbacks = methods.filter(({ callback }) => callback);
     const draft = new Draft(new Map(callbacks.map((method) => [type.prototype[method.name], this.signature(method)])));
-    const own = new Targets(this, draft);
+    const begin = message.bind(undefined, draft);
+    const own = new Targets(this, begin);
     return {
       get sender() {
         requireCall("cx.sender");
@@ -40,7 +47,7 @@ export class Messages {
         return found && { keyspace: found[0], key: found[1] };
       },
       to: (target: unknown, key: string) => own.to(target, key),
-      keyspace: (name: string) => new Targets(this, draft, text("a keyspace's name", name)),
+      keyspace: (name: string) => new Targets(this, begin, text("a keyspace's name", name)),
       http: (endpoint: string) => httpCall(text("an endpoint's name", endpoint), this.any, draft),
     };
   }
@@ -49,7 +56,7 @@ export class Messages {
     return outcomeReader(answer, this.checks);
   }
 
-  private signature(method: MethodDescription, prefix = ""): Signature {
+  signature(method: Pick<MethodDescription, "name" | "arguments">, prefix = ""): Signature {
     const parameters = method.arguments.map(({ name, schema }) => ({ name, check: this.checks.of(schema) }));
     return { name: prefix + method.name, parameters };
   }

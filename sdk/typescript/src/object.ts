@@ -1,7 +1,7 @@
 /** Carries out the calls of one object type. */
 
 import { type Check, type Checks, checkedNoting, encode, rewrite, wrongType } from "./checks.js";
-import { NO_MESSAGES, type TimerMethods, context } from "./cx.js";
+import { UNUSED_MEMBERS, type TimerMethods, context } from "./cx.js";
 import { type Kind, type TypeDescription, keyParts } from "./description.js";
 import { InvalidArgument, failureOf } from "./errors.js";
 import { abandonJobs, host, requireCommand, running, unreadable } from "./host.js";
@@ -11,6 +11,8 @@ import type { Messages } from "./messages.js";
 import type { Options } from "./steps.js";
 import { LATE_WRITE, objectTo, warn } from "./strict.js";
 import { type Binding, bind, storeEdits } from "./table.js";
+import type { Visitors } from "./visitors.js";
+import type { Workflows } from "./workflows.js";
 
 /** `codes::UNREADABLE` of the Rust SDK. */
 const UNREADABLE = "1000002";
@@ -23,8 +25,8 @@ interface Method {
   run: (...values: unknown[]) => unknown;
   takesContext: boolean;
   isTimer: boolean;
-  /** Set for a callback. */
-  outcome: (() => unknown) | undefined;
+  /** Reads a callback's outcome, or a webhook's request. */
+  input: (() => unknown) | undefined;
   parameters: { name: string; check: Check }[];
   result: Check;
   errors: string[];
@@ -47,11 +49,14 @@ export interface Shared {
   checks: Checks;
   hasCaller: boolean;
   messages?: Messages;
+  Workflows?: typeof Workflows;
+  visitors?: typeof Visitors;
   /** Each type appends its tables. */
   tables: Binding[];
 }
 
 export class ObjectType {
+  readonly workflows: Workflows | undefined;
   private readonly methods: Method[];
   private readonly fields: Field[];
   private readonly tables: (Binding & { property: string })[];
@@ -63,7 +68,7 @@ export class ObjectType {
   constructor(
     private readonly type: Class,
     description: TypeDescription,
-    { checks, hasCaller, messages, tables }: Shared,
+    { checks, hasCaller, messages, Workflows, visitors, tables }: Shared,
   ) {
     const timers: TimerMethods = new Map();
     this.methods = description.methods.map((method, place) => {
@@ -75,7 +80,7 @@ export class ObjectType {
         run,
         takesContext: method.$context,
         isTimer: method.timer,
-        outcome: method.$answer && messages?.outcomeReader(method.$answer),
+        input: method.webhook ? visitors?.request : method.$answer && messages?.outcomeReader(method.$answer),
         parameters,
         result: checks.of(method.result),
         errors: method.errors.map(({ name }) => name),
@@ -116,8 +121,10 @@ export class ObjectType {
       this.deleted ??= snapshot(this.object, this.fields);
       running.isDeleted = true;
     });
-    const members = messages && Object.getOwnPropertyDescriptors(messages.context(type, description));
-    Object.defineProperties(this.cx, members ?? NO_MESSAGES);
+    this.workflows = Workflows && messages && new Workflows(type, description, checks, messages);
+    Object.defineProperties(this.cx, UNUSED_MEMBERS);
+    for (const part of [messages?.context(type, description), this.workflows?.context(), visitors?.identity])
+      if (part) Object.defineProperties(this.cx, Object.getOwnPropertyDescriptors(part));
   }
 
   /** Answers the result and the fields. Those of a query are left out. */
@@ -172,12 +179,12 @@ export class ObjectType {
       if (unknown[0] !== undefined) {
         const problem = `the argument "${name}" has the unknown member ${JSON.stringify(unknown[0].slice(0, 60))}`;
         // A timer that another version has set would be retried for ever, and a callback would fail.
-        if (method.isTimer || method.outcome) warn(problem);
+        if (method.isTimer || method.input) warn(problem);
         else objectTo(problem, InvalidArgument);
       }
       return copy;
     });
-    if (method.outcome) given.unshift(method.outcome());
+    if (method.input) given.unshift(method.input());
     return method.takesContext ? [this.cx, ...given] : given;
   }
 

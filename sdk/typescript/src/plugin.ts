@@ -10,9 +10,22 @@ import { type Class, ObjectType, type Shared } from "./object.js";
 import { type NamedStep, type Options, checkLayout, describeSteps, nameSteps, stepper } from "./steps.js";
 import { project } from "./strict.js";
 import type { Binding } from "./table.js";
+import type { Visitors } from "./visitors.js";
+import type { Workflows } from "./workflows.js";
 
 /** The members of a description that its interface leaves out. */
-const INTERNAL = ["$undefined", "$context", "$caller", "$strict", "$messages", "$answer"];
+const INTERNAL = [
+  "$undefined",
+  "$context",
+  "$caller",
+  "$strict",
+  "$messages",
+  "$answer",
+  "$workflows",
+  "$visitors",
+  "$signals",
+  "$errorNames",
+];
 
 interface Declared {
   /** The stored name, which is "" for the main type. */
@@ -22,8 +35,15 @@ interface Declared {
   stored: TypeDescription;
 }
 
+/** The optional parts of the library that the bundle has. */
+interface Parts {
+  Messages?: typeof Messages;
+  Workflows?: typeof Workflows;
+  Visitors?: typeof Visitors;
+}
+
 /** The bundle's last statement. */
-export function start(main: Class, added: Record<string, Class>, json: string, Mail?: typeof Messages): void {
+export function start(main: Class, added: Record<string, Class>, json: string, parts: Parts): void {
   const description = JSON.parse(json) as Description;
   const options = main.options ?? {};
   const types = [description, ...(description.types ?? [])].map((described, place): Declared => {
@@ -38,7 +58,9 @@ export function start(main: Class, added: Record<string, Class>, json: string, M
   host.declare(JSON.stringify(declaration(types, layout, steps)));
   project.isStrict = description.$strict;
   const shared: Shared = { checks: new Checks(description.$defs), hasCaller: description.$caller, tables: [] };
-  if (Mail) shared.messages = new Mail(types, shared.checks);
+  shared.messages = parts.Messages && new parts.Messages(types, shared.checks);
+  shared.Workflows = parts.Workflows;
+  shared.visitors = parts.Visitors;
   const objects = types.map(({ type, described }) => new ObjectType(type, described, shared));
   serve(objects, shared.tables);
   host.validateConfig = configProblem.bind(undefined, options);
@@ -47,6 +69,7 @@ export function start(main: Class, added: Record<string, Class>, json: string, M
 
 function serve(types: ObjectType[], tables: Binding[]): void {
   host.call = (type, method, fields, values) => (types[type] as ObjectType).call(method, fields, values);
+  host.replay = (type, workflow, values) => (types[type]?.workflows as Workflows).replay(workflow, values);
   host.checkFields = (type, fields) => (types[type] as ObjectType).checkFields(fields);
   host.rewriteField = (type, field, json) => (types[type] as ObjectType).rewriteField(field, json);
   host.rewriteRow = (table, json) => rewrite((tables[table] as Binding).value, json);
@@ -107,15 +130,17 @@ function declaration(types: Declared[], layout: number, steps: NamedStep[]): Dec
   return {
     types: types.map(({ name, stored }) => ({
       name,
-      methods: stored.methods.map(({ name, kind, message, callback, arguments: all }) => ({
+      methods: stored.methods.map(({ name, kind, message, callback, web, webhook, arguments: all }) => ({
         name,
-        kind: callback ? "callback" : message && kind === "timer" ? "handler" : kind,
+        kind: webhook ? "webhook" : callback ? "callback" : message && kind === "timer" ? "handler" : kind,
+        web: web === true,
         arguments: all.map((one) => one.name),
       })),
       fields: Object.keys(stored.fields),
+      workflows: stored.workflows?.map((one) => one.name) ?? [],
     })),
     tables: types.flatMap(({ name: of, stored }) =>
-      Object.entries(stored.tables).map(([name, { key }]) => ({ of, name, key: keyParts(key) })),
+      Object.entries(stored.tables).map(([name, { key, indexes }]) => ({ of, name, key: keyParts(key), indexes })),
     ),
     layout,
     steps: steps.map(({ layout, of, gradual }) => ({ layout, of, gradual })),

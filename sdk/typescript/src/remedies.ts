@@ -1,12 +1,13 @@
 /** What a plugin cannot use, with what to do instead: for the builder's errors, and for those at run time. */
 
 export const NO_NETWORK =
-  "a plugin has no network: emit an event for a client, or call an endpoint with `cx.http(name)`";
+  "a plugin has no network: emit an event for a client, or call an endpoint with `cx.http(name)` or `wf.http(name)`";
 export const NO_FILES = "a plugin has no files: keep data in fields and tables, import a JSON file, or use `cx.config`";
 export const NO_LOCALES = "a plugin has no locales: return the plain value, and let a client format or sort it";
 export const NO_NODE = "a plugin does not run in Node.js: use a package that also works in browsers";
 export const NO_SUBTLE = "a plugin has no `crypto.subtle`: use a package such as @noble/hashes";
-const NO_WAITING = "a plugin cannot wait: use `cx.timer(name).after(milliseconds, this.method)`";
+const NO_WAITING =
+  "a plugin cannot wait: use `cx.timer(name).after(milliseconds, this.method)`, or a workflow's `wf.sleep`";
 
 /** Globals that are defined, and throw when they are called. */
 export const REFUSED_GLOBALS: Record<string, string> = {

@@ -1,19 +1,31 @@
 /** `raftkv-plugin/testing`: runs a plugin's module in the node's sandbox, with its rows in memory. */
 
 import type { TypeDescription } from "../src/description.js";
-import { Keyspace, type Version, load, whole } from "./keyspace.js";
-import { askKeyspace } from "./letters.js";
+import type { User } from "../src/visitors/types.js";
+import { Keyspace, type Version, load, typeOf, whole } from "./keyspace.js";
+import { askKeyspace, hex } from "./letters.js";
 import { ask } from "./tool.js";
 import { CallError, type HttpMock, type KeyspaceMock, type SentMessage } from "./types.js";
-import type { EventOf, Handle, LogLine, StartOptions, State, SwitchOptions } from "./types.js";
+import type {
+  EventOf,
+  Handle,
+  LogLine,
+  RunState,
+  StartOptions,
+  State,
+  SwitchOptions,
+  WebhookOptions,
+} from "./types.js";
 import { encodeArguments, revive } from "./values.js";
 
 export * from "./types.js";
 export type { TestObjects };
 
-/** The names under which `$show` lists timers and callbacks. */
-const [TIMERS, CALLBACKS] = ["$timers", "$callbacks"];
+/** The names under which `$show` lists timers, callbacks and runs. */
+const [TIMERS, CALLBACKS, RUNS] = ["$timers", "$callbacks", "$workflows"];
 const ROWS_PER_PAGE = 100;
+/** Ends `finish` for a run that restarts for ever. */
+const MAX_SLEEPS = 1000;
 
 interface Shown {
   fields: State["fields"];
@@ -44,6 +56,7 @@ class TestObjects<T> {
     private readonly keyspace: Keyspace,
     private readonly version: Version,
     private readonly type: TypeDescription = version.interface,
+    private readonly user?: User,
   ) {
     this.typeName = type === version.interface ? "" : type.name;
   }
@@ -56,26 +69,85 @@ class TestObjects<T> {
     const type = types.find((one) => one.name === name);
     if (!type)
       throw new TypeError(`there is no type "${name}"; the types are ${types.map((one) => one.name).join(", ")}`);
-    return new TestObjects(this.keyspace, this.version, type);
+    return new TestObjects(this.keyspace, this.version, type, this.user);
   }
 
-  /** The object with this key, called by this user or by none. */
+  /** The same keyspace, in which `at` calls as this end user, and so reaches only the methods with the tag `@web`. */
+  asUser(id: string, claims: User["claims"] = {}, issuer = "test"): TestObjects<T> {
+    if (typeof id !== "string" || id === "") throw new TypeError('an end user has an id, as in `asUser("ada")`');
+    return new TestObjects(this.keyspace, this.version, this.type, { id, issuer, claims });
+  }
+
+  /** The object with this key, called by this user of the operator or by none. */
   at(key: string, { caller }: { caller?: string } = {}): Handle<T> {
-    const { $defs } = this.version.interface;
+    const [{ $defs }, { user }] = [this.version.interface, this];
+    if (user && caller !== undefined) throw new TypeError("an end user's call has no `caller`");
     const prefix = this.typeName && `${this.typeName}.`;
     const calls = this.type.methods
-      .filter(({ kind, message }) => kind !== "timer" || message)
+      .filter(({ kind, message, webhook }) => kind !== "timer" || message || webhook)
       .map((method) => [
         method.name,
         async (...values: unknown[]) => {
-          const call = { key, caller, method: prefix + method.name, arguments: encodeArguments(method, values) };
+          const name = prefix + method.name;
+          if (method.webhook)
+            throw new TypeError(`only a webhook calls this: use \`webhook(key, "${name}", { body })\``);
+          const call = { key, caller, user, method: name, arguments: encodeArguments(method, values) };
           return revive(await this.keyspace.run({ call }), [method.result], $defs);
         },
       ]);
     return Object.fromEntries(calls) as Handle<T>;
   }
 
-  /** The plugin's time, which only `runFor` moves. */
+  /** Calls a method with the tag `@webhook`, such as `Order.shipped`, as a node does once it has checked the signature. */
+  async webhook(key: string, method: string, { body = "", headers = {}, name }: WebhookOptions = {}): Promise<unknown> {
+    const [short = "", of = this.type.name] = method.split(".").reverse();
+    const { type, typeName } = this.of(of);
+    const found = type.methods.find((one) => one.webhook && one.name === short);
+    if (!found) throw new TypeError(`${type.name} has no method "${short}" with \`/** @webhook */\``);
+    const webhook = {
+      key,
+      method: typeName ? `${typeName}.${short}` : short,
+      head: { name: name ?? short, headers: Object.fromEntries(new Headers(headers)) },
+      body: hex(typeof body === "string" || body instanceof Uint8Array ? body : JSON.stringify(body)),
+    };
+    return revive(await this.keyspace.run({ webhook }), [found.result], this.version.interface.$defs);
+  }
+
+  /** An object's run with its steps, or `undefined` if there is none of this name. */
+  async run(key: string, name: string): Promise<RunState | undefined> {
+    return this.existingRun(key, name).catch((error: unknown) => {
+      if (error instanceof CallError && error.code === "unknown_run") return undefined;
+      throw error;
+    });
+  }
+
+  /**
+   * Delivers messages and lets the run's sleeps pass, until it has ended. It rejects if the run waits for anything else,
+   * such as a signal or a mock.
+   */
+  async finish(key: string, name: string): Promise<RunState> {
+    for (let sleeps = 0; sleeps <= MAX_SLEEPS; sleeps++) {
+      await this.deliver();
+      const run = await this.existingRun(key, name);
+      if (run.status !== "running") return run;
+      const waiting = run.steps.filter(({ status }) => status === "waiting");
+      const dueMs = Math.min(...waiting.flatMap((step) => step.due_ms ?? []));
+      if (dueMs === Infinity) {
+        const steps = waiting.map(({ kind, target, method }) => [kind, target, method].filter(Boolean).join(" "));
+        throw new Error(`the run "${name}" still waits for: ${steps.join(", ")}`);
+      }
+      await this.runFor(Math.max(dueMs - this.keyspace.timeMs, 1));
+    }
+    throw new Error(`the run "${name}" has not ended after ${MAX_SLEEPS} sleeps: use \`runFor\` and \`deliver\``);
+  }
+
+  /** Cancels a run as an operator does. With `force`, it ends at once and runs no more code. */
+  async cancel(key: string, name: string, { force = false }: { force?: boolean } = {}): Promise<void> {
+    const call = { key, method: this.ofType("$cancel"), arguments: JSON.stringify({ name, force }) };
+    await this.keyspace.run({ call });
+  }
+
+  /** The plugin's time, which only `runFor` and `finish` move. */
   now(): Date {
     return new Date(this.keyspace.timeMs);
   }
@@ -145,13 +217,13 @@ class TestObjects<T> {
   /** An object's fields, tables and timers, or `undefined` if it does not exist. */
   async state(key: string): Promise<State | undefined> {
     const show = async (page?: object): Promise<Shown> =>
-      (await this.keyspace.run({ show: [this.typeName, { key, limit: ROWS_PER_PAGE, ...page }] })) as Shown;
+      (await this.inspect("$show", { key, limit: ROWS_PER_PAGE, ...page })) as Shown;
     const first = await show().catch((error: unknown) => {
       if (!(error instanceof CallError && error.code === "not_found")) throw error;
     });
     if (!first) return undefined;
     const all: State["tables"] = {};
-    for (const table of Object.keys(first.tables)) {
+    for (const table of Object.keys(first.tables).filter((name) => name !== RUNS)) {
       const rows: [unknown, unknown][] = (all[table] = []);
       let page: Shown["tables"][string] | undefined = first.tables[table];
       while (page) {
@@ -187,5 +259,21 @@ class TestObjects<T> {
   async rollback(options: SwitchOptions = {}): Promise<void> {
     if (!this.keyspace.previous) throw new Error("there is no previous version: call `switchTo` first");
     await this.keyspace.activate(this.keyspace.previous, options);
+  }
+
+  private async existingRun(key: string, name: string): Promise<RunState> {
+    const run = (await this.inspect("$run", { key, name })) as RunState;
+    const { version } = this.keyspace.active;
+    const workflow = typeOf(version, this.typeName)?.workflows?.find((one) => one.name === run.workflow);
+    return "result" in run ? { ...run, result: revive(run.result, [workflow?.result], version.interface.$defs) } : run;
+  }
+
+  private inspect(query: string, request: object): Promise<unknown> {
+    return this.keyspace.run({ inspect: [this.ofType(query), request] });
+  }
+
+  /** The name of one of the SDK's own calls for this type. */
+  private ofType(call: string): string {
+    return this.typeName ? `${call}.${this.typeName}` : call;
   }
 }

@@ -26,7 +26,7 @@ export type Ending =
 
 const bytesOf = (digits: string): Uint8Array => new Uint8Array(Buffer.from(digits, "hex"));
 export const textOf = (digits: string): string => Buffer.from(digits, "hex").toString();
-const hex = (data: string | Uint8Array): string => Buffer.from(data).toString("hex");
+export const hex = (data: string | Uint8Array): string => Buffer.from(data).toString("hex");
 
 function requestOf({ method, path, headers: pairs, body }: NonNullable<Letter["request"]>): MockRequest {
   const headers: Record<string, string> = {};

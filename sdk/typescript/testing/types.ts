@@ -63,6 +63,40 @@ export interface State {
   callbacks?: unknown[];
 }
 
+/** A run of a workflow, as the HTTP API shows it. Its values are plain JSON, but for the dates in its result. */
+export interface RunState {
+  key: string;
+  name: string;
+  workflow: string;
+  status: "running" | "done" | "failed" | "cancelled";
+  cancelling: boolean;
+  started_ms: number;
+  ended_ms?: number;
+  arguments: Record<string, unknown>;
+  result?: unknown;
+  error?: { name: string; message: string };
+  steps: StepState[];
+}
+
+export interface StepState {
+  kind: "call" | "http" | "sleep" | "signal" | "patch";
+  target: string;
+  method: string;
+  status: "waiting" | "done" | "refused" | "unknown" | "cancelled";
+  started_ms: number;
+  ended_ms?: number;
+  due_ms?: number;
+  outcome?: unknown;
+}
+
+export interface WebhookOptions {
+  /** JSON, unless it is a string or a `Uint8Array`. */
+  body?: unknown;
+  headers?: Record<string, string>;
+  /** By default that of the method. */
+  name?: string;
+}
+
 /** A message, or a request to an endpoint. */
 export interface SentMessage {
   /** The sender's key. */

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod globals;
+mod indexes;
 mod kit;
 mod language;
 mod messages;
@@ -9,6 +10,7 @@ mod state;
 mod timers;
 mod types;
 mod upgrades;
+mod workflows;
 
 use std::{env, fs, os::unix::fs::symlink, path::PathBuf, process::Command, sync::OnceLock};
 
@@ -64,6 +66,22 @@ impl Project {
 
     fn edit(&self, file: &str, from: &str, to: &str) {
         crate::objects::edit(&self.folder, file, from, to);
+    }
+
+    /// Builds a class that begins with `head` and has a line for each case, and expects that case's words for it.
+    fn assert_mistakes(&self, head: &str, cases: &[(&str, &str)]) {
+        let members = Vec::from_iter(cases.iter().map(|case| case.0)).join("\n");
+        self.write(&format!("{head}\n{members}\n}}"));
+        let output = self.tool("build").output().unwrap();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(!output.status.success(), "{said}");
+        for (number, (source, part)) in (head.lines().count() + 1..).zip(cases) {
+            let place = format!("src/index.ts:{number}:");
+            assert!(
+                said.lines().any(|line| line.starts_with(&place) && line.contains(part)),
+                "{source}: {said}"
+            );
+        }
     }
 }
 

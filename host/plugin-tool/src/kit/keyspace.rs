@@ -13,9 +13,9 @@ use raft_kv_sandbox::{
 use raft_kv_storage::Allowance;
 use raft_kv_topology::mail::{origin_of_callback, origin_of_message};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::{Ending, Letter, Report, Result, Version};
+use super::{Ending, Letter, Report, Result, Version, mail::Hex};
 use crate::commands::{Command, SLOT};
 use crate::wakes::Wakes;
 
@@ -28,6 +28,22 @@ pub(super) struct MethodCall {
     caller: Option<String>,
     method: String,
     arguments: String,
+    user: Option<Value>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct WebhookCall {
+    key: String,
+    method: String,
+    /// Its name and headers.
+    head: Value,
+    body: Hex,
+}
+
+/// A command as a node wraps it for an end user or a webhook.
+fn from_web(head: &Value, command: Command) -> Command {
+    let payload = [format!("$web {head}\n").as_bytes(), &command.payload].concat().into();
+    Command { caller: Some("$web".into()), payload, ..command }
 }
 
 #[derive(Deserialize)]
@@ -65,20 +81,32 @@ impl Keyspace {
     }
 
     pub(super) fn call(&mut self, call: MethodCall) -> Result<()> {
-        let MethodCall { key, caller, method, arguments } = call;
-        if key.is_empty() {
-            return Err("an object's key must not be empty".into());
-        }
-        let command = Command {
+        let MethodCall { key, caller, method, arguments, user } = call;
+        let mut command = Command {
             key: key.into(),
             caller: caller.map(Bytes::from),
             ..self.command(&method, &arguments)
         };
+        if let Some(user) = user {
+            command = from_web(&json!({ "user": user }), command);
+        }
+        let kind = self.version.interface.method(&method).map(|method| method.kind);
+        self.invoke(&method, &command, kind == Some(Kind::Command) || method.starts_with("$cancel"))
+    }
+
+    pub(super) fn webhook(&mut self, call: WebhookCall) -> Result<()> {
+        let WebhookCall { key, method, head, body } = call;
+        let payload = [method.as_bytes(), b" ", &body.0].concat().into();
+        let command = Command { key: key.into(), payload, ..self.command(&method, "") };
+        self.invoke(&method, &from_web(&json!({ "webhook": head }), command), true)
+    }
+
+    fn invoke(&mut self, method: &str, command: &Command, writes: bool) -> Result<()> {
+        if command.key.is_empty() {
+            return Err("an object's key must not be empty".into());
+        }
         let (result, is_costly) =
-            match self.version.interface.method(&method).map(|method| method.kind) {
-                Some(Kind::Command) => self.apply(&command, None)?,
-                _ => self.query(&command)?,
-            };
+            if writes { self.apply(command, None)? } else { self.query(command)? };
         if is_costly && result.is_ok() {
             self.report.warn_of_fuel(&format!("the method {method}"), self.fuel());
         }
@@ -86,9 +114,8 @@ impl Keyspace {
         Ok(())
     }
 
-    pub(super) fn show(&mut self, of: &str, request: &Value) -> Result<()> {
-        let method = if of.is_empty() { "$show".to_owned() } else { format!("$show.{of}") };
-        let (result, _) = self.query(&self.command(&method, &request.to_string()))?;
+    pub(super) fn inspect(&mut self, query: &str, request: &Value) -> Result<()> {
+        let (result, _) = self.query(&self.command(query, &request.to_string()))?;
         self.report.answer(result);
         Ok(())
     }

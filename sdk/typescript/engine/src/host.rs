@@ -7,7 +7,7 @@ use std::ops::Bound;
 use chacha20::ChaCha20Rng;
 use chacha20::rand_core::{Rng, SeedableRng};
 use raft_kv_sdk::Level;
-use raft_kv_sdk::object::__private::{self as sdk, CX};
+use raft_kv_sdk::object::__private::{self as sdk, CX, workflow};
 use raft_kv_sdk::prelude::{DateTime, Utc, Uuid};
 use rquickjs::{Ctx, Exception, Function, Object, Result};
 
@@ -76,7 +76,15 @@ pub fn random() -> f64 {
 /// 53 random bits, as a number from 0 to below 1.
 fn draw(source: u8) -> f64 {
     draws::note(source);
-    let has_entropy = is_in_call("Math.random()");
+    let (has_entropy, mut bytes) = (is_in_call("Math.random()"), [0; 8]);
+    let bits = match workflow::fill_random(&mut bytes) {
+        true => u64::from_le_bytes(bytes),
+        false => generate(has_entropy),
+    };
+    (bits >> 11) as f64 / (1_u64 << 53) as f64
+}
+
+fn generate(has_entropy: bool) -> u64 {
     GENERATOR.with_borrow_mut(|generator| {
         let generator = generator.get_or_insert_with(|| {
             let mut seed = [0; 32];
@@ -86,7 +94,7 @@ fn draw(source: u8) -> f64 {
             }
             ChaCha20Rng::from_seed(seed)
         });
-        (generator.next_u64() >> 11) as f64 / (1_u64 << 53) as f64
+        generator.next_u64()
     })
 }
 
@@ -103,6 +111,7 @@ fn log(level: usize, line: String) {
                 lines.push(line);
             }
         }),
+        _ if workflow::is_replaying() => {}
         _ => crate::log(LEVELS[level], &line),
     }
 }
@@ -200,7 +209,10 @@ pub fn functions<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>> {
         "copier" => crate::rows::copier,
         "isUntouched" => crate::rows::is_untouched,
         "page" => page,
+        "index" => crate::indexes::read,
         "mail" => crate::mail::functions,
+        "visitors" => crate::visitors::functions,
+        "workflows" => crate::workflows::functions,
     }
     Ok(host)
 }

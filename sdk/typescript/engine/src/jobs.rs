@@ -20,12 +20,18 @@ pub fn track<'js>(ctx: Ctx<'js>, promise: Value<'js>, reason: Value<'js>, is_han
     });
 }
 
-/// Runs all callbacks, and throws the first exception that nothing has caught.
-pub fn run(ctx: Ctx<'_>) -> Result<()> {
+/// Runs all callbacks, and says whether none of them threw.
+pub fn drain(ctx: Ctx<'_>) -> bool {
     let mut has_failed = false;
     while ctx.drain_jobs().is_err() {
         has_failed = true;
     }
+    !has_failed
+}
+
+/// Runs all callbacks, and throws the first exception that nothing has caught.
+pub fn run(ctx: Ctx<'_>) -> Result<()> {
+    let has_failed = !drain(ctx.clone());
     match UNHANDLED.take().into_iter().next() {
         Some((_, reason)) => Err(ctx.throw(reason.restore(&ctx)?)),
         None if has_failed => Err(Exception::throw_message(&ctx, "a microtask threw an exception")),

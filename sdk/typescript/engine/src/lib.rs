@@ -14,6 +14,7 @@
 mod draws;
 mod globals;
 mod host;
+mod indexes;
 mod jobs;
 mod key;
 mod mail;
@@ -22,6 +23,8 @@ mod program;
 mod rows;
 mod script;
 mod steps;
+mod visitors;
+mod workflows;
 
 #[cfg(target_arch = "wasm32")]
 use raft_kv_sdk::object::__private::exports::{abort, log};

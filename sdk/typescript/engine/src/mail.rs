@@ -6,11 +6,11 @@ use raft_kv_sdk::object::__private::{self as sdk, CX};
 use raft_kv_sdk::{Failure, codes};
 use rquickjs::{Ctx, FromJs, Function, IntoJs, Object, Result, TypedArray, Value, convert::List};
 
-type Pair = List<(String, String)>;
-type NotSent = Option<List<(u32, String)>>;
+pub type Pair = List<(String, String)>;
+pub type NotSent = Option<List<(u32, String)>>;
 
 /// A string as UTF-8, or a `Uint8Array`.
-struct Data(Vec<u8>);
+pub struct Data(pub Vec<u8>);
 
 impl<'js> FromJs<'js> for Data {
     fn from_js(ctx: &Ctx<'js>, value: Value<'js>) -> Result<Self> {
@@ -44,7 +44,7 @@ impl<'js> FromJs<'js> for Options {
     }
 }
 
-fn not_sent(failure: Failure) -> List<(u32, String)> {
+pub fn not_sent(failure: Failure) -> List<(u32, String)> {
     List((failure.code, failure.message))
 }
 
@@ -59,15 +59,20 @@ fn post(keyspace: Option<String>, key: Data, payload: Data, options: Options) ->
     sent.err().map(not_sent)
 }
 
+pub fn http_request(List((method, path)): Pair, headers: Vec<Pair>, body: Data) -> Request {
+    let mut request = Request::new(method, path).with_body(body.0);
+    request.headers.extend(headers.into_iter().map(|List(header)| header));
+    request
+}
+
 fn request(
     endpoint: String,
-    List((method, path)): Pair,
+    line: Pair,
     headers: Vec<Pair>,
     body: Data,
     Options { reply, time_ms }: Options,
 ) -> NotSent {
-    let mut request = Request::new(method, path).with_body(body.0);
-    request.headers.extend(headers.into_iter().map(|List(header)| header));
+    let request = http_request(line, headers, body);
     sdk::post_http(&endpoint, &request, reply.as_deref(), time_ms).err().map(not_sent)
 }
 
@@ -75,7 +80,7 @@ fn sender() -> Option<List<(Option<String>, String)>> {
     CX.sender().map(|sender| List((sender.keyspace, text(Data(sender.key)))))
 }
 
-fn text(bytes: Data) -> String {
+pub fn text(bytes: Data) -> String {
     String::from_utf8(bytes.0)
         .unwrap_or_else(|invalid| String::from_utf8_lossy(invalid.as_bytes()).into_owned())
 }
@@ -85,18 +90,22 @@ fn response(response: Response) -> List<(u16, Vec<Pair>, Data)> {
 }
 
 fn outcome(ctx: Ctx<'_>) -> Result<Object<'_>> {
+    raw_outcome(ctx, sdk::outcome(), sdk::is_from_endpoint())
+}
+
+pub fn raw_outcome(ctx: Ctx<'_>, outcome: Outcome, is_http: bool) -> Result<Object<'_>> {
     let raw = Object::new(ctx)?;
-    match sdk::outcome() {
+    match outcome {
         Outcome::Done(data) => {
             raw.set("kind", "done")?;
-            if let Some(data) = data.as_ref().filter(|_| sdk::is_from_endpoint()) {
+            if let Some(data) = data.as_ref().filter(|_| is_http) {
                 raw.set("response", Response::decode(data).ok().map(response))?;
             }
             raw.set("data", data.map(Data))?;
         }
         Outcome::Refused(refused) => {
             let error = refused.error();
-            let answer = refused.response().filter(|_| sdk::is_from_endpoint());
+            let answer = refused.response().filter(|_| is_http);
             raw.set("kind", "refused")?;
             match refused.code {
                 _ if answer.is_some() => raw.set("code", "http_error")?,

@@ -176,11 +176,21 @@ impl Object for Scripted {
     }
 
     fn describe(_: &mut Description) {}
+
+    fn __indexes(of: &str) -> &'static [sdk::IndexDefinition] {
+        &program::object_type(of).indexes
+    }
+
+    fn __has_indexes() -> bool {
+        program::get().types.iter().any(|one| !one.indexes.is_empty())
+    }
 }
 
 impl Methods for Scripted {
     const METHODS: &[Method<Self>] = &[];
     const TAKES_MAIL: bool = true;
+    const HAS_WORKFLOWS: bool = true;
+    const HAS_WEB: bool = true;
     #[cfg(not(target_arch = "wasm32"))]
     type Handle<'a> = raft_kv_sdk::testing::TestObject<'a, Self>;
 
@@ -190,6 +200,10 @@ impl Methods for Scripted {
 
     fn methods(of: &str) -> &'static [Method<Self>] {
         &program::object_type(of).methods
+    }
+
+    fn __replay(workflow: &str, arguments: &str) -> Result<Option<sdk::workflow::End>, Failure> {
+        crate::workflows::replay(workflow, arguments)
     }
 
     fn describe_methods(_: &mut Description) {}

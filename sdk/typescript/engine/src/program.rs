@@ -27,6 +27,8 @@ pub struct ObjectType {
     pub name: String,
     pub methods: Vec<Method<Scripted>>,
     pub fields: Vec<String>,
+    pub indexes: Vec<sdk::IndexDefinition>,
+    pub workflows: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -34,6 +36,8 @@ pub struct Table {
     pub of: String,
     pub name: String,
     pub key: Vec<Part>,
+    #[serde(default)]
+    pub indexes: Vec<crate::indexes::Declared>,
 }
 
 #[derive(Deserialize)]
@@ -57,39 +61,46 @@ struct DeclaredType {
     name: String,
     methods: Vec<DeclaredMethod>,
     fields: Vec<String>,
+    workflows: Vec<String>,
 }
 
 #[derive(Deserialize)]
 struct DeclaredMethod {
     name: String,
     kind: String,
+    web: bool,
     arguments: Vec<String>,
 }
 
 pub fn declare(json: &str) {
     let Declaration { types, tables, layout, steps, interface } =
         serde_json::from_str(json).expect("the library writes a declaration");
-    let method = |DeclaredMethod { name, kind, arguments }| Method {
+    let method = |DeclaredMethod { name, kind, web, arguments }| Method {
         name: name.leak(),
         kind: match &*kind {
             "query" => Kind::Query,
             "command" => Kind::Command,
             "handler" => Kind::Handler,
             "callback" => Kind::Callback,
+            "webhook" => Kind::Webhook,
             _ => Kind::Timer,
         },
+        is_web: web,
         arguments: Vec::from_iter(arguments.into_iter().map(|name| &*name.leak())).leak(),
         call: object::call,
     };
-    let object_type = |(place, DeclaredType { name, methods, fields })| ObjectType {
+    let object_type = |(place, DeclaredType { name, methods, fields, workflows })| ObjectType {
         place,
+        indexes: crate::indexes::definitions(&tables, &name),
         name,
         methods: methods.into_iter().map(method).collect(),
         fields,
+        workflows,
     };
+    let types = Vec::from_iter(types.into_iter().enumerate().map(object_type));
     PROGRAM.get_or_init(|| Program {
         added: types[1..].iter().map(|one| AddedType::declared::<Scripted>(&one.name)).collect(),
-        types: types.into_iter().enumerate().map(object_type).collect(),
+        types,
         tables,
         layout: steps::layout(layout, &steps),
         steps,

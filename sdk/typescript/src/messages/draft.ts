@@ -15,7 +15,11 @@ export interface Signature {
 export type Callbacks = Map<unknown, Signature>;
 
 /** Writes a call as a client does: `reserve {"count":2}`. */
-export function encodeCall({ name: method, parameters }: Signature, values: unknown[]): string {
+export function encodeCall(signature: Signature, values: unknown[]): string {
+  return `${signature.name} ${encodeArguments(signature, values)}`;
+}
+
+export function encodeArguments({ name: method, parameters }: Signature, values: unknown[]): string {
   if (values.length > parameters.length)
     throw new TypeError(`${method} takes ${parameters.length} arguments, and got ${values.length}`);
   const members: string[] = [];
@@ -23,7 +27,7 @@ export function encodeCall({ name: method, parameters }: Signature, values: unkn
     const json = encode(check, values[place], `the argument ${name} of ${method}`);
     if (values[place] !== undefined) members.push(`"${name}":${json}`);
   });
-  return `${method} {${members.join(",")}}`;
+  return `{${members.join(",")}}`;
 }
 
 /** It never changes, so one can begin several messages. */

@@ -17,18 +17,29 @@ function encodeBody(body: unknown, any: Check): [body: Data, contentType?: strin
   return [encode(any, body, "the body"), "application/json"];
 }
 
+export function withHeader(headers: Pair[], name: string, value: string): Pair[] {
+  return [...headers, [text("a header's name", name), text(`the header ${name}`, value)]];
+}
+
 export function httpCall(endpoint: string, any: Check, draft: Draft, headers: Pair[] = []): HttpCall {
-  const sender = (method: string) => (path: string, given?: unknown) => {
-    const [body, type] = encodeBody(given, any);
-    const needsType = type !== undefined && !headers.some(([name]) => name.toLowerCase() === "content-type");
-    const all: Pair[] = needsType ? [...headers, ["content-type", type]] : headers;
-    draft.send((options) => mail.request(endpoint, [method, text("the path", path)], all, body, options));
-  };
   return {
     reply: (callback, ...values) => httpCall(endpoint, any, draft.reply(callback, values), headers),
     after: (delay) => httpCall(endpoint, any, draft.after(delay), headers),
-    header: (name, value) =>
-      httpCall(endpoint, any, draft, [...headers, [text("a header's name", name), text(`the header ${name}`, value)]]),
+    header: (name, value) => httpCall(endpoint, any, draft, withHeader(headers, name, value)),
+    ...httpMethods(any, headers, (line, all, body) =>
+      draft.send((options) => mail.request(endpoint, line, all, body, options)),
+    ),
+  };
+}
+
+/** The functions that end a request, and give it to `send`. */
+export function httpMethods<R>(any: Check, headers: Pair[], send: (line: Pair, headers: Pair[], body: Data) => R) {
+  const sender = (method: string) => (path: string, given?: unknown) => {
+    const [body, type] = encodeBody(given, any);
+    const needsType = type !== undefined && !headers.some(([name]) => name.toLowerCase() === "content-type");
+    return send([method, text("the path", path)], needsType ? [...headers, ["content-type", type]] : headers, body);
+  };
+  return {
     get: sender("GET"),
     head: sender("HEAD"),
     post: sender("POST"),

@@ -79,7 +79,7 @@ interface MessageOptions<T, Answer> {
 export type Message<T, Answer = void> = MessageOptions<T, Answer> & Omit<Methods<T, Answer>, "reply" | "after">;
 
 /** Methods that take their arguments by name, in one object. */
-type Remote<Api> = { [K in keyof Api]: (named: never) => unknown };
+export type Remote<Api> = { [K in keyof Api]: (named: never) => unknown };
 
 export interface OtherKeyspace {
   /** An object of a keyspace that runs this plugin too. */

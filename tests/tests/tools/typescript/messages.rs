@@ -113,22 +113,10 @@ fn the_build_names_mistakes_in_messages() {
         ("/* @message */ h(cx: Cx) {}", "clients could call this"),
     ];
     let project = Project::new("shop");
-    for cases in [&of_types[..], &of_the_builder] {
-        project.write(&format!(
-            "import type {{ Cx, Outcome, QueryCx }} from 'raftkv-plugin'; class Stock {{ take() {{}} }}\n\
-             export default class Cart {{ add(cx: Cx, count: number) {{ return count; }}\n\
-             private got(cx: Cx, outcome: Outcome<string>, count: number) {{}}\n{}\n}}",
-            Vec::from_iter(cases.iter().map(|case| case.0)).join("\n")
-        ));
-        let output = project.tool("build").output().unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert!(!output.status.success(), "{said}");
-        for (number, (source, part)) in (4..).zip(cases) {
-            let place = format!("src/index.ts:{number}:");
-            assert!(
-                said.lines().any(|line| line.starts_with(&place) && line.contains(part)),
-                "{source}: {said}"
-            );
-        }
-    }
+    let head =
+        "import type { Cx, Outcome, QueryCx } from 'raftkv-plugin'; class Stock { take() {} }
+        export default class Cart { add(cx: Cx, count: number) { return count; }
+        private got(cx: Cx, outcome: Outcome<string>, count: number) {}";
+    project.assert_mistakes(head, &of_types);
+    project.assert_mistakes(head, &of_the_builder);
 }

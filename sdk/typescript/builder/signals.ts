@@ -1,0 +1,51 @@
+/** Finds the signals that an object type's workflows await, with the types of their values. */
+
+import ts from "typescript";
+
+import type { Schema } from "../src/description.js";
+import { type Project, fault, place } from "./project.js";
+import type { Schemas } from "./schemas.js";
+
+export class Signals {
+  readonly types = new Map<string, Schema>();
+  private hasComputedName = false;
+
+  constructor(
+    private readonly project: Project,
+    private readonly schemas: Schemas,
+  ) {}
+
+  noteAwaited(node: ts.Node): void {
+    const { checker } = this.project;
+    const name = this.project.argumentsOf(node, "Workflow", "signal")?.[0];
+    const type = name && checker.getTypeArguments(checker.getTypeAtLocation(node) as ts.TypeReference)[0];
+    if (!name || !type) return;
+    const names = this.literals(name);
+    const isUntyped = type.flags & (ts.TypeFlags.Void | ts.TypeFlags.Any | ts.TypeFlags.Unknown);
+    this.hasComputedName ||= names.length === 0;
+    if (!isUntyped && (names.length === 0 || type.flags & ts.TypeFlags.TypeParameter))
+      fault(node, "a signal's value is checked by its name: write both out, or use `wf.signal<unknown>(…)`");
+    const schema = isUntyped ? true : this.schemas.of(type, node);
+    for (const one of names) {
+      const other = this.types.get(one) ?? true;
+      if (other === true) this.types.set(one, schema);
+      else if (schema !== true && JSON.stringify(other) !== JSON.stringify(schema))
+        fault(node, `the signal "${one}" has another type elsewhere in this class: use one type, or two names`);
+    }
+  }
+
+  /** Warns of a misspelt name, once all workflows have been read. */
+  checkSent(node: ts.Node): void {
+    const name = this.project.argumentsOf(node, "RunControl", "signal")?.[1];
+    if (!name || this.hasComputedName || this.literals(name).every((one) => this.types.has(one))) return;
+    const at = place(name.getSourceFile(), name.getStart());
+    console.error(`${at}: warning: no workflow of this class awaits \`wf.signal(${name.getText()})\``);
+  }
+
+  /** The strings that an expression may be, or none if they are unknown. */
+  private literals(node: ts.Node): string[] {
+    const type = this.project.checker.getTypeAtLocation(node);
+    const parts = type.isUnion() ? type.types : [type];
+    return parts.every((one) => one.isStringLiteral()) ? parts.map(({ value }) => value) : [];
+  }
+}

@@ -1,0 +1,164 @@
+/** Finds a plugin's workflows, and the mistakes that types do not catch. */
+
+import ts from "typescript";
+
+import type { ObjectClass } from "./classes.js";
+import { type Project, fault, isCode, place, reached } from "./project.js";
+
+const WORKFLOW = "`static async name(wf: Workflow, …)`";
+const MEMBERS = ["start", "signal", "cancel", "run"];
+/** These take a promise for a truth value, or drop it. */
+const NOT_AWAITING = ["forEach", "filter", "find", "findIndex", "some", "every"];
+
+export class WorkflowSurvey {
+  isUsed = false;
+  private readonly checker: ts.TypeChecker;
+  private readonly started = new Set<ts.Node>();
+  /** The keywords `async`. */
+  readonly asyncs: ts.Node[] = [];
+
+  constructor(private readonly project: Project) {
+    this.checker = project.checker;
+  }
+
+  visit(node: ts.Node): void {
+    if (node.kind === ts.SyntaxKind.AsyncKeyword) this.asyncs.push(node);
+    if (MEMBERS.some((name) => this.project.namesMember(node, name, ["RunControl", "RunReading"]))) this.isUsed = true;
+    const named = this.project.argumentsOf(node, "RunControl", "start")?.[1];
+    if (!named) return;
+    for (const target of this.functions(named)) {
+      if (!target || !this.isWorkflow(target))
+        fault(named, `a run is resumed by its workflow's name: declare it in the object's class as ${WORKFLOW}`);
+      this.started.add(target);
+    }
+  }
+
+  /** A type's workflows. */
+  of({ symbol }: ObjectClass): ts.MethodDeclaration[] {
+    const statics = this.checker.getTypeOfSymbol(symbol).getProperties();
+    const found = statics
+      .flatMap((one) => one.valueDeclaration ?? [])
+      .filter((node) => this.isWorkflow(node))
+      .filter((node) => !this.isHelper(node));
+    this.isUsed ||= found.length > 0;
+    return found;
+  }
+
+  /** The nodes that a type's methods run themselves, and those that its workflows run. */
+  code(owner: ObjectClass): { ofMethods: ts.Node[]; ofWorkflows: ts.Node[] } {
+    const follows = (target: ts.Node, name: ts.Node): boolean => isCode(target, name) && !this.isWorkflow(target);
+    return {
+      ofMethods: reached(this.project, owner.members, follows),
+      ofWorkflows: reached(
+        this.project,
+        this.of(owner),
+        (one, name) => isCode(one, name) || ts.isVariableDeclaration(one),
+      ),
+    };
+  }
+
+  checkInMethod(node: ts.Node, owner: ObjectClass): void {
+    if (node.kind === ts.SyntaxKind.AsyncKeyword) refuseAsync(node);
+    const named = this.project.argumentsOf(node, "RunControl", "start")?.[1];
+    const isForeign = (one?: ts.Node): boolean => !!one && this.isWorkflow(one) && !this.of(owner).includes(one);
+    if (named && ts.findAncestor(node, ts.isClassLike) === owner.declaration && this.functions(named).some(isForeign))
+      fault(named, `this is no workflow of ${owner.name}: move it there, or send a message to an object that has it`);
+  }
+
+  checkInWorkflow(node: ts.Node): void {
+    if (ts.isExpressionStatement(node)) this.checkStatement(node.expression);
+    if (ts.isTryStatement(node) && node.finallyBlock) this.checkFinally(node.finallyBlock);
+    if (ts.isBinaryExpression(node) && node.operatorToken.kind === ts.SyntaxKind.InstanceOfKeyword)
+      this.checkCatch(node);
+    if (!ts.isCallExpression(node) || !ts.isPropertyAccessExpression(node.expression)) return;
+    const [{ name, expression }, [first]] = [node.expression, node.arguments];
+    if (first && NOT_AWAITING.includes(name.text) && !this.project.ownDeclaration(name)) {
+      const [callback] = this.checker.getTypeAtLocation(first).getCallSignatures();
+      const isList = this.checker.getTypeAtLocation(expression).getProperty("forEach");
+      if (isList && callback && isPromise(callback.getReturnType()))
+        fault(name, `\`${name.text}\` awaits nothing: use \`for … of\`, or \`await Promise.all(list.map(…))\``);
+    }
+    if (this.project.argumentsOf(node, "Workflow", "restart")) this.checkRestart(node);
+  }
+
+  private checkStatement(node: ts.Expression): void {
+    const call = ts.isAwaitExpression(node) ? node.expression : node;
+    if (!ts.isCallExpression(call)) return;
+    if (this.project.argumentsOf(call, "Workflow", "restart"))
+      fault(node, "a restart ends this run: write `return wf.restart(…)`");
+    if (["to", "keyspace", "http"].some((name) => this.project.argumentsOf(call, "Workflow", name)))
+      fault(node, "this is no step: end it with a method's call, as in `await wf.to(Stock, key).reserve(1)`");
+    const type = this.checker.getTypeAtLocation(node);
+    if (isPromise(type)) fault(node, "the workflow does not wait for this: write `await`, or `void` if you mean that");
+    const item = type.getNumberIndexType();
+    if (item && isPromise(item) && /\.(flatM|m)ap$/.test(call.expression.getText()))
+      fault(node, "the workflow does not wait for these: write `await Promise.all(…)`");
+  }
+
+  /** A method's error reaches a workflow by its name, and not as an instance of its class. */
+  private checkCatch({ right }: ts.BinaryExpression): void {
+    const made = this.checker.getTypeAtLocation(right).getConstructSignatures()[0]?.getReturnType();
+    const status = made?.getProperty("status")?.valueDeclaration;
+    if (!made || !status || !this.project.isLibrary(status) || this.project.is(made, "StepRefused")) return;
+    const attempt = ts.findAncestor(right, ts.isCatchClause)?.parent.tryBlock;
+    const isMade = (node: ts.Node): boolean =>
+      ts.isNewExpression(node) && this.checker.isTypeAssignableTo(this.checker.getTypeAtLocation(node), made);
+    if (attempt && !reached(this.project, [attempt]).some(isMade))
+      fault(right, `no step rejects with ${right.getText()}: test \`instanceof StepRefused\`, and then its \`code\``);
+  }
+
+  /** A cancellation that arrives during the last call of a `try` rejects the first step of its `finally`. */
+  private checkFinally(block: ts.Block): void {
+    const nodes = reached(this.project, [block]);
+    const ignores = (node: ts.Node): unknown => this.project.argumentsOf(node, "Workflow", "ignoreCancel");
+    if (!nodes.some(ts.isAwaitExpression) || nodes.some(ignores)) return;
+    const at = place(block.getSourceFile(), block.getStart());
+    console.error(`${at}: warning: a cancellation can skip this \`finally\`: begin it with \`wf.ignoreCancel()\``);
+  }
+
+  /** In a helper, the arguments are checked when it runs. */
+  private checkRestart(call: ts.CallExpression): void {
+    const workflow = ts.findAncestor(call, (node) => this.isWorkflow(node));
+    if (!workflow || this.isHelper(workflow) || call.arguments.some(ts.isSpreadElement)) return;
+    const { checker } = this;
+    const parameters = workflow.parameters.slice(1);
+    const fits = (parameter: ts.ParameterDeclaration, index: number): boolean => {
+      const [given, wanted] = [call.arguments[index], checker.getTypeAtLocation(parameter)];
+      if (!given) return checker.isOptionalParameter(parameter);
+      // Without a context, the compiler widens the members of a literal.
+      const type = checker.getNonNullableType(checker.getTypeAtLocation(given));
+      return (type.flags & ts.TypeFlags.StructuredType) !== 0 || checker.isTypeAssignableTo(type, wanted);
+    };
+    if (call.arguments.length > parameters.length || !parameters.every(fits))
+      fault(call, `\`restart\` takes the workflow's arguments: (${parameters.map((one) => one.getText()).join(", ")})`);
+  }
+
+  /** Whether a method with a workflow's parameters is neither public nor started. */
+  private isHelper(node: ts.MethodDeclaration): boolean {
+    const isHidden = ts.getCombinedModifierFlags(node) & ts.ModifierFlags.NonPublicAccessibilityModifier;
+    return (isHidden !== 0 || ts.isPrivateIdentifier(node.name)) && !this.started.has(node);
+  }
+
+  private isWorkflow(node: ts.Node): node is ts.MethodDeclaration {
+    if (!ts.isMethodDeclaration(node) || !(ts.getCombinedModifierFlags(node) & ts.ModifierFlags.Static)) return false;
+    const [first] = node.parameters;
+    return first !== undefined && this.project.is(this.checker.getTypeAtLocation(first), "Workflow");
+  }
+
+  /** The declarations of the functions that an expression may be. */
+  private functions(node: ts.Node): (ts.Node | undefined)[] {
+    if (ts.isConditionalExpression(node)) return [node.whenTrue, node.whenFalse].flatMap((one) => this.functions(one));
+    const type = this.checker.getTypeAtLocation(node);
+    const found = (type.isUnion() ? type.types : [type]).map((one) => one.getCallSignatures()[0]?.declaration);
+    return found.filter((one) => !one || !ts.isFunctionTypeNode(one));
+  }
+}
+
+export function refuseAsync(keyword: ts.Node): never {
+  const remedy = `declare one as ${WORKFLOW}, and begin it with \`cx.start\``;
+  fault(keyword, `a function or a method cannot be async outside a workflow: ${remedy}`);
+}
+
+function isPromise(type: ts.Type): boolean {
+  return type.getSymbol()?.name === "Promise";
+}

@@ -1,0 +1,88 @@
+//! The functions for workflows: `Runs` in `../src/workflows/natives.ts`. The SDK keeps the journal.
+
+use raft_kv_sdk::mail::{Destination, Outcome};
+use raft_kv_sdk::object::__private as sdk;
+use raft_kv_sdk::object::__private::workflow::{self, End};
+use raft_kv_sdk::{Failure, codes};
+use rquickjs::{Ctx, Function, IntoJs, Object, Result, Value, convert::List};
+use serde::Serialize;
+
+use crate::mail::{self, Data, NotSent, Pair};
+use crate::{jobs, program, script};
+
+/// Runs a workflow of the running call's type as far as its journal goes.
+pub fn replay(name: &str, arguments: &str) -> std::result::Result<Option<End>, Failure> {
+    let of = program::running();
+    let Some(place) = of.workflows.iter().position(|known| known == name) else {
+        return Err(workflow::mismatch(format!("its workflow {name} no longer exists")));
+    };
+    let mut parts = script::hook::<Vec<String>>("replay", (of.place, place, arguments)).into_iter();
+    let Some((kind, text)) = parts.next().zip(parts.next()) else { return Ok(None) };
+    Ok(Some(match &*kind {
+        "done" => End::Done(text),
+        "restart" => End::Restart(text),
+        "failed" => End::Failed { name: text, message: parts.next().unwrap_or_default() },
+        _ => return Err(workflow::mismatch(text)),
+    }))
+}
+
+/// A method may catch a refusal, but not a row that cannot be read.
+fn answered(result: std::result::Result<impl Serialize, Failure>) -> List<(String, NotSent)> {
+    List(match result {
+        Ok(value) => (serde_json::to_string(&value).expect("it is JSON"), None),
+        Err(failure) => {
+            if failure.code == codes::UNREADABLE {
+                sdk::fail(failure.clone());
+            }
+            (String::new(), Some(mail::not_sent(failure)))
+        }
+    })
+}
+
+fn next(ctx: Ctx<'_>) -> Result<Option<List<(usize, Value<'_>)>>> {
+    let Some(settled) = workflow::next() else { return Ok(None) };
+    let text = match &settled.outcome {
+        Some(Outcome::Done(Some(data))) if !settled.is_http => str::from_utf8(data).ok(),
+        _ => None,
+    };
+    let settlement = match (text.into_js(&ctx)?, settled.outcome) {
+        (text, Some(outcome)) if !text.is_string() => {
+            mail::raw_outcome(ctx, outcome, settled.is_http)?.into_value()
+        }
+        (text, _) => text,
+    };
+    Ok(Some(List((settled.step, settlement))))
+}
+
+pub fn functions(ctx: Ctx<'_>) -> Result<Object<'_>> {
+    let runs = Object::new(ctx.clone())?;
+    macro_rules! add {
+        ($($name:literal => $function:expr,)*) => {
+            $(runs.set($name, Function::new(ctx.clone(), $function)?)?;)*
+        };
+    }
+    add! {
+        "start" => |name: String, of: String, json: String| answered(workflow::start(&name, &of, &json)),
+        "signal" => |name: String, signal: String, json: String| {
+            answered(workflow::signal(&name, &signal, &json))
+        },
+        "cancel" => |name: String| answered(workflow::cancel(&name)),
+        "state" => |name: String| answered(workflow::state(&name)),
+        "call" => |keyspace: Option<String>, key: Data, payload: Data| {
+            let to = keyspace.as_deref().map_or(Destination::Own, Destination::Keyspace);
+            workflow::call(to, &key.0, &payload.0)
+        },
+        "request" => |endpoint: String, line: Pair, headers: Vec<Pair>, body: Data| {
+            workflow::http(&endpoint, &mail::http_request(line, headers, body))
+        },
+        "sleep" => |due_ms: f64| workflow::sleep(due_ms as u64),
+        "wait" => |signal: String| workflow::wait(&signal),
+        "listen" => workflow::listen,
+        "patched" => |name: String| workflow::patched(&name),
+        "ignoreCancel" => workflow::ignore_cancel,
+        "name" => workflow::name,
+        "next" => next,
+        "drain" => jobs::drain,
+    }
+    Ok(runs)
+}

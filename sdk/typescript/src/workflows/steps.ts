@@ -1,0 +1,92 @@
+/** The first parameter of a workflow: `Workflow` in `types.ts`. */
+
+import type { Pair } from "../globals/natives.js";
+import { host } from "../host.js";
+import type { Messages } from "../messages.js";
+import { encodeArguments } from "../messages/draft.js";
+import { httpMethods, withHeader } from "../messages/http.js";
+import { text } from "../messages/natives.js";
+import { type Target, Targets, isMethodName } from "../messages/targets.js";
+import { runs } from "./natives.js";
+import type { Reading, Replay } from "./replay.js";
+
+/** The end of the year 9999. */
+const LAST_TIME_MS = 253_402_300_799_999;
+
+export class WorkflowContext {
+  private readonly own: Targets;
+  private readonly begin: (target: Target) => unknown;
+
+  constructor(
+    private readonly replay: Replay,
+    private readonly plugin: Messages,
+  ) {
+    const handler: ProxyHandler<Target> = {
+      get: (target, method) =>
+        isMethodName(method) ? (...values: unknown[]) => this.call(target, method, values) : undefined,
+    };
+    this.begin = (target) => new Proxy(target, handler);
+    this.own = new Targets(plugin, this.begin);
+  }
+
+  get key(): string {
+    return host.key();
+  }
+
+  get name(): string {
+    return runs.name();
+  }
+
+  to(type: unknown, key: string): unknown {
+    return this.own.to(type, key);
+  }
+
+  keyspace(name: string): Targets {
+    return new Targets(this.plugin, this.begin, text("a keyspace's name", name));
+  }
+
+  http(endpoint: string): object {
+    return this.requests(text("an endpoint's name", endpoint), []);
+  }
+
+  sleep(delay: number | Date): Promise<unknown> {
+    const dueMs = delay instanceof Date ? delay.getTime() : Date.now() + delay;
+    if (!Number.isFinite(dueMs) || dueMs > LAST_TIME_MS)
+      throw new RangeError(`\`sleep\` takes milliseconds or a date up to the year 9999, and got ${String(delay)}`);
+    return this.replay.wait(runs.sleep(dueMs), "a sleep", "ignored");
+  }
+
+  signal(name: string): Promise<unknown> {
+    const check = this.replay.definition.signals.get(name) ?? this.plugin.any;
+    const reading = check === this.plugin.any ? (value: unknown) => value ?? undefined : check;
+    return this.replay.wait(runs.wait(text("a signal's name", name)), `the signal "${name}"`, reading);
+  }
+
+  patched(name: string): boolean {
+    return runs.patched(text("a patch's name", name));
+  }
+
+  ignoreCancel(): void {
+    runs.ignoreCancel();
+  }
+
+  restart(...values: unknown[]): Promise<void> {
+    this.replay.restart = encodeArguments(this.replay.definition, values);
+    return Promise.resolve();
+  }
+
+  private call({ keyspace, key, encoder, answers }: Target, method: string, values: unknown[]): Promise<unknown> {
+    const step = runs.call(keyspace, key, encoder(method, values));
+    const reading: Reading = typeof answers === "object" ? (answers.methods.get(method)?.result ?? "ignored") : answers;
+    return this.replay.step(step, method, reading);
+  }
+
+  private requests(endpoint: string, headers: Pair[]): object {
+    return {
+      header: (name: string, value: string) => this.requests(endpoint, withHeader(headers, name, value)),
+      ...httpMethods(this.plugin.any, headers, (line, all, body) =>
+        this.replay.step(runs.request(endpoint, line, all, body), "the request", "bytes"),
+      ),
+    };
+  }
+}
