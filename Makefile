@@ -122,6 +122,7 @@ test-tools: build ## Run the tests that need other tools: Python, Node.js, Prome
 	@scripts/install-deps.sh plugins
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	@$(if $(if $(TESTS),$(filter go::,$(firstword $(TESTS))),all),CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/typescript.sh go)
+	@$(if $(if $(TESTS),$(filter templates::%,$(firstword $(TESTS))),all),scripts/install-deps.sh browser)
 	PATH='$(TOOLS)/bin:$(TOOLS)/venv/bin:$(TOOLS)/node_modules/.bin':"$$PATH":/usr/sbin \
 		CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' NODE_PATH='$(TOOLS)/node_modules' $(RUN_TESTS) ignored tools $(TESTS)
 

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs what building RaftKV needs and this machine lacks; nothing if nothing is missing.
 #
-# Usage: scripts/install-deps.sh [run|build|test|lint|plugins|node|compare|profile|dist|tools|api|shell-lint|python-lint]     (default build)
+# Usage: scripts/install-deps.sh [run|build|test|lint|plugins|node|browser|compare|profile|dist|tools|api|shell-lint|python-lint]     (default build)
 #
 #   run      what `make run` needs: a C++ compiler and make for RocksDB, libclang for the bindings to it
 #   build    that, and protoc for etcd's client, which the load generator and the tests have
@@ -9,6 +9,7 @@
 #   lint     what building needs, and cargo-deny
 #   plugins  a compiler for wasm32-unknown-unknown; `has-plugins` only tells by its exit code whether there is one
 #   node     Node.js and npm
+#   browser  Chromium, unless CHROMIUM names one
 #   compare  what building needs, etcd's server, and Python
 #   profile  what building needs, perf, Python and Perl; and flamegraph.pl, in the same folder as the tools below
 #   dist     what building needs, Python, git, and Debian's tools for packages
@@ -344,13 +345,14 @@ case $purpose in
     lint) check_cargo; check_build; check_lint ;;
     plugins) check_plugins ;;
     node) check_node ;;
+    browser) has "${CHROMIUM:-/usr/bin/chromium}" || need "pages are tested in a browser" chromium fonts-dejavu-core ;;
     compare) check_cargo; check_build; check_compare ;;
     profile) check_cargo; check_build; check_profile ;;
     dist) check_cargo; check_build; check_dist ;;
     tools) check_tools ;;
     shell-lint) has shellcheck || need "shell scripts are linted" shellcheck ;;
     python-lint) python3 -c 'import ensurepip, venv' 2>/dev/null || need "pip installs ruff and mypy" python3-venv ;;
-    *) echo "usage: scripts/install-deps.sh [run|build|test|lint|plugins|node|compare|profile|dist|tools|api|shell-lint|python-lint]" >&2; exit 2 ;;
+    *) echo "usage: scripts/install-deps.sh [run|build|test|lint|plugins|node|browser|compare|profile|dist|tools|api|shell-lint|python-lint]" >&2; exit 2 ;;
 esac
 [ -z "$packages" ] || install_packages
 [ "$purpose" != test ] || install_nextest

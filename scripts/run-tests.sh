@@ -29,7 +29,7 @@ export RAFTKV_TEST_SEED
 
 # Groups of ignored tests, as filters of nextest.
 readonly NEED_NAMESPACES='test(/^(disks|full_disk)::/)'
-readonly NEED_WASM='test(/^(author::|strain::|failing_timers::|migrations::a_gradual_step_serves)/)'
+readonly NEED_WASM='test(/^(author::|live::|strain::|failing_timers::|migrations::a_gradual_step_serves)/)'
 readonly HAVE_TARGETS='binary(tools) | binary(etcd) | test(/^upgrade::rolling::/)'
 
 ignored_in() { # ignored_in FILTER [WORD...]: prints PROGRAM/TEST

@@ -58,12 +58,19 @@ lint() {
     cp tests/tests/tools/typescript/messages/probe.ts "$copy/examples/messages.ts"
     cp host/plugin-tool/src/template/typescript/index.ts.txt "$copy/examples/template.ts"
     cp tests/tests/tools/typescript/probe.ts tests/tests/tools/typescript/state.ts "$copy/examples"
+    cp benches/driver/application.ts plugins/checkout-ts/src/*.ts "$copy/examples"
+    for name in chat leaderboard; do cp "plugins/$name-ts/src/index.ts" "$copy/examples/$name.ts"; done
     cd "$copy"
     npm ci --ignore-scripts --no-audit --no-fund --prefer-offline
     node_modules/.bin/tsc
     node_modules/.bin/tsc --project builder
     node_modules/.bin/tsc --project testing
     node_modules/.bin/eslint --max-warnings 0
+    mkdir apps
+    cp "$root/scripts/tools/eslint.config.js" "$root/tests/tests/tools/templates/browser.ts" apps
+    (cd "$root/plugins" && cp --parents ./*-ts/web/*.ts ./*-ts/tests/*.ts "$copy/apps")
+    node_modules/.bin/tsc --noEmit --strict --skipLibCheck --target es2023 --module preserve apps/browser.ts
+    node_modules/.bin/eslint --max-warnings 0 --config apps/eslint.config.js apps
 }
 
 install_go() {

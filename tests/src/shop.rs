@@ -1,25 +1,33 @@
-//! The module of the example `plugins/shop-ts`. Building it takes Node.js and npm.
+//! The modules of the example shops. Building one takes Node.js and npm.
 
 use std::{env, fs, path::PathBuf, process::Command};
 
-use crate::{binary, files::sha256, workspace};
+use crate::{
+    binary,
+    files::{files_below, sha256},
+    workspace,
+};
 
-/// The shop as plugin `shop` of this version. It is built once for each source and each build of the tool.
+/// The shop in this folder of `plugins`, as plugin `shop` of this version, with `edit` applied to its files.
+/// It is built once for each source and each build of the tool.
 ///
 /// # Panics
 /// If it cannot be built.
-pub fn shop_module(version: &str) -> PathBuf {
-    let project = env::current_exe().unwrap().with_file_name("shop-ts");
+pub fn shop_module(example: &str, version: &str, edit: fn(String) -> String) -> PathBuf {
+    let project = env::current_exe().unwrap().with_file_name(example);
     fs::create_dir_all(project.join("src")).unwrap();
     let lock = fs::File::create(project.join("lock")).unwrap();
     lock.lock().unwrap();
 
     let tool = binary("raft-kv-plugin");
     let mut inputs = format!("{:?}", tool.metadata().unwrap().modified().unwrap());
-    for file in ["package.json", "tsconfig.json", "src/index.ts"] {
-        let text = fs::read_to_string(workspace().join("plugins/shop-ts").join(file)).unwrap();
+    let example = workspace().join("plugins").join(example);
+    let manifests = ["package.json", "tsconfig.json"].map(|name| example.join(name));
+    let sources = example.join("src");
+    for file in files_below(&sources).iter().map(|file| sources.join(file)).chain(manifests) {
+        let text = edit(fs::read_to_string(&file).unwrap());
         let text = text.replace(r#""version": "0.1.0""#, &format!(r#""version": "{version}""#));
-        fs::write(project.join(file), &text).unwrap();
+        fs::write(project.join(file.strip_prefix(&example).unwrap()), &text).unwrap();
         inputs += &text;
     }
     let [module, stamp] =

@@ -1,6 +1,7 @@
 //! The library behind `raft-kv-plugin`, the tool for plugin authors. It needs no cluster.
 //!
-//! [`project`] scaffolds a working project, [`toolchain`] builds its module, [`playback`] runs a
+//! [`project`] and [`application`] scaffold a working project, [`toolchain`] builds its module and
+//! [`page`] its page, [`playback`] runs a
 //! file of commands with their wakes, [`determinism`] looks for nondeterministic results,
 //! [`compare`] replays native tests in the sandbox, `kit` serves tests in TypeScript, and
 //! [`mod@bench`] measures a plugin.
@@ -10,6 +11,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod application;
 pub mod assertions;
 pub mod bench;
 pub mod commands;
@@ -19,6 +21,7 @@ pub mod determinism;
 #[doc(hidden)]
 pub mod kit;
 pub mod outcome;
+pub mod page;
 pub mod pitfalls;
 pub mod playback;
 pub mod project;

@@ -152,7 +152,7 @@ pub fn write_sdk(folder: &Path) -> Result<(), ProjectError> {
     SDK_FILES.iter().try_for_each(|(path, text)| write(&folder.join(path), text))
 }
 
-fn check_name(name: &str) -> Result<(), ProjectError> {
+pub(crate) fn check_name(name: &str) -> Result<(), ProjectError> {
     let is_reserved = RESERVED.split(' ').any(|word| word == name.replace('-', "_"));
     // The name of a crate begins with a letter.
     let has_letter = name.starts_with(|first: char| first.is_ascii_lowercase());
@@ -162,7 +162,7 @@ fn check_name(name: &str) -> Result<(), ProjectError> {
     }
 }
 
-fn check_absent(folder: &Path) -> Result<(), ProjectError> {
+pub(crate) fn check_absent(folder: &Path) -> Result<(), ProjectError> {
     match folder.exists() {
         true => Err(ProjectError::Exists(folder.display().to_string())),
         false => Ok(()),
@@ -207,7 +207,7 @@ fn path_from(from: &Path, to: &Path) -> PathBuf {
     up.chain(to.components().skip(shared)).collect()
 }
 
-fn write(path: &Path, text: &str) -> Result<(), ProjectError> {
+pub(crate) fn write(path: &Path, text: &str) -> Result<(), ProjectError> {
     let written = match path.parent() {
         Some(folder) => fs::create_dir_all(folder).and_then(|()| fs::write(path, text)),
         None => fs::write(path, text),

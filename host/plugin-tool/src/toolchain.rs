@@ -397,7 +397,7 @@ fn sources(folder: &Path) -> Result<Vec<PathBuf>, BuildError> {
     Ok(files)
 }
 
-fn gather(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), BuildError> {
+pub(crate) fn gather(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), BuildError> {
     let entries = fs::read_dir(folder).map_err(|error| unreadable(folder, &error))?;
     for entry in entries {
         let path = entry.map_err(|error| unreadable(folder, &error))?.path();
@@ -412,6 +412,6 @@ fn gather(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), BuildError> {
     Ok(())
 }
 
-fn unreadable(path: &Path, error: &io::Error) -> BuildError {
+pub(crate) fn unreadable(path: &Path, error: &io::Error) -> BuildError {
     BuildError::Read { path: path.display().to_string(), problem: error.to_string() }
 }

@@ -19,6 +19,7 @@ mod readme;
 mod s3;
 mod seats;
 mod shop_chaos;
+mod templates;
 mod terminal;
 mod typescript;
 mod unity;

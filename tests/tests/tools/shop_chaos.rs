@@ -1,15 +1,18 @@
-//! The example shop sells while nodes crash, lose power and are partitioned, shards split, merge and move, its
+//! Each example shop sells while nodes crash, lose power and are partitioned, shards split, merge and move, its
 //! plugin is swapped and rolled back, and the payment service fails. No customer may see an error, all outboxes
 //! must drain, and the books must be right, also those of a backup from the middle of the run.
 //!
 //! `RAFTKV_TEST_CHAOS` is how many seconds it lasts (8 unless set), but each kind of change and fault
-//! happens at least once. `RAFTKV_TEST_SEED` makes the choices.
+//! happens at least once. `RAFTKV_TEST_SEED` makes the choices. With `RAFTKV_TEST_CHECKOUTS`, the workflow
+//! shop goes on until it has that many orders.
 
 mod books;
+mod carrier;
 mod customers;
 mod forgeries;
 mod operator;
 mod payments;
+mod runs;
 
 use std::{
     cell::Cell,
@@ -21,7 +24,7 @@ use std::{
 use raft_kv_backup::Options;
 use raft_kv_client::{Grantee, RaftKVClient};
 use raft_kv_tests::{
-    ClusterOptions, NodeOptions,
+    Cluster, ClusterOptions, NodeOptions,
     chaos::{self, BRIEFLY, ENDS_WITHIN, FaultKind, assert_no_replica_failed, inject_faults},
     eventually, generator,
 };
@@ -29,11 +32,18 @@ use rand::{SeedableRng, rngs::StdRng};
 use tokio::time::sleep;
 
 use books::{Books, Status};
+use carrier::Carrier;
 use customers::{Customers, Receipts};
 use operator::Operator;
-use payments::Payments;
+use payments::{Charge, Payments};
 
 const NODES: usize = 4;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Callbacks,
+    Workflow,
+}
 
 /// The customers' receipts before a backup, and the orders whose charge had been sent before it.
 struct Backup {
@@ -67,23 +77,39 @@ impl Backup {
     }
 
     /// Restores it into a new keyspace, and lets that finish its orders.
-    async fn restore(&self, client: &RaftKVClient, folder: &Path, payments: &Payments) -> Books {
-        let (copy, mut charges) = (client.keyspace("copy"), payments.charges());
-        let earlier = charges.len();
+    async fn restore(
+        &self,
+        (cluster, client): (&Cluster, &RaftKVClient),
+        kind: Kind,
+        folder: &Path,
+        payments: &Payments,
+    ) -> Books {
+        let (copy, earlier) = (client.keyspace("copy"), payments.charges().len());
         raft_kv_backup::restore(&copy, folder, &Options::new()).await.unwrap();
         let restored = Books::read(&copy, Vec::new()).await.orders;
         assert_eq!(restored[&self.stalled].status, Status::Charging);
         assert_eq!(payments.charges().len(), earlier, "the copy called without a grant");
         client.admin().grant("copy", Grantee::endpoint("payments")).await.unwrap();
         drain(&copy).await;
-        // A charge that was sent after the backup gets a new key in the copy.
-        charges.retain(|charge| {
-            let status = restored.get(&charge.order).map(|order| order.status);
-            self.charged.contains(&charge.order)
-                || matches!(status, Some(Status::Paid | Status::Declined))
-        });
-        charges.extend(payments.charges().split_off(earlier));
-        Books::read(&copy, charges).await
+        let charges = || {
+            let mut charges = payments.charges();
+            let of_copy = charges.split_off(earlier);
+            // A charge that was sent after the backup gets a new key in the copy.
+            charges.retain(|charge| match restored.get(&charge.order).map(|order| order.status) {
+                _ if self.charged.contains(&charge.order) => true,
+                // A run has the charge's outcome before it records the next status.
+                Some(Status::Charging) if kind == Kind::Workflow => {
+                    of_copy.iter().all(|later| later.order != charge.order)
+                }
+                status => matches!(status, Some(Status::Paid | Status::Declined)),
+            });
+            [charges, of_copy].concat()
+        };
+        if kind == Kind::Workflow {
+            finish_runs(cluster, Carrier::new(cluster, "copy"), charges).await;
+            drain(&copy).await;
+        }
+        Books::read(&copy, charges()).await
     }
 }
 
@@ -100,22 +126,76 @@ async fn drain(shop: &RaftKVClient) {
     }
 }
 
+/// Ships the paid orders until no run is left.
+async fn finish_runs(cluster: &Cluster, mut carrier: Carrier, charges: impl Fn() -> Vec<Charge>) {
+    let began = Instant::now();
+    loop {
+        carrier.report_paid(charges()).await;
+        let running = runs::orders_with(cluster, carrier.keyspace, "running");
+        if running.is_empty() {
+            return;
+        }
+        assert!(began.elapsed() < ENDS_WITHIN, "these runs do not end: {running:?}");
+    }
+}
+
+/// Upgrades to a changed workflow before the last fifth of the checkouts, and waits for those.
+/// Gives an order whose run waited for its charge throughout that upgrade.
+async fn patch_under_load(
+    operator: &mut Operator,
+    customers: &Customers,
+    payments: &Payments,
+) -> String {
+    let wanted: usize =
+        std::env::var("RAFTKV_TEST_CHECKOUTS").map_or(100, |text| text.parse().unwrap());
+    let pass = async |count| {
+        eventually("more orders", ENDS_WITHIN, async || (customers.orders() > count).then_some(()))
+            .await;
+    };
+    while customers.orders() < wanted - wanted / 5 {
+        let count = customers.orders();
+        println!("{count} of {wanted} checkouts");
+        operator.work_for(Duration::from_secs(5)).await;
+        pass(count).await;
+    }
+    let stalled = payments.stall_next_order().await;
+    operator.patch().await;
+    payments.end_stall();
+    let end = wanted.max(customers.orders() + 20);
+    while customers.orders() < end {
+        pass(customers.orders()).await;
+    }
+    stalled
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs other tools: make test-tools"]
 async fn no_item_is_oversold_and_each_order_is_charged_under_one_key() {
+    sell(Kind::Callbacks).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs other tools: make test-tools"]
+async fn each_checkout_workflow_finishes_once_and_undoes_its_steps_if_it_fails() {
+    sell(Kind::Workflow).await;
+}
+
+async fn sell(kind: Kind) {
     let mut seeds = generator();
     let mut rng = || StdRng::from_rng(&mut seeds);
     let payments = Payments::start(rng());
     let node = NodeOptions::new().default_plugin().shards(1).several_threads().power_cuts();
     let node = node.arg("--replace-after").arg("600").arg("--endpoints-file").arg(payments.file());
+    let files = tempfile::tempdir().unwrap();
+    let node = node.arg("--web-file").arg(carrier::web_file(files.path()));
     let mut cluster = ClusterOptions::new().nodes(NODES).node(node).proxies().start();
     let builder = RaftKVClient::builder().endpoints(cluster.endpoints());
     let client = builder.request_timeout(Duration::from_secs(60)).connect().await.unwrap();
-    let mut operator = Operator::open_shop(&cluster, &client, rng()).await;
+    let mut operator = Operator::open_shop(&cluster, &client, kind, rng()).await;
     let shop = client.keyspace("shop");
     let customers = Customers::start(&shop, rng()).await;
-    let backups = tempfile::tempdir().unwrap();
-    let folder = backups.path().join("middle");
+    let mut carrier = Carrier::new(&cluster, "shop");
+    let folder = files.path().join("middle");
 
     let (is_over, duration) = (Cell::new(false), chaos::duration(8));
     let plan = [
@@ -124,26 +204,51 @@ async fn no_item_is_oversold_and_each_order_is_charged_under_one_key() {
         (FaultKind::PowerCut, 0..500),
         (FaultKind::Blackout, 0..1),
     ];
-    let (faults, (), backup) = tokio::join!(
+    let (faults, (backup, old_order), ()) = tokio::join!(
         inject_faults(&mut cluster, &plan, rng(), &is_over),
         async {
-            operator.work_for(duration).await;
+            let work = async {
+                operator.work_for(duration).await;
+                is_over.set(kind == Kind::Callbacks);
+            };
+            let ((), backup) = tokio::join!(work, async {
+                sleep(duration / 2).await;
+                Backup::take(&shop, &folder, &customers, &payments).await
+            });
+            let old_order = match kind {
+                Kind::Workflow => {
+                    Some(patch_under_load(&mut operator, &customers, &payments).await)
+                }
+                Kind::Callbacks => None,
+            };
             is_over.set(true);
+            (backup, old_order)
         },
         async {
-            sleep(duration / 2).await;
-            Backup::take(&shop, &folder, &customers, &payments).await
+            while kind == Kind::Workflow && !is_over.get() {
+                carrier.report_paid(payments.charges()).await;
+            }
         },
     );
     let receipts = customers.finish().await;
     payments.heal();
     drain(&shop).await;
+    if kind == Kind::Workflow {
+        finish_runs(&cluster, carrier, || payments.charges()).await;
+        drain(&shop).await;
+    }
 
     let books = Books::read(&shop, payments.charges()).await;
     books.check(&receipts, &receipts).unwrap();
     forgeries::assert_all_are_noticed(&books, &receipts);
-    let restored = backup.restore(&client, &folder, &payments).await;
+    let restored = backup.restore((&cluster, &client), kind, &folder, &payments).await;
     restored.check(&backup.before, &receipts).unwrap();
+    if let Some(old_order) = old_order {
+        runs::assert_each_finished_once(&cluster, "shop", &books);
+        runs::assert_each_finished_once(&cluster, "copy", &restored);
+        assert!(!runs::is_patched(&cluster, &old_order));
+        assert!(books.orders.keys().any(|order| runs::is_patched(&cluster, order)));
+    }
     cluster.agreed_view();
     cluster.assert_replicas_identical().await;
     assert_no_replica_failed(&cluster);

@@ -25,6 +25,7 @@ use super::{
     Configuration, Failure, build, deploy,
     outside::{DevEndpoints, warn_of_missing_grants},
     say,
+    site::Site,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -45,6 +46,9 @@ pub(super) struct Dev {
     /// The node's port on 127.0.0.1
     #[arg(long, default_value_t = 5001, value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
+    /// The page's port on 127.0.0.1, in a project with a web.toml; 8000 or a free one unless given
+    #[arg(long, value_name = "PORT")]
+    page_port: Option<u16>,
     /// The node's data, which is kept between runs; data/dev in the project unless given
     #[arg(long, value_name = "FOLDER")]
     data_dir: Option<PathBuf>,
@@ -61,7 +65,12 @@ pub(super) struct Dev {
 struct Node(Child);
 
 impl Node {
-    fn start(port: u16, data: &Path, endpoints: &DevEndpoints) -> Result<Self, Failure> {
+    fn start(
+        port: u16,
+        data: &Path,
+        endpoints: &DevEndpoints,
+        site: Option<&Site>,
+    ) -> Result<Self, Failure> {
         let began = Instant::now();
         while let Err(error) = TcpListener::bind(("127.0.0.1", port)) {
             if began.elapsed() > PORT_FREE_WITHIN {
@@ -76,6 +85,9 @@ impl Node {
         command.args(["--node-id", "dev", "--shards", "1", "--log", "warn,plugin=debug"]);
         command.arg("--port").arg(port.to_string()).arg("--data-dir").arg(data);
         endpoints.add_to(command.stdin(Stdio::null()))?;
+        if let Some(site) = site {
+            command.arg("--web-file").arg(&site.file);
+        }
         // The settings of the author's real cluster must not reach it.
         let settings =
             env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("RAFT_KV_"));
@@ -117,10 +129,13 @@ impl Drop for Node {
     }
 }
 
-pub(super) fn run(dev: Dev) -> Result<(), Failure> {
+pub(super) fn run(mut dev: Dev) -> Result<(), Failure> {
     let mut built = toolchain::sources_changed_at(&dev.dir)?;
     let data = dev.data_dir.clone().unwrap_or_else(|| dev.dir.join("data/dev"));
-    let (mut node, runtime) = (Node::start(dev.port, &data, &dev.endpoints)?, deploy::runtime()?);
+    dev.endpoints.default_to(&dev.dir);
+    let mut site = Site::start(&dev.dir, dev.keyspace.clone(), dev.port, dev.page_port)?;
+    let mut node = Node::start(dev.port, &data, &dev.endpoints, site.as_ref())?;
+    let runtime = deploy::runtime()?;
     let (port, folder) = (dev.port, data.display());
     say(&format!(
         "Ctrl-C stops the node. To begin with no data, delete {folder} after that. To call it:\n    \
@@ -129,7 +144,10 @@ pub(super) fn run(dev: Dev) -> Result<(), Failure> {
     loop {
         let began = Instant::now();
         let swapped = dev.module().and_then(|module| {
-            runtime.block_on(async { dev.swap(node.client(dev.port).await?, module).await })
+            let swap = async { dev.swap(node.client(dev.port).await?, module.clone()).await };
+            let keyspace = runtime.block_on(swap)?;
+            site.iter_mut().try_for_each(|site| site.follow(&keyspace, &module))?;
+            Ok(keyspace)
         });
         node.check()?;
         match swapped {
@@ -145,6 +163,7 @@ pub(super) fn run(dev: Dev) -> Result<(), Failure> {
         let mut seen = built.clone();
         while seen == built || toolchain::sources_changed_at(&dev.dir).ok().as_ref() != Some(&seen)
         {
+            site.iter_mut().try_for_each(Site::refresh)?;
             seen = toolchain::sources_changed_at(&dev.dir).unwrap_or(seen);
             sleep(POLL_INTERVAL);
             node.check()?;

@@ -9,7 +9,9 @@ mod dev;
 mod generate;
 mod manifest;
 mod outside;
+mod page;
 mod report;
+mod site;
 mod trial;
 
 use std::{
@@ -21,9 +23,13 @@ use std::{
     time::Duration,
 };
 
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap::{
+    Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum,
+    builder::{ArgPredicate, PossibleValuesParser},
+};
 use raft_kv::{
     author::{
+        application::Application,
         bench, compare, describe, determinism, kit, pitfalls,
         project::{self, ProjectError, Template},
         toolchain::{self, BuildError},
@@ -84,7 +90,12 @@ enum Action {
         sdk: Option<PathBuf>,
         /// The project's language
         #[arg(long, value_parser = ["rust", "typescript"], default_value = "rust")]
+        #[arg(default_value_if("template", ArgPredicate::IsPresent, "typescript"))]
         lang: String,
+        /// Begin with a whole application in TypeScript
+        #[arg(long, conflicts_with_all = ["sdk", "bytes"])]
+        #[arg(value_parser = PossibleValuesParser::new(Application::ALL.iter().map(|one| one.name)))]
+        template: Option<String>,
         /// Begin with the byte-level trait instead of an object
         #[arg(long)]
         bytes: bool,
@@ -95,6 +106,12 @@ enum Action {
     Deploy(deploy::Deploy),
     /// Write typed stubs for the callers of a plugin's objects
     Generate(generate::Generate),
+    /// Build a project's page, from its folder web, into static files in target/web
+    Page {
+        /// The project's folder
+        #[arg(default_value = ".")]
+        dir: PathBuf,
+    },
     /// Write the SDK into a new folder: the Rust crate, and the C header in c/
     #[command(after_help = "To update a project's copy: rm -r sdk && raft-kv-plugin sdk")]
     Sdk {
@@ -279,7 +296,17 @@ fn read_arguments() -> Result<Action, clap::Error> {
 
 fn run(action: Action) -> Result<(), Failure> {
     match action {
-        Action::New { name, dir, sdk, bytes, lang } => match &*lang {
+        Action::New { template: Some(_), lang, .. } if lang == "rust" => {
+            Err(Failure::Usage("the templates are in TypeScript: leave out --lang rust".to_owned()))
+        }
+        Action::New { name, dir, template: Some(template), .. } => {
+            let folder = dir.unwrap_or_else(|| name.clone().into());
+            let application = Application::ALL.iter().find(|one| one.name == template);
+            application.expect("clap has checked the name").make(&name, &folder)?;
+            say_next_steps(&folder, Template::TypeScript)?;
+            say("README.md says how to try it, and how to bring it to production")
+        }
+        Action::New { name, dir, sdk, bytes, lang, template: None } => match &*lang {
             "rust" => new(&name, dir, sdk, if bytes { Template::Bytes } else { Template::Objects }),
             _ if bytes || sdk.is_some() => {
                 Err(Failure::Usage("--bytes and --sdk are for --lang rust".to_owned()))
@@ -290,6 +317,7 @@ fn run(action: Action) -> Result<(), Failure> {
         Action::Dev(dev) => dev::run(dev),
         Action::Deploy(deploy) => deploy::run(deploy),
         Action::Generate(generate) => generate::run(generate),
+        Action::Page { dir } => page::run(&dir),
         Action::Sdk { dir } => {
             project::write_sdk(&dir)?;
             say(&format!("wrote the SDK to {}", dir.display()))
@@ -317,6 +345,10 @@ fn new(
 ) -> Result<(), Failure> {
     let folder = dir.unwrap_or_else(|| name.into());
     template.make(name, &folder, sdk.as_deref())?;
+    say_next_steps(&folder, template)
+}
+
+fn say_next_steps(folder: &Path, template: Template) -> Result<(), Failure> {
     let first = if matches!(template, Template::TypeScript) {
         "npm install\n    npm test"
     } else {

@@ -2,7 +2,7 @@
 
 use std::{
     io::{self, Write},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::Command,
 };
 
@@ -19,12 +19,21 @@ pub(super) struct DevEndpoints {
     /// An HTTP service that the plugin may call, such as payments=http://127.0.0.1:9000; repeatable
     #[arg(long, value_name = "NAME=URL")]
     endpoint: Vec<String>,
-    /// The same from a node's file of endpoints, which can also have headers and CAs
+    /// The same from a node's file of endpoints, which can also have headers and CAs; by default
+    /// endpoints.dev.toml, if the project has one
     #[arg(long, value_name = "FILE.toml", conflicts_with = "endpoint")]
     endpoints_file: Option<PathBuf>,
 }
 
 impl DevEndpoints {
+    /// Takes the project's own file, unless a flag names endpoints.
+    pub(super) fn default_to(&mut self, project: &Path) {
+        if self.endpoint.is_empty() && self.endpoints_file.is_none() {
+            self.endpoints_file =
+                Some(project.join("endpoints.dev.toml")).filter(|file| file.exists());
+        }
+    }
+
     /// Checks them, and passes them to the node.
     pub(super) fn add_to(&self, node: &mut Command) -> Result<(), Failure> {
         self.names()?;

@@ -17,6 +17,7 @@ pub enum Status {
     New,
     Reserving,
     Charging,
+    #[serde(alias = "shipped")]
     Paid,
     SoldOut,
     Declined,
@@ -26,7 +27,12 @@ pub enum Status {
 #[derive(Clone, Debug, Deserialize)]
 pub struct Order {
     pub status: Status,
+    /// Only the shop with callbacks has it.
+    #[serde(default)]
     pub waiting: i64,
+    /// Only the workflow shop has it.
+    #[serde(default)]
+    pub history: Vec<String>,
     pub held: Vec<Line>,
 }
 

@@ -89,6 +89,10 @@ impl Customers {
         self.shared.receipts.lock().unwrap().clone()
     }
 
+    pub fn orders(&self) -> usize {
+        self.shared.receipts.lock().unwrap().orders.len()
+    }
+
     pub async fn finish(mut self) -> Receipts {
         self.shared.is_over.store(true, Ordering::Relaxed);
         std::mem::take(&mut self.tasks).join_all().await;

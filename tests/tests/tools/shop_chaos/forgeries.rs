@@ -21,7 +21,8 @@ const FORGERIES: &[Forgery] = &[
     ("oversold", |books, _| tea(books).available += 1),
     ("wrong supply", |books, _| tea(books).supplied += 1),
     ("lost items", |books, paid| {
-        *order(books, &paid) = Order { status: Status::SoldOut, waiting: 0, held: Vec::new() };
+        order(books, &paid).status = Status::SoldOut;
+        order(books, &paid).held.clear();
         books.charges.retain(|charge| charge.order != paid.order);
     }),
     ("lost order", |books, paid| drop(books.orders.remove(&paid.order))),

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    convert::identity,
     fs,
     time::{Duration, Instant},
 };
@@ -10,15 +11,25 @@ use raft_kv_client::{Activation, Admin, Change, Grantee, NewKeyspace, RaftKVClie
 use raft_kv_tests::{
     Cluster,
     chaos::{ENDS_WITHIN, Reshape, is_done},
-    shop_module,
+    eventually, shop_module,
 };
 use rand::{Rng, rngs::StdRng, seq::IteratorRandom};
 use tokio::time::sleep;
 
-use super::NODES;
+use super::{Kind, NODES};
 
 const OLD: &str = "0.1.0";
 const NEW: &str = "0.2.0";
+/// Its workflow begins with a further step, so there is no way back from it.
+const PATCHED: &str = "0.3.0";
+
+fn add_step(source: String) -> String {
+    let line = "let amount = 0;";
+    source.replace(
+        line,
+        &format!(r#"if (wf.patched("look")) await wf.to(Order, wf.key).show(); {line}"#),
+    )
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
@@ -43,16 +54,28 @@ pub struct Operator {
 
 impl Operator {
     /// Creates the keyspace `shop`.
-    pub async fn open_shop(cluster: &Cluster, client: &RaftKVClient, rng: StdRng) -> Self {
+    pub async fn open_shop(
+        cluster: &Cluster,
+        client: &RaftKVClient,
+        kind: Kind,
+        rng: StdRng,
+    ) -> Self {
         let admin = client.admin();
         admin.set_balancer(false).await.unwrap();
-        let [old, new] = [OLD, NEW].map(|version| fs::read(shop_module(version)).unwrap());
+        let example = if kind == Kind::Workflow { "checkout-ts" } else { "shop-ts" };
+        let [old, new] =
+            [OLD, NEW].map(|version| fs::read(shop_module(example, version, identity)).unwrap());
         tokio::join!(cluster.precompile(&old), cluster.precompile(&new));
         admin.upload_plugin(old).await.unwrap();
         let keyspace = NewKeyspace::new("shop").plugin("shop").slots(8).shards(3);
         admin.create_keyspace(keyspace).await.unwrap();
         admin.grant("shop", Grantee::endpoint("payments")).await.unwrap();
         admin.upload_plugin(new).await.unwrap();
+        if kind == Kind::Workflow {
+            let patched = fs::read(shop_module(example, PATCHED, add_step)).unwrap();
+            cluster.precompile(&patched).await;
+            admin.upload_plugin(patched).await.unwrap();
+        }
         Operator { admin: client.keyspace("shop").admin(), rng, done: BTreeMap::new() }
     }
 
@@ -71,6 +94,16 @@ impl Operator {
             }
             sleep(Duration::from_millis(self.rng.random_range(0..300))).await;
         }
+    }
+
+    /// Changes the workflow under its runs.
+    pub async fn patch(&self) {
+        eventually("the last upgrade", ENDS_WITHIN, async || {
+            let change = Change::ActivatePlugin(Activation::new("shop", PATCHED));
+            println!("{change:?}");
+            is_done(self.admin.change(change).await).then_some(())
+        })
+        .await;
     }
 
     async fn choose(&mut self, step: Step) -> Option<Change> {
