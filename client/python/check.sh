@@ -40,11 +40,12 @@ else
         "$programs/raft-kv-plugin" build ../../plugins/seats
         seats=$(realpath -e ../../plugins/seats/target/raft-kv-plugin-seats.wasm)
     }
+    board=$(../tests/board/build.sh "$work" "$programs")
     mkdir -p "$work/stubs"
     cp ../../proto/interface/tests/stubs/{awkward.py,samples.json} tests/typed.py "$work/stubs"
     "$programs/raft-kv-plugin" generate "$seats" --lang python --out "$work/stubs/seats.py"
     "$tools/mypy" --strict --cache-dir "$work/mypy" --python-executable "$work/env/bin/python" "$work/stubs"
-    PYTHONPATH=$work/stubs RAFTKV_SEATS=$seats RAFTKV_PROGRAMS=$programs \
+    PYTHONPATH=$work/stubs RAFTKV_SEATS=$seats RAFTKV_BOARD=$board RAFTKV_PROGRAMS=$programs \
         RAFTKV_GENERATOR=$work/generator/bin/openapi-python-client \
         "$work/env/bin/pytest" -q -p no:cacheprovider --basetemp "$work/tmp" tests
 fi

@@ -30,6 +30,7 @@ INTERFACE = {
         {"name": "guest", "kind": "query", "arguments": [SEAT], "result": True},
         *({"name": n, "kind": "query", "arguments": [], "result": r} for n, r in RESULTS.items()),
     ],
+    "workflows": [{"name": "sell", "arguments": [], "result": True}],
     "$defs": {
         "Größe": {"type": "string", "enum": ["S", "M"]},
         "Box": {"type": "object", "properties": {"schema": True, "size": SIZE}},

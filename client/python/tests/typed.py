@@ -18,6 +18,9 @@ def blocking(db: raftkv.Client) -> None:
     shows["hamlet"].hold(seat="A7")  # type: ignore[call-arg]
     shows["hamlet"].confirm(seat="A7", token=7)  # type: ignore[arg-type]
     shows["hamlet"].release(seat="A7")  # type: ignore[attr-defined]
+    assert_type(shows.subscribe("hamlet", lambda show: show.guest(seat="A7")).next(), str | None)
+    shows.subscribe("hamlet", lambda show: show.guest())  # type: ignore[call-arg]
+    assert_type(db.workflows().wait("7", "checkout"), raftkv.Run)
     for key, change in shows.watch():
         assert_type(key, str)
         if change["type"] == "held":
@@ -27,6 +30,8 @@ def blocking(db: raftkv.Client) -> None:
 async def with_asyncio(db: raftkv.AsyncClient) -> None:
     shows = seats.async_objects(db, "shows")
     assert_type(await shows["hamlet"].taken(), list[str])
+    async for taken in await shows.subscribe("hamlet", lambda show: show.taken()):
+        assert_type(taken, list[str])
     async for event in await shows.watch("hamlet"):
         assert_type(event.data, seats.Change)
     await db.objects()["hamlet"].anything(at="all")

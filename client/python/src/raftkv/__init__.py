@@ -1,7 +1,17 @@
 """Blocking and asyncio clients for RaftKV."""
 
 from ._batch import Batch
-from ._blocking import Client, Lock, Object, Objects, ObjectWatch, Stub, Watch
+from ._blocking import (
+    Client,
+    Lock,
+    Object,
+    Objects,
+    ObjectWatch,
+    Stub,
+    Subscription,
+    Watch,
+    Workflows,
+)
 from ._blocking_queue import Consumer, Message, Queue
 from ._client import AsyncClient
 from ._config import Tls
@@ -26,12 +36,14 @@ from ._errors import (
     Unavailable,
     VersionMismatch,
 )
+from ._live import AsyncSubscription
 from ._lock import AsyncLock
 from ._message import AsyncMessage
 from ._objects import AsyncObject, AsyncObjects, AsyncObjectWatch, AsyncStub, ObjectEvent
 from ._queue import AsyncQueue, DeadLetter, QueueStatus
 from ._values import Entry, Event, Waited
 from ._watch import AsyncWatch
+from ._workflows import AsyncWorkflows, Run, Step
 
 __all__ = [
     "AnswerNotKept",
@@ -44,7 +56,9 @@ __all__ = [
     "AsyncObjects",
     "AsyncQueue",
     "AsyncStub",
+    "AsyncSubscription",
     "AsyncWatch",
+    "AsyncWorkflows",
     "Batch",
     "Client",
     "Closed",
@@ -72,7 +86,10 @@ __all__ = [
     "Queue",
     "QueueStatus",
     "ResourceExhausted",
+    "Run",
+    "Step",
     "Stub",
+    "Subscription",
     "Tls",
     "TlsError",
     "Unauthenticated",
@@ -80,4 +97,5 @@ __all__ = [
     "VersionMismatch",
     "Waited",
     "Watch",
+    "Workflows",
 ]

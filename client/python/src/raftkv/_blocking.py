@@ -8,15 +8,17 @@ import ssl
 import sys
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
 
 from ._client import AsyncClient
 from ._config import Tls
 from ._errors import Closed
+from ._live import AsyncSubscription, Query
 from ._lock import AsyncLock
 from ._objects import AsyncObjects, AsyncObjectWatch, Handle, ObjectEvent, Proxy
 from ._values import Data, Entry, Event, Json
 from ._watch import AsyncWatch
+from ._workflows import AsyncWorkflows, Run, RunStatus
 
 if TYPE_CHECKING:
     from ._blocking_queue import Queue
@@ -196,6 +198,59 @@ class ObjectWatch(_Facade[AsyncObjectWatch[E]]):
         self.close()
 
 
+class Subscription(_Facade[AsyncSubscription[T]]):
+    """An iterator over the results of a query, for one reader. Any thread may close it."""
+
+    def next(self, timeout: float | None = None) -> T:
+        """Waits for a new result. Raises the query's error, or TimeoutError after `timeout`."""
+        return self._run(self._inner.next(timeout))
+
+    def close(self) -> None:
+        """Frees the connection, and ends an iteration that is waiting."""
+        self._end(self._inner.close())
+
+    @property
+    def ended(self) -> bool:
+        """Whether it is closed or has failed for good. After any other error, results go on."""
+        return self._inner.ended
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> T:
+        try:
+            return self._run(anext(self._inner))
+        except StopAsyncIteration:
+            raise StopIteration from None
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class Workflows(_Facade[AsyncWorkflows]):
+    """The runs of a keyspace. Its calls are those of `AsyncWorkflows`."""
+
+    show = _blocking(AsyncWorkflows.show)
+    wait = _blocking(AsyncWorkflows.wait)
+    cancel = _blocking(AsyncWorkflows.cancel)
+
+    def list(
+        self,
+        prefix: str = "",
+        *,
+        type: str | None = None,
+        status: RunStatus | None = None,
+        page_size: int = 1000,
+    ) -> Iterator[Run]:
+        """Yields the runs of the objects with a prefix, page by page."""
+        cursor: str | None = ""
+        while cursor is not None:
+            runs, cursor = self._run(
+                self._inner._page(prefix, cursor, page_size, type=type, status=status)
+            )
+            yield from runs
+
+
 class Objects(Generic[H, E]):
     """The objects of a keyspace. Its calls are those of `AsyncObjects`."""
 
@@ -226,6 +281,20 @@ class Objects(Generic[H, E]):
     def call(self, key: str, method: str, arguments: Mapping[str, object] | None = None) -> Any:
         """Calls a method by name, and returns its JSON result. A refusal raises ObjectError."""
         return self._client._run(self._inner.call(key, method, arguments))
+
+    @overload
+    def subscribe(self, key: str, query: Callable[[H], T]) -> Subscription[T]: ...
+
+    @overload
+    def subscribe(
+        self, key: str, query: str, arguments: Mapping[str, object] | None = None
+    ) -> Subscription[Any]: ...
+
+    def subscribe(self, key: str, query: Any, arguments: Any = None) -> Subscription[Any]:
+        """Follows a query, given by its name or as in `lambda show: show.guest(seat="A7")`."""
+        if callable(query):
+            query = query(self._inner._handle(key, Query))
+        return Subscription(self._client._run(self._inner._subscribe(key, query, arguments)))
 
     def keys(self, prefix: str = "", *, page_size: int = 1000) -> Iterator[str]:
         """Yields the keys with a prefix in order, page by page."""
@@ -288,6 +357,10 @@ class Client(_Facade[AsyncClient]):
     def objects(self, keyspace: str | None = None) -> Objects[Object, Any]:
         """Returns the objects of a keyspace, by default of this client's."""
         return Objects(self, self._inner.objects(keyspace).typed(Object))
+
+    def workflows(self, keyspace: str | None = None) -> Workflows:
+        """Returns the runs of a keyspace's workflows, by default of this client's."""
+        return Workflows(self._inner.workflows(keyspace))
 
     def queue(self, name: str) -> "Queue":
         """Returns a queue. The keyspace must run the plugin `queue`."""

@@ -33,6 +33,7 @@ from ._values import (
     ttl_field,
 )
 from ._watch import AsyncWatch
+from ._workflows import AsyncWorkflows
 
 SILENT_INTERVALS = 3
 
@@ -64,6 +65,12 @@ class AsyncClient:
     def objects(self, keyspace: str | None = None) -> AsyncObjects[AsyncObject, Any]:
         """Returns the objects of a keyspace, by default of this client's."""
         return AsyncObjects(self if keyspace is None else self.keyspace(keyspace), AsyncObject)
+
+    def workflows(self, keyspace: str | None = None) -> AsyncWorkflows:
+        """Returns the runs of a keyspace's workflows, by default of this client's."""
+        return AsyncWorkflows(
+            self._transport, self._root if keyspace is None else keyspace_path(keyspace)
+        )
 
     def queue(self, name: str) -> AsyncQueue:
         """Returns a queue. The keyspace must run the plugin `queue`."""

@@ -6,16 +6,19 @@ arguments. So a plugin may use any name for either.
 
 import copy
 import functools
+import inspect
 import json
 import re
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, overload
 
 import httpx
 
 from ._errors import Closed, Error, InvalidArgument, ObjectError
 from ._json import Types, encode, hints
+from ._live import AsyncSubscription, Query
 from ._transport import Request
 from ._values import Event, Json, escaped, integer
 from ._watch import AsyncWatch, Stream
@@ -44,6 +47,8 @@ class Handle:
         return self.__call(self.__key, method, arguments)
 
     def _restore(self, typed: Any, result: Any) -> Any:
+        if isinstance(result, Query):
+            return replace(result, restore=functools.partial(self._restore, typed))
         return Types(typed.__func__).restore(hints(typed.__func__)["return"], result)
 
 
@@ -151,15 +156,35 @@ class AsyncObjects(Generic[H, E]):
         self, key: str, method: str, arguments: Mapping[str, object] | None = None
     ) -> Any:
         """Calls a method by name, and returns its JSON result. A refusal raises ObjectError."""
-        if not isinstance(method, str) or not re.fullmatch(r"(\w+\.)?\w+", method):
-            raise InvalidArgument("method must be a name of letters, digits and _, or Type.name")
-        if self._type is not None:
-            method = f"{self._type}.{method}"
-        path = f"{self._client._root}/objects/-/{escaped('method', method)}"
+        path = f"{self._client._root}/objects/-/{escaped('method', self._qualified(method))}"
         body = encode({} if arguments is None else arguments)
         # Only the node knows whether the method writes.
         request = Request("POST", path, self._freshness, _key_header(key), body, is_write=True)
         return await self._client._transport.call(request, lambda got: got.json())
+
+    @overload
+    async def subscribe(
+        self, key: str, query: Callable[[H], Awaitable[T]]
+    ) -> AsyncSubscription[T]: ...
+
+    @overload
+    async def subscribe(
+        self, key: str, query: str, arguments: Mapping[str, object] | None = None
+    ) -> AsyncSubscription[Any]: ...
+
+    async def subscribe(
+        self, key: str, query: Any, arguments: Any = None
+    ) -> AsyncSubscription[Any]:
+        """Follows a query, given by its name or as in `lambda show: show.guest(seat="A7")`."""
+
+        async def describe(key: str, method: str, arguments: Json) -> Query:
+            return Query(key, method, arguments)
+
+        if callable(query):
+            query = query(self._handle(key, describe))
+        return await self._subscribe(
+            key, await query if inspect.isawaitable(query) else query, arguments
+        )
 
     async def keys(self, prefix: str = "", *, page_size: int = 1000) -> AsyncIterator[str]:
         """Yields the keys with a prefix in order, page by page."""
@@ -202,6 +227,23 @@ class AsyncObjects(Generic[H, E]):
         else:
             raise InvalidArgument("a watch takes only one of key and prefix")
         return AsyncObjectWatch(watch, functools.partial(Types(self._stub).restore, self._events))
+
+    async def _subscribe(
+        self, key: str, query: object, arguments: object
+    ) -> AsyncSubscription[Any]:
+        if isinstance(query, str):
+            query = Query(_checked(key), query, {} if arguments is None else arguments)
+        elif not isinstance(query, Query) or arguments is not None:
+            raise InvalidArgument("query must be a name, or a function that returns one call")
+        query = replace(query, method=self._qualified(query.method))
+        return await AsyncSubscription[Any](
+            self._client._transport, self._client._root, query
+        )._open()
+
+    def _qualified(self, method: str) -> str:
+        if not isinstance(method, str) or not re.fullmatch(r"(\w+\.)?\w+", method):
+            raise InvalidArgument("method must be a name of letters, digits and _, or Type.name")
+        return method if self._type is None else f"{self._type}.{method}"
 
     def _with_type(self, query: dict[str, str]) -> dict[str, str]:
         return query if self._type is None else query | {"type": escaped("type", self._type)}

@@ -1,0 +1,147 @@
+"""Live queries.
+
+Invariant: a task of the subscription reads the stream, and keeps only the latest result. So a slow
+or cancelled caller neither fills memory nor misses the present state.
+"""
+
+import asyncio
+import json
+from collections.abc import Callable
+from contextlib import aclosing, suppress
+from dataclasses import dataclass
+from time import monotonic
+from typing import Any, Self, TypeVar
+
+import httpx
+from httpx_sse import EventSource
+
+from ._errors import MALFORMED, TRANSIENT, Closed, Error, parse_error
+from ._json import encode
+from ._transport import Call, Request, Transport, pauses
+from ._values import Json, seconds
+from ._watch import Stream
+
+T = TypeVar("T")
+
+# Three of a node's heartbeats.
+SILENCE_S = 15
+
+
+@dataclass
+class Query:
+    """A call that a handle has described instead of making it."""
+
+    key: str
+    method: str
+    arguments: Any
+    restore: Callable[[Any], Any] = lambda result: result
+
+
+async def _events(response: httpx.Response) -> httpx.Response:
+    if not response.headers["content-type"].startswith("text/event-stream"):
+        raise ValueError("not an event stream")
+    return response
+
+
+class AsyncSubscription(Stream[T]):
+    """An iterator over the results of a query, for one reader."""
+
+    def __init__(self, transport: Transport, root: str, query: Query) -> None:
+        self._transport, self._path, self._restore = transport, f"{root}/live", query.restore
+        self._connections = transport.connections()
+        arguments = json.loads(encode(query.arguments))
+        self._query: Json = {
+            "id": "1",
+            "key": query.key,
+            "method": query.method,
+            "arguments": arguments,
+        }
+        self._unread: Json | Error | None = None
+        self._end: Error | None = None
+        self._changed = asyncio.Event()
+
+    async def _open(self) -> Self:
+        self._node, self._response = await self._connect()
+        self._reader = asyncio.create_task(self._follow())
+        self._transport.closers.add(self.close)
+        return self
+
+    @property
+    def ended(self) -> bool:
+        """Whether it is closed or has failed for good. After any other error, results go on."""
+        return self._end is not None and self._unread is None
+
+    async def next(self, timeout: float | None = None) -> T:
+        """Waits for the first result, or a changed one. Raises the query's error in its place.
+
+        Raises TimeoutError after `timeout` seconds, and loses nothing.
+        """
+        self._connections.check("the subscription")
+        async with asyncio.timeout(None if timeout is None else seconds("timeout", timeout)):
+            while (latest := self._unread or self._end) is None:
+                self._changed.clear()
+                await self._changed.wait()
+        self._unread = None
+        if isinstance(latest, Error):
+            raise latest
+        result: T = self._restore(latest["result"])
+        return result
+
+    async def close(self) -> None:
+        """Frees the connection, and ends an iteration that is waiting."""
+        self._unread, self._end = None, Closed("the subscription is closed")
+        self._transport.closers.discard(self.close)
+        if self._connections.are_usable:
+            self._changed.set()
+            self._reader.cancel()
+            await asyncio.gather(self._reader, return_exceptions=True)
+            await self._response.aclose()
+
+    async def _connect(self) -> tuple[int, httpx.Response]:
+        headers, body = {"content-type": "application/json"}, encode({"queries": [self._query]})
+        request = Request("POST", self._path, headers=headers, body=body, silence=SILENCE_S)
+        call = Call(self._transport, request, _events)
+        response = await call.run()
+        return call.node, response
+
+    async def _follow(self) -> None:
+        backoff = pauses()
+        try:
+            while self._end is None:
+                began = monotonic()
+                await self._read()
+                await self._connections.close_idle()
+                self._transport.leave(self._node)
+                if monotonic() - began > SILENCE_S:
+                    backoff = pauses()
+                await asyncio.sleep(next(backoff))
+        except Error as error:
+            self._end = error
+        except MALFORMED:
+            self._end = Error("a message of the subscription is malformed", "bad_response")
+        finally:
+            self._end = self._end or Closed("the subscription is closed")
+            self._transport.closers.discard(self.close)
+            self._changed.set()
+
+    async def _read(self) -> None:
+        """Returns when another node should be tried."""
+        with suppress(*TRANSIENT, httpx.RequestError, OSError):
+            if self._response.is_closed:
+                self._node, self._response = await self._connect()
+            source = EventSource(self._response).aiter_sse()
+            async with aclosing(self._response), aclosing(source):
+                async for message in source:
+                    if message.event in ("result", "error", "end"):
+                        self._take(message.event, message.data)
+
+    def _take(self, event: str, data: str) -> None:
+        fields = json.loads(data)
+        if event == "end":
+            raise parse_error(data, fields["status"])
+        if event == "error":
+            self._query.pop("seen", None)
+            self._unread = parse_error(data, fields["status"])
+        else:
+            self._query["seen"], self._unread = fields["tag"], {"result": fields["result"]}
+        self._changed.set()
