@@ -78,6 +78,11 @@ export class WorkflowSurvey {
       if (isList && callback && isPromise(callback.getReturnType()))
         fault(name, `\`${name.text}\` awaits nothing: use \`for … of\`, or \`await Promise.all(list.map(…))\``);
     }
+    if (first && name.text !== "header" && this.project.is(this.checker.getTypeAtLocation(expression), "HttpSteps")) {
+      const start = ts.isTemplateExpression(first) ? first.head : first;
+      if ((ts.isStringLiteralLike(start) || ts.isTemplateHead(start)) && /^[^/?]/.test(start.text))
+        fault(first, "a path begins with / or ?, and is appended to the URL that the operator gives the endpoint");
+    }
     if (this.project.argumentsOf(node, "Workflow", "restart")) this.checkRestart(node);
   }
 

@@ -1,6 +1,6 @@
 /** Gives a plugin its messages. The builder bundles this only with a plugin that uses them. */
 
-import type { Check, Checks } from "./checks.js";
+import { type Check, type Checks, wrongType } from "./checks.js";
 import type { Answer, MethodDescription, TypeDescription } from "./description.js";
 import { requireCall } from "./host.js";
 import { Draft, type Signature } from "./messages/draft.js";
@@ -57,7 +57,11 @@ export class Messages {
   }
 
   signature(method: Pick<MethodDescription, "name" | "arguments">, prefix = ""): Signature {
-    const parameters = method.arguments.map(({ name, schema }) => ({ name, check: this.checks.of(schema) }));
+    const parameters = method.arguments.map(({ name, schema }) => ({
+      name,
+      check: this.checks.of(schema),
+      refuse: wrongType(`the argument ${name} of ${prefix}${method.name}`),
+    }));
     return { name: prefix + method.name, parameters };
   }
 }

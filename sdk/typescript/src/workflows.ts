@@ -19,7 +19,7 @@ class UnknownRun extends NotFound {}
 
 const runName = (name: unknown): string => text("a run's name", name);
 
-function answered([json, failure]: Answered): unknown {
+function answered({ 0: json, 1: failure }: Answered): unknown {
   if (!failure) return parse(json) ?? undefined;
   const refusal = new NotSent(...failure);
   const Named = { run_exists: RunExists, unknown_run: UnknownRun }[refusal.code];
@@ -42,7 +42,8 @@ export class Workflows {
       const run = Reflect.get(type, workflow.name) as Definition["run"];
       const definition = {
         ...messages.signature(workflow),
-        run: run.bind(type),
+        run,
+        type,
         result: checks.of(workflow.result),
         errors: workflow.$errorNames,
         signals: this.signals,

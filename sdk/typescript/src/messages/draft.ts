@@ -1,14 +1,15 @@
 /** The parts that messages and requests share: a callback, a delay, and the checks before they are sent. */
 
-import { type Check, encode } from "../checks.js";
+import { type Check, checked } from "../checks.js";
 import { NotSent } from "../errors.js";
 import { requireCommand } from "../host.js";
+import { stringify } from "../json.js";
 import { requireAlive } from "../strict.js";
 import type { Failure, Options } from "./natives.js";
 
 export interface Signature {
   name: string;
-  parameters: { name: string; check: Check }[];
+  parameters: { name: string; check: Check; refuse: (problem: string) => never }[];
 }
 
 /** The callbacks of an object type, by their functions. */
@@ -16,18 +17,20 @@ export type Callbacks = Map<unknown, Signature>;
 
 /** Writes a call as a client does: `reserve {"count":2}`. */
 export function encodeCall(signature: Signature, values: unknown[]): string {
-  return `${signature.name} ${encodeArguments(signature, values)}`;
+  return signature.name + " " + encodeArguments(signature, values);
 }
 
+/** Each replay encodes all earlier steps again, and templates cost more than `+` in QuickJS. */
 export function encodeArguments({ name: method, parameters }: Signature, values: unknown[]): string {
   if (values.length > parameters.length)
     throw new TypeError(`${method} takes ${parameters.length} arguments, and got ${values.length}`);
-  const members: string[] = [];
-  parameters.forEach(({ name, check }, place) => {
-    const json = encode(check, values[place], `the argument ${name} of ${method}`);
-    if (values[place] !== undefined) members.push(`"${name}":${json}`);
-  });
-  return `{${members.join(",")}}`;
+  let members = "";
+  for (let place = 0; place < parameters.length; place++) {
+    const { name, check, refuse } = parameters[place] as Signature["parameters"][number];
+    const copy = checked(check, values[place], refuse);
+    if (values[place] !== undefined) members += (members ? ',"' : '"') + name + '":' + stringify(copy ?? null);
+  }
+  return "{" + members + "}";
 }
 
 /** It never changes, so one can begin several messages. */

@@ -52,6 +52,10 @@ export function message(draft: Draft, target: Target): unknown {
   return new Proxy({ draft, target }, MESSAGE);
 }
 
+export function unknownType(): never {
+  throw new TypeError("`to` takes the default class, or one in the export `types`");
+}
+
 function unknownMethod(target: string, method: string, known: Iterable<string>): never {
   throw new TypeError(`${target} has no method ${method} for messages; it has: ${[...known].join(", ") || "none"}`);
 }
@@ -65,8 +69,7 @@ export class Targets {
   ) {}
 
   to(type: unknown, key: string): unknown {
-    const target = this.plugin.types.get(type);
-    if (!target) throw new TypeError("`to` takes the default class, or one in the export `types`");
+    const target = this.plugin.types.get(type) ?? unknownType();
     return this.message(text("an object's key", key), target, (name, values) => {
       const method = target.methods.get(name) ?? unknownMethod(target.name, name, target.methods.keys());
       if (method.isHandler && this.keyspace !== undefined)

@@ -3,7 +3,7 @@
 import { type Check, checked, encode } from "../checks.js";
 import { errorName } from "../description.js";
 import { failureOf } from "../errors.js";
-import { explain, text as shown } from "../explain.js";
+import { explain } from "../explain.js";
 import { natives } from "../globals/natives.js";
 import { host, running } from "../host.js";
 import { parse } from "../json.js";
@@ -16,6 +16,8 @@ import { Wait } from "./waits.js";
 
 export interface Definition extends Signature {
   run: (...values: unknown[]) => Promise<unknown>;
+  /** The class, which is its `this`. */
+  type: unknown;
   result: Check;
   errors: string[];
   signals: Map<string, Check>;
@@ -51,7 +53,8 @@ export class Replay {
     );
     if (this.end) return this.end;
     running.isWorkflow = true;
-    void this.begin(wf, values);
+    values.unshift(wf);
+    void this.begin(values);
     for (;;) {
       if (!runs.drain()) this.end ??= this.failure(new Error("a microtask threw an exception"));
       const next = this.end ? undefined : runs.next();
@@ -81,9 +84,9 @@ export class Replay {
     return wait;
   }
 
-  private async begin(wf: object, values: unknown[]): Promise<void> {
+  private async begin(values: unknown[]): Promise<void> {
     try {
-      const result = await this.definition.run(wf, ...values);
+      const result = await this.definition.run.apply(this.definition.type, values);
       this.end ??= this.restart
         ? ["restart", this.restart]
         : ["done", encode(this.definition.result, result, "the result")];
@@ -137,8 +140,8 @@ export class Replay {
     if (thrown instanceof Cancelled) return failed("cancelled", thrown.message);
     const refusal = failureOf(thrown, this.definition.errors)?.[1];
     if (refusal) return failed(refusal.slice(0, refusal.indexOf(":")), refusal.slice(refusal.indexOf(":") + 2));
-    host.log(0, `key ${JSON.stringify(host.key())}, run ${JSON.stringify(runs.name())} failed: ${explain(thrown)}`);
-    if (!(thrown instanceof Error)) return failed("error", shown(thrown));
-    return failed(errorName(thrown.constructor.name) || "error", String(thrown.message));
+    const explained = explain(thrown);
+    host.log(0, `key ${JSON.stringify(host.key())}, run ${JSON.stringify(runs.name())} failed: ${explained}`);
+    return failed((thrown instanceof Error && errorName(thrown.constructor.name)) || "error", explained);
   }
 }

@@ -3,31 +3,31 @@
 import type { Pair } from "../globals/natives.js";
 import { host } from "../host.js";
 import type { Messages } from "../messages.js";
-import { encodeArguments } from "../messages/draft.js";
+import { encodeArguments, encodeCall } from "../messages/draft.js";
 import { httpMethods, withHeader } from "../messages/http.js";
 import { text } from "../messages/natives.js";
-import { type Target, Targets, isMethodName } from "../messages/targets.js";
+import { type Target, type TargetType, Targets, isMethodName, unknownType } from "../messages/targets.js";
 import { runs } from "./natives.js";
 import type { Reading, Replay } from "./replay.js";
 
 /** The end of the year 9999. */
 const LAST_TIME_MS = 253_402_300_799_999;
 
-export class WorkflowContext {
-  private readonly own: Targets;
-  private readonly begin: (target: Target) => unknown;
+/** An object of the own keyspace. Most steps go there, so it does without `Targets`. */
+const OWN_OBJECT: ProxyHandler<{ replay: Replay; type: TargetType; key: string }> = {
+  get({ replay, type, key }, name: string) {
+    const method = type.methods.get(name);
+    if (!method || !isMethodName(name)) return undefined;
+    return (...values: unknown[]) =>
+      replay.step(runs.call(undefined, key, encodeCall(method, values)), name, method.result ?? "ignored");
+  },
+};
 
+export class WorkflowContext {
   constructor(
     private readonly replay: Replay,
     private readonly plugin: Messages,
-  ) {
-    const handler: ProxyHandler<Target> = {
-      get: (target, method) =>
-        isMethodName(method) ? (...values: unknown[]) => this.call(target, method, values) : undefined,
-    };
-    this.begin = (target) => new Proxy(target, handler);
-    this.own = new Targets(plugin, this.begin);
-  }
+  ) {}
 
   get key(): string {
     return host.key();
@@ -38,11 +38,14 @@ export class WorkflowContext {
   }
 
   to(type: unknown, key: string): unknown {
-    return this.own.to(type, key);
+    const found = this.plugin.types.get(type) ?? unknownType();
+    return new Proxy({ replay: this.replay, type: found, key: text("an object's key", key) }, OWN_OBJECT);
   }
 
   keyspace(name: string): Targets {
-    return new Targets(this.plugin, this.begin, text("a keyspace's name", name));
+    const get = (target: Target, method: string | symbol): unknown =>
+      isMethodName(method) ? (...values: unknown[]) => this.call(target, method, values) : undefined;
+    return new Targets(this.plugin, (target) => new Proxy(target, { get }), text("a keyspace's name", name));
   }
 
   http(endpoint: string): object {

@@ -92,7 +92,7 @@ test("an uncaught error fails the run, and not the command that started it", asy
   const error = async (name: string) => (await trips.finish("a", name)).error;
   assert.deepEqual(await error("refusal"), { name: "sold_out", message: "no trips today" });
   assert.equal((await error("stalled"))?.name, "stalled");
-  assert.deepEqual(await error("out"), { name: "range_error", message: "no way out" });
+  assert.match(JSON.stringify(await error("out")), /"range_error".*index.ts:\d+: RangeError: no way out/);
   assert.match(JSON.stringify(trips.logs()), /failed: at src\/index.ts:\d+: RangeError/);
 });
 
@@ -117,7 +117,7 @@ test("a switch names the runs that it breaks, which resume after a rollback", as
   const { trips, trip } = await begin("late");
   await trip.book(["inn"], 200);
   await assert.rejects(trips.switchTo("tests/changed.ts"), ({ message }: SwitchError) => {
-    assert.match(message, /"late".*step/);
+    assert.match(message, /step 1 was .*run "late" of object "a"/);
     assert.doesNotMatch(message, /"book"/);
     return true;
   });
