@@ -15,6 +15,8 @@ use crate::{
 const MAX_TOKEN_BYTES: usize = 8 << 10;
 /// OpenID Connect's limit.
 const MAX_SUBJECT_BYTES: usize = 255;
+/// The year 5138. A time in milliseconds is above it, and would never come.
+const MAX_EXPIRY_SECONDS: f64 = 1e11;
 const EXPIRED: &str = "has expired: get a new one";
 
 /// A source of tokens that a keyspace trusts.
@@ -51,6 +53,9 @@ pub(super) fn verify(issuers: &[Issuer], token: &[u8]) -> Result<EndUser, Servic
         return Err(refusal("must have a subject (sub) that is a string of 1 to 255 bytes"));
     }
     let seconds = claims.get("exp").and_then(Value::as_f64).unwrap_or_default();
+    if seconds > MAX_EXPIRY_SECONDS {
+        return Err(refusal("has an expiry (exp) in milliseconds: give it in seconds"));
+    }
     let expiry = Duration::try_from_secs_f64(seconds).unwrap_or_default();
     claims.retain(|name, _| issuer.claims.contains(name));
     let user = EndUser::new(&issuer.name, &id, claims, expiry);

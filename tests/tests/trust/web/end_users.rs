@@ -36,6 +36,7 @@ fn a_method_gets_the_identity_of_a_valid_token_and_no_other_token_passes() {
         (ada_with("aud", json!("other")), "(aud)"),
         (ada_with("aud", Value::Null), "claim aud"),
         (ada_with("exp", Value::Null), "claim exp"),
+        (ada_with("exp", json!(now() * 1000)), "give it in seconds"),
         (ada_with("sub", Value::Null), "(sub)"),
         (ada_with("sub", json!("")), "(sub)"),
         (ada_with("nbf", json!(now() + 600)), "(nbf)"),
