@@ -67,6 +67,7 @@ fn bundle(project: &Path) -> Result<Files, BuildError> {
     run(program(&project, "tsc")?.args(["--noEmit", "--project", FOLDER]))?;
     run(program(&project, "esbuild")?
         .args(["web/main.ts", "--bundle", "--format=esm", "--target=es2022"])
+        .arg("--tsconfig=web/tsconfig.json")
         .args(["--log-level=warning", &format!("--outdir={}", out.path().display())]))?;
     read(out.path())
 }

@@ -131,6 +131,7 @@ impl Deploy {
     /// Gives the keyspace's name.
     async fn to(&self, client: &RaftKVClient, module: Vec<u8>) -> Result<String, Failure> {
         let has_objects = describe::interface_of(&module).is_ok_and(|found| found.is_some());
+        say("uploading it for the nodes to compile")?;
         let upload = client.admin().upload(module).await.map_err(|error| match error {
             Error::Conflict { message } if message.contains("version") => {
                 Failure::Plugin(format!("{message} (the version is in Cargo.toml or package.json)"))

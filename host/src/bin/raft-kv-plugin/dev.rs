@@ -143,6 +143,7 @@ pub(super) fn run(mut dev: Dev) -> Result<(), Failure> {
     ))?;
     loop {
         let began = Instant::now();
+        say("building")?;
         let swapped = dev.module().and_then(|module| {
             let swap = async { dev.swap(node.client(dev.port).await?, module.clone()).await };
             let keyspace = runtime.block_on(swap)?;

@@ -25,8 +25,8 @@ fn static_host(folder: PathBuf) -> MockEndpoint {
 }
 
 struct Production {
-    project: Project,
     cluster: Cluster,
+    project: Project,
     site: MockEndpoint,
     operator_token: String,
     _web_file: WebFile,
