@@ -98,6 +98,19 @@ struct Listed {
     summary: Summary,
 }
 
+/// Gives a run whose timer is failing the error `held`. A failed callback leaves no row that a plugin can read.
+fn with_hold(
+    context: &QueryContext<'_>,
+    run: RunId<'_>,
+    mut summary: Summary,
+) -> Result<Summary, Failure> {
+    if summary.status == Status::Running {
+        let history = run.object.scope.history(context, &(run.object.key.into(), run.timer()))?;
+        summary.error = history.map(|(_, _, message)| Problem { name: "held".to_owned(), message });
+    }
+    Ok(summary)
+}
+
 /// The slot's first runs. `next` is the last one that was examined, if there may be more.
 pub(crate) fn list(
     scope: &'static Scope,
@@ -126,6 +139,7 @@ pub(crate) fn list(
         let summary: Summary = parse(row.value)?;
         let run = RunId { object: Address { scope, key: &key }, name: &name };
         if status.is_none_or(|status| status == summary.status) && context.contains(&run.row()?) {
+            let summary = with_hold(context, run, summary)?;
             page.runs.push(Listed { key: key.clone(), name: name.clone(), summary });
         }
         bytes += row.key.len() + row.value.len();
@@ -150,11 +164,13 @@ pub(crate) fn show(
         steps: Vec<Value>,
     }
     let Request { key, name, .. } = Request::parse(request)?;
-    let journal = RunId { object: Address { scope, key: &key }, name: &name }.require(context)?;
+    let run = RunId { object: Address { scope, key: &key }, name: &name };
+    let journal = run.require(context)?;
+    let summary = with_hold(context, run, journal.summary.clone())?;
     respond(&Shown {
         result: Run::of(&journal).result,
         steps: journal.steps.iter().map(step).collect(),
-        run: Listed { key, name, summary: journal.summary },
+        run: Listed { key, name, summary },
         arguments: journal.arguments,
     })
 }

@@ -302,6 +302,9 @@ pub(crate) fn on_cancel<O: Methods>(
         if force {
             journal.fail(context.time_ms(), CANCELLED, "the run was ended by force");
         }
+    })
+    .map_err(|Failure { code, message }| {
+        Failure::new(code, format!("{message}; cancel with force to end the run without its code"))
     })?;
     if !was_running {
         RunId { object: Address { scope, key: key_text(&context.key())? }, name: &name }

@@ -87,6 +87,11 @@ fn mistakes_in_a_workflow_are_named() -> Result {
     polls.at("p").misuse("loop".into())?;
     polls.run_for(seconds(199))?;
     assert!(polls.run_for(seconds(1)).unwrap_err().message().contains("`wf.restart`"));
+    // The next wake records the failure, and then the retry fails too.
+    polls.run_for(minutes(1)).unwrap_err();
     assert_eq!(polls.of::<Poll>().run("p", "loop")?["status"], "running");
+    assert_eq!(polls.of::<Poll>().run("p", "loop")?["error"]["name"], "held");
+    assert_eq!(polls.of::<Poll>().runs()?[0]["error"]["name"], "held");
+    assert!(polls.of::<Poll>().cancel("p", "loop", false).unwrap_err().message().contains("force"));
     Ok(())
 }
