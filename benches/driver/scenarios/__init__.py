@@ -6,6 +6,7 @@ from . import (
     etcd_api,
     figures,
     large,
+    live,
     messages,
     peers,
     plugin_chart,
@@ -14,6 +15,7 @@ from . import (
     shards,
     tls,
     watch,
+    workflows,
 )
 
 SCENARIOS = {
@@ -29,6 +31,8 @@ SCENARIOS = {
         watch,
         etcd_api,
         messages,
+        workflows,
+        live,
         base,
         tls,
         plugin_chart,

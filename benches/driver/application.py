@@ -1,0 +1,70 @@
+"""Deploys application.ts, and calls it over HTTP/1.1 from many connections in one thread."""
+
+import asyncio
+import json
+import re
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing
+from dataclasses import dataclass
+
+import raftkv
+from bench import Bench
+from cluster import Cluster
+from errors import RunError
+from options import REPOSITORY
+from processes import run
+from scenario import WITH_CLIENT
+
+KEYSPACE = "application"
+OBJECTS = f"/ks/{KEYSPACE}/objects"
+PROGRAMS = (*WITH_CLIENT, "raft-kv-plugin")
+SHARDS = 4
+PATIENCE_SECONDS = 60
+
+
+def deploy(bench: Bench, cluster: Cluster) -> None:
+    tool, project = bench.options.programs / "raft-kv-plugin", bench.folder("plugin") / KEYSPACE
+    run([tool, "new", KEYSPACE, "--lang", "typescript", "--dir", project])
+    shutil.copyfile(REPOSITORY / "benches/driver/application.ts", project / "src/index.ts")
+    run(["npm", "install", "--no-audit", "--no-fund", "--prefer-offline"], cwd=project)
+    run([tool, "build", project])
+    run(raftkv.client(bench, cluster, "plugin", "upload", project / f"target/{KEYSPACE}.wasm"))
+    run(raftkv.client(bench, cluster, "keyspace", "create", KEYSPACE, "--plugin", KEYSPACE, "--shards", SHARDS))
+    raftkv.wait_until_serving(cluster)
+
+
+@dataclass
+class Connection:
+    """`http.client` needs a thread for each connection, and would take much of the CPU from the servers."""
+
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+
+    async def call(self, path: str, arguments: object = None, token: str = "") -> bytes:
+        """A POST if it has arguments. The body of a stream is left in `reader`."""
+        body = "" if arguments is None else json.dumps(arguments)
+        lines = [f"{'POST' if body else 'GET'} {path} HTTP/1.1", "host: 127.0.0.1", f"content-length: {len(body)}"]
+        lines += ["content-type: application/json", *([f"authorization: Bearer {token}"] if token else [])]
+        self.writer.write("\r\n".join([*lines, "", body]).encode())
+        async with asyncio.timeout(PATIENCE_SECONDS):
+            head = await self.reader.readuntil(b"\r\n\r\n")
+            length = re.search(rb"content-length: (\d+)", head)
+            answer = await self.reader.readexactly(int(length[1]) if length else 0)
+        if not head.startswith(b"HTTP/1.1 2"):
+            raise RunError(f"{path} answers {head.splitlines()[0]!r}: {answer[:300]!r}")
+        return answer
+
+
+@asynccontextmanager
+async def connect(port: int) -> AsyncIterator[Connection]:
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    with closing(writer):
+        try:
+            yield Connection(reader, writer)
+        except (asyncio.IncompleteReadError, TimeoutError) as error:
+            raise RunError(f"the server on port {port} stopped answering: {error!r}") from None
+
+
+def percentile(values: list[float], share: float) -> float:
+    return sorted(values)[int(len(values) * share)]
