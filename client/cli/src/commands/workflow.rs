@@ -2,8 +2,10 @@
 
 use std::{io::Write, time::Duration};
 
-use raft_kv_client::{ListRunsRequest, Objects, WorkflowRun};
-use raft_kv_text::escape_json;
+use raft_kv_client::{
+    FailingTimersRequest, ListRunsRequest, Objects, OutboxRequest, RaftKVClient, WorkflowRun,
+};
+use raft_kv_text::{escape_bytes, escape_json};
 use serde_json::{Value, json};
 
 use super::{Session, object::suggest_keyspace, timer::time_of, write_json};
@@ -18,8 +20,8 @@ const PAGE_RUNS: usize = 1000;
 
 impl<W: Write> Session<'_, W> {
     pub(super) async fn workflow(self, command: WorkflowCommand) -> Result<(), Failure> {
-        let objects = self.builder.clone().connect().await?.objects();
-        self.on_runs(&objects, command).await.map_err(|failure| {
+        let client = self.builder.clone().connect().await?;
+        self.on_runs(&client, command).await.map_err(|failure| {
             if let Failure::Client(error) = &failure
                 && let Some(refusal) = error.object_error().filter(|it| it.name == "unknown_run")
             {
@@ -29,7 +31,8 @@ impl<W: Write> Session<'_, W> {
         })
     }
 
-    async fn on_runs(self, objects: &Objects, command: WorkflowCommand) -> Result<(), Failure> {
+    async fn on_runs(self, client: &RaftKVClient, command: WorkflowCommand) -> Result<(), Failure> {
+        let objects = &client.objects();
         let owner = |run: &Run| {
             run.object_type.as_ref().map_or_else(|| objects.clone(), |name| objects.of_type(name))
         };
@@ -38,14 +41,18 @@ impl<W: Write> Session<'_, W> {
                 let mut request = ListRunsRequest::default();
                 request.object_type = object_type.unwrap_or_default();
                 (request.prefix, request.status) = (prefix, status.unwrap_or_default());
+                self.warn_of_holds(client, None).await;
                 self.list_runs(objects, request, limit.unwrap_or(u64::MAX)).await
             }
             WorkflowCommand::Show(run) => {
-                self.print_json(&owner(&run).run(&run.key, &run.name).await?.json)
+                let run = owner(&run).run(&run.key, &run.name).await?;
+                self.warn_of_holds(client, Some(&run)).await;
+                self.print_json(&run.json)
             }
             WorkflowCommand::Wait { run, within } => {
                 let wait = within.unwrap_or(Duration::MAX);
                 let run = owner(&run).await_run(&run.key, &run.name, wait).await?;
+                self.warn_of_holds(client, Some(&run)).await;
                 self.print_json(&run.json)?;
                 match &*run.status {
                     "done" => Ok(()),
@@ -57,7 +64,7 @@ impl<W: Write> Session<'_, W> {
                 owner(&run).cancel_run(&run.key, &run.name, force).await?;
                 match self.output {
                     Output::Text => {
-                        writeln!(self.out, "OK: `workflow wait` shows how the run ends")?
+                        writeln!(self.out, "cancelled, unless it had ended: see `workflow wait`")?
                     }
                     Output::Json => {
                         write_json(self.out, &json!({ "key": run.key, "name": run.name }))?
@@ -65,6 +72,28 @@ impl<W: Write> Session<'_, W> {
                 }
                 Ok(())
             }
+        }
+    }
+
+    /// A failed step changes nothing in its run, so only timers and the outbox tell of it. They need the role `admin`.
+    async fn warn_of_holds(&self, client: &RaftKVClient, run: Option<&WorkflowRun>) {
+        if self.output == Output::Json || run.is_some_and(|run| run.status != "running") {
+            return;
+        }
+        let mut request = FailingTimersRequest::default();
+        request.key = run.map(|run| run.key.clone()).unwrap_or_default().into();
+        let (timers, outbox) =
+            tokio::join!(client.failing_timers(request), client.outbox(OutboxRequest::default()));
+        let (timers, messages) =
+            (timers.unwrap_or_default().timers, outbox.unwrap_or_default().messages);
+        let timers = timers.iter().map(|timer| ("timer", &timer.key, &timer.error));
+        let messages = messages.iter().map(|message| ("outbox", &message.sender, &message.error));
+        let first = timers.chain(messages).find(|(_, key, error)| {
+            !error.is_empty() && run.is_none_or(|run| key[..] == *run.key.as_bytes())
+        });
+        if let Some((command, key, error)) = first {
+            let key = escape_bytes(key);
+            self.warn(&format!("a run of {key} may be held (see `{command} list`): {error}"));
         }
     }
 

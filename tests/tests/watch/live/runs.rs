@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_kv_tests::Node;
+use raft_kv_tests::{Node, wait_for};
 use serde_json::{Value, json};
 
 use super::{PATIENCE, boards, run, send};
@@ -73,4 +73,12 @@ async fn runs_are_listed_in_order_awaited_and_cancelled() {
     run(&node, "workflow show a none", 1);
     assert_eq!(listed(&node, "status=cancelled"), [["a", "r1"], ["a/b", ".."]]);
     assert_eq!(run(&node, "workflow list --status done", 0).text().lines().count(), 2);
+
+    call("a", "begin", "held").await;
+    assert!(run(&node, "workflow cancel a held", 3).stderr.contains("cancel it with force"));
+    run(&node, "workflow cancel a held --force", 0);
+    call("b", "nap", "tired").await;
+    let warns = |words| run(&node, words, 0).stderr.contains("timer list");
+    wait_for("the warning", PATIENCE, || warns("workflow show b tired").then_some(()));
+    assert!(warns("workflow list") && !warns("workflow show a r2"));
 }

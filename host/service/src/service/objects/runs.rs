@@ -66,7 +66,13 @@ impl ObjectFront {
         let request = json!({ "name": id.name, "force": force });
         let command = types::query("$cancel", owner.added_name(), &request);
         let reply = self.router.apply(id.key.as_bytes(), command, options).await;
-        reply.map(drop).map_err(|error| explain(error, owner))
+        reply.map(drop).map_err(|mut error| {
+            let is_held = !force && error.object_error().is_none();
+            if let (true, ServiceError::Plugin { message, .. }) = (is_held, &mut error) {
+                message.push_str("; to end the run without running its code, cancel it with force");
+            }
+            explain(error, owner)
+        })
     }
 
     /// A page of runs, by type, key and name. It is no snapshot: a run that matches throughout is listed once.
