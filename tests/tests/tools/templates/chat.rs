@@ -50,10 +50,16 @@ impl Production {
         let of_dev = "(await get(`/dev/token?user=${encodeURIComponent(user)}`)).text()";
         edit(&project.folder, "web/session.ts", of_dev, "location.hash.slice(1)");
         let production = Production { project, cluster, site, operator_token, _web_file: web_file };
-        stdout_of(
-            &mut production.operator("raft-kv-plugin page; raft-kv-plugin deploy target/mine.wasm"),
-        );
+        production.build("raft-kv-plugin page");
+        stdout_of(&mut production.operator("raft-kv-plugin deploy target/mine.wasm"));
         production
+    }
+
+    /// Runs a command that makes the module, and compiles that once for all nodes.
+    fn build(&self, line: &str) {
+        stdout_of(&mut self.project.shell(line));
+        let module = fs::read(self.project.folder.join("target/mine.wasm")).unwrap();
+        tokio::runtime::Runtime::new().unwrap().block_on(self.cluster.precompile(&module));
     }
 
     fn operator(&self, lines: &str) -> Command {
@@ -166,7 +172,7 @@ fn two_windows_chat_while_the_leader_is_killed_and_the_plugin_is_upgraded() {
     edit(&folder, "package.json", "0.1.0", "0.2.0");
     let louder = "[...this.people.values()].map(({ id, name }) => ({ id, name: `${name}!` }))";
     edit(&folder, "src/index.ts", "[...this.people.values()]", louder);
-    stdout_of(&mut production.operator("raft-kv-plugin build"));
+    production.build("raft-kv-plugin build");
 
     let mut chat = Conversation { browser: Browser::start(&folder), lines: Vec::new() };
     for person in PEOPLE {
