@@ -43,6 +43,7 @@ pub struct Request {
     pub path: String,
     /// Names and values.
     pub headers: Vec<(String, String)>,
+    /// The body; empty for none.
     pub body: Vec<u8>,
 }
 
@@ -114,9 +115,11 @@ impl Request {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Response {
+    /// The status code.
     pub status: u16,
     /// Names and values. A node gives the names in lower case.
     pub headers: Vec<(String, String)>,
+    /// The body, as the endpoint sent it.
     pub body: Vec<u8>,
 }
 

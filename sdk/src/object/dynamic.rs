@@ -26,7 +26,7 @@ pub const fn table<K: Key, V: Data>(name: &'static str) -> Table<K, V> {
 pub fn insert(table: &str, key: &impl Key, value: &str, of: Type<'_>) {
     call::with(|call| {
         let key = call.object.row(table, key);
-        call.check(key.and_then(|key| super::table::put(call, &key, value.as_bytes(), of)))
+        call.check(key.and_then(|key| super::table::put(call, table, &key, value.as_bytes(), of)))
     });
 }
 

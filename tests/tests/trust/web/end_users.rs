@@ -37,6 +37,7 @@ fn a_method_gets_the_identity_of_a_valid_token_and_no_other_token_passes() {
         (ada_with("aud", Value::Null), "claim aud"),
         (ada_with("exp", Value::Null), "claim exp"),
         (ada_with("exp", json!(now() * 1000)), "give it in seconds"),
+        (ada_with("exp", json!(u64::MAX / 2)), "give it in seconds"),
         (ada_with("sub", Value::Null), "(sub)"),
         (ada_with("sub", json!("")), "(sub)"),
         (ada_with("nbf", json!(now() + 600)), "(nbf)"),
@@ -54,7 +55,7 @@ fn a_method_gets_the_identity_of_a_valid_token_and_no_other_token_passes() {
     assert_eq!(mirrored(&site.call(&valid, SAY, &[], "{}")), (1, user, &b"say {}"[..]));
     let odd = "a\"}}\npurge {}";
     assert_eq!(mirrored(&site.call(&token(odd, 600), SAY, &[], "")).1["user"]["id"], odd);
-    assert_eq!(site.call(&ada_with("exp", json!(u64::MAX / 2)), COUNT, &[], "").text(), "2");
+    assert_eq!(site.call(&ada_with("exp", json!(100_000_000_000_u64)), COUNT, &[], "").text(), "2");
     assert_refused(&site.call(&valid, SAY, &[], "!"), 500, "plugin_error");
     assert!(site.send(SAY, &[], b"!").text().contains("s3cr3t"), "an operator sees the fault");
 }

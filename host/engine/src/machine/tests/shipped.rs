@@ -22,11 +22,11 @@ const MODULES: [(&str, &str); 13] = [
     ("ledger 0.1.1", "b31e9d12fbf6639f7428b3a792d6984de55b780e3d6840b25c48fc2b8540d608"),
     ("etcd 0.1.0", "cea899479860f4554e1d77bfe20f0c3d9bbb9df90c7b33f18e0da3feecbb92d6"),
     // Version 0.2.0.
-    ("kv 0.5.1", "9647912bcf2acda2c46d95e1344e3735eec4b09b9f8e1928e83a4fb09c88ed30"),
-    ("lock 0.1.3", "2c68bb560d09b540ceb8078ebb7c15072f30a0609c9e0f2b2aceb1b3d6b480fe"),
-    ("queue 0.1.3", "57b10aee6ea8b60c35dfb29938aa2c0094af557e5b41c46dcf662244f9a0feed"),
-    ("ledger 0.1.2", "773ef8963b5f3d1357d77608e410610841ff39edf6f535555934339f53c1583a"),
-    ("etcd 0.1.1", "17c982164eb97497adaf5904e982a3c7886a32242b069f67961ff9cf6ea575da"),
+    ("kv 0.5.1", "5b1d2b0182aaa7d1eff6eac8c8956e4badd6d0b9abdf1c2b7cc837b45380fe4c"),
+    ("lock 0.1.3", "15ee8d6b51dd9c67d87273d4ffd09b002773977b8c222b5f989fdc234ee4bafa"),
+    ("queue 0.1.3", "d0db6ab25eecc1c628edc746c03fbfb0bf6b45d044a873ca93d69f14c315077a"),
+    ("ledger 0.1.2", "a25964adb3089de4153a3c9b0db377fb1a1d475efeabfed8350232111b9491e5"),
+    ("etcd 0.1.1", "8f110d082cfc821d3406ec2eaf9ac35e61c5ca36f19912d1040ebc9176b69473"),
 ];
 
 #[test]
