@@ -4,13 +4,13 @@ import asyncio
 import json
 import re
 import shutil
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass
 
 import raftkv
 from bench import Bench
-from cluster import Cluster
+from cluster import Cluster, Node
 from errors import RunError
 from options import REPOSITORY
 from processes import run
@@ -64,6 +64,17 @@ async def connect(port: int) -> AsyncIterator[Connection]:
             yield Connection(reader, writer)
         except (asyncio.IncompleteReadError, TimeoutError) as error:
             raise RunError(f"the server on port {port} stopped answering: {error!r}") from None
+
+
+def in_parallel(nodes: list[Node], callers: int, caller: Callable[[Connection], Awaitable[None]]) -> None:
+    async def one(number: int) -> None:
+        async with connect(nodes[number % len(nodes)].port) as connection:
+            await caller(connection)
+
+    async def everyone() -> None:
+        await asyncio.gather(*map(one, range(callers)))
+
+    asyncio.run(everyone())
 
 
 def percentile(values: list[float], share: float) -> float:

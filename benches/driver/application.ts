@@ -1,4 +1,4 @@
-// The plugin of the scenarios `workflows` and `live`.
+// The plugin of the scenarios `workflows`, `sleepers` and `live`.
 
 import { days } from "raftkv-plugin";
 import type { Cx, Int, QueryCx, Workflow } from "raftkv-plugin";

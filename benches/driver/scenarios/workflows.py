@@ -1,6 +1,5 @@
-"""A workflow of three steps beside Restate's, and the cost of runs that sleep."""
+"""A workflow of three steps beside Restate's."""
 
-import asyncio
 import random
 import time
 import uuid
@@ -10,9 +9,9 @@ from functools import partial
 import application
 import raftkv
 import restate
-from application import OBJECTS, Connection, connect, percentile
+from application import OBJECTS, Connection, in_parallel, percentile
 from bench import Bench
-from cluster import Cluster, settle
+from cluster import Cluster
 from errors import RunError
 from results import Figures, Results
 from scenario import Scenario, Section, method
@@ -20,7 +19,6 @@ from tables import figure, grid, ratios, system, work
 
 NODES, STEPS, COUNTERS = 3, 3, 500
 WORKS = {"1 caller": 1, "64 callers": 64}
-SLEEPERS_OF_OBJECT, SLEEPER_CALLERS = 100, 6
 Run = Callable[[Connection, str, object], Awaitable[bytes]]
 
 
@@ -31,17 +29,6 @@ async def on_raftkv(connection: Connection, key: str, arguments: object) -> byte
 
 async def on_restate(workflow: str, connection: Connection, key: str, arguments: object) -> bytes:
     return await connection.call(f"/{workflow}/{key}/run", arguments)
-
-
-def in_parallel(cluster: Cluster, callers: int, caller: Callable[[Connection], Awaitable[None]]) -> None:
-    async def one(number: int) -> None:
-        async with connect(cluster.nodes[number % NODES].port) as connection:
-            await caller(connection)
-
-    async def everyone() -> None:
-        await asyncio.gather(*map(one, range(callers)))
-
-    asyncio.run(everyone())
 
 
 def closed_loop(cluster: Cluster, run: Run, callers: int, seconds: float) -> Figures:
@@ -55,31 +42,13 @@ def closed_loop(cluster: Cluster, run: Run, callers: int, seconds: float) -> Fig
                 raise RunError(f"a run did not finish: {answer[:300]!r}")
             latencies.append((time.monotonic() - started) * 1000)
 
-    in_parallel(cluster, callers, caller)
+    in_parallel(cluster.nodes[:NODES], callers, caller)
     return {
         "rate": len(latencies) / (time.monotonic() - began),
         "cpu": (cluster.cpu_seconds() - cpu) * 1000 / len(latencies),
         "p50": percentile(latencies, 0.5),
         "p99": percentile(latencies, 0.99),
     }
-
-
-def idle(bench: Bench, cluster: Cluster) -> Figures:
-    settle([cluster], bench.options.settle)
-    before = cluster.cpu_seconds()
-    time.sleep(bench.options.idle_seconds)
-    cores = (cluster.cpu_seconds() - before) / bench.options.idle_seconds
-    return {"cores": cores, "memory": max(cluster.memory_mib("RssAnon"))}
-
-
-def start_sleepers(cluster: Cluster, runs: int) -> None:
-    firsts = iter(range(0, runs, SLEEPERS_OF_OBJECT))
-
-    async def caller(connection: Connection) -> None:
-        for first in firsts:
-            await connection.call(f"{OBJECTS}/sleepers-{first}/retire", {"runs": min(SLEEPERS_OF_OBJECT, runs - first)})
-
-    in_parallel(cluster, SLEEPER_CALLERS, caller)
 
 
 def compare(bench: Bench, cluster: Cluster, peer: Cluster | None) -> None:
@@ -105,9 +74,6 @@ def measure(bench: Bench) -> None:
                 compare(bench, cluster, peer)
         else:
             compare(bench, cluster, None)
-        bench.record(("sleeping", "0"), idle(bench, cluster))
-        start_sleepers(cluster, bench.options.sleepers)
-        bench.record(("sleeping", f"{bench.options.sleepers:,}"), idle(bench, cluster))
 
 
 def describe(results: Results) -> Section:
@@ -120,12 +86,7 @@ def describe(results: Results) -> Section:
         "CPU (ms)": figure("cpu", 2),
         **ratios(results, "Restate", {"runs/s": "rate"}),
     }
-    sleeping = {"sleeping runs": system, "cores, three nodes": figure("cores", 3), "heap (MiB)": figure("memory")}
-    return [
-        method(results),
-        grid(results, results.cases(*WORKS), running),
-        grid(results, results.cases("sleeping"), sleeping, 0),
-    ]
+    return [method(results), grid(results, results.cases(), running)]
 
 
 SCENARIO = Scenario("workflows", "Workflows", measure, describe, programs=application.PROGRAMS)

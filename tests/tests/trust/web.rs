@@ -49,7 +49,7 @@ impl Site {
 
     fn wait_for_status(&self, token: &str, status: u16) {
         let has_it = || (self.call(token, COUNT, &[], "").status == status).then_some(());
-        wait_for(&format!("the status {status}"), PATIENCE, has_it);
+        wait_for(format!("the status {status}"), PATIENCE, has_it);
     }
 }
 
