@@ -6,7 +6,7 @@ import type { Cx, Int, QueryCx, Workflow } from "raftkv-plugin";
 export default class Counter {
   private sum: Int = 0;
 
-  add(_cx: Cx): Int {
+  add(cx: Cx): Int {
     return ++this.sum;
   }
   /** @web */
