@@ -10,7 +10,7 @@ fn put_message(key: &str) -> Vec<u8> {
 
 #[test]
 fn partial_and_encoded_bodies_are_refused_on_every_route() {
-    let node = shared_node();
+    let (node, _file) = crate::http_refusals::node_with_every_route();
     node.http().request("PUT", "/kv/conformance/whole", b"0123456789").unwrap();
     let description = node.http().get("/openapi.json").unwrap().json();
     let mut routes = Vec::new();

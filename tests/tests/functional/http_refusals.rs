@@ -1,6 +1,14 @@
 //! HTTP: requests that are refused before they reach the service, and how.
 
-use raft_kv_tests::{Node, http::Response, shared_node};
+use raft_kv_tests::{Node, NodeOptions, http::Response, shared_node, web::WebFile};
+
+/// `/webhooks/name` exists only if the web file defines it.
+pub fn node_with_every_route() -> (Node, WebFile) {
+    let file = WebFile::new(
+        "[keyspaces.default.webhooks.name]\nmethod = 'paid'\nkey = 'a'\nsignature = 'none'\n",
+    );
+    (NodeOptions::new().arg("--web-file").arg(file.path()).start(), file)
+}
 
 /// Sends a head as it is, on a connection of its own.
 fn exchange(node: &Node, head: &str) -> Response {
@@ -17,7 +25,7 @@ fn assert_error(answer: &Response, status: u16, code: &str) {
 
 #[test]
 fn every_described_endpoint_refuses_an_unknown_parameter_and_names_the_known_ones() {
-    let node = shared_node();
+    let (node, _file) = node_with_every_route();
     let mut connection = node.http();
     let description = connection.get("/openapi.json").unwrap().json();
     let paths = description["paths"].as_object().unwrap();
