@@ -43,8 +43,8 @@ fn generated_requests_get_the_answers_that_the_description_promises() {
             .args(["--seed", "1", "--max-examples", "20", "--generation-database", "none"])
             // A made-up node would become a member that never answers.
             .args(["--exclude-operation-id", "add_node"])
-            // Its answer never ends.
-            .args(["--exclude-operation-id", "watch"])
+            // Their answers never end.
+            .args(["--exclude-operation-id", "watch", "--exclude-operation-id", "subscribe"])
             // Python 3.11 fails when several threads parse source code at once.
             .args(["--workers", "1", "--request-timeout", "60", "--max-failures", "1"])
             .args(["--suppress-health-check", "all", "--no-color"])

@@ -70,7 +70,7 @@ impl LiveQuery {
     post, path = "/live", tag = "objects",
     request_body = LiveQueries,
     responses((
-        status = 200, body = String, content_type = "text/event-stream",
+        status = 200, body = Object, content_type = "text/event-stream",
         description = "Server-sent events: `result` has `id`, `tag` and `result`; `error` has `id`, \
                        `status` and `error`; and the last, `end`, has `status` and `error`."
     ))
