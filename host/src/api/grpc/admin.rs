@@ -152,7 +152,7 @@ fn leader_zone_response(zone: String) -> Response<v1::LeaderZoneResponse> {
     Response::new(response)
 }
 
-#[tonic::async_trait]
+#[raft_kv_macros::grpc_service]
 impl Admin for AdminApi {
     operation::table::grpc_handlers!();
 
@@ -445,7 +445,7 @@ impl Admin for AdminApi {
     async fn read_shard(
         &self,
         request: Request<v1::ReadShardRequest>,
-    ) -> Answer<Self::ReadShardStream> {
+    ) -> Answer<backup::Responses> {
         let request = backup::in_named_keyspace(request)?;
         let (slot, _) = raft_kv_proto::rows::split_mail_mark(request.slot);
         audit::describe(&format!("slot {slot}, {}", request.content().as_str_name()));

@@ -33,7 +33,7 @@ pub(super) struct KvApi {
     pub(super) silence: Duration,
 }
 
-#[tonic::async_trait]
+#[raft_kv_macros::grpc_service]
 impl Kv for KvApi {
     async fn put(
         &self,
@@ -98,7 +98,7 @@ impl Kv for KvApi {
     async fn scan(
         &self,
         request: Request<v1::ScanRequest>,
-    ) -> Result<Response<Self::ScanStream>, Status> {
+    ) -> Result<Response<BoxStream<'static, Result<v1::ScanResponse, Status>>>, Status> {
         let CallOptions { deadline, caller, keyspace, .. } = call_of(&request);
         let request = request.into_inner();
         let consistency = consistency(request.consistency).map_err(status_of)?;
@@ -124,7 +124,7 @@ impl Kv for KvApi {
     async fn watch(
         &self,
         _request: Request<v1::WatchRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    ) -> Result<Response<Empty<Result<v1::WatchResponse, Status>>>, Status> {
         unreachable!("the router gives this method to `watch::serve`")
     }
 

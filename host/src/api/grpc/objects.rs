@@ -23,7 +23,7 @@ use crate::service::{
 
 pub(super) struct ObjectsApi(pub(super) Arc<ObjectFront>);
 
-#[tonic::async_trait]
+#[raft_kv_macros::grpc_service]
 impl Objects for ObjectsApi {
     async fn call(
         &self,

@@ -24,7 +24,7 @@ impl OutboxApi {
     }
 }
 
-#[tonic::async_trait]
+#[raft_kv_macros::grpc_service]
 impl Outbox for OutboxApi {
     async fn list(&self, request: Request<OutboxRequest>) -> Answer {
         self.run(OutboxAction::List, request).await

@@ -46,7 +46,7 @@ impl RaftApi {
     }
 }
 
-#[tonic::async_trait]
+#[raft_kv_macros::grpc_service]
 impl Raft for RaftApi {
     async fn meet(
         &self,
@@ -71,7 +71,7 @@ impl Raft for RaftApi {
     async fn fetch_snapshot(
         &self,
         request: Request<v1::FetchSnapshotRequest>,
-    ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
+    ) -> Result<Response<Chunks>, Status> {
         let claim = check_speaker(&request, request.get_ref().hello.as_ref())?;
         let chunks = self.network()?.send_snapshot(request.into_inner()).await?;
         claim.confirm();
@@ -98,7 +98,7 @@ impl Raft for RaftApi {
     async fn watch_meta(
         &self,
         request: Request<v1::WatchMetaRequest>,
-    ) -> Result<Response<Self::WatchMetaStream>, Status> {
+    ) -> Result<Response<MetaCopies>, Status> {
         let claim = check_speaker(&request, request.get_ref().hello.as_ref())?;
         let expelled = expelled(self.network()?, certified(&request).cloned());
         let v1::WatchMetaRequest { hello, version, wants_whole } = request.into_inner();
@@ -132,7 +132,7 @@ impl Raft for RaftApi {
     async fn scan_shard(
         &self,
         request: Request<v1::ScanShardRequest>,
-    ) -> Result<Response<Self::ScanShardStream>, Status> {
+    ) -> Result<Response<ScannedPages>, Status> {
         let claim = check_speaker(&request, request.get_ref().hello.as_ref())?;
         let mut request = request.into_inner();
         self.network()?.check_order(request.hello.take())?;
@@ -173,7 +173,7 @@ impl Raft for RaftApi {
     async fn fetch_plugin(
         &self,
         request: Request<v1::FetchPluginRequest>,
-    ) -> Result<Response<Self::FetchPluginStream>, Status> {
+    ) -> Result<Response<Chunks>, Status> {
         let claim = check_speaker(&request, request.get_ref().hello.as_ref())?;
         let v1::FetchPluginRequest { hello, plugin } = request.into_inner();
         self.network()?.check_order(hello)?;

@@ -21,7 +21,7 @@ pub(super) struct StateMachineApi {
     pub(super) waits: Arc<WaitFront>,
 }
 
-#[tonic::async_trait]
+#[raft_kv_macros::grpc_service]
 impl StateMachine for StateMachineApi {
     async fn apply(
         &self,
@@ -66,7 +66,7 @@ impl StateMachine for StateMachineApi {
     async fn watch(
         &self,
         _request: Request<v1::WatchTopicRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    ) -> Result<Response<Empty<Result<v1::WatchTopicResponse, Status>>>, Status> {
         unreachable!("the router gives this method to `watch::serve`")
     }
 
@@ -75,7 +75,7 @@ impl StateMachine for StateMachineApi {
     async fn pipeline(
         &self,
         _request: Request<Streaming<v1::PipelineRequest>>,
-    ) -> Result<Response<Self::PipelineStream>, Status> {
+    ) -> Result<Response<Empty<Result<v1::PipelineResponse, Status>>>, Status> {
         unreachable!("the router gives this method to `pipeline::serve`")
     }
 

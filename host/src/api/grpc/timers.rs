@@ -19,7 +19,7 @@ impl TimersApi {
     }
 }
 
-#[tonic::async_trait]
+#[raft_kv_macros::grpc_service]
 impl Timers for TimersApi {
     async fn list(&self, request: Request<FailingTimersRequest>) -> Answer {
         self.run(TimerAction::List, request).await

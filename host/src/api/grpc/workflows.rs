@@ -15,7 +15,7 @@ type Answer<T> = Result<Response<T>, Status>;
 
 pub(super) struct WorkflowsApi(pub(super) Arc<Parts>);
 
-#[tonic::async_trait]
+#[raft_kv_macros::grpc_service]
 impl Workflows for WorkflowsApi {
     async fn list(&self, request: Request<ListRunsRequest>) -> Answer<ListRunsResponse> {
         let page = self.0.objects.runs(request.get_ref(), call_of(&request)).await;

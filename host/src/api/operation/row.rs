@@ -62,8 +62,8 @@ macro_rules! operations {
             })*
         }
 
-        /// Methods for `impl Admin`. `async_trait` does not look into macros, so these have the
-        /// signature that it would give them.
+        /// Methods for `impl Admin`. `grpc_service` does not look into macros, so these have the
+        /// form that it would give them.
         macro_rules! grpc_handlers {
             () => {$(
                 fn $name<'api, 'call>(
@@ -74,12 +74,18 @@ macro_rules! operations {
                     'api: 'call,
                     Self: 'call,
                 {
-                    Box::pin(async move {
-                        let own = own_ids(&message);
-                        let read = operation::table::from_grpc::$name(message.into_inner());
-                        let (request, timeout_ms, request_id) = read.map_err(status_of)?;
-                        self.carry_out(request, timeout_ms, own(request_id)).await.map(answer)
-                    })
+                    fn boxed(
+                        api: &AdminApi,
+                        message: Request<v1::$message>,
+                    ) -> futures::future::BoxFuture<'_, Answer<v1::$response>> {
+                        Box::pin(async move {
+                            let own = own_ids(&message);
+                            let read = operation::table::from_grpc::$name(message.into_inner());
+                            let (request, timeout_ms, request_id) = read.map_err(status_of)?;
+                            api.carry_out(request, timeout_ms, own(request_id)).await.map(answer)
+                        })
+                    }
+                    boxed(self, message)
                 }
             )*};
         }

@@ -10,7 +10,7 @@ use crate::service::{AdminFront, BackupFront};
 
 pub(super) struct CutsApi(pub(super) Arc<AdminFront>);
 
-#[tonic::async_trait]
+#[raft_kv_macros::grpc_service]
 impl Cuts for CutsApi {
     async fn take_cut(&self, request: Request<v1::TakeCutRequest>) -> Answer<v1::TakeCutResponse> {
         audit::describe(&format!("a cut of {} keyspaces", request.get_ref().keyspaces.len()));
@@ -20,10 +20,7 @@ impl Cuts for CutsApi {
 
     type ReadShardStream = backup::Responses;
 
-    async fn read_shard(
-        &self,
-        request: Request<v1::ReadCutRequest>,
-    ) -> Answer<Self::ReadShardStream> {
+    async fn read_shard(&self, request: Request<v1::ReadCutRequest>) -> Answer<backup::Responses> {
         let v1::ReadCutRequest { cut, shard, .. } = backup::in_named_keyspace(request)?;
         let request = shard.unwrap_or_default();
         let (slot, _) = raft_kv_proto::rows::split_mail_mark(request.slot);
