@@ -68,7 +68,8 @@ impl Order {
         let shipped = async {
             reserved.iter().cloned().collect::<Result<Vec<_>, _>>()?;
             let unordered: Unordered = (0..9).map(|n| (n, wf.random().next_u64())).collect();
-            wf.http("payments").post(&path, &(wf.uuid(), Utc::now(), unordered)).await?;
+            let now = <Utc as raft_kv_sdk::object::Now>::now();
+            wf.http("payments").post(&path, &(wf.uuid(), now, unordered)).await?;
             match race(wf.signal("shipped"), wf.sleep(days(3))).await {
                 Winner::First(parcel) => Ok(parcel?),
                 Winner::Second(_) => {

@@ -105,7 +105,8 @@ fn placement(shards: &[ClusterShard]) -> BTreeSet<(u32, String)> {
 fn renumbered_kv() -> (Vec<u8>, [String; 2]) {
     const MANIFEST: &[u8] = b"name=kv\nversion=";
     let mut module = fs::read(workspace().join("plugins/dist/kv.wasm")).unwrap();
-    let at = module.windows(MANIFEST.len()).position(|bytes| bytes == MANIFEST).unwrap()
+    // The custom section comes after the data, which may hold a copy of it.
+    let at = module.windows(MANIFEST.len()).rposition(|bytes| bytes == MANIFEST).unwrap()
         + MANIFEST.len();
     let version =
         |module: &[u8]| String::from_utf8_lossy(&module[at..]).lines().next().unwrap().to_owned();
