@@ -8,7 +8,17 @@ import ssl
 import sys
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    Generic,
+    ParamSpec,
+    Self,
+    TypeVar,
+    cast,
+    overload,
+)
 
 from ._client import AsyncClient
 from ._config import Tls
@@ -25,6 +35,7 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 Inner = TypeVar("Inner")
+Source = TypeVar("Source", bound=AsyncWatch | AsyncObjectWatch[Any] | AsyncSubscription[Any])
 T = TypeVar("T")
 U = TypeVar("U")
 H = TypeVar("H", bound=Handle)
@@ -113,28 +124,33 @@ def _ending(
     return call
 
 
-class Watch(_Facade[AsyncWatch]):
-    """An iterator over batches of events, for one reader. Any thread may close it."""
-
-    next = _blocking(AsyncWatch.next)
-    close = _ending(AsyncWatch.close)
-
-    @property
-    def token(self) -> str:
-        """The position after the batches that were handed out, for `resume`."""
-        return self._inner.token
+class _Stream(_Facade[Source], Generic[Source, T]):
+    def close(self) -> None:
+        """Frees the connection, and ends an iteration that is waiting."""
+        self._end(self._inner.close())
 
     def __iter__(self) -> Self:
         return self
 
-    def __next__(self) -> list[Event]:
+    def __next__(self) -> T:
         try:
-            return self._run(anext(self._inner))
+            return cast("T", self._run(self._inner.__anext__()))
         except StopAsyncIteration:
             raise StopIteration from None
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+class Watch(_Stream[AsyncWatch, list[Event]]):
+    """An iterator over batches of events, for one reader. Any thread may close it."""
+
+    next = _blocking(AsyncWatch.next)
+
+    @property
+    def token(self) -> str:
+        """The position after the batches that were handed out, for `resume`."""
+        return self._inner.token
 
 
 class Lock(_Facade[AsyncLock]):
@@ -169,62 +185,30 @@ class Stub(Handle):
         return result
 
 
-class ObjectWatch(_Facade[AsyncObjectWatch[E]]):
+class ObjectWatch(_Stream[AsyncObjectWatch[E], ObjectEvent[E]]):
     """An iterator over the events of objects, for one reader. Any thread may close it."""
 
     def next(self, timeout: float | None = None) -> ObjectEvent[E]:
         """Waits for an event. Raises TimeoutError after `timeout` seconds, and loses nothing."""
         return self._run(self._inner.next(timeout))
 
-    def close(self) -> None:
-        """Frees the connection, and ends an iteration that is waiting."""
-        self._end(self._inner.close())
-
     @property
     def token(self) -> str:
         """A position for `resume`. It may be before the last events, but skips none."""
         return self._inner.token
 
-    def __iter__(self) -> Self:
-        return self
 
-    def __next__(self) -> ObjectEvent[E]:
-        try:
-            return self._run(anext(self._inner))
-        except StopAsyncIteration:
-            raise StopIteration from None
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-
-class Subscription(_Facade[AsyncSubscription[T]]):
+class Subscription(_Stream[AsyncSubscription[T], T]):
     """An iterator over the results of a query, for one reader. Any thread may close it."""
 
     def next(self, timeout: float | None = None) -> T:
         """Waits for a new result. Raises the query's error, or TimeoutError after `timeout`."""
         return self._run(self._inner.next(timeout))
 
-    def close(self) -> None:
-        """Frees the connection, and ends an iteration that is waiting."""
-        self._end(self._inner.close())
-
     @property
     def ended(self) -> bool:
         """Whether it is closed or has failed for good. After any other error, results go on."""
         return self._inner.ended
-
-    def __iter__(self) -> Self:
-        return self
-
-    def __next__(self) -> T:
-        try:
-            return self._run(anext(self._inner))
-        except StopAsyncIteration:
-            raise StopIteration from None
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
 
 class Workflows(_Facade[AsyncWorkflows]):
