@@ -123,3 +123,16 @@ fn a_run_that_is_short_of_time_still_upgrades_and_lists_the_rest() {
     assert!(dropped.contains(&true), "{said}");
     assert_eq!(said.contains("TESTS=chaos"), !dropped[0], "{said}");
 }
+
+#[test]
+fn a_slow_machine_expects_slow_slots() {
+    let repository = Repository::new();
+    // `make test` takes 65 minutes on the script's clock.
+    let clock = r#"set -T; trap '[[ $BASH_COMMAND != step*"make test" ]] || SECONDS=3900' DEBUG"#;
+    repository.write("clock", clock);
+    let said = repository.run("BASH_ENV=clock .ci/run", 0);
+    assert!(said.contains("make test-clients"), "{said}");
+    assert!(said.contains("slot tools: no time left"), "{said}");
+    let said = repository.run("BASH_ENV=clock RAFTKV_CI_SLOTS=none .ci/run", 0);
+    assert!(said.contains("== test with other tools"), "{said}");
+}
