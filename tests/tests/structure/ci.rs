@@ -116,7 +116,8 @@ fn a_run_that_is_short_of_time_still_upgrades_and_lists_the_rest() {
     let repository = Repository::new();
     repository.commit("host/engine/src/lib.rs", 24);
     let said = repository.run("RAFTKV_CI_MINUTES=1 .ci/run", 0);
-    assert!(said.contains("make upgrade-test"), "{said}");
+    let (before, _) = said.split_once("make test-clients").expect(&said);
+    assert!(before.contains("make upgrade-test"), "{said}");
     // The rotation may choose one of the two.
     let dropped =
         ["chaos", "large"].map(|slot| said.contains(&format!("slot {slot}: no time left")));
