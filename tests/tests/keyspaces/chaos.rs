@@ -65,9 +65,16 @@ const STEPS: [Step; 6] = [
     Step::Recreate,
 ];
 
+/// No node listens during a blackout.
 async fn connect(endpoints: &[String]) -> RaftKVClient {
-    let builder = RaftKVClient::builder().endpoints(endpoints);
-    builder.request_timeout(REQUEST_TIMEOUT).connect().await.unwrap()
+    eventually("a node to listen", ENDS_WITHIN, async || {
+        let builder = RaftKVClient::builder().endpoints(endpoints);
+        match builder.request_timeout(REQUEST_TIMEOUT).connect().await {
+            Err(raft_kv_client::Error::Connect { .. }) => None,
+            connected => Some(connected.unwrap()),
+        }
+    })
+    .await
 }
 
 struct Operator {
