@@ -27,6 +27,8 @@ pub fn grpc_service(_options: TokenStream, item: TokenStream) -> TokenStream {
             #(#attributes)*
             fn #boxed(&self, __request: #request) -> ::futures::future::BoxFuture<'_, #answer> {
                 Box::pin(async move {
+                    // The pattern `_` alone would not capture it.
+                    let __request = __request;
                     let #pattern = __request;
                     #(#statements)*
                 })
