@@ -253,6 +253,7 @@ impl Node {
             disks,
             raft: Arc::clone(&raft),
             storage: Arc::clone(&storage),
+            machine: Arc::clone(&machine),
             metrics: Arc::clone(&metrics),
             log_bytes: config.raft.node_log_bytes,
         };

@@ -520,6 +520,11 @@ impl Machine {
         self.replicas.get(group)
     }
 
+    /// For how long any batch was being applied, since the node started.
+    pub fn time_spent_applying(&self) -> Duration {
+        self.applying.spent()
+    }
+
     /// For how long the oldest unfinished batch has been applied; zero if there is none.
     pub fn applying_for(&self) -> Duration {
         self.applying.longest()

@@ -5,6 +5,7 @@
 
 mod collect;
 mod reclaim;
+mod replay;
 
 use std::{
     io,
@@ -20,6 +21,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 
 use super::NodeError;
 use crate::{
+    machine::Machine,
     metrics::{DiskFigures, Metrics},
     storage::{SnapshotFolders, Storage, StorageOptions},
     supervisor::supervise,
@@ -184,13 +186,14 @@ pub(super) struct Watched {
     pub(super) disks: Disks,
     pub(super) raft: Arc<MultiRaft>,
     pub(super) storage: Arc<Storage>,
+    pub(super) machine: Arc<Machine>,
     pub(super) metrics: Arc<Metrics>,
     /// The bound of the Raft logs.
     pub(super) log_bytes: u64,
 }
 
 impl Watched {
-    /// Checks the disks now, then monitors them and reclaims space until the tasks are dropped.
+    /// Checks the disks now, then monitors them, flushes and reclaims space until the tasks are dropped.
     pub(super) fn start(self) -> JoinSet<()> {
         let mut guard = Guard { watched: self.clone(), is_blind: false };
         guard.look();
@@ -206,6 +209,8 @@ impl Watched {
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(supervise("disk", keep_looking));
+        let watched = self.clone();
+        tasks.spawn(supervise("replay", move || replay::run(watched.clone())));
         tasks.spawn(supervise("reclaim", move || reclaim::run(self.clone())));
         tasks
     }

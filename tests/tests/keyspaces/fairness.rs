@@ -16,7 +16,7 @@ proposal-bytes = 16777216
 ";
 
 /// A plugin whose commands and queries run out of fuel. Divisions take long for the fuel that they cost.
-fn endless() -> Vec<u8> {
+pub fn endless() -> Vec<u8> {
     let divisions = "(i64.div_u (i64.load (i32.const 0)))".repeat(8);
     let text = format!(
         r#"(module

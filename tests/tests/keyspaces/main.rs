@@ -13,6 +13,7 @@ mod forks;
 mod messages;
 mod outbox;
 mod plugins;
+mod replay;
 mod requests;
 mod retries;
 mod room;

@@ -5,10 +5,11 @@ use std::time::Duration;
 use raft_kv_tests::{ClusterOptions, NodeOptions, wait_for};
 
 /// The tasks of every node.
-const TASKS: [&str; 12] = [
+const TASKS: [&str; 13] = [
     "dial",
     "disk",
     "reclaim",
+    "replay",
     "health",
     "meta",
     "routing",

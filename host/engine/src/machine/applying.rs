@@ -36,10 +36,30 @@ fn coarse_now() -> Duration {
     Duration::try_from(clock_gettime(CLOCK)).unwrap_or_default()
 }
 
+/// By [`coarse_now`], whose errors even out over many batches.
+#[derive(Default)]
+struct Times {
+    /// Of the running batches, at most one for each applier.
+    starts: Vec<Duration>,
+    last_end: Duration,
+    /// For how long any batch ran, up to `last_end`.
+    spent: Duration,
+}
+
+impl Times {
+    fn end(&mut self, started: Duration, now: Duration) {
+        let first = self.starts.iter().copied().min().unwrap_or(now);
+        self.spent += now.saturating_sub(first.max(self.last_end));
+        self.last_end = now;
+        if let Some(place) = self.starts.iter().position(|start| *start == started) {
+            self.starts.swap_remove(place);
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Applying {
-    /// The start times of the batches by [`coarse_now`], at most one for each applier.
-    starts: Mutex<Vec<Duration>>,
+    times: Mutex<Times>,
     /// Batches of commands or queries that were cheap.
     light: AtomicU64,
     /// When each expensive shard last had an expensive batch.
@@ -55,7 +75,7 @@ pub(super) struct Running<'a> {
 impl Applying {
     pub(super) fn begin(&self) -> Running<'_> {
         let started = coarse_now();
-        self.starts.lock().push(started);
+        self.times.lock().starts.push(started);
         Running { applying: self, started }
     }
 
@@ -82,24 +102,36 @@ impl Applying {
         expensive.keys().copied().collect()
     }
 
+    pub(super) fn spent(&self) -> Duration {
+        self.times.lock().spent
+    }
+
     pub(super) fn longest(&self) -> Duration {
-        let first = self.starts.lock().iter().copied().min();
+        let first = self.times.lock().starts.iter().copied().min();
         first.map_or(Duration::ZERO, |first| coarse_now().saturating_sub(first))
     }
 }
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
-        let mut batches = self.applying.starts.lock();
-        if let Some(place) = batches.iter().position(|started| *started == self.started) {
-            batches.swap_remove(place);
-        }
+        self.applying.times.lock().end(self.started, coarse_now());
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn overlapping_batches_count_once_and_pauses_not_at_all() {
+        let at = Duration::from_secs;
+        let mut times = Times { starts: vec![at(10), at(12)], ..Times::default() };
+        times.end(at(12), at(13));
+        times.end(at(10), at(15));
+        times.starts.push(at(20));
+        times.end(at(20), at(21));
+        assert_eq!(times.spent, at(6));
+    }
 
     #[test]
     fn a_shard_is_expensive_for_long_commands_and_not_for_many() {
