@@ -8,6 +8,7 @@
 //! A request can outlast its credentials, so its bodies check them again after each reload ([`pass`]).
 
 mod counters;
+mod etcd;
 mod pass;
 mod reload;
 mod users;
@@ -17,15 +18,14 @@ use std::{
     sync::{Arc, Once},
 };
 
-use http::{HeaderMap, HeaderValue, Request, header};
-use raft_kv_etcd::{Method, Path};
+use http::{Request, header};
 use raft_kv_users::TokenHash;
 
 use super::{
     audit::AuditLog,
     class::{Class, Kind, Need},
     keyspace::Selection,
-    refusal::{Reason, Refusal},
+    refusal::Refusal,
     stack::Answering,
     web::{self, Web, WebFile},
 };
@@ -121,30 +121,24 @@ impl Auth {
         head: &mut Request<()>,
         keyspace: &mut Selection,
     ) -> Result<Option<Pass>, Refusal> {
+        if class.etcd.is_some() {
+            return self.check_etcd(class, head, keyspace);
+        }
         let Some(users) = &self.users else {
-            let is_login = class.etcd.and_then(Path::method) == Some(Method::Authenticate);
             let has_token = head.headers().contains_key(header::AUTHORIZATION);
-            if is_login || (has_token && (self.web.is_none() || class.need != Need::Nothing)) {
+            if has_token && (self.web.is_none() || class.need != Need::Nothing) {
                 warn_of_unchecked_credentials();
             }
             return Ok(None);
         };
-        if class.etcd.is_some() {
-            restate_etcd_token(head.headers_mut());
-        }
-        admit(users, class, head, keyspace).map_err(|error| {
-            count_refusal(&error);
-            // Clients of etcd take this error as the request to authenticate.
-            match class.etcd.is_some() && Credential::of(head.headers(), head.extensions()).is_err()
-            {
-                true => Refusal::new(Reason::Grpc(raft_kv_etcd::error::no_user())),
-                false => error.into(),
-            }
-        })
+        Ok(admit(users, class, head, keyspace).inspect_err(count_refusal)?)
     }
 
     /// Whether a token is this user's; none if the node has no users.
     pub(crate) fn is_token_of(&self, user: &str, token: &str) -> Option<bool> {
+        if self.users.is_none() {
+            warn_of_unchecked_credentials();
+        }
         let credential = Credential::Token(TokenHash::of(token.as_bytes().trim_ascii()));
         let caller = self.users.as_ref()?.authenticate(&credential);
         Some(caller.inspect_err(count_refusal).is_ok_and(|caller| caller.name() == user))
@@ -160,17 +154,6 @@ fn warn_of_unchecked_credentials() {
              it with --auth-file"
         );
     });
-}
-
-/// Clients of etcd send a token as `token`, or as `authorization` without a scheme.
-fn restate_etcd_token(headers: &mut HeaderMap) {
-    let sent = headers.get("token").or_else(|| headers.get(header::AUTHORIZATION));
-    let token = sent.map(HeaderValue::as_bytes).filter(|token| !token.contains(&b' '));
-    if let Some(Ok(value)) =
-        token.map(|token| HeaderValue::from_bytes(&[b"Bearer ", token].concat()))
-    {
-        headers.insert(header::AUTHORIZATION, value);
-    }
 }
 
 /// Cuts an answer off when its pass is revoked.
