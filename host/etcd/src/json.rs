@@ -73,15 +73,28 @@ fn check_names(message: &MessageDescriptor, request: &Value) -> Result<(), Statu
 
 /// An encoded response as JSON. That of a stream is one line, with the response under `result`.
 pub fn response(method: Method, encoded: Bytes) -> Bytes {
-    let message = DynamicMessage::decode(descriptor(method.row().messages[1]), encoded);
     let (before, after) = if method.is_stream() { (r#"{"result":"#, "}\n") } else { ("", "") };
-    let mut writer = Serializer::new(Vec::from(before));
-    let options = SerializeOptions::new().use_proto_field_name(true);
-    let message = message.expect("the front has encoded it");
-    message.serialize_with_options(&mut writer, &options).expect("a vector takes all bytes");
-    let mut text = writer.into_inner();
+    let mut text = Vec::from(before);
+    write(response_kind(method), encoded, &mut text).expect("the front has encoded it");
     text.extend_from_slice(after.as_bytes());
     text.into()
+}
+
+pub(crate) fn response_kind(method: Method) -> MessageDescriptor {
+    descriptor(method.row().messages[1])
+}
+
+/// Appends an encoded message as JSON.
+pub(crate) fn write(
+    kind: MessageDescriptor,
+    encoded: Bytes,
+    text: &mut Vec<u8>,
+) -> Result<(), Status> {
+    let message = DynamicMessage::decode(kind, encoded).map_err(|_| error::foreign_reply())?;
+    let (mut writer, options) =
+        (Serializer::new(text), SerializeOptions::new().use_proto_field_name(true));
+    message.serialize_with_options(&mut writer, &options).expect("a vector takes all bytes");
+    Ok(())
 }
 
 /// The HTTP status and the body of a call that has failed.

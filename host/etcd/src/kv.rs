@@ -1,32 +1,31 @@
-//! The service `KV`. Every call is a transaction of the plugin, whose ranges are completed here: their
-//! further pages are read in the same state, and then filtered, sorted and cut.
+//! The service `KV`. Every call is a transaction of the plugin, whose ranges are completed here, in the
+//! state that it names. A short response is built [`whole`], and a [`long`] one is read while it is sent.
 
-use std::{
-    cmp::Ordering,
-    time::{Duration, Instant},
-    vec,
-};
+mod list;
+mod long;
+mod order;
+mod pages;
+mod whole;
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
-use prost::{
-    Message,
-    encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field},
-};
-use raft_kv_common::bounds::Bound;
+use std::time::{Duration, Instant};
+
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use raft_kv_plugin_etcd::protocol::{
-    KeyValue, Operation, Page, PutRequest, RangeRequest, Read, Refusal, Reply, Request, SortOrder,
-    SortTarget, Step, TxnRequest,
+    KeyValue, Operation, PutRequest, RangeRequest, Refusal, Reply, Request, Step, TxnRequest,
 };
-use raft_kv_service::service::{Consistency, ServiceError, Share};
+use raft_kv_service::service::Consistency;
 use raft_kv_users::Role;
 use tonic::{Code, Status};
 
 use crate::{
+    Answer,
     api::{self, response_op::Response},
     error,
-    store::{Effect, Store},
+    store::{Effect, Store, is_outdated},
 };
+
+pub use long::{LongAnswer, Pieces};
+pub(crate) use pages::Turns;
 
 /// The most compares and operations of a transaction, nested ones included.
 const MAX_ITEMS: usize = 4096;
@@ -34,49 +33,91 @@ const MAX_ITEMS: usize = 4096;
 const COMPACTION_KEY: &[u8] = b"compact_rev_key";
 const REVISION_DIGITS: usize = 20;
 const MARK_EVERY: Duration = Duration::from_secs(10);
-/// A response of this size is refused while `answer-bytes` is half full, or long ones would wait for each other.
-const GREEDY_BYTES: usize = 16 << 20;
-/// A response may take `answer-bytes` divided by this.
-const SHARE_OF_ANSWERS: usize = 2;
+
+/// A transaction that has run.
+struct Outcome {
+    txn: TxnRequest,
+    reply: Reply,
+}
+
+impl Outcome {
+    /// The oldest revision in which a range is read, unless the reply has all of them complete.
+    fn revision_to_hold(&self) -> Option<i64> {
+        let ranges = || self.reply.steps.iter().filter(|step| step.at.revision > 0);
+        let is_open = |step: &Step| step.page.as_ref().is_none_or(|page| !page.next.is_empty());
+        ranges().map(|step| step.at.revision - 1).min().filter(|_| ranges().any(is_open))
+    }
+
+    fn failure(&self, status: Status) -> Status {
+        if !self.reply.has_written || status.code() == Code::Unavailable {
+            return status;
+        }
+        Status::data_loss(format!(
+            "the write took effect, but has no response: {}",
+            status.message()
+        ))
+    }
+}
 
 impl Store {
     /// A range, put or delete by itself.
-    pub async fn single(&self, operation: Operation) -> Result<Bytes, Status> {
-        let api::TxnResponse { header, mut responses, .. } =
-            self.txn(TxnRequest::of([operation])).await?;
-        Ok(match responses.pop().and_then(|one| one.response) {
+    pub async fn single(&self, operation: Operation) -> Result<Answer, Status> {
+        self.answer_operations(TxnRequest::of([operation]), true).await
+    }
+
+    pub async fn answer_txn(&self, txn: TxnRequest) -> Result<Answer, Status> {
+        self.answer_operations(txn, false).await
+    }
+
+    /// A transaction of the front's own, whose response fits in memory.
+    pub async fn txn(&self, txn: TxnRequest) -> Result<api::TxnResponse, Status> {
+        let mut outcome = self.run_txn(txn).await?;
+        let _hold = outcome.revision_to_hold().map(|revision| self.hold(revision));
+        let response = whole::response(self, &mut outcome, false).await?;
+        Ok(response.expect("only a response that may be streamed is given up"))
+    }
+
+    async fn answer_operations(&self, txn: TxnRequest, is_single: bool) -> Result<Answer, Status> {
+        let mut outcome = self.run_txn(txn).await?;
+        let mut may_stream = self.has_calls();
+        let response = loop {
+            let hold = outcome.revision_to_hold().map(|revision| self.hold(revision));
+            if let Some(response) = whole::response(self, &mut outcome, may_stream).await? {
+                break response;
+            }
+            outcome.reply.steps.iter_mut().for_each(|step| step.page = None);
+            match Box::pin(LongAnswer::plan(self, &outcome, is_single, hold)).await {
+                Ok(long) => return Ok(Answer::Long(Box::new(long))),
+                Err(status) if is_outdated(&status) => may_stream = false,
+                Err(status) => return Err(outcome.failure(status)),
+            }
+        };
+        if is_single { self.only_response(response) } else { Ok(self.encode(response).into()) }
+    }
+
+    fn only_response(&self, response: api::TxnResponse) -> Result<Answer, Status> {
+        let api::TxnResponse { header, mut responses, .. } = response;
+        Ok(Answer::Whole(match responses.pop().and_then(|one| one.response) {
             Some(Response::ResponseRange(one)) => self.encode(api::RangeResponse { header, ..one }),
             Some(Response::ResponsePut(one)) => self.encode(api::PutResponse { header, ..one }),
             Some(Response::ResponseDeleteRange(one)) => {
                 self.encode(api::DeleteRangeResponse { header, ..one })
             }
             _ => return Err(error::foreign_reply()),
-        })
+        }))
     }
 
-    pub async fn txn(&self, txn: TxnRequest) -> Result<api::TxnResponse, Status> {
+    async fn run_txn(&self, txn: TxnRequest) -> Result<Outcome, Status> {
         self.check_txn(&txn).await?;
         let (may_write, consistency, effect) =
             (txn.may_write(), consistency(&txn), self.effect(&txn));
         let request = Request::Txn(txn);
-        let Reply { revision, branches, steps, has_written, .. } = match may_write {
+        let reply = match may_write {
             true => self.apply(&request, effect).await?,
             false => self.query(&request, consistency).await?,
         };
-        let Request::Txn(txn) = &request else { unreachable!("it was just made") };
-        let (branches, steps) = (branches.into_iter(), steps.into_iter());
-        let room = self.admission().answers().share(0);
-        let mut results = Results { store: self, consistency, branches, steps, bytes: 0, room };
-        match results.of_txn(txn).await {
-            Ok(response) => Ok(api::TxnResponse { header: self.header(revision), ..response }),
-            Err(status) if has_written && status.code() != Code::Unavailable => {
-                Err(Status::data_loss(format!(
-                    "the write took effect, but has no response: {}",
-                    status.message()
-                )))
-            }
-            Err(status) => Err(status),
-        }
+        let Request::Txn(txn) = request else { unreachable!("it was just made") };
+        Ok(Outcome { txn, reply })
     }
 
     /// Kubernetes' compaction marker may exceed the quota, but is rate-limited: each adds to the
@@ -148,142 +189,8 @@ pub(crate) fn check_items(txn: &[u8]) -> Result<(), Status> {
     Ok(())
 }
 
-/// Converts the plugin's reply to a transaction into the response.
-struct Results<'a> {
-    store: &'a Store,
-    consistency: Consistency,
-    branches: vec::IntoIter<bool>,
-    steps: vec::IntoIter<Step>,
-    /// The size of the ranges that are complete.
-    bytes: usize,
-    /// Accounts for the lists of pairs. The router counts the pages that hold their keys and
-    /// values.
-    room: Share,
-}
-
-impl Results<'_> {
-    fn of_txn<'a>(
-        &'a mut self,
-        txn: &'a TxnRequest,
-    ) -> BoxFuture<'a, Result<api::TxnResponse, Status>> {
-        Box::pin(async move {
-            let succeeded = self.branches.next().ok_or_else(error::foreign_reply)?;
-            let mut responses = Vec::new();
-            for operation in txn.branch(succeeded) {
-                responses.push(api::ResponseOp { response: Some(self.of(operation).await?) });
-            }
-            Ok(api::TxnResponse {
-                header: Some(api::ResponseHeader::default()),
-                succeeded,
-                responses,
-            })
-        })
-    }
-
-    async fn of(&mut self, operation: &Operation) -> Result<Response, Status> {
-        if let Operation::Txn(inner) = operation {
-            return Ok(Response::ResponseTxn(self.of_txn(inner).await?));
-        }
-        let step = self.steps.next().ok_or_else(error::foreign_reply)?;
-        let header = Some(api::ResponseHeader { revision: step.revision, ..Default::default() });
-        let deleted = step.deleted;
-        let mut found = match operation.range() {
-            Some(range) => self.complete(&range, step).await?,
-            None => api::RangeResponse::default(),
-        };
-        Ok(match operation {
-            Operation::Put(_) => {
-                Response::ResponsePut(api::PutResponse { header, prev_kv: found.kvs.pop() })
-            }
-            Operation::Delete(_) => Response::ResponseDeleteRange(api::DeleteRangeResponse {
-                header,
-                deleted,
-                prev_kvs: found.kvs,
-            }),
-            _ => Response::ResponseRange(api::RangeResponse { header, ..found }),
-        })
-    }
-
-    async fn complete(
-        &mut self,
-        range: &RangeRequest,
-        step: Step,
-    ) -> Result<api::RangeResponse, Status> {
-        let limit =
-            usize::try_from(range.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-        let (mut read, mut first) = (range.read(step.at), step.page);
-        let (mut found, mut bytes) = (api::RangeResponse::default(), 0);
-        while !read.key.is_empty() {
-            let mut page = match first.take() {
-                Some(page) => page,
-                None => Box::pin(self.further_page(read.clone())).await?,
-            };
-            (read.key, read.take) = (page.next, read.take.saturating_sub(page.kvs.len() as u64));
-            found.count += page.count;
-            let read_pairs = page.kvs.len();
-            page.kvs.retain(|kv| passes(range, kv));
-            if page.kvs.len() < read_pairs && !read.key.is_empty() {
-                release_pages(&mut page.kvs);
-            }
-            bytes += size_of_pairs(&page.kvs);
-            found.kvs.append(&mut page.kvs);
-            if read.key.is_empty() || found.kvs.len() / 2 > limit {
-                sort(range, &mut found.kvs);
-                found.more |= found.kvs.len() > limit;
-                found.kvs.truncate(limit);
-                if !read.key.is_empty() {
-                    release_pages(&mut found.kvs);
-                }
-                bytes = size_of_pairs(&found.kvs);
-            }
-            self.check_room(bytes, found.kvs.len())?;
-        }
-        self.bytes += bytes;
-        if range.keys_only {
-            found.kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
-        }
-        Ok(found)
-    }
-
-    fn check_room(&mut self, bytes: usize, pairs: usize) -> Result<(), Status> {
-        let most = self.store.admission().limits().answer_bytes / SHARE_OF_ANSWERS;
-        if self.bytes + bytes > most {
-            let message = format!("the response has more than {most} bytes: read it with a limit");
-            return Err(Status::resource_exhausted(Bound::AnswerBytes.refusal(&message)));
-        }
-        if self.bytes + bytes >= GREEDY_BYTES && self.store.admission().answers().are_many() {
-            return Err(error::status_of(ServiceError::of_bound(Bound::AnswerBytes)));
-        }
-        if pairs > 1 {
-            self.room.set(pairs * size_of::<KeyValue>());
-        }
-        Ok(())
-    }
-
-    /// Waits for the turn of a heavy read first.
-    async fn further_page(&self, read: Read) -> Result<Page, Status> {
-        let (store, request) = (self.store, Request::Read(read));
-        store.admission().go_on(store.deadline()).await.map_err(error::status_of)?;
-        let reply = match store.query_on(&request, self.consistency).await {
-            // A stale read can reach a replica that is behind that of the first page.
-            Err(status) if status.code() == Code::OutOfRange => {
-                store.query_on(&request, Consistency::Linearizable).await
-            }
-            reply => reply,
-        };
-        reply?.page.ok_or_else(error::foreign_reply)
-    }
-}
-
-/// Copies pairs, so that a few do not keep their whole pages.
-fn release_pages(kvs: &mut [KeyValue]) {
-    for kv in kvs {
-        (kv.key, kv.value) = (Bytes::copy_from_slice(&kv.key), Bytes::copy_from_slice(&kv.value));
-    }
-}
-
-fn size_of_pairs(kvs: &[KeyValue]) -> usize {
-    kvs.iter().map(|kv| size_of::<KeyValue>() + kv.encoded_len()).sum()
+fn limit_of(range: &RangeRequest) -> usize {
+    usize::try_from(range.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
 }
 
 fn passes(range: &RangeRequest, kv: &KeyValue) -> bool {
@@ -292,23 +199,10 @@ fn passes(range: &RangeRequest, kv: &KeyValue) -> bool {
         && is_within(kv.create_revision, range.min_create_revision, range.max_create_revision)
 }
 
-/// Pairs that are equal in the target stay in the order of their keys.
-fn sort(range: &RangeRequest, kvs: &mut [KeyValue]) {
-    let compare: fn(&KeyValue, &KeyValue) -> Ordering = match range.sort_target() {
-        SortTarget::Key => |one, other| one.key.cmp(&other.key),
-        SortTarget::Version => |one, other| one.version.cmp(&other.version),
-        SortTarget::Create => |one, other| one.create_revision.cmp(&other.create_revision),
-        SortTarget::Mod => |one, other| one.mod_revision.cmp(&other.mod_revision),
-        SortTarget::Value => |one, other| one.value.cmp(&other.value),
-    };
-    match range.sort_order() {
-        SortOrder::Descend => kvs.sort_by(|one, other| compare(other, one)),
-        SortOrder::Ascend | SortOrder::None => kvs.sort_by(compare),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use prost::Message;
+
     use super::*;
 
     #[test]

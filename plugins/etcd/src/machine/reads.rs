@@ -1,10 +1,13 @@
 //! Keys and ranges, in the newest state or an earlier one. Counting reads no value.
 
 use prost::bytes::Bytes;
-use raft_kv_sdk::QueryContext;
+use raft_kv_sdk::{Failure, QueryContext};
 
 use super::rows::{self, HEADS, State, Version};
-use crate::protocol::{MAX_KEY_BYTES, NO_END, Page, Position, Read, Refusal};
+use crate::protocol::{
+    MAX_KEY_BYTES, NO_END, Page, Position, Read, Refusal,
+    lists::{Entry, Fetch, Fetched, Survey, Surveyed},
+};
 
 /// A pair's bytes in a page, beside its key and value.
 const PAIR_BYTES: u64 = 32;
@@ -25,10 +28,19 @@ impl Budget {
     /// Sessions keep 16 KiB of a reply for retries.
     pub const COMMAND: Self = Budget { bytes: 12 << 10, work: 200_000, is_first: false };
 
-    /// A full page counts as a heavy read in the node. Less fuel makes pages shorter.
+    /// The first pages of a transaction are short, since a reader drops them if its response is long.
     pub fn of_query(context: &QueryContext<'_>) -> Self {
+        Budget::within_fuel(context, 256 << 10)
+    }
+
+    /// A further page stays below the 1 MiB from which the node paces a read.
+    fn of_page(context: &QueryContext<'_>) -> Self {
+        Budget::within_fuel(context, 960 << 10)
+    }
+
+    fn within_fuel(context: &QueryContext<'_>, bytes: u64) -> Self {
         let fuel = context.fuel_limit();
-        Budget { bytes: (fuel / 32).min(2 << 20), work: (fuel / 4).min(10_000_000), is_first: true }
+        Budget { bytes: (fuel / 32).min(bytes), work: (fuel / 4).min(10_000_000), is_first: true }
     }
 
     pub fn is_spent(&self) -> bool {
@@ -80,6 +92,23 @@ pub(super) fn visit_heads(
 
 /// The beginning of a range, as far as the budget goes.
 pub(super) fn page(context: &QueryContext<'_>, read: &Read, budget: &mut Budget) -> Page {
+    let mut kvs = Vec::new();
+    let page = walk(context, read, budget, |key, version| {
+        kvs.push(match read.with_values {
+            true => version.with_value(context),
+            false => version.without_value(key),
+        });
+    });
+    Page { kvs, ..page }
+}
+
+/// Gives the pairs of a page to `take`, and returns the page without them.
+fn walk(
+    context: &QueryContext<'_>,
+    read: &Read,
+    budget: &mut Budget,
+    mut take: impl FnMut(&[u8], Version),
+) -> Page {
     let mut page = Page::default();
     visit_heads(context, &read.key, &read.range_end, |key, head| {
         let has_changed = head.position >= read.at;
@@ -87,7 +116,7 @@ pub(super) fn page(context: &QueryContext<'_>, read: &Read, budget: &mut Budget)
             true => earlier(context, key, read.at),
             false => Some(head).filter(Version::is_live),
         };
-        let taken = version.filter(|_| (page.kvs.len() as u64) < read.take);
+        let taken = version.filter(|_| page.count.unsigned_abs() < read.take);
         let bytes = |one: Version| if read.with_values { one.bytes } else { key.len() as u64 };
         if budget.work == 0 || taken.is_some_and(|one| !budget.take(bytes(one) + PAIR_BYTES)) {
             page.next = Bytes::copy_from_slice(key);
@@ -96,10 +125,9 @@ pub(super) fn page(context: &QueryContext<'_>, read: &Read, budget: &mut Budget)
         let work = VISIT_WORK + key.len() as u64 + u64::from(has_changed) * SEEK_WORK;
         budget.work = budget.work.saturating_sub(work);
         page.count += i64::from(version.is_some());
-        page.kvs.extend(taken.map(|one| match read.with_values {
-            true => one.with_value(context),
-            false => one.without_value(key),
-        }));
+        if let Some(version) = taken {
+            take(key, version);
+        }
         true
     });
     page
@@ -111,13 +139,56 @@ pub(super) fn further_page(
     state: &State,
     read: &Read,
 ) -> Result<Page, Refusal> {
+    check_read(state, read)?;
+    Ok(page(context, read, &mut Budget::of_page(context)))
+}
+
+pub(super) fn survey(
+    context: &QueryContext<'_>,
+    state: &State,
+    call: Survey,
+) -> Result<Surveyed, Failure> {
+    let (read, mut entries) = (Read { with_values: false, ..call.read }, Vec::new());
+    check_read(state, &read)?;
+    let page = walk(context, &read, &mut Budget::of_page(context), |key, version| {
+        let (ordinal, bytes) = (version.position.ordinal, version.bytes as u32);
+        entries.push(Entry { kv: version.without_value(key), ordinal, bytes });
+    });
+    Ok(Surveyed { entries, count: page.count, next: page.next })
+}
+
+pub(super) fn fetch(
+    context: &QueryContext<'_>,
+    state: &State,
+    mut call: Fetch,
+) -> Result<Fetched, Failure> {
+    check_state(state, call.at)?;
+    let (mut pairs, mut budget) = (Vec::new(), Budget::of_page(context));
+    while let Some(position) = call.next_position() {
+        let row = context.get(&rows::change_key(position)).filter(|_| position < call.at);
+        let row = row.ok_or(Refusal::KeyNotFound)?;
+        if budget.work == 0 || !budget.take(row.len() as u64) {
+            break;
+        }
+        budget.work = budget.work.saturating_sub(VISIT_WORK);
+        pairs.push(Bytes::copy_from_slice(&row));
+    }
+    Ok(Fetched { pairs })
+}
+
+fn check_read(state: &State, read: &Read) -> Result<(), Refusal> {
     if read.key.len().max(read.range_end.len()) > MAX_KEY_BYTES {
-        Err(Refusal::KeyTooLong)
-    } else if read.at.revision <= state.floor {
+        return Err(Refusal::KeyTooLong);
+    }
+    check_state(state, read.at)
+}
+
+fn check_state(state: &State, at: Position) -> Result<(), Refusal> {
+    if at.revision <= state.floor {
         Err(Refusal::Compacted)
-    } else if read.at > Position::after(state.revision) {
+    } else if at > Position::after(state.revision) {
         Err(Refusal::FutureRevision)
     } else {
-        Ok(page(context, read, &mut Budget::of_query(context)))
+        Ok(())
     }
 }
