@@ -31,7 +31,7 @@ use raft_kv_proto::keyspace::check_keyspace_name;
 
 use crate::Failure;
 
-pub use backup::{Access, BackupCommand, CreateBackup, Export, Import, Rate, Restore};
+pub use backup::{Access, BackupCommand, CreateBackup, EtcdAccess, Export, Import, Rate, Restore};
 pub use certs::{Certs, CertsCommand, Lifetime};
 pub use cluster::{
     BalancerCommand, ClusterCommand, NodeCommand, OperationCommand, Replica, ShardChange,
@@ -338,7 +338,10 @@ pub enum Command {
     Restore(Restore),
     /// Print keys, values and TTLs as JSON lines.
     Export(Export),
-    /// Put the keys of a file: JSON, CSV, or an export of etcd or Consul.
+    /// Put the keys of a file (JSON, CSV, an export of etcd or Consul), or copy a whole etcd.
+    ///
+    /// A running etcd or its snapshot file goes into a new or empty keyspace with the plugin etcd,
+    /// and keeps its revisions, history, leases and users.
     Import(Import),
     /// Create a certificate authority (CA), and certificates for nodes and clients.
     Certs(Certs),

@@ -6,6 +6,7 @@ mod certs;
 mod cluster;
 mod config;
 mod endpoints;
+mod etcd;
 mod inspect;
 mod keys;
 mod keyspace;

@@ -27,6 +27,16 @@ pub enum Failure {
     RunNotDone(String),
     #[error("{0}")]
     BackupTooOld(String),
+    #[error("{0}")]
+    BadSnapshot(String),
+    /// The snapshot of an import could not be fetched.
+    #[error("{0}")]
+    Source(String),
+    #[error(
+        "the import stopped: {0}. The keyspace serves nothing while an import is unfinished: run the \
+         command again to continue, or `import --abort`"
+    )]
+    Unfinished(Error),
     #[error("there is no shard {0}")]
     NoSuchShard(String),
     #[error("there is no plugin {0}")]
@@ -111,6 +121,8 @@ impl Failure {
             Self::WouldBeRefused(..) | Self::WouldBreak => (Exit::Refused, "activation_refused"),
             Self::ConditionFailed { .. } => (Exit::Refused, "condition_failed"),
             Self::BackupTooOld(_) => (Exit::Refused, "backup_too_old"),
+            Self::BadSnapshot(_) => (Exit::Refused, "snapshot_refused"),
+            Self::Source(_) => (Exit::NotServed, "source_failed"),
             Self::RunNotDone(_) => (Exit::Refused, "run_not_done"),
             Self::StillRunning(_) | Self::RunGoesOn => (Exit::NotServed, "still_running"),
             Self::Output(_) | Self::Cut(_) => (Exit::NotServed, "output_failed"),
@@ -121,7 +133,7 @@ impl Failure {
                 (Exit::NoSuchProgram, "command_failed")
             }
             Self::CannotRun(..) | Self::CommandExited(_) => (Exit::CannotRun, "command_failed"),
-            Self::Client(error) => class_of(error),
+            Self::Client(error) | Self::Unfinished(error) => class_of(error),
             Self::Backup(error) => class_of_backup(error),
             Self::Import(stopped) => match &stopped.cause {
                 Cause::Cluster(Error::Plugin { .. }) => (Exit::BadUsage, "invalid_argument"),

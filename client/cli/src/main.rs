@@ -6,6 +6,7 @@
 
 mod args;
 mod commands;
+mod etcd;
 mod failure;
 mod job;
 mod json;

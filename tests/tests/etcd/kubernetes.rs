@@ -1,5 +1,7 @@
 //! Two kube-apiservers on one cluster, one with its watch cache and one without.
 
+mod moves;
+
 use std::{
     fs,
     net::SocketAddr,

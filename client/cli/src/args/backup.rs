@@ -9,6 +9,7 @@ use std::{
 
 use clap::{Subcommand, ValueEnum};
 use raft_kv_backup::{ImportFormat, MAX_PAUSE};
+use raft_kv_client::variables::unless_empty;
 
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
@@ -115,7 +116,7 @@ pub struct Export {
 
 #[derive(Debug, clap::Args)]
 pub struct Import {
-    /// The file (default, or `-`: stdin).
+    /// The file (default, or `-`: stdin), or the URL of a running etcd.
     pub file: Option<PathBuf>,
     /// The file's format (default: detected from its content).
     #[arg(long, value_enum, ignore_case = true)]
@@ -126,8 +127,32 @@ pub struct Import {
     /// Give this TTL to keys that have a lease in etcd (default: they do not expire).
     #[arg(long, value_name = "DURATION", value_parser = super::ttl)]
     pub lease_ttl: Option<Duration>,
+    /// End an unfinished import of an etcd instead: remove its data and open the empty keyspace.
+    #[arg(long, conflicts_with_all = ["file", "format", "dry_run", "lease_ttl"])]
+    pub abort: bool,
     #[command(flatten)]
     pub rate: Rate,
+    #[command(flatten)]
+    pub etcd: EtcdAccess,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct EtcdAccess {
+    /// For an etcd with https: trust the CAs in this PEM file (default: the system's).
+    #[arg(long, value_name = "FILE", env = unless_empty("ETCDCTL_CACERT"))]
+    pub etcd_cacert: Option<PathBuf>,
+    /// For an etcd with https: present this client certificate (PEM).
+    #[arg(long, value_name = "FILE", env = unless_empty("ETCDCTL_CERT"))]
+    pub etcd_cert: Option<PathBuf>,
+    /// The private key of --etcd-cert (PEM).
+    #[arg(long, value_name = "FILE", env = unless_empty("ETCDCTL_KEY"))]
+    pub etcd_key: Option<PathBuf>,
+    /// A user of etcd with the role root.
+    #[arg(long, value_name = "NAME[:PASSWORD]", env = unless_empty("ETCDCTL_USER"), hide_env_values = true)]
+    pub etcd_user: Option<String>,
+    /// The password of --etcd-user.
+    #[arg(long, value_name = "PASSWORD", env = unless_empty("ETCDCTL_PASSWORD"), hide_env_values = true)]
+    pub etcd_password: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]

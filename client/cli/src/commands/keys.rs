@@ -2,15 +2,22 @@
 
 use std::{io::Write, os::unix::ffi::OsStringExt};
 
-use raft_kv_backup::{self as backup, ImportFormat, Imported};
+use raft_kv_backup::{self as backup, Cause, ImportFormat, Imported};
 use serde_json::json;
-use tokio::{fs::File, io::AsyncRead};
+use tokio::{
+    fs::File,
+    io::{AsyncRead, AsyncReadExt},
+};
 
-use super::Session;
+use super::{Session, etcd::refuse_text};
 use crate::{
     Failure,
     args::{Export, Import},
+    etcd,
 };
+
+/// The first bytes of an input, which show whether it is a snapshot of etcd.
+const HEAD_BYTES: u64 = 24;
 
 impl<W: Write> Session<'_, W> {
     pub(super) async fn export(self, export: Export) -> Result<(), Failure> {
@@ -26,12 +33,38 @@ impl<W: Write> Session<'_, W> {
 
     pub(super) async fn import(self, asked: Import) -> Result<(), Failure> {
         let path = asked.file.as_ref().filter(|path| path.as_os_str() != "-");
-        let input: Box<dyn AsyncRead + Unpin> = match path {
+        let name = path.map_or("stdin".into(), |path| path.to_string_lossy());
+        let scheme = name.split_once("://").map(|(scheme, _)| scheme.to_lowercase());
+        if asked.abort {
+            return self.abort_import().await;
+        } else if matches!(scheme.as_deref(), Some("http" | "https")) {
+            return self.import_server(&name, &asked).await;
+        }
+        let unreadable = |error| Failure::BadUsage(format!("cannot read {name}: {error}"));
+        let mut input: Box<dyn AsyncRead + Unpin> = match path {
             None => Box::new(tokio::io::stdin()),
-            Some(path) => Box::new(File::open(path).await.map_err(|error| {
-                Failure::BadUsage(format!("cannot read {}: {error}", path.display()))
-            })?),
+            Some(path) => Box::new(File::open(path).await.map_err(unreadable)?),
         };
+        let mut head = Vec::new();
+        // The next read reports an error.
+        drop((&mut input).take(HEAD_BYTES).read_to_end(&mut head).await);
+        let input = head.as_slice().chain(input);
+        if !raft_kv_etcd_file::is_database(&head) {
+            return self.import_keys(input, &name, &asked).await;
+        }
+        let file = match path.filter(|path| path.is_file()) {
+            Some(path) => std::fs::File::open(path).map_err(unreadable)?,
+            None => etcd::spool(input).await?,
+        };
+        self.import_snapshot(file, &name, &asked).await
+    }
+
+    async fn import_keys(
+        self,
+        input: impl AsyncRead + Unpin,
+        name: &str,
+        asked: &Import,
+    ) -> Result<(), Failure> {
         let mut import = backup::Import::new();
         if let Some(format) = asked.format {
             import = import.format(format.into());
@@ -44,7 +77,15 @@ impl<W: Write> Session<'_, W> {
             import.check(input).await?
         } else {
             let client = self.builder.clone().connect().await?;
-            import.run(&client, input, &self.bulk(&asked.rate)).await?
+            let outcome = import.run(&client, input, &self.bulk(&asked.rate)).await;
+            let has_no_keys = match &outcome {
+                Ok(imported) => imported.keys == 0,
+                Err(stopped) => stopped.keys == 0 && matches!(stopped.cause, Cause::Input(_)),
+            };
+            if has_no_keys && asked.format.is_none() {
+                refuse_text(&client, name).await?;
+            }
+            outcome?
         };
         let mut ambiguities = Vec::new();
         for found in &imported.ambiguities {
@@ -67,7 +108,7 @@ impl<W: Write> Session<'_, W> {
             "ignored_columns": imported.ignored_columns,
             "ambiguities": ambiguities,
         });
-        self.print(&summary(&imported, &asked), [object])
+        self.print(&summary(&imported, asked), [object])
     }
 }
 
