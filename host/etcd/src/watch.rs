@@ -1,54 +1,70 @@
 //! The service `Watch`: one stream, with its watches.
 //!
-//! A watch is a position in the plugin's history, without a queue. It takes batches from the keyspace's
-//! [`feed`], or from a query of its stream if it is behind that.
+//! A watch is a position in the plugin's history, without a queue. It is *parked* in the keyspace's [`feed`],
+//! *woken* by it, or *behind* it and reading with its own [`cursor`].
 //!
 //! Invariants:
 //! - one task sends all responses, so progress at a revision follows every event up to it;
 //! - a revision's events are in one response, or in fragments with nothing between them;
-//! - the next batch is taken only when the connection has the last response.
+//! - the next page is read only when the connection has the last one.
 
+mod batch;
+mod cursor;
 mod feed;
+mod sender;
 mod watcher;
 
-use std::{collections::BTreeMap, future::ready, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use prost::Message;
 use raft_kv_common::bounds::Bound;
-use raft_kv_plugin_etcd::protocol::{Event, MAX_KEY_BYTES, NO_END, Position, Refusal, Request};
-use raft_kv_service::service::{Consistency, Share};
-use raft_kv_users::Role;
+use raft_kv_plugin_etcd::protocol::{MAX_KEY_BYTES, NO_END, Position, Refusal, Request};
+use raft_kv_service::service::Consistency;
 use raft_lite::Tenant;
 use tokio::{
-    sync::watch::Receiver,
-    time::{Instant, MissedTickBehavior, interval_at, sleep},
+    sync::mpsc::{UnboundedSender, unbounded_channel},
+    task::yield_now,
+    time::{Instant, MissedTickBehavior, interval_at},
 };
 use tonic::Status;
 
 use crate::{
-    MAX_REQUEST_BYTES, Sink,
+    Sink,
     api::{self, WatchResponse, watch_request::RequestUnion},
     error,
     front::decode,
     store::Store,
 };
 pub(crate) use feed::FeedSlot;
-use feed::{Batch, Tail};
+use feed::{Feed, WakeUp};
+use sender::Sender;
 use watcher::Watcher;
 
 /// The id in a response that concerns no single watch.
 const NO_WATCH: i64 = -1;
-const MAX_WATCHES: usize = 8192;
 /// Bytes of a key range that cost its watch one extra `max-watches` permit.
 const PLACE_BYTES: usize = 1024;
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
-const ROOM_PAUSE: Duration = Duration::from_millis(100);
-/// The events of unfinished revisions that a stream may hold while `answer-bytes` is half full.
-const SCARCE_PARTIAL_BYTES: usize = 4 << 20;
-/// The reason as etcd gives it, with the code in front.
-const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+
+/// Why a watch cannot go on.
+enum Stop {
+    /// With the revision of the last compaction.
+    Compacted(i64),
+    Refused(String),
+    /// This ends its stream too.
+    Failed(Status),
+}
+
+impl From<Status> for Stop {
+    fn from(status: Status) -> Self {
+        Stop::Failed(status)
+    }
+}
 
 /// Serves a stream. Its watches continue after the client closes its side.
 pub(crate) async fn serve(
@@ -57,50 +73,66 @@ pub(crate) async fn serve(
     sink: &mut impl Sink,
 ) -> Result<(), Status> {
     let feed = store.tenant.feed.join(&store);
+    let (mut end, mut failure) = (feed.end.clone(), feed.failure.clone());
+    let (waker, mut wake_ups) = unbounded_channel();
     let mut stream = Watches {
-        partial: store.admission().answers().share(0),
         store,
         sink,
-        tail: feed.tail.clone(),
+        feed,
+        waker,
+        end: Position::default(),
         watchers: BTreeMap::new(),
+        behind: BTreeSet::new(),
         next_id: 0,
         asked_progress: None,
         asked_again: None,
+        served: Position::default(),
         serves_oldest: false,
     };
     let mut ticks = interval_at(Instant::now() + PROGRESS_EVERY, PROGRESS_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut has_requests = true;
     loop {
-        let was_behind = stream.catch_up().await?;
-        while stream.answer_progress().await? {}
+        let (mut woken, mut is_tick) = (Vec::new(), false);
+        // The steps are boxed, so that an idle stream stays small.
         tokio::select! {
             biased;
+            _ = failure.changed() => return Err(failure.borrow().clone().unwrap_or_else(error::timed_out)),
             request = requests.next(), if has_requests => match request {
-                Some(request) => stream.take(decode(request?)?).await?,
+                Some(request) => Box::pin(stream.take(decode(request?)?)).await?,
                 None => has_requests = false,
             },
-            _ = ticks.tick() => stream.report_progress().await?,
-            () = ready(()), if was_behind => {}
-            changed = stream.tail.changed() => changed.map_err(|_| error::timed_out())?,
+            _ = ticks.tick() => is_tick = true,
+            wake_up = wake_ups.recv() => woken.extend(wake_up),
+            _ = end.changed(), if stream.asked_progress.is_some() => {}
+            () = yield_now(), if !stream.behind.is_empty() => {}
         }
+        // In this order, every watch with an event before the end is woken or behind.
+        stream.end = *end.borrow_and_update();
+        woken.extend(std::iter::from_fn(|| wake_ups.try_recv().ok()));
+        Box::pin(stream.round(woken, is_tick)).await?;
     }
 }
 
 struct Watches<'a, S> {
     store: Store,
     sink: &'a mut S,
-    tail: Receiver<Tail>,
+    feed: Arc<Feed>,
+    waker: UnboundedSender<WakeUp>,
+    /// The feed's end when this round began. No later event was sent.
+    end: Position,
     watchers: BTreeMap<i64, Watcher>,
+    /// The positions and ids of the watches that need queries.
+    behind: BTreeSet<(Position, i64)>,
     next_id: i64,
     /// A progress request waits until all watches have come this far.
     asked_progress: Option<Position>,
     /// The newest of the later requests. It does not replace the first, which might then never be reached.
     asked_again: Option<Position>,
+    /// The position whose watches have their turn.
+    served: Position,
     /// Turns go to the oldest and the newest position alternately, so that neither holds up the other.
     serves_oldest: bool,
-    /// The memory budget held for the watchers' unfinished revisions.
-    partial: Share,
 }
 
 impl<S: Sink> Watches<'_, S> {
@@ -129,7 +161,7 @@ impl<S: Sink> Watches<'_, S> {
         let start = Some(request.start_revision).filter(|start| *start > 0);
         let next = start.map_or(Position::after(status.revision), Position::start_of);
         let created = WatchResponse { created: true, ..self.response(NO_WATCH, status.revision) };
-        let watch_id = match self.add(&request, next) {
+        let watch_id = match self.add(request, next) {
             Ok(id) => id,
             Err(cancel_reason) => {
                 return self.send(WatchResponse { canceled: true, cancel_reason, ..created }).await;
@@ -143,10 +175,13 @@ impl<S: Sink> Watches<'_, S> {
     }
 
     /// Adds a watch and gives its id, or the reason for refusing it.
-    fn add(&mut self, request: &api::WatchCreateRequest, next: Position) -> Result<i64, String> {
+    fn add(&mut self, mut request: api::WatchCreateRequest, next: Position) -> Result<i64, String> {
+        if request.start_revision < 0 {
+            return Err(Refusal::Compacted.status().1.to_owned());
+        }
         let (key, end) = (&request.key, &request.range_end);
-        if !self.store.allows(Role::Read, key, end) {
-            return Err(DENIED.to_owned());
+        if let Some(reason) = self.store.watch_refusal(key, end) {
+            return Err(reason);
         }
         if key.len().max(end.len()) > MAX_KEY_BYTES {
             return Err(Refusal::KeyTooLong.status().1.to_owned());
@@ -160,152 +195,112 @@ impl<S: Sink> Watches<'_, S> {
         let places = 1 + (key.len() + end.len()) / PLACE_BYTES;
         let place =
             self.store.front.watches.take_for(Tenant(self.store.options.keyspace.0), places);
-        let Some(place) = place.filter(|_| self.watchers.len() < MAX_WATCHES) else {
-            let reason = "the stream, the keyspace or the node has too many watches";
-            return Err(Bound::MaxWatches.refusal(reason));
+        let Some(place) = place else {
+            return Err(Bound::MaxWatches.refusal("the keyspace or the node has too many watches"));
         };
-        let mut id = request.watch_id;
-        if id == 0 {
-            id =
+        if request.watch_id == 0 {
+            request.watch_id =
                 (self.next_id..).find(|id| !self.watchers.contains_key(id)).expect("few are taken");
-            self.next_id = id + 1;
+            self.next_id = request.watch_id + 1;
         }
-        self.watchers.insert(id, Watcher::new(request, next, place));
-        Ok(id)
+        let watcher = Watcher::new(&request, next, Arc::clone(&self.feed), place);
+        watcher.park(self.waker.clone());
+        self.watchers.insert(request.watch_id, watcher);
+        Ok(request.watch_id)
     }
 
     /// Ends a watch. An unknown id gets no response.
     async fn cancel(&mut self, id: i64, reason: &str, compact_revision: i64) -> Result<(), Status> {
-        if self.watchers.remove(&id).is_none() {
+        let Some(next) = self.watchers.remove(&id).map(|watcher| watcher.cursor.next) else {
             return Ok(());
-        }
-        let revision = (self.tail.borrow().end.revision - 1).max(compact_revision);
+        };
+        self.behind.remove(&(next, id));
+        let revision = (self.feed.end.borrow().revision - 1).max(compact_revision);
         let (cancel_reason, response) = (reason.to_owned(), self.response(id, revision));
         self.send(WatchResponse { canceled: true, cancel_reason, compact_revision, ..response })
             .await
     }
 
-    /// Delivers one batch, if a watch is behind the feed, and says whether one was.
-    async fn catch_up(&mut self) -> Result<bool, Status> {
-        let (from, kept) = {
-            let tail = self.tail.borrow_and_update();
-            tail.failure.clone().map_or(Ok(()), Err)?;
+    /// Serves all woken watches, and one that is behind. Then it sends the progress that is due.
+    async fn round(&mut self, woken: Vec<WakeUp>, is_tick: bool) -> Result<(), Status> {
+        for WakeUp { id, serial, next } in woken {
+            if let Some(watcher) = self.watchers.get_mut(&id).filter(|one| one.serial == serial) {
+                watcher.cursor.next = next;
+                self.advance(id, false).await?;
+            }
+        }
+        if let Some(id) = self.pop_behind() {
+            self.advance(id, true).await?;
+        }
+        self.answer_progress().await?;
+        if is_tick {
+            self.report_progress().await?;
+        }
+        Ok(())
+    }
+
+    fn pop_behind(&mut self) -> Option<i64> {
+        let mut next = self.behind.range((self.served, i64::MIN)..=(self.served, i64::MAX)).next();
+        if next.is_none() {
             self.serves_oldest = !self.serves_oldest;
-            let behind = self.watchers.values().map(|one| one.next).filter(|next| *next < tail.end);
-            let from = if self.serves_oldest { behind.min() } else { behind.max() };
-            let Some(from) = from else { return Ok(false) };
-            (from, tail.batches.iter().rfind(|batch| batch.covers(from)).cloned())
-        };
-        if let Some(batch) = kept {
-            return self.deliver(&batch).await.map(|()| true);
+            next = if self.serves_oldest { self.behind.first() } else { self.behind.last() };
         }
-        // A batch of its own stays in `answer-bytes` until the client has read it.
-        if self.store.admission().answers().are_many() {
-            sleep(ROOM_PAUSE).await;
-            return Ok(true);
-        }
-        let request = Request::Changes(from);
-        let reply = Box::pin(self.store.query_on(&request, Consistency::Linearizable)).await?;
-        let compacted = reply.compacted;
-        match Batch::of(from, reply) {
-            Some(batch) => self.deliver(&batch).await?,
-            None => {
-                for id in self.ids(|watcher| watcher.next <= from) {
-                    self.cancel(id, "", compacted).await?;
-                }
-            }
-        }
-        Ok(true)
+        let (position, id) = *next?;
+        self.served = position;
+        self.behind.remove(&(position, id));
+        Some(id)
     }
 
-    async fn deliver(&mut self, batch: &Batch) -> Result<(), Status> {
-        let mut partial_bytes: usize = self.watchers.values().map(|one| one.partial_bytes).sum();
-        let had_partial = partial_bytes > 0;
-        for id in self.ids(|watcher| batch.covers(watcher.next)) {
-            let watcher = self.watchers.get_mut(&id).expect("it was just listed");
-            partial_bytes -= watcher.partial_bytes;
-            let (events, wants_fragments) = (watcher.advance(batch), watcher.wants_fragments);
-            let own_bytes = watcher.partial_bytes;
-            // Its user's roles may have changed.
-            if !self.store.allows(Role::Read, &watcher.key, &watcher.range_end) {
-                self.cancel(id, DENIED, 0).await?;
-                continue;
-            }
-            self.send_events(id, batch.revision, events, wants_fragments).await?;
-            if own_bytes > 0 && partial_bytes + own_bytes > self.most_partial_bytes() {
-                let reason = "the events of one revision are too long: list the keys again";
-                self.cancel(id, &Bound::RequestBytes.refusal(reason), 0).await?;
-                continue;
-            }
-            partial_bytes += own_bytes;
+    /// Sends a watch its next events. It is then parked, behind or cancelled.
+    async fn advance(&mut self, id: i64, may_query: bool) -> Result<(), Status> {
+        let watcher = self.watchers.get_mut(&id).expect("a cancelled watch is not served");
+        let mut sender =
+            Sender { store: &self.store, sink: &mut *self.sink, watcher, end: self.end };
+        let mut sent = sender.send_kept().await;
+        if may_query && sent.is_ok() && sender.watcher.cursor.next < self.end {
+            sent = Box::pin(sender.send_page()).await;
         }
-        if had_partial || partial_bytes > 0 {
-            self.partial.set(partial_bytes);
+        match sent {
+            Ok(()) if watcher.cursor.next < self.end => {
+                self.behind.insert((watcher.cursor.next, id));
+            }
+            Ok(()) => {
+                watcher.cursor.finish(self.end);
+                watcher.park(self.waker.clone());
+            }
+            Err(Stop::Compacted(revision)) => self.cancel(id, "", revision).await?,
+            Err(Stop::Refused(reason)) => self.cancel(id, &reason, 0).await?,
+            Err(Stop::Failed(status)) => return Err(status),
         }
         Ok(())
     }
 
-    fn most_partial_bytes(&self) -> usize {
-        let admission = self.store.admission();
-        match admission.answers().are_many() {
-            true => SCARCE_PARTIAL_BYTES,
-            false => admission.limits().request_bytes,
+    /// Answers a progress request once all watches are at the end. As in etcd, one that starts in the future
+    /// holds it back: its client would resume it from the reported revision.
+    async fn answer_progress(&mut self) -> Result<(), Status> {
+        let end = self.end;
+        if self.asked_progress.is_none_or(|asked| asked > end)
+            || !self.behind.is_empty()
+            || self.watchers.values().any(|watcher| watcher.start > end)
+        {
+            return Ok(());
         }
-    }
-
-    async fn send_events(
-        &mut self,
-        id: i64,
-        revision: i64,
-        events: Vec<Event>,
-        wants_fragments: bool,
-    ) -> Result<(), Status> {
-        let mut events = events.into_iter().peekable();
-        while events.peek().is_some() {
-            let (mut response, mut bytes) = (self.response(id, revision), 0);
-            while let Some(event) = events.next_if(|event| {
-                let is_first = bytes == 0;
-                bytes += event.encoded_len();
-                is_first || !wants_fragments || bytes < MAX_REQUEST_BYTES
-            }) {
-                response.events.push(event);
-            }
-            response.fragment = events.peek().is_some();
-            self.send(response).await?;
-        }
-        Ok(())
-    }
-
-    /// Answers a progress request once all watches are at one revision, which the store has reached.
-    /// Says whether it did.
-    async fn answer_progress(&mut self) -> Result<bool, Status> {
-        let Some(asked) = self.asked_progress else { return Ok(false) };
-        let mut positions = self.watchers.values().map(|watcher| watcher.next);
-        let reached = positions.next().unwrap_or(asked);
-        let is_real = reached == asked || (asked..=self.tail.borrow().end).contains(&reached);
-        if !is_real || reached.ordinal != 0 || positions.any(|other| other != reached) {
-            return Ok(false);
-        }
-        self.asked_progress = self.asked_again.take().filter(|again| *again > reached);
-        self.send(self.response(NO_WATCH, reached.revision - 1)).await.map(|()| true)
+        self.asked_progress = self.asked_again.take().filter(|again| *again > end);
+        self.send(self.response(NO_WATCH, end.revision - 1)).await
     }
 
     /// Sends progress notifications to the watches that want them and had no event since the last
-    /// round.
+    /// tick.
     async fn report_progress(&mut self) -> Result<(), Status> {
-        let (end, now) = (self.tail.borrow().end, Instant::now().into_std());
-        let watchers = self.watchers.iter_mut();
-        let due = Vec::from_iter(
-            watchers.filter_map(|(id, one)| one.takes_progress(end, now).then_some(*id)),
-        );
+        let (end, now) = (self.end, Instant::now().into_std());
+        let due = Vec::from_iter(self.watchers.iter_mut().filter_map(|(id, one)| {
+            let is_behind = self.behind.contains(&(one.cursor.next, *id));
+            (!is_behind && one.takes_progress(end, now)).then_some(*id)
+        }));
         for id in due {
             self.send(self.response(id, end.revision - 1)).await?;
         }
         Ok(())
-    }
-
-    fn ids(&self, test: impl Fn(&Watcher) -> bool) -> Vec<i64> {
-        self.watchers.iter().filter(|(_, watcher)| test(watcher)).map(|(id, _)| *id).collect()
     }
 
     fn response(&self, watch_id: i64, revision: i64) -> WatchResponse {

@@ -1,11 +1,12 @@
 //! The memory for the long messages of all watches. It is apart from that for answers, so watchers cannot
 //! make reads wait.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::bounds::Bound;
+use crate::{bounds::Bound, service::KeyspaceId};
 
 /// The outbox's size is `answer-bytes` divided by this.
 const SHARE_OF_ANSWERS: usize = 4;
@@ -19,6 +20,8 @@ pub(in crate::api) type Reservation = OwnedSemaphorePermit;
 pub struct Outbox {
     room: Arc<Semaphore>,
     limit: u32,
+    /// For each keyspace, room for one message beyond the limit.
+    spares: Mutex<HashMap<KeyspaceId, Arc<Semaphore>>>,
     /// How far a client may fall behind the minimum rate while the outbox is full.
     pub(super) patience: Duration,
 }
@@ -27,7 +30,7 @@ impl Outbox {
     pub(crate) fn new(answer_bytes: usize, silence: Duration) -> Self {
         let limit = u32::try_from(answer_bytes.div_ceil(SHARE_OF_ANSWERS)).unwrap_or(u32::MAX);
         let room = Arc::new(Semaphore::new(limit as usize));
-        Outbox { room, limit, patience: silence / SHARE_OF_SILENCE }
+        Outbox { room, limit, spares: Mutex::default(), patience: silence / SHARE_OF_SILENCE }
     }
 
     pub(crate) fn limit(&self) -> usize {
@@ -58,6 +61,27 @@ impl Outbox {
         Bound::WatchBytes.reached();
         let room = Arc::clone(&self.room).acquire_many_owned(self.permits(bytes));
         room.await.expect("the semaphore is never closed")
+    }
+
+    /// Takes the keyspace's spare room if that is free first, so that other keyspaces cannot hold it up.
+    pub(in crate::api) async fn reserve_for(
+        &self,
+        keyspace: KeyspaceId,
+        bytes: usize,
+    ) -> Reservation {
+        if let Some(room) = self.try_reserve(bytes, None) {
+            return room;
+        }
+        let spare = {
+            let mut spares = self.spares.lock();
+            spares.retain(|_, spare| Arc::strong_count(spare) > 1);
+            Arc::clone(spares.entry(keyspace).or_insert_with(|| Arc::new(Semaphore::new(1))))
+        };
+        tokio::select! {
+            biased;
+            room = self.reserve(bytes) => room,
+            room = spare.acquire_owned() => room.expect("the semaphore is never closed"),
+        }
     }
 
     fn permits(&self, bytes: usize) -> u32 {
