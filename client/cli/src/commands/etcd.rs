@@ -20,9 +20,18 @@ const PATIENCE: Duration = Duration::from_secs(60);
 impl<W: Write> Session<'_, W> {
     pub(super) async fn import_server(self, url: &str, asked: &Import) -> Result<(), Failure> {
         let server = Server::new(url, &asked.etcd, self.timeout.unwrap_or(PATIENCE))?;
+        self.progress.say("waiting for etcd".to_owned());
+        let acknowledged = server.revision().await?;
         let file = server.download(self.progress).await?;
-        let snapshot = self.take_snapshot(file, url, asked).await?;
+        let snapshot = self.check_snapshot(file, url).await?;
         let copied = snapshot.plan.revision;
+        if copied < acknowledged || !snapshot.reader.has_checksum {
+            return Err(Failure::Source(format!(
+                "the snapshot of {url} is incomplete (it has revision {copied} of {acknowledged}), and \
+                 nothing was changed: try again with the URL of etcd's leader"
+            )));
+        }
+        self.send_snapshot(&snapshot, asked).await?;
         // With JSON too: a script must not miss lost writes.
         match server.revision().await {
             Ok(now) if now == copied => {}
@@ -41,7 +50,8 @@ impl<W: Write> Session<'_, W> {
         name: &str,
         asked: &Import,
     ) -> Result<(), Failure> {
-        let snapshot = self.take_snapshot(file, name, asked).await?;
+        let snapshot = self.check_snapshot(file, name).await?;
+        self.send_snapshot(&snapshot, asked).await?;
         self.print_snapshot(&snapshot, asked)
     }
 
@@ -54,22 +64,20 @@ impl<W: Write> Session<'_, W> {
         self.print(text, [json!({ "aborted": was_found })])
     }
 
-    /// Checks a snapshot, and imports it unless this is a dry run.
-    async fn take_snapshot(
-        &self,
-        file: File,
-        name: &str,
-        asked: &Import,
-    ) -> Result<Snapshot, Failure> {
+    async fn check_snapshot(&self, file: File, name: &str) -> Result<Snapshot, Failure> {
+        self.progress.say("checking the snapshot".to_owned());
+        let name = name.to_owned();
+        let checking = tokio::task::spawn_blocking(move || Snapshot::check(file, name));
+        checking.await.expect("the check does not panic")
+    }
+
+    /// Imports a snapshot, unless this is a dry run.
+    async fn send_snapshot(&self, snapshot: &Snapshot, asked: &Import) -> Result<(), Failure> {
         if asked.lease_ttl.is_some() {
             return Err(Failure::BadUsage(
                 "a snapshot of etcd has its leases: leave --lease-ttl out".to_owned(),
             ));
         }
-        self.progress.say("checking the snapshot".to_owned());
-        let name = name.to_owned();
-        let checking = tokio::task::spawn_blocking(move || Snapshot::check(file, name));
-        let snapshot = checking.await.expect("the check does not panic")?;
         if !snapshot.reader.has_checksum {
             self.progress.warn(
                 "the file has no checksum, so damage within a value would not show, and a member's \
@@ -77,7 +85,7 @@ impl<W: Write> Session<'_, W> {
             );
         }
         if asked.dry_run {
-            return Ok(snapshot);
+            return Ok(());
         }
         let bytes = snapshot.reader.change_bytes;
         let target = match (self.target(bytes).await, &self.keyspace) {
@@ -90,7 +98,7 @@ impl<W: Write> Session<'_, W> {
             (target, _) => target?,
         };
         let rate = asked.rate.bytes_per_second.unwrap_or(0);
-        let opened = target.import(&snapshot, rate, self.progress).await?;
+        let opened = target.import(snapshot, rate, self.progress).await?;
         if opened.compacted > snapshot.plan.compacted {
             self.progress.warn(&format!(
                 "the keyspace had skipped ahead, as with min-revision: it is at revision {}, and the \
@@ -98,7 +106,7 @@ impl<W: Write> Session<'_, W> {
                 opened.revision, opened.compacted
             ));
         }
-        Ok(snapshot)
+        Ok(())
     }
 
     async fn patient_client(&self) -> Result<RaftKVClient, Error> {

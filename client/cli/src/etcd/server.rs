@@ -104,10 +104,8 @@ impl Server {
         Ok(answer.unwrap_or_default().header.revision)
     }
 
-    /// Saves a snapshot with all acknowledged writes in a temporary file.
+    /// Saves a snapshot in a temporary file.
     pub async fn download(&self, progress: &Progress) -> Result<File, Failure> {
-        progress.say("waiting for etcd".to_owned());
-        self.revision().await?;
         let (mut file, mut bytes) = (tempfile::tempfile().map_err(cannot_spool)?, 0);
         let mut parts = self.in_time(self.call_as_user(SNAPSHOT, ())).await?;
         while let Some(SnapshotResponse { blob }) = self.in_time(parts.message()).await? {
