@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Runs etcd, etcdctl, two Python clients, kube-apiserver and Patroni against etcd's API.
+# Runs etcd, etcdctl, two Python clients, kubeadm, kube-apiserver and Patroni against etcd's API.
 #
 # Usage: scripts/test-etcd.sh install        installs them into the target folder's tools/
 #        scripts/test-etcd.sh [FILTER...]    installs them, and runs the tests; the programs must be built
 #
 # Kubernetes and PostgreSQL come from conda-forge, so this requires micromamba. Exit code 3: it is missing.
+# The tests of kubeadm and aetcd require user namespaces.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

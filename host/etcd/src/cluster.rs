@@ -12,8 +12,9 @@ use crate::{
     store::{Effect, Store},
 };
 
-/// The version of etcd that is reported. From this one on, Kubernetes relies on progress requests.
-pub const VERSION: &str = "3.5.13";
+/// The version of etcd that is reported. kubeadm demands 3.5.24. kube-apiserver relies on progress requests
+/// from 3.5.13 on, and decides nothing else by the version (`feature_support_checker.go`).
+pub const VERSION: &str = "3.5.33";
 
 impl Store {
     pub fn members(&self, door: &dyn Door) -> api::MemberListResponse {
@@ -26,16 +27,24 @@ impl Store {
         api::MemberListResponse { header: self.header(0), members }
     }
 
-    /// The only alarm is `NOSPACE`. The byte quota raises it for this node, and clears it again.
+    /// The members with an alarm: those that clients have raised, and this node while the keyspace or its disk is full.
+    pub fn alarmed(&self, mut raised: Vec<u64>) -> Vec<u64> {
+        let routing = &self.front.routing;
+        let own = routing.node_number().0;
+        if (self.space.is_full() || routing.is_on_full_disk(&self.route)) && !raised.contains(&own)
+        {
+            raised.push(own);
+        }
+        raised
+    }
+
+    /// The only alarm is `NOSPACE`.
     pub async fn alarms(&self, request: api::AlarmRequest) -> Result<api::AlarmResponse, Status> {
         let reply = match (request.action(), request.alarm()) {
             (AlarmAction::Activate, AlarmType::Corrupt) => return Err(error::unimplemented()),
             (AlarmAction::Get, AlarmType::None | AlarmType::Nospace) => {
                 let mut reply = self.query(&Request::Status(()), Consistency::Linearizable).await?;
-                let own = self.front.routing.node_number().0;
-                if self.space.is_full() && !reply.alarms.contains(&own) {
-                    reply.alarms.push(own);
-                }
+                reply.alarms = self.alarmed(reply.alarms);
                 reply
             }
             (action, AlarmType::Nospace) => {
@@ -56,9 +65,12 @@ impl Store {
         let reply = self.query(&Request::Status(()), Consistency::Stale).await?;
         let routing = &self.front.routing;
         let (raft_term, index) = routing.term_and_index(&self.route).unwrap_or_default();
-        let leader = routing.leader_of(&self.route).map_or(0, |node| node.0);
+        let leader = routing.leader_of(&self.route).filter(|_| routing.has_leader(&self.route));
+        let leader = leader.map_or(0, |node| node.0);
         let no_leader = (leader == 0).then(|| error::no_leader().message().to_owned());
         let bad_config = Some(reply.config_error).filter(|error| !error.is_empty());
+        let alarms = self.alarmed(reply.alarms).into_iter();
+        let alarms = alarms.map(|member| format!("memberID:{member} alarm:NOSPACE "));
         Ok(api::StatusResponse {
             header: self.header(reply.revision),
             version: VERSION.to_owned(),
@@ -68,7 +80,7 @@ impl Store {
             raft_index: index,
             raft_applied_index: index,
             raft_term,
-            errors: no_leader.into_iter().chain(bad_config).collect(),
+            errors: no_leader.into_iter().chain(alarms).chain(bad_config).collect(),
         })
     }
 }

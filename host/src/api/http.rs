@@ -165,7 +165,7 @@ pub(super) async fn not_found(request: Request) -> Response {
 pub(super) async fn not_born(introduction: Introduction, request: Request) -> Response {
     match is_grpc(request.headers()) {
         true => node_unavailable(introduction.waits_for()).into_http(),
-        false if raft_kv_etcd::Path::of(request.uri().path()).is_some() => {
+        false if crate::ingress::etcd_path(&request).is_some() => {
             crate::ingress::etcd_refusal(node_unavailable(introduction.waits_for()), true)
         }
         false => not_found(request).await,

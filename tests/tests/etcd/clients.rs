@@ -1,8 +1,9 @@
-//! `etcdctl`, and the test suites of two Python clients.
+//! `etcdctl`, kubeadm, and the test suites of two Python clients.
 
-use std::{fs, process::Command};
+use std::{env, fs, net::SocketAddr, process::Command};
 
 use raft_kv_tests::{Etcd, NodeOptions, Signal, binary, etcdctl, wait_for};
+use serde_json::json;
 
 use crate::support::*;
 
@@ -33,7 +34,7 @@ fn etcdctl_works() {
     assert_eq!(ctl("compaction 4"), "compacted revision 4\n");
     let old = command("get --rev 2 app/a").output().unwrap();
     assert!(String::from_utf8_lossy(&old.stderr).contains("required revision has been compacted"));
-    assert!(ctl("endpoint status").contains("3.5.13") && ctl("member list").contains("node1"));
+    assert!(ctl("endpoint status").contains("3.5.33") && ctl("member list").contains("node1"));
     ctl("endpoint health");
     ctl("defrag");
     assert_eq!(ctl("alarm list"), "");
@@ -103,10 +104,9 @@ fn a_certificate_or_a_password_leads_to_the_home_keyspace() {
     assert!(ctl(&bound, "member list").contains(&bound));
 }
 
-/// Follows the steps of "Coming from etcd".
 #[test]
 #[ignore = "needs other tools: scripts/test-etcd.sh"]
-fn keys_move_from_etcd_and_the_revision_does_not_fall() {
+fn keys_are_mirrored_from_etcd_and_the_revision_does_not_fall() {
     let (etcd, node) = (Etcd::start(), node());
     let ours = |words: &[&str]| stdout_of(&mut etcdctl(etcd_address(&node), words));
     let theirs = |words: &[&str]| stdout_of(&mut etcd.command(words));
@@ -130,10 +130,59 @@ fn keys_move_from_etcd_and_the_revision_does_not_fall() {
     assert_eq!(ours(&all), "/a\n2\nb\nZoë\nlate\n3\n");
 }
 
+/// Whether this process has a network and a `/run` of its own. If not, this runs the test in one that has.
+fn is_isolated(test: &str) -> bool {
+    const MARK: &str = "RAFTKV_TEST_ISOLATED";
+    const SET_UP: &str = r#"PATH=$PATH:/usr/sbin; mount -t tmpfs tmpfs /run; ip link set lo up
+        ip address add 192.0.2.1/32 dev lo; exec "$@""#;
+    if env::var_os(MARK).is_some() {
+        return true;
+    }
+    let mut command = Command::new("unshare");
+    command.args(["--map-root-user", "--net", "--mount", "sh", "-euc", SET_UP, "sh"]);
+    command.arg(env::current_exe().unwrap()).args(["--ignored", "--exact", test]).env(MARK, "1");
+    let report = stdout_of(&mut command);
+    assert!(report.contains("ok. 1 passed"), "{report}");
+    false
+}
+
+/// The output of a dry run of kubeadm's checks. Those of the machine fail, since it is no node of Kubernetes.
+fn preflight(etcd: SocketAddr) -> String {
+    let folder = tempfile::tempdir().unwrap();
+    let runtime = format!("unix://{}/absent.sock", folder.path().display());
+    let init = json!({
+        "apiVersion": "kubeadm.k8s.io/v1beta4", "kind": "InitConfiguration",
+        "localAPIEndpoint": { "advertiseAddress": "192.0.2.1" },
+        "nodeRegistration": { "name": "localhost", "criSocket": runtime },
+    });
+    let cluster = json!({
+        "apiVersion": "kubeadm.k8s.io/v1beta4", "kind": "ClusterConfiguration",
+        "kubernetesVersion": "v1.34.3",
+        "etcd": { "external": { "endpoints": [format!("http://{etcd}")] } },
+    });
+    fs::write(folder.path().join("config"), format!("{init}\n---\n{cluster}\n")).unwrap();
+    // Without a `PATH` it finds neither systemctl nor modprobe.
+    let output = Command::new(clients_folder().join("../kube/bin/kubeadm"))
+        .args(["init", "phase", "preflight", "--dry-run", "--config=config", "--v=1"])
+        .current_dir(&folder)
+        .env_clear()
+        .env("KUBEADM_INIT_DRYRUN_DIR", folder.path())
+        .output();
+    String::from_utf8(output.unwrap().stderr).unwrap()
+}
+
+#[test]
+#[ignore = "needs other tools: scripts/test-etcd.sh"]
+fn kubeadm_accepts_the_version() {
+    if is_isolated("clients::kubeadm_accepts_the_version") {
+        let report = preflight(etcd_address(&node()));
+        assert!(report.contains("validating the external etcd version"), "{report}");
+        assert!(!report.contains("ExternalEtcdVersion"), "{report}");
+    }
+}
+
 /// Runs a suite as it is. Gives the names of the tests that failed, and pytest's last line.
-fn suite(folder: &str, arguments: &[&str]) -> (Vec<String>, String) {
-    let node = node();
-    let address = etcd_address(&node);
+fn suite(address: SocketAddr, folder: &str, arguments: &[&str]) -> (Vec<String>, String) {
     let url = format!("http://{address}");
     let output = Command::new(clients_folder().join("venv/bin/pytest"))
         .current_dir(clients_folder().join("sdist").join(folder))
@@ -152,17 +201,23 @@ fn suite(folder: &str, arguments: &[&str]) -> (Vec<String>, String) {
 
 #[test]
 #[ignore = "needs other tools: scripts/test-etcd.sh"]
-fn the_suite_of_aetcd_passes_but_for_the_calls_that_are_not_served() {
-    // The tests of users manage them through etcd, on the fixed port 2379.
-    let arguments = ["tests/integration", "--no-cov", "--ignore=tests/integration/test_auth.py"];
-    let (failed, summary) = suite("aetcd-1.0.0", &arguments);
-    assert_eq!(failed, ["test_hash", "test_snapshot"]);
-    assert!(summary.contains("58 passed, 2 skipped"), "{summary}");
+fn the_suite_of_aetcd_passes() {
+    // Its test of users has etcd's default port built in.
+    if !is_isolated("clients::the_suite_of_aetcd_passes") {
+        return;
+    }
+    let node = NodeOptions::new().shards(1).arg("--etcd-ports=one=2379").start();
+    run(&node, "keyspace create one --plugin etcd");
+    let address = SocketAddr::new(node.address().ip(), 2379);
+    let (failed, summary) = suite(address, "aetcd-1.0.0", &["tests/integration", "--no-cov"]);
+    assert!(failed.is_empty() && summary.contains("61 passed, 2 skipped"), "{summary}");
 }
 
 #[test]
 #[ignore = "needs other tools: scripts/test-etcd.sh"]
 fn the_suite_of_etcd3gw_passes() {
-    let (failed, summary) = suite("etcd3gw-2.8.0", &["etcd3gw/tests/test_etcd3gw.py"]);
+    let node = node();
+    let (failed, summary) =
+        suite(etcd_address(&node), "etcd3gw-2.8.0", &["etcd3gw/tests/test_etcd3gw.py"]);
     assert!(failed.is_empty() && summary.starts_with("23 passed"), "{summary}");
 }

@@ -42,7 +42,10 @@ fn default_health_checks_follow_readiness() {
         (main, "HEAD /readyz HTTP/1.0", [200, 503]),
         (main, "OPTIONS /healthz HTTP/1.0", [200, 200]),
         (etcd, "OPTIONS / HTTP/1.0", [200, 503]),
-        (etcd, "OPTIONS /health HTTP/1.0", [200, 503]),
+        (main, "OPTIONS /health HTTP/1.0", [200, 503]),
+        // These describe the port's keyspace, which does not exist.
+        (etcd, "OPTIONS /health HTTP/1.0", [503, 503]),
+        (etcd, "GET /livez HTTP/1.0", [503, 503]),
         (main, "OPTIONS /kv/a HTTP/1.0", [401, 401]),
         (main, "POST / HTTP/1.0", [401, 401]),
         (main, "OPTIONS / HTTP/1.1\r\nhost: localhost\r\norigin: http://a.example", [403, 403]),

@@ -1,0 +1,98 @@
+//! The checks behind `/health`, `/livez` and `/readyz` of one keyspace.
+//!
+//! Their callers have no credentials. So their reads take nothing of the keyspace's rate quota, and
+//! concurrent checks share a read.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use raft_kv_plugin_etcd::protocol::{Reply, Request};
+use raft_kv_service::service::{CallOptions, Consistency};
+use tokio::{sync::Mutex, time::timeout};
+use tonic::Status;
+
+use crate::{EtcdFront, error, store::Store};
+
+/// A slower read fails its check. Prometheus waits twice as long by default.
+const READ_WITHIN: Duration = Duration::from_secs(5);
+
+/// A condition of a keyspace on this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Check {
+    /// The alarm `NOSPACE` is not known to be raised.
+    Space,
+    Leader,
+    SerializableRead,
+    LinearizableRead,
+    /// The node's replica, if it has one, is not quarantined or suspended.
+    Integrity,
+    /// The node's replica, if it has one, votes.
+    NonLearner,
+}
+
+/// The start and the result of the latest read of each consistency.
+#[derive(Default)]
+pub(crate) struct Probes([Mutex<Option<Probed>>; 2]);
+
+type Probed = (Instant, Result<Reply, Status>);
+
+impl EtcdFront {
+    /// Runs a check on the keyspace with this name. If there is none that runs the plugin, only the reads fail.
+    pub async fn check(self: &Arc<Self>, keyspace: &str, check: Check) -> Result<(), Status> {
+        let open = |keyspace| Store::open(self, CallOptions { keyspace, ..CallOptions::default() });
+        let Some(Ok(store)) = self.routing.keyspace_named(keyspace).map(open) else {
+            let is_read = matches!(check, Check::SerializableRead | Check::LinearizableRead);
+            return fail_if(
+                is_read,
+                "this port's keyspace is missing, closed or not of the plugin etcd",
+            );
+        };
+        let replica = || self.routing.replica_status(&store.route);
+        match check {
+            Check::Space => {
+                let status = store.probe(Consistency::Stale).await.unwrap_or_default();
+                fail_if(!store.alarmed(status.alarms).is_empty(), "alarm activated: NOSPACE")
+            }
+            Check::Leader => self.require_leader(store.options.keyspace).await,
+            Check::SerializableRead => store.probe(Consistency::Stale).await.map(drop),
+            Check::LinearizableRead => {
+                self.require_leader(store.options.keyspace).await?;
+                store.probe(Consistency::Linearizable).await.map(drop)
+            }
+            Check::Integrity => fail_if(
+                replica().is_some_and(|own| own.halted.is_some() || own.suspended.is_some()),
+                "this node's replica is out of service: see `raft-kv-client status`",
+            ),
+            Check::NonLearner => fail_if(
+                replica().is_some_and(|own| own.membership.learners.contains_key(&own.replica)),
+                "not supported for learner",
+            ),
+        }
+    }
+}
+
+fn fail_if(has_failed: bool, reason: &str) -> Result<(), Status> {
+    if has_failed { Err(Status::unavailable(reason)) } else { Ok(()) }
+}
+
+impl Store {
+    /// The plugin's status, from a read that began after this call.
+    pub async fn probe(&self, consistency: Consistency) -> Result<Reply, Status> {
+        let asked = Instant::now();
+        let latest = &self.tenant.probes.0[usize::from(consistency == Consistency::Stale)];
+        let reading = async move {
+            let mut latest = latest.lock().await;
+            if let Some((_, result)) = latest.as_ref().filter(|(began, _)| *began > asked) {
+                return result.clone();
+            }
+            let (began, mut store) = (Instant::now(), self.unchecked());
+            store.options.is_exempt = true;
+            let result = Box::pin(store.query(&Request::Status(()), consistency)).await;
+            *latest = Some((began, result.clone()));
+            result
+        };
+        timeout(READ_WITHIN, reading).await.map_err(|_| error::timed_out())?
+    }
+}
