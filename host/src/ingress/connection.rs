@@ -6,6 +6,7 @@
 //! closed when others need the memory of its responses.
 
 mod bare_errors;
+mod frames;
 mod listener;
 mod places;
 mod replay;
@@ -18,7 +19,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures::TryFutureExt;
+use futures::{FutureExt, future};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
@@ -47,6 +48,7 @@ use crate::{
     network::{ByteStream, Coalesced, LINK_PREFACE, refuse_link},
 };
 use bare_errors::{Explained, Unanswered};
+use frames::{Framed, Streams};
 pub(crate) use listener::{EtcdPort, Listener, Port};
 use places::Places;
 pub(crate) use places::{Claim, Guest};
@@ -88,7 +90,7 @@ const SHARE: u64 = 2;
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
 /// A client's stream, with its first bytes and its unsent ones.
-type Buffered<T> = Coalesced<Replayed<T>>;
+type Buffered<T> = Framed<Coalesced<Replayed<T>>>;
 
 /// State shared by all connections.
 struct Server {
@@ -194,15 +196,20 @@ impl Server {
             return self.serve_link(stream, &arrival, claim).await;
         }
         let throttle = member.map(|member| member.throttle.watch(caller.ip())).unwrap_or_default();
-        let (address, watches) = (caller, Arc::default());
-        let visitor = Arc::new(Visitor { entrance, address, arrival, guest, throttle, watches });
+        let (address, watches, lasting) = (caller, Arc::default(), Arc::default());
+        let streams = streams_of(&entrance.limits, &lasting);
+        let visitor =
+            Arc::new(Visitor { entrance, address, arrival, guest, throttle, watches, lasting });
         let delays_stop = delays_stop(stopping.clone(), &visitor);
-        let untaken = Arc::new(Untaken::default());
-        let (stream, unanswered) = http_stream(first, stream, Arc::clone(&untaken));
+        let (untaken, excess) = (Arc::new(Untaken::default()), streams.excess.clone());
+        let (stream, unanswered) = http_stream(first, stream, streams, Arc::clone(&untaken));
         let (serving, counted) = (Arc::clone(&visitor), Arc::clone(&untaken));
         let service = service_fn(move |request| {
-            let counted = Arc::clone(&counted);
-            serving.serve(request, &mut handlers).map_ok(move |answer| counted.count(answer))
+            if let Err(refusal) = excess.admit() {
+                return future::err(refusal).left_future();
+            }
+            let (counted, answer) = (Arc::clone(&counted), serving.serve(request, &mut handlers));
+            answer.map(move |Ok(answer)| Ok(counted.count(answer))).right_future()
         });
         let (builder, service) = (&self.builder, TowerToHyperService::new(service));
         let served = async move {
@@ -282,11 +289,13 @@ async fn speech_of(stream: &mut (impl AsyncRead + Unpin)) -> Option<(Speech, Vec
 fn http_stream<T: AsyncWrite + Unpin>(
     first: Vec<u8>,
     stream: T,
+    streams: Streams,
     untaken: Arc<Untaken>,
 ) -> (TokioIo<Explained<Buffered<T>>>, Unanswered<Buffered<T>>) {
     let is_http1 = !first.starts_with(PREFACE);
-    let (stream, unanswered) =
-        Explained::new(Coalesced::new(Replayed::new(first, stream)), is_http1, untaken);
+    let stream = Coalesced::new(Replayed::new(first, stream));
+    let stream = Framed::new(stream, (!is_http1).then_some(streams));
+    let (stream, unanswered) = Explained::new(stream, is_http1, untaken);
     (TokioIo::new(stream), unanswered)
 }
 
@@ -305,8 +314,11 @@ fn prepare(stream: &TcpStream, silence: Duration) {
     }
 }
 
+fn streams_of(limits: &ServerLimits, lasting: &Arc<()>) -> Streams {
+    Streams::new((limits.requests / SHARE_OF_REQUESTS).max(LEAST_STREAMS), lasting)
+}
+
 fn connection_builder(limits: &ServerLimits) -> auto::Builder<TokioExecutor> {
-    let streams = (limits.requests / SHARE_OF_REQUESTS).max(LEAST_STREAMS);
     let mut builder = auto::Builder::new(TokioExecutor::new());
     // Without `half_close`: the end of a client's stream is the only sign that it has given a request up.
     builder.http1().timer(TokioTimer::new()).header_read_timeout(limits.idle_timeout);
@@ -315,7 +327,8 @@ fn connection_builder(limits: &ServerLimits) -> auto::Builder<TokioExecutor> {
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(u32::try_from(streams).unwrap_or(u32::MAX))
+        // `Streams` announces and enforces the limit.
+        .max_concurrent_streams(None)
         .max_pending_accept_reset_streams(MAX_GIVEN_UP_STREAMS)
         .max_local_error_reset_streams(MAX_LOCAL_RESETS)
         .max_header_list_size(MAX_HEADER_BYTES)
@@ -372,8 +385,9 @@ mod tests {
             client.write_all(&[0, 0, 3, 1, 5, 0, 0, 0, stream, 0x82, 0x86, 0x84]).await.unwrap();
         }
         let (sender, mut written) = mpsc::unbounded_channel();
+        let streams = streams_of(&ServerLimits::default(), &Arc::default());
         let (stream, _) =
-            http_stream(PREFACE.to_vec(), join(incoming, Writes(sender)), Arc::default());
+            http_stream(PREFACE.to_vec(), join(incoming, Writes(sender)), streams, Arc::default());
         let router =
             Router::<()>::new().fallback(move || async move { vec![FILLING; answer_bytes] });
         let builder = connection_builder(&ServerLimits::default());

@@ -122,6 +122,8 @@ pub(super) struct Visitor {
     pub(super) throttle: Watched,
     /// Each open watch holds a clone.
     pub(super) watches: Arc<()>,
+    /// Each open watch and each wait holds a clone, which raises the limit of streams.
+    pub(super) lasting: Arc<()>,
 }
 
 impl Visitor {
@@ -137,7 +139,7 @@ impl Visitor {
     where
         B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Unpin + Send + 'static,
     {
-        probe::rewrite(&mut request, self.arrival.etcd_port().is_some());
+        probe::rewrite(&mut request, self.arrival.etcd_port());
         let class = Class::of(&request);
         let source = EventSource::of(class, &request);
         let cors = self.entrance.auth.web().and_then(|web| web.cors(&request));
@@ -190,10 +192,17 @@ impl Visitor {
         let handle = |request| traced::serve(class, request, select);
         let receive = |request| self.entrance.room.serve(class, ticket, request, handle);
         let answer = auth::guard(class, pass, charge.serve(request, receive));
-        match line {
+        let answer = match line {
             Some(line) => line.around(answer),
-            None if class.kind == Kind::Watch => holding(Arc::clone(&self.watches), answer),
             None => answer,
+        };
+        match class.kind {
+            Kind::Watch => holding([&self.watches, &self.lasting].map(Arc::clone), answer),
+            Kind::Wait => {
+                let lasting = Arc::clone(&self.lasting);
+                answer.inspect(move |_| drop(lasting)).boxed()
+            }
+            _ => answer,
         }
     }
 

@@ -65,6 +65,8 @@ pub(crate) struct Room {
     pipelines: Arc<Semaphore>,
     /// The places of watches and waiting queries.
     lasting: Arc<Budget>,
+    /// The places of streams that renew leases, which watches must not keep out.
+    renewals: Arc<Budget>,
     checks: Turns,
     watches: Arc<Watches>,
     bytes: Semaphore,
@@ -99,6 +101,7 @@ impl Room {
             requests: Arc::new(semaphore(limits.requests)),
             pipelines: Arc::new(semaphore(pipelines)),
             lasting: Budget::new(limits.watches),
+            renewals: Budget::new(limits.watches.max(pipelines.saturating_mul(2))),
             checks: Turns::new(MAX_HEALTH_CALLS),
             watches,
             bytes: semaphore(limits.incoming_bytes),
@@ -123,8 +126,10 @@ impl Room {
                 let watch = self.watches.begin(Source::of(from));
                 return Ok(Ticket::Watch(watch.ok_or(self.watches.bound)?));
             }
-            // Watches must not keep a lease from being renewed.
-            Kind::Watch if class.renews_leases() => (&self.pipelines, Bound::MaxConnections),
+            Kind::Watch if class.renews_leases() => {
+                let place = self.renewals.take_for(tenant(), 1).ok_or(Bound::MaxConnections)?;
+                return Ok(Ticket::Place(Arc::new(place)));
+            }
             Kind::Watch | Kind::Wait => {
                 let place = self.lasting.take_for(tenant(), 1).ok_or(Bound::MaxWatches)?;
                 return Ok(Ticket::Place(Arc::new(place)));
