@@ -40,6 +40,7 @@ pub(crate) use limits::{
     throttle::{Account, REFUSAL_DELAY, Throttle},
     turns::{Paused, Turns},
 };
+pub(crate) use probe::{EtcdProbe, etcd_path};
 pub(crate) use refusal::{error, etcd::etcd_refusal, status};
 pub(crate) use same_site::Hosts;
 pub(crate) use screen::EtcdArrival;

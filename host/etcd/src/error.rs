@@ -60,14 +60,18 @@ pub fn too_large() -> Status {
 /// The method is not served.
 pub fn unimplemented() -> Status {
     Status::unimplemented(
-        "RaftKV does not serve this part of etcd's API. docs/etcd.md lists the replacements, \
-         such as `raft-kv-client --keyspace NAME backup create` for a snapshot",
+        "RaftKV does not serve this part of etcd's API: docs/etcd.md lists the replacements",
     )
 }
 
 /// The node stops. Clients resume a stream on another node.
 pub fn stopping() -> Status {
     Status::unavailable("etcdserver: server stopped")
+}
+
+/// The body of a call has ended before its request.
+pub fn no_message() -> Status {
+    Status::invalid_argument("the call has no message")
 }
 
 pub(crate) fn no_leader() -> Status {

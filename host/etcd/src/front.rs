@@ -8,23 +8,29 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::Stream;
+use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 use prost::Message;
+use raft_kv_common::bounds::Bound;
 use raft_kv_plugin_etcd::protocol::Operation;
 use raft_kv_service::service::{CallOptions, KeyspaceId, RequestRouter, Routing, WaitFront};
 use raft_lite::Budget;
 use tonic::Status;
 
 use crate::{
-    Method, api, counters, error, kv,
+    Answer, Credentials, Method, Sink, api, auth,
+    counters::{self, Tally},
+    error, health, kv, leader, recipes,
     session::Session,
-    store::Store,
+    snapshot,
+    store::{LongWork, Store},
     watch::{self, FeedSlot},
 };
 
 /// The longest request, as in etcd.
 pub const MAX_REQUEST_BYTES: usize = 3 << 19;
+/// Bytes of a waiting request that cost one `max-watches` permit.
+const PLACE_BYTES: usize = 4 << 10;
 
 /// The endpoint on which a call arrived.
 pub trait Door: Sync {
@@ -35,15 +41,13 @@ pub trait Door: Sync {
     fn is_token_of(&self, user: &str, token: &str) -> Option<bool>;
 }
 
-/// Takes the responses of a stream.
-pub trait Sink: Send {
-    /// Returns once the connection has taken the response. An error ends the stream.
-    ///
-    /// Many streams can share a response's values, so it must be encoded only once it has room.
-    fn send(
-        &mut self,
-        response: impl Message + 'static,
-    ) -> impl Future<Output = Result<(), Status>> + Send;
+/// The metadata of a call.
+pub struct Terms {
+    /// Its deadline is the client's, if that has one.
+    pub options: CallOptions,
+    pub credentials: Credentials,
+    /// etcd's metadata `hasleader`.
+    pub needs_leader: bool,
 }
 
 /// A node's etcd front.
@@ -65,6 +69,13 @@ pub(crate) struct Tenant {
     pub generation: AtomicU64,
     /// When Kubernetes' compaction marker was last exempted from the quota.
     pub marked: Mutex<Option<Instant>>,
+    pub long_work: LongWork,
+    pub turns: kv::Turns,
+    pub exports: snapshot::Turns,
+    pub auth: auth::Cache,
+    pub calls: counters::Calls,
+    pub probes: health::Probes,
+    pub leader: leader::Monitor,
 }
 
 impl EtcdFront {
@@ -85,72 +96,119 @@ impl EtcdFront {
         self: &Arc<Self>,
         method: Method,
         request: Bytes,
-        options: CallOptions,
+        terms: &Terms,
         door: &dyn Door,
-    ) -> Result<Bytes, Status> {
-        let deadline = Some(self.router.admission().deadline(options));
-        let answered = self.answer(method, request, CallOptions { deadline, ..options }, door);
-        counters::count(method, answered.await)
+    ) -> Result<Answer, Status> {
+        let tally = Tally::begin(self.tenant(terms.options.keyspace), method);
+        let answered = match method {
+            Method::Authenticate => Box::pin(self.authenticate(request, terms, door)).await,
+            _ if method.waits() => Box::pin(self.wait(method, request, terms, door)).await,
+            _ => self.answer(method, request, terms, door).await,
+        };
+        tally.end(if method.is_recipe() { answered.map_err(recipes::as_in_etcd) } else { answered })
+    }
+
+    async fn authenticate(
+        self: &Arc<Self>,
+        request: Bytes,
+        terms: &Terms,
+        door: &dyn Door,
+    ) -> Result<Answer, Status> {
+        let caller = (terms.options, &terms.credentials);
+        let response = auth::authenticate(self, decode(request)?, caller, door).await?;
+        Ok(Bytes::from(response.encode_to_vec()).into())
+    }
+
+    async fn wait(
+        self: &Arc<Self>,
+        method: Method,
+        mut request: Bytes,
+        terms: &Terms,
+        door: &dyn Door,
+    ) -> Result<Answer, Status> {
+        let tenant = raft_lite::Tenant(terms.options.keyspace.0);
+        let reason = "the keyspace or the node has too many watches and waiting calls";
+        let _places =
+            match request.len() / PLACE_BYTES {
+                0 => None,
+                places => Some(self.watches.take_for(tenant, places).ok_or_else(|| {
+                    Status::resource_exhausted(Bound::MaxWatches.refusal(reason))
+                })?),
+            };
+        // It would keep the connection's whole buffer.
+        request = Bytes::copy_from_slice(&request);
+        self.lasting(terms, Box::pin(self.answer(method, request, terms, door))).await
     }
 
     async fn answer(
         self: &Arc<Self>,
         method: Method,
         request: Bytes,
-        options: CallOptions,
+        terms: &Terms,
         door: &dyn Door,
-    ) -> Result<Bytes, Status> {
-        if method == Method::Authenticate {
-            return Ok(authenticate(decode(request)?, door)?.encode_to_vec().into());
+    ) -> Result<Answer, Status> {
+        let mut store = self.open(terms).await?;
+        loop {
+            store.log_in(method, &terms.credentials).await?;
+            let status = match dispatch(&store, method, request.clone(), door).await {
+                Ok(answer) => return Ok(answer),
+                Err(status) => status,
+            };
+            store.retry_after(status).await?;
         }
-        let store = Store::open(self, options)?;
-        Ok(match method {
-            Method::Range => store.single(Operation::Range(decode(request)?)).await?,
-            Method::Put => store.single(Operation::Put(decode(request)?)).await?,
-            Method::DeleteRange => store.single(Operation::Delete(decode(request)?)).await?,
-            Method::Txn => {
-                kv::check_items(&request)?;
-                store.encode(store.txn(decode(request)?).await?)
-            }
-            Method::Compact => store.encode(store.compact(decode(request)?).await?),
-            Method::LeaseGrant => store.encode(store.grant(decode(request)?).await?),
-            Method::LeaseRevoke => store.encode(store.revoke(decode(request)?).await?),
-            Method::LeaseTimeToLive => store.encode(store.time_to_live(decode(request)?).await?),
-            Method::LeaseLeases => store.encode(store.leases().await?),
-            Method::MemberList => store.encode(store.members(door)),
-            Method::Alarm => store.encode(store.alarms(decode(request)?).await?),
-            Method::Status => store.encode(store.status().await?),
-            // The storage compacts its files by itself.
-            Method::Defragment => store.encode(api::HeaderResponse { header: store.header(0) }),
-            Method::Watch | Method::LeaseKeepAlive | Method::Authenticate => {
-                return Err(error::unimplemented());
-            }
-        })
     }
 
-    /// Serves a method that is a stream, until it ends. `needs_leader` is etcd's metadata `hasleader`.
+    /// Serves a method that is a stream, until it ends.
     pub async fn stream(
         self: &Arc<Self>,
         method: Method,
         requests: impl Stream<Item = Result<Bytes, Status>> + Send,
-        (options, needs_leader): (CallOptions, bool),
+        terms: &Terms,
         sink: &mut impl Sink,
     ) -> Result<(), Status> {
-        let requests = pin!(requests);
-        let serving = async {
-            let store = Store::open(self, CallOptions { deadline: None, ..options })?;
+        let tally = Tally::begin(self.tenant(terms.options.keyspace), method);
+        let mut requests = pin!(requests);
+        // The handlers are boxed, so that a stream takes only the memory of its own.
+        let serving = pin!(async {
+            let mut store = self.open(terms).await?;
+            store.options.deadline = None;
+            Box::pin(store.log_in(method, &terms.credentials)).await?;
             match method {
-                Method::Watch => watch::serve(store, requests, sink).await,
-                _ => store.keep_alive(requests, sink).await,
+                Method::Watch => Box::pin(watch::serve(store, requests, sink)).await,
+                Method::LeaseKeepAlive => Box::pin(store.keep_alive(requests, sink)).await,
+                _ => {
+                    let request = requests.next().await.ok_or_else(error::no_message)??;
+                    match method {
+                        Method::Observe => Box::pin(store.observe(decode(request)?, sink)).await,
+                        _ => Box::pin(store.snapshot(sink)).await,
+                    }
+                }
             }
-        };
-        let ended = tokio::select! {
+        });
+        let ended = self.lasting(terms, serving).await;
+        tally.end(ended.map_err(|status| resumable(status, terms.needs_leader)))
+    }
+
+    async fn open(self: &Arc<Self>, terms: &Terms) -> Result<Store, Status> {
+        if terms.needs_leader {
+            self.require_leader(terms.options.keyspace).await?;
+        }
+        Store::open(self, terms.options)
+    }
+
+    /// Ends work that has no deadline when the node stops, or loses a leader that the client needs.
+    async fn lasting<T>(
+        &self,
+        terms: &Terms,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        tokio::select! {
             // First, or the failed read of a stopping node would pass for a lost leader.
             biased;
             () = self.router.admission().stopped() => Err(error::stopping()),
-            ended = serving => ended.map_err(|status| resumable(status, needs_leader)),
-        };
-        counters::count(method, ended)
+            ended = work => ended,
+            status = self.leader_lost(terms.options.keyspace), if terms.needs_leader => Err(status),
+        }
     }
 
     pub(crate) fn tenant(&self, keyspace: KeyspaceId) -> Arc<Tenant> {
@@ -161,6 +219,54 @@ impl EtcdFront {
         }
         Arc::clone(tenants.entry(keyspace).or_default())
     }
+}
+
+async fn dispatch(
+    store: &Store,
+    method: Method,
+    request: Bytes,
+    door: &dyn Door,
+) -> Result<Answer, Status> {
+    match method {
+        Method::Range => store.single(Operation::Range(decode(request)?)).await,
+        Method::Put => store.single(Operation::Put(decode(request)?)).await,
+        Method::DeleteRange => store.single(Operation::Delete(decode(request)?)).await,
+        Method::Txn => {
+            kv::check_items(&request)?;
+            store.answer_txn(decode(request)?).await
+        }
+        // Boxed, so that the frequent calls do not carry the state of the others.
+        _ => Box::pin(dispatch_other(store, method, request, door)).await.map(Answer::from),
+    }
+}
+
+async fn dispatch_other(
+    store: &Store,
+    method: Method,
+    request: Bytes,
+    door: &dyn Door,
+) -> Result<Bytes, Status> {
+    Ok(match method {
+        Method::Compact => store.encode(store.compact(decode(request)?).await?),
+        Method::LeaseGrant => store.encode(store.grant(decode(request)?).await?),
+        Method::LeaseRevoke => store.encode(store.revoke(decode(request)?).await?),
+        Method::LeaseTimeToLive => store.encode(store.time_to_live(decode(request)?).await?),
+        Method::LeaseLeases => store.encode(store.leases().await?),
+        Method::MemberList => store.encode(store.members(door)),
+        Method::Alarm => store.encode(store.alarms(decode(request)?).await?),
+        Method::Status => store.encode(store.status().await?),
+        // The storage compacts its files by itself.
+        Method::Defragment => store.encode(api::HeaderResponse { header: store.header(0) }),
+        Method::Hash => store.encode(store.hash().await?),
+        Method::HashKv => store.encode(store.hash_kv(decode(request)?).await?),
+        Method::Lock => store.encode(store.lock(decode(request)?).await?),
+        Method::Unlock => store.encode(store.unlock(decode(request)?).await?),
+        Method::Campaign => store.encode(store.campaign(decode(request)?).await?),
+        Method::Proclaim => store.encode(store.proclaim(decode(request)?).await?),
+        Method::Leader => store.encode(store.elected(decode(request)?).await?),
+        Method::Resign => store.encode(store.resign(decode(request)?).await?),
+        _ => store.auth(method, request).await?,
+    })
 }
 
 /// etcd's Go client resumes a stream only after `Unavailable`, and not after "no leader".
@@ -180,21 +286,4 @@ pub(crate) fn decode<M: Message + Default>(request: Bytes) -> Result<M, Status> 
         return Err(error::too_large());
     }
     M::decode(request).map_err(error::malformed)
-}
-
-/// A user's token is its password, and also the token of its later requests.
-fn authenticate(
-    request: api::AuthenticateRequest,
-    door: &dyn Door,
-) -> Result<api::AuthenticateResponse, Status> {
-    match door.is_token_of(&request.name, &request.password) {
-        Some(true) => {
-            let header = Some(api::ResponseHeader::default());
-            Ok(api::AuthenticateResponse { header, token: request.password })
-        }
-        Some(false) => Err(Status::invalid_argument(
-            "etcdserver: authentication failed, invalid user ID or password",
-        )),
-        None => Err(Status::failed_precondition("etcdserver: authentication is not enabled")),
-    }
 }

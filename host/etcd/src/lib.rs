@@ -9,15 +9,24 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod answer;
+mod auth;
 mod cluster;
 mod counters;
 pub mod error;
 mod front;
+mod hash;
+mod health;
 pub mod json;
 mod kv;
+mod leader;
 mod lease;
 mod method;
+mod metrics;
+mod recipes;
 mod session;
+mod sink;
+mod snapshot;
 mod store;
 mod watch;
 
@@ -26,6 +35,11 @@ mod api {
     include!(concat!(env!("OUT_DIR"), "/etcd.rs"));
 }
 
+pub use answer::Answer;
+pub use auth::Credentials;
 pub use cluster::VERSION;
-pub use front::{Door, EtcdFront, MAX_REQUEST_BYTES, Sink};
+pub use front::{Door, EtcdFront, MAX_REQUEST_BYTES, Terms};
+pub use health::Check;
+pub use kv::{LongAnswer, Pieces};
 pub use method::{Method, Path};
+pub use sink::{Part, Sink};

@@ -1,5 +1,9 @@
 //! etcd's API over gRPC and JSON: frames the messages of the [`EtcdFront`], and delivers those of its streams.
 
+mod answer;
+mod delivery;
+mod probes;
+
 use std::{
     convert::Infallible,
     sync::Arc,
@@ -16,27 +20,23 @@ use bytes::{BufMut, Bytes};
 use futures::{FutureExt, Stream, StreamExt, stream};
 use http::{HeaderMap, StatusCode, header, request};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use prost::Message;
-use raft_kv_etcd::{Door, MAX_REQUEST_BYTES, Method, Path, Sink, VERSION, error, json};
+use raft_kv_etcd::{Door, MAX_REQUEST_BYTES, Method, Path, Terms, VERSION, error, json};
 use raft_kv_proto::keyspace::KEYSPACE_METADATA;
 use serde_json::json;
-use tokio::{
-    task::spawn_blocking,
-    time::{sleep, timeout},
-};
+use tokio::{task::spawn_blocking, time::sleep};
 use tonic::{Status, metadata::MetadataMap};
 
 use super::{
     Parts,
     grpc::{framing, framing::Messages, options},
-    watch::{Outlet, PIECE_BYTES},
+    watch::Outlet,
 };
 use crate::{
-    bounds::Bound,
-    ingress::{self, Account, EtcdArrival, KeyspaceInPath, PREFIX_BYTES, Pass, etcd_refusal},
+    ingress::{self, Account, EtcdArrival, KeyspaceInPath, PREFIX_BYTES, etcd_refusal},
     network::{Address, host_and_port},
     service::{CallOptions, ServiceError},
 };
+use delivery::Delivery;
 
 /// A longer message is converted to JSON on a blocking thread.
 const INLINE_BYTES: usize = 256 << 10;
@@ -69,7 +69,9 @@ impl EtcdApi {
                 let cluster = VERSION.rsplit_once('.').map(|(minor, _)| format!("{minor}.0"));
                 Ok(Json(json!({ "etcdserver": VERSION, "etcdcluster": cluster })).into_response())
             }
-            (Path::Health, _) => Ok(self.health()),
+            (Path::Health | Path::Checks | Path::Metrics, _) => {
+                Box::pin(probes::serve(&self.parts, path, request.into_parts().0)).await
+            }
             (_, None) => Err(error::unimplemented()),
             (_, Some(_)) if request.method() != http::Method::POST => {
                 let refusal =
@@ -85,44 +87,34 @@ impl EtcdApi {
         answered.unwrap_or_else(|status| etcd_refusal(status, is_json))
     }
 
-    fn health(&self) -> Response {
-        let is_ready = self.parts.admin.readiness().is_ok();
-        let status = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-        (status, Json(json!({ "health": is_ready.to_string() }))).into_response()
-    }
-
     async fn call(&self, wire: Wire, request: Request) -> Result<Response, Status> {
         let (mut head, body) = request.into_parts();
         let is_named = head.headers.contains_key(KEYSPACE_METADATA)
             || head.extensions.get::<KeyspaceInPath>().is_some();
-        let options = call_of(&mut head);
+        let terms = terms_of(&mut head);
         let limit =
             if wire.method == Method::Authenticate { LOGIN_BYTES } else { MAX_REQUEST_BYTES };
         let first = wire.requests(body, limit).await?.next().await;
-        let request =
-            first.ok_or_else(|| Status::invalid_argument("the call has no message"))??;
+        let request = first.ok_or_else(error::no_message)??;
         let arrival = head.extensions.get().copied().unwrap_or_default();
-        let door = Way { parts: &self.parts, arrival, options, has_path: is_named && wire.is_json };
-        let response = self.parts.etcd.call(wire.method, request, options, &door).await?;
-        let response = self.parts.admission.answers().hold(wire.frame(response).await?);
-        Ok(match wire.is_json {
-            true => (JSON_TYPE, response).into_response(),
-            false => framing::unary_response(response),
-        })
+        let (options, has_path) = (terms.options, is_named && wire.is_json);
+        let door = Way { parts: &self.parts, arrival, options, has_path };
+        drop(head);
+        let answer = self.parts.etcd.call(wire.method, request, &terms, &door).await?;
+        self.respond(wire, answer).await
     }
 
     /// A stream is a task, because hyper does not poll the body of a client that does not read.
     async fn stream(&self, wire: Wire, request: Request) -> Result<Response, Status> {
         let (mut head, body) = request.into_parts();
-        let needs_leader = has_leader_metadata(&head.headers);
-        let terms = (call_of(&mut head), needs_leader);
+        let terms = terms_of(&mut head);
         let requests = wire.requests(body, STREAM_MESSAGE_BYTES).await?;
         let requests = charged(requests, head.extensions.remove());
         let ((outlet, pieces), pass) = (Outlet::new(), head.extensions.remove());
-        let mut delivery = Delivery { api: self.clone(), wire, outlet, pass };
+        let mut delivery = Delivery::new(self.clone(), wire, terms.options.keyspace, outlet, pass);
         let serving = async move {
             let front = Arc::clone(&delivery.api.parts.etcd);
-            front.stream(wire.method, requests, terms, &mut delivery).await
+            front.stream(wire.method, requests, &terms, &mut delivery).await
         };
         let (serving, end) = serving.remote_handle();
         tokio::spawn(serving);
@@ -139,9 +131,11 @@ impl EtcdApi {
     }
 }
 
-fn call_of(head: &mut request::Parts) -> CallOptions {
-    let metadata = MetadataMap::from_headers(std::mem::take(&mut head.headers));
-    CallOptions { deadline: options(&metadata).deadline, ..ingress::call_of(&head.extensions) }
+fn terms_of(head: &mut request::Parts) -> Terms {
+    let needs_leader = has_leader_metadata(&head.headers);
+    let deadline = options(&MetadataMap::from_headers(std::mem::take(&mut head.headers))).deadline;
+    let options = CallOptions { deadline, ..ingress::call_of(&head.extensions) };
+    Terms { options, credentials: head.extensions.remove().unwrap_or_default(), needs_leader }
 }
 
 fn has_leader_metadata(headers: &HeaderMap) -> bool {
@@ -202,41 +196,6 @@ impl Wire {
         };
         let failed = |error: tokio::task::JoinError| Status::internal(error.to_string());
         if is_long { spawn_blocking(frame).await.map_err(failed) } else { Ok(frame()) }
-    }
-}
-
-/// Hands a stream's responses to its connection, within the bounds of other watches.
-struct Delivery {
-    api: EtcdApi,
-    wire: Wire,
-    outlet: Outlet,
-    pass: Option<Pass>,
-}
-
-impl Sink for Delivery {
-    async fn send(&mut self, response: impl Message + 'static) -> Result<(), Status> {
-        let EtcdApi { parts, silence } = &self.api;
-        let bytes = response.encoded_len() * if self.wire.is_json { JSON_GROWTH } else { 1 };
-        let room = match bytes > PIECE_BYTES {
-            true => match parts.outbox.try_reserve(bytes, None) {
-                None => Some(parts.outbox.reserve(bytes).await),
-                room => room,
-            },
-            false => None,
-        };
-        self.pass.as_mut().map_or(Ok(()), Pass::renew).map_err(error::status_of)?;
-        let encoded = response.encode_to_vec().into();
-        drop(response);
-        let message = self.wire.frame(encoded).await?;
-        if room.is_some() {
-            return self
-                .outlet
-                .send_at_pace(&message, &parts.outbox)
-                .await
-                .map_err(error::status_of);
-        }
-        let unread = |_| Status::unavailable(Bound::Silence.refusal("the stream was not read"));
-        timeout(*silence, self.outlet.send(message)).await.map_err(unread)
     }
 }
 

@@ -8,6 +8,8 @@ use percent_encoding::percent_decode_str;
 use raft_kv_etcd::{Method as EtcdMethod, Path as EtcdPath};
 use raft_kv_users::Role;
 
+use super::probe::etcd_path;
+
 const GRPC_TYPE: &[u8] = b"application/grpc";
 
 /// The properties of a request that the layers decide by.
@@ -126,7 +128,7 @@ impl Class {
                 segments(path).map(|(first, rest)| unlisted.http(method, first, rest, query));
             return class.filter(|class| class.scope == Scope::Keyspace).unwrap_or(unlisted);
         }
-        if let Some(path) = EtcdPath::of(request.uri().path()) {
+        if let Some(path) = etcd_path(request) {
             return unlisted.etcd(path);
         }
         let Some((first, rest)) = segments(request.uri().path()) else { return unlisted };
@@ -155,7 +157,7 @@ impl Class {
 
     fn etcd(self, path: EtcdPath) -> Self {
         let (framing, trace) = match path {
-            EtcdPath::Grpc(Some(method)) if !method.is_stream() => {
+            EtcdPath::Grpc(Some(method)) if !method.takes_stream() => {
                 (Framing::OneMessage, Trace::GrpcMethod)
             }
             EtcdPath::Grpc(_) => (Framing::Messages, Trace::GrpcMethod),
@@ -164,11 +166,19 @@ impl Class {
         let class = Class { framing, etcd: Some(path), ..self };
         let open = |kind| Class { kind, need: Need::Nothing, scope: Scope::Any, ..class };
         match (path, path.method()) {
-            (EtcdPath::Version | EtcdPath::Health, _) => open(Kind::Probe),
+            (EtcdPath::Version | EtcdPath::Health | EtcdPath::Checks, _) => open(Kind::Probe),
+            (EtcdPath::Metrics, _) => {
+                Class { kind: Kind::Metrics, need: Need::User, ..class }.in_keyspace()
+            }
             // Its credentials are in the body, so it gets the tight limits of health checks.
-            (_, Some(EtcdMethod::Authenticate)) => open(Kind::HealthCheck),
+            (_, Some(EtcdMethod::Authenticate)) => open(Kind::HealthCheck).in_keyspace(),
+            (_, Some(EtcdMethod::Snapshot)) => class.lasting(Kind::Watch).audited(Audit::Stream),
             (_, Some(method)) if method.is_stream() => class.lasting(Kind::Watch),
-            (_, Some(_)) => Class { trace: Some(trace), ..class }.role_in_keyspace(Role::Read),
+            (_, Some(method)) if method.waits() => class.lasting(Kind::Wait),
+            (_, Some(method)) => {
+                let audit = method.changes_users().then_some(Audit::Change);
+                Class { trace: Some(trace), audit, ..class }.role_in_keyspace(Role::Read)
+            }
             (_, None) => Class { need: Need::User, scope: Scope::Any, ..class },
         }
     }

@@ -2,16 +2,39 @@
 //!
 //! HAProxy sends `OPTIONS /`, Apache `OPTIONS *`, and most cloud balancers `GET /`.
 
-use http::{Method, Request, Uri, uri::PathAndQuery};
+use std::sync::Arc;
 
-pub(super) fn rewrite<B>(request: &mut Request<B>, is_etcd_port: bool) {
+use http::{Method, Request, Uri, uri::PathAndQuery};
+use raft_kv_etcd::Path;
+
+use super::EtcdPort;
+
+/// Marks a probe of a bound port, which describes the port's keyspace.
+#[derive(Clone)]
+pub(crate) struct EtcdProbe {
+    path: Path,
+    pub(crate) keyspace: Arc<str>,
+}
+
+/// None unless the request belongs to etcd's API.
+pub(crate) fn etcd_path<B>(request: &Request<B>) -> Option<Path> {
+    Path::of(request.uri().path()).or_else(|| Some(request.extensions().get::<EtcdProbe>()?.path))
+}
+
+pub(super) fn rewrite<B>(request: &mut Request<B>, port: Option<&EtcdPort>) {
+    // Before `/` is rewritten, which stays the node's readiness.
+    if let Some(port) = port
+        && let Some(path) = Path::of_probe(request.uri().path())
+    {
+        request.extensions_mut().insert(EtcdProbe { path, keyspace: Arc::clone(&port.keyspace) });
+    }
     if !matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS) {
         return;
     }
     match request.uri().path() {
         "/healthz" | "/readyz" | "/health" => {}
         "/" | "*" => {
-            let readiness = if is_etcd_port { "/health" } else { "/readyz" };
+            let readiness = if port.is_some() { "/health" } else { "/readyz" };
             let mut parts = request.uri().clone().into_parts();
             parts.path_and_query = Some(PathAndQuery::from_static(readiness));
             let Ok(uri) = Uri::from_parts(parts) else { return };

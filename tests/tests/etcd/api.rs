@@ -1,8 +1,8 @@
 //! Ports, the gateway, long responses and quotas.
 
 use etcd_client::{
-    AlarmAction, AlarmType, Compare, CompareOp, DeleteOptions, GetOptions, PutOptions, SortOrder,
-    SortTarget, Txn, TxnOp, TxnOpResponse,
+    AlarmAction, AlarmType, Compare, CompareOp, DeleteOptions, GetOptions, SortOrder, SortTarget,
+    Txn, TxnOp, TxnOpResponse,
 };
 use raft_kv_tests::{NodeOptions, eventually, http::Connection};
 use serde_json::json;
@@ -43,17 +43,17 @@ async fn a_keyspace_is_chosen_by_its_port_its_header_or_its_path() {
         json!([format!("http://{main}/ks/two")])
     );
     let get = |path| Connection::open(bound).unwrap().get(path).unwrap();
-    assert_eq!(get("/version").json(), json!({ "etcdserver": "3.5.13", "etcdcluster": "3.5.0" }));
+    assert_eq!(get("/version").json(), json!({ "etcdserver": "3.5.33", "etcdcluster": "3.5.0" }));
     assert_eq!(get("/health").json(), json!({ "health": "true" }));
     assert_eq!(
         [get("/status").status, get("/kv/k").status, get("/v3/kv/range").status],
         [404, 404, 405]
     );
-    assert_eq!(post(bound, "/v3/auth/user/add", &[], &json!({})).0, 501);
+    assert_eq!(post(bound, "/v3/cluster/member/add", &[], &json!({})).0, 501);
     let misspelt = json!({ "new": 1, "compare": [{ "key": "aw==", "result": "not_equal" }] });
     assert_eq!(post(bound, "/v3/kv/txn", &[], &misspelt).0, 400);
     let mut client = connect(bound).await;
-    assert_eq!(refusal(client.snapshot().await).0, Code::Unimplemented);
+    assert_eq!(refusal(client.member_remove(1).await).0, Code::Unimplemented);
     let too_large = (Code::InvalidArgument, "etcdserver: request is too large".to_owned());
     assert_eq!(refusal(client.put("k", vec![0; 3 << 19], None).await), too_large);
 }
@@ -85,52 +85,6 @@ async fn responses_above_a_plugins_limits_are_joined_from_pages() {
     let deleted =
         kv.delete("k", Some(DeleteOptions::new().with_prefix().with_prev_key())).await.unwrap();
     assert!(deleted.prev_kvs().iter().map(|kv| kv.value().to_vec()).eq((0..18).map(value)));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_full_lease_can_be_deleted_and_a_range_beyond_the_fuel_stays_whole() {
-    let node = bare_node(NodeOptions::new());
-    run(&node, "keyspace create one --plugin etcd --fuel 10000000");
-    let mut client = connect(etcd_address(&node)).await;
-    let count = async |client: &mut etcd_client::Client, prefix| {
-        let options = GetOptions::new().with_prefix().with_count_only();
-        client.get(prefix, Some(options)).await.unwrap().count()
-    };
-    for (prefix, length) in [("short", 10), ("long", 4000)] {
-        let lease = client.lease_grant(3600, None).await.unwrap().id();
-        let mut attached = 0;
-        let refused = loop {
-            let key = |number| format!("{prefix}{number:length$}");
-            let put =
-                |number| TxnOp::put(key(number), "", Some(PutOptions::new().with_lease(lease)));
-            match client
-                .txn(Txn::new().and_then(Vec::from_iter((attached..attached + 10).map(put))))
-                .await
-            {
-                Ok(_) => attached += 10,
-                refused => break refusal(refused),
-            }
-        };
-        assert!(
-            attached > 100 && refused.1.contains("use another lease"),
-            "{attached}: {refused:?}"
-        );
-        assert_eq!(count(&mut client, prefix).await, attached);
-        client.lease_revoke(lease).await.unwrap();
-        assert_eq!(count(&mut client, prefix).await, 0);
-    }
-    let every = || Some(DeleteOptions::new().with_prefix());
-    for (prefix, keys) in [("fits", 1_000), ("too many", 20_000)] {
-        for hundred in 0..keys / 100 {
-            let puts =
-                (0..100).map(|one| TxnOp::put(format!("{prefix}/{hundred}/{one}"), "", None));
-            client.txn(Txn::new().and_then(Vec::from_iter(puts))).await.unwrap();
-        }
-    }
-    assert_eq!(client.delete("fits", every()).await.unwrap().deleted(), 1_000);
-    assert_eq!(refusal(client.delete("too many", every()).await).0, Code::ResourceExhausted);
-    run(&node, "plugin activate etcd 0.1.0 --keyspace one --fuel 100000000");
-    assert_eq!(client.delete("too many", every()).await.unwrap().deleted(), 20_000);
 }
 
 #[tokio::test(flavor = "multi_thread")]

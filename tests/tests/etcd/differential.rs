@@ -1,5 +1,12 @@
 //! The same random requests go to a real etcd and to RaftKV. Responses, errors and events have to be equal.
 
+mod auth;
+mod lists;
+mod probes;
+mod recipes;
+mod snapshots;
+mod watches;
+
 use std::net::SocketAddr;
 
 use etcd_client::{WatchFilterType, WatchOptions, WatchStream};

@@ -25,7 +25,6 @@ use futures::{
 };
 use http::{Method, Request};
 use prost::Message;
-use raft_kv_etcd::Path as EtcdPath;
 use raft_kv_proto::{decode_message, v1::kv_server::Kv};
 use tonic::Status;
 use tower::Service;
@@ -33,7 +32,7 @@ use tower::Service;
 use super::{framing, kv::KvApi};
 use crate::{
     api::etcd::EtcdApi,
-    ingress::{Handlers, PREFIX_BYTES, message_length},
+    ingress::{Handlers, PREFIX_BYTES, etcd_path, message_length},
     service::{Answers, KvFront},
 };
 
@@ -79,7 +78,7 @@ impl Service<Request<Body>> for Shortcut {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        if let Some((etcd, path)) = self.etcd.as_ref().zip(EtcdPath::of(request.uri().path())) {
+        if let Some((etcd, path)) = self.etcd.as_ref().zip(etcd_path(&request)) {
             return Either::Right(etcd.clone().serve(path, request).map(Ok).boxed());
         }
         let router = &mut self.router;
