@@ -25,7 +25,7 @@ use crate::{
 };
 
 pub use long::{LongAnswer, Pieces};
-pub(crate) use pages::Turns;
+pub(crate) use pages::{Pages, Turns};
 
 /// The most compares and operations of a transaction, nested ones included.
 const MAX_ITEMS: usize = 4096;

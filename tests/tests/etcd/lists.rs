@@ -102,7 +102,7 @@ struct Listed {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lists_beyond_the_memory_for_answers_are_served_at_once() {
+async fn lists_are_bounded_by_grpc_and_not_by_the_memory_for_answers() {
     let node = node_with(&format!("{LITTLE_MEMORY}long-reads = 2\n"));
     let mut kv = fill(etcd_address(&node), 50, 100_000).await;
     for listed in join_all((0..6).map(async |_| kv.clone().get("k", all()).await)).await {
@@ -119,6 +119,12 @@ async fn lists_beyond_the_memory_for_answers_are_served_at_once() {
     assert_filled(before.kvs(), 50, 100_000);
     assert_filled(deleted.prev_kvs(), 50, 100_000);
     assert_eq!((before.count(), deleted.deleted(), after.count()), (50, 50, 0));
+
+    fill(etcd_address(&node), 17, 1_000_000).await;
+    let (code, message) =
+        refusal(kv.txn(Txn::new().and_then(vec![TxnOp::get("k", all()); 128])).await);
+    assert_eq!(code, Code::ResourceExhausted);
+    assert!(message.contains("2147483647 bytes"), "{message}");
 }
 
 /// The plugin 0.1.0 has its responses built in memory. Little fuel gives the other one many pages.
@@ -131,7 +137,7 @@ fn a_long_response_equals_one_that_is_built_whole() {
         let [long, whole] = ["one", "old"].map(|keyspace| {
             let (status, mut response) =
                 post(node.address(), &format!("/ks/{keyspace}/v3/kv/{call}"), &[], &request);
-            assert_eq!(status, 200, "{keyspace}: {response}");
+            assert_eq!(status, 200, "{keyspace}: {request}: {response}");
             response["header"] = response["header"]["revision"].take();
             response
         });
@@ -227,16 +233,6 @@ async fn a_slow_list_keeps_its_state_through_a_compaction() {
     wait_for("the removal of older history", PATIENCE, || is_swept().then_some(()));
     let listed = Listed::decode(read_rest(&mut slow).await.unwrap().slice(5..)).unwrap();
     assert!(listed.kvs.iter().map(|kv| kv.value.to_vec()).eq((0..30).map(|n| vec![n; 100_000])));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_response_beyond_grpcs_limit_is_refused_before_it_begins() {
-    let node = node();
-    let mut kv = fill(etcd_address(&node), 17, 1_000_000).await;
-    let (code, message) =
-        refusal(kv.txn(Txn::new().and_then(vec![TxnOp::get("k", all()); 128])).await);
-    assert_eq!(code, Code::ResourceExhausted);
-    assert!(message.contains("2147483647 bytes"), "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -59,7 +59,7 @@ pub(super) struct Place {
 }
 
 /// The reader of a response whose turn has come.
-pub(super) struct Pages {
+pub(crate) struct Pages {
     store: Store,
     _turn: Turn,
 }
@@ -86,7 +86,7 @@ impl Pages {
     }
 
     /// The encoded pairs of the first places, at least one. They count towards `answer-bytes`.
-    pub async fn fetch(&self, at: Position, places: &[Place]) -> Result<Vec<Bytes>, Status> {
+    pub(super) async fn fetch(&self, at: Position, places: &[Place]) -> Result<Vec<Bytes>, Status> {
         let (mut positions, mut bytes) = (Vec::new(), 0);
         for place in places {
             bytes += place.stored_bytes as usize + PAIR_BYTES;

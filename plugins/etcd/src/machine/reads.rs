@@ -14,6 +14,8 @@ const PAIR_BYTES: u64 = 32;
 /// The work of visiting a key, beside its length, and that of looking for an earlier version.
 const VISIT_WORK: u64 = 1_000;
 const SEEK_WORK: u64 = 5_000;
+/// The work of loading and encoding a pair, beside its length.
+const PAIR_WORK: u64 = 2_000;
 
 /// The bounds of the pages in one reply.
 pub(super) struct Budget {
@@ -50,6 +52,7 @@ impl Budget {
     fn take(&mut self, bytes: u64) -> bool {
         let fits = std::mem::take(&mut self.is_first) || bytes <= self.bytes;
         self.bytes = self.bytes.saturating_sub(bytes);
+        self.work = self.work.saturating_sub(PAIR_WORK);
         fits
     }
 }
@@ -170,7 +173,6 @@ pub(super) fn fetch(
         if budget.work == 0 || !budget.take(row.len() as u64) {
             break;
         }
-        budget.work = budget.work.saturating_sub(VISIT_WORK);
         pairs.push(Bytes::copy_from_slice(&row));
     }
     Ok(Fetched { pairs })
