@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use raft_kv_plugin_etcd::protocol::{Lease, LeaseIds, LeaseQuery, Request};
+use raft_kv_plugin_etcd::protocol::{
+    Lease, LeaseIds, LeaseQuery, NO_END, Position, RangeRequest, Reply, Request,
+    jobs::{LeaseKeys, LeaseList},
+};
 use raft_kv_service::service::Consistency;
 use raft_kv_users::Role;
 use tonic::Status;
@@ -12,7 +15,7 @@ use crate::{
     access::require,
     api, error,
     front::decode,
-    store::{Effect, Store},
+    store::{Effect, Store, is_outdated},
 };
 
 /// The most renewals of a stream that share one command.
@@ -46,7 +49,9 @@ impl Store {
         while let Some(ids) = batches.next().await {
             let ids = ids.into_iter().collect::<Result<_, Status>>()?;
             self.check_writer()?;
-            let reply = self.apply(&Request::Renew(LeaseIds { ids }), Effect::KeepsAlive).await?;
+            let request = Request::Renew(LeaseIds { ids });
+            // Boxed, so that an idle stream is small.
+            let reply = Box::pin(self.apply(&request, Effect::KeepsAlive)).await?;
             let header = self.header(reply.revision);
             for Lease { id, ttl, .. } in reply.leases {
                 sink.send(api::LeaseResponse { header, id, ttl }).await?;
@@ -60,8 +65,10 @@ impl Store {
         &self,
         api::LeaseRequest { id, keys }: api::LeaseRequest,
     ) -> Result<api::LeaseTimeToLiveResponse, Status> {
-        let request = Request::Lease(LeaseQuery { id, with_keys: keys });
-        let mut reply = self.query(&request, Consistency::Linearizable).await?;
+        let mut reply = match keys {
+            true => self.lease_with_keys(id, false).await?,
+            false => self.lease(id, false).await?,
+        };
         let Lease { ttl, remaining, keys, .. } =
             reply.leases.pop().unwrap_or(Lease { remaining: -1, ..Lease::default() });
         require(keys.iter().all(|key| self.allows(Role::Read, key, &[])))?;
@@ -69,11 +76,90 @@ impl Store {
         Ok(api::LeaseTimeToLiveResponse { header, id, ttl: remaining, granted_ttl: ttl, keys })
     }
 
-    /// An id is enough to renew a lease, so the list requires a role on all keys.
     pub async fn leases(&self) -> Result<api::LeaseLeasesResponse, Status> {
-        self.check_all_keys(Role::Read)?;
-        let reply = self.query(&Request::Leases(()), Consistency::Linearizable).await?;
+        self.check_lease_list().await?;
+        let reply = self.lease_list().await?;
         let leases = reply.leases.iter().map(|lease| api::LeaseStatus { id: lease.id }).collect();
         Ok(api::LeaseLeasesResponse { header: self.header(reply.revision), leases })
+    }
+
+    pub async fn all_leases(&self) -> Result<Vec<Lease>, Status> {
+        Ok(self.lease_list().await?.leases)
+    }
+
+    pub async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Status> {
+        Ok(self.lease_with_keys(id, false).await?.leases.pop().unwrap_or_default().keys)
+    }
+
+    /// The first and the last key of a lease.
+    pub async fn lease_ends(&self, id: i64) -> Result<Option<(Bytes, Bytes)>, Status> {
+        let keys = self.lease_with_keys(id, true).await?.leases.pop().unwrap_or_default().keys;
+        Ok(keys.first().cloned().zip(keys.last().cloned()))
+    }
+
+    /// Has every lease that exists from its first page to its last.
+    async fn lease_list(&self) -> Result<Reply, Status> {
+        let (mut call, mut leases) = (LeaseList::default(), Vec::new());
+        loop {
+            let page = match self.query_call(&call, Consistency::Linearizable).await {
+                Err(status) if is_outdated(&status) => {
+                    return self.query(&Request::Leases(()), Consistency::Linearizable).await;
+                }
+                page => page?,
+            };
+            leases.extend(page.answer.leases);
+            call.from = page.answer.next;
+            if call.from.is_empty() {
+                return Ok(Reply { revision: page.revision, leases, ..Reply::default() });
+            }
+        }
+    }
+
+    async fn lease(&self, id: i64, with_keys: bool) -> Result<Reply, Status> {
+        self.query(&Request::Lease(LeaseQuery { id, with_keys }), Consistency::Linearizable).await
+    }
+
+    /// A lease with the keys that it has at the reply's revision.
+    async fn lease_with_keys(&self, id: i64, only_ends: bool) -> Result<Reply, Status> {
+        let mut call = LeaseKeys::default();
+        (call.id, call.only_ends) = (id, only_ends);
+        let first = match self.query_call(&call, Consistency::Linearizable).await {
+            Err(status) if is_outdated(&status) => return self.lease(id, true).await,
+            first => first?,
+        };
+        let (revision, mut leases) = (first.revision, first.answer.leases);
+        call.from = first.answer.next;
+        while let Some(lease) = leases.first_mut().filter(|_| !call.from.is_empty()) {
+            let _hold = self.hold(revision);
+            let page = self.query_call(&call, Consistency::Linearizable).await?;
+            if page.revision != revision {
+                lease.keys.extend(self.keys_in_history(id, call.from, revision).await?);
+                break;
+            }
+            lease.keys.extend(page.answer.leases.into_iter().flat_map(|lease| lease.keys));
+            call.from = page.answer.next;
+        }
+        Ok(Reply { revision, leases, ..Reply::default() })
+    }
+
+    /// A lease's own list has no history, so this reads all keys from `key` on.
+    async fn keys_in_history(
+        &self,
+        id: i64,
+        key: Bytes,
+        revision: i64,
+    ) -> Result<Vec<Bytes>, Status> {
+        let range =
+            RangeRequest { key, range_end: NO_END.into(), keys_only: true, ..Default::default() };
+        let (mut read, mut keys) = (range.read(Position::after(revision)), Vec::new());
+        while !read.key.is_empty() {
+            let request = Request::Read(read.clone());
+            let reply = self.query_on(&request, Consistency::Linearizable).await?;
+            let page = reply.page.ok_or_else(error::foreign_reply)?;
+            let attached = page.kvs.iter().filter(|kv| kv.lease == id);
+            keys.extend(attached.map(|kv| Bytes::copy_from_slice(&kv.key)));
+            read.key = page.next;
+        }
+        Ok(keys)
     }
 }

@@ -3,6 +3,9 @@
 //! The router sees no caller: it would demand a role on all keys for a plugin's bytes. So each handler checks
 //! the roles itself ([`access`](crate::access)) before it sends anything.
 
+mod hold;
+mod jobs;
+
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
@@ -10,7 +13,11 @@ use std::{
 
 use bytes::Bytes;
 use prost::Message;
-use raft_kv_plugin_etcd::protocol::{LeaseIds, ROUTING_KEY, Reply, Request};
+use raft_kv_plugin_etcd::protocol::{
+    Answered, Call, LeaseIds, ROUTING_KEY, Refusal, Reply, Request, UNCHECKED, call_bytes,
+    jobs::{Continue, TOO_LONG},
+    request_bytes,
+};
 use raft_kv_proto::encode_message;
 use raft_kv_service::service::{
     Admission, CallOptions, Caller, Consistency, KeyspaceRoute, ServiceError, ShardRoute,
@@ -21,15 +28,22 @@ use tonic::Status;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
-    EtcdFront, api,
+    EtcdFront,
+    access::Access,
+    api,
     error::{self, status_of},
     front::Tenant,
 };
+pub(crate) use hold::Held;
+pub(crate) use jobs::LongWork;
 
 /// A write stays open for this long beyond its deadline, and its result is kept until then.
 const OPEN_BEYOND: Duration = Duration::from_secs(30);
 const LONGEST_OPEN: Duration = Duration::from_secs(1800);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The start of the hash of the plugin's version 0.1.0.
+const FIRST_MODULE: [u8; 8] = 0xcea8_9947_9860_f455_u64.to_be_bytes();
+const OUTDATED: &str = "this needs version 0.1.1 of the keyspace's plugin";
 
 #[derive(Clone)]
 pub(crate) struct Store {
@@ -39,6 +53,8 @@ pub(crate) struct Store {
     /// The keyspace's shard when the call began.
     pub route: Arc<ShardRoute>,
     pub caller: Option<Caller>,
+    pub access: Access,
+    /// Its deadline is the client's.
     pub options: CallOptions,
 }
 
@@ -64,6 +80,7 @@ impl Store {
             space,
             route,
             caller,
+            access: Access::default(),
             options,
         })
     }
@@ -91,10 +108,48 @@ impl Store {
         self.admission().answers().hold(bytes.into())
     }
 
-    /// Runs a command at most once, retrying while its outcome is unknown.
+    /// The same keyspace for the front's own work, which etcd's users and roles do not limit.
+    pub fn unchecked(&self) -> Self {
+        Store { access: Access::unchecked(), ..self.clone() }
+    }
+
+    /// False if the plugin is known to lack calls. A fork of such a plugin shows only by [`is_outdated`].
+    pub fn has_calls(&self) -> bool {
+        let table = self.front.routing.table();
+        let found = table.route(self.options.keyspace, ROUTING_KEY);
+        !found.is_ok_and(|(_, route)| route.module.starts_with(&FIRST_MODULE))
+    }
+
+    /// Runs a command at most once, however long it is.
     pub async fn apply(&self, request: &Request, effect: Effect) -> Result<Reply, Status> {
+        let bytes = self
+            .in_turn(request.encoded_len(), |access| {
+                self.send(request_bytes(request, access), effect)
+            })
+            .await?;
+        match decode(bytes.clone())? {
+            Reply { revision: 0, .. } => {
+                Box::pin(self.follow(decode::<Answered<Continue>>(bytes)?.answer)).await
+            }
+            reply => Ok(reply),
+        }
+    }
+
+    pub async fn apply_call<C: Call>(
+        &self,
+        call: &C,
+        effect: Effect,
+    ) -> Result<Answered<C::Answer>, Status> {
+        self.answer_of(
+            self.in_turn(call.encoded_len(), |access| self.send(call_bytes(call, access), effect))
+                .await,
+        )
+    }
+
+    /// Sends a command, and again while its outcome is unknown.
+    async fn send(&self, command: Bytes, effect: Effect) -> Result<Bytes, Status> {
         let (_, route) = locate(&self.front, self.options).map_err(status_of)?;
-        let (command, deadline) = (request.to_bytes(), self.deadline());
+        let deadline = self.deadline();
         let (makes_room, is_exempt) = (effect != Effect::MayGrow, effect == Effect::KeepsAlive);
         let call = CallOptions { makes_room, is_exempt, deadline: Some(deadline), ..self.options };
         let open =
@@ -104,7 +159,7 @@ impl Store {
         loop {
             let options = WriteOptions { call, once: Some(write.once(not_after_ms)) };
             match self.front.router.apply(ROUTING_KEY, command.clone(), options).await {
-                Ok(reply) => return decode(reply).map_err(status_of),
+                Ok(reply) => return Ok(reply),
                 Err(ServiceError::OutcomeUnknown { .. }) => is_unknown = true,
                 Err(error @ (ServiceError::Plugin { .. } | ServiceError::AnswerNotKept)) => {
                     return Err(status_of(error));
@@ -129,7 +184,13 @@ impl Store {
         consistency: Consistency,
     ) -> Result<Reply, Status> {
         self.settle().await?;
-        self.ask(request.to_bytes(), consistency).await.map_err(status_of)
+        let ask = |access| self.ask(request_bytes(request, access), consistency, false);
+        match self.in_turn(request.encoded_len(), ask).await {
+            Err(status) if status.message() == TOO_LONG => {
+                Box::pin(self.query_in_steps(request)).await
+            }
+            answered => decode(answered?),
+        }
     }
 
     /// A further query of a call that is under way. It waits for the keyspace's rate quota.
@@ -139,27 +200,64 @@ impl Store {
         consistency: Consistency,
     ) -> Result<Reply, Status> {
         self.settle().await?;
-        let (request, deadline) = (request.to_bytes(), self.deadline());
+        decode(
+            self.in_turn(request.encoded_len(), |access| {
+                self.ask(request_bytes(request, access), consistency, true)
+            })
+            .await?,
+        )
+    }
+
+    /// Waits for the keyspace's rate quota too.
+    pub async fn query_call<C: Call>(
+        &self,
+        call: &C,
+        consistency: Consistency,
+    ) -> Result<Answered<C::Answer>, Status> {
+        self.settle().await?;
+        self.answer_of(
+            self.in_turn(call.encoded_len(), |access| {
+                self.ask(call_bytes(call, access), consistency, true)
+            })
+            .await,
+        )
+    }
+
+    /// Runs a query once the data has changed after `index`, or on a timeout. Returns the next index.
+    pub async fn wait(&self, request: &Request, index: u64) -> Result<(Reply, u64), Status> {
+        let waiting = self.admitted(|access| self.wait_for(request_bytes(request, access), index));
+        let (reply, index) = waiting.await?;
+        locate(&self.front, self.options).map_err(status_of)?;
+        Ok((decode(reply)?, index))
+    }
+
+    async fn wait_for(&self, query: Bytes, mut index: u64) -> Result<(Bytes, u64), Status> {
         loop {
-            match self.ask(request.clone(), consistency).await {
-                Err(ServiceError::CallerLimit { retry_after_ms, .. })
-                    if Instant::now() < deadline =>
-                {
-                    sleep(Duration::from_millis(retry_after_ms)).await;
+            match self.front.waits.wait(ROUTING_KEY, query.clone(), index, None, self.options).await
+            {
+                Err(ServiceError::CallerLimit { .. } | ServiceError::ResourceExhausted { .. }) => {
+                    sleep(RETRY_PAUSE).await;
                 }
+                // The index is one of another Raft group.
+                Err(ServiceError::InvalidArgument { .. }) if index != 0 => index = 0,
                 answered => return answered.map_err(status_of),
             }
         }
     }
 
-    /// Runs a query once the data has changed after `index`, or on a timeout. Returns the next
-    /// index.
-    pub async fn wait(&self, request: &Request, index: u64) -> Result<(Reply, u64), ServiceError> {
-        let waiting =
-            self.front.waits.wait(ROUTING_KEY, request.to_bytes(), index, None, self.options);
-        let (reply, index) = waiting.await?;
-        locate(&self.front, self.options)?;
-        Ok((decode(reply)?, index))
+    fn answer_of<M: Message + Default>(
+        &self,
+        answered: Result<Bytes, Status>,
+    ) -> Result<M, Status> {
+        match answered {
+            Err(status) if status.message() == Refusal::Malformed.status().1 => {
+                Err(Status::failed_precondition(format!(
+                    "{OUTDATED}: run `raft-kv-client --keyspace {} plugin activate etcd 0.1.1`",
+                    self.space.name
+                )))
+            }
+            answered => decode(answered?),
+        }
     }
 
     /// After lost writes, has the plugin skip its revision before anything is read. A query cannot do that.
@@ -168,22 +266,52 @@ impl Store {
         if self.tenant.generation.load(Relaxed) >= generation {
             return Ok(());
         }
-        let status = Box::pin(self.ask(Request::Status(()).to_bytes(), Consistency::Stale)).await;
-        if status.map_err(status_of)?.generation.is_some_and(|stored| stored < generation) {
-            Box::pin(self.apply(&Request::Renew(LeaseIds::default()), Effect::KeepsAlive)).await?;
+        let store = self.unchecked();
+        let query = request_bytes(&Request::Status(()), UNCHECKED);
+        let status = Box::pin(store.ask(query, Consistency::Stale, true)).await?;
+        if decode::<Reply>(status)?.generation.is_some_and(|stored| stored < generation) {
+            Box::pin(store.apply(&Request::Renew(LeaseIds::default()), Effect::KeepsAlive)).await?;
         }
         self.tenant.generation.fetch_max(generation, Relaxed);
         Ok(())
     }
 
-    async fn ask(&self, request: Bytes, consistency: Consistency) -> Result<Reply, ServiceError> {
-        locate(&self.front, self.options)?;
-        decode(self.front.router.query(ROUTING_KEY, request, consistency, self.options).await?)
+    /// Sends a query, and again while the node is too busy for it.
+    async fn ask(
+        &self,
+        query: Bytes,
+        consistency: Consistency,
+        waits_for_quota: bool,
+    ) -> Result<Bytes, Status> {
+        let deadline = self.deadline();
+        let options = CallOptions { deadline: Some(deadline), ..self.options };
+        loop {
+            locate(&self.front, options).map_err(status_of)?;
+            let answered =
+                self.front.router.query(ROUTING_KEY, query.clone(), consistency, options).await;
+            let pause = match answered {
+                Err(ServiceError::CallerLimit { retry_after_ms, .. }) if waits_for_quota => {
+                    Some(Duration::from_millis(retry_after_ms))
+                }
+                Err(ServiceError::ResourceExhausted { .. }) => Some(RETRY_PAUSE),
+                _ => None,
+            };
+            match pause.filter(|pause| Instant::now() + *pause < deadline) {
+                Some(pause) => sleep(pause).await,
+                None => return answered.map_err(status_of),
+            }
+        }
     }
 
+    /// The deadline of one command or query. A call may take any number of them.
     pub fn deadline(&self) -> Instant {
-        self.options.deadline.unwrap_or_else(|| Instant::now() + self.admission().limits().timeout)
+        self.admission().deadline(self.options)
     }
+}
+
+/// Whether a call has failed because the plugin is too old for it.
+pub(crate) fn is_outdated(status: &Status) -> bool {
+    status.message().starts_with(OUTDATED)
 }
 
 /// Finds the shard, and rejects any other plugin, which would misread the requests.
@@ -211,7 +339,6 @@ fn locate(
     }
 }
 
-fn decode(reply: Bytes) -> Result<Reply, ServiceError> {
-    let foreign = |_| ServiceError::Internal(error::foreign_reply().message().to_owned());
-    Reply::decode(reply).map_err(foreign)
+fn decode<M: Message + Default>(reply: Bytes) -> Result<M, Status> {
+    M::decode(reply).map_err(|_| error::foreign_reply())
 }

@@ -6,7 +6,7 @@
 mod machine;
 pub mod protocol;
 
-pub use machine::Etcd;
+pub use machine::{Etcd, LAYOUT};
 
-raft_kv_sdk::plugin!(Etcd, wake, name: "etcd", instances: reuse);
+raft_kv_sdk::plugin!(Etcd, wake, name: "etcd", layout: LAYOUT, instances: reuse);
 raft_kv_sdk::manifest!(protocol: "etcd", slots: 1);

@@ -1,10 +1,17 @@
 //! Executes the requests. Every command and wake runs in one [`Store`], which is saved at its end.
 //!
-//! Only the query for a lease reads the time: any other would cost an idle shard a log entry.
+//! Only the queries for leases read the time: any other would cost an idle shard a log entry.
 
+mod auth;
+mod calls;
+mod changes;
 mod checks;
 mod config;
+mod export;
 mod history;
+mod import;
+mod jobs;
+mod layout;
 mod leases;
 mod reads;
 mod rows;
@@ -14,37 +21,52 @@ mod txn;
 use prost::Message;
 use raft_kv_sdk::{Context, Failure, QueryContext, Response, StateMachine, Wake};
 
-use crate::protocol::{Alarm, Operation, Refusal, Reply, Request};
+use crate::protocol::{
+    Alarm, Answered, Call, Envelope, Operation, Refusal, Reply, Request,
+    jobs::{Continue, TOO_LONG},
+};
 use config::Config;
+pub use layout::LAYOUT;
 use rows::State;
 use store::Store;
 
 const MAX_ALARMS: usize = 64;
+/// gRPC's status code.
+const UNAVAILABLE: u32 = 14;
+const IMPORT_CALLS: std::ops::Range<u32> = 40..50;
 
 /// The state machine.
 pub struct Etcd;
 
 impl StateMachine for Etcd {
     fn apply(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
-        let request = Request::from_bytes(command)?;
+        let asked = Envelope::open(command)?;
         let mut store = Store::open(context)?;
-        let mut reply = Reply::default();
-        if !store.state.alarms.is_empty() && adds_data(&request) {
-            return Err(Refusal::NoSpace.into());
+        admit(context, &store.state, &asked)?;
+        // The skip to a new generation waits for a job, and everything else for the skip.
+        if store.state.job != 0
+            && store.state.generation != context.generation()
+            && asked.number != Continue::NUMBER
+        {
+            jobs::check_idle(&store.state)?;
         }
-        match request {
-            Request::Alarm(alarm) => reply.alarms.extend(set_alarm(&mut store.state, alarm)?),
-            Request::Txn(request) => reply = txn::apply(&mut store, &request)?,
-            Request::Compact(revision) => history::compact(&mut store, revision)?,
-            Request::Grant(asked) => reply.leases.push(leases::grant(&store, &asked)?),
-            Request::Revoke(id) => leases::revoke(&mut store, id)?,
-            Request::Renew(asked) => {
-                reply.leases = asked.ids.iter().map(|id| leases::renew(context, *id)).collect();
-            }
-            _ => return Err(Refusal::Malformed.into()),
+        let Some(request) = asked.request else {
+            let response = calls::apply(&mut store, &asked)?;
+            store.save();
+            return Ok(response);
+        };
+        if !asked.follows_jobs {
+            store.fuel = u64::MAX;
         }
+        let reply = execute(&mut store, request)?;
         history::compact_if_due(&mut store);
-        Ok(respond(reply, &store.save()))
+        let state = store.save();
+        Ok(match reply {
+            Some(reply) => respond(reply, &state),
+            None => Answered { answer: Continue { job: state.job }, ..Answered::default() }
+                .encode_to_vec()
+                .into(),
+        })
     }
 
     fn query(context: &QueryContext<'_>, request: &[u8]) -> Result<Response, Failure> {
@@ -52,20 +74,24 @@ impl StateMachine for Etcd {
         let generation = saved.as_ref().map(|state| state.generation);
         let state = saved
             .unwrap_or_else(|| State::new(&Config::parse(&context.config()).unwrap_or_default()));
-        let mut reply = Reply::default();
-        match Request::from_bytes(request)? {
+        let (asked, mut reply) = (Envelope::open(request)?, Reply::default());
+        admit(context, &state, &asked)?;
+        let Some(request) = asked.request else { return calls::query(context, &state, &asked) };
+        match request {
             Request::Txn(request) if !request.may_write() => {
-                reply = txn::query(context, &state, &request)?;
+                let fuel = if asked.follows_jobs { store::step_fuel(context) } else { u64::MAX };
+                reply = txn::query(context, &state, &request, &mut txn::Progress::default(), fuel)?
+                    .ok_or_else(|| unavailable(TOO_LONG))?;
             }
             Request::Read(read) => reply.page = Some(reads::further_page(context, &state, &read)?),
-            Request::Changes(from) => reply = history::changes(context, &state, from),
+            Request::Changes(from) => reply = changes::changes(context, &state, from),
             Request::Status(()) => {
                 (reply.bytes, reply.alarms) = (state.bytes, state.alarms.clone());
                 reply.generation = generation;
                 let error = Config::parse(&context.config()).err();
                 reply.config_error = error.map(|error| error.message).unwrap_or_default();
             }
-            Request::Lease(asked) => reply.leases.extend(leases::show(context, &state, asked)),
+            Request::Lease(asked) => reply.leases.extend(leases::show(context, &state, asked)?),
             Request::Leases(()) => reply.leases = leases::list(context),
             _ => return Err(Refusal::Malformed.into()),
         }
@@ -75,27 +101,70 @@ impl StateMachine for Etcd {
 
 impl Wake for Etcd {
     fn wake(context: &Context<'_>) -> Result<(), Failure> {
-        let mut store = Store::open(context)?;
-        store.configure();
-        history::compact_if_due(&mut store);
-        // The last lease can take three quarters of the fuel beyond this.
-        let mut fuel = context.fuel_limit() / 8;
-        leases::expire(&mut store, &mut fuel)?;
-        history::sweep(&mut store, fuel);
-        store.save();
-        Ok(())
+        catch_up(context, store::step_fuel(context) / 2)
     }
 
-    /// A lease can be too large to delete if the fuel was lowered. It must not hold up the others.
     fn wake_after_failure(context: &Context<'_>) -> Result<(), Failure> {
-        context.wake_at(context.time_ms());
-        if !leases::postpone_if_too_large(context)? {
-            let mut store = Store::open(context)?;
-            leases::expire(&mut store, &mut 1)?;
-            store.save();
-        }
-        Ok(())
+        catch_up(context, 1)
     }
+}
+
+/// Does the work that is due, for about this much fuel and one lease's keys.
+fn catch_up(context: &Context<'_>, fuel: u64) -> Result<(), Failure> {
+    let mut store = Store::open(context)?;
+    if store.state.is_importing {
+        return Ok(());
+    }
+    store.fuel = fuel;
+    if store.state.job == 0 {
+        store.configure();
+        history::compact_if_due(&mut store);
+    }
+    let had_job = store.state.job != 0;
+    leases::expire(&mut store)?;
+    if had_job {
+        jobs::step(&mut store)?;
+    } else if store.state.job == 0 {
+        history::sweep(&mut store);
+    }
+    store.save();
+    jobs::forget_outcomes(context)
+}
+
+fn admit(context: &QueryContext<'_>, state: &State, asked: &Envelope) -> Result<(), Failure> {
+    if state.is_importing && !IMPORT_CALLS.contains(&asked.number) {
+        return Err(unavailable(
+            "an import into this keyspace has not finished: wait for it, or run it again",
+        ));
+    }
+    auth::admit(context, state, asked.access, asked.number)
+}
+
+/// Runs a command. Without a reply, it has become a job.
+fn execute(store: &mut Store<'_, '_>, request: Request) -> Result<Option<Reply>, Failure> {
+    if !store.state.alarms.is_empty() && adds_data(&request) {
+        return Err(Refusal::NoSpace.into());
+    }
+    if matches!(request, Request::Txn(_) | Request::Revoke(_) | Request::Compact(_)) {
+        jobs::check_idle(&store.state)?;
+    }
+    let mut reply = Reply::default();
+    match request {
+        Request::Txn(request) => return jobs::txn(store, &request),
+        Request::Revoke(id) => return jobs::revoke(store, id),
+        Request::Alarm(alarm) => reply.alarms.extend(set_alarm(&mut store.state, alarm)?),
+        Request::Compact(revision) => history::compact(store, revision)?,
+        Request::Grant(asked) => reply.leases.push(leases::grant(store, &asked)?),
+        Request::Renew(asked) => {
+            reply.leases = asked.ids.iter().map(|id| leases::renew(store, *id)).collect();
+        }
+        _ => return Err(Refusal::Malformed.into()),
+    }
+    Ok(Some(reply))
+}
+
+fn unavailable(message: &str) -> Failure {
+    Failure::new(UNAVAILABLE, message)
 }
 
 fn adds_data(request: &Request) -> bool {

@@ -2,11 +2,20 @@
 //!
 //! A reply is short, or one page. A reader continues at a [`Position`], whose state never changes.
 
+pub mod auth;
+mod call;
+pub mod changes;
+pub mod export;
+pub mod import;
+pub mod jobs;
 mod kv;
+pub mod lists;
 mod refusal;
 
 use prost::{Message, Oneof, bytes::Bytes};
 
+pub(crate) use call::Envelope;
+pub use call::{Answered, Call, UNCHECKED, call_bytes, request_bytes};
 pub use kv::*;
 pub use refusal::Refusal;
 
@@ -53,23 +62,12 @@ pub enum Request {
     Alarm(Alarm),
 }
 
-#[derive(Message)]
-struct Envelope {
-    #[prost(oneof = "Request", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
-    request: Option<Request>,
-}
-
 impl Request {
     /// The bytes of the command or query.
     pub fn to_bytes(&self) -> Bytes {
         let mut bytes = Vec::with_capacity(self.encoded_len());
         self.encode(&mut bytes);
         bytes.into()
-    }
-
-    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, Refusal> {
-        let envelope = Envelope::decode(Bytes::copy_from_slice(bytes));
-        envelope.ok().and_then(|envelope| envelope.request).ok_or(Refusal::Malformed)
     }
 }
 

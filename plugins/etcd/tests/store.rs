@@ -2,6 +2,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+#[path = "store/import.rs"]
+mod import;
+#[path = "store/jobs.rs"]
+mod jobs;
+
 use prost::{Message, bytes::Bytes};
 use raft_kv_plugin_etcd::{Etcd, protocol::*};
 use raft_kv_sdk::{Failure, testing::TestHost};
@@ -77,7 +82,7 @@ fn a_write_answers_briefly_and_its_long_results_are_read_from_the_history() {
     assert!(reply.encoded_len() < 16 << 10);
     assert_eq!((reply.steps[1].deleted, store.pairs()), (7, vec![]));
     let (pairs, pages) = store.read(reply.steps[1].at).unwrap();
-    assert_eq!((pairs.len(), pairs[6].as_str(), pages), (7, "6=new", 2));
+    assert_eq!((pairs.len(), pairs[6].as_str(), pages), (7, "6=new", 3));
 }
 
 #[test]
@@ -187,18 +192,6 @@ fn many_leases_that_expire_together_are_not_taken_for_an_outage() {
         store.0.wake().unwrap();
     }
     assert_eq!(store.query(Request::Leases(())).unwrap().leases, []);
-}
-
-#[test]
-fn a_lease_takes_no_more_keys_than_its_expiry_can_delete() {
-    let mut store = Store::new();
-    store.0.set_fuel_limit(100_000);
-    store.grant(7, 10);
-    let mut attach =
-        |key: u32| store.apply(Request::Txn(TxnRequest::of([put(&key.to_string(), "", 7)])));
-    let refused = (0..100).find_map(|key| Some((key, attach(key).err()?)));
-    assert_eq!(refused, Some((9, Refusal::LeaseFull.into())));
-    assert!(attach(0).is_ok(), "it has this key already");
 }
 
 #[test]

@@ -1,57 +1,23 @@
-//! The history: its events, and its compaction.
+//! The compaction of the history.
 //!
 //! A compaction refuses new requests at once. The *floor* follows later, so that paged reads, the results of
 //! writes and live watches still find their rows. Wakes then sweep the rows below the floor in steps.
 
-use prost::Message;
-use raft_kv_sdk::QueryContext;
+use raft_kv_sdk::Failure;
 
 use super::{
-    reads,
-    rows::{self, State, Version},
+    rows::{self, Held, State, Version},
     store::Store,
 };
-use crate::protocol::{Event, KeyValue, Position, Refusal, Reply};
+use crate::protocol::{KeyValue, Position, Refusal, jobs::Hold};
 
 /// The minimum delay between a compaction and the removal of its rows: the default request timeout.
 const FLOOR_DELAY_MS: u64 = 10_000;
-/// A reply takes no further event once it has this size. Each event counts a fixed overhead too.
-const REPLY_BYTES: usize = 128 << 10;
-const EVENT_BYTES: usize = 128;
+/// A hold lasts for two to three such periods. Those of one period share an entry.
+const HOLD_PERIOD_MS: u64 = 10_000;
 /// The fuel for sweeping a change, and for each of its bytes.
 const SWEEP_FUEL: u64 = 8_000;
 const SWEEP_BYTE_FUEL: u64 = 4;
-
-/// The events from a position on. They are fetched by key, since a scan slows the node's next write.
-pub(super) fn changes(context: &QueryContext<'_>, state: &State, from: Position) -> Reply {
-    if from.revision < state.floor.max(1) {
-        return Reply::default();
-    }
-    let (mut next, mut events, mut bytes) = (from, Vec::new(), 0);
-    while next.revision <= state.revision {
-        let Some(kv) = rows::load_change(context, next) else {
-            next = Position::after(next.revision);
-            continue;
-        };
-        if bytes >= REPLY_BYTES {
-            break;
-        }
-        let event = Event { is_delete: kv.version == 0, prev_kv: previous(context, &kv, next), kv };
-        bytes += event.encoded_len() + EVENT_BYTES;
-        events.push(event);
-        next.ordinal += 1;
-    }
-    Reply { events, next: Some(next), ..Reply::default() }
-}
-
-/// The key as it was in the revision before a change.
-fn previous(context: &QueryContext<'_>, kv: &KeyValue, position: Position) -> Option<KeyValue> {
-    let mut old = Version::load(context, &rows::replaced_key(&kv.key, position))?;
-    if old.position.revision == position.revision {
-        old = reads::earlier(context, &kv.key, Position::start_of(position.revision))?;
-    }
-    Some(old.with_value(context))
-}
 
 pub(super) fn compact(store: &mut Store<'_, '_>, revision: i64) -> Result<(), Refusal> {
     if revision <= store.state.compacted {
@@ -68,7 +34,7 @@ pub(super) fn compact(store: &mut Store<'_, '_>, revision: i64) -> Result<(), Re
 /// Compacts if the history exceeds `keep-revisions` by a tenth.
 pub(super) fn compact_if_due(store: &mut Store<'_, '_>) {
     let State { revision, compacted, keep_revisions: keep, .. } = store.state;
-    if keep > 0 && revision - keep > compacted.max(1) + keep / 10 {
+    if keep > 0 && store.state.job == 0 && revision - keep > compacted.max(1) + keep / 10 {
         store.state.compacted = revision - keep;
         plan_floor(store);
     }
@@ -85,18 +51,40 @@ fn plan_floor(Store { context, state, .. }: &mut Store<'_, '_>) {
     }
 }
 
+/// Keeps the floor at or below a revision for a long read.
+pub(super) fn hold(store: &mut Store<'_, '_>, call: Hold) -> Result<(), Failure> {
+    let (now_ms, revision) = (store.context.time_ms(), call.revision);
+    let until_ms = (now_ms / HOLD_PERIOD_MS + 3) * HOLD_PERIOD_MS;
+    end_holds(&mut store.state, now_ms);
+    match store.state.holds.iter_mut().find(|held| held.until_ms == until_ms) {
+        Some(held) => held.revision = held.revision.min(revision),
+        None => store.state.holds.push(Held { revision, until_ms }),
+    }
+    Ok(())
+}
+
+/// The upper bound is for a time that an operator has set back.
+fn end_holds(state: &mut State, now_ms: u64) {
+    state.holds.retain(|held| (now_ms + 1..=now_ms + 3 * HOLD_PERIOD_MS).contains(&held.until_ms));
+}
+
 pub(super) fn raise_floor(state: &mut State, floor: i64) {
     // The sweep has kept the events of the old floor's own revision.
     state.swept = state.swept.min(Position::start_of(state.floor));
     state.floor = floor;
 }
 
-/// Removes rows that no state from the floor on needs, for about this much fuel.
-pub(super) fn sweep(store: &mut Store<'_, '_>, mut fuel: u64) {
-    let context = store.context;
+/// Removes rows that no state from the floor on needs, while there is fuel.
+pub(super) fn sweep(store: &mut Store<'_, '_>) {
+    let (context, mut fuel) = (store.context, store.fuel);
+    end_holds(&mut store.state, context.time_ms());
     let State { next_floor, next_floor_ms, floor, .. } = store.state;
     if next_floor > floor && next_floor_ms <= context.time_ms() {
-        raise_floor(&mut store.state, next_floor);
+        let free = store.state.holds.iter().map(|held| held.revision).fold(next_floor, i64::min);
+        if free > floor {
+            raise_floor(&mut store.state, free);
+        }
+        store.state.next_floor_ms = context.time_ms() + FLOOR_DELAY_MS;
     }
     plan_floor(store);
     let state = &mut store.state;

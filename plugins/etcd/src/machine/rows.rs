@@ -8,8 +8,12 @@
 //! | `v`, key's length, key, position | the live [`Version`] that this change replaced |
 //! | `l`, id | a [`LeaseRow`] |
 //! | `k`, id, key | nothing: the key has this lease |
+//! | `j`, and `q` | the running job's progress, and its transaction |
+//! | `a` | etcd's users and roles, and the key of their tokens |
+//! | `i` | the progress of an import |
+//! | `r`, id | the outcome of a job |
 //!
-//! The leases' deadlines are an agenda of the SDK.
+//! The deadlines of leases and outcomes are agendas of the SDK.
 
 use prost::{Message, bytes::Bytes};
 use raft_kv_sdk::{Buffer, Context, QueryContext};
@@ -20,6 +24,8 @@ use crate::protocol::{KeyValue, Position};
 const STATE: &[u8] = b"s";
 pub(super) const HEADS: &[u8] = b"h";
 pub(super) const LEASES: &[u8] = b"l";
+pub(super) const JOB: &[u8] = b"j";
+pub(super) const JOB_REQUEST: &[u8] = b"q";
 /// A longer change keeps its buffer: a transaction has no fuel to copy 128 of the largest values.
 const LONGEST_COPIED: usize = 16 << 10;
 
@@ -61,6 +67,29 @@ pub(super) struct State {
     /// The members for which an operator has raised an alarm.
     #[prost(uint64, repeated, tag = "13")]
     pub alarms: Vec<u64>,
+    /// The revision of etcd's users and roles; 0 while they are disabled.
+    #[prost(uint64, tag = "14")]
+    pub access: u64,
+    /// Whether an import has begun and not ended.
+    #[prost(bool, tag = "15")]
+    pub is_importing: bool,
+    /// The id of the running job, or 0.
+    #[prost(uint64, tag = "16")]
+    pub job: u64,
+    /// The lease that this job ends, or 0.
+    #[prost(int64, tag = "17")]
+    pub ending_lease: i64,
+    #[prost(message, repeated, tag = "18")]
+    pub holds: Vec<Held>,
+}
+
+/// The floor does not rise above this revision before this time.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(super) struct Held {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    #[prost(uint64, tag = "2")]
+    pub until_ms: u64,
 }
 
 impl State {
@@ -186,6 +215,10 @@ pub(super) fn replaced_key(key: &[u8], by: Position) -> Buffer {
 
 pub(super) fn lease_key(id: i64) -> Buffer {
     join([LEASES, &id.to_be_bytes()])
+}
+
+pub(super) fn outcome_key(job: u64) -> Buffer {
+    join([b"r", &job.to_be_bytes()[..]])
 }
 
 pub(super) fn attachment_key(id: i64, key: &[u8]) -> Buffer {

@@ -6,7 +6,7 @@
 //! - a revision is never given out twice, not even after acknowledged writes were lost.
 
 use prost::{Message, bytes::Bytes};
-use raft_kv_sdk::{Context, Failure};
+use raft_kv_sdk::{Context, Failure, QueryContext};
 
 use super::{
     config::Config,
@@ -20,6 +20,23 @@ const LEAST_SKIP: i64 = 1 << 32;
 /// A new generation's log index is above that of every earlier one, by at least 4 for each millisecond. This
 /// factor makes room for a million revisions a second, and keeps them below 2^53.
 const REVISIONS_PER_INDEX: u64 = 256;
+/// Upper bounds on fuel: for changing a key, and for each of its bytes. Leases store sums of them.
+const KEY_FUEL: u64 = 8_000;
+const KEY_BYTE_FUEL: u64 = 12;
+/// The same for a byte of a value, and for only looking at a key.
+pub(super) const VALUE_BYTE_FUEL: u64 = 4;
+pub(super) const VISIT_FUEL: u64 = 1_000;
+/// A longer step would hold up reads and renewals.
+const MOST_STEP_FUEL: u64 = 25_000_000;
+
+pub(super) fn fuel_of(key: &[u8]) -> u64 {
+    KEY_FUEL + KEY_BYTE_FUEL * key.len() as u64
+}
+
+/// The fuel for one step of long work.
+pub(super) fn step_fuel(context: &QueryContext<'_>) -> u64 {
+    (context.fuel_limit() / 4).min(MOST_STEP_FUEL)
+}
 
 pub(super) struct Store<'c, 'h> {
     pub context: &'c Context<'h>,
@@ -27,7 +44,9 @@ pub(super) struct Store<'c, 'h> {
     /// The state as it is stored.
     saved: Option<State>,
     /// The changes that the revision in progress has so far.
-    changes: u32,
+    pub changes: u32,
+    /// Long work pauses when this estimate reaches 0.
+    pub fuel: u64,
 }
 
 impl<'c, 'h> Store<'c, 'h> {
@@ -37,8 +56,10 @@ impl<'c, 'h> Store<'c, 'h> {
             Some(saved) => saved.clone(),
             None => State { generation, ..State::new(&Config::parse(&context.config())?) },
         };
-        let mut store = Store { context, state, saved, changes: 0 };
-        if store.state.generation != generation {
+        let mut store = Store { context, state, saved, changes: 0, fuel: step_fuel(context) };
+        // A job or an import has to end at its own revision first.
+        if store.state.generation != generation && store.state.job == 0 && !store.state.is_importing
+        {
             let by_index = (context.log_index() * REVISIONS_PER_INDEX).cast_signed();
             store.skip_to(by_index.max(store.state.revision + LEAST_SKIP));
             store.state.generation = generation;
@@ -111,17 +132,25 @@ impl<'c, 'h> Store<'c, 'h> {
         Ok(())
     }
 
-    /// Deletes the keys of a range, and counts them.
-    pub fn delete_range(&mut self, key: &[u8], range_end: &[u8]) -> i64 {
-        let before = self.changes;
+    /// Deletes the keys of a range while there is fuel. Returns the key at which to continue, if any.
+    pub fn delete_range(&mut self, key: &[u8], range_end: &[u8]) -> Option<Bytes> {
+        let mut next = None;
         reads::visit_heads(self.context, key, range_end, |key, head| {
-            if head.is_live() {
+            if self.fuel == 0 {
+                next = Some(Bytes::copy_from_slice(key));
+            } else if head.is_live() {
                 leases::detach(self.context, head.lease, key);
                 self.delete(key, head);
+            } else {
+                self.spend(VISIT_FUEL + key.len() as u64);
             }
-            true
+            next.is_none()
         });
-        (self.changes - before).into()
+        next
+    }
+
+    pub fn spend(&mut self, fuel: u64) {
+        self.fuel = self.fuel.saturating_sub(fuel);
     }
 
     /// Deletes a key that is already detached from its lease.
@@ -131,7 +160,14 @@ impl<'c, 'h> Store<'c, 'h> {
     }
 
     fn record(&mut self, new: &KeyValue, old: Option<Version>) {
-        let (position, row) = (self.position(), new.encode_to_vec());
+        self.record_at(self.position(), new, old);
+        self.spend(fuel_of(&new.key) + VALUE_BYTE_FUEL * new.value.len() as u64);
+        self.changes += 1;
+    }
+
+    /// Stores a change as its key's newest. `old` is the live version that it replaces.
+    pub fn record_at(&mut self, position: Position, new: &KeyValue, old: Option<Version>) {
+        let row = new.encode_to_vec();
         let KeyValue { create_revision, version, lease, .. } = *new;
         let head = Version { position, create_revision, version, lease, bytes: row.len() as u64 };
         self.context.put(&rows::change_key(position), &row);
@@ -140,6 +176,5 @@ impl<'c, 'h> Store<'c, 'h> {
             old.save(self.context, &rows::replaced_key(&new.key, position));
         }
         self.state.bytes += head.bytes;
-        self.changes += 1;
     }
 }
