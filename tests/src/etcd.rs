@@ -2,6 +2,7 @@
 
 use std::{
     net::SocketAddr,
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::Duration,
 };
@@ -16,7 +17,7 @@ const STARTS_WITHIN: Duration = Duration::from_secs(90);
 pub struct Etcd {
     process: Child,
     ports: [ReservedPort; 2],
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 /// `etcdctl` for one endpoint.
@@ -30,22 +31,44 @@ pub fn etcdctl(endpoint: impl std::fmt::Display, words: &[&str]) -> Command {
 impl Etcd {
     /// Returns once it serves.
     pub fn start() -> Self {
+        Self::launch(None, &[])
+    }
+
+    /// Starts one with the data of a snapshot file.
+    pub fn restore(snapshot: &Path) -> Self {
+        Self::launch(Some(snapshot), &[])
+    }
+
+    /// Starts one with further flags.
+    pub fn launch(snapshot: Option<&Path>, flags: &[&str]) -> Self {
         let (ports, folder) =
             ([ReservedPort::take(), ReservedPort::take()], TempDir::new().unwrap());
         let [clients, peers] = ports.each_ref().map(|port| format!("http://{}", port.address()));
+        let cluster = [
+            format!("--initial-advertise-peer-urls={peers}"),
+            format!("--initial-cluster=default={peers}"),
+        ];
+        if let Some(snapshot) = snapshot {
+            let mut restore = etcdctl(&clients, &["snapshot", "restore"]);
+            let ran =
+                restore.arg(snapshot).args(&cluster).current_dir(folder.path()).output().unwrap();
+            assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+        }
         let process = Command::new("etcd")
             .current_dir(folder.path())
             .arg(format!("--listen-client-urls={clients}"))
             .arg(format!("--advertise-client-urls={clients}"))
             .arg(format!("--listen-peer-urls={peers}"))
-            .arg(format!("--initial-advertise-peer-urls={peers}"))
-            .arg(format!("--initial-cluster=default={peers}"))
+            .args(cluster)
+            .args(flags)
             .stderr(Stdio::null())
             .spawn()
             .expect("etcd is on the PATH");
-        let etcd = Etcd { process, ports, _folder: folder };
+        let etcd = Etcd { process, ports, folder };
         wait_for("etcd to serve", STARTS_WITHIN, || {
-            etcd.command(&["get", "k"]).output().unwrap().status.success().then_some(())
+            let ran = etcd.command(&["get", "k"]).output().unwrap();
+            let wants_user = String::from_utf8_lossy(&ran.stderr).contains("user name is empty");
+            (ran.status.success() || wants_user).then_some(())
         });
         etcd
     }
@@ -53,6 +76,11 @@ impl Etcd {
     /// Where clients reach it.
     pub fn address(&self) -> SocketAddr {
         self.ports[0].address()
+    }
+
+    /// Its database, which is a snapshot without a checksum.
+    pub fn database(&self) -> PathBuf {
+        self.folder.path().join("default.etcd/member/snap/db")
     }
 
     /// `etcdctl` for it.

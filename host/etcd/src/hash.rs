@@ -1,0 +1,62 @@
+//! `HashKV` and `Hash`: the CRC-32C of the rows in which etcd would store the same history.
+
+use std::{array, sync::LazyLock};
+
+use raft_kv_etcd_file::{HISTORY, change_row};
+use raft_kv_plugin_etcd::protocol::{
+    Refusal, Reply, Request,
+    export::{Change, History},
+};
+use tonic::Status;
+
+use crate::{api, kv::Pages, snapshot::next_page, store::Store};
+
+const CASTAGNOLI: u32 = 0x82f6_3b78;
+static REMAINDERS: LazyLock<[u32; 256]> = LazyLock::new(|| {
+    array::from_fn(|byte| (0..8).fold(byte as u32, |crc, _| (crc >> 1) ^ ((crc & 1) * CASTAGNOLI)))
+});
+
+impl Store {
+    /// etcd's also covers its members, so it is comparable only within one cluster, as this is.
+    pub async fn hash(&self) -> Result<api::HashResponse, Status> {
+        let api::HashKvResponse { header, hash, .. } = self.hash_kv(Default::default()).await?;
+        Ok(api::HashResponse { header, hash })
+    }
+
+    /// Reads this node's replica, if it has one.
+    pub async fn hash_kv(
+        &self,
+        request: api::HashKvRequest,
+    ) -> Result<api::HashKvResponse, Status> {
+        let pages = Pages::in_turn(self).await;
+        let status = Request::Status(());
+        let (Reply { revision, compacted, .. }, _) =
+            self.newest(|how| self.query(&status, how)).await?;
+        let _hold = self.hold(compacted.max(1));
+        let until = if request.revision > 0 { request.revision } else { revision };
+        if until < compacted {
+            return Err(Status::out_of_range(Refusal::Compacted.status().1));
+        }
+        if until > revision {
+            return Err(Status::out_of_range(Refusal::FutureRevision.status().1));
+        }
+        let mut history = History::default();
+        (history.until, history.whole_from, history.live_at) = (until, compacted + 1, until);
+        let (mut rest, mut hash) = (Some(history), crc(0, HISTORY.as_bytes()));
+        while let Some(page) = next_page(&pages, &mut rest).await? {
+            hash = pages.compute(move || page.changes.iter().fold(hash, add)).await?;
+        }
+        let header = self.header(revision);
+        Ok(api::HashKvResponse { header, hash, compact_revision: compacted, hash_revision: until })
+    }
+}
+
+fn add(hash: u32, change: &Change) -> u32 {
+    let (key, value) = change_row(change.position, &change.pair);
+    crc(crc(hash, &key), &value)
+}
+
+fn crc(so_far: u32, bytes: &[u8]) -> u32 {
+    let remainders = &*REMAINDERS;
+    !bytes.iter().fold(!so_far, |crc, byte| (crc >> 8) ^ remainders[usize::from(crc as u8 ^ byte)])
+}
