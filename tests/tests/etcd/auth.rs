@@ -3,7 +3,13 @@
 use std::{net::SocketAddr, process::Command};
 
 use etcd_client::{Client, ConnectOptions, WatchOptions};
-use raft_kv_plugin_etcd::protocol::{Request, UNCHECKED, request_bytes};
+use raft_kv_plugin_etcd::protocol::{
+    Request, UNCHECKED,
+    auth::{MAX_ACCOUNTS_BYTES, MAX_ACCOUNTS_ITEMS, Permission, Role, User},
+    call_bytes,
+    import::{Begin, Finish},
+    request_bytes,
+};
 use raft_kv_tests::{NodeOptions, cli, wait_for};
 use serde_json::{Value, json};
 use tonic::Code;
@@ -209,8 +215,8 @@ fn permissions_add_up_and_guard_previous_values_leases_and_maintenance() {
     assert!(root.outcome("auth/role/add", &long_role("b")).contains("at most 2097152 bytes"));
 }
 
-#[test]
-fn users_hold_through_a_restore_a_full_quota_and_a_rollback() {
+#[tokio::test(flavor = "multi_thread")]
+async fn users_hold_through_a_restore_a_full_quota_and_a_rollback() {
     let node = node();
     let nobody = Caller::new(node.address());
     nobody.enable();
@@ -240,6 +246,8 @@ fn users_hold_through_a_restore_a_full_quota_and_a_rollback() {
     assert_eq!(nobody.get("k", ""), NO_USER);
     root.manage("disable", &json!({}));
     run(&node, back);
+    let mut watch = connect(etcd_address(&node)).await.watch("k", None).await.unwrap();
+    assert_eq!(next(&mut watch).await.cancel_reason(), "");
     assert_eq!(nobody.get("k", ""), OK);
     assert!(nobody.outcome("auth/enable", &json!({})).contains("plugin activate etcd"));
     assert!(nobody.outcome("auth/authenticate", &login("root")).ends_with("is not enabled"));
@@ -307,4 +315,39 @@ fn a_keyspaces_users_never_exceed_the_roles_of_the_nodes() {
         assert_eq!(outcome_of(&with_certificate(root, path, &json!({}))), DENIED, "{path}");
     }
     assert_eq!(Caller { token: root.to_owned(), ..nobody }.put("b"), NO_USER);
+}
+
+#[test]
+fn the_most_users_or_permissions_fit_the_default_fuel() {
+    let node = node();
+    run(&node, "keyspace create two --plugin etcd");
+    for (keyspace, has_users) in [("one", true), ("two", false)] {
+        let (mut begin, mut finish, mut role) =
+            (Begin::default(), Finish::default(), Role::default());
+        (begin.revision, role.name) = (1, "large".to_owned());
+        // This leaves room for the role, and for the six items of `enable`.
+        for number in 7..MAX_ACCOUNTS_ITEMS {
+            let text = format!("z{number:00$}", MAX_ACCOUNTS_BYTES / MAX_ACCOUNTS_ITEMS / 2 - 6);
+            if has_users {
+                let mut user = User::default();
+                (user.name, user.password) = (text.clone(), text.into());
+                user.options.get_or_insert_default();
+                finish.accounts.users.push(user);
+            } else {
+                role.permissions.push(Permission::new(2, text.clone().into(), (text + "0").into()));
+            }
+        }
+        finish.accounts.roles.push(role);
+        for command in [call_bytes(&begin, 0), call_bytes(&finish, 0)] {
+            let path = format!("/ks/{keyspace}/apply/etcd");
+            let answer = node.http().request("POST", &path, &command).unwrap();
+            assert_eq!(answer.status, 200, "{}", answer.text());
+        }
+        let nobody = Caller { keyspace, ..Caller::new(node.address()) };
+        nobody.enable();
+        let root = nobody.log_in("root");
+        assert!(root.outcome("auth/role/add", &json!({ "name": "more" })).contains("too many"));
+        root.manage("role/delete", &json!({ "role": "app" }));
+        root.manage("disable", &json!({}));
+    }
 }

@@ -43,14 +43,19 @@ enum Mode {
     /// The first request that the plugin accepts confirms the call's copy.
     #[default]
     Unary,
-    /// Requests and checks use the node's newest copy.
-    Stream { ends_with_user: bool },
+    /// Requests and checks use the node's newest copy, and the method's check precedes each request.
+    Stream,
     /// Requests pass whatever the users are.
     Unchecked,
 }
 
+/// Tests the rights that a method needs whatever its request is.
+type Check = fn(&Store) -> Result<(), Status>;
+const ANYONE: Check = |_| Ok(());
+
 struct Login {
     credentials: Credentials,
+    check: Check,
     rights: Mutex<Rights>,
     is_confirmed: AtomicBool,
 }
@@ -69,36 +74,33 @@ impl Access {
 }
 
 impl Store {
-    /// Identifies the caller, and checks the rights that a method needs whatever its request is.
+    /// Identifies the caller, and runs the method's [`Check`].
     pub async fn log_in(&mut self, method: Method, shown: &Credentials) -> Result<(), Status> {
         use Method as M;
-        type Check = fn(&Store) -> Result<(), Status>;
-        let stream = |ends_with_user| Mode::Stream { ends_with_user };
-        let (mode, reload, check): (_, _, Check) = match method {
-            M::MemberList | M::Status | M::Defragment => (Mode::Unchecked, None, |_| Ok(())),
-            M::Snapshot | M::Hash | M::HashKv => {
-                (Mode::Unchecked, Some(Consistency::Stale), Store::check_root)
-            }
+        let is_about_users = method.row().grpc.starts_with("Auth/");
+        let waits = matches!(method, M::Observe | M::Lock | M::Campaign);
+        let (mode, check): (_, Check) = match method {
+            M::MemberList | M::Status | M::Defragment => (Mode::Unchecked, ANYONE),
+            M::Snapshot | M::Hash | M::HashKv => (Mode::Stream, Store::check_root),
             // Each watch is refused by itself.
-            M::Watch => (stream(false), None, |_| Ok(())),
-            M::LeaseKeepAlive => (stream(true), None, Store::check_user),
-            M::Observe | M::Lock | M::Campaign => {
-                (stream(true), Some(Consistency::Linearizable), Store::check_user)
-            }
-            _ if method.row().grpc.starts_with("Auth/") => {
-                (Mode::Unchecked, Some(Consistency::Linearizable), Store::check_user)
-            }
-            _ => (Mode::Unary, None, Store::check_user),
+            M::Watch => (Mode::Stream, ANYONE),
+            _ if waits || method == M::LeaseKeepAlive => (Mode::Stream, Store::check_user),
+            _ if is_about_users => (Mode::Unchecked, Store::check_user),
+            _ => (Mode::Unary, Store::check_user),
         };
-        if let Some(consistency) = reload {
-            self.reload_policy(consistency).await?;
+        // The plugin 0.1.0 refuses no copy.
+        let is_rolled_back = self.tenant.auth.policy().is_enabled() && !self.has_calls();
+        // The others check their requests beforehand, and do not start again.
+        if is_rolled_back || is_about_users || waits {
+            self.reload_policy(Consistency::Linearizable).await?;
         }
-        self.begin_login(mode, shown);
+        self.access.mode = mode;
+        self.begin_login(check, shown);
         if check(self).is_ok() {
             return Ok(());
         }
         self.reload_policy(Consistency::Linearizable).await?;
-        self.begin_login(mode, shown);
+        self.begin_login(check, shown);
         check(self)
     }
 
@@ -130,11 +132,11 @@ impl Store {
     {
         loop {
             let number = self.access_number();
-            if self.access.mode == (Mode::Stream { ends_with_user: true }) {
-                self.check_user()?;
+            if let (Mode::Stream, Some(login)) = (self.access.mode, &self.access.login) {
+                (login.check)(self)?;
             }
             match (exchange(number).await, self.access.mode) {
-                (Err(status), Mode::Stream { .. }) if is_stale(&status) => {}
+                (Err(status), Mode::Stream) if is_stale(&status) => {}
                 (Err(status), _) => return Err(status),
                 (Ok(answer), _) => {
                     self.access.login.iter().for_each(|one| one.is_confirmed.store(true, Relaxed));
@@ -147,7 +149,7 @@ impl Store {
 
     /// A store without a user, whose queries keep the node's copy up to date for the streams that they feed.
     pub fn for_feed(&self) -> Store {
-        let access = Access { mode: Mode::Stream { ends_with_user: false }, ..Access::default() };
+        let access = Access { mode: Mode::Stream, ..Access::default() };
         Store { access, ..self.unchecked() }
     }
 
@@ -155,7 +157,7 @@ impl Store {
     pub fn with_rights<T>(&self, ask: impl FnOnce(&Rights) -> T) -> Option<T> {
         let login = self.access.login.as_ref()?;
         let mut rights = login.rights.lock();
-        if matches!(self.access.mode, Mode::Stream { .. })
+        if self.access.mode == Mode::Stream
             && self.tenant.auth.policy().access != rights.policy.access
         {
             *rights = self.identify(&login.credentials);
@@ -166,17 +168,17 @@ impl Store {
     fn access_number(&self) -> u64 {
         match (self.access.mode, &self.access.login) {
             (Mode::Unchecked, _) => UNCHECKED,
-            (Mode::Stream { .. }, _) => self.tenant.auth.policy().access,
+            (Mode::Stream, _) => self.tenant.auth.policy().access,
             (Mode::Unary, Some(login)) if login.is_confirmed.load(Relaxed) => UNCHECKED,
             (Mode::Unary, Some(login)) => login.rights.lock().policy.access,
             (Mode::Unary, None) => 0,
         }
     }
 
-    fn begin_login(&mut self, mode: Mode, shown: &Credentials) {
+    fn begin_login(&mut self, check: Check, shown: &Credentials) {
         let (credentials, rights) = (shown.clone(), Mutex::new(self.identify(shown)));
-        let login = Login { credentials, rights, is_confirmed: AtomicBool::new(false) };
-        (self.access.mode, self.access.login) = (mode, Some(Arc::new(login)));
+        let login = Login { credentials, check, rights, is_confirmed: AtomicBool::new(false) };
+        self.access.login = Some(Arc::new(login));
     }
 
     /// An admin who shows a token of the node is `root`: it could replace the plugin anyway.

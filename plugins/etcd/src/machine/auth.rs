@@ -15,8 +15,8 @@ use super::{
 use crate::protocol::{
     Call, NO_END, Refusal, UNCHECKED,
     auth::{
-        Accounts, Action, ChangeAccounts, LoadAccounts, LoadedAccounts, MAX_ACCOUNTS_BYTES,
-        NO_SUCH_ROLE, NO_SUCH_USER, Permission, ROOT, Role, STALE, User, UserOptions,
+        Accounts, Action, ChangeAccounts, LoadAccounts, LoadedAccounts, NO_SUCH_ROLE, NO_SUCH_USER,
+        Permission, ROOT, Role, STALE, User, UserOptions,
     },
 };
 
@@ -164,14 +164,7 @@ fn check_author(accounts: &Accounts, action: Action, call: &ChangeAccounts) -> R
 }
 
 fn check_size(accounts: &Accounts) -> Result<(), Failure> {
-    if accounts.encoded_len() <= MAX_ACCOUNTS_BYTES {
-        return Ok(());
-    }
-    let message = format!(
-        "a keyspace's users and roles may take at most {MAX_ACCOUNTS_BYTES} bytes: delete some, \
-         or use a second keyspace"
-    );
-    Err(Failure::new(RESOURCE_EXHAUSTED, message))
+    accounts.check_size().map_err(|message| Failure::new(RESOURCE_EXHAUSTED, message))
 }
 
 fn enable(accounts: &mut Accounts) -> Result<(), Failure> {

@@ -10,6 +10,8 @@ use super::Call;
 pub const ROOT: &str = "root";
 /// The most bytes of a keyspace's encoded [`Accounts`].
 pub const MAX_ACCOUNTS_BYTES: usize = 2 << 20;
+/// The most users, roles, granted roles and permissions together. One command has to handle all with the default fuel.
+pub const MAX_ACCOUNTS_ITEMS: usize = 16_000;
 /// The refusal of a request that was checked against an outdated copy. It had no effect.
 pub const STALE: &str = "etcdserver: revision of auth store is old";
 /// The refusal of an unknown user's name.
@@ -41,6 +43,24 @@ impl Accounts {
     /// The role of this name.
     pub fn role(&self, name: &str) -> Option<&Role> {
         self.find_role(name).ok().map(|index| &self.roles[index])
+    }
+
+    /// Checks that a keyspace can hold them.
+    ///
+    /// # Errors
+    /// A message with their size and the bounds.
+    pub fn check_size(&self) -> Result<(), String> {
+        let of_users = self.users.iter().map(|user| 1 + user.roles.len());
+        let items: usize =
+            of_users.chain(self.roles.iter().map(|role| 1 + role.permissions.len())).sum();
+        let bytes = self.encoded_len();
+        if items <= MAX_ACCOUNTS_ITEMS && bytes <= MAX_ACCOUNTS_BYTES {
+            return Ok(());
+        }
+        Err(format!(
+            "{items} users, roles and grants in {bytes} bytes are too many for a keyspace, which \
+             takes {MAX_ACCOUNTS_ITEMS} in at most {MAX_ACCOUNTS_BYTES} bytes: delete some"
+        ))
     }
 
     pub(crate) fn find_user(&self, name: &str) -> Result<usize, usize> {
