@@ -118,7 +118,7 @@ impl EtcdApi {
         };
         let (serving, end) = serving.remote_handle();
         tokio::spawn(serving);
-        let end = end.into_stream().filter_map(async |end| end.err().map(Err));
+        let end = end.into_stream().filter_map(|end| std::future::ready(end.err().map(Err)));
         let mut pieces = Box::pin(pieces.map(Ok).chain(end));
         if !wire.is_json {
             return Ok(framing::response(pieces));

@@ -95,6 +95,8 @@ type Buffered<T> = Framed<Coalesced<Replayed<T>>>;
 /// State shared by all connections.
 struct Server {
     builder: auto::Builder<TokioExecutor>,
+    /// For etcd's ports. As in etcd, gRPC responses have no date.
+    etcd_builder: auto::Builder<TokioExecutor>,
     /// None once the node stops.
     connections: Mutex<Option<Connections>>,
     tls: Arc<NodeTls>,
@@ -128,7 +130,10 @@ pub(crate) async fn accept(
 ) -> Connections {
     let mut places = Places::new(entrance.limits.connections.min(half_of_file_handles()))
         .with_strangers(listener.tls.is_on() || entrance.auth.audit().has_users);
+    let mut etcd_builder = connection_builder(&entrance.limits);
+    etcd_builder.http2().auto_date_header(false);
     let server = Arc::new(Server {
+        etcd_builder,
         builder: connection_builder(&entrance.limits),
         connections: Mutex::new(Some(Connections(watch::Sender::new(())))),
         tls: Arc::clone(&listener.tls),
@@ -211,7 +216,7 @@ impl Server {
             let (counted, answer) = (Arc::clone(&counted), serving.serve(request, &mut handlers));
             answer.map(move |Ok(answer)| Ok(counted.count(answer))).right_future()
         });
-        let (builder, service) = (&self.builder, TowerToHyperService::new(service));
+        let (builder, service) = (self.builder_for(&visitor), TowerToHyperService::new(service));
         let served = async move {
             let mut connection = pin!(builder.serve_connection(stream, service));
             tokio::select! {
@@ -236,6 +241,10 @@ impl Server {
                 tracing::debug!("a client that takes no answers was cut off");
             }
         }
+    }
+
+    fn builder_for(&self, visitor: &Visitor) -> &auto::Builder<TokioExecutor> {
+        if visitor.arrival.etcd_port().is_some() { &self.etcd_builder } else { &self.builder }
     }
 
     async fn serve_link(&self, stream: ByteStream, arrival: &Arrival, claim: Claim) {

@@ -53,7 +53,10 @@ async fn a_keyspace_is_chosen_by_its_port_its_header_or_its_path() {
     let misspelt = json!({ "new": 1, "compare": [{ "key": "aw==", "result": "not_equal" }] });
     assert_eq!(post(bound, "/v3/kv/txn", &[], &misspelt).0, 400);
     let mut client = connect(bound).await;
-    assert_eq!(refusal(client.member_remove(1).await).0, Code::Unimplemented);
+    let Err(etcd_client::Error::GRpcStatus(refused)) = client.member_remove(1).await else {
+        panic!("it was not refused")
+    };
+    assert_eq!((refused.code(), refused.metadata().get("date")), (Code::Unimplemented, None));
     let too_large = (Code::InvalidArgument, "etcdserver: request is too large".to_owned());
     assert_eq!(refusal(client.put("k", vec![0; 3 << 19], None).await), too_large);
 }
