@@ -14,7 +14,7 @@ use prost::Message;
 use raft_kv_etcd_file::{Contents, Reader};
 use raft_kv_plugin_etcd::protocol::{
     MAX_KEY_BYTES, Position,
-    auth::{Accounts, MAX_ACCOUNTS_BYTES},
+    auth::Accounts,
     import::{Begin, Item, MAX_REVISION},
 };
 use tokio::io::AsyncRead;
@@ -57,9 +57,7 @@ impl Snapshot {
         let reader = Reader::open(file).map_err(|error| refuse(&error))?;
         let contents = &reader.contents;
         let accounts = accounts_of(contents).map_err(|error| refuse(&error))?;
-        if accounts.encoded_len() > MAX_ACCOUNTS_BYTES {
-            return Err(refuse(&"its users and roles take more than 2 MiB"));
-        }
+        accounts.check_size().map_err(|error| refuse(&error))?;
         if contents.revision > MAX_REVISION {
             return Err(refuse(&"its revision is above 2^62"));
         }
