@@ -12,7 +12,7 @@ use raft_kv_proto::v1::{ChecksumRequest, StatusRequest, StatusResponse};
 use rand::rngs::StdRng;
 
 use crate::{
-    chaos, compiled,
+    chaos,
     disk::Loss,
     grpc, http,
     node::{Node, NodeOptions},
@@ -60,19 +60,14 @@ impl ClusterOptions {
         self
     }
 
-    /// Starts the cluster and waits until all nodes are ready and connected. They may be given the compiled
-    /// default plugin, so a test of the first start uses [`ClusterOptions::create`].
+    /// Starts the cluster and waits until all nodes are ready and connected.
     ///
     /// # Panics
     /// If they do not get ready.
     pub fn start(self) -> Cluster {
         let mut cluster = self.create();
-        for place in 0..cluster.size() {
-            cluster.launch(place);
-            compiled::give(cluster.node_mut(place)).expect("the folder is writable");
-        }
+        cluster.launch_all();
         cluster.wait_until_ready();
-        compiled::keep(cluster.node(0)).expect("the folder of the tests is writable");
         cluster.wait_for_connections();
         cluster
     }

@@ -10,7 +10,7 @@ mod records;
 use std::{
     fs::{self, File},
     os::unix::fs::symlink,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::OnceLock,
     time::Duration,
 };
@@ -89,11 +89,6 @@ impl Disk {
             let _ = fs::remove_file(self.path(fault));
         }
         lost
-    }
-
-    /// Makes the bytes of a file durable that the test wrote, and will move onto the disk.
-    pub(crate) fn adopt(&self, file: &Path) {
-        self.records().sync(file);
     }
 
     fn records(&self) -> Records {

@@ -315,6 +315,7 @@ impl Node {
             command.arg("--config").arg(file);
         }
         command.args(&self.options.arguments);
+        command.envs([crate::compiled::variable()]);
         let own = self.options.environment.iter().cloned();
         preload::set_environment(
             &mut command,
@@ -491,11 +492,6 @@ impl Node {
         println!("--- stderr of the node at {} ---", self.address());
         println!("{}", shown.join("\n"));
         println!("--- end ---");
-    }
-
-    /// Whether it runs this build with its embedded plugin, in a folder that the test did not choose.
-    pub(crate) fn has_default_module(&self) -> bool {
-        matches!(self.options, NodeOptions { plugin: None, program: None, data_dir: None, .. })
     }
 
     fn plugin_file(&self, plugin: &Plugin) -> PathBuf {

@@ -57,7 +57,8 @@ fn chosen() -> Vec<&'static attacks::Attack> {
 
 /// Three nodes, with one shard whose plugin can loop endlessly.
 fn cluster() -> Cluster {
-    let cluster = ClusterOptions::new().node(NodeOptions::new().shards(4)).start();
+    let cluster =
+        ClusterOptions::new().node(NodeOptions::new().compiling_itself().shards(4)).start();
     let answer = cluster.node(0).http().request("POST", "/admin/plugin", &plugin::endless());
     assert_eq!(answer.unwrap().status, 200);
     let body = json!({"version": "1.0.0", "shards": ["shard_3"]}).to_string();

@@ -37,7 +37,10 @@ fn script(path: &Path, lines: &str) -> PathBuf {
 #[test]
 fn plugins_are_compiled_on_a_machine_with_hundreds_of_cpus() {
     // The defaults of rayon and glibc for 512 CPUs.
-    let node = NodeOptions::new().env("RAYON_NUM_THREADS", "512").env("MALLOC_ARENA_MAX", "4096");
+    let node = NodeOptions::new()
+        .compiling_itself()
+        .env("RAYON_NUM_THREADS", "512")
+        .env("MALLOC_ARENA_MAX", "4096");
     assert_it_serves(&node.shards(1).start());
 }
 
@@ -48,7 +51,12 @@ fn a_node_makes_do_with_little_address_space_or_says_how_much_it_needs() {
         let program = binary("raft-kv");
         let lines = format!("ulimit -v {} && exec '{}' \"$@\"", gibibytes << 20, program.display());
         let limited = script(&folder.path().join(gibibytes.to_string()), &lines);
-        NodeOptions::new().shards(1).program(limited).config("[server]\nthreads = 1\n").create()
+        NodeOptions::new()
+            .compiling_itself()
+            .shards(1)
+            .program(limited)
+            .config("[server]\nthreads = 1\n")
+            .create()
     };
     for (gibibytes, is_short) in [(256, false), (96, true), (56, true)] {
         let mut node = within(gibibytes);

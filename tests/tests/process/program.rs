@@ -9,7 +9,7 @@ fn plugins_are_compiled_after_the_programs_file_was_replaced() {
     let folder = tempfile::tempdir().unwrap();
     let program = folder.path().join("raft-kv");
     fs::copy(binary("raft-kv"), &program).unwrap();
-    let node = NodeOptions::new().program(&program).start();
+    let node = NodeOptions::new().compiling_itself().program(&program).start();
     let upload = |version: &str| {
         let manifest = format!(r#"(@custom "raftkv" "name=x\nversion={version}\nabi=1\n")"#);
         let body =

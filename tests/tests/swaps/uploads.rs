@@ -37,7 +37,11 @@ fn slow(version: usize, functions: usize) -> Vec<u8> {
 
 #[test]
 fn uploads_that_are_given_up_hold_up_no_other_and_leave_nothing() {
-    let node = NodeOptions::new().shards(1).plugin_module(Version::new(1).module()).start();
+    let node = NodeOptions::new()
+        .compiling_itself()
+        .shards(1)
+        .plugin_module(Version::new(1).module())
+        .start();
     let before = stored(&node);
     for version in 0..4 {
         let mut connection = node.raw_http();
@@ -55,7 +59,11 @@ fn uploads_that_are_given_up_hold_up_no_other_and_leave_nothing() {
 
 #[test]
 fn an_upload_that_is_given_up_takes_nothing_from_the_next_one_of_the_same_module() {
-    let node = NodeOptions::new().shards(1).plugin_module(Version::new(1).module()).start();
+    let node = NodeOptions::new()
+        .compiling_itself()
+        .shards(1)
+        .plugin_module(Version::new(1).module())
+        .start();
     let before = stored(&node).len();
     for version in 1..4 {
         let module = slow(version, 10);
@@ -127,7 +135,8 @@ fn begin_slow_upload(node: &Node) -> RawConnection {
 
 #[test]
 fn an_upload_is_refused_while_all_places_are_taken() {
-    let node = NodeOptions::new().shards(1).plugin_module(Version::new(1).module());
+    let node =
+        NodeOptions::new().compiling_itself().shards(1).plugin_module(Version::new(1).module());
     let node = node.config("[limits]\nuploads = 1\n").start();
     let upload = || node.http().request("POST", "/admin/plugin", &Version::new(2).module());
     let first = begin_slow_upload(&node);
@@ -140,7 +149,8 @@ fn an_upload_is_refused_while_all_places_are_taken() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_one_thread_serves_reads_during_a_compilation() {
-    let node = NodeOptions::new().shards(1).plugin_module(Version::new(1).module());
+    let node =
+        NodeOptions::new().compiling_itself().shards(1).plugin_module(Version::new(1).module());
     let node = node.config("[server]\nthreads = 1\n").start();
     let client = node.client().await;
     let before = stored(&node).len();

@@ -191,7 +191,7 @@ async fn sell(kind: Kind) {
     let mut cluster = ClusterOptions::new().nodes(NODES).node(node).proxies().start();
     let builder = RaftKVClient::builder().endpoints(cluster.endpoints());
     let client = builder.request_timeout(Duration::from_secs(60)).connect().await.unwrap();
-    let mut operator = Operator::open_shop(&cluster, &client, kind, rng()).await;
+    let mut operator = Operator::open_shop(&client, kind, rng()).await;
     let shop = client.keyspace("shop");
     let customers = Customers::start(&shop, rng()).await;
     let mut carrier = Carrier::new(&cluster, "shop");

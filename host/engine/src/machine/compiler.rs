@@ -1,6 +1,8 @@
 //! Compiles modules in a child process with time and memory limits, so that a module which exhausts
 //! the compiler cannot take down the node.
 
+mod shared;
+
 use std::{
     fs,
     io::{self, Read},
@@ -18,6 +20,7 @@ use crate::{
     storage::{open_parent, write_durably},
     wasm::{ModuleError, PluginEngine, PluginModule},
 };
+use shared::Shared;
 
 /// The subcommand that compiles a module: `raft-kv compile-plugin MODULE ARTIFACT`, followed by the
 /// limits in bytes and seconds.
@@ -220,8 +223,14 @@ pub fn compile_in_this_process(arguments: &[String]) -> ExitCode {
         confine(memory_bytes.parse()?, cpu_seconds.parse()?)?;
         start_threads()?;
         let bytes = fs::read(module)?;
-        let engine = PluginEngine::for_compiling()?;
-        let compiled = PluginModule::compile(&engine, &bytes).and_then(|module| module.artifact());
+        let shared = Shared::of(&bytes, &format!("{memory_bytes}-{cpu_seconds}"));
+        let compiled = match shared.as_ref().and_then(Shared::read) {
+            Some(code) => Ok(code),
+            None => PluginModule::compile(&PluginEngine::for_compiling()?, &bytes)
+                .and_then(|module| module.artifact())
+                .inspect(|code| shared.iter().for_each(|place| place.write(code))),
+        };
+        drop(shared);
         Ok(match compiled {
             Ok(code) => {
                 write_in_turn(Path::new(artifact), &code)?;

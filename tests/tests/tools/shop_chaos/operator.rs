@@ -54,18 +54,12 @@ pub struct Operator {
 
 impl Operator {
     /// Creates the keyspace `shop`.
-    pub async fn open_shop(
-        cluster: &Cluster,
-        client: &RaftKVClient,
-        kind: Kind,
-        rng: StdRng,
-    ) -> Self {
+    pub async fn open_shop(client: &RaftKVClient, kind: Kind, rng: StdRng) -> Self {
         let admin = client.admin();
         admin.set_balancer(false).await.unwrap();
         let example = if kind == Kind::Workflow { "checkout-ts" } else { "shop-ts" };
         let [old, new] =
             [OLD, NEW].map(|version| fs::read(shop_module(example, version, identity)).unwrap());
-        tokio::join!(cluster.precompile(&old), cluster.precompile(&new));
         admin.upload_plugin(old).await.unwrap();
         let keyspace = NewKeyspace::new("shop").plugin("shop").slots(8).shards(3);
         admin.create_keyspace(keyspace).await.unwrap();
@@ -73,7 +67,6 @@ impl Operator {
         admin.upload_plugin(new).await.unwrap();
         if kind == Kind::Workflow {
             let patched = fs::read(shop_module(example, PATCHED, add_step)).unwrap();
-            cluster.precompile(&patched).await;
             admin.upload_plugin(patched).await.unwrap();
         }
         Operator { admin: client.keyspace("shop").admin(), rng, done: BTreeMap::new() }

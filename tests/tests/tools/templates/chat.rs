@@ -55,11 +55,9 @@ impl Production {
         production
     }
 
-    /// Runs a command that makes the module, and compiles that once for all nodes.
+    /// Runs a command that makes the module.
     fn build(&self, line: &str) {
         stdout_of(&mut self.project.shell(line));
-        let module = fs::read(self.project.folder.join("target/mine.wasm")).unwrap();
-        tokio::runtime::Runtime::new().unwrap().block_on(self.cluster.precompile(&module));
     }
 
     fn operator(&self, lines: &str) -> Command {
