@@ -141,6 +141,13 @@ async fn a_bad_file_or_target_is_refused_and_changes_nothing() {
     for bad in [flipped(16), flipped(in_value), cut(0), cut(8192), cut(whole.len() - 1), long_key] {
         check(import(&node, "one", &bad), 4, "nothing was changed");
     }
+    for unrecognised in [flipped(17), cut(0)] {
+        check(import(&node, "unborn", &unrecognised), 2, "not a snapshot of etcd");
+    }
+    check(import(&node, &format!("unborn {}", etcd_address(&node)), b""), 2, "http://");
+    fs::create_dir_all(node.folder().join("member/snap")).unwrap();
+    fs::write(node.folder().join("member/snap/db"), &whole).unwrap();
+    check(import(&node, &format!("unborn {}", node.folder().display()), b""), 2, "member/snap/db");
     check(import(&node, "unborn", &flipped(in_value)), 4, "checksum");
     check(import(&node, "unborn --dry-run", &whole), 0, "revision  103, with the history from 100");
     check(import(&node, "unborn --dry-run", &cut(whole.len() - 32)), 0, "no checksum");

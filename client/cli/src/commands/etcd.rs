@@ -1,8 +1,8 @@
 //! `import` of a running etcd or its snapshot file.
 
-use std::{fs::File, io::Write, time::Duration};
+use std::{fs::File, io::Write, path::Path, time::Duration};
 
-use raft_kv_client::{ClusterKeyspace, Error, NewKeyspace, RaftKVClient};
+use raft_kv_client::{ClusterKeyspace, Endpoint, Error, NewKeyspace, RaftKVClient};
 use serde_json::json;
 
 use super::Session;
@@ -186,16 +186,30 @@ impl<W: Write> Session<'_, W> {
 
 /// Fails if the keyspace takes only snapshots. One that is empty or damaged at its start is not recognised.
 pub(super) async fn refuse_text(client: &RaftKVClient, input: &str) -> Result<(), Failure> {
+    let fault = format!("{input} is damaged or not a snapshot of etcd, and nothing was changed");
+    let wanted = "the URL of an etcd, or an uncompressed file of `etcdctl snapshot save`";
     match keyspace_of(client).await {
-        Ok(keyspace) if keyspace.plugin.as_ref().is_some_and(|plugin| plugin.name == PLUGIN) => {
-            Err(Failure::BadSnapshot(format!(
-                "{input} is damaged or not a snapshot of etcd, and nothing was changed: keyspace {} \
-             takes the URL of an etcd, or an uncompressed file of `etcdctl snapshot save`",
-                keyspace.keyspace
-            )))
+        Ok(ClusterKeyspace { keyspace, plugin: Some(plugin), .. }) if plugin.name == PLUGIN => {
+            Err(Failure::BadSnapshot(format!("{fault}: keyspace {keyspace} takes {wanted}")))
         }
+        Err(Error::NotFound { .. }) => Err(Failure::BadUsage(format!(
+            "{fault}: the keyspace does not exist, and is created only for {wanted}"
+        ))),
         _ => Ok(()),
     }
+}
+
+/// Explains an argument that means an etcd, but is neither a URL nor a file.
+pub(super) fn refuse_near_miss(path: &Path) -> Result<(), Failure> {
+    let (name, database) = (path.to_string_lossy(), path.join("member/snap/db"));
+    let advice = if database.is_file() {
+        format!("import etcd's URL, a snapshot, or {} after etcd has stopped", database.display())
+    } else if !path.exists() && name.parse::<Endpoint>().is_ok() {
+        "for a running etcd, put http:// or https:// before it".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Failure::BadUsage(format!("cannot read {name}, which is not a file: {advice}")))
 }
 
 async fn keyspace_of(client: &RaftKVClient) -> Result<ClusterKeyspace, Error> {

@@ -9,7 +9,10 @@ use tokio::{
     io::{AsyncRead, AsyncReadExt},
 };
 
-use super::{Session, etcd::refuse_text};
+use super::{
+    Session,
+    etcd::{refuse_near_miss, refuse_text},
+};
 use crate::{
     Failure,
     args::{Export, Import},
@@ -39,6 +42,8 @@ impl<W: Write> Session<'_, W> {
             return self.abort_import().await;
         } else if matches!(scheme.as_deref(), Some("http" | "https")) {
             return self.import_server(&name, &asked).await;
+        } else if let Some(path) = path {
+            refuse_near_miss(path)?;
         }
         let unreadable = |error| Failure::BadUsage(format!("cannot read {name}: {error}"));
         let mut input: Box<dyn AsyncRead + Unpin> = match path {

@@ -167,7 +167,7 @@ impl Server {
             | Code::Unknown
                 if cause.is_none() =>
             {
-                "give --etcd-user a user with the role root"
+                "check --etcd-user and its password; the user needs the role root"
             }
             _ => {
                 "check the URL and its scheme, --etcd-cacert, --etcd-cert and --etcd-key, or import a snapshot file"
