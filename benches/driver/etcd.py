@@ -11,7 +11,7 @@ from processes import run
 QUOTA_BYTES = 32 << 30
 
 
-def start(bench: Bench) -> Cluster:
+def start(bench: Bench, client: str = "`raft-kv-benchmark --target etcd`") -> Cluster:
     if not shutil.which("etcd"):
         raise PeerMissing("it was not on the PATH")
     cluster = Cluster(
@@ -43,7 +43,7 @@ def start(bench: Bench) -> Cluster:
     )
     bench.note(
         f"**etcd** {run(['etcd', '--version']).split()[2]}: three nodes, "
-        "measured with `raft-kv-benchmark --target etcd`. "
+        f"measured with {client}. "
         "Writes are synced on a majority; gets are linearizable."
     )
     return cluster
