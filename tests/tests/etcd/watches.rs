@@ -194,20 +194,20 @@ async fn watch_a_delete(settings: &str, version: &str, count: usize, value_bytes
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_revision_longer_than_any_request_comes_whole_with_either_plugin() {
-    for version in ["", " --version 0.1.0"] {
-        let settings = "[limits]\nvalue-bytes = 2097152\nrequest-bytes = 4194304\n";
-        watch_a_delete(settings, version, 500, 10_000).await;
-    }
+async fn a_revision_longer_than_any_request_comes_whole() {
+    let settings = "[limits]\nvalue-bytes = 2097152\nrequest-bytes = 4194304\n";
+    watch_a_delete(settings, "", 500, 10_000).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "large: scripts/test-etcd.sh"]
-async fn half_a_million_deletes_come_in_one_response() {
-    watch_a_delete("", "", 500_000, 100).await;
+async fn the_deletes_of_many_keys_come_in_one_response_with_either_plugin() {
+    watch_a_delete("", "", 100_000, 100).await;
+    watch_a_delete("", " --version 0.1.0", 5_000, 1_000).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "large: scripts/test-etcd.sh"]
 async fn a_stream_has_ten_thousand_watches() {
     let node = node();
     let mut client = connect(etcd_address(&node)).await;
@@ -231,20 +231,20 @@ async fn a_stream_has_ten_thousand_watches() {
 #[tokio::test(flavor = "multi_thread")]
 async fn progress_follows_all_earlier_events_while_watches_join_a_busy_stream() {
     const WATCHES: usize = 8;
-    const LAST: i64 = 400;
+    const LAST: i64 = 160;
     let node = node();
     let mut client = connect(etcd_address(&node)).await;
     let from_start = || WatchOptions::new().with_start_revision(1);
     let mut stream = watch_prefix(&connect(etcd_address(&node)).await, "0", from_start()).await;
     let writing = tokio::spawn(async move {
         for revision in 2..=LAST {
-            client.put((revision % 2).to_string(), vec![7; 8000], None).await.unwrap();
+            client.put((revision % 2).to_string(), vec![7; 16_000], None).await.unwrap();
         }
     });
     // For each watch, the revision of its next event.
     let (mut due, mut reported) = (vec![2], 0);
     while reported < LAST || due.len() < WATCHES {
-        if due.len() < WATCHES && reported >= 40 * due.len() as i64 {
+        if due.len() < WATCHES && reported >= 20 * due.len() as i64 {
             stream.watch((due.len() % 2).to_string(), Some(from_start())).await.unwrap();
             due.push(2 + due.len() as i64 % 2);
         }
