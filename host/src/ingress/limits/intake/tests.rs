@@ -21,6 +21,7 @@ fn room(bytes: usize) -> Arc<Room> {
         requests,
         pipelines,
         lasting: Budget::new(9),
+        renewals: Budget::new(9),
         checks: Turns::new(9),
         watches: Watches::new(9, Bound::HealthCalls),
         bytes,
