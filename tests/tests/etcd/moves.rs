@@ -154,7 +154,10 @@ async fn a_bad_file_or_target_is_refused_and_changes_nothing() {
     assert!(!run(&node, "keyspace list").contains("unborn"));
     check(import(&node, "default", &whole), 3, "not etcd");
     check(import(&node, "one --lease-ttl 1s", &whole), 2, "--lease-ttl");
-    run(&node, "keyspace quota one --max-bytes 1KiB");
+    let database = node.folder().join("member/snap/db");
+    check(cli::run(&node.endpoint(), ["restore", database.to_str().unwrap()]), 2, "use `import`");
+    // The pairs alone would fit.
+    run(&node, "keyspace quota one --max-bytes 200KiB");
     check(import(&node, "one", &large(600)), 3, "keyspace quota");
     assert_eq!(listed(&mut connect(etcd_address(&node)).await, 0).await, (1, Vec::new()));
 }

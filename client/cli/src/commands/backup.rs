@@ -171,6 +171,7 @@ impl<W: Write> Session<'_, W> {
         let Some(dir) = restore.dir.filter(|_| !restore.abort) else {
             return self.abort_restore(&client, &options).await;
         };
+        super::etcd::refuse_snapshot(&dir)?;
         let found = match restore.before {
             Some(time) => self.newest_before(time, &dir, &options).await?,
             None => backup::describe(&dir, &options).await?,

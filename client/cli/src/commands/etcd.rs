@@ -1,6 +1,11 @@
 //! `import` of a running etcd or its snapshot file.
 
-use std::{fs::File, io::Write, path::Path, time::Duration};
+use std::{
+    fs::File,
+    io::{Read, Write},
+    path::Path,
+    time::Duration,
+};
 
 use raft_kv_client::{ClusterKeyspace, Endpoint, Error, NewKeyspace, RaftKVClient};
 use serde_json::json;
@@ -13,6 +18,8 @@ use crate::{
     text,
 };
 
+/// The first bytes of an input, which show whether it is a snapshot of etcd.
+pub(super) const HEAD_BYTES: u64 = 24;
 const PLUGIN: &str = "etcd";
 /// The default wait for one step. It outlasts the restart of a node.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -87,8 +94,7 @@ impl<W: Write> Session<'_, W> {
         if asked.dry_run {
             return Ok(());
         }
-        let bytes = snapshot.reader.change_bytes;
-        let target = match (self.target(bytes).await, &self.keyspace) {
+        let target = match (self.target(snapshot.stored_bytes).await, &self.keyspace) {
             (Err(Failure::Client(Error::NotFound { .. })), Some(name)) => {
                 let keyspace = NewKeyspace::new(name.clone()).plugin(PLUGIN);
                 let created = self.admin().await?.create_keyspace(keyspace).await?;
@@ -133,7 +139,7 @@ impl<W: Write> Session<'_, W> {
         }
         if (1..bytes).contains(&max_bytes) {
             let message = format!(
-                "the snapshot holds {}, and keyspace {name} may hold {}: raise that with `keyspace quota`",
+                "the snapshot needs about {}, and keyspace {name} may hold {}: raise that with `keyspace quota`",
                 text::size(bytes),
                 text::size(max_bytes)
             );
@@ -210,6 +216,20 @@ pub(super) fn refuse_near_miss(path: &Path) -> Result<(), Failure> {
         return Ok(());
     };
     Err(Failure::BadUsage(format!("cannot read {name}, which is not a file: {advice}")))
+}
+
+/// Points from `restore`, which is etcd's word for it, to `import`.
+pub(super) fn refuse_snapshot(path: &Path) -> Result<(), Failure> {
+    let mut head = [0; HEAD_BYTES as usize];
+    let is_read =
+        path.is_file() && File::open(path).and_then(|mut file| file.read_exact(&mut head)).is_ok();
+    if is_read && raft_kv_etcd_file::is_database(&head) {
+        return Err(Failure::BadUsage(format!(
+            "{} is a snapshot of etcd: use `import`",
+            path.display()
+        )));
+    }
+    Ok(())
 }
 
 async fn keyspace_of(client: &RaftKVClient) -> Result<ClusterKeyspace, Error> {

@@ -11,16 +11,13 @@ use tokio::{
 
 use super::{
     Session,
-    etcd::{refuse_near_miss, refuse_text},
+    etcd::{HEAD_BYTES, refuse_near_miss, refuse_text},
 };
 use crate::{
     Failure,
     args::{Export, Import},
     etcd,
 };
-
-/// The first bytes of an input, which show whether it is a snapshot of etcd.
-const HEAD_BYTES: u64 = 24;
 
 impl<W: Write> Session<'_, W> {
     pub(super) async fn export(self, export: Export) -> Result<(), Failure> {

@@ -24,6 +24,8 @@ use crate::Failure;
 
 /// The highest `value-bytes` of a node.
 const MAX_CHANGE_BYTES: usize = 8 << 20;
+/// The most bytes of the plugin's rows for a lease, or for a change beside its pair and the copies of its key.
+const ROW_BYTES: usize = 88;
 
 /// Copies a stream into a temporary file.
 pub async fn spool(mut input: impl AsyncRead + Unpin) -> Result<File, Failure> {
@@ -45,6 +47,8 @@ pub struct Snapshot {
     pub reader: Reader,
     pub plan: Begin,
     pub accounts: Accounts,
+    /// An upper estimate of what it counts towards a quota.
+    pub stored_bytes: u64,
     /// The live versions whose lease is missing. They never expire in etcd, and get no lease here.
     pub orphans: BTreeSet<Position>,
 }
@@ -62,6 +66,7 @@ impl Snapshot {
             return Err(refuse(&"its revision is above 2^62"));
         }
         let (mut digest, mut orphans) = (digest_of(contents), HashMap::new());
+        let mut overhead = accounts.encoded_len() + ROW_BYTES * contents.leases.len();
         for change in reader.changes() {
             let (position, change) = change.map_err(|error| refuse(&error))?;
             if change.key.len() > MAX_KEY_BYTES || change.encoded_len() > MAX_CHANGE_BYTES {
@@ -73,6 +78,7 @@ impl Snapshot {
                 )));
             }
             change.hash(&mut digest);
+            overhead += ROW_BYTES + change.key.len() * (1 + usize::from(change.lease != 0));
             match change.lease == 0 || contents.leases.contains_key(&change.lease) {
                 true => orphans.remove(&change.key[..]),
                 false => orphans.insert(change.key.to_vec(), position),
@@ -82,7 +88,9 @@ impl Snapshot {
         (plan.revision, plan.compacted) = (contents.revision, contents.compacted);
         plan.source = bytes_of(&digest);
         plan.items = contents.leases.len() as u64 + reader.change_count;
-        Ok(Snapshot { name, reader, plan, accounts, orphans: orphans.into_values().collect() })
+        let (stored_bytes, orphans) =
+            (reader.change_bytes + overhead as u64, orphans.into_values().collect());
+        Ok(Snapshot { name, reader, plan, accounts, stored_bytes, orphans })
     }
 
     /// Reads the file again. The list ends with an error if it is not the one that was checked.
