@@ -15,7 +15,7 @@ const PAIR_BYTES: u64 = 32;
 const VISIT_WORK: u64 = 1_000;
 const SEEK_WORK: u64 = 5_000;
 /// The work of loading and encoding a pair, beside its length.
-const PAIR_WORK: u64 = 2_000;
+const PAIR_WORK: u64 = 3_000;
 
 /// The bounds of the pages in one reply.
 pub(super) struct Budget {
