@@ -144,8 +144,8 @@ impl Store {
         request: api::CompactionRequest,
     ) -> Result<api::HeaderResponse, Status> {
         self.check_all_keys(Role::Write)?;
-        let reply = self.apply(&Request::Compact(request.revision), Effect::MakesRoom).await?;
-        Ok(api::HeaderResponse { header: self.header(reply.revision) })
+        let revision = self.compact_at(request.revision).await?;
+        Ok(api::HeaderResponse { header: self.header(revision) })
     }
 }
 
