@@ -15,7 +15,7 @@ use bytes::Bytes;
 use prost::Message;
 use raft_kv_plugin_etcd::protocol::{
     Answered, Call, LeaseIds, ROUTING_KEY, Refusal, Reply, Request, UNCHECKED, call_bytes,
-    jobs::{Continue, TOO_LONG},
+    jobs::{CompactFull, Continue, TOO_LONG},
     request_bytes,
 };
 use raft_kv_proto::encode_message;
@@ -144,6 +144,19 @@ impl Store {
             self.in_turn(call.encoded_len(), |access| self.send(call_bytes(call, access), effect))
                 .await,
         )
+    }
+
+    /// Compacts, and returns the store's revision.
+    pub async fn compact_at(&self, revision: i64) -> Result<i64, Status> {
+        if self.space.is_full() || self.front.routing.is_on_full_disk(&self.route) {
+            let mut call = CompactFull::default();
+            call.revision = revision;
+            match self.apply_call(&call, Effect::MakesRoom).await {
+                Err(status) if is_outdated(&status) => {}
+                answered => return Ok(answered?.revision),
+            }
+        }
+        Ok(self.apply(&Request::Compact(revision), Effect::MakesRoom).await?.revision)
     }
 
     /// Sends a command, and again while its outcome is unknown.

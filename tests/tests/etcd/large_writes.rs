@@ -7,14 +7,14 @@ use std::{
 
 use etcd_client::{
     Client, Compare, CompareOp, DeleteOptions, GetOptions, LeaseTimeToLiveOptions, PutOptions, Txn,
-    TxnOp,
+    TxnOp, WatchOptions,
 };
 use futures::{StreamExt, future::join, stream};
 use raft_kv_tests::{Node, NodeOptions, cli, eventually};
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::support::{PATIENCE, bare_node, cluster, connect, etcd_address, node, post, run};
+use crate::support::{PATIENCE, bare_node, cluster, connect, etcd_address, next, node, post, run};
 
 fn key(number: i64) -> String {
     format!("k{number:031}")
@@ -26,7 +26,7 @@ async fn fill(client: &Client, keys: i64, lease: i64) {
         let puts = Vec::from_iter((first..first + 100).map(put));
         client.clone().txn(Txn::new().and_then(puts)).await.unwrap();
     };
-    stream::iter((0..keys).step_by(100)).for_each_concurrent(4, |first| batch(first)).await;
+    stream::iter((0..keys).step_by(100)).for_each_concurrent(4, &batch).await;
 }
 
 async fn count(client: &Client) -> i64 {
@@ -145,4 +145,25 @@ async fn the_released_plugin_keeps_its_leases_through_an_upgrade_and_a_rollback(
     }
     client.lease_revoke(lease).await.unwrap();
     assert_eq!(count(&client).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_keyspace_has_room_after_a_large_delete_and_one_compaction() {
+    let node = node();
+    let mut client = connect(etcd_address(&node)).await;
+    fill(&client, 3_000, 0).await;
+    run(&node, "keyspace quota one --max-bytes 100KiB");
+    eventually("the quota", PATIENCE, async || client.put("a", "", None).await.err()).await;
+    let deleted = client.delete("k", Some(DeleteOptions::new().with_prefix())).await.unwrap();
+    let revision = deleted.header().unwrap().revision();
+    let options = WatchOptions::new().with_start_revision(revision + 1);
+    let mut watch = client.watch("a", Some(options)).await.unwrap();
+    assert!(next(&mut watch).await.created());
+    client.compact(revision, None).await.unwrap();
+    eventually("room", PATIENCE, async || {
+        sleep(Duration::from_millis(100)).await;
+        client.put("a", "", None).await.ok()
+    })
+    .await;
+    assert_eq!(next(&mut watch).await.events().len(), 1);
 }

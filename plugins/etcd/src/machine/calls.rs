@@ -13,6 +13,7 @@ type Handled = Option<Result<Response, Failure>>;
 pub(super) fn apply(store: &mut Store<'_, '_>, asked: &Envelope) -> Result<Response, Failure> {
     command(store, asked, jobs::go_on)
         .or_else(|| command(store, asked, history::hold))
+        .or_else(|| command(store, asked, history::compact_full))
         .or_else(|| command(store, asked, auth::change))
         .or_else(|| command(store, asked, import::begin))
         .or_else(|| command(store, asked, import::append))

@@ -6,15 +6,21 @@
 use raft_kv_sdk::Failure;
 
 use super::{
+    jobs,
     rows::{self, Held, State, Version},
     store::Store,
 };
-use crate::protocol::{KeyValue, Position, Refusal, jobs::Hold};
+use crate::protocol::{
+    KeyValue, Position, Refusal,
+    jobs::{CompactFull, Hold},
+};
 
 /// The minimum delay between a compaction and the removal of its rows: the default request timeout.
 const FLOOR_DELAY_MS: u64 = 10_000;
 /// A hold lasts for two to three such periods. Those of one period share an entry.
 const HOLD_PERIOD_MS: u64 = 10_000;
+/// A revision with more changes than a transaction has operations is a large delete.
+const FEW_CHANGES: u32 = 128;
 /// The fuel for sweeping a change, and for each of its bytes.
 const SWEEP_FUEL: u64 = 8_000;
 const SWEEP_BYTE_FUEL: u64 = 4;
@@ -29,6 +35,19 @@ pub(super) fn compact(store: &mut Store<'_, '_>, revision: i64) -> Result<(), Re
     store.state.compacted = revision;
     plan_floor(store);
     Ok(())
+}
+
+pub(super) fn compact_full(
+    store: &mut Store<'_, '_>,
+    CompactFull { mut revision }: CompactFull,
+) -> Result<(), Failure> {
+    jobs::check_idle(&store.state)?;
+    let further = rows::change_key(Position { revision, ordinal: FEW_CHANGES });
+    if revision == store.state.revision && store.context.contains(&further) {
+        revision += 1;
+        store.state.revision = revision;
+    }
+    Ok(compact(store, revision)?)
 }
 
 /// Compacts if the history exceeds `keep-revisions` by a tenth.

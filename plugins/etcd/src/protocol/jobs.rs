@@ -82,6 +82,20 @@ impl Call for Hold {
     type Answer = ();
 }
 
+/// A command: a compaction in a full keyspace. If this is the newest revision and a large delete, the store skips
+/// to the next one. A compaction keeps the events of its own revision, and no put could make another.
+#[derive(Clone, Copy, PartialEq, Message)]
+#[non_exhaustive]
+pub struct CompactFull {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+}
+
+impl Call for CompactFull {
+    const NUMBER: u32 = 6;
+    type Answer = ();
+}
+
 /// A query for the keys of a lease. The page has no lease if it does not exist.
 #[derive(Clone, PartialEq, Message)]
 #[non_exhaustive]

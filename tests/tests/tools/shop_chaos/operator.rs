@@ -9,7 +9,6 @@ use std::{
 
 use raft_kv_client::{Activation, Admin, Change, Grantee, NewKeyspace, RaftKVClient, Rollback};
 use raft_kv_tests::{
-    Cluster,
     chaos::{ENDS_WITHIN, Reshape, is_done},
     eventually, shop_module,
 };
