@@ -19,7 +19,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures::{FutureExt, future};
+use futures::{FutureExt, future, task::AtomicWaker};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
@@ -210,13 +210,15 @@ impl Server {
         let (stream, unanswered) = http_stream(first, stream, streams, Arc::clone(&untaken));
         let (serving, counted) = (Arc::clone(&visitor), Arc::clone(&untaken));
         let service = service_fn(move |request| {
-            if let Err(refusal) = excess.admit() {
-                return future::err(refusal).left_future();
-            }
             let (counted, answer) = (Arc::clone(&counted), serving.serve(request, &mut handlers));
-            answer.map(move |Ok(answer)| Ok(counted.count(answer))).right_future()
+            answer.map(move |Ok(answer)| Ok(counted.count(answer)))
         });
         let (builder, service) = (self.builder_for(&visitor), TowerToHyperService::new(service));
+        // This runs in the order of the streams, unlike their tasks.
+        let service = hyper::service::service_fn(move |request| match excess.admit() {
+            Ok(()) => hyper::service::Service::call(&service, request).right_future(),
+            Err(refusal) => future::err(refusal).left_future(),
+        });
         let served = async move {
             let mut connection = pin!(builder.serve_connection(stream, service));
             tokio::select! {
@@ -323,7 +325,7 @@ fn prepare(stream: &TcpStream, silence: Duration) {
     }
 }
 
-fn streams_of(limits: &ServerLimits, lasting: &Arc<()>) -> Streams {
+fn streams_of(limits: &ServerLimits, lasting: &Arc<AtomicWaker>) -> Streams {
     Streams::new((limits.requests / SHARE_OF_REQUESTS).max(LEAST_STREAMS), lasting)
 }
 

@@ -13,7 +13,7 @@ use axum::{
     response::Response,
 };
 use bytes::Bytes;
-use futures::{FutureExt, future::BoxFuture};
+use futures::{FutureExt, future::BoxFuture, task::AtomicWaker};
 use http::Request;
 use http_body::Frame;
 use http_body_util::BodyExt;
@@ -123,7 +123,7 @@ pub(super) struct Visitor {
     /// Each open watch holds a clone.
     pub(super) watches: Arc<()>,
     /// Each open watch and each wait holds a clone, which raises the limit of streams.
-    pub(super) lasting: Arc<()>,
+    pub(super) lasting: Arc<AtomicWaker>,
 }
 
 impl Visitor {
@@ -197,13 +197,20 @@ impl Visitor {
             None => answer,
         };
         match class.kind {
-            Kind::Watch => holding([&self.watches, &self.lasting].map(Arc::clone), answer),
+            Kind::Watch => holding((Arc::clone(&self.watches), self.count_lasting()), answer),
             Kind::Wait => {
-                let lasting = Arc::clone(&self.lasting);
+                let lasting = self.count_lasting();
                 answer.inspect(move |_| drop(lasting)).boxed()
             }
             _ => answer,
         }
+    }
+
+    /// Wakes the connection to raise its limit of streams: a call that waits writes nothing.
+    fn count_lasting(&self) -> Arc<AtomicWaker> {
+        let counted = Arc::clone(&self.lasting);
+        counted.wake();
+        counted
     }
 
     fn check(

@@ -86,10 +86,38 @@ async fn a_burst_before_the_limit_is_known_is_served_or_refused_even_with_a_malf
         served += usize::from(head[3] == HEADERS);
         if head[3] == RESET {
             assert_eq!(payload, REFUSED_STREAM);
+            assert!(u16::from_be_bytes([head[7], head[8]]) > 512, "the first 256 are served");
             refused += 1;
         }
     }
     assert!(served >= 256 && refused > 0, "{served} were served");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_that_only_wait_raise_the_limit_before_the_next_ping() {
+    const SETTINGS: u8 = 4;
+    const PING: u8 = 6;
+    let node = bare_node(NodeOptions::new().config("[server]\nthreads = 1\n"));
+    run(&node, "keyspace create one --plugin etcd");
+    let mut client = connect(etcd_address(&node)).await;
+    let lease = client.lease_grant(3600, None).await.unwrap().id();
+    client.lock("n", Some(LockOptions::new().with_lease(lease))).await.unwrap();
+    let mut burst = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
+    let call = b"\x83\x86\x04\x13/v3lockpb.Lock/Lock\x41\x09localhost\x5f\x10application/grpc";
+    for stream in (1..80).step_by(2) {
+        burst.extend([0, 0, call.len() as u8, 1, 4, 0, 0, 0, stream].iter().chain(call));
+        burst.extend([0, 0, 8, 0, 1, 0, 0, 0, stream].iter().chain(b"\0\0\0\0\x03\x0a\x01n"));
+    }
+    let mut connection = TcpStream::connect(etcd_address(&node)).await.unwrap();
+    connection.write_all(&burst).await.unwrap();
+    let mut limits = 0;
+    while limits < 2 {
+        let mut head = [0; 9];
+        timeout(PATIENCE, connection.read_exact(&mut head)).await.unwrap().unwrap();
+        connection.read_exact(&mut vec![0; head[2].into()]).await.unwrap();
+        assert_ne!(head[3], PING);
+        limits += usize::from(head[3] == SETTINGS && head[2] > 0);
+    }
 }
 
 #[test]

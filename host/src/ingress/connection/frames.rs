@@ -246,7 +246,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Framed<T> {
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_settings(context))?;
         if self.outgoing.allows_a_frame()
-            && let Some(limit) = self.streams.as_mut().and_then(Streams::adjust)
+            && let Some(limit) = self.streams.as_mut().and_then(|one| one.adjust(context.waker()))
         {
             self.settings = settings_with(&[], limit);
             ready!(self.poll_settings(context))?;

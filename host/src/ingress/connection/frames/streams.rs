@@ -10,7 +10,10 @@ use std::{
         Arc, Weak,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
+    task::Waker,
 };
+
+use futures::task::AtomicWaker;
 
 use super::{DATA, END_STREAM, HEADERS, Head, RESET};
 use crate::{bounds::Bound, ingress::connection::MAX_LOCAL_RESETS};
@@ -24,16 +27,22 @@ pub(super) enum Side {
     Node,
 }
 
-/// The number of streams that were opened beyond the limit. As many requests have to be refused.
+/// Counts the new streams whose requests hyper has yet to hand over: those within the limit, and those beyond.
 #[derive(Clone, Default)]
-pub(in crate::ingress::connection) struct Excess(Arc<AtomicUsize>);
+pub(in crate::ingress::connection) struct Excess {
+    within: Arc<AtomicUsize>,
+    beyond: Arc<AtomicUsize>,
+}
 
 impl Excess {
     /// Fails with the reset after which a client may send the request again.
     pub(in crate::ingress::connection) fn admit(&self) -> Result<(), h2::Error> {
-        match self.0.fetch_update(Relaxed, Relaxed, |streams| streams.checked_sub(1)) {
-            Ok(_) => Err(h2::Reason::REFUSED_STREAM.into()),
-            Err(_) => Ok(()),
+        let take = |count: &AtomicUsize| {
+            count.fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1)).is_ok()
+        };
+        match take(&self.within) || !take(&self.beyond) {
+            true => Ok(()),
+            false => Err(h2::Reason::REFUSED_STREAM.into()),
         }
     }
 }
@@ -41,8 +50,8 @@ impl Excess {
 pub(in crate::ingress::connection) struct Streams {
     pub(in crate::ingress::connection) excess: Excess,
     share: usize,
-    /// Each admitted lasting call holds a clone.
-    lasting: Weak<()>,
+    /// Each admitted lasting call holds a clone, and wakes the connection.
+    lasting: Weak<AtomicWaker>,
     limit: usize,
     highest_limit: usize,
     /// By id, with the side that has ended, if one has.
@@ -51,7 +60,7 @@ pub(in crate::ingress::connection) struct Streams {
 }
 
 impl Streams {
-    pub(in crate::ingress::connection) fn new(share: usize, lasting: &Arc<()>) -> Self {
+    pub(in crate::ingress::connection) fn new(share: usize, lasting: &Arc<AtomicWaker>) -> Self {
         let (lasting, excess, open) = (Arc::downgrade(lasting), Excess::default(), BTreeMap::new());
         Streams { excess, share, lasting, limit: share, highest_limit: share, open, newest: 0 }
     }
@@ -61,7 +70,8 @@ impl Streams {
     }
 
     /// The new limit, if one has to be announced.
-    pub(super) fn adjust(&mut self) -> Option<usize> {
+    pub(super) fn adjust(&mut self, connection: &Waker) -> Option<usize> {
+        self.lasting.upgrade()?.register(connection);
         let wanted = self.share + self.lasting.strong_count().saturating_sub(1);
         (wanted.abs_diff(self.limit) >= STEP).then(|| {
             (self.limit, self.highest_limit) = (wanted, wanted.max(self.highest_limit));
@@ -75,7 +85,11 @@ impl Streams {
             self.newest = stream;
             self.open.insert(stream, None);
             if self.open.len() > self.highest_limit {
-                self.excess.0.fetch_add(1, Relaxed);
+                self.excess.beyond.fetch_add(1, Relaxed);
+            } else {
+                // hyper hands over no request for a stream that it rejects itself.
+                let within = self.excess.within.load(Relaxed) + 1;
+                self.excess.within.store(within.min(self.highest_limit), Relaxed);
             }
         }
         if self.open.len() > self.highest_limit + MAX_LOCAL_RESETS {

@@ -78,7 +78,7 @@ fn streams_beyond_the_limit_are_refused_until_refusals_pile_up() {
 
 #[tokio::test]
 async fn the_limit_follows_the_lasting_calls_and_is_announced_between_frames() {
-    let (lasting, mut written) = (Arc::new(()), Vec::new());
+    let (lasting, mut written) = (Arc::default(), Vec::new());
     let mut node = Framed::new(join(&b""[..], &mut written), Some(Streams::new(100, &lasting)));
     node.write_all(&frame(SETTINGS, 0, 0, &[0, 4, 0, 1, 0, 0])).await.unwrap();
     let calls: Vec<_> = (0..50).map(|_| Arc::clone(&lasting)).collect();
