@@ -36,7 +36,7 @@ fn probes_and_metrics_describe_only_the_keyspace_of_their_port() {
     node.restart();
     let (one, two) = (etcd_address(&node), port.address());
     let probes = |address| ["/health", "/livez", "/readyz"].map(|path| get(address, path).0);
-    assert_eq!(probes(one), [503; 3]);
+    assert_eq!(probes(one), [200, 503, 503]);
     assert_eq!(get(node.address(), "/health").0, 200);
     run(&node, "keyspace create one --plugin etcd --max-bytes 1000");
     run(&node, "keyspace create two --plugin etcd --max-rate 1");

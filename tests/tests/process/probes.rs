@@ -43,8 +43,8 @@ fn default_health_checks_follow_readiness() {
         (main, "OPTIONS /healthz HTTP/1.0", [200, 200]),
         (etcd, "OPTIONS / HTTP/1.0", [200, 503]),
         (main, "OPTIONS /health HTTP/1.0", [200, 503]),
-        // These describe the port's keyspace, which does not exist.
-        (etcd, "OPTIONS /health HTTP/1.0", [503, 503]),
+        (etcd, "OPTIONS /health HTTP/1.0", [200, 503]),
+        // This describes the port's keyspace, which does not exist.
         (etcd, "GET /livez HTTP/1.0", [503, 503]),
         (main, "OPTIONS /kv/a HTTP/1.0", [401, 401]),
         (main, "POST / HTTP/1.0", [401, 401]),

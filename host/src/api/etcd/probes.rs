@@ -88,6 +88,10 @@ impl Probe<'_> {
 
     /// Fails with etcd's reason.
     async fn health(&self) -> Result<(), String> {
+        // Scripts wait for this path before they create the keyspace.
+        if self.parts.routing.keyspace_named(self.keyspace).is_none() {
+            return readiness(self.parts);
+        }
         if !self.has("exclude", "NOSPACE") {
             self.run(Check::Space).await.map_err(|_| "ALARM NOSPACE")?;
         }
