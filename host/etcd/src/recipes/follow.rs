@@ -82,7 +82,7 @@ impl Sink for Relay {
     }
 }
 
-/// Repeats a read through outages and beyond the rate quota, so that a contender keeps its place.
+/// Repeats an idempotent request through outages and beyond the rate quota, so that a contender keeps its place.
 pub(super) async fn patiently<T, F>(read: impl Fn() -> F) -> Result<T, Status>
 where
     F: Future<Output = Result<T, Status>>,

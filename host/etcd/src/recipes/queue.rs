@@ -4,7 +4,7 @@
 //! - a call wins only after one read has shown its key, and no older one;
 //! - a call that is cancelled or fails removes its key, unless that had won before or a retry has taken it over.
 
-use std::mem;
+use std::{mem, time::Duration};
 
 use bytes::Bytes;
 use raft_kv_plugin_etcd::protocol::{
@@ -12,7 +12,10 @@ use raft_kv_plugin_etcd::protocol::{
     Request, SortOrder, SortTarget, TxnRequest,
 };
 use raft_kv_users::Role;
-use tokio::{runtime::Handle, time::timeout_at};
+use tokio::{
+    runtime::Handle,
+    time::{timeout, timeout_at},
+};
 use tonic::Status;
 
 use super::follow::{Following, patiently};
@@ -25,6 +28,8 @@ use crate::{
 
 /// The TTL in seconds of the lease for a request that names none, as in etcd.
 const DEFAULT_TTL: i64 = 60;
+/// Leaving the queue is tried for this long, so that it outlasts an outage.
+const LONGEST_LEAVING: Duration = Duration::from_secs(600);
 
 #[derive(Clone)]
 pub(super) struct Queue {
@@ -55,13 +60,15 @@ impl Drop for Place {
         let (Some(mod_revision), Ok(runtime)) = (self.written, Handle::try_current()) else {
             return;
         };
-        let (key, store) = (self.contender.key.clone(), self.store.clone());
+        let (key, store) = (self.contender.key.clone(), self.store.unchecked());
         let target = CompareTarget::Mod.into();
         let compare =
             vec![Compare { key: key.clone(), target, mod_revision, ..Compare::default() }];
         let leave = Request::Txn(TxnRequest { compare, ..TxnRequest::of([delete(key)]) });
         // If this fails, the key ends with its lease.
-        runtime.spawn(async move { store.unchecked().apply(&leave, Effect::KeepsAlive).await });
+        runtime.spawn(async move {
+            timeout(LONGEST_LEAVING, patiently(|| store.apply(&leave, Effect::KeepsAlive))).await
+        });
     }
 }
 
