@@ -99,6 +99,21 @@ async fn deletes_compares_and_leases_exceed_the_fuel() {
     let node = node();
     run(&node, "--keyspace one plugin activate etcd 0.1.1 --fuel 4000000");
     delete_and_revoke(&node, 3_000, 3_000).await;
+    let mut client = connect(etcd_address(&node)).await;
+    for (keys, length, revokes) in [(200, 4_000, true), (200, 4_000, false), (20, 65_000, true)] {
+        let lease = client.lease_grant(3600, None).await.unwrap().id();
+        for number in 0..keys {
+            let options = Some(PutOptions::new().with_lease(lease));
+            client.put(format!("k{number:length$}"), "", options).await.unwrap();
+        }
+        match revokes {
+            true => drop(client.lease_revoke(lease).await.unwrap()),
+            false => {
+                drop(client.delete("k", Some(DeleteOptions::new().with_prefix())).await.unwrap())
+            }
+        }
+        assert_eq!(count(&client).await, 0);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
