@@ -6,7 +6,7 @@
 mod machine;
 pub mod protocol;
 
-pub use machine::{Etcd, LAYOUT};
+pub use machine::Etcd;
 
-raft_kv_sdk::plugin!(Etcd, wake, name: "etcd", layout: LAYOUT, instances: reuse);
+raft_kv_sdk::plugin!(Etcd, wake, name: "etcd", migrate, instances: reuse);
 raft_kv_sdk::manifest!(protocol: "etcd", slots: 1);

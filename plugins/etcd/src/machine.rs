@@ -11,9 +11,9 @@ mod export;
 mod history;
 mod import;
 mod jobs;
-mod layout;
 mod leases;
 mod reads;
+mod rollback;
 mod rows;
 mod store;
 mod txn;
@@ -26,7 +26,6 @@ use crate::protocol::{
     jobs::{Continue, TOO_LONG},
 };
 use config::Config;
-pub use layout::LAYOUT;
 use rows::State;
 use store::Store;
 

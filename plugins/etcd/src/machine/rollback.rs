@@ -1,14 +1,20 @@
-//! Layout 2 only adds rows and fields. Version 0.1.0 would ignore them, so a return to it is refused while they matter.
+//! Version 0.1.0 ignores the rows and fields that came later, so a return to it is refused while they matter.
+//!
+//! A layout number would do the same, but costs every request the lookup of a conversion's marker.
 
-use raft_kv_sdk::{Context, Failure, Layout, Step};
+use raft_kv_sdk::{Context, Failure, Migrate, Migration};
 
-use super::{leases, rows::State};
+use super::{Etcd, leases, rows::State};
 
 /// gRPC's status code.
 const FAILED_PRECONDITION: u32 = 9;
 
-/// The layout of the rows.
-pub const LAYOUT: Layout = Layout::new(2, &[Step::new(2, |_| Ok(()), check_return)]);
+impl Migrate for Etcd {
+    fn migrate(context: &Context<'_>, migration: &Migration<'_>) -> Result<(), Failure> {
+        let is_return = !migration.is_upgrade && migration.to_version == "0.1.0";
+        if is_return { check_return(context) } else { Ok(()) }
+    }
+}
 
 fn check_return(context: &Context<'_>) -> Result<(), Failure> {
     let state = State::load(context).unwrap_or_default();
