@@ -24,12 +24,15 @@ async fn use_streams(node: &Node, count: usize) -> u64 {
     });
     let mut streams = timeout(PATIENCE, join_all(opening)).await.expect("all streams open");
     client.put("k", "v", None).await.unwrap();
+    // These come first: the client's library closes its connection at about 11,000 unread messages.
+    for (_, watch) in &mut streams {
+        assert_eq!(next(watch).await.events()[0].kv().unwrap().value(), b"v");
+    }
     for ((keeper, _), _) in &mut streams {
         keeper.keep_alive().await.unwrap();
     }
-    for ((_, renewals), watch) in &mut streams {
+    for ((_, renewals), _) in &mut streams {
         assert_eq!(renewals.message().await.unwrap().unwrap().ttl(), 3600);
-        assert_eq!(next(watch).await.events()[0].kv().unwrap().value(), b"v");
     }
     node.resident_bytes()
 }
