@@ -29,10 +29,8 @@ impl Store {
 
     /// The members with an alarm: those that clients have raised, and this node while the keyspace or its disk is full.
     pub fn alarmed(&self, mut raised: Vec<u64>) -> Vec<u64> {
-        let routing = &self.front.routing;
-        let own = routing.node_number().0;
-        if (self.space.is_full() || routing.is_on_full_disk(&self.route)) && !raised.contains(&own)
-        {
+        let own = self.front.routing.node_number().0;
+        if self.is_full() && !raised.contains(&own) {
             raised.push(own);
         }
         raised

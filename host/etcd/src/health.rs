@@ -39,7 +39,7 @@ pub(crate) struct Probes([Mutex<Option<Probed>>; 2]);
 type Probed = (Instant, Result<Reply, Status>);
 
 impl EtcdFront {
-    /// Runs a check on the keyspace with this name. If there is none that runs the plugin, only the reads fail.
+    /// Runs a health check. A keyspace that is missing or runs another plugin fails only the read checks.
     pub async fn check(self: &Arc<Self>, keyspace: &str, check: Check) -> Result<(), Status> {
         let open = |keyspace| Store::open(self, CallOptions { keyspace, ..CallOptions::default() });
         let Some(Ok(store)) = self.routing.keyspace_named(keyspace).map(open) else {

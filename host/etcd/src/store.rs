@@ -146,9 +146,14 @@ impl Store {
         )
     }
 
+    /// Whether the keyspace has reached its quota, or its disk is nearly full.
+    pub fn is_full(&self) -> bool {
+        self.space.is_full() || self.front.routing.is_on_full_disk(&self.route)
+    }
+
     /// Compacts, and returns the store's revision.
     pub async fn compact_at(&self, revision: i64) -> Result<i64, Status> {
-        if self.space.is_full() || self.front.routing.is_on_full_disk(&self.route) {
+        if self.is_full() {
             let mut call = CompactFull::default();
             call.revision = revision;
             match self.apply_call(&call, Effect::MakesRoom).await {

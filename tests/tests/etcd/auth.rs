@@ -106,13 +106,13 @@ fn range(key: &str, end: &str) -> Value {
 async fn a_change_of_rights_holds_at_once_on_every_node() {
     let mut cluster = cluster(|_| String::new());
     let [first, second, third] = [0, 1, 2].map(|place| etcd_address(cluster.node(place)));
-    let nobody = Caller::new(second);
-    assert_eq!(nobody.put("app/k"), OK);
+    let anonymous = Caller::new(second);
+    assert_eq!(anonymous.put("app/k"), OK);
     let mut early = connect(third).await.watch("app/k", None).await.unwrap();
     assert!(!next(&mut early).await.canceled());
-    nobody.at(first).enable();
-    assert_eq!(nobody.put("app/k"), NO_USER);
-    let [root, app] = ["root", "app"].map(|name| nobody.at(first).log_in(name));
+    anonymous.at(first).enable();
+    assert_eq!(anonymous.put("app/k"), NO_USER);
+    let [root, app] = ["root", "app"].map(|name| anonymous.at(first).log_in(name));
     let app = app.at(second);
     assert_eq!(app.put("app/k"), OK);
     assert!(next(&mut early).await.cancel_reason().ends_with(NO_USER));
@@ -158,9 +158,9 @@ async fn a_change_of_rights_holds_at_once_on_every_node() {
 #[test]
 fn permissions_add_up_and_guard_previous_values_leases_and_maintenance() {
     let node = node();
-    let nobody = Caller::new(etcd_address(&node));
-    nobody.enable();
-    let [root, app] = ["root", "app"].map(|name| nobody.log_in(name));
+    let anonymous = Caller::new(etcd_address(&node));
+    anonymous.enable();
+    let [root, app] = ["root", "app"].map(|name| anonymous.log_in(name));
     for (key, end) in [("b", "d"), ("bb", "c"), ("d", ""), ("d\0", "f"), ("g", "h"), ("x", "\0")] {
         root.grant("READ", key, end);
     }
@@ -195,7 +195,7 @@ fn permissions_add_up_and_guard_previous_values_leases_and_maintenance() {
         ("auth/disable", json!({})),
     ] {
         assert_eq!(app.outcome(path, &request), DENIED, "{path}");
-        assert_eq!(nobody.outcome(path, &request), NO_USER, "{path}");
+        assert_eq!(anonymous.outcome(path, &request), NO_USER, "{path}");
     }
     root.grant("WRITE", "\0", "\0");
     assert_eq!(app.put("secret"), OK);
@@ -218,39 +218,39 @@ fn permissions_add_up_and_guard_previous_values_leases_and_maintenance() {
 #[tokio::test(flavor = "multi_thread")]
 async fn users_hold_through_a_restore_a_full_quota_and_a_rollback() {
     let node = node();
-    let nobody = Caller::new(node.address());
-    nobody.enable();
-    let before = nobody.log_in("root");
+    let anonymous = Caller::new(node.address());
+    anonymous.enable();
+    let before = anonymous.log_in("root");
     run(&node, "keyspace create two --plugin etcd");
-    assert_eq!(Caller { keyspace: "two", ..nobody.clone() }.put("k"), OK);
+    assert_eq!(Caller { keyspace: "two", ..anonymous.clone() }.put("k"), OK);
 
     let folder = node.folder().join("backup").display().to_string();
     run(&node, &format!("--keyspace one backup create {folder}"));
     run(&node, "keyspace delete one --force");
     run(&node, &format!("restore {folder}"));
-    assert_eq!([nobody.get("k", ""), before.get("k", "")], [NO_USER, INVALID_TOKEN]);
+    assert_eq!([anonymous.get("k", ""), before.get("k", "")], [NO_USER, INVALID_TOKEN]);
 
     run(&node, "keyspace quota one --max-bytes 1");
-    let root = nobody.log_in("root");
+    let root = anonymous.log_in("root");
     wait_for("the quota", PATIENCE, || root.put("k").contains("space exceeded").then_some(()));
     root.revoke("app/", "app0");
     root.manage("disable", &json!({}));
-    nobody.manage("enable", &json!({}));
+    anonymous.manage("enable", &json!({}));
     assert_eq!(root.get("k", ""), INVALID_TOKEN);
-    let root = nobody.log_in("root");
+    let root = anonymous.log_in("root");
 
     run(&node, "keyspace quota one --max-bytes 0");
     let back = "--keyspace one plugin activate etcd 0.1.0";
     let refused = cli::run(&node.endpoint(), back.split(' '));
     assert!(refused.stderr.contains("auth disable"), "{refused:?}");
-    assert_eq!(nobody.get("k", ""), NO_USER);
+    assert_eq!(anonymous.get("k", ""), NO_USER);
     root.manage("disable", &json!({}));
     run(&node, back);
     let mut watch = connect(etcd_address(&node)).await.watch("k", None).await.unwrap();
     assert_eq!(next(&mut watch).await.cancel_reason(), "");
-    assert_eq!(nobody.get("k", ""), OK);
-    assert!(nobody.outcome("auth/enable", &json!({})).contains("plugin activate etcd"));
-    assert!(nobody.outcome("auth/authenticate", &login("root")).ends_with("is not enabled"));
+    assert_eq!(anonymous.get("k", ""), OK);
+    assert!(anonymous.outcome("auth/enable", &json!({})).contains("plugin activate etcd"));
+    assert!(anonymous.outcome("auth/authenticate", &login("root")).ends_with("is not enabled"));
 }
 
 #[test]
@@ -276,8 +276,9 @@ fn a_keyspaces_users_never_exceed_the_roles_of_the_nodes() {
     );
     let node = bare_node(flags.split(' ').fold(NodeOptions::new(), NodeOptions::arg));
     run(&node, &format!("--token {admin} keyspace create one --plugin etcd"));
-    let nobody = Caller::new(node.address());
-    let [admin, app, narrow] = [admin, app, narrow].map(|token| Caller { token, ..nobody.clone() });
+    let anonymous = Caller::new(node.address());
+    let [admin, app, narrow] =
+        [admin, app, narrow].map(|token| Caller { token, ..anonymous.clone() });
     let raw_status = || {
         let headers = [("authorization", &*format!("Bearer {}", app.token))];
         let query = request_bytes(&Request::Status(()), UNCHECKED);
@@ -289,8 +290,8 @@ fn a_keyspaces_users_never_exceed_the_roles_of_the_nodes() {
     assert!(raw_status().text().contains("subject to etcd's users"));
     assert_eq!([app.put("app/k"), app.put("k"), narrow.put("app/k")], [OK, DENIED, DENIED]);
     let as_node_user = json!({ "name": "app", "password": app.token });
-    assert_eq!(nobody.call("auth/authenticate", &as_node_user)["token"], app.token);
-    assert_eq!(nobody.outcome("auth/authenticate", &login("root")), LOGIN_FAILED);
+    assert_eq!(anonymous.call("auth/authenticate", &as_node_user)["token"], app.token);
+    assert_eq!(anonymous.outcome("auth/authenticate", &login("root")), LOGIN_FAILED);
 
     admin.manage("user/add", &json!({ "name": "tenant", "options": { "no_password": true } }));
     admin.manage("user/grant", &json!({ "user": "tenant", "role": "app" }));
@@ -314,7 +315,7 @@ fn a_keyspaces_users_never_exceed_the_roles_of_the_nodes() {
     for path in ["auth/disable", "maintenance/snapshot"] {
         assert_eq!(outcome_of(&with_certificate(root, path, &json!({}))), DENIED, "{path}");
     }
-    assert_eq!(Caller { token: root.to_owned(), ..nobody }.put("b"), NO_USER);
+    assert_eq!(Caller { token: root.to_owned(), ..anonymous }.put("b"), NO_USER);
 }
 
 #[test]
@@ -343,9 +344,9 @@ fn the_most_users_or_permissions_fit_the_default_fuel() {
             let answer = node.http().request("POST", &path, &command).unwrap();
             assert_eq!(answer.status, 200, "{}", answer.text());
         }
-        let nobody = Caller { keyspace, ..Caller::new(node.address()) };
-        nobody.enable();
-        let root = nobody.log_in("root");
+        let anonymous = Caller { keyspace, ..Caller::new(node.address()) };
+        anonymous.enable();
+        let root = anonymous.log_in("root");
         assert!(root.outcome("auth/role/add", &json!({ "name": "more" })).contains("too many"));
         root.manage("role/delete", &json!({ "role": "app" }));
         root.manage("disable", &json!({}));

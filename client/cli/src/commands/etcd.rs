@@ -119,7 +119,7 @@ impl<W: Write> Session<'_, W> {
         self.builder.clone().request_timeout(self.timeout.unwrap_or(PATIENCE)).connect().await
     }
 
-    /// The selected keyspace, if it can import so many bytes. Another plugin could misread the commands.
+    /// Checks the selected keyspace's quota, and its plugin: another one could misread the import's commands.
     async fn target(&self, bytes: u64) -> Result<Target, Failure> {
         let client = self.patient_client().await?;
         let ClusterKeyspace { keyspace: name, plugin, max_bytes, .. } =

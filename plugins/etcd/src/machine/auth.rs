@@ -3,12 +3,11 @@
 //! Invariant: while authentication is enabled, `State::access` is the log index of the row's last change. An
 //! index never repeats, not even after a restore, so it identifies the row's content.
 
-use std::ops::RangeInclusive;
-
 use prost::{Message, bytes::Bytes};
 use raft_kv_sdk::{Failure, QueryContext};
 
 use super::{
+    IMPORT_CALLS,
     rows::{self, State},
     store::Store,
 };
@@ -21,8 +20,6 @@ use crate::protocol::{
 };
 
 const ROW: &[u8] = b"a";
-/// These calls change only an empty keyspace, and their last one can enable authentication.
-const IMPORT_CALLS: RangeInclusive<u32> = 40..=49;
 const INVALID_CHANGE: &str = "etcdserver: invalid auth management";
 
 const INVALID_ARGUMENT: u32 = 3;
@@ -58,6 +55,7 @@ pub(super) fn admit(
     access: u64,
     number: u32,
 ) -> Result<(), Failure> {
+    // These calls change only an empty keyspace, and their last one can enable authentication.
     if IMPORT_CALLS.contains(&number) {
         return Ok(());
     }

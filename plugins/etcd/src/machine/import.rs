@@ -163,7 +163,7 @@ pub(super) fn finish(store: &mut Store<'_, '_>, call: Finish) -> Result<(), Fail
     state.compacted = state.compacted.max(compacted);
     state.revision = state.revision.max(revision);
     (state.floor, state.swept) = (state.compacted.max(0), Position::default());
-    // Nobody could renew a lease meanwhile.
+    // The import blocked lease renewals, so it counts as an outage.
     state.resumed_ms = store.context.time_ms();
     end(store);
     Ok(())

@@ -26,7 +26,7 @@ const MODULES: [(&str, &str); 13] = [
     ("lock 0.1.3", "15ee8d6b51dd9c67d87273d4ffd09b002773977b8c222b5f989fdc234ee4bafa"),
     ("queue 0.1.3", "d0db6ab25eecc1c628edc746c03fbfb0bf6b45d044a873ca93d69f14c315077a"),
     ("ledger 0.1.2", "a25964adb3089de4153a3c9b0db377fb1a1d475efeabfed8350232111b9491e5"),
-    ("etcd 0.1.1", "38a52ba02ed84fa4aeed1a9afd071da5a0bdd99ca8dd948d7ebf66266426b609"),
+    ("etcd 0.1.1", "f2861edce986638bb545eb9f481e298716f03a3a086e68fed16df49e64203abb"),
 ];
 
 #[test]
