@@ -21,6 +21,10 @@ def blocking(db: raftkv.Client) -> None:
     assert_type(shows.subscribe("hamlet", lambda show: show.guest(seat="A7")).next(), str | None)
     shows.subscribe("hamlet", lambda show: show.guest())  # type: ignore[call-arg]
     assert_type(db.workflows().wait("7", "checkout"), raftkv.Run)
+    both = db.transact(lambda tx: (tx.object(shows, "a").sold(), tx.apply("b", "cancel {}")))
+    assert_type(both, tuple[int, bytes])
+    assert_type(db.transact(lambda tx: [tx.object(shows, key).sold() for key in "ab"]), list[int])
+    db.transact(lambda tx: [tx.object(shows, "a").guest()])  # type: ignore[call-arg]
     for key, change in shows.watch():
         assert_type(key, str)
         if change["type"] == "held":
@@ -30,6 +34,10 @@ def blocking(db: raftkv.Client) -> None:
 async def with_asyncio(db: raftkv.AsyncClient) -> None:
     shows = seats.async_objects(db, "shows")
     assert_type(await shows["hamlet"].taken(), list[str])
+    both = await db.transact(lambda tx: (tx.object(shows, "a").sold(), tx.apply("b", "cancel {}")))
+    assert_type(both, tuple[int, bytes])
+    counts = await db.transact(lambda tx: [tx.object(shows, key).sold() for key in "ab"])
+    assert_type(counts, list[int])
     async for taken in await shows.subscribe("hamlet", lambda show: show.taken()):
         assert_type(taken, list[str])
     async for event in await shows.watch("hamlet"):

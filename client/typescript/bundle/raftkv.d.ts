@@ -1,6 +1,8 @@
 /** The base of all errors. `code` is the node's code, or one of the client's own. */
 export declare class RaftKVError extends Error {
 	readonly code: string;
+	/** In a transaction, the position of the call that failed, from 0. */
+	readonly call?: number;
 	constructor(code: string, message: string, options?: ErrorOptions);
 }
 /** The client or the node refused an argument. */

@@ -1,4 +1,4 @@
-import { type AtomicBatch, type AtomicOutcome, atomicRequest, type Operation } from "./atomic.js";
+import { type AtomicBatch, type AtomicOutcome, atomicRequest, type Operation, type OperationResult } from "./atomic.js";
 import { checkOptions, flag, keyspacePath, whole } from "./checks.js";
 import { type Bytes, bytes, field, json, percent, type Row, signed, ttl, unsigned } from "./encoding.js";
 import { badResponse, hasCode } from "./errors.js";
@@ -9,7 +9,9 @@ import { keyHeader, pluginRequest, waiting } from "./plugin.js";
 import { Queue } from "./queue.js";
 import type { CallOptions, ReadOptions } from "./retry.js";
 import type { Token } from "./token.js";
+import { checkNotDescribing, Transaction, type TransactionCall, type TransactionResults } from "./transaction.js";
 import { type Channel, type ClientOptions, decoded, Transport } from "./transport.js";
+import { readMany, update, type UpdateOptions } from "./update.js";
 import {
   type KeyEvent,
   type Keys,
@@ -28,6 +30,9 @@ export interface Entry {
   /** The time left, if the key expires. */
   ttlMs: number | undefined;
 }
+
+/** The entry of each of the keys `K`, if it exists. */
+export type Entries<K> = { -readonly [I in keyof K]: Entry | undefined };
 
 export interface Pair {
   key: Buffer;
@@ -75,7 +80,11 @@ export class Client implements Disposable {
     this.#transport = endpoints instanceof Transport ? endpoints : new Transport(endpoints, options);
     this.#channel = {
       closed: this.#transport.life.signal,
-      send: (request, call) => this.#transport.send({ ...request, path: this.#pathPrefix + request.path }, call),
+      keyspace: () => this.#pathPrefix.slice("/ks/".length) || "default",
+      send: (request, call) => {
+        checkNotDescribing();
+        return this.#transport.send({ ...request, path: this.#pathPrefix + request.path }, call);
+      },
       subscribe: (subscriber) => this.#transport.live.subscribe(this.#pathPrefix, subscriber),
     };
   }
@@ -140,13 +149,46 @@ export class Client implements Disposable {
     return this.#channel.send({ ...request, isWrite: true, read }, options);
   }
 
-  /** Runs all operations if all compares hold, and otherwise none. The keys must share a `{tag}`. */
+  /** Runs all operations if all compares hold, and otherwise none. Keys that share a `{tag}` cost least. */
   async atomic<const O extends readonly Operation[]>(
     batch: AtomicBatch<O>,
     options: CallOptions = {},
   ): Promise<AtomicOutcome<O>> {
     checkOptions(options);
     return (await this.#channel.send(atomicRequest(batch), options)) as AtomicOutcome<O>;
+  }
+
+  /** The entries of these keys, as they all were at one moment. */
+  async readMany<const K extends readonly Bytes[]>(keys: K, options: CallOptions = {}): Promise<Entries<K>> {
+    checkOptions(options);
+    return (await readMany(this.#channel, keys, options)) as Entries<K>;
+  }
+
+  /**
+   * Reads the keys, and runs the operations that `change` makes of their entries, unless one of the keys has changed
+   * meanwhile. It then starts again, so `change` may run several times. The timeout applies to each request.
+   */
+  async update<const K extends readonly Bytes[], const O extends readonly Operation[]>(
+    keys: K,
+    change: (entries: Entries<K>) => O | Promise<O>,
+    options: UpdateOptions = {},
+  ): Promise<{ [I in keyof O]: OperationResult[O[I]["op"]] }> {
+    checkOptions(options, "attempts");
+    const results = await update(this.#channel, keys, change as (entries: unknown) => unknown, options);
+    return results as { [I in keyof O]: OperationResult[O[I]["op"]] };
+  }
+
+  /**
+   * Runs the calls that `build` returns, all or none, and gives their results. They must be in one keyspace. The error
+   * of a failed call has its position in `call`.
+   */
+  async transact<const C extends readonly TransactionCall[]>(
+    build: (tx: Transaction) => C,
+    options: CallOptions = {},
+  ): Promise<TransactionResults<C>> {
+    checkOptions(options);
+    const [channel, request] = new Transaction(this.#channel).request(build);
+    return (await channel.send(request, options)) as TransactionResults<C>;
   }
 
   /** The pairs with a prefix, in key order. The timeout applies to each page. */

@@ -38,7 +38,7 @@ export function ttl(ms: number | undefined): string | undefined {
 
 /** An object in a node's JSON, with bytes as text or in base64. */
 export type Row = { version: string } & Partial<Record<`${Field}${"" | "_base64"}`, string>>;
-type Field = "key" | "value" | "topic" | "data";
+type Field = "key" | "value" | "topic" | "data" | "response";
 
 /** The bytes of a field; empty if it is absent. */
 export function field(row: Row, name: Field): Buffer {

@@ -1,5 +1,8 @@
 /** The base of all errors. `code` is the node's code, or one of the client's own. */
 export class RaftKVError extends Error {
+  /** In a transaction, the position of the call that failed, from 0. */
+  declare readonly call?: number;
+
   constructor(
     readonly code: string,
     message: string,
@@ -14,7 +17,7 @@ export class RaftKVError extends Error {
 export class InvalidArgumentError extends RaftKVError {}
 /** The credentials are missing or invalid, or the user lacks a role. */
 export class AccessError extends RaftKVError {}
-/** The condition of a put or delete does not hold. */
+/** The condition of a put or delete does not hold, or an update has used up its attempts. */
 export class VersionMismatchError extends RaftKVError {}
 /** The events after a watch's token are no longer kept. */
 export class CompactedError extends RaftKVError {}
@@ -69,18 +72,19 @@ const CLASSES = new Map([
 ]);
 
 interface ErrorBody {
-  error: { code: unknown; name: string; message: string; plugin_code?: number };
+  error: { code: unknown; name: string; message: string; plugin_code?: number; call?: number };
 }
 
 /** The error of one attempt. A foreign body is not quoted, because a proxy may echo credentials. */
 export function errorOf(status: number, body: string): RaftKVError {
   try {
-    const { code, name, message, plugin_code } = (JSON.parse(body) as ErrorBody).error;
-    if (code === "plugin_error") return new PluginError(message, plugin_code);
-    if (code === "object_error") return new ObjectError(name, status, message, plugin_code);
+    const { code, name, message, plugin_code, call } = (JSON.parse(body) as ErrorBody).error;
+    const placed = (error: RaftKVError) => (call === undefined ? error : Object.assign(error, { call }));
+    if (code === "plugin_error") return placed(new PluginError(message, plugin_code));
+    if (code === "object_error") return placed(new ObjectError(name, status, message, plugin_code));
     // A full disk outlasts the retries of a call.
     const hasRoom = status !== 507;
-    if (typeof code === "string") return new ((hasRoom && CLASSES.get(code)) || RaftKVError)(code, message);
+    if (typeof code === "string") return placed(new ((hasRoom && CLASSES.get(code)) || RaftKVError)(code, message));
   } catch {
     // Reported below.
   }

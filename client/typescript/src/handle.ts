@@ -75,6 +75,14 @@ export class Handles<M> {
     return this.#link.subscribe(new Subscriber(this.#invocation(key, method, args), restore, onError));
   }
 
+  /** @internal A handle whose methods only give their calls to `describe`. */
+  describing(key: string, describe: (call: Invocation, restore: (result: unknown) => unknown) => unknown): object {
+    return handleOf(objectKey(key), (method) => (args?: object, options?: unknown) => {
+      if (options !== undefined) throw invalid("a call in a transaction takes no options: give them to transact");
+      return describe(this.#invocation(key, method, args), (result) => this.#restored(method, result));
+    });
+  }
+
   #invocation(key: string, method: string, given: object = {}): Invocation {
     if (typeof method !== "string" || !method.split(".").every((part, at) => at < 2 && NAME.test(part))) {
       throw invalid("method must be a name of letters, digits and _, or Type.name");

@@ -1,6 +1,6 @@
 export type { AtomicBatch, AtomicOutcome, Compare, Operation, OperationResult } from "./atomic.js";
 export { Client } from "./client.js";
-export type { Condition, Entry, Pair, PutOptions, ScanOptions, WaitOptions } from "./client.js";
+export type { Condition, Entries, Entry, Pair, PutOptions, ScanOptions, WaitOptions } from "./client.js";
 export type { ConsumeOptions, Consumer, Handler } from "./consumer.js";
 export type { Bytes } from "./encoding.js";
 export {
@@ -33,6 +33,14 @@ export type { CallOptions, ReadOptions } from "./retry.js";
 export type { Shape, Shapes } from "./shapes.js";
 export type { OnError, OnResult } from "./subscriber.js";
 export type { Token } from "./token.js";
+export type {
+  ExpectOptions,
+  Transaction,
+  TransactionCall,
+  TransactionMethods,
+  TransactionResults,
+} from "./transaction.js";
 export type { ClientOptions } from "./transport.js";
+export type { UpdateOptions } from "./update.js";
 export type { KeyEvent, Keys, TopicEvent, Topics, Watch, WatchOptions } from "./watch.js";
 export type { Run, RunOptions, RunsOptions, RunStatus, RunSummary, Step, Workflows } from "./workflows.js";

@@ -69,6 +69,11 @@ export class Objects<M = AnyMethods, E = unknown> extends Handles<M> implements 
     this.#type = type;
   }
 
+  /** @internal */
+  get channel(): Channel {
+    return this.#channel;
+  }
+
   get #encodedType(): string | undefined {
     return this.#type && percent("type", this.#type);
   }

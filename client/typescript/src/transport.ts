@@ -75,7 +75,9 @@ export interface Request<T> {
 export interface Channel {
   send<T>(request: Request<T>, options: CallOptions): Promise<T>;
   subscribe: Link["subscribe"];
+  /** The same for all keyspaces of a client. */
   closed: AbortSignal;
+  keyspace(): string;
 }
 
 interface Attempt {
@@ -176,7 +178,7 @@ export class Transport {
         await call.pause(Math.max(backoffMs(failures), attempt.retryAfterMs));
       }
     } catch (cause) {
-      if (!request.isWrite || !mayBeApplied || hasCode(cause, ...ANSWERS_OF_STATE_MACHINE)) throw cause;
+      if (!request.isWrite || !mayBeApplied || isAnswer(cause)) throw cause;
       ticket?.end(false);
       throw outcomeUnknown(cause);
     } finally {
@@ -272,6 +274,12 @@ export class Transport {
       scope.detach();
     }
   }
+}
+
+/** A conflict that names a call is the state machine's too: its response was not the expected one. */
+function isAnswer(error: unknown): boolean {
+  if (hasCode(error, "conflict")) return (error as RaftKVError).call !== undefined;
+  return hasCode(error, ...ANSWERS_OF_STATE_MACHINE);
 }
 
 function hasSessions({ answer }: Attempt): boolean {

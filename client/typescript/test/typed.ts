@@ -4,6 +4,27 @@ import type { Client } from "raftkv";
 import * as awkward from "./awkward.js";
 import * as seats from "./seats.js";
 
+export async function together(client: Client): Promise<[string, string[], Buffer, bigint, boolean]> {
+  const shows = seats.objects(client, "shows");
+  const results = await client.transact((tx) => [
+    tx.object(shows, "a").hold({ seat: "A7", who: "ada" }),
+    tx.object(shows, "b").taken(),
+    tx.query("c", "sold {}", { expect: "0" }),
+  ]);
+  const counts: number[] = await client.transact((tx) => ["a", "b"].map((key) => tx.object(shows, key).sold()));
+  await client.transact((tx) => [tx.object(client.objects(), "a").anything({ counts })]);
+  // @ts-expect-error The arguments are missing.
+  await client.transact((tx) => [tx.object(shows, "a").hold()]);
+  // @ts-expect-error This call is not the transaction's.
+  await client.transact(() => [shows.at("a").cancel()]);
+  await client.update(["a"], async ([a]) => (a ? [{ op: "delete", key: "a" }] : []));
+  const moved = await client.update(["a"], ([a]) => [
+    { op: "put", key: "b", value: a?.value ?? "" },
+    { op: "delete", key: "a" },
+  ]);
+  return [...results, ...moved];
+}
+
 export async function use(client: Client, error: unknown): Promise<unknown[]> {
   const shows = seats.objects(client, "shows");
   const show = shows.at("hamlet");

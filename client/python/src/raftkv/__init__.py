@@ -41,6 +41,7 @@ from ._lock import AsyncLock
 from ._message import AsyncMessage
 from ._objects import AsyncObject, AsyncObjects, AsyncObjectWatch, AsyncStub, ObjectEvent
 from ._queue import AsyncQueue, DeadLetter, QueueStatus
+from ._transaction import AsyncTransaction, Transaction
 from ._values import Entry, Event, Waited
 from ._watch import AsyncWatch
 from ._workflows import AsyncWorkflows, Run, Step
@@ -57,6 +58,7 @@ __all__ = [
     "AsyncQueue",
     "AsyncStub",
     "AsyncSubscription",
+    "AsyncTransaction",
     "AsyncWatch",
     "AsyncWorkflows",
     "Batch",
@@ -92,6 +94,7 @@ __all__ = [
     "Subscription",
     "Tls",
     "TlsError",
+    "Transaction",
     "Unauthenticated",
     "Unavailable",
     "VersionMismatch",

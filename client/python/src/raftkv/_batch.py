@@ -1,5 +1,6 @@
 """Atomic batches: their JSON, and their results."""
 
+import copy
 import json
 from collections.abc import Callable
 from typing import Self
@@ -22,7 +23,7 @@ Result = Entry | int | bool | None
 
 
 class Batch:
-    """Conditions and operations for `atomic`, on keys that share a `{tag}`. Methods chain."""
+    """Conditions and operations for `atomic`, on any keys of a keyspace. Methods chain."""
 
     def __init__(self) -> None:
         self._compares: list[Json] = []
@@ -70,6 +71,11 @@ class Batch:
         self._readers.append(read)
         self._key = self._key or to_bytes("key", key)
         return self
+
+    def _with_conditions_of(self, other: "Batch") -> Self:
+        both = copy.copy(self)
+        both._compares = self._compares + other._compares
+        return both
 
     def _encode(self) -> bytes:
         return json.dumps({"compares": self._compares, "operations": self._operations}).encode()

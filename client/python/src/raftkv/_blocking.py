@@ -7,7 +7,7 @@ import os
 import ssl
 import sys
 import threading
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -20,12 +20,15 @@ from typing import (
     overload,
 )
 
+from ._batch import Batch, Result
 from ._client import AsyncClient
 from ._config import Tls
 from ._errors import Closed
 from ._live import AsyncSubscription, Query
 from ._lock import AsyncLock
 from ._objects import AsyncObjects, AsyncObjectWatch, Handle, ObjectEvent, Proxy
+from ._transaction import Draft, Transaction
+from ._update import ATTEMPTS, Update
 from ._values import Data, Entry, Event, Json
 from ._watch import AsyncWatch
 from ._workflows import AsyncWorkflows, Run, RunStatus
@@ -41,6 +44,7 @@ U = TypeVar("U")
 H = TypeVar("H", bound=Handle)
 S = TypeVar("S", bound=Handle)
 E = TypeVar("E")
+Calls = TypeVar("Calls", bound=Sequence[Any])
 
 # By process id, because a thread does not survive a fork.
 _loops: dict[int, asyncio.AbstractEventLoop] = {}
@@ -324,6 +328,7 @@ class Client(_Facade[AsyncClient]):
     delete = _blocking(AsyncClient.delete)
     increment = _blocking(AsyncClient.increment)
     atomic = _blocking(AsyncClient.atomic)
+    read_many = _blocking(AsyncClient.read_many)
     apply = _blocking(AsyncClient.apply)
     query = _blocking(AsyncClient.query)
     wait = _blocking(AsyncClient.wait)
@@ -351,6 +356,30 @@ class Client(_Facade[AsyncClient]):
         from ._blocking_queue import Queue  # It builds on this module.
 
         return Queue(self._inner.queue(name))
+
+    def update(
+        self,
+        keys: Iterable[Data],
+        change: Callable[[list[Entry | None]], Batch],
+        *,
+        attempts: int = ATTEMPTS,
+    ) -> list[Result]:
+        """Like `AsyncClient.update`. `change` runs on the caller's thread."""
+        update, results = Update(self._inner, keys, attempts), None
+        while results is None:
+            results = self._run(update.write(change(self._run(update.read()))))
+        return results
+
+    def transact(self, build: Callable[[Transaction], Calls]) -> Calls:
+        """Runs the calls that `build` returns, all or none, and returns their results.
+
+        They must be in one keyspace. The error of a failed call has its position in `call`.
+        """
+        draft = Draft(self._inner)
+        with draft.describing(build):
+            calls = build(Transaction(draft))
+        results: Calls = self._run(draft.commit(calls))
+        return results
 
     def scan(
         self, prefix: Data = b"", *, page_size: int = 1000, stale: bool = False

@@ -1,11 +1,12 @@
 """The asyncio client: each call as an HTTP request, and the decoding of its answer."""
 
 import copy
+import inspect
 import math
 import os
 import ssl
-from collections.abc import AsyncIterator, Iterable
-from typing import Any, Self
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from typing import Any, Self, TypeVar, cast, overload
 
 import httpx
 
@@ -15,7 +16,9 @@ from ._errors import InvalidArgument, NotFound
 from ._lock import AsyncLock, Remote
 from ._objects import AsyncObject, AsyncObjects
 from ._queue import AsyncQueue
+from ._transaction import AsyncTransaction, Draft
 from ._transport import Request, Transport
+from ._update import ATTEMPTS, Update
 from ._values import (
     I64,
     U64,
@@ -30,10 +33,15 @@ from ._values import (
     read_entry,
     seconds,
     to_bytes,
+    to_keys,
     ttl_field,
 )
 from ._watch import AsyncWatch
 from ._workflows import AsyncWorkflows
+
+A = TypeVar("A")
+B = TypeVar("B")
+C = TypeVar("C")
 
 SILENT_INTERVALS = 3
 
@@ -135,6 +143,60 @@ class AsyncClient:
         request = Request("POST", f"{self._root}/kv-atomic", body=batch._encode(), is_write=True)
         request.key = batch._key
         return await self._transport.call(request, lambda got: batch._decode(got.json()))
+
+    async def read_many(self, keys: Iterable[Data]) -> list[Entry | None]:
+        """Returns the entry of each key, or None, as they all were at one moment."""
+        batch = Batch()
+        for key in to_keys(keys):
+            batch.get(key)
+        if not batch._operations:
+            return []
+        request = Request("POST", f"{self._root}/kv-atomic", body=batch._encode())
+        entries = await self._transport.call(request, lambda got: batch._decode(got.json()))
+        return cast("list[Entry | None]", entries)
+
+    async def update(
+        self,
+        keys: Iterable[Data],
+        change: Callable[[list[Entry | None]], Batch | Awaitable[Batch]],
+        *,
+        attempts: int = ATTEMPTS,
+    ) -> list[Result]:
+        """Reads the keys, and runs the batch that `change` makes of their entries.
+
+        If one of the keys has changed meanwhile, it starts again, so `change` may run several
+        times. Raises VersionMismatch after `attempts`.
+        """
+        update, results = Update(self, keys, attempts), None
+        while results is None:
+            batch = change(await update.read())
+            results = await update.write(await batch if inspect.isawaitable(batch) else batch)
+        return results
+
+    @overload
+    async def transact(
+        self, build: Callable[[AsyncTransaction], tuple[Awaitable[A], Awaitable[B]]]
+    ) -> tuple[A, B]: ...
+
+    @overload
+    async def transact(
+        self, build: Callable[[AsyncTransaction], tuple[Awaitable[A], Awaitable[B], Awaitable[C]]]
+    ) -> tuple[A, B, C]: ...
+
+    @overload
+    async def transact(
+        self, build: Callable[[AsyncTransaction], list[Awaitable[A]]]
+    ) -> list[A]: ...
+
+    async def transact(self, build: Callable[[AsyncTransaction], object]) -> Any:
+        """Runs the calls that `build` returns, all or none, and returns their results.
+
+        They must be in one keyspace. The error of a failed call has its position in `call`.
+        """
+        draft = Draft(self)
+        with draft.describing(build):
+            calls = build(AsyncTransaction(draft))
+        return await draft.commit(calls)
 
     async def scan(
         self, prefix: Data = b"", *, page_size: int = 1000, stale: bool = False

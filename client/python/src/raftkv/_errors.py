@@ -7,6 +7,8 @@ class Error(Exception):
     """The base of all errors. `code` is the node's code, if a node reported the error."""
 
     code = "error"
+    call: int | None = None
+    """In a transaction, the position of the call that failed, from 0."""
 
     def __init__(self, message: str, code: str | None = None) -> None:
         super().__init__(message)
@@ -32,7 +34,7 @@ class NotFound(Error):
 
 
 class VersionMismatch(Error):
-    """The condition of a put or delete does not hold."""
+    """The condition of a put or delete does not hold, or an update has used up its attempts."""
 
 
 class ConditionFailed(Error):
@@ -147,6 +149,9 @@ def parse_error(body: bytes | str, status: int) -> Error:
     except MALFORMED:
         kind = Unavailable if status >= 500 or status in (408, 429) else Error
         return kind(f"the answer (HTTP {status}) is not from a RaftKV node", "bad_response")
+    if "call" in fields:
+        error.call = fields["call"]
+        error.add_note(f"in call {error.call} of the transaction")
     if isinstance(error, PluginError):
         error.plugin_code = fields.get("plugin_code")
     return error

@@ -27,14 +27,18 @@ T = TypeVar("T")
 SILENCE_S = 15
 
 
-@dataclass
-class Query:
+@dataclass(kw_only=True)
+class Described:
     """A call that a handle has described instead of making it."""
 
+    restore: Callable[[Any], Any] = lambda result: result
+
+
+@dataclass
+class Query(Described):
     key: str
     method: str
     arguments: Any
-    restore: Callable[[Any], Any] = lambda result: result
 
 
 async def _events(response: httpx.Response) -> httpx.Response:

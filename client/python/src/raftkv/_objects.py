@@ -18,7 +18,7 @@ import httpx
 
 from ._errors import Closed, Error, InvalidArgument, ObjectError
 from ._json import Types, encode, hints
-from ._live import AsyncSubscription, Query
+from ._live import AsyncSubscription, Described, Query
 from ._transport import Request
 from ._values import Event, Json, escaped, integer
 from ._watch import AsyncWatch, Stream
@@ -47,7 +47,7 @@ class Handle:
         return self.__call(self.__key, method, arguments)
 
     def _restore(self, typed: Any, result: Any) -> Any:
-        if isinstance(result, Query):
+        if isinstance(result, Described):
             return replace(result, restore=functools.partial(self._restore, typed))
         return Types(typed.__func__).restore(hints(typed.__func__)["return"], result)
 

@@ -15,6 +15,7 @@ import threading
 import uuid
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import nullcontext, suppress
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from time import monotonic
 from typing import Generic, TypeVar
@@ -48,6 +49,15 @@ _AMBIGUOUS = ("bad_response", "internal", "outcome_unknown")
 _NO_SESSIONS = 'the query parameter "once" is unknown'
 # The connections, watches and locks from before a fork. Their finalizers would act on the parent's.
 _inherited: list[object] = []
+# Whether a transaction's function is running. A blocking call takes this to the loop's thread.
+is_describing = ContextVar("is_describing", default=False)
+
+
+def _is_answer(error: BaseException) -> bool:
+    """A conflict that names a call is the state machine's too: it missed its `expect`."""
+    if isinstance(error, errors.Error) and error.code == "conflict":
+        return error.call is not None
+    return isinstance(error, _SETTLED)
 
 
 def pauses() -> Iterator[float]:
@@ -165,6 +175,10 @@ class Call(Generic[T]):
         self._failure: errors.Error = errors.Unavailable("no node has answered")
 
     async def run(self) -> T:
+        if is_describing.get():
+            raise errors.InvalidArgument(
+                "this call would run outside the transaction: use tx.object, tx.apply or tx.query"
+            )
         skips_queue = self._is_stream or self._request.urgency
         limit = self._timeout + (self._request.wait or 0)
         self._connections.open_calls += 1
@@ -174,9 +188,9 @@ class Call(Generic[T]):
                 nullcontext() if skips_queue else self._connections.turns,
             ):
                 return await (self._write() if self._request.is_write else self._retry())
-        except _SETTLED:
-            raise
         except errors.Error as final:
+            if _is_answer(final):
+                raise
             error = final
         except TimeoutError:
             last = self._failure
@@ -195,7 +209,7 @@ class Call(Generic[T]):
             try:
                 result = await self._retry()
             except BaseException as error:
-                ticket.has_outcome = isinstance(error, _SETTLED) or not self._unsettled_attempts
+                ticket.has_outcome = _is_answer(error) or not self._unsettled_attempts
                 raise
             ticket.has_outcome = True
             return result

@@ -1,6 +1,7 @@
 """Results, and the checks and encodings of arguments."""
 
 import base64
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
 from urllib.parse import quote
@@ -49,6 +50,12 @@ def to_bytes(name: str, data: Data) -> bytes:
         return data.encode() if isinstance(data, str) else bytes(data)
     except UnicodeError:
         raise InvalidArgument(f"{name} has a lone surrogate: pass bytes instead") from None
+
+
+def to_keys(keys: Iterable[Data]) -> list[bytes]:
+    if isinstance(keys, Data) or not isinstance(keys, Iterable):
+        raise InvalidArgument(f"keys must be a list of keys, not {type(keys).__name__}")
+    return [to_bytes("key", key) for key in keys]
 
 
 def escaped(name: str, data: Data) -> str:
