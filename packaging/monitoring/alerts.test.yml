@@ -280,6 +280,19 @@ tests:
             exp_annotations:
               summary: "The keyspace shop has dead letters. See `outbox list --dead`, then retry or drop them."
       - { alertname: RaftKVDeadLetters, eval_time: 25m }
+  - name: a lock that stays
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_transaction_oldest_lock_age_seconds{job="raftkv", instance="a", keyspace="bank"}', values: 0+60x10 0x10 }
+      - { series: 'raftkv_transaction_oldest_lock_age_seconds{job="raftkv", instance="a", keyspace="busy"}', values: 1x20 }
+    alert_rule_test:
+      - alertname: RaftKVSlotsLocked
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: raftkv, keyspace: bank, severity: warning }
+            exp_annotations:
+              summary: "Slots of the keyspace bank have stayed locked, and their keys wait. `shard locks` says for what."
+      - { alertname: RaftKVSlotsLocked, eval_time: 15m }
   - name: a clock that is behind
     interval: 1m
     input_series:

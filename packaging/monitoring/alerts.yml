@@ -133,6 +133,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The keyspace {{ $labels.keyspace }} has dead letters. See `outbox list --dead`, then retry or drop them."
+      - alert: RaftKVSlotsLocked
+        expr: max by (job, keyspace) (raftkv_transaction_oldest_lock_age_seconds) > 10
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Slots of the keyspace {{ $labels.keyspace }} have stayed locked, and their keys wait. `shard locks` says for what."
       - alert: RaftKVClockSkew
         expr: abs(raftkv_clock_offset_seconds) > 0.5
         for: 5m

@@ -2,8 +2,13 @@
 //!
 //! Nodes exchange these bytes. An event is its index (`u64`), its position, slot, topic length and data
 //! length (`u32` each, all little-endian), its topic and its data.
+//!
+//! A *deferred* event appears later than its command ran, when a transaction releases its lock. It has the index
+//! and position of the release, and its data begins with those of its command.
 
 pub(super) const HEADER_LEN: usize = 24;
+/// Set in the position of a deferred event.
+const DEFERRED: u32 = 1 << 31;
 
 /// One call of `emit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +39,26 @@ impl<'a> Event<'a> {
         *packed = rest;
         let (position, slot) = (u32::from_le_bytes(*position), u32::from_le_bytes(*slot));
         Some(Event { index: u64::from_le_bytes(*index), position, slot, topic, data })
+    }
+
+    /// The position at which it appears in the entry at `index`.
+    #[inline]
+    pub fn place(&self) -> u32 {
+        self.position & !DEFERRED
+    }
+
+    /// The event as its command emitted it, which differs if it was [deferred](Events::push_deferred).
+    #[inline]
+    #[must_use]
+    pub fn as_emitted(&self) -> Self {
+        if self.position & DEFERRED != 0
+            && let Some((index, rest)) = self.data.split_first_chunk()
+            && let Some((position, data)) = rest.split_first_chunk()
+        {
+            let (index, position) = (u64::from_le_bytes(*index), u32::from_le_bytes(*position));
+            return Event { index, position, data, ..*self };
+        }
+        *self
     }
 
     /// The events in packed bytes.
@@ -70,6 +95,21 @@ impl Events {
         self.0.extend_from_slice(numbers.map(u32::to_le_bytes).as_flattened());
         self.0.extend_from_slice(event.topic);
         self.0.extend_from_slice(event.data);
+    }
+
+    /// Appends the packed events of earlier commands, which appear in the entry at `index`. Each of these
+    /// commands takes one position, from `first` on, so that a page can end after it. Returns their number.
+    pub fn push_deferred(&mut self, packed: &[u8], index: u64, first: u32) -> u32 {
+        let (mut commands, mut last) = (0, None);
+        for event in Event::all(packed) {
+            let command = (event.index, event.position);
+            commands += u32::from(last.replace(command) != Some(command));
+            let data = [&event.index.to_le_bytes()[..], &event.position.to_le_bytes(), event.data]
+                .concat();
+            let position = (first + commands - 1) | DEFERRED;
+            self.push(Event { index, position, data: &data, ..event });
+        }
+        commands
     }
 
     /// Removes the last events, which were packed into `bytes` bytes.

@@ -54,6 +54,10 @@ impl LatestRead {
             return Ok(None);
         }
         let applied = shard.applied();
+        // This check cannot follow the query: the lock over an old row may be released by then.
+        if !shard.locks().is_empty() && shard.locks().of(query.slot).is_some() {
+            return Ok(None);
+        }
         let is_probe = query.request == super::tally::PROBE;
         let call = call_of(&shard, &applied, query);
         let started = Instant::now();

@@ -1,5 +1,6 @@
 //! Answering reads from one state of a shard.
 
+mod locked;
 mod rows;
 
 use std::{
@@ -96,7 +97,7 @@ pub enum QueryError {
 /// The freshness that a read requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// The state includes all acknowledged writes.
+    /// The state includes all acknowledged writes, except in locked slots.
     Latest,
     /// Any state will do.
     Any,
@@ -109,6 +110,9 @@ pub struct ShardReader {
     pub(super) shard: Arc<Shard>,
     pub(super) view: ReadView,
     pub(super) applied: ApplyState,
+    has_met_locks: bool,
+    /// False if the snapshot certainly has no lock row.
+    may_have_locks: bool,
 }
 
 impl Machine {
@@ -118,18 +122,20 @@ impl Machine {
         group: GroupId,
         freshness: Freshness,
     ) -> Result<ShardReader, QueryError> {
-        let (shard, applied, snapshot) = loop {
+        let (shard, before, has_met_locks, snapshot) = loop {
             let shard = self.shard(group).ok_or(QueryError::NoShard(group))?;
             let applied = shard.applied();
+            // After the snapshot, a lock that is in it may have been released.
+            let has_met_locks = !shard.locks().is_empty();
             let snapshot = Arc::new(OwnedSnapshot::new(Arc::clone(&self.storage)));
             // The record must be current before and after the snapshot. The loop repeats only if it
             // changed within these few lines.
             if !shard.is_outdated() {
-                break (shard, applied, snapshot);
+                break (shard, applied, has_met_locks, snapshot);
             }
         };
-        let applied =
-            if shard.has_passed(&applied) { snapshot.apply_state(group)? } else { applied };
+        let applied = if shard.has_passed(&before) { snapshot.apply_state(group)? } else { before };
+        let may_have_locks = has_met_locks || applied.applied.index != before.applied.index;
         // A restore needs a reader to read its rows back. `query` still refuses queries.
         let is_closed = shard.record.is_frozen() && !shard.record.is_restoring();
         if is_closed && freshness == Freshness::Latest {
@@ -140,7 +146,7 @@ impl Machine {
             return Err(QueryError::Switching);
         }
         let (machine, view) = (Arc::clone(self), ReadView::Snapshot(snapshot));
-        Ok(ShardReader { machine, shard, view, applied })
+        Ok(ShardReader { machine, shard, view, applied, has_met_locks, may_have_locks })
     }
 
     /// The present state of those of some shards that are here and not just changing. The readers share a
@@ -152,7 +158,8 @@ impl Machine {
             snapshot.record(*group).ok()?.filter(|stored| stored.epoch == shard.record.epoch)?;
             let applied = snapshot.apply_state(*group).ok()?;
             let view = ReadView::Snapshot(Arc::clone(&snapshot));
-            Some(ShardReader { machine: Arc::clone(self), shard, view, applied })
+            let (machine, has_met_locks, may_have_locks) = (Arc::clone(self), true, true);
+            Some(ShardReader { machine, shard, view, applied, has_met_locks, may_have_locks })
         };
         groups.iter().filter_map(reader).collect()
     }
@@ -277,6 +284,9 @@ impl ShardReader {
         let call = |query: &Query| call_of(&self.shard, &self.applied, query.clone());
         let mut calls = Vec::with_capacity(queries.len());
         calls.extend(queries.iter().filter(|query| owned(query)).map(call));
+        if self.may_have_locks {
+            self.hold_time(&mut calls)?;
+        }
         let view = match &self.view {
             ReadView::Snapshot(snapshot) if inline => ReadView::Hasty(Arc::clone(snapshot)),
             view => view.clone(),

@@ -1,4 +1,4 @@
-//! The metrics of keyspaces: ten lines for each, and one for each shard outside `default`.
+//! The metrics of keyspaces: twelve lines for each, and one for each shard outside `default`.
 
 use std::sync::{
     Arc,
@@ -31,6 +31,9 @@ pub struct KeyspaceFigures {
     pub(crate) wake_lateness_ms: u64,
     /// The outboxes of those shards.
     pub(crate) backlog: KeyspaceBacklog,
+    /// Their locked slots.
+    pub(crate) locks: u64,
+    pub(crate) oldest_lock_ms: u64,
 }
 
 pub(super) fn write(page: &mut Page, keyspaces: &[KeyspaceFigures]) {
@@ -58,6 +61,13 @@ pub(super) fn write(page: &mut Page, keyspaces: &[KeyspaceFigures]) {
     gauge("raftkv_outbox_waiting_messages", help, |one| one.backlog.waiting);
     let help = "A keyspace's dead letters in the shards that this node leads";
     gauge("raftkv_outbox_dead_letters", help, |one| one.backlog.dead);
+    let help = "A keyspace's locked slots in the shards that this node leads";
+    gauge("raftkv_transaction_locks", help, |one| one.locks);
+    let help = "Age of a keyspace's oldest lock in the shards that this node leads";
+    let mut family = page.gauge("raftkv_transaction_oldest_lock_age_seconds", help);
+    for one in keyspaces {
+        family.sample(&[("keyspace", &one.name)], one.oldest_lock_ms as f64 / 1000.0);
+    }
     let help = "Age of a keyspace's oldest waiting message in the shards that this node leads";
     let mut family = page.gauge("raftkv_outbox_oldest_age_seconds", help);
     for one in keyspaces {

@@ -59,6 +59,8 @@ pub struct NodeFigures {
     pub event_bytes: usize,
     /// The watches.
     pub watches: WatchFigures,
+    /// The transactions since the start, by result.
+    pub transactions: Vec<(&'static str, u64)>,
     /// The use of disk and memory.
     pub storage: StorageFigures,
 }
@@ -134,6 +136,11 @@ impl NodeFigures {
         self.write_rounds(page);
         self.write_queues(page);
         self.watches.write(page);
+        let help = "Transactions that this node coordinated or recovered, by result";
+        let mut family = page.counter("raftkv_transactions_total", help);
+        for &(result, count) in &self.transactions {
+            family.sample(&[("result", result)], count);
+        }
         self.storage.write(page);
         self.write_peers(page);
         keyspace::write(page, &self.keyspaces);

@@ -320,7 +320,7 @@ impl WatchFront {
     async fn present(
         &self,
         selection: &Selection,
-        must_emit: bool,
+        is_new: bool,
         deadline: Instant,
     ) -> Result<Cursor, ServiceError> {
         let Selection { keyspace, slots, .. } = *selection;
@@ -330,11 +330,11 @@ impl WatchFront {
             let ranges = shard_ranges(&self.routing.table(), keyspace, left);
             let ranges: Vec<SlotRange> =
                 ranges.into_iter().filter_map(|range| overlap(range, left)).collect();
-            let asked =
-                stream::iter(ranges).map(|range| self.sources.confirm(keyspace, range, deadline));
+            let asked = stream::iter(ranges)
+                .map(|range| self.sources.confirm(keyspace, range, is_new, deadline));
             let mut heads = asked.buffer_unordered(CONCURRENT_HEADS);
             while let Some((range, head)) = heads.next().await.transpose()? {
-                if must_emit && !head.emits {
+                if is_new && !head.emits {
                     return Err(self.silent_plugin(keyspace, range.start));
                 }
                 cursor.raise(range, head.position);

@@ -83,7 +83,7 @@ impl EventPage {
     pub(super) fn fill(&mut self, chunks: &[Arc<[u8]>], read: &EventRead) {
         let mut last = read.from;
         for event in chunks.iter().flat_map(|chunk| Event::all(chunk)) {
-            let position = Position { index: event.index, place: event.position };
+            let position = Position { index: event.index, place: event.place() };
             if position < read.from
                 || !self.slots.contains(Slot(event.slot))
                 || !read.filter.matches(event.topic)
@@ -102,5 +102,6 @@ impl EventPage {
 
 /// Keeps the first byte of the data, in which a plugin can name the event's kind.
 pub(super) fn without_data(event: Event<'_>) -> Event<'_> {
-    Event { data: event.data.get(..1).unwrap_or_default(), ..event }
+    let dropped = event.as_emitted().data.len().saturating_sub(1);
+    Event { data: &event.data[..event.data.len() - dropped], ..event }
 }

@@ -110,3 +110,24 @@ fn the_head_of_a_frozen_shard_stays_at_its_freeze() {
     let shard = ShardDescriptor { phase: Phase::Frozen(frozen), ..ShardDescriptor::default() };
     assert_eq!(head_of(&shard, Index(50)), Some(Position::before_entry(11)));
 }
+
+#[test]
+fn deferred_events_keep_their_commands_and_a_page_can_end_between_these() {
+    let data = vec![7; EventPage::FULL_BYTES];
+    let emitted =
+        [4, 4, 9].map(|position| Event { index: 2, position, slot: 1, topic: b"t", data: &data });
+    let (store, mut held, mut events) =
+        (EventStore::default(), Events::default(), Events::default());
+    emitted.into_iter().for_each(|event| held.push(event));
+    assert_eq!(events.push_deferred(held.as_bytes(), 5, 1), 2);
+    let (read, to) = (from(1, 5), Position::before_entry(6));
+    let (keyspace, from, slots) = (read.keyspace, read.from, &[SLOTS]);
+    let stretch =
+        Stretch { keyspace, slots, from, to, is_kv: true, has_data: true, is_copy: false };
+    store.record(stretch, &events);
+
+    assert_eq!(pages(&store, read.clone()), [2, 1]);
+    let page = store.read(&EventRead { with_data: false, ..read }).unwrap();
+    let shown = Vec::from_iter(page.events.iter().map(|event| event.as_emitted()));
+    assert_eq!(shown, emitted.map(|event| Event { data: &[7], ..event }));
+}

@@ -73,6 +73,7 @@ impl AdminFront {
             long_reads: self.admission.long_reads.fill(),
             event_bytes: self.machine.events().bytes(),
             watches,
+            transactions: self.router.transactions().counters().into(),
             storage: StorageFigures {
                 disk_usage_bytes: folder_bytes(&self.info.data_folder),
                 memory_bytes: self.machine.storage().memory_bytes(),
@@ -104,6 +105,10 @@ impl AdminFront {
         for route in table.shards() {
             let Some(keyspace) = figures.get_mut(&route.keyspace) else { continue };
             keyspace.shards.push(Arc::clone(&route.name));
+            for (_, age_ms) in self.agent.own_locks(route) {
+                keyspace.locks += 1;
+                keyspace.oldest_lock_ms = keyspace.oldest_lock_ms.max(age_ms);
+            }
             if let Some(shard) = self.machine.shard(route.group) {
                 let counted = self.machine.data_bytes(&shard, keyspace.max_bytes != 0);
                 keyspace.bytes += counted

@@ -370,7 +370,8 @@ impl KvFront {
     ) -> Result<(crate::machine::ShardReader, Vec<Slot>), ServiceError> {
         let options = request.options();
         let moved_on = MovedOn::load(route);
-        let mut reader = self.router.reader(route, request.consistency, options).await?;
+        let open = || self.router.reader_of_slots(route, slots, request.consistency, options);
+        let mut reader = open().await?;
         if request.consistency == Consistency::Linearizable
             && self.router.lags(reader.time_ms(), moved_on).await
         {
@@ -379,7 +380,7 @@ impl KvFront {
             (reader, expiring) = self.is_expiring(route, reader, slots).await?;
             if expiring {
                 self.router.move_time_on(route, options).await?;
-                reader = self.router.reader(route, request.consistency, options).await?;
+                reader = open().await?;
             }
         }
         if !slots.iter().all(|slot| reader.owns(*slot)) {

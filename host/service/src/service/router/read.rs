@@ -3,6 +3,7 @@
 //! The futures of rare paths are boxed: inline, they would be copied with every read.
 
 mod forwarded;
+mod locked;
 mod prefetch;
 
 use std::{
@@ -37,6 +38,7 @@ use crate::{
 };
 
 use forwarded::{answers, query_order};
+use locked::{refusal, slots_of};
 use prefetch::prefetch;
 
 /// Queries that are answered on the thread that received them, if they are short.
@@ -142,13 +144,19 @@ impl RequestRouter {
         };
         let is_long =
             is_long || matches!(latest, Some(LatestReply { reply: QueryReply::TooLong, .. }));
+        let mut locked = Vec::new();
         let (mut replies, time_ms) = match latest {
             Some(LatestReply { reply, time_ms }) if !is_long => (vec![reply], time_ms),
             _ => {
-                let reader = match is_confirmed {
+                let mut reader = match is_confirmed {
                     true => open_reader(self, route, consistency)?,
                     false => self.reader(route, consistency, options).await?,
                 };
+                if is_fresh && reader.has_met_locks() {
+                    (reader, locked) =
+                        Box::pin(self.pass_locks(route, reader, slots_of(requests), options))
+                            .await?;
+                }
                 let time_ms = reader.time_ms();
                 let answers = self.run_queries(route, reader, requests, is_long).await?;
                 (answers.replies, answers.depends_on_time.then_some(time_ms))
@@ -159,19 +167,22 @@ impl RequestRouter {
             && self.lags(time_ms, moved_on).await
         {
             Box::pin(self.move_time_on(route, options)).await?;
-            let reader = self.reader(route, consistency, options).await?;
+            let mut reader = self.reader(route, consistency, options).await?;
+            if reader.has_met_locks() {
+                (reader, locked) =
+                    Box::pin(self.pass_locks(route, reader, slots_of(requests), options)).await?;
+            }
             replies = self.run_queries(route, reader, requests, is_long).await?.replies;
         }
-        let reply = |reply| match reply {
-            QueryReply::Done(result) => Ok(result?),
-            QueryReply::SlotNotOwned => {
-                Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name))
+        let mut replies = Vec::from_iter(replies.into_iter().map(|reply| reply_of(reply, route)));
+        if !locked.is_empty() {
+            for (request, reply) in requests.iter().zip(&mut replies) {
+                if locked.binary_search(&Slot(request.slot)).is_ok() {
+                    *reply = Err(refusal(route));
+                }
             }
-            QueryReply::TooLong => {
-                Err(ServiceError::Internal("a query was cut short without a limit".to_owned()))
-            }
-        };
-        Ok(replies.into_iter().map(reply).collect())
+        }
+        Ok(replies)
     }
 
     /// Answers queries from a state: on this thread, if they are few and short.
@@ -204,7 +215,7 @@ impl RequestRouter {
     }
 
     /// A snapshot of the shard with all writes acknowledged so far, or any snapshot for a stale
-    /// read.
+    /// read. Use [`Self::reader_of_slots`] for a plugin's rows, which a transaction may have locked.
     pub(in crate::service) async fn reader(
         &self,
         route: &ShardRoute,
@@ -339,6 +350,7 @@ impl RequestRouter {
                 Err(ServiceError::StaleRouting { .. }) => {
                     CommandOutcome::Rejected(Rejection::SlotNotOwned)
                 }
+                Err(ServiceError::Frozen { .. }) => CommandOutcome::Rejected(Rejection::Frozen),
                 Err(error) => return Err(RequestError::Unavailable(error.to_string())),
             };
             Ok(QueryAnswer { outcome: Some(outcome_to_wire(outcome)) })
@@ -406,6 +418,19 @@ impl RequestRouter {
                 let none = RequestError::NotLeader { leader: None };
                 return Err(self.routing.request_error(none, route));
             }
+        }
+    }
+}
+
+#[inline]
+fn reply_of(reply: QueryReply, route: &ShardRoute) -> Reply {
+    match reply {
+        QueryReply::Done(result) => Ok(result?),
+        QueryReply::SlotNotOwned => {
+            Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name))
+        }
+        QueryReply::TooLong => {
+            Err(ServiceError::Internal("a query was cut short without a limit".to_owned()))
         }
     }
 }

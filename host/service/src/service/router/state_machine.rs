@@ -3,6 +3,8 @@
 //! Once it is routed, a request is a [`Command`], which attempts and retries borrow. A query is one
 //! without a session that never enters the log.
 
+mod locked;
+
 use std::{
     cell::LazyCell, collections::BTreeMap, future::poll_fn, pin::pin, sync::Arc, time::Instant,
 };
@@ -264,7 +266,7 @@ impl RequestRouter {
                 refused.push((place, error));
             }
         }
-        (refused, groups.into_values().collect())
+        (refused, self.set_locked_apart(groups.into_values().collect()))
     }
 
     /// Runs one group, and returns each request's position and reply.
@@ -438,7 +440,7 @@ impl RequestRouter {
     }
 
     /// Validates a write's deduplication id and expiry. `cluster_ms` returns the cluster's time.
-    fn check_once(
+    pub(super) fn check_once(
         &self,
         once: Option<Once>,
         route: &ShardRoute,

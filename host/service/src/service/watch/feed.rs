@@ -78,7 +78,7 @@ impl Feed {
         let mut answered_at = Instant::now();
         loop {
             let deadline = Instant::now() + CONFIRM_TIMEOUT;
-            let mut head = self.sources.confirm(self.keyspace, self.slots, deadline).await;
+            let mut head = self.sources.confirm(self.keyspace, self.slots, false, deadline).await;
             if answers.swap(0, Relaxed) > 0 {
                 answered_at = Instant::now();
             } else if answered_at.elapsed() > PAGE_TIMEOUT {

@@ -24,7 +24,7 @@ use crate::{
         CallOptions, Consistency, KeyspaceId, LocalNode, RequestRouter, Routing, RoutingTable,
         ServiceError, routing::ShardRoute,
     },
-    storage::{Slot, SlotRange},
+    storage::{MAX_SLOTS, Slot, SlotRange},
     wasm::Events,
 };
 
@@ -232,7 +232,8 @@ impl Sources {
         };
         let Some(EventPosition { index, place }) = request.from else {
             self.store().note_watched(route.group);
-            return Found { head: self.confirm_here(&route, slots).await, page: None }.into_wire();
+            let head = self.confirm_here(&route, slots, request.wait_ms > 0).await;
+            return Found { head, page: None }.into_wire();
         };
         let read = EventRead {
             keyspace: KeyspaceId(request.keyspace),
@@ -246,44 +247,63 @@ impl Sources {
     }
 
     /// The head of this node's replica, if it can confirm that it leads.
-    async fn confirm_here(&self, route: &ShardRoute, slots: SlotRange) -> Option<EventHead> {
+    async fn confirm_here(
+        &self,
+        route: &ShardRoute,
+        slots: SlotRange,
+        past_locks: bool,
+    ) -> Option<EventHead> {
         let deadline = Some(Instant::now() + HEAD_TIMEOUT);
         let options = CallOptions { direct: true, deadline, ..CallOptions::default() };
+        let awaited =
+            Vec::from_iter(slots.slots().take(if past_locks { MAX_SLOTS as usize } else { 0 }));
         // A frozen shard is refused too: its merge's target may have taken writes already.
-        self.router.reader(route, Consistency::Linearizable, options).await.ok()?;
+        self.router
+            .reader_of_slots(route, &awaited, Consistency::Linearizable, options)
+            .await
+            .ok()?;
         self.head_here(route.group, slots)
     }
 
-    async fn confirm_once(&self, route: &ShardRoute, slots: SlotRange) -> Option<EventHead> {
+    async fn confirm_once(
+        &self,
+        route: &ShardRoute,
+        slots: SlotRange,
+        past_locks: bool,
+    ) -> Option<EventHead> {
         if self.routing.leader_of(route) == Some(self.here) {
-            return self.confirm_here(route, slots).await;
+            return self.confirm_here(route, slots, past_locks).await;
         }
         self.store().note_watched(route.group);
         let node = self.other_replica(route)?;
-        let request = ReadEventsRequest { group: route.group.0, ..ReadEventsRequest::default() };
+        let (group, wait_ms) = (route.group.0, past_locks.into());
+        let request = ReadEventsRequest { group, wait_ms, ..ReadEventsRequest::default() };
         let head = self.ask(node, slots, request).await.and_then(|found| found.head);
         route.hint.store(head.map_or(0, |_| node.0), Relaxed);
         head
     }
 
-    /// The leader's head for the first of these slots, which is above all acknowledged writes.
+    /// The leader's head for the first of these slots, which is above all acknowledged writes. That includes
+    /// transactions only with `past_locks`, which waits for the slots' present locks.
     pub(super) async fn confirm(
         &self,
         keyspace: KeyspaceId,
         slots: SlotRange,
+        past_locks: bool,
         deadline: Instant,
     ) -> Result<(SlotRange, EventHead), ServiceError> {
         let mut pauses = pauses();
         loop {
             let (route, slots) = self.owner(keyspace, slots)?;
-            let confirmed = timeout_at(deadline.into(), Box::pin(self.confirm_once(&route, slots)));
-            if let Ok(Some(head)) = confirmed.await {
+            let confirming = Box::pin(self.confirm_once(&route, slots, past_locks));
+            if let Ok(Some(head)) = timeout_at(deadline.into(), confirming).await {
                 return Ok((slots, head));
             }
             if Instant::now() >= deadline {
-                return Err(
-                    self.unavailable(&route, "this node cannot reach its leader, or it is frozen")
-                );
+                return Err(self.unavailable(
+                    &route,
+                    "this node cannot reach its leader, or it is frozen or locked",
+                ));
             }
             pauses.wait().await;
         }

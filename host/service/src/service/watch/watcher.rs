@@ -188,7 +188,7 @@ impl Watcher {
         if self.events.is_empty() && !packed.is_empty() {
             self.before_batch.clone_from(&self.cursor);
         }
-        for event in Event::all(&packed) {
+        for event in Event::all(&packed).map(|event| event.as_emitted()) {
             let Some(topic) = self.selection.shown(event.topic) else { continue };
             let (kind, data) = match (kinds, decode_event(event.data)) {
                 (None, _) => (None, event.data),

@@ -1,0 +1,21 @@
+//! `raftkv.v1.SlotLocks`.
+
+use std::sync::Arc;
+
+use raft_kv_proto::v1::{SlotLocksRequest, SlotLocksResponse, slot_locks_server::SlotLocks};
+use tonic::{Request, Response, Status};
+
+use super::status::status_of;
+use crate::service::NodeAgent;
+
+pub(super) struct LocksApi(pub(super) Arc<NodeAgent>);
+
+#[raft_kv_macros::grpc_service]
+impl SlotLocks for LocksApi {
+    async fn list(
+        &self,
+        request: Request<SlotLocksRequest>,
+    ) -> Result<Response<SlotLocksResponse>, Status> {
+        self.0.slot_locks(request.into_inner().keyspace).await.map(Response::new).map_err(status_of)
+    }
+}
