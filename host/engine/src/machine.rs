@@ -10,9 +10,10 @@
 //!
 //! | entry | when proposed | when applied |
 //! |---|---|---|
-//! | commands | slot routed to this shard | each: slot owned, shard not frozen, `not_after` not passed, not answered before |
+//! | commands | slot routed to this shard | each: slot owned, shard not frozen, `not_after` not passed, slot not locked, not answered before |
 //! | wakes | due by the leader's estimate | as commands, and the module takes wakes; not whether they are due |
-//! | orders of messages | feature level 4, a grant | slot owned, shard not frozen, the keyspace's id |
+//! | orders of messages | feature level 4, a grant | slot owned and not locked, shard not frozen, the keyspace's id |
+//! | orders of transactions | feature level 4 | slot owned, shard not frozen, the keyspace's id; each call as a command |
 //! | change of members | the rules of `Membership::after`, promoted learners caught up, exact epoch | those rules, exact epoch, shard neither prepared nor frozen nor retired |
 //! | leaving a joint configuration | the group is joint | exact epoch |
 //! | split | leader, exact epoch, not joint, no other change under way | exact epoch, serving, all replicas voters, a newer group than any its slots had, slots owned, some left |
@@ -45,6 +46,7 @@ mod headroom;
 mod inline_readers;
 mod latest;
 mod latest_storage;
+mod locks;
 mod log_tail;
 mod mail;
 mod meter;
@@ -61,7 +63,9 @@ mod shipped;
 mod signal;
 mod sizes;
 mod snapshots;
+mod steps;
 mod tally;
+mod transaction;
 mod wakes;
 
 use std::{
@@ -102,6 +106,7 @@ use headroom::Headroom;
 pub use headroom::{Shortage, Verdict};
 use inline_readers::InlineReaders;
 pub use latest::{LatestRead, LatestReply};
+pub use locks::{Locks, Mark};
 pub use log_tail::{apply_log_tail, read_log};
 pub use mail::{Mailbox, Subscription};
 pub use meter::{PluginCounts, PluginMeter};
@@ -131,7 +136,7 @@ pub struct Shard {
     record: ShardRecord,
     /// None for the cluster's own group, and if it can not be loaded.
     plugin: Option<ShardPlugin>,
-    /// Why its plugin can not be loaded, if so: the replica does not start then.
+    /// Why its plugin or its locks can not be loaded, if so: the replica does not start then.
     lacks_plugin: Option<String>,
     /// Apply progress, changed only by the thread that applies its entries.
     applied: Arc<Mutex<ApplyState>>,
@@ -155,6 +160,8 @@ pub struct Shard {
     headroom: Arc<Mutex<Option<Box<Headroom>>>>,
     /// Tells waiting queries of writes.
     signal: Signal,
+    /// Reloaded whenever the slots change.
+    locks: Locks,
 }
 
 /// A shard's active plugin, with its limits and counters.
@@ -191,6 +198,7 @@ impl Shard {
             headroom: Arc::default(),
             wake_times: Arc::default(),
             mailbox: Arc::default(),
+            locks: Locks::default(),
         }
     }
 
@@ -257,13 +265,19 @@ impl Shard {
             headroom: Arc::clone(&self.headroom),
             wake_times: Arc::clone(&self.wake_times),
             mailbox: Arc::clone(&self.mailbox),
+            locks: self.locks.successor(),
         }
     }
 
     /// The same replica with other slots. Its session cache, size and wake times are reset.
-    fn with_slots(&self, record: ShardRecord) -> Shard {
+    fn with_slots(
+        &self,
+        record: ShardRecord,
+        storage: &Arc<Storage>,
+    ) -> Result<Shard, StorageError> {
+        let locks = Locks::load(&record, storage)?;
         let (sessions, size, wake_times, mailbox) = Default::default();
-        Shard { sessions, size, wake_times, mailbox, ..self.with_record(record) }
+        Ok(Shard { sessions, size, wake_times, mailbox, locks, ..self.with_record(record) })
     }
 
     /// Whether this is the same replica as `before`, and its slots have not changed since.
@@ -429,7 +443,10 @@ impl Machine {
         let shard = self.shard_of(record.clone(), state).unwrap_or_else(|error| {
             tracing::error!("shard {} does not start: {error}", record.name);
             let advice = "if the shard has no leader, restart this node once the file is back";
-            let reason = format!("its plugin can not be loaded: {error}; {advice}");
+            let reason = match error {
+                OpenError::Plugin(_) => format!("its plugin can not be loaded: {error}; {advice}"),
+                _ => format!("its data can not be read: {error}"),
+            };
             Shard { lacks_plugin: Some(reason), ..Shard::new(record, None, state) }
         });
         self.replicas.put(shard);
@@ -443,14 +460,15 @@ impl Machine {
         Ok(())
     }
 
-    /// Builds a replica at `state`, loading its plugin.
-    fn shard_of(&self, record: ShardRecord, state: ApplyState) -> Result<Shard, PluginFileError> {
+    /// Builds a replica at `state`, loading its plugin and its locks.
+    fn shard_of(&self, record: ShardRecord, state: ApplyState) -> Result<Shard, OpenError> {
         let module = match record.group {
             META_GROUP => None,
             _ => Some(self.plugins.module(&record.plugin)?),
         };
         let plugin = module.map(|module| ShardPlugin::new(&self.plugins, module, record.allowance));
-        Ok(Shard::new(record, plugin, state))
+        let locks = Locks::load(&record, &self.storage)?;
+        Ok(Shard { locks, ..Shard::new(record, plugin, state) })
     }
 
     /// Notes that the shards' Raft logs exist from now on: if one is missing

@@ -8,6 +8,7 @@ use std::mem;
 
 use bytes::Bytes;
 
+use super::declared::Protocol;
 use super::engine::{PluginEngine, Seat};
 use super::error::{FailureKind, HostError, PluginFailure, PluginResult};
 use super::events::Events;
@@ -148,6 +149,48 @@ impl Executor {
     ) -> Result<(BatchOutcome, u64), HostError> {
         let mut job = Job::new(Entry::Apply, vec![call], storage);
         job.origin = Some(origin);
+        self.run_costed(module, limits, job)
+    }
+
+    /// Runs one command, and also gives its part of [`MAX_ENTRY_COST`](super::MAX_ENTRY_COST).
+    ///
+    /// # Errors
+    /// If this node failed.
+    pub fn apply_one(
+        &mut self,
+        module: &PluginModule,
+        limits: &Limits,
+        call: Call,
+        storage: Box<dyn PluginStorage>,
+    ) -> Result<(BatchOutcome, u64), HostError> {
+        self.run_costed(module, limits, Job::new(Entry::Apply, vec![call], storage))
+    }
+
+    /// The same for a query on whose result replicas must agree.
+    ///
+    /// # Errors
+    /// If this node failed.
+    pub fn query_replicated(
+        &mut self,
+        module: &PluginModule,
+        limits: &Limits,
+        call: Call,
+        storage: Box<dyn PluginStorage>,
+    ) -> Result<(BatchOutcome, u64), HostError> {
+        // Other queries never share an instance with commands, so a module may well keep a cache for them.
+        // The key-value store does not.
+        let is_kv = module.declared().protocol == Some(Protocol::Kv);
+        let fresh_instances = limits.fresh_instances || (module.reuses_instances() && !is_kv);
+        let job = Job::new(Entry::Query, vec![call], storage);
+        self.run_costed(module, &Limits { fresh_instances, ..*limits }, job)
+    }
+
+    fn run_costed(
+        &mut self,
+        module: &PluginModule,
+        limits: &Limits,
+        mut job: Job,
+    ) -> Result<(BatchOutcome, u64), HostError> {
         self.run(module, &mut Budget::full(limits), &mut job)?;
         let cost = job.entry_cost;
         Ok((self.outcome_of(module, job), cost))

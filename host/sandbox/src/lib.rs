@@ -118,7 +118,7 @@ pub use executor::{BatchOutcome, Executor, QueryOutcome, QueryResult, Reuse, Sin
 pub use idle::idle_module;
 pub use limits::{
     Limits, MAX_EMITTED_BYTES, MAX_ENTRY_COST, MAX_LOG_LINES_PER_SECOND, MAX_MESSAGE_BYTES,
-    MAX_OUTPUT_BYTES, MAX_RESPONSE_BYTES, MAX_WRITES, MAX_WRITTEN_BYTES,
+    MAX_OUTPUT_BYTES, MAX_RESPONSE_BYTES, MAX_WRITES, MAX_WRITTEN_BYTES, WRITE_OVERHEAD_BYTES,
 };
 pub use log::without_log;
 pub use manifest::{Manifest, is_plugin_name};

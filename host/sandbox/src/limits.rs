@@ -12,7 +12,7 @@ pub const MAX_WRITTEN_BYTES: usize = 64 << 20;
 /// open scan. An atomic batch of 100,000 puts with a TTL makes about 600,000.
 pub const MAX_WRITES: usize = 750_000;
 /// The overlay's overhead per put or delete, which counts towards [`MAX_OUTPUT_BYTES`].
-pub(super) const WRITE_OVERHEAD_BYTES: usize = 96;
+pub const WRITE_OVERHEAD_BYTES: usize = 96;
 /// Bytes of one command's packed events. They stay together, and must fit a message between nodes.
 pub const MAX_EMITTED_BYTES: usize = 12 << 20;
 /// Bytes of responses, failures, writes and events after which a job takes no further command. Those of one

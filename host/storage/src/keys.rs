@@ -22,6 +22,8 @@ const OUTCOME_SPACE: u8 = 2;
 const WAKE_SPACE: u8 = 3;
 /// The space of the outbox, dead letters and marks. Level 4.
 const MAIL_SPACE: u8 = 4;
+/// The space of the slot's lock, and of the transactions that it has decided. Level 4.
+const TRANSACTION_SPACE: u8 = 5;
 /// The prefix of per-group keys, which sorts after every slot.
 const GROUP_PREFIX: [u8; 2] = [0xff, 0xff];
 const RECORD_KIND: u8 = b'r';
@@ -31,6 +33,8 @@ const FOUNDED_KIND: u8 = b'f';
 const META_KIND: u8 = b'm';
 const FENCE_KIND: u8 = b'h';
 
+/// Bytes in front of the space.
+pub(super) const SLOT_LEN: usize = 2;
 /// Bytes in front of the plugin's key.
 pub(super) const DATA_PREFIX_LEN: usize = 3;
 
@@ -129,6 +133,12 @@ pub(super) fn mail_end(slot: Slot) -> [u8; 3] {
 #[inline]
 pub(super) fn is_mail(key: &[u8]) -> bool {
     key.get(2) == Some(&MAIL_SPACE)
+}
+
+/// The stored key of a row of transactions.
+pub(super) fn transaction_key(slot: Slot, key: &[u8]) -> Vec<u8> {
+    let [high, low, _] = data_prefix(slot);
+    [&[high, low, TRANSACTION_SPACE], key].concat()
 }
 
 /// The slot of a stored key that is in one.

@@ -9,6 +9,7 @@ mod changes;
 mod clock;
 mod gaps;
 mod sealed;
+mod transaction;
 
 use std::{
     collections::BTreeMap,
@@ -29,6 +30,7 @@ use self::{
     changes::Measuring,
     clock::ScanClock,
     sealed::{Sealed, SealedScan},
+    transaction::Savepoint,
 };
 use super::{
     db::StorageError,
@@ -142,6 +144,7 @@ pub struct Overlay {
     /// Hash of each sealed command's writes, in the order sealed.
     write_hashes: Vec<u64>,
     measuring: Option<Measuring>,
+    savepoint: Option<Savepoint>,
     /// The letters that were drained; none unless an outbox has changed.
     letters: Option<Vec<(Slot, Vec<u8>)>>,
 }
@@ -165,6 +168,7 @@ impl Overlay {
             clock: ScanClock::default(),
             write_hashes: Vec::new(),
             measuring: None,
+            savepoint: None,
             letters: None,
         }
     }
@@ -185,6 +189,12 @@ impl Overlay {
         self.measure_command();
         self.write_hashes.push(hash_layer(&self.command));
         self.scans.clear();
+        if let Some(savepoint) = &mut self.savepoint {
+            for key in self.command.keys() {
+                let earlier = || self.sealed.batch().get(key).cloned();
+                savepoint.replaced.entry(Shared::clone(key)).or_insert_with(earlier);
+            }
+        }
         // Not `append`: that walks the whole batch layer for each command.
         while let Some((key, write)) = self.command.pop_first() {
             self.sealed.insert(key, write);
@@ -401,10 +411,10 @@ impl Overlay {
                     let letters = self.letters.get_or_insert_default();
                     letters.extend(is_letter.then(|| (slot, own.to_vec())));
                 }
-            } else if !keys::is_data(&key) {
+            } else if key[..] == keys::wake_key(slot) {
                 let time_ms = wake_time::decode(slot, write.as_deref());
                 touched.wake_times.push((slot, time_ms.expect("the overlay encoded it")));
-            } else if touched.slots.last() != Some(&slot) {
+            } else if keys::is_data(&key) && touched.slots.last() != Some(&slot) {
                 touched.slots.push(slot);
             }
             match write {
@@ -422,6 +432,7 @@ impl Overlay {
         self.sealed.drain(|_, _| {});
         self.clock = ScanClock::default();
         self.measuring = None;
+        self.savepoint = None;
         self.letters = None;
         self.write_hashes.clear();
         self.write_hashes.shrink_to(KEPT_HASHES);

@@ -5,7 +5,8 @@ use std::cell::LazyCell;
 
 use raft_kv_topology::{
     KV_PLUGIN, Protocols, WAKE_PROTOCOL, check_caller, check_key, check_protocol,
-    mail::{MAIL_PROTOCOL, Order},
+    mail::{self, MAIL_PROTOCOL},
+    transaction::{self, TRANSACTION_PROTOCOL},
 };
 use raft_lite::{
     ApplyError, Command, CommandOutcome, Entry, EntryKind, Epoch, GroupId, MembershipChange,
@@ -16,8 +17,8 @@ use super::{
     Machine, Shard,
     apply::{change_members, in_service, is_membership},
     environment_of,
-    mail::Admitted,
     sessions::{Admission, BatchRows, MAX_ENTRY_BYTES},
+    steps::{Step, StepKind},
 };
 use crate::{
     storage::{ApplyState, ShardRecord, Slot},
@@ -34,8 +35,8 @@ pub(super) struct Batch {
     pub(super) admissions: Vec<Admission>,
     /// The commands that run.
     pub(super) calls: Vec<Call>,
-    /// The host commands, which are all in its last entry.
-    pub(super) orders: Vec<Admitted>,
+    /// The commands that run one at a time, which are all in its last entry.
+    pub(super) steps: Vec<Step>,
     /// The number of entries that were admitted.
     pub(super) entries: usize,
     pub(super) sessions: BatchRows,
@@ -46,15 +47,21 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// An order that passes counts as rejected until it is applied.
+    /// Makes the next command a step, which counts as rejected until it is applied.
+    fn defer(&mut self, kind: StepKind) -> Admission {
+        self.steps.push(Step { place: self.admissions.len(), kind });
+        Admission::Rejected(Rejection::Frozen)
+    }
+
     fn admit_order(&mut self, record: &ShardRecord, command: &Command, now_ms: u64) {
-        let (place, slot) = (self.admissions.len(), Slot(command.slot));
-        let checked = record.check(command, now_ms).and_then(|()| {
-            let (order, measures) = Order::of_command(command, record.keyspace.id)?;
-            self.orders.push(Admitted { place, slot, order, measures });
-            Ok(())
+        let kind = record.check(command, now_ms).and_then(|()| match command.protocol {
+            MAIL_PROTOCOL => mail::Order::of_command(command, record.keyspace.id)
+                .map(|(order, measures)| StepKind::Mail { order: Box::new(order), measures }),
+            _ => transaction::Order::of_command(command, record.keyspace.id)
+                .map(|order| StepKind::Transaction(Box::new(order))),
         });
-        self.admissions.push(Admission::Rejected(checked.err().unwrap_or(Rejection::EntryFull)));
+        let admission = kind.map_or_else(Admission::Rejected, |kind| self.defer(kind));
+        self.admissions.push(admission);
     }
 
     /// How many of its `entries` it takes to hold the first `calls` calls; at least one.
@@ -104,7 +111,7 @@ impl Needs {
 
 impl Machine {
     /// Checks the commands of a group's entries in order. Stops at an earlier entry if the batch's
-    /// session rows reach the memory bound, or after one with host commands.
+    /// session rows reach the memory bound, or after one with steps: only those change locks.
     pub(super) fn admit(
         &self,
         shard: &Shard,
@@ -116,14 +123,14 @@ impl Machine {
             state: shard.applied(),
             admissions: Vec::with_capacity(commands),
             calls: Vec::with_capacity(commands),
-            orders: Vec::new(),
+            steps: Vec::new(),
             entries: 0,
             sessions: BatchRows::default(),
             changes: Vec::new(),
             record: in_service(&shard.record),
         };
         for entry in entries {
-            if batch.sessions.bytes() >= MAX_ENTRY_BYTES || !batch.orders.is_empty() {
+            if batch.sessions.bytes() >= MAX_ENTRY_BYTES || !batch.steps.is_empty() {
                 break;
             }
             batch.state.applied = entry.position;
@@ -153,11 +160,11 @@ impl Machine {
         batch.state.time_ms = record.time_after(before_ms, Epoch(entry.epoch), entry.time_ms);
         let now_ms = record.session_time(batch.state.time_ms);
         batch.sessions.begin_entry();
-        let mut is_full = false;
+        let (mut is_full, mut met_lock, has_locks) = (false, false, !shard.locks.is_empty());
         let plugin = shard.module().map(Needs::of).unwrap_or_default();
         let (first, mut calls) = (batch.admissions.len(), batch.calls.len());
         for command in &entry.commands {
-            if command.protocol == MAIL_PROTOCOL {
+            if matches!(command.protocol, MAIL_PROTOCOL | TRANSACTION_PROTOCOL) {
                 batch.admit_order(record, command, now_ms);
                 continue;
             }
@@ -166,6 +173,12 @@ impl Machine {
                 // Once the entry is full, all later commands are rejected too, to preserve order.
                 _ if is_full => Admission::Rejected(Rejection::EntryFull),
                 Err(rejection) => Admission::Rejected(rejection),
+                Ok(())
+                    if has_locks && (met_lock || shard.locks.of(Slot(command.slot)).is_some()) =>
+                {
+                    met_lock = true;
+                    batch.defer(StepKind::Command)
+                }
                 Ok(()) if command.session == 0 => Admission::Run,
                 Ok(()) => {
                     sessions.admit(&mut batch.sessions, &self.storage, command, (now_ms, calls))?

@@ -20,18 +20,19 @@ use super::{
     applying::scheduling_fuel,
     counters,
     headroom::MeasuredBatch,
+    locks::LockChanges,
     log_tail::Writer,
-    mail::Ordered,
     outcomes::Outcomes,
     restore::apply_rows,
     sessions::BatchRows,
+    steps::{Produced, Stepped},
     wakes::{BatchWakes, WakeChanges},
 };
 use crate::{
     failpoint,
     meta::{META_GROUP, MetaState},
     storage::{ApplyState, ShardRecord, Slot, SlotRange, StorageError, WriteSet},
-    wasm::{BatchOutcome, Events, MAX_OUTPUT_BYTES, PluginResult},
+    wasm::{BatchOutcome, Events, MAX_OUTPUT_BYTES, PluginFailure, PluginResult},
 };
 
 impl Machine {
@@ -269,6 +270,7 @@ pub(super) struct Progress {
     pub(super) wakes: Option<Box<WakeChanges>>,
     /// The letters that commands sent, if they changed an outbox.
     pub(super) letters: Option<Vec<(Slot, Vec<u8>)>>,
+    pub(super) locks: Option<Box<LockChanges>>,
 }
 
 impl Progress {
@@ -290,6 +292,7 @@ impl Progress {
             written: Vec::new(),
             wakes: None,
             letters: None,
+            locks: None,
         }
     }
 }
@@ -357,21 +360,24 @@ impl Machine {
             batch = admit(&group.entries[..batch.entries_for(ran.len(), &group.entries)])?;
             ran.resize(batch.calls.len(), CommandOutcome::Rejected(Rejection::EntryFull));
         }
-        let (mut ordered, mut events) = (Ordered::default(), events);
-        if !batch.orders.is_empty() {
+        let (mut stepped, together) = (Stepped::default(), ran.len());
+        let mut produced = Produced { ran, events, woken };
+        if !batch.steps.is_empty() {
             let entry = &group.entries[batch.entries - 1];
-            (overlay, ordered) = self
-                .apply_orders((&shard, plugin), (&mut batch, entry), overlay, &mut events)
+            (overlay, stepped) = self
+                .apply_steps((&shard, plugin), (&mut batch, entry), overlay, &mut produced)
                 .map_err(|error| fail(&*error))?;
         }
+        let Produced { mut ran, events, woken } = produced;
         let Batch { mut state, admissions, entries, mut sessions, changes, record, .. } = batch;
         sessions.finish(&ran, writes);
-        let bytes = output_bytes + ordered.bytes + sessions.bytes();
+        ran.truncate(together);
+        let bytes = output_bytes + stepped.bytes + sessions.bytes();
         let is_structural =
             changes.iter().any(|outcome| matches!(outcome, CommandOutcome::Applied(_)));
         let applied = Outcomes { entries: &group.entries[..entries], admissions, ran, changes };
         let mut hashes = applied.fold_into(&mut state.state_hash, overlay.0.write_hashes());
-        ordered.fold_into(&mut state.state_hash, &mut hashes);
+        stepped.fold_into(&mut state.state_hash, &mut hashes);
         applied.append_to(outcomes);
         let touched = overlay.0.drain_into(writes);
         let (written, wakes) = (touched.slots, WakeChanges::of(touched.wake_times, woken));
@@ -391,6 +397,7 @@ impl Machine {
             written,
             wakes,
             letters,
+            locks: stepped.locks,
             ..progress
         };
         Ok(Part { progress, entries, bytes })
@@ -444,13 +451,10 @@ pub(super) fn is_membership(entry: &Entry) -> bool {
     entry.kind == EntryKind::Membership as i32
 }
 
-fn outcome_of(result: PluginResult) -> CommandOutcome {
-    match result {
-        Ok(response) => CommandOutcome::Applied(response),
-        Err(failure) => CommandOutcome::Failed(CommandFailure {
-            kind: failure.kind as u32,
-            code: failure.code,
-            message: failure.message,
-        }),
-    }
+pub(super) fn outcome_of(result: PluginResult) -> CommandOutcome {
+    result.map_err(failure_of).map_or_else(CommandOutcome::Failed, CommandOutcome::Applied)
+}
+
+pub(super) fn failure_of(PluginFailure { kind, code, message }: PluginFailure) -> CommandFailure {
+    CommandFailure { kind: kind as u32, code, message }
 }

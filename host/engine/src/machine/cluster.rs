@@ -7,6 +7,7 @@ use parking_lot::MutexGuard;
 use prost::Message;
 use raft_kv_topology::{
     Changed, Refounded, Refusal, RestoreStep, ShardChange, Surroundings, bars_founding, refound,
+    transaction::SWITCH_MEETS_LOCKS,
 };
 use raft_lite::{
     ApplyError, CommandFailure, CommandOutcome, Effects, Entry, Epoch, GroupEntries, GroupId,
@@ -66,6 +67,13 @@ impl Machine {
             let change = ShardChange::decode(&entry.structural).map_err(fail)?;
             let mut applied = change.applied_to(before, state, self).map_err(fail)?;
             let mut reason = None;
+            if let (Ok(_), ShardChange::Activate { plugin, .. }) = (&applied, &change)
+                && self
+                    .switch_meets_locks(&shard, plugin)
+                    .map_err(|error| host_failure(group, &*error))?
+            {
+                (applied, reason) = (Err(Refusal::Busy), Some(SWITCH_MEETS_LOCKS.to_owned()));
+            }
             if let (Ok(changed), ShardChange::Activate { force, .. }) = (&applied, &change) {
                 match self.switch(&shard, &changed.record, (state, entry.entropy), *force, writes) {
                     Ok(Ok(carried)) => switch = Some(carried),
@@ -207,8 +215,15 @@ impl Machine {
         if !sessions.is_empty() {
             shard.sessions.lock().keep(sessions);
         }
-        let before = std::mem::replace(&mut *shard.applied.lock(), state);
-        shard.signal.note(&progress.written, shard.record.shown_index(state.applied.index));
+        let advance = || {
+            let before = std::mem::replace(&mut *shard.applied.lock(), state);
+            shard.signal.note(&progress.written, shard.record.shown_index(state.applied.index));
+            before
+        };
+        let before = match progress.locks {
+            Some(changes) => shard.locks.change(*changes, advance),
+            None => advance(),
+        };
         let is_break = before.applied.term != state.applied.term || shard.record.is_frozen();
         shard.mailbox.note(progress.letters, is_break);
         if let Some(changes) = progress.wakes {
@@ -223,8 +238,11 @@ impl Machine {
             effects.epochs.insert(group, record.epoch);
         }
         let moves_slots = record.slots != shard.record.slots;
-        let mut after =
-            if moves_slots { shard.with_slots(*record) } else { shard.with_record(*record) };
+        let mut after = if moves_slots {
+            shard.with_slots(*record, &self.storage)?
+        } else {
+            shard.with_record(*record)
+        };
         if plugin.is_some() {
             after.plugin = plugin;
         } else if let Some(kept) = &mut after.plugin {
@@ -312,9 +330,10 @@ impl Machine {
         writes.put_apply_state(record.group, &state);
         let descriptor = record.group_descriptor(INITIAL_POSITION);
         let shard = self.shard_of(record, state)?;
+        let left = source.with_slots(left, &self.storage)?;
         self.storage.write(writes)?;
         self.storage.flush()?;
-        self.replicas.change([source.with_slots(left), shard], &[]);
+        self.replicas.change([left, shard], &[]);
         self.replicas.announce();
         Ok(descriptor)
     }

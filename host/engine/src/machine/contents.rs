@@ -1,17 +1,19 @@
-//! Whether a shard has anything to lose. Its plugin's rows, waiting messages and dead letters are data. Heads
-//! and marks are not: they only record messages that have ended.
+//! Whether a shard has anything to lose. Its plugin's rows, waiting messages, dead letters, locks and commits are
+//! data. Heads, marks and fences are not: they only record messages and transactions that have ended.
 
 use std::ops::ControlFlow;
 
 use raft_kv_topology::mail::{DEAD_LETTERS, HEAD_KEY, OUTBOX};
 
-use super::activation::slots_with_data;
+use super::{Locks, activation::slots_with_data};
 use crate::storage::{ReadView, ShardDescriptor, Slot, StorageError};
 
 type Found = Result<bool, StorageError>;
 
 pub(super) fn is_empty(shard: &ShardDescriptor, view: &ReadView) -> Found {
-    Ok(slots_with_data(shard, view).next().transpose()?.is_none() && !has_messages(shard, view)?)
+    Ok(slots_with_data(shard, view).next().transpose()?.is_none()
+        && !has_messages(shard, view)?
+        && Locks::read(shard, view)?.is_settled())
 }
 
 /// Whether there is a waiting message or a dead letter.

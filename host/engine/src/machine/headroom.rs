@@ -25,7 +25,7 @@ use super::{
     admission::{Needs, call},
 };
 use crate::{
-    storage::{ApplyState, Overlay, RowChanges},
+    storage::{ApplyState, Overlay, RowChanges, Slot},
     wasm::{Call, PluginResult, without_log},
 };
 
@@ -93,7 +93,11 @@ impl ShardReader {
             }
             // Only the log decides whether a write has expired.
             let timeless = Command { slot: command.slot, ..Command::default() };
-            if let Err(rejection) = shard.record.check(&timeless, 0).and(needs.check(command)) {
+            // The rows of a locked slot may be outdated.
+            let unlocked =
+                shard.locks.of(Slot(command.slot)).map_or(Ok(()), |_| Err(Rejection::Frozen));
+            let checked = shard.record.check(&timeless, 0).and(needs.check(command));
+            if let Err(rejection) = checked.and(unlocked) {
                 verdicts.push(Verdict::Rejected(rejection));
                 continue;
             }
@@ -172,6 +176,17 @@ impl Shard {
     pub(super) fn note_order(&self, growth_bytes: i64) {
         if let Some(headroom) = self.headroom.lock().as_mut() {
             headroom.ledger.note_wake(growth_bytes);
+        }
+    }
+
+    /// Enters the growth by a transaction, if the shard is short of room. It had no trial, so growth shows that
+    /// there is room again.
+    pub(super) fn note_transaction(&self, growth_bytes: i64) {
+        let mut headroom = self.headroom.lock();
+        if growth_bytes > 0 {
+            *headroom = None;
+        } else if let Some(headroom) = headroom.as_mut() {
+            headroom.ledger.note_freed(-growth_bytes);
         }
     }
 

@@ -1,46 +1,28 @@
-//! Applies the host commands of messages, by the rules of [`raft_kv_topology::mail`].
-//!
-//! An entry that holds some ends its batch. They run after its other commands, one call at a time and within
-//! limits of their own, so their results do not depend on how entries were batched.
+//! Applies the host commands of messages as [steps](super::steps), by the rules of [`raft_kv_topology::mail`].
 
 mod mailbox;
 mod reading;
 
-use std::{any::Any, error::Error, mem, slice, time::Instant};
+use std::{mem, slice};
 
 use bytes::Bytes;
 use prost::Message;
-use raft_kv_topology::mail::{self, Failure, Host, Letter, Order, Receipt, Rows, Run, Sender};
-use raft_lite::{Command, CommandOutcome, Entry};
+use raft_kv_topology::mail::{self, Failure, Host, Letter, Order, Rows, Run, Sender};
+use raft_lite::{Command, CommandOutcome};
 use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    Machine, OverlayStorage, Shard, ShardPlugin,
-    admission::{Batch, call},
+    ShardPlugin,
     applying::scheduling_fuel,
-    sessions::Admission,
+    steps::{AnyError, Steps},
 };
 use crate::{
-    storage::{ApplyState, Overlay, Slot},
-    wasm::{Call, Events, FailureKind, MAX_ENTRY_COST, MAX_OUTPUT_BYTES, Outgoing, StorageError},
+    storage::{Overlay, Slot},
+    wasm::{Call, FailureKind, Outgoing, StorageError},
 };
 
 pub use mailbox::{Mailbox, Subscription};
-
-/// The handlers and callbacks of one entry.
-const MAX_CALLS: usize = 4096;
-/// A version in the key-value store has room for this many positions.
-const MAX_POSITIONS: usize = 1 << 20;
-
-/// A host command of a batch's last entry that has passed the shard's checks.
-pub(super) struct Admitted {
-    /// Its place among the batch's admissions.
-    pub(super) place: usize,
-    pub(super) slot: Slot,
-    pub(super) order: Order,
-    pub(super) measures: bool,
-}
 
 /// The mail rows of the running command's slot.
 struct CommandRows<'a>(&'a mut Overlay);
@@ -73,136 +55,64 @@ pub(super) fn send(overlay: &mut Overlay, sent: Outgoing) -> Result<u32, Storage
     Ok(result.map_or_else(|reason| reason as u32, |_| 0))
 }
 
-/// What the orders of an entry add to their batch.
-#[derive(Default)]
-pub(super) struct Ordered {
-    /// Covers their writes and receipts; none without orders.
-    hash: Option<u64>,
-    pub(super) bytes: usize,
-}
-
-impl Ordered {
-    /// Rolls on the state hash, which is also the last of the entries' `hashes`.
-    #[inline]
-    pub(super) fn fold_into(&self, state_hash: &mut u64, hashes: &mut [u64]) {
-        if let Some((hash, last)) = self.hash.zip(hashes.last_mut()) {
-            *state_hash = xxh3_64_with_seed(&hash.to_le_bytes(), *state_hash);
-            *last = *state_hash;
-        }
-    }
-}
-
-impl Machine {
-    /// Applies the batch's orders, and makes their receipts their outcomes.
-    pub(super) fn apply_orders(
-        &self,
-        (shard, plugin): (&Shard, &ShardPlugin),
-        (batch, entry): (&mut Batch, &Entry),
-        overlay: Box<OverlayStorage>,
-        events: &mut Events,
-    ) -> Result<(Box<OverlayStorage>, Ordered), Box<dyn Error>> {
-        let (sealed, mut hash) = (overlay.0.write_hashes().len(), 0);
-        let mut host = EntryHost {
-            machine: self,
-            shard,
-            plugin,
-            entry,
-            state: batch.state,
-            events,
-            overlay: Some(overlay),
-            slot: Slot(0),
-            was_held: false,
-            calls: 0,
-            bytes: 0,
-            cost: 0,
-            fuel: 0,
-        };
-        for admitted in &batch.orders {
-            let receipt = host.apply(admitted, &mut hash)?.encode_to_vec();
-            batch.admissions[admitted.place] =
-                Admission::Known(CommandOutcome::Applied(receipt.into()));
-        }
-        self.applying.note_fuel(shard.record.group, host.fuel, host.calls);
-        let overlay = host.overlay.expect("only a running call has it");
-        for written in &overlay.0.write_hashes()[sealed..] {
-            hash = xxh3_64_with_seed(&written.to_le_bytes(), hash);
-        }
-        Ok((overlay, Ordered { hash: Some(hash), bytes: host.bytes }))
-    }
-}
-
-/// The shard while the orders of one entry are applied. Between calls, the overlay has a layer open for them.
-struct EntryHost<'a> {
-    machine: &'a Machine,
-    shard: &'a Shard,
-    plugin: &'a ShardPlugin,
-    entry: &'a Entry,
-    state: ApplyState,
-    events: &'a mut Events,
-    overlay: Option<Box<OverlayStorage>>,
-    slot: Slot,
-    /// Whether the next call repeats one that was held.
-    was_held: bool,
-    calls: usize,
-    bytes: usize,
-    /// See [`MAX_ENTRY_COST`]. Unlike `fuel`, it is the same on all replicas.
-    cost: u64,
-    fuel: u64,
-}
-
-impl EntryHost<'_> {
-    fn apply(&mut self, admitted: &Admitted, hash: &mut u64) -> Result<Receipt, Box<dyn Error>> {
+impl Steps<'_> {
+    /// Applies an order, whose outcome is its receipt.
+    pub(super) fn apply_mail(
+        &mut self,
+        slot: Slot,
+        order: &Order,
+        measures: bool,
+    ) -> Result<CommandOutcome, AnyError> {
         let (fuel_before, scanned) = (self.fuel, self.overlay().busy_scan_time());
-        self.was_held = match &admitted.order {
+        let was_held = match order {
             Order::Deliver(deliver) => deliver.was_held,
             Order::Settle(settle) => settle.was_held,
             _ => false,
         };
-        self.slot = admitted.slot;
-        if admitted.measures {
+        if measures {
             self.overlay().measure(|_| false);
         }
-        self.overlay().begin(admitted.slot);
-        let mut receipt = admitted.order.apply(self)?;
+        self.overlay().begin(slot);
+        let mut receipt = order.apply(&mut OrderHost { steps: self, slot, was_held })?;
         self.overlay().seal();
         let agreed = receipt.encode_to_vec();
         self.bytes += agreed.len();
-        *hash = xxh3_64_with_seed(&agreed, *hash);
+        self.hash = xxh3_64_with_seed(&agreed, self.hash);
         let scanned = self.overlay().busy_scan_time().saturating_sub(scanned);
         receipt.fuel = scheduling_fuel(self.fuel - fuel_before, scanned);
         self.fuel = fuel_before + receipt.fuel;
         let changes = self.overlay().take_changes();
         receipt.growth_bytes = changes.iter().map(|changes| changes.growth_bytes).sum();
         self.shard.note_order(receipt.growth_bytes);
-        Ok(receipt)
-    }
-
-    fn overlay(&mut self) -> &mut Overlay {
-        &mut self.overlay.as_mut().expect("only a running call has it").0
-    }
-
-    fn position(&self) -> usize {
-        self.entry.commands.len() + self.calls
-    }
-
-    fn next_call(&self, key: Bytes, payload: Bytes) -> Call {
-        let command = Command { slot: self.slot.0, ..Command::default() };
-        let call = call(&self.shard.record, &self.state, self.position(), &command);
-        let seed = call.seed.with_entropy(self.entry.entropy);
-        Call { seed, payload, key: Some(key), caller: Some(Bytes::new()), ..call }
+        Ok(CommandOutcome::Applied(receipt.encode_to_vec().into()))
     }
 }
 
-impl Rows for EntryHost<'_> {
-    type Error = Box<dyn Error>;
+/// The shard while one order is applied. Between calls, the overlay has a layer open for it.
+struct OrderHost<'a, 'b> {
+    steps: &'a mut Steps<'b>,
+    slot: Slot,
+    /// Whether the next call repeats one that was held.
+    was_held: bool,
+}
+
+impl OrderHost<'_, '_> {
+    fn next_call(&self, key: Bytes, payload: Bytes) -> Call {
+        let call = self.steps.next_call(&Command { slot: self.slot.0, ..Command::default() });
+        Call { payload, key: Some(key), caller: Some(Bytes::new()), ..call }
+    }
+}
+
+impl Rows for OrderHost<'_, '_> {
+    type Error = AnyError;
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, Self::Error> {
-        Ok(self.overlay().mail_row(key)?)
+        Ok(self.steps.overlay().mail_row(key)?)
     }
 
     fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
-        self.bytes += key.len() + value.map_or(0, <[u8]>::len);
-        self.overlay().set_mail_row(key, value);
+        self.steps.bytes += key.len() + value.map_or(0, <[u8]>::len);
+        self.steps.overlay().set_mail_row(key, value);
     }
 
     fn damaged(&self, error: prost::DecodeError) -> Self::Error {
@@ -210,20 +120,17 @@ impl Rows for EntryHost<'_> {
     }
 }
 
-impl Host for EntryHost<'_> {
+impl Host for OrderHost<'_, '_> {
     fn module(&self) -> &[u8] {
-        &self.shard.record.plugin
+        &self.steps.shard.record.plugin
     }
 
     fn takes_origin(&self) -> bool {
-        self.plugin.module.takes_origin()
+        self.steps.plugin.module.takes_origin()
     }
 
     fn has_room(&self) -> bool {
-        self.calls < MAX_CALLS
-            && self.position() < MAX_POSITIONS
-            && self.bytes < MAX_OUTPUT_BYTES
-            && self.cost < MAX_ENTRY_COST
+        self.steps.has_room()
     }
 
     fn sender(&self) -> Sender {
@@ -234,24 +141,14 @@ impl Host for EntryHost<'_> {
     }
 
     fn run(&mut self, run: Run) -> Result<Result<Bytes, Failure>, Self::Error> {
-        let ShardPlugin { module, limits, meter, tally } = self.plugin;
-        let (call, started) = (self.next_call(run.key, run.payload), Instant::now());
-        let mut overlay = self.overlay.take().expect("only a running call has it");
-        overlay.0.seal();
-        let (mut outcome, cost) =
-            self.machine.appliers.run_for(self.shard.tenant(), |executor| {
-                executor.apply_mail(module, limits, call, (run.origin, run.hops), overlay)
-            })?;
-        let storage: Box<dyn Any> = outcome.storage;
-        let overlay = storage.downcast().expect("the executor gives back what it was given");
-        self.overlay.insert(overlay).0.begin(self.slot);
-        self.calls += 1;
-        self.bytes += outcome.output_bytes;
-        self.cost = self.cost.saturating_add(cost);
-        self.fuel += outcome.fuel;
-        outcome.events.iter().for_each(|event| self.events.push(event));
-        let result = outcome.results.pop().expect("a job runs its first call");
-        meter.count_commands(slice::from_ref(&result), outcome.fuel, started.elapsed());
+        let ShardPlugin { module, limits, tally, .. } = self.steps.plugin;
+        let call = self.next_call(run.key, run.payload);
+        self.steps.overlay().seal();
+        let (result, events) = self.steps.run(false, |executor, overlay| {
+            executor.apply_mail(module, limits, call, (run.origin, run.hops), overlay)
+        })?;
+        self.steps.overlay().begin(self.slot);
+        self.steps.emit(&events);
         // The retries of one refused letter would look like a regression.
         let is_refused = result.as_ref().is_err_and(|it| it.kind == FailureKind::Failed);
         if !(mem::take(&mut self.was_held) && is_refused) {

@@ -100,7 +100,7 @@ impl Outcomes<'_> {
 }
 
 /// The rolling state hash after one more command that ran.
-fn fold(hash: u64, written: u64, outcome: &CommandOutcome) -> u64 {
+pub(super) fn fold(hash: u64, written: u64, outcome: &CommandOutcome) -> u64 {
     let hash = xxh3_64_with_seed(&written.to_le_bytes(), hash);
     match outcome {
         CommandOutcome::Applied(response) => xxh3_64_with_seed(response, hash),

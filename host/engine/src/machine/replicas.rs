@@ -16,7 +16,7 @@ use raft_lite::{GroupId, ReplicaId};
 use tokio::sync::watch;
 
 use super::Shard;
-use crate::storage::{ShardDescriptor, ShardRecord, SlotRange};
+use crate::storage::{ShardDescriptor, ShardRecord, SlotRange, Storage, StorageError};
 
 type ShardMap = BTreeMap<GroupId, Arc<Shard>>;
 
@@ -51,6 +51,10 @@ impl Replicas {
         self.shards.read().values().cloned().collect()
     }
 
+    pub(super) fn matching(&self, matches: impl Fn(&Shard) -> bool) -> Vec<Arc<Shard>> {
+        self.shards.read().values().filter(|shard| matches(shard)).cloned().collect()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.shards.read().is_empty()
     }
@@ -73,9 +77,13 @@ impl Replicas {
 
     /// The replica that `going` was rebuilt from, with the slots it gets back when `going` is
     /// removed.
-    pub(super) fn heir(&self, going: &ShardRecord) -> Option<Shard> {
-        let old = self.get(going.rebuilt_from?)?;
-        Some(old.with_slots(gets_back(going, [&old.record])?))
+    pub(super) fn heir(
+        &self,
+        going: &ShardRecord,
+        storage: &Arc<Storage>,
+    ) -> Result<Option<Shard>, StorageError> {
+        let Some(old) = going.rebuilt_from.and_then(|old| self.get(old)) else { return Ok(None) };
+        gets_back(going, [&old.record]).map(|record| old.with_slots(record, storage)).transpose()
     }
 
     /// Computes how installing a snapshot of `source` would change the local replicas.
@@ -155,6 +163,7 @@ fn outdate(left: Option<Arc<Shard>>) {
     if let Some(shard) = left {
         shard.outdated.store(true, Ordering::Release);
         shard.signal.end();
+        shard.locks.end();
         shard.wake_times.notify();
         shard.mailbox.notify();
     }

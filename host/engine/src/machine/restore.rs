@@ -83,7 +83,8 @@ fn write_rows(
     Ok(())
 }
 
-/// Removes the rows of a shard whose restore begins or is aborted. The sessions of earlier clients stay.
+/// Removes the rows of a shard whose restore begins or is aborted. The sessions of earlier clients stay, and
+/// so do the fences of aborted transactions. A shard with locks or commits begins no restore.
 pub(super) fn remove_rows(
     storage: &Arc<Storage>,
     shard: &ShardDescriptor,

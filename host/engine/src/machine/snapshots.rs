@@ -245,7 +245,7 @@ impl Machine {
         let _turn = self.changing.lock();
         let mut writes = WriteSet::new();
         writes.bury(group, replica);
-        let heir = self.replicas.heir(&shard.record);
+        let heir = self.replicas.heir(&shard.record, &self.storage)?;
         if let Some(heir) = &heir {
             writes.put_record(&heir.record);
         }

@@ -39,6 +39,17 @@ pub(super) struct Woken {
     cost: WakeCost,
 }
 
+impl Woken {
+    /// Adds a later wake of one slot.
+    pub(super) fn add(&mut self, slot: Slot, later: Woken) {
+        self.failed.retain(|(other, _)| *other != slot);
+        self.failed.extend(later.failed);
+        self.cost.time += later.cost.time;
+        self.cost.put_bytes += later.cost.put_bytes;
+        self.cost.growth_bytes += later.cost.growth_bytes;
+    }
+}
+
 /// A stored batch's effect on its shard's [`WakeTimes`].
 pub(super) enum WakeChanges {
     Commands {
@@ -182,7 +193,7 @@ pub(super) fn are_armed_by(change: &ShardChange, before: &ShardDescriptor) -> bo
 }
 
 impl Machine {
-    /// Makes a wake due in each slot with data, if the module after this change takes wakes.
+    /// Makes a wake due in each slot with data or a lock, if the module after this change takes wakes.
     pub(super) fn arm_wakes(
         &self,
         progress: &mut Progress,
@@ -192,7 +203,8 @@ impl Machine {
         let plugin = plugin.as_ref().or(shard.plugin.as_ref());
         if plugin.is_some_and(|plugin| plugin.module.info().takes_wakes) {
             let view = ReadView::Latest(Arc::clone(&self.storage));
-            for slot in slots_with_data(&shard.record, &view) {
+            let locked = shard.locks.all().into_iter().map(|mark| Ok(Slot(mark.lock.id.slot)));
+            for slot in slots_with_data(&shard.record, &view).chain(locked) {
                 let slot = slot?;
                 writes.wake_at_once(slot);
                 state.state_hash = xxh3_64_with_seed(&slot.0.to_le_bytes(), state.state_hash);

@@ -30,7 +30,7 @@ pub struct RowChanges {
 
 pub(super) struct Measuring {
     is_timer: fn(&[u8]) -> bool,
-    changes: Vec<RowChanges>,
+    pub(super) changes: Vec<RowChanges>,
 }
 
 impl Overlay {

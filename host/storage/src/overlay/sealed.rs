@@ -47,6 +47,16 @@ impl Sealed {
         self.batch.insert(key, write);
     }
 
+    /// Gives a key of the batch layer its earlier write, or none, and returns the present one. No scan may be open.
+    pub(super) fn revert(&mut self, key: &Shared, earlier: Option<Write>) -> Write {
+        // A row whose delete is taken back must not stay hidden in a gap.
+        self.batch_gaps.split(key);
+        match earlier {
+            Some(write) => self.batch.insert(Shared::clone(key), write).flatten(),
+            None => self.batch.remove(key).flatten(),
+        }
+    }
+
     /// Empties the batch layer into `each`, in key order.
     pub(super) fn drain(&mut self, mut each: impl FnMut(Shared, Write)) {
         self.stored_gaps.clear();

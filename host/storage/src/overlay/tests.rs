@@ -383,3 +383,27 @@ fn a_reset_overlay_keeps_nothing_of_its_last_batch() {
     fixture.overlay.begin(Slot(1));
     assert_eq!(fixture.scan(&[], None, false), [(vec![0, 1], b"stored".to_vec())]);
 }
+
+#[test]
+fn a_rollback_brings_back_earlier_writes_and_rows_that_a_scan_has_found_deleted() {
+    let mut fixture = fixture();
+    fixture.seal_all(0..300, Some(b"stored"));
+    fixture.write();
+    fixture.seal_all([0], None);
+    fixture.seal_all([200], Some(b"earlier"));
+    let before = fixture.scan(b"", None, false);
+    fixture.overlay.savepoint();
+    fixture.seal_all([200, 400], Some(b"later"));
+    fixture.seal_all(0..300, None);
+    let after = fixture.scan(b"", None, false);
+    assert_eq!((before.len(), after.len()), (299, 1));
+    let mut undone = Vec::new();
+    fixture
+        .overlay
+        .roll_back(|_, key, value| undone.push((key.to_vec(), value.map(<[u8]>::to_vec))));
+    assert_eq!(fixture.scan(b"", None, false), before);
+    fixture.write();
+    let writes = undone.iter().map(|(key, value)| (&key[..], value.as_deref()));
+    fixture.overlay.redo(Slot(1), writes).unwrap();
+    assert_eq!(fixture.scan(b"", None, false), after);
+}
