@@ -36,6 +36,7 @@ mod restore;
 mod routing_key;
 mod shard_change;
 mod slots;
+pub mod transaction;
 mod zones;
 
 pub use keyspace::{Keyspace, KeyspaceId, MAX_KEYSPACE_SLOTS};
