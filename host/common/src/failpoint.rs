@@ -87,6 +87,12 @@ pub fn refuses<'a>(name: &str, mut all: impl Iterator<Item = &'a [u8]>) -> bool 
     all.any(|bytes| bytes.windows(text.len()).any(|part| part == text.as_bytes()))
 }
 
+/// Whether this failpoint would block now.
+pub fn holds(name: &str) -> bool {
+    let action = POINTS.get().and_then(|points| points.lock().get(name).cloned());
+    matches!(action, Some(Action::Hold(file)) if file.exists())
+}
+
 /// Runs the failpoint's action. Returns the time that the caller must sleep, if any.
 fn act(name: &str) -> Option<Duration> {
     let mut points = POINTS.get()?.lock();

@@ -66,13 +66,14 @@ pub use courier::{Backlog, Couriers, Trouble};
 pub use endpoints::{Endpoint, Endpoints};
 pub use error::{FailureKind, ServiceError};
 pub use kv::{
-    AtomicReply, AtomicRequest, Compare, Condition, Expected, KvFront, KvKind, Number, Operation,
-    OperationReply, Pair, PutTerms, ScanRequest, Scanner, Versioned,
+    AtomicReply, AtomicRequest, AtomicTransaction, Compare, Condition, Expected, KvFront, KvKind,
+    Number, Operation, OperationReply, Pair, PutTerms, ScanRequest, Scanner, Versioned,
 };
 pub use live::{LiveFront, LiveOutcome, LiveUpdate, MAX_LIVE_RESULT_BYTES, Subscription};
 pub use meta_watch::MetaWatch;
 pub use objects::{
-    Described, EndUser, KeyPage, ListRequest, MethodCall, ObjectFront, ShowRequest, Visitor,
+    Action, Described, EndUser, KeyPage, ListRequest, MethodCall, NamedCall, ObjectFront,
+    ShowRequest, Visitor,
 };
 pub use plugins::{
     ActiveShard, Plugin, PluginKeeper, PluginView, describe_plugin, level_of_module,
@@ -82,7 +83,8 @@ pub use raft_kv_controller::BalancerConfig;
 pub use raft_kv_topology::{ETCD_PLUGIN, KeyspaceId};
 pub use router::timers::TimerAction;
 pub use router::{
-    Request, RequestKind, RequestRouter, RequestTerms, ShardRequests, propose_together,
+    Request, RequestKind, RequestRouter, RequestTerms, ShardRequests, TransactionCall,
+    TransactionError, Transactions, propose_together,
 };
 pub use routing::{ClusterMember, KeyspaceRoute, LeaderRoute, Routing, RoutingTable, ShardRoute};
 pub use waiting::*;

@@ -12,8 +12,8 @@ use crate::{
     meta::MetaState,
     service::{
         AdminFront, Admission, Couriers, KvFront, LiveFront, LocalNode, MetaWatch, NodeAgent,
-        ObjectFront, PluginKeeper, RequestRouter, Routing, WaitFront, WakeScheduler, WatchFront,
-        keep_level,
+        ObjectFront, PluginKeeper, RequestRouter, Routing, Transactions, WaitFront, WakeScheduler,
+        WatchFront, keep_level,
     },
     supervisor::supervise,
 };
@@ -88,6 +88,7 @@ pub(super) fn start_following(node: &LocalNode, parts: &Parts) -> JoinSet<()> {
     let wakes = WakeScheduler::new(node).with_quotas(Arc::clone(&parts.routing));
     keep(&mut tasks, "wakes", &Arc::new(wakes), WakeScheduler::run);
     keep(&mut tasks, "messages", &parts.router, Couriers::run);
+    keep(&mut tasks, "transactions", &parts.router, Transactions::recover);
     tasks
 }
 

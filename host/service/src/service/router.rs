@@ -4,6 +4,7 @@
 mod admin_call;
 mod authorize;
 mod for_plugin;
+mod gate;
 mod idempotency;
 mod idle_time;
 mod keyspace;
@@ -19,6 +20,7 @@ mod slots;
 mod state_machine;
 pub(super) mod timers;
 mod together;
+mod transact;
 
 use std::sync::Arc;
 
@@ -32,10 +34,12 @@ use super::{
 use crate::{machine::Machine, network::Network};
 
 pub(super) use admin_call::{AdminCall, Claim};
+pub(super) use gate::LOCKED;
 pub(super) use idle_time::MovedOn;
 pub(super) use propose::{LocalProposer, backoff};
 pub use state_machine::{Request, RequestKind, RequestTerms, ShardRequests};
 pub use together::propose_together;
+pub use transact::{TransactionCall, TransactionError, Transactions};
 
 /// A node's request router. See the module.
 pub struct RequestRouter {
@@ -44,6 +48,8 @@ pub struct RequestRouter {
     machine: Arc<Machine>,
     info: NodeInfo,
     couriers: Couriers,
+    gate: Arc<gate::Gate>,
+    transactions: Transactions,
     question: Mutex<keyspace::Question>,
     endpoints: Arc<Endpoints>,
     pub(super) meta: Arc<MetaWatch>,
@@ -64,6 +70,8 @@ impl RequestRouter {
             machine: Arc::clone(&node.machine),
             info: node.info.clone(),
             couriers: Couriers::new(node),
+            gate: gate::Gate::install(node),
+            transactions: Transactions::new(),
             question: Mutex::default(),
             endpoints: Arc::default(),
             meta,
@@ -80,6 +88,11 @@ impl RequestRouter {
     /// The carriers of this node's messages.
     pub fn couriers(&self) -> &Couriers {
         &self.couriers
+    }
+
+    /// What its transactions share.
+    pub fn transactions(&self) -> &Transactions {
+        &self.transactions
     }
 
     /// The limits and budgets that requests are held to.

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The caller's name as the plugin sees it; empty without a user.
-fn caller_of(options: CallOptions) -> Bytes {
+pub(super) fn caller_of(options: CallOptions) -> Bytes {
     options.caller.map_or_else(Bytes::new, |caller| Bytes::from_static(caller.name().as_bytes()))
 }
 

@@ -58,6 +58,16 @@ impl KeyspaceRoute {
         Ok(())
     }
 
+    /// The same for operations that pass or fail together. They may leave the quota in debt.
+    pub(in crate::service) fn admit_together(&self, count: usize) -> Result<(), ServiceError> {
+        self.charge_rate(Instant::now)?;
+        if let Some(rate) = &self.rate {
+            rate.lock().take(count - 1, Instant::now());
+        }
+        self.counts.admitted.fetch_add(count as u64, Relaxed);
+        Ok(())
+    }
+
     pub(in crate::service) fn full_error(&self) -> ServiceError {
         ServiceError::KeyspaceFull { name: self.name.to_string(), max_bytes: self.quota.max_bytes }
     }
