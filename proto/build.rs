@@ -37,6 +37,7 @@ const VIEWS: &[&str] = &[
     "ShardReplica",
     "ShardStatus",
     "ShardTrial",
+    "SlotLock",
     "SlotRange",
     "StatusResponse",
 ];
@@ -63,7 +64,9 @@ fn main() -> Result<()> {
         "admin",
         "cuts",
         "live",
+        "locks",
         "workflows",
+        "transactions",
         "raft_service",
     ]
     .map(|name| format!("raftkv/v1/{name}.proto"));
@@ -89,6 +92,9 @@ fn main() -> Result<()> {
         "BacklogsRequest",
         "BacklogsResponse",
         "KeyspaceBacklog",
+        "SlotLock",
+        "SlotLocksRequest",
+        "SlotLocksResponse",
         "TakeCutRequest",
         "TakeCutResponse",
         "CutModule",
@@ -111,6 +117,9 @@ fn main() -> Result<()> {
         "WaitForRunRequest",
         "CancelRunRequest",
         "CancelRunResponse",
+        "TransactRequest",
+        "TransactionCall",
+        "TransactResponse",
     ] {
         builder = builder.message_attribute(format!(".raftkv.v1.{message}"), "#[non_exhaustive]");
     }

@@ -70,6 +70,7 @@ fn lists_of(message: TypeId) -> Option<(&'static str, &'static [Field])> {
         (TypeId::of::<v1::BatchRequest>(), "operations", FIRST),
         (TypeId::of::<v1::AtomicRequest>(), "operations", ATOMIC),
         (TypeId::of::<v1::PipelineRequest>(), "operations", PIPELINE),
+        (TypeId::of::<v1::TransactRequest>(), "calls", FIRST),
         (TypeId::of::<v1::CreateShardRequest>(), "nodes", SECOND),
         (TypeId::of::<v1::SplitShardRequest>(), "new_shards", SECOND),
         (TypeId::of::<v1::MergeShardsRequest>(), "sources", FIRST),

@@ -54,3 +54,6 @@ pub use token_bucket::TokenBucket;
 /// that does not lead answers with `NotLeader`. The value is `1` or `true`; any other
 /// value counts as absent.
 pub const DIRECT_METADATA: &str = "raftkv-direct";
+
+/// Metadata of a transaction's error: the position of the call that failed, from 0.
+pub const CALL_METADATA: &str = "raftkv-call";

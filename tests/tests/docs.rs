@@ -65,6 +65,7 @@ run_pages! {
     the_examples_of_users_work: "docs/operate/users.md",
     the_examples_of_tls_work: "docs/operate/tls.md",
     the_examples_of_traces_work: "docs/operate/traces.md",
+    the_examples_of_transactions_work: "docs/transactions.md",
     the_examples_of_watches_work: "docs/watch.md",
 }
 

@@ -5,6 +5,7 @@ mod atomic;
 pub(super) mod framing;
 mod kv;
 mod live;
+mod locks;
 mod objects;
 mod outbox;
 mod pipeline;
@@ -13,6 +14,7 @@ mod shortcut;
 mod standard;
 mod state_machine;
 mod timers;
+mod transactions;
 mod watch;
 mod workflows;
 
@@ -38,8 +40,9 @@ use raft_kv_proto::{
     DIRECT_METADATA, has_too_many_items,
     v1::{
         kv_server::KvServer, objects_server::ObjectsServer, outbox_server::OutboxServer,
-        raft_server::RaftServer, state_machine_server::StateMachineServer,
-        timers_server::TimersServer, workflows_server::WorkflowsServer,
+        raft_server::RaftServer, slot_locks_server::SlotLocksServer,
+        state_machine_server::StateMachineServer, timers_server::TimersServer,
+        transactions_server::TransactionsServer, workflows_server::WorkflowsServer,
     },
 };
 use tokio::time::timeout_at;
@@ -88,6 +91,8 @@ pub(super) fn router(
         waits: Arc::clone(&parts.waits),
     });
     let objects = ObjectsServer::new(objects::ObjectsApi(Arc::clone(&parts.objects)));
+    let transactions = transactions::TransactionsApi(Arc::clone(&parts.objects));
+    let transactions = TransactionsServer::new(transactions).max_decoding_message_size(limit);
     let timers = TimersServer::new(timers::TimersApi(Arc::clone(&parts.router)));
     let pipelines =
         pipeline::Pipelines { front: Arc::clone(&parts.kv), paused, silence: limits.silence };
@@ -101,7 +106,9 @@ pub(super) fn router(
             state_machine.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX),
         )
         .add_service(objects.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX))
+        .add_service(transactions)
         .add_service(timers)
+        .add_service(SlotLocksServer::new(locks::LocksApi(Arc::clone(&parts.agent))))
         .add_service(WorkflowsServer::new(workflows::WorkflowsApi(Arc::clone(&parts))))
         .add_service(OutboxServer::new(outbox::OutboxApi(Arc::clone(&parts.agent))))
         .add_service(raft);

@@ -9,6 +9,7 @@ mod extract;
 mod json;
 mod kv;
 mod live;
+mod locks;
 mod log_level;
 mod objects;
 mod once;
@@ -19,6 +20,7 @@ mod routes;
 mod scan;
 mod state_machine;
 mod timers;
+mod transact;
 mod watch;
 mod webhooks;
 mod whoami;
@@ -97,16 +99,18 @@ fn routes() -> Routes {
         .serve(Get, "/healthz", healthz)
         .serve(Get, "/readyz", readiness::readyz)
         .serve(Get, "/metrics", metrics);
-    let modules: [fn(Routes) -> Routes; 13] = [
+    let modules: [fn(Routes) -> Routes; _] = [
         kv::add_to,
         scan::add_to,
         atomic::add_to,
         state_machine::add_to,
         objects::add_to,
+        transact::add_to,
         live::add_to,
         workflows::add_to,
         timers::add_to,
         outbox::add_to,
+        locks::add_to,
         watch::add_to,
         webhooks::add_to,
         whoami::add_to,
@@ -135,6 +139,7 @@ pub(super) fn birth_router(introduction: Introduction) -> Router {
         .route("/objects", any(not_ready))
         .route("/objects/{*path}", any(not_ready))
         .route("/webhooks/{name}", any(not_ready))
+        .route("/transact", any(not_ready))
         .route("/live", any(not_ready))
         .route("/workflows", any(not_ready))
         .route("/outbox", any(not_ready))

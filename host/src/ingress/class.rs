@@ -191,6 +191,7 @@ impl Class {
             ("kv", Some(_)) => traced("/kv/{key}").role_in_keyspace(Role::Read),
             ("kv", None) => traced("/kv").role_in_keyspace(Role::Read),
             ("kv-atomic", None) => traced("/kv-atomic").role_in_keyspace(Role::Read),
+            ("transact", None) => traced("/transact").role_in_keyspace(Role::Read),
             ("apply", Some(_)) => traced("/apply/{key}").role_in_keyspace(Role::Read),
             ("objects", None) => traced("/objects").role_in_keyspace(Role::Read),
             ("objects", Some(path)) => {
@@ -253,6 +254,7 @@ impl Class {
                 "Put" | "Get" | "Delete" | "Increment" | "Atomic" | "Scan" | "Batch",
             )
             | ("raftkv.v1.StateMachine", "Apply" | "Query")
+            | ("raftkv.v1.Transactions", "Transact")
             | ("raftkv.v1.Workflows", "List" | "Show" | "Cancel")
             | ("raftkv.v1.Objects", "Call" | "List" | "Show" | "Describe") => {
                 traced.role_in_keyspace(Role::Read)
@@ -274,7 +276,9 @@ impl Class {
                 | "ListPlugins" | "Operation",
             ) => traced.role(Role::Monitor).audited(Audit::Read),
             ("raftkv.v1.Admin", "LogLevel" | "Checksum") => traced.audited(Audit::Read),
-            ("raftkv.v1.Outbox", "Backlogs") => traced.role(Role::Monitor).audited(Audit::Read),
+            ("raftkv.v1.Outbox", "Backlogs") | ("raftkv.v1.SlotLocks", "List") => {
+                traced.role(Role::Monitor).audited(Audit::Read)
+            }
             ("raftkv.v1.Timers" | "raftkv.v1.Outbox", "Retry" | "Remove") => {
                 traced.role_in_keyspace(Role::Admin).audited(Audit::Change)
             }
@@ -387,6 +391,7 @@ fn is_view(path: &str) -> bool {
             "cluster"
                 | "activity"
                 | "outbox"
+                | "locks"
                 | "balancer"
                 | "level"
                 | "keyspace"

@@ -71,19 +71,17 @@ async fn an_operation_that_fails_undoes_all() {
 }
 
 #[tokio::test]
-async fn keys_that_need_not_live_together_are_refused() {
+async fn keys_need_no_common_tag() {
     let node = shared_node();
     let client = node.client().await;
     for request in [
         client.atomic().put("atomic/apart/a", "v").put("atomic/apart/b", "v"),
         client.atomic().if_absent("{atomic/x}a").put("{atomic/y}a", "v"),
     ] {
-        match request.send().await {
-            Err(Error::InvalidArgument { message, .. }) => {
-                assert!(message.contains("{tag}"), "{message}");
-            }
-            other => panic!("{other:?}"),
-        }
+        assert!(matches!(request.send().await.unwrap(), AtomicOutcome::Held(_)));
+    }
+    for key in ["atomic/apart/a", "atomic/apart/b", "{atomic/y}a"] {
+        assert_eq!(client.get(key).await.unwrap().unwrap(), "v");
     }
     let same = client.atomic().if_absent("atomic/same").put("atomic/same", "v").get("atomic/same");
     assert!(matches!(same.send().await.unwrap(), AtomicOutcome::Held(_)));
@@ -257,7 +255,7 @@ fn over_http_what_makes_no_sense_is_refused_with_its_place() {
         ),
         (json!({"operations": [get], "compares": [{"key": "k"}]}), "compare 0: it needs either"),
         (json!({"operations": [get], "compares": [{"key": "k", "version": "x"}]}), "not a version"),
-        (json!({"operations": [get, {"get": {"key": "l"}}]}), "{tag}"),
+        (json!({"operations": [get, {"get": {"key": ""}}]}), "the key is empty"),
     ] {
         let (status, answer) = post(&node, &asked);
         assert_eq!(status, 400, "{asked}: {answer}");

@@ -70,14 +70,16 @@ fn keys_cursors_and_retries_do_not_reach_a_later_keyspace_of_the_same_name() {
 }
 
 #[test]
-fn only_a_keyspace_of_one_slot_takes_any_keys_in_an_atomic_batch() {
+fn a_keyspace_of_one_slot_or_many_takes_any_keys_in_an_atomic_batch() {
     let node = options().start();
     ok(&node, "POST /admin/keyspace", r#"{"keyspace": "one", "slots": 1}"#);
     let atomic =
         |name| cli::run(&node.endpoint(), ["--keyspace", name, "atomic", "put b 2", "put {x}a 1"]);
-    assert_eq!((atomic("one").code, atomic("default").code), (0, 2));
-    let scanned = cli::run(&node.endpoint(), ["--keyspace", "one", "scan", ""]);
-    assert_eq!(scanned.text(), "b\t2\n{x}a\t1\n");
+    assert_eq!((atomic("one").code, atomic("default").code), (0, 0));
+    for name in ["one", "default"] {
+        let scanned = cli::run(&node.endpoint(), ["--keyspace", name, "scan", ""]);
+        assert_eq!(scanned.text(), "b\t2\n{x}a\t1\n");
+    }
 }
 
 #[test]

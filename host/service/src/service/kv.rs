@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{metrics::OperationKind, network::Network};
 
-pub use atomic::{AtomicReply, AtomicRequest, Compare, Condition};
+pub use atomic::{AtomicReply, AtomicRequest, AtomicTransaction, Compare, Condition};
 pub use batch::{KvKind, Operation, OperationReply};
 pub use scan::{Pair, ScanRequest, Scanner};
 

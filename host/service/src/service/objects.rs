@@ -7,6 +7,7 @@
 mod interfaces;
 mod list;
 mod runs;
+mod transact;
 mod types;
 mod web;
 
@@ -29,6 +30,7 @@ pub use interfaces::Described;
 use interfaces::Interfaces;
 pub(super) use interfaces::interface_in;
 pub use list::{KeyPage, ListRequest};
+pub use transact::{Action, NamedCall};
 pub use web::{EndUser, Visitor};
 
 /// Default number of keys or rows per page.

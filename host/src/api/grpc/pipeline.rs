@@ -44,8 +44,8 @@ use crate::{
     bounds::Bound,
     ingress::{Paused, parent_of},
     service::{
-        self, AtomicReply, CallOptions, KvFront, KvKind, Operation, OperationReply, PutTerms,
-        RequestKind, ServiceError, ShardRequests, propose_together,
+        self, AtomicReply, AtomicTransaction, CallOptions, KvFront, KvKind, Operation,
+        OperationReply, PutTerms, RequestKind, ServiceError, ShardRequests, propose_together,
     },
     trace::Parent,
 };
@@ -57,7 +57,7 @@ pub(super) use counters::register_counters;
 const CHUNK_REQUESTS: usize = 512;
 /// Initial capacity of a chunk.
 const USUAL_REQUESTS: usize = 32;
-/// Limit of in-flight groups per pipeline. A group holds requests for one shard.
+/// Limit of in-flight groups per pipeline. A group holds requests for one shard, or one transaction.
 const GROUPS_UNDER_WAY: usize = 64;
 /// If no group finishes for this long, a shard may be stuck, and the limit doubles.
 const STUCK_AFTER: Duration = Duration::from_millis(50);
@@ -139,9 +139,12 @@ struct Outlet {
 }
 
 /// Requests of a pipeline that arrived together, as the service takes them.
+#[derive(Default)]
 struct Chunk {
     tags: Vec<(u64, Kind)>,
     requests: Vec<Result<service::Request, ServiceError>>,
+    /// Atomic requests over several slots, with their tags.
+    transactions: Vec<(u64, AtomicTransaction)>,
     /// The longest of their timeouts; `None` if any has no timeout.
     timeout_ms: Option<u32>,
     /// How the stream ended after them, if it did.
@@ -149,19 +152,23 @@ struct Chunk {
 }
 
 impl Chunk {
+    fn count(&self) -> usize {
+        self.tags.len() + self.transactions.len()
+    }
+
     /// Takes the requests that have arrived. Pending only if there are none, so it is cancel safe.
     fn poll_from(
         stream: &mut Requests,
         pipeline: &Pipeline,
         context: &mut Context<'_>,
     ) -> Poll<Chunk> {
-        let mut chunk = Chunk { tags: vec![], requests: vec![], timeout_ms: Some(0), end: None };
-        while chunk.tags.len() < CHUNK_REQUESTS && chunk.end.is_none() {
+        let mut chunk = Chunk { timeout_ms: Some(0), ..Chunk::default() };
+        while chunk.count() < CHUNK_REQUESTS && chunk.end.is_none() {
             match stream.poll_next_unpin(context) {
                 Poll::Ready(Some(Ok(message))) => chunk.push(pipeline, message),
                 Poll::Ready(Some(Err(status))) => chunk.end = Some(Err(status)),
                 Poll::Ready(None) => chunk.end = Some(Ok(())),
-                Poll::Pending if chunk.tags.is_empty() => return Poll::Pending,
+                Poll::Pending if chunk.count() == 0 => return Poll::Pending,
                 Poll::Pending => break,
             }
         }
@@ -178,12 +185,14 @@ impl Chunk {
         let v1::PipelineRequest { tag, timeout_ms, request } = message;
         let limited = self.timeout_ms.filter(|_| timeout_ms != 0);
         self.timeout_ms = limited.map(|longest| longest.max(timeout_ms));
-        let (kind, request) = match admitted {
-            Ok(()) => parse(pipeline, request),
-            Err(refusal) => (Kind::Query, Err(refusal)),
+        let parsed = match admitted {
+            Ok(()) => parse(pipeline, request, |spread| self.transactions.push((tag, spread))),
+            Err(refusal) => Some((Kind::Query, Err(refusal))),
         };
-        self.tags.push((tag, kind));
-        self.requests.push(request);
+        if let Some((kind, request)) = parsed {
+            self.tags.push((tag, kind));
+            self.requests.push(request);
+        }
     }
 }
 
@@ -304,8 +313,8 @@ impl Outlet {
 /// immediately, and adds the rest to `under_way`.
 fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> Answers {
     let front = &pipeline.front;
-    let Chunk { tags, requests, timeout_ms, .. } = chunk;
-    counters::count_chunk(tags.len());
+    counters::count_chunk(chunk.count());
+    let Chunk { tags, requests, transactions, timeout_ms, .. } = chunk;
     let deadline = timeout_ms.map(|longest| Instant::now() + Duration::from_millis(longest.into()));
     // The stream's own deadline holds for each of its requests.
     let deadline = deadline.into_iter().chain(pipeline.options.deadline).min();
@@ -345,7 +354,33 @@ fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> A
         }
     });
     groups.for_each(start);
+    for transaction in transactions {
+        start_transaction(pipeline, transaction, options, under_way);
+    }
     answers
+}
+
+fn start_transaction(
+    pipeline: &Pipeline,
+    (tag, transaction): (u64, AtomicTransaction),
+    options: CallOptions,
+    under_way: &UnderWay,
+) {
+    let (front, charges) = (Arc::clone(&pipeline.front), pipeline.charges.clone());
+    let is_excess = under_way.len() >= GROUPS_UNDER_WAY;
+    let excess = is_excess.then(|| Excess::new(&pipeline.excess_bytes, transaction.bytes()));
+    let running = async move {
+        let _excess = excess;
+        let result = match front.transact(transaction, options).await {
+            Ok(reply) => ProtoResult::Atomic(atomic::response(reply)),
+            Err(error) => ProtoResult::Error(operation_error(error)),
+        };
+        charges.answered(vec![v1::PipelineResponse { tag, result: Some(result) }])
+    };
+    under_way.push(match spans::of_requests(pipeline.parent, 1) {
+        None => running.boxed(),
+        Some(span) => spans::around(span, running),
+    });
 }
 
 /// The kind of a pipelined request, which determines its response type.
@@ -357,16 +392,18 @@ enum Kind {
     Atomic(Vec<KvKind>),
 }
 
+/// None for a transaction, which goes to `set_aside`.
 fn parse(
     Pipeline { front, options, .. }: &Pipeline,
     request: Option<ProtoRequest>,
-) -> (Kind, Result<service::Request, ServiceError>) {
+    set_aside: impl FnOnce(AtomicTransaction),
+) -> Option<(Kind, Result<service::Request, ServiceError>)> {
     let kv = |operation: Operation| (Kind::Kv(operation.kind()), front.request_of(&operation));
     let any_plugin = |key: Bytes, payload: Bytes, kind, once| {
         let terms = front.router().plugin_terms(&key, &payload, kind, once);
         terms.map(|terms| service::Request { key, payload, terms })
     };
-    match request {
+    Some(match request {
         Some(ProtoRequest::Put(request)) => {
             let v1::PutRequest { key, value, expected_version, once: sent, ttl_ms } = request;
             let terms = PutTerms { expected: expected(expected_version), ttl_ms };
@@ -379,10 +416,17 @@ fn parse(
             Err(error) => (Kind::Kv(KvKind::Get), Err(error)),
         },
         Some(ProtoRequest::Atomic(request)) => match atomic::request(request) {
-            Ok((request, once)) => (
-                Kind::Atomic(request.kinds()),
-                front.atomic_request(options.keyspace, &request, once),
-            ),
+            Ok((request, once)) => {
+                let command = match front.atomic_transaction(options.keyspace, &request, once) {
+                    Ok(Some(transaction)) => {
+                        set_aside(transaction);
+                        return None;
+                    }
+                    Ok(None) => front.atomic_request(options.keyspace, &request, once),
+                    Err(error) => Err(error),
+                };
+                (Kind::Atomic(request.kinds()), command)
+            }
             Err(error) => (Kind::Atomic(Vec::new()), Err(error)),
         },
         Some(ProtoRequest::Apply(v1::ApplyRequest { key, command, once: sent })) => {
@@ -396,7 +440,7 @@ fn parse(
             let error = ServiceError::invalid("request", "one of the kinds", "it is empty");
             (Kind::Query, Err(error))
         }
-    }
+    })
 }
 
 fn answer((tag, kind): &(u64, Kind), reply: Result<Bytes, ServiceError>) -> v1::PipelineResponse {

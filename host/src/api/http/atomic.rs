@@ -23,7 +23,7 @@ use crate::{
     bounds::Bound,
     service::{
         AtomicReply, AtomicRequest, Compare, Condition, Consistency, Expected, Operation,
-        OperationReply, PutTerms, Versioned, WriteOptions,
+        OperationReply, PutTerms, Versioned,
     },
 };
 
@@ -38,7 +38,7 @@ pub(super) fn add_to(routes: Routes) -> Routes {
     routes.describe::<Description>().serve(Post, "/kv-atomic", atomic)
 }
 
-/// Conditions and operations on keys that share a routing key. Bytes that are not UTF-8 go into
+/// Conditions and operations on any keys of a keyspace. Bytes that are not UTF-8 go into
 /// `key_base64` and `value_base64`.
 #[derive(Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -110,7 +110,7 @@ struct AtomicAnswer {
     results: Option<Vec<AtomicResult>>,
 }
 
-/// The first condition that did not hold.
+/// A condition that did not hold.
 #[derive(Serialize, utoipa::ToSchema)]
 struct FailedCompare {
     /// Its zero-based index.
@@ -168,11 +168,7 @@ async fn atomic(State(kv): AtKv, token: WriteId, body: Body) -> Answer {
         compares: compares.collect::<Result<_, _>>()?,
         operations: operations.collect::<Result<_, _>>()?,
     };
-    // The service refuses a batch without keys.
-    let options = match request.keys().next() {
-        Some(key) => token.options(kv.router(), key)?,
-        None => WriteOptions::default(),
-    };
+    let options = token.options_of_many(kv.router(), request.keys())?;
     let answer = match kv.atomic(request, options).await? {
         AtomicReply::Held(replies) => {
             let results = Some(replies.into_iter().map(result).collect());
@@ -260,7 +256,11 @@ fn result(reply: OperationReply) -> AtomicResult {
 }
 
 /// Bytes that are given as text or as base64.
-fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<Bytes, ApiError> {
+pub(super) fn bytes(
+    name: &str,
+    text: Option<String>,
+    base64: Option<String>,
+) -> Result<Bytes, ApiError> {
     match (text, base64) {
         (Some(text), None) => Ok(text.into()),
         (None, Some(base64)) => match BASE64_STANDARD.decode(base64) {

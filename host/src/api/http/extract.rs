@@ -158,6 +158,10 @@ impl Freshness {
 pub(super) struct IdempotencyKey(Option<String>, CallOptions);
 
 impl IdempotencyKey {
+    pub(super) fn call(&self) -> CallOptions {
+        self.1
+    }
+
     /// The options of a write of `key`.
     pub(super) fn options(
         &self,

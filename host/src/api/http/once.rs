@@ -4,6 +4,7 @@
 //! would ignore a header, and apply a retry a second time.
 
 use axum::extract::FromRequestParts;
+use bytes::Bytes;
 use http::{HeaderName, request::Parts};
 use utoipa::openapi::path::{Parameter, ParameterIn};
 
@@ -22,6 +23,26 @@ pub(super) enum WriteId {
 }
 
 impl WriteId {
+    pub(super) fn call(&self) -> CallOptions {
+        match self {
+            Self::Key(token) => token.call(),
+            Self::Session(_, call) => *call,
+        }
+    }
+
+    /// The options of an atomic write of these keys.
+    pub(super) fn options_of_many<'a>(
+        &self,
+        router: &RequestRouter,
+        keys: impl Iterator<Item = &'a Bytes>,
+    ) -> Result<WriteOptions, ApiError> {
+        match router.deciding_key(self.call().keyspace, keys)? {
+            Some(key) => self.options(router, key),
+            // The service refuses it.
+            None => Ok(WriteOptions { call: self.call(), once: None }),
+        }
+    }
+
     /// The options of a write of `key`.
     pub(super) fn options(
         &self,

@@ -22,6 +22,7 @@ pub(crate) struct ApiError {
     message: String,
     plugin_code: Option<u32>,
     name: Option<String>,
+    call: Option<usize>,
     /// Seconds for `Retry-After`, if the status has one.
     retry_after: u32,
 }
@@ -44,6 +45,9 @@ struct ErrorFields {
     /// The name of the error that an object's method has returned.
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<String>,
+    /// The position of the call that made a transaction fail, from 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    call: Option<usize>,
 }
 
 impl ApiError {
@@ -54,6 +58,7 @@ impl ApiError {
             message: message.into(),
             plugin_code: None,
             name: None,
+            call: None,
             retry_after: RETRY_AFTER,
         }
     }
@@ -102,14 +107,19 @@ impl ApiError {
     }
 
     pub(crate) fn into_body(self) -> ErrorBody {
-        let ApiError { code, message, plugin_code, name, .. } = self;
-        ErrorBody { error: ErrorFields { code, message, plugin_code, name } }
+        let ApiError { code, message, plugin_code, name, call, .. } = self;
+        ErrorBody { error: ErrorFields { code, message, plugin_code, name, call } }
     }
 
     /// Prefixes the message with the part of the request that failed.
     pub(crate) fn at(mut self, part: &str, place: usize) -> Self {
         self.message = format!("{part} {place}: {}", self.message);
         self
+    }
+
+    /// Names the call of a transaction that failed.
+    pub(crate) fn in_call(self, call: Option<usize>) -> Self {
+        ApiError { call, ..self }
     }
 
     /// The error for a malformed request.
@@ -180,7 +190,7 @@ impl From<ServiceError> for ApiError {
             _ => None,
         };
         let retry_after = retry_after(&error);
-        ApiError { status, code, message: error.to_string(), plugin_code, name: None, retry_after }
+        ApiError { plugin_code, retry_after, ..ApiError::new(status, code, error.to_string()) }
     }
 }
 

@@ -134,7 +134,8 @@ fn code_and_detail(error: ServiceError) -> (Code, Detail) {
             (Code::Unavailable, Detail::StaleRouting(detail))
         }
         ServiceError::Frozen { shard } => {
-            let detail = v1::ShardUnavailable { shard, reason: "it is frozen".to_owned() };
+            let reason = "it is frozen, or a transaction has locked the slot".to_owned();
+            let detail = v1::ShardUnavailable { shard, reason };
             (Code::Unavailable, Detail::ShardUnavailable(detail))
         }
         ServiceError::Unauthenticated { .. } => {

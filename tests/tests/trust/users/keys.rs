@@ -44,6 +44,10 @@ async fn grpc_codes(node: &Node, token: &str) -> Vec<(&'static str, Code)> {
     let mut queries = v1::SubscribeRequest::default();
     queries.queries.push(v1::LiveQuery::default());
     let key = || Bytes::from("b");
+    let mut transactions = v1::transactions_client::TransactionsClient::new(node.channel().await);
+    let (mut all, mut one) = (v1::TransactRequest::default(), v1::TransactionCall::default());
+    (one.key, one.action) = (key(), Some(v1::transaction_call::Action::Command(key())));
+    all.calls.push(one);
     let put = v1::PutRequest { key: key(), ..Default::default() };
     let get = v1::GetRequest { key: key(), ..Default::default() };
     let delete = v1::DeleteRequest { key: key(), ..Default::default() };
@@ -79,6 +83,7 @@ async fn grpc_codes(node: &Node, token: &str) -> Vec<(&'static str, Code)> {
         ("/raftkv.v1.Kv/Watch", code(kv.watch(signed(token, watch)).await)),
         ("/raftkv.v1.StateMachine/Watch", code(machine.watch(signed(token, topic)).await)),
         ("/raftkv.v1.StateMachine/Wait", code(machine.wait(signed(token, wait)).await)),
+        ("/raftkv.v1.Transactions/Transact", code(transactions.transact(signed(token, all)).await)),
         ("/raftkv.v1.Live/Subscribe", code(live.subscribe(signed(token, queries)).await)),
         ("/raftkv.v1.Workflows/List", code(workflows.list(signed(token, runs)).await)),
         ("/raftkv.v1.Workflows/Show", code(workflows.show(signed(token, run)).await)),
@@ -105,6 +110,7 @@ async fn every_route_with_keys_refuses_a_key_outside_the_users_prefixes() {
         for route in KEYS.into_iter().filter(|route| !route.starts_with('/')) {
             let body = match route {
                 "POST /kv-atomic" => r#"{"operations":[{"get":{"key":"b"}}]}"#,
+                "POST /transact" => r#"{"calls":[{"key":"b","method":"m"}]}"#,
                 // An accepted stream would never end.
                 "POST /live" if is_denied => r#"{"queries":[{"id":"1","key":"b","method":"m"}]}"#,
                 _ => "",

@@ -28,13 +28,14 @@ const ANY_USER: [&str; 5] = [
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
 ];
 /// Their keys are checked one by one, so `keys` has to try each of them.
-pub(super) const KEYS: [&str; 39] = [
+pub(super) const KEYS: [&str; 41] = [
     "GET /kv",
     "GET /kv/{key}",
     "PUT /kv/{key}",
     "DELETE /kv/{key}",
     "POST /kv/{key}/increment",
     "POST /kv-atomic",
+    "POST /transact",
     "POST /apply/{key}",
     "POST /query/{key}",
     "GET /watch",
@@ -46,6 +47,7 @@ pub(super) const KEYS: [&str; 39] = [
     "GET /workflows",
     "GET /objects/{object}/workflows/{run}",
     "DELETE /objects/{object}/workflows/{run}",
+    "/raftkv.v1.Transactions/Transact",
     "/raftkv.v1.Live/Subscribe",
     "/raftkv.v1.Workflows/List",
     "/raftkv.v1.Workflows/Show",
@@ -75,6 +77,7 @@ const MONITOR: [&str; 27] = [
     "GET /admin/cluster",
     "GET /admin/activity",
     "GET /admin/outbox",
+    "GET /admin/locks",
     "GET /admin/balancer",
     "GET /admin/level",
     "GET /admin/shard",
@@ -97,6 +100,7 @@ const MONITOR: [&str; 27] = [
     "/raftkv.v1.Admin/ListPlugins",
     "/raftkv.v1.Admin/Operation",
     "/raftkv.v1.Outbox/Backlogs",
+    "/raftkv.v1.SlotLocks/List",
 ];
 const BACKUP: [&str; 6] = [
     "/raftkv.v1.Cuts/TakeCut",

@@ -1,11 +1,12 @@
-//! Many key-value operations as one command: all of them take effect, or none.
+//! Many key-value operations of which all take effect, or none.
 //!
-//! A command sees one slot, so all keys must share a routing key. They then stay together wherever
-//! slots move.
+//! Keys of one slot make one command. Others make a transaction: see `spread`.
+
+mod spread;
 
 use bytes::Bytes;
 use raft_kv_plugin_kv::protocol;
-use raft_kv_proto::routing_key;
+use raft_kv_proto::{FeatureLevel, routing_key, slot_of};
 
 use super::{
     Expected, KvFront, PutTerms,
@@ -21,6 +22,8 @@ use crate::{
         router::{Request, RequestKind, RequestTerms},
     },
 };
+
+pub use spread::AtomicTransaction;
 
 /// Maximum bytes of a key that an error message quotes.
 const SHOWN_BYTES: usize = 64;
@@ -75,23 +78,30 @@ impl AtomicRequest {
         self.operations.iter().map(Operation::kind).collect()
     }
 
-    fn encode(&self) -> Result<Bytes, ServiceError> {
-        let mut compares = Vec::new();
-        for Compare { key, condition } in &self.compares {
-            let condition = match condition {
-                Condition::Exists => protocol::Condition::Exists,
-                Condition::Version(version) => protocol::Condition::Version(*version),
-            };
-            protocol::Atomic::push_compare(&mut compares, &protocol::Compare { key, condition });
-        }
-        let mut operations = Vec::new();
-        for operation in &self.operations {
-            protocol::Atomic::push_operation(&mut operations, &plain(operation)?);
-        }
-        let atomic = protocol::Atomic::new(&compares, &operations);
-        let atomic = atomic.map_err(|error| ServiceError::Internal(error.to_string()))?;
-        Ok(protocol::Command::Atomic(atomic).encode().into())
+    fn has_one_slot(&self, slots: u32) -> bool {
+        let mut all = self.keys().map(|key| slot_of(key, slots));
+        slots == 1 || all.next().is_none_or(|first| all.all(|slot| slot == first))
     }
+}
+
+fn encode<'a>(
+    compares: impl Iterator<Item = &'a Compare>,
+    operations: impl Iterator<Item = &'a Operation>,
+) -> Result<Bytes, ServiceError> {
+    let (mut conditions, mut steps) = (Vec::new(), Vec::new());
+    for Compare { key, condition } in compares {
+        let condition = match condition {
+            Condition::Exists => protocol::Condition::Exists,
+            Condition::Version(version) => protocol::Condition::Version(*version),
+        };
+        protocol::Atomic::push_compare(&mut conditions, &protocol::Compare { key, condition });
+    }
+    for operation in operations {
+        protocol::Atomic::push_operation(&mut steps, &plain(operation)?);
+    }
+    let atomic = protocol::Atomic::new(&conditions, &steps);
+    let atomic = atomic.map_err(|error| ServiceError::Internal(error.to_string()))?;
+    Ok(protocol::Command::Atomic(atomic).encode().into())
 }
 
 /// Converts an operation for the plugin. Conditions and `once` are allowed only on the request.
@@ -147,6 +157,11 @@ impl KvFront {
         request: AtomicRequest,
         options: WriteOptions,
     ) -> Result<AtomicReply, ServiceError> {
+        let spread = self.atomic_transaction(options.call.keyspace, &request, options.once);
+        if let Some(transaction) = self.admission.admitted(spread)? {
+            drop(request);
+            return Box::pin(self.transact(transaction, options.call)).await;
+        }
         let kinds = request.kinds();
         let (key, payload) =
             self.admission.admitted(self.atomic_command(options.call.keyspace, &request))?;
@@ -154,7 +169,7 @@ impl KvFront {
         AtomicReply::read(&response, &kinds)
     }
 
-    /// Encodes an atomic request for the shard's plugin.
+    /// Encodes an atomic request whose keys share a slot for the shard's plugin.
     pub fn atomic_request(
         &self,
         keyspace: KeyspaceId,
@@ -172,6 +187,27 @@ impl KvFront {
         keyspace: KeyspaceId,
         request: &AtomicRequest,
     ) -> Result<(Bytes, Bytes), ServiceError> {
+        self.check_atomic(request)?;
+        let table = self.routing.table();
+        let slots = table.keyspace(keyspace)?.keyspace.slots;
+        let key = match request.keys().next() {
+            Some(key) if self.has_transactions() && request.has_one_slot(slots) => key.clone(),
+            _ => check_together(request, slots)?,
+        };
+        let payload = encode(request.compares.iter(), request.operations.iter());
+        if payload.is_err() {
+            // A shard with another plugin is reported first, and the router will not get to see it.
+            table.route(keyspace, &key)?.1.check_is_kv()?;
+        }
+        Ok((key, payload?))
+    }
+
+    fn has_transactions(&self) -> bool {
+        self.router.meta.level() >= FeatureLevel::APPLICATIONS
+    }
+
+    /// Checks a request against the limits. Gives the bytes of its keys and values.
+    fn check_atomic(&self, request: &AtomicRequest) -> Result<usize, ServiceError> {
         let count = request.compares.len() + request.operations.len();
         let limit = self.admission.limits.batch_operations;
         if request.operations.is_empty() || count > limit {
@@ -197,14 +233,7 @@ impl KvFront {
         // As one command it may be as large as the largest put.
         let most_bytes = self.admission.limits.key_bytes + self.admission.limits.value_bytes;
         check_length("operations", bytes, most_bytes, Bound::ValueBytes)?;
-        let table = self.routing.table();
-        let key = check_together(request, table.keyspace(keyspace)?.keyspace.slots)?;
-        let payload = request.encode();
-        if payload.is_err() {
-            // A shard with another plugin is reported first, and the router will not get to see it.
-            table.route(keyspace, &key)?.1.check_is_kv()?;
-        }
-        Ok((key, payload?))
+        Ok(bytes)
     }
 }
 
@@ -221,7 +250,7 @@ fn check_together(request: &AtomicRequest, slots: u32) -> Result<Bytes, ServiceE
             let message = format!(
                 "the keys \"{first}\" and \"{other}\" need not live together: an atomic request \
                  is for keys that share a {{tag}}, such as \"{{x}}a\" and \"{{x}}b\", for one key, \
-                 or for any keys of a keyspace with one slot"
+                 or for any keys of a keyspace with one slot; other keys require feature level 4"
             );
             Err(ServiceError::invalid("operations", "keys of one routing key", &message))
         }

@@ -1,5 +1,8 @@
 //! Deduplicates writes over HTTP, where the node decides how long a write is remembered.
 
+use std::cmp::Reverse;
+
+use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::RequestRouter;
@@ -28,6 +31,21 @@ impl RequestRouter {
             not_after_ms: self.remembered_until(keyspace, key)?,
             acked_below: 0,
         })
+    }
+
+    /// The key under which a write of several is remembered: the first valid one of the highest slot.
+    ///
+    /// # Errors
+    /// If the keyspace does not exist.
+    pub fn deciding_key<'a>(
+        &self,
+        keyspace: KeyspaceId,
+        keys: impl Iterator<Item = &'a Bytes>,
+    ) -> Result<Option<&'a Bytes>, ServiceError> {
+        let table = self.routing.table();
+        let space = &table.keyspace(keyspace)?.keyspace;
+        let valid = keys.filter(|key| (1..=self.admission.limits.key_bytes).contains(&key.len()));
+        Ok(valid.min_by_key(|key| Reverse(space.slot_of(key))))
     }
 
     /// The `not_after_ms` of a write of `key` that arrives now.

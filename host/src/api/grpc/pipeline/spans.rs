@@ -14,10 +14,17 @@ use crate::{
 /// The span of a group, if it is sampled.
 #[inline]
 pub(super) fn of_group(parent: Parent, group: &ShardRequests) -> Option<Span> {
-    let mut span = Span::of_request("raftkv.v1.StateMachine/Pipeline", parent)?;
     let (shard, count) = group.shard_and_count();
-    span.text("rpc.system", "grpc");
+    let mut span = of_requests(parent, count)?;
     span.text("raftkv.shard", shard);
+    Some(span)
+}
+
+/// The same without a shard, which a transaction lacks.
+#[inline]
+pub(super) fn of_requests(parent: Parent, count: usize) -> Option<Span> {
+    let mut span = Span::of_request("raftkv.v1.StateMachine/Pipeline", parent)?;
+    span.text("rpc.system", "grpc");
     span.number("raftkv.requests", count as u64);
     Some(span)
 }

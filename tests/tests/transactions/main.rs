@@ -1,0 +1,12 @@
+//! Transactions, on real processes.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+mod chaos;
+mod client;
+mod engine;
+mod fixture;
+mod front;
+mod gate;
+mod reads;
+mod recovery;
