@@ -74,7 +74,7 @@ fn globals_behave_as_in_node_or_name_the_remedy() {
     assert_eq!(log.matches("by their code points").count(), 1, "{log}");
 
     project.write(EARLIER_SOURCE);
-    project.edit("package.json", r#""strict": true"#, "");
+    project.edit("package.json", r#""strict": true,"#, "");
     let said = String::from_utf8(project.tool("build").output().unwrap().stderr).unwrap();
     assert!(said.contains("warning: `localeCompare` follows en-US only with"), "{said}");
     fs::write(project.folder.join("commands.txt"), "own\ntext\n").unwrap();

@@ -69,7 +69,7 @@ const CALLS: [(&str, &str); 38] = [
 #[ignore = "needs other tools: make test-tools"]
 fn types_are_checked_and_each_fault_fails_its_call_alone() {
     let project = Project::new("probe");
-    project.edit("package.json", r#""strict": true"#, "");
+    project.edit("package.json", r#""strict": true,"#, "");
     project.write(&format!("\u{feff}{}", PROBE.replace('\n', "\r\n")));
     let calls = CALLS.map(|(call, _)| call).join("\n");
     fs::write(project.folder.join("commands.txt"), format!("{calls}\n@wait 3s\ndraw\ndraw\n"))
@@ -155,7 +155,7 @@ fn the_template_runs_and_the_builder_names_each_mistake_with_its_line_and_remedy
         let said = refusal(&mut project.tool("build"));
         assert!(said.contains(expected), "{said}");
     }
-    project.edit("package.json", r#""strict": true"#, "");
+    project.edit("package.json", r#""strict": true,"#, "");
     for (members, expected) in [
         (
             "private async pay() {} seen = new Map<string, Int>(); at: string | Date = '';",

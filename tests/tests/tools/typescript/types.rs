@@ -126,7 +126,7 @@ fn the_build_names_mistakes_in_types_and_accepts_an_older_use_of_that_name() {
         ],
     );
     expect_builds(&project, &[(peek, "", false, "4:29: error: `new` gives no stored Stock")]);
-    project.edit("package.json", r#""strict": true"#, "");
+    project.edit("package.json", r#""strict": true,"#, "");
     expect_builds(
         &project,
         &[(TYPES, "", true, "warning: the export `types` adds no object types")],
