@@ -9,6 +9,7 @@ mod grants;
 mod join_token;
 mod keyspace;
 mod level;
+mod locks;
 mod log_level;
 mod once;
 mod plugin;

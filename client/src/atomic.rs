@@ -15,9 +15,9 @@ use crate::{
 /// Conditions, and operations that all take effect if all conditions hold; made by
 /// [`RaftKVClient::atomic`](crate::RaftKVClient::atomic).
 ///
-/// All keys have to share a `{tag}`, or be the same key, unless the keyspace has one slot.
-/// Operations run in the order given, and each sees the effects of the earlier ones. Other requests
-/// never see a partial result.
+/// It takes any keys of the keyspace, in up to 128 slots; keys that share a `{tag}` are cheapest.
+/// Operations run in the order given, and each sees the effects of the earlier ones. Gets and
+/// [`read_many`](crate::RaftKVClient::read_many) never see a partial result.
 ///
 /// ```no_run
 /// # use raft_kv_client::{AtomicOutcome, RaftKVClient, Error};
@@ -50,7 +50,7 @@ pub enum AtomicOutcome {
     Held(Vec<Outcome>),
     /// A condition did not hold, and nothing was done.
     Failed {
-        /// The index of the first failed condition, from 0.
+        /// The index of a failed condition, from 0: the first one, if the keys share a `{tag}`.
         compare: usize,
         /// The version of its key; [`Version::ABSENT`] if that does not exist.
         version: Version,
@@ -117,14 +117,16 @@ impl Atomic {
     /// Sends the request.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the keys are not co-located, and
+    /// [`Error::InvalidArgument`] if the request is too large, and
     /// [`Error::Plugin`] if an operation fails; none took effect then.
     pub async fn send(self) -> Result<AtomicOutcome> {
         let Self { cluster, compares, operations } = self;
         let count = operations.len();
+        let is_write = !compares.is_empty() || !operations.iter().all(Operation::is_read);
         let wire = |operation: Operation| operation.into_wire(&mut iter::empty());
         let operations = operations.into_iter().map(wire).collect();
-        let request = v1::AtomicRequest { compares, operations, once: None };
+        let request =
+            v1::AtomicRequest { compares, operations, once: is_write.then(v1::Once::default) };
         let response = match cluster.run(Request::Atomic(request)).await? {
             Reply::Atomic(response) => response,
             _ => return Err(mismatched()),

@@ -11,6 +11,7 @@
 
 mod binding;
 mod numbering;
+mod transact;
 
 use std::{
     future::{Future, pending},
@@ -46,8 +47,11 @@ const LARGEST_SHARED_BYTES: usize = 256 << 10;
 const LARGEST_SHARED_RETRY_BYTES: usize = 16 << 10;
 
 fn is_upload(request: &Request, attempts: &Attempts) -> bool {
-    let limit = if attempts.was_late() { LARGEST_SHARED_RETRY_BYTES } else { LARGEST_SHARED_BYTES };
-    size_of(request) > limit
+    size_of(request) > largest_shared_bytes(attempts)
+}
+
+fn largest_shared_bytes(attempts: &Attempts) -> usize {
+    if attempts.was_late() { LARGEST_SHARED_RETRY_BYTES } else { LARGEST_SHARED_BYTES }
 }
 
 /// Probes cannot tell whether a busy connection for uploads is silent, so a timeout retires it.
@@ -182,22 +186,27 @@ impl Cluster {
             now = Instant::now();
         }
         let is_write = once_of(&mut request).is_some();
-        if is_write && privilege != Privilege::SkipsTurn && self.must_wait(key_of(&request)) {
-            self.await_turn(key_of(&request), attempts.deadline).boxed().await?;
+        if is_write
+            && privilege != Privilege::SkipsTurn
+            && self.must_wait(key_of(&request, &self.routing))
+        {
+            self.await_turn(key_of(&request, &self.routing), attempts.deadline).boxed().await?;
             now = Instant::now();
         }
-        let ticket = is_write.then(|| self.ticket(key_of(&request)));
+        let ticket = is_write.then(|| self.ticket(key_of(&request, &self.routing)));
         if let Some((once, ticket)) = once_of(&mut request).zip(ticket.as_ref()) {
             *once = ticket.once();
         }
-        let route = self.routing.route(key_of(&request), now);
+        let route = self.routing.route(key_of(&request, &self.routing), now);
         if route.is_old {
             self.refresh_in_background();
         }
         let target = match route.leader {
             _ if self.is_for_any_node(&request) => self.any_node(),
             Some(leader) if leader.health.admits(now) => Target::leader(leader),
-            _ => Box::pin(self.find(key_of(&request), false, attempts.deadline)).await,
+            _ => {
+                Box::pin(self.find(key_of(&request, &self.routing), false, attempts.deadline)).await
+            }
         };
         let result = match self.attempt(&target, &request, &attempts, now).await {
             Ok(reply) => {
@@ -221,7 +230,7 @@ impl Cluster {
         mut failure: Failure,
         mut attempts: Attempts,
     ) -> Result<Reply> {
-        attempts.is_read = matches!(request, Request::Get(_) | Request::Query(_));
+        attempts.is_read = once_of(&mut request).is_none();
         // Keeps a replacement sequence number outstanding until the request ends.
         let mut ticket = None;
         loop {
@@ -229,11 +238,14 @@ impl Cluster {
                 if let Kind::Expired(unix_ms) = failure.kind { Some(unix_ms) } else { None };
             target = match self.is_for_any_node(&request) {
                 true => self.next_node(&target, failure, &mut attempts).await?,
-                false => self.next(key_of(&request), &target, failure, &mut attempts).await?,
+                false => {
+                    self.next(key_of(&request, &self.routing), &target, failure, &mut attempts)
+                        .await?
+                }
             };
             if let Some(unix_ms) = expired {
                 // No attempt has taken effect, so a new sequence number is safe.
-                let fresh = self.ticket_at(key_of(&request), unix_ms);
+                let fresh = self.ticket_at(key_of(&request, &self.routing), unix_ms);
                 if let Some(once) = once_of(&mut request) {
                     *once = ticket.insert(fresh).once();
                 }

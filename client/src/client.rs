@@ -318,8 +318,7 @@ impl RaftKVClient {
     }
 
     /// Begins a request whose operations all take effect or none, if all its
-    /// conditions hold. Its keys have to share a `{tag}`, or be the same key, unless the
-    /// keyspace has one slot.
+    /// conditions hold. Keys that do not share a `{tag}` require feature level 4.
     pub fn atomic(&self) -> Atomic {
         Atomic::new(self.cluster.clone())
     }

@@ -110,7 +110,7 @@ impl Failure {
         );
         // An earlier attempt may have met a node with higher limits.
         let is_too_large = matches!(&self.error, Error::InvalidArgument { field, .. }
-            if matches!(&**field, "key" | "value" | "command" | "operations"));
+            if matches!(&**field, "key" | "value" | "command" | "operations" | "calls"));
         is_turned_away || is_too_large || !matches!(self.kind, Kind::Unknown | Kind::Final)
     }
 }

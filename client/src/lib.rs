@@ -24,6 +24,10 @@
 //! A client works on one keyspace: the one of [`ClientBuilder::keyspace`], else the user's home
 //! keyspace, else `default`. [`RaftKVClient::keyspace`] gives a client of another one.
 //!
+//! # Transactions
+//! [`RaftKVClient::atomic`], [`RaftKVClient::read_many`] and [`RaftKVClient::update`] act on many keys at
+//! one moment. [`RaftKVClient::transaction`] does so for objects, and for the commands of any plugin.
+//!
 //! # Waiting for changes
 //! [`RaftKVClient::watch`] follows keys, and [`RaftKVClient::wait`] is a long poll on any plugin.
 //! `lock` and `election`, with the feature `lock`, build on it. They wait on connections of
@@ -95,7 +99,9 @@ mod scan;
 mod session;
 pub mod size;
 mod timers;
+mod transaction;
 mod ttl;
+mod update;
 mod value;
 #[cfg(feature = "clap")]
 pub mod variables;
@@ -130,10 +136,11 @@ pub use raft_kv_proto::v1::{
     BacklogsResponse, DescribeObjectsResponse, FailingTimer, FailingTimersRequest,
     FailingTimersResponse, KeyspaceBacklog, ListObjectsResponse, ListRunsRequest, ListRunsResponse,
     OutboxMessage, OutboxRequest, OutboxResponse, PluginLogLine, PluginLogsResponse,
-    ShowObjectRequest, WorkflowRun,
+    ShowObjectRequest, SlotLock, SlotLocksResponse, WorkflowRun,
 };
 pub use raft_kv_tls::{ClientTls, TlsError};
 pub use scan::{Scan, ScanStream};
+pub use transaction::{Call, CallHandle, Committed, Transaction, TransactionError};
 pub use ttl::{InvalidTtl, parse_ttl};
 pub use value::{IntoBytes, KeyValue, Version, Versioned};
 pub use views::{

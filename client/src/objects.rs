@@ -10,7 +10,9 @@ use raft_kv_proto::{
 };
 use tonic::Request;
 
-use crate::{Error, PluginErrorKind, RaftKVClient, Result, object_type::ObjectType, rpc::objects};
+use crate::{
+    Call, Error, PluginErrorKind, RaftKVClient, Result, object_type::ObjectType, rpc::objects,
+};
 pub use live::Subscription;
 
 /// The objects of a client's keyspace; see [`RaftKVClient::objects`].
@@ -47,6 +49,14 @@ impl Objects {
     /// The same for a method that only reads, which needs no log entry.
     pub async fn query(&self, key: &str, method: &str, arguments: &str) -> Result<Bytes> {
         self.client.query(key, self.message(method, arguments)?).await
+    }
+
+    /// A call of a command or query for a [transaction](RaftKVClient::transaction), with a JSON object of
+    /// arguments. Its result is JSON.
+    pub fn prepare(&self, key: &str, method: &str, arguments: &str) -> Call {
+        let origin = self.object_type.check().map(|()| self.client.cluster.clone());
+        let owner = self.object_type.0.as_ref().map(|name| format!("{name}."));
+        Call::method(origin, key, owner.unwrap_or_default() + method, arguments)
     }
 
     /// Up to `limit` keys with a prefix, in order. `cursor` is empty, or that of the previous page.

@@ -1,9 +1,17 @@
 //! The parts of a request for one key, whatever its kind, and the unary call that carries it.
 
-use raft_kv_proto::v1::{self, operation::Operation as Wire, pipeline_request, pipeline_response};
+use std::{cmp::Reverse, num::NonZeroU32};
+
+use raft_kv_proto::{
+    slot_of,
+    v1::{self, operation::Operation as Wire, pipeline_request, pipeline_response},
+};
 use tonic::Status;
 
-use crate::rpc::{Connection, kv, machine, set_direct};
+use crate::{
+    routing::Routing,
+    rpc::{Connection, kv, machine, set_direct},
+};
 
 pub(crate) type Request = pipeline_request::Request;
 pub(crate) type Reply = pipeline_response::Result;
@@ -43,7 +51,7 @@ pub(crate) async fn call_alone(
 }
 
 /// The key that a request is routed by.
-pub(crate) fn key_of(request: &Request) -> &[u8] {
+pub(crate) fn key_of<'a>(request: &'a Request, routing: &Routing) -> &'a [u8] {
     match request {
         Request::Apply(v1::ApplyRequest { key, .. })
         | Request::Query(v1::QueryRequest { key, .. })
@@ -51,7 +59,7 @@ pub(crate) fn key_of(request: &Request) -> &[u8] {
         | Request::Get(v1::GetRequest { key, .. })
         | Request::Delete(v1::DeleteRequest { key, .. })
         | Request::Increment(v1::IncrementRequest { key, .. }) => key,
-        Request::Atomic(request) => key_of_atomic(request),
+        Request::Atomic(request) => key_of_atomic(request, routing),
     }
 }
 
@@ -72,31 +80,41 @@ pub(crate) fn once_of(request: &mut Request) -> Option<&mut v1::Once> {
         Request::Apply(v1::ApplyRequest { once, .. })
         | Request::Put(v1::PutRequest { once, .. })
         | Request::Delete(v1::DeleteRequest { once, .. })
-        | Request::Increment(v1::IncrementRequest { once, .. })
-        | Request::Atomic(v1::AtomicRequest { once, .. }) => Some(once.get_or_insert_default()),
+        | Request::Increment(v1::IncrementRequest { once, .. }) => {
+            Some(once.get_or_insert_default())
+        }
+        Request::Atomic(v1::AtomicRequest { once, .. }) => once.as_mut(),
         Request::Get(_) | Request::Query(_) => None,
     }
 }
 
 /// About how many bytes a request takes.
 pub(crate) fn size_of(request: &Request) -> usize {
-    let payload = match request {
-        Request::Apply(apply) => apply.command.len(),
-        Request::Query(query) => query.request.len(),
-        Request::Put(put) => put.value.len(),
-        Request::Get(_) | Request::Delete(_) | Request::Increment(_) => 0,
+    match request {
+        Request::Apply(v1::ApplyRequest { key, command: payload, .. })
+        | Request::Query(v1::QueryRequest { key, request: payload, .. })
+        | Request::Put(v1::PutRequest { key, value: payload, .. }) => key.len() + payload.len(),
+        Request::Get(v1::GetRequest { key, .. })
+        | Request::Delete(v1::DeleteRequest { key, .. })
+        | Request::Increment(v1::IncrementRequest { key, .. }) => key.len(),
         Request::Atomic(request) => values_len(request),
-    };
-    key_of(request).len() + payload
+    }
 }
 
-/// The key that an atomic request is routed by; any of its keys will do.
-pub(crate) fn key_of_atomic(request: &v1::AtomicRequest) -> &[u8] {
-    if let Some(compare) = request.compares.first() {
-        return &compare.key;
-    }
+/// The first key in the highest slot. That slot decides a transaction, and holds its session.
+pub(crate) fn deciding_key<'a>(
+    keys: impl Iterator<Item = &'a [u8]>,
+    slots: Option<NonZeroU32>,
+) -> &'a [u8] {
+    let slots = slots.map_or(1, NonZeroU32::get);
     // A node rejects a request without keys.
-    request.operations.first().map_or(&[], |operation| parts(operation).0)
+    keys.min_by_key(|key| Reverse(slot_of(key, slots))).unwrap_or_default()
+}
+
+fn key_of_atomic<'a>(request: &'a v1::AtomicRequest, routing: &Routing) -> &'a [u8] {
+    let compared = request.compares.iter().map(|compare| &compare.key[..]);
+    let used = request.operations.iter().map(|operation| parts(operation).0);
+    deciding_key(compared.chain(used), routing.slots())
 }
 
 /// The total bytes of an atomic request's keys and values.

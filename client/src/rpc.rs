@@ -11,7 +11,7 @@ use raft_kv_proto::{
     v1::{
         RoutingRequest, admin_client::AdminClient, cuts_client::CutsClient, kv_client::KvClient,
         objects_client::ObjectsClient, state_machine_client::StateMachineClient,
-        workflows_client::WorkflowsClient,
+        transactions_client::TransactionsClient, workflows_client::WorkflowsClient,
     },
 };
 use tonic::{
@@ -115,6 +115,11 @@ pub(crate) fn objects(channel: Connection) -> ObjectsClient<Connection> {
 /// The service for workflow runs over a connection.
 pub(crate) fn workflows(channel: Connection) -> WorkflowsClient<Connection> {
     WorkflowsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+/// The service for transactions over a connection.
+pub(crate) fn transactions(channel: Connection) -> TransactionsClient<Connection> {
+    TransactionsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 /// Marks a call as not to be forwarded.

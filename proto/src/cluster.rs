@@ -18,7 +18,7 @@ pub const CLUSTER_METADATA: &str = "raftkv-cluster";
 
 /// The id of a client's cluster, pinned to the first one that it reaches. Clones share it. As an
 /// interceptor it adds the id to each call, once it is known.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterId(Arc<OnceLock<AsciiMetadataValue>>);
 
 impl ClusterId {

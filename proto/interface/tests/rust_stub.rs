@@ -101,12 +101,19 @@ fn a_live_query_has_the_types_of_its_method() {
     assert!(matches!(now(results.next()), Err(awkward::Error::Json(_))) && !results.is_ended());
 }
 
+#[test]
+fn a_call_for_a_transaction_has_the_types_of_its_method() {
+    let object = awkward::Objects::new(&RaftKVClient).calls("key");
+    assert_eq!(object.external(&External::Unit).unwrap().0.unwrap(), External::Unit);
+}
+
 mod stand_in {
     #[derive(Clone)]
     pub struct RaftKVClient;
     #[derive(Clone)]
     pub struct Objects(String);
     pub struct Subscription(Vec<u8>);
+    pub struct Call<T>(pub T);
     pub struct WatchOptions;
     pub struct Watch(&'static str);
 
@@ -143,6 +150,10 @@ mod stand_in {
             Ok(arguments[r#"{"value":"#.len()..arguments.len() - 1].into())
         }
 
+        pub fn prepare(&self, key: &str, method: &str, arguments: &str) -> Call<Vec<u8>> {
+            Call(super::now(self.query(key, method, arguments)).unwrap())
+        }
+
         pub async fn subscribe(
             &self,
             key: &str,
@@ -150,6 +161,12 @@ mod stand_in {
             arguments: &str,
         ) -> Result<Subscription, Error> {
             self.query(key, method, arguments).await.map(Subscription)
+        }
+    }
+
+    impl Call<Vec<u8>> {
+        pub fn decoded_by<T>(self, decode: fn(Vec<u8>) -> T) -> Call<T> {
+            Call(decode(self.0))
         }
     }
 

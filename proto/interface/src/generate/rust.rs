@@ -35,20 +35,27 @@ pub fn rust(interface: &Interface) -> String {
     let live_names = Vec::from_iter(
         model.classes.iter().map(|it| model.scope.claim(&format!("Live{}", it.name))),
     );
+    let call_names = Vec::from_iter(
+        model.classes.iter().map(|it| model.scope.claim(&format!("{}Calls", it.name))),
+    );
     let model = &model;
     let mut printer = Printer { model, items: String::new(), within: None };
     for (index, definition) in model.definitions.iter().enumerate() {
         printer.definition(index, definition);
     }
-    let classes =
-        joined(model.classes.iter().map(|class| printer.class(class, &class.name, None)), "");
-    // The types of the queries are printed already, so this printer's are dropped.
+    let classes = joined(
+        model.classes.iter().map(|class| printer.class(class, &class.name, Form::Direct)),
+        "",
+    );
+    // The types of the methods are printed already, so this printer's are dropped.
     let mut again = Printer { model, items: String::new(), within: None };
-    let named = model.classes.iter().zip(&names).zip(&live_names);
-    let accessors = named.map(|((class, [objects, watch]), queries)| {
+    let named = model.classes.iter().zip(&names).zip(live_names.iter().zip(&call_names));
+    let accessors = named.map(|((class, [objects, watch]), (queries, calls))| {
         let view = class.added.as_ref().map(|name| format!(".of_type({name:?})"));
-        again.class(class, queries, Some(&live))
+        again.class(class, queries, Form::Live(&live))
+            + &again.class(class, calls, Form::Prepared(&class.name))
             + &ACCESSORS
+                .replace("$Calls", calls)
                 .replace("$Live", queries)
                 .replace("$Objects", objects)
                 .replace("$Watch", watch)
@@ -91,6 +98,16 @@ impl ErrorName {{
     )
 }
 
+/// How a struct offers an object's methods.
+#[derive(Clone, Copy)]
+enum Form<'a> {
+    Direct,
+    /// The queries alone, as subscriptions of the type with this name.
+    Live(&'a str),
+    /// As calls for a transaction. It has the name of the direct form's struct.
+    Prepared(&'a str),
+}
+
 struct Printer<'a> {
     model: &'a Model,
     /// The code of the types so far.
@@ -113,14 +130,16 @@ impl Printer<'_> {
         };
     }
 
-    /// With `live`, the name of the type of subscriptions, it has the queries alone.
-    fn class(&mut self, class: &Class, name: &str, live: Option<&str>) -> String {
+    fn class(&mut self, class: &Class, name: &str, form: Form<'_>) -> String {
         let mut scope = Scope::new(KEYWORDS);
         let named = class.functions.iter().map(|it| (scope.claim(&snake(&it.name)), it));
-        let chosen = named.filter(|(_, it)| live.is_none() || it.is_query);
-        let methods = chosen.map(|(name, it)| self.method(&name, it, live));
-        let about =
-            comment(if live.is_some() { "The live queries of one object." } else { &class.docs });
+        let chosen = named.filter(|(_, it)| !matches!(form, Form::Live(_)) || it.is_query);
+        let methods = chosen.map(|(name, it)| self.method(&name, it, form));
+        let about = comment(match form {
+            Form::Direct => &class.docs,
+            Form::Live(_) => "The live queries of one object.",
+            Form::Prepared(_) => "The methods of one object, as calls for a transaction.",
+        });
         let methods = prefixed("    ", &joined(methods, "\n"));
         format!(
             "{about}#[derive(Clone)]\npub struct {name} {{\n    target: _Target,\n}}\n\n\
@@ -128,7 +147,7 @@ impl Printer<'_> {
         )
     }
 
-    fn method(&mut self, name: &str, function: &Function, live: Option<&str>) -> String {
+    fn method(&mut self, name: &str, function: &Function, form: Form<'_>) -> String {
         let (mut scope, mut parameters, mut members) =
             (Scope::new(KEYWORDS), String::new(), vec![]);
         for argument in &function.arguments {
@@ -148,11 +167,18 @@ impl Printer<'_> {
             members.push(member);
         }
         let (about, result) = (comment(&function.docs), self.ty(&function.result));
-        let (kind, result) = match live {
-            Some(live) => ("subscribe", format!("{live}<{result}>")),
-            None => (if function.is_query { "query" } else { "call" }, result),
-        };
         let (wire, members) = (&function.name, members.join(", "));
+        let (kind, result) = match form {
+            Form::Direct => (if function.is_query { "query" } else { "call" }, result),
+            Form::Live(live) => ("subscribe", format!("{live}<{result}>")),
+            Form::Prepared(class) => {
+                return format!(
+                    "/// See [`{class}::{name}`].\n\
+                     pub fn {name}(&self{parameters}) -> Result<raft_kv_client::Call<Result<{result}, Error>>, Error> {{\n    \
+                     Ok(self.target.prepare({wire:?}, &[{members}]))\n}}\n"
+                );
+            }
+        };
         format!(
             "{about}pub async fn {name}(&self{parameters}) -> Result<{result}, Error> {{\n    \
              self.target.{kind}({wire:?}, &[{members}]).await\n}}\n"

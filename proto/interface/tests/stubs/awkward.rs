@@ -522,6 +522,154 @@ mod stub {
         }
     }
 
+    /// The methods of one object, as calls for a transaction.
+    #[derive(Clone)]
+    pub struct Watch_Calls {
+        target: _Target,
+    }
+
+    impl Watch_Calls {
+        /// See [`Watch_::colour`].
+        pub fn colour(&self, value: &Colour) -> Result<raft_kv_client::Call<Result<Colour, Error>>, Error> {
+            Ok(self.target.prepare("colour", &[_member("value", &value)?]))
+        }
+
+        /// See [`Watch_::external`].
+        pub fn external(&self, value: &External) -> Result<raft_kv_client::Call<Result<External, Error>>, Error> {
+            Ok(self.target.prepare("external", &[_member("value", &value)?]))
+        }
+
+        /// See [`Watch_::internal`].
+        pub fn internal(&self, value: &Internal) -> Result<raft_kv_client::Call<Result<Internal, Error>>, Error> {
+            Ok(self.target.prepare("internal", &[_member("value", &value)?]))
+        }
+
+        /// See [`Watch_::adjacent`].
+        pub fn adjacent(&self, value: &Adjacent) -> Result<raft_kv_client::Call<Result<Adjacent, Error>>, Error> {
+            Ok(self.target.prepare("adjacent", &[_member("value", &value)?]))
+        }
+
+        /// See [`Watch_::untagged`].
+        pub fn untagged(&self, value: &Untagged) -> Result<raft_kv_client::Call<Result<Untagged, Error>>, Error> {
+            Ok(self.target.prepare("untagged", &[_member("value", &value)?]))
+        }
+
+        /// See [`Watch_::mixed`].
+        pub fn mixed(&self, value: &Mixed) -> Result<raft_kv_client::Call<Result<Mixed, Error>>, Error> {
+            Ok(self.target.prepare("mixed", &[_member("value", &value)?]))
+        }
+
+        /// See [`Watch_::tree`].
+        pub fn tree(&self, value: &Tree) -> Result<raft_kv_client::Call<Result<Tree, Error>>, Error> {
+            Ok(self.target.prepare("tree", &[_member("value", &value)?]))
+        }
+
+        /// See [`Watch_::forest`].
+        pub fn forest(&self, value: &Forest) -> Result<raft_kv_client::Call<Result<Forest, Error>>, Error> {
+            Ok(self.target.prepare("forest", &[_member("value", &value)?]))
+        }
+
+        /// See [`Watch_::flat`].
+        pub fn flat(&self, value: &Flat) -> Result<raft_kv_client::Call<Result<Flat, Error>>, Error> {
+            Ok(self.target.prepare("flat", &[_member("value", &value)?]))
+        }
+
+        /// See [`Watch_::open`].
+        pub fn open(&self, value: &Open) -> Result<raft_kv_client::Call<Result<Open, Error>>, Error> {
+            Ok(self.target.prepare("open", &[_member("value", &value)?]))
+        }
+
+        /// See [`Watch_::error`].
+        pub fn error(&self, value: &Error_) -> Result<raft_kv_client::Call<Result<Error_, Error>>, Error> {
+            Ok(self.target.prepare("error", &[_member("value", &value)?]))
+        }
+
+        /// See [`Watch_::promise`].
+        pub fn promise(&self, value: &Promise) -> Result<raft_kv_client::Call<Result<Promise, Error>>, Error> {
+            Ok(self.target.prepare("promise", &[_member("value", &value)?]))
+        }
+
+        /// See [`Watch_::objects`].
+        pub fn objects(&self, value: &Objects_) -> Result<raft_kv_client::Call<Result<Objects_, Error>>, Error> {
+            Ok(self.target.prepare("objects", &[_member("value", &value)?]))
+        }
+
+        /// See [`Watch_::list`].
+        pub fn list(&self, value: &[(String, Option<ResultOfUint8OrString>)]) -> Result<raft_kv_client::Call<Result<Vec<(String, Option<ResultOfUint8OrString>)>, Error>>, Error> {
+            Ok(self.target.prepare("list", &[_member("value", &value)?]))
+        }
+
+        /// See [`Watch_::then`].
+        pub fn then(&self, self_: &str, stale: &str, from: &str, type_: &str, call: Option<&None_>, str: Option<&str>) -> Result<raft_kv_client::Call<Result<serde_json::Value, Error>>, Error> {
+            Ok(self.target.prepare("then", &[_member("self", &self_)?, _member("stale", &stale)?, _member("from", &from)?, _member("type", &type_)?, _member("_call", &call)?, _member("str", &str)?]))
+        }
+
+        /// See [`Watch_::call`].
+        pub fn call(&self) -> Result<raft_kv_client::Call<Result<(), Error>>, Error> {
+            Ok(self.target.prepare("call", &[]))
+        }
+
+        /// See [`Watch_::key`].
+        pub fn key(&self) -> Result<raft_kv_client::Call<Result<(), Error>>, Error> {
+            Ok(self.target.prepare("key", &[]))
+        }
+
+        /// See [`Watch_::show`].
+        pub fn show(&self) -> Result<raft_kv_client::Call<Result<(), Error>>, Error> {
+            Ok(self.target.prepare("show", &[]))
+        }
+
+        /// See [`Watch_::watch`].
+        pub fn watch(&self) -> Result<raft_kv_client::Call<Result<(), Error>>, Error> {
+            Ok(self.target.prepare("watch", &[]))
+        }
+
+        /// See [`Watch_::delete`].
+        pub fn delete(&self) -> Result<raft_kv_client::Call<Result<(), Error>>, Error> {
+            Ok(self.target.prepare("delete", &[]))
+        }
+
+        /// See [`Watch_::new`].
+        pub fn new(&self) -> Result<raft_kv_client::Call<Result<(), Error>>, Error> {
+            Ok(self.target.prepare("new", &[]))
+        }
+
+        /// See [`Watch_::import`].
+        pub fn import(&self) -> Result<raft_kv_client::Call<Result<(), Error>>, Error> {
+            Ok(self.target.prepare("import", &[]))
+        }
+
+        /// See [`Watch_::clone`].
+        pub fn clone(&self) -> Result<raft_kv_client::Call<Result<(), Error>>, Error> {
+            Ok(self.target.prepare("clone", &[]))
+        }
+
+        /// See [`Watch_::init`].
+        pub fn init(&self) -> Result<raft_kv_client::Call<Result<(), Error>>, Error> {
+            Ok(self.target.prepare("__init__", &[]))
+        }
+
+        /// See [`Watch_::to_json`].
+        pub fn to_json(&self) -> Result<raft_kv_client::Call<Result<(), Error>>, Error> {
+            Ok(self.target.prepare("toJSON", &[]))
+        }
+
+        /// See [`Watch_::inline`].
+        pub fn inline(&self, value: Option<&InlineValue>) -> Result<raft_kv_client::Call<Result<Vec<InlineResult>, Error>>, Error> {
+            Ok(self.target.prepare("inline", &[_member("value", &value)?]))
+        }
+
+        /// See [`Watch_::edit`].
+        pub fn edit(&self, coupon: Option<Option<&str>>, extra: impl Into<Option<&serde_json::Value>>, count: i64) -> Result<raft_kv_client::Call<Result<i64, Error>>, Error> {
+            Ok(self.target.prepare("edit", &[_optional("coupon", coupon)?, _optional("extra", extra.into())?, _member("count", &count)?]))
+        }
+
+        /// See [`Watch_::patch`].
+        pub fn patch(&self, value: &Patch) -> Result<raft_kv_client::Call<Result<Patch, Error>>, Error> {
+            Ok(self.target.prepare("patch", &[_member("value", &value)?]))
+        }
+    }
+
     /// The objects of a keyspace.
     #[derive(Clone)]
     pub struct Objects {
@@ -542,6 +690,11 @@ mod stub {
         /// The queries of one object, to subscribe to.
         pub fn live(&self, key: impl Into<String>) -> LiveWatch_ {
             LiveWatch_ { target: self.at(key).target }
+        }
+
+        /// The methods of one object, to add to a transaction.
+        pub fn calls(&self, key: impl Into<String>) -> Watch_Calls {
+            Watch_Calls { target: self.at(key).target }
         }
 
         /// The same objects without types, to list their keys.
@@ -605,6 +758,19 @@ mod stub {
     impl LiveAsync {
     }
 
+    /// The methods of one object, as calls for a transaction.
+    #[derive(Clone)]
+    pub struct AsyncCalls {
+        target: _Target,
+    }
+
+    impl AsyncCalls {
+        /// See [`Async::paint`].
+        pub fn paint(&self, colour: &Colour) -> Result<raft_kv_client::Call<Result<serde_json::Value, Error>>, Error> {
+            Ok(self.target.prepare("paint", &[_member("colour", &colour)?]))
+        }
+    }
+
     /// The objects of a keyspace.
     #[derive(Clone)]
     pub struct AsyncObjects {
@@ -625,6 +791,11 @@ mod stub {
         /// The queries of one object, to subscribe to.
         pub fn live(&self, key: impl Into<String>) -> LiveAsync {
             LiveAsync { target: self.at(key).target }
+        }
+
+        /// The methods of one object, to add to a transaction.
+        pub fn calls(&self, key: impl Into<String>) -> AsyncCalls {
+            AsyncCalls { target: self.at(key).target }
         }
 
         /// The same objects without types, to list their keys.
@@ -688,6 +859,15 @@ mod stub {
     impl LiveTree_ {
     }
 
+    /// The methods of one object, as calls for a transaction.
+    #[derive(Clone)]
+    pub struct Tree_Calls {
+        target: _Target,
+    }
+
+    impl Tree_Calls {
+    }
+
     /// The objects of a keyspace.
     #[derive(Clone)]
     pub struct TreeObjects {
@@ -708,6 +888,11 @@ mod stub {
         /// The queries of one object, to subscribe to.
         pub fn live(&self, key: impl Into<String>) -> LiveTree_ {
             LiveTree_ { target: self.at(key).target }
+        }
+
+        /// The methods of one object, to add to a transaction.
+        pub fn calls(&self, key: impl Into<String>) -> Tree_Calls {
+            Tree_Calls { target: self.at(key).target }
         }
 
         /// The same objects without types, to list their keys.
@@ -772,6 +957,11 @@ mod stub {
         async fn call<_T: serde::de::DeserializeOwned>(&self, method: &str, members: &[String]) -> Result<_T, Error> {
             let result = self.objects.call(&self.key, method, &_object(members)).await;
             serde_json::from_slice(&result.map_err(Error::Client)?).map_err(Error::Json)
+        }
+
+        fn prepare<_T: serde::de::DeserializeOwned>(&self, method: &str, members: &[String]) -> raft_kv_client::Call<Result<_T, Error>> {
+            let call = self.objects.prepare(&self.key, method, &_object(members));
+            call.decoded_by(|result| serde_json::from_slice(&result).map_err(Error::Json))
         }
 
         async fn query<_T: serde::de::DeserializeOwned>(&self, method: &str, members: &[String]) -> Result<_T, Error> {

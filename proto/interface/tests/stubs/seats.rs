@@ -153,6 +153,44 @@ mod stub {
         }
     }
 
+    /// The methods of one object, as calls for a transaction.
+    #[derive(Clone)]
+    pub struct ShowCalls {
+        target: _Target,
+    }
+
+    impl ShowCalls {
+        /// See [`Show::hold`].
+        pub fn hold(&self, seat: &str, who: &str, seconds: Option<u32>) -> Result<raft_kv_client::Call<Result<String, Error>>, Error> {
+            Ok(self.target.prepare("hold", &[_member("seat", &seat)?, _member("who", &who)?, _member("seconds", &seconds)?]))
+        }
+
+        /// See [`Show::confirm`].
+        pub fn confirm(&self, seat: &str, token: &str) -> Result<raft_kv_client::Call<Result<(), Error>>, Error> {
+            Ok(self.target.prepare("confirm", &[_member("seat", &seat)?, _member("token", &token)?]))
+        }
+
+        /// See [`Show::taken`].
+        pub fn taken(&self) -> Result<raft_kv_client::Call<Result<Vec<String>, Error>>, Error> {
+            Ok(self.target.prepare("taken", &[]))
+        }
+
+        /// See [`Show::guest`].
+        pub fn guest(&self, seat: &str) -> Result<raft_kv_client::Call<Result<Option<String>, Error>>, Error> {
+            Ok(self.target.prepare("guest", &[_member("seat", &seat)?]))
+        }
+
+        /// See [`Show::sold`].
+        pub fn sold(&self) -> Result<raft_kv_client::Call<Result<u32, Error>>, Error> {
+            Ok(self.target.prepare("sold", &[]))
+        }
+
+        /// See [`Show::cancel`].
+        pub fn cancel(&self) -> Result<raft_kv_client::Call<Result<(), Error>>, Error> {
+            Ok(self.target.prepare("cancel", &[]))
+        }
+    }
+
     /// The objects of a keyspace.
     #[derive(Clone)]
     pub struct Objects {
@@ -173,6 +211,11 @@ mod stub {
         /// The queries of one object, to subscribe to.
         pub fn live(&self, key: impl Into<String>) -> LiveShow {
             LiveShow { target: self.at(key).target }
+        }
+
+        /// The methods of one object, to add to a transaction.
+        pub fn calls(&self, key: impl Into<String>) -> ShowCalls {
+            ShowCalls { target: self.at(key).target }
         }
 
         /// The same objects without types, to list their keys.
@@ -237,6 +280,11 @@ mod stub {
         async fn call<_T: serde::de::DeserializeOwned>(&self, method: &str, members: &[String]) -> Result<_T, Error> {
             let result = self.objects.call(&self.key, method, &_object(members)).await;
             serde_json::from_slice(&result.map_err(Error::Client)?).map_err(Error::Json)
+        }
+
+        fn prepare<_T: serde::de::DeserializeOwned>(&self, method: &str, members: &[String]) -> raft_kv_client::Call<Result<_T, Error>> {
+            let call = self.objects.prepare(&self.key, method, &_object(members));
+            call.decoded_by(|result| serde_json::from_slice(&result).map_err(Error::Json))
         }
 
         async fn query<_T: serde::de::DeserializeOwned>(&self, method: &str, members: &[String]) -> Result<_T, Error> {
