@@ -89,6 +89,22 @@ and \"\" for an empty value. Empty lines and lines that start with # are ignored
 All conditions are checked first. If one does not hold, nothing changes and the exit code
 is 4. Operations take effect in order, and each prints one line.";
 
+const AFTER_TRANSACT_HELP: &str = "\
+Each line is a call:
+  KEY METHOD [NAME=VALUE]...  a method of an object; for an added type, TYPE.METHOD
+  KEY METHOD {JSON}           the same with one JSON object of arguments
+  KEY --command TEXT          a command of any plugin: the rest of the line, as it is
+  KEY --query TEXT            a query of any plugin
+
+Write text with spaces as NAME=\"two words\". --command-hex and --query-hex take hexadecimal.
+With --expect PREFIX after KEY, a call fails unless its answer begins with PREFIX. KEY and
+PREFIX use the escapes of `atomic`. Empty lines and lines that start with `# ` are ignored.
+
+Each call prints one line. If one fails, nothing changes, and the error names it.
+
+Example:
+  raft-kv-client --keyspace bank transact 'ada withdraw sum=5' 'bob deposit sum=5'";
+
 /// Read, write and administer a RaftKV cluster.
 #[derive(Debug, Parser)]
 #[command(name = PROGRAM, version = raft_kv_version::version!(), after_help = AFTER_HELP)]
@@ -184,7 +200,9 @@ impl Command {
                 | Self::Get { .. }
                 | Self::Delete { .. }
                 | Self::Increment { .. }
+                | Self::GetMany(_)
                 | Self::Atomic { .. }
+                | Self::Transact { .. }
                 | Self::Scan { .. }
                 | Self::Watch(_)
                 | Self::Call(_)
@@ -237,6 +255,11 @@ pub enum Command {
         #[arg(long)]
         stale: bool,
     },
+    /// Print keys and their values as they all were at one moment.
+    ///
+    /// Each line has a key, a tab and a value, escaped as by `scan`. A key that does not exist is
+    /// alone on its line.
+    GetMany(Keys),
     /// Delete a key.
     Delete {
         #[command(flatten)]
@@ -253,11 +276,17 @@ pub enum Command {
         #[arg(long, value_name = "N", default_value_t = 1, allow_negative_numbers = true)]
         by: i64,
     },
-    /// Run an atomic batch on keys that share a {tag}, or on any keys of a one-slot keyspace.
+    /// Run an atomic batch of conditions and operations on any keys.
     #[command(after_help = AFTER_ATOMIC_HELP)]
     Atomic {
         /// One condition or operation per argument (default: read lines from stdin).
         lines: Vec<String>,
+    },
+    /// Run methods of objects, or commands of any plugin, together or not at all.
+    #[command(after_help = AFTER_TRANSACT_HELP)]
+    Transact {
+        /// One call per argument (default: read lines from stdin).
+        calls: Vec<String>,
     },
     /// Print the keys with a prefix and their values, ordered by key.
     Scan {
@@ -411,6 +440,23 @@ impl Key {
     /// The bytes of the key.
     pub fn bytes(self) -> Result<Vec<u8>, Failure> {
         decode(self.key, self.hex)
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Keys {
+    /// The keys.
+    #[arg(required = true, allow_negative_numbers = true)]
+    keys: Vec<OsString>,
+    /// Read and print the keys in hexadecimal.
+    #[arg(long)]
+    pub hex: bool,
+}
+
+impl Keys {
+    /// The bytes of each key.
+    pub fn bytes(self) -> Result<Vec<Vec<u8>>, Failure> {
+        self.keys.into_iter().map(|key| decode(key, self.hex)).collect()
     }
 }
 

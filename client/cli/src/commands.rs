@@ -18,9 +18,11 @@ mod object;
 mod outbox;
 mod plugin;
 mod roles;
+mod slot_locks;
 mod switch;
 mod timer;
 mod top;
+mod transact;
 mod user;
 mod watch;
 mod workflow;
@@ -95,6 +97,8 @@ async fn dispatch(args: Args, progress: &Progress, out: &mut impl Write) -> Resu
         Command::Get { key, stale } => session.get(key.bytes()?, stale).await,
         Command::Delete { key, if_version } => session.delete(key.bytes()?, if_version).await,
         Command::Increment { key, by } => session.increment(key.bytes()?, by).await,
+        Command::GetMany(keys) => session.get_many(keys).await,
+        Command::Transact { calls } => session.transact(calls).await,
         Command::Atomic { lines } => session.atomic(lines).await,
         Command::Scan { prefix, limit, stale } => session.scan(prefix, limit, stale).await,
         Command::Watch(watch) => {
@@ -161,6 +165,7 @@ fn is_verbatim(command: &Command) -> bool {
     matches!(
         command,
         Command::Get { .. }
+            | Command::GetMany(_)
             | Command::Call(_)
             | Command::Scan { .. }
             | Command::Plugin(crate::args::PluginCommand::Rows(_))

@@ -53,6 +53,11 @@ pub enum Failure {
     BadUsage(String),
     #[error("the condition `{condition}` does not hold ({found}); nothing was changed")]
     ConditionFailed { condition: String, found: String },
+    #[error("the call at position {position} (`{line}`) failed: {}", .cause.message())]
+    InCall { position: usize, line: String, cause: Box<Failure> },
+    /// A call's answer does not begin with its `--expect`.
+    #[error("{0}")]
+    Unexpected(String),
     #[error(
         "operation {} ({}) is still running ({}); check it with \
          `raft-kv-client operation show {}`",
@@ -119,7 +124,10 @@ impl Failure {
             Self::NoKeyspace(_) => (Exit::NotServed, "unknown_keyspace"),
             Self::BadUsage(_) => (Exit::BadUsage, "invalid_argument"),
             Self::WouldBeRefused(..) | Self::WouldBreak => (Exit::Refused, "activation_refused"),
-            Self::ConditionFailed { .. } => (Exit::Refused, "condition_failed"),
+            Self::InCall { cause, .. } => cause.class(),
+            Self::ConditionFailed { .. } | Self::Unexpected(_) => {
+                (Exit::Refused, "condition_failed")
+            }
             Self::BackupTooOld(_) => (Exit::Refused, "backup_too_old"),
             Self::BadSnapshot(_) => (Exit::Refused, "snapshot_refused"),
             Self::Source(_) => (Exit::NotServed, "source_failed"),
@@ -180,6 +188,11 @@ impl Failure {
 
     /// The failure in the shape of HTTP's errors.
     pub fn json(&self) -> Value {
+        if let Self::InCall { position, cause, .. } = self {
+            let mut json = cause.json();
+            json["error"]["call"] = (*position).into();
+            return json;
+        }
         let mut error = json!({ "code": self.class().1, "message": self.message() });
         if let Self::Client(cause) = self
             && let Some(code) = cause.plugin_code()

@@ -53,6 +53,11 @@ pub fn atomic(outcome: &AtomicOutcome) -> Value {
     }
 }
 
+/// A key, whether it exists, and its value if so.
+pub fn looked_up(key: &[u8], found: Option<Versioned>) -> Value {
+    with_bytes(one_of_many(&Outcome::Get(found)), "key", key)
+}
+
 fn one_of_many(outcome: &Outcome) -> Value {
     match outcome {
         Outcome::Put(version) => json!({ "version": version.to_string() }),

@@ -4,6 +4,7 @@ pub mod cluster;
 pub mod keyspace;
 pub mod outbox;
 pub mod plugin;
+pub mod slot_locks;
 mod table;
 pub mod top;
 mod zones;

@@ -5,6 +5,7 @@ mod messages;
 mod serving;
 #[path = "../../../proto/interface/tests/stubs/seats.rs"]
 pub mod stub;
+mod transactions;
 mod types;
 mod workflows;
 

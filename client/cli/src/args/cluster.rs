@@ -16,6 +16,8 @@ pub enum ShardCommand {
         /// The shard's name.
         shard: String,
     },
+    /// List the slots that transactions have locked: all, or those of --keyspace.
+    Locks,
     #[command(flatten)]
     Change(ShardChange),
     /// Transfer a shard's leadership to a node.
@@ -112,7 +114,10 @@ impl ShardCommand {
     /// The existing shard that it changes; for a merge, the target.
     pub fn changed_shard(&self) -> Option<&str> {
         match self {
-            Self::List | Self::Show { .. } | Self::Change(ShardChange::Create { .. }) => None,
+            Self::List
+            | Self::Locks
+            | Self::Show { .. }
+            | Self::Change(ShardChange::Create { .. }) => None,
             Self::TransferLeader(Replica { shard, .. })
             | Self::SetTime { shard, .. }
             | Self::Change(

@@ -1,13 +1,14 @@
-//! Atomic requests, from lines of text.
+//! Atomic requests: batches from lines of text, and reads of many keys.
 
 use std::io::{self, Write};
 
 use raft_kv_client::{Atomic, AtomicOutcome, Operation, Outcome, PutOptions, Version};
+use raft_kv_text::escape_bytes;
 
 use super::{Session, write_json};
 use crate::{
     Failure,
-    args::{self, Output},
+    args::{self, Keys, Output},
     json, text,
 };
 
@@ -22,17 +23,7 @@ enum Line {
 
 impl<W: Write> Session<'_, W> {
     pub(super) async fn atomic(self, lines: Vec<String>) -> Result<(), Failure> {
-        let lines = match lines.is_empty() {
-            true => {
-                let input = raft_kv_text::read_from(io::stdin().lock()).map_err(|error| {
-                    Failure::BadUsage(format!(
-                        "cannot read stdin: {error} (bytes that are not text are written as \\xNN)"
-                    ))
-                })?;
-                input.lines().map(str::to_owned).collect()
-            }
-            false => lines,
-        };
+        let lines = or_stdin(lines)?;
         let mut conditions = Vec::new();
         let mut parsed = Vec::new();
         for (number, line) in (1..).zip(&lines) {
@@ -68,6 +59,35 @@ impl<W: Write> Session<'_, W> {
         }
         Ok(())
     }
+
+    pub(super) async fn get_many(self, keys: Keys) -> Result<(), Failure> {
+        let (in_hex, keys) = (keys.hex, keys.bytes()?);
+        let values = self.builder.connect().await?.read_many(&keys).await?;
+        for (key, found) in keys.iter().zip(values) {
+            let shown = if in_hex { hex::encode(key) } else { escape_bytes(key) };
+            match (self.output, found) {
+                (Output::Json, found) => write_json(self.out, &json::looked_up(key, found))?,
+                (Output::Text, Some(found)) => {
+                    writeln!(self.out, "{shown}\t{}", escape_bytes(&found.value))?;
+                }
+                (Output::Text, None) => writeln!(self.out, "{shown}")?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The lines of stdin, if none were given as arguments.
+pub(super) fn or_stdin(lines: Vec<String>) -> Result<Vec<String>, Failure> {
+    if !lines.is_empty() {
+        return Ok(lines);
+    }
+    let input = raft_kv_text::read_from(io::stdin().lock()).map_err(|error| {
+        Failure::BadUsage(format!(
+            "cannot read stdin: {error} (bytes that are not text are written as \\xNN)"
+        ))
+    })?;
+    Ok(input.lines().map(str::to_owned).collect())
 }
 
 fn add(request: Atomic, line: Line) -> Atomic {
@@ -82,7 +102,7 @@ fn add(request: Atomic, line: Line) -> Atomic {
 fn in_words(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Put(version) => format!("version {version}"),
-        Outcome::Get(Some(found)) => format!("value {}", raft_kv_text::escape_bytes(&found.value)),
+        Outcome::Get(Some(found)) => format!("value {}", escape_bytes(&found.value)),
         Outcome::Get(None) | Outcome::Delete(false) => "absent".to_owned(),
         Outcome::Delete(true) => "deleted".to_owned(),
         Outcome::Increment(number, _) => format!("number {number}"),
@@ -124,7 +144,7 @@ fn parse(line: &str) -> Result<Option<Line>, String> {
 }
 
 /// The bytes that a word stands for.
-fn bytes(word: &str) -> Result<Vec<u8>, String> {
+pub(super) fn bytes(word: &str) -> Result<Vec<u8>, String> {
     let none = "\"\"";
     let escaped = if word == none { "" } else { word };
     text::unescape(escaped).ok_or_else(|| {

@@ -29,8 +29,11 @@ impl<W: Write> Session<'_, W> {
         endpoints: &str,
     ) -> Result<(), Failure> {
         let cluster = self.cluster().await?;
-        let (warning, backlogs) =
-            tokio::join!(disagreement(builder, endpoints, self.timeout), self.backlogs(&cluster));
+        let (warning, backlogs, lock) = tokio::join!(
+            disagreement(builder, endpoints, self.timeout),
+            self.backlogs(&cluster),
+            self.old_lock(&cluster)
+        );
         if let Some(warning) = warning {
             self.warn(&warning);
         }
@@ -38,10 +41,15 @@ impl<W: Write> Session<'_, W> {
             self.warn(&format!("the outboxes are not shown: {error}"));
             Vec::new()
         });
-        let text = text::cluster::overview(&cluster, now()) + &text::outbox::backlogs(&backlogs);
+        let mut text =
+            text::cluster::overview(&cluster, now()) + &text::outbox::backlogs(&backlogs);
         let mut object = json::cluster::state(&cluster);
         if !backlogs.is_empty() {
             object["outboxes"] = json::of(&backlogs);
+        }
+        if let Some(lock) = lock {
+            text += &text::slot_locks::oldest(&lock);
+            object["oldest_lock"] = json::of(&lock);
         }
         self.print(&text, [object])
     }
@@ -77,6 +85,7 @@ impl<W: Write> Session<'_, W> {
         }
         match command {
             ShardCommand::List => self.list_shards().await,
+            ShardCommand::Locks => self.slot_locks().await,
             ShardCommand::Show { shard } => self.show_shard(shard).await,
             ShardCommand::TransferLeader(to) => self.transfer_leader(to).await,
             ShardCommand::SetTime { shard, to, dry_run } => self.set_time(shard, to, dry_run).await,

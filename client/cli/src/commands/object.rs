@@ -162,7 +162,7 @@ async fn resolve(
     Ok((method.to_owned(), interface.method(method).map(|known| known.kind), arguments))
 }
 
-async fn interface_of(objects: &Objects) -> Result<(Interface, String), Error> {
+pub(super) async fn interface_of(objects: &Objects) -> Result<(Interface, String), Error> {
     let json = objects.describe().await?.interface;
     let interface = Interface::parse(json.as_bytes());
     Ok((interface.map_err(|message| Error::BadResponse { message })?, json))
