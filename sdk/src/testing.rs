@@ -15,6 +15,7 @@ mod objects;
 mod outbox;
 mod record;
 mod slot;
+mod transaction;
 mod wakes;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ pub use self::objects::{TestObject, TestObjects, TestType};
 use self::outbox::Outbox;
 pub use self::outbox::{DeadLetter, Sent};
 use self::record::{Ran, Record};
+pub use self::transaction::Aborted;
 use crate::native::{Backend, DEFAULT_FUEL_LIMIT};
 use crate::{
     Context, Decode, Encode, Failure, Layout, Level, MAX_CALLER_LEN, MAX_CONFIG_LEN, Migrate,
@@ -78,6 +80,7 @@ pub struct TestHost<M> {
     retry_times: BTreeMap<u32, u64>,
     /// The layout of the last successful migration.
     layout: Layout,
+    transaction: Option<transaction::Open>,
     record: Option<Record>,
     machine: PhantomData<fn() -> M>,
 }
@@ -105,6 +108,7 @@ impl<M: StateMachine> TestHost<M> {
             wake_times: BTreeMap::new(),
             retry_times: BTreeMap::new(),
             layout: Layout::new(1, &[]),
+            transaction: None,
             record: Record::begin(std::any::type_name::<M>()),
             machine: PhantomData,
         }
@@ -266,17 +270,23 @@ impl<M: StateMachine> TestHost<M> {
     fn run(
         &mut self,
         what: &'static str,
-        position: u32,
+        mut position: u32,
         input: &[u8],
         work: impl FnOnce(&mut Context<'_>) -> Result<Response, Failure>,
     ) -> Result<Vec<u8>, Failure> {
+        let has_client = matches!(what, "apply" | "query");
+        if !has_client || self.origin.is_some() {
+            self.check_no_transaction();
+        }
+        if let Some(open) = &mut self.transaction {
+            (self.log_index, position) = (open.log_index, open.admit(self.key.len() + input.len()));
+        }
         let place =
             Place { log_index: self.log_index, time_ms: self.time_ms, slot: self.slot, position };
         let stored = self.slots.entry(self.slot).or_default();
         if let Some(record) = &mut self.record {
             record.note(self.slot, stored);
         }
-        let has_client = matches!(what, "apply" | "query");
         let ran = Ran {
             what,
             place,
@@ -305,6 +315,9 @@ impl<M: StateMachine> TestHost<M> {
         };
         if let Some(record) = &mut self.record {
             record.ran(&ran, &result, &effects);
+        }
+        if let (Some(open), Err(failure)) = (&mut self.transaction, &result) {
+            open.fail(position, failure);
         }
         let pending =
             self.wake_times.remove(&self.slot).filter(|_| what != "wake" || result.is_err());

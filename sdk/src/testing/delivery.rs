@@ -30,6 +30,7 @@ impl<M: StateMachine> TestHost<M> {
     /// # Panics
     /// After 200,000 handlers and callbacks.
     pub fn deliver(&mut self) -> Result<(), Failure> {
+        self.check_no_transaction();
         let (mut held, mut result, mut steps) = (VecDeque::new(), Ok(()), 0);
         while let Some(mut sent) = self.outbox.waiting.pop_front() {
             if let Some(outcome) = sent.outcome.clone() {

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Emitted, TestHost};
+use super::{Aborted, Emitted, TestHost, transaction};
 use crate::Failure;
 use crate::object::__private::{Data, Kind, Scope, Writer};
-use crate::object::{Address, Methods, Objects, Result, User, WEB_CALLER, WebhookRequest};
+use crate::object::{Address, Error, Methods, Objects, Result, User, WEB_CALLER, WebhookRequest};
 
 /// 2030-01-01 00:00 UTC.
 const START_MS: u64 = 1_893_456_000_000;
@@ -92,6 +92,15 @@ impl<O: Methods> TestObjects<O> {
         // An added type can be tested alone, in the place of the main one.
         let scope = if T::SCOPE.name == O::SCOPE.name { Scope::MAIN } else { T::SCOPE };
         TestType { host: &mut self.0, scope, user: None, object: PhantomData }
+    }
+
+    /// [`TestHost::transact`] for objects:
+    /// `bank.transact(|tx| Ok((tx.at("ada").withdraw(5)?, tx.at("bob").deposit(5)?)))`.
+    pub fn transact<T>(
+        &mut self,
+        calls: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<T, Aborted<Error>> {
+        transaction::run(self, |objects| &mut objects.0, calls)
     }
 
     /// [`TestHost::deliver`], with the first new dead letter's error.
@@ -238,6 +247,12 @@ impl<O: Methods> TestObject<'_, O> {
 
 fn read<T: serde::de::DeserializeOwned>(json: &[u8]) -> T {
     serde_json::from_slice(json).expect("the JSON is of this type")
+}
+
+impl From<Aborted<Error>> for Error {
+    fn from(aborted: Aborted<Error>) -> Self {
+        aborted.error
+    }
 }
 
 impl<O: Methods> Default for TestObjects<O> {

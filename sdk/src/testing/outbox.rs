@@ -103,7 +103,7 @@ impl Load {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Outbox {
     pub(super) waiting: VecDeque<Sent>,
     pub(super) dead: Vec<DeadLetter>,

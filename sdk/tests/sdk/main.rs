@@ -14,6 +14,7 @@ mod objects;
 mod state;
 mod storage;
 mod timers;
+mod transactions;
 mod typed;
 mod types;
 mod web;
