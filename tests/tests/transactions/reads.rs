@@ -90,11 +90,13 @@ async fn reads_wait_on_every_node(bank: &Bank) {
         ]);
     }
     let meanwhile = async {
-        // It shares a batch with the first get of the locked key.
-        assert_eq!(bank.client.get(free).await.unwrap().unwrap(), "free");
         assert_lock_is_shown(bank).await;
         for client in &clients {
-            assert_eq!(client.get(free).await.unwrap().unwrap(), "free");
+            // The two share a batch.
+            tokio::select! {
+                early = client.get(key) => panic!("a get passed the lock: {early:?}"),
+                value = client.get(free) => assert_eq!(value.unwrap().unwrap(), "free"),
+            }
             assert_eq!(client.get_stale(key).await.unwrap().unwrap().value, "old");
         }
     };

@@ -12,7 +12,7 @@ mod leaders;
 mod time;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
@@ -94,6 +94,8 @@ pub struct ShardRoute {
     pub(super) trial_turn: Arc<tokio::sync::Mutex<Option<std::time::Instant>>>,
     /// When this node last advanced the shard's time, in Unix milliseconds by the cluster's clock.
     pub moved_on_ms: Arc<AtomicU64>,
+    /// The slots whose last forwarded linearizable query was refused because of a lock.
+    pub(super) locked_elsewhere: Arc<Mutex<BTreeSet<u32>>>,
 }
 
 /// A shard and its leader, for clients that route for themselves.
@@ -280,6 +282,9 @@ impl Routing {
                 trial_turn: known.map(|route| Arc::clone(&route.trial_turn)).unwrap_or_default(),
                 fuel_window: known.map(|route| Arc::clone(&route.fuel_window)).unwrap_or_default(),
                 moved_on_ms: known.map(|route| Arc::clone(&route.moved_on_ms)).unwrap_or_default(),
+                locked_elsewhere: known
+                    .map(|route| Arc::clone(&route.locked_elsewhere))
+                    .unwrap_or_default(),
                 takes_key: Arc::new(AtomicBool::new(takes_key)),
                 takes_caller: Arc::new(AtomicBool::new(takes_caller)),
                 name: name.into(),
@@ -519,6 +524,7 @@ mod tests {
             fuel_window: Arc::default(),
             trial_turn: Arc::default(),
             moved_on_ms: Arc::default(),
+            locked_elsewhere: Arc::default(),
         };
         RoutingTable::new(1, Arc::new(Keyspaces::new(1)), vec![Arc::new(route)], None)
     }

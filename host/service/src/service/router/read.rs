@@ -38,7 +38,7 @@ use crate::{
 };
 
 use forwarded::{answers, query_order};
-use locked::{refusal, slots_of};
+use locked::{note_refusals, refusal, slots_of};
 use prefetch::prefetch;
 
 /// Queries that are answered on the thread that received them, if they are short.
@@ -262,7 +262,11 @@ impl RequestRouter {
                     match timeout_at(deadline.into(), self.network.call(node, order())).await {
                         Ok(Ok(replies)) => {
                             self.routing.note_leader(route, Some(node));
-                            return answers(replies, requests.len(), route);
+                            let replies = answers(replies, requests.len(), route)?;
+                            if consistency == Consistency::Linearizable {
+                                note_refusals(route, requests, &replies);
+                            }
+                            return Ok(replies);
                         }
                         Ok(Err(error)) => error,
                         Err(_) => RequestError::Unavailable("no answer in time".to_owned()),

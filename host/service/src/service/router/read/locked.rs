@@ -139,6 +139,17 @@ pub(super) fn slots_of(requests: &[Command]) -> Vec<Slot> {
     requests.iter().map(|request| Slot(request.slot)).collect()
 }
 
+/// Learns from another node's replies which slots stay locked.
+pub(super) fn note_refusals(route: &ShardRoute, requests: &[Command], replies: &[Reply]) {
+    let mut locked = route.locked_elsewhere.lock();
+    for (request, reply) in requests.iter().zip(replies) {
+        match reply {
+            Err(ServiceError::Frozen { .. }) => locked.insert(request.slot),
+            _ => locked.remove(&request.slot),
+        };
+    }
+}
+
 /// The error of a read whose slot stayed locked.
 pub(super) fn refusal(route: &ShardRoute) -> ServiceError {
     ServiceError::of_rejection(Rejection::Frozen, &route.name)

@@ -14,15 +14,25 @@ impl RequestRouter {
                 continue;
             }
             let shard = self.machine.shard(group.route.group);
-            let Some(shard) = shard.filter(|shard| !shard.locks().is_empty()) else { continue };
+            let has_none = match &shard {
+                Some(shard) => shard.locks().is_empty(),
+                None => group.route.locked_elsewhere.lock().is_empty(),
+            };
+            if has_none {
+                continue;
+            }
             let unlocked = ShardRequests::new(kind, &group.route, group.places.len());
             let all = mem::replace(group, unlocked);
             let queries = all.places.into_iter().zip(all.commands).zip(all.operations);
             for ((place, command), operation) in queries {
                 let new = || ShardRequests::new(kind, &all.route, 1);
-                let own = match shard.locks().of(Slot(command.slot)) {
-                    Some(_) => apart.entry(command.slot).or_insert_with(new),
-                    None => &mut *group,
+                let is_locked = match &shard {
+                    Some(shard) => shard.locks().of(Slot(command.slot)).is_some(),
+                    None => all.route.locked_elsewhere.lock().contains(&command.slot),
+                };
+                let own = match is_locked {
+                    true => apart.entry(command.slot).or_insert_with(new),
+                    false => &mut *group,
                 };
                 own.places.push(place);
                 own.commands.push(command);
