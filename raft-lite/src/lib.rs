@@ -67,7 +67,9 @@ pub use message::{InvalidMessage, RaftMessage};
 #[doc(hidden)]
 pub use planted::planted;
 pub use proposal::{PendingReply, Proposal, ProposalReply, Proposer, ReadReply, RequestError};
-pub use runtime::{Activity, Fill, MultiRaft, Parts, ProposalHold, StartError, TENANT_THREADS};
+pub use runtime::{
+    Activity, Fill, GateExit, MultiRaft, Parts, ProposalHold, StartError, TENANT_THREADS,
+};
 pub use shared::{Elections, GroupStatus, Role};
 pub use snapshot::SnapshotMeta;
 pub use startup::{ReplicaRecord, Startup, decide_startup};

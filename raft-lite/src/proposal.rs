@@ -1,5 +1,7 @@
 //! Requests to the runtime, and their replies.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use crate::{
@@ -121,20 +123,35 @@ pub struct PendingReply {
     /// The proposal's share of the budget, once the runtime has admitted it.
     pub(crate) permit: Option<Permit>,
     is_watched: bool,
+    timeout_ms: Option<u16>,
 }
 
 impl PendingReply {
     /// A reply that answers this proposer exactly once.
     pub fn new(reply: ProposalReply) -> Self {
-        PendingReply { reply: Some(reply), permit: None, is_watched: false }
+        PendingReply { reply: Some(reply), permit: None, is_watched: false, timeout_ms: None }
     }
 
     /// The same for a proposer that is also told of the commit.
     pub fn watched(reply: ProposalReply) -> Self {
-        PendingReply { reply: Some(reply), permit: None, is_watched: true }
+        PendingReply { reply: Some(reply), permit: None, is_watched: true, timeout_ms: None }
     }
 
-    pub(crate) fn note_commit(&mut self, index: Index) {
+    /// Tells a [gate](crate::MultiRaft::set_gate) for how long the proposer waits from now on.
+    #[must_use]
+    #[inline]
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.timeout_ms = Some(u16::try_from(timeout.as_millis()).unwrap_or(u16::MAX));
+        self
+    }
+
+    /// That time, if it was told, and at most 65 s.
+    pub fn timeout(&self) -> Option<Duration> {
+        self.timeout_ms.map(|ms| Duration::from_millis(ms.into()))
+    }
+
+    /// See [`Proposer::committed`].
+    pub fn note_commit(&mut self, index: Index) {
         if self.is_watched
             && let Some(reply) = &mut self.reply
         {
@@ -142,14 +159,15 @@ impl PendingReply {
         }
     }
 
-    pub(crate) fn send(mut self, result: Result<Vec<CommandOutcome>, RequestError>) {
+    /// Answers the proposer.
+    pub fn send(mut self, result: Result<Vec<CommandOutcome>, RequestError>) {
         if let Some(reply) = self.reply.take() {
             reply.answer(result);
         }
     }
 
     /// Whether the caller still waits.
-    pub(crate) fn is_awaited(&self) -> bool {
+    pub fn is_awaited(&self) -> bool {
         self.reply.as_ref().is_some_and(|reply| reply.waits())
     }
 }

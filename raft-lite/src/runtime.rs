@@ -3,6 +3,7 @@
 mod activity;
 mod deferred;
 mod fair_queue;
+mod gate;
 mod holding;
 mod logs;
 mod observing;
@@ -14,7 +15,7 @@ mod threads;
 use std::{
     mem,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     thread::JoinHandle,
@@ -27,6 +28,7 @@ use parking_lot::Mutex;
 
 pub use activity::{Activity, Fill};
 use deferred::Deferred;
+pub use gate::GateExit;
 pub use holding::ProposalHold;
 pub(crate) use logs::prepare_logs;
 use slow_lane::SlowLane;
@@ -97,7 +99,8 @@ pub struct MultiRaft {
     inboxes: Vec<Sender<Input>>,
     registry: Arc<Registry>,
     budget: Arc<Budget>,
-    holds: holding::Holds,
+    gate: OnceLock<gate::Gate>,
+    holds: Arc<holding::Holds>,
     message_budget: Arc<Budget>,
     clock: Arc<dyn Clock>,
     liveness: Arc<Liveness>,
@@ -130,7 +133,8 @@ impl MultiRaft {
             inboxes,
             registry: Arc::default(),
             budget,
-            holds: holding::Holds::default(),
+            gate: OnceLock::new(),
+            holds: Arc::default(),
             message_budget: Budget::new(MESSAGE_BUDGET_BYTES),
             clock: Arc::clone(&parts.clock),
             liveness: Arc::new(Liveness::new(config.seed, config.election_ticks)),

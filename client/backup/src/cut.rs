@@ -41,8 +41,7 @@ const RENEWED_EVERY: Duration = Duration::from_secs(5);
 const MOST_MODULE_BYTES: usize = 128 << 20;
 
 const OUT_OF_REACH: &str = "a shard's snapshot is on a node that this client cannot reach (with --no-direct, give the endpoints of all nodes)";
-const NOT_ONE_MOMENT: &str =
-    "the backup is not one moment, so it may have a write and lack an earlier one in another shard";
+const NOT_ONE_MOMENT: &str = "the backup is not one moment, so it may have a part of a transaction, or have a write and lack an earlier one in another shard";
 
 /// Whether a backup is one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -49,6 +49,9 @@ impl MultiRaft {
         match self.permit(proposal.group, bytes) {
             Ok(permit) => {
                 proposal.reply.permit = Some(permit);
+                if let Some(gate) = self.gate.get() {
+                    proposal = gate(proposal)?;
+                }
                 self.holds.pass(proposal)
             }
             Err(error) => {

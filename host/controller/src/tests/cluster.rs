@@ -330,6 +330,7 @@ impl Cluster {
             | Kind::Activity(_)
             | Kind::Outbox(_)
             | Kind::Backlog(_)
+            | Kind::Locks(_)
             | Kind::PluginLog(_) => {
                 panic!("the controller reads no data")
             }

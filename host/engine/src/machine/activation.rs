@@ -260,6 +260,21 @@ impl Machine {
         Ok(Ok(Switched { plugin, hash, has_migrated: carried.rows > 0 }))
     }
 
+    /// Whether locks prevent a switch. It would neither convert nor count the writes that they hold.
+    pub(super) fn switch_meets_locks(
+        &self,
+        shard: &Shard,
+        to: &PluginId,
+    ) -> Result<bool, AnyError> {
+        if shard.locks().is_empty() {
+            return Ok(false);
+        }
+        let (from, to) = (shard.module().ok_or("it has no plugin")?, self.plugins.module(to)?);
+        let Plan { migration, objection } = Plan::of(from, &to);
+        let is_other = plan::manifest(from).name != plan::manifest(&to).name;
+        Ok(migration.is_some() || objection.is_some() || is_other)
+    }
+
     /// Why a shard change cannot be applied yet: the plugin that it activates is not ready.
     pub(super) fn lacks_for_change(&self, group: GroupId, entry: &Entry) -> Option<String> {
         // A change for another epoch has no effect, so it needs no plugin.

@@ -134,7 +134,8 @@ impl Reader {
                 let group = GroupId(group);
                 let parent = trace::is_on().then(|| Parent::parse(traceparent.as_bytes()));
                 let parent = parent.and_then(Parent::sampled);
-                let reply = pending_reply(reply, parent, group, commands.len());
+                let reply = pending_reply(reply, parent, group, commands.len())
+                    .with_timeout(Duration::from_millis(timeout_ms.into()));
                 Some(Proposal { group, commands, makes_room, output_bytes, reply })
             }
             None => {

@@ -11,6 +11,7 @@ mod follow;
 mod founding;
 mod inspect;
 mod level;
+mod locks;
 mod moves;
 mod orders;
 mod outbox;

@@ -103,10 +103,22 @@ impl<'a> BackupFront<'a> {
             return Err(self.refusal_without_replica(&route).await);
         }
         let place = self.long_read()?;
+        let slots = match request.content() {
+            v1::ShardContent::Position => Vec::new(),
+            _ => route.slots.iter().flat_map(SlotRange::slots).collect(),
+        };
+        let (router, options) = (&self.admin.router, caller::options());
         let reader =
-            self.admin.router.reader(&route, Consistency::Linearizable, caller::options()).await?;
+            router.reader_of_slots(&route, &slots, Consistency::Linearizable, options).await?;
+        let failed = |error| ServiceError::of_query(error, &route.name);
         if !reader.owns(slot) {
-            return Err(ServiceError::of_query(QueryError::NoShard(route.group), &route.name));
+            return Err(failed(QueryError::NoShard(route.group)));
+        }
+        // A keyspace's only shard is one moment without a cut. Just after a merge it may still get a lock.
+        let own = || reader.shard().slots.iter().flat_map(SlotRange::slots);
+        let is_whole = !slots.is_empty() && own().count() == reader.shard().keyspace.slots as usize;
+        if is_whole && !reader.lock_times(own()).map_err(failed)?.is_empty() {
+            return Err(failed(QueryError::Frozen));
         }
         self.stream(reader, request, place, None).await
     }

@@ -3,12 +3,13 @@
 //! Each step is one order to each node:
 //!
 //! 1. *Prepare* finds the nodes that answer, and wakes the shards. An attempt that cannot succeed ends here.
-//! 2. *Pause* holds new proposals back. The leaders apply those under way, and name their positions.
-//! 3. *Pin* keeps a snapshot of each replica that is at its leader's position.
-//! 4. *Confirm* reads each position again, linearizably, and ends the pause.
+//! 2. *Drain* refuses new locks of transactions, and waits for the others. A paused shard could not decide those.
+//! 3. *Pause* holds new proposals back. The leaders apply those under way, and name their positions.
+//! 4. *Pin* keeps a snapshot of each replica that is at its leader's position.
+//! 5. *Confirm* reads each position again, linearizably, and ends the pause.
 //!
-//! *Invariant:* a cut counts only if its shards have each slot once, and none has moved on between steps 2
-//! and 4. All were then at these positions during step 3. The pause only helps this succeed, so no clock or
+//! *Invariant:* a cut counts only if its shards have each slot once, and none has a lock or has moved on between steps 3
+//! and 5. All were then at these positions during step 4. The pause only helps this succeed, so no clock or
 //! time-out decides whether a cut is right. The coordinator keeps nothing: any node serves the later calls.
 
 use std::{
@@ -215,6 +216,12 @@ impl Attempt {
             return Err("no node can keep a snapshot".to_owned());
         }
         self.check_cover(&shards_in(prepared))?;
+        if let Some(group) = self.step(Step::Drain).await.iter().find_map(|it| it.locked_group) {
+            return Err(format!(
+                "a transaction keeps a slot of shard {} locked: see `raft-kv-client shard locks`",
+                self.name_of(group)
+            ));
+        }
         let shards = shards_in(self.step(Step::Pause).await);
         self.check_cover(&shards)?;
         self.order.shards = shards.values().cloned().collect();
@@ -228,15 +235,15 @@ impl Attempt {
             if let Some(shard) =
                 shards.values().find(|shard| found.get(&shard.group) != Some(*shard))
             {
-                let route = self.routing.route_of(GroupId(shard.group));
-                let name = route.map_or_else(
-                    |_| format!("of group {}", shard.group),
-                    |route| route.name.to_string(),
-                );
-                return Err(format!("shard {name} {problem}"));
+                return Err(format!("shard {} {problem}", self.name_of(shard.group)));
             }
         }
         Ok(shards)
+    }
+
+    fn name_of(&self, group: u64) -> String {
+        let route = self.routing.route_of(GroupId(group));
+        route.map_or_else(|_| format!("of group {group}"), |route| route.name.to_string())
     }
 
     async fn step(&mut self, step: Step) -> Vec<CutReport> {

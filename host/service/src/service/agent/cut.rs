@@ -82,6 +82,12 @@ impl NodeAgent {
                 report.pin_refusal = pins.check(&claim, &self.metrics).err().unwrap_or_default();
                 report.shards = led_shards(self, &routes, Step::Prepare).await;
             }
+            Step::Drain if !pauses.has_budget(&claim) => {}
+            Step::Drain => {
+                let groups = routes.iter().map(|route| route.group).collect();
+                let drained = self.router.drain_locks(cut, groups, max_pause).await;
+                report.locked_group = drained.err().map(|group| group.0);
+            }
             Step::Pause => {
                 // Followers hold too, in case they are elected.
                 let groups = routes.iter().map(|route| route.group).collect();
@@ -100,10 +106,12 @@ impl NodeAgent {
             }
             Step::Confirm => {
                 report.shards = led_shards(self, &routes, Step::Confirm).await;
+                self.router.end_drain(cut);
                 report.paused_micros = pauses.end(cut).as_micros() as u64;
             }
             Step::Renew => pins.renew(cut),
             Step::Release => {
+                self.router.end_drain(cut);
                 report.paused_micros = pauses.end(cut).as_micros() as u64;
                 pins.release(cut);
             }
@@ -119,7 +127,8 @@ impl NodeAgent {
     }
 }
 
-/// The positions of the shards that this node leads, each by a linearizable read. Frozen ones are left out.
+/// The positions of the shards that this node leads, each by a linearizable read. Frozen ones are left out,
+/// and none with a lock is confirmed.
 async fn led_shards(agent: &NodeAgent, routes: &[Arc<ShardRoute>], step: Step) -> Vec<CutShard> {
     let deadline = Some(Instant::now() + SHARD_WITHIN);
     let options = CallOptions { deadline, direct: true, ..CallOptions::default() };
@@ -129,8 +138,11 @@ async fn led_shards(agent: &NodeAgent, routes: &[Arc<ShardRoute>], step: Step) -
             if step == Step::Pause {
                 agent.router.drain_log(route, options).await.ok()?;
             }
-            let reader = agent.router.reader(route, Consistency::Linearizable, options).await;
-            reader.ok().as_ref().map(position_of)
+            let reader =
+                agent.router.reader(route, Consistency::Linearizable, options).await.ok()?;
+            let slots = reader.shard().slots.iter().flat_map(|range| range.slots());
+            let is_whole = step != Step::Confirm || reader.lock_times(slots).ok()?.is_empty();
+            is_whole.then(|| position_of(&reader))
         });
     }
     reads.collect::<Vec<_>>().await.into_iter().flatten().collect()

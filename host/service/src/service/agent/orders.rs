@@ -11,12 +11,13 @@ use raft_kv_proto::{
     Backoff,
     v1::{
         ActivityOrder, BacklogOrder, CatchUpOrder, ChangeOrder, Checkpoint, CutOrder, FenceOrder,
-        FlushOrder, FoundOrder, LevelOrder, LookOrder, MemberReport, MoveAnswer, MoveOrder,
-        NodeReport, Order, OrderResponse, OutboxOrder, PluginLogOrder, QueryOrder, RecallOrder,
-        RefusedSnapshot, ReplicaReport, ReportOrder, RoomOrder, TransferOrder, TrySwitchOrder,
-        WaitOrder, ZoneTable, order::Kind,
+        FlushOrder, FoundOrder, LevelOrder, LocksOrder, LookOrder, MemberReport, MoveAnswer,
+        MoveOrder, NodeReport, Order, OrderResponse, OutboxOrder, PluginLogOrder, QueryOrder,
+        RecallOrder, RefusedSnapshot, ReplicaReport, ReportOrder, RoomOrder, TransferOrder,
+        TrySwitchOrder, WaitOrder, ZoneTable, order::Kind,
     },
 };
+use raft_kv_topology::transaction::SWITCH_MEETS_LOCKS;
 use raft_lite::{
     CommandOutcome, Epoch, GroupId, Index, NodeId, Rejection, ReplicaId, RequestError, Role,
 };
@@ -31,6 +32,8 @@ use crate::{
 
 /// Delay between attempts to find the leader.
 const PAUSE: Duration = Duration::from_millis(20);
+/// The time that a switch has to enter the log, once its shard has no locks.
+const DRAINED_FOR: Duration = Duration::from_secs(1);
 
 impl NodeAgent {
     /// Executes an order from any node, including this one.
@@ -92,6 +95,7 @@ impl NodeAgent {
             Kind::Backlog(_) => {
                 Ok(BacklogOrder::respond(task::block_in_place(|| self.backlog_here())))
             }
+            Kind::Locks(order) => Ok(LocksOrder::respond(self.locks_here(&order))),
             Kind::Fence(order) => self.fence_here(order).await.map(FenceOrder::respond),
         }
     }
@@ -211,7 +215,21 @@ impl NodeAgent {
         }
     }
 
+    /// A switch that locks prevent is proposed again while the shard takes no new ones.
     async fn change_here(&self, order: ChangeOrder) -> Result<CommandOutcome, RequestError> {
+        let outcome = self.propose_change(order.clone()).await?;
+        let meets_locks = matches!(&outcome, CommandOutcome::Failed(failure)
+            if failure.code == Refusal::Busy as u32 && failure.message == SWITCH_MEETS_LOCKS);
+        let (drain, groups) = (rand::random(), [GroupId(order.group)].into());
+        if !meets_locks || self.router.drain_locks(drain, groups, DRAINED_FOR).await.is_err() {
+            return Ok(outcome);
+        }
+        let outcome = self.propose_change(order).await;
+        self.router.end_drain(drain);
+        outcome
+    }
+
+    async fn propose_change(&self, order: ChangeOrder) -> Result<CommandOutcome, RequestError> {
         let ChangeOrder { group, epoch, change } = order;
         let (sender, receiver) = oneshot::channel();
         // The receiver may have given up.

@@ -112,7 +112,8 @@ impl NodeAgent {
                     }
                     _ => {
                         return Err(RequestError::Unavailable(
-                            "the shard changed meanwhile".to_owned(),
+                            "the shard changed meanwhile, or a transaction has locked a slot"
+                                .to_owned(),
                         ));
                     }
                 }

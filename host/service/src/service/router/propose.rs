@@ -27,6 +27,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::{
     RequestRouter, RequestTerms,
     for_plugin::{for_log_of, without_visitor},
+    gate::LOCKED,
     together::propose_here,
 };
 use crate::{
@@ -351,7 +352,7 @@ impl RequestRouter {
         if options.direct && self.routing.is_elsewhere(route) {
             return Err(RequestError::NotLeader { leader: target });
         }
-        match target.filter(|node| *node != self.info.number && !options.direct) {
+        let outcomes = match target.filter(|node| *node != self.info.number && !options.direct) {
             Some(node) => self.network.forward(node, forward).outcome().await,
             None => {
                 let payloads = forward.commands.iter().map(|command| &command.payload[..]);
@@ -374,13 +375,28 @@ impl RequestRouter {
                         trace::current(),
                         group,
                         count,
-                    ),
+                    )
+                    .with_timeout(forward.until.saturating_duration_since(Instant::now())),
                 };
                 propose_here(&self.raft, proposal);
                 receiver.await.unwrap_or(Err(RequestError::Stopping))
             }
+        };
+        outcomes.map(left_out_last)
+    }
+}
+
+/// Callers propose all commands again from the first that found its entry full. Around a lock, a later command of
+/// another slot may have run before that one, which is then retried like one that met the lock.
+fn left_out_last(mut outcomes: Vec<CommandOutcome>) -> Vec<CommandOutcome> {
+    let has_run = |outcome: &CommandOutcome| !matches!(outcome, CommandOutcome::Rejected(_));
+    let last = outcomes.iter().rposition(has_run).unwrap_or(0);
+    for outcome in &mut outcomes[..last] {
+        if matches!(outcome, CommandOutcome::Rejected(Rejection::EntryFull)) {
+            *outcome = LOCKED;
         }
     }
+    outcomes
 }
 
 /// A local request, which is cancelled when its caller gives up.
@@ -447,6 +463,13 @@ mod tests {
         assert!(pause_for_retry(&mut pauses, Instant::now() + Duration::from_secs(3600)).await);
         let deadline = Instant::now() + LONGEST_PAUSE + SHORTEST_ATTEMPT / 2;
         assert!(!pause_for_retry(&mut pauses, deadline).await);
+    }
+
+    #[test]
+    fn a_command_that_has_run_is_not_proposed_again_with_those_that_were_left_out() {
+        const FULL: CommandOutcome = CommandOutcome::Rejected(Rejection::EntryFull);
+        let done = || CommandOutcome::Applied(Bytes::new());
+        assert_eq!(left_out_last(vec![FULL, done(), FULL]), [LOCKED, done(), FULL]);
     }
 
     #[test]

@@ -26,7 +26,10 @@ use super::{
 use crate::{
     machine::{Freshness, Shard, Wake, WakeCost},
     network::{Forwarded, pending_reply},
-    service::{ServiceError, router::LocalProposer},
+    service::{
+        ServiceError,
+        router::{LOCKED, LocalProposer},
+    },
     storage::{RowChanges, Slot},
     wasm::Protocol,
 };
@@ -40,6 +43,8 @@ const RAMP: usize = 4;
 const INTERVAL: Duration = Duration::from_millis(5);
 /// The pause while a wake is overdue and this replica cannot propose it.
 const RETRY: Duration = Duration::from_millis(100);
+/// The pause of a slot that a transaction keeps locked.
+const LOCKED_PAUSE_MS: u64 = 250;
 /// The pause after a failed read, and the longest one after wakes that came early.
 const LONG_RETRY: Duration = Duration::from_secs(1);
 /// A distant time is compared with the clocks this often, because they may have been wrong.
@@ -145,8 +150,9 @@ impl ShardWaker {
         let Some(&first) = due.first() else { return INTERVAL };
         // Other leaders have paid for the wakes so far.
         times.take_cost();
-        let (commands, outcomes) = self.propose_due(shard, &due, now_ms).await;
-        let outcomes = outcomes.unwrap_or_default();
+        let (mut commands, outcomes) = self.propose_due(shard, &due, now_ms).await;
+        let mut outcomes = outcomes.unwrap_or_default();
+        defer_locked(shard, &mut commands, &mut outcomes, self.time_ms(shard));
         self.planner.learn(&commands, &outcomes, shard.applied().time_ms);
         let ran = self.count(shard, &commands, outcomes);
         self.charge(shard, ran, times.take_cost());
@@ -330,6 +336,20 @@ impl ShardWaker {
             tracing::warn!(group = self.group.0, "shard {}: {message}", shard.record().name);
         }
     }
+}
+
+/// Takes out the wakes that met a lock, as if they had not been proposed. The other slots go first then.
+fn defer_locked(
+    shard: &Shard,
+    wakes: &mut Vec<Command>,
+    outcomes: &mut Vec<CommandOutcome>,
+    now_ms: u64,
+) {
+    let mut each = outcomes.iter();
+    for wake in wakes.extract_if(.., |_| each.next() == Some(&LOCKED)) {
+        shard.wake_times().defer(Slot(wake.slot), now_ms + LOCKED_PAUSE_MS);
+    }
+    outcomes.retain(|outcome| *outcome != LOCKED);
 }
 
 fn has_named_timers(shard: &Shard) -> bool {

@@ -54,6 +54,13 @@ impl Pauses {
         Ok(())
     }
 
+    /// Whether a pause could begin now.
+    pub(super) fn has_budget(&self, claim: &Claim) -> bool {
+        let mut all = self.0.lock();
+        all.retain(|pause| pause.end.elapsed() < WINDOW);
+        budget_left(&all, claim) >= LEAST_CHARGE
+    }
+
     /// Ends a cut's pause unless it has ended, and gives its length.
     pub(super) fn end(&self, cut: u64) -> Duration {
         let mut all = self.0.lock();

@@ -1,0 +1,206 @@
+//! The order in which one shard's proposals pass its locks. It does no I/O.
+//!
+//! - A slot is *held* from the proposal of its `Prepare` to that of its `Finish`, so waiters share the entry of that.
+//! - A waiter that takes no lock goes as soon as none of its slots is held.
+//! - Otherwise it passes the lines of its slots in ascending order, first come first served, and reserves each
+//!   against new locks. So it never keeps anyone from a higher slot than it waits for, and no cycle can form.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    mem,
+    time::{Duration, Instant},
+};
+
+use crate::storage::Slot;
+
+/// The most proposals that wait for one slot.
+const MOST_WAITERS: usize = 1024;
+/// An older lock probably waits for recovery.
+const STUCK_AFTER: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Copy)]
+pub(super) struct Holder {
+    pub(super) attempt: u64,
+    pub(super) since: Instant,
+}
+
+pub(super) struct Waiter<T> {
+    pub(super) item: T,
+    /// In ascending order.
+    pub(super) slots: Vec<Slot>,
+    /// The attempt that will lock them, and its home.
+    pub(super) locks: Option<(u64, Slot)>,
+    pub(super) until: Instant,
+    /// It waits for a stuck lock too, since no work for other slots waits with it.
+    pub(super) is_patient: bool,
+}
+
+/// One use of a [`Queue`]: what it needs to know, and what it decides.
+pub(super) struct Turn<'a, T> {
+    pub(super) now: Instant,
+    /// A slot's lock in the applied state.
+    pub(super) applied: &'a dyn Fn(Slot) -> Option<Holder>,
+    /// To be proposed in this order. The answer of one with a number is due to [`Queue::answered`].
+    pub(super) passed: Vec<(T, Option<u64>)>,
+    pub(super) refused: Vec<T>,
+}
+
+pub(super) struct Queue<T> {
+    /// A slot's holder after its last unanswered order, and the number of that.
+    expected: BTreeMap<Slot, (Option<Holder>, u64)>,
+    number: u64,
+    /// None is empty. A waiter has reserved its slots below the line's.
+    lines: BTreeMap<Slot, VecDeque<Waiter<T>>>,
+    reserved: BTreeSet<Slot>,
+    /// The slots whose lines may be able to move.
+    freed: BTreeSet<Slot>,
+}
+
+impl<T> Queue<T> {
+    pub(super) fn new() -> Self {
+        let (expected, number, lines, reserved, freed) = Default::default();
+        Queue { expected, number, lines, reserved, freed }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.expected.is_empty() && self.lines.is_empty()
+    }
+
+    pub(super) fn waiting_at(&self, slot: Slot) -> usize {
+        self.lines.get(&slot).map_or(0, VecDeque::len)
+    }
+
+    pub(super) fn holder(&self, slot: Slot, turn: &Turn<'_, T>) -> Option<Holder> {
+        self.expected.get(&slot).map_or_else(|| (turn.applied)(slot), |(holder, _)| *holder)
+    }
+
+    pub(super) fn arrive(&mut self, waiter: Waiter<T>, turn: &mut Turn<'_, T>) {
+        if self.may_overtake(&waiter, turn) {
+            turn.passed.push((waiter.item, None));
+        } else if self.meets_stuck(&waiter, turn) {
+            turn.refused.push(waiter.item);
+        } else {
+            self.advance(waiter, 0, turn);
+            self.move_lines(turn);
+        }
+    }
+
+    /// Passes a proposal that releases the locks of these attempts, and their waiters behind it.
+    pub(super) fn finish(&mut self, item: T, locks: &[(Slot, u64)], turn: &mut Turn<'_, T>) {
+        self.number += 1;
+        turn.passed.push((item, Some(self.number)));
+        for &(slot, attempt) in locks {
+            if self.holder(slot, turn).is_some_and(|holder| holder.attempt == attempt) {
+                self.expected.insert(slot, (None, self.number));
+                self.freed.insert(slot);
+            } else {
+                // Its coordinator has given up, so only recovery would release a lock that it took now.
+                let is_own = |waiter: &Waiter<T>| waiter.locks.is_some_and(|it| it.0 == attempt);
+                self.refuse_in(slot, is_own, turn);
+            }
+        }
+        self.move_lines(turn);
+    }
+
+    /// The applied state now shows what an order did. A `Prepare` may have locked nothing.
+    pub(super) fn answered(&mut self, number: u64) {
+        self.expected.retain(|slot, (_, last)| {
+            if *last == number {
+                self.freed.insert(*slot);
+            }
+            *last != number
+        });
+    }
+
+    /// Refuses the waiters that are late or unwanted, and notices locks that ended in other ways.
+    pub(super) fn sweep(&mut self, unwanted: impl Fn(&Waiter<T>) -> bool, turn: &mut Turn<'_, T>) {
+        let now = turn.now;
+        for slot in Vec::from_iter(self.lines.keys().copied()) {
+            self.refuse_in(slot, |waiter| waiter.until <= now || unwanted(waiter), turn);
+            self.freed.insert(slot);
+        }
+        self.move_lines(turn);
+    }
+
+    pub(super) fn move_lines(&mut self, turn: &mut Turn<'_, T>) {
+        while let Some(slot) = self.freed.pop_first() {
+            if self.holder(slot, turn).is_some() {
+                continue;
+            }
+            let Some(mut line) = self.lines.remove(&slot) else { continue };
+            for waiter in mem::take(&mut line) {
+                if self.may_overtake(&waiter, turn) {
+                    self.leave(&waiter, slot);
+                    turn.passed.push((waiter.item, None));
+                } else {
+                    line.push_back(waiter);
+                }
+            }
+            while self.is_open(slot, turn)
+                && let Some(waiter) = line.pop_front()
+            {
+                let next = waiter.slots.partition_point(|own| *own < slot);
+                self.advance(waiter, next, turn);
+            }
+            self.lines.extend((!line.is_empty()).then_some((slot, line)));
+        }
+    }
+
+    /// Takes a waiter from its slot at this position to the next line, or out of the queue.
+    fn advance(&mut self, waiter: Waiter<T>, next: usize, turn: &mut Turn<'_, T>) {
+        for &slot in &waiter.slots[next..] {
+            let ahead = self.waiting_at(slot);
+            if ahead == 0 && self.is_open(slot, turn) {
+                self.reserved.insert(slot);
+            } else if ahead >= MOST_WAITERS || waiter.until <= turn.now {
+                self.leave(&waiter, slot);
+                return turn.refused.push(waiter.item);
+            } else {
+                return self.lines.entry(slot).or_default().push_back(waiter);
+            }
+        }
+        self.leave(&waiter, Slot(u32::MAX));
+        let number = waiter.locks.map(|(attempt, _)| {
+            self.number += 1;
+            let expected = (Some(Holder { attempt, since: turn.now }), self.number);
+            self.expected.extend(waiter.slots.iter().map(|slot| (*slot, expected)));
+            self.number
+        });
+        turn.passed.push((waiter.item, number));
+    }
+
+    fn refuse_in(&mut self, slot: Slot, ends: impl Fn(&Waiter<T>) -> bool, turn: &mut Turn<'_, T>) {
+        for waiter in self.lines.remove(&slot).unwrap_or_default() {
+            if ends(&waiter) || self.meets_stuck(&waiter, turn) {
+                self.leave(&waiter, slot);
+                turn.refused.push(waiter.item);
+            } else {
+                self.lines.entry(slot).or_default().push_back(waiter);
+            }
+        }
+    }
+
+    /// Ends the reservations of a waiter that has come as far as this slot.
+    fn leave(&mut self, waiter: &Waiter<T>, reached: Slot) {
+        for slot in waiter.slots.iter().take_while(|slot| **slot < reached) {
+            self.reserved.remove(slot);
+            self.freed.insert(*slot);
+        }
+    }
+
+    fn is_open(&self, slot: Slot, turn: &Turn<'_, T>) -> bool {
+        !self.reserved.contains(&slot) && self.holder(slot, turn).is_none()
+    }
+
+    fn may_overtake(&self, waiter: &Waiter<T>, turn: &Turn<'_, T>) -> bool {
+        waiter.locks.is_none() && waiter.slots.iter().all(|slot| self.holder(*slot, turn).is_none())
+    }
+
+    fn meets_stuck(&self, waiter: &Waiter<T>, turn: &Turn<'_, T>) -> bool {
+        let mut holders = waiter.slots.iter().filter_map(|slot| self.holder(*slot, turn));
+        !waiter.is_patient && holders.any(|holder| holder.since + STUCK_AFTER <= turn.now)
+    }
+}
+
+#[cfg(test)]
+mod tests;
