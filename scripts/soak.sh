@@ -10,6 +10,7 @@
 #   strain     failing timers, a full queue and contended locks through faults (tests/tests/watch/strain.rs)
 #   shop       the example shop through faults, shard changes and swaps (tests/tests/tools/shop_chaos.rs)
 #   checkout   the same with the workflow shop, for at least RAFTKV_TEST_CHECKOUTS orders
+#   transactions  a bank and lists through faults, shard changes and swaps (tests/tests/transactions/chaos.rs)
 #   sim        the simulator, one seed after the other, from SEED on
 #
 # Exit codes: 0 passed, 1 failed, 2 bad usage.
@@ -17,7 +18,7 @@ set -eu
 
 cd "$(dirname "$0")/.."
 usage() {
-    echo "usage: scripts/soak.sh disasters|chaos|keyspaces|watch|strain|shop|checkout|sim SECONDS [SEED]" >&2
+    echo "usage: scripts/soak.sh disasters|chaos|keyspaces|watch|strain|shop|checkout|transactions|sim SECONDS [SEED]" >&2
     exit 2
 }
 
@@ -33,11 +34,11 @@ trap 'rm -f "$log"' EXIT
 result=passed
 
 case $name in
-    disasters | chaos | keyspaces | watch | strain | shop | checkout)
+    disasters | chaos | keyspaces | watch | strain | shop | checkout | transactions)
         variable=RAFTKV_TEST_CHAOS suite=$name
         [ "$name" != disasters ] || variable=RAFTKV_TEST_DISASTERS
         case $name in
-            keyspaces | watch) set -- chaos:: ;;
+            keyspaces | watch | transactions) set -- chaos:: ;;
             strain) suite='watch' && set -- --ignored strain:: ;;
             shop) suite='tools' && set -- --ignored shop_chaos::no_item ;;
             checkout) suite='tools' && set -- --ignored shop_chaos::each_checkout ;;

@@ -1,5 +1,7 @@
 //! Random faults of nodes and random changes of shards, for tests that run both under load.
 
+mod operator;
+
 use std::{
     cell::Cell,
     ops::Range,
@@ -11,6 +13,8 @@ use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
 use tokio::time::sleep;
 
 use crate::{Cluster, Loss, Metrics, Node, Signal, eventually};
+
+pub use operator::{Operator, Step, renumbered};
 
 /// The limit of any wait during or after the faults.
 pub const ENDS_WITHIN: Duration = Duration::from_secs(120);

@@ -25,7 +25,9 @@ use raft_kv_backup::Options;
 use raft_kv_client::{Grantee, RaftKVClient};
 use raft_kv_tests::{
     Cluster, ClusterOptions, NodeOptions,
-    chaos::{self, BRIEFLY, ENDS_WITHIN, FaultKind, assert_no_replica_failed, inject_faults},
+    chaos::{
+        self, BRIEFLY, ENDS_WITHIN, FaultKind, Operator, assert_no_replica_failed, inject_faults,
+    },
     eventually, generator,
 };
 use rand::{SeedableRng, rngs::StdRng};
@@ -34,7 +36,6 @@ use tokio::time::sleep;
 use books::{Books, Status};
 use carrier::Carrier;
 use customers::{Customers, Receipts};
-use operator::Operator;
 use payments::{Charge, Payments};
 
 const NODES: usize = 4;
@@ -159,7 +160,7 @@ async fn patch_under_load(
         pass(count).await;
     }
     let stalled = payments.stall_next_order().await;
-    operator.patch().await;
+    operator::patch(&operator.admin).await;
     payments.end_stall();
     let end = wanted.max(customers.orders() + 20);
     while customers.orders() < end {
@@ -191,7 +192,7 @@ async fn sell(kind: Kind) {
     let mut cluster = ClusterOptions::new().nodes(NODES).node(node).proxies().start();
     let builder = RaftKVClient::builder().endpoints(cluster.endpoints());
     let client = builder.request_timeout(Duration::from_secs(60)).connect().await.unwrap();
-    let mut operator = Operator::open_shop(&client, kind, rng()).await;
+    let mut operator = operator::open_shop(&client, kind, rng()).await;
     let shop = client.keyspace("shop");
     let customers = Customers::start(&shop, rng()).await;
     let mut carrier = Carrier::new(&cluster, "shop");

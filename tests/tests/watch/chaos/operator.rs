@@ -8,7 +8,7 @@ use std::{
 
 use raft_kv_client::{Activation, Admin, Change, ClusterShard, OperationState};
 use raft_kv_tests::{
-    chaos::{ENDS_WITHIN, Reshape, is_done},
+    chaos::{ENDS_WITHIN, Reshape, is_done, renumbered},
     eventually, workspace,
 };
 use rand::{Rng, rngs::StdRng, seq::IteratorRandom};
@@ -41,7 +41,8 @@ pub struct Operator {
 
 impl Operator {
     pub async fn new(admin: Admin, rng: StdRng) -> Self {
-        let (module, versions) = renumbered_kv();
+        let (module, versions) =
+            renumbered(fs::read(workspace().join("plugins/dist/kv.wasm")).unwrap());
         admin.upload_plugin(module).await.unwrap();
         let shards = settled_shards(&admin).await;
         assert_eq!(placement(&shards).len(), REPLICAS * SLOTS as usize);
@@ -99,19 +100,4 @@ fn placement(shards: &[ClusterShard]) -> BTreeSet<(u32, String)> {
         }
     }
     pairs
-}
-
-/// The shipped module with the major version 9, and the old and new versions.
-fn renumbered_kv() -> (Vec<u8>, [String; 2]) {
-    const MANIFEST: &[u8] = b"name=kv\nversion=";
-    let mut module = fs::read(workspace().join("plugins/dist/kv.wasm")).unwrap();
-    // The custom section comes after the data, which may hold a copy of it.
-    let at = module.windows(MANIFEST.len()).rposition(|bytes| bytes == MANIFEST).unwrap()
-        + MANIFEST.len();
-    let version =
-        |module: &[u8]| String::from_utf8_lossy(&module[at..]).lines().next().unwrap().to_owned();
-    let old = version(&module);
-    module[at] = b'9';
-    let new = version(&module);
-    (module, [old, new])
 }
