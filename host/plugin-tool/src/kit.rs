@@ -14,6 +14,7 @@ use std::{
 };
 
 use raft_kv_sandbox::PluginEngine;
+use raft_kv_topology::transaction::MAX_CALLS;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -37,6 +38,7 @@ enum Request {
     /// A keyspace with this version and time.
     Create(usize, u64),
     Act(usize, Action),
+    Transact(usize, Vec<MethodCall>),
 }
 
 #[derive(Deserialize)]
@@ -97,6 +99,7 @@ impl Kit {
                 Ok(json!(self.keyspaces.len() - 1))
             }
             Request::Act(keyspace, action) => Ok(json!(self.act(keyspace, action)?)),
+            Request::Transact(keyspace, calls) => Ok(json!(self.transact(keyspace, calls)?)),
         }
     }
 
@@ -110,6 +113,31 @@ impl Kit {
         self.versions.push(Rc::new(version));
         self.places.insert(path, self.versions.len() - 1);
         Ok(self.versions.len() - 1)
+    }
+
+    /// Reports on each call up to the first that fails, which undoes all of them.
+    fn transact(&mut self, keyspace: usize, calls: Vec<MethodCall>) -> Result<Vec<Report>> {
+        let count = calls.len();
+        if !(1..=MAX_CALLS).contains(&count) {
+            return Err(
+                format!("the transaction has {count} calls, and takes 1 to {MAX_CALLS}").into()
+            );
+        }
+        let before =
+            self.keyspaces.get(keyspace).ok_or("there is no such keyspace")?.storage.clone();
+        let mut reports = Vec::new();
+        for call in calls {
+            match self.act(keyspace, Action::Call(call)) {
+                Ok(report) if report.failure.is_none() => reports.push(report),
+                failed => {
+                    self.keyspaces[keyspace].storage = before;
+                    reports.iter_mut().for_each(Report::withdraw);
+                    reports.push(failed?);
+                    break;
+                }
+            }
+        }
+        Ok(reports)
     }
 
     fn act(&mut self, keyspace: usize, action: Action) -> Result<Report> {

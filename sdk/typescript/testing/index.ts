@@ -5,6 +5,7 @@ import type { User } from "../src/visitors/types.js";
 import { Keyspace, type Version, load, typeOf, whole } from "./keyspace.js";
 import { askKeyspace, hex } from "./letters.js";
 import { ask } from "./tool.js";
+import { type Results, type Transaction, TransactionCall, checked } from "./transaction.js";
 import { CallError, type HttpMock, type KeyspaceMock, type SentMessage } from "./types.js";
 import type {
   EventOf,
@@ -19,13 +20,16 @@ import type {
 import { encodeArguments, revive } from "./values.js";
 
 export * from "./types.js";
-export type { TestObjects };
+export type { TestObjects, Transaction, TransactionCall };
 
 /** The names under which `$show` lists timers, callbacks and runs. */
 const [TIMERS, CALLBACKS, RUNS] = ["$timers", "$callbacks", "$workflows"];
 const ROWS_PER_PAGE = 100;
 /** Ends `finish` for a run that restarts for ever. */
 const MAX_SLEEPS = 1000;
+
+/** Whether a transaction's function is running. */
+let isDescribing = false;
 
 interface Shown {
   fields: State["fields"];
@@ -80,22 +84,34 @@ class TestObjects<T> {
 
   /** The object with this key, called by this user of the operator or by none. */
   at(key: string, { caller }: { caller?: string } = {}): Handle<T> {
-    const [{ $defs }, { user }] = [this.version.interface, this];
-    if (user && caller !== undefined) throw new TypeError("an end user's call has no `caller`");
-    const prefix = this.typeName && `${this.typeName}.`;
-    const calls = this.type.methods
-      .filter(({ kind, message, webhook }) => kind !== "timer" || message || webhook)
-      .map((method) => [
-        method.name,
-        async (...values: unknown[]) => {
-          const name = prefix + method.name;
-          if (method.webhook)
-            throw new TypeError(`only a webhook calls this: use \`webhook(key, "${name}", { body })\``);
-          const call = { key, caller, user, method: name, arguments: encodeArguments(method, values) };
-          return revive(await this.keyspace.run({ call }), [method.result], $defs);
-        },
-      ]);
-    return Object.fromEntries(calls) as Handle<T>;
+    return this.handle(key, caller, async (describe) => {
+      if (isDescribing) throw new TypeError("this call would run outside the transaction: use `tx.object`");
+      const call = describe();
+      return call.revive(await this.keyspace.run({ call: call.request }));
+    }) as Handle<T>;
+  }
+
+  /** Runs the calls that `build` returns, all or none. A `CallError` has the position of the failed one in `call`. */
+  async transact<const C extends readonly TransactionCall[]>(
+    build: (tx: Transaction) => C,
+    { caller }: { caller?: string } = {},
+  ): Promise<Results<C>> {
+    if (this.user) throw new TypeError("an end user cannot run transactions");
+    const described: TransactionCall[] = [];
+    const object = (objects: TestObjects<unknown>, key: string) =>
+      objects.handle(key, caller, (describe) => {
+        described.push(describe());
+        return described.at(-1);
+      });
+    let calls;
+    try {
+      isDescribing = true;
+      calls = checked(build({ object } as Transaction), described, this.keyspace);
+    } finally {
+      isDescribing = false;
+    }
+    const answers = await this.keyspace.transact(calls.map(({ request }) => request));
+    return calls.map((call, position) => call.revive(answers[position])) as Results<C>;
   }
 
   /** Calls a method with the tag `@webhook`, such as `Order.shipped`, as a node does once it has checked the signature. */
@@ -259,6 +275,26 @@ class TestObjects<T> {
   async rollback(options: SwitchOptions = {}): Promise<void> {
     if (!this.keyspace.previous) throw new Error("there is no previous version: call `switchTo` first");
     await this.keyspace.activate(this.keyspace.previous, options);
+  }
+
+  /** An object whose methods give their calls to `use`. */
+  private handle(key: string, caller: string | undefined, use: (describe: () => TransactionCall) => unknown): object {
+    const [{ $defs }, { user }] = [this.version.interface, this];
+    if (user && caller !== undefined) throw new TypeError("an end user's call has no `caller`");
+    const prefix = this.typeName && `${this.typeName}.`;
+    const calls = this.type.methods
+      .filter(({ kind, message, webhook }) => kind !== "timer" || message || webhook)
+      .map((method) => {
+        const name = prefix + method.name;
+        const describe = (values: unknown[]) => {
+          if (method.webhook)
+            throw new TypeError(`only a webhook calls this: use \`webhook(key, "${name}", { body })\``);
+          const call = { key, caller, user, method: name, arguments: encodeArguments(method, values) };
+          return new TransactionCall(this.keyspace, call, (answer) => revive(answer, [method.result], $defs));
+        };
+        return [method.name, (...values: unknown[]) => use(() => describe(values))] as const;
+      });
+    return Object.fromEntries(calls);
   }
 
   private async existingRun(key: string, name: string): Promise<RunState> {

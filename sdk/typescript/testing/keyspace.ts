@@ -86,6 +86,19 @@ export class Keyspace {
     return this.receive(await ask({ act: [this.id, action] }));
   }
 
+  /** Runs all calls or none, and gives their answers. */
+  async transact(calls: object[]): Promise<unknown[]> {
+    const reports = await ask<Report[]>({ transact: [this.id, calls] });
+    return reports.map((report, position) => {
+      try {
+        return this.receive(report);
+      } catch (error) {
+        if (error instanceof CallError) error.call = position;
+        throw error;
+      }
+    });
+  }
+
   /** Runs a handler or a callback. */
   async runMail(action: object): Promise<Ending> {
     const report = await ask<Report>({ act: [this.id, action] });

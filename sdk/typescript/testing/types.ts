@@ -141,6 +141,8 @@ export type KeyspaceMock = (message: SentMessage) => unknown;
 /** A call or a timer failed, and changed nothing. */
 export class CallError extends Error {
   override readonly name = "CallError";
+  /** In a transaction, the position of the call that failed, from 0. */
+  declare call?: number;
 
   constructor(
     /** The error's name, such as `not_found` or `already_here`, or a fault, such as `panic` or `out_of_fuel`. */

@@ -62,7 +62,7 @@ pub(super) struct Keyspace {
     version: Rc<Version>,
     allowance: Allowance,
     config: Bytes,
-    storage: MemoryStorage,
+    pub(super) storage: MemoryStorage,
     wakes: Wakes,
     index: u64,
     time_ms: u64,

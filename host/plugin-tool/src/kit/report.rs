@@ -11,7 +11,7 @@ use super::{Ending, Letter};
 #[serde(rename_all = "camelCase")]
 pub(super) struct Report {
     answer: Option<String>,
-    failure: Option<Value>,
+    pub(super) failure: Option<Value>,
     /// Why an activation did not take place.
     pub(super) refusal: Option<String>,
     pub(super) breaks: Vec<String>,
@@ -58,6 +58,12 @@ impl Report {
             };
             self.events.push((of, key, text(event.data)));
         }
+    }
+
+    /// Drops the events and messages of a call that was undone.
+    pub(super) fn withdraw(&mut self) {
+        self.events.clear();
+        self.sent.clear();
     }
 
     pub(super) fn warn_of_fuel(&mut self, what: &str, limit: u64) {

@@ -31,6 +31,25 @@ test("each kind of message ends as on a node", async () => {
   assert.deepEqual([probes.outbox(), probes.deadLetters()], [[], []]);
 });
 
+test("a transaction keeps the state, messages and timers of all its calls or of none", async () => {
+  const probes = await after();
+  const run = (last: string) =>
+    probes.transact((tx) => [
+      tx.object(probes, "a").run("caught"),
+      tx.object(probes, "a").noted(),
+      tx.object(probes, "b").run("dates"),
+      tx.object(probes, "c").run("later"),
+      tx.object(probes.of<Desk>("Desk"), "d").reply(2),
+      tx.object(probes, "e").run(last),
+    ]);
+  await assert.rejects(run("large"), { name: "CallError", code: "message_too_large", call: 5 });
+  await probes.runFor(minutes(5));
+  assert.deepEqual([await probes.state("a"), await probes.state("c"), probes.outbox()], [undefined, undefined, []]);
+  assert.deepEqual(await run("nothing"), [null, notes.caught, null, null, "//", null]);
+  await probes.runFor(minutes(5));
+  assert.equal(probes.outbox().length, 2);
+});
+
 test("a mistake fails the sender, and sends nothing", async () => {
   const probes = await after();
   for (const [how, error] of Object.entries({

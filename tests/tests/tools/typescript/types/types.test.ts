@@ -19,6 +19,25 @@ test("each type has its own methods, events and state", async () => {
   assert.throws(() => carts.of("Inventory"), /the types are Cart, Stock, Order/);
 });
 
+test("a failed or refused transaction changes nothing, and emits nothing", async () => {
+  const [carts, other] = [await testObjects<Cart>("2.wasm"), await testObjects<Cart>("2.wasm")];
+  const stock = carts.of<Inventory>("Stock");
+  const reserve = (...keys: string[]) => carts.transact((tx) => keys.map((key) => tx.object(stock, key).reserve(key)));
+  const greet = (second: typeof carts) =>
+    carts.transact((tx) => [tx.object(carts, "a").greet(), tx.object(second, "b").greet()]);
+  await assert.rejects(reserve("a", "b", "b"), { code: "sold_out", call: 2 });
+  await assert.rejects(reserve("a", ""), /must not be empty/);
+  await assert.rejects(reserve(...Array.from({ length: 129 }, (_, n) => `${n}`)), /129 calls/);
+  await assert.rejects(greet(other), /call 1 is for another keyspace/);
+  await assert.rejects(greet(carts.asUser("ada")), /call 1 is an end user's/);
+  // @ts-expect-error This call is not the transaction's.
+  const outside = carts.transact(() => [carts.at("a").greet()]);
+  await assert.rejects(outside, /tx.object/);
+  assert.deepEqual([await stock.state("a"), stock.events(), carts.events()], [undefined, [], []]);
+  await reserve("a", "b");
+  assert.equal(stock.events().length, 2);
+});
+
 test("rows and timers sleep after a rollback during a gradual step, and resume", async () => {
   const carts = await testObjects<Cart>("2.wasm");
   const [cart, stock] = [carts.at("tea"), carts.of<Inventory>("Stock").at("tea")];
