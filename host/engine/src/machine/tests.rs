@@ -12,6 +12,7 @@ mod refound;
 mod shipped;
 mod structural;
 mod tombstones;
+mod transactions;
 mod wakes;
 
 use std::{path::Path, sync::Arc};

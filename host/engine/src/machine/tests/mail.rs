@@ -13,7 +13,7 @@ use super::{keys::switched_to, *};
 
 const POSTMAN: &str = include_str!("../../../../../tests/fixtures/postman.wat");
 
-fn client(key: &'static str, payload: &'static str) -> Command {
+pub(super) fn client(key: &'static str, payload: &'static str) -> Command {
     let slot = slot_of(key.as_bytes(), 10).0;
     Command { slot, key: Some(key.into()), payload: payload.into(), ..Command::default() }
 }
@@ -23,7 +23,7 @@ fn at(key: &str, order: Order) -> Command {
 }
 
 /// A machine in which the key `a` has sent these messages, and their letters.
-fn after_sending(commands: &[&'static str]) -> (Fixture, Vec<Letter>) {
+pub(super) fn after_sending(commands: &[&'static str]) -> (Fixture, Vec<Letter>) {
     let (fixture, slot) = (switched_to(POSTMAN), slot_of(b"a", 10));
     fixture.apply(vec![entry(7, 2, commands.iter().map(|it| client("a", it)).collect())]);
     let reader = fixture.machine.reader(GROUP, Freshness::Latest).unwrap();

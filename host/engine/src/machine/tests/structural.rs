@@ -4,20 +4,20 @@ mod signal;
 
 use super::*;
 
-const CHILD: GroupId = GroupId(2);
+pub(super) const CHILD: GroupId = GroupId(2);
 const MERGE: MergeId = MergeId(7);
 
 fn slots(start: u32, end: u32) -> Vec<SlotRange> {
     vec![SlotRange { start: Slot(start), end: Slot(end) }]
 }
 
-fn node1() -> std::collections::BTreeSet<String> {
+pub(super) fn node1() -> std::collections::BTreeSet<String> {
     ["node1".to_owned()].into()
 }
 
 impl Fixture {
     /// Applies a change of a shard at an epoch, as its next entry.
-    fn change(
+    pub(super) fn change(
         &self,
         group: GroupId,
         epoch: u64,
@@ -38,7 +38,7 @@ impl Fixture {
         self.machine.shard(group).unwrap().record().clone()
     }
 
-    fn split(&self) {
+    pub(super) fn split(&self) {
         let split = ShardChange::Split { child: CHILD, name: "b".into(), slots: slots(5, 10) };
         let (outcome, effects) = self.change(GROUP, 1, &split);
         assert!(matches!(outcome, CommandOutcome::Applied(_)), "{outcome:?}");

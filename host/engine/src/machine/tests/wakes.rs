@@ -5,7 +5,7 @@ use raft_kv_topology::wake_command;
 use super::{keys::switched_to, *};
 
 /// A command's byte is a wake time, and 13 fails after it is set. A wake fails unless it is a retry.
-const SETS_WAKES: &str = r#"(module
+pub(super) const SETS_WAKES: &str = r#"(module
     (@custom "raftkv" "name=waking\nversion=1.0.0\nabi=1\n")
     (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
     (import "raftkv_v1" "wake_at" (func $wake_at (param i64)))
@@ -21,12 +21,12 @@ const SETS_WAKES: &str = r#"(module
             (br_if $again (i32.ne (i32.load8_u (i32.const 0)) (i32.const 13)))
             unreachable)))"#;
 
-fn set(slot: u32, time_ms: u8) -> Command {
+pub(super) fn set(slot: u32, time_ms: u8) -> Command {
     Command { slot, payload: vec![time_ms].into(), ..Command::default() }
 }
 
 /// The times and slots of the wakes to come.
-fn queued(fixture: &Fixture) -> Vec<(u64, u32)> {
+pub(super) fn queued(fixture: &Fixture) -> Vec<(u64, u32)> {
     let shard = fixture.machine.shard(GROUP).unwrap();
     if shard.wake_times().earliest(1).is_none() {
         fixture.machine.load_wake_times(&shard).unwrap();
