@@ -45,6 +45,23 @@ pub const MAIL: &[Bug] = &[
     ("unknown letter is retried", "a dropped message takes effect twice without force"),
 ];
 
+/// Broken rules of transactions, in `raft-kv-topology`. The last two are in the simulated readers.
+pub const TRANSACTIONS: &[Bug] = &[
+    ("decision ignores the fence", "a slow coordinator commits after its lock was aborted"),
+    ("decision has no session", "a retried transaction takes effect twice"),
+    ("commit covers a repeated lock", "a part that is prepared again takes effect again"),
+    ("commit is forgotten by age", "a late participant aborts its part of a commit"),
+    ("failure skips the session", "a retry reports a failure though the first try committed"),
+    ("earlier answer releases locks", "a copy of a retry's decision commits without its locks"),
+    ("decision ignores a rebuild", "an aborted attempt commits after its fence was lost"),
+    ("part ignores a split", "a shard runs calls in a slot that it has given away"),
+    ("one finish counts for all", "a commit is forgotten while one of its slots is locked"),
+    ("joint read ignores a newer lock", "a read misses a transaction, and sees a later write"),
+    ("read outlives a lock's time", "a read sees a key expire that a transaction renews"),
+    ("read looks for a lock last", "a read takes the old row, and then finds the lock released"),
+    ("cut holds a lock", "a backup has a part of a transaction"),
+];
+
 /// Bugs of `raft-lite`.
 pub const RAFT: &[Bug] = &[
     ("lease from acknowledgement", "a lease counts from when it was confirmed, not asked for"),
@@ -81,6 +98,6 @@ pub const NODE: &[Bug] = &[
 ];
 
 pub fn find(name: &str) -> Option<&'static str> {
-    let mut all = [RULES, MAIL, RAFT, NODE].into_iter().flatten();
+    let mut all = [RULES, MAIL, TRANSACTIONS, RAFT, NODE].into_iter().flatten();
     all.find(|bug| bug.0 == name).map(|bug| bug.0)
 }

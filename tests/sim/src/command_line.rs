@@ -59,6 +59,7 @@ fn work(next: &AtomicU64, end: u64, arguments: &Arguments, sum: &Mutex<Summary>)
         let run = move || {
             bugs::plant(bug);
             let mut summary = crate::mail::run(seed);
+            summary += crate::transactions::run(seed);
             summary += crate::run(seed, options);
             summary
         };

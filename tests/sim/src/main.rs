@@ -10,7 +10,7 @@
 //! A run has a fault phase (the *storm*) and a recovery phase (the *peace*). *True time* is the
 //! simulation's global time, as opposed to a node's clocks.
 //!
-//! Each seed also runs the simulation of messages in `mail.rs`.
+//! Each seed also runs the simulations in `mail.rs` and `transactions.rs`.
 //!
 //! *Architecture invariant:* the decisions of raft-lite, the rules and the controller stay in those
 //! crates. This crate provides only their environment and workload.
@@ -46,6 +46,7 @@ mod storm;
 mod summary;
 #[cfg(test)]
 mod tests;
+mod transactions;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

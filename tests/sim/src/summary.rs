@@ -79,7 +79,7 @@ counts! {
     closings,
     /// Keyspaces that took writes in the slots of an earlier one with data.
     reused_ranges,
-    /// Messages that clients sent. The counts from here on are those of `mail.rs`.
+    /// Messages that clients sent. This and the next counts are those of `mail.rs`.
     messages,
     full_outboxes,
     holds,
@@ -90,6 +90,20 @@ counts! {
     orders_for_deleted_keyspaces,
     restored_cuts,
     losses_of_writes,
+    /// The counts from here on are those of `transactions.rs`.
+    committed_transactions,
+    commits_across_shards,
+    aborted_transactions,
+    fenced_attempts,
+    dead_coordinators,
+    recovered_locks,
+    splits_under_locks,
+    merges_under_locks,
+    lost_fences,
+    reads_behind_locks,
+    reads_under_newer_locks,
+    joint_reads,
+    accepted_cuts,
 }
 
 impl fmt::Display for Summary {

@@ -205,7 +205,22 @@ fn messages_keep_their_guarantee() {
 }
 
 #[test]
+fn transactions_are_strictly_serializable_and_recover() {
+    let mut sum = Summary::default();
+    for seed in 0..1000 {
+        let summary = std::panic::catch_unwind(|| crate::transactions::run(seed));
+        sum += summary.unwrap_or_else(|_| panic!("seed {seed}"));
+    }
+    println!("{sum}");
+    assert!(sum.commits_across_shards > 5000 && sum.aborted_transactions > 1000, "{sum}");
+    assert!(sum.dead_coordinators > 1000 && sum.fenced_attempts > 1000, "{sum}");
+    assert!(sum.splits_under_locks > 100 && sum.merges_under_locks > 100, "{sum}");
+    assert!(sum.reads_under_newer_locks > 500 && sum.accepted_cuts > 500, "{sum}");
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run() {
+    assert_eq!(crate::transactions::run(7), crate::transactions::run(7));
     assert_eq!(crate::mail::run(7), crate::mail::run(7));
     let first = run(7, Options::default());
     assert_eq!(first, run(7, Options::default()));

@@ -12,7 +12,7 @@ use raft_kv_golden::all_hold;
 
 use super::*;
 use crate::{
-    bugs::{Bug, MAIL, NODE, RAFT, RULES, plant},
+    bugs::{Bug, MAIL, NODE, RAFT, RULES, TRANSACTIONS, plant},
     machine::SimMachine,
 };
 
@@ -43,6 +43,9 @@ fn storm(bug: &str, seed: u64) {
         "snapshot behind commit" => storm_in(seed, |climate| climate.late = 0.02),
         _ if MAIL.iter().any(|(name, _)| *name == bug) => {
             crate::mail::run(seed);
+        }
+        _ if TRANSACTIONS.iter().any(|(name, _)| *name == bug) => {
+            crate::transactions::run(seed);
         }
         _ => {
             run(seed, Options::default());
@@ -95,6 +98,11 @@ fn broken_rules_of_messages_are_found() {
     assert_eq!(missed(MAIL), [""; 0], "not found within {SEEDS} seeds");
 }
 
+#[test]
+fn broken_rules_of_transactions_are_found() {
+    assert_eq!(missed(TRANSACTIONS), [""; 0], "not found within {SEEDS} seeds");
+}
+
 /// Collects the names of the bugs planted in a folder's source files.
 fn planted_in(folder: &Path, found: &mut BTreeSet<String>) {
     for entry in fs::read_dir(folder).unwrap() {
@@ -118,7 +126,9 @@ fn every_bug_in_the_code_is_listed() {
     for folder in ["src", "../../raft-lite/src", "../../host/topology/src"] {
         planted_in(&here.join(folder), &mut found);
     }
-    let listed =
-        [RULES, MAIL, RAFT, NODE].into_iter().flatten().map(|(name, _)| (*name).to_owned());
+    let listed = [RULES, MAIL, TRANSACTIONS, RAFT, NODE]
+        .into_iter()
+        .flatten()
+        .map(|(name, _)| (*name).to_owned());
     assert_eq!(found, listed.collect());
 }
