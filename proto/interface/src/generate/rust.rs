@@ -172,9 +172,12 @@ impl Printer<'_> {
             Form::Direct => (if function.is_query { "query" } else { "call" }, result),
             Form::Live(live) => ("subscribe", format!("{live}<{result}>")),
             Form::Prepared(class) => {
+                // Only an `async fn` may elide a lifetime inside `impl Trait`.
+                let named = parameters.replace("impl Into<Option<&", "impl Into<Option<&'a ");
+                let lifetime = if named == parameters { "" } else { "<'a>" };
                 return format!(
                     "/// See [`{class}::{name}`].\n\
-                     pub fn {name}(&self{parameters}) -> Result<raft_kv_client::Call<Result<{result}, Error>>, Error> {{\n    \
+                     pub fn {name}{lifetime}(&self{named}) -> Result<raft_kv_client::Call<Result<{result}, Error>>, Error> {{\n    \
                      Ok(self.target.prepare({wire:?}, &[{members}]))\n}}\n"
                 );
             }

@@ -660,7 +660,7 @@ mod stub {
         }
 
         /// See [`Watch_::edit`].
-        pub fn edit(&self, coupon: Option<Option<&str>>, extra: impl Into<Option<&serde_json::Value>>, count: i64) -> Result<raft_kv_client::Call<Result<i64, Error>>, Error> {
+        pub fn edit<'a>(&self, coupon: Option<Option<&str>>, extra: impl Into<Option<&'a serde_json::Value>>, count: i64) -> Result<raft_kv_client::Call<Result<i64, Error>>, Error> {
             Ok(self.target.prepare("edit", &[_optional("coupon", coupon)?, _optional("extra", extra.into())?, _member("count", &count)?]))
         }
 
