@@ -28,5 +28,15 @@ begin
 end
 $$ language plpgsql;
 
+-- The same without an id and a record, as the load generator's transactions.
+create function pay(payer bigint, payee bigint, amount bigint) returns void as $$
+declare
+    change bigint := case when payer < payee then -amount else amount end;
+begin
+    update accounts set balance = balance + change where id = least(payer, payee);
+    update accounts set balance = balance - change where id = greatest(payer, payee);
+end
+$$ language plpgsql;
+
 vacuum analyze accounts;
 checkpoint;

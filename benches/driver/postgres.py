@@ -22,8 +22,10 @@ TRANSFER = r"""
 \set other case when :other = :one then (:one + 1) % {accounts} else :other end
 \set amount random(1, 100)
 \set id random(0, 9000000000000000000)
-select transfer(:id, :one, :other, :amount);
+select {call};
 """
+RECORDED = "transfer(:id, :one, :other, :amount)"
+UNRECORDED = "pay(:one, :other, :amount)"
 
 
 def _program(name: str) -> str:
@@ -86,11 +88,11 @@ def start(bench: Bench) -> Cluster:
     return cluster
 
 
-def measure(options: Options, cluster: Cluster, zipf_exponent: float | None) -> Figures:
+def measure(options: Options, cluster: Cluster, zipf_exponent: float | None, call: str = RECORDED) -> Figures:
     last = options.accounts - 1
     account = f"random_zipfian(0, {last}, {zipf_exponent})" if zipf_exponent else f"random(0, {last})"
     script = cluster.folder / "transfer.sql"
-    script.write_text(TRANSFER.format(account=account, accounts=options.accounts))
+    script.write_text(TRANSFER.format(account=account, accounts=options.accounts, call=call))
     flags = [
         *(
             "--no-vacuum",

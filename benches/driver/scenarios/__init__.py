@@ -16,6 +16,7 @@ from . import (
     shards,
     sleepers,
     tls,
+    transactions,
     watch,
     workflows,
 )
@@ -33,6 +34,7 @@ SCENARIOS = {
         watch,
         etcd_api,
         etcd_watches,
+        transactions,
         messages,
         workflows,
         sleepers,

@@ -280,6 +280,8 @@ impl Args {
             "--batch requires RaftKV or etcd: a NATS bucket has no batches"
         } else if self.ops.iter().any(|phase| matches!(phase, Phase::YcsbE | Phase::Transfer)) {
             "NATS cannot run the workloads ycsb-e and transfer: it has no scans and no plugins"
+        } else if self.data_set() == DataSet::Balances {
+            "NATS cannot run the workloads txn and txn-cas: it has no transactions"
         } else if cfg!(not(feature = "nats")) {
             "--target nats requires a build with the feature `nats`: \
              cargo build --release -p raft-kv-load --features nats"
@@ -292,21 +294,26 @@ impl Args {
     fn check_workload(&self) -> Result<(), String> {
         let data_set = self.data_set();
         let (etcd, transfers) = (self.target == Target::Etcd, data_set == DataSet::Accounts);
+        let balances = data_set == DataSet::Balances;
         let skewed = self.skew.distribution.is_some_and(|chosen| chosen != Distribution::Uniform);
         let calls = self.calls_per_second().map(|rate| rate * self.duration.as_secs_f64());
         let factors =
             [self.concurrency, self.batch.unwrap_or(1), OPERATION_BYTES + self.value_size()];
         let bytes_in_flight: u128 = factors.into_iter().map(|factor| factor as u128).product();
         let reason = if self.ops.iter().any(|phase| phase.data_set() != data_set) {
-            "put, get and mixed, the YCSB workloads, and transfer use different data: run them separately"
+            "put, get and mixed, the YCSB workloads, transfer, and the txn workloads use different data: run them separately"
         } else if self.batch.is_some() && data_set != DataSet::Keys {
             "--batch requires the workload put, get or mixed"
         } else if self.batch.is_some() && etcd && skewed {
             "--batch on etcd requires uniform keys: etcd refuses two puts of a key in one call"
         } else if transfers && etcd {
             "the transfer workload requires RaftKV with the ledger plugin"
-        } else if transfers && self.keys < 2 {
-            "the transfer workload requires --keys 2 or more"
+        } else if etcd && self.ops.contains(&Phase::Txn) {
+            "etcd has no increments: use the workload txn-cas"
+        } else if balances && !etcd && self.via != Via::Client {
+            "the workloads txn and txn-cas require --via client"
+        } else if (transfers || balances) && self.keys < 2 {
+            "transfers require --keys 2 or more"
         } else if calls.is_some_and(|calls| calls < 1.0) {
             "--rate has to allow at least one call within --duration"
         } else if bytes_in_flight > MAX_BYTES_IN_FLIGHT {
@@ -326,7 +333,7 @@ impl Args {
     pub fn value_size(&self) -> usize {
         self.value_size.unwrap_or(match self.data_set() {
             DataSet::Records => RECORD_BYTES,
-            DataSet::Keys | DataSet::Accounts => VALUE_BYTES,
+            DataSet::Keys | DataSet::Accounts | DataSet::Balances => VALUE_BYTES,
         })
     }
 

@@ -32,6 +32,7 @@ pub use library::client;
 pub use watches::{CannotWatch, Watch, next_response, open_watches};
 
 use crate::{
+    accounts::Payment,
     args::{Args, Route, Target, Via},
     workload::Operation,
 };
@@ -178,6 +179,32 @@ impl Connection {
         }
     }
 
+    /// Transfers by one transaction of two increments.
+    pub async fn pay(&mut self, payment: Payment) -> Answer {
+        match self {
+            Self::Library(library) => library.pay(payment).await,
+            _ => unreachable!("txn requires the client library: Args::check"),
+        }
+    }
+
+    /// Reads both accounts, and writes them if they are unchanged. Tries again until the timeout.
+    pub async fn pay_by_versions(&mut self, payment: Payment) -> Answer {
+        match self {
+            Self::Library(library) => library.pay_by_versions(payment).await,
+            Self::Etcd(etcd) => etcd.pay_by_versions(payment).await,
+            _ => unreachable!("txn-cas requires the client library or etcd: Args::check"),
+        }
+    }
+
+    /// An account's value, which is empty if its key is missing.
+    pub async fn value(&mut self, key: Bytes) -> Result<Bytes, String> {
+        match self {
+            Self::Library(library) => library.value(key).await,
+            Self::Etcd(etcd) => etcd.value(key).await,
+            _ => unreachable!("accounts require the client library or etcd: Args::check"),
+        }
+    }
+
     /// Runs a command of the cluster's plugin.
     pub async fn apply(&mut self, key: Bytes, command: Bytes) -> Answer {
         match self {
@@ -248,6 +275,10 @@ struct Broken {
 impl Broken {
     fn new(kind: impl Into<String>, message: impl Into<String>) -> Self {
         Self { kind: kind.into(), message: message.into() }
+    }
+
+    fn no_funds() -> Self {
+        Self::new("NoFunds", "an account is missing, or holds less than the amount")
     }
 
     fn into_failure(self, operations: usize) -> Failure {

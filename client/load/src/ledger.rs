@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::{args::Args, progress};
 
 /// The first balance of each account. The sum for the largest `--keys` fits into a `u64`.
-const DEPOSIT: u64 = 10_000_000_000;
+pub const DEPOSIT: u64 = 10_000_000_000;
 /// The plugin's code for an account that is already open.
 const ACCOUNT_EXISTS: u32 = 2;
 /// Requests in flight while accounts are opened or read.
@@ -27,7 +27,7 @@ pub fn name(args: &Args) -> String {
 
 /// The name of an account. It includes the ledger's name, because ledgers whose routing keys fall
 /// into one slot share their state.
-fn account_name(ledger: &str, account: u64) -> String {
+pub fn account_name(ledger: &str, account: u64) -> String {
     format!("{ledger}/{account}")
 }
 
@@ -160,7 +160,8 @@ fn field(answer: &[u8], name: &str) -> Option<Value> {
     serde_json::from_slice::<Value>(answer).ok()?.get(name).cloned()
 }
 
-async fn audit_of<F>(accounts: u64, balance: impl Fn(u64) -> F) -> Result<Audit, LedgerError>
+/// Adds up the balances that `balance` reads.
+pub async fn audit_of<F>(accounts: u64, balance: impl Fn(u64) -> F) -> Result<Audit, LedgerError>
 where
     F: Future<Output = Result<u64, LedgerError>>,
 {

@@ -236,6 +236,8 @@ impl Caller {
                 Answer { missing: read.missing.min(written.done), ..written }
             }
             Call::Transfer { ledger, command } => connection.apply(ledger, command).await,
+            Call::Txn(payment) => Box::pin(connection.pay(*payment)).await,
+            Call::TxnCas(payment) => Box::pin(connection.pay_by_versions(*payment)).await,
         }
     }
 }

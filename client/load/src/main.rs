@@ -3,12 +3,13 @@
 //! Concurrent callers send calls back to back (a closed loop) or on a `schedule` (an open loop).
 //! `args` defines the options and `phase` the workloads; `workload` and `keys` choose the calls,
 //! `cluster` sends them, `load` runs the callers, `tally` counts the outcomes and `report` writes
-//! the figures. `timeline` counts them by interval for the charts of `--report`. `ledger` prepares
-//! and audits the transfer workload, and `watchers` time the events of puts. Figures go to stdout,
+//! the figures. `timeline` counts them by interval for the charts of `--report`. `ledger` and
+//! `accounts` prepare and audit transfers, and `watchers` time the events of puts. Figures go to stdout,
 //! everything else to stderr.
 //!
 //! Every call has a deadline, so that a run ends whatever the cluster does.
 
+mod accounts;
 mod args;
 mod cluster;
 mod cpu;
@@ -155,7 +156,7 @@ async fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
     }
     let ledger = match args.data_set() {
         DataSet::Accounts => Some(Ledger::find(cluster::client(args).await?, args).await?),
-        DataSet::Keys | DataSet::Records => None,
+        DataSet::Keys | DataSet::Records | DataSet::Balances => None,
     };
     let population = Population::new(args.keys as u64);
     let setup = Setup::new(args, &cluster);
@@ -187,6 +188,9 @@ async fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
     }
     let audited = match &ledger {
         Some(ledger) => ledger.audit().await.map(Some),
+        None if args.data_set() == DataSet::Balances => {
+            accounts::audit(args, &cluster).await.map(Some)
+        }
         None => Ok(None),
     };
     // The figures are printed even if the audit could not be made.

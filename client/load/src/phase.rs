@@ -35,6 +35,10 @@ pub enum Phase {
     YcsbF,
     /// Transfers between two accounts; requires the ledger plugin.
     Transfer,
+    /// Transfers between two keys, each as one transaction of two increments.
+    Txn,
+    /// Transfers that read two keys, and write them if their versions are unchanged.
+    TxnCas,
 }
 
 impl Phase {
@@ -51,6 +55,8 @@ impl Phase {
             Self::YcsbE => "ycsb-e",
             Self::YcsbF => "ycsb-f",
             Self::Transfer => "transfer",
+            Self::Txn => "txn",
+            Self::TxnCas => "txn-cas",
         }
     }
 
@@ -64,6 +70,7 @@ impl Phase {
         match self {
             Self::Put | Self::Get | Self::Mixed => DataSet::Keys,
             Self::Transfer => DataSet::Accounts,
+            Self::Txn | Self::TxnCas => DataSet::Balances,
             _ => DataSet::Records,
         }
     }
@@ -79,7 +86,7 @@ impl Phase {
             Self::YcsbD => (Kind::Read, 0.95, Kind::Insert),
             Self::YcsbE => (Kind::Scan, 0.95, Kind::Insert),
             Self::YcsbF => (Kind::Read, 0.5, Kind::ReadModifyWrite),
-            Self::Transfer => (Kind::Transfer, 1.0, Kind::Transfer),
+            Self::Transfer | Self::Txn | Self::TxnCas => (Kind::Transfer, 1.0, Kind::Transfer),
         };
         Mix { first, share, second }
     }
@@ -87,7 +94,9 @@ impl Phase {
     /// Its key distribution, unless the command line names another.
     pub fn distribution(self) -> Distribution {
         match self {
-            Self::Put | Self::Get | Self::Mixed | Self::Transfer => Distribution::Uniform,
+            Self::Put | Self::Get | Self::Mixed | Self::Transfer | Self::Txn | Self::TxnCas => {
+                Distribution::Uniform
+            }
             Self::YcsbD => Distribution::Latest,
             _ => Distribution::Zipfian,
         }
@@ -103,6 +112,8 @@ pub enum DataSet {
     Records,
     /// Accounts of a ledger.
     Accounts,
+    /// Accounts that are plain keys.
+    Balances,
 }
 
 /// Two kinds of operation and their shares.

@@ -185,7 +185,7 @@ fn data(args: &Args) -> String {
     }
     let (keys, chosen) = (args.keys, names.join(", "));
     match args.data_set() {
-        DataSet::Accounts => format!("{keys} accounts ({chosen})"),
+        DataSet::Accounts | DataSet::Balances => format!("{keys} accounts ({chosen})"),
         _ => format!("{keys} keys ({chosen}), values of {} bytes", args.value_size()),
     }
 }

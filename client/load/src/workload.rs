@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rand::{Rng, RngCore, SeedableRng, rngs::SmallRng};
 
 use crate::{
+    accounts::{self, Payment},
     args::Args,
     keys::{self, Chooser, Population},
     ledger::{self, Transfer},
@@ -53,6 +54,8 @@ pub enum Call {
         ledger: Bytes,
         command: Bytes,
     },
+    Txn(Box<Payment>),
+    TxnCas(Box<Payment>),
 }
 
 impl Call {
@@ -65,7 +68,7 @@ impl Call {
             Self::Insert { .. } => Some(Kind::Insert),
             Self::Scan { .. } => Some(Kind::Scan),
             Self::ReadModifyWrite { .. } => Some(Kind::ReadModifyWrite),
-            Self::Transfer { .. } => Some(Kind::Transfer),
+            Self::Transfer { .. } | Self::Txn(_) | Self::TxnCas(_) => Some(Kind::Transfer),
         }
     }
 }
@@ -75,7 +78,7 @@ impl Call {
 pub struct Workload {
     seed: u64,
     keys: u64,
-    data_set: DataSet,
+    phase: Phase,
     mix: Mix,
     chooser: Chooser,
     population: Arc<Population>,
@@ -93,7 +96,7 @@ impl Workload {
         Self {
             seed: args.seed,
             keys: args.keys as u64,
-            data_set: phase.data_set(),
+            phase,
             mix: phase.mix(args.read_ratio),
             chooser: Chooser::new(args, phase, population),
             population: Arc::clone(population),
@@ -112,7 +115,8 @@ impl Workload {
     }
 
     fn key(&self, number: u64) -> Bytes {
-        match self.data_set {
+        match self.phase.data_set() {
+            DataSet::Balances => ledger::account_name(&self.ledger, number).into(),
             DataSet::Records => keys::record(number),
             DataSet::Keys | DataSet::Accounts => keys::key(number),
         }
@@ -149,6 +153,12 @@ impl Calls {
             },
             Kind::ReadModifyWrite => {
                 Call::ReadModifyWrite { key: self.workload.key(number), value: self.value() }
+            }
+            Kind::Transfer if self.workload.phase == Phase::Txn => {
+                Call::Txn(self.payment(number).into())
+            }
+            Kind::Transfer if self.workload.phase == Phase::TxnCas => {
+                Call::TxnCas(self.payment(number).into())
             }
             Kind::Transfer => Call::Transfer {
                 ledger: Bytes::from(self.workload.ledger.clone()),
@@ -188,7 +198,15 @@ impl Calls {
         Transfer { id: self.transfer_id, from, to, amount: self.rng.random_range(1..=MAX_AMOUNT) }
     }
 
+    fn payment(&mut self, one: u64) -> Payment {
+        let Transfer { from, to, amount, .. } = self.transfer(one);
+        Payment { from: self.workload.key(from), to: self.workload.key(to), amount }
+    }
+
     fn value(&mut self) -> Bytes {
+        if self.workload.phase.data_set() == DataSet::Balances {
+            return accounts::opening_value();
+        }
         let start = self.rng.random_range(0..=POOL_BYTES);
         self.workload.pool.slice(start..start + self.workload.value_size)
     }

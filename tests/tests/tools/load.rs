@@ -8,7 +8,7 @@ use std::{
     process::Command,
 };
 
-use raft_kv_tests::{Node, NodeOptions, binary, workspace};
+use raft_kv_tests::{Etcd, Node, NodeOptions, binary, workspace};
 use serde_json::{Value, json};
 
 use crate::stdout_of;
@@ -42,6 +42,26 @@ fn transfers_conserve_money_over_several_runs() {
         assert_eq!(report["phases"][0]["failed"], 0, "{report}");
         assert_eq!(report["audit"]["accounts"], 50, "{report}");
         assert_eq!(report["audit"]["sum"], 500_000_000_000_u64, "{report}");
+    }
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn transactions_conserve_money_on_raftkv_and_on_etcd() {
+    let (node, etcd) = (NodeOptions::new().default_plugin().shards(4).start(), Etcd::start());
+    for (address, way, workload) in [
+        (node.address(), "--via=client", "txn"),
+        (node.address(), "--via=client", "txn-cas"),
+        (etcd.address(), "--target=etcd", "txn-cas"),
+    ] {
+        let report = stdout_of(
+            Command::new(binary("raft-kv-benchmark"))
+                .args(["--endpoints", &address.to_string(), way, "--workload", workload])
+                .args(["--keys=10", "--concurrency=4", "--duration=1s", "--output=json"]),
+        );
+        let report: Value = serde_json::from_str(&report).unwrap();
+        assert_eq!(report["phases"][0]["failed"], 0, "{report}");
+        assert_eq!(report["audit"]["sum"], 100_000_000_000_u64, "{report}");
     }
 }
 

@@ -101,6 +101,9 @@ fn what_does_not_go_together_is_refused_with_the_reason() {
         (["--workload=ycsb-e", "--batch=2"], "put, get or mixed"),
         (["--workload=transfer", "--target=etcd"], "ledger plugin"),
         (["--workload=transfer", "--keys=1"], "2 or more"),
+        (["--workload=txn", "--target=etcd"], "use the workload txn-cas"),
+        (["--workload=txn-cas", "--target=nats"], "no transactions"),
+        (["--workload=txn", "--route=leader"], "require --via client"),
         (["--batch=1000", "--value-size=1MiB"], "more than 64 GiB"),
         (["--rate=1", "--duration=500ms"], "at least one call"),
     ] {

@@ -5,14 +5,16 @@ use std::{error::Error as _, pin::pin, time::Duration};
 
 use bytes::Bytes;
 use etcd_client::{
-    Client, ConnectOptions, Error, GetOptions, KvClient, Txn, TxnOp, TxnOpResponse, WatchClient,
-    WatchOptions,
+    Client, Compare, CompareOp, ConnectOptions, Error, GetOptions, KvClient, Txn, TxnOp,
+    TxnOpResponse, WatchClient, WatchOptions,
 };
 use futures::StreamExt;
 use raft_kv_client::{Endpoint, duration};
 
 use super::{Answer, Broken, Watch, channels::Unreachable, root, within};
-use crate::{args::Args, keys::RECORD_PREFIX, watchers::Stamp, workload::Operation};
+use crate::{
+    accounts::Payment, args::Args, keys::RECORD_PREFIX, watchers::Stamp, workload::Operation,
+};
 
 /// etcd's default limit on operations per transaction (`--max-txn-ops`).
 pub const MAX_TXN_OPERATIONS: usize = 128;
@@ -89,6 +91,44 @@ impl Etcd {
             Ok(Answer::scanned(response.kvs().len()))
         });
         within(self.timeout, 1, call).await
+    }
+
+    /// Transfers on condition of both revisions. A transaction that fails reads for the next one.
+    pub async fn pay_by_versions(&mut self, payment: Payment) -> Answer {
+        let gets = || [&payment.from, &payment.to].map(|key| TxnOp::get(key.clone(), None));
+        let call = pin!(async {
+            let mut response = self.client.txn(Txn::new().and_then(gets())).await?;
+            loop {
+                let read = response.op_responses();
+                let mut found = read.iter().filter_map(|one| match one {
+                    TxnOpResponse::Get(got) => got.kvs().first(),
+                    _ => None,
+                });
+                let (from, to) = found.next().zip(found.next()).ok_or_else(Broken::no_funds)?;
+                let [debited, credited] =
+                    payment.settle(from.value(), to.value()).ok_or_else(Broken::no_funds)?;
+                let unchanged = [from, to].map(|one| {
+                    Compare::mod_revision(one.key(), CompareOp::Equal, one.mod_revision())
+                });
+                let puts =
+                    [TxnOp::put(from.key(), debited, None), TxnOp::put(to.key(), credited, None)];
+                response = self
+                    .client
+                    .txn(Txn::new().when(unchanged).and_then(puts).or_else(gets()))
+                    .await?;
+                if response.succeeded() {
+                    return Ok(Answer::applied());
+                }
+            }
+        });
+        within(self.timeout, 1, call).await
+    }
+
+    /// A key's value, or nothing.
+    pub async fn value(&mut self, key: Bytes) -> Result<Bytes, String> {
+        let in_time = tokio::time::timeout(self.timeout, self.client.get(key, None)).await;
+        let response = in_time.map_err(|late| root(&late))?.map_err(|error| root(&error))?;
+        Ok(response.kvs().first().map_or_else(Bytes::new, |pair| pair.value().to_vec().into()))
     }
 
     /// Watches a prefix.

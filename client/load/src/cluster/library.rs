@@ -1,11 +1,13 @@
 //! Calls through RaftKV's client library. All callers share one client, with its routing,
 //! coalescing, sessions and retries.
 
-use bytes::Bytes;
-use raft_kv_client::{Error, Operation as Call, Outcome, RaftKVClient};
+use std::{pin::pin, time::Duration};
 
-use super::{Answer, Broken, answer_of, channels::Unreachable};
-use crate::{args::Args, keys::RECORD_PREFIX, workload::Operation};
+use bytes::Bytes;
+use raft_kv_client::{AtomicOutcome, Error, Operation as Call, Outcome, RaftKVClient};
+
+use super::{Answer, Broken, answer_of, channels::Unreachable, within};
+use crate::{accounts::Payment, args::Args, keys::RECORD_PREFIX, workload::Operation};
 
 /// Connects a new client to the cluster.
 ///
@@ -30,6 +32,7 @@ pub async fn client(args: &Args) -> Result<RaftKVClient, Unreachable> {
 #[derive(Clone, Debug)]
 pub struct Library {
     client: RaftKVClient,
+    timeout: Duration,
 }
 
 impl Library {
@@ -38,7 +41,7 @@ impl Library {
     /// # Errors
     /// If no endpoint answers within the timeout of a call.
     pub async fn connect(args: &Args) -> Result<Self, Unreachable> {
-        Ok(Self { client: client(args).await? })
+        Ok(Self { client: client(args).await?, timeout: args.timeout })
     }
 
     /// Carries out one operation.
@@ -60,6 +63,41 @@ impl Library {
         let scan = self.client.scan(Bytes::from_static(RECORD_PREFIX)).after(after).limit(records);
         let result = scan.collect().await.map(|pairs| Answer::scanned(pairs.len()));
         answer_of(1, result.map_err(Broken::from))
+    }
+
+    /// Transfers by two increments.
+    pub async fn pay(&mut self, Payment { from, to, amount }: Payment) -> Answer {
+        let amount = amount as i64;
+        let result =
+            self.client.atomic().increment(from, -amount).increment(to, amount).send().await;
+        answer_of(1, result.map(|_| Answer::applied()).map_err(Broken::from))
+    }
+
+    /// Transfers on condition of both versions.
+    pub async fn pay_by_versions(&mut self, payment: Payment) -> Answer {
+        let (client, Payment { from, to, .. }) = (&self.client, &payment);
+        let call = pin!(async {
+            loop {
+                let (payer, payee) =
+                    tokio::try_join!(client.get_with_version(from), client.get_with_version(to))?;
+                let (payer, payee) = payer.zip(payee).ok_or_else(Broken::no_funds)?;
+                let [debited, credited] =
+                    payment.settle(&payer.value, &payee.value).ok_or_else(Broken::no_funds)?;
+                let unchanged =
+                    client.atomic().if_version(from, payer.version).if_version(to, payee.version);
+                if let AtomicOutcome::Held(_) =
+                    unchanged.put(from, debited).put(to, credited).send().await?
+                {
+                    return Ok(Answer::applied());
+                }
+            }
+        });
+        within(self.timeout, 1, call).await
+    }
+
+    /// A key's value, or nothing.
+    pub async fn value(&mut self, key: Bytes) -> Result<Bytes, String> {
+        self.client.get(key).await.map(Option::unwrap_or_default).map_err(|error| error.to_string())
     }
 
     /// Runs a command of the cluster's plugin.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raft_kv_client::Endpoint;
 
 use super::{Answer, Watch, channels::Unreachable};
-use crate::{args::Args, workload::Operation};
+use crate::{accounts::Payment, args::Args, workload::Operation};
 
 pub const MAX_TXN_OPERATIONS: usize = 128;
 
@@ -24,6 +24,14 @@ impl Etcd {
     }
 
     pub async fn scan(&mut self, _: Bytes, _: u64) -> Answer {
+        match self.0 {}
+    }
+
+    pub async fn pay_by_versions(&mut self, _: Payment) -> Answer {
+        match self.0 {}
+    }
+
+    pub async fn value(&mut self, _: Bytes) -> Result<Bytes, String> {
         match self.0 {}
     }
 
