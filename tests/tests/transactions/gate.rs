@@ -11,7 +11,7 @@ use std::{
 
 use raft_kv_client::{Error, Operation, RaftKVClient};
 use raft_kv_tests::{
-    Cluster, ClusterOptions, Metrics, NodeOptions, cli, eventually, shipped_version, wait_for,
+    Cluster, ClusterOptions, Metrics, NodeOptions, eventually, shipped_version, wait_for,
 };
 use serde_json::json;
 use tempfile::TempDir;
@@ -106,7 +106,7 @@ async fn a_lock_that_stays_holds_up_only_what_needs_its_slot() {
     let cluster = start(&format!("finish=refuse(committed);recover=hold({})", hold.display()));
     let (node, client) = (cluster.node(0), connect(&cluster, LIMIT).await);
     let [locked, free, home] = [0, 1, 8].map(|slot| key_in(slot, "key"));
-    let puts = [&locked, &home].map(|key| json!({"op": "put", "key": key, "value": "committed"}));
+    let puts = [&locked, &home].map(|key| json!({"put": {"key": key, "value": "committed"}}));
     client.put_with_ttl(key_in(0, "brief"), "", Duration::from_secs(1)).await.unwrap();
     assert_eq!(post(node, "/ks/bank/kv-atomic", &json!({"operations": puts})).status, 200);
 
@@ -119,15 +119,8 @@ async fn a_lock_that_stays_holds_up_only_what_needs_its_slot() {
     assert!(matches!(refusal, Error::Unavailable { .. }), "{refusal:?}");
     expire_a_key(&cluster, &client, 2).await;
 
-    let refused = |words: &str| {
-        let ran = cli::run(&node.endpoint(), words.split(' '));
-        assert!(ran.code != 0 && ran.stderr.contains("a transaction"), "{words}: {}", ran.stderr);
-    };
-    let backup = |name: &str| {
-        let path = folder.path().join(name).display().to_string();
-        format!("--keyspace bank --timeout 3s backup create {path} --require-one-moment")
-    };
-    refused(&backup("cut"));
+    let cut = client.admin().take_cut(&["bank".to_owned()], Duration::from_secs(1)).await.unwrap();
+    assert!(cut.cut == 0 && cut.failure.contains("slot of shard bank.0 locked"), "{cut:?}");
     let target = "/ks/bank/admin/plugin/ledger/activate?timeout=1ms";
     let begun = post(node, target, &json!({"version": shipped_version("ledger"), "force": true}));
     assert_eq!(begun.status, 202, "{}", begun.text());
@@ -136,7 +129,8 @@ async fn a_lock_that_stays_holds_up_only_what_needs_its_slot() {
     client.atomic().put(&*free, "next").put(&*home, "next").send().await.unwrap();
     run(node, &format!("operation cancel {}", begun.json()["id"].to_string().trim_matches('"')));
     run(node, "--keyspace bank shard merge --sources bank.0 --target bank.1");
-    refused(&backup("single"));
+    let refusal = hasty.admin().read_shard(Default::default()).await.err().unwrap().to_string();
+    assert!(refusal.contains("a transaction"), "{refusal}");
 
     assert!(!batch.is_finished());
     fs::remove_file(&hold).unwrap();

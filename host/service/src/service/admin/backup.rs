@@ -36,6 +36,8 @@ use crate::{
 
 /// A node without a replica searches this long for the leader.
 const LEADER_FOUND_WITHIN: Duration = Duration::from_secs(1);
+/// A read does not wait for a lock that is older.
+const OLD_LOCK: Duration = Duration::from_secs(1);
 /// A throttled stream has about this many blocks a second, unless they would be smaller or larger than
 /// a block can be.
 const BLOCKS_A_SECOND: u64 = 16;
@@ -107,10 +109,15 @@ impl<'a> BackupFront<'a> {
             v1::ShardContent::Position => Vec::new(),
             _ => route.slots.iter().flat_map(SlotRange::slots).collect(),
         };
+        let failed = |error| ServiceError::of_query(error, &route.name);
+        // The call has no deadline, so its client would time out in a wait, and not learn why.
+        let marks = self.admin.machine.shard(route.group).map(|shard| shard.locks().all());
+        if !slots.is_empty() && marks.iter().flatten().any(|it| it.since.elapsed() > OLD_LOCK) {
+            return Err(failed(QueryError::Frozen));
+        }
         let (router, options) = (&self.admin.router, caller::options());
         let reader =
             router.reader_of_slots(&route, &slots, Consistency::Linearizable, options).await?;
-        let failed = |error| ServiceError::of_query(error, &route.name);
         if !reader.owns(slot) {
             return Err(failed(QueryError::NoShard(route.group)));
         }
