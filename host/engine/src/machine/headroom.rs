@@ -84,6 +84,8 @@ impl ShardReader {
         let mut state =
             ApplyState { time_ms: self.applied.time_ms.max(shortage.time_ms), ..self.applied };
         state.applied.index.0 += 1;
+        // Their rows may be outdated. The snapshot decides, so that all commands of a slot wait if one does.
+        let locked = self.lock_times(commands.iter().map(|command| Slot(command.slot)))?;
         let needs = Needs::of(&plugin.module);
         let mut overlay = Overlay::new(self.view.clone());
         let (mut verdicts, mut admitted) = (Vec::new(), Vec::new());
@@ -93,9 +95,8 @@ impl ShardReader {
             }
             // Only the log decides whether a write has expired.
             let timeless = Command { slot: command.slot, ..Command::default() };
-            // The rows of a locked slot may be outdated.
             let unlocked =
-                shard.locks.of(Slot(command.slot)).map_or(Ok(()), |_| Err(Rejection::Frozen));
+                locked.get(&Slot(command.slot)).map_or(Ok(()), |_| Err(Rejection::Frozen));
             let checked = shard.record.check(&timeless, 0).and(needs.check(command));
             if let Err(rejection) = checked.and(unlocked) {
                 verdicts.push(Verdict::Rejected(rejection));

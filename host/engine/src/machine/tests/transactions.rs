@@ -230,6 +230,18 @@ fn a_lock_holds_back_messages_from_and_to_its_slot_in_rows_of_a_fixed_format() {
 }
 
 #[test]
+fn a_trial_goes_by_the_locks_of_its_snapshot() {
+    let fixture = switched_to(SETS_WAKES);
+    fixture.append([prepare([set(1, 50)])]);
+    let reader = fixture.machine.reader(GROUP, Freshness::Latest).unwrap();
+    fixture.append([finish(1, true)]);
+    let shortage =
+        Shortage { is_disk_full: false, has_deletes: false, time_ms: 2, method_of: |_| 0 };
+    let verdicts = reader.try_commands(&[set(1, 60)], shortage).unwrap();
+    assert_eq!(verdicts, [Verdict::Rejected(Rejection::Frozen)]);
+}
+
+#[test]
 fn a_query_sees_nothing_that_earlier_calls_left_in_a_reused_instance() {
     let fixture = switched_to(COUNTS_CALLS);
     let results =
