@@ -13,16 +13,16 @@ use std::{
     fs,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures::future::{join_all, try_join_all};
 use raft_kv_backup::Options;
 use raft_kv_client::{NewKeyspace, RaftKVClient};
 use raft_kv_tests::{
-    ClusterOptions, NodeOptions,
+    Cluster, ClusterOptions, NodeOptions,
     chaos::{self, BRIEFLY, ENDS_WITHIN, FaultKind, Operator, inject_faults, renumbered},
     eventually, generator, workspace,
 };
@@ -36,25 +36,60 @@ use lists::Appends;
 const NODES: usize = 4;
 /// Of each keyspace, in a long run.
 const BACKUPS: u32 = 50;
+/// In each keyspace.
+const CALLS_BETWEEN_FAULTS: u32 = 100;
 
 struct Work {
     bank: Bank,
     appends: Appends,
+    /// Since the last fault, on the lists and on the bank.
+    calls: [AtomicU32; 2],
     is_over: AtomicBool,
 }
 
 impl Work {
     async fn call(self: Arc<Self>, client: RaftKVClient, mut rng: StdRng) {
+        let is_bank = client.keyspace_name() == Some("bank");
         while !self.is_over.load(Relaxed) {
-            match client.keyspace_name() {
-                Some("bank") => self.bank.call(&client, &mut rng).await,
-                _ => self.appends.call(&client, &mut rng).await,
+            match is_bank {
+                true => self.bank.call(&client, &mut rng).await,
+                false => self.appends.call(&client, &mut rng).await,
             }
+            self.calls[usize::from(is_bank)].fetch_add(1, Relaxed);
             // Most calls follow at once, and so race with the release of the last one's locks.
             if rng.random_bool(0.25) {
-                sleep(Duration::from_millis(rng.random_range(0..200))).await;
+                sleep(Duration::from_millis(rng.random_range(0..80))).await;
             }
         }
+    }
+
+    /// Injects faults, then ends the work, and gives their count. Each waits until calls flow again, so that it
+    /// meets transactions under way.
+    async fn disturb(&self, cluster: &mut Cluster, mut rng: StdRng, may_end: &Cell<bool>) -> usize {
+        let plan = [
+            (FaultKind::PowerCut, 0..500),
+            (FaultKind::Partition, 1000..3000),
+            (FaultKind::Blackout, 0..1),
+            (FaultKind::Pause, BRIEFLY),
+        ];
+        let mut count = 0;
+        while count < plan.len() || !may_end.get() {
+            let fault = [plan[count % plan.len()].clone()];
+            inject_faults(cluster, &fault, StdRng::from_rng(&mut rng), &Cell::new(true)).await;
+            count += 1;
+            self.calls.iter().for_each(|calls| calls.store(0, Relaxed));
+            let healed = Instant::now();
+            eventually("calls to flow again", ENDS_WITHIN, async || {
+                self.calls
+                    .iter()
+                    .all(|calls| calls.load(Relaxed) >= CALLS_BETWEEN_FAULTS)
+                    .then_some(())
+            })
+            .await;
+            println!("  calls flow after {:?}", healed.elapsed());
+        }
+        self.is_over.store(true, Relaxed);
+        count
     }
 
     /// Backs both keyspaces up again and again, and reads their copies on a spare node. Gives the count.
@@ -129,7 +164,12 @@ async fn money_is_conserved_and_appends_are_strictly_serializable() {
     let (client, spare) = (connect(cluster.endpoints(), true).await, spare_node.client().await);
     let mut operators = create_keyspaces(&client, &mut rng).await;
     let bank = Bank::open(&client.keyspace("bank")).await;
-    let work = Arc::new(Work { bank, appends: Appends::new(), is_over: AtomicBool::new(false) });
+    let work = Arc::new(Work {
+        bank,
+        appends: Appends::new(),
+        calls: Default::default(),
+        is_over: AtomicBool::new(false),
+    });
 
     // A client of one node makes followers and nodes without a replica read and coordinate.
     let (mut clients, mut callers) = (vec![client.clone(); 2], Vec::new());
@@ -140,18 +180,8 @@ async fn money_is_conserved_and_appends_are_strictly_serializable() {
         callers.push(tokio::spawn(Arc::clone(&work).call(client, StdRng::from_rng(&mut rng))));
     }
     let (has_operated, duration) = (Cell::new(false), chaos::duration(10));
-    let plan = [
-        (FaultKind::PowerCut, 0..500),
-        (FaultKind::Partition, 1000..3000),
-        (FaultKind::Blackout, 0..1),
-        (FaultKind::Pause, BRIEFLY),
-    ];
     let (faults, backups, ..) = tokio::join!(
-        async {
-            let faults = inject_faults(&mut cluster, &plan, rng, &has_operated).await;
-            work.is_over.store(true, Relaxed);
-            faults.len()
-        },
+        work.disturb(&mut cluster, rng, &has_operated),
         work.back_up(&client, &spare, (duration / BACKUPS).max(Duration::from_secs(2))),
         async {
             join_all(operators.iter_mut().map(|operator| operator.work_for(duration))).await;
