@@ -41,3 +41,23 @@ async fn the_transactions_of_a_dead_coordinator_end_whole() {
     // The home's fence lets new transactions pass.
     client.atomic().put(&*keys[0], "next").put(&*keys[2], "next").send().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn too_long_an_answer_aborts_and_releases_all_locks() {
+    let cluster = ClusterOptions::new().nodes(1).node(NodeOptions::new().default_plugin()).start();
+    create_keyspace(cluster.node(0), "bank", "kv", 4);
+    let client = RaftKVClient::builder().endpoints(cluster.endpoints()).keyspace("bank");
+    let client = client.connect().await.unwrap();
+    let (counter, keys) = (&*key_in(15, "counter"), [0, 4, 8].map(|slot| key_in(slot, "large")));
+    let mut batch = client.atomic().increment(counter, 1);
+    for key in &keys {
+        client.put(&**key, vec![0; 6 << 20]).await.unwrap();
+        batch = batch.get(&**key);
+    }
+    let error = batch.send().await.map(drop).unwrap_err().to_string();
+    assert!(error.contains("memory limit") && error.contains("send fewer"), "{error}");
+    assert_eq!(client.get(counter).await.unwrap(), None);
+    for key in &keys {
+        client.delete(&**key).await.unwrap();
+    }
+}

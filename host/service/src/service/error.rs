@@ -89,8 +89,8 @@ pub enum ServiceError {
     /// The keyspace is above its byte quota. Nothing happened.
     #[error(
         "keyspace {name} is above its quota of {max_bytes} bytes, and takes only reads and writes \
-         that free space: remove data, or raise the quota with `raft-kv-client keyspace quota` \
-         (keyspace-bytes)"
+         that free space (of transactions, only deletes): remove data, or raise the quota with \
+         `raft-kv-client keyspace quota` (keyspace-bytes)"
     )]
     KeyspaceFull { name: String, max_bytes: u64 },
     /// A precondition on the cluster's state does not hold. Nothing happened.
@@ -191,7 +191,7 @@ fn not_open(unix_ms: &u64, is_over: bool) -> String {
 fn way_to(plugin: &str) -> &'static str {
     match plugin {
         ETCD_PLUGIN => "a client of etcd, such as etcdctl",
-        _ => "the StateMachine service (`call`, /apply, /query)",
+        _ => "the StateMachine service (`call`, /apply, /query), `transact`",
     }
 }
 

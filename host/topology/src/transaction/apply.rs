@@ -57,7 +57,7 @@ fn run<H: Host>(calls: &[Call], host: &mut H) -> Result<Receipt, H::Error> {
     host.savepoint();
     for call in calls {
         match host.run(call)? {
-            Ok(answer) if answer.starts_with(&call.expect) => results.push(answer),
+            Ok(answer) if call.accepts(&answer) => results.push(answer),
             other => {
                 host.undo();
                 return Ok(Receipt { abort: Some(Abort::of(call, other)), ..Receipt::default() });
@@ -113,8 +113,8 @@ impl Decide {
             return Ok(receipt);
         }
         host.keep();
-        if !self.locks.is_empty() {
-            receipt.results.splice(..0, self.results.iter().cloned());
+        receipt.results.splice(..0, self.results.iter().cloned());
+        if !self.locks.is_empty() && !self.only_reads {
             let mut home = Home::read(slot, host)?;
             home.commits.push(Commit { attempt: self.attempt.id, locks: self.locks.clone() });
             home.write(slot, host);

@@ -3,7 +3,7 @@
 use std::mem;
 
 use bytes::Bytes;
-use raft_lite::{Command, CommandOutcome, GroupId, Rejection, planted};
+use raft_lite::{Command, CommandFailure, CommandOutcome, GroupId, Rejection, planted};
 
 use super::{
     Abort, Attempt, Call, Cleanup, Decide, Fence, LockId, MAX_KEPT_BYTES, Order, Prepare, Receipt,
@@ -11,12 +11,17 @@ use super::{
 };
 use crate::{KeyspaceId, Slot};
 
+/// The most bytes in the results of all parts but the last, which its entry bounds.
+const MAX_PREPARED_BYTES: usize = 16 << 20;
+/// The sandbox's number for that kind of failure.
+const MEMORY_LIMIT: u32 = 4;
+
 /// What became of a proposal.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Heard {
     Outcome(CommandOutcome),
-    /// It has certainly entered no log.
+    /// No copy of it has been applied, and none will be.
     NotProposed,
     Unknown,
 }
@@ -148,7 +153,8 @@ impl Coordinator {
         let is_kept = self.session.session != 0 && bytes <= MAX_KEPT_BYTES;
         let results = if is_kept { self.results.clone() } else { Vec::new() };
         let (locks, abort) = (self.locks.clone(), self.abort.clone());
-        let order = Order::Decide(Decide { attempt, calls, locks, results, abort });
+        let only_reads = self.only_reads();
+        let order = Order::Decide(Decide { attempt, calls, locks, results, abort, only_reads });
         let command = order.into_command(self.keyspace, self.home());
         if planted("decision has no session") {
             return command;
@@ -183,12 +189,10 @@ impl Coordinator {
     }
 
     fn prepared(&mut self, mut receipt: Receipt) -> Next {
-        let ending = match receipt.abort {
-            None => {
-                self.results.append(&mut receipt.results);
-                self.locks.append(&mut receipt.locks);
-                return Next::Propose(self.command());
-            }
+        self.results.append(&mut receipt.results);
+        self.locks.append(&mut receipt.locks);
+        let ending = match receipt.abort.or_else(|| self.excess()) {
+            None => return Next::Propose(self.command()),
             Some(abort) if self.session.session == 0 || planted("failure skips the session") => {
                 Ending::Aborted(abort)
             }
@@ -198,6 +202,23 @@ impl Coordinator {
             }
         };
         self.abandon(ending, self.results.len())
+    }
+
+    /// Fails the call at which the results become too long.
+    fn excess(&self) -> Option<Abort> {
+        let mut bytes = 0;
+        let place = self.results.iter().position(|result| {
+            bytes += result.len();
+            bytes > MAX_PREPARED_BYTES
+        })?;
+        let message = format!(
+            "the transaction's calls answer over {MAX_PREPARED_BYTES} bytes (entry-output): send \
+             fewer at once"
+        );
+        Some(Abort::of(
+            &self.calls[place],
+            Err(CommandFailure { kind: MEMORY_LIMIT, code: 0, message }),
+        ))
     }
 
     fn decided(&mut self, mut receipt: Receipt) -> Next {
@@ -213,7 +234,7 @@ impl Coordinator {
         if receipt.results.len() < self.calls.len() {
             receipt.results.splice(..0, mem::take(&mut self.results));
         }
-        let commits = Some(receipt.abort.is_none());
+        let commits = Some(receipt.abort.is_none() && !self.only_reads());
         self.end(self.answer(receipt), commits)
     }
 

@@ -32,6 +32,16 @@ impl Call {
         Call { command, is_query, expect, place: 0 }
     }
 
+    /// Whether an answer begins with `expect`. In text, a number does not match a longer one.
+    pub fn accepts(&self, answer: &[u8]) -> bool {
+        let Some(rest) = answer.strip_prefix(&self.expect[..]) else { return false };
+        let goes_on =
+            matches!(rest, [b'0'..=b'9', ..] | [b'.' | b'e' | b'E', b'0'..=b'9' | b'+' | b'-', ..]);
+        !(goes_on
+            && self.expect.last().is_some_and(u8::is_ascii_digit)
+            && str::from_utf8(answer).is_ok())
+    }
+
     pub fn slot(&self) -> Slot {
         Slot(self.command.slot)
     }
@@ -134,6 +144,9 @@ pub struct Decide {
     /// A failure of an earlier attempt, which the session is to record. There are no calls or locks then.
     #[prost(message, optional, tag = "5")]
     pub abort: Option<Abort>,
+    /// The locks hold no changes, so the home need not remember the commit.
+    #[prost(bool, tag = "6")]
+    pub only_reads: bool,
 }
 
 /// Releases the lock of its command's slot.

@@ -6,6 +6,7 @@ mod cleanup;
 mod recovery;
 
 use std::{
+    collections::BTreeMap,
     slice,
     sync::{
         Arc,
@@ -98,7 +99,7 @@ impl TransactionError {
     fn unexpected(call: usize, answer: Bytes) -> Self {
         let shown = answer[..answer.len().min(64)].escape_ascii();
         let message = format!(
-            "its answer begins with \"{shown}\", not with `expect`: the transaction changed nothing"
+            "its answer begins with \"{shown}\", which `expect` does not match: nothing was changed"
         );
         TransactionError {
             answer: Some(answer),
@@ -118,8 +119,8 @@ type Answer = Result<Vec<Bytes>, TransactionError>;
 /// What the transactions of a node share.
 pub struct Transactions {
     attempts: Arc<Budget>,
-    /// The highest fence that an attempt has met.
-    fence: AtomicU64,
+    /// The last fence that an attempt has met at each home. A wrong clock can have put it far ahead.
+    fences: Mutex<BTreeMap<Slot, u64>>,
     /// They wait to be proposed together.
     forgets: Mutex<Vec<(KeyspaceId, Command)>>,
     counts: Counts,
@@ -138,7 +139,7 @@ impl Transactions {
     pub(super) fn new() -> Self {
         Transactions {
             attempts: Budget::new(MAX_ATTEMPTS),
-            fence: AtomicU64::new(0),
+            fences: Mutex::default(),
             forgets: Mutex::default(),
             counts: Counts::default(),
         }
@@ -346,7 +347,7 @@ impl RequestRouter {
             return None;
         }
         let results = replies.into_iter().enumerate().map(|(place, reply)| match reply {
-            Ok(answer) if answer.starts_with(&calls[place].expect) => Ok(answer),
+            Ok(answer) if calls[place].accepts(&answer) => Ok(answer),
             Ok(answer) => Err(TransactionError::unexpected(place, answer)),
             Err(error) => Err(TransactionError::at(place, error)),
         });

@@ -19,8 +19,13 @@ use crate::{
         routing::{EXPENSIVE_FUEL, ShardRoute},
     },
     storage::Slot,
-    wasm::MAX_OUTPUT_BYTES,
+    wasm::{MAX_ENTRY_COST, MAX_OUTPUT_BYTES},
 };
+
+/// The most expected fuel in a part, which cannot be divided among entries.
+const MAX_PART_FUEL: u64 = 5 * MAX_ENTRY_COST;
+/// Longer queries do not enter the log of a nearly full disk.
+const SHORT_READ_BYTES: usize = 64 << 10;
 
 /// An attempt. If its caller goes away, it still releases its locks.
 struct Running<'a> {
@@ -47,12 +52,20 @@ impl RequestRouter {
         admitted: &mut Admitted,
     ) -> Result<Ending, ServiceError> {
         let (deadline, mut pauses) = (self.admission.deadline(admitted.options), backoff());
+        // The home may know it before the routing table does.
+        let mut generation = None;
         loop {
             let attempt = Running { router: self, admitted, permit: None };
-            let error = match attempt.run().await {
+            let error = match attempt.run(generation).await {
                 Ok(Ending::Again(None)) if has_time_for_retry(deadline) => continue,
                 Ok(Ending::Again(fence)) => {
-                    self.transactions.fence.fetch_max(fence.unwrap_or_default().ticket, Relaxed);
+                    if let Some(fence) = fence {
+                        self.transactions
+                            .fences
+                            .lock()
+                            .insert(admitted.coordinator.home(), fence.ticket);
+                        generation = Some(fence.generation);
+                    }
                     ServiceError::of_bound(Bound::RequestTimeout)
                 }
                 Ok(ending) => return Ok(ending),
@@ -88,8 +101,18 @@ impl RequestRouter {
         let (group, until) = (route.group, self.admission.deadline(*options));
         let usual = self.machine.shard(group).map_or(0, |shard| shard.usual_fuel());
         let fuel = if usual < EXPENSIVE_FUEL { 0 } else { usual.saturating_mul(calls as u64) };
+        if calls > 2 && fuel > MAX_PART_FUEL {
+            let resource = format!(
+                "calls in shard {} take {usual} fuel each, so a transaction may have {} there (entry-cost)",
+                route.name,
+                (MAX_PART_FUEL / usual).max(2)
+            );
+            return Err(ServiceError::ResourceExhausted { resource });
+        }
         let _room = route.fuel_window.enter(fuel, until).await?;
-        let (commands, makes_room) = (slice::from_ref(command), options.makes_room);
+        let is_long_read = command.payload.len() > SHORT_READ_BYTES && coordinator.only_reads();
+        let (commands, makes_room) =
+            (slice::from_ref(command), options.makes_room && !is_long_read);
         let forward = Forward { group, commands, makes_room, output_bytes, until };
         match self.propose_one(route, forward, *options).await?.pop() {
             Some(CommandOutcome::Applied(receipt)) => {
@@ -105,8 +128,8 @@ impl RequestRouter {
 
 impl Running<'_> {
     /// Gives the cause in place of [`Ending::Later`].
-    async fn run(mut self) -> Result<Ending, ServiceError> {
-        let mut command = self.begin()?;
+    async fn run(mut self, generation: Option<u64>) -> Result<Ending, ServiceError> {
+        let mut command = self.begin(generation)?;
         loop {
             if self.admitted.coordinator.is_deciding() && self.stops_at("decide") {
                 return Ok(Ending::Unknown);
@@ -121,11 +144,7 @@ impl Running<'_> {
                         self.router.clean_up_aside(cleanup, permit);
                     }
                     return match (ending, cause) {
-                        // The routing table has yet to learn of another plugin.
-                        (
-                            Ending::Later | Ending::Refused(Rejection::OtherProtocol),
-                            Some(cause),
-                        ) => Err(cause),
+                        (Ending::Later, Some(cause)) => Err(cause),
                         (ending, _) => Ok(ending),
                     };
                 }
@@ -134,7 +153,7 @@ impl Running<'_> {
         }
     }
 
-    fn begin(&mut self) -> Result<Command, ServiceError> {
+    fn begin(&mut self, generation: Option<u64>) -> Result<Command, ServiceError> {
         let RequestRouter { routing, transactions, .. } = &**self.router;
         let Admitted { coordinator, operation, options, .. } = &mut *self.admitted;
         let table = routing.table();
@@ -147,9 +166,11 @@ impl Running<'_> {
                 return Err(routing.request_error(RequestError::NotLeader { leader: None }, route));
             }
         }
-        let ticket = routing.unix_ms().max(transactions.fence.load(Relaxed));
+        let fence = transactions.fences.lock().get(&coordinator.home()).copied().unwrap_or(0);
+        let (ticket, generation) =
+            (routing.unix_ms().max(fence), generation.unwrap_or(home.generation));
         let shard_of = |slot| owner(slot).unwrap_or(home).group;
-        let command = coordinator.begin((rand::random(), ticket, home.generation), shard_of);
+        let command = coordinator.begin((rand::random(), ticket, generation), shard_of);
         if !coordinator.is_deciding() {
             let permit = transactions.attempts.take_for(Tenant(options.keyspace.0), 1);
             self.permit = Some(permit.ok_or_else(|| ServiceError::ResourceExhausted {
@@ -163,26 +184,21 @@ impl Running<'_> {
 
     /// What became of a command, and why if it was not applied.
     async fn propose(&self, command: &Command) -> (Heard, Option<ServiceError>) {
+        use Rejection::{EntryFull, Frozen, OtherProtocol, SlotNotOwned, StaleEpoch};
         let route = match self.router.owner_of(Slot(command.slot), self.admitted) {
             Ok(route) => route,
             Err(error) => return (Heard::NotProposed, Some(error)),
         };
         match self.router.propose_order(&route, command, self.admitted).await {
-            Ok(outcome) => {
-                let cause = match outcome {
-                    CommandOutcome::Rejected(Rejection::EntryFull) => {
-                        Some(unavailable(&route.name, "other commands fill its log entries".into()))
-                    }
-                    CommandOutcome::Rejected(
-                        rejection @ (Rejection::SlotNotOwned
-                        | Rejection::Frozen
-                        | Rejection::StaleEpoch
-                        | Rejection::OtherProtocol),
-                    ) => Some(ServiceError::of_rejection(rejection, &route.name)),
-                    _ => None,
-                };
-                (Heard::Outcome(outcome), cause)
+            // A proposal enters the log once at most, so these need no verdict from a home that may be frozen.
+            Ok(CommandOutcome::Rejected(EntryFull)) => {
+                let reason = "other commands fill its log entries".to_owned();
+                (Heard::NotProposed, Some(unavailable(&route.name, reason)))
             }
+            Ok(CommandOutcome::Rejected(
+                why @ (SlotNotOwned | Frozen | StaleEpoch | OtherProtocol),
+            )) => (Heard::NotProposed, Some(ServiceError::of_rejection(why, &route.name))),
+            Ok(outcome) => (Heard::Outcome(outcome), None),
             Err(ServiceError::OutcomeUnknown { reason }) => {
                 (Heard::Unknown, Some(unavailable(&route.name, reason)))
             }

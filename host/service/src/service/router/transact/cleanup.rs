@@ -57,8 +57,8 @@ impl RequestRouter {
             self.transactions.counts.in_doubt.fetch_add(1, Relaxed);
             tracing::warn!(
                 keyspace = keyspace.0,
-                "a transaction was aborted after its deciding shard was rebuilt or recovered: if \
-                 its commit was lost, other shards may hold a part of it"
+                "a transaction was aborted after its deciding shard got another generation: if \
+                 that was no merge, and lost its commit, other shards may hold a part of it"
             );
         }
         let Some(forget) = cleanup.commands().pop() else { return };
