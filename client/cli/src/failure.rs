@@ -160,7 +160,7 @@ impl Failure {
     pub fn message(&self) -> String {
         if let Self::Client(Error::OtherPlugin { .. }) = self {
             return format!(
-                "{self} (on the command line: `raft-kv-client call KEY COMMAND`, or `object call`)"
+                "{self} (on the command line: `raft-kv-client call KEY COMMAND`, `object call` or `transact`)"
             );
         }
         if let Self::Client(error) = self

@@ -95,7 +95,7 @@ async fn what_makes_no_sense_is_refused_by_name() {
     let large = vec![0; 5 << 20];
     for (request, said) in [
         (client.atomic(), "0 operations"),
-        (client.atomic().if_absent(key), "0 operations"),
+        (client.atomic().if_absent(key), "0 operations: add one"),
         (client.atomic().put("", "v"), "empty"),
         (client.atomic().put(key, &large).put(key, &large), "limit"),
         (client.atomic().then(Operation::compare_and_put(key, 1, "v")), "compares"),

@@ -165,6 +165,7 @@ fn assert_http_refusals(node: &Node, low: &str, high: &str) {
     for (call, status, words) in [
         (json!({"key": low, "command": "!"}), 409, "refused the command"),
         (json!({"key": low, "command": "", "expect": "7"}), 409, "expect"),
+        (json!({"key": low, "command": "10", "expect": "2      1"}), 409, "expect"),
         (json!({"key": low, "method": "say", "keyspace": "other"}), 400, "one keyspace"),
         (json!({"key": low, "method": "$show"}), 400, "name of a method"),
         (json!({"key": low, "command": "", "query": ""}), 400, "one of"),

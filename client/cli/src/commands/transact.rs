@@ -139,17 +139,27 @@ fn parse(text: &str) -> Result<Option<Line<'_>>, String> {
     let action = match name {
         "--command" | "--command-hex" => Action::Bytes(Call::command(key, payload()?).into()),
         "--query" | "--query-hex" => Action::Bytes(Call::query(key, payload()?).into()),
-        _ if name.is_empty() || name.starts_with('-') => {
+        _ if name.is_empty() || name.starts_with(['-', '{']) => {
             return Err("expected 'KEY METHOD [NAME=VALUE]...', 'KEY --command TEXT' or \
                         'KEY --query TEXT', each call in quotes as one argument"
                 .to_owned());
         }
         _ => {
             let key = String::from_utf8(key).map_err(|_| "an object's key must be UTF-8")?;
-            Action::Method { key, name, arguments: arguments(rest)? }
+            let arguments = arguments(rest).map_err(|why| why + likely_cause(&key, rest))?;
+            Action::Method { key, name, arguments }
         }
     };
     Ok(Some(Line { text, expect, action }))
+}
+
+/// Further advice for a line whose words after the method are no arguments.
+fn likely_cause(key: &str, rest: &str) -> &'static str {
+    match key {
+        "if" | "put" | "increment" => "; for keys and values, use `atomic`",
+        _ if rest.contains("--expect") => "; --expect goes right after the key",
+        _ => "; in a key or a prefix, write a space as \\x20",
+    }
 }
 
 fn arguments(mut rest: &str) -> Result<Arguments<'_>, String> {
@@ -208,6 +218,10 @@ mod tests {
         for (line, said) in [
             ("ada", "in quotes"),
             ("ada --expect", "in quotes"),
+            ("ada {\"op\":1}", "--command"),
+            ("put ada 5", "`atomic`"),
+            ("ada taken --expect []", "after the key"),
+            ("\"my show\" taken", "\\x20"),
             ("ada --comand x", "--command"),
             ("ada --query-hex 0", "hexadecimal"),
             ("\\xff close", "UTF-8"),

@@ -216,8 +216,10 @@ impl KvFront {
                 request.operations.len(),
                 request.compares.len()
             );
-            let message =
-                if count > limit { Bound::BatchOperations.refusal(&message) } else { message };
+            let message = match count > limit {
+                true => Bound::BatchOperations.refusal(&message),
+                false => "the request has 0 operations: add one, such as a get".to_owned(),
+            };
             let limit = format!("1 to {limit}, with the conditions");
             return Err(ServiceError::invalid("operations", &limit, &message));
         }
