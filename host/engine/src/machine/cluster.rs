@@ -58,7 +58,7 @@ impl Machine {
         let group = shard.record.group;
         let state = advanced(&shard, shard.applied(), entry);
         let record = in_service(&shard.record);
-        let (mut switch, mut arms_wakes) = (None, false);
+        let (mut switch, mut arms_wakes, mut locks) = (None, false, None);
         let (outcome, changed) = if !shard.record.is_current(Epoch(entry.epoch)) {
             (CommandOutcome::Rejected(Rejection::StaleEpoch), None)
         } else {
@@ -97,6 +97,8 @@ impl Machine {
                     {
                         remove_rows(&self.storage, before, writes)
                             .map_err(|error| host_failure(group, &error))?;
+                        // The shard is empty, so they hold no changes. Nothing could release them during the restore.
+                        locks = Some(shard.locks.remove_all(writes));
                     }
                     arms_wakes = wakes::are_armed_by(&change, before);
                     let answer = changed.record.encode().into();
@@ -109,7 +111,7 @@ impl Machine {
             }
         };
         outcomes.push(outcome);
-        let mut progress = Progress { record, ..Progress::new(shard, state) };
+        let mut progress = Progress { record, locks, ..Progress::new(shard, state) };
         if let Some(changed) = changed {
             self.take_over(&mut progress, changed, writes)
                 .map_err(|error| host_failure(group, &*error))?;

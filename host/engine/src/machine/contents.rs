@@ -1,11 +1,16 @@
-//! Whether a shard has anything to lose. Its plugin's rows, waiting messages, dead letters, locks and commits are
-//! data. Heads, marks and fences are not: they only record messages and transactions that have ended.
+//! Whether a shard has anything to lose. Its plugin's rows, waiting messages, dead letters, prepared changes and
+//! commits are data. Heads, marks and fences are not: they only record messages and transactions that have ended.
+//! Nor is the lock of a reader.
 
 use std::ops::ControlFlow;
 
-use raft_kv_topology::mail::{DEAD_LETTERS, HEAD_KEY, OUTBOX};
+use prost::Message;
+use raft_kv_topology::{
+    mail::{DEAD_LETTERS, HEAD_KEY, OUTBOX},
+    transaction::{HOME_KEY, Home, LOCK_KEY, Lock},
+};
 
-use super::{Locks, activation::slots_with_data};
+use super::{activation::slots_with_data, locks::damaged};
 use crate::storage::{ReadView, ShardDescriptor, Slot, StorageError};
 
 type Found = Result<bool, StorageError>;
@@ -13,7 +18,16 @@ type Found = Result<bool, StorageError>;
 pub(super) fn is_empty(shard: &ShardDescriptor, view: &ReadView) -> Found {
     Ok(slots_with_data(shard, view).next().transpose()?.is_none()
         && !has_messages(shard, view)?
-        && Locks::read(shard, view)?.is_settled())
+        && !has_unfinished_writes(shard, view)?)
+}
+
+fn has_unfinished_writes(shard: &ShardDescriptor, view: &ReadView) -> Found {
+    any_slot(shard, |slot| {
+        let row = |key| view.transaction_row(slot, key).map(Option::unwrap_or_default);
+        let fail = |error| damaged(shard.group, slot, &error);
+        Ok(!Lock::decode(row(LOCK_KEY)?).map_err(fail)?.changes.is_empty()
+            || !Home::decode(row(HOME_KEY)?).map_err(fail)?.commits.is_empty())
+    })
 }
 
 /// Whether there is a waiting message or a dead letter.

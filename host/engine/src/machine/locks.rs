@@ -21,7 +21,7 @@ use raft_lite::GroupId;
 use tokio::sync::Notify;
 
 use super::{Machine, Shard};
-use crate::storage::{ReadView, ShardDescriptor, Slot, Storage, StorageError};
+use crate::storage::{ReadView, ShardDescriptor, Slot, Storage, StorageError, WriteSet};
 
 /// A slot's lock.
 #[derive(Clone, Debug)]
@@ -89,8 +89,12 @@ impl LockChanges {
 }
 
 impl Locks {
-    /// Reads two rows of each slot.
-    pub(super) fn read(shard: &ShardDescriptor, view: &ReadView) -> Result<Self, StorageError> {
+    /// Reads two rows of each slot. No entry of these slots may be applied meanwhile.
+    pub(super) fn load(
+        shard: &ShardDescriptor,
+        storage: &Arc<Storage>,
+    ) -> Result<Self, StorageError> {
+        let view = ReadView::Latest(Arc::clone(storage));
         let (locks, mut found) = (Locks::default(), LockChanges::default());
         for slot in shard.slots.iter().flat_map(|range| range.slots()) {
             for key in [LOCK_KEY, HOME_KEY] {
@@ -102,14 +106,6 @@ impl Locks {
         }
         locks.change(found, || ());
         Ok(locks)
-    }
-
-    /// [`Locks::read`] from the latest state. No entry of these slots may be applied meanwhile.
-    pub(super) fn load(
-        shard: &ShardDescriptor,
-        storage: &Arc<Storage>,
-    ) -> Result<Self, StorageError> {
-        Locks::read(shard, &ReadView::Latest(Arc::clone(storage)))
     }
 
     /// Those of the next record, which has the same slots.
@@ -124,7 +120,7 @@ impl Locks {
     }
 
     /// Whether there is neither a lock nor a commit.
-    pub(super) fn is_settled(&self) -> bool {
+    fn is_settled(&self) -> bool {
         self.is_empty() && !self.shared.has_commits.load(Ordering::Acquire)
     }
 
@@ -160,6 +156,16 @@ impl Locks {
             };
             woken.await;
         }
+    }
+
+    /// Deletes the rows of all locks.
+    pub(super) fn remove_all(&self, writes: &mut WriteSet) -> Box<LockChanges> {
+        let mut changes = Box::<LockChanges>::default();
+        for slot in self.shared.table.lock().locks.keys() {
+            writes.delete_transaction_row(*slot, LOCK_KEY);
+            changes.locks.insert(*slot, None);
+        }
+        changes
     }
 
     /// Ends all waits, after the record was replaced.

@@ -84,7 +84,7 @@ fn write_rows(
 }
 
 /// Removes the rows of a shard whose restore begins or is aborted. The sessions of earlier clients stay, and
-/// so do the fences of aborted transactions. A shard with locks or commits begins no restore.
+/// so do the fences of aborted transactions.
 pub(super) fn remove_rows(
     storage: &Arc<Storage>,
     shard: &ShardDescriptor,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{Overlay, Shared, Write};
-use crate::{ReadView, Slot, StorageError, keys, wake_time};
+use crate::{ReadView, Slot, StorageError, WriteSet, keys, wake_time};
 
 pub(super) struct Savepoint {
     /// For each key that was written since, its earlier write in the batch layer.
@@ -71,6 +71,13 @@ impl Overlay {
         self.begin(slot);
         self.command.insert(keys::transaction_key(slot, key).into(), value.map(Shared::from));
         self.seal();
+    }
+}
+
+impl WriteSet {
+    /// Removes a slot's row of transactions.
+    pub fn delete_transaction_row(&mut self, slot: Slot, key: &[u8]) {
+        self.delete(&keys::transaction_key(slot, key));
     }
 }
 
