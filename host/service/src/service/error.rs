@@ -55,8 +55,10 @@ pub enum ServiceError {
     },
     /// The shard is about to be merged into another, or deleted, or gets another plugin. Nothing
     /// happened.
-    #[error("shard {shard} is frozen for a merge, a deletion, a restore or a change of its plugin, or a \
-         transaction has locked the key's slot (`raft-kv-client shard locks`)")]
+    #[error(
+        "shard {shard} is frozen for a merge, a deletion, a restore or a change of its plugin, or a \
+         transaction has locked the key's slot (`raft-kv-client shard locks`)"
+    )]
     Frozen { shard: String },
     /// The request has no valid token or certificate. Nothing happened.
     #[error("{message}")]

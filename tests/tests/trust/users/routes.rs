@@ -71,7 +71,7 @@ pub(super) const KEYS: [&str; 41] = [
     "/raftkv.v1.StateMachine/Wait",
     "/raftkv.v1.StateMachine/Watch",
 ];
-const MONITOR: [&str; 27] = [
+const MONITOR: [&str; 29] = [
     "GET /status",
     "GET /metrics",
     "GET /admin/cluster",

@@ -1,6 +1,8 @@
 //! Coordinates transactions, by the rules of [`raft_kv_topology::transaction`]. This file admits a request, and
 //! makes its answer.
 
+#![allow(clippy::result_large_err, reason = "a transaction has one result, which is seldom moved")]
+
 mod attempts;
 mod cleanup;
 mod recovery;
