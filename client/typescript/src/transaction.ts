@@ -126,10 +126,15 @@ export class Transaction {
 
   #add<R>(channel: Channel, key: Bytes, members: string, decode: (result: unknown) => R): TransactionCall<R> {
     if (!isDescribing) throw invalid("tx describes calls only while the function of transact runs");
-    const call = { channel, key: bytes("key", key), members, decode };
+    const call = { channel, key: bytes("key", key), members, decode, toString: tooEarly, toJSON: tooEarly };
     this.#described.add(call);
     return call;
   }
+}
+
+/** Keeps a call from passing as text, as a number or as JSON. */
+function tooEarly(): never {
+  throw invalid("a call has no result until the transaction commits: read the value before it");
 }
 
 function member(name: string, value: unknown): string {

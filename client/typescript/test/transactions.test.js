@@ -73,6 +73,13 @@ test("a mistaken transaction changes nothing", async (t) => {
     [/takes the objects/, (tx) => [hold(tx, "shows")]],
     [/no options/, (tx) => [tx.object(shows, "k").taken({}, { stale: true })]],
     [/expect must be/, (tx) => [tx.apply("k", "c", { expect: undefined })]],
+    ...[String, Number, (call) => call].map((use) => [
+      /no result until/,
+      (tx) => {
+        const taken = tx.object(shows, "mistake").taken();
+        return [taken, tx.object(shows, "mistake").hold({ ...SEAT, who: use(taken) })];
+      },
+    ]),
     [/128/, (tx) => Array(129).fill(hold(tx))],
   ]) {
     await rejects(client.transact(build), { name: "InvalidArgumentError", message });
