@@ -151,7 +151,7 @@ mod stand_in {
         }
 
         pub fn prepare(&self, key: &str, method: &str, arguments: &str) -> Call<Vec<u8>> {
-            Call(super::now(self.query(key, method, arguments)).expect("the transaction commits"))
+            Call(super::now(self.query(key, method, arguments)).expect("the query echoes"))
         }
 
         pub async fn subscribe(

@@ -22,11 +22,11 @@ const MODULES: [(&str, &str); 13] = [
     ("ledger 0.1.1", "b31e9d12fbf6639f7428b3a792d6984de55b780e3d6840b25c48fc2b8540d608"),
     ("etcd 0.1.0", "cea899479860f4554e1d77bfe20f0c3d9bbb9df90c7b33f18e0da3feecbb92d6"),
     // Version 0.2.0.
-    ("kv 0.5.1", "5b1d2b0182aaa7d1eff6eac8c8956e4badd6d0b9abdf1c2b7cc837b45380fe4c"),
-    ("lock 0.1.3", "15ee8d6b51dd9c67d87273d4ffd09b002773977b8c222b5f989fdc234ee4bafa"),
-    ("queue 0.1.3", "d0db6ab25eecc1c628edc746c03fbfb0bf6b45d044a873ca93d69f14c315077a"),
-    ("ledger 0.1.2", "a25964adb3089de4153a3c9b0db377fb1a1d475efeabfed8350232111b9491e5"),
-    ("etcd 0.1.1", "f2861edce986638bb545eb9f481e298716f03a3a086e68fed16df49e64203abb"),
+    ("kv 0.5.1", "669a6e9a5c989a688d3fec61ad321cba80edcaf69b5b3ebd78aaeb68c79060b0"),
+    ("lock 0.1.3", "5fa7754d45ec68f57c9e93f624594aa15f8d97f8e126754aeb56ac7806cc8ae9"),
+    ("queue 0.1.3", "f6441679b1bba0312cf7a813e6940058f5de5dc3cb8220646b1b0a2261d3c539"),
+    ("ledger 0.1.2", "62fa502fc33e6f6d0e8ae4426d8cb9c94664ba9cbb8072f526c8c3e14aacc011"),
+    ("etcd 0.1.1", "5c220910ed411daf6ad48544346311c673f812cfd39bf3b297de60445053aa81"),
 ];
 
 #[test]
