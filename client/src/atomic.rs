@@ -120,9 +120,13 @@ impl Atomic {
     /// [`Error::InvalidArgument`] if the request is too large, and
     /// [`Error::Plugin`] if an operation fails; none took effect then.
     pub async fn send(self) -> Result<AtomicOutcome> {
+        self.run(true).await
+    }
+
+    /// Only a write is ordered behind abandoned writes.
+    pub(crate) async fn run(self, is_write: bool) -> Result<AtomicOutcome> {
         let Self { cluster, compares, operations } = self;
         let count = operations.len();
-        let is_write = !compares.is_empty() || !operations.iter().all(Operation::is_read);
         let wire = |operation: Operation| operation.into_wire(&mut iter::empty());
         let operations = operations.into_iter().map(wire).collect();
         let request =

@@ -61,7 +61,7 @@ impl Call {
 
 impl<T> Call<T> {
     /// Aborts the transaction with [`Error::Conflict`] unless the answer begins with `prefix`. It is for
-    /// plugins that report a refusal in an ordinary answer. It is no test for equality: `10` begins with `1`.
+    /// plugins that report a refusal in an ordinary answer. In text, a number must match whole.
     pub fn expecting(mut self, prefix: impl IntoBytes) -> Self {
         self.wire.expect = prefix.into_bytes();
         self

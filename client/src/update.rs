@@ -30,7 +30,9 @@ impl RaftKVClient {
             return Ok(Vec::new());
         }
         let gets = keys.into_iter().fold(self.atomic(), Atomic::get);
-        let AtomicOutcome::Held(outcomes) = gets.send().await? else { return Err(mismatched()) };
+        let AtomicOutcome::Held(outcomes) = gets.run(false).await? else {
+            return Err(mismatched());
+        };
         let found = |outcome| match outcome {
             Outcome::Get(found) => Ok(found),
             _ => Err(mismatched()),

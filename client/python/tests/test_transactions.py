@@ -94,6 +94,8 @@ def test_concurrent_updates_lose_nothing_and_are_read_whole(db):
     assert db.read_many([]) == db.update(keys, lambda _: Batch()) == []
     with pytest.raises(raftkv.InvalidArgument, match="a list of keys"):
         db.read_many("ab")
+    with pytest.raises(raftkv.InvalidArgument, match="each key once"):
+        db.update(["a", b"a"], count)
 
 
 def test_update_ends_after_its_attempts_or_at_a_condition_of_its_own(db):

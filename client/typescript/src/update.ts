@@ -35,6 +35,8 @@ export async function update(
   { attempts = 32, ...options }: UpdateOptions,
 ): Promise<unknown> {
   const keys = listOf(given);
+  const distinct = new Set(keys.map((key) => key.toString("latin1")));
+  if (distinct.size < keys.length) throw invalid("keys has a key twice: give each key once");
   whole("attempts", attempts, 1, 1000);
   if (typeof change !== "function") throw invalid("update takes keys, and a function of their entries");
   for (let attempt = 1; ; attempt++) {

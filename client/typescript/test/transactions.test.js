@@ -98,6 +98,7 @@ test("concurrent updates lose nothing, and are read whole", async () => {
   deepEqual(await client.readMany(["absent", keys[0]]), [undefined, await client.get(keys[0])]);
   deepEqual([await client.readMany([]), await client.update(keys, () => [])], [[], []]);
   await rejects(client.readMany("ab"), /must be an array/);
+  await rejects(client.update(["a", Buffer.from("a")], count), /each key once/);
 });
 
 test("an update ends after its attempts, also if a key that it only read has changed", async () => {

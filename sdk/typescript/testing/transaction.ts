@@ -12,6 +12,14 @@ export class TransactionCall<R = unknown> {
     readonly request: { key: string; caller: string | undefined; user: object | undefined },
     readonly revive: (answer: unknown) => R,
   ) {}
+
+  toString(): never {
+    throw new TypeError("a call has no result until the transaction commits: read the value before it");
+  }
+
+  toJSON(): never {
+    return this.toString();
+  }
 }
 
 type Described<M> = {

@@ -18,6 +18,8 @@ ATTEMPTS = 32
 class Update:
     def __init__(self, client: "AsyncClient", keys: Iterable[Data], attempts: int) -> None:
         self._client, self._keys = client, to_keys(keys)
+        if len(set(self._keys)) < len(self._keys):
+            raise InvalidArgument("keys has a key twice: give each key once")
         self._attempts = self._left = integer("attempts", attempts, range(1, 1001))
         self._pauses = pauses()
         self._guarded = Batch()

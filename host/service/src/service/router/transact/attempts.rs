@@ -19,11 +19,9 @@ use crate::{
         routing::{EXPENSIVE_FUEL, ShardRoute},
     },
     storage::Slot,
-    wasm::{MAX_ENTRY_COST, MAX_OUTPUT_BYTES},
+    wasm::MAX_OUTPUT_BYTES,
 };
 
-/// The most expected fuel in a part, which cannot be divided among entries.
-const MAX_PART_FUEL: u64 = 5 * MAX_ENTRY_COST;
 /// Longer queries do not enter the log of a nearly full disk.
 const SHORT_READ_BYTES: usize = 64 << 10;
 
@@ -101,14 +99,6 @@ impl RequestRouter {
         let (group, until) = (route.group, self.admission.deadline(*options));
         let usual = self.machine.shard(group).map_or(0, |shard| shard.usual_fuel());
         let fuel = if usual < EXPENSIVE_FUEL { 0 } else { usual.saturating_mul(calls as u64) };
-        if calls > 2 && fuel > MAX_PART_FUEL {
-            let resource = format!(
-                "calls in shard {} take {usual} fuel each, so a transaction may have {} there (entry-cost)",
-                route.name,
-                (MAX_PART_FUEL / usual).max(2)
-            );
-            return Err(ServiceError::ResourceExhausted { resource });
-        }
         let _room = route.fuel_window.enter(fuel, until).await?;
         let is_long_read = command.payload.len() > SHORT_READ_BYTES && coordinator.only_reads();
         let (commands, makes_room) =
