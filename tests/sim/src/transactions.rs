@@ -235,7 +235,7 @@ impl World {
         });
     }
 
-    /// Perhaps sends a copy, whose answer nobody hears.
+    /// May send a duplicate, whose answer is dropped.
     fn may_repeat(&mut self, command: &Command) -> bool {
         let repeats = self.chance(self.climate.repeated);
         if repeats {

@@ -132,7 +132,7 @@ impl Gate {
         None
     }
 
-    /// Uses a group's queue, which is made if there is none. That requires a Tokio runtime.
+    /// Runs `work` on a group's queue, and creates the queue if needed. It requires a Tokio runtime.
     fn with_queue(
         self: &Arc<Self>,
         group: GroupId,

@@ -20,7 +20,7 @@ use crate::{failpoint, machine::Shard, service::RequestRouter, storage::Slot};
 const ROUND: Duration = Duration::from_millis(250);
 /// Commits are read once in this many rounds, and are old when they are seen again.
 const COMMIT_ROUNDS: u64 = 4;
-/// Nobody comes after recovery, so it waits for slow shards too.
+/// The timeout of each stage of a recovery. It is long enough for a slow shard.
 const LONG_PATIENCE: Duration = Duration::from_secs(10);
 
 /// An attempt's lock or commit in a slot.
