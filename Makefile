@@ -37,9 +37,9 @@ PORT ?= 5001
 ROCKSDB ?= auto
 
 .DEFAULT_GOAL := help
-.PHONY: help deps programs run cluster build check lint sim balancer-scale hostile fuzz fmt bench bench-keyspaces compare measure profile plugins console dist clean-data
+.PHONY: help deps programs run cluster build check lint sim balancer-scale hostile fuzz fmt bench benchmarks bench-keyspaces compare measure profile plugins console dist clean-data
 .PHONY: test test-unit test-integration test-doc test-sim test-long test-tools test-clients test-console test-etcd upgrade-test check-api check-packages lint-scripts lint-typescript
-.PHONY: node-deps testable test-programs sim-commit quick test-suites test-large test-release left-out
+.PHONY: node-deps measurable testable test-programs sim-commit quick test-suites test-large test-release left-out
 # Cargo uses all cores, and some tests measure.
 .NOTPARALLEL:
 
@@ -206,13 +206,14 @@ fuzz: deps ## Fuzz the decoder TARGET, or all, for SECONDS seconds each; FEATURE
 fmt: ## Format the code
 	$(CARGO) fmt --all
 
-# The build profile of the next five: dist or release.
+# The build profile of the commands that pack and measure: dist or release.
 PROFILE ?= dist
 PROFILE_ENV := CARGO='$(CARGO)' CARGO_FLAGS='$(CARGO_FLAGS)'
 PROFILE_CARGO := $(PROFILE_ENV) scripts/cargo-profile.sh '$(PROFILE)'
 WORKSPACE := --workspace --exclude raft-lite-sim $(CARGO_FLAGS)
 MEASURED := $(TARGET_DIR)/$(PROFILE)
-DRIVER := COMPARE_RESULTS="$${COMPARE_RESULTS:-$(TARGET_DIR)/results}" python3 benches/driver --programs '$(MEASURED)'
+DRIVER := $(PROFILE_ENV) COMPARE_RESULTS="$${COMPARE_RESULTS:-$(TARGET_DIR)/results}" python3 benches/driver --programs '$(MEASURED)' \
+	--profile '$(PROFILE)$(if $(filter yes,$(PGO)), PGO=yes)'
 
 # With PGO=yes, `make dist` and `make compare` build the node with profile-guided optimisation.
 PGO ?= no
@@ -235,45 +236,45 @@ dist: ## Build static programs, and pack them into ./dist: tarball, Debian packa
 	$(if $(WITH_PGO),$(BUILD_WITH_PGO) $(STATIC_LINK))
 	CARGO='$(CARGO)' scripts/package.sh $(if $(filter yes,$(STATIC)),--static) '$(MEASURED)' dist
 
-bench: deps ## Run the benchmarks; the table of what plugins cost goes into docs/benchmarks.md
+bench: deps ## Run the microbenchmarks
 	@scripts/install-deps.sh plugins
 	@scripts/install-deps.sh node
-	RAFTKV_TABLE='$(CURDIR)/docs/benchmarks.md' $(PROFILE_CARGO) bench $(WORKSPACE) --bench '*'
-	if command -v python3 >/dev/null; then $(DRIVER) plugin-chart --page docs/benchmarks.md; \
-	else echo 'The chart of that table is not redrawn: it requires python3.'; fi
+	$(PROFILE_CARGO) bench $(WORKSPACE) --bench '*'
 
 bench-keyspaces: deps ## Measure the creation and idle cost of 1,000 keyspaces, and puts beside a keyspace that burns its fuel
 	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-client --bin raft-kv-benchmark
-	benches/scripts/keyspaces.sh '$(MEASURED)'
+	$(DRIVER) keyspaces
 
-compare: deps ## Measure a cluster of three nodes beside etcd, NATS, Redis and PostgreSQL into docs/benchmarks.md; with FIGURES=all only the single figures; with BASE=COMMIT beside that commit's build
-ifdef BASE
-	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-benchmark
-	$(PROFILE_ENV) scripts/build-base.sh '$(BASE)' '$(abspath $(TARGET_DIR))' '$(PROFILE)'
-	$(DRIVER) base --profile '$(PROFILE)' --base '$(TARGET_DIR)/base/bin'
-else
+measurable: deps
 	@scripts/install-deps.sh compare
 	@$(if $(WITH_PGO),scripts/pgo.sh --check)
 	@scripts/install-deps.sh plugins
+	@scripts/install-deps.sh node
 # The load generator for NATS is built alone, or its features would rebuild wasmtime. It is copied
 # to its own name, and the next build puts the ordinary one back from cargo's cache.
 	if command -v nats-server >/dev/null; then \
 		$(PROFILE_CARGO) build -p raft-kv-load --no-default-features --features nats $(CARGO_FLAGS) && \
 		cp -f '$(MEASURED)/raft-kv-benchmark' '$(MEASURED)/raft-kv-benchmark-nats'; \
 	fi
-	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv-benchmark --bin raft-kv-client $(if $(WITH_PGO),,--bin raft-kv)
+	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv-benchmark --bin raft-kv-client --bin raft-kv-plugin $(if $(WITH_PGO),,--bin raft-kv)
 	$(if $(WITH_PGO),$(BUILD_WITH_PGO))
-	scripts/build-plugins.sh --out '$(MEASURED)' ledger
-	$(DRIVER) peers shards figures watch $(if $(FIGURES),,etcd-api) --profile '$(PROFILE)$(if $(WITH_PGO), PGO=yes)' \
-		$(if $(FIGURES),--figures '$(FIGURES)',--page docs/benchmarks.md)
+
+benchmarks: measurable ## Measure all of docs/benchmarks.md and the README's table on this commit, or resume that; SKIP=large saves time and disk
+	$(DRIVER) page $(if $(SKIP),--skip '$(SKIP)')
+
+compare: $(if $(BASE),deps,measurable) ## Measure a cluster of three nodes beside etcd, NATS, Redis and PostgreSQL; with FIGURES=all only the single figures; with BASE=COMMIT beside that commit's build
+ifdef BASE
+	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-benchmark
+	$(PROFILE_ENV) scripts/build-base.sh '$(BASE)' '$(abspath $(TARGET_DIR))' '$(PROFILE)'
+	$(DRIVER) base --base '$(TARGET_DIR)/base/bin'
+else
+	$(DRIVER) peers shards figures watch $(if $(FIGURES),--figures '$(FIGURES)',etcd-api)
 endif
 
 SCENARIOS ?= real-size
-measure: deps ## Run the benchmark driver's SCENARIOS, such as real-size, large and scale-out, into docs/benchmarks.md; with BASE=COMMIT beside that commit's build
-	@scripts/install-deps.sh compare
-	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-client --bin raft-kv-benchmark
+measure: measurable ## Run the benchmark driver's SCENARIOS, such as real-size, objects and scale-out; with BASE=COMMIT beside that commit's build
 	$(if $(BASE),$(PROFILE_ENV) scripts/build-base.sh '$(BASE)' '$(abspath $(TARGET_DIR))' '$(PROFILE)')
-	$(DRIVER) $(SCENARIOS) --profile '$(PROFILE)' --page docs/benchmarks.md $(if $(BASE),--base '$(TARGET_DIR)/base/bin')
+	$(DRIVER) $(SCENARIOS) $(if $(BASE),--base '$(TARGET_DIR)/base/bin')
 
 SHARDS ?= 4
 OP ?= put

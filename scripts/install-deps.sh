@@ -10,7 +10,7 @@
 #   plugins  a compiler for wasm32-unknown-unknown; `has-plugins` only tells by its exit code whether there is one
 #   node     Node.js and npm
 #   browser  Chromium, unless CHROMIUM names one
-#   compare  what building needs, etcd's server, and Python
+#   compare  what building needs, etcd's server, wrk and Python
 #   profile  what building needs, perf, Python and Perl; and flamegraph.pl, in the same folder as the tools below
 #   dist     what building needs, Python, git, and Debian's tools for packages
 #   tools    what `make test-tools` needs: Python, Node.js, curl, ip and systemd's programs; and, in the
@@ -106,6 +106,7 @@ check_test() {
 
 check_compare() {
     has etcd || need "the comparison is with etcd" etcd-server
+    has wrk || need "objects are called by wrk" wrk
     has python3 || need "the table of figures is made in Python" python3
 }
 

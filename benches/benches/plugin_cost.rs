@@ -6,10 +6,9 @@
 //! code. Its distance from 1 is the node's cost; its distance from the plugin's ratio is WebAssembly's.
 //! The last one is the plugin's time in a third comparison, with each call starting from the clean image.
 //!
-//! An argument (`put`, `read` or `cluster`) chooses a part of the table. Without one and
-//! with `RAFTKV_TABLE=FILE` the table is also written into that file, between its two marks.
+//! An argument (`put`, `read` or `cluster`) chooses a part of the table.
 
-use std::{fs, hint::black_box};
+use std::hint::black_box;
 
 use raft_kv_benches::{
     Fixture, NativeMachine, PutLog, Replicas, Row, apply, compare, get_request, scan_request,
@@ -27,8 +26,6 @@ const ROUNDS: usize = 101;
 /// Rounds for the slower benchmarks.
 const FEW_ROUNDS: usize = 15;
 const HEAD: &str = "| 256-byte values | plugin | native | ratio | ratio without WebAssembly | plugin, from a clean image |\n|---|---|---|---|---|---|\n";
-const BEGIN: &str = "<!-- plugin cost: begin -->\n";
-const END: &str = "<!-- plugin cost: end -->";
 
 fn puts(fixture: fn() -> Fixture, batch: usize, commands: usize) -> Row {
     let (plugin, native) = (fixture(), NativeMachine::new());
@@ -141,14 +138,6 @@ fn table(rows: &[Row], without_webassembly: &[Row], clean: &[Row]) -> String {
     text
 }
 
-/// Puts the table between the marks of a file.
-fn write(file: &str, table: &str) -> Result<(), Box<dyn std::error::Error>> {
-    let text = fs::read_to_string(file)?;
-    let (before, rest) = text.split_once(BEGIN).ok_or("it has no mark where the table begins")?;
-    let (_, after) = rest.split_once(END).ok_or("it has no mark where the table ends")?;
-    Ok(fs::write(file, format!("{before}{BEGIN}{table}{END}{after}"))?)
-}
-
 fn main() {
     // `cargo test` also runs this binary, and needs no measurements.
     if !std::env::args().any(|argument| argument == "--bench") {
@@ -159,11 +148,4 @@ fn main() {
     let [rows, without, clean] = fixtures.map(|fixture| measure(fixture, part.as_deref()));
     let table = table(&rows, &without, &clean);
     println!("{table}");
-    if let Ok(file) = std::env::var("RAFTKV_TABLE")
-        && part.is_none()
-        && let Err(error) = write(&file, &table)
-    {
-        eprintln!("the table is not written into {file}: {error}");
-        std::process::exit(1);
-    }
 }

@@ -1,20 +1,22 @@
 """Measures RaftKV in scenarios, and prints a Markdown section for each. docs/measuring.md is the manual."""
 
 import argparse
+import multiprocessing
 import os
 import signal
 import sys
+import time
 from pathlib import Path
 
 import pages
 from bench import Bench
-from charts import Chart
 from errors import RunError, UsageError
 from options import FIGURES, Options, add_flags, given
 from processes import say, stop_all
 from results import Results
 from scenario import NODE_AND_LOAD, Scenario
 from scenarios import SCENARIOS
+from whole_page import WholePage
 
 EPILOG = """Each option has a variable, such as COMPARE_VALUE_SIZE, and some scenarios have defaults of their own.
 Exit codes: 0 done, 2 bad usage, 3 a scenario failed, 130 interrupted."""
@@ -27,7 +29,7 @@ def files(scenario: Scenario, options: Options) -> tuple[Path, Path]:
 
 
 def check(scenario: Scenario, options: Options) -> None:
-    if scenario.programs and not Path("/proc/self/io").exists():
+    if not Path("/proc/self/io").exists():
         raise UsageError("measuring requires Linux with /proc/PID/io")
     for flag, folder, programs in (
         ("--programs", options.programs, scenario.programs),
@@ -39,7 +41,7 @@ def check(scenario: Scenario, options: Options) -> None:
                     f"{scenario.name} requires the program {folder / program}: build it, or choose another {flag}"
                 )
     data = options.dir or options.programs
-    if scenario.programs and not (data.is_dir() and os.access(data, os.W_OK)):
+    if not (data.is_dir() and os.access(data, os.W_OK)):
         raise UsageError(f"{data} is not a writable folder: choose one for the temporary data with --dir")
     try:
         options.results.mkdir(parents=True, exist_ok=True)
@@ -50,20 +52,9 @@ def check(scenario: Scenario, options: Options) -> None:
 
 def publish(scenario: Scenario, results: Results, page: Path | None) -> None:
     """Prints the section. With a page, it also writes the section and its charts."""
-    parts = scenario.describe(results)
-    paragraphs = [
-        f"## {scenario.title}",
-        "" if results.finished else "**The run did not finish, so figures are missing.**",
-        *(part.markdown() if isinstance(part, Chart) else part for part in parts),
-        "\n".join(f"- {note}" for note in results.notes),
-        results.origin and f"{results.origin} [The driver](measuring.md#scenarios) repeats this as `{scenario.name}`.",
-    ]
-    section = "\n\n".join(filter(None, paragraphs)) + "\n"
+    section = pages.section(scenario, results, page)
     print(section, end="", flush=True)
     if page:
-        for chart in (part for part in parts if isinstance(part, Chart)):
-            (page.parent / "charts").mkdir(exist_ok=True)
-            (page.parent / "charts" / chart.file).write_text(chart.svg())
         pages.replace(page, scenario.marker or scenario.name, section)
 
 
@@ -72,7 +63,7 @@ def measure(scenario: Scenario, options: Options) -> None:
     bench = Bench(options, partial)
     try:
         with bench:
-            bench.results.origin = pages.origin(options) if scenario.programs else ""
+            bench.results.origin = pages.origin(options)
             scenario.measure(bench)
         bench.results.finished = True
         bench.results.save(finished)
@@ -81,6 +72,29 @@ def measure(scenario: Scenario, options: Options) -> None:
         if bench.results.finished or bench.results.samples:
             say(f"the results are in {finished if bench.results.finished else partial}")
             publish(scenario, bench.results, options.page if bench.results.finished else None)
+
+
+def measure_apart(scenario: Scenario, options: Options) -> int:
+    """Measures in a child process, because a scenario may leave the network for good. Returns the exit code."""
+
+    def attempt() -> None:
+        try:
+            measure(scenario, options)
+        except (UsageError, RunError, OSError) as error:
+            say(f"{scenario.name} failed: {error}")
+            sys.exit(2 if isinstance(error, UsageError) else 3)
+        except KeyboardInterrupt:
+            sys.exit(130)
+
+    began, child = time.monotonic(), multiprocessing.get_context("fork").Process(target=attempt)
+    child.start()
+    try:
+        child.join()
+    finally:
+        child.terminate()
+        child.join()
+    say(f"{scenario.name} took {time.monotonic() - began:.0f} s")
+    return child.exitcode if child.exitcode in (0, 2) else 3
 
 
 def draw(scenario: Scenario, options: Options) -> None:
@@ -110,6 +124,31 @@ def plan(arguments: argparse.Namespace) -> list[tuple[Scenario, Options]]:
     return steps
 
 
+def run_scenarios(arguments: argparse.Namespace) -> int:
+    code = 0
+    for place, (scenario, options) in enumerate(plan(arguments)):
+        if place:
+            print()
+        if arguments.draw:
+            draw(scenario, options)
+        else:
+            code = max(code, measure_apart(scenario, options))
+    return code
+
+
+def run_page(arguments: argparse.Namespace) -> int:
+    if len(arguments.scenarios) > 1:
+        raise UsageError("page runs all its scenarios: name no others, and leave some out with --skip")
+    page = WholePage(given(arguments))
+    steps = [] if arguments.draw else page.remaining()
+    for step in steps:
+        check(*step)
+    if failed := [scenario.name for scenario, options in steps if measure_apart(scenario, options)]:
+        raise RunError(f"the page is unchanged: repeat the command to resume, or add --skip {','.join(failed)}")
+    page.write()
+    return 0
+
+
 def interrupt(*_: object) -> None:
     # A second signal must not cut the cleanup short.
     for number in STOP_SIGNALS:
@@ -121,23 +160,19 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         prog="python3 benches/driver", description=__doc__, epilog=EPILOG, allow_abbrev=False
     )
-    parser.add_argument("scenarios", nargs="+", choices=SCENARIOS, metavar="SCENARIO", help=", ".join(SCENARIOS))
+    choices = f"{', '.join(SCENARIOS)}; or page, for the whole benchmarks page"
+    parser.add_argument("scenarios", nargs="+", choices=[*SCENARIOS, "page"], metavar="SCENARIO", help=choices)
     parser.add_argument("--draw", action="store_true", help="use the saved results instead of measuring")
     add_flags(parser)
     arguments = parser.parse_intermixed_args()
     for number in STOP_SIGNALS:
         if signal.getsignal(number) != signal.SIG_IGN:  # As it is under nohup.
             signal.signal(number, interrupt)
-    code = 0
     try:
-        for place, (scenario, options) in enumerate(plan(arguments)):
-            if place:
-                print()
-            try:
-                (draw if arguments.draw else measure)(scenario, options)
-            except (RunError, OSError) as error:
-                say(f"{scenario.name} failed: {error}")
-                code = 3
+        return (run_page if "page" in arguments.scenarios else run_scenarios)(arguments)
+    except (RunError, OSError) as error:
+        say(str(error))
+        return 3
     except UsageError as error:
         say(str(error))
         return 2
@@ -146,7 +181,6 @@ def main() -> int:
         return 130
     finally:
         stop_all()
-    return code
 
 
 if __name__ == "__main__":

@@ -3,35 +3,26 @@
 import asyncio
 import json
 import re
-import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass
 
-import raftkv
+import modules
 from bench import Bench
 from cluster import Cluster, Node
 from errors import RunError
-from options import REPOSITORY
-from processes import run
 from scenario import WITH_CLIENT
 
 KEYSPACE = "application"
 OBJECTS = f"/ks/{KEYSPACE}/objects"
 PROGRAMS = (*WITH_CLIENT, "raft-kv-plugin")
+PLUGIN = modules.Plugin(KEYSPACE, "typescript", "application.ts")
 SHARDS = 4
 PATIENCE_SECONDS = 60
 
 
 def deploy(bench: Bench, cluster: Cluster) -> None:
-    tool, project = bench.options.programs / "raft-kv-plugin", bench.folder("plugin") / KEYSPACE
-    run([tool, "new", KEYSPACE, "--lang", "typescript", "--dir", project])
-    shutil.copyfile(REPOSITORY / "benches/driver/application.ts", project / "src/index.ts")
-    run(["npm", "install", "--no-audit", "--no-fund", "--prefer-offline"], cwd=project)
-    run([tool, "build", project])
-    run(raftkv.client(bench, cluster, "plugin", "upload", project / f"target/{KEYSPACE}.wasm"))
-    run(raftkv.client(bench, cluster, "keyspace", "create", KEYSPACE, "--plugin", KEYSPACE, "--shards", SHARDS))
-    raftkv.wait_until_serving(cluster)
+    modules.deploy(bench, cluster, modules.build(bench, PLUGIN), SHARDS)
 
 
 @dataclass
@@ -49,7 +40,7 @@ class Connection:
         self.writer.write("\r\n".join([*lines, "", body]).encode())
         async with asyncio.timeout(PATIENCE_SECONDS):
             head = await self.reader.readuntil(b"\r\n\r\n")
-            length = re.search(rb"content-length: (\d+)", head)
+            length = re.search(rb"content-length: (\d+)", head.lower())
             answer = await self.reader.readexactly(int(length[1]) if length else 0)
         if not head.startswith(b"HTTP/1.1 2"):
             raise RunError(f"{path} answers {head.splitlines()[0]!r}: {answer[:300]!r}")

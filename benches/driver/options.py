@@ -58,12 +58,16 @@ def path(text: str) -> Path:
 
 def names(known: Sequence[str]) -> Callable[[str], Sequence[str]]:
     def parse(text: str) -> Sequence[str]:
-        chosen = known if text == "all" else text.replace(",", " ").split()
+        chosen = known if text == "all" else words(text)
         if not chosen or not set(chosen) <= set(known):
             raise ValueError(f"all, or some of {','.join(known)}")
         return chosen
 
     return parse
+
+
+def words(text: str) -> Sequence[str]:
+    return text.replace(",", " ").split()
 
 
 def option(default: T, parse: Callable[[str], T], meaning: str) -> T:
@@ -75,10 +79,11 @@ class Options:
     """Durations are in seconds. A scenario may have defaults of its own."""
 
     programs: Path = option(REPOSITORY / "target/release", path, "folder with raft-kv and the other programs")
-    base: Path | None = option(None, path, "folder with the programs of an earlier build, for base, real-size and cold")
+    base: Path | None = option(None, path, "base, real-size, cold, objects: folder with an earlier build")
     dir: Path | None = option(None, path, "existing folder for the temporary data (default: --programs)")
     results: Path = option(REPOSITORY / "target/results", path, "folder for each scenario's JSON")
     page: Path | None = option(None, path, "page whose sections are replaced; charts go into charts/ beside it")
+    skip: Sequence[str] = option((), words, "page: scenarios that are not measured")
     profile: str = option("", str, "build profile of the programs, for the page")
     port: int = option(20301, first_port, "first of the 500 ports that servers may take")
     rounds: int = option(5, count, "rounds of each measurement, unless the scenario has its own")
@@ -89,12 +94,14 @@ class Options:
     figures: Sequence[str] = option((), names(list(FIGURES)), "measure only these single figures, or all of them")
     transfer_callers: int = option(64, count, "peers, transactions: callers of transfers")
     accounts: int = option(100_000, count, "peers, transactions: accounts of transfers")
-    idle_seconds: int = option(15, count, "figures, watch, etcd-api, sleepers: how long idle states are measured")
-    keyspaces: int = option(300, count, "etcd-api: active keyspaces")
-    restate: Path | None = option(None, path, "workflows: folder in which npm has installed Restate's server and SDK")
+    idle_seconds: int = option(15, count, "how long idle states are measured")
+    keyspaces: int = option(300, count, "etcd-api, keyspaces: keyspaces to create")
+    restate: Path | None = option(None, path, "objects, workflows: folder with Restate's npm packages")
+    workerd: Path | None = option(None, path, "objects: folder with workerd's npm package")
+    rows: int = option(1000, count, "objects: rows that a query sums")
     sleepers: int = option(1_000_000, count, "sleepers: sleeping runs")
     kills: int = option(10, count, "figures: leaders to kill")
-    shards: Sequence[int] = option((1, 10), counts, "base, shards, transactions: numbers of shards")
+    shards: Sequence[int] = option((1, 10), counts, "base, shards, transactions, cores, backup: numbers of shards")
     trials: int = option(30, count, "tls: sets of new clusters; a confidence interval requires 10")
     records: int = option(1_000_000, count, "real-size: records of 1 kB; large and cold have other defaults")
     settle: float = option(300.0, seconds, "real-size, large: longest wait for compactions after a run")

@@ -7,9 +7,12 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
+from charts import Chart
 from errors import RunError, UsageError
 from options import REPOSITORY, Options
 from processes import run
+from results import Results
+from scenario import Scenario
 
 
 def split(page: Path, marker: str) -> tuple[str, str, str]:
@@ -30,12 +33,35 @@ def replace(page: Path, marker: str, section: str) -> None:
     page.write_text(before + section + after)
 
 
+def section(scenario: Scenario, results: Results, page: Path | None) -> str:
+    """With a page, it also writes the section's charts beside it."""
+    parts = scenario.describe(results)
+    for part in parts:
+        if page and isinstance(part, Chart):
+            (page.parent / "charts").mkdir(exist_ok=True)
+            (page.parent / "charts" / part.file).write_text(part.svg())
+    paragraphs = [
+        f"## {scenario.title}",
+        "" if results.finished else "**The run did not finish, so figures are missing.**",
+        *(part.markdown() if isinstance(part, Chart) else part for part in parts),
+        "\n".join(f"- {note}" for note in results.notes),
+        results.origin and f"{results.origin} [The driver](measuring.md#scenarios) repeats this as `{scenario.name}`.",
+    ]
+    return "\n\n".join(filter(None, paragraphs)) + "\n"
+
+
+def changes(commit: str, *ignored: str) -> list[str]:
+    """The tracked files that differ from the commit, apart from documentation."""
+    excluded = [f":!{path}" for path in ("docs", "*.md", *ignored)]
+    return run(["git", "-C", REPOSITORY, "diff", "--name-only", commit, "--", *excluded]).splitlines()
+
+
 def origin(options: Options) -> str:
     build = run([options.programs / "raft-kv", "--version"]).strip().partition(" ")[2]
     # Uncommitted edits concern only the programs that were built here.
     if options.programs.is_relative_to(Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")).resolve()):
         with suppress(RunError):
-            if run(["git", "-C", REPOSITORY, "status", "--porcelain", "--untracked-files=no"]):
+            if changes("HEAD"):
                 build = build.replace(")", "-dirty)")
     if options.profile:
         build += f", build profile `{options.profile}`"

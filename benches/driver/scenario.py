@@ -29,6 +29,8 @@ class Scenario:
     check: Callable[[Options], None] = lambda _: None
     # The name in the page's markers, if it is not the scenario's.
     marker: str = ""
+    # Words a work's name for a reader outside the section.
+    caption: Callable[[str], str] = str
 
 
 def method(results: Results, latencies: bool = True) -> str:

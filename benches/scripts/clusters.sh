@@ -33,17 +33,6 @@ start_shards() { # start_shards NAME PROGRAMS PORT SHARDS: with more slots if th
     start_raftkv "$1" "$2" "$3" --shards "$4" --slots "$slots"
 }
 
-cpu_ticks() { # cpu_ticks PID...: processor time of the processes so far
-    local pid total=0 fields
-    for pid in "$@"; do
-        fields=$(sed 's/^.*) //' "/proc/$pid/stat")
-        # shellcheck disable=SC2086 # the fields are words
-        set -- $fields
-        total=$((total + ${12} + ${13}))
-    done
-    echo "$total"
-}
-
 wait_for_leaders() { # wait_for_leaders PORT: until all shards serve; older versions answer a plain "ok" then
     wait_until "$1" '/readyz?verbose' '"ready":true,"unavailable_shards":\[\]\|^ok$'
 }

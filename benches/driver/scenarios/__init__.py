@@ -1,16 +1,20 @@
 """The scenarios by name. Each has a file of its own."""
 
 from . import (
+    backup,
     base,
     cold,
+    cores,
     etcd_api,
     etcd_watches,
     figures,
+    keyspaces,
     large,
     live,
     messages,
+    objects,
     peers,
-    plugin_chart,
+    plugin_cost,
     real_size,
     scale_out,
     shards,
@@ -41,6 +45,10 @@ SCENARIOS = {
         live,
         base,
         tls,
-        plugin_chart,
+        objects,
+        cores,
+        keyspaces,
+        backup,
+        plugin_cost,
     )
 }

@@ -17,8 +17,8 @@ from tables import ERRORS, figure, grid, work
 
 from .real_size import LOAD_COLUMNS, RUN_COLUMNS, WORKLOADS, unsettled
 
-# Three replicas of each record and a fourth of one shard, with a tenth more for logs and compactions.
-DISK_BYTES_PER_RECORD = 3600
+# Three replicas of each record and a fourth of one shard, with a quarter more for logs and compactions.
+DISK_BYTES_PER_RECORD = 4100
 CLOSED_LOOPS = dict(WORKLOADS[name] for name in ("c", "a", "e"))
 STEADY, MOVING, MOVE = "steady", "during the move", "move of a shard to a fourth node"
 RESTARTS = {"restart after a crash": signal.SIGKILL, "restart after a clean stop": signal.SIGTERM}

@@ -1,20 +1,19 @@
 """The CPU time and the latency of a message between shards, beside those of a plain command."""
 
 import json
-import shutil
 import time
 from contextlib import closing
 from functools import partial
 from http.client import HTTPConnection, HTTPResponse
-from pathlib import Path
 from statistics import median
 
 import load
+import modules
 import raftkv
 from bench import Bench
 from cluster import Cluster
 from errors import RunError
-from options import REPOSITORY, Options
+from options import Options
 from processes import run
 from results import Figures, Results
 from scenario import WITH_CLIENT, Scenario, Section, method
@@ -25,16 +24,6 @@ PLAIN, SENDS = "command", "message"
 SHARDS = 2
 IDLE_CALLS = 90
 IDLE_SECONDS = 0.015
-
-
-def build(bench: Bench) -> Path:
-    """The project stays beside the results, so that the next run need not compile the SDK."""
-    tool, project = bench.options.programs / "raft-kv-plugin", bench.options.results / "relay"
-    if not project.exists():
-        run([tool, "new", "relay", "--bytes", "--dir", project, "--sdk", REPOSITORY / "sdk"])
-    shutil.copyfile(REPOSITORY / "benches/driver/relay.rs", project / "src/lib.rs")
-    run([tool, "build", project])
-    return project / "target/relay.wasm"
 
 
 def under_load(options: Options, cluster: Cluster, keyspace: str) -> Figures:
@@ -84,7 +73,7 @@ def when_idle(cluster: Cluster, keyspace: str) -> Figures:
 
 
 def measure(bench: Bench) -> None:
-    module = build(bench)
+    module = modules.build(bench, modules.Plugin("relay", "rust", "relay.rs", ("--bytes",)))
     with raftkv.start(bench, raftkv.Setup(shards=1)) as cluster:
         client = partial(raftkv.client, bench, cluster)
         run(client("balancer", "off"))

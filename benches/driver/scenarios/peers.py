@@ -10,16 +10,14 @@ import postgres
 import raftkv
 import redis
 from bench import Bench, Measure
-from cluster import Cluster
-from errors import PeerMissing
-from options import Options
+from options import REPOSITORY, Options
 from results import Case, Results
 from scenario import Scenario, Section, method
 from tables import ERRORS, Column, figure, grid, ratio, system
 
 UNARY, LEADER, CLIENT = "RaftKV, unary, any node", "RaftKV, unary, at the leader", "RaftKV, client library"
 FLAGS = {LEADER: ("--route", "leader"), CLIENT: load.CLIENT}
-PEERS = ("etcd", "NATS", "Redis", "PostgreSQL")
+PEERS = ("etcd", "NATS", "Redis", "PostgreSQL", "Restate", "workerd")
 ZIPF_EXPONENTS = {"uniform": None, "zipfian": 1.5}
 
 
@@ -79,17 +77,11 @@ def puts_and_gets(bench: Bench) -> dict[str, dict[str, Measure]]:
     }
 
 
-def start_ledger(bench: Bench) -> Cluster:
-    plugin = bench.options.programs / "ledger.wasm"
-    if not plugin.exists():
-        raise PeerMissing("the ledger plugin was not built")
-    return raftkv.start(bench, raftkv.Setup(flags=lambda _: ["--plugin", plugin]))
-
-
 def transfers(bench: Bench) -> dict[str, dict[str, Measure]]:
     options = bench.options
-    if (options.figures and "ledger" not in options.figures) or not (ours := bench.optional("Transfers", start_ledger)):
+    if options.figures and "ledger" not in options.figures:
         return {}
+    ours = raftkv.start(bench, raftkv.Setup(flags=lambda _: ["--plugin", REPOSITORY / "plugins/dist/ledger.wasm"]))
     peer = bench.optional("PostgreSQL", postgres.start)
     flags = [
         "--workload",
@@ -118,8 +110,12 @@ def measure(bench: Bench) -> None:
     bench.interleave({**puts_and_gets(bench), **transfers(bench)})
 
 
+def is_peer(name: str) -> bool:
+    return name.startswith(PEERS)
+
+
 def only_raftkv(column: Column) -> Column:
-    return lambda results, case: "" if case[1] in PEERS else column(results, case)
+    return lambda results, case: "" if is_peer(case[1]) else column(results, case)
 
 
 def comparison(results: Results, cases: list[Case]) -> str:
@@ -164,4 +160,9 @@ def describe(results: Results) -> Section:
     return section
 
 
-SCENARIO = Scenario("peers", "Comparison with other systems", measure, describe, marker="comparison")
+def caption(work: str) -> str:
+    name, callers = work.split()
+    return f"{name}{' transfers' if name in ZIPF_EXPONENTS else ''}, callers: {callers}"
+
+
+SCENARIO = Scenario("peers", "Comparison with other systems", measure, describe, marker="comparison", caption=caption)

@@ -124,32 +124,6 @@ def chart(results: Results, cases: list[Case]) -> Chart:
     )
 
 
-def losses(results: Results) -> str:
-    """Names each figure in which etcd is ahead."""
-    if not all(case in results.cases() for case in [("load", "RaftKV"), ("load", "etcd")]):
-        return ""
-    costs = {
-        "seconds": "time",
-        "written": "bytes written",
-        "disk": "size on disk",
-        "heap": "heap",
-        "p99": "p99",
-        "settled_cpu": "CPU",
-    }
-    lines = []
-    for case in (case for case in results.cases() if case[1] == "RaftKV"):
-        ratio = partial(results.ratio, case, (case[0], "etcd"))
-        worse = [f"rate {times:.2f}"] if (times := ratio("rate")) is not None and times < 1 else []
-        worse += [f"{title} {times:.2f}" for name, title in costs.items() if (times := ratio(name)) and times > 1]
-        if worse:
-            lines.append(f"- {case[0]}: {', '.join(worse)}")
-    return (
-        "\n".join(["**RaftKV loses to etcd** in these figures, given as multiples of etcd's:\n", *lines])
-        if lines
-        else ""
-    )
-
-
 def unsettled(results: Results) -> str:
     cases = [f"{case[0]} ({case[1]})" for case in results.cases() if any(results.values(case, "unsettled"))]
     return f"Compactions were still under way {results.options.settle:g} s after: {'; '.join(cases)}." if cases else ""
@@ -178,7 +152,6 @@ def describe(results: Results) -> Section:
     )
     return [
         chart(results, runs) if runs else "",
-        losses(results),
         (
             f"Each system has three nodes and {options.records:,} records of 1 kB. "
             "RaftKV has its default settings and is called through the\n"

@@ -107,4 +107,8 @@ def describe(results: Results) -> Section:
     ]
 
 
-SCENARIO = Scenario("watch", "Watches", measure, describe)
+def caption(label: str) -> str:
+    return f"idle watches: {label}" if label in IDLE_WATCHES else f"watchers: {label}" if label in FAN_OUT else label
+
+
+SCENARIO = Scenario("watch", "Watches", measure, describe, caption=caption)

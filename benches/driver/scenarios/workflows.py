@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 import application
+import modules
+import network
 import raftkv
 import restate
 from application import OBJECTS, Connection, in_parallel, percentile
@@ -67,6 +69,9 @@ def compare(bench: Bench, cluster: Cluster, peer: Cluster | None) -> None:
 
 
 def measure(bench: Bench) -> None:
+    modules.build(bench, application.PLUGIN)  # npm needs the network.
+    if bench.options.restate:
+        network.isolate()
     with raftkv.start(bench, raftkv.Setup(shards=1)) as cluster:
         application.deploy(bench, cluster)
         if peer := bench.optional("Restate", restate.start):

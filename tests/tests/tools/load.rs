@@ -86,7 +86,6 @@ fn the_comparison_replaces_its_part_of_the_page_with_what_it_prints() {
     for name in ["raft-kv", "raft-kv-benchmark"] {
         symlink(binary(name).canonicalize().unwrap(), folder.path().join(name)).unwrap();
     }
-    build_ledger(folder.path());
     let page = folder.path().join("page.md");
     let framed = |text: &str| {
         format!("before\n<!-- comparison: begin -->\n{text}<!-- comparison: end -->\nafter\n")
@@ -121,4 +120,43 @@ fn the_table_has_medians_and_the_median_of_each_rounds_ratio() {
     let table = stdout_of(driver(folder.path()).args(["peers", "--draw"]));
     let cells: Vec<&str> = table.lines().last().unwrap().split('|').map(str::trim).collect();
     assert_eq!(cells[4..12], ["900", "1.00", "2.00", "-", "20.0", "3", "3.00", "0.25"], "{table}");
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn the_whole_page_is_of_one_build_and_lists_its_losses() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name);
+    let marked = |name: &str| format!("<!-- {name}: begin -->\nstale\n<!-- {name}: end -->\n");
+    let sections = "origin losses objects comparison real-size cores clients workflows transactions messages live \
+        sleepers cold shards scale-out watch etcd-api etcd-watches figures keyspaces backup tls plugin-cost large";
+    fs::create_dir(path("docs")).unwrap();
+    fs::create_dir(path("page")).unwrap();
+    fs::write(path("docs/page.md"), sections.split(' ').map(marked).collect::<String>()).unwrap();
+    fs::write(path("README.md"), marked("performance")).unwrap();
+    let save = |scenario: &str, build: &str, samples: &[Value]| {
+        let origin = format!("Measured with RaftKV {build}.");
+        let results =
+            json!({"options": {}, "origin": origin, "samples": samples, "finished": true});
+        fs::write(path(&format!("page/{scenario}.json")), results.to_string()).unwrap();
+    };
+    let rates = [("RaftKV, TypeScript", 100), ("Restate", 25), ("workerd", 400)];
+    save(
+        "objects",
+        "one",
+        &rates.map(|(system, rate)| json!({"work": "rows", "system": system, "rate": rate})),
+    );
+    save("cores", "one", &[]);
+    let mut draw = driver(folder.path());
+    stdout_of(draw.args(["page", "--draw", "--page"]).arg(path("docs/page.md")));
+    let page = fs::read_to_string(path("docs/page.md")).unwrap();
+    assert!(page.contains("| rows | RaftKV, TypeScript | **workerd**: rate 0.25 |"), "{page}");
+    assert!(page.matches("RaftKV one").count() == 1 && !page.contains("stale"), "{page}");
+    let readme = fs::read_to_string(path("README.md")).unwrap();
+    assert!(readme.contains("4.0 × Restate, 0.25 × workerd"), "{readme}");
+
+    save("cores", "two", &[]);
+    let refusal = String::from_utf8(draw.output().unwrap().stderr).unwrap();
+    assert!(refusal.contains("is of another build or machine"), "{refusal}");
+    assert_eq!(fs::read_to_string(path("docs/page.md")).unwrap(), page);
 }

@@ -1,0 +1,68 @@
+"""Builds the plugins that scenarios deploy, each with the SDK of the measured programs."""
+
+import hashlib
+import os
+import shutil
+from dataclasses import dataclass
+from pathlib import Path
+
+import raftkv
+from bench import Bench
+from cluster import Cluster
+from options import REPOSITORY
+from processes import run, say
+
+
+@dataclass(frozen=True)
+class Plugin:
+    name: str
+    language: str
+    # A file of this folder that replaces the template's counter.
+    source: str = ""
+    flags: tuple[str, ...] = ()
+
+
+COUNTERS = {"Rust": Plugin("counter-rs", "rust"), "TypeScript": Plugin("counter-ts", "typescript")}
+SCORES = {
+    "Rust": Plugin("scores-rs", "rust", "scores.rs"),
+    "TypeScript": Plugin("scores-ts", "typescript", "scores.ts"),
+}
+
+
+def build(bench: Bench, plugin: Plugin, programs: Path | None = None) -> Path:
+    """The module is kept beside the results, for as long as the tool and the source stay the same."""
+    tool = (programs or bench.options.programs) / "raft-kv-plugin"
+    source = Path(__file__).with_name(plugin.source).read_bytes() if plugin.source else b""
+    digest = hashlib.sha256(tool.read_bytes() + source).hexdigest()[:16]
+    module = bench.options.results / "modules" / digest / f"{plugin.name}.wasm"
+    if not module.exists():
+        say(f"building the plugin {plugin.name}")
+        project = bench.folder("plugin") / plugin.name
+        run([tool, "new", plugin.name, "--lang", plugin.language, "--dir", project, *plugin.flags])
+        if source:
+            (project / ("src/lib.rs" if plugin.language == "rust" else "src/index.ts")).write_bytes(source)
+        if plugin.language == "typescript":
+            run(["npm", "install", "--no-audit", "--no-fund", "--prefer-offline"], cwd=project)
+        run([tool, "build", project], env={"CARGO_TARGET_DIR": str(REPOSITORY / "target"), **os.environ})
+        module.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(project / "target" / module.name, module.with_suffix(".tmp")).replace(module)
+    return module
+
+
+def deploy(bench: Bench, cluster: Cluster, module: Path, shards: int = 1, keyspace: str = "") -> str:
+    """Creates a keyspace, by default with the plugin's name, and returns the path of its objects."""
+    keyspace = keyspace or module.stem
+    run(raftkv.client(bench, cluster, "plugin", "upload", module))
+    run(raftkv.client(bench, cluster, "keyspace", "create", keyspace, "--plugin", module.stem, "--shards", shards))
+    raftkv.wait_until_serving(cluster)
+    return f"/ks/{keyspace}/objects"
+
+
+def computed(steps: int) -> int:
+    """The answer of the methods `compute` and `store` of `SCORES`."""
+    state = 1
+    for _ in range(steps):
+        state ^= (state << 13) & 0xFFFF_FFFF
+        state ^= state >> 17
+        state ^= (state << 5) & 0xFFFF_FFFF
+    return state
