@@ -1,6 +1,7 @@
 //! The runtime's threads and public interface.
 
 mod activity;
+mod cores;
 mod deferred;
 mod fair_queue;
 mod gate;
@@ -27,14 +28,16 @@ use crossbeam_channel::{Sender, TrySendError, bounded, unbounded};
 use parking_lot::Mutex;
 
 pub use activity::{Activity, Fill};
+use cores::{Cores, Load};
 use deferred::Deferred;
+use fair_queue::FairQueue;
 pub use gate::GateExit;
 pub use holding::ProposalHold;
 pub(crate) use logs::prepare_logs;
 use slow_lane::SlowLane;
 pub use tenant_pool::TENANT_THREADS;
 use tenant_pool::{ApplyQueue, TenantPool};
-use threads::{run_applier, run_aside, run_reclaimer, run_slow_applier, run_worker, spawn};
+use threads::{run_applier, run_aside, run_reclaimer, run_worker, spawn};
 
 use crate::{
     applier::{Applier, Birth, Notice},
@@ -111,6 +114,7 @@ pub struct MultiRaft {
     /// The usage of each worker's groups.
     usages: Vec<Arc<Usage>>,
     work: Arc<Mutex<Work>>,
+    cores: Arc<Cores>,
     pools: Vec<TenantPool>,
     /// Workers first, then appliers: the order in which they end.
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -143,11 +147,11 @@ impl MultiRaft {
             upkeep: Arc::new(Upkeep::new(Arc::clone(&parts.log), Arc::clone(&parts.state_machine))),
             usages: Vec::new(),
             work: Arc::default(),
+            cores: Arc::default(),
             pools: Vec::new(),
             threads: Mutex::default(),
         };
         let (queues, appliers) = runtime.start_appliers(config.appliers, &parts.state_machine)?;
-        runtime.pools = queues.iter().map(|queue| queue.others.clone()).collect();
         let parts = WorkerParts {
             liveness: Arc::clone(&runtime.liveness),
             time: Arc::clone(&runtime.time),
@@ -199,19 +203,27 @@ impl MultiRaft {
         Ok(())
     }
 
+    /// Lets a tenant whose entries take long have several of its groups applied at once, while fewer than
+    /// `cores` threads apply such entries or those of tenants other than the default one. That adds up to
+    /// `cores - 1` concurrent calls of [`StateMachine::apply`]. The default is 1.
+    pub fn set_apply_cores(&self, cores: usize) {
+        self.cores.set_count(cores);
+    }
+
     fn start_appliers(
-        &self,
+        &mut self,
         count: usize,
         state_machine: &Arc<dyn StateMachine>,
     ) -> Result<Appliers, StartError> {
         let mut queues = Vec::new();
         let mut threads = Vec::new();
-        let applier = || {
-            let inbox = self.inbox();
+        let (inbox, registry) = (self.inbox(), Arc::clone(&self.registry));
+        let machine = Arc::clone(state_machine);
+        let applier = move || {
+            let inbox = Arc::clone(&inbox);
             let notify =
                 Box::new(move |notice: Notice| inbox(notice.group(), Input::Notice(notice)));
-            let registry = Arc::clone(&self.registry);
-            (Applier::new(Arc::clone(state_machine), registry, notify), Arc::clone(&self.stopping))
+            Applier::new(Arc::clone(&machine), Arc::clone(&registry), notify)
         };
         // At most a few tasks a group: its worker hands over nothing more meanwhile.
         let (aside, put_aside) = unbounded();
@@ -219,23 +231,31 @@ impl MultiRaft {
             // The length is bounded by the groups' apply backlogs, in bytes, and
             // by the budget that reads are let in by: no worker ever waits here.
             let (queue, tasks) = unbounded();
-            let parts = || (applier().0, aside.clone());
-            let others = TenantPool::new(i, Arc::clone(state_machine), parts);
+            let mut new_pool = |name, keeper_of_expensive| {
+                let (applier, aside) = (applier.clone(), aside.clone());
+                let parts = Box::new(move || (applier(), aside.clone()));
+                let queue = FairQueue::new(Arc::clone(&self.cores), keeper_of_expensive);
+                let pool = TenantPool::new(name, Arc::clone(state_machine), queue, parts);
+                self.pools.push(pool.clone());
+                pool
+            };
+            let others = new_pool(format!("apply-fair-{i}"), None);
             queues.push(ApplyQueue {
                 default: queue,
                 others,
                 registry: Arc::clone(&self.registry),
             });
-            let (slow_queue, slow_tasks) = unbounded();
-            let slow_lane = SlowLane::new(Arc::clone(state_machine), slow_queue);
-            let ((slow, stopping), from_slow) = (applier(), aside.clone());
-            let run = move || run_slow_applier(slow, slow_tasks, from_slow, &stopping);
-            threads.push(spawn(format!("apply-slow-{i}"), Some(APPLIER_STACK_BYTES), run)?);
-            let ((applier, stopping), aside) = (applier(), aside.clone());
+            let slow_lane = SlowLane {
+                state_machine: Arc::clone(state_machine),
+                pool: new_pool(format!("apply-slow-{i}"), Some(slow_lane::EXPENSIVE)),
+                cores: Arc::clone(&self.cores),
+                load: Load::default(),
+            };
+            let (applier, stopping, aside) = (applier(), Arc::clone(&self.stopping), aside.clone());
             let run = move || run_applier(applier, tasks, slow_lane, aside, &stopping);
             threads.push(spawn(format!("apply-{i}"), Some(APPLIER_STACK_BYTES), run)?);
         }
-        let (applier, stopping) = applier();
+        let (applier, stopping) = (applier(), Arc::clone(&self.stopping));
         let run = move || run_aside(Aside::new(applier), put_aside, &stopping);
         threads.push(spawn("apply-aside".to_owned(), Some(APPLIER_STACK_BYTES), run)?);
         Ok((queues, threads))

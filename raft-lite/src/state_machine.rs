@@ -247,8 +247,8 @@ pub trait StateMachine: Send + Sync {
         Tenant::DEFAULT
     }
 
-    /// The groups whose recent commands took long. Those of the default tenant are applied on a second
-    /// thread of their applier. Another tenant with such a group is applied one entry at a time.
+    /// The groups whose recent commands took long. Those of the default tenant are applied apart from
+    /// its other groups. Another tenant with such a group is applied one entry at a time.
     /// Replicas need not agree on this. Called for each batch, so it must be quick.
     fn expensive_groups(&self) -> Vec<GroupId> {
         Vec::new()

@@ -1,42 +1,47 @@
-//! Moves the default tenant's expensive groups to a second apply thread, so that they delay no other group.
+//! Moves groups of the default tenant from their applier to a pool: the expensive ones, so that they delay
+//! no other group, and all of them while the applier is busy, so that they can use spare cores.
 //!
 //! All tasks still pass through the group's own applier, which has finished the earlier ones when it passes
-//! one on. A group returns only after the second thread has finished all of its tasks. So its order is kept.
+//! one on. A group returns only after the pool has finished all of its tasks. So its order is kept.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{mem, sync::Arc};
 
-use crossbeam_channel::Sender;
+use super::{
+    cores::{Cores, Load},
+    tenant_pool::TenantPool,
+};
+use crate::{applier::ApplyTask, state_machine::StateMachine, types::Tenant};
 
-use crate::{applier::ApplyTask, state_machine::StateMachine, types::GroupId};
+/// The pool schedules the two kinds of groups as two tenants, so that neither waits for the other.
+pub(super) const EXPENSIVE: Tenant = Tenant(1);
+const ORDINARY: Tenant = Tenant(2);
 
-/// Keeps a group in the slow lane until it is dropped.
-pub(super) type Ticket = Arc<()>;
-
-/// One applier's queue to its second thread.
+/// One applier's way to its pool.
 pub(super) struct SlowLane {
-    state_machine: Arc<dyn StateMachine>,
-    queue: Sender<(ApplyTask, Ticket)>,
-    groups: BTreeMap<GroupId, Ticket>,
+    pub(super) state_machine: Arc<dyn StateMachine>,
+    pub(super) pool: TenantPool,
+    pub(super) cores: Arc<Cores>,
+    /// Of the batches that the applier runs itself.
+    pub(super) load: Load,
 }
 
 impl SlowLane {
-    pub(super) fn new(
-        state_machine: Arc<dyn StateMachine>,
-        queue: Sender<(ApplyTask, Ticket)>,
-    ) -> Self {
-        SlowLane { state_machine, queue, groups: BTreeMap::new() }
-    }
-
-    /// Takes the tasks of expensive groups out of a batch, and passes them on.
+    /// Takes the tasks that belong in the pool out of a batch, and passes them on.
     pub(super) fn divert(&mut self, batch: &mut Vec<ApplyTask>) {
-        self.groups.retain(|_, ticket| Arc::get_mut(ticket).is_none());
-        for group in self.state_machine.expensive_groups() {
-            self.groups.entry(group).or_default();
-        }
-        for task in batch.extract_if(.., |task| self.groups.contains_key(&task.group())) {
-            let ticket = Arc::clone(&self.groups[&task.group()]);
-            // Fails only if the thread is gone; dropping answers.
-            let _ = self.queue.send((task, ticket));
-        }
+        let mut expensive = self.state_machine.expensive_groups();
+        expensive.sort_unstable();
+        self.pool.with_queue(|queue| {
+            if self.load.is_busy() && self.cores.count() > 1 {
+                (self.load, *queue.load(ORDINARY)) = (Load::default(), Load::FULL);
+            }
+            let is_busy = queue.load(ORDINARY).is_busy();
+            for task in mem::replace(batch, Vec::with_capacity(batch.len())) {
+                match task.group() {
+                    group if expensive.binary_search(&group).is_ok() => queue.push(EXPENSIVE, task),
+                    group if is_busy || queue.holds(group) => queue.push(ORDINARY, task),
+                    _ => batch.push(task),
+                }
+            }
+        });
     }
 }

@@ -1,15 +1,15 @@
-//! The threads that apply the groups of all tenants but the default one.
+//! The threads that run the turns of a [`FairQueue`].
 //!
-//! An entry cannot be interrupted, and its cost is not known before it runs. So a tenant is applied by
-//! one thread at a time, and the other threads go on however long that takes. The default tenant has
-//! threads of its own, so that a node without other tenants pays nothing for them.
+//! An entry cannot be interrupted, and its cost is not known before it runs. So each turn has a thread, and
+//! the others go on however long it takes. An applier has two pools: one for its slow lane, and one for all
+//! tenants but the default one.
 
 use std::{mem, sync::Arc, thread::JoinHandle, time::Instant};
 
 use crossbeam_channel::Sender;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::{APPLIER_STACK_BYTES, fair_queue::FairQueue, threads::spawn};
+use super::{APPLIER_STACK_BYTES, cores::weigh, fair_queue::FairQueue, threads::spawn};
 use crate::{
     applier::{Applier, ApplyTask},
     fatal,
@@ -42,91 +42,102 @@ impl ApplyQueue {
         match tenant {
             // Fails only if the applier is gone; dropping answers.
             Tenant::DEFAULT => drop(self.default.send(task)),
-            _ => self.others.push(tenant, task),
+            _ => self.others.with_queue(|queue| queue.push(tenant, task)),
         }
     }
 }
 
-/// Its threads start with the first task.
+/// Its threads start when they are first needed.
 #[derive(Clone)]
 pub(super) struct TenantPool(Arc<Pool>);
 
 struct Pool {
-    index: usize,
+    thread_name: String,
     state_machine: Arc<dyn StateMachine>,
     state: Mutex<State>,
     has_turn: Condvar,
 }
 
+/// Gives a thread its applier and its sender for long tasks.
+type Parts = Box<dyn Fn() -> (Applier, Sender<ApplyTask>) + Send>;
+
 #[derive(Default)]
 struct State {
     queue: FairQueue,
-    /// The parts of each thread that has not started.
-    unstarted: Vec<(Applier, Sender<ApplyTask>)>,
+    /// None once the pool is stopped.
+    parts: Option<Parts>,
     threads: Vec<JoinHandle<()>>,
-    is_stopped: bool,
+    /// Threads that wait and have not been notified. This `Condvar` never wakes one without cause.
+    sleepers: usize,
 }
 
 impl TenantPool {
-    /// `parts` gives each thread its applier and its sender for long tasks.
     pub(super) fn new(
-        index: usize,
+        thread_name: String,
         state_machine: Arc<dyn StateMachine>,
-        parts: impl Fn() -> (Applier, Sender<ApplyTask>),
+        queue: FairQueue,
+        parts: Parts,
     ) -> Self {
-        let unstarted = (0..TENANT_THREADS).map(|_| parts()).collect();
-        let state = Mutex::new(State { unstarted, ..State::default() });
-        TenantPool(Arc::new(Pool { index, state_machine, state, has_turn: Condvar::new() }))
+        let state = Mutex::new(State { queue, parts: Some(parts), ..State::default() });
+        TenantPool(Arc::new(Pool { thread_name, state_machine, state, has_turn: Condvar::new() }))
     }
 
-    fn push(&self, tenant: Tenant, task: ApplyTask) {
+    /// Lets `fill` queue tasks, unless the pool is stopped.
+    pub(super) fn with_queue(&self, fill: impl FnOnce(&mut FairQueue)) {
         let mut state = self.0.state.lock();
-        if state.is_stopped {
-            return;
-        }
-        while let Some((applier, aside)) = state.unstarted.pop() {
-            let (pool, name) = (Arc::clone(&self.0), format!("apply-fair-{}", self.0.index));
-            match spawn(name, Some(APPLIER_STACK_BYTES), move || pool.run(&applier, &aside)) {
-                Ok(thread) => state.threads.push(thread),
-                Err(error) => fatal::abort(&format!(
-                    "raft-kv: cannot start a thread: {error}; raise the limit of threads \
-                     (ulimit -u, or TasksMax= in systemd) and restart the node"
-                )),
-            }
-        }
-        if state.queue.push(tenant, task) {
-            drop(state);
-            self.0.has_turn.notify_one();
+        if state.parts.is_some() {
+            fill(&mut state.queue);
+            self.0.call_thread(&mut state);
         }
     }
 
     /// Drops all tasks that wait or come later, which answers them. Returns the threads, which end
     /// after their turns.
     pub(super) fn stop(&self) -> Vec<JoinHandle<()>> {
-        let stopped = State { is_stopped: true, ..State::default() };
-        let state = mem::replace(&mut *self.0.state.lock(), stopped);
+        let state = mem::take(&mut *self.0.state.lock());
         self.0.has_turn.notify_all();
         state.threads
     }
 }
 
 impl Pool {
-    fn run(&self, applier: &Applier, aside: &Sender<ApplyTask>) {
+    /// Wakes or starts a thread, if a turn can begin.
+    fn call_thread(self: &Arc<Self>, state: &mut State) {
+        let Some(parts) = state.parts.as_ref().filter(|_| state.queue.has_turn()) else { return };
+        if state.threads.len() > state.queue.turns() {
+            // A thread that is neither asleep nor in a turn is about to look at the queue.
+            if state.threads.len() == state.queue.turns() + state.sleepers {
+                state.sleepers -= usize::from(self.has_turn.notify_one());
+            }
+            return;
+        }
+        let (pool, (applier, aside)) = (Arc::clone(self), parts());
+        let run = move || pool.run(&applier, &aside);
+        match spawn(self.thread_name.clone(), Some(APPLIER_STACK_BYTES), run) {
+            Ok(thread) => state.threads.push(thread),
+            Err(error) => fatal::abort(&format!(
+                "raft-kv: cannot start a thread: {error}; raise the limit of threads \
+                 (ulimit -u, or TasksMax= in systemd) and restart the node"
+            )),
+        }
+    }
+
+    fn run(self: &Arc<Self>, applier: &Applier, aside: &Sender<ApplyTask>) {
         let mut state = self.state.lock();
-        while !state.is_stopped {
-            let Some((turn, tasks)) = state.queue.begin() else {
+        while state.parts.is_some() {
+            let Some((mut turn, tasks)) = state.queue.begin() else {
+                state.sleepers += 1;
                 self.has_turn.wait(&mut state);
                 continue;
             };
-            if state.queue.has_turn() {
-                self.has_turn.notify_one();
-            }
+            self.call_thread(&mut state);
             let (took, expensive) = MutexGuard::unlocked(&mut state, || {
                 let began = Instant::now();
-                applier.run(tasks, |task| drop(aside.send(task)));
+                turn.weight =
+                    weigh(tasks, |tasks| applier.run(tasks, |task| drop(aside.send(task))));
                 (began.elapsed(), self.state_machine.expensive_groups())
             });
-            if !state.is_stopped {
+            if state.parts.is_some() {
                 state.queue.end(turn, took, &expensive);
             }
         }

@@ -43,6 +43,9 @@ const HEAVY: &[u8] = b"heavy";
 /// A command that waits at a gate of its own.
 const SLOW: &[u8] = b"slow";
 
+/// A command that takes two milliseconds of processor time.
+const COMPUTES: &[u8] = b"computes";
+
 /// A group whose record is brought to the disk when something is applied to it.
 const NEWCOMER: GroupId = GroupId(77);
 
@@ -98,6 +101,10 @@ impl StateMachine for Echo {
                 for command in &entry.commands {
                     if command.payload == SLOW {
                         drop(self.slow_gate.read());
+                    }
+                    if command.payload == COMPUTES {
+                        let end = cores::thread_cpu_time() + Duration::from_millis(2);
+                        while cores::thread_cpu_time() < end {}
                     }
                     if command.payload == POISON {
                         let message = "poisoned".to_owned();

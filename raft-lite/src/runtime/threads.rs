@@ -11,10 +11,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Select, Sender};
 use parking_lot::Mutex;
 
 use super::{
-    deferred::Deferred,
-    index_of,
-    slow_lane::{SlowLane, Ticket},
-    tenant_pool::ApplyQueue,
+    cores::weigh, deferred::Deferred, index_of, slow_lane::SlowLane, tenant_pool::ApplyQueue,
 };
 use crate::{
     applier::{Applier, ApplyTask},
@@ -148,20 +145,16 @@ pub(super) fn run_reclaimer(
 }
 
 /// Waits for the next batch of tasks. None once no more can come.
-fn next_batch<T>(
-    tasks: &Receiver<T>,
-    bytes_of: impl Fn(&T) -> usize,
-    stopping: &AtomicBool,
-) -> Option<Vec<T>> {
+fn next_batch(tasks: &Receiver<ApplyTask>, stopping: &AtomicBool) -> Option<Vec<ApplyTask>> {
     // Dropping a task answers it, and the log has its entries.
     let first = tasks.iter().find(|_| !stopping.load(Ordering::Relaxed))?;
-    let mut bytes = bytes_of(&first);
+    let mut bytes = first.bytes();
     let mut batch = vec![first];
     while batch.len() < TASKS_PER_BATCH
         && bytes < BYTES_PER_BATCH
         && let Ok(next) = tasks.try_recv()
     {
-        bytes += bytes_of(&next);
+        bytes += next.bytes();
         batch.push(next);
     }
     Some(batch)
@@ -174,27 +167,15 @@ pub(super) fn run_applier(
     aside: Sender<ApplyTask>,
     stopping: &AtomicBool,
 ) {
-    while let Some(mut batch) = next_batch(&tasks, ApplyTask::bytes, stopping) {
+    while let Some(mut batch) = next_batch(&tasks, stopping) {
         slow_lane.divert(&mut batch);
         // A node that stops drops tasks in the slow lane: later ones of their group must not run here.
         if stopping.load(Ordering::Relaxed) {
             continue;
         }
         // Fails only if the thread has ended; dropping a task answers it.
-        applier.run(batch, |task| drop(aside.send(task)));
-    }
-}
-
-pub(super) fn run_slow_applier(
-    applier: Applier,
-    tasks: Receiver<(ApplyTask, Ticket)>,
-    aside: Sender<ApplyTask>,
-    stopping: &AtomicBool,
-) {
-    while let Some(batch) = next_batch(&tasks, |(task, _)| task.bytes(), stopping) {
-        let (batch, tickets): (_, Vec<Ticket>) = batch.into_iter().unzip();
-        applier.run(batch, |task| drop(aside.send(task)));
-        drop(tickets);
+        let weight = weigh(batch, |batch| applier.run(batch, |task| drop(aside.send(task))));
+        slow_lane.load.note(weight);
     }
 }
 

@@ -5,14 +5,15 @@ use raft_kv_tests::grpc;
 
 use crate::support::{Data, done, three_nodes};
 
-/// How often the node's second apply thread has waited for work.
+/// How often the node's threads for expensive shards have waited for work.
 fn turns_of_slow_applier(pid: u32) -> u64 {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
-    let mut states =
-        threads.flat_map(|thread| std::fs::read_to_string(thread.path().join("status")));
-    let state = states.find(|state| state.contains("apply-slow-0")).unwrap();
-    let turns = state.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
-    turns.unwrap().trim().parse().unwrap()
+    let states = threads.flat_map(|thread| std::fs::read_to_string(thread.path().join("status")));
+    let turns = |state: String| {
+        let turns = state.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+        turns.unwrap().trim().parse::<u64>().unwrap()
+    };
+    states.filter(|state| state.contains("apply-slow-0")).map(turns).sum()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

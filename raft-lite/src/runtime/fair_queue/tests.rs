@@ -85,10 +85,95 @@ fn a_tenant_gets_whole_batches_again_once_it_is_cheap_and_is_forgotten_with_its_
     push(&mut queue, 100, 3);
     push(&mut queue, 101, 5);
     queue.push(Tenant(1), ApplyTask::Destroy { group: GroupId(101), replica: ReplicaId(1) });
-    for expected in [&[32][..], &[64, 0]] {
+    for expected in [&[32][..], &[0, 64]] {
         let (turn, tasks) = queue.begin().unwrap();
         assert_eq!(tasks.iter().map(ApplyTask::bytes).collect::<Vec<_>>(), expected);
         queue.end(turn, MS, &[]);
     }
     assert!(queue.accounts.is_empty());
+}
+
+fn turns_of(queue: &mut FairQueue) -> Vec<Turn> {
+    std::iter::from_fn(|| queue.begin()).map(|(turn, _)| turn).collect()
+}
+
+#[test]
+fn a_tenants_groups_are_divided_among_cores_only_while_its_batches_are_long() {
+    let mut queue = FairQueue::default();
+    queue.cores.set_count(2);
+    let mut round = |weight| {
+        (100..104).for_each(|group| push(&mut queue, group, 1));
+        let turns = turns_of(&mut queue);
+        let sizes = Vec::from_iter(turns.iter().map(|turn| turn.groups.len()));
+        turns.into_iter().for_each(|turn| queue.end(Turn { weight, ..turn }, MS, &[]));
+        sizes
+    };
+    assert_eq!([Some(1000); 4].map(&mut round), [[4]; 4]);
+    assert_eq!([None, Some(0)].map(&mut round), [[2, 1]; 2]);
+    assert_eq!(round(Some(0)), [4]);
+}
+
+#[test]
+fn extra_turns_delay_no_other_tenant_and_cease_when_it_needs_the_core() {
+    let expensive = [100, 200].map(GroupId);
+    let mut queue = knowing(&expensive);
+    queue.cores.set_count(2);
+    (100..104).for_each(|group| push(&mut queue, group, 9));
+    let mut first = turns_of(&mut queue);
+    assert_eq!(first.len(), 2);
+    [200, 300].into_iter().for_each(|group| push(&mut queue, group, 1));
+    let mut others = turns_of(&mut queue);
+    assert_eq!(Vec::from_iter(others.iter().map(|turn| turn.tenant.0)), [3, 2]);
+    queue.end(first.remove(1), MS, &expensive);
+    queue.end(others.remove(0), MS, &expensive);
+    assert!(!queue.has_turn());
+    queue.end(others.remove(0), MS, &expensive);
+    assert_eq!(turns_of(&mut queue).len(), 1);
+}
+
+#[test]
+fn a_group_that_turns_expensive_passes_to_the_keeper_with_its_backlog() {
+    let mut queue = FairQueue::new(Arc::default(), Some(Tenant(9)));
+    push(&mut queue, 100, 1);
+    let (turn, _) = queue.begin().unwrap();
+    [100, 101].into_iter().for_each(|group| push(&mut queue, group, 1));
+    queue.end(turn, MS, &[GroupId(100)]);
+    let turns = turns_of(&mut queue).into_iter().map(|turn| (turn.tenant.0, turn.groups));
+    assert_eq!(Vec::from_iter(turns), [(9, vec![GroupId(100)]), (1, vec![GroupId(101)])]);
+}
+
+#[test]
+fn in_any_schedule_a_group_is_in_one_turn_and_all_its_entries_run_in_order() {
+    use rand::{prelude::*, rngs::StdRng};
+    for seed in 0..40 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut queue = FairQueue::new(Arc::default(), (seed % 2 == 0).then_some(Tenant(9)));
+        queue.cores.set_count(random.random_range(1..9));
+        let (mut due, mut turns) = (BTreeMap::<_, VecDeque<u64>>::new(), Vec::<Turn>::new());
+        let mut pushes = 0..300;
+        while !pushes.is_empty() || !turns.is_empty() {
+            let group = GroupId(100 * random.random_range(1..5) + random.random_range(0..5));
+            if random.random() && pushes.next().is_some() {
+                let entries = random.random_range(1..4);
+                due.entry(group).or_default().extend(0..entries);
+                push(&mut queue, group.0, entries);
+            } else if !turns.is_empty() {
+                let turn = turns.swap_remove(random.random_range(0..turns.len()));
+                let expensive = Vec::from_iter((100..group.0).map(GroupId));
+                queue.end(Turn { weight: Some(random.random_range(0..3)), ..turn }, MS, &expensive);
+            }
+            while queue.has_turn() {
+                let (turn, tasks) = queue.begin().unwrap();
+                for task in tasks {
+                    assert!(turns.iter().all(|other| !other.groups.contains(&task.group())));
+                    let due = due.get_mut(&task.group()).unwrap();
+                    let ApplyTask::Entries { entries, .. } = task else { unreachable!() };
+                    assert!(entries.iter().all(|entry| due.pop_front() == Some(entry.index().0)));
+                }
+                turns.push(turn);
+            }
+            assert!(turns.len() <= TENANT_THREADS + EXTRA_TURNS.min(queue.cores.count() - 1));
+        }
+        assert!(due.values().all(VecDeque::is_empty) && queue.backlogs.is_empty(), "seed {seed}");
+    }
 }

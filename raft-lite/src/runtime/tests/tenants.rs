@@ -83,3 +83,26 @@ fn a_removal_waits_for_its_tenants_turn_and_skips_its_replicas_backlog() {
     assert_eq!(answer.recv_timeout(PATIENCE).unwrap(), echo(&[SLOW]));
     fixture.await_led(1001, false);
 }
+
+#[test]
+fn the_groups_of_a_tenant_that_computes_run_side_by_side_and_each_in_its_order() {
+    for (groups, are_expensive) in
+        [[1, 2], [1001, 1002]].into_iter().flat_map(|groups| [(groups, false), (groups, true)])
+    {
+        let fixture = start_groups(Config::default(), &groups);
+        fixture.raft.set_apply_cores(2);
+        if are_expensive {
+            *fixture.machine.expensive.lock() = groups.map(GroupId).to_vec();
+        }
+        for _ in 0..8 {
+            fixture.propose(groups[0], &[COMPUTES]).recv_timeout(PATIENCE).unwrap().unwrap();
+        }
+        let gate = fixture.machine.slow_gate.write();
+        let _slow = commit(&fixture, groups[0], SLOW);
+        let later = commit(&fixture, groups[0], b"later");
+        write(&fixture, groups[1]);
+        assert!(later.try_recv().is_err(), "it overtook the slow command");
+        drop(gate);
+        assert_eq!(later.recv_timeout(PATIENCE).unwrap(), echo(&[b"later"]));
+    }
+}
