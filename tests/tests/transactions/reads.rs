@@ -65,6 +65,7 @@ async fn next_event(watch: &mut Watch) -> Event {
 async fn a_lock_is_visible_and_hides_no_acknowledged_write() {
     let bank = Bank::start().await;
     reads_wait_on_every_node(&bank).await;
+    a_read_across_shards_takes_no_lock(&bank).await;
     events_appear_once_with_the_version_of_their_value(&bank).await;
     a_renewed_key_does_not_expire_under_its_lock(&bank).await;
     a_lock_names_the_remedy_for_a_deleted_shard(&bank).await;
@@ -105,6 +106,22 @@ async fn reads_wait_on_every_node(bank: &Bank) {
         () = meanwhile => bank.release(),
     }
     assert_eq!(reads.collect::<Vec<_>>().await, [HELD; 15]);
+}
+
+/// A lock for these keys would stay.
+async fn a_read_across_shards_takes_no_lock(bank: &Bank) {
+    let keys = [14, 0, 13].map(|slot| key_in(slot, HELD));
+    for key in &keys[..2] {
+        bank.client.put(key, key).await.unwrap();
+    }
+    fs::write(bank.folder.path().join("hold"), "").unwrap();
+    for place in 0..4 {
+        let found = bank.through(place).await.read_many(keys.clone()).await.unwrap();
+        let values = Vec::from_iter(found.into_iter().map(|found| Some(found?.value)));
+        assert_eq!(values, [Some(keys[0].clone().into()), Some(keys[1].clone().into()), None]);
+        assert_eq!(bank.run("shard locks"), "no slot is locked\n");
+    }
+    bank.release();
 }
 
 async fn assert_lock_is_shown(bank: &Bank) {

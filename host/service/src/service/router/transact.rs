@@ -6,6 +6,7 @@
 mod attempts;
 mod cleanup;
 mod recovery;
+mod unlocked;
 
 use std::{
     collections::BTreeMap,
@@ -202,7 +203,13 @@ impl RequestRouter {
         let _room = room.ok_or_else(|| ServiceError::of_bound(Bound::NodeRequestBytes))?;
         let (home, runs) = (Arc::clone(&admitted.home), [(admitted.operation, 1)]);
         let counting = Counting::start(&self.admission, &home, &runs);
-        let answer = self.run_transaction(&mut admitted).await;
+        let mut answer = self.run_transaction(&mut admitted).await;
+        if let Err(TransactionError { call: Some(place), error, .. }) = &mut answer
+            && let Some(call) =
+                admitted.coordinator.calls().iter().find(|call| call.place as usize == *place)
+        {
+            self.explain_fuel(error, home.keyspace, &call.command, admitted.operation);
+        }
         let counts = &self.transactions.counts;
         match &answer {
             Ok(_) => _ = counts.committed.fetch_add(1, Relaxed),
@@ -285,6 +292,12 @@ impl RequestRouter {
             && let Some(answer) = Box::pin(self.read_without_log(admitted)).await
         {
             return answer;
+        }
+        if admitted.coordinator.only_reads()
+            && admitted.operation == OperationKind::Atomic
+            && let Some(answers) = Box::pin(self.get_without_locks(admitted)).await
+        {
+            return Ok(answers);
         }
         let ended = match admitted.space.is_full && !admitted.options.makes_room {
             true => {
