@@ -85,8 +85,11 @@ pub(crate) fn handlers(
     let (parts, silence) = (Arc::clone(&doors.parts), doors.limits.silence);
     let kv = Arc::clone(&parts.kv);
     let etcd = etcd::EtcdApi { parts: Arc::clone(&parts), silence };
-    let router = grpc::router(doors, health, paused)?.merge(http::router(parts));
-    Ok(Shortcut::new(router.fallback(http::not_found), Some(kv), silence).with_etcd(etcd))
+    let (routes, usual) = http::router(parts);
+    let router = grpc::router(doors, health, paused)?.merge(routes);
+    Ok(Shortcut::new(router.fallback(http::not_found), Some(kv), silence)
+        .with_etcd(etcd)
+        .with_http(usual))
 }
 
 /// The handlers during bootstrap.

@@ -7,6 +7,7 @@
 
 pub(crate) mod audit;
 mod auth;
+mod batch;
 mod class;
 mod conform;
 mod connection;
@@ -27,6 +28,7 @@ mod web;
 
 pub use auth::Auth;
 pub(crate) use auth::Pass;
+pub(crate) use batch::{Batch, MAX_BATCH_CALLS};
 pub(crate) use class::{acts_on_keyspace, is_grpc};
 pub(crate) use connection::{Claim, EtcdPort, Listener, accept};
 pub(crate) use follow::{Cause, Followed, Follower};

@@ -2,6 +2,7 @@
 
 mod admin;
 mod atomic;
+mod batch;
 mod body;
 mod condition;
 mod console;
@@ -18,6 +19,7 @@ mod outbox;
 mod readiness;
 mod routes;
 mod scan;
+mod shortcut;
 mod state_machine;
 mod timers;
 mod transact;
@@ -50,6 +52,7 @@ pub(super) use admin::{InPath, InQuery, Sent, Terms, carry_out};
 pub(super) use error::ApiError;
 pub(super) use routes::Routes;
 pub use scan::recode_scan_url;
+pub(super) use shortcut::UsualCalls;
 
 pub(super) type Answer = Result<Response, ApiError>;
 type AtKv = State<Arc<KvFront>>;
@@ -83,12 +86,11 @@ impl FromRef<Fronts> for Arc<AdminFront> {
 #[openapi(paths(status, healthz, readiness::readyz, metrics))]
 struct Description;
 
-pub(super) fn router(parts: Arc<Parts>) -> Router {
-    routes()
-        .router
-        .merge(console::router())
-        .method_not_allowed_fallback(method_not_allowed)
-        .with_state(Fronts(parts))
+pub(super) fn router(parts: Arc<Parts>) -> (Router, UsualCalls) {
+    let (routes, fronts) = (routes(), Fronts(parts));
+    let usual = UsualCalls::new(&routes, fronts.clone());
+    let router = routes.router.merge(console::router());
+    (router.method_not_allowed_fallback(method_not_allowed).with_state(fronts), usual)
 }
 
 /// All endpoints.
@@ -106,6 +108,7 @@ fn routes() -> Routes {
         state_machine::add_to,
         objects::add_to,
         transact::add_to,
+        batch::add_to,
         live::add_to,
         workflows::add_to,
         timers::add_to,
@@ -140,6 +143,7 @@ pub(super) fn birth_router(introduction: Introduction) -> Router {
         .route("/objects/{*path}", any(not_ready))
         .route("/webhooks/{name}", any(not_ready))
         .route("/transact", any(not_ready))
+        .route("/batch", any(not_ready))
         .route("/live", any(not_ready))
         .route("/workflows", any(not_ready))
         .route("/outbox", any(not_ready))

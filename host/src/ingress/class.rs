@@ -14,6 +14,7 @@ const GRPC_TYPE: &[u8] = b"application/grpc";
 
 /// The properties of a request that the layers decide by.
 #[derive(Clone, Copy, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Class {
     /// Whether the caller expects gRPC's errors. Only this depends on the content type.
     pub(super) is_grpc: bool,
@@ -21,6 +22,8 @@ pub(super) struct Class {
     pub(super) need: Need,
     /// Whether an end user's token can stand in for `need`.
     pub(super) takes_end_users: bool,
+    /// Whether it may be a call of a batch. Its `need` is then that of the batch.
+    pub(super) fits_batch: bool,
     pub(super) scope: Scope,
     pub(super) kind: Kind,
     pub(super) framing: Framing,
@@ -59,6 +62,8 @@ pub(super) enum Kind {
     Ordinary,
     /// The long-lived stream on which clients pipeline requests.
     Pipeline,
+    /// Carries ordinary requests over HTTP.
+    Batch,
     /// A stream of events.
     Watch,
     /// A query that waits for a change.
@@ -110,6 +115,7 @@ impl Class {
             is_head: method == Method::HEAD,
             need: Need::Role(Role::Admin),
             takes_end_users: false,
+            fits_batch: false,
             scope: Scope::Cluster,
             kind: Kind::Ordinary,
             framing: Framing::Bytes,
@@ -126,7 +132,8 @@ impl Class {
             }
             let class =
                 segments(path).map(|(first, rest)| unlisted.http(method, first, rest, query));
-            return class.filter(|class| class.scope == Scope::Keyspace).unwrap_or(unlisted);
+            let class = class.filter(|class| class.scope == Scope::Keyspace).unwrap_or(unlisted);
+            return Class { fits_batch: false, ..class };
         }
         if let Some(path) = etcd_path(request) {
             return unlisted.etcd(path);
@@ -187,17 +194,19 @@ impl Class {
         let is_read = matches!(*method, Method::GET | Method::HEAD);
         let is_known = is_read || matches!(*method, Method::PUT | Method::POST | Method::DELETE);
         let traced = |route| Class { trace: is_known.then_some(Trace::Route(route)), ..self };
+        let call = |route| Class { fits_batch: true, ..traced(route) }.role_in_keyspace(Role::Read);
         match (first, rest) {
-            ("kv", Some(_)) => traced("/kv/{key}").role_in_keyspace(Role::Read),
+            ("batch", None) => Class { takes_end_users: true, ..self }.lasting(Kind::Batch),
+            ("kv", Some(_)) => call("/kv/{key}"),
             ("kv", None) => traced("/kv").role_in_keyspace(Role::Read),
-            ("kv-atomic", None) => traced("/kv-atomic").role_in_keyspace(Role::Read),
-            ("transact", None) => traced("/transact").role_in_keyspace(Role::Read),
-            ("apply", Some(_)) => traced("/apply/{key}").role_in_keyspace(Role::Read),
+            ("kv-atomic", None) => call("/kv-atomic"),
+            ("transact", None) => call("/transact"),
+            ("apply", Some(_)) => call("/apply/{key}"),
             ("objects", None) => traced("/objects").role_in_keyspace(Role::Read),
             ("objects", Some(path)) => {
                 let class = traced("/objects/{key}").role_in_keyspace(Role::Read);
                 match path.split('/').count() {
-                    2 => Class { takes_end_users: true, ..class },
+                    2 => Class { takes_end_users: true, fits_batch: true, ..class },
                     3 if is_read && query.is_some_and(is_long_poll) => self.lasting(Kind::Wait),
                     _ => class,
                 }
@@ -211,7 +220,7 @@ impl Class {
             }
             ("watch", None) => traced("/watch").lasting(Kind::Watch),
             ("query", Some(_)) if query.is_some_and(is_long_poll) => self.lasting(Kind::Wait),
-            ("query", Some(_)) => traced("/query/{key}").role_in_keyspace(Role::Read),
+            ("query", Some(_)) => call("/query/{key}"),
             ("healthz" | "readyz", None) => {
                 Class { kind: Kind::Probe, need: Need::Nothing, ..self }
             }

@@ -31,13 +31,13 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite},
     net::TcpStream,
-    sync::watch,
+    sync::{Semaphore, watch},
     time::{sleep, timeout},
 };
 use tower::service_fn;
 
 use super::{
-    NodeTls,
+    MAX_BATCH_CALLS, NodeTls,
     limits::{OpenConnection, ServerLimits},
     screen::Arrival,
     stack::{Entrance, Handlers, Stage, Visitor},
@@ -203,8 +203,17 @@ impl Server {
         let throttle = member.map(|member| member.throttle.watch(caller.ip())).unwrap_or_default();
         let (address, watches, lasting) = (caller, Arc::default(), Arc::default());
         let streams = streams_of(&entrance.limits, &lasting);
-        let visitor =
-            Arc::new(Visitor { entrance, address, arrival, guest, throttle, watches, lasting });
+        let batched = Arc::new(Semaphore::new(share_of(&entrance.limits).max(MAX_BATCH_CALLS)));
+        let visitor = Arc::new(Visitor {
+            entrance,
+            address,
+            arrival,
+            guest,
+            throttle,
+            watches,
+            lasting,
+            batched,
+        });
         let delays_stop = delays_stop(stopping.clone(), &visitor);
         let (untaken, excess) = (Arc::new(Untaken::default()), streams.excess.clone());
         let (stream, unanswered) = http_stream(first, stream, streams, Arc::clone(&untaken));
@@ -326,7 +335,12 @@ fn prepare(stream: &TcpStream, silence: Duration) {
 }
 
 fn streams_of(limits: &ServerLimits, lasting: &Arc<AtomicWaker>) -> Streams {
-    Streams::new((limits.requests / SHARE_OF_REQUESTS).max(LEAST_STREAMS), lasting)
+    Streams::new(share_of(limits), lasting)
+}
+
+/// The requests that one connection may have at once.
+fn share_of(limits: &ServerLimits) -> usize {
+    (limits.requests / SHARE_OF_REQUESTS).max(LEAST_STREAMS)
 }
 
 fn connection_builder(limits: &ServerLimits) -> auto::Builder<TokioExecutor> {

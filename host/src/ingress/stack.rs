@@ -17,11 +17,13 @@ use futures::{FutureExt, future::BoxFuture, task::AtomicWaker};
 use http::Request;
 use http_body::Frame;
 use http_body_util::BodyExt;
+use tokio::sync::Semaphore;
 use tower::Service;
 
 use super::{
     audit::Line,
     auth::{self, Auth, GuardedRequest, Pass},
+    batch::Admitted,
     class::{Class, Kind},
     conform,
     connection::Guest,
@@ -75,7 +77,7 @@ pub(crate) struct Entrance {
     pub(super) limits: ServerLimits,
     pub(super) auth: Auth,
     hosts: Hosts,
-    room: Arc<Room>,
+    pub(super) room: Arc<Room>,
 }
 
 pub(crate) enum Stage {
@@ -124,6 +126,8 @@ pub(super) struct Visitor {
     pub(super) watches: Arc<()>,
     /// Each open watch and each wait holds a clone, which raises the limit of streams.
     pub(super) lasting: Arc<AtomicWaker>,
+    /// The places for the calls of its batches.
+    pub(super) batched: Arc<Semaphore>,
 }
 
 impl Visitor {
@@ -186,6 +190,8 @@ impl Visitor {
                 return draining.map(answer).boxed();
             }
         };
+        let batch = (class.kind == Kind::Batch)
+            .then(|| (Admitted::new(self, &head, &keyspace), handlers.clone()));
         let request = head.map(|()| Body::new(GuardedRequest::new(body, pass.clone())));
         let member = self.entrance.stage.member();
         let select = |request| keyspace.serve(class, member, request, handlers);
@@ -196,6 +202,9 @@ impl Visitor {
             Some(line) => line.around(answer),
             None => answer,
         };
+        if let Some((batch, handlers)) = batch {
+            return batch.around(answer, handlers);
+        }
         match class.kind {
             Kind::Watch => holding((Arc::clone(&self.watches), self.count_lasting()), answer),
             Kind::Wait => {

@@ -172,18 +172,24 @@ pub(super) fn check(
     })
 }
 
-fn admit(
-    web: &Arc<Web>,
-    class: Class,
-    head: &mut Request<()>,
-    is_listed: bool,
-) -> Result<(Visit, Charge), ServiceError> {
+/// Refuses a route that is not for end users.
+pub(super) fn check_route(class: Class) -> Result<(), ServiceError> {
     if !class.takes_end_users {
         let message = "an end user can only call methods (/objects/KEY/METHOD) and subscribe to \
                        them (/live), over HTTP";
         let (user, role) = (WITHOUT_ROLES.name(), Role::Read);
         return Err(ServiceError::PermissionDenied { user, role, message: message.to_owned() });
     }
+    Ok(())
+}
+
+fn admit(
+    web: &Arc<Web>,
+    class: Class,
+    head: &mut Request<()>,
+    is_listed: bool,
+) -> Result<(Visit, Charge), ServiceError> {
+    check_route(class)?;
     let token = bearer(head.headers()).filter(|token| token::is_jwt(token)).ok_or_else(|| {
         unauthenticated("a page must send an end user's JWT, as \"authorization: Bearer TOKEN\"")
     })?;
@@ -191,7 +197,7 @@ fn admit(
     let generation = web.generation.load(Ordering::Acquire);
     let keyspace = keyspace_of(head);
     let (site, user) = web.verify(keyspace, token)?;
-    let charge = site.accounts.admit(user.identity())?;
+    let (account, charge) = site.accounts.admit(user.identity())?;
     let visit = Visit {
         web: Arc::clone(web),
         keyspace: keyspace.into(),
@@ -203,6 +209,9 @@ fn admit(
     head.extensions_mut().insert(*WITHOUT_ROLES);
     head.extensions_mut().insert(Arc::clone(&visit.user));
     head.extensions_mut().insert(BodyLimit(site.body_bytes));
+    if class.kind == Kind::Batch {
+        head.extensions_mut().insert(account);
+    }
     Ok((visit, charge))
 }
 

@@ -31,7 +31,7 @@ use tower::Service;
 
 use super::{framing, kv::KvApi};
 use crate::{
-    api::etcd::EtcdApi,
+    api::{etcd::EtcdApi, http::UsualCalls},
     ingress::{Handlers, PREFIX_BYTES, etcd_path, message_length},
     service::{Answers, KvFront},
 };
@@ -52,17 +52,22 @@ pub(crate) struct Shortcut {
     api: Option<Arc<KvApi>>,
     /// Takes all calls of etcd's API, which the router does not know.
     etcd: Option<EtcdApi>,
+    http: Option<Arc<UsualCalls>>,
 }
 
 impl Shortcut {
     /// `kv` is the store that `router` serves; none until the node serves.
     pub(in crate::api) fn new(router: Router, kv: Option<Arc<KvFront>>, silence: Duration) -> Self {
         let api = kv.map(|kv| Arc::new(KvApi { kv, silence }));
-        Shortcut { router, api, etcd: None }
+        Shortcut { router, api, etcd: None, http: None }
     }
 
     pub(in crate::api) fn with_etcd(self, etcd: EtcdApi) -> Self {
         Shortcut { etcd: Some(etcd), ..self }
+    }
+
+    pub(in crate::api) fn with_http(self, http: UsualCalls) -> Self {
+        Shortcut { http: Some(Arc::new(http)), ..self }
     }
 }
 
@@ -80,6 +85,11 @@ impl Service<Request<Body>> for Shortcut {
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         if let Some((etcd, path)) = self.etcd.as_ref().zip(etcd_path(&request)) {
             return Either::Right(etcd.clone().serve(path, request).map(Ok).boxed());
+        }
+        if let Some(http) = &self.http
+            && let Some(endpoint) = http.endpoint_of(&request)
+        {
+            return Either::Right(http.serve(endpoint, request).map(Ok).boxed());
         }
         let router = &mut self.router;
         let Some(api) = self.api.as_ref().filter(|_| is_plain(&request)) else {

@@ -93,6 +93,9 @@ pub(super) fn single_header(
 
 /// Decodes percent-encoding into bytes, which need not be UTF-8.
 pub(super) fn decode(text: &str, what: &str) -> Result<Bytes, ApiError> {
+    if !text.contains('%') {
+        return Ok(Bytes::copy_from_slice(text.as_bytes()));
+    }
     let digits =
         |rest: &str| rest.len() >= 2 && rest.as_bytes()[..2].iter().all(u8::is_ascii_hexdigit);
     if text.split('%').skip(1).any(|rest| !digits(rest)) {
@@ -149,7 +152,7 @@ pub(super) struct Freshness {
 
 impl Freshness {
     pub(super) fn of(uri: &Uri) -> Result<Consistency, ApiError> {
-        let Freshness { stale } = parameters(uri)?;
+        let stale = uri.query().is_some() && parameters::<Freshness>(uri)?.stale;
         Ok(if stale { Consistency::Stale } else { Consistency::Linearizable })
     }
 }

@@ -2,7 +2,7 @@
 
 use axum::{body::Body, extract::State, response::IntoResponse};
 use bytes::Bytes;
-use http::{HeaderMap, StatusCode, header, request::Parts};
+use http::{HeaderMap, HeaderValue, StatusCode, header, request::Parts};
 use raft_kv_interface::Kind;
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::{
@@ -255,5 +255,6 @@ pub(super) async fn describe(Fronts(parts): Fronts, call: CallOptions) -> Answer
 pub(super) fn json(body: Bytes) -> Answer {
     let headers =
         [(header::CONTENT_TYPE, "application/json"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
-    Ok((headers, body).into_response())
+    let headers = headers.map(|(name, value)| (name, HeaderValue::from_static(value)));
+    Ok((headers, Body::from(body)).into_response())
 }

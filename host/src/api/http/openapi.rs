@@ -119,8 +119,10 @@ mod tests {
     fn every_route_is_described_and_every_described_route_is_served() {
         let served = super::super::routes().served;
         let name = |method| json!(method).as_str().unwrap().to_owned();
-        let served: BTreeSet<String> =
-            served.into_iter().map(|(method, path)| format!("{} {path}", name(method))).collect();
+        let served: BTreeSet<String> = served
+            .into_iter()
+            .map(|(method, path, _)| format!("{} {path}", name(method)))
+            .collect();
         let document = document();
         let mut described = BTreeSet::new();
         let mut ids = BTreeSet::new();

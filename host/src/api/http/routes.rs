@@ -20,7 +20,7 @@ use utoipa::openapi::{
 };
 
 use super::{
-    Fronts,
+    Fronts, batch,
     error::ApiError,
     extract::{query_pairs, shortened},
     once::SESSIONS_HEADER,
@@ -37,8 +37,16 @@ pub(in crate::api) struct Routes {
     pub(super) router: Router<Fronts>,
     pub(super) description: OpenApi,
     /// Methods and paths, as the description writes them.
-    #[cfg(test)]
-    pub(super) served: Vec<(HttpMethod, &'static str)>,
+    pub(super) served: Vec<(HttpMethod, &'static str, Endpoint)>,
+}
+
+/// A handler with its checks.
+#[derive(Clone)]
+pub(in crate::api) struct Endpoint {
+    handler: AnyHandler,
+    accepted: Arc<Accepted>,
+    is_admin: bool,
+    is_read: bool,
 }
 
 /// The parameters and conditions that one endpoint accepts.
@@ -53,12 +61,7 @@ struct Accepted {
 
 impl Routes {
     pub(super) fn new(description: OpenApi) -> Self {
-        Routes {
-            router: Router::new(),
-            description,
-            #[cfg(test)]
-            served: Vec::new(),
-        }
+        Routes { router: Router::new(), description, served: Vec::new() }
     }
 
     /// Adds the description of the endpoints that are added next.
@@ -82,10 +85,13 @@ impl Routes {
         self.add(method, path, Arc::new(erased))
     }
 
+    pub(super) fn endpoint(&self, method: &HttpMethod, path: &str) -> Endpoint {
+        let found = self.served.iter().find(|one| one.0 == *method && one.1 == path);
+        found.expect("the endpoint was added").2.clone()
+    }
+
     /// Not generic, or axum's layers would be compiled again for each endpoint.
     fn add(mut self, method: HttpMethod, path: &'static str, handler: AnyHandler) -> Self {
-        #[cfg(test)]
-        self.served.push((method.clone(), path));
         let filter = match method {
             HttpMethod::Get => MethodFilter::GET,
             HttpMethod::Put => MethodFilter::PUT,
@@ -94,36 +100,15 @@ impl Routes {
             _ => unreachable!("no endpoint has another method"),
         };
         let is_read = filter == MethodFilter::GET;
-        let operation = self.description.paths.get_path_operation(path, method);
+        let operation = self.description.paths.get_path_operation(path, method.clone());
         let accepted = operation.map(|operation| Accepted::of(operation, is_read));
         let takes_arguments = is_read && path == super::objects::METHOD_PATH;
         let accepted = Arc::new(Accepted { takes_arguments, ..accepted.unwrap_or_default() });
-        let is_admin = path.starts_with("/admin/");
-        let is_admin_change = is_admin && !is_read;
-        let checked = move |State(fronts): State<Fronts>, request: Request| {
-            let caller = is_admin.then(|| request.extensions().get::<Caller>().copied()).flatten();
-            let has_sessions = fronts.0.agent.is_cluster_upgraded();
-            let answer = accepted.check(&request).and_then(|()| {
-                let request_id =
-                    if is_admin_change { idempotency::request_id(&request)? } else { 0 };
-                Ok((request_id, handler(request, fronts)))
-            });
-            async move {
-                let mut response = match answer {
-                    Ok((_, answer)) if !is_admin => answer.await,
-                    Ok((request_id, answer)) => {
-                        with_caller(caller, with_request_id(request_id, answer)).await
-                    }
-                    Err(error) => error.into_response(),
-                };
-                let no_store = HeaderValue::from_static("no-store");
-                response.headers_mut().insert(header::CACHE_CONTROL, no_store);
-                if has_sessions {
-                    response.headers_mut().insert(SESSIONS_HEADER, HeaderValue::from_static("1"));
-                }
-                response
-            }
-        };
+        let endpoint =
+            Endpoint { handler, accepted, is_admin: path.starts_with("/admin/"), is_read };
+        self.served.push((method, path, endpoint.clone()));
+        let checked =
+            move |State(fronts): State<Fronts>, request: Request| endpoint.serve(fronts, request);
         let endpoint = on(filter, checked);
         self.router = match path.split_once("{key}") {
             None => self.router.route(path, endpoint),
@@ -133,6 +118,38 @@ impl Routes {
             }
         };
         self
+    }
+}
+
+impl Endpoint {
+    pub(super) fn serve(
+        &self,
+        fronts: Fronts,
+        request: Request,
+    ) -> impl Future<Output = Response> + use<> {
+        let (is_admin, is_admin_change) = (self.is_admin, self.is_admin && !self.is_read);
+        let caller = is_admin.then(|| request.extensions().get::<Caller>().copied()).flatten();
+        let has_sessions = fronts.0.agent.is_cluster_upgraded();
+        let answer = self.accepted.check(&request).and_then(|()| {
+            let request_id = if is_admin_change { idempotency::request_id(&request)? } else { 0 };
+            Ok((request_id, (self.handler)(request, fronts)))
+        });
+        async move {
+            let mut response = match answer {
+                Ok((_, answer)) if !is_admin => answer.await,
+                Ok((request_id, answer)) => {
+                    with_caller(caller, with_request_id(request_id, answer)).await
+                }
+                Err(error) => error.into_response(),
+            };
+            let no_store = HeaderValue::from_static("no-store");
+            response.headers_mut().insert(header::CACHE_CONTROL, no_store);
+            batch::offer(response.headers_mut());
+            if has_sessions {
+                response.headers_mut().insert(SESSIONS_HEADER, HeaderValue::from_static("1"));
+            }
+            response
+        }
     }
 }
 

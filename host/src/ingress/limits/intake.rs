@@ -135,7 +135,7 @@ impl Room {
                 return Ok(Ticket::Place(Arc::new(place)));
             }
             Kind::Pipeline => (&self.pipelines, Bound::MaxConnections),
-            Kind::Ordinary | Kind::Routing => (&self.requests, Bound::MaxRequests),
+            Kind::Ordinary | Kind::Batch | Kind::Routing => (&self.requests, Bound::MaxRequests),
         };
         let place = Arc::clone(places).try_acquire_owned().map_err(|_| bound)?;
         Ok(Ticket::Place(Arc::new(place)))

@@ -30,7 +30,10 @@ impl Cors {
                 add(header::ACCESS_CONTROL_ALLOW_HEADERS, REQUEST_HEADERS);
                 add(header::ACCESS_CONTROL_MAX_AGE, "7200");
             } else {
-                add(header::ACCESS_CONTROL_EXPOSE_HEADERS, "retry-after, raftkv-sessions");
+                add(
+                    header::ACCESS_CONTROL_EXPOSE_HEADERS,
+                    "retry-after, raftkv-sessions, raftkv-batch",
+                );
             }
             response
         }))

@@ -111,6 +111,7 @@ async fn every_route_with_keys_refuses_a_key_outside_the_users_prefixes() {
             let body = match route {
                 "POST /kv-atomic" => r#"{"operations":[{"get":{"key":"b"}}]}"#,
                 "POST /transact" => r#"{"calls":[{"key":"b","method":"m"}]}"#,
+                "POST /batch" => "GET /kv/b 0",
                 // An accepted stream would never end.
                 "POST /live" if is_denied => r#"{"queries":[{"id":"1","key":"b","method":"m"}]}"#,
                 _ => "",
@@ -121,7 +122,12 @@ async fn every_route_with_keys_refuses_a_key_outside_the_users_prefixes() {
                 .replace(['{', '}'], "")
                 .replace("GET /watch", "HEAD /watch?key=b");
             let answer = send(&node, token, &target, body);
-            assert_eq!(answer.status == 403, is_denied, "{route}: {}", answer.text());
+            let status = if route == "POST /batch" {
+                crate::batches::statuses(&answer)[0]
+            } else {
+                answer.status
+            };
+            assert_eq!(status == 403, is_denied, "{route}: {}", answer.text());
             tried.insert(route);
         }
     }

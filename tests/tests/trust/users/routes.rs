@@ -28,7 +28,7 @@ const ANY_USER: [&str; 5] = [
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
 ];
 /// Their keys are checked one by one, so `keys` has to try each of them.
-pub(super) const KEYS: [&str; 41] = [
+pub(super) const KEYS: [&str; 42] = [
     "GET /kv",
     "GET /kv/{key}",
     "PUT /kv/{key}",
@@ -36,6 +36,7 @@ pub(super) const KEYS: [&str; 41] = [
     "POST /kv/{key}/increment",
     "POST /kv-atomic",
     "POST /transact",
+    "POST /batch",
     "POST /apply/{key}",
     "POST /query/{key}",
     "GET /watch",

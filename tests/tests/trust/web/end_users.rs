@@ -67,7 +67,8 @@ fn an_end_user_reaches_only_marked_methods_with_and_without_users() {
     for site in [Site::on(users.node(), open_to_page()), Site::start(open_to_page())] {
         let namesake = token("boss", 600);
         for route in all_routes(&site.node, &boss) {
-            let others = ["ealth", "/readyz", "/webhooks/", "/{method}", "POST /live"];
+            let others =
+                ["ealth", "/readyz", "/webhooks/", "/{method}", "POST /live", "POST /batch"];
             if !others.iter().any(|part| route.contains(part)) {
                 let method = if route.starts_with('/') { "POST " } else { "" };
                 let route = format!("{method}{}", route.replace(['{', '}'], ""));

@@ -134,6 +134,16 @@ impl Account {
         Err(self.refusal(Bound::CallerRequests, wait))
     }
 
+    /// Admits a call of a batch over HTTP. `is_paid`: it stands for the request that the batch was admitted as.
+    pub(crate) fn admit_call(&self, bytes: usize, is_paid: bool) -> Result<Place, ServiceError> {
+        let (stream, now) = (self.open_stream()?, Instant::now());
+        match is_paid {
+            true => _ = self.charge(bytes, now),
+            false => self.admit(bytes, now)?,
+        }
+        Ok(stream)
+    }
+
     /// Whether bytes have to be counted at all.
     pub(crate) fn limits_bytes(&self) -> bool {
         self.quota.bytes_per_second != 0

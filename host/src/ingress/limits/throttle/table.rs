@@ -80,12 +80,15 @@ impl EndUsers {
         EndUsers(Mutex::new(Table::new(TRACKED_CALLERS, "(end user)", quota, Instant::now())))
     }
 
-    pub(in crate::ingress) fn admit(&self, identity: [u8; 32]) -> Result<Charge, ServiceError> {
+    pub(in crate::ingress) fn admit(
+        &self,
+        identity: [u8; 32],
+    ) -> Result<(Arc<Account>, Charge), ServiceError> {
         let now = Instant::now();
         let account = self.0.lock().account(identity, || "this end user".to_owned(), now);
         let stream = account.open_stream()?;
         account.admit(0, now)?;
-        Ok(Charge::Caller(stream, None))
+        Ok((account, Charge::Caller(stream, None)))
     }
 }
 
