@@ -6,6 +6,7 @@ use raft_kv_sandbox::{
     BatchOutcome, Call, FailureKind, MemoryStorage, Outgoing, PluginFailure, PluginResult, Sealed,
     Writes,
 };
+use raft_kv_topology::fuel_advice::{self, ANY_ACTIVATION};
 
 /// Rust's standard library panics with this when a module reads a clock.
 const NO_CLOCK: &str = "time not implemented on this platform";
@@ -138,7 +139,9 @@ impl Outcome {
 
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&shown_result(&self.result))?;
+        let mut result = shown_result(&self.result);
+        fuel_advice::add(&mut result, None, || ANY_ACTIVATION.to_owned());
+        f.write_str(&result)?;
         if !self.effects.writes.is_empty() {
             write!(f, "; writes {}", shown_writes(&self.effects.writes))?;
         }

@@ -24,6 +24,7 @@
 
 #[cfg(test)]
 mod frozen;
+pub mod fuel_advice;
 mod keyspace;
 mod lineage;
 pub mod mail;

@@ -90,6 +90,17 @@ fn wait_for_status(node: &Node, part: &str) {
     wait_for(format!("status to say {part}"), WITHIN, || status().contains(part).then_some(()));
 }
 
+#[test]
+fn a_message_that_runs_out_of_fuel_is_listed_with_the_remedy() {
+    let spinning = SENDER.replace("(then (call $fail", "(then (loop (br 0)) (call $fail");
+    let node =
+        NodeOptions::new().shards(1).plugin_module(wat::parse_str(spinning).unwrap()).start();
+    check(&node, &[("POST /apply/a 00", 200, ""), ("POST /apply/a 01", 200, "")]);
+    for dead in listed(&node, "list --dead", 2) {
+        assert!(dead.to_string().contains("activate sender 1.0.0 --fuel 400000000`"), "{dead}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_are_listed_retried_and_dropped_through_any_node() {
     let cluster = ClusterOptions::new().node(sender()).start();

@@ -1,7 +1,9 @@
 //! End users and webhooks, against a plugin that relies on the node's checks alone.
 
+mod batches;
 mod end_users;
 mod file;
+mod fuel;
 mod keys;
 mod webhooks;
 

@@ -55,6 +55,10 @@ async fn healthy_timers_overtake_a_backlog_of_retries() {
     assert_eq!(state(client, "{a}bad", "fail0").await, [0; 3]);
     let lateness = || Metrics::of(&node).sum("raftkv_timer_lateness_seconds", &[]);
     wait_for("no timer to be late", WITHIN, || (lateness() == 0.0).then_some(()));
+
+    client.apply("{a}bad", "spin 0").await.unwrap();
+    let spun = wait_for("the fuel to run out", WITHIN, || timers(&node, "list").pop());
+    assert!(spun.to_string().contains("activate reminders 1.0.0 --fuel 400000000`"), "{spun}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

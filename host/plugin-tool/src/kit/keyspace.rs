@@ -11,7 +11,10 @@ use raft_kv_sandbox::{
     QueryResult, Reuse, Seed,
 };
 use raft_kv_storage::Allowance;
-use raft_kv_topology::mail::{origin_of_callback, origin_of_message};
+use raft_kv_topology::{
+    fuel_advice::{self, ANY_ACTIVATION},
+    mail::{origin_of_callback, origin_of_message},
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -105,10 +108,13 @@ impl Keyspace {
         if command.key.is_empty() {
             return Err("an object's key must not be empty".into());
         }
-        let (result, is_costly) =
+        let (mut result, is_costly) =
             if writes { self.apply(command, None)? } else { self.query(command)? };
         if is_costly && result.is_ok() {
             self.report.warn_of_fuel(&format!("the method {method}"), self.fuel());
+        }
+        if let Err(failure) = &mut result {
+            fuel_advice::add(&mut failure.message, Some(method), || ANY_ACTIVATION.to_owned());
         }
         self.report.answer(result);
         Ok(())
@@ -144,7 +150,11 @@ impl Keyspace {
         let (config, time_ms) = (self.config.clone(), self.time_ms);
         let command = Command { key, config, time_ms, ..Command::new(payload) };
         let (result, is_costly) = self.apply(&command, Some(origin))?;
-        if is_costly && result.is_ok() {
+        // A callback gets the failure as a node gives it, so only the warning can have the remedy.
+        if result
+            .as_ref()
+            .map_or_else(|failure| failure.kind == FailureKind::OutOfFuel, |_| is_costly)
+        {
             self.report.warn_of_fuel(what, self.fuel());
         }
         self.report.ending = Some(Ending::of(result));

@@ -2,6 +2,7 @@
 
 use raft_kv_proto::object::ObjectError;
 use raft_kv_sandbox::{Events, LogLine, PluginFailure, PluginResult};
+use raft_kv_topology::fuel_advice::{self, ANY_ACTIVATION};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -44,7 +45,8 @@ impl Report {
                 Some(error) => (error.name.to_owned(), error.status, error.message),
                 None => (failure.kind.to_string().replace(' ', "_"), 500, &*failure.message),
             };
-        let message = format!("{context}{message}");
+        let mut message = format!("{context}{message}");
+        fuel_advice::add(&mut message, None, || ANY_ACTIVATION.to_owned());
         self.failure
             .get_or_insert_with(|| json!({ "code": code, "status": status, "message": message }));
     }

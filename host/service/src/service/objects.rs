@@ -36,7 +36,7 @@ pub use web::{EndUser, Visitor};
 /// Default number of keys or rows per page.
 const DEFAULT_LIMIT: u64 = 100;
 /// A type, a dot and a method.
-const MAX_NAME_BYTES: usize = 128 + 1 + 128;
+pub(super) const MAX_NAME_BYTES: usize = 128 + 1 + 128;
 
 /// A call of a method.
 pub struct MethodCall<'a> {

@@ -10,6 +10,7 @@ mod idle_time;
 mod keyspace;
 mod meta;
 mod older_plugin;
+mod out_of_fuel;
 mod propose;
 mod read;
 mod recall;

@@ -15,7 +15,10 @@ use raft_kv_proto::{
     FeatureLevel,
     v1::{OutboxOrder, OutboxRequest, OutboxResponse},
 };
-use raft_kv_topology::mail::{MendAction, Order, Receipt};
+use raft_kv_topology::{
+    fuel_advice,
+    mail::{MendAction, Order, Receipt},
+};
 use raft_lite::RequestError;
 use tokio::time::timeout_at;
 
@@ -77,7 +80,8 @@ impl NodeAgent {
         options: CallOptions,
     ) -> Result<OutboxResponse, ServiceError> {
         let (began, deadline) = (Instant::now(), self.admission.deadline(options));
-        let keyspace = self.routing.table().keyspace(options.keyspace)?.keyspace;
+        let space = Arc::clone(self.routing.table().keyspace(options.keyspace)?);
+        let keyspace = space.keyspace;
         let mut search = search_of(action, asked, keyspace.slots)?;
         let unowned = self.meta.copy().unowned_in(keyspace.id);
         let has_messages = self.meta.level() >= FeatureLevel::APPLICATIONS;
@@ -95,6 +99,13 @@ impl NodeAgent {
             search.from = found.next;
             let mut mends = Vec::new();
             for mut item in found.items {
+                let message = &mut item.message;
+                // A sender is not told which plugin another keyspace runs.
+                let is_own = message.callback_failed || *message.destination == *space.name;
+                fuel_advice::add(&mut message.error, None, || match is_own {
+                    true => self.router.activation_at(keyspace.id, slot),
+                    false => fuel_advice::ANY_ACTIVATION.to_owned(),
+                });
                 if let Some(mend) = action.on(&item, asked.force) {
                     check_repeat(mend, asked, &item)?;
                     item.mend.set_action(mend);

@@ -13,6 +13,7 @@ use std::{
 use bytes::Bytes;
 use raft_kv_interface::Kind;
 use raft_kv_proto::FeatureLevel;
+use raft_kv_topology::fuel_advice;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 use tokio::time::timeout;
@@ -212,6 +213,10 @@ impl ServiceError {
         const FAULT: &str = "the details are in the plugin's log";
         let status = self.object_error().map(|refusal| refusal.status);
         match self {
+            // The node wrote this text, not the plugin.
+            Self::Plugin { kind: kind @ FailureKind::OutOfFuel, code, message } => {
+                Self::Plugin { kind, code, message: fuel_advice::for_visitors(&message).to_owned() }
+            }
             Self::Plugin { kind, code, .. } if status.is_none() => {
                 Self::Plugin { kind, code, message: FAULT.to_owned() }
             }

@@ -24,7 +24,7 @@ use crate::{
     bounds::Bound,
     metrics::OperationKind,
     service::{
-        CallOptions, Consistency, FailureKind, KeyspaceId, Once, Reply, ServiceError, WriteOptions,
+        CallOptions, Consistency, KeyspaceId, Once, Reply, ServiceError, WriteOptions,
         admission::{Counting, check_length},
         routing::{RoutingTable, ShardRoute},
     },
@@ -349,15 +349,10 @@ impl RequestRouter {
                     let own = self.routing.own_time_of(route).filter(|_| !*is_over);
                     *unix_ms = own.unwrap_or_else(|| self.routing.time_of(route));
                 }
-                Err(ServiceError::Plugin { kind: FailureKind::OutOfFuel, message, .. })
-                    if matches!(operation, OperationKind::Atomic) =>
-                {
-                    message.push_str(
-                        "; nothing was changed: split the atomic batch, or raise the keyspace's \
-                         fuel with `raft-kv-client plugin activate --fuel`",
-                    );
+                Err(error) => {
+                    self.explain_fuel(error, route.keyspace, command, *operation);
+                    self.explain(error, route.keyspace, Slot(command.slot), *operation);
                 }
-                Err(error) => self.explain(error, route.keyspace, Slot(command.slot), *operation),
                 Ok(_) => {}
             }
         }

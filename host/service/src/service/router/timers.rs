@@ -9,7 +9,7 @@ use std::{
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
 use raft_kv_proto::v1::{FailingTimer, FailingTimersRequest, FailingTimersResponse};
 use raft_kv_sdk::__private::timers::{ATTEMPTS, Page, QUERY, REQUEST, Request};
-use raft_kv_topology::wake_command;
+use raft_kv_topology::{fuel_advice, wake_command};
 use raft_lite::Command;
 use tokio::task::spawn_blocking;
 
@@ -83,7 +83,8 @@ impl RequestRouter {
             };
             request.object_type.clone_from(object_type);
             let page = self.timers_in((route, slot), action, &request, options).await?;
-            for ((key, name), next_ms, (due_ms, attempts, error)) in page.timers {
+            for ((key, name), next_ms, (due_ms, attempts, mut error)) in page.timers {
+                fuel_advice::add(&mut error, None, || self.activation_at(options.keyspace, slot));
                 bytes += key.len() + name.len() + error.len();
                 let mut timer = FailingTimer::default();
                 (timer.key, timer.name, timer.error) = (key.into(), name, error);

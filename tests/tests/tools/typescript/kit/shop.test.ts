@@ -59,7 +59,7 @@ test("a growing call gets a warning before it runs out of fuel", async () => {
     const grow = async (): Promise<void> => {
       for (;;) await shops.at("a")[method](Math.round(100 * 1.5 ** calls++));
     };
-    await assert.rejects(grow, { code: "out_of_fuel" });
+    await assert.rejects(grow, { code: "out_of_fuel", message: new RegExp(`method ${method}: .* --fuel 20000000`) });
     const warnings = shops.warnings();
     assert.ok(warnings.length <= 2 && warnings[0]?.includes(`${method} used more than half`), warnings.join());
     assert.equal(shops.logs().filter(({ text }) => text === "thinking").length, calls);
