@@ -242,6 +242,7 @@ impl Node {
         let raft =
             raft_lite::Config { entropy: entropy(Arc::clone(&levels)), ..config.raft.clone() };
         let raft = Arc::new(MultiRaft::start(raft, parts, machine.descriptors()?)?);
+        raft.set_apply_cores(machine.apply_cores());
         machine.note_started()?;
         folder.note_begun()?;
         // Mark it only now: a failed start has not used the folder, and the next one still needs
