@@ -88,6 +88,18 @@ impl PluginEngine {
     /// # Errors
     /// As for [`PluginEngine::new`].
     pub fn with_optional(required: usize, optional: usize) -> Result<PluginEngine, HostError> {
+        PluginEngine::with_extra(required, optional, 0)
+    }
+
+    /// The same with `extra` executors that only add speed. They are the first to be left out.
+    ///
+    /// # Errors
+    /// As for [`PluginEngine::new`].
+    pub fn with_extra(
+        required: usize,
+        optional: usize,
+        extra: usize,
+    ) -> Result<PluginEngine, HostError> {
         let config = config().map_err(HostError::Engine)?;
         let pooled = |instances: usize| {
             let mut config = config.clone();
@@ -99,7 +111,8 @@ impl PluginEngine {
         let with_spare = |size| instances(size).saturating_add(SPARE_INSTANCES);
         let fits = |size: &(usize, usize)| Engine::new(&pooled(with_spare(*size))).is_ok();
         let wanted = required.saturating_add(optional);
-        let roomy = KEPT_PLACES.into_iter().map(|kept| (wanted, kept));
+        let counts = [wanted.saturating_add(extra), wanted].into_iter();
+        let roomy = counts.flat_map(|count| KEPT_PLACES.map(|kept| (count, kept)));
         let short = (0..=ENOUGH_PLACES).rev().map(|kept| (required, kept));
         let Some((executors, kept)) = roomy.chain(short).find(fits) else {
             // Any failure without a pool has another cause.

@@ -8,7 +8,6 @@ use std::mem;
 
 use bytes::Bytes;
 
-use super::declared::Protocol;
 use super::engine::{PluginEngine, Seat};
 use super::error::{FailureKind, HostError, PluginFailure, PluginResult};
 use super::events::Events;
@@ -17,6 +16,7 @@ use super::instance::{Ended, Instance, Visit};
 use super::limits::Limits;
 use super::memory::MemoryStorage;
 use super::module::{ModuleHash, PluginModule};
+use super::origin::reset_effort;
 use super::state::{Call, Entry, Job};
 use super::storage::PluginStorage;
 
@@ -97,7 +97,7 @@ pub enum Reuse {
 pub struct Executor {
     seat: Seat,
     reuse: Reuse,
-    /// Least recently used first. No instance in here ever trapped.
+    /// Least recently used first. An instance that trapped stays only if it is reset for each call.
     kept: Vec<(ModuleHash, Instance)>,
     /// Empty lists for a single query, kept for their allocations.
     spare: (Vec<Call>, Vec<PluginResult>),
@@ -166,21 +166,20 @@ impl Executor {
         self.run_costed(module, limits, Job::new(Entry::Apply, vec![call], storage))
     }
 
-    /// The same for a query on whose result replicas must agree.
+    /// The same for a query on whose result replicas must agree. `is_audited` says that the module is known, by
+    /// its hash, to answer queries without regard to earlier calls.
     ///
     /// # Errors
     /// If this node failed.
     pub fn query_replicated(
         &mut self,
-        module: &PluginModule,
+        (module, is_audited): (&PluginModule, bool),
         limits: &Limits,
         call: Call,
         storage: Box<dyn PluginStorage>,
     ) -> Result<(BatchOutcome, u64), HostError> {
         // Other queries never share an instance with commands, so a module may well keep a cache for them.
-        // The key-value store does not.
-        let is_kv = module.declared().protocol == Some(Protocol::Kv);
-        let fresh_instances = limits.fresh_instances || (module.reuses_instances() && !is_kv);
+        let fresh_instances = limits.fresh_instances || (module.reuses_instances() && !is_audited);
         let job = Job::new(Entry::Query, vec![call], storage);
         self.run_costed(module, &Limits { fresh_instances, ..*limits }, job)
     }
@@ -396,33 +395,42 @@ impl Executor {
         let origin = module.origin()?;
         let image = origin.image(&budget.limits).filter(|_| !is_fresh);
         while !job.is_done() {
-            job.fuel += origin.effort();
             match image {
-                Some(image) => run_one(module, budget, job, |limits, job| {
-                    self.visit_clean(module, image, limits, job)
-                })?,
-                None => run_alone(module, budget, job)?,
+                Some(image) => self.run_clean(module, image, budget, job)?,
+                None => {
+                    job.fuel += origin.effort();
+                    run_alone(module, budget, job)?;
+                }
             }
             job.fuel += mem::take(&mut job.setup_fuel).saturating_sub(FREE_SETUP_FUEL);
         }
         Ok(())
     }
 
-    /// Resets a kept instance to the image, and enters it.
-    fn visit_clean(
+    /// Resets a kept instance to the image, and runs the next command on it.
+    fn run_clean(
         &mut self,
         module: &PluginModule,
         image: &Image,
-        limits: Limits,
+        budget: &mut Budget,
         job: &mut Job,
-    ) -> Result<Visit, Ended> {
-        let instance = self.ready(module, limits, Instance::bare)?;
-        let visit = instance.restore(image).and_then(|()| instance.visit(job).map_err(Ended::Host));
-        if !matches!(visit, Ok(Visit::Returned)) || instance.memory_bytes() > image.memory_bytes() {
-            self.kept.pop();
-        }
-        self.trim();
-        visit
+    ) -> Result<(), HostError> {
+        let mut restored_bytes = 0;
+        run_one(module, budget, job, |limits, job| {
+            let instance = self.ready(module, limits, Instance::bare)?;
+            let visit = instance.restore(image).and_then(|bytes| {
+                restored_bytes = bytes;
+                instance.visit(job).map_err(Ended::Host)
+            });
+            if visit.is_err() || instance.memory_bytes() > image.memory_bytes() {
+                self.kept.pop();
+            }
+            self.trim();
+            visit
+        })?;
+        // It differs between replicas, so `run_one` must not count it as the cost of a failure.
+        job.fuel += reset_effort(restored_bytes);
+        Ok(())
     }
 
     /// Enters a kept instance once. False if the next command has to run alone.

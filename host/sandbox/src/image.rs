@@ -3,14 +3,16 @@
 //! That is all the state of a [restorable](super::startup::Startup::is_restorable) module. Memory cannot
 //! shrink, so an image fits only an instance whose memory is no larger than its own.
 
+use std::sync::OnceLock;
+
 use wasmtime::{Global, Instance, Memory, Store, Val};
 
 use super::abi;
 use super::state::GuestState;
 
 /// The unit of comparing and copying: a page of the operating system.
-const BLOCK_BYTES: usize = 4 << 10;
-const WASM_PAGE_BYTES: usize = 64 << 10;
+pub(super) const BLOCK_BYTES: usize = 4 << 10;
+pub(super) const WASM_PAGE_BYTES: usize = 64 << 10;
 
 /// Aligned to cache lines, which halves the time of a comparison.
 #[derive(PartialEq)]
@@ -24,6 +26,8 @@ pub(super) struct Image {
     blocks: Vec<Option<Box<Block>>>,
     /// By name, since a kept instance may stem from an earlier loading of the same bytes.
     globals: Vec<(String, Val)>,
+    /// The blocks in which a new instance differs, once one has been compared.
+    initialised: OnceLock<Vec<usize>>,
 }
 
 impl Image {
@@ -34,44 +38,72 @@ impl Image {
         let blocks = blocks.collect();
         let module = instance.module(&*store).clone();
         let globals = (module.exports())
-            .filter(|export| export.name().starts_with(abi::GLOBAL_PREFIX))
             .map(|export| export.name())
+            .filter(|name| name.starts_with(abi::GLOBAL_PREFIX) || *name == abi::STACK_LEFT)
             .map(|name| (name.to_owned(), global(store, instance, name).get(&mut *store)))
             .collect();
-        Image { blocks, globals }
+        Image { blocks, globals, initialised: OnceLock::new() }
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
         self.blocks.len() * BLOCK_BYTES
     }
 
-    /// Gives an instance this state. Only blocks that differ are written, so untouched pages stay shared
-    /// with the module and the kernel.
+    /// Gives this state to an instance in which no code has run, and returns the bytes copied. Only blocks
+    /// that differ are touched, so the others stay shared with the module and the kernel.
     ///
     /// # Errors
     /// If the memory may not grow to the image's size.
-    pub(super) fn restore(
+    pub(super) fn install(
         &self,
         store: &mut Store<GuestState>,
         instance: Instance,
-    ) -> wasmtime::Result<()> {
+    ) -> wasmtime::Result<usize> {
         let memory = memory(store);
         let missing = self.memory_bytes().checked_sub(store.data().limiter.granted_bytes);
-        let missing = missing.expect("an instance that outgrew its image is dropped");
+        let missing = missing.expect("an image has at least the initial memory");
         if missing > 0 {
             memory.grow(&mut *store, (missing / WASM_PAGE_BYTES) as u64)?;
         }
         let (blocks, _) = memory.data_mut(&mut *store).as_chunks_mut();
-        for (block, clean) in blocks.iter_mut().zip(&self.blocks) {
-            let Block(clean) = clean.as_deref().unwrap_or(&ZEROS);
-            if block != clean {
-                *block = *clean;
-            }
+        let initialised = self.initialised.get_or_init(|| {
+            (0..blocks.len()).filter(|number| self.differs(*number, &blocks[*number])).collect()
+        });
+        for number in initialised {
+            self.copy(*number, &mut blocks[*number]);
         }
-        for (export, value) in &self.globals {
-            global(store, instance, export).set(&mut *store, *value)?;
+        let globals = self.globals_in(store, instance);
+        self.set_globals(store, &globals)?;
+        Ok(initialised.len() * BLOCK_BYTES)
+    }
+
+    pub(super) fn differs(&self, number: usize, block: &[u8; BLOCK_BYTES]) -> bool {
+        *block != self.blocks[number].as_deref().unwrap_or(&ZEROS).0
+    }
+
+    pub(super) fn copy(&self, number: usize, block: &mut [u8; BLOCK_BYTES]) {
+        match &self.blocks[number] {
+            Some(clean) => block.copy_from_slice(&clean.0),
+            None => block.fill(0),
         }
-        Ok(())
+    }
+
+    /// An instance's globals, in the order that [`set_globals`](Self::set_globals) takes.
+    pub(super) fn globals_in(
+        &self,
+        store: &mut Store<GuestState>,
+        instance: Instance,
+    ) -> Vec<Global> {
+        self.globals.iter().map(|(export, _)| global(store, instance, export)).collect()
+    }
+
+    pub(super) fn set_globals(
+        &self,
+        store: &mut Store<GuestState>,
+        globals: &[Global],
+    ) -> wasmtime::Result<()> {
+        let mut pairs = globals.iter().zip(&self.globals);
+        pairs.try_for_each(|(global, (_, value))| global.set(&mut *store, *value))
     }
 
     /// The blocks that are not all zeros, each with its address.
@@ -102,7 +134,7 @@ impl PartialEq for Image {
     }
 }
 
-fn memory(store: &Store<GuestState>) -> Memory {
+pub(super) fn memory(store: &Store<GuestState>) -> Memory {
     store.data().memory.expect("a checked module exports its memory")
 }
 

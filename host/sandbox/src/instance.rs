@@ -10,6 +10,7 @@ use super::image::Image;
 use super::limits::{INITIALISER_FUEL, Limits, MAX_MESSAGE_BYTES};
 use super::module::PluginModule;
 use super::origin::Origin;
+use super::reset::Reset;
 use super::stack;
 use super::startup;
 use super::state::{Entry, GuestState, Job, Phase};
@@ -36,6 +37,10 @@ pub(super) enum Visit {
 
 /// An instance with its own store, so that dropping it frees all its resources.
 pub(super) struct Instance {
+    /// Declared before the store, since it must be dropped first.
+    reset: Option<Reset>,
+    /// Whether any of its code has run.
+    is_used: bool,
     store: Store<GuestState>,
     exports: wasmtime::Instance,
     apply: TypedFunc<(), ()>,
@@ -52,7 +57,7 @@ impl Instance {
         let mut instance = Instance::bare(module, limits)?;
         match origin {
             Origin::New | Origin::Shortcut(_) | Origin::Skipped(_) => {}
-            Origin::Initialised(image) => instance.restore(image)?,
+            Origin::Initialised(image) => drop(instance.restore(image)?),
             Origin::Repeated(_) => drop(instance.initialise(module)?),
             Origin::Failed(failure) => return Err(Ended::Plugin(failure.clone())),
         }
@@ -92,18 +97,28 @@ impl Instance {
         store.data_mut().memory = instance.get_memory(&mut store, abi::MEMORY);
         let stack_left = instance.get_global(&mut store, abi::STACK_LEFT);
         let stack_left = stack_left.expect("the host adds the counter to every module");
-        // Set only once: a visit that returns leaves the counter as it found it.
+        // A visit that returns leaves the counter as it found it.
         stack_left.set(
             &mut store,
             Val::I32(module.info().manifest.accounting.recursion_bytes() as i32),
         )?;
-        Ok(Instance { store, exports: instance, apply, query, migrate, stack_left })
+        Ok(Instance {
+            reset: None,
+            is_used: false,
+            store,
+            exports: instance,
+            apply,
+            query,
+            migrate,
+            stack_left,
+        })
     }
 
     /// Runs the module's initialisers, and returns the fuel that they used. No command is running, so
     /// the host refuses them storage and context.
     pub(super) fn initialise(&mut self, module: &PluginModule) -> Result<u64, Ended> {
         let defect = |error| Ended::Host(HostError::Wasmtime(error));
+        self.is_used = true;
         self.store.set_fuel(INITIALISER_FUEL).map_err(defect)?;
         for export in &module.info().startup.initialisers {
             let function = self.exports.get_typed_func::<(), ()>(&mut self.store, export);
@@ -126,9 +141,19 @@ impl Instance {
         Image::take(&mut self.store, self.exports)
     }
 
-    /// Resets it to `image`. It must not have trapped or outgrown the image.
-    pub(super) fn restore(&mut self, image: &Image) -> Result<(), Ended> {
-        image.restore(&mut self.store, self.exports).map_err(|error| self.blame(error))
+    /// Resets it to its module's image, which it must not have outgrown. Returns the bytes that were
+    /// compared or copied.
+    #[allow(unsafe_code)]
+    pub(super) fn restore(&mut self, image: &Image) -> Result<usize, Ended> {
+        let store = &mut self.store;
+        let restored = if self.is_used {
+            let reset = self.reset.get_or_insert_with(|| Reset::new(store, self.exports, image));
+            // SAFETY: the store is dropped later, and only `install` writes between calls: before the first.
+            unsafe { reset.run(store, image) }
+        } else {
+            image.install(store, self.exports)
+        };
+        restored.map_err(|error| self.blame(error))
     }
 
     /// Linear memory it holds now, in bytes.
@@ -148,6 +173,7 @@ impl Instance {
     /// # Errors
     /// If the node failed. The job's open command is then left as it is.
     pub(super) fn visit(&mut self, job: &mut Job) -> Result<Visit, HostError> {
+        self.is_used = true;
         self.swap_job(job);
         let outcome = self.enter();
         let visit = self.settle(outcome);

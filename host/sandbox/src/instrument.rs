@@ -18,7 +18,7 @@
 //! The guard costs [`GUARD_FUEL`] units per call. A function with a large frame is charged extra
 //! through unused constants at its start, which take fuel but no time. All else is copied verbatim,
 //! since types, globals and exports are only appended. A trap does not restore the counter, but an
-//! instance that trapped is never entered again.
+//! instance that trapped is reset or dropped.
 //!
 //! The mutable globals and the start function become exports, for the module's [image](super::image).
 

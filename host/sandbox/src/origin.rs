@@ -8,18 +8,24 @@
 
 use super::accounting::Accounting;
 use super::error::{HostError, PluginFailure};
+use super::executor::MAX_KEPT_BYTES;
 use super::image::Image;
 use super::instance::{Ended, Instance, Visit};
 use super::limits::{INITIALISER_FUEL, INITIALISER_GROWTH_BYTES, Limits};
 use super::module::PluginModule;
 use super::state::Job;
 
-/// Limits for an empty batch. With more memory, a new copy-on-write instance is cheaper than a
-/// reset.
+/// Limits for an empty batch that becomes part of an image. A module could notice such batches, so these are
+/// the same in all releases.
 const WARM_UP: Limits =
     Limits { fuel_per_command: 100_000, memory_bytes: 2 << 20, fresh_instances: false };
 /// The same for an interpreter, whose calls touch pages all over its heap: each would be a fault.
 const WARM_UP_OF_INTERPRETER: Limits = Limits { memory_bytes: 8 << 20, ..WARM_UP };
+/// A larger module is reset to the state of a new instance, up to this size. Beyond it, its instance would
+/// evict those of other modules.
+const MAX_SHORTCUT_BYTES: usize = MAX_KEPT_BYTES / 2;
+/// Bytes of a reset that do not count for scheduling.
+const FREE_RESET_BYTES: usize = 2 << 20;
 /// Bytes of an image that are restored in about the time of one unit of fuel.
 const BYTES_PER_UNIT: usize = 16;
 
@@ -69,17 +75,19 @@ impl Origin {
         (image.memory_bytes() <= limits.memory_bytes).then_some(image)
     }
 
-    /// The cost of preparing one call, in units of fuel. Used only for scheduling.
+    /// The cost of preparing a new instance, in units of fuel. Used only for scheduling.
     pub(super) fn effort(&self) -> u64 {
         match self {
             Origin::Initialised(image) => (image.memory_bytes() / BYTES_PER_UNIT) as u64,
-            Origin::Shortcut(image) => {
-                (image.memory_bytes().saturating_sub(WARM_UP.memory_bytes) / BYTES_PER_UNIT) as u64
-            }
             Origin::Repeated(fuel) => *fuel,
             _ => 0,
         }
     }
+}
+
+/// The cost of a reset that compared or copied `bytes`, in units of fuel. Used only for scheduling.
+pub(super) fn reset_effort(bytes: usize) -> u64 {
+    (bytes.saturating_sub(FREE_RESET_BYTES) / BYTES_PER_UNIT) as u64
 }
 
 fn initialised(module: &PluginModule) -> Result<Origin, Ended> {
@@ -98,6 +106,10 @@ fn shortcut(module: &PluginModule) -> Result<Origin, Ended> {
         Accounting::V1 => WARM_UP,
         Accounting::V2 => WARM_UP_OF_INTERPRETER,
     };
+    if module.info().initial_memory_bytes as usize > limits.memory_bytes {
+        let limits = Limits { memory_bytes: MAX_SHORTCUT_BYTES, ..limits };
+        return Ok(Origin::Shortcut(Instance::bare(module, limits)?.image()));
+    }
     let mut instance = Instance::bare(module, limits)?;
     let declared = instance.image();
     // The first batch leaves different residue on the stack than later ones.

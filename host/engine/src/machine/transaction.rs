@@ -13,6 +13,7 @@ use super::{
     admission::Needs,
     apply::failure_of,
     locks::damaged,
+    shipped::is_shipped_kv,
     steps::{AnyError, Steps},
     tally::PROBE,
 };
@@ -151,7 +152,8 @@ impl Host for OrderHost<'_, '_> {
                 return executor.apply_one(module, limits, next, overlay);
             }
             (next.position, next.seed) = (0, Seed::Given([0; 32]));
-            executor.query_replicated(module, limits, next, overlay)
+            let is_audited = is_shipped_kv(&module.hash().0);
+            executor.query_replicated((module, is_audited), limits, next, overlay)
         })?;
         events.iter().for_each(|event| self.events.push(event));
         if call.is_query {

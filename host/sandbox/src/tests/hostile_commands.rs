@@ -197,15 +197,19 @@ fn nans_have_no_payloads_of_their_own() {
 #[test]
 fn instances_of_hostile_modules_are_given_back() {
     let engine = PluginEngine::new(1).unwrap();
-    let text = format!(
-        "(module {MANIFEST} {IMPORTS} {MEMORY} (func $r (call $r)) (func $run (drop (call $next_command (i32.const 0) (i32.const 9))) (call $r)) (export \"apply\" (func $run)) (export \"query\" (func $run)))"
-    );
-    let module = PluginModule::compile(&engine, &wat::parse_str(text).unwrap()).unwrap();
-    let mut executor = Executor::new(&engine, Reuse::Keep).unwrap();
-    for _ in 0..100 {
-        let storage = Box::new(TestStorage::default());
-        let outcome = executor.apply(&module, &Limits::default(), vec![call("")], storage).unwrap();
-        assert_eq!(outcome.results[0].clone().unwrap_err().kind, FailureKind::CallDepth);
+    // An instance that did not grow is reset, and serves the next call.
+    for (growth, kept_bytes) in [(1, 0), (0, 1 << 16)] {
+        let text = format!(
+            "(module {MANIFEST} {IMPORTS} {MEMORY} (func $r (call $r)) (func $run (drop (call $next_command (i32.const 0) (i32.const 9))) (drop (memory.grow (i32.const {growth}))) (call $r)) (export \"apply\" (func $run)) (export \"query\" (func $run)))"
+        );
+        let module = PluginModule::compile(&engine, &wat::parse_str(text).unwrap()).unwrap();
+        let mut executor = Executor::new(&engine, Reuse::Keep).unwrap();
+        for _ in 0..100 {
+            let storage = Box::new(TestStorage::default());
+            let outcome =
+                executor.apply(&module, &Limits::default(), vec![call("")], storage).unwrap();
+            assert_eq!(outcome.results[0].clone().unwrap_err().kind, FailureKind::CallDepth);
+        }
+        assert_eq!(executor.kept_memory_bytes(), kept_bytes);
     }
-    assert_eq!(executor.kept_memory_bytes(), 0);
 }

@@ -10,5 +10,6 @@ mod images;
 mod notices;
 mod recursion;
 mod refusals;
+mod resets;
 mod support;
 mod wasi;
