@@ -324,6 +324,10 @@ pub struct Machine {
     applying: Applying,
     /// For queries on the threads that receive them.
     inline_readers: InlineReaders,
+    /// For short queries that would hold those threads up.
+    helpers: InlineReaders,
+    /// The cores that there are extra executors for: all, or none.
+    extra_cores: usize,
     /// For queries that take long, on threads of their own.
     long_readers: ExecutorPool,
     /// Time in scans after which such a query may open no further one.
@@ -345,6 +349,7 @@ impl Threads {
         ExecutorCounts {
             required: 2 * self.appliers + 1 + 2 * self.servers,
             optional: TENANT_THREADS * self.appliers,
+            extra: self.servers.saturating_sub(1) + self.servers,
         }
     }
 }
@@ -362,6 +367,14 @@ impl Machine {
         let pool = |max| ExecutorPool::new(plugins.engine().clone(), max);
         let replicas = Arc::new(Replicas::new(storage.tombstones()?));
         let snapshots = Snapshots::start(snapshots, &storage, &plugins, &replicas);
+        let (wanted, executors) = (threads.executors(), plugins.engine().max_executors());
+        let has_extra = executors >= wanted.required + wanted.optional + wanted.extra;
+        let extra_cores = if has_extra { threads.servers } else { 0 };
+        if !has_extra {
+            tracing::info!(
+                "busy keyspaces do not use spare cores, for lack of address space (ulimit -v)"
+            );
+        }
         let machine = Machine {
             snapshots: snapshots.map_err(OpenError::Thread)?,
             sizes: Sizes::start(&storage, &replicas).map_err(OpenError::Thread)?,
@@ -374,9 +387,11 @@ impl Machine {
             storage,
             meta: watch::Sender::default(),
             fresh_from,
-            appliers: pool(plugins.engine().max_executors() - 2 * threads.servers),
+            appliers: pool(executors - 2 * threads.servers - extra_cores),
             applying: Applying::default(),
             inline_readers: InlineReaders::new(plugins.engine().clone(), threads.servers),
+            helpers: InlineReaders::new(plugins.engine().clone(), extra_cores),
+            extra_cores,
             long_readers: pool(threads.servers),
             scan_time: MAX_SCAN_TIME,
             plugins,
@@ -403,6 +418,16 @@ impl Machine {
     pub fn with_scan_time(mut self, scan_time: Duration) -> Self {
         self.scan_time = scan_time;
         self
+    }
+
+    /// The value for [`raft_lite::MultiRaft::set_apply_cores`] that its executors allow.
+    pub fn apply_cores(&self) -> usize {
+        self.extra_cores.max(1)
+    }
+
+    /// The calls of [`ShardReader::query_on_helper`] that can run at once; 0 if address space is short.
+    pub fn query_helpers(&self) -> usize {
+        self.extra_cores
     }
 
     /// Whether the initial shards were created here, even if they have been removed since.

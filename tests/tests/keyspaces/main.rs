@@ -7,6 +7,7 @@ mod backup;
 mod chaos;
 mod clients;
 mod config;
+mod cores;
 mod endpoints;
 mod fairness;
 mod forks;

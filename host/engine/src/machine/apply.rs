@@ -90,7 +90,10 @@ impl Machine {
             // Its record would bring back a replica that went with another shard's change meanwhile.
             progress.iter().try_for_each(|progress| self.check_is_here(&progress.shard))?;
         }
-        for Progress { shard, state, plugin, .. } in &progress {
+        for Progress { shard, state, plugin, locks, .. } in &progress {
+            if locks.is_some() {
+                shard.locks.announce_change(state.applied.index);
+            }
             shard.visible.store(state.applied.index.0, Ordering::Release);
             if plugin.is_some() {
                 shard.switching.store(true, Ordering::Release);

@@ -1,4 +1,4 @@
-//! The executors of queries that run on the threads that receive them.
+//! The executors of short queries, for the threads that receive them or for their helpers.
 //!
 //! There is one for each such thread, each behind a lock of its own. A thread returns to the one that it
 //! used last, so the threads soon share no lock, and an instance's memory stays in one core's cache.

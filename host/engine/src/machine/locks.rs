@@ -8,7 +8,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Instant,
 };
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::{DecodeError, Message};
 use raft_kv_topology::transaction::{HOME_KEY, Home, LOCK_KEY, Lock, LockId};
-use raft_lite::GroupId;
+use raft_lite::{GroupId, Index};
 use tokio::sync::Notify;
 
 use super::{Machine, Shard};
@@ -46,6 +46,8 @@ pub struct Locks {
 struct Shared {
     has_locks: AtomicBool,
     has_commits: AtomicBool,
+    /// The index of the last batch that changed them, set before it is stored.
+    changed_at: AtomicU64,
     table: Mutex<Table>,
 }
 
@@ -117,6 +119,16 @@ impl Locks {
     #[inline]
     pub fn is_empty(&self) -> bool {
         !self.shared.has_locks.load(Ordering::Acquire)
+    }
+
+    /// Call before a batch with changes is stored.
+    pub(super) fn announce_change(&self, index: Index) {
+        self.shared.changed_at.store(index.0, Ordering::Release);
+    }
+
+    /// Whether a snapshot that was taken before this call may have other locks than the state at `index`.
+    pub(super) fn has_changed_after(&self, index: Index) -> bool {
+        self.shared.changed_at.load(Ordering::Acquire) > index.0
     }
 
     /// Whether there is neither a lock nor a commit.

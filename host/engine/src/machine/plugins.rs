@@ -62,6 +62,8 @@ pub struct ExecutorCounts {
     pub(super) required: usize,
     /// For the threads of the keyspaces other than `default`, which otherwise share the appliers' executors.
     pub(super) optional: usize,
+    /// For spreading one keyspace's commands and short queries over the cores.
+    pub(super) extra: usize,
 }
 
 /// The folder of plugin modules, with their compiled code and counters.
@@ -113,7 +115,11 @@ impl PluginStore {
             .map_err(|source| PluginFileError::Io { path: folder.clone(), source })?;
         Ok(PluginStore {
             folder,
-            engine: PluginEngine::with_optional(executors.required, executors.optional)?,
+            engine: PluginEngine::with_extra(
+                executors.required,
+                executors.optional,
+                executors.extra,
+            )?,
             compiler,
             compiling: Mutex::default(),
             loaded: Mutex::default(),

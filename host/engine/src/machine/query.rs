@@ -15,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
     Machine, Shard, ShardPlugin, environment_of,
+    inline_readers::InlineReaders,
     query_storage::{QueryStorage, ScanTimeOver, ScanTimes},
     sessions,
     shipped::is_shipped_kv,
@@ -135,7 +136,7 @@ impl Machine {
             }
         };
         let applied = if shard.has_passed(&before) { snapshot.apply_state(group)? } else { before };
-        let may_have_locks = has_met_locks || applied.applied.index != before.applied.index;
+        let may_have_locks = has_met_locks || shard.locks().has_changed_after(before.applied.index);
         // A restore needs a reader to read its rows back. `query` still refuses queries.
         let is_closed = shard.record.is_frozen() && !shard.record.is_restoring();
         if is_closed && freshness == Freshness::Latest {
@@ -277,6 +278,23 @@ impl ShardReader {
     /// [`MAX_ENTRY_COST`](raft_kv_sandbox::MAX_ENTRY_COST), or their scans have taken long. `inline`: those
     /// that take long are given up as [`QueryReply::TooLong`].
     pub fn query(&self, queries: &[Query], inline: bool) -> Result<QueryReplies, QueryError> {
+        self.query_with(queries, inline.then_some(&self.machine.inline_readers))
+    }
+
+    /// The same with the limits of inline queries, on an executor that no serving thread waits for.
+    pub fn query_on_helper(&self, queries: &[Query]) -> Result<QueryReplies, QueryError> {
+        match self.machine.query_helpers() {
+            0 => self.query(queries, true),
+            _ => self.query_with(queries, Some(&self.machine.helpers)),
+        }
+    }
+
+    fn query_with(
+        &self,
+        queries: &[Query],
+        readers: Option<&InlineReaders>,
+    ) -> Result<QueryReplies, QueryError> {
+        let inline = readers.is_some();
         if self.shard.record.is_restoring() {
             return Err(QueryError::Frozen);
         }
@@ -303,9 +321,9 @@ impl ShardReader {
         let started = Instant::now();
         let fuel = inline.then_some(INLINE_FUEL);
         let run = |executor: &mut Executor| executor.query(module, limits, fuel, calls, storage);
-        let outcome = match inline {
-            true => self.machine.inline_readers.run(|reader| run(&mut reader.executor)),
-            false => self.machine.long_readers.run_for(self.shard.tenant(), run),
+        let outcome = match readers {
+            Some(readers) => readers.run(|reader| run(&mut reader.executor)),
+            None => self.machine.long_readers.run_for(self.shard.tenant(), run),
         };
         if outcome.as_ref().is_err_and(is_incomplete) {
             if !inline {

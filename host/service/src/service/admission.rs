@@ -3,6 +3,7 @@
 
 mod answers;
 mod counting;
+mod helpers;
 mod idle;
 mod large_reads;
 mod limits;
@@ -25,6 +26,8 @@ pub(super) use answers::LARGE_READ_BYTES;
 pub use answers::{Answers, Share};
 use counting::SlowLog;
 pub(super) use counting::{Counting, ScanCounting};
+use helpers::Helpers;
+pub(super) use helpers::UsualTime;
 use large_reads::LargeReads;
 pub(super) use large_reads::is_large;
 pub use limits::RequestLimits;
@@ -43,6 +46,7 @@ pub struct Admission {
     /// Bounds the reads that have threads of their own.
     pub(super) long_reads: Arc<Budget>,
     pub(super) prefetches: Arc<Semaphore>,
+    pub(super) helpers: Helpers,
     pub(super) large_reads: LargeReads,
     pub(super) pacer: Arc<Pacer>,
     metrics: Arc<Metrics>,
@@ -60,6 +64,7 @@ impl Admission {
             request_room: Budget::new(limits.node_request_bytes),
             long_reads: Budget::new(limits.long_reads),
             prefetches: Arc::new(Semaphore::new(PREFETCHES)),
+            helpers: Helpers::new(node.machine.query_helpers()),
             large_reads: LargeReads::new(),
             pacer: Arc::new(pacer),
             metrics: Arc::clone(&node.metrics),

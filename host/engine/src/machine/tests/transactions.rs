@@ -230,6 +230,17 @@ fn a_lock_holds_back_messages_from_and_to_its_slot_in_rows_of_a_fixed_format() {
 }
 
 #[test]
+fn only_a_write_that_changes_locks_has_a_racing_reader_look_for_them() {
+    let fixture = fixture();
+    let (shard, before) = (fixture.machine.shard(GROUP).unwrap(), fixture.state().applied.index);
+    fixture.append([put(1, "a", "1")]);
+    assert!(!shard.locks().has_changed_after(before));
+    fixture.append([prepare([put(1, "a", "2")])]);
+    assert!(shard.locks().has_changed_after(before));
+    assert!(!shard.locks().has_changed_after(fixture.state().applied.index));
+}
+
+#[test]
 fn a_trial_goes_by_the_locks_of_its_snapshot() {
     let fixture = switched_to(SETS_WAKES);
     fixture.append([prepare([set(1, 50)])]);
@@ -243,10 +254,12 @@ fn a_trial_goes_by_the_locks_of_its_snapshot() {
 
 #[test]
 fn a_query_sees_nothing_that_earlier_calls_left_in_a_reused_instance() {
-    let fixture = switched_to(COUNTS_CALLS);
-    let results =
-        fixture.receipt(decide([write(set(1, 0)), read(1, ""), read(1, "")], &[])).results;
-    assert_eq!((results[1][0], results[2][0]), (1, 1));
+    for name in ["name=counting", "name=kv"] {
+        let fixture = switched_to(&COUNTS_CALLS.replace("name=counting", name));
+        let results =
+            fixture.receipt(decide([write(set(1, 0)), read(1, ""), read(1, "")], &[])).results;
+        assert_eq!((results[1][0], results[2][0]), (1, 1), "{name}");
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@
 mod forwarded;
 mod locked;
 mod prefetch;
+mod short;
 
 use std::{
     collections::BTreeSet,
@@ -16,7 +17,7 @@ use std::{
 use raft_kv_common::trace::{Span, SpanKind};
 use raft_kv_proto::v1::{QueryAnswer, QueryOrder, SlotQuery};
 use raft_lite::{Command, CommandFailure, CommandOutcome, GroupId, Rejection, RequestError};
-use tokio::{sync::oneshot, task, time::timeout_at};
+use tokio::{sync::oneshot, time::timeout_at};
 
 use super::{
     MovedOn, RequestRouter,
@@ -24,15 +25,10 @@ use super::{
 };
 use crate::{
     bounds::Bound,
-    machine::{
-        Freshness, LatestRead, LatestReply, Query, QueryError, QueryReplies, QueryReply,
-        ShardReader,
-    },
+    machine::{Freshness, LatestRead, LatestReply, Query, QueryReplies, QueryReply, ShardReader},
     network::outcome_to_wire,
     service::{
-        CallOptions, Consistency, Reply, ServiceError,
-        admission::{LARGE_READ_BYTES, is_large},
-        routing::ShardRoute,
+        CallOptions, Consistency, Reply, ServiceError, admission::is_large, routing::ShardRoute,
     },
     storage::Slot,
 };
@@ -40,13 +36,10 @@ use crate::{
 use forwarded::{answers, query_order};
 use locked::{note_refusals, refusal, slots_of};
 use prefetch::prefetch;
+use short::Short;
 
-/// Queries that are answered on the thread that received them, if they are short.
+/// More queries than these are a long read.
 const INLINE_QUERIES: usize = 512;
-/// An inline read yields to other tasks after this many queries.
-const QUERIES_A_TURN: usize = 64;
-/// After a turn that took longer, the queries count as a long read.
-const LONGEST_TURN: Duration = Duration::from_millis(5);
 
 impl RequestRouter {
     /// Answers queries of one shard, from one of its states as long as the answers are not large.
@@ -107,7 +100,7 @@ impl RequestRouter {
     }
 
     /// Answers queries of one shard from the state of this node's replica: all, or the first ones if
-    /// their answers are large. `is_long`: they are not worth trying on this thread.
+    /// their answers are large. `is_long`: they are not worth trying as short ones.
     async fn read_here(
         &self,
         route: &ShardRoute,
@@ -116,10 +109,9 @@ impl RequestRouter {
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
-        if !is_long
-            && requests.len() <= INLINE_QUERIES
-            && let Some(storage) = self.machine.storage_to_prefetch(route.group)
-        {
+        let is_long = is_long || requests.len() > INLINE_QUERIES;
+        let prefetched = self.machine.storage_to_prefetch(route.group).filter(|_| !is_long);
+        if let Some(storage) = prefetched {
             let fetching = prefetch(storage, &self.admission.prefetches, requests);
             let fetched = timeout_at(self.admission.deadline(options).into(), fetching);
             Box::pin(fetched).await.map_err(|_| ServiceError::of_bound(Bound::RequestTimeout))?;
@@ -130,20 +122,29 @@ impl RequestRouter {
             self.routing.check_generation(route)?;
         }
         let mut is_confirmed = false;
-        let latest = match requests {
-            [request] if !is_long => {
+        let short =
+            self.plan_short(route, requests, prefetched.is_some(), options).filter(|_| !is_long);
+        let latest = match (requests, short) {
+            ([request], Some(Short { time, helper_until: None })) => {
                 let is_by_lease = is_fresh && self.raft.could_read(route.group);
                 if is_fresh && !is_by_lease {
                     Box::pin(traced("read index", route, self.read_barrier(route, options)))
                         .await?;
                     is_confirmed = true;
                 }
-                read_latest(self, route, request, consistency, is_by_lease)?
+                let began = Instant::now();
+                let latest = read_latest(self, route, request, consistency, is_by_lease)?;
+                match &latest {
+                    Some(LatestReply { reply: QueryReply::TooLong, .. }) => time.note_long(),
+                    Some(_) => time.note(began.elapsed(), 1),
+                    None => {}
+                }
+                latest
             }
             _ => None,
         };
-        let is_long =
-            is_long || matches!(latest, Some(LatestReply { reply: QueryReply::TooLong, .. }));
+        let is_long = matches!(latest, Some(LatestReply { reply: QueryReply::TooLong, .. }));
+        let short = short.filter(|_| !is_long);
         let mut locked = Vec::new();
         let (mut replies, time_ms) = match latest {
             Some(LatestReply { reply, time_ms }) if !is_long => (vec![reply], time_ms),
@@ -158,7 +159,7 @@ impl RequestRouter {
                             .await?;
                 }
                 let time_ms = reader.time_ms();
-                let answers = self.run_queries(route, reader, requests, is_long).await?;
+                let answers = self.run_queries(route, reader, requests, short).await?;
                 (answers.replies, answers.depends_on_time.then_some(time_ms))
             }
         };
@@ -172,7 +173,7 @@ impl RequestRouter {
                 (reader, locked) =
                     Box::pin(self.pass_locks(route, reader, slots_of(requests), options)).await?;
             }
-            replies = self.run_queries(route, reader, requests, is_long).await?.replies;
+            replies = self.run_queries(route, reader, requests, short).await?.replies;
         }
         let mut replies = Vec::from_iter(replies.into_iter().map(|reply| reply_of(reply, route)));
         if !locked.is_empty() {
@@ -185,13 +186,13 @@ impl RequestRouter {
         Ok(replies)
     }
 
-    /// Answers queries from a state: on this thread, if they are few and short.
+    /// Answers queries from a state: as a long read, unless they are few and short.
     async fn run_queries(
         &self,
         route: &ShardRoute,
         reader: ShardReader,
         requests: &[Command],
-        is_long: bool,
+        short: Option<Short<'_>>,
     ) -> Result<QueryReplies, ServiceError> {
         let queries: Vec<Query> = requests.iter().map(query_of).collect();
         if reader.takes_key() && queries.iter().any(|query| query.key.is_none()) {
@@ -199,8 +200,8 @@ impl RequestRouter {
         }
         let of_query = |error| ServiceError::of_query(error, &route.name);
         if queries.len() <= INLINE_QUERIES
-            && !is_long
-            && let Some(answers) = run_inline(&reader, &queries).await.map_err(of_query)?
+            && let Some(short) = short
+            && let Some(answers) = self.run_short(route, &reader, &queries, short).await?
         {
             if answers.replies.iter().any(is_large) {
                 self.admission.large_reads.note(&queries, &answers.replies);
@@ -500,34 +501,4 @@ fn query_of(request: &Command) -> Query {
         key: request.key.clone(),
         caller: request.caller.clone(),
     }
-}
-
-/// Answers queries on this thread, where long reads of others do not delay them. None if they are long
-/// themselves.
-async fn run_inline(
-    reader: &ShardReader,
-    queries: &[Query],
-) -> Result<Option<QueryReplies>, QueryError> {
-    let bytes_of = |reply: &QueryReply| match reply {
-        QueryReply::Done(Ok(answer)) => answer.len(),
-        _ => 0,
-    };
-    let mut turns = queries.chunks(QUERIES_A_TURN);
-    let mut began = Instant::now();
-    let mut all = reader.query(turns.next().unwrap_or_default(), true)?;
-    for (done, turn) in (1..).zip(turns) {
-        if all.replies.len() < done * QUERIES_A_TURN
-            || began.elapsed() > LONGEST_TURN
-            || all.replies.contains(&QueryReply::TooLong)
-            || all.replies.iter().map(bytes_of).sum::<usize>() >= LARGE_READ_BYTES
-        {
-            return Ok(None);
-        }
-        task::yield_now().await;
-        began = Instant::now();
-        let more = reader.query(turn, true)?;
-        all.replies.extend(more.replies);
-        all.depends_on_time |= more.depends_on_time;
-    }
-    Ok(Some(all).filter(|all| !all.replies.contains(&QueryReply::TooLong)))
 }

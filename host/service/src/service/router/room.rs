@@ -15,7 +15,7 @@ use raft_kv_proto::v1::{QueryAnswer, RoomOrder};
 use raft_lite::{Command, CommandOutcome, GroupId, NodeId, Rejection, RequestError};
 use tokio::{sync::OwnedMutexGuard, time::timeout_at};
 
-use self::method::method_of;
+pub(super) use self::method::method_of;
 use super::RequestRouter;
 use crate::{
     machine::{Freshness, Shortage, Verdict},

@@ -116,7 +116,8 @@ impl RequestRouter {
                 return Ok(None);
             }
             let time_ms = reader.time_ms();
-            let answers = self.run_queries(route, reader, requests, is_long).await?;
+            let short = self.plan_short(route, requests, false, options).filter(|_| !is_long);
+            let answers = self.run_queries(route, reader, requests, short).await?;
             match moved_on.take().filter(|_| answers.depends_on_time) {
                 Some(moved_on) if self.lags(time_ms, moved_on).await => {
                     self.move_time_on(route, options).await?;

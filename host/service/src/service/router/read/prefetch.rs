@@ -15,14 +15,20 @@ use crate::{
     storage::{Slot, Storage},
 };
 
+/// The key, if a query of the key-value store is a get.
+pub(super) fn key_of_get(query: &Command) -> Option<&[u8]> {
+    match protocol::Query::decode(&query.payload) {
+        Ok(protocol::Query::Get { key }) => Some(key),
+        _ => None,
+    }
+}
+
 /// Prefetches for those queries of a shipped key-value store that are gets. It ends once the values are large
 /// together, because their read is paced on another thread then.
 pub(super) async fn prefetch(storage: &Arc<Storage>, places: &Arc<Semaphore>, queries: &[Command]) {
-    let uncached_row = |query: &Command| match protocol::Query::decode(&query.payload) {
-        Ok(protocol::Query::Get { key }) if !storage.is_cached(Slot(query.slot), key) => {
-            Some((Slot(query.slot), query.payload.slice_ref(key)))
-        }
-        _ => None,
+    let uncached_row = |query: &Command| {
+        let key = key_of_get(query).filter(|key| !storage.is_cached(Slot(query.slot), key))?;
+        Some((Slot(query.slot), query.payload.slice_ref(key)))
     };
     let rows: Vec<_> = queries.iter().filter_map(uncached_row).collect();
     let fetches = stream::iter(rows).map(|(slot, key)| {

@@ -1,5 +1,5 @@
 //! Tells the methods of a plugin apart by their commands. A mistake only makes two methods share an account
-//! of the headroom, or gives one method several.
+//! of the headroom or an estimate of time, or gives one method several.
 
 use serde::Deserialize;
 use xxhash_rust::xxh3::xxh3_64;
@@ -13,13 +13,15 @@ struct Tagged<'a> {
 }
 
 /// Identifies the method of a command.
-pub(super) fn method_of(payload: &[u8]) -> u64 {
+pub(in crate::service::router) fn method_of(payload: &[u8]) -> u64 {
     xxh3_64(name_in(without_visitor(payload)))
 }
 
 /// The tag of a JSON object, or else the first word, or else the first byte.
 fn name_in(payload: &[u8]) -> &[u8] {
-    if let Ok(Tagged { op }) = serde_json::from_slice(payload) {
+    if matches!(payload.trim_ascii_start(), [b'{' | b'[', ..])
+        && let Ok(Tagged { op }) = serde_json::from_slice(payload)
+    {
         return op.as_bytes();
     }
     let rest = &payload[payload.iter().take_while(|byte| b"{[\" \n".contains(byte)).count()..];

@@ -1,0 +1,167 @@
+//! Runs short queries beside the serving threads, and remembers which ones are worth that.
+//!
+//! The estimates choose only a thread, never a result. So threads may overwrite each other's updates, and
+//! methods may share a place.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+use raft_lite::Tenant;
+use tokio::{sync::Semaphore, task, time::timeout_at};
+
+use crate::{bounds::Bound, service::ServiceError};
+
+/// Queries are worth a helper from this time on, several times that of waking two threads.
+const WORTH_MICROS: usize = 200;
+/// The time of a query that only looks a row up, which does not count towards that.
+const LOOKUP_MICROS: u32 = 15;
+/// Longer times count as this one, so that an estimate soon falls again.
+const MOST_MICROS: u32 = 4 * WORTH_MICROS as u32;
+const PLACES: usize = 4096;
+/// Keyspaces whose ids are this far apart share a line.
+const LINES: usize = 256;
+/// A query that was too long is tried as a short one again after this many runs. Also a mask for their count.
+const LONG_RUNS: u64 = 15;
+
+/// Follows the median time of a method's queries, in microseconds. A preempted thread hardly moves it.
+#[derive(Default)]
+pub(in crate::service) struct UsualTime(AtomicU32);
+
+impl UsualTime {
+    pub(in crate::service) fn is_worth_a_helper(&self, queries: usize) -> bool {
+        self.0.load(Relaxed) as usize * queries >= WORTH_MICROS
+    }
+
+    pub(in crate::service) fn note(&self, took: Duration, queries: usize) {
+        let each = (took.as_micros() as usize / queries.max(1)).min(MOST_MICROS as usize) as u32;
+        self.move_towards(each.saturating_sub(LOOKUP_MICROS));
+    }
+
+    /// Notes a query that was given up as too long.
+    pub(in crate::service) fn note_long(&self) {
+        self.move_towards(MOST_MICROS);
+    }
+
+    fn move_towards(&self, micros: u32) {
+        let usual = self.0.load(Relaxed);
+        let step = usual / 4 + 1;
+        let next = micros.clamp(usual.saturating_sub(step), usual + step);
+        // Quick queries on many cores must not fight for the cache line.
+        if next != usual {
+            self.0.store(next, Relaxed);
+        }
+    }
+}
+
+pub(in crate::service) struct Helpers {
+    count: usize,
+    threads: Arc<Semaphore>,
+    /// A keyspace has no more jobs waiting for `threads` than there are threads, so keyspaces take turns.
+    lines: Vec<Arc<Semaphore>>,
+    times: Vec<UsualTime>,
+    /// Hashes of queries that were too long, with the runs that are left in their lowest bits.
+    long: Vec<AtomicU64>,
+}
+
+impl Helpers {
+    pub(super) fn new(count: usize) -> Self {
+        let permits = || Arc::new(Semaphore::new(count));
+        Helpers {
+            count,
+            threads: permits(),
+            lines: (0..LINES).map(|_| permits()).collect(),
+            times: (0..PLACES).map(|_| UsualTime::default()).collect(),
+            long: (0..PLACES).map(|_| AtomicU64::default()).collect(),
+        }
+    }
+
+    pub(in crate::service) fn count(&self) -> usize {
+        self.count
+    }
+
+    pub(in crate::service) fn time_of(&self, method_hash: u64) -> &UsualTime {
+        &self.times[method_hash as usize % PLACES]
+    }
+
+    pub(in crate::service) fn note_long(&self, query_hash: u64) {
+        self.long[query_hash as usize % PLACES].store(query_hash | LONG_RUNS, Relaxed);
+    }
+
+    /// Whether a query should run as a long one at once. If so, this counts the run.
+    pub(in crate::service) fn take_long_run(&self, query_hash: u64) -> bool {
+        let fewer = |noted: u64| {
+            (noted | LONG_RUNS == query_hash | LONG_RUNS && noted & LONG_RUNS > 0)
+                .then(|| noted - 1)
+        };
+        self.long[query_hash as usize % PLACES].fetch_update(Relaxed, Relaxed, fewer).is_ok()
+    }
+
+    /// Runs `work` on a blocking thread, unless no helper is free before the deadline.
+    pub(in crate::service) async fn run<T: Send + 'static>(
+        &self,
+        tenant: Tenant,
+        deadline: Instant,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ServiceError> {
+        let waiting = async {
+            let line = Arc::clone(&self.lines[tenant.0 as usize % LINES]).acquire_owned().await;
+            (line, Arc::clone(&self.threads).acquire_owned().await)
+        };
+        let permits = timeout_at(deadline.into(), waiting).await;
+        let permits = permits.map_err(|_| ServiceError::of_bound(Bound::RequestTimeout))?;
+        let run = move || {
+            // Hold the permits until the work ends, even if the caller has left.
+            let _permits = permits;
+            work()
+        };
+        task::spawn_blocking(run).await.map_err(|error| ServiceError::Internal(error.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{FutureExt, future::join_all};
+
+    use super::*;
+
+    #[test]
+    fn a_method_is_judged_by_most_of_its_recent_queries() {
+        let time = UsualTime::default();
+        let after = |micros: [u64; 3]| {
+            micros.repeat(40).into_iter().for_each(|one| time.note(Duration::from_micros(one), 1));
+            [1, 64].map(|queries| time.is_worth_a_helper(queries))
+        };
+        assert_eq!(after([5, 5, 900_000]), [false, false]);
+        assert_eq!(after([500, 500, 5]), [true, true]);
+        assert_eq!(after([40, 40, 40]), [false, true]);
+    }
+
+    #[test]
+    fn only_the_query_that_was_too_long_is_taken_for_long_and_not_for_ever() {
+        let helpers = Helpers::new(1);
+        helpers.note_long(77);
+        assert!(!helpers.take_long_run(77 + PLACES as u64));
+        assert_eq!((0..99).filter(|_| helpers.take_long_run(77)).count() as u64, LONG_RUNS);
+    }
+
+    #[tokio::test]
+    async fn keyspaces_take_turns_and_wait_no_longer_than_their_deadline() {
+        let (helpers, later) = (Helpers::new(1), Instant::now() + Duration::from_secs(600));
+        let (end, ended) = std::sync::mpsc::channel::<()>();
+        assert!(helpers.run(Tenant(1), later, move || ended.recv()).now_or_never().is_none());
+        assert!(helpers.run(Tenant(2), Instant::now(), || ()).await.is_err());
+        let ran = Arc::new(AtomicU32::new(0));
+        let mut all = join_all([1, 1, 2].map(|tenant| {
+            let ran = Arc::clone(&ran);
+            helpers.run(Tenant(tenant), later, move || ran.fetch_add(1, Relaxed))
+        }));
+        assert!((&mut all).now_or_never().is_none());
+        drop(end);
+        assert_eq!(all.await, [Ok(1), Ok(2), Ok(0)]);
+    }
+}
