@@ -17,6 +17,7 @@ use rocksdb::{
 
 use super::{
     blobs::Shares,
+    disk_waits::DiskWaits,
     flushes::Flushes,
     garbage::Ledger,
     health::Failure,
@@ -24,7 +25,6 @@ use super::{
     keys::{self, DATA_PREFIX_LEN, SessionKey},
     options::StorageOptions,
     overlay::ScanBounds,
-    prefetch::ReadTimes,
     row_cache::{Reach, RowCache},
     runs::Runs,
     view::Found,
@@ -84,7 +84,7 @@ pub struct Storage {
     pub(super) shares: Mutex<Shares>,
     pub(super) is_collecting: AtomicBool,
     pub(super) runs: Runs,
-    pub(super) read_times: ReadTimes,
+    pub(super) disk_waits: DiskWaits,
     pub(super) failure: OnceLock<Failure>,
 }
 
@@ -127,7 +127,7 @@ impl Storage {
             shares: Mutex::default(),
             is_collecting: AtomicBool::new(false),
             runs: Runs::default(),
-            read_times: ReadTimes::default(),
+            disk_waits: DiskWaits::default(),
             failure: OnceLock::new(),
         })
     }

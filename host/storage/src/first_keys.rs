@@ -9,6 +9,7 @@ use super::{
     db::stop_counting,
     iterator::bounded,
     keys::{self, DATA_PREFIX_LEN},
+    keys_only::skip_blobs,
 };
 
 /// Tombstones that one seek passes at most. They may lie in slots that are not asked for.
@@ -37,6 +38,7 @@ impl OwnedSnapshot {
         bounds.end = keys::data_end(*last).to_vec();
         let mut options = bounded([&bounds.start, &bounds.end]);
         options.set_max_skippable_internal_keys(MOST_SKIPPED);
+        skip_blobs(&mut options);
         let mut rows = self.iterate(&bounds, options);
         let mut keys = Vec::with_capacity(slots.len());
         for slot in slots {
@@ -99,6 +101,21 @@ mod tests {
             let found = OwnedSnapshot::new(Arc::clone(&storage)).first_keys(&slots, &[key]);
             assert_eq!(found.unwrap(), expected.collect::<Vec<_>>(), "step {step}");
         }
+    }
+
+    #[test]
+    fn large_values_are_not_read_for_their_keys() {
+        const VALUE_BYTES: usize = 256 << 10;
+        let folder = tempfile::tempdir().unwrap();
+        let (storage, mut writes) = (open(&folder), WriteSet::new());
+        let slots: Vec<Slot> = (0..16).map(Slot).collect();
+        slots.iter().for_each(|slot| writes.put_row(*slot, b"photo", &vec![7; VALUE_BYTES]));
+        storage.write(writes).unwrap();
+        storage.flush().unwrap();
+        let found = OwnedSnapshot::new(Arc::clone(&storage)).first_keys(&slots, b"config");
+        assert_eq!(found.unwrap(), vec![FirstKey::At(b"photo".to_vec()); slots.len()]);
+        let read_bytes = storage.property("rocksdb.block-cache-usage");
+        assert!(read_bytes < VALUE_BYTES as u64, "{read_bytes}");
     }
 
     #[test]

@@ -12,6 +12,7 @@
 mod blobs;
 mod byte_count;
 mod db;
+mod disk_waits;
 mod fence;
 mod first_keys;
 mod flushes;
@@ -19,6 +20,7 @@ mod garbage;
 mod health;
 mod iterator;
 mod keys;
+mod keys_only;
 mod mail;
 mod offline;
 mod options;

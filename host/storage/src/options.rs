@@ -55,7 +55,7 @@ impl StorageOptions {
             memtable_bytes: (compaction_bytes / 2 / FILES_OF_LEVEL_0) as usize,
             block_cache_bytes: 256 << 20,
             compaction_bytes,
-            // Half a block: smaller values compress better together, and are read with their neighbours.
+            // A block: smaller values compress better together, and are read with their neighbours.
             blob_bytes: 8 << 10,
             background_jobs: 2,
         }
@@ -83,6 +83,8 @@ impl StorageOptions {
         self.set_levels(&mut options);
         options.set_max_background_jobs(self.background_jobs as i32);
         options.set_bytes_per_sync(1 << 20);
+        // A query that outlives a compaction would otherwise delete its input files, on the server's thread.
+        options.set_avoid_unnecessary_blocking_io(true);
         options.set_keep_log_file_num(LOG_FILES);
         options.set_max_log_file_size(LOG_FILE_BYTES);
         options.set_max_manifest_file_size(MANIFEST_BYTES);
@@ -102,7 +104,8 @@ impl StorageOptions {
         let cache = Cache::new_lru_cache_opts(&cache);
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&cache);
-        table.set_block_size(16 << 10);
+        // An uncached get or seek reads and checks a whole block. Below this size, the larger index costs as much.
+        table.set_block_size(8 << 10);
         // A get finds its key in a block by a hash, and walks few keys from there.
         table.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
         table.set_block_restart_interval(4);

@@ -329,7 +329,7 @@ impl Overlay {
         let copied = command.len();
         let command = command.into_iter().peekable();
         self.scans.insert(id, OverlayScan { sealed: SealedScan::new(bounds), command });
-        self.clock.add_since(started);
+        self.clock.add(started.elapsed());
         Ok(copied)
     }
 
@@ -339,7 +339,9 @@ impl Overlay {
         let Some(scan) = self.scans.get_mut(&id) else { return Ok(()) };
         let started = Instant::now();
         let result = scan.next(&mut self.sealed, row);
-        self.clock.add_since(started);
+        let time = started.elapsed();
+        self.clock.add(time);
+        self.sealed.view.note_scan(time);
         result
     }
 

@@ -43,7 +43,9 @@ pub(super) struct Moment(u64);
 #[derive(Clone)]
 pub(super) struct CachedRow {
     hash: u64,
-    key_len: usize,
+    key_len: u32,
+    /// False if the key has no value.
+    pub(super) exists: bool,
     bytes: Arc<[u8]>,
 }
 
@@ -52,13 +54,13 @@ impl Deref for CachedRow {
 
     /// The value.
     fn deref(&self) -> &[u8] {
-        &self.bytes[self.key_len..]
+        &self.bytes[self.key_len as usize..]
     }
 }
 
 impl CachedRow {
     fn has_key(&self, hash: u64, key: &[u8]) -> bool {
-        self.hash == hash && self.bytes[..self.key_len] == *key
+        self.hash == hash && self.bytes[..self.key_len as usize] == *key
     }
 }
 
@@ -138,9 +140,10 @@ impl RowCache {
         bucket.rows[0].clone()
     }
 
-    /// Offers a row that was read from a state that was fixed after `moment`. A full bucket takes it only at
+    /// Offers a row, or its absence, from a state that was fixed after `moment`. A full bucket takes it only at
     /// the second offer in a row, so that keys that are read once cost no copy and displace nothing.
-    pub(super) fn offer(&self, key: &[u8], value: &[u8], moment: Moment) {
+    pub(super) fn offer(&self, key: &[u8], value: Option<&[u8]>, moment: Moment) {
+        let (exists, value) = (value.is_some(), value.unwrap_or_default());
         if key.len() + value.len() > MOST_ROW_BYTES || !keys::is_data(key) {
             return;
         }
@@ -158,7 +161,7 @@ impl RowCache {
         self.remove(&mut bucket.rows[place]);
         let bytes: Arc<[u8]> = [key, value].concat().into();
         self.row_bytes.fetch_add(bytes.len() as u64, Relaxed);
-        bucket.rows[place] = Some(CachedRow { hash, key_len: key.len(), bytes });
+        bucket.rows[place] = Some(CachedRow { hash, key_len: key.len() as u32, exists, bytes });
         bucket.rows[..=place].rotate_right(1);
     }
 

@@ -149,6 +149,10 @@ impl Storage {
         options.set_snapshot_consistency(true);
         options.set_allow_global_seqno(true);
         options.set_allow_blocking_flush(true);
+        // RocksDB stops the writes of all shards for its own flush, so little must be left for that.
+        if self.unflushed_bytes() >= self.settings.memtable_bytes as u64 / 4 {
+            self.flush()?;
+        }
         // Buffered rows are older than the files, and would hide their rows.
         self.spill()?;
         let mut replaced = Deletes::default();

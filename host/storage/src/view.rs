@@ -4,7 +4,7 @@
 //! must own what it reads. These types keep the database alive beside them.
 #![allow(unsafe_code)]
 
-use std::{mem, ops::Deref, sync::Arc};
+use std::{mem, ops::Deref, sync::Arc, time::Duration};
 
 use raft_kv_topology::{ApplyState, ShardRecord, Slot};
 use raft_lite::GroupId;
@@ -55,12 +55,11 @@ fn through_cache<'a>(
     find: impl FnOnce() -> Result<Option<Found<'a>>, StorageError>,
 ) -> Result<Option<Found<'a>>, StorageError> {
     if let Some(row) = storage.rows.get(key, before) {
-        return Ok(Some(Found::Cached(row)));
+        storage.disk_waits.note_read(Duration::ZERO);
+        return Ok(row.exists.then_some(Found::Cached(row)));
     }
-    let value = storage.read_times.timed(find)?;
-    if let Some(value) = &value {
-        storage.rows.offer(key, value, before);
-    }
+    let value = storage.disk_waits.timed(find)?;
+    storage.rows.offer(key, value.as_deref(), before);
     Ok(value)
 }
 
@@ -261,6 +260,13 @@ impl ReadView {
             ReadView::Snapshot(snapshot) | ReadView::Hasty(snapshot) => {
                 Ok(read(snapshot.find(key)?.as_deref()))
             }
+        }
+    }
+
+    /// Notes the time that this thread has just spent in a scan, which may have waited for the disk.
+    pub(super) fn note_scan(&self, time: Duration) {
+        if let ReadView::Hasty(snapshot) = self {
+            snapshot.storage.disk_waits.note_read(time);
         }
     }
 

@@ -1,6 +1,6 @@
 //! The time that the scans of a batch take. A batch without scans reads no clock.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raft_kv_common::clock::thread_cpu_time;
 
@@ -17,8 +17,8 @@ impl ScanClock {
         self.first_cpu_time.get_or_insert_with(thread_cpu_time);
     }
 
-    pub(super) fn add_since(&mut self, started: Instant) {
-        self.elapsed += started.elapsed();
+    pub(super) fn add(&mut self, time: Duration) {
+        self.elapsed += time;
     }
 
     #[inline]

@@ -88,6 +88,19 @@ fn every_kind_of_change_replaces_a_cached_row() {
 }
 
 #[test]
+fn a_key_is_cached_as_absent_until_it_is_written() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = open(folder.path());
+    let old = snapshot(&storage);
+    let length = |view: &ReadView| view.get(&key(0), |value| value.map(<[u8]>::len)).unwrap();
+    assert_eq!([length(&old), length(&old)], [None; 2]);
+    assert!(is_cached(&storage.rows, 0));
+    write(&storage, |writes| writes.put(&key(0), b""));
+    let new = snapshot(&storage);
+    assert_eq!([&old, &new, &new, &old].map(length), [None, Some(0), Some(0), None]);
+}
+
+#[test]
 fn an_old_snapshot_neither_sees_a_newer_row_nor_leaves_its_own() {
     let folder = tempfile::tempdir().unwrap();
     let storage = open(folder.path());
@@ -108,13 +121,13 @@ fn a_row_that_was_read_during_a_change_is_not_taken() {
         let during = cache.change(reach, || {
             // Another change of the bucket ends first.
             cache.change(reach, || ());
-            cache.offer(&key(0), b"old", cache.now());
+            cache.offer(&key(0), Some(b"old"), cache.now());
             cache.now()
         });
-        cache.offer(&key(0), b"old", during);
+        cache.offer(&key(0), Some(b"old"), during);
         assert!(!is_cached(&cache, 0));
     }
-    cache.offer(&key(0), b"new", cache.now());
+    cache.offer(&key(0), Some(b"new"), cache.now());
     assert!(is_cached(&cache, 0));
 }
 
@@ -137,13 +150,13 @@ fn a_full_bucket_drops_its_least_used_row_for_a_key_that_comes_twice() {
     let cache = RowCache::new(0);
     let empty = cache.memory_bytes();
     let value = vec![7; MOST_ROW_BYTES - key(0).len()];
-    cache.offer(&key(9), &[7; MOST_ROW_BYTES], cache.now());
+    cache.offer(&key(9), Some(&[7; MOST_ROW_BYTES]), cache.now());
     assert_eq!(cache.memory_bytes(), empty);
     for number in 0..=4 {
-        cache.offer(&key(number), &value, cache.now());
+        cache.offer(&key(number), Some(&value), cache.now());
     }
     assert!(is_cached(&cache, 0) && !is_cached(&cache, 4));
-    cache.offer(&key(4), &value, cache.now());
+    cache.offer(&key(4), Some(&value), cache.now());
     assert_eq!([0, 1, 2, 3, 4].map(|n| is_cached(&cache, n)), [true, false, true, true, true]);
     assert_eq!(cache.memory_bytes(), empty + (WAYS * MOST_ROW_BYTES) as u64);
     cache.change(Reach::Everything, || ());
