@@ -100,7 +100,8 @@ pub mod __private {
     #[cfg(target_arch = "wasm32")]
     pub use super::dynamic::exports;
     pub use super::dynamic::{
-        CX, Dynamic, exists, insert, method, object_type, row_parts, row_type, table, warn,
+        CX, Dynamic, exists, insert, method, object_type, row, row_parts, row_type, scan, table,
+        take_member, warn, write_member,
     };
     pub use super::index::{
         IndexDefinition, IndexMember, IndexReader, json_members, member_value, typed_members,

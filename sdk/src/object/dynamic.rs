@@ -1,10 +1,13 @@
 //! Objects whose methods, tables and layout are known only at run time, as those of an interpreter are.
 
+use std::ops::RangeBounds;
+
+use super::json::{Members, Writer};
 use super::machine::Data;
 use super::unknown::Type;
 use super::{Cx, Methods, StoredRow, Table, call};
-use crate::Layout;
 use crate::storage::Key;
+use crate::{Buffer, Failure, Layout};
 
 /// An object type that is declared at run time. It overrides `Methods::methods` and `Methods::added`.
 pub trait Dynamic: Methods {
@@ -28,6 +31,38 @@ pub fn insert(table: &str, key: &impl Key, value: &str, of: Type<'_>) {
         let key = call.object.row(table, key);
         call.check(key.and_then(|key| super::table::put(call, table, &key, value.as_bytes(), of)))
     });
+}
+
+/// A row's stored bytes.
+pub fn row(table: &str, key: &impl Key) -> Option<Buffer> {
+    call::with(|call| call.reader.get(&call.check(call.object.row(table, key))?))
+}
+
+/// Gives `visit` the stored keys and values of a range while it returns true.
+pub fn scan<K: Key>(
+    table: &'static str,
+    range: impl RangeBounds<K>,
+    (is_reversed, expected_rows): (bool, usize),
+    mut visit: impl FnMut(&[u8], &[u8]) -> bool,
+) {
+    let table = Table::<K, ()>::new(table);
+    let range = table.range(range);
+    let Some((start, end)) = &range.unread else { return };
+    call::with(|call| {
+        let scan = call.reader.scan().start(start).end(end).expect_rows(expected_rows);
+        let mut rows = if is_reversed { scan.reverse() } else { scan }.rows();
+        while rows.next_row().is_some_and(|row| visit(&row.key[range.prefix_len..], row.value)) {}
+    });
+}
+
+/// Takes the JSON of a field or an argument.
+pub fn take_member<'a>(members: &mut Members<'a>, name: &str) -> Option<&'a str> {
+    members.take(name).map(|value| value.get())
+}
+
+/// Writes a member that is JSON already.
+pub fn write_member(writer: &mut Writer, name: &str, json: &str) -> Result<(), Failure> {
+    writer.name(name).map(|bytes| bytes.extend_from_slice(json.as_bytes()))
 }
 
 /// Whether the running call's object was stored before.

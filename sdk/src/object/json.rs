@@ -220,7 +220,7 @@ impl Writer {
         Ok(())
     }
 
-    fn name(&mut self, name: &str) -> Result<&mut Vec<u8>, Failure> {
+    pub(super) fn name(&mut self, name: &str) -> Result<&mut Vec<u8>, Failure> {
         if !std::mem::take(&mut self.is_empty) {
             self.bytes.push(b',');
         }

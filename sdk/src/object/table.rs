@@ -247,9 +247,9 @@ type OwnedRow = (Vec<u8>, Vec<u8>);
 #[must_use = "an iterator does nothing until it is consumed"]
 pub struct Iter<'t, K, V> {
     table: &'t Table<K, V>,
-    prefix_len: usize,
+    pub(super) prefix_len: usize,
     /// The stored keys that were not read yet.
-    unread: Option<(Buffer, Buffer)>,
+    pub(super) unread: Option<(Buffer, Buffer)>,
     /// The rows that were read from the front and from the back, each in the order of reading.
     pages: [VecDeque<OwnedRow>; 2],
     page_rows: usize,

@@ -3,12 +3,24 @@
 import { type Keywords, type Schema, constantOf, tagOf } from "./description.js";
 import { host } from "./host.js";
 import { parse, stringify } from "./json.js";
+import { type Plan, Plans } from "./plans.js";
 
 /**
  * Gives a copy of a value that has only the declared members, with its times as `Date`s, or a `Mismatch` if the
  * value is of another type. It throws none, since an exception costs as much as a whole call.
  */
-export type Check = (value: unknown) => unknown;
+export interface Check {
+  (value: unknown): unknown;
+  /** The engine's plan for the same type. */
+  plan?: number;
+}
+
+/** A type for the engine, with the functions that it calls when the plan gives up. They throw for a wrong value. */
+export interface Codec {
+  plan: number | undefined;
+  read?: (json: string) => unknown;
+  write?: (value: unknown, startsUndefined: boolean) => string;
+}
 
 class Mismatch {
   constructor(
@@ -51,8 +63,8 @@ export function checkedNoting(
 
 /** Reads JSON as a type, and writes it again. */
 export function rewrite(check: Check, json: string): string | undefined {
-  const copy = check(parse(json));
-  return copy instanceof Mismatch ? undefined : stringify(copy ?? null);
+  const copy = plannedValue(check, json) ?? check(parse(json));
+  return copy instanceof Mismatch ? undefined : (plannedJson(check, copy) ?? stringify(copy ?? null));
 }
 
 /** Runs a check, and gives a mismatch to `refuse` in words. */
@@ -64,9 +76,29 @@ export function checked(check: Check, value: unknown, refuse: (problem: string) 
   );
 }
 
+/** The checked copy of the value in some JSON, unless the check has to decide. */
+export function plannedValue({ plan }: Check, json: string): unknown {
+  return plan === undefined ? undefined : host.read(plan, json);
+}
+
+/** The JSON of a value's checked copy, unless the check has to decide. */
+export function plannedJson({ plan }: Check, value: unknown): string | undefined {
+  return plan === undefined ? undefined : host.write(plan, value);
+}
+
+/** Reads JSON as a type. */
+export function decode(check: Check, json: string, refuse: (problem: string) => unknown): unknown {
+  return plannedValue(check, json) ?? checked(check, parse(json), refuse);
+}
+
 /** A value as JSON. One that could not be read back is a `TypeError`. */
 export function encode(check: Check, value: unknown, what: string): string {
-  return stringify(checked(check, value, wrongType(what)) ?? null);
+  return plannedJson(check, value) ?? checkedJson(check, value, wrongType(what));
+}
+
+/** The same without the plan. */
+export function checkedJson(check: Check, value: unknown, refuse: (problem: string) => never): string {
+  return stringify(checked(check, value, refuse) ?? null);
 }
 
 /** Refuses a value that the author's code has made. */
@@ -167,11 +199,16 @@ function union(alternatives: Check[]): Check {
   };
 }
 
-/** A check for the engine: a scalar's name, an array of one plan, plans by member, or a check to call. */
-type Plan = string | Check | Plan[] | { [member: string]: Plan };
-const PLANNED_SCALARS = ["boolean", "string", "double", "int64", "date-time"];
-/** Deeper parts, as of a recursive type, are left to their checks. */
-const PLANNED_DEPTH = 4;
+function checkedPlan(check: Check): Plan {
+  const giveUp = (): undefined => undefined;
+  const read = (json: string, mayDrop: boolean): unknown => {
+    if (mayDrop) return checked(check, parse(json), giveUp);
+    const names: string[] = [];
+    const copy = checkedNoting(names, check, parse(json), giveUp);
+    return names.length === 0 ? copy : undefined;
+  };
+  return ["checked", read, (value: unknown) => stringify(checked(check, value, giveUp))];
+}
 
 /** Makes the checks of one description. */
 export class Checks {
@@ -189,11 +226,21 @@ export class Checks {
   private readonly anyArray: Check = this.array({});
   private readonly anyObject: Check = this.object({ additionalProperties: true });
 
-  constructor(private readonly definitions: Record<string, Schema>) {
-    for (const [name, schema] of Object.entries(definitions)) this.named.set(`#/$defs/${name}`, this.of(schema));
+  private readonly plans: Plans;
+
+  constructor(definitions: Record<string, Schema>) {
+    for (const [name, schema] of Object.entries(definitions)) this.named.set(`#/$defs/${name}`, this.make(schema));
+    this.plans = new Plans(definitions, (schema) => checkedPlan(this.make(schema)));
+    this.any.plan = this.plans.register(true);
   }
 
   of(schema: Schema): Check {
+    const check = this.make(schema);
+    check.plan ??= this.plans.register(schema);
+    return check;
+  }
+
+  private make(schema: Schema): Check {
     if (schema === true) return this.any;
     const isNull = (other: Schema): boolean => other !== true && other.type === "null";
     const types = [schema.type ?? []].flat();
@@ -209,27 +256,10 @@ export class Checks {
     return (value) => (value !== null && value !== undefined ? present(value) : mode === "also" ? value : absent);
   }
 
-  /** A faster check, which gives `undefined` where the full one has to decide. */
-  shortcut(schema: Schema): Check {
-    return host.copier(this.plan(schema, PLANNED_DEPTH), OBJECT, Mismatch.prototype);
-  }
-
-  private plan(schema: Schema, depth: number): Plan {
-    if (schema === true || depth === 0) return this.of(schema);
-    const { $ref, type, format = type, items, properties } = schema;
-    if ($ref) return this.plan(this.definitions[$ref.slice("#/$defs/".length)] ?? true, depth);
-    if (typeof type !== "string" || schema.enum || "const" in schema) return this.of(schema);
-    if (items) return [this.plan(items, depth - 1)];
-    const members = Object.entries(properties ?? {});
-    if (members.length > 0 && !schema.additionalProperties && !members.some(([name]) => name in OBJECT))
-      return Object.fromEntries(members.map(([name, member]) => [name, this.plan(member, depth - 1)]));
-    return PLANNED_SCALARS.find((name) => name === format) ?? this.of(schema);
-  }
-
   /** Objects that one member tells apart. */
   private tagged(alternatives: Keywords[]): Check {
     const tag = tagOf(alternatives) ?? "";
-    const checks = new Map(alternatives.map((schema) => [constantOf(schema, tag), this.of(schema)]));
+    const checks = new Map(alternatives.map((schema) => [constantOf(schema, tag), this.make(schema)]));
     const expected = [...checks.keys()].map((value) => JSON.stringify(value)).join(" or ");
     return (value) => {
       if (!isObject(value)) return new Mismatch("an object", value);
@@ -238,7 +268,7 @@ export class Checks {
   }
 
   private anyOf(alternatives: Schema[]): Check {
-    const checks = alternatives.map((schema) => this.of(schema));
+    const checks = alternatives.map((schema) => this.make(schema));
     return checks.length === 1 && checks[0] ? checks[0] : union(checks);
   }
 
@@ -256,7 +286,7 @@ export class Checks {
   }
 
   private array({ items, prefixItems }: Keywords): Check {
-    const [fixed, other] = [prefixItems?.map((schema) => this.of(schema)), this.of(items ?? true)];
+    const [fixed, other] = [prefixItems?.map((schema) => this.make(schema)), this.make(items ?? true)];
     const expected = fixed ? `an array of ${String(fixed.length)}` : "an array";
     return (value) => {
       if (!Array.isArray(value) || (fixed && fixed.length !== value.length)) return new Mismatch(expected, value);
@@ -272,8 +302,8 @@ export class Checks {
 
   private object({ properties = {}, additionalProperties }: Keywords): Check {
     const declared = Object.keys(properties);
-    const checks = Object.values(properties).map((schema) => this.of(schema));
-    const other = additionalProperties && this.of(additionalProperties);
+    const checks = Object.values(properties).map((schema) => this.make(schema));
+    const other = additionalProperties && this.make(additionalProperties);
     return (value) => {
       if (typeof value !== "object" || value === null || getPrototypeOf(value) !== OBJECT) {
         if (!isObject(value)) return new Mismatch("an object", value);

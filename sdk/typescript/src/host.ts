@@ -1,6 +1,8 @@
-/** The engine's functions, and the state of the running call. Values cross as JSON. */
+/** The engine's functions, and the state of the running call. */
 
+import type { Codec } from "./checks.js";
 import type { Kind } from "./description.js";
+import type { Served } from "./object.js";
 
 /** `program.rs` in the engine reads this. */
 export interface Declaration {
@@ -30,9 +32,14 @@ interface Host {
   /** A bit for each source of time or entropy that was used since the last look. */
   takeDraws(): number;
   shiftTime(ms: number): void;
-  /** These two are the shortcuts of `rows.rs`. */
-  copier(plan: unknown, plain: object, mismatch: object): (value: unknown) => unknown;
-  isUntouched(value: unknown, stored: unknown): boolean;
+  /** Hands over the next type of the declaration. */
+  serve(type: Served): void;
+  /** These two take a `Plan` of `plans.ts`. */
+  define(place: number, plan: unknown): void;
+  plan(plan: unknown): number;
+  /** These two give `undefined` if the plan gives up. */
+  read(plan: number, json: string): unknown;
+  write(plan: number, value: unknown): string | undefined;
   hasLongNumber(json: string): boolean;
   random(): number;
   uuid(): string;
@@ -47,26 +54,31 @@ interface Host {
   setTimer(name: string, timeMs: number, method: number, values: (string | undefined)[]): void;
   cancelTimer(name: string): boolean;
   due(name: string): number | undefined;
-  get(table: number, key: string): string | undefined;
+  /** Hands over the next table of the declaration, and gives its place. Keys cross as JSON. */
+  addTable(key: Codec, value: Codec, isStrict: boolean): number;
+  get(table: number, key: string): unknown;
   has(table: number, key: string): boolean;
-  set(table: number, key: string, value: string): void;
+  set(table: number, key: string, value: unknown): void;
   delete(table: number, key: string): boolean;
   clear(table: number): void;
   count(table: number): number;
-  index(table: number, name: string, request: string): string | undefined;
-  page(table: number, start: string, end: string, limit: number): string;
+  isEmpty(table: number): boolean;
+  index(table: number, name: string, request: string): unknown;
+  rows<T>(table: number, part: string, start: string, end: string, reverse: unknown): Generator<T, void>;
+  /** Takes the prototype of those iterators, and adds `next` to it. */
+  declareIterators(prototype: object): void;
+  endIterator(iterator: unknown): void;
+  storeEdits(table: number, mayStore: () => boolean): void;
   /** Runs the callbacks of promises, and throws what none of them has caught. */
   runJobs(): void;
 }
 
-/** The engine calls these. An answer is `["", ...values]`, or a failure's code and message. */
+/** The engine calls these. */
 interface Hooks {
   explain: (thrown: unknown) => string;
   validateConfig: (config: string) => string | undefined;
-  call: (type: number, method: number, fields: string, values: string) => string[];
   /** Its answer is `End` in `workflows/replay.ts`. */
   replay: (type: number, workflow: number, values: string) => string[];
-  checkFields: (type: number, fields: string) => string[];
   /** These two read JSON as its type, and write it again. */
   rewriteRow: (table: number, json: string) => string | undefined;
   rewriteField: (type: number, field: number, json: string) => string | undefined;
@@ -81,9 +93,10 @@ export const running: {
   kind?: Kind | undefined;
   /** Why stored data could not be read. It fails the call even if the method catches the exception. */
   unreadable?: string | undefined;
+  object?: Record<string, unknown> | undefined;
   isDeleted?: boolean;
   isWorkflow?: boolean;
-} = {};
+} = { kind: undefined, unreadable: undefined, object: undefined, isDeleted: false, isWorkflow: false };
 
 /** Ends the promises of work that has failed. The rows of a step share a memory, so the next would run them. */
 export function abandonJobs(): void {
@@ -112,5 +125,5 @@ export function requireCommand(what: string): void {
 /** Fails the call for stored data that is not of its type. */
 export function unreadable(what: string, problem: string): never {
   const advice = "a changed type needs a new layout with a step that converts it";
-  throw new TypeError((running.unreadable ??= `${what} cannot be read: ${problem}; ${advice}`));
+  throw new TypeError((running.unreadable ??= `${what} cannot be read: ${problem}; ${advice}`.toWellFormed()));
 }

@@ -10,7 +10,11 @@ type Sortable = string | number | boolean | Date | null | undefined;
 
 /** The members by which rows can be ordered. A row that is no object has the one member "value". */
 export type Member<V> = [V] extends [Sortable] ? "value" : SortableName<NonNullable<V>>;
-type SortableName<V, Name = keyof V> = Name extends keyof V & string ? (V[Name] extends Sortable ? Name : never) : never;
+type SortableName<V, Name = keyof V> = Name extends keyof V & string
+  ? V[Name] extends Sortable
+    ? Name
+    : never
+  : never;
 
 type ValueOf<V, Name> = [V] extends [Sortable]
   ? NonNullable<V>
@@ -55,7 +59,6 @@ export interface Source {
   ask(request: object): unknown;
   /** A key's JSON. */
   key(key: unknown): string;
-  row(stored: [unknown, unknown]): unknown;
 }
 
 /** The rows of a table in the order of the members `M`, and then of their keys. A row that lacks a member is left out. */
@@ -91,7 +94,7 @@ export class Index<K, V, M> {
 
   private rows(bounds: unknown[], { reverse, offset = 0, limit = MAX_ROWS }: Page): [K, Copy<V>][] {
     const rows = { bounds, reverse: reverse === true, offset: whole("offset", offset), limit: whole("limit", limit) };
-    return (this.source.ask({ rows }) as [unknown, unknown][]).map((row) => this.source.row(row) as [K, Copy<V>]);
+    return this.source.ask({ rows }) as [K, Copy<V>][];
   }
 }
 

@@ -6,7 +6,7 @@ import { stringify } from "./json.js";
 import { objectTo, project } from "./strict.js";
 
 /** As in `draws.rs` of the engine. */
-const [TIME, RANDOM, SECRET] = [1, 2, 4];
+const TIME = 1;
 /** The objects that are made to see which fields vary. A tossed coin escapes once in 65,536 plugins. */
 const SAMPLES = 16;
 /** It changes every part of a date. */
@@ -16,11 +16,15 @@ type Instance = Record<string, unknown>;
 
 /**
  * Makes the `unstored` fields of a query's new object throw when they are read, if they begin as a random value or
- * a time. Gives their names.
+ * a time. Gives their names. `drawn` has the sources that the constructor used.
  */
-export function guardInitialValues(type: new () => Instance, object: Instance, unstored: string[]): string[] {
-  const drawn = host.takeDraws();
-  if (drawn === 0 || unstored.length === 0) return [];
+export function guardInitialValues(
+  type: new () => Instance,
+  object: Instance,
+  unstored: string[],
+  drawn: number,
+): string[] {
+  if (unstored.length === 0) return [];
   // An object that does not exist may be shown as if it began now.
   const shiftMs = project.isStrict || host.exists() ? SHIFT_MS : 0;
   const steady = new Map(unstored.map((name) => [name, stringify(object[name])]));
@@ -46,9 +50,8 @@ export function guardInitialValues(type: new () => Instance, object: Instance, u
   return varying;
 }
 
-/** Runs after a query's method. */
+/** Runs after a query that has drawn a random number. */
 export function refuseRandomness(): void {
-  const drawn = host.takeDraws();
   const problem = "a query has no random numbers: give the method a first parameter `cx: Cx` to make it a command";
-  if (drawn & (RANDOM | SECRET)) objectTo(problem);
+  objectTo(problem);
 }

@@ -1,16 +1,16 @@
 /** Declares the author's classes to the engine, and gives the engine its hooks. */
 
-import { Checks, checked, rewrite } from "./checks.js";
+import { Checks, decode, rewrite } from "./checks.js";
 import { configProblem } from "./config.js";
 import { type Description, type TypeDescription, keyParts } from "./description.js";
 import { type Declaration, host } from "./host.js";
-import { parse } from "./json.js";
 import type { Messages } from "./messages.js";
 import { type Class, ObjectType, type Shared } from "./object.js";
 import { type NamedStep, type Options, checkLayout, describeSteps, nameSteps, stepper } from "./steps.js";
 import { project } from "./strict.js";
-import type { Binding } from "./table.js";
+import { type Binding, declareIterators } from "./table.js";
 import type { Visitors } from "./visitors.js";
+import { instantiateBuiltins } from "./warm.js";
 import type { Workflows } from "./workflows.js";
 
 /** The members of a description that its interface leaves out. */
@@ -65,17 +65,17 @@ export function start(main: Class, added: Record<string, Class>, json: string, p
   serve(objects, shared.tables);
   host.validateConfig = configProblem.bind(undefined, options);
   host.step = stepper(steps, shared.checks);
+  declareIterators();
+  instantiateBuiltins();
 }
 
 function serve(types: ObjectType[], tables: Binding[]): void {
-  host.call = (type, method, fields, values) => (types[type] as ObjectType).call(method, fields, values);
   host.replay = (type, workflow, values) => (types[type]?.workflows as Workflows).replay(workflow, values);
-  host.checkFields = (type, fields) => (types[type] as ObjectType).checkFields(fields);
   host.rewriteField = (type, field, json) => (types[type] as ObjectType).rewriteField(field, json);
   host.rewriteRow = (table, json) => rewrite((tables[table] as Binding).value, json);
   host.checkRow = (table, row) => {
     let found: string | undefined;
-    checked((tables[table] as Binding).value, parse(row), (problem) => (found = problem.toWellFormed()));
+    decode((tables[table] as Binding).value, row, (problem) => (found = problem.toWellFormed()));
     return found;
   };
 }

@@ -1,6 +1,6 @@
 /** A plugin's layout, and the steps between layouts, which see one stored row at a time. */
 
-import { type Check, Checks, checked, encode } from "./checks.js";
+import { type Check, Checks, checked, encode, plannedValue } from "./checks.js";
 import { TYPE_NAME, type TypeDescription } from "./description.js";
 import { Refusal } from "./errors.js";
 import { explain } from "./explain.js";
@@ -184,8 +184,10 @@ function verifier(
     });
   };
   return (table, row) => {
+    const check = table === undefined ? undefined : ofTables.get(table);
+    if (check && plannedValue(check, row) !== undefined) return;
     const value = parse(row) as object;
-    if (table !== undefined) verify(ofTables.get(table), value, `a row of the table ${table}`);
+    if (table !== undefined) verify(check, value, `a row of the table ${table}`);
     else for (const [name, field] of Object.entries(value)) verify(ofFields.get(name), field, `the field ${name}`);
   };
 }

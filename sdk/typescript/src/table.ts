@@ -1,15 +1,12 @@
 /** Tables: the parts of an object that are read and written row by row. */
 
-import { type Check, checked, truncated } from "./checks.js";
+import { type Check, type Checks, checked, checkedJson, truncated, wrongType } from "./checks.js";
+import { type Schema, keyParts } from "./description.js";
 import { Invalid } from "./errors.js";
-import { host, requireCall, requireCommand, running } from "./host.js";
+import { host, requireCall, requireCommand, running, unreadable } from "./host.js";
 import { type AnyTable, Index, type Indexed, type Member, type RowOf } from "./indexes.js";
-import { parse, stringify } from "./json.js";
+import { parse } from "./json.js";
 import { SWITCH, objectTo, project, requireAlive, warn } from "./strict.js";
-
-/** The rows that an iterator reads at first, and at most. Each page has twice those of the one before. */
-const FIRST_PAGE_ROWS = 4;
-const MAX_PAGE_ROWS = 512;
 
 /** A key, or the first elements of a tuple, which stand for all keys that begin with them. */
 type Bound<K> = K extends readonly [...infer First, unknown] ? K | (First extends [] ? never : Bound<First>) : K;
@@ -54,34 +51,17 @@ export interface Range<K> {
   reverse?: boolean;
 }
 
-/** A row whose value the author's code holds. */
-interface Held {
-  key: unknown;
-  value: unknown;
-  /** The value in storage, which shares no object with the other. Its times may be strings. */
-  stored: unknown;
-  /** Another copy of the row, in a project that is not strict. */
-  earlier: Held | undefined;
-}
-
 /** What the class's field says about a table. */
 export interface Binding {
   place: number;
-  name: string;
+  property: string;
   key: Check;
+  keyPlan: number;
   hasDateKey: boolean;
-  refuseKey: (problem: string) => never;
-  value: Check;
-  /** The shortcuts of the two checks. */
-  copyKey: Check;
-  copyValue: Check;
-  refuseRow: (problem: string) => never;
   refuseNewKey: (problem: string) => never;
-  refuseNewRow: (problem: string) => never;
-  /** The rows that the call may still edit, by `idOf` their keys. */
-  held: Map<unknown, Held>;
-  /** Counts writes, so that an iterator can tell that its page is out of date. */
-  writes: number;
+  value: Check;
+  /** Says whether edited rows are to be stored. If not, it throws or warns. */
+  mayStore: () => boolean;
 }
 
 /**
@@ -91,7 +71,7 @@ export interface Binding {
  * stored, as in a `Map`. In others a value is a copy: `set` a changed one, such as `{ ...seat, isSold: true }`.
  */
 export class Table<K, V> {
-  /** Set after the object's constructor has run. */
+  /** The engine sets it after the object's constructor has run. */
   private binding: Binding | undefined;
 
   /** Declares an index of one member, as in `players = new Table<string, Player>().index("score")`, for `by.score`. */
@@ -106,12 +86,7 @@ export class Table<K, V> {
     if (this.binding) throw new TypeError(`an index is declared with its field, and read as \`by.${name}\``);
     ((this as { by?: Record<string, unknown> }).by ??= {})[name] = new Index({
       ask: (request) => askIndex(this.bound(), name, request),
-      key: (key) => JSON.stringify(ownKey(this.bound(), key)),
-      row: ([stored, value]) => {
-        const table = this.bound();
-        const key = readKey(table, stored);
-        return [key, read(table, idOf(key), stored, value)];
-      },
+      key: (key) => keyJson(this.bound(), key),
     });
     return this;
   }
@@ -119,40 +94,33 @@ export class Table<K, V> {
   /** The value of a key, if it has one. */
   get(key: K): Copy<V> | undefined {
     const table = this.bound();
-    const own = ownKey(table, key);
-    const held = project.isStrict ? table.held.get(idOf(own)) : undefined;
-    if (held) return held.value as Copy<V>;
-    const row = host.get(table.place, JSON.stringify(own));
-    return row === undefined ? undefined : (read(table, idOf(own), own, parse(row)) as Copy<V>);
+    return host.get(table.place, keyJson(table, key)) as Copy<V> | undefined;
   }
 
   /** Whether a key has a value. */
   has(key: K): boolean {
     const table = this.bound();
-    return host.has(table.place, JSON.stringify(ownKey(table, key)));
+    return host.has(table.place, keyJson(table, key));
   }
 
   /** Sets a key to a value. */
   set(key: K, value: V): void {
     const table = this.writable();
-    const own = ownKey(table, key);
-    if (table.hasDateKey) checkDates(table, key, own);
-    write(table, idOf(own), own, value);
+    const json = keyJson(table, key);
+    if (table.hasDateKey) checkDates(table, key, json);
+    if (running.isDeleted) requireAlive();
+    host.set(table.place, json, value);
   }
 
   /** Removes a key, and says whether it had a value. */
   delete(key: K): boolean {
     const table = this.writable();
-    const own = ownKey(table, key);
-    table.held.delete(idOf(own));
-    return host.delete(table.place, JSON.stringify(own));
+    return host.delete(table.place, keyJson(table, key));
   }
 
   /** Removes all rows. */
   clear(): void {
-    const table = this.writable();
-    table.held.clear();
-    host.clear(table.place);
+    host.clear(this.writable().place);
   }
 
   /** The number of rows. This reads them all: keep the count of a large table in a field. */
@@ -162,7 +130,7 @@ export class Table<K, V> {
 
   /** Whether it has no rows. */
   isEmpty(): boolean {
-    return host.page(this.bound().place, "", "", 1) === "[]";
+    return host.isEmpty(this.bound().place);
   }
 
   /** The keys and values in a range, in the order of the keys. The table may be changed meanwhile. */
@@ -193,31 +161,55 @@ export class Table<K, V> {
   private writable(): Binding {
     const table = this.bound();
     if (running.kind === "query") requireCommand("change a table");
-    table.writes++;
     return table;
   }
 }
 
-export function bind(table: unknown, binding: Binding): void {
-  if (!(table instanceof Table))
-    throw new TypeError(`the field ${binding.name} needs its table: write \`= new Table()\``);
-  table["binding"] = binding;
+/** Hands the next table of the declaration to the engine. */
+export function addTable(property: string, schemas: { key: Schema; value: Schema }, checks: Checks): Binding {
+  const [key, value] = [checks.of(schemas.key), checks.of(schemas.value)];
+  const refuseKey = (problem: string): never => unreadable(`a key of the table ${property}`, problem);
+  const refuseRow = (problem: string): never => unreadable(`a row of the table ${property}`, problem);
+  const refuseNewRow = wrongType(`the value for ${property}`);
+  const place = host.addTable(
+    { plan: key.plan, read: (json) => readKey(key, parse(json), refuseKey) },
+    {
+      plan: value.plan,
+      read: (json) => checked(value, parse(json), refuseRow),
+      write: (row) => checkedJson(value, row, refuseNewRow),
+    },
+    project.isStrict,
+  );
+  return {
+    place,
+    property,
+    key,
+    keyPlan: key.plan as number,
+    hasDateKey: keyParts(schemas.key).includes("date-time"),
+    refuseNewKey: wrongType(`the key for ${property}`),
+    value,
+    mayStore: () => mayStore(property),
+  };
+}
+
+export function requireTable(table: unknown, { property }: Binding): void {
+  if (!(table instanceof Table)) throw new TypeError(`the field ${property} needs its table: write \`= new Table()\``);
 }
 
 /** Stores the rows that the call has edited, or warns that they are copies. */
 export function storeEdits(table: Binding): void {
-  table.held.forEach((last, id) => {
-    let row: Held | undefined = last;
-    while (row && (host.isUntouched(row.value, row.stored) || !isEdited(table, row))) row = row.earlier;
-    if (!row) return;
-    if (project.isStrict) {
-      requireCommand(`change a row of the table ${table.name}`);
-      write(table, id, row.key, row.value);
-    } else {
-      const remedy = running.kind === "query" ? "a query stores nothing" : `\`set\` the row, or put ${SWITCH}`;
-      warn(`an edit of a row of the table ${table.name} is dropped: ${remedy}`);
-    }
-  });
+  host.storeEdits(table.place, table.mayStore);
+}
+
+function mayStore(table: string): boolean {
+  if (project.isStrict) {
+    requireCommand(`change a row of the table ${table}`);
+    requireAlive();
+  } else {
+    const remedy = running.kind === "query" ? "a query stores nothing" : `\`set\` the row, or put ${SWITCH}`;
+    warn(`an edit of a row of the table ${table} is dropped: ${remedy}`);
+  }
+  return project.isStrict;
 }
 
 function askIndex(table: Binding, name: string, request: object): unknown {
@@ -225,33 +217,19 @@ function askIndex(table: Binding, name: string, request: object): unknown {
   const answer = host.index(table.place, name, JSON.stringify(request));
   // If the SDK has failed the call, its reason replaces this one.
   if (answer === undefined) throw new Invalid(`a bound for the index ${name} has text that is not valid Unicode`);
-  return parse(answer);
+  return answer;
 }
 
-/** Compares only the members that would be stored. */
-function isEdited(table: Binding, row: Held): boolean {
-  const before = table.copyValue(row.stored) ?? table.value(row.stored);
-  if (host.isUntouched(row.value, before)) return false;
-  return stringify(table.copyValue(row.value) ?? checked(table.value, row.value, String)) !== stringify(before);
-}
-
-/** A checked copy of a key. */
-function ownKey(table: Binding, key: unknown): unknown {
-  return table.copyKey(key) ?? checked(table.key, key, table.refuseNewKey);
-}
-
-/** A primitive that is the same for equal keys. */
-function idOf(key: unknown): unknown {
-  if (typeof key !== "object") return key;
-  return Array.isArray(key) ? JSON.stringify(key.map(idOf)) : (key as Date).getTime();
+function keyJson(table: Binding, key: unknown): string {
+  return host.write(table.keyPlan, key) ?? checkedJson(table.key, key, table.refuseNewKey);
 }
 
 /** Two times within one millisecond are the same key. */
-function checkDates(table: Binding, key: unknown, own: unknown): void {
+function checkDates(table: Binding, key: unknown, json: string): void {
   if (truncated.size === 0 || ![key].flat().some((part) => truncated.has(part))) return;
-  if (project.isStrict || host.has(table.place, JSON.stringify(own))) {
+  if (project.isStrict || host.has(table.place, json)) {
     objectTo(
-      `a key for ${table.name} is finer than a millisecond, so it collides with others: ` +
+      `a key for ${table.property} is finer than a millisecond, so it collides with others: ` +
         "pass whole milliseconds, or round it with `new Date(time)`",
       Invalid,
     );
@@ -259,28 +237,11 @@ function checkDates(table: Binding, key: unknown, own: unknown): void {
 }
 
 /** A plugin in Rust can store keys that JavaScript would round, and then not find again. */
-function readKey(table: Binding, stored: unknown): unknown {
-  const key = table.copyKey(stored) ?? checked(table.key, stored, table.refuseKey);
-  if (!table.hasDateKey) return key;
+function readKey(check: Check, stored: unknown, refuse: (problem: string) => never): unknown {
+  const key = checked(check, stored, refuse);
   const [parts, texts] = (Array.isArray(key) ? [key, stored] : [[key], [stored]]) as [unknown[], string[]];
   const finer = texts.find((text, place) => parts[place] instanceof Date && /\.\d{4}/.test(text));
-  return finer === undefined ? key : table.refuseKey(`expected whole milliseconds, found ${finer}`);
-}
-
-function read(table: Binding, id: unknown, key: unknown, stored: unknown): unknown {
-  const earlier = table.held.get(id);
-  if (earlier && project.isStrict) return earlier.value;
-  const value = table.copyValue(stored) ?? checked(table.value, stored, table.refuseRow);
-  if (typeof value === "object" && value !== null) table.held.set(id, { key, value, stored, earlier });
-  return value;
-}
-
-function write(table: Binding, id: unknown, key: unknown, value: unknown): void {
-  if (running.isDeleted) requireAlive();
-  const stored = table.copyValue(value) ?? checked(table.value, value, table.refuseNewRow);
-  host.set(table.place, JSON.stringify(key), stringify(stored ?? null));
-  if (typeof value === "object" && value !== null) table.held.set(id, { key, value, stored, earlier: undefined });
-  else if (table.held.size > 0) table.held.delete(id);
+  return finer === undefined ? key : refuse(`expected whole milliseconds, found ${finer}`);
 }
 
 function bound(included: unknown, excluded: unknown): string {
@@ -289,35 +250,25 @@ function bound(included: unknown, excluded: unknown): string {
   return included === undefined ? "" : `[${JSON.stringify(included)}`;
 }
 
-/** One generator serves all iterators, since each layer would cost fuel for every row. */
-function* rows<T>(
+/** Makes the engine's iterators act as generators. Real ones would cost a fifth more fuel for each row. */
+export function declareIterators(): void {
+  host.declareIterators({
+    __proto__: Object.getPrototypeOf(function* () {}.prototype) as unknown,
+    return(value: unknown) {
+      host.endIterator(this);
+      return { value, done: true };
+    },
+    throw(thrown: unknown) {
+      host.endIterator(this);
+      throw thrown;
+    },
+  });
+}
+
+function rows<T>(
   table: Binding,
   part: "entries" | "keys" | "values",
   range: { [Name in keyof Range<unknown>]: unknown } = {},
 ): Generator<T, void> {
-  let [start, end] = [bound(range.gte, range.gt), bound(range.lte, range.lt)];
-  for (let limit = FIRST_PAGE_ROWS, hasMore = true; hasMore; limit = Math.min(2 * limit, MAX_PAGE_ROWS)) {
-    const page = parse(host.page(table.place, start, end, range.reverse ? -limit : limit)) as (
-      [unknown, unknown] | null
-    )[];
-    const { writes } = table;
-    let last: unknown;
-    hasMore = false;
-    for (const row of page) {
-      hasMore = row === null;
-      if (row === null) break;
-      last = row[0];
-      // Each key is checked, since the next page must not start from a rounded one.
-      const key = readKey(table, last);
-      const value = part === "keys" ? key : read(table, idOf(key), last, row[1]);
-      yield (part === "entries" ? [key, value] : value) as T;
-      hasMore = table.writes !== writes;
-      if (hasMore) {
-        limit = 1;
-        break;
-      }
-    }
-    if (range.reverse) end = bound(undefined, last);
-    else start = bound(undefined, last);
-  }
+  return host.rows(table.place, part, bound(range.gte, range.gt), bound(range.lte, range.lt), range.reverse);
 }

@@ -6,6 +6,7 @@ mod indexes;
 mod kit;
 mod language;
 mod messages;
+mod rows;
 mod state;
 mod timers;
 mod types;

@@ -2,20 +2,18 @@
 //! the running call may use them.
 
 use std::cell::{Cell, RefCell};
-use std::ops::Bound;
 
 use chacha20::ChaCha20Rng;
 use chacha20::rand_core::{Rng, SeedableRng};
 use raft_kv_sdk::Level;
 use raft_kv_sdk::object::__private::{self as sdk, CX, workflow};
 use raft_kv_sdk::prelude::{DateTime, Utc, Uuid};
-use rquickjs::{Ctx, Exception, Function, Object, Result};
+use rquickjs::{Ctx, Function, Object, Result};
 
-use crate::object::{Json, TableKey, set_row, table};
-use crate::{draws, program};
+use crate::js::{Js, iterator};
+use crate::object::{Json, table};
+use crate::{class, codec, draws, program, tables};
 
-/// A page of a table ends once it has this many bytes.
-const PAGE_BYTES: usize = 64 * 1024;
 const LEVELS: [Level; 4] = [Level::Error, Level::Warn, Level::Info, Level::Debug];
 
 /// The phase in which the program is running.
@@ -116,36 +114,6 @@ fn log(level: usize, line: String) {
     }
 }
 
-fn key(ctx: &Ctx<'_>, table: usize, json: &str) -> Result<TableKey> {
-    let refusal = || Exception::throw_type(ctx, &format!("{json:.100} cannot be a table's key"));
-    TableKey::new(table, json).ok_or_else(refusal)
-}
-
-/// A bound is a key after `[` if it is included, or after `(`. It is empty if there is none.
-fn bound(ctx: &Ctx<'_>, table: usize, text: &str) -> Result<Bound<TableKey>> {
-    Ok(match text.split_at_checked(1) {
-        Some(("[", json)) => Bound::Included(key(ctx, table, json)?),
-        Some((_, json)) => Bound::Excluded(key(ctx, table, json)?),
-        None => Bound::Unbounded,
-    })
-}
-
-/// Up to `limit` rows as a JSON array of pairs, from the end if the limit is negative. A `null` follows
-/// them if there may be more.
-fn page(ctx: Ctx<'_>, place: usize, start: String, end: String, limit: i32) -> Result<String> {
-    let (range, table) = ((bound(&ctx, place, &start)?, bound(&ctx, place, &end)?), table(place));
-    let (mut rows, mut page, mut bytes) = (table.range::<TableKey>(range), Vec::new(), 0);
-    while let Some(row) = if limit < 0 { rows.next_back() } else { rows.next() } {
-        bytes += row.1.0.get().len();
-        page.push(Some(row));
-        if page.len() >= limit.unsigned_abs() as usize || bytes >= PAGE_BYTES {
-            page.push(None);
-            break;
-        }
-    }
-    Ok(serde_json::to_string(&page).expect("they are JSON"))
-}
-
 /// The first parser is the faster one, and the second accepts more.
 pub fn parse_time(text: &str) -> Option<f64> {
     let time = DateTime::parse_from_rfc3339(text).or_else(|_| text.parse());
@@ -192,27 +160,31 @@ pub fn functions<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>> {
         "setTimer" => set_timer,
         "cancelTimer" => |name: String| CX.timer(name).cancel(),
         "due" => |name: String| CX.due(&name).map(|time| time.timestamp_millis() as f64),
-        "get" => |ctx: Ctx<'js>, place: usize, json: String| -> Result<_> {
-            Ok(table(place).get(&key(&ctx, place, &json)?).map(|row| row.0.get().to_owned()))
-        },
-        "has" => |ctx: Ctx<'js>, place: usize, json: String| -> Result<_> {
-            Ok(table(place).contains(&key(&ctx, place, &json)?))
-        },
-        "set" => |ctx: Ctx<'js>, place: usize, json: String, value: String| -> Result<_> {
-            key(&ctx, place, &json).map(|key| set_row(place, &key, &value))
-        },
-        "delete" => |ctx: Ctx<'js>, place: usize, json: String| -> Result<_> {
-            Ok(table(place).remove(&key(&ctx, place, &json)?))
-        },
-        "clear" => |place: usize| table(place).clear(),
-        "count" => |place: usize| table(place).len(),
-        "copier" => crate::rows::copier,
-        "isUntouched" => crate::rows::is_untouched,
-        "page" => page,
-        "index" => crate::indexes::read,
+        "isEmpty" => |place: usize| table(place).is_empty(),
         "mail" => crate::mail::functions,
         "visitors" => crate::visitors::functions,
         "workflows" => crate::workflows::functions,
+    }
+    for (name, function) in [
+        ("serve", Js::function(class::serve)),
+        ("define", Js::function(codec::define)),
+        ("plan", Js::function(codec::register)),
+        ("read", Js::function(codec::read)),
+        ("write", Js::function(codec::write)),
+        ("addTable", Js::function(tables::add)),
+        ("get", Js::function(tables::get)),
+        ("has", Js::function(tables::has)),
+        ("set", Js::function(tables::set)),
+        ("delete", Js::function(tables::delete)),
+        ("clear", Js::function(tables::clear)),
+        ("count", Js::function(tables::count)),
+        ("declareIterators", Js::function(iterator::declare)),
+        ("endIterator", Js::function(iterator::end)),
+        ("rows", Js::function(tables::rows)),
+        ("storeEdits", Js::function(tables::store_edits)),
+        ("index", Js::function(crate::indexes::read)),
+    ] {
+        host.set(name, function.into_value(ctx))?;
     }
     Ok(host)
 }

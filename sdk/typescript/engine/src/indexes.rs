@@ -6,8 +6,10 @@ use raft_kv_sdk::object::__private::{IndexDefinition, IndexMember, IndexReader, 
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::js::{Js, Result};
 use crate::object::{Json, TableKey, table};
 use crate::program;
+use crate::tables::Table;
 
 /// `IndexDescription` in the library.
 #[derive(Clone, Deserialize)]
@@ -60,26 +62,31 @@ enum Request {
     },
 }
 
-/// Answers a request with JSON, or with nothing if it is wrong or the SDK has failed the call.
-pub fn read(place: usize, name: String, request: String) -> Option<String> {
+/// Answers a request, with `undefined` if it is wrong or the SDK has failed the call.
+pub fn read([place, name, request]: &[Js; 3]) -> Result {
+    answer(place, &name.text(), &request.text()).unwrap_or(Ok(Js::UNDEFINED))
+}
+
+fn answer(place: &Js, name: &str, request: &str) -> Option<Result> {
+    let (rows, place) = (Table::at(place), place.place());
     // This selects the type of the keys.
     table(place);
-    let mut index = IndexReader::open(&program::get().tables[place].name, &name)?;
-    match serde_json::from_str(&request).ok()? {
-        Request::Rank(key) => serde_json::to_string(&index.rank(&TableKey::new(place, &key)?)).ok(),
+    let mut index = IndexReader::open(&program::get().tables[place].name, name)?;
+    Some(match serde_json::from_str(request).ok()? {
+        Request::Rank(key) => Ok(index
+            .rank(&TableKey::new(place, &key)?)
+            .map_or(Js::NULL, |rank| Js::number(rank as f64))),
         Request::Count(bounds) => {
-            index.span(bounds).map(|span| (span.end - span.start).to_string())
+            Ok(index.span(bounds).map(|span| Js::number((span.end - span.start) as f64))?)
         }
         Request::Rows { bounds, reverse, offset, limit } => {
-            let span = index.span(bounds)?;
-            let rows = (0..span.end - span.start).skip(offset).take(limit).map(|at| {
-                index.row::<TableKey, Json>(if reverse {
-                    span.end - 1 - at
-                } else {
-                    span.start + at
-                })
+            let (span, scan) = (index.span(bounds)?, crate::tables::new_scan());
+            let entries = (0..span.end - span.start).skip(offset).take(limit).map(|at| {
+                let at = if reverse { span.end - 1 - at } else { span.start + at };
+                let (key, Json(row)) = index.row::<TableKey, Json>(at)?;
+                rows.entry(key.bytes(), row.get().as_bytes(), scan).transpose()
             });
-            serde_json::to_string(&rows.collect::<Option<Vec<_>>>()?).ok()
+            entries.collect::<Option<Result<Vec<_>>>>()?.map(|entries| Js::array(&entries))
         }
-    }
+    })
 }

@@ -1,7 +1,8 @@
 //! The module that TypeScript plugins are built into: QuickJS under the SDK's objects.
 //!
 //! The SDK does all that decides stored rows, timers, events and errors, so these equal a Rust plugin's.
-//! The library in `../src` checks types and calls the author's class. Values cross between them as JSON.
+//! The engine calls the author's class and converts its values. The library in `../src` defines the checks of
+//! their types, and decides whenever a value is wrong or unusual.
 //!
 //! As committed, the module has no program, and serves the plugin tool: a query turns JavaScript into
 //! bytecode, and a command loads that. The memory after this command is the plugin's image.
@@ -11,18 +12,21 @@
 // Natively the crate is only linted.
 #![cfg_attr(not(target_arch = "wasm32"), allow(dead_code))]
 
+mod class;
+mod codec;
 mod draws;
 mod globals;
 mod host;
 mod indexes;
 mod jobs;
+mod js;
 mod key;
 mod mail;
 mod object;
 mod program;
-mod rows;
 mod script;
 mod steps;
+mod tables;
 mod visitors;
 mod workflows;
 

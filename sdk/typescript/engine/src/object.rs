@@ -13,6 +13,7 @@ use raft_kv_sdk::{Failure, Layout, Response};
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
 use serde_json::{Value, value::RawValue};
 
+use crate::class::Class;
 use crate::program::{self, ObjectType};
 use crate::{key, script};
 
@@ -44,6 +45,14 @@ impl TableKey {
     pub fn new(table: usize, json: &str) -> Option<Self> {
         Some(Self(Value::Null, key::encode(&program::get().tables[table].key, json)?))
     }
+
+    pub fn stored(bytes: &[u8]) -> Self {
+        Self(Value::Null, bytes.to_vec())
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        &self.1
+    }
 }
 
 impl KeyBytes for TableKey {
@@ -56,7 +65,9 @@ impl Key for TableKey {
     type First = Self;
 
     fn decode_key(bytes: &mut &[u8]) -> Option<Self> {
-        Some(Self(key::decode(&program::get().tables[TABLE.get()].key, bytes)?, Vec::new()))
+        let all = *bytes;
+        let key = key::decode(&program::get().tables[TABLE.get()].key, bytes)?;
+        Some(Self(key, all[..all.len() - bytes.len()].to_vec()))
     }
 }
 
@@ -103,44 +114,27 @@ pub fn set_row(place: usize, key: &TableKey, value: &str) {
 
 /// A field's new JSON with the unknown members of the stored one. The library marks the fields that had
 /// any with a leading `+`, and gives an empty text for one that is not to be stored.
-fn new_field(place: usize, stored: Option<&Json>, new: String) -> Option<Json> {
+fn new_field(place: usize, stored: Option<&String>, new: String) -> Option<String> {
     let Some((new, stored)) = new.strip_prefix('+').zip(stored) else {
-        return (!new.is_empty()).then(|| Json::new(new));
+        return (!new.is_empty()).then_some(new);
     };
     let rewrite =
         |json: &str| script::hook("rewriteField", (program::running().place, place, json));
     let of = Type { rewrite: &rewrite, may_hide_members: false };
-    let merged = of.keep_unknown(stored.0.get().as_bytes(), new.as_bytes());
-    Some(Json::new(merged.unwrap_or_else(|| new.to_owned())))
+    let merged = of.keep_unknown(stored.as_bytes(), new.as_bytes());
+    Some(merged.unwrap_or_else(|| new.to_owned()))
 }
 
-/// The plain fields, in the order of the declaration. One that is not stored is `None`.
-pub struct Scripted(Vec<Option<Json>>);
-
-/// A JSON array with an array for each field or argument, which is empty or has its value.
-fn listed(values: &[Option<Json>]) -> String {
-    let values = Vec::from_iter(values.iter().map(Option::as_slice));
-    serde_json::to_string(&values).expect("they are JSON")
-}
-
-/// A hook's answer is its values, or a failure's code and message.
-fn answer(values: Vec<String>) -> Result<impl Iterator<Item = String>, Failure> {
-    let mut values = values.into_iter();
-    match values.next().and_then(|code| code.parse().ok()) {
-        Some(code) => Err(Failure::new(code, values.next().unwrap_or_default())),
-        None => Ok(values),
-    }
-}
+/// The JSON of the plain fields, in the order of the declaration. One that is not stored is `None`.
+pub struct Scripted(Vec<Option<String>>);
 
 /// The code of every method.
 pub fn call(object: &mut Scripted, _: &Cx, given: &mut Members<'_>) -> Result<Response, Failure> {
     let ObjectType { place: of, methods, .. } = program::running();
     let place = sdk::method(|name| methods.iter().position(|method| method.name == name));
     let place = place.expect("the SDK calls a declared method");
-    let arguments = methods[place].arguments.iter().map(|name| Json::load(name, given));
-    let arguments = listed(&arguments.collect::<Result<Vec<_>, _>>()?);
-    let mut values = answer(script::hook("call", (*of, place, listed(&object.0), arguments)))?;
-    let result = values.next().expect("the result comes first");
+    let arguments = methods[place].arguments.iter().map(|name| sdk::take_member(given, name));
+    let (result, values) = Class::at(*of).call(place, &object.0, arguments)?;
     for (place, (field, new)) in object.0.iter_mut().zip(values).enumerate() {
         *field = new_field(place, field.as_ref(), new);
     }
@@ -153,10 +147,10 @@ impl Object for Scripted {
 
     fn load(stored: &mut Members<'_>) -> Result<Self, Failure> {
         let of = program::running();
-        let fields = of.fields.iter().map(|name| Json::load(name, stored));
-        let object = Self(fields.collect::<Result<_, _>>()?);
+        let fields = of.fields.iter().map(|name| sdk::take_member(stored, name).map(str::to_owned));
+        let object = Self(fields.collect());
         if sdk::method(|name| name == "$check") {
-            answer(script::hook("checkFields", (of.place, listed(&object.0)))).map(drop)?;
+            Class::at(of.place).check_fields(&object.0)?;
         }
         Ok(object)
     }
@@ -164,7 +158,7 @@ impl Object for Scripted {
     fn save(&self, stored: &mut Writer) -> Result<(), Failure> {
         let fields = program::running().fields.iter().zip(&self.0);
         let mut fields = fields.filter_map(|(name, value)| Some((name, value.as_ref()?)));
-        fields.try_for_each(|(name, value)| stored.member(name, value))
+        fields.try_for_each(|(name, value)| sdk::write_member(stored, name, value))
     }
 
     fn inspect(inspection: &mut Inspection<'_, '_>) -> Result<(), Failure> {

@@ -11,7 +11,7 @@ use rquickjs::function::IntoArgs;
 use rquickjs::{CaughtError, Ctx, FromJs, Function, Module, Object, Runtime, WriteOptions};
 
 use crate::host::{self, Phase};
-use crate::{jobs, program};
+use crate::{codec, jobs, js, program};
 
 /// The stack in linear memory, as `build.rs` sets it.
 const STACK_BYTES: usize = 160 << 10;
@@ -36,9 +36,18 @@ thread_local! {
 
 /// Calls a hook of the library. An exception ends the call as a panic does.
 pub fn hook<R: FromJs<'static>>(name: &str, arguments: impl IntoArgs<'static>) -> R {
-    let shared = SHARED.with(|shared| shared.get().cloned()).expect("a program is loaded");
+    let shared = shared();
     let result = shared.get::<_, Function<'_>>(name).and_then(|hook| hook.call(arguments));
     result.unwrap_or_else(|error| crate::abort(&explain(&shared, error)))
+}
+
+/// Ends the call as a panic does.
+pub fn abort(_: js::Thrown) -> ! {
+    crate::abort(&explain(&shared(), rquickjs::Error::Exception))
+}
+
+fn shared() -> Object<'static> {
+    SHARED.with(|shared| shared.get().cloned()).expect("a program is loaded")
 }
 
 /// An exception with its place in the author's files.
@@ -115,6 +124,8 @@ fn start() -> rquickjs::Result<(Runtime, Object<'static>)> {
         Ctx::from_raw(context.as_raw())
     };
     mem::forget(context);
+    js::start(&ctx);
+    codec::start();
     let shared = host::functions(&ctx)?;
     shared.set("natives", crate::globals::natives(&ctx)?)?;
     shared.set("runJobs", Function::new(ctx.clone(), jobs::run)?)?;

@@ -1,9 +1,8 @@
 /** The parts that messages and requests share: a callback, a delay, and the checks before they are sent. */
 
-import { type Check, checked } from "../checks.js";
+import { type Check, checkedJson, plannedJson } from "../checks.js";
 import { NotSent } from "../errors.js";
 import { requireCommand } from "../host.js";
-import { stringify } from "../json.js";
 import { requireAlive } from "../strict.js";
 import type { Failure, Options } from "./natives.js";
 
@@ -27,8 +26,8 @@ export function encodeArguments({ name: method, parameters }: Signature, values:
   let members = "";
   for (let place = 0; place < parameters.length; place++) {
     const { name, check, refuse } = parameters[place] as Signature["parameters"][number];
-    const copy = checked(check, values[place], refuse);
-    if (values[place] !== undefined) members += (members ? ',"' : '"') + name + '":' + stringify(copy ?? null);
+    const json = plannedJson(check, values[place]) ?? checkedJson(check, values[place], refuse);
+    if (values[place] !== undefined) members += (members ? ',"' : '"') + name + '":' + json;
   }
   return "{" + members + "}";
 }

@@ -1,6 +1,6 @@
 /** Runs a workflow from its start, and settles its steps as the journal says. */
 
-import { type Check, checked, encode } from "../checks.js";
+import { type Check, checked, decode, encode } from "../checks.js";
 import { errorName } from "../description.js";
 import { failureOf } from "../errors.js";
 import { explain } from "../explain.js";
@@ -121,7 +121,7 @@ export class Replay {
       value = reading === "kv" ? (kvAnswer(bytes) ?? refuse("it is not from the plugin kv")) : bytes;
     } else {
       try {
-        value = checked(reading, parse(typeof data === "string" ? data : ""), refuse);
+        value = decode(reading, typeof data === "string" ? data : "", refuse);
       } catch {
         refuse("it is not JSON");
       }
