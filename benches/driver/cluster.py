@@ -125,6 +125,18 @@ class Cluster:
         """The mean of the nodes."""
         return sum(counter(pid, "io", "write_bytes") for pid in self.pids()) / len(self.nodes)
 
+    def read_bytes(self) -> float:
+        """From the disk, by all nodes."""
+        return sum(counter(pid, "io", "read_bytes") for pid in self.pids())
+
+    def warm_page_cache(self) -> None:
+        """Reads RocksDB's tables and blobs, and etcd's database, since the kernel may have evicted idle pages."""
+        for pattern in "*.sst", "*.blob", "snap/db":
+            for path in self.folder.rglob(pattern):
+                with suppress(FileNotFoundError), path.open("rb") as file:
+                    while file.read(MIB):
+                        pass
+
     def memory_mib(self, kind: str) -> list[float]:
         """For each node. `kind` is VmRSS for resident memory, VmHWM for its peak, or RssAnon for the heap."""
         return [counter(node.process.pid, "status", kind) / 1024 for node in self.nodes]

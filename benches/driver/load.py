@@ -118,10 +118,11 @@ def fill_records(options: Options, cluster: Cluster, records: int, flags: Comman
 
 def measure_settled(options: Options, cluster: Cluster, flags: Command, beside: Sequence[Cluster] = ()) -> Figures:
     """Charges the compactions that follow a run to that run, and keeps them out of the next system's."""
-    cpu, written = cluster.cpu_seconds(), cluster.written_bytes()
+    cpu, written, read = cluster.cpu_seconds(), cluster.written_bytes(), cluster.read_bytes()
     figures = Load(cluster, options.duration, [*flags, "--no-load"]).finish(may_stall=True)
     settled = settle([cluster, *beside], options.settle)
     if operations := figures["all_operations"]:
         figures["settled_cpu"] = (cluster.cpu_seconds() - cpu) * 1e6 / operations
         figures["written"] = (cluster.written_bytes() - written) / operations
+        figures["read"] = (cluster.read_bytes() - read) / operations
     return {**figures, "unsettled": int(not settled)}

@@ -108,6 +108,7 @@ class Options:
     systems: Sequence[str] = option(SYSTEMS, names(SYSTEMS), "real-size: systems")
     workloads: Sequence[str] = option(WORKLOADS, names(WORKLOADS), "real-size: workloads")
     one_slot_records: int = option(250_000, count, "real-size: records in the one-slot keyspace, at most --records")
+    replicas: int = option(3, count, "large: nodes that hold the records, 1 or 3")
     open_duration: float = option(600.0, seconds, "large: length of the open loop")
     rate: int = option(5000, count, "large: operations a second in the open loop")
     move_window: float = option(30.0, seconds, "large: length of each open loop during the move")

@@ -23,7 +23,7 @@ SIZES: dict[str, dict[str, Any]] = {
     "peers": {},
     "real-size": {"duration": 2.0, "one_slot_records": 50_000},
     "cores": {},
-    "clients": {},
+    "clients": {"duration": 0.5},
     "workflows": {"duration": 2.0},
     "transactions": {},
     "messages": {},
@@ -40,7 +40,7 @@ SIZES: dict[str, dict[str, Any]] = {
     "backup": {},
     "tls": {"trials": 10, "rounds": 1, "duration": 0.5},
     "plugin-cost": {},
-    "large": {"records": 7_500_000, "rounds": 1, "duration": 10.0, "open_duration": 60.0, "rate": 3000},
+    "large": {"replicas": 1, "duration": 4.0, "open_duration": 20.0, "move_window": 10.0, "rate": 3000},
 }
 
 

@@ -1,10 +1,11 @@
 """One workerd, with the templates' counter and scores.ts as a Durable Object."""
 
+import json
+
 import network
 from bench import Bench
 from cluster import Cluster, Node
 from errors import PeerMissing
-from processes import run
 from restate import COMPUTE
 
 WORKER = """
@@ -66,8 +67,9 @@ def start(bench: Bench) -> Cluster:
     (folder / "config.capnp").write_text(CONFIG.format(port=port))
     cluster = Cluster(folder, [Node(folder / "data", port, [server, "serve", "config.capnp"], cwd=folder)])
     cluster.wait_for(lambda: cluster.get("/counter/probe/total"), "the worker")
+    version = json.loads((server.parents[1] / "package.json").read_text())["version"]
     bench.note(
-        f"**workerd** {run([server, '--version']).split()[-1]}: one process, **not replicated**, which runs "
+        f"**workerd** {version}: one process, **not replicated**, which runs "
         "JavaScript on one thread. Each Durable Object has an SQLite database on the local disk, and stays in memory."
     )
     return cluster

@@ -56,9 +56,9 @@ class Target:
     acknowledged: int = 0
     unknown: int = 0
 
-    def warm_up(self, call: Call) -> None:
+    def warm_up(self, call: Call, seconds: float) -> None:
         """Also checks each answer."""
-        self._run(call, 1, answer=call.answer)
+        self._run(call, seconds, answer=call.answer)
 
     def measure(self, call: Call, seconds: float) -> Figures:
         return self._run(call, seconds)

@@ -3,6 +3,7 @@
 from . import (
     backup,
     base,
+    clients,
     cold,
     cores,
     etcd_api,
@@ -47,6 +48,7 @@ SCENARIOS = {
         tls,
         objects,
         cores,
+        clients,
         keyspaces,
         backup,
         plugin_cost,

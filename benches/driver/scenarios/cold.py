@@ -47,10 +47,7 @@ def from_disk(options: Options, cluster: Cluster) -> Figures:
 
 
 def from_page_cache(options: Options, cluster: Cluster) -> Figures:
-    for table in tables(cluster):
-        with suppress(FileNotFoundError), table.open("rb") as file:
-            while file.read(MIB):
-                pass
+    cluster.warm_page_cache()
     return gets(options, cluster)
 
 

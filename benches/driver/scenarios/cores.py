@@ -15,7 +15,7 @@ from .shards import label
 
 CALLERS = 32
 KEYS = [f"key{number}" for number in range(500)]
-# A call takes about a millisecond.
+# A call takes one or two milliseconds.
 STEPS = {"Rust": 300_000, "TypeScript": 3000}
 
 
@@ -32,7 +32,7 @@ def measure(bench: Bench) -> None:
             steps = STEPS[language]
             call = wrk.Call(name, {"steps": steps}, KEYS, CALLERS, kind == "command", modules.computed(steps))
             for target in targets.values():
-                target.warm_up(call)
+                target.warm_up(call, options.duration)
             measures = {title: partial(target.measure, call, options.duration) for title, target in targets.items()}
             bench.interleave({f"{kind}, {language}": measures})
 

@@ -1,4 +1,4 @@
-"""RaftKV alone on ten million records: the load, closed loops, a long open loop, restarts, and the move of a shard."""
+"""Ten million records: the load and closed loops beside a tenth of them, an open loop, restarts, and a shard's move."""
 
 import signal
 import time
@@ -9,19 +9,26 @@ import load
 import raftkv
 from bench import Bench
 from cluster import MIB, Cluster, settle
+from errors import UsageError
 from options import Options
 from processes import Command, Process, say
 from results import Figures, Results
 from scenario import WITH_CLIENT, Scenario, Section, method
-from tables import ERRORS, figure, grid, work
+from tables import ERRORS, figure, grid, ratios, system, work
 
 from .real_size import LOAD_COLUMNS, RUN_COLUMNS, WORKLOADS, unsettled
 
-# Three replicas of each record and a fourth of one shard, with a quarter more for logs and compactions.
-DISK_BYTES_PER_RECORD = 4100
+# A copy of a record, with its share of logs and compactions.
+DISK_BYTES_PER_RECORD = 1250
+TENTH, ALL = "a tenth", "all"
 CLOSED_LOOPS = dict(WORKLOADS[name] for name in ("c", "a", "e"))
-STEADY, MOVING, MOVE = "steady", "during the move", "move of a shard to a fourth node"
+STEADY, MOVING, MOVE = "steady", "during the move", "move of a shard to a new node"
 RESTARTS = {"restart after a crash": signal.SIGKILL, "restart after a clean stop": signal.SIGTERM}
+
+
+def check(options: Options) -> None:
+    if options.replicas not in (1, raftkv.REPLICAS):
+        raise UsageError(f"--replicas is {options.replicas}, but has to be 1 or {raftkv.REPLICAS}")
 
 
 def open_loop(options: Options, cluster: Cluster, seconds: float) -> load.Load:
@@ -55,10 +62,10 @@ def restart(cluster: Cluster, how: int) -> Figures:
 
 
 def move(bench: Bench, cluster: Cluster) -> None:
-    """Moves a follower of the largest shard. Open loops follow each other until the move has ended."""
+    """Moves a replica of the largest shard, a follower if it has one. Open loops follow each other until the move has ended."""
     options = bench.options
     shard = max(raftkv.shards(cluster), key=lambda shard: int(shard["bytes"]))
-    source = next(name for name in shard["replicas"] if name != shard["leader"])
+    source = next((name for name in shard["replicas"] if name != shard["leader"]), shard["leader"])
     target = raftkv.join(bench, cluster)
     running = open_loop(options, cluster, options.move_window)
     time.sleep(min(1, options.move_window / 10) + 0.2)  # The generator's warm-up.
@@ -90,24 +97,31 @@ def move(bench: Bench, cluster: Cluster) -> None:
     bench.record((MOVE, "RaftKV"), {"seconds": ended.result() - began, "size": shard["bytes"] / MIB})
 
 
-def measure(bench: Bench) -> None:
+def closed_loops(bench: Bench, clusters: dict[str, Cluster]) -> None:
     options = bench.options
-    bench.require_disk(max(options.records * DISK_BYTES_PER_RECORD, 2e9))
-    cluster = raftkv.start(bench)
-    # With the balancer off, the fourth node gets only the shard that is moved.
-    raftkv.balance(bench, cluster)
-    say(f"loading {options.records} records")
-    bench.record(("load", "RaftKV"), load.fill_records(options, cluster, options.records, load.CLIENT))
+    records = {TENTH: max(options.records // 10, 1), ALL: options.records}
+    for name, cluster in clusters.items():
+        # With the balancer off, a new node gets only the shard that is moved.
+        raftkv.balance(bench, cluster)
+        say(f"loading {records[name]} records")
+        bench.record(("load", name), load.fill_records(options, cluster, records[name], load.CLIENT))
     for title, flags in CLOSED_LOOPS.items():
-        bench.interleave(
-            {
-                title: {
-                    "RaftKV": partial(
-                        load.measure_settled, options, cluster, [*flags, "--keys", options.records, *load.CLIENT]
-                    )
-                }
-            }
-        )
+        for name in ALL, TENTH:
+            clusters[name].warm_page_cache()
+        measures = {
+            name: partial(load.measure_settled, options, cluster, [*flags, "--keys", records[name], *load.CLIENT])
+            for name, cluster in clusters.items()
+        }
+        bench.interleave({title: measures})
+
+
+def measure(bench: Bench) -> None:
+    options, setup = bench.options, raftkv.Setup(nodes=bench.options.replicas)
+    # The extra share is for the tenth, and later for the shard that is moved.
+    bench.require_disk(max(options.records * (options.replicas + 0.3) * DISK_BYTES_PER_RECORD, 2e9))
+    cluster = raftkv.start(bench, setup)
+    with raftkv.start(bench, setup) as tenth:
+        closed_loops(bench, {TENTH: tenth, ALL: cluster})
     say(f"open loop of {options.open_duration:g} s")
     bench.record((STEADY, "RaftKV"), finish(open_loop(options, cluster, options.open_duration), cluster))
     for title, how in RESTARTS.items():
@@ -132,11 +146,18 @@ def describe(results: Results) -> Section:
         "not sent": figure("unsent", summary=sum),
         "errors": ERRORS,
     }
+    multiples = ratios(results, TENTH, {"ops/s": "rate", "CPU": "settled_cpu", "heap": "heap"})
     return [
-        f"Three nodes hold {options.records:,} records of 1 kB in four shards. Bytes and memory are those of one node.",
-        grid(results, results.cases("load"), LOAD_COLUMNS, text_columns=0),
-        f"CPU time and bytes written include the compactions after a run.\n{method(results)}",
-        grid(results, results.cases(*CLOSED_LOOPS), {"workload": work, **RUN_COLUMNS}, text_columns=1),
+        (
+            f"{'One node holds' if options.replicas == 1 else 'Three nodes hold'} {options.records:,} records of 1 kB "
+            "in four shards, and a second such cluster a tenth of them.\nSizes and writes are those of one node."
+        ),
+        grid(results, results.cases("load"), {"records": system, **LOAD_COLUMNS}, text_columns=1),
+        (
+            "The data files are read into the page cache before each workload, as far as they fit.\n"
+            f"CPU time and bytes written include the compactions after a run.\n{method(results)}"
+        ),
+        grid(results, results.cases(*CLOSED_LOOPS), {"workload": work, "records": system, **RUN_COLUMNS, **multiples}),
         unsettled(results),
         (
             f"The open loop runs YCSB A at {options.rate:,} operations a second for {options.open_duration:g} s. "
@@ -155,6 +176,5 @@ def describe(results: Results) -> Section:
     ]
 
 
-SCENARIO = Scenario(
-    "large", "A large data set", measure, describe, WITH_CLIENT, {"records": 10_000_000, "rounds": 1, "duration": 20.0}
-)
+DEFAULTS = {"records": 10_000_000, "rounds": 1, "duration": 20.0}
+SCENARIO = Scenario("large", "A large data set", measure, describe, WITH_CLIENT, DEFAULTS, check)

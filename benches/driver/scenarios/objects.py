@@ -104,7 +104,7 @@ def compare(bench: Bench, targets: Mapping[str, Mapping[str, Target]], nodes: in
     for title, (kind, call) in works(options, nodes).items():
         systems = targets[kind]
         for target in systems.values():
-            target.warm_up(call)
+            target.warm_up(call, options.duration)
         bench.interleave({title: {name: partial(one.measure, call, options.duration) for name, one in systems.items()}})
         if counts_fsyncs and kind == "counter":
             for name, target in systems.items():

@@ -41,6 +41,7 @@ RUN_COLUMNS = {
     "ops/s": figure("rate"),
     "p99": figure("p99", 1),
     "CPU (us)": figure("settled_cpu"),
+    "all nodes' disk reads (B/op)": figure("read"),
     "written (B/op)": figure("written"),
     "peak heap (MiB)": figure("heap", summary=max),
     "errors": ERRORS,
@@ -100,6 +101,9 @@ def measure(bench: Bench) -> None:
             measured = with_one_slot(bench, clusters) if workload == "e-one-slot" else clusters
             flags = [*flags, "--keys", keys(options, workload)]
             beside = list(clusters.values())
+            if workload != "large-values":
+                for cluster in measured.values():
+                    cluster.warm_page_cache()
             bench.interleave(
                 {
                     title: {
@@ -157,7 +161,8 @@ def describe(results: Results) -> Section:
             "RaftKV has its default settings and is called through the\n"
             "client library, by 100 callers unless stated. "
             "CPU time and bytes written include the compactions after a run.\n"
-            f"Bytes and memory are those of one node.{one_slot}\n{method(results)}"
+            "Each system's data files are read into the page cache before each YCSB workload.\n"
+            f"Bytes written and memory are those of one node.{one_slot}\n{method(results)}"
         ),
         grid(results, runs, columns),
         unsettled(results),
