@@ -285,6 +285,9 @@ impl Storage {
         let has_blobs = has_shares && self.has_blob_files();
         // A snapshot that is pinned after this check has no record of these slots.
         let keeps_files = has_blobs || self.ledger.lock().has_pins();
+        // Unlinking gigabytes takes seconds, and other shards wait for this thread. An iterator keeps the files,
+        // and leaves them to a background thread when it is dropped.
+        let _files = self.db.raw_iterator();
         self.rows.change(Reach::Everything, || {
             for range in ranges.iter().filter(|range| range.start < range.end) {
                 let [low, high] = keys::range_bounds(*range);

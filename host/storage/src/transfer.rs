@@ -284,6 +284,21 @@ mod tests {
     }
 
     #[test]
+    fn a_wipe_leaves_the_deletion_of_files_to_another_thread() {
+        let folder = tempfile::tempdir().unwrap();
+        let storage = open(folder.path());
+        put(&storage, 3, "a", "x");
+        storage.flush().unwrap();
+        storage.db.compact_range(None::<&[u8]>, None::<&[u8]>);
+        storage.wipe(&[RANGE]).unwrap();
+        drop(storage);
+        // Each line of RocksDB's log begins with the time and the thread.
+        let log = fs::read_to_string(folder.path().join("state/LOG")).unwrap();
+        let thread_of = |text| log.lines().find(|line| line.contains(text))?.split(' ').nth(1);
+        assert_ne!(thread_of("table_file_deletion").unwrap(), thread_of("DB SUMMARY").unwrap());
+    }
+
+    #[test]
     fn wiped_slots_are_empty_and_others_are_not() {
         let folder = tempfile::tempdir().unwrap();
         let storage = open(folder.path());
