@@ -22,16 +22,16 @@ tools=$work/tools/bin
 install=(install --quiet --no-compile --constraint constraints.txt)
 
 if [[ $1 == lint ]]; then
-    "$tools/pip" "${install[@]}" ruff mypy httpx httpx-sse
+    "$tools/pip" "${install[@]}" ruff mypy httptools
     "$tools/ruff" check --no-cache src tests
     "$tools/ruff" format --no-cache --check src tests
-    "$tools/mypy" --cache-dir "$work/mypy" src
+    "$tools/mypy" --cache-dir "$work/mypy" src tests/load.py
 else
     "$tools/pip" "${install[@]}" flit_core mypy
     rm -rf "$work/dist"
     "$tools/pip" wheel --quiet --no-deps --no-build-isolation --wheel-dir "$work/dist" .
     python3 -m venv --clear --without-pip "$work/env"
-    "$tools/pip" --python "$work/env" "${install[@]}" "$work"/dist/*.whl pytest pytest-timeout attrs
+    "$tools/pip" --python "$work/env" "${install[@]}" "$work"/dist/*.whl pytest pytest-timeout attrs httpx
     # The generator needs an older httpx than the tests use.
     python3 -m venv --without-pip "$work/generator"
     "$tools/pip" --python "$work/generator" install --quiet --no-compile --requirement generator.txt

@@ -15,7 +15,7 @@ pins=("$clients/python/constraints.txt" "$clients"/typescript/package{,-lock}.js
 if ! cat "${pins[@]}" | cmp --silent - installed; then
     rm -rf python
     cp "${pins[@]}" .
-    python3 -m pip install --quiet --target python --constraint constraints.txt httpx httpx-sse
+    python3 -m pip install --quiet --target python --constraint constraints.txt httptools
     npm ci --ignore-scripts --no-audit --no-fund --prefer-offline --silent
     cat "${pins[@]}" >installed
 fi

@@ -8,6 +8,7 @@ import ssl
 import sys
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import CancelledError
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -69,6 +70,46 @@ def _loop(pid: int) -> asyncio.AbstractEventLoop:
     return _loops[pid]
 
 
+class _Job(Generic[T]):
+    """Runs a coroutine on the loop's thread, for less CPU than `run_coroutine_threadsafe`."""
+
+    def __init__(self, work: Coroutine[Any, Any, T], loop: asyncio.AbstractEventLoop) -> None:
+        self._work, self._loop = work, loop
+        self._running = threading.Lock()
+        self._task: asyncio.Task[None] | None = None
+        self._errors: list[BaseException] = []
+
+    def run(self) -> T:
+        self._running.acquire()
+        try:
+            self._loop.call_soon_threadsafe(self._start)
+            self._running.acquire()
+        except BaseException:
+            # Stops the call after a KeyboardInterrupt.
+            self._loop.call_soon_threadsafe(self._cancel)
+            raise
+        if self._errors:
+            raise self._errors.pop()
+        return self._result
+
+    def _start(self) -> None:
+        self._task = self._loop.create_task(self._main())
+
+    async def _main(self) -> None:
+        try:
+            self._result: T = await self._work
+        except asyncio.CancelledError:
+            self._errors.append(CancelledError())
+        except BaseException as error:  # noqa: BLE001 (the caller's thread raises it)
+            self._errors.append(error)
+        self._running.release()
+
+    def _cancel(self) -> None:
+        if self._task:
+            self._task.cancel()
+            self._task.add_done_callback(lambda _: self._work.close())
+
+
 class _Facade(Generic[Inner]):
     def __init__(self, inner: Inner) -> None:
         self._inner, self._pid = inner, os.getpid()
@@ -80,12 +121,7 @@ class _Facade(Generic[Inner]):
         if not _can_wait():
             work.close()
             raise Closed("the client cannot be called from this finalizer: use `with` or atexit")
-        future = asyncio.run_coroutine_threadsafe(work, _loop(self._pid))
-        try:
-            return future.result()
-        finally:
-            # Stops the call after a KeyboardInterrupt.
-            future.cancel()
+        return _Job(work, _loop(self._pid)).run()
 
     def _end(self, work: Coroutine[Any, Any, None]) -> None:
         """Runs a clean-up, which a finalizer may ask for."""
@@ -319,8 +355,11 @@ class Client(_Facade[AsyncClient]):
         timeout: float = 10,
         token: str | None = None,
         tls: Tls | ssl.SSLContext | None = None,
+        coalesce: bool = True,
     ) -> None:
-        super().__init__(AsyncClient(endpoints, timeout=timeout, token=token, tls=tls))
+        super().__init__(
+            AsyncClient(endpoints, timeout=timeout, token=token, tls=tls, coalesce=coalesce)
+        )
 
     get = _blocking(AsyncClient.get)
     get_entry = _blocking(AsyncClient.get_entry)

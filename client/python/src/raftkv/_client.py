@@ -8,11 +8,10 @@ import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import Any, Self, TypeVar, cast, overload
 
-import httpx
-
 from ._batch import Batch, Result
 from ._config import Tls, keyspace_path
 from ._errors import InvalidArgument, NotFound
+from ._http import Response
 from ._lock import AsyncLock, Remote
 from ._objects import AsyncObject, AsyncObjects
 from ._queue import AsyncQueue
@@ -51,6 +50,7 @@ class AsyncClient:
 
     `endpoints` is a list of `HOST:PORT` or URLs, or one string with commas. `timeout` bounds each
     call with all its retries. All times are in seconds, and a `str` stands for its UTF-8 bytes.
+    With `coalesce`, concurrent calls share requests; each keeps its own result and retries.
     """
 
     def __init__(
@@ -60,8 +60,9 @@ class AsyncClient:
         timeout: float = 10,
         token: str | None = None,
         tls: Tls | ssl.SSLContext | None = None,
+        coalesce: bool = True,
     ) -> None:
-        self._transport = Transport(endpoints, timeout, token, tls)
+        self._transport = Transport(endpoints, timeout, token, tls, coalesces=coalesce)
         self._root = ""
 
     def keyspace(self, name: str) -> Self:
@@ -92,7 +93,7 @@ class AsyncClient:
     async def get_entry(self, key: Data, *, stale: bool = False) -> Entry | None:
         """Like `get`, with the version and the remaining TTL."""
 
-        def decode(got: httpx.Response) -> Entry:
+        def decode(got: Response) -> Entry:
             version, ttl_ms = int(got.headers["raftkv-version"]), got.headers.get("raftkv-ttl-ms")
             ttl = None if ttl_ms is None else int(ttl_ms) / 1000
             return Entry(to_bytes("key", key), got.content, version, ttl)
@@ -211,7 +212,7 @@ class AsyncClient:
     async def _page(
         self, prefix: Data, cursor: str, size: int, stale: bool
     ) -> tuple[list[Entry], str | None]:
-        def decode(got: httpx.Response) -> tuple[list[Entry], str | None]:
+        def decode(got: Response) -> tuple[list[Entry], str | None]:
             page = got.json()
             entries = [read_entry(read_bytes(pair, "key"), pair) for pair in page["pairs"]]
             return entries, page.get("cursor")

@@ -4,9 +4,8 @@ import re
 import ssl
 from collections.abc import Iterable
 from dataclasses import dataclass
+from ipaddress import ip_address
 from os import PathLike
-
-import httpx
 
 from ._errors import InvalidArgument
 
@@ -49,15 +48,29 @@ def endpoint_urls(endpoints: str | Iterable[str], has_tls: bool) -> list[str]:
     scheme = "https" if has_tls or any(text.startswith("https://") for text in texts) else "http"
     urls = []
     for number, text in enumerate(texts, 1):
-        match = re.fullmatch(rf"(?:{scheme}://)?((?:[\w.-]+|\[[\w:.]+\])(?::\d+)?)/?", text)
         try:
-            url = httpx.URL(f"{scheme}://{match[1]}") if match else None
-        except httpx.InvalidURL:
-            url = None
-        if url is None or not (url.port is None or 0 < url.port < 2**16):
-            raise InvalidArgument(f"endpoint {number} must be HOST:PORT or {scheme}://HOST:PORT")
-        urls.append(str(url))
+            urls.append(_url(scheme, text.removeprefix(f"{scheme}://")))
+        except ValueError:
+            raise InvalidArgument(
+                f"endpoint {number} must be HOST:PORT or {scheme}://HOST:PORT"
+            ) from None
     return urls
+
+
+def _url(scheme: str, text: str) -> str:
+    match = re.fullmatch(r"([\w.-]+|\[[\w.]*:[\w:.]+\])(?::(\d+))?/?", text)
+    if not match or not 0 < int(match[2] or 1) < 2**16:
+        raise ValueError("not a host and a port")
+    if re.fullmatch(r"\[.*|\d+(\.\d+){3}", match[1]):
+        ip_address(match[1].strip("[]"))
+    # The codec `idna` only checks the lengths here: by itself it would turn ß into ss.
+    host = ".".join(
+        label if label.isascii() else f"xn--{label.encode('punycode').decode()}"
+        for label in match[1].lower().split(".")
+    )
+    host.encode("idna")
+    usual = 443 if scheme == "https" else 80
+    return f"{scheme}://{host}:{int(match[2] or usual)}".removesuffix(f":{usual}")
 
 
 def authorization(token: str | None) -> dict[str, str]:

@@ -22,12 +22,14 @@ from uuid import UUID
 
 from ._errors import InvalidArgument
 
+_ENCODER = json.JSONEncoder(allow_nan=False, separators=(",", ":"))
+
 
 def encode(arguments: Mapping[str, object]) -> bytes:
     if not isinstance(arguments, Mapping):
         raise InvalidArgument("arguments must be a mapping of names to values")
     try:
-        return json.dumps(_plain(arguments), allow_nan=False, separators=(",", ":")).encode()
+        return _ENCODER.encode(_plain(arguments)).encode()
     except (TypeError, ValueError, RecursionError) as error:
         raise InvalidArgument(f"the arguments cannot be sent as JSON: {error}") from None
 
@@ -35,6 +37,8 @@ def encode(arguments: Mapping[str, object]) -> bytes:
 def _plain(value: object) -> object:
     # Unlike the `default` of `json.dumps`, this also reaches the keys of maps.
     match value:
+        case str() | int() | float() | None:
+            return value
         case UUID():
             return str(value)
         case date() | time():

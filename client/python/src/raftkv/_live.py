@@ -7,17 +7,15 @@ or cancelled caller neither fills memory nor misses the present state.
 import asyncio
 import json
 from collections.abc import Callable
-from contextlib import aclosing, suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from time import monotonic
 from typing import Any, Self, TypeVar
 
-import httpx
-from httpx_sse import EventSource
-
 from ._errors import MALFORMED, TRANSIENT, Closed, Error, parse_error
+from ._events import Events
 from ._json import encode
-from ._transport import Call, Request, Transport, pauses
+from ._transport import Request, StreamCall, Transport, pauses
 from ._values import Json, seconds
 from ._watch import Stream
 
@@ -41,10 +39,8 @@ class Query(Described):
     arguments: Any
 
 
-async def _events(response: httpx.Response) -> httpx.Response:
-    if not response.headers["content-type"].startswith("text/event-stream"):
-        raise ValueError("not an event stream")
-    return response
+async def _events(source: Events) -> Events:
+    return source
 
 
 class AsyncSubscription(Stream[T]):
@@ -65,7 +61,7 @@ class AsyncSubscription(Stream[T]):
         self._changed = asyncio.Event()
 
     async def _open(self) -> Self:
-        self._node, self._response = await self._connect()
+        self._node, self._source = await self._connect()
         self._reader = asyncio.create_task(self._follow())
         self._transport.closers.add(self.close)
         return self
@@ -99,14 +95,14 @@ class AsyncSubscription(Stream[T]):
             self._changed.set()
             self._reader.cancel()
             await asyncio.gather(self._reader, return_exceptions=True)
-            await self._response.aclose()
+            self._source.close()
 
-    async def _connect(self) -> tuple[int, httpx.Response]:
+    async def _connect(self) -> tuple[int, Events]:
         headers, body = {"content-type": "application/json"}, encode({"queries": [self._query]})
         request = Request("POST", self._path, headers=headers, body=body, silence=SILENCE_S)
-        call = Call(self._transport, request, _events)
-        response = await call.run()
-        return call.node, response
+        call = StreamCall(self._transport, request, _events)
+        source = await call.run()
+        return call.node, source
 
     async def _follow(self) -> None:
         backoff = pauses()
@@ -114,7 +110,7 @@ class AsyncSubscription(Stream[T]):
             while self._end is None:
                 began = monotonic()
                 await self._read()
-                await self._connections.close_idle()
+                self._connections.close_idle()
                 self._transport.leave(self._node)
                 if monotonic() - began > SILENCE_S:
                     backoff = pauses()
@@ -130,12 +126,11 @@ class AsyncSubscription(Stream[T]):
 
     async def _read(self) -> None:
         """Returns when another node should be tried."""
-        with suppress(*TRANSIENT, httpx.RequestError, OSError):
-            if self._response.is_closed:
-                self._node, self._response = await self._connect()
-            source = EventSource(self._response).aiter_sse()
-            async with aclosing(self._response), aclosing(source):
-                async for message in source:
+        with suppress(*TRANSIENT, OSError):
+            if self._source.is_closed:
+                self._node, self._source = await self._connect()
+            with closing(self._source):
+                async for message in self._source:
                     if message.event in ("result", "error", "end"):
                         self._take(message.event, message.data)
 

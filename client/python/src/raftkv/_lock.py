@@ -14,8 +14,6 @@ from contextlib import suppress
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Self
 
-import httpx
-
 from ._errors import (
     MALFORMED,
     TRANSIENT,
@@ -27,6 +25,7 @@ from ._errors import (
     PluginError,
     Unavailable,
 )
+from ._http import Response
 from ._transport import pauses
 from ._values import seconds, to_bytes
 
@@ -61,7 +60,7 @@ class Remote:
         request = self._client._write("POST", "/apply/", self.name, command.encode())
         request.urgency = self.ttl / 2 if op == "renew" else self.transport.timeout
         request.lane = "lease" if "token" in fields else ""
-        return await self.transport.call(request, httpx.Response.json)
+        return await self.transport.call(request, Response.json)
 
     async def holder(self, index: int = 0, wait: float = 0) -> tuple[str | None, int]:
         """Returns the owner and an index, at this waiter's turn or after `wait`."""

@@ -14,9 +14,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, overload
 
-import httpx
-
 from ._errors import Closed, Error, InvalidArgument, ObjectError
+from ._http import Response
 from ._json import Types, encode, hints
 from ._live import AsyncSubscription, Described, Query
 from ._transport import Request
@@ -252,7 +251,7 @@ class AsyncObjects(Generic[H, E]):
         return self._stub(_checked(key), call)
 
     async def _page(self, prefix: str, cursor: str, size: int) -> tuple[list[str], str | None]:
-        def decode(got: httpx.Response) -> tuple[list[str], str | None]:
+        def decode(got: Response) -> tuple[list[str], str | None]:
             page = got.json()
             return page["keys"], page["cursor"]
 

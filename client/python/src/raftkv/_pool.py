@@ -1,114 +1,108 @@
-"""A connection pool that survives cancellation.
-
-httpx's own pool loses a slot for good when a request is cancelled just after connecting. Here each
-connection is an httpx transport of its own, and is reused only after a complete response.
-"""
+"""The endpoints of a client, and its busy and idle connections to them."""
 
 import asyncio
-import os
 import ssl
 from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Any
+from urllib.parse import urlsplit
 
-import httpx
-
-from ._errors import Closed
+from ._errors import Closed, ResourceExhausted
+from ._http import Connection
 
 # Together they stay below the common limit of 1,024 open files.
 MAX_CALLS = 64
 MAX_STREAMS = 512
 MAX_IDLE_PER_NODE = 32
-ELSEWHERE = "other_event_loop"
+READ_BYTES = 256 << 10
+# The delay before the next address of a name is tried too (RFC 8305).
+NEXT_ADDRESS_S = 0.25
 
 
-class Connections:
-    """A client's connections. They belong to one event loop in one process."""
+class Endpoint:
+    def __init__(self, url: str, headers: dict[str, str], context: ssl.SSLContext) -> None:
+        parts = urlsplit(url)
+        self.url, self._context = url, context if parts.scheme == "https" else None
+        self._address = parts.hostname or "", parts.port or (443 if self._context else 80)
+        headers = {"host": parts.netloc, "user-agent": "raftkv-python"} | headers
+        self._headers = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
 
-    def __init__(self, headers: dict[str, str], context: ssl.SSLContext) -> None:
-        self.pid, self.loop = os.getpid(), asyncio.get_running_loop()
-        self.turns = asyncio.Semaphore(MAX_CALLS)
-        self.open_calls = 0
-        self._pools = Pool(context, None), Pool(context, MAX_STREAMS)
-        self.calls, self.streams = (
-            httpx.AsyncClient(headers=headers, transport=pool, trust_env=False)
-            for pool in self._pools
-        )
+    def encode(self, method: str, target: str, headers: dict[str, str], body: bytes) -> bytes:
+        head = f"{method} {target} HTTP/1.1\r\n{self._headers}"
+        for name, value in headers.items():
+            # A cursor is the peer's own text.
+            if not value.isprintable():
+                raise ValueError(f"{name} has a control character")
+            head += f"{name}: {value}\r\n"
+        if method != "GET":
+            head += f"content-length: {len(body)}\r\n"
+        return f"{head}\r\n".encode() + body
 
-    @property
-    def are_usable(self) -> bool:
-        return self.pid == os.getpid() and self.loop is asyncio.get_running_loop()
-
-    def check(self, user: str) -> None:
-        if self.pid != os.getpid():
-            raise Closed(f"{user} was made before a fork: make one in each process", ELSEWHERE)
-        if not self.are_usable:
-            raise Closed(f"{user} belongs to another event loop: make one in each", ELSEWHERE)
-
-    async def close_idle(self) -> None:
-        """A NAT or balancer that has dropped one connection has usually dropped the others too."""
-        for connection in [idle for pool in self._pools for idle in pool.take_idle()]:
-            await connection.aclose()
+    async def connect(self, connection: Connection) -> None:
+        loop = asyncio.get_running_loop()
+        options: dict[str, Any] = {"ssl": self._context}
+        # uvloop lacks this option.
+        if isinstance(loop, asyncio.BaseEventLoop):
+            options["happy_eyeballs_delay"] = NEXT_ADDRESS_S
+        if self._context:
+            self._context.set_alpn_protocols(["http/1.1"])
+        await loop.create_connection(lambda: connection, *self._address, **options)
 
 
-class Pool(httpx.AsyncBaseTransport):
-    """Raises PoolTimeout at once while `size` connections are busy."""
+class Pool:
+    """A connection is busy from `take` until it is given back or closes."""
 
-    def __init__(self, context: ssl.SSLContext, size: int | None) -> None:
-        self._context, self._size = context, size
-        self._busy: set[httpx.AsyncHTTPTransport] = set()
-        self._idle: dict[bytes, list[httpx.AsyncHTTPTransport]] = defaultdict(list)
+    def __init__(self, *, is_for_streams: bool) -> None:
+        self._size = MAX_STREAMS if is_for_streams else None
+        # The connections share it, since each parses its bytes as soon as it has read them.
+        self._buffer = memoryview(bytearray(READ_BYTES))
+        self.is_closed = False
+        self.busy: set[Connection] = set()
+        self._idle: dict[Endpoint, list[Connection]] = defaultdict(list)
 
-    async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
-        if len(self._busy) == self._size:
-            raise httpx.PoolTimeout("all connections are busy")
-        idle = self._idle[request.url.netloc]
-        connection = idle.pop() if idle else httpx.AsyncHTTPTransport(verify=self._context)
-        self._busy.add(connection)
-
-        async def give_back(is_reusable: bool) -> None:
-            is_ours = connection in self._busy
-            self._busy.discard(connection)
-            if is_ours and is_reusable and len(idle) < MAX_IDLE_PER_NODE:
-                idle.append(connection)
-            else:
-                await connection.aclose()
-
+    async def take(self, endpoint: Endpoint, patience: float) -> Connection:
+        if self.is_closed:
+            raise Closed("the client is closed")
+        if len(self.busy) == self._size:
+            raise ResourceExhausted(
+                f"the client has {self._size} open watches and waiting queries: close some"
+            )
+        idle = self._idle[endpoint]
+        while idle:
+            if not (connection := idle.pop()).is_expired:
+                self.busy.add(connection)
+                return connection
+            connection.close()
+        connection = Connection(self._buffer, self._forget)
+        self.busy.add(connection)
         try:
-            response = await connection.handle_async_request(request)
+            async with asyncio.timeout(patience):
+                await endpoint.connect(connection)
         except BaseException:
-            await give_back(False)
+            connection.close()
             raise
-        assert isinstance(response.stream, httpx.AsyncByteStream), "the transport is async"
-        response.stream = _Body(response.stream, give_back)
-        return response
+        return connection
 
-    def take_idle(self) -> list[httpx.AsyncHTTPTransport]:
-        return [idle.pop() for idle in self._idle.values() for _ in range(len(idle))]
+    def give_back(self, endpoint: Endpoint, connection: Connection) -> None:
+        idle = self._idle[endpoint]
+        if len(idle) < MAX_IDLE_PER_NODE and connection.rest():
+            self.busy.remove(connection)
+            idle.append(connection)
+        else:
+            connection.close()
 
-    async def aclose(self) -> None:
-        connections = self._busy.union(*self._idle.values())
-        self._busy.clear()
-        self._idle.clear()
-        for connection in connections:
-            await connection.aclose()
+    def close_idle(self) -> None:
+        for idle in self._idle.values():
+            while idle:
+                idle.pop().close()
 
+    def close(self) -> None:
+        self.is_closed = True
+        self.close_idle()
+        while self.busy:
+            self.busy.pop().close()
 
-class _Body(httpx.AsyncByteStream):
-    def __init__(
-        self, stream: httpx.AsyncByteStream, give_back: Callable[[bool], Awaitable[None]]
-    ) -> None:
-        self._stream, self._give_back = stream, give_back
-        self._is_complete = False
-
-    async def __aiter__(self) -> AsyncIterator[bytes]:
-        async for chunk in self._stream:
-            yield chunk
-        self._is_complete = True
-
-    async def aclose(self) -> None:
-        is_reusable = False
-        try:
-            await self._stream.aclose()
-            is_reusable = self._is_complete
-        finally:
-            await self._give_back(is_reusable)
+    def _forget(self, connection: Connection) -> None:
+        self.busy.discard(connection)
+        for idle in self._idle.values():
+            if connection in idle:
+                idle.remove(connection)

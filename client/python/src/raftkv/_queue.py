@@ -7,10 +7,9 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-import httpx
-
 from ._consumer import AsyncConsumer, Settings
 from ._errors import MALFORMED, Error, InvalidArgument, PluginError
+from ._http import Response
 from ._message import MAX_HIDDEN_S, MAX_RECEIVED, AsyncMessage, milliseconds, spread
 from ._values import U64, integer, seconds, to_bytes
 
@@ -200,7 +199,7 @@ class AsyncQueue:
         if op in ("receive", "ack", "extend"):
             request.lane = f"extend {fields['id']}" if op == "extend" else op
         transport = self._client._transport
-        return await self._checked(op, lambda: transport.call(request, httpx.Response.json))
+        return await self._checked(op, lambda: transport.call(request, Response.json))
 
     async def _checked(self, op: str, call: Callable[[], Awaitable[Any]]) -> Any:
         # A query comes first, so that no command reaches another plugin.

@@ -17,12 +17,14 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
+_TAG = re.compile(rb"[^{]*\{([^}]+)\}")
+
 
 class Ticket:
     """The place of one write in its session."""
 
     def __init__(self) -> None:
-        self.once = ""
+        self.once = self.idempotency_key = ""
         self.has_outcome = False
         self.ended = asyncio.Event()
         task = asyncio.current_task()
@@ -54,7 +56,7 @@ class Sessions:
 
     @asynccontextmanager
     async def ticket(self, key: bytes, lane: str) -> AsyncIterator[Ticket]:
-        tag = re.match(rb"[^{]*\{([^}]+)\}", key)
+        tag = _TAG.match(key)
         digest = hashlib.sha256(
             self._seed + f"{lane}:".encode() + (tag[1] if tag else key)
         ).digest()
@@ -68,6 +70,7 @@ class Sessions:
             while (first := next(iter(window.outstanding))) <= abandoned:
                 await window.outstanding[first].ended.wait()
             ticket.once = f"{session}.{number}.{first}"
+            ticket.idempotency_key = f"{digest[8:24].hex()}-{number}"
             yield ticket
         finally:
             del window.outstanding[number]

@@ -10,9 +10,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
 
-import httpx
-
 from ._errors import InvalidArgument
+from ._http import Response
 from ._json import encode
 from ._live import Described
 from ._objects import AsyncObjects, Handle
@@ -92,7 +91,7 @@ class Draft:
                 problem = f"is for the keyspace {own}, and call 0 for {first}"
                 raise _refusal(position, f"{problem}: a transaction has one")
 
-        def decode(got: httpx.Response) -> list[Any]:
+        def decode(got: Response) -> list[Any]:
             pairs = zip(pending, got.json()["results"], strict=True)
             return [one.restore(result) for one, result in pairs]
 

@@ -12,7 +12,7 @@ import os
 import random
 import ssl
 import threading
-import uuid
+from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import nullcontext, suppress
 from contextvars import ContextVar
@@ -21,11 +21,13 @@ from time import monotonic
 from typing import Generic, TypeVar
 from urllib.parse import unquote_to_bytes
 
-import httpx
-
 from . import _errors as errors
+from ._coalescing import Coalescer, Member, to_record
 from ._config import Tls, authorization, endpoint_urls, tls_context
-from ._pool import MAX_STREAMS, Connections
+from ._connections import Connections
+from ._events import Events
+from ._http import Response
+from ._pool import Endpoint
 from ._sessions import Sessions
 from ._values import duration, seconds
 
@@ -38,6 +40,7 @@ FIRST_PATIENCE_S = 2.0
 # node answers probes.
 UPLOAD_BYTES = 64 << 10
 SLOWEST_BYTES_PER_S = 16 << 10
+MAX_URL_BYTES = 64 << 10
 
 _SETTLED = (
     errors.VersionMismatch,
@@ -98,18 +101,28 @@ class Transport:
         timeout: float,
         token: str | None,
         tls: Tls | ssl.SSLContext | None,
+        *,
+        coalesces: bool,
     ) -> None:
-        self.urls = endpoint_urls(endpoints, tls is not None)
+        self._connections: Connections | None = None
+        urls = endpoint_urls(endpoints, tls is not None)
         self.timeout = seconds("timeout", timeout, 0.001, MAX_TIMEOUT_S)
+        self.coalesces = coalesces
         self.preferred = 0
         self.is_closed = False
         self.closers: set[Callable[[], Awaitable[None]]] = set()
         self.sessions = Sessions()
         # Whether the node that answered last offers sessions.
         self.has_sessions: bool | None = None
-        self._settings = authorization(token), tls_context(Tls() if tls is None else tls)
-        self._connections: Connections | None = None
+        headers, context = authorization(token), tls_context(Tls() if tls is None else tls)
+        self.endpoints = [Endpoint(url, headers, context) for url in urls]
         self._moving = threading.Lock()
+
+    def __del__(self) -> None:
+        # The loop refers to the idle connections, so they are not collected with the client.
+        if (last := self._connections) and last.pid == os.getpid():
+            with suppress(RuntimeError):
+                last.loop.call_soon_threadsafe(last.close_idle)
 
     def connections(self) -> Connections:
         """Those of the running loop. The client moves here unless another loop still uses it."""
@@ -118,7 +131,7 @@ class Transport:
         with self._moving:
             if self._connections:
                 self._abandon(self._connections)
-            self._connections = Connections(*self._settings)
+            self._connections = Connections(self.endpoints)
             return self._connections
 
     def _abandon(self, old: Connections) -> None:
@@ -135,14 +148,10 @@ class Transport:
     def leave(self, node: int) -> None:
         """Prefers the endpoint after a failed one, unless another call has moved on already."""
         if self.preferred == node:
-            self.preferred = (node + 1) % len(self.urls)
+            self.preferred = (node + 1) % len(self.endpoints)
 
-    async def call(self, request: Request, decode: Callable[[httpx.Response], T]) -> T:
-        async def read(response: httpx.Response) -> T:
-            await response.aread()
-            return decode(response)
-
-        return await Call(self, request, read).run()
+    def call(self, request: Request, decode: Callable[[Response], T]) -> Awaitable[T]:
+        return UnaryCall(self, request, decode).run()
 
     async def close(self) -> None:
         connections = self.connections()
@@ -151,28 +160,25 @@ class Transport:
             await asyncio.gather(*(close() for close in self.closers), return_exceptions=True)
         finally:
             self.is_closed = True
-            await connections.calls.aclose()
-            await connections.streams.aclose()
+            await connections.close()
 
 
-class Call(Generic[T]):
-    """One request with all its attempts. `read` takes over a successful response."""
+class Call(ABC, Generic[T]):
+    """One request with all its attempts."""
 
-    def __init__(
-        self, transport: Transport, request: Request, read: Callable[[httpx.Response], Awaitable[T]]
-    ) -> None:
-        self._transport, self._request, self._read = transport, request, read
+    def __init__(self, transport: Transport, request: Request) -> None:
+        self._transport, self._request = transport, request
         self.node = transport.preferred
         self._is_stream = request.wait is not None or request.silence is not None
         self._connections = transport.connections()
         self._once, self._uses_session = "", False
-        self._key = {"idempotency-key": str(uuid.uuid4())} if request.is_write else {}
+        self._headers = request.headers
         self._timeout = min(transport.timeout, request.urgency or transport.timeout)
         self._patience = min(FIRST_PATIENCE_S, self._timeout / 3)
         self._wait_ends = monotonic() + (request.wait or 0)
         self._retry_after: int | None = None
         self._unsettled_attempts = 0
-        self._failure: errors.Error = errors.Unavailable("no node has answered")
+        self._failure: errors.Error | None = None
 
     async def run(self) -> T:
         if is_describing.get():
@@ -189,11 +195,11 @@ class Call(Generic[T]):
             ):
                 return await (self._write() if self._request.is_write else self._retry())
         except errors.Error as final:
-            if _is_answer(final):
+            if _is_answer(final) or not (self._request.is_write and self._unsettled_attempts):
                 raise
             error = final
         except TimeoutError:
-            last = self._failure
+            last = self._failure or errors.Unavailable("no node has answered")
             kind = type(last) if isinstance(last, errors.TRANSIENT) else errors.Unavailable
             error = kind(f"gave up after {limit:g} s: {last}", last.code)
         finally:
@@ -206,6 +212,7 @@ class Call(Generic[T]):
         key = self._request.key or unquote_to_bytes(self._request.headers.get("raftkv-key", ""))
         async with self._transport.sessions.ticket(key, self._request.lane) as ticket:
             self._once = ticket.once
+            self._headers = self._headers | {"idempotency-key": ticket.idempotency_key}
             try:
                 result = await self._retry()
             except BaseException as error:
@@ -226,129 +233,180 @@ class Call(Generic[T]):
             except errors.TlsError as error:
                 self._failure = error
                 untrusted.add(self.node)
-                if len(untrusted) == len(transport.urls):
+                if len(untrusted) == len(transport.endpoints):
                     raise
             except errors.ResourceExhausted as error:
                 self._failure = error
                 if self._retry_after is None:
                     raise
             transport.leave(self.node)
-            self.node = (self.node + 1) % len(transport.urls)
+            self.node = (self.node + 1) % len(transport.endpoints)
             await asyncio.sleep(self._retry_after or next(backoff))
         raise errors.Closed("the client is closed")
 
     async def _attempt(self) -> T:
-        url = self._transport.urls[self.node]
+        endpoint = self._transport.endpoints[self.node]
         is_upload = len(self._request.body) > UPLOAD_BYTES
         try:
             if is_upload or (self._once and self._transport.has_sessions is None):
-                await self._probe(url)
+                await self._probe(endpoint)
             if self._once and not self._unsettled_attempts:
                 self._uses_session = bool(self._transport.has_sessions)
-            return await (self._upload(url) if is_upload else self._exchange(url))
+            return await (self._upload(endpoint) if is_upload else self._exchange(endpoint, 0))
         except errors.Error:
             raise
-        except httpx.PoolTimeout:
-            message = f"the client has {MAX_STREAMS} open watches and waiting queries: close some"
-            raise errors.ResourceExhausted(message) from None
-        except (httpx.TimeoutException, TimeoutError):
+        except TimeoutError:
             self._patience *= 2
-            await self._connections.close_idle()
-            raise errors.Unavailable(f"{url} did not answer in time") from None
-        except (httpx.RequestError, OSError) as error:
-            await self._connections.close_idle()
-            raise _connection_error(url, error) from None
+            self._connections.close_idle()
+            raise errors.Unavailable(f"{endpoint.url} did not answer in time") from None
+        except OSError as error:
+            self._connections.close_idle()
+            raise _connection_error(endpoint.url, error) from None
         except errors.MALFORMED:
-            raise errors.Error(f"{url} does not answer as a RaftKV node", "bad_response") from None
+            message = f"{endpoint.url} does not answer as a RaftKV node"
+            raise errors.Error(message, "bad_response") from None
 
-    async def _probe(self, url: str) -> None:
+    async def _probe(self, endpoint: Endpoint) -> None:
         """Any answer passes. The next request takes the connection that brought it."""
-        if self._transport.is_closed:
-            raise errors.Closed("the client is closed")
-        response = await self._connections.calls.get(f"{url}/healthz", timeout=self._patience)
-        is_busy = response.is_server_error or response.status_code == httpx.codes.TOO_MANY_REQUESTS
+        connection = await self._connections.calls.take(endpoint, self._patience)
+        try:
+            response = connection.send(endpoint.encode("GET", "/healthz", {}, b""))
+            while not response.is_complete:
+                await connection.receive(self._patience)
+        finally:
+            self._connections.calls.give_back(endpoint, connection)
+        is_busy = response.status >= 500 or response.status == 429
         if self._transport.has_sessions is None and not is_busy:
             self._note_sessions(response)
 
-    def _note_sessions(self, response: httpx.Response) -> None:
+    def _note_sessions(self, response: Response) -> None:
         self._transport.has_sessions = "raftkv-sessions" in response.headers
 
-    async def _upload(self, url: str) -> T:
+    async def _upload(self, endpoint: Endpoint) -> T:
         async def supervise(limit: asyncio.Timeout) -> None:
-            with suppress(httpx.RequestError, OSError, errors.Closed):
+            with suppress(OSError, errors.Closed):
                 while True:
                     await asyncio.sleep(self._patience / 2)
-                    await self._probe(url)
+                    await self._probe(endpoint)
             limit.reschedule(0)
 
         async with asyncio.timeout(None) as limit:
             supervisor = asyncio.create_task(supervise(limit))
             try:
-                return await self._exchange(url, len(self._request.body) / SLOWEST_BYTES_PER_S)
+                return await self._exchange(endpoint, len(self._request.body) / SLOWEST_BYTES_PER_S)
             finally:
                 supervisor.cancel()
 
-    async def _exchange(self, url: str, sending: float = 0) -> T:
-        if self._transport.is_closed:
-            raise errors.Closed("the client is closed")
-        pool = self._connections.streams if self._is_stream else self._connections.calls
-        request = self._build(pool, url, sending)
-        # A watch's read timeout is its long limit on silence, which is too slow for failover.
-        async with asyncio.timeout(self._patience if self._request.silence else None):
-            return await self._receive(await pool.send(request, stream=True))
+    @abstractmethod
+    async def _exchange(self, endpoint: Endpoint, sending: float) -> T:
+        """Sends the request once. `sending` is the time that its body may take."""
 
-    def _build(self, pool: httpx.AsyncClient, url: str, sending: float) -> httpx.Request:
-        request, wait = self._request, max(0, self._wait_ends - monotonic())
-        fields = request.query | ({} if request.wait is None else {"wait": duration(wait)})
+    def _target(self, wait: float) -> str:
+        request = self._request
+        fields = [f"{name}={value}" for name, value in request.query.items()]
+        if request.wait is not None:
+            fields.append(f"wait={duration(wait)}")
         if self._uses_session:
-            fields["once"] = self._once
-        query = "&".join(f"{name}={value}" for name, value in fields.items())
-        silence = request.silence or wait + self._patience
-        try:
-            return pool.build_request(
-                request.method,
-                url + request.path + (query and f"?{query}"),
-                headers=request.headers | self._key,
-                content=request.body,
-                timeout=httpx.Timeout(
-                    self._patience, write=self._patience + sending, read=silence + sending
-                ),
-                extensions={"trace": self._trace},
-            )
-        except httpx.InvalidURL:
-            raise errors.InvalidArgument("the arguments exceed a URL's 64 KiB") from None
+            fields.append(f"once={self._once}")
+        target = f"{request.path}?{'&'.join(fields)}" if fields else request.path
+        if len(target) > MAX_URL_BYTES:
+            raise errors.InvalidArgument("the arguments exceed a URL's 64 KiB")
+        return target
 
-    async def _trace(self, event: str, _details: object) -> None:
-        if event.endswith("send_request_headers.started"):
+    def _refusal(self, response: Response) -> errors.Error:
+        error = errors.parse_error(response.content, response.status)
+        if error.code not in _AMBIGUOUS:
+            self._unsettled_attempts -= 1
+        if isinstance(error, errors.InvalidArgument) and _NO_SESSIONS in str(error):
+            self._transport.has_sessions = False
+            return errors.Unavailable("the node's release has no sessions over HTTP")
+        if response.status == 429:
+            after = response.headers.get("retry-after", "")
+            self._retry_after = int(after) if after.isdecimal() else 0
+        return error
+
+
+class UnaryCall(Call[T]):
+    """A call with one answer. Only its first attempt may share a batch with other calls."""
+
+    def __init__(self, transport: Transport, request: Request, decode: Callable[[Response], T]):
+        super().__init__(transport, request)
+        self._decode = decode
+
+    async def _exchange(self, endpoint: Endpoint, sending: float) -> T:
+        wait = max(0, self._wait_ends - monotonic())
+        target, coalescer = self._target(wait), self._connections.coalescers[self.node]
+        response = None
+        if coalescer.is_useful and not (self._failure or self._is_stream or self._request.urgency):
+            response = await self._together(coalescer, target)
+        if response is None:
+            response = await self._alone(endpoint, target, wait + self._patience + sending)
+            if self._transport.coalesces:
+                coalescer.note_offer(response)
+        if response.status != 200:
+            raise self._refusal(response)
+        self._note_sessions(response)
+        return self._decode(response)
+
+    async def _together(self, coalescer: Coalescer, target: str) -> Response | None:
+        encoded = to_record(self._request.method, target, self._headers, self._request.body)
+        if encoded is None:
+            return None
+        root, record = encoded
+        member = Member(record, coalescer.loop.create_future())
+        try:
+            return await coalescer.send(root, member, self._patience)
+        finally:
+            self._unsettled_attempts += member.may_have_run
+
+    async def _alone(self, endpoint: Endpoint, target: str, silence: float) -> Response:
+        data = endpoint.encode(self._request.method, target, self._headers, self._request.body)
+        pool = self._connections.streams if self._is_stream else self._connections.calls
+        connection = await pool.take(endpoint, self._patience)
+        try:
+            response = connection.send(data)
             self._unsettled_attempts += 1
+            while not response.is_complete:
+                await connection.receive(silence)
+            return response
+        finally:
+            pool.give_back(endpoint, connection)
 
-    async def _receive(self, response: httpx.Response) -> T:
+
+class StreamCall(Call[T]):
+    """A call that opens a stream of events, which `begin` takes over."""
+
+    def __init__(
+        self, transport: Transport, request: Request, begin: Callable[[Events], Awaitable[T]]
+    ) -> None:
+        super().__init__(transport, request)
+        self._begin = begin
+
+    async def _exchange(self, endpoint: Endpoint, sending: float) -> T:
+        request = self._request
+        assert request.silence, "a stream has a limit on silence"
+        data = endpoint.encode(request.method, self._target(0), self._headers, request.body)
+        connection = await self._connections.streams.take(endpoint, self._patience)
         try:
-            if response.status_code == httpx.codes.OK:
+            # The limit on silence is too slow for failover.
+            async with asyncio.timeout(self._patience + sending):
+                response = connection.send(data)
+                while response.status != 200 and not response.is_complete:
+                    await connection.receive(self._patience + sending)
+                if response.status != 200:
+                    raise self._refusal(response)
+                if not response.headers["content-type"].startswith("text/event-stream"):
+                    raise ValueError("not an event stream")
                 self._note_sessions(response)
-                return await self._read(response)
-            error = errors.parse_error(await response.aread(), response.status_code)
-            if error.code not in _AMBIGUOUS:
-                self._unsettled_attempts -= 1
-            if isinstance(error, errors.InvalidArgument) and _NO_SESSIONS in str(error):
-                self._transport.has_sessions = False
-                raise errors.Unavailable("the node's release has no sessions over HTTP")
-            if response.status_code == httpx.codes.TOO_MANY_REQUESTS:
-                after = response.headers.get("retry-after", "")
-                self._retry_after = int(after) if after.isdecimal() else 0
-            raise error
+                return await self._begin(Events(connection, request.silence))
         except BaseException:
-            await response.aclose()
+            connection.close()
             raise
 
 
-def _connection_error(url: str, error: BaseException) -> errors.Error:
-    cause: BaseException | None = error
-    while cause:
-        # Its other subclasses report a broken connection.
-        if type(cause) in (ssl.SSLError, ssl.SSLCertVerificationError):
-            return errors.TlsError(f"TLS with {url} failed: {cause}")
-        cause = cause.__cause__ or cause.__context__
-    # The text of a protocol error quotes the peer's bytes, which could echo the token.
-    reason = error if isinstance(error, httpx.ConnectError) else type(error).__name__
+def _connection_error(url: str, error: OSError) -> errors.Error:
+    # Its other subclasses report a broken connection.
+    if type(error) in (ssl.SSLError, ssl.SSLCertVerificationError):
+        return errors.TlsError(f"TLS with {url} failed: {error}")
+    reason = str(error) or type(error).__name__
     return errors.Unavailable(f"the connection to {url} failed: {reason}")

@@ -5,18 +5,17 @@ happens in a task that the watch owns, so a cancelled call loses nothing.
 """
 
 import asyncio
+import json
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator
-from contextlib import aclosing
+from contextlib import closing
 from dataclasses import replace
 from typing import Generic, Self, TypeVar
 
-import httpx
-from httpx_sse import EventSource
-
+from ._connections import ELSEWHERE
 from ._errors import MALFORMED, TRANSIENT, Closed, Error, Unavailable, parse_error
-from ._pool import ELSEWHERE
-from ._transport import Call, Request, Transport, pauses
+from ._events import Events
+from ._transport import Request, StreamCall, Transport, pauses
 from ._values import Event, escaped, read_event, seconds
 
 T = TypeVar("T")
@@ -24,36 +23,33 @@ Message = tuple[str, list[Event]]
 Messages = AsyncGenerator[Message, None]
 
 
-async def _messages(response: httpx.Response) -> Messages:
-    async with aclosing(EventSource(response).aiter_sse()) as source:
-        async for message in source:
-            if message.event == "error":
-                raise parse_error(message.data, response.status_code)
-            if message.data:
-                yield message.id, [read_event(event) for event in message.json()["events"]]
+async def _message(source: Events) -> Message:
+    async for message in source:
+        if message.event == "error":
+            raise parse_error(message.data, 200)
+        if message.data:
+            return message.id, [read_event(event) for event in json.loads(message.data)["events"]]
     raise Unavailable("the watch's stream has ended")
 
 
-async def _begin(response: httpx.Response) -> tuple[Message, Messages, httpx.Response]:
-    messages = _messages(response)
-    return await anext(messages), messages, response
+async def _begin(source: Events) -> tuple[Message, Events]:
+    return await _message(source), source
 
 
 async def _feed(transport: Transport, request: Request) -> Messages:
     """Yields the messages of a watch, over as many connections and nodes as it takes."""
     token, backoff = None, pauses()
     while True:
-        call, is_open = Call(transport, request, _begin), False
+        call, is_open = StreamCall(transport, request, _begin), False
         try:
-            (token, events), messages, response = await call.run()
+            (token, events), source = await call.run()
             is_open = True
-            # A loop that ends closes all generators at once, so only this one may wait in closing.
-            async with aclosing(response), aclosing(messages):
-                yield token, events
-                async for token, events in messages:
-                    backoff = pauses()
+            with closing(source):
+                while True:
                     yield token, events
-        except (*TRANSIENT, httpx.RequestError, OSError):
+                    token, events = await _message(source)
+                    backoff = pauses()
+        except (*TRANSIENT, OSError):
             if token is None:
                 raise
         except Error:
@@ -61,7 +57,7 @@ async def _feed(transport: Transport, request: Request) -> Messages:
         except MALFORMED:
             raise Error("a message of the watch is malformed", "bad_response") from None
         if is_open:
-            await transport.connections().close_idle()
+            transport.connections().close_idle()
             transport.leave(call.node)
         request = replace(request, query=request.query | {"token": escaped("token", token)})
         await asyncio.sleep(next(backoff))

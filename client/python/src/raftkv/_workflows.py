@@ -7,9 +7,8 @@ from dataclasses import dataclass, replace
 from time import monotonic
 from typing import Any, Literal
 
-import httpx
-
 from ._errors import InvalidArgument, ObjectError, Unavailable
+from ._http import Response
 from ._objects import PAGE_SIZES, _key_header
 from ._transport import Request, Transport
 from ._values import Json, escaped, integer, seconds
@@ -138,7 +137,7 @@ class AsyncWorkflows:
     async def _page(
         self, prefix: str, cursor: str, size: int, **filters: str | None
     ) -> tuple[builtins.list[Run], str | None]:
-        def decode(got: httpx.Response) -> tuple[list[Run], str | None]:
+        def decode(got: Response) -> tuple[list[Run], str | None]:
             page = got.json()
             return [_run(fields) for fields in page["runs"]], page["cursor"]
 
