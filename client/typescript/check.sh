@@ -3,15 +3,16 @@
 #
 # Usage: check.sh lint WORK            runs ESLint and the type checker, and compares bundle/ with a new build
 #        check.sh test WORK PROGRAMS   tests the packed package against the nodes in the folder PROGRAMS
+#        check.sh load WORK            builds the benchmark driver's load, as WORK/typescript-load/load.mjs
 #
 # The test builds plugins/seats, unless PROGRAMS has a seats.wasm.
 set -euo pipefail
 
 case "${1:-}:$#" in
-lint:2) ;;
+lint:2 | load:2) ;;
 test:3) programs=$(realpath -e "$3") ;;
 *)
-    echo "usage: check.sh lint WORK | check.sh test WORK PROGRAMS" >&2
+    echo "usage: check.sh lint WORK | check.sh test WORK PROGRAMS | check.sh load WORK" >&2
     exit 2
     ;;
 esac
@@ -24,6 +25,12 @@ mkdir -p "$work/package"
 cd "$work/package"
 cp -R "$here"/{src,test,README.md,package.json,package-lock.json,tsconfig*.json,bundle.js,eslint.config.js,../../LICENSE} .
 npm ci --ignore-scripts
+load=$here/../../benches/driver/clients.ts
+
+if [[ $1 == load ]]; then
+    exec node_modules/.bin/esbuild "$load" --bundle --platform=node --format=esm --log-level=warning \
+        --alias:raftkv=./src/index.ts --outfile=../load.mjs
+fi
 
 if [[ $1 == lint ]]; then
     node_modules/.bin/tsc --noEmit
@@ -50,10 +57,10 @@ seats=$programs/seats.wasm
 cp "$seats" seats.wasm
 cp "$("$here/../tests/board/build.sh" "$(dirname "$work")" "$programs")" board.wasm
 cp "$here/../../plugins/dist/queue-0.1.2.wasm" .
-cp "$here"/../../proto/interface/tests/stubs/{awkward.ts,samples.json} test/{typed,page}.ts .
+cp "$here"/../../proto/interface/tests/stubs/{awkward.ts,samples.json} test/{typed,page}.ts "$load" .
 "$programs/raft-kv-plugin" generate seats.wasm --lang typescript --out seats.ts
 ../package/node_modules/.bin/tsc --strict --noUnusedLocals --skipLibCheck --module nodenext --lib es2023 \
-    --typeRoots ../package/node_modules/@types typed.ts page.ts
+    --typeRoots ../package/node_modules/@types typed.ts page.ts clients.ts
 ../package/node_modules/.bin/tsc --strict --noEmit --skipDefaultLibCheck --module preserve --target es2023 \
     --customConditions browser --typeRoots none page.ts
 PROGRAMS=$programs node --test --test-concurrency 1 --test-timeout 180000 --test-reporter spec test/*.test.js

@@ -52,6 +52,8 @@ export interface ClientOptions extends LiveOptions {
 	timeoutMs?: number;
 	/** The end user's JWT, or a function that gives one. */
 	token?: Token;
+	/** Whether concurrent calls share requests; true by default. */
+	coalesce?: boolean;
 }
 /** The methods of an object without a generated stub. */
 export type AnyMethods = Record<string, (args?: object, options?: ReadOptions) => Promise<unknown>>;

@@ -83,7 +83,7 @@ export class Client implements Disposable {
       keyspace: () => this.#pathPrefix.slice("/ks/".length) || "default",
       send: (request, call) => {
         checkNotDescribing();
-        return this.#transport.send({ ...request, path: this.#pathPrefix + request.path }, call);
+        return this.#transport.send(request, call, this.#pathPrefix);
       },
       subscribe: (subscriber) => this.#transport.live.subscribe(this.#pathPrefix, subscriber),
     };

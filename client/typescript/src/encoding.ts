@@ -15,6 +15,7 @@ export function bytes(name: string, value: unknown): Buffer {
 }
 
 export function percent(name: string, value: unknown): string {
+  if (typeof value === "string" && /^[\w.~-]*$/.test(value)) return value;
   const escape = (byte: string) => `%${byte.charCodeAt(0).toString(16).padStart(2, "0")}`;
   return bytes(name, value)
     .toString("latin1")

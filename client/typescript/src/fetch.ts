@@ -5,13 +5,16 @@
  * `OutcomeUnknownError`. `fetch` does not tell whether a failed request was sent, so each may have been.
  */
 
-import { checkFields, parseEndpoints, whole } from "./checks.js";
+import { type Answer, BATCH_TYPE, callOf } from "./batch.js";
+import { checkFields, flag, parseEndpoints, whole } from "./checks.js";
+import { type Attempt, type Batch, Coalescer } from "./coalescer.js";
 import { badResponse, errorOf, hasCode, RaftKVError, UnavailableError } from "./errors.js";
 import { parseExact } from "./json.js";
 import { Live, type LiveOptions, type Stream } from "./live.js";
 import {
   AMBIGUOUS,
   ANSWERS_OF_STATE_MACHINE,
+  answerTooLarge,
   type CallOptions,
   FIRST_PATIENCE_MS,
   gaveUp,
@@ -33,23 +36,28 @@ export interface ClientOptions extends LiveOptions {
   timeoutMs?: number;
   /** The end user's JWT, or a function that gives one. */
   token?: Token;
+  /** Whether concurrent calls share requests; true by default. */
+  coalesce?: boolean;
 }
 
 interface Post<T> {
+  /** The keyspace's part of the path, unless `path` has it. */
+  root?: string;
   path: string;
   headers?: Record<string, string>;
-  body: string;
+  body: Uint8Array;
   isWrite?: boolean;
   /** Takes a 200, and calls `progress` while bytes arrive. */
-  read: (stream: Stream, progress: () => void) => T | Promise<T>;
+  read: (body: Body, progress: () => void) => T | Promise<T>;
+  /** Takes a 200 from a batch. Without it, the request goes alone. */
+  decode?: (text: string) => T;
 }
 
-interface Attempt {
-  endpoint: URL;
-  credentials: Record<string, string>;
-  patienceMs: number;
-  retryAfterMs: number;
+interface Body extends Stream {
+  readBytes: () => Promise<Uint8Array | undefined>;
 }
+
+const encoder = new TextEncoder();
 
 export class FetchTransport {
   readonly live: Live;
@@ -57,15 +65,20 @@ export class FetchTransport {
   readonly #endpoints: [URL, ...URL[]];
   readonly #timeoutMs: number;
   readonly #credentials: Credentials;
+  readonly #coalescer: Coalescer | undefined;
 
   constructor(endpoints: string | readonly string[], options: ClientOptions) {
-    checkFields("options", options, ["timeoutMs", "token", "onConnection"]);
+    checkFields("options", options, ["timeoutMs", "token", "onConnection", "coalesce"]);
     this.#endpoints = parseEndpoints(endpoints, false);
     this.#timeoutMs = whole("timeoutMs", options.timeoutMs ?? 10_000, 1, MAX_TIMEOUT_MS);
     this.#credentials = new Credentials(options.token, this.#life);
+    const { coalesce = true } = options;
+    // No timer, because a hidden tab delays those.
+    const defer = (flush: () => void) => Promise.resolve().then(flush);
+    this.#coalescer = flag("coalesce", coalesce) && new Coalescer(this.#life, (batch) => this.#post(batch), defer);
     const read = (stream: Stream) => stream;
     this.live = new Live(
-      (path, body, signal) => this.#send({ path, body, read }, { signal }),
+      (path, body, signal) => this.#send({ path, body: encoder.encode(body), read }, { signal }),
       this.#life.signal,
       options,
     );
@@ -77,41 +90,65 @@ export class FetchTransport {
 
   /** The key is in a header, so that a browser makes one preflight for all objects. */
   call(root: string, { key, method, args }: Invocation, options: ReadOptions): Promise<unknown> {
-    const path = `${root}/objects/-/${encodeURIComponent(method)}${options.stale ? "?stale=true" : ""}`;
+    const path = `/objects/-/${encodeURIComponent(method)}${options.stale ? "?stale=true" : ""}`;
     // `randomUUID` exists only on secure pages.
     const id = crypto.getRandomValues(new Uint32Array(4)).join("-");
     const headers = { "raftkv-key": encodeURIComponent(key), "idempotency-key": id };
     const read: Post<unknown>["read"] = async (...body) => parseExact(await readAll(...body));
-    return this.#send({ path, headers, body: args, isWrite: true, read }, options);
+    return this.#send(
+      { root, path, headers, body: encoder.encode(args), isWrite: true, read, decode: parseExact },
+      options,
+    );
+  }
+
+  #post({ attempt, scope, body, onChunk }: Batch): Promise<void> {
+    const read: Post<void>["read"] = async ({ readBytes }, progress) => {
+      for (;;) {
+        progress();
+        const chunk = await readBytes();
+        if (!chunk) return;
+        onChunk(chunk);
+      }
+    };
+    return this.#attempt({ path: "/batch", headers: { "content-type": BATCH_TYPE }, body, read }, attempt, scope);
   }
 
   async #send<T>(post: Post<T>, { signal, timeoutMs = this.#timeoutMs }: CallOptions): Promise<T> {
     let patienceMs = Math.min(FIRST_PATIENCE_MS, whole("timeoutMs", timeoutMs, 1, MAX_TIMEOUT_MS) / 3);
     let last = { code: "timeout", message: "no answer" };
     let [mayBeApplied, isRenewed] = [false, false];
-    const [call, begunAt] = [new Scope(this.#life.signal, signal), Date.now()];
+    const [call, begunAt] = [new Scope(this.#life, signal), Date.now()];
     call.abortAfter(timeoutMs, () => gaveUp(timeoutMs, last));
     try {
       for (let failures = 0; ; failures++) {
         const credentials = this.#credentials.current ?? (await this.#credentials.ask(call));
-        call.signal.throwIfAborted();
+        call.throwIfAborted();
         // Timers stop while a device sleeps, and the nodes may have forgotten the write since.
         if (Date.now() - begunAt > MAX_TIMEOUT_MS) throw gaveUp(timeoutMs, last);
-        const attempt = { endpoint: this.#endpoints[0], credentials, patienceMs, retryAfterMs: 0 };
+        const [endpoint, root] = [this.#endpoints[0], post.root ?? ""];
+        const attempt: Attempt = { endpoint, root, credentials, patienceMs, phase: "connecting", retryAfterMs: 0 };
         try {
-          return await this.#attempt(post, attempt, new Scope(call.signal));
+          if (failures === 0 && post.decode) {
+            const answer = await this.#coalescer?.send(
+              callOf(`POST ${post.path}`, post.headers, post.body),
+              attempt,
+              call,
+            );
+            if (answer) return resultOf(answer, post.decode, attempt);
+          }
+          return await this.#attempt(post, attempt, call);
         } catch (error) {
-          mayBeApplied ||= call.signal.aborted || hasCode(error, ...AMBIGUOUS);
-          call.signal.throwIfAborted();
+          mayBeApplied ||= attempt.phase === "sent" && (call.aborted || hasCode(error, ...AMBIGUOUS));
+          call.throwIfAborted();
           if (this.#credentials.discards(credentials, error) && !isRenewed) {
             isRenewed = true;
             continue;
           }
           if (!(error instanceof UnavailableError)) throw error;
-          last = { code: error.code, message: `${attempt.endpoint.host}: ${error.message}` };
+          last = { code: error.code, message: `${endpoint.host}: ${error.message}` };
         }
         if (last.code === "timeout") patienceMs *= 2;
-        leave(this.#endpoints, attempt.endpoint);
+        leave(this.#endpoints, endpoint);
         await call.pause(Math.max(backoffMs(failures), attempt.retryAfterMs));
       }
     } catch (cause) {
@@ -123,21 +160,30 @@ export class FetchTransport {
     }
   }
 
-  async #attempt<T>({ path, headers, body, read }: Post<T>, attempt: Attempt, scope: Scope): Promise<T> {
-    const { endpoint, credentials, patienceMs } = attempt;
+  async #attempt<T>({ path, headers, body, read }: Post<T>, attempt: Attempt, call: Scope): Promise<T> {
+    call.throwIfAborted();
+    attempt.phase = "sent";
+    const scope = new Scope(call);
+    const { endpoint, root, credentials, patienceMs } = attempt;
     const progress = () => scope.abortAfter(patienceMs, silence);
     scope.abortAfter(patienceMs + body.length / SLOWEST_BYTES_PER_MS, silence);
     try {
-      const response = await fetch(endpoint.origin + path, {
+      const response = await fetch(endpoint.origin + root + path, {
         method: "POST",
         headers: { "content-type": "application/json", ...headers, ...credentials },
-        body,
+        body: body as Uint8Array<ArrayBuffer>,
         redirect: "error",
         signal: scope.signal,
       });
-      const reader = response.body?.pipeThrough(new TextDecoderStream(), { signal: scope.signal }).getReader();
-      const stream: Stream = {
-        read: async () => (await reader?.read())?.value,
+      attempt.status = response.status;
+      this.#coalescer?.note(endpoint, response.status, response.headers.get("raftkv-batch"));
+      const reader = response.body
+        ?.pipeThrough<Uint8Array>(new TransformStream(), { signal: scope.signal })
+        .getReader();
+      const decoder = new TextDecoder();
+      const stream: Body = {
+        readBytes: async () => (await reader?.read())?.value,
+        read: () => stream.readBytes().then((chunk) => chunk && decoder.decode(chunk, { stream: true })),
         close: () => scope.abort(),
         leave: () => leave(this.#endpoints, endpoint),
       };
@@ -145,7 +191,7 @@ export class FetchTransport {
       if (response.status === 429) attempt.retryAfterMs = retryAfterMs(response.headers.get("retry-after"));
       throw errorOf(response.status, await readAll(stream, progress));
     } catch (error) {
-      scope.signal.throwIfAborted();
+      scope.throwIfAborted();
       scope.abort();
       if (error instanceof RaftKVError) throw error;
       if (error instanceof SyntaxError) throw badResponse("its body is malformed");
@@ -159,6 +205,17 @@ export class FetchTransport {
   }
 }
 
+function resultOf<T>({ status, headers, body }: Answer, decode: (text: string) => T, attempt: Attempt): T {
+  const text = new TextDecoder().decode(body);
+  if (status === 429) attempt.retryAfterMs = retryAfterMs(headers["retry-after"]);
+  if (status !== 200) throw errorOf(status, text);
+  try {
+    return decode(text);
+  } catch {
+    throw badResponse("its body is malformed");
+  }
+}
+
 async function readAll(stream: Stream, progress: () => void): Promise<string> {
   for (let text = ""; text.length <= MAX_ANSWER_BYTES;) {
     progress();
@@ -166,5 +223,5 @@ async function readAll(stream: Stream, progress: () => void): Promise<string> {
     if (chunk === undefined) return text;
     text += chunk;
   }
-  throw new RaftKVError("bad_response", `the answer exceeds ${MAX_ANSWER_BYTES} bytes`);
+  throw answerTooLarge();
 }

@@ -1,6 +1,6 @@
 /** The options and rules of a call that the transports of Node.js and of browsers share. */
 
-import { OutcomeUnknownError, type RaftKVError, UnavailableError } from "./errors.js";
+import { OutcomeUnknownError, RaftKVError, UnavailableError } from "./errors.js";
 
 /** Holds a full page of a scan in which JSON escapes every byte. */
 export const MAX_ANSWER_BYTES = 256 << 20;
@@ -24,6 +24,10 @@ export interface ReadOptions extends CallOptions {
 
 export function silence(): RaftKVError {
   return new UnavailableError("timeout", "no answer");
+}
+
+export function answerTooLarge(): RaftKVError {
+  return new RaftKVError("bad_response", `the answer exceeds ${MAX_ANSWER_BYTES} bytes`);
 }
 
 export function gaveUp(timeoutMs: number, last: { code: string; message: string }): RaftKVError {

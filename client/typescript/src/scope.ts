@@ -3,54 +3,80 @@
 import { invalid } from "./errors.js";
 
 /** One listener on a signal serves all its scopes, because Node.js warns beyond ten. */
-const children = new WeakMap<AbortSignal, Set<Scope>>();
+const followers = new WeakMap<AbortSignal, Scope>();
 
-function childrenOf(signal: AbortSignal): Set<Scope> {
-  const scopes = children.get(signal) ?? new Set();
-  if (!children.has(signal)) {
-    children.set(signal, scopes);
-    signal.addEventListener("abort", () => scopes.forEach((scope) => scope.abort(signal.reason)));
+function scopeOf(parent: Scope | AbortSignal): Scope {
+  if (parent instanceof Scope) return parent;
+  if (!(parent instanceof AbortSignal)) throw invalid("signal must be an AbortSignal");
+  const scope = followers.get(parent) ?? new Scope();
+  if (parent.aborted) scope.abort(parent.reason);
+  else if (!followers.has(parent)) {
+    followers.set(parent, scope);
+    parent.addEventListener("abort", () => scope.abort(parent.reason));
   }
-  return scopes;
+  return scope;
 }
 
 /** Aborts with its parents or at a time. Unlike `AbortSignal.any`, it can leave a long-lived parent. */
-export class Scope extends AbortController {
-  readonly #parents: AbortSignal[];
+export class Scope {
+  readonly #parents: Scope[];
+  readonly #follow = (reason: unknown) => this.abort(reason);
+  #listeners: Set<(reason: Error) => void> | undefined;
+  #controller: AbortController | undefined;
+  #reason: unknown;
   #timer: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(...parents: (AbortSignal | undefined)[]) {
-    super();
-    this.#parents = parents.filter((parent) => parent !== undefined);
-    if (!this.#parents.every((parent) => parent instanceof AbortSignal)) throw invalid("signal must be an AbortSignal");
-    const aborted = this.#parents.find((parent) => parent.aborted);
-    if (aborted) this.abort(aborted.reason);
-    else for (const parent of this.#parents) childrenOf(parent).add(this);
+  constructor(...parents: (Scope | AbortSignal | undefined)[]) {
+    this.#parents = parents.filter((parent) => parent !== undefined).map(scopeOf);
+    for (const parent of this.#parents) if (!this.aborted) parent.onAbort(this.#follow);
+  }
+
+  get aborted(): boolean {
+    return this.#reason !== undefined;
+  }
+
+  /** Made on demand, because a signal is a large part of a call's cost. */
+  get signal(): AbortSignal {
+    this.#controller ??= new AbortController();
+    if (this.aborted) this.#controller.abort(this.#reason);
+    return this.#controller.signal;
+  }
+
+  throwIfAborted(): void {
+    if (this.aborted) throw this.#reason;
+  }
+
+  /** Calls the listener at once if the scope has aborted. */
+  onAbort(listener: (reason: Error) => void): void {
+    if (this.aborted) listener(this.#reason as Error);
+    else (this.#listeners ??= new Set()).add(listener);
   }
 
   /** Replaces an earlier time. */
   abortAfter(ms: number, reason: () => Error): void {
     clearTimeout(this.#timer);
-    if (!this.signal.aborted) this.#timer = setTimeout(() => this.abort(reason()), Math.max(ms, 0));
+    if (!this.aborted) this.#timer = setTimeout(() => this.abort(reason()), Math.max(ms, 0));
   }
 
-  override abort(reason?: unknown): void {
+  abort(reason: unknown = AbortSignal.abort().reason): void {
+    if (this.aborted) return;
+    this.#reason = reason;
     this.detach();
-    super.abort(reason);
+    this.#listeners?.forEach((listener) => listener(reason as Error));
+    this.#listeners = undefined;
+    this.#controller?.abort(reason);
   }
 
   detach(): void {
     clearTimeout(this.#timer);
-    for (const parent of this.#parents) children.get(parent)?.delete(this);
+    for (const parent of this.#parents) parent.#listeners?.delete(this.#follow);
   }
 
   /** Rejects as soon as the scope aborts, while `work` goes on. */
   race<T>(work: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
-      const stop = () => reject(this.signal.reason as Error);
-      if (this.signal.aborted) stop();
-      this.signal.addEventListener("abort", stop);
-      void work.then(resolve, reject).finally(() => this.signal.removeEventListener("abort", stop));
+      this.onAbort(reject);
+      void work.then(resolve, reject).then(() => this.#listeners?.delete(reject));
     });
   }
 

@@ -27,7 +27,7 @@ export class Credentials {
 
   /** Concurrent requests share one call of the function. It may hang, so after a timeout the next one calls it again. */
   async ask(call: Scope): Promise<Header> {
-    call.signal.throwIfAborted();
+    call.throwIfAborted();
     const asking = (this.#asking ??= this.#obtain());
     try {
       return await call.race(asking);

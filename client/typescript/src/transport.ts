@@ -11,13 +11,17 @@
 import { randomUUID } from "node:crypto";
 import * as http from "node:http";
 import * as https from "node:https";
-import { checkFields, parseEndpoints, whole } from "./checks.js";
+import { setImmediate } from "node:timers";
+import { type Answer, BATCH_TYPE, callOf } from "./batch.js";
+import { checkFields, flag, parseEndpoints, whole } from "./checks.js";
+import { type Attempt, type Batch, Coalescer } from "./coalescer.js";
 import { badResponse, errorOf, hasCode, InvalidArgumentError, RaftKVError, UnavailableError } from "./errors.js";
 import type { Link } from "./handle.js";
 import { Live, type LiveOptions, type Stream } from "./live.js";
 import {
   AMBIGUOUS,
   ANSWERS_OF_STATE_MACHINE,
+  answerTooLarge,
   type CallOptions,
   FIRST_PATIENCE_MS,
   gaveUp,
@@ -37,7 +41,8 @@ import { Credentials, type Token } from "./token.js";
 /** Buffers hide the progress of an upload. A larger body gets time for the slowest rate, while the node answers probes. */
 const UPLOAD_BYTES = 64 << 10;
 const NO_SESSIONS = 'the query parameter "once" is unknown';
-const PROBE: Request<unknown> = { method: "GET", path: "/healthz", read: (response) => readBody(response) };
+const PROBE: Request<unknown> = { method: "GET", path: "/healthz", read: readBody };
+const BATCHED_PATHS = /^\/(kv\/|kv-atomic$|apply\/|query\/|transact$|objects\/-\/[^/]+$)/;
 const POOLED_CONNECTIONS = 64;
 /** Below the node's idle timeout of 75 s. */
 const IDLE_MS = 30_000;
@@ -49,6 +54,8 @@ export interface ClientOptions<T extends Token = string> extends LiveOptions {
   token?: T;
   /** The contents of PEM files. */
   tls?: { ca?: string | Buffer; cert?: string | Buffer; key?: string | Buffer };
+  /** Whether concurrent calls share requests; true by default. */
+  coalesce?: boolean;
 }
 
 export interface Request<T> {
@@ -57,7 +64,7 @@ export interface Request<T> {
   /** Percent-encoded already. */
   query?: Record<string, string | number | bigint | boolean | undefined>;
   headers?: Record<string, string>;
-  body?: Buffer;
+  body?: Uint8Array;
   isWrite?: boolean;
   /** The percent-encoded key of a write that has none in its headers. */
   key?: string;
@@ -68,7 +75,11 @@ export interface Request<T> {
   /** Makes it a long poll. */
   waitMs?: number;
   /** Reads a 200. A failure here is a failure of the attempt; after that, `leave` gives the node up. */
-  read: (response: http.IncomingMessage, leave: () => void) => Promise<T>;
+  read: Decoder<T> | ((response: http.IncomingMessage, leave: () => void) => Promise<T>);
+}
+
+export interface Decoder<T> {
+  decode: (body: Buffer, headers: http.IncomingHttpHeaders) => T;
 }
 
 /** The transport as seen from one keyspace. */
@@ -80,14 +91,8 @@ export interface Channel {
   keyspace(): string;
 }
 
-interface Attempt {
-  endpoint: URL;
-  patienceMs: number;
-  phase: "connecting" | "handshake" | "sent";
-  retryAfterMs: number;
-  /** The head of the answer, once it has come. */
-  answer?: http.IncomingMessage;
-}
+/** A request in one attempt. Its path includes the query. */
+type Prepared<T> = Omit<Request<T>, "query" | "isWrite" | "key" | "lane">;
 
 export class Transport {
   readonly life = new Scope();
@@ -97,13 +102,16 @@ export class Transport {
   readonly #credentials: Credentials;
   readonly #pooled: http.Agent;
   readonly #dedicated: http.Agent;
+  readonly #coalescer: Coalescer | undefined;
+  /** The attempts on pooled connections. */
+  #exchanges = 0;
   readonly #sessions = new Sessions();
   /** Whether the node that answered last offers sessions. */
   #hasSessions: boolean | undefined;
 
   constructor(endpoints: string | readonly string[], options: ClientOptions<Token>) {
-    checkFields("options", options, ["timeoutMs", "token", "tls", "onConnection"]);
-    const { timeoutMs = 10_000, token, tls } = options;
+    checkFields("options", options, ["timeoutMs", "token", "tls", "onConnection", "coalesce"]);
+    const { timeoutMs = 10_000, token, tls, coalesce = true } = options;
     this.#endpoints = parseEndpoints(endpoints, tls !== undefined);
     this.#timeoutMs = whole("timeoutMs", timeoutMs, 1, MAX_TIMEOUT_MS);
     this.#credentials = new Credentials(token, this.life);
@@ -112,6 +120,9 @@ export class Transport {
     const settings = { keepAlive: true, timeout: IDLE_MS, ...(tls !== undefined && parseTls(tls)) };
     this.#pooled = new Agent({ ...settings, maxSockets: POOLED_CONNECTIONS });
     this.#dedicated = new Agent(settings);
+    // A busy client also collects the calls that the other sockets' events of this turn cause.
+    const defer = (flush: () => void) => (this.#exchanges > 0 ? setImmediate(flush) : Promise.resolve().then(flush));
+    this.#coalescer = flag("coalesce", coalesce) && new Coalescer(this.life, (batch) => this.#post(batch), defer);
   }
 
   close(): void {
@@ -120,47 +131,48 @@ export class Transport {
     this.#dedicated.destroy();
   }
 
-  async send<T>(request: Request<T>, { signal, timeoutMs = this.#timeoutMs }: CallOptions): Promise<T> {
+  /** `root` is the keyspace's part of the path. */
+  async send<T>(request: Request<T>, { signal, timeoutMs = this.#timeoutMs }: CallOptions, root = ""): Promise<T> {
     let patienceMs = Math.min(FIRST_PATIENCE_MS, whole("timeoutMs", timeoutMs, 1, MAX_TIMEOUT_MS) / 3);
-    const headers = { ...request.headers };
-    if (request.isWrite) headers["idempotency-key"] = randomUUID();
+    const { method, body, isDedicated, read } = request;
+    const headers = request.isWrite ? { "idempotency-key": randomUUID(), ...request.headers } : request.headers;
     const waitEnd = performance.now() + (request.waitMs ?? 0);
-    const untrusted = new Set<URL>();
+    let untrusted: Set<URL> | undefined;
     let last = { code: "timeout", message: "no answer" };
     let mayBeApplied = false;
     let isRenewed = false;
-    const call = new Scope(this.life.signal, signal);
+    const call = new Scope(this.life, signal);
     call.abortAfter(timeoutMs + (request.waitMs ?? 0), () => gaveUp(timeoutMs, last));
-    const key = request.key ?? headers["raftkv-key"] ?? "";
+    const key = request.key ?? headers?.["raftkv-key"] ?? "";
     const ticket = request.isWrite ? this.#sessions.ticket(key, request.lane) : undefined;
     // At once, because the caller may begin its next write before this one rejects.
-    call.signal.addEventListener("abort", () => ticket?.end(false));
+    if (ticket) call.onAbort(() => ticket.end(false));
     try {
       const place = ticket && (await call.race(ticket.once));
       let once: string | undefined;
       for (let failures = 0; ; failures++) {
-        call.signal.throwIfAborted();
+        call.throwIfAborted();
         const credentials = this.#credentials.current ?? (await this.#credentials.ask(call));
-        Object.assign(headers, credentials);
         const [endpoint] = this.#endpoints;
         const waitMs = Math.max(1, Math.floor(waitEnd - performance.now()));
-        const query = { ...request.query, wait: request.waitMs === undefined ? undefined : `${waitMs}ms` };
-        const attempt: Attempt = { endpoint, patienceMs, phase: "connecting", retryAfterMs: 0 };
+        const attempt: Attempt = { endpoint, root, credentials, patienceMs, phase: "connecting", retryAfterMs: 0 };
         try {
-          const isUpload = (request.body?.length ?? 0) > UPLOAD_BYTES;
-          if (isUpload || (ticket && this.#hasSessions === undefined)) {
-            await this.#probe(attempt, call.signal, request.isDedicated);
-          }
+          const isUpload = (body?.length ?? 0) > UPLOAD_BYTES;
+          if (isUpload || (ticket && this.#hasSessions === undefined)) await this.#probe(attempt, call, isDedicated);
           if (!mayBeApplied) once = this.#hasSessions ? place : undefined;
-          const full = { ...request, headers, query: { ...query, once }, waitMs };
-          const result = await (isUpload
-            ? this.#upload(full, attempt, call.signal)
-            : this.#attempt(full, attempt, call.signal));
-          this.#hasSessions = hasSessions(attempt);
-          return result;
+          const prepared = { method, path: targetOf(request, waitMs, once), headers, body, isDedicated, waitMs, read };
+          if (failures === 0 && "decode" in read && fitsBatch(request)) {
+            const answer = await this.#coalescer?.send(
+              callOf(`${method} ${prepared.path}`, headers, body),
+              attempt,
+              call,
+            );
+            if (answer) return resultOf(answer, read, attempt);
+          }
+          return await (isUpload ? this.#upload(prepared, attempt, call) : this.#attempt(prepared, attempt, call));
         } catch (error) {
-          mayBeApplied ||= attempt.phase === "sent" && (call.signal.aborted || hasCode(error, ...AMBIGUOUS));
-          call.signal.throwIfAborted();
+          mayBeApplied ||= attempt.phase === "sent" && (call.aborted || hasCode(error, ...AMBIGUOUS));
+          call.throwIfAborted();
           if (this.#credentials.discards(credentials, error) && !isRenewed) {
             isRenewed = true;
             continue;
@@ -169,7 +181,7 @@ export class Transport {
           else if (!(error instanceof UnavailableError)) throw error;
           last = { code: error.code, message: `${endpoint.host}: ${error.message}` };
         }
-        if (last.code === "tls_failed" && untrusted.add(endpoint).size === this.#endpoints.length) {
+        if (last.code === "tls_failed" && (untrusted ??= new Set()).add(endpoint).size === this.#endpoints.length) {
           throw new RaftKVError(last.code, last.message);
         }
         if (last.code === "timeout") patienceMs *= 2;
@@ -196,6 +208,12 @@ export class Transport {
     return this.send({ method: "POST", path, headers, body: Buffer.from(body), isDedicated: true, read }, { signal });
   }
 
+  #post({ attempt, scope, body, onChunk }: Batch): Promise<void> {
+    const read = (response: http.IncomingMessage) => readChunks(response, onChunk);
+    const headers = { "content-type": BATCH_TYPE };
+    return this.#attempt({ method: "POST", path: "/batch", headers, body, read }, attempt, scope);
+  }
+
   /** A NAT or balancer that has dropped one connection has usually dropped the others too. */
   #closeIdle(): void {
     for (const agent of [this.#pooled, this.#dedicated]) {
@@ -204,46 +222,54 @@ export class Transport {
   }
 
   /** Any answer passes. The next request takes the connection that brought it. */
-  async #probe({ endpoint, patienceMs }: Attempt, signal: AbortSignal, isDedicated?: boolean): Promise<void> {
-    const attempt: Attempt = { endpoint, patienceMs, phase: "connecting", retryAfterMs: 0 };
-    await this.#attempt({ ...PROBE, headers: this.#credentials.current, isDedicated }, attempt, signal).catch(
-      (error: unknown) => {
-        if (!attempt.answer) throw error;
-      },
-    );
-    const status = attempt.answer?.statusCode ?? 0;
-    if (status < 500 && status !== 429) this.#hasSessions ??= hasSessions(attempt);
+  async #probe(next: Attempt, scope: Scope, isDedicated?: boolean): Promise<void> {
+    const attempt: Attempt = { ...next, root: "", phase: "connecting", status: undefined };
+    await this.#attempt({ ...PROBE, isDedicated }, attempt, scope).catch((error: unknown) => {
+      if (attempt.status === undefined) throw error;
+    });
   }
 
-  async #upload<T>(request: Request<T>, attempt: Attempt, signal: AbortSignal): Promise<T> {
-    const scope = new Scope(signal);
+  /** Learns from the head of an answer what its node offers. */
+  #note(endpoint: URL, { statusCode = 0, headers }: http.IncomingMessage, isProbe: boolean): void {
+    this.#coalescer?.note(endpoint, statusCode, headers["raftkv-batch"]);
+    const isTelling = isProbe
+      ? this.#hasSessions === undefined && statusCode < 500 && statusCode !== 429
+      : statusCode === 200;
+    if (isTelling) this.#hasSessions = headers["raftkv-sessions"] !== undefined;
+  }
+
+  async #upload<T>(request: Prepared<T>, attempt: Attempt, call: Scope): Promise<T> {
+    const scope = new Scope(call);
     const supervise = async () => {
       for (;;) {
         await scope.pause(attempt.patienceMs / 2);
-        if (attempt.phase === "sent") await this.#probe(attempt, scope.signal, true);
+        if (attempt.phase === "sent") await this.#probe(attempt, scope, true);
       }
     };
     supervise().catch(() => scope.abort(silence()));
     const waitMs = (request.waitMs ?? 0) + (request.body?.length ?? 0) / SLOWEST_BYTES_PER_MS;
     try {
-      return await this.#attempt({ ...request, waitMs }, attempt, scope.signal);
+      return await this.#attempt({ ...request, waitMs }, attempt, scope);
     } finally {
       scope.abort();
     }
   }
 
-  async #attempt<T>(request: Request<T>, attempt: Attempt, signal: AbortSignal): Promise<T> {
-    signal.throwIfAborted();
+  async #attempt<T>(request: Prepared<T>, attempt: Attempt, call: Scope): Promise<T> {
+    call.throwIfAborted();
     const { endpoint, patienceMs } = attempt;
     const isTls = endpoint.protocol === "https:";
-    const query = Object.entries(request.query ?? {}).filter(([, value]) => value !== undefined);
-    const outgoing = (isTls ? https : http).request(endpoint, {
+    const outgoing = (isTls ? https : http).request({
+      // Node.js is slow to take a URL apart.
+      host: endpoint.hostname.replace(/^\[|]$/g, ""),
+      port: endpoint.port,
       method: request.method,
-      path: `${request.path}?${query.map((pair) => pair.join("=")).join("&")}`,
-      headers: request.headers,
+      path: attempt.root + request.path,
+      headers: { ...request.headers, ...attempt.credentials },
       agent: request.isDedicated ? this.#dedicated : this.#pooled,
     });
-    const scope = new Scope(signal);
+    if (!request.isDedicated) this.#exchanges++;
+    const scope = new Scope(call);
     const progress = () => scope.abortAfter(patienceMs, silence);
     const sent = () => {
       attempt.phase = "sent";
@@ -259,17 +285,28 @@ export class Transport {
       outgoing.on("response", resolve).on("error", reject).end(request.body);
     });
     try {
-      const response = (attempt.answer = await scope.race(head));
+      const response = await scope.race(head);
       progress();
       outgoing.socket?.on("data", progress);
       const { statusCode = 0, headers } = response;
-      if (statusCode === 200) return await scope.race(request.read(response, () => leave(this.#endpoints, endpoint)));
-      if (statusCode === 429) attempt.retryAfterMs = retryAfterMs(headers["retry-after"]);
-      throw errorOf(statusCode, String(await scope.race(readBody(response))));
+      attempt.status = statusCode;
+      if (statusCode !== 200) {
+        this.#note(endpoint, response, request.path === PROBE.path);
+        throw refusalOf({ status: statusCode, headers }, await scope.race(readBody(response)), attempt);
+      }
+      const { read } = request;
+      const result =
+        "decode" in read
+          ? read.decode(await scope.race(readBody(response)), headers)
+          : await scope.race(read(response, () => leave(this.#endpoints, endpoint)));
+      // Only now, because a proxy's page can be a 200 too.
+      this.#note(endpoint, response, request.path === PROBE.path);
+      return result;
     } catch (error) {
       outgoing.destroy();
       throw failureOf(error, attempt.phase === "handshake");
     } finally {
+      if (!request.isDedicated) this.#exchanges--;
       outgoing.socket?.off("data", progress);
       scope.detach();
     }
@@ -282,8 +319,33 @@ function isAnswer(error: unknown): boolean {
   return hasCode(error, ...ANSWERS_OF_STATE_MACHINE);
 }
 
-function hasSessions({ answer }: Attempt): boolean {
-  return answer?.headers["raftkv-sessions"] !== undefined;
+function fitsBatch({ path, isDedicated, waitMs }: Request<unknown>): boolean {
+  return !isDedicated && waitMs === undefined && BATCHED_PATHS.test(path);
+}
+
+function targetOf(request: Request<unknown>, waitMs: number, once: string | undefined): string {
+  let query = "";
+  for (const [name, value] of Object.entries(request.query ?? {}))
+    if (value !== undefined) query += `&${name}=${value}`;
+  if (request.waitMs !== undefined) query += `&wait=${waitMs}ms`;
+  if (once !== undefined) query += `&once=${once}`;
+  return `${request.path}?${query.slice(1)}`;
+}
+
+function resultOf<T>(answer: Answer, { decode }: Decoder<T>, attempt: Attempt): T {
+  // A copy, so that a value does not keep its whole batch in memory.
+  const body = Buffer.from(answer.body);
+  if (answer.status !== 200) throw refusalOf(answer, body, attempt);
+  try {
+    return decode(body, answer.headers);
+  } catch (error) {
+    throw failureOf(error);
+  }
+}
+
+function refusalOf(head: { status: number; headers: http.IncomingHttpHeaders }, body: Buffer, attempt: Attempt): Error {
+  if (head.status === 429) attempt.retryAfterMs = retryAfterMs(head.headers["retry-after"]);
+  return errorOf(head.status, String(body));
 }
 
 /** Keeps no reference to the original error, which may hold the bytes of the exchange. */
@@ -298,18 +360,32 @@ export function failureOf(error: unknown, isInHandshake = false): RaftKVError {
 }
 
 /** Reads the whole body and decodes it. */
-export function decoded<T>(decode: (body: Buffer, headers: http.IncomingHttpHeaders) => T): Request<T>["read"] {
-  return async (response) => decode(await readBody(response), response.headers);
+export function decoded<T>(decode: Decoder<T>["decode"]): Decoder<T> {
+  return { decode };
 }
 
-async function readBody(response: AsyncIterable<Buffer>): Promise<Buffer> {
-  const chunks = [];
+async function readBody(response: http.IncomingMessage): Promise<Buffer> {
+  const chunks: Buffer[] = [];
   let length = 0;
-  for await (const chunk of response) {
+  await readChunks(response, (chunk) => {
     length += chunk.length;
-    if (length > MAX_ANSWER_BYTES)
-      throw new RaftKVError("bad_response", `the answer exceeds ${MAX_ANSWER_BYTES} bytes`);
+    if (length > MAX_ANSWER_BYTES) throw answerTooLarge();
     chunks.push(chunk);
-  }
+  });
   return Buffer.concat(chunks);
+}
+
+/** Events cost much less than the stream's iterator. */
+function readChunks(response: http.IncomingMessage, onChunk: (chunk: Buffer) => void): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const take = (chunk: Buffer) => {
+      try {
+        onChunk(chunk);
+      } catch (error) {
+        response.off("data", take);
+        reject(failureOf(error));
+      }
+    };
+    response.on("data", take).on("end", resolve).on("error", reject);
+  });
 }

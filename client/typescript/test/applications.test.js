@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import * as node from "raftkv";
 import * as browser from "raftkv/browser";
+import { testCoalescing } from "./coalescing.js";
 import { Cluster, connect, proxy, run } from "./support.js";
 
 const SECRET = randomUUID();
@@ -62,12 +63,14 @@ function visit(t, { Client }, { endpoints = cluster.endpoints, ...options } = {}
   const client = new Client(endpoints, { timeoutMs: 60_000, token: jwt(), ...options });
   t.after(() => client.close());
   const [objects, key] = [client.objects("boards"), `../é %2F+${randomUUID()}`];
-  const { add, total, unmarked } = objects.at(key);
-  return { key, add, total, unmarked, live: objects.live(key) };
+  const { add, echo, total, unmarked } = objects.at(key);
+  return { key, add, echo, total, unmarked, live: objects.live(key), close: () => client.close() };
 }
 
 for (const [name, entry] of Object.entries({ node, browser })) {
   describe(name, () => {
+    testCoalescing(cluster, entry, visit);
+
     test("an end user needs a valid token and a marked method", async (t) => {
       const board = visit(t, entry);
       deepEqual([await board.add({ amount: 2 }), await boards.at(board.key).unmarked()], [2, 2]);

@@ -141,6 +141,56 @@ test("a write whose answer is lost takes effect once", async (t) => {
   equal(await connect(t, [lossy, cluster.endpoints[1]]).increment("once"), 1n);
 });
 
+test("coalesced calls keep their keyspaces, bytes, conditions and errors", async (t) => {
+  const batches = new Set();
+  const own = connect(
+    t,
+    await front(t, ({ request, pass }) => {
+      if (request.url.endsWith("/batch")) batches.add(request.url);
+      return pass();
+    }),
+  );
+  const [key, large] = [Buffer.from(range(256)), Buffer.alloc(300_000, "\n\t0 200 ")];
+  const version = await own.put(key, large, { ttlMs: 3_600_000 });
+  const cases = [
+    [own.get(key).then((entry) => [entry.value, entry.version, entry.ttlMs > 0]), [large, version, true]],
+    [own.get("co/absent", { stale: true }), undefined],
+    [own.put("co/absent", "", { ifExists: true }), "version_mismatch"],
+    [own.put(key, "", { ifAbsent: true }), "version_mismatch"],
+    [own.delete("co/absent"), false],
+    [own.increment("co/sum", -3), -3n],
+    [own.readMany(["co/absent"]), [undefined]],
+    ...[key, large, Buffer.of()].map((value, n) => [
+      own.put(`co/${n}`, value).then(async () => (await own.get(`co/${n}`)).value),
+      value,
+    ]),
+    ...range(2).map(() => [own.keyspace("locks").apply("co", "{"), "plugin_error"]),
+    ...range(2).map(() => [own.keyspace("missing").get("co"), "unknown_keyspace"]),
+  ];
+  await Promise.all(cases.map(async ([call, expected]) => deepEqual(await call.catch(({ code }) => code), expected)));
+  ok(batches.has("/batch") && batches.has("/ks/locks/batch"));
+  const sums = await Promise.all(range(1000).map(() => own.increment("co/burst")));
+  deepEqual(new Set(sums), new Set(range(1000).map((n) => BigInt(n + 1))));
+});
+
+test("a silent batch is given up, and holds up no later one", async (t) => {
+  const [arrived, later] = [new AbortController(), new AbortController()];
+  const own = connect(
+    t,
+    await front(t, async ({ request, ask, pass }) => {
+      if (request.url !== "/batch") return pass();
+      if (!arrived.signal.aborted) return ask().then(() => arrived.abort());
+      later.abort();
+      return pass();
+    }),
+  );
+  await own.get("ready");
+  const sums = Promise.all(range(2).map(() => own.increment("silent")));
+  await aborted(arrived.signal);
+  deepEqual(values(await Promise.all(range(2).map(() => own.get("ready")))), ["yes", "yes"]);
+  deepEqual([(await sums).sort(), later.signal.aborted], [[1n, 2n], true]);
+});
+
 test("a hung node is given up", async (t) => {
   equal(await connect(t, [await front(t, () => {}), cluster.endpoints[1]]).increment("hung"), 1n);
 });
