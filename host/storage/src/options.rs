@@ -55,7 +55,7 @@ impl StorageOptions {
             memtable_bytes: (compaction_bytes / 2 / FILES_OF_LEVEL_0) as usize,
             block_cache_bytes: 256 << 20,
             compaction_bytes,
-            // A block: smaller values compress better together, and are read with their neighbours.
+            // Half a block: smaller values compress better together, and are read with their neighbours.
             blob_bytes: 8 << 10,
             background_jobs: 2,
         }
@@ -104,8 +104,7 @@ impl StorageOptions {
         let cache = Cache::new_lru_cache_opts(&cache);
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&cache);
-        // An uncached get or seek reads and checks a whole block. Below this size, the larger index costs as much.
-        table.set_block_size(8 << 10);
+        table.set_block_size(16 << 10);
         // A get finds its key in a block by a hash, and walks few keys from there.
         table.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
         table.set_block_restart_interval(4);
