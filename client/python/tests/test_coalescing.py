@@ -134,14 +134,19 @@ def test_outcome_is_unknown_only_if_the_batch_may_have_run(run, proxy, first, er
     assert list(map(type, run(work))) == [error] * 2
 
 
-def test_endpoint_without_the_route_gets_plain_calls(run, proxy, sent):
+@pytest.mark.parametrize(
+    "instead",
+    [refusal(404, "not_found"), *(refusal(status, None) for status in (302, 401, 502)), None],
+    ids=["older node", "redirect", "login", "gateway", "closed"],
+)
+def test_endpoint_without_the_route_gets_plain_calls(run, proxy, sent, instead):
     async def work(db):
         sent.clear()
         for _ in range(3):
             assert await together(db, db.get("met"), db.get("absent")) == [b"yes", None]
         return targets(sent).count(b"/batch")
 
-    on_batch(proxy, lambda _: refusal(404, "not_found"))
+    on_batch(proxy, lambda _: instead)
     assert run(work) == 1
     proxy.on_answer = lambda _, data: data.replace(b"raftkv-batch", b"other")
     assert run(work) == 0

@@ -11,6 +11,7 @@ import re
 from dataclasses import dataclass
 from time import monotonic
 
+from ._errors import parse_error
 from ._http import ProtocolError, Response
 from ._pool import Endpoint, Pool
 
@@ -92,6 +93,7 @@ class _Batch:
         self.members: list[Member] = []
         self.size = self.callers = 0
         self._unanswered: dict[int, Member] = {}
+        self._outer: Response | None = None
         self._task: asyncio.Task[None] | None = None
         owner.loop.call_soon(self._start)
 
@@ -116,7 +118,9 @@ class _Batch:
     def _end(self, task: asyncio.Task[None]) -> None:
         self._owner.tasks.remove(task)
         error = None if task.cancelled() else task.exception()
-        if isinstance(error, ValueError | LookupError):
+        # Some proxies refuse a path by closing the connection.
+        is_cut = isinstance(error, ConnectionError) and self._outer and not self._outer.status
+        if is_cut or isinstance(error, ValueError | LookupError):
             self._owner.note_refusal()
         self._answer_rest(
             error if isinstance(error, OSError) else ProtocolError("the batch lacks an answer")
@@ -138,14 +142,16 @@ class _Batch:
             outer = connection.send(endpoint.encode("POST", f"{self._root}/batch", headers, body))
             for member in sent:
                 member.may_have_run = True
-            self._unanswered = dict(enumerate(sent))
+            self._outer, self._unanswered = outer, dict(enumerate(sent))
             while not outer.is_complete:
                 await connection.receive(self._patience)
                 if outer.status == 200:
                     self._deliver(outer)
         finally:
             pool.give_back(endpoint, connection)
-        if outer.status >= 500 or outer.status in (401, 429):
+        if outer.status >= 500 and parse_error(outer.content, outer.status).code == "bad_response":
+            self._owner.note_refusal()
+        if outer.status >= 500 or outer.status == 429:
             self._answer_rest(outer)
         elif outer.status != 200:
             self._owner.note_refusal()
