@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
+from threading import Barrier
 from typing import Any
 
 import raftkv
@@ -20,6 +21,8 @@ import raftkv
 ENDPOINT, CLIENT, WORK, CALLERS, SECONDS, KEYSPACE = sys.argv[1:]
 VALUE = b"v" * 100
 WARM_UP_S = 0.2
+# The barrier makes the warm-up start all threads, and lets them begin together.
+threads, start = ThreadPoolExecutor(int(CALLERS)), Barrier(int(CALLERS))
 
 
 def plain_call(key: str) -> Callable[[], Any]:
@@ -51,6 +54,7 @@ class Caller:
         self._call, self._version, self.calls = call, 0, 0
 
     def run(self, until: float) -> None:
+        start.wait()
         while time.monotonic() < until:
             self._check(self._call())
 
@@ -73,8 +77,7 @@ async def run(callers: list[Caller], seconds: float) -> int:
     if CLIENT == "asyncio":
         await asyncio.gather(*(caller.run_async(until) for caller in callers))
     else:
-        with ThreadPoolExecutor(len(callers)) as threads:
-            list(threads.map(lambda caller: caller.run(until), callers))
+        list(threads.map(lambda caller: caller.run(until), callers))
     return sum(caller.calls for caller in callers)
 
 
