@@ -5,7 +5,9 @@
 //!
 //! Invariants:
 //! - A call has the batch's caller and keyspace, and its route needs the role that the batch was checked for.
-//! - A call counts against all limits as a request of its own. The batch has paid the rate for the first.
+//! - A call counts against all limits as a request of its own. The batch has paid for the first, and for
+//!   the bytes of all.
+//! - Like a single answer, those of admitted calls are delivered even if the credential is revoked meanwhile.
 //! - Each call is a task, so a client that reads nothing cannot stall one that holds a lock or a permit.
 
 mod wire;
@@ -25,10 +27,11 @@ use raft_lite::Tenant;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     task::JoinSet,
+    time::sleep,
 };
 
 use super::{
-    Account,
+    Account, REFUSAL_DELAY,
     auth::count_refusal,
     class::Class,
     error::ApiError,
@@ -74,7 +77,7 @@ impl Admitted {
         Box::pin(async move {
             let (mut head, body) = parsed.await?.into_parts();
             let batch = head.extensions.remove::<Batch>().zip(self.entrance.stage.member());
-            let Some((Batch(calls), member)) = batch else {
+            let Some((Batch { calls, bytes }, member)) = batch else {
                 return Ok(Response::from_parts(head, body));
             };
             // It holds a place among the caller's streams.
@@ -87,7 +90,7 @@ impl Admitted {
             let answers = member.admission.answers().clone();
             let mut running = Running { calls: JoinSet::new(), long_body: None, places, answers };
             for (place, call) in calls.into_iter().enumerate() {
-                running.calls.spawn(Arc::clone(&self).run(place, call, handlers.clone()));
+                running.calls.spawn(Arc::clone(&self).run((place, call), bytes, handlers.clone()));
             }
             // The head leaves with the first answers, which saves a write.
             let first = running.next_piece().await;
@@ -104,14 +107,17 @@ impl Admitted {
 
     async fn run(
         self: Arc<Self>,
-        place: usize,
-        mut call: Request<Bytes>,
+        (place, mut call): (usize, Request<Bytes>),
+        batch_bytes: usize,
         mut handlers: impl Handlers,
     ) -> Result<Answered, BoxError> {
         let class = Class::of(&call);
-        let _held = match self.check(class, &call, place == 0) {
+        let _held = match self.check(class, batch_bytes, place == 0) {
             Ok(held) => held,
-            Err(refusal) => return Ok((place, whole(refusal.into_response(class)).await?)),
+            Err(refusal) => {
+                sleep(REFUSAL_DELAY).await;
+                return Ok((place, whole(refusal.into_response(class)).await?));
+            }
         };
         call.extensions_mut().clone_from(&self.extensions);
         if let Some(parent) = &self.traceparent {
@@ -131,9 +137,14 @@ impl Admitted {
     fn check(
         &self,
         class: Class,
-        call: &Request<Bytes>,
+        batch_bytes: usize,
         is_paid: bool,
     ) -> Result<impl Send + use<>, Refusal> {
+        let account = self.extensions.get::<Arc<Account>>();
+        let stream = account.map(|account| account.open_stream()).transpose()?;
+        if let Some(account) = account.filter(|_| !is_paid) {
+            account.admit_call(batch_bytes, Instant::now())?;
+        }
         if self.extensions.get::<Arc<EndUser>>().is_some() {
             web::check_route(class).inspect_err(count_refusal)?;
         }
@@ -143,10 +154,7 @@ impl Admitted {
                  /objects/KEY/METHOD and /transact, all without /ks/NAME: send this call alone",
             ))));
         }
-        let target = call.uri().path_and_query().map_or(0, |target| target.as_str().len());
-        let account = self.extensions.get::<Arc<Account>>();
-        let stream = account.map(|one| one.admit_call(target + call.body().len(), is_paid));
-        Ok((stream.transpose()?, self.entrance.room.check(class, self.from, || Tenant::DEFAULT)?))
+        Ok((stream, self.entrance.room.check(class, self.from, || Tenant::DEFAULT)?))
     }
 }
 

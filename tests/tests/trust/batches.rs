@@ -113,16 +113,30 @@ fn calls_stay_within_the_keyspace_and_the_roles_of_their_batch() {
 
 #[test]
 fn each_call_counts_against_its_callers_limits() {
-    for (limit, bound) in [
-        ("requests-per-second = 10", "(caller-requests)"),
-        ("bytes-per-second = 10000", "(caller-bytes)"),
-        ("streams = 1", "(caller-streams)"),
-    ] {
+    for (limit, bound) in
+        [("requests-per-second = 10", "(caller-requests)"), ("streams = 1", "(caller-streams)")]
+    {
         let node = options().config(&format!("[caller-limits]\n{limit}\n")).start();
         let found = answers(&batch(&node, &format!("PUT /kv/a 1000\n{:1000}", 1).repeat(128)));
         assert!(found.iter().any(|one| one.starts_with("200")), "{found:?}");
         assert!(found.iter().any(|one| one.contains("\tretry-after:") && one.contains(bound)));
     }
+}
+
+#[test]
+fn all_bytes_of_a_batch_and_of_its_answers_are_charged() {
+    let start = || options().config("[caller-limits]\nbytes-per-second = 5000\n").start();
+    for calls in ["nonsense", "PUT /kv/a 0\nPUT /kv/b 0\n"] {
+        let node = start();
+        let padded = batch(&node, &format!("{calls}{}", "\n".repeat(1_000_000)));
+        assert!(calls == "nonsense" || statuses(&padded) == [200; 2]);
+        assert!(batch(&node, "GET /kv/a 0").text().contains("(caller-bytes)"), "{calls}");
+    }
+    let node = start();
+    assert_eq!(node.http().request("PUT", "/kv/a", &[b'v'; 4000]).unwrap().status, 200);
+    assert!(statuses(&batch(&node, &"GET /kv/a?stale=true 0\n".repeat(128))).contains(&200));
+    let after = batch(&node, &"GET /kv/a?stale=true 0\n".repeat(128));
+    assert!(after.text().contains("(caller-bytes)"));
 }
 
 #[test]

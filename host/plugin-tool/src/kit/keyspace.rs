@@ -150,12 +150,15 @@ impl Keyspace {
         let (config, time_ms) = (self.config.clone(), self.time_ms);
         let command = Command { key, config, time_ms, ..Command::new(payload) };
         let (result, is_costly) = self.apply(&command, Some(origin))?;
-        // A callback gets the failure as a node gives it, so only the warning can have the remedy.
-        if result
-            .as_ref()
-            .map_or_else(|failure| failure.kind == FailureKind::OutOfFuel, |_| is_costly)
-        {
-            self.report.warn_of_fuel(what, self.fuel());
+        match &result {
+            Ok(_) if is_costly => self.report.warn_of_fuel(what, self.fuel()),
+            // A callback gets the failure as a node gives it, so only a warning can have the remedy.
+            Err(failure) if failure.kind == FailureKind::OutOfFuel => {
+                let mut warning = format!("{what} ran {failure}");
+                fuel_advice::add(&mut warning, None, || ANY_ACTIVATION.to_owned());
+                self.report.warnings.push(warning);
+            }
+            _ => {}
         }
         self.report.ending = Some(Ending::of(result));
         Ok(())

@@ -22,7 +22,7 @@ pub(super) struct Report {
     /// The result of a handler or a callback.
     pub(super) ending: Option<Ending>,
     logs: Vec<Value>,
-    warnings: Vec<String>,
+    pub(super) warnings: Vec<String>,
     pub(super) time_ms: u64,
     /// The sequence number of the last log line that a rerun has written again.
     #[serde(skip)]

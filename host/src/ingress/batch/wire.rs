@@ -15,7 +15,11 @@ const HEADERS: [&str; 6] =
 
 /// The calls of a batch; at least one.
 #[derive(Clone)]
-pub(crate) struct Batch(pub(super) Vec<Request<Bytes>>);
+pub(crate) struct Batch {
+    pub(super) calls: Vec<Request<Bytes>>,
+    /// The length of its body.
+    pub(super) bytes: usize,
+}
 
 impl Batch {
     pub(crate) fn parse(body: &[u8]) -> Result<Self, ApiError> {
@@ -31,13 +35,14 @@ impl Batch {
             let message = format!("a batch takes 1 to {MAX_BATCH_CALLS} calls");
             return Err(ApiError::bad_request(message));
         }
-        Ok(Batch(calls))
+        Ok(Batch { calls, bytes: body.len() })
     }
 }
 
 fn first_call(bytes: &[u8]) -> Result<(Request<Bytes>, &[u8]), String> {
     const FORM: &str = "it must begin with a line such as \"PUT /kv/a 3\": GET, PUT, POST or \
-                        DELETE, a percent-encoded target, and the length of the body in bytes";
+                        DELETE, a percent-encoded target, and the length of the body in bytes; \
+                        or the length of the call before it is wrong";
     let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
     let line = parts.next().and_then(|line| str::from_utf8(line).ok()).ok_or(FORM)?;
     let mut fields = line.trim_ascii_end().split('\t');

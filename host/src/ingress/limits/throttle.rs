@@ -111,9 +111,8 @@ impl Watched {
                 let (account, stream) = admit(connection, kind, head)
                     .map_err(|error| Refusal::from(error).delayed(REFUSAL_DELAY))?;
                 head.extensions_mut().insert(Arc::clone(&account));
-                // These charge their operations themselves, so that the refused ones cost nothing.
-                let counts_bytes =
-                    account.limits_bytes() && !matches!(kind, Kind::Pipeline | Kind::Batch);
+                // A pipeline charges its operations itself, so that the refused ones cost nothing.
+                let counts_bytes = account.limits_bytes() && kind != Kind::Pipeline;
                 Ok(Charge::Caller(stream, counts_bytes.then_some(account)))
             }
         }

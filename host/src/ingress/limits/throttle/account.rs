@@ -134,14 +134,21 @@ impl Account {
         Err(self.refusal(Bound::CallerRequests, wait))
     }
 
-    /// Admits a call of a batch over HTTP. `is_paid`: it stands for the request that the batch was admitted as.
-    pub(crate) fn admit_call(&self, bytes: usize, is_paid: bool) -> Result<Place, ServiceError> {
-        let (stream, now) = (self.open_stream()?, Instant::now());
-        match is_paid {
-            true => _ = self.charge(bytes, now),
-            false => self.admit(bytes, now)?,
-        }
-        Ok(stream)
+    /// Admits a further call of a batch over HTTP. The batch's own bytes were charged as they came, and
+    /// their debt refuses only later requests.
+    pub(crate) fn admit_call(&self, batch_bytes: usize, now: Instant) -> Result<(), ServiceError> {
+        let own_debt = batch_bytes as f64 / self.quota.bytes_per_second.max(1) as f64;
+        let mut rates = self.rates.lock();
+        let (bound, wait) = match (rates.requests.wait_for(1, now), rates.bytes.wait_for(0, now)) {
+            (_, Some(wait)) if wait.as_secs_f64() > own_debt => (Bound::CallerBytes, wait),
+            (Some(wait), _) => (Bound::CallerRequests, wait),
+            _ => {
+                rates.requests.take(1, now);
+                return Ok(());
+            }
+        };
+        drop(rates);
+        Err(self.refusal(bound, wait))
     }
 
     /// Whether bytes have to be counted at all.
@@ -163,7 +170,7 @@ impl Account {
             .ok_or_else(|| self.refusal(Bound::CallerConnections, RETRY_WITHOUT_PLACE))
     }
 
-    pub(super) fn open_stream(&self) -> Result<Place, ServiceError> {
+    pub(crate) fn open_stream(&self) -> Result<Place, ServiceError> {
         Place::take(&self.streams, self.quota.streams)
             .ok_or_else(|| self.refusal(Bound::CallerStreams, RETRY_WITHOUT_PLACE))
     }
