@@ -91,7 +91,7 @@ impl PluginEngine {
         PluginEngine::with_extra(required, optional, 0)
     }
 
-    /// The same with `extra` executors that only add speed. They are the first to be left out.
+    /// The same with `extra` executors that only add speed, if all can then keep enough instances.
     ///
     /// # Errors
     /// As for [`PluginEngine::new`].
