@@ -15,9 +15,11 @@ const MAX_CALLS = 128;
 const MAX_BATCH_BYTES = 32 << 10;
 const MAX_CALL_BYTES = 16 << 10;
 const REFUSED_MS = 60_000;
+/** Failures in a row count as a refusal: a proxy may close the connection instead. */
+const MAX_FAILURES = 3;
 const REFUSALS_OF_ANY_CALL = ["unauthenticated", "unknown_keyspace", "resource_exhausted"];
 
-/** One attempt of a call or of a batch. Calls share a batch if their read-only fields agree. */
+/** One attempt of a call or of a batch. */
 export interface Attempt {
   readonly endpoint: URL;
   /** The keyspace's part of the path. */
@@ -51,6 +53,7 @@ export class Coalescer {
   /** The most calls of a batch, for the endpoints that take any. */
   readonly #offers = new Map<URL, number>();
   readonly #refusedUntil = new Map<URL, number>();
+  readonly #failures = new Map<URL, number>();
   readonly #waiting = new Set<Member>();
   #inFlight = 0;
   #isScheduled = false;
@@ -113,8 +116,9 @@ export class Coalescer {
       if (++taken === MAX_CALLS) break;
     }
     for (const { attempt, members } of groups) {
+      const patienceMs = Math.min(...members.map((member) => member.attempt.patienceMs));
       if (members.length === 1) members[0]?.resolve(undefined);
-      else void this.#run(members, { ...attempt });
+      else void this.#run(members, { ...attempt, patienceMs });
     }
   }
 
@@ -138,7 +142,7 @@ export class Coalescer {
     const onChunk = answerReader((index, answer) => {
       const member = members[index];
       if (!member) throw badResponse("a batch's record belongs to no call");
-      answered++;
+      if (answered++ === 0) this.#failures.delete(attempt.endpoint);
       member.resolve(answer);
       close(member);
     });
@@ -154,11 +158,13 @@ export class Coalescer {
   }
 
   #fail(members: Set<Member>, { endpoint, phase, status = 0 }: Attempt, error: unknown): void {
-    this.#offers.delete(endpoint);
+    // Batches that fail together count once.
+    const failures = (this.#failures.get(endpoint) ?? 0) + Number(this.#offers.delete(endpoint));
     const isRefused = status >= 400 && status < 500;
-    // Such as by a proxy that lacks the path, or an older node behind a balancer.
-    if (isRefused && !hasCode(error, ...REFUSALS_OF_ANY_CALL)) {
-      this.#refusedUntil.set(endpoint, performance.now() + REFUSED_MS);
+    if (!hasCode(error, ...REFUSALS_OF_ANY_CALL)) {
+      this.#failures.set(endpoint, failures);
+      // Such as by a proxy that lacks the path, or an older node behind a balancer.
+      if (isRefused || failures >= MAX_FAILURES) this.#refusedUntil.set(endpoint, performance.now() + REFUSED_MS);
     }
     for (const member of members) {
       member.attempt.phase = isRefused ? "connecting" : phase;
@@ -168,8 +174,8 @@ export class Coalescer {
   }
 }
 
+/** A batch has the least patience of its calls, so these must be within one power of two. */
 function canShare(a: Attempt, b: Attempt): boolean {
-  return (
-    a.endpoint === b.endpoint && a.root === b.root && a.credentials === b.credentials && a.patienceMs === b.patienceMs
-  );
+  const isAsPatient = Math.clz32(a.patienceMs) === Math.clz32(b.patienceMs);
+  return a.endpoint === b.endpoint && a.root === b.root && a.credentials === b.credentials && isAsPatient;
 }

@@ -129,6 +129,18 @@ export function testCoalescing(cluster, entry, visit) {
     }
   });
 
+  test("calls go alone after three failed batches", async (t) => {
+    const board = await behind(t, ({ response }) => response.destroy());
+    for (const before of [0, 2, 4, 6, 8]) await addOnes(board, 2, before);
+    equal(board.seen.batches, 3);
+  });
+
+  test("calls with similar timeouts share a request", async (t) => {
+    const board = await behind(t, ({ pass }) => pass());
+    await Promise.allSettled([5000, 5500, 60_000].map((timeoutMs) => board.total({}, { timeoutMs })));
+    equal(board.seen.batches, 1);
+  });
+
   test("a burst has two full batches in flight, and closing ends the calls that wait", async (t) => {
     const arrivals = new EventEmitter();
     const board = await behind(t, () => arrivals.emit("batch"));
