@@ -64,7 +64,7 @@ interface Host {
   count(table: number): number;
   isEmpty(table: number): boolean;
   index(table: number, name: string, request: string): unknown;
-  rows<T>(table: number, part: string, start: string, end: string, reverse: unknown): Generator<T, void>;
+  rows<T>(table: number, part: string, range: () => [start: string, end: string, reverse: unknown]): Generator<T, void>;
   /** Takes the prototype of those iterators, and adds `next` to it. */
   declareIterators(prototype: object): void;
   endIterator(iterator: unknown): void;

@@ -270,5 +270,5 @@ function rows<T>(
   part: "entries" | "keys" | "values",
   range: { [Name in keyof Range<unknown>]: unknown } = {},
 ): Generator<T, void> {
-  return host.rows(table.place, part, bound(range.gte, range.gt), bound(range.lte, range.lt), range.reverse);
+  return host.rows(table.place, part, () => [bound(range.gte, range.gt), bound(range.lte, range.lt), range.reverse]);
 }

@@ -21,6 +21,8 @@ tamper {"by":0}
 tamper {"by":1}
 @fails a query cannot change a field
 fill {"first":0,"count":10}
+lazy
+@answers "player-5"
 pairs
 sum
 @answers 145

@@ -1,6 +1,6 @@
 //! Iterators that `for … of` advances without interpreting anything, and without an object for each result.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::ffi::c_int;
 use std::{mem, ptr};
 
@@ -8,8 +8,9 @@ use rquickjs::qjs;
 
 use super::{Atom, CONTEXT, Js, Result, Thrown};
 
+type Next = Box<dyn FnMut() -> Result<Option<Js>>>;
 /// `None` once it has ended.
-type State = RefCell<Option<Box<dyn FnMut() -> Result<Option<Js>>>>>;
+type State = RefCell<Option<Next>>;
 
 thread_local! {
     static CLASS: Cell<qjs::JSClassID> = const { Cell::new(0) };
@@ -56,10 +57,11 @@ pub fn end([iterator]: &[Js; 1]) -> Result {
 }
 
 #[inline(always)]
-fn state(iterator: &Js) -> Result<&State> {
+fn state(iterator: &Js) -> Result<RefMut<'_, Option<Next>>> {
     // SAFETY: this is null for any other value, and else the box of `new`, which lives as long as the object.
     let state = unsafe { qjs::JS_GetOpaque(iterator.0, CLASS.get()).cast::<State>().as_ref() };
-    state.ok_or_else(|| Thrown::type_error("not a generator"))
+    let state = state.ok_or_else(|| Thrown::type_error("not a generator"))?;
+    state.try_borrow_mut().map_err(|_| Thrown::type_error("cannot invoke a running generator"))
 }
 
 unsafe extern "C" fn next(
@@ -70,8 +72,7 @@ unsafe extern "C" fn next(
     is_done: *mut c_int,
     _: c_int,
 ) -> qjs::JSValue {
-    let item = state(&mem::ManuallyDrop::new(Js(this))).and_then(|state| {
-        let mut next = state.borrow_mut();
+    let item = state(&mem::ManuallyDrop::new(Js(this))).and_then(|mut next| {
         let item = next.as_mut().map_or(Ok(None), |next| next());
         if !matches!(item, Ok(Some(_))) {
             *next = None;

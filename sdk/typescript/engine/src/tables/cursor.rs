@@ -98,9 +98,24 @@ fn bound(table: &Table, text: &Js) -> Result<Bound<TableKey>> {
     })
 }
 
-pub fn rows([table, part, start, end, is_reversed]: &[Js; 5]) -> Result {
-    let table = Table::at(table);
-    let mut cursor = Cursor {
+/// Like a generator, it asks the function `range` for the bounds and the direction when it is first advanced.
+pub fn rows([table, part, range]: &[Js; 3]) -> Result {
+    let (table, part, range) = (Table::at(table), part.clone(), range.clone());
+    let mut cursor: Option<Cursor> = None;
+    Ok(iterator::new(move || {
+        let cursor = match &mut cursor {
+            Some(cursor) => cursor,
+            unopened => unopened.insert(open(table, &part, &range)?),
+        };
+        cursor.next()
+    }))
+}
+
+#[inline(never)]
+fn open(table: &'static Table, part: &Js, range: &Js) -> Result<Cursor> {
+    let range = range.call(&[])?.items(Ok)?;
+    let [start, end, is_reversed] = &range[..] else { unreachable!("the library gives these") };
+    Ok(Cursor {
         table,
         scan: new_scan(),
         part: part.with_bytes(|part| match part {
@@ -116,6 +131,5 @@ pub fn rows([table, part, start, end, is_reversed]: &[Js; 5]) -> Result {
         page_rows: FIRST_PAGE_ROWS,
         has_more: true,
         writes: table.writes.get(),
-    };
-    Ok(iterator::new(move || cursor.next()))
+    })
 }

@@ -49,6 +49,15 @@ export default class Board {
     this.history[0] = { ...this.history[0], score: this.history[0].score + by };
   }
 
+  /** An iterator reads its range when it is first advanced, and ends with a loop over it. */
+  lazy(): string {
+    const range = { gt: "" };
+    const keys = this.players.keys(range);
+    range.gt = "player-4";
+    const [first] = keys;
+    return [first, ...keys].join();
+  }
+
   /** Two iterators and `get` share each row. */
   pairs(_cx: Cx): void {
     for (const [key, one] of this.players) {
