@@ -23,7 +23,7 @@ SIZES: dict[str, dict[str, Any]] = {
     "peers": {},
     "real-size": {"duration": 2.0, "one_slot_records": 50_000},
     "cores": {},
-    "clients": {"duration": 0.5},
+    "clients": {},
     "workflows": {"duration": 2.0},
     "transactions": {},
     "messages": {},

@@ -23,7 +23,8 @@ const methods = {
     }
     return end;
   },
-  sum({ sql }) {
+  sum({ sql }, _, type) {
+    if (type == "sql") return sql.exec("select sum(score) as sum from scores").one().sum;
     let sum = 0;
     for (const row of sql.exec("select name, score, at from scores")) sum += row.score;
     return sum;
@@ -34,7 +35,8 @@ export class Stored {
   constructor(state) { this.storage = state.storage; }
   async fetch(request) {
     const body = request.method == "POST" && await request.json();
-    return new Response(String(await methods[request.url.split("/")[5]](this.storage, body)));
+    const [, , , type, , method] = request.url.split("/");
+    return new Response(String(await methods[method](this.storage, body, type)));
   }
 }
 export default { fetch: (request, { ALL }) => ALL.get(ALL.idFromName(request.url.split("/")[4])).fetch(request) };

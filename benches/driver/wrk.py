@@ -1,7 +1,6 @@
 """Calls methods of objects over HTTP/1.1 with wrk, and counts the servers' fsyncs with perf."""
 
 import json
-import math
 import os
 import shutil
 import time
@@ -20,9 +19,12 @@ SYNCS = "syscalls:sys_enter_fsync,syscalls:sys_enter_fdatasync"
 PERF = ("perf", "stat", "--field-separator", ",", "--log-fd", 1, "--event", SYNCS)
 # wrk abandons its last calls, which must not run in the next system's turn.
 DRAIN_SECONDS = 0.2
+WARM_UP_TRIES = 5
 
 
-def check(_: Options) -> None:
+def check(options: Options) -> None:
+    if options.duration % 1:
+        raise UsageError("objects and cores require a --duration of whole seconds")
     if not shutil.which("wrk"):
         raise UsageError("objects and cores require the load program wrk: install it")
 
@@ -58,7 +60,8 @@ class Target:
 
     def warm_up(self, call: Call, seconds: float) -> None:
         """Also checks each answer."""
-        self._run(call, seconds, answer=call.answer)
+        if not any(self._run(call, seconds, answer=call.answer)["rate"] for _ in range(WARM_UP_TRIES)):
+            raise RunError(f"{call.method} at {self.path} of {self.cluster.folder.name} gives no answer")
 
     def measure(self, call: Call, seconds: float) -> Figures:
         return self._run(call, seconds)
@@ -77,7 +80,7 @@ class Target:
             "CALL_BODY": json.dumps(call.arguments) if posts else "",
             "CALL_ANSWER": "" if answer is None else str(answer),
         }
-        flags = ["-t", self.nodes, "-c", call.callers, "-d", math.ceil(seconds), "--timeout", 60]
+        flags = ["-t", self.nodes, "-c", call.callers, "-d", int(seconds), "--timeout", 60]
         script, url = Path(__file__).with_suffix(".lua"), f"http://127.0.0.1:{self.cluster.nodes[0].port}"
         cpu = self.cluster.cpu_seconds()
         output = run([*wrapper, "wrk", *flags, "-s", script, url], env={**os.environ, **variables})

@@ -48,6 +48,7 @@ def describe(results: Results) -> Section:
     }
     steps = " and ".join(f"{count:,} in {language}" for language, count in STEPS.items())
     text = f"One node has {CALLERS} callers over HTTP. Each call runs steps of xorshift: {steps}."
+    text += "\nA shard applies its commands in order, while its queries can use several cores at once."
     return [f"{text}\n{method(results, latencies=False)}", grid(results, results.cases(), columns)]
 
 

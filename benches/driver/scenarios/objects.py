@@ -3,6 +3,7 @@
 import resource
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -102,7 +103,9 @@ def compare(bench: Bench, targets: Mapping[str, Mapping[str, Target]], nodes: in
     if not (counts_fsyncs := wrk.can_count_fsyncs()):
         bench.note("**fsyncs** were not counted, because that requires `perf` and the right to use tracepoints.")
     for title, (kind, call) in works(options, nodes).items():
-        systems = targets[kind]
+        systems = dict(targets[kind])
+        if title == ROWS and "workerd" in systems:
+            systems["workerd with SQL's sum"] = replace(systems["workerd"], path="/sql")
         for target in systems.values():
             target.warm_up(call, options.duration)
         bench.interleave({title: {name: partial(one.measure, call, options.duration) for name, one in systems.items()}})
@@ -149,8 +152,11 @@ def describe(results: Results) -> Section:
         f"- A *command* adds to one of {len(WRITTEN)} counters, and a *query* reads one. "
         f"They have {CALLERS} callers, or {CALLERS // 3} at each of three nodes.\n"
         f"- *Rows* is a query that sums a member of {results.options.rows:,} rows, with {FEW_CALLERS} callers. "
-        "The rows are a `Table` in RaftKV, an SQL table in workerd, and one stored array in Restate.\n"
-        f"- *Computation* is a query that runs {STEPS:,} steps of xorshift, with {FEW_CALLERS} callers."
+        "The rows are a `Table` in RaftKV, an SQL table in workerd, and one stored array in Restate. "
+        "The method loops over them, unless SQLite sums them.\n"
+        f"- *Computation* is a query that runs {STEPS:,} steps of xorshift, with {FEW_CALLERS} callers.\n"
+        "- Queries are plain reads in RaftKV and workerd. Restate logs them too, and sends the state that they need "
+        "to the service's process."
     )
     return [
         f"`wrk` sends one HTTP/1.1 request for each call, to one node unless stated.\n{method(results)}",
