@@ -49,8 +49,8 @@ impl UsualTime {
 
     fn move_towards(&self, micros: u32) {
         let usual = self.0.load(Relaxed);
-        let step = usual / 4 + 1;
-        let next = micros.clamp(usual.saturating_sub(step), usual + step);
+        // A step down undoes a step up.
+        let next = micros.clamp(usual - usual.div_ceil(5), usual + usual / 4 + 1);
         // Quick queries on many cores must not fight for the cache line.
         if next != usual {
             self.0.store(next, Relaxed);
