@@ -19,6 +19,9 @@ export function instantiateBuiltins(): void {
   const types = [Object, Function, Array, String, Number, Date, Map, Set, Promise];
   const starts = [Math, JSON, [].values(), (function* () {})(), ...types, ...types.map((type) => type.prototype)];
   samples.push(starts, new Map(), new Set(), Promise.resolve());
+  // A function gets its `length` before its `name`.
+  samples.push(new Proxy({}, {}), Object.create(Function.prototype, { length: { configurable: true } }) as object);
+  keepShapes(Function.prototype, []);
   keepShapes(Object.prototype, ["value", "done"]);
   for (let object of starts as unknown[]) {
     for (; object; object = Object.getPrototypeOf(object)) Object.getOwnPropertyDescriptors(object);

@@ -1,7 +1,7 @@
 /** Gives an object type its workflows. The builder bundles this only with a plugin that uses them. */
 
 import { type Check, type Checks, checked } from "./checks.js";
-import type { TypeDescription } from "./description.js";
+import type { TypeDescription, WorkflowDescription } from "./description.js";
 import { Conflict, Invalid, NotFound, NotSent } from "./errors.js";
 import { requireCall, requireCommand } from "./host.js";
 import { parse, stringify } from "./json.js";
@@ -26,6 +26,11 @@ function answered({ 0: json, 1: failure }: Answered): unknown {
   throw Named ? new Named(refusal.message.slice(refusal.code.length + 2)) : refusal;
 }
 
+function namedArguments({ arguments: all }: WorkflowDescription, checks: Checks): Check | undefined {
+  if (all.length === 0 || all.some(({ name }) => name in Object.prototype)) return undefined;
+  return checks.of({ type: "object", properties: Object.fromEntries(all.map(({ name, schema }) => [name, schema])) });
+}
+
 export class Workflows {
   private readonly definitions: Definition[];
   private readonly byFunction = new Map<unknown, Definition>();
@@ -44,6 +49,7 @@ export class Workflows {
         ...messages.signature(workflow),
         run,
         type,
+        named: namedArguments(workflow, checks),
         result: checks.of(workflow.result),
         errors: workflow.$errorNames,
         signals: this.signals,

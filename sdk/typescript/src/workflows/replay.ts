@@ -1,6 +1,6 @@
 /** Runs a workflow from its start, and settles its steps as the journal says. */
 
-import { type Check, checked, decode, encode } from "../checks.js";
+import { type Check, checked, encode, plannedValue } from "../checks.js";
 import { errorName } from "../description.js";
 import { failureOf } from "../errors.js";
 import { explain } from "../explain.js";
@@ -10,6 +10,7 @@ import { parse } from "../json.js";
 import type { Signature } from "../messages/draft.js";
 import { httpResponse } from "../messages/http.js";
 import { kvAnswer } from "../messages/kv.js";
+import { keepShapes } from "../warm.js";
 import { Cancelled, StepRefused, StepUnknown } from "./errors.js";
 import { type Settlement, runs } from "./natives.js";
 import { Wait } from "./waits.js";
@@ -18,6 +19,8 @@ export interface Definition extends Signature {
   run: (...values: unknown[]) => Promise<unknown>;
   /** The class, which is its `this`. */
   type: unknown;
+  /** Its arguments as one object, if the engine can read them so. */
+  named: Check | undefined;
   result: Check;
   errors: string[];
   signals: Map<string, Check>;
@@ -37,6 +40,14 @@ interface Pending {
   reject: (error: Error) => void;
 }
 
+/** Those of the newest step. Each replay makes all earlier steps again, and a closure for each costs fuel. */
+const resolvers: Pick<Pending, "resolve" | "reject"> = { resolve() {}, reject() {} };
+
+function keepResolvers(resolve: Pending["resolve"], reject: Pending["reject"]): void {
+  resolvers.resolve = resolve;
+  resolvers.reject = reject;
+}
+
 export class Replay {
   /** The arguments of a restart, which takes place when the workflow returns. */
   restart: string | undefined;
@@ -47,13 +58,9 @@ export class Replay {
 
   /** Gives nothing if the run is suspended. */
   run(wf: object, json: string): string[] {
-    const named = parse(json) as Record<string, unknown>;
-    const values = this.definition.parameters.map(({ name, check }) =>
-      checked(check, named[name], (problem) => this.misfit(`the argument ${name}`, problem)),
-    );
+    const values = this.arguments(wf, json);
     if (this.end) return this.end;
     running.isWorkflow = true;
-    values.unshift(wf);
     void this.begin(values);
     for (;;) {
       if (!runs.drain()) this.end ??= this.failure(new Error("a microtask threw an exception"));
@@ -74,7 +81,9 @@ export class Replay {
 
   /** The promise of a call or a request. */
   step(step: number, what: string, reading: Reading): Promise<unknown> {
-    return new Promise((resolve, reject) => (this.pending[step] = { what, reading, resolve, reject }));
+    const promise = new Promise(keepResolvers);
+    this.pending[step] = { what, reading, resolve: resolvers.resolve, reject: resolvers.reject };
+    return promise;
   }
 
   /** The promise of a sleep or a signal. */
@@ -82,6 +91,18 @@ export class Replay {
     const wait = new Wait((resolve, reject) => (this.pending[step] = { what, reading, isWait: true, resolve, reject }));
     runs.listen((wait.step = step), false);
     return wait;
+  }
+
+  private arguments(wf: object, json: string): unknown[] {
+    const { named, parameters } = this.definition;
+    const planned = named && plannedValue(named, json);
+    const given = (planned ?? parse(json)) as Record<string, unknown>;
+    const values: unknown[] = [wf];
+    for (let place = 0; place < parameters.length; place++) {
+      const { name, check } = parameters[place] as Signature["parameters"][number];
+      values.push(planned ? given[name] : checked(check, given[name], this.misfit.bind(this, `the argument ${name}`)));
+    }
+    return values;
   }
 
   private async begin(values: unknown[]): Promise<void> {
@@ -110,18 +131,19 @@ export class Replay {
 
   private answer({ what, reading, isWait, resolve, reject }: Pending, data: string | Uint8Array): void {
     if (reading === "ignored") return resolve(undefined);
+    let value = typeof reading !== "string" && typeof data === "string" ? plannedValue(reading, data) : undefined;
+    if (value !== undefined) return resolve(value);
     // The check before a switch does not see kept signals, so a wrong one must not hold the run.
     const refuse = (problem: string): void =>
       isWait
         ? reject(new StepRefused("invalid_signal", 400, `the value of ${what} is wrong: ${problem}`))
         : this.misfit(`the answer of ${what}`, problem);
-    let value: unknown;
     if (typeof reading === "string") {
       const bytes = typeof data === "string" ? natives.encode(data) : data;
       value = reading === "kv" ? (kvAnswer(bytes) ?? refuse("it is not from the plugin kv")) : bytes;
     } else {
       try {
-        value = decode(reading, typeof data === "string" ? data : "", refuse);
+        value = checked(reading, parse(typeof data === "string" ? data : ""), refuse);
       } catch {
         refuse("it is not JSON");
       }
@@ -145,3 +167,6 @@ export class Replay {
     return failed((thrown instanceof Error && errorName(thrown.constructor.name)) || "error", explained);
   }
 }
+
+keepShapes(Replay.prototype, Object.keys(new Replay({} as Definition)));
+keepShapes(Object.prototype, ["what", "reading", "resolve", "reject"]);

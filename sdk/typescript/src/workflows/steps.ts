@@ -7,6 +7,7 @@ import { encodeArguments, encodeCall } from "../messages/draft.js";
 import { httpMethods, withHeader } from "../messages/http.js";
 import { text } from "../messages/natives.js";
 import { type Target, type TargetType, Targets, isMethodName, unknownType } from "../messages/targets.js";
+import { keepShapes } from "../warm.js";
 import { runs } from "./natives.js";
 import type { Reading, Replay } from "./replay.js";
 
@@ -93,3 +94,6 @@ export class WorkflowContext {
     };
   }
 }
+
+keepShapes(WorkflowContext.prototype, ["replay", "plugin"]);
+keepShapes(Object.prototype, ["replay", "type", "key"]);
