@@ -1,7 +1,7 @@
 //! QuickJS: compiles and loads the program, and calls the library's hooks.
 
 use std::cell::OnceCell;
-use std::{hint, iter, mem};
+use std::{hint, mem};
 
 use raft_kv_sdk::{Context, Failure, QueryContext, Response, StateMachine};
 use rquickjs::context::intrinsic::{
@@ -20,8 +20,6 @@ const STACK_BYTES: usize = 160 << 10;
 const STACK_RESERVE_BYTES: usize = 16 << 10;
 /// Free heap in the image. A call that grows the memory costs the next one a new instance.
 const FREE_HEAP_BYTES: usize = 256 << 10;
-/// The image of a plugin with tables has free heap up to this size, for some 1,500 small rows.
-const IMAGE_BYTES_WITH_TABLES: usize = 2 << 20;
 /// A call allocates this much before cycles are collected, which walks the whole heap.
 const GARBAGE_BYTES: usize = 4 << 20;
 /// The bundle's name in stack traces.
@@ -83,7 +81,7 @@ impl StateMachine for Builder {
         runtime.run_gc();
         runtime.set_gc_threshold(runtime.memory_usage().malloc_size as usize + GARBAGE_BYTES);
         mem::forget(runtime);
-        reserve_heap();
+        drop(hint::black_box(Vec::<u8>::with_capacity(FREE_HEAP_BYTES)));
         let lines = host::LOADING_LOG.take().join("\n");
         Ok(format!("{}\n{lines}", program::get().interface).into())
     }
@@ -100,18 +98,6 @@ impl StateMachine for Builder {
                 .map(Response::from)
                 .map_err(|error| failure(CaughtError::from_error(&ctx, error)))
         })
-    }
-}
-
-fn reserve_heap() {
-    /// The allocator grows the memory by one page for such a block.
-    const BLOCK_BYTES: usize = 16 << 10;
-    let block = |bytes| hint::black_box(Vec::<u8>::with_capacity(bytes));
-    drop(block(FREE_HEAP_BYTES));
-    if !program::get().tables.is_empty() {
-        let has_room =
-            |last: &Vec<u8>| last.as_ptr().addr() + 3 * BLOCK_BYTES < IMAGE_BYTES_WITH_TABLES;
-        drop(Vec::from_iter(iter::repeat_with(|| block(BLOCK_BYTES)).take_while(has_room)));
     }
 }
 
