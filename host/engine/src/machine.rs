@@ -349,7 +349,8 @@ impl Threads {
         ExecutorCounts {
             required: 2 * self.appliers + 1 + 2 * self.servers,
             optional: TENANT_THREADS * self.appliers,
-            extra: self.servers.saturating_sub(1) + self.servers,
+            // A helper for each core, an applier for all cores but one, and the long readers' reserve.
+            extra: 2 * self.servers,
         }
     }
 }
@@ -370,6 +371,7 @@ impl Machine {
         let (wanted, executors) = (threads.executors(), plugins.engine().max_executors());
         let has_extra = executors >= wanted.required + wanted.optional + wanted.extra;
         let extra_cores = if has_extra { threads.servers } else { 0 };
+        let (long_readers, has_reserve) = (pool(threads.servers), extra_cores > 0);
         if !has_extra {
             tracing::info!(
                 "busy keyspaces do not use spare cores, for lack of address space (ulimit -v)"
@@ -387,12 +389,14 @@ impl Machine {
             storage,
             meta: watch::Sender::default(),
             fresh_from,
-            appliers: pool(executors - 2 * threads.servers - extra_cores),
+            appliers: pool(
+                executors - 2 * threads.servers - extra_cores - usize::from(has_reserve),
+            ),
             applying: Applying::default(),
             inline_readers: InlineReaders::new(plugins.engine().clone(), threads.servers),
             helpers: InlineReaders::new(plugins.engine().clone(), extra_cores),
             extra_cores,
-            long_readers: pool(threads.servers),
+            long_readers: if has_reserve { long_readers.with_reserve() } else { long_readers },
             scan_time: MAX_SCAN_TIME,
             plugins,
         };

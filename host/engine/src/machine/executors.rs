@@ -31,6 +31,8 @@ struct PoolState {
     holders: Vec<Tenant>,
     last_asker: Tenant,
     shared_until: Option<Instant>,
+    /// Whether no keyspace ever gets all executors.
+    has_reserve: bool,
     /// In the order of their turns.
     waiting: VecDeque<Waiters>,
 }
@@ -46,7 +48,7 @@ impl PoolState {
     fn has_place(&self, tenant: Tenant) -> bool {
         match self.idle.len() + self.unmade {
             0 => false,
-            1 if self.shared_until.is_some() => {
+            1 if self.has_reserve || self.shared_until.is_some() => {
                 self.holders.is_empty() || self.holders.iter().any(|holder| *holder != tenant)
             }
             _ => true,
@@ -89,6 +91,14 @@ impl ExecutorPool {
     pub(super) fn new(engine: PluginEngine, max: usize) -> Self {
         let state = Mutex::new(PoolState { unmade: max, ..PoolState::default() });
         ExecutorPool { engine, state }
+    }
+
+    /// Adds an executor for a second keyspace, so that a busy one can keep all the others.
+    pub(super) fn with_reserve(mut self) -> Self {
+        let state = self.state.get_mut();
+        state.unmade += 1;
+        state.has_reserve = true;
+        self
     }
 
     /// [`ExecutorPool::run_for`] the default keyspace.
@@ -178,6 +188,17 @@ mod tests {
         assert!(!state.leave(Tenant(1)));
         state.join(Tenant(2));
         assert!(state.leave(Tenant(2)));
+    }
+
+    #[test]
+    fn with_a_reserve_a_keyspace_keeps_its_executors_beside_another() {
+        let pool = ExecutorPool::new(PluginEngine::for_compiling().unwrap(), 2).with_reserve();
+        let has_place = |tenant| pool.state.lock().has_place(Tenant(tenant));
+        drop(pool.take(Tenant(2)));
+        let _first = pool.take(Tenant(1));
+        assert!(has_place(1));
+        let _second = pool.take(Tenant(1));
+        assert!(!has_place(1) && has_place(2));
     }
 
     #[test]
