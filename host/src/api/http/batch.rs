@@ -36,7 +36,11 @@ pub(super) fn offer(headers: &mut HeaderMap) {
 #[utoipa::path(
     post, path = "/batch", tag = "objects",
     request_body(content = RawBytes, content_type = "application/octet-stream"),
-    responses((status = 200, body = RawBytes, content_type = "application/vnd.raftkv.batch"))
+    // Generators of clients drop a response whose type they do not know.
+    responses((
+        status = 200, body = RawBytes, content_type = "application/octet-stream",
+        description = "The answers, with the content type `application/vnd.raftkv.batch`."
+    ))
 )]
 async fn batch(head: Parts, body: Body) -> Answer {
     // Ignoring one of them would repeat a write, or send it to another key.
