@@ -89,7 +89,7 @@ impl Cursor {
     }
 }
 
-/// A bound is a key after `[` if it is included, or after `(`. It is empty if there is none.
+/// Parses a range bound: `[KEY` is inclusive, `(KEY` is exclusive, and the empty string is unbounded.
 fn bound(table: &Table, text: &Js) -> Result<Bound<TableKey>> {
     Ok(match text.text().split_at_checked(1) {
         Some(("[", json)) => Bound::Included(table.parse_key(json)?),
