@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.."
 # shellcheck source=scripts/helpers.sh
 . scripts/helpers.sh
 
-public=(raft_kv raft_kv_backup raft_kv_client raft_kv_sdk raft_lite)
+public=(raft_kv raft_kv_backup raft_kv_client raft_kv_sdk raft_lite raft_kv_plugin_{ledger,lock,queue})
 # Of these, only the items that a public crate re-exports are checked.
 inner=(raft_kv_{common,controller,engine,formats,peer,plugin_kv,plugin_tool,proto,sandbox,sdk_macros,service,storage,tls,topology})
 

@@ -5,8 +5,9 @@
 //! `README.md` for the guarantees.
 
 mod machine;
+mod paged;
 pub mod protocol;
 
 pub use machine::Ledger;
 
-raft_kv_sdk::plugin!(raft_kv_sdk::Typed<Ledger>, name: "ledger");
+raft_kv_sdk::plugin!(raft_kv_sdk::Typed<paged::PagedLedger>, name: "ledger");

@@ -11,7 +11,7 @@
 use raft_kv_sdk::storage::{Counter, Key, KeyBytes, Map, Value};
 use raft_kv_sdk::{Context, Failure, Json, QueryContext, TypedMachine, codes};
 
-use crate::protocol::{Answer, Command, MAX_NAME_LEN, Query, Reply, Transfer, failure};
+use crate::protocol::{Answer, AuditPage, Command, MAX_NAME_LEN, Query, Reply, Transfer, failure};
 
 /// The balance of each account.
 const BALANCES: Map<String, u64> = Map::new("balances");
@@ -57,12 +57,6 @@ impl TypedMachine for Ledger {
                 Ok(Answer::Transfer { transfer: stored.map(|Json(transfer)| transfer) })
             }
             Query::Audit => audit(context),
-            Query::AuditPage { after } => {
-                after.as_deref().map(check_name).transpose()?;
-                let Total { accounts, sum, after } =
-                    add_up(context, &after.unwrap_or_default(), PAGE_LEN)?;
-                Ok(Answer::AuditPage { accounts, sum, deposited: DEPOSITED.get(context)?, after })
-            }
         }
     }
 }
@@ -140,6 +134,15 @@ fn audit(context: &QueryContext<'_>) -> Result<Answer, Failure> {
         return Err(Failure::new(failure::TOO_MANY_ACCOUNTS, message));
     }
     Ok(Answer::Audit { accounts, sum, deposited: DEPOSITED.get(context)? })
+}
+
+pub(crate) fn audit_page(
+    context: &QueryContext<'_>,
+    after: Option<&str>,
+) -> Result<AuditPage, Failure> {
+    after.map(check_name).transpose()?;
+    let Total { accounts, sum, after } = add_up(context, after.unwrap_or_default(), PAGE_LEN)?;
+    Ok(AuditPage { accounts, sum, deposited: DEPOSITED.get(context)?, after })
 }
 
 #[derive(Default)]

@@ -79,30 +79,12 @@ pub enum Query {
     },
     /// Adds all balances up.
     Audit,
-    /// Adds up the balances of up to 1,000 accounts, in the order of their names.
-    AuditPage {
-        /// The cursor from the previous page; none for the first page.
-        after: Option<String>,
-    },
 }
 
 /// The answer to a query.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(untagged)]
 pub enum Answer {
-    /// To `audit_page`.
-    AuditPage {
-        /// How many accounts the page has.
-        accounts: u64,
-        /// The sum of their balances.
-        sum: u64,
-        /// The sum of the opening balances of all pages.
-        deposited: u64,
-        /// The cursor for the next page; `null` at the end.
-        // Required, which tells this answer from the next.
-        #[serde(deserialize_with = "Option::deserialize")]
-        after: Option<String>,
-    },
     /// To `audit`.
     Audit {
         /// How many accounts there are.
@@ -122,6 +104,21 @@ pub enum Answer {
         /// The transfer; `null` if none of this id was made.
         transfer: Option<Transfer>,
     },
+}
+
+/// The answer to `{"op": "audit_page", "after": …}`, which adds up the balances of up to 1,000
+/// accounts, in the order of their names.
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AuditPage {
+    /// How many accounts the page has.
+    pub accounts: u64,
+    /// The sum of their balances.
+    pub sum: u64,
+    /// The sum of the opening balances of all pages.
+    pub deposited: u64,
+    /// The cursor for the next page; `null` at the end.
+    pub after: Option<String>,
 }
 
 /// The codes that commands and queries fail with, beside those of the SDK.

@@ -1,4 +1,4 @@
-//! Executes the commands and queries of [`protocol`](crate::protocol).
+//! Executes the commands and queries of [`protocol`].
 //!
 //! The heap orders all messages by the time they become visible. So its first entry is the next
 //! message to deliver or redeliver.
@@ -8,19 +8,20 @@
 
 use raft_kv_sdk::storage::Counter;
 use raft_kv_sdk::{
-    Buffer, Context, Decode, Failure, Json, QueryContext, Response, StateMachine, Timers, codes,
+    Buffer, Context, Decode, Failure, Json, QueryContext, Response, StateMachine, Timers,
+    TypedMachine, codes,
 };
 use serde::{Serialize, de::DeserializeOwned};
 
+use crate::protocol::full::{Command, Name, Query, Reply, Status};
 use crate::protocol::{
-    Change, Command, MAX_BODY_LEN, MAX_RECEIVED, MAX_REMOVED, MAX_VISIBILITY_MS, Name, Query,
-    Reply, Status, failure,
+    self, Change, MAX_BODY_LEN, MAX_RECEIVED, MAX_REMOVED, MAX_VISIBILITY_MS, failure,
 };
 use crate::rows::{Row, Rows};
 use crate::stored::{Header, Stored, write_json};
 use crate::{browse, dead, heap};
 
-/// A [`Message`](crate::protocol::Message) without its body.
+/// A [`Message`](protocol::full::Message) without its body.
 #[derive(Serialize)]
 struct Delivery {
     id: u64,
@@ -70,6 +71,23 @@ impl StateMachine for Messages {
                 dead::list(rows, after.unwrap_or(0), max)
             }
         }
+    }
+}
+
+/// The basic protocol, for callers in Rust.
+impl TypedMachine for Messages {
+    type Format = Json;
+    type Command = protocol::Command;
+    type Reply = protocol::Reply;
+    type Query = protocol::Query;
+    type Answer = protocol::Status;
+
+    fn apply(context: &Context<'_>, command: Self::Command) -> Result<Self::Reply, Failure> {
+        parse(<Self as StateMachine>::apply(context, respond(&command).as_bytes())?.as_bytes())
+    }
+
+    fn query(context: &QueryContext<'_>, query: Self::Query) -> Result<Self::Answer, Failure> {
+        parse(<Self as StateMachine>::query(context, respond(&query).as_bytes())?.as_bytes())
     }
 }
 
@@ -252,7 +270,9 @@ fn next_ms(rows: &Rows<'_, '_>) -> Result<Option<u64>, Failure> {
 }
 
 fn parse<T: DeserializeOwned>(request: &[u8]) -> Result<T, Failure> {
-    <Json>::decode(request).map_err(|problem| Failure::new(codes::MALFORMED, problem))
+    <Json>::decode(request).map_err(|problem| {
+        Failure::new(codes::MALFORMED, format!("a request is JSON with an `op`: {problem}"))
+    })
 }
 
 fn respond(reply: &impl Serialize) -> Response {
