@@ -27,7 +27,7 @@ pub use answers::{Answers, Share};
 use counting::SlowLog;
 pub(super) use counting::{Counting, ScanCounting};
 use helpers::Helpers;
-pub(super) use helpers::UsualTime;
+pub(super) use helpers::MethodCost;
 use large_reads::LargeReads;
 pub(super) use large_reads::is_large;
 pub use limits::RequestLimits;

@@ -27,19 +27,21 @@ const COLD_QUERIES: u32 = 1000;
 const PLACES: usize = 4096;
 /// Keyspaces whose ids are this far apart share a line.
 const LINES: usize = 256;
+/// Estimates for each line. A plugin whose keys look like methods fills only its own.
+const METHODS: usize = 128;
 /// A query that was too long is tried as a short one again after this many runs. Also a mask for their count.
 const LONG_RUNS: u64 = 15;
 
 /// What a method's recent queries took.
 #[derive(Default)]
-pub(in crate::service) struct UsualTime {
+pub(in crate::service) struct MethodCost {
     /// Follows their median. A preempted thread hardly moves it.
     micros: AtomicU32,
     /// Counts down from the last wait for the disk.
     cold_queries: AtomicU32,
 }
 
-impl UsualTime {
+impl MethodCost {
     pub(in crate::service) fn is_worth_a_helper(&self, queries: usize) -> bool {
         self.micros.load(Relaxed) as usize * queries >= WORTH_MICROS
     }
@@ -83,7 +85,7 @@ pub(in crate::service) struct Helpers {
     threads: Arc<Semaphore>,
     /// A keyspace has no more jobs waiting for `threads` than there are threads, so keyspaces take turns.
     lines: Vec<Arc<Semaphore>>,
-    times: Vec<UsualTime>,
+    costs: Vec<MethodCost>,
     /// Hashes of queries that were too long, with the runs that are left in their lowest bits.
     long: Vec<AtomicU64>,
 }
@@ -95,7 +97,7 @@ impl Helpers {
             count,
             threads: permits(),
             lines: (0..LINES).map(|_| permits()).collect(),
-            times: (0..PLACES).map(|_| UsualTime::default()).collect(),
+            costs: (0..LINES * METHODS).map(|_| MethodCost::default()).collect(),
             long: (0..PLACES).map(|_| AtomicU64::default()).collect(),
         }
     }
@@ -104,8 +106,8 @@ impl Helpers {
         self.count
     }
 
-    pub(in crate::service) fn time_of(&self, method_hash: u64) -> &UsualTime {
-        &self.times[method_hash as usize % PLACES]
+    pub(in crate::service) fn cost_of(&self, keyspace: u64, method_hash: u64) -> &MethodCost {
+        &self.costs[keyspace as usize % LINES * METHODS + method_hash as usize % METHODS]
     }
 
     pub(in crate::service) fn note_long(&self, query_hash: u64) {
@@ -150,8 +152,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn cold_queries_of_one_keyspace_leave_the_next_one_warm() {
+        let helpers = Helpers::new(2);
+        (0..10_000).for_each(|method| helpers.cost_of(1, method).note_disk(true, 1));
+        assert!(helpers.cost_of(1, 7).may_wait_for_disk());
+        assert!((0..10_000).all(|method| !helpers.cost_of(2, method).may_wait_for_disk()));
+    }
+
+    #[test]
     fn a_method_is_judged_by_most_of_its_recent_queries() {
-        let time = UsualTime::default();
+        let time = MethodCost::default();
         let after = |micros: [u64; 3]| {
             micros.repeat(40).into_iter().for_each(|one| time.note(Duration::from_micros(one), 1));
             [1, 64].map(|queries| time.is_worth_a_helper(queries))
@@ -164,7 +174,7 @@ mod tests {
     #[test]
     fn one_wait_for_the_disk_sends_only_its_method_to_the_helpers_until_its_rows_are_in_memory() {
         let helpers = Helpers::new(1);
-        let (cold, warm) = (helpers.time_of(1), helpers.time_of(2));
+        let (cold, warm) = (helpers.cost_of(0, 1), helpers.cost_of(0, 2));
         for query in 0..=5000 {
             cold.note_disk(query % 500 == 0, 1);
             warm.note_disk(false, 64);

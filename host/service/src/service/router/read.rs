@@ -124,7 +124,7 @@ impl RequestRouter {
         let mut is_confirmed = false;
         let short = self.plan_short(route, requests, true, options).filter(|_| !is_long);
         let latest = match (requests, short) {
-            ([request], Some(Short { time, helper_until: None })) => {
+            ([request], Some(Short { cost, helper_until: None })) => {
                 let is_by_lease = is_fresh && self.raft.could_read(route.group);
                 if is_fresh && !is_by_lease {
                     Box::pin(traced("read index", route, self.read_barrier(route, options)))
@@ -133,10 +133,10 @@ impl RequestRouter {
                 }
                 let (latest, cost) =
                     timed(|| read_latest(self, route, request, consistency, is_by_lease))?;
-                time.note_disk(cost.has_waited, 1);
+                cost.note_disk(cost.has_waited, 1);
                 match &latest {
-                    Some(LatestReply { reply: QueryReply::TooLong, .. }) => time.note_long(),
-                    Some(_) => time.note(cost.took, 1),
+                    Some(LatestReply { reply: QueryReply::TooLong, .. }) => cost.note_long(),
+                    Some(_) => cost.note(cost.took, 1),
                     None => {}
                 }
                 latest

@@ -12,7 +12,7 @@ use crate::{
     machine::{Query, QueryReplies, QueryReply, ShardReader},
     service::{
         CallOptions, ServiceError,
-        admission::{LARGE_READ_BYTES, UsualTime},
+        admission::{LARGE_READ_BYTES, MethodCost},
         router::room::method_of,
         routing::ShardRoute,
     },
@@ -28,7 +28,7 @@ const LONGEST_TURN: Duration = Duration::from_millis(5);
 #[derive(Clone, Copy)]
 pub(super) struct Short<'a> {
     /// Of the first query's method, which stands for all.
-    pub(super) time: &'a UsualTime,
+    pub(super) cost: &'a MethodCost,
     /// Until when they may wait for a helper; none if they need none.
     pub(super) helper_until: Option<Instant>,
 }
@@ -45,20 +45,20 @@ impl RequestRouter {
     ) -> Option<Short<'_>> {
         let helpers = &self.admission.helpers;
         let method = requests.first().map_or(0, |first| method_of(&first.payload));
-        let time = helpers.time_of(method ^ route.keyspace.0);
-        let computes = time.is_worth_a_helper(requests.len().min(QUERIES_A_TURN));
+        let cost = helpers.cost_of(route.keyspace.0, method);
+        let computes = cost.is_worth_a_helper(requests.len().min(QUERIES_A_TURN));
         let was_long = |query: &Command| {
             helpers.take_long_run(hash_of(route, query.key.as_deref(), &query.payload))
         };
         if computes && requests.iter().any(was_long) {
             return None;
         }
-        let may_wait = time.may_wait_for_disk()
+        let may_wait = cost.may_wait_for_disk()
             && !(prefetches
                 && self.machine.can_prefetch(route.group)
                 && requests.iter().all(|query| key_of_get(query).is_some()));
         let needs_helper = (computes && helpers.count() > 1) || (may_wait && helpers.count() > 0);
-        Some(Short { time, helper_until: needs_helper.then(|| self.admission.deadline(options)) })
+        Some(Short { cost, helper_until: needs_helper.then(|| self.admission.deadline(options)) })
     }
 
     /// None if the queries turn out to be long.
@@ -85,14 +85,14 @@ impl RequestRouter {
             };
             let (more, Cost { took, has_waited }) =
                 ran.map_err(|error| ServiceError::of_query(error, &route.name))?;
-            short.time.note_disk(has_waited, more.replies.len());
+            short.cost.note_disk(has_waited, more.replies.len());
             if let Some(long) = more.replies.iter().position(|one| *one == QueryReply::TooLong) {
-                short.time.note_long();
+                short.cost.note_long();
                 helpers.note_long(hash_of(route, turn[long].key.as_deref(), &turn[long].request));
                 return Ok(None);
             }
             let answered = more.replies.len();
-            short.time.note(took, answered);
+            short.cost.note(took, answered);
             all.depends_on_time |= more.depends_on_time;
             match all.replies.is_empty() {
                 true => all.replies = more.replies,
