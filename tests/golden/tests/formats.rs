@@ -277,6 +277,7 @@ fn order_response() -> peer::OrderResponse {
         plugin_faults: 6,
         plugin_commands: 10,
         plugin_refusals: 0,
+        wake_fault_age_ms: None,
         plugin_first_fault: "fault".to_owned(),
         plugin_regression: "b".into(),
         plugin_warning: "c".into(),

@@ -128,6 +128,7 @@ pub struct Tally {
     faults: u64,
     first_fault: String,
     last_fault_at: Option<Instant>,
+    last_wake_fault_at: Option<Instant>,
     refusals: u64,
     probes: u64,
     usual_fuel: u64,
@@ -168,12 +169,13 @@ impl Tally {
             self.first_fault = fault.to_string().chars().take(QUOTED_CHARS).collect();
         }
         self.faults += 1;
-        self.date_fault();
+        self.last_fault_at = Some(Instant::now());
     }
 
     /// Also for a fault that recurs, and is not counted again.
-    pub(super) fn date_fault(&mut self) {
+    pub(super) fn date_wake_fault(&mut self) {
         self.last_fault_at = Some(Instant::now());
+        self.last_wake_fault_at = self.last_fault_at;
     }
 
     /// Notes the fuel of a batch. The estimate rises at once, and at most halves with each batch.
@@ -215,6 +217,11 @@ impl Tally {
     /// When the last fault occurred here, which may have been in a replay of the log.
     pub fn last_fault_at(&self) -> Option<Instant> {
         self.last_fault_at
+    }
+
+    /// Likewise for the faults of timers and gradual steps alone.
+    pub fn last_wake_fault_at(&self) -> Option<Instant> {
+        self.last_wake_fault_at
     }
 
     /// Describes a failure code that is much more frequent than before the activation, if any is.

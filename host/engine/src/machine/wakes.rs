@@ -115,7 +115,7 @@ impl BatchWakes {
             let fault = match (result, note, module.has_named_timers()) {
                 // A timer has failed again, and may be parked now.
                 (Ok(answer), Some(_), true) if matches!(&answer[..], b"a" | b"p") => {
-                    tally.date_fault();
+                    tally.date_wake_fault();
                     None
                 }
                 (Ok(answer), Some(note), true) => new_fault(note, answer),
@@ -127,6 +127,7 @@ impl BatchWakes {
             };
             if let Some(fault) = fault {
                 tally.count_fault(&format_args!("in a wake: {fault}"));
+                tally.date_wake_fault();
             }
         }
     }

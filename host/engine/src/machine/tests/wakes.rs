@@ -80,6 +80,7 @@ fn a_failed_wake_stays_stored_backs_off_and_is_a_fault_but_no_command_of_the_can
     let tally = fixture.machine.shard(GROUP).unwrap().tally();
     assert_eq!((tally.commands(), tally.faults()), (2, 12));
     assert!(tally.first_fault().starts_with("in a wake: "));
+    assert!(tally.last_wake_fault_at().is_some());
 }
 
 #[test]

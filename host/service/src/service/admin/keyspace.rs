@@ -29,6 +29,8 @@ const DEFAULT_PLUGIN_NAME: &str = "kv";
 /// Leaves a keyspace room to split, and the cluster room for about 4,000 keyspaces.
 const DEFAULT_SLOTS: u32 = 16;
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(2);
+/// A parked timer fails once a day, so an older fault is over.
+const WAKE_FAULT_MS: u64 = 25 * 3_600_000;
 
 /// The reports of each shard's replicas.
 type Reports = BTreeMap<GroupId, Vec<(NodeId, ReplicaReport)>>;
@@ -262,16 +264,10 @@ impl AdminFront {
         let data_bytes: u64 =
             views.iter().map(|shard| shard.data_bytes.unwrap_or(shard.bytes)).sum();
         let unavailable = views.iter().filter(|shard| cannot_serve(shard));
-        let failing = shards.iter().filter(|shard| {
-            replicas(shard.group)
-                .iter()
-                .any(|(_, one)| one.plugin_first_fault.starts_with("in a wake: "))
+        let wake_faults = shards.iter().filter_map(|shard| {
+            let ages = replicas(shard.group).iter().filter_map(|(_, one)| one.wake_fault_age_ms);
+            Some((shard.name.as_str(), ages.min()?))
         });
-        let failing = Vec::from_iter(failing.map(|shard| shard.name.as_str())).join(", ");
-        let warning = format!(
-            "a timer or a gradual step has failed on {failing} since the last activation, and may \
-             be stuck: see `raft-kv-client plugin logs` and `timer list`"
-        );
         let closed =
             RestoreMark::closes(entry.quota.max_rate).then(|| RestoreMark::WARNING.to_owned());
         let (keyspace, limits) = (entry.keyspace, limits_of(entry.allowance));
@@ -297,8 +293,37 @@ impl AdminFront {
             full: entry.is_full,
             events: entry.events.name(),
             running: running.iter().map(|id| self.plugin_of(copy, id)).collect(),
-            warnings: closed.into_iter().chain((!failing.is_empty()).then_some(warning)).collect(),
+            warnings: closed.into_iter().chain(wake_warning(wake_faults)).collect(),
             unavailable_shards: unavailable.map(|shard| shard.shard_id.clone()).collect(),
         }
+    }
+}
+
+/// `faults` has the shards whose wakes have failed, each with the age of its last fault.
+fn wake_warning<'a>(faults: impl IntoIterator<Item = (&'a str, u64)>) -> Option<String> {
+    let recent = faults.into_iter().filter(|(_, age_ms)| *age_ms < WAKE_FAULT_MS);
+    let (shards, ages_ms): (Vec<_>, Vec<_>) = recent.unzip();
+    let when = match ages_ms.iter().min()? / 60_000 {
+        0 => "within the last minute".to_owned(),
+        minutes @ 1..120 => format!("{minutes} min ago"),
+        minutes => format!("{} h ago", minutes / 60),
+    };
+    Some(format!(
+        "a timer or a gradual step has failed on {}, most recently {when}, and may be stuck: see \
+         `raft-kv-client plugin logs` and `timer list`",
+        shards.join(", ")
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_warning_of_a_failed_timer_is_dated_and_outlasts_the_pause_of_a_parked_one() {
+        const HOUR_MS: u64 = 3_600_000;
+        let warning = wake_warning([("a", 24 * HOUR_MS), ("b", 26 * HOUR_MS), ("c", 180_000)]);
+        assert!(warning.unwrap().contains("on a, c, most recently 3 min ago"));
+        assert_eq!(wake_warning([("b", 26 * HOUR_MS)]), None);
     }
 }

@@ -337,6 +337,7 @@ impl NodeAgent {
             plugin_commands: tally.commands() + tally.queries(),
             plugin_refusals: tally.refusals(),
             plugin_first_fault: tally.first_fault().to_owned(),
+            wake_fault_age_ms: tally.last_wake_fault_at().map(|at| at.elapsed().as_millis() as u64),
             plugin_regression: tally.regression().unwrap_or_default(),
             plugin_warning: tally.warning().unwrap_or_default(),
             commit_index: 0,
