@@ -228,6 +228,7 @@ pub enum Output {
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Set a key.
+    #[command(alias = "set")]
     Put {
         #[command(flatten)]
         key: Key,
@@ -261,6 +262,7 @@ pub enum Command {
     /// alone on its line.
     GetMany(Keys),
     /// Delete a key.
+    #[command(alias = "del")]
     Delete {
         #[command(flatten)]
         key: Key,
@@ -269,6 +271,7 @@ pub enum Command {
         if_version: Option<u64>,
     },
     /// Add to a counter and print the result; a missing key counts as 0.
+    #[command(alias = "incr")]
     Increment {
         #[command(flatten)]
         key: Key,

@@ -71,7 +71,8 @@ pub enum BuildError {
     /// No compiler.
     #[error(
         "there is no compiler for wasm32-unknown-unknown here. Get one in either way:\n    rustup \
-         target add wasm32-unknown-unknown\n    apt-get install rustc-web cargo-web rust-web-src lld"
+         target add wasm32-unknown-unknown\n    apt-get install rustc-web cargo-web rust-web-src lld\n\
+         A plugin in TypeScript needs neither: raft-kv-plugin new NAME --lang typescript"
     )]
     NoToolchain,
     /// No Node.js.
@@ -294,7 +295,16 @@ fn is_rust(project: &Path) -> bool {
 fn project_in(folder: &Path) -> Result<PathBuf, BuildError> {
     let is_project = |found: &PathBuf| is_rust(found) || found.join("package.json").is_file();
     let found = folder.canonicalize().ok().filter(is_project);
-    found.ok_or_else(|| BuildError::NoProject(folder.display().to_string()))
+    let found = found.ok_or_else(|| BuildError::NoProject(folder.display().to_string()))?;
+    // The folder that npm has installed the programs in has a package.json too.
+    let sources = found.join("src");
+    match sources.try_exists() {
+        Ok(false) => Err(BuildError::Read {
+            path: sources.display().to_string(),
+            problem: "it does not exist; go to the plugin's folder, or make one with `new`".into(),
+        }),
+        _ => Ok(found),
+    }
 }
 
 /// The crates of a project's module, each with its features; none if cargo cannot tell.

@@ -239,8 +239,11 @@ fn what_is_asked_wrongly_is_told_and_makes_nothing() {
         assert!(error.contains(reason), "{arguments:?}: {error}");
     }
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
-    let (code, ..) = run(folder.path(), &["new", "twice"]);
-    assert_eq!(code, 0);
+    fs::write(folder.path().join("package.json"), "{}").unwrap();
+    let (code, _, error) = run(folder.path(), &["build"]);
+    assert!(code == 2 && error.contains("go to the plugin's folder"), "{error}");
+    let (code, said, _) = run(folder.path(), &["new", "twice"]);
+    assert!(code == 0 && said.contains("--lang typescript"), "{said}");
     let (code, _, error) = run(folder.path(), &["new", "twice"]);
     assert!(code == 2 && error.contains("is there already"), "{error}");
 }

@@ -8,6 +8,13 @@ fn parse(line: &str) -> Result<Args, clap::Error> {
 }
 
 #[test]
+fn the_verbs_of_redis_and_etcdctl_are_aliases() {
+    assert!(matches!(parse("set k v").unwrap().command, Command::Put { .. }));
+    assert!(matches!(parse("del k").unwrap().command, Command::Delete { .. }));
+    assert!(matches!(parse("incr k").unwrap().command, Command::Increment { .. }));
+}
+
+#[test]
 fn a_wait_is_a_duration_or_bare_seconds() {
     for (text, ms) in [("250ms", 250), ("2h", 7_200_000), ("10", 10_000), ("0.5", 500)] {
         assert_eq!(wait(text), Ok(Duration::from_millis(ms)), "{text}");

@@ -349,13 +349,15 @@ fn new(
 }
 
 fn say_next_steps(folder: &Path, template: Template) -> Result<(), Failure> {
-    let first = if matches!(template, Template::TypeScript) {
-        "npm install\n    npm test"
-    } else {
-        "cargo test"
+    let (language, first) = match template {
+        Template::TypeScript => ("", "npm install\n    npm test"),
+        _ => (
+            "\nIt is in Rust. For TypeScript, give `new` the option --lang typescript.",
+            "cargo test",
+        ),
     };
     say(&format!(
-        "made {}; next:\n    cd {}\n    {first}\n    raft-kv-plugin dev",
+        "made {}; next:\n    cd {}\n    {first}\n    raft-kv-plugin dev{language}",
         folder.display(),
         folder.display()
     ))
