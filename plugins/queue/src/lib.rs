@@ -1,7 +1,7 @@
 //! A message queue: a received message is hidden until a deadline, and is redelivered unless it was
 //! acknowledged by then.
 //!
-//! [`protocol`] has the commands and queries, which are JSON; [`Messages`] executes them. See
+//! [`protocol`] has the commands and queries, which are JSON; [`Queues`] executes them. See
 //! `README.md` for the guarantees.
 
 mod browse;
@@ -12,6 +12,6 @@ pub mod protocol;
 mod rows;
 mod stored;
 
-pub use machine::Messages;
+pub use machine::{Messages, Queues};
 
-raft_kv_sdk::plugin!(Messages, wake, name: "queue");
+raft_kv_sdk::plugin!(Queues, wake, name: "queue");

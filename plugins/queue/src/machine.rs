@@ -38,9 +38,10 @@ const LAST_ID: Counter = Counter::per_key("last-id");
 const TIMER: &str = "due";
 
 /// The state machine.
-pub struct Messages;
+#[non_exhaustive]
+pub struct Queues;
 
-impl StateMachine for Messages {
+impl StateMachine for Queues {
     fn apply(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
         let command = parse(command)?;
         let mut queue = Queue::open(context)?;
@@ -74,7 +75,24 @@ impl StateMachine for Messages {
     }
 }
 
-/// The basic protocol, for callers in Rust.
+impl Timers for Queues {
+    // The handler keeps nothing in memory.
+    const TIMERS_PER_WAKE: u8 = 32;
+
+    fn on_timer(context: &Context<'_>, _: &str) -> Result<(), Failure> {
+        Queue::open(context)?.announce(None)
+    }
+}
+
+/// [`Queues`] with the basic types of [`protocol`].
+pub struct Messages;
+
+impl Timers for Messages {
+    fn on_timer(context: &Context<'_>, name: &str) -> Result<(), Failure> {
+        Queues::on_timer(context, name)
+    }
+}
+
 impl TypedMachine for Messages {
     type Format = Json;
     type Command = protocol::Command;
@@ -83,20 +101,11 @@ impl TypedMachine for Messages {
     type Answer = protocol::Status;
 
     fn apply(context: &Context<'_>, command: Self::Command) -> Result<Self::Reply, Failure> {
-        parse(<Self as StateMachine>::apply(context, respond(&command).as_bytes())?.as_bytes())
+        parse(Queues::apply(context, respond(&command).as_bytes())?.as_bytes())
     }
 
     fn query(context: &QueryContext<'_>, query: Self::Query) -> Result<Self::Answer, Failure> {
-        parse(<Self as StateMachine>::query(context, respond(&query).as_bytes())?.as_bytes())
-    }
-}
-
-impl Timers for Messages {
-    // The handler keeps nothing in memory.
-    const TIMERS_PER_WAKE: u8 = 32;
-
-    fn on_timer(context: &Context<'_>, _: &str) -> Result<(), Failure> {
-        Queue::open(context)?.announce(None)
+        parse(Queues::query(context, respond(&query).as_bytes())?.as_bytes())
     }
 }
 
@@ -162,8 +171,8 @@ impl<'c, 'h> Queue<'c, 'h> {
         }
         match hidden_until_ms {
             unchanged if unchanged == timer_ms => Ok(()),
-            Some(time_ms) => Messages::set_timer(context, TIMER, time_ms),
-            None => Messages::cancel_timer(context, TIMER).map(drop),
+            Some(time_ms) => Queues::set_timer(context, TIMER, time_ms),
+            None => Queues::cancel_timer(context, TIMER).map(drop),
         }
     }
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use raft_kv_plugin_queue::Messages;
 use raft_kv_plugin_queue::protocol::{
     Command, MAX_BODY_LEN, MAX_RECEIVED, MAX_VISIBILITY_MS, Message, Query, Reply, Status, failure,
     full,
 };
+use raft_kv_plugin_queue::{Messages, Queues};
 use raft_kv_sdk::testing::TestHost;
 use raft_kv_sdk::{Decode, Failure, Json, Random, Typed, codes};
 
@@ -331,14 +331,14 @@ fn a_queue_emits_whenever_it_becomes_ready_and_an_empty_receive_writes_nothing()
 
 #[test]
 fn a_receive_that_only_moves_dead_letters_tells_watchers_of_the_rest() {
-    fn receive(host: &mut TestHost<Messages>) -> Vec<(u64, bool)> {
+    fn receive(host: &mut TestHost<Queues>) -> Vec<(u64, bool)> {
         let reply = host.apply(br#"{"op": "receive", "visibility_ms": 10}"#).expect("it is valid");
         let Ok(full::Reply::Received { messages }) = <Json>::decode(&reply) else {
             panic!("{reply:?}");
         };
         messages.iter().map(|message| (message.id, message.last)).collect()
     }
-    let mut host = TestHost::<Messages>::new();
+    let mut host = TestHost::<Queues>::new();
     host.apply(br#"{"op": "configure", "max_deliveries": 1}"#).unwrap();
     host.apply(br#"{"op": "send", "body": "bad"}"#).unwrap();
     assert_eq!(receive(&mut host), [(1, true)]);
@@ -355,6 +355,6 @@ fn a_receive_that_only_moves_dead_letters_tells_watchers_of_the_rest() {
 
 #[test]
 fn plain_text_is_refused_with_the_expected_format() {
-    let failure = TestHost::<Messages>::new().apply(b"send hello").unwrap_err();
+    let failure = TestHost::<Queues>::new().apply(b"send hello").unwrap_err();
     assert!(failure.message.contains("JSON with an `op`"), "{failure:?}");
 }
