@@ -299,7 +299,7 @@ fn project_in(folder: &Path) -> Result<PathBuf, BuildError> {
     // The folder that npm has installed the programs in has a package.json too.
     let sources = found.join("src");
     match sources.try_exists() {
-        Ok(false) => Err(BuildError::Read {
+        Ok(false) if !is_rust(&found) => Err(BuildError::Read {
             path: sources.display().to_string(),
             problem: "it does not exist; go to the plugin's folder, or make one with `new`".into(),
         }),
