@@ -131,12 +131,12 @@ impl RequestRouter {
                         .await?;
                     is_confirmed = true;
                 }
-                let (latest, cost) =
+                let (latest, spent) =
                     timed(|| read_latest(self, route, request, consistency, is_by_lease))?;
-                cost.note_disk(cost.has_waited, 1);
+                cost.note_disk(spent.has_waited, 1);
                 match &latest {
                     Some(LatestReply { reply: QueryReply::TooLong, .. }) => cost.note_long(),
-                    Some(_) => cost.note(cost.took, 1),
+                    Some(_) => cost.note(spent.took, 1),
                     None => {}
                 }
                 latest
