@@ -166,6 +166,11 @@ impl Attempts {
             self.late += 1;
         } else if self.explains_timeout(&failure.kind) {
             self.cause = Some(failure.error.clone());
+        } else if matches!(&failure.kind, Kind::NotLeader(hint) if hint.address.is_empty()) {
+            // Unlike `NotLeader`, this leaves the outcome of a write open.
+            let message = "the shard is electing a leader, or has lost its majority \
+                           (`raft-kv-client status` names the nodes that are missing)";
+            self.cause = Some(Error::Unavailable { message: message.to_owned() });
         }
         let is_final = match failure.kind {
             Kind::Final | Kind::NoKeyspace => true,
@@ -338,6 +343,17 @@ mod tests {
         assert!(matches!(verdict(false, Code::Unavailable), Error::Unavailable { .. }));
         assert!(matches!(verdict(false, Code::ResourceExhausted), Error::Timeout { .. }));
         assert!(matches!(verdict(true, Code::ResourceExhausted), Error::ResourceExhausted { .. }));
+    }
+
+    #[test]
+    fn a_write_that_timed_out_once_names_a_missing_leader_and_stays_doubtful() {
+        let timeout = Duration::from_secs(60);
+        let mut attempts = attempts(timeout);
+        attempts.failed(Failure::late(&"127.0.0.1:5001".parse().unwrap(), timeout)).unwrap();
+        let error = Error::NotLeader { leader: String::new(), address: String::new() };
+        attempts.failed(Failure { error, kind: Kind::NotLeader(Box::default()) }).unwrap();
+        let error = attempts.verdict();
+        assert!(error.may_have_taken_effect() && error.to_string().contains("majority"), "{error}");
     }
 
     #[test]
