@@ -72,3 +72,20 @@ export function echoModule(
         (br $again))))`;
   return Buffer.from(wabt.parseWat("echo.wat", text, { annotations: true }).toBinary({}).buffer);
 }
+
+/** Each command sets a timer, which always traps. */
+export function stuckModule() {
+  const text = `(module
+    (@custom "raftkv" ${literal("name=stuck\nversion=1.0.0\nabi=1\n")})
+    (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
+    (import "raftkv_v1" "wake_at" (func $wake_at (param i64)))
+    (import "raftkv_v1" "is_wake" (func $is_wake (result i32)))
+    (memory (export "memory") 1)
+    (func (export "apply") (export "query")
+      (loop $again
+        (if (i64.lt_s (call $next (i32.const 0) (i32.const 4096)) (i64.const 0)) (then (return)))
+        (if (call $is_wake) (then unreachable))
+        (call $wake_at (i64.const 1))
+        (br $again))))`;
+  return Buffer.from(wabt.parseWat("stuck.wat", text, { annotations: true }).toBinary({}).buffer);
+}

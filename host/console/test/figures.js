@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { echoModule } from "./echo.js";
+import { echoModule, stuckModule } from "./echo.js";
 import { cluster, go, region, row, screenshot, sees, until, visit } from "./support.js";
 
 export function figureTests() {
@@ -27,6 +27,15 @@ export function figureTests() {
     await sees(page.getByRole("group", { name: "CPU" }), /\d %$/);
     await sees(region(page, "Memory"), /\d MiB$/);
     await sees(region(page, "Other nodes"), "Connected 2");
+  });
+
+  test("the overview names a timer that keeps failing", async (t) => {
+    await cluster.json("POST /admin/plugin", stuckModule());
+    await cluster.json("POST /admin/keyspace", { keyspace: "stuck", plugin: "stuck" });
+    t.after(() => cluster.cli("keyspace delete stuck --force"));
+    assert.equal((await cluster.ask("POST /ks/stuck/apply/a", "arm")).status, 200);
+    await until("the warning", async () => /a timer/.test(await cluster.cli("keyspace show stuck")));
+    await sees(region(await visit(t, "overview"), "Health"), /stuck has a warning – a timer .* on stuck.0/);
   });
 
   test("a plugin's fault is a dated warning that fades", async (t) => {

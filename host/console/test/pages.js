@@ -108,10 +108,13 @@ export function pageTests() {
       });
       const failures = (await Promise.allSettled(tours)).flatMap(({ reason }) => reason?.message ?? []);
       assert.deepEqual(failures, []);
+      await page.evaluate(() => (location.hash = "#/keyspaces/my-queue"));
+      await page.getByRole("button", { name: "Try again" }).waitFor();
     } finally {
       await Promise.all([cluster.launch(2), cluster.launch(3)]);
       await cluster.whole();
     }
+    await page.getByRole("link", { name: "mail" }).waitFor();
     await open(page, "keyspaces");
     await row(page, /my-kv\s*serving/).waitFor();
     await region(page, "Outage").waitFor({ state: "detached" });

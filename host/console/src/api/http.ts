@@ -28,6 +28,9 @@ export class ApiError extends Error {
 export const hasCode = (error: unknown, ...codes: string[]): boolean =>
   error instanceof ApiError && codes.includes(error.code);
 
+export const isOutage = (error: unknown): boolean =>
+  hasCode(error, "unreachable", "not_leader") || (error instanceof ApiError && [502, 503, 504].includes(error.status));
+
 /** The latest refusal of the token. */
 export const refusal = new Cell<ApiError | null>(null);
 

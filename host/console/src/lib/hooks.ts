@@ -1,7 +1,10 @@
 /** The states of a request: under way, failed or done. */
 
 import { useEffect, useRef, useState } from "preact/hooks";
+import { isOutage } from "../api/http";
 import { repeat } from "./time";
+
+const RETRY_MS = 5000;
 
 export interface Loaded<T> {
   /** The last answer stays when a later request fails. */
@@ -10,7 +13,7 @@ export interface Loaded<T> {
   reload: () => void;
 }
 
-/** Loads anew when `key` changes, and every `everyMs` if that is given. */
+/** Loads anew when `key` changes, every `everyMs` if that is given, and until an outage ends. */
 export function useLoad<T>(key: string, load: (signal: AbortSignal) => Promise<T>, everyMs?: number): Loaded<T> {
   const [state, setState] = useState<{ key: string; data?: T; error?: Error }>({ key });
   const [round, setRound] = useState(0);
@@ -24,7 +27,7 @@ export function useLoad<T>(key: string, load: (signal: AbortSignal) => Promise<T
         (error: Error) => ({ error }),
       );
       if (!stop.signal.aborted) setState((old) => ({ key, data: old.key === key ? old.data : undefined, ...outcome }));
-      return everyMs ?? null;
+      return everyMs ?? ("error" in outcome && isOutage(outcome.error) ? RETRY_MS : null);
     }, stop.signal);
     return () => stop.abort();
   }, [key, round, everyMs]);

@@ -29,7 +29,6 @@ export interface Deployment {
   keyspace: string;
   plugin: PluginName;
   runs: ShardRun[];
-  calls: number;
   faults: number;
   firstFault?: string;
   lastFaultAt?: number;
@@ -66,11 +65,11 @@ export function deployments({ at, cluster, activity, plugins }: Reading, rates?:
   }
   const deploymentOf = (runs: ShardRun[]): Deployment => {
     const { keyspace, plugin } = runs[0]!.shard;
-    const [calls, faults] = [sum(runs.map((run) => run.calls)), sum(runs.map((run) => run.faults))];
+    const faults = sum(runs.map((run) => run.faults));
     const lastFaultAt = max(runs.map((run) => run.lastFaultAt ?? 0)) || undefined;
     const isFailing = lastFaultAt !== undefined && at - lastFaultAt < FAILING_MS;
     const firstFault = runs.find((run) => run.faults)?.firstFault;
-    return { keyspace, plugin, runs, calls, faults, firstFault, lastFaultAt, isFailing };
+    return { keyspace, plugin, runs, faults, firstFault, lastFaultAt, isFailing };
   };
   return [...groups.values()].map(deploymentOf).sort((one, other) => byName(one.keyspace, other.keyspace));
 }

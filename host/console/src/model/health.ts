@@ -21,7 +21,7 @@ const RECENT_MS = 600_000;
 const WORST_FIRST = ["bad", "warn", "plain"] as const;
 
 export interface Problem {
-  /** `bad` for an outage, `warn` for other trouble, and `plain` for trouble that is over. */
+  /** `bad` for an outage, `warn` for other trouble, and `plain` for trouble that may be over. */
   tone: (typeof WORST_FIRST)[number];
   title: string;
   detail: string;
@@ -135,17 +135,18 @@ export function* ofNode(node: Node, { activity }: Reading, rates?: Rates): Gener
 }
 
 function* ofKeyspaces({ at, keyspaces }: Reading, deployments: Deployment[]): Generator<Problem> {
-  for (const { keyspace, plugin, calls, faults, firstFault, lastFaultAt, isFailing } of deployments) {
+  for (const { keyspace, plugin, firstFault, lastFaultAt, isFailing } of deployments) {
     if (!lastFaultAt || at - lastFaultAt > RECENT_MS) continue;
-    const total = `${plural(faults, "fault")} in ${plural(calls, "call")} since its activation`;
     yield {
       tone: isFailing ? "warn" : "plain",
       title: `${versionOf(plugin)} ${isFailing ? "fails" : "failed"} in ${keyspace}`,
-      detail: `Last at ${moment(lastFaultAt)}; ${total}.${firstFault ? ` The first: ${firstFault}` : ""}`,
+      detail: `Last at ${moment(lastFaultAt)}.${firstFault ? ` Its first fault: ${firstFault}` : ""}`,
       link: link(["plugins", keyspace]),
     };
   }
-  for (const { keyspace, full, state, unowned_slots } of keyspaces) {
+  for (const { keyspace, full, state, unowned_slots, warnings = [] } of keyspaces) {
+    for (const detail of warnings)
+      yield { tone: "plain", title: `${keyspace} has a warning`, detail, link: link(["plugins", keyspace]) };
     if (full) {
       const detail = "It refuses writes. Delete data, or raise the quota with raft-kv-client keyspace quota.";
       yield { tone: "warn", title: `${keyspace} is over its byte quota`, detail, link: link(["keyspaces"]) };

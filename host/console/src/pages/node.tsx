@@ -101,7 +101,7 @@ function Charts({ samples }: { samples: Sample[] }) {
     isFilled: true,
     value: (sample) => sample[figure],
   });
-  const operations = [line("Received", "operations"), line("Failed", "failures", RED)];
+  const operations = [line("Failed", "failures", RED), line("Received", "operations")];
   return (
     <>
       <p class="muted">The charts cover the last hour, or the time since the node started.</p>

@@ -18,9 +18,9 @@ import { isUnwell, shardColumns } from "./shards/columns";
 const SHOWN_PROBLEMS = 8;
 const SHOWN_SHARDS = 5;
 const THROUGHPUT: Series[] = [
+  { label: "Failed", colour: RED, value: (point) => point.failures },
   { label: "Reads", colour: COLOURS[0]!, isFilled: true, value: (point) => point.reads },
   { label: "Writes", colour: COLOURS[1]!, isFilled: true, value: (point) => point.writes },
-  { label: "Failed", colour: RED, value: (point) => point.failures },
 ];
 const LATENCY: Series[] = [
   { label: "p50", colour: COLOURS[0]!, isFilled: true, value: (point) => point.p50 },
@@ -70,7 +70,7 @@ export function Overview({ view }: { view: View }) {
           {load?.total ? `median ${millis(load.latency(0.5))}` : "no operations"}
         </Stat>
         <Stat label="Disk used" value={size(sum(up.map((node) => node.disk_usage_bytes)))}>
-          {size(Math.min(...up.map((node) => node.disk_free_bytes)))} free on the fullest
+          least free: {size(Math.min(...up.map((node) => node.disk_free_bytes)))}
         </Stat>
       </div>
       <div class="columns">
@@ -180,7 +180,8 @@ function Busiest({ view }: { view: View }) {
         keyOf={(shard) => shard.shard_id}
         empty={
           <Empty title="No requests at the moment">
-            Write a key under <a href={link(["keyspaces"])}>Keyspaces</a>, or run <code>raft-kv-benchmark</code>.
+            Write a key under <a href={link(["keyspaces"])}>Keyspaces</a>, or run{" "}
+            <code>raft-kv-client put KEY VALUE</code>.
           </Empty>
         }
       />

@@ -141,7 +141,8 @@ export function Connect({ keyspace }: { keyspace: string }) {
     <Card title="Connect a client of etcd">
       <div class="padded stack">
         <p>
-          Start each node with <code>--etcd-ports {keyspace}=2379</code>. That port serves this keyspace to any client:
+          Start each node with <code>--etcd-ports {keyspace}=2379</code>, or with different ports if they share a
+          machine. That port serves this keyspace to any client:
         </p>
         <Block of={`etcdctl --endpoints ${location.protocol}//${location.hostname}:2379 watch --prefix /`} />
         <p>A user whose home keyspace this is needs no further port:</p>

@@ -54,16 +54,17 @@ export function KeyspacePlugin({ keyspace, view }: { keyspace: string; view: Vie
           <Notice tone="bad">
             <span>
               <strong>
-                <Text of={versionOf(one.plugin)} /> failed {count(one.faults)} of {plural(one.calls, "call")}, the last
-                at {moment(one.lastFaultAt)}.
+                <Text of={versionOf(one.plugin)} /> last failed at {moment(one.lastFaultAt)}.
               </strong>{" "}
-              {one.firstFault && <Text of={`The first: ${one.firstFault}`} />}
+              {one.firstFault && <Text of={`Its first fault: ${one.firstFault}`} />}
             </span>
           </Notice>
         ))}
       <Card
         title="Versions by shard"
-        actions={<span class="muted">Calls and faults count since the activation, on one replica.</span>}
+        actions={
+          <span class="muted">One replica's counts since the activation or its restart. Browsing counts as calls.</span>
+        }
       >
         <Table
           rows={deployments.flatMap((one) => one.runs)}

@@ -60,7 +60,7 @@ function deploymentColumns(view: View): Column<Deployment>[] {
     {
       title: "Faults",
       kind: "number",
-      cell: ({ faults, calls }) => (faults ? `${count(faults)} of ${count(calls)}` : "0"),
+      cell: ({ faults }) => count(faults),
       sort: ({ faults }) => faults,
     },
     { title: "Last fault", cell: ({ lastFaultAt }) => moment(lastFaultAt) },
