@@ -74,6 +74,10 @@ fn convert_with_a_restart(versions: &[Vec<u8>], items: u64) -> Node {
         let shown = cli::run(&node.endpoint(), ["keyspace", "show", "default"]);
         (shown.text() + &shown.stderr).contains("gradual step").then_some(())
     });
+    for command in ["status", "keyspace list"] {
+        let warned = cli::run(&node.endpoint(), command.split(' ')).stderr;
+        assert!(warned.contains("keyspace default: a timer or a gradual step"), "{warned}");
+    }
 
     node.kill();
     node.restart();

@@ -29,10 +29,11 @@ impl<W: Write> Session<'_, W> {
         endpoints: &str,
     ) -> Result<(), Failure> {
         let cluster = self.cluster().await?;
-        let (warning, backlogs, lock) = tokio::join!(
+        let (warning, backlogs, lock, ()) = tokio::join!(
             disagreement(builder, endpoints, self.timeout),
             self.backlogs(&cluster),
-            self.old_lock(&cluster)
+            self.old_lock(&cluster),
+            self.check_keyspaces(&cluster)
         );
         if let Some(warning) = warning {
             self.warn(&warning);
@@ -52,6 +53,19 @@ impl<W: Write> Session<'_, W> {
             object["oldest_lock"] = json::of(&lock);
         }
         self.print(&text, [object])
+    }
+
+    async fn check_keyspaces(&self, cluster: &ClusterState) {
+        let level = cluster.level.as_ref().map_or(0, |status| status.level);
+        if self.output == Output::Json
+            || FeatureLevel::from_wire(level) < FeatureLevel::APPLICATIONS
+        {
+            return;
+        }
+        match async { self.admin().await?.keyspaces().await }.await {
+            Ok(keyspaces) => self.warn_of_keyspaces(&keyspaces),
+            Err(error) => self.warn(&format!("the keyspaces' warnings are not shown: {error}")),
+        }
     }
 
     async fn backlogs(&self, cluster: &ClusterState) -> Result<Vec<KeyspaceBacklog>, Error> {

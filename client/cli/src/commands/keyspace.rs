@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use raft_kv_client::{CreatedKeyspace, Grants, NewKeyspace, Quota};
+use raft_kv_client::{ClusterKeyspace, CreatedKeyspace, Grants, NewKeyspace, Quota};
 
 use super::Session;
 use crate::{
@@ -11,11 +11,25 @@ use crate::{
     json, text,
 };
 
+/// The most warnings of keyspaces that a list prints.
+const WARNINGS_SHOWN: usize = 10;
+
 impl<W: Write> Session<'_, W> {
+    pub(super) fn warn_of_keyspaces(&self, keyspaces: &[ClusterKeyspace]) {
+        let mut warnings = keyspaces.iter().flat_map(|one| {
+            one.warnings.iter().map(|warning| format!("keyspace {}: {warning}", one.keyspace))
+        });
+        warnings.by_ref().take(WARNINGS_SHOWN).for_each(|warning| self.warn(&warning));
+        if let more @ 1.. = warnings.count() {
+            self.warn(&format!("and {more} more: see `keyspace list --output json`"));
+        }
+    }
+
     pub(super) async fn keyspace(self, command: KeyspaceCommand) -> Result<(), Failure> {
         match command {
             KeyspaceCommand::List => {
                 let keyspaces = self.admin().await?.keyspaces().await?;
+                self.warn_of_keyspaces(&keyspaces);
                 self.print(&text::keyspace::list(&keyspaces), keyspaces.iter().map(json::keyspace))
             }
             KeyspaceCommand::Show { name } => {

@@ -108,14 +108,15 @@ pub fn nodes(nodes: &[ClusterNode]) -> String {
         ["NODE", "ADDRESS", "STATE", "REPLICAS", "LEADERS", "DISK", "FREE", "VERSION", "ZONE"];
     let mut rows = vec![columns.map(str::to_owned)];
     rows.extend(nodes.iter().map(|node| {
+        let reported = |bytes| if node.state == "down" { "-".to_owned() } else { size(bytes) };
         [
             node.node_id.clone(),
             or_dash(node.address.clone()),
             node_state(node),
             node.replicas.to_string(),
             node.leaders.to_string(),
-            size(node.disk_usage_bytes),
-            size(node.disk_free_bytes),
+            reported(node.disk_usage_bytes),
+            reported(node.disk_free_bytes),
             or_dash(node.version.clone()),
             or_dash(node.zone.clone().unwrap_or_default()),
         ]

@@ -207,7 +207,7 @@ unowned slots: 200-255
 NODE   ADDRESS         STATE           REPLICAS  LEADERS  DISK     FREE     VERSION
 node1  127.0.0.1:5001  up, meta        2         1        1.5 KiB  3.0 TiB  0.1.0
 node2  127.0.0.1:5002  up, meta        2         1        1.5 KiB  3.0 TiB  0.1.0
-node3  127.0.0.1:5003  down, draining  1         0        0 B      0 B      -
+node3  127.0.0.1:5003  down, draining  1         0        -        -        -
 
 SHARD    SLOTS     LEADER  REPLICAS            SIZE     STATE
 shard_0  0-99,150  node1   node1,node2,+node3  1.0 MiB  serving, operation 7
