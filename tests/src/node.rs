@@ -387,6 +387,13 @@ impl Node {
         let id = i32::try_from(self.process_id()).expect("process ids are positive");
         let id = Pid::from_raw(id).expect("process ids are positive");
         kill_process(id, signal).expect("a child can be sent signals");
+        if signal == Signal::STOP {
+            // The other threads go on serving until one of them has taken the signal.
+            wait_for("the node to be stopped", GONE_WITHIN, || {
+                let stat = fs::read_to_string(format!("/proc/{}/stat", self.process_id())).ok()?;
+                stat.rsplit_once(") ")?.1.starts_with(['T', 't', 'Z']).then_some(())
+            });
+        }
     }
 
     /// Kills the process as a crash would.
