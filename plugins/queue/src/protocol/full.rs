@@ -193,7 +193,7 @@ impl Name {
 pub struct Status {
     /// All messages, hidden ones included.
     pub messages: u64,
-    /// When the next message becomes visible, or since when one is; `null` if there is none.
+    /// The earliest visibility time of any message, possibly past; `null` if the queue is empty.
     pub next_ms: Option<u64>,
     /// Replicated time.
     pub now_ms: u64,

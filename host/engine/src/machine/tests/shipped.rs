@@ -24,7 +24,7 @@ const MODULES: [(&str, &str); 13] = [
     // Version 0.2.0.
     ("kv 0.5.1", "669a6e9a5c989a688d3fec61ad321cba80edcaf69b5b3ebd78aaeb68c79060b0"),
     ("lock 0.1.3", "5fa7754d45ec68f57c9e93f624594aa15f8d97f8e126754aeb56ac7806cc8ae9"),
-    ("queue 0.1.3", "ddb751fdfea5a041844c2615feab03af9ecbc43c1fc38ff5b6eeeec9101ed519"),
+    ("queue 0.1.3", "fbe36246ac7b073edf1dc0127c9f45a0415924a112d0ad047302fa69c4dee885"),
     ("ledger 0.1.2", "549f7388554d53f0b87409329b2953da025d4d372d0b193e194790a713ae08b5"),
     ("etcd 0.1.1", "5c220910ed411daf6ad48544346311c673f812cfd39bf3b297de60445053aa81"),
 ];
