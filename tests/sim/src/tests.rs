@@ -1,6 +1,7 @@
 //! Storms from many seeds, and bugs that they must find.
 
 mod bugs;
+mod completion;
 mod divergence;
 mod failover;
 mod keyspaces;

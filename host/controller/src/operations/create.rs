@@ -12,7 +12,7 @@ use crate::{
     call::Call,
     exchange::Reply,
     operations::{
-        migrate::{migrate, next_spread, undo_move},
+        migrate::{finish_spread, migrate, next_spread, undo_move},
         split::{self, Cut},
     },
     shortfall::creation_warning,
@@ -28,7 +28,7 @@ pub(crate) fn begin(at: &Attempt<'_>, create: &Create) -> Next {
     match (create.step, Cut::of_creation(create)) {
         (CreateStep::Make, Some(cut)) => split::begin(at, cut, to_move()),
         (CreateStep::Make, None) => found(at, create, to_move()),
-        (CreateStep::Move, _) => place(at, create, created(at, &create.shard, &create.nodes)),
+        (CreateStep::Move, _) => place(at, create, created(at, create, &create.shard)),
     }
 }
 
@@ -44,8 +44,13 @@ pub(crate) fn resume(at: &Attempt<'_>, stage: Stage, reply: Reply) -> Next {
 }
 
 /// Ends a creation, with a warning if its replicas are too few or not spread.
-pub(super) fn created(at: &Attempt<'_>, subject: &str, nodes: &[String]) -> Next {
-    creation_warning(at.copy, &at.cx.observed.zones, subject, nodes).map_or_else(done, done_with)
+pub(super) fn created(at: &Attempt<'_>, create: &Create, subject: &str) -> Next {
+    let warning = creation_warning(at.copy, &at.cx.observed.zones, subject, &create.nodes);
+    let end = warning.map_or_else(done, done_with);
+    match at.copy.shards.get(&create.child) {
+        Some(shard) if !at.operation.is_undone() => finish_spread(shard, end),
+        _ => end,
+    }
 }
 
 /// Creates the first replica. It serves no requests until meta has recorded it.

@@ -36,8 +36,10 @@ fn split_next(at: &Attempt<'_>, creation: &CreateKeyspace) -> Next {
         Some((child, name, slots)) => {
             split::look(Cut { parent: creation.first, child, name, slots: vec![slots] })
         }
-        None => {
-            create::created(at, &format!("keyspace {}", creation.terms.name), &creation.terms.nodes)
-        }
+        None => create::created(
+            at,
+            &creation.first_shard(),
+            &format!("keyspace {}", creation.terms.name),
+        ),
     }
 }

@@ -3,6 +3,9 @@
 //!
 //! An order is valid at one epoch, and a rollback raises the epoch before it ends: an order that arrives
 //! later changes nothing.
+//!
+//! A move ends with an empty entry. Until a follower learns that the last change is committed, it needs the
+//! old voters to elect a leader. It syncs the commit index with that entry, so a majority then knows for good.
 
 use std::collections::BTreeSet;
 
@@ -80,7 +83,10 @@ pub(crate) fn resume(at: &Attempt<'_>, stage: Stage, reply: Reply) -> Next {
             if !answer.done {
                 return wait(waiting.map_or(answer.message, str::to_owned));
             }
-            ask(Call::look(group)).resume(Stage::Publishing { moved })
+            // In meta, the entry that ends the operation has the same effect.
+            ask_each((group != META_GROUP).then_some(Call::MoveTimeOn(group)))
+                .then(Call::look(group))
+                .resume(Stage::Publishing { moved })
         }
         Stage::Publishing { moved } => ask_each(at.publish(&reply.look()?.record)).before(moved),
         Stage::Undoing { group, wanted, reason, moved } => {
@@ -154,6 +160,11 @@ fn is_removed(members: &Membership, wanted: &Move) -> bool {
 /// controller could act on the replicas of a later step.
 pub(crate) fn move_once(shard: &ShardDescriptor, wanted: &Move, moved: Next) -> Next {
     order_move(order_for(shard, wanted), moved, None)
+}
+
+/// Completes the last of the moves that [`next_spread`] gave. Meta may show the new voters before that.
+pub(crate) fn finish_spread(shard: &ShardDescriptor, afterwards: Next) -> Next {
+    move_once(shard, &Move { from: None, to: None }, afterwards)
 }
 
 /// Waits for a shard of the operation to have only voters, and removes a learner that an earlier one has

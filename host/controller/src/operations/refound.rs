@@ -23,7 +23,7 @@ use crate::{
     leaderless::is_given_up,
     operations::{
         merge::is_over_after,
-        migrate::{move_once, next_spread, void_orders},
+        migrate::{finish_spread, move_once, next_spread, void_orders},
     },
     survey::{self, Replica, Survey},
 };
@@ -205,7 +205,8 @@ fn respread(at: &Attempt<'_>, rebuild: &RebuildShard) -> Next {
     let has = shard.membership.voters.len();
     match next_spread(shard, &nodes, &at.cx.observed.zones) {
         Some(wanted) => move_once(shard, &wanted, wait("the shard's other replicas are coming")),
-        None if has >= rebuild.nodes.len() => done(),
+        None if has >= rebuild.nodes.len() && at.operation.is_undone() => done(),
+        None if has >= rebuild.nodes.len() => finish_spread(shard, done()),
         None => {
             let message = format!("it has {has} replicas; the balancer adds the others");
             void_orders(shard, done_with(message))
