@@ -137,12 +137,12 @@ pub(super) async fn greet(route: &Route, hello: Hello) -> Option<Hello> {
 /// Sends what the outbox is given and reads the answers, until the link ends. Returns why it did.
 async fn run(peer: &Arc<Peer>, link: Link, memory: &Arc<Memory>) -> Status {
     let (to, sender, tell_folders) = (Arc::clone(peer), Arc::clone(memory), memory.teller());
-    let outbox = peer.outbox.open(link.writer, move |frame| {
+    let outbox = peer.outbox.open(link.writer, move |frame, messages| {
         // Callers may have given up while their requests were queued.
         frame.requests.retain(|request| to.is_awaited(request.id));
         frame.written = sender.own().write;
         tell_folders(frame);
-        to.sent.count(frame);
+        to.sent.count(frame, messages);
     });
     peer.connected.store(true, Ordering::Relaxed);
     let receive = |frame: PeerFrame| {

@@ -45,10 +45,10 @@ impl Network {
         let mut hung_up = self.hung_up.subscribe();
         let tell_folders = self.memory.teller();
         let expelled = expelled(Arc::clone(&self), certified);
-        let outbox = reader.outbox.open(link.writer, move |frame| {
+        let outbox = reader.outbox.open(link.writer, move |frame, messages| {
             tell_folders(frame);
             if let Some(peer) = self.peers.read().get(&from) {
-                peer.sent.count(frame);
+                peer.sent.count(frame, messages);
             }
         });
         tokio::select! {

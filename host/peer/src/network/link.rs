@@ -8,6 +8,7 @@
 //! have arrived since its last tick. So the caller notices a loss in either direction.
 
 mod frames;
+mod messages;
 mod stream;
 
 use std::{
@@ -23,6 +24,7 @@ use tonic::{Code, Status};
 
 use super::{MAX_FRAME_BYTES, outbox::Opened};
 pub(super) use frames::{FrameReader, FrameWriter};
+pub(super) use messages::Messages;
 pub use stream::ByteStream;
 
 /// How a link begins. No HTTP request begins like it, and an HTTP server refuses it at once.

@@ -18,14 +18,16 @@ use std::{
     time::Instant,
 };
 
-use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use raft_kv_proto::v1::{ForwardRequest, ForwardResponse, PeerFrame};
 use raft_lite::{RaftMessage, RequestError};
 use tokio::sync::Notify;
 
-use super::{link::FrameWriter, wire};
+use super::{
+    link::{FrameWriter, Messages},
+    wire,
+};
 
 /// The capacity of each queue.
 const WAITING_BYTES: usize = 64 << 20;
@@ -101,28 +103,30 @@ struct Batch {
 }
 
 impl Batch {
-    fn into_frame(self) -> Option<PeerFrame> {
-        let Batch { messages, responses, requests, appends } = self;
-        let messages = encode_all(messages.iter().chain(&appends));
+    fn into_frame(self) -> Option<(PeerFrame, Messages)> {
+        let Batch { mut messages, responses, requests, appends } = self;
+        messages.extend(appends);
         if messages.is_empty() && responses.is_empty() && requests.is_empty() {
             return None;
         }
-        Some(PeerFrame { messages, requests, responses, ..PeerFrame::default() })
+        Some((PeerFrame { requests, responses, ..PeerFrame::default() }, Messages::new(messages)))
     }
 }
+
+type Prepare = dyn Fn(&mut PeerFrame, &Messages) + Send;
 
 /// The writing end of one connection.
 struct Sender {
     connection: u64,
     writer: FrameWriter,
-    prepare: Box<dyn Fn(&mut PeerFrame) + Send>,
+    prepare: Box<Prepare>,
 }
 
 impl Sender {
     fn add(&mut self, batch: Batch) {
-        if let Some(mut frame) = batch.into_frame() {
-            (self.prepare)(&mut frame);
-            self.writer.add(&frame);
+        if let Some((mut frame, messages)) = batch.into_frame() {
+            (self.prepare)(&mut frame, &messages);
+            self.writer.add_with(&frame, &messages);
         }
     }
 }
@@ -199,7 +203,7 @@ impl Outbox {
     pub(super) fn open(
         &self,
         writer: FrameWriter,
-        prepare: impl Fn(&mut PeerFrame) + Send + 'static,
+        prepare: impl Fn(&mut PeerFrame, &Messages) + Send + 'static,
     ) -> Opened<'_> {
         let mut state = self.state.lock();
         let connection = state.connection;
@@ -365,15 +369,6 @@ impl Drop for Opened<'_> {
         drop(state);
         drop(sender);
     }
-}
-
-/// Encodes messages into one buffer, and gives the part of each.
-fn encode_all<'a>(messages: impl Iterator<Item = &'a RaftMessage> + Clone) -> Vec<Bytes> {
-    let lengths: Vec<usize> = messages.clone().map(Message::encoded_len).collect();
-    let mut buffer = Vec::with_capacity(lengths.iter().sum());
-    messages.for_each(|message| message.encode_raw(&mut buffer));
-    let mut buffer = Bytes::from(buffer);
-    lengths.into_iter().map(|length| buffer.split_to(length)).collect()
 }
 
 #[cfg(test)]

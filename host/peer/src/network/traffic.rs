@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use prost::Message;
 use raft_kv_proto::v1::PeerFrame;
 
+use super::link::Messages;
+
 /// The frames sent to a node, on this node's link and on that node's. Hellos and keep-alives are not counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
@@ -24,10 +26,10 @@ pub(super) struct TrafficCounter {
 }
 
 impl TrafficCounter {
-    pub(super) fn count(&self, frame: &PeerFrame) {
-        let items = frame.messages.len() + frame.requests.len() + frame.responses.len();
+    pub(super) fn count(&self, frame: &PeerFrame, messages: &Messages) {
+        let items = messages.count() + frame.requests.len() + frame.responses.len();
         self.frames.fetch_add(1, Relaxed);
-        self.bytes.fetch_add(frame.encoded_len() as u64, Relaxed);
+        self.bytes.fetch_add((messages.encoded_len() + frame.encoded_len()) as u64, Relaxed);
         self.items.fetch_add(items as u64, Relaxed);
     }
 
@@ -43,16 +45,22 @@ impl TrafficCounter {
 #[cfg(test)]
 mod tests {
     use raft_kv_proto::v1::{ForwardRequest, ForwardResponse};
+    use raft_lite::RaftMessage;
 
     use super::*;
 
     #[test]
     fn frames_are_counted_with_their_bytes_and_items_of_every_kind() {
         let counter = TrafficCounter::default();
-        counter.count(&PeerFrame { messages: vec!["abc".into(); 2], ..PeerFrame::default() });
+        let of_three_bytes = || RaftMessage::decode(&[0x08, 0x80, 0x01][..]).unwrap();
+        counter
+            .count(&PeerFrame::default(), &Messages::new(vec![of_three_bytes(), of_three_bytes()]));
         let (requests, responses) =
             (vec![ForwardRequest::default()], vec![ForwardResponse::default()]);
-        counter.count(&PeerFrame { requests, responses, ..PeerFrame::default() });
+        counter.count(
+            &PeerFrame { requests, responses, ..PeerFrame::default() },
+            &Messages::default(),
+        );
         assert_eq!(counter.total(), Traffic { frames: 2, bytes: 14, items: 4 });
     }
 }

@@ -15,7 +15,7 @@ use tokio::task::yield_now;
 use tonic::Status;
 
 use super::{
-    LINK_PREFACE, broken,
+    LINK_PREFACE, Messages, broken,
     stream::{Incoming, Outgoing},
 };
 use crate::network::{MAX_FRAME_BYTES, PROTOCOL};
@@ -158,11 +158,18 @@ impl FrameWriter {
 
     /// Encodes a frame behind the unsent bytes.
     pub(in crate::network) fn add(&mut self, frame: &PeerFrame) {
-        let length = frame.encoded_len();
+        self.add_with(frame, &Messages::default());
+    }
+
+    /// The same, with Raft messages as part of the frame.
+    pub(in crate::network) fn add_with(&mut self, frame: &PeerFrame, messages: &Messages) {
+        let rest = frame.encoded_len();
+        let length = messages.encoded_len() + rest;
         self.buffer.reserve(LENGTH_BYTES + length);
         // The receiver refuses any length that is too large.
         self.buffer.extend_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
-        encode_message(frame, length, &mut self.buffer);
+        messages.encode(&mut self.buffer);
+        encode_message(frame, rest, &mut self.buffer);
     }
 
     /// Whether all bytes are sent.

@@ -121,7 +121,7 @@ async fn small_messages_are_written_by_their_sender_and_large_ones_by_the_task()
     link.send_first(Ok(Hello::default())).await.unwrap();
     far.first(MAX_HELLO_BYTES).await.unwrap();
     let outbox = Outbox::new();
-    let opened = outbox.open(link.writer, |_| {});
+    let opened = outbox.open(link.writer, |_, _| {});
     outbox.push_messages(vec![append(1, 100)]);
     assert_eq!(messages(&mut far, 1).await, [append(1, 100).encode_to_vec()]);
 
@@ -140,7 +140,7 @@ async fn a_peer_that_stops_reading_blocks_no_sender_and_later_gets_whole_frames_
     let mut far = Link::new(far.into()).reader;
     link.send_first(Ok(Hello::default())).await.unwrap();
     let outbox = Outbox::new();
-    let opened = outbox.open(link.writer, |_| {});
+    let opened = outbox.open(link.writer, |_, _| {});
     // The socket fills, most likely in the middle of a frame, and then the outbox does.
     let mut pushed = 0;
     while outbox.dropped() == 0 {
@@ -160,7 +160,7 @@ async fn a_peer_that_stops_reading_blocks_no_sender_and_later_gets_whole_frames_
 async fn the_end_of_a_link_closes_its_socket_and_keeps_the_requests_that_never_left() {
     let (Link { reader, writer }, mut far) = connected().await;
     let outbox = Outbox::new();
-    let opened = outbox.open(writer, |_| {});
+    let opened = outbox.open(writer, |_, _| {});
     let request = ForwardRequest { id: 7, ..ForwardRequest::default() };
     outbox.push_request(request.clone(), Instant::now() + SOON).unwrap();
     assert!(run(Side::Caller, reader, opened, drop).now_or_never().is_none());
@@ -172,7 +172,7 @@ async fn the_end_of_a_link_closes_its_socket_and_keeps_the_requests_that_never_l
 async fn a_caller_gives_up_a_silent_link_and_keeps_an_idle_one() {
     let side = async |side, Link { reader, writer }| {
         let outbox = Outbox::new();
-        run(side, reader, outbox.open(writer, |_| {}), drop).await
+        run(side, reader, outbox.open(writer, |_, _| {}), drop).await
     };
     let (idle, callee) = connected().await;
     let (silent, _unread) = connected().await;
@@ -195,9 +195,9 @@ async fn a_callee_that_hears_nothing_sends_no_keep_alives() {
     // The caller's frames go to another connection, as if they were lost.
     let (lost, _unread) = connected().await;
     let lossy = Outbox::new();
-    let calling = run(Side::Caller, caller.reader, lossy.open(lost.writer, |_| {}), drop);
+    let calling = run(Side::Caller, caller.reader, lossy.open(lost.writer, |_, _| {}), drop);
     tokio::select! {
-        status = run(Side::Callee, reader, outbox.open(writer, |_| {}), drop) => panic!("{status}"),
+        status = run(Side::Callee, reader, outbox.open(writer, |_, _| {}), drop) => panic!("{status}"),
         status = calling => assert!(status.message().contains("keep-alive"), "{status}"),
     }
 }

@@ -10,7 +10,11 @@ fn open(outbox: &Outbox) {
 }
 
 fn take_frame(outbox: &Outbox) -> Option<PeerFrame> {
-    outbox.state.lock().take_batch().into_frame()
+    let (mut frame, messages) = outbox.state.lock().take_batch().into_frame()?;
+    let mut encoded = Vec::new();
+    messages.encode(&mut encoded);
+    frame.merge(&encoded[..]).unwrap();
+    Some(frame)
 }
 
 fn in_an_hour() -> Instant {
@@ -61,10 +65,13 @@ fn heartbeats_leave_before_large_appends() {
 }
 
 #[test]
-fn messages_that_share_a_buffer_are_encoded_as_they_would_be_alone() {
+fn messages_are_encoded_as_the_field_of_a_frame() {
     let messages = [message(HEARTBEAT, 3), RaftMessage::default(), message(APPEND, 300)];
-    let alone: Vec<Vec<u8>> = messages.iter().map(Message::encode_to_vec).collect();
-    assert_eq!(encode_all(messages.iter()), alone);
+    let alone = messages.iter().map(|message| message.encode_to_vec().into()).collect();
+    let frame = PeerFrame { messages: alone, ..PeerFrame::default() };
+    let (messages, mut encoded) = (Messages::new(messages.into()), Vec::new());
+    messages.encode(&mut encoded);
+    assert_eq!((messages.encoded_len(), encoded), (frame.encoded_len(), frame.encode_to_vec()));
 }
 
 #[test]
