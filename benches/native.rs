@@ -4,6 +4,7 @@
 //! events. It omits the node's per-batch work.
 
 use std::{
+    borrow::Cow,
     ops::{ControlFlow, RangeInclusive},
     sync::{Arc, Mutex},
 };
@@ -70,7 +71,7 @@ impl NativeMachine {
         answer(&mut host, request)
     }
 
-    fn record_events(&self, entries: RangeInclusive<Index>, events: &Events) {
+    fn record_events(&self, entries: RangeInclusive<Index>, events: Events) {
         let stretch = Stretch {
             keyspace: self.record.keyspace.id,
             slots: &self.record.slots,
@@ -80,7 +81,7 @@ impl NativeMachine {
             has_data: true,
             is_copy: false,
         };
-        self.events.record(stretch, events);
+        self.events.keep(stretch, Cow::Owned(events));
     }
 }
 
@@ -125,7 +126,7 @@ impl StateMachine for NativeMachine {
             }
         }
         if let Some(first) = entries.clone().next() {
-            self.record_events(first.position.index..=state.applied.index, &host.events);
+            self.record_events(first.position.index..=state.applied.index, host.events);
         }
         let mut written = host.overlay.write_hashes().iter().copied();
         let mut ran = ran.into_iter();

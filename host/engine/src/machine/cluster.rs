@@ -205,10 +205,10 @@ impl Machine {
     /// Makes a stored batch visible in memory.
     pub(super) fn publish(
         &self,
-        progress: Progress,
+        mut progress: Progress,
         effects: &mut Effects,
     ) -> Result<(), AnyError> {
-        self.record_events(&progress);
+        self.record_events(&mut progress);
         let Progress {
             shard, state, sessions, record, child, plugin, absorbed, lost, meta, ..
         } = progress;

@@ -10,6 +10,8 @@ mod store;
 #[cfg(test)]
 mod tests;
 
+use std::{borrow::Cow, mem};
+
 use raft_kv_topology::KeyspaceId;
 use raft_lite::{GroupId, Index};
 
@@ -85,8 +87,8 @@ impl Machine {
         }
     }
 
-    /// Records a stored batch. It must precede the batch's publication.
-    pub(super) fn record_events(&self, progress: &Progress) {
+    /// Takes a stored batch's events. It must precede the batch's publication.
+    pub(super) fn record_events(&self, progress: &mut Progress) {
         let shard = &progress.shard;
         let Some(module) = shard.module() else { return };
         let info = module.info();
@@ -97,25 +99,25 @@ impl Machine {
             return;
         }
         let is_kv = module.declared().protocol == Some(Protocol::Kv);
-        let record = |of: &ShardDescriptor, from, to, events: &Events| {
+        let record = |of: &ShardDescriptor, from, to, events: Events| {
             let (Some(from), Some(to)) = (from, to) else { return };
             let (keyspace, slots) = (of.keyspace.id, &of.slots[..]);
             let stretch =
                 Stretch { keyspace, slots, from, to, is_kv, has_data: true, is_copy: false };
-            self.events.record(stretch, events);
+            self.events.keep(stretch, Cow::Owned(events));
         };
         let after = progress.record.as_deref().unwrap_or(&shard.record);
         let from = head_of(&shard.record, shard.applied().applied.index);
         let to = head_of(after, progress.state.applied.index);
-        record(&shard.record, from, to, &progress.events);
+        record(&shard.record, from, to, mem::take(&mut progress.events));
         // Slots that change their log skip some indexes.
         if let Some(child) = &progress.child {
             let first = head_of(&child.record, child.applied().applied.index);
-            record(&child.record, to, first, &Events::default());
+            record(&child.record, to, first, Events::default());
         }
         if let Some(source) = progress.absorbed.and_then(|(group, _)| self.shard(group)) {
             let last = head_of(&source.record, source.applied().applied.index);
-            record(&source.record, last, to, &Events::default());
+            record(&source.record, last, to, Events::default());
         }
         self.events.signal(shard.record.group);
     }

@@ -21,7 +21,7 @@ const MAX_SPENT_SEGMENTS: usize = 256;
 /// The packed events of one stretch.
 struct Chunk {
     to: Position,
-    events: Arc<[u8]>,
+    events: Arc<Vec<u8>>,
 }
 
 impl Chunk {
@@ -74,7 +74,7 @@ impl History {
     }
 
     /// Returns the bytes that it added.
-    pub(super) fn append(&mut self, stretch: &Stretch<'_>, events: Option<Arc<[u8]>>) -> usize {
+    pub(super) fn append(&mut self, stretch: &Stretch<'_>, events: Option<Arc<Vec<u8>>>) -> usize {
         let Some(first) = stretch.slots.first() else { return 0 };
         let key = (first.start, stretch.is_copy);
         let continued =
@@ -135,7 +135,7 @@ impl History {
     }
 
     /// An empty page for a read, and the chunks that have its events.
-    pub(super) fn find(&self, read: &EventRead) -> Option<(EventPage, Vec<Arc<[u8]>>)> {
+    pub(super) fn find(&self, read: &EventRead) -> Option<(EventPage, Vec<Arc<Vec<u8>>>)> {
         let mut segments = self.segments.values().rev();
         let (segment, slots) =
             segments.find_map(|segment| Some((segment, segment.covers(read)?)))?;

@@ -80,7 +80,7 @@ impl EventPage {
     pub const FULL_BYTES: usize = 128 << 10;
 
     /// Copies the selected events, so that a slow reader holds no memory of the store.
-    pub(super) fn fill(&mut self, chunks: &[Arc<[u8]>], read: &EventRead) {
+    pub(super) fn fill(&mut self, chunks: &[Arc<Vec<u8>>], read: &EventRead) {
         let mut last = read.from;
         for event in chunks.iter().flat_map(|chunk| Event::all(chunk)) {
             let position = Position { index: event.index, place: event.place() };

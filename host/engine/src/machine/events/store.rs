@@ -1,6 +1,7 @@
 //! The histories of all keyspaces under one budget, and the signals for their readers.
 
 use std::{
+    borrow::Cow,
     collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
@@ -18,6 +19,8 @@ use crate::wasm::Events;
 pub const DEFAULT_EVENT_BYTES: usize = 64 << 20;
 /// Eviction frees this fraction of the budget at once, because it searches all keyspaces.
 const EVICTED_PART: usize = 1024;
+/// A buffer is kept without a copy if at most this fraction of it is unused. The budget counts only events.
+const UNUSED_PART: usize = 16;
 const WATCHED_FOR: Duration = Duration::from_secs(5);
 
 /// A node's recent events.
@@ -51,6 +54,12 @@ impl Kept {
     }
 }
 
+/// `shrink_to_fit` would not do: the allocator may keep the whole block.
+pub(super) fn fitted(packed: Vec<u8>) -> Vec<u8> {
+    let unused = packed.capacity() - packed.len();
+    if unused <= packed.capacity() / UNUSED_PART { packed } else { packed.as_slice().to_vec() }
+}
+
 impl EventStore {
     /// Sets the memory for events. Beyond it, the keyspace that has most loses its oldest.
     pub fn set_budget(&self, bytes: usize) {
@@ -80,19 +89,24 @@ impl EventStore {
     }
 
     /// Keeps all events of a stretch.
-    pub fn record(&self, mut stretch: Stretch<'_>, events: &Events) {
-        let mut shortened = Events::default();
+    pub fn record(&self, stretch: Stretch<'_>, events: &Events) {
+        self.keep(stretch, Cow::Borrowed(events));
+    }
+
+    /// The same, but it may take the buffer over.
+    pub fn keep(&self, mut stretch: Stretch<'_>, events: Cow<'_, Events>) {
         let packed = match self.mode(stretch.keyspace) {
             _ if stretch.from >= stretch.to => return,
             EventMode::Off => return,
-            EventMode::Values => events.as_bytes(),
+            EventMode::Values => events.into_owned().into_bytes(),
             EventMode::Keys => {
                 stretch.has_data = false;
+                let mut shortened = Events::default();
                 events.iter().for_each(|event| shortened.push(without_data(event)));
-                shortened.as_bytes()
+                shortened.into_bytes()
             }
         };
-        let packed = (!packed.is_empty()).then(|| Arc::from(packed));
+        let packed = (!packed.is_empty()).then(|| Arc::new(fitted(packed)));
         let mut kept = self.kept.lock();
         kept.bytes += kept.histories.entry(stretch.keyspace).or_default().append(&stretch, packed);
         kept.evict();

@@ -131,3 +131,13 @@ fn deferred_events_keep_their_commands_and_a_page_can_end_between_these() {
     let shown = Vec::from_iter(page.events.iter().map(|event| event.as_emitted()));
     assert_eq!(shown, emitted.map(|event| Event { data: &[7], ..event }));
 }
+
+#[test]
+fn a_nearly_full_buffer_is_kept_and_a_roomy_one_is_given_back() {
+    for (used, kept) in [(1000, 1024), (600, 600)] {
+        let mut packed = vec![7; 1024];
+        packed.truncate(used);
+        let fitted = store::fitted(packed);
+        assert_eq!((fitted.capacity(), fitted), (kept, vec![7; used]));
+    }
+}
