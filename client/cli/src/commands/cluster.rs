@@ -29,12 +29,16 @@ impl<W: Write> Session<'_, W> {
         endpoints: &str,
     ) -> Result<(), Failure> {
         let cluster = self.cluster().await?;
-        let (warning, backlogs, lock, ()) = tokio::join!(
-            disagreement(builder, endpoints, self.timeout),
-            self.backlogs(&cluster),
-            self.old_lock(&cluster),
-            self.check_keyspaces(&cluster)
-        );
+        let level =
+            FeatureLevel::from_wire(cluster.level.as_ref().map_or(0, |status| status.level));
+        let applications = async {
+            if level < FeatureLevel::APPLICATIONS {
+                return (Ok(Vec::new()), None, ());
+            }
+            tokio::join!(self.backlogs(&cluster), self.old_lock(), self.check_keyspaces())
+        };
+        let (warning, (backlogs, lock, ())) =
+            tokio::join!(disagreement(builder, endpoints, self.timeout), applications);
         if let Some(warning) = warning {
             self.warn(&warning);
         }
@@ -55,11 +59,8 @@ impl<W: Write> Session<'_, W> {
         self.print(&text, [object])
     }
 
-    async fn check_keyspaces(&self, cluster: &ClusterState) {
-        let level = cluster.level.as_ref().map_or(0, |status| status.level);
-        if self.output == Output::Json
-            || FeatureLevel::from_wire(level) < FeatureLevel::APPLICATIONS
-        {
+    async fn check_keyspaces(&self) {
+        if self.output == Output::Json {
             return;
         }
         match async { self.admin().await?.keyspaces().await }.await {
@@ -69,10 +70,6 @@ impl<W: Write> Session<'_, W> {
     }
 
     async fn backlogs(&self, cluster: &ClusterState) -> Result<Vec<KeyspaceBacklog>, Error> {
-        let level = cluster.level.as_ref().map_or(0, |status| status.level);
-        if FeatureLevel::from_wire(level) < FeatureLevel::APPLICATIONS {
-            return Ok(Vec::new());
-        }
         let totals = self.builder.clone().connect().await?.backlogs().await?;
         let mut silent = totals.missing_nodes;
         silent

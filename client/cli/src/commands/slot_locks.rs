@@ -2,8 +2,7 @@
 
 use std::io::Write;
 
-use raft_kv_client::{ClusterState, SlotLock};
-use raft_kv_proto::FeatureLevel;
+use raft_kv_client::SlotLock;
 
 use super::Session;
 use crate::{Failure, json, text};
@@ -25,11 +24,7 @@ impl<W: Write> Session<'_, W> {
     }
 
     /// The cluster's oldest lock, if it is held for too long.
-    pub(super) async fn old_lock(&self, cluster: &ClusterState) -> Option<SlotLock> {
-        let level = FeatureLevel::from_wire(cluster.level.as_ref()?.level);
-        if level < FeatureLevel::APPLICATIONS {
-            return None;
-        }
+    pub(super) async fn old_lock(&self) -> Option<SlotLock> {
         let list = async { self.admin().await?.slot_locks(None).await }.await;
         let list = list.inspect_err(|error| self.warn(&format!("locks are not shown: {error}")));
         list.ok()?.locks.into_iter().next().filter(|lock| lock.age_ms >= OLD_MS)
