@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The memory of a chunk besides its events, with the spare room of its queues.
-const CHUNK_OVERHEAD: usize = 96;
+const CHUNK_OVERHEAD: usize = 112;
 /// One read searches about this many bytes.
 const SEARCHED_BYTES: usize = 512 << 10;
 /// Segments that are kept without events after another took their place.
@@ -26,7 +26,7 @@ struct Chunk {
 
 impl Chunk {
     fn bytes(&self) -> usize {
-        CHUNK_OVERHEAD + self.events.len()
+        CHUNK_OVERHEAD + self.events.capacity()
     }
 }
 

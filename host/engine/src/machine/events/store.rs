@@ -19,7 +19,7 @@ use crate::wasm::Events;
 pub const DEFAULT_EVENT_BYTES: usize = 64 << 20;
 /// Eviction frees this fraction of the budget at once, because it searches all keyspaces.
 const EVICTED_PART: usize = 1024;
-/// A buffer is kept without a copy if at most this fraction of it is unused. The budget counts only events.
+/// A buffer is kept without a copy if at most this fraction of it is unused.
 const UNUSED_PART: usize = 16;
 const WATCHED_FOR: Duration = Duration::from_secs(5);
 
