@@ -48,8 +48,8 @@ pub(super) fn created(at: &Attempt<'_>, create: &Create, subject: &str) -> Next 
     let warning = creation_warning(at.copy, &at.cx.observed.zones, subject, &create.nodes);
     let end = warning.map_or_else(done, done_with);
     match at.copy.shards.get(&create.child) {
-        Some(shard) if !at.operation.is_undone() => finish_spread(shard, end),
-        _ => end,
+        Some(shard) => finish_spread(at, shard, end),
+        None => end,
     }
 }
 

@@ -21,7 +21,7 @@ use crate::{
     attempt::{Asks, Attempt, Next, ask, changed, done, flush, undone, wait},
     call::{Call, ChangeOutcome, Look},
     exchange::{Ask, Reply},
-    operations::migrate::{done_on, move_once, next_spread, settle, undo_move},
+    operations::migrate::{done_on, finish_spread, move_once, next_spread, settle, undo_move},
 };
 
 /// The longest time for which a shard may be frozen for a merge.
@@ -166,9 +166,10 @@ impl<'a> Merging<'a> {
                 undo_move(from, wanted, why.to_owned(), undone(why))
             }
             Some(wanted) => move_once(from, &wanted, wait("the shards are being aligned")),
-            None if operation.is_undone() => undone(why),
+            None if operation.is_undone() => finish_spread(self.at, from, undone(why)),
             None if from.settled_nodes().is_some() && into.settled_nodes().is_some() => {
-                ask(Call::Failpoint("merge-prepare")).before(self.go_to(MergeStep::Prepare))
+                let prepare = self.go_to(MergeStep::Prepare);
+                finish_spread(self.at, from, ask(Call::Failpoint("merge-prepare")).before(prepare))
             }
             None => wait("the shards' replicas are changing"),
         }

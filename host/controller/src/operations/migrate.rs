@@ -21,6 +21,7 @@ use crate::{
     attempt::{Attempt, Next, ask, ask_each, done, done_with, stop_changes, undone, wait},
     call::{Call, ChangeOutcome, FIND_WITHIN},
     exchange::Reply,
+    leaderless::is_given_up,
     moves::Move,
     shortfall::zone_warning,
     zones::{Partner, voters_after},
@@ -163,7 +164,10 @@ pub(crate) fn move_once(shard: &ShardDescriptor, wanted: &Move, moved: Next) -> 
 }
 
 /// Completes the last of the moves that [`next_spread`] gave. Meta may show the new voters before that.
-pub(crate) fn finish_spread(shard: &ShardDescriptor, afterwards: Next) -> Next {
+pub(crate) fn finish_spread(at: &Attempt<'_>, shard: &ShardDescriptor, afterwards: Next) -> Next {
+    if is_given_up(at) {
+        return afterwards;
+    }
     move_once(shard, &Move { from: None, to: None }, afterwards)
 }
 

@@ -205,8 +205,7 @@ fn respread(at: &Attempt<'_>, rebuild: &RebuildShard) -> Next {
     let has = shard.membership.voters.len();
     match next_spread(shard, &nodes, &at.cx.observed.zones) {
         Some(wanted) => move_once(shard, &wanted, wait("the shard's other replicas are coming")),
-        None if has >= rebuild.nodes.len() && at.operation.is_undone() => done(),
-        None if has >= rebuild.nodes.len() => finish_spread(shard, done()),
+        None if has >= rebuild.nodes.len() => finish_spread(at, shard, done()),
         None => {
             let message = format!("it has {has} replicas; the balancer adds the others");
             void_orders(shard, done_with(message))
