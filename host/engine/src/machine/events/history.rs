@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The memory of a chunk besides its events, with the spare room of its queues.
-const CHUNK_OVERHEAD: usize = 112;
+const CHUNK_OVERHEAD: usize = 96;
 /// One read searches about this many bytes.
 const SEARCHED_BYTES: usize = 512 << 10;
 /// Segments that are kept without events after another took their place.
