@@ -4,6 +4,7 @@
 //! Exit codes: 0 stopped as asked; 2 wrong usage; 3 the node could not start or
 //! go on.
 
+mod allocators;
 mod offline;
 mod settings;
 mod stopping;
@@ -20,16 +21,13 @@ use clap::Parser;
 use raft_kv::{
     logging,
     machine::{COMPILE, compile_in_this_process},
-    node::{EndpointsFile, Node, NodeError, Resources, check_config},
+    node::{EndpointsFile, Node, NodeError, check_config},
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use settings::{Arguments, Settings};
 use stopping::Stop;
 use tokio::runtime::{Builder, Runtime};
 use traces::Export;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Stack size of a request thread. Short queries run on it, but plugin code has its own stack.
 const THREAD_STACK_BYTES: usize = 4 << 20;
@@ -51,7 +49,7 @@ fn main() -> ExitCode {
         Some(command) if offline::COMMANDS.contains(&command) => return offline::run(),
         _ => {}
     }
-    share_malloc_arenas();
+    allocators::tune();
     if let Err(error) = logging::start() {
         eprintln!("raft-kv: cannot start a thread: {error}");
         return ExitCode::from(FAILED);
@@ -126,18 +124,6 @@ fn checked_report(settings: Settings) -> Result<String, NodeError> {
         report.extend(file.endpoints().iter().map(|endpoint| format!("# endpoint {endpoint}\n")));
     }
     Ok(report)
-}
-
-/// RocksDB allocates with the C library, which gives threads arenas of their own. Any thread fills the block
-/// cache, and space that one arena frees is of no use to another, so each could grow to the cache's size.
-#[allow(unsafe_code)]
-fn share_malloc_arenas() {
-    #[cfg(target_env = "gnu")]
-    {
-        let arenas = (Resources::detect_cores() / 4).clamp(1, 8);
-        // SAFETY: the call only sets a number of the allocator, and no other thread runs yet.
-        unsafe { libc::mallopt(libc::M_ARENA_MAX, arenas as i32) };
-    }
 }
 
 /// Skips RocksDB's static destructors: a thread that still uses the database would abort the process.
