@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, WallClock, wait_for};
+use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, Signal, WallClock, wait_for};
 
-use crate::support::{client_of, done, id};
+use crate::support::{begun, client_of, done, id};
 
 const WITHIN: Duration = Duration::from_secs(60);
 const HOUR_MS: i64 = 3_600_000;
@@ -84,4 +84,32 @@ async fn a_shard_that_starts_before_most_nodes_goes_on_at_the_present_time() {
     outage(&mut cluster, &clocks, &[0, 1, 2, 3, 4]);
     cluster.wait_until_ready();
     assert_eq!(status_of(&cluster, replicas[0], "new"), 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_driver_without_a_replica_finds_the_successor_of_a_silent_leader() {
+    let (cluster, _clocks, replicas) = five_nodes().await;
+    let driver = wait_for("a node to drive the operations", WITHIN, || {
+        (0..5).find(|place| {
+            let log = cluster.node(*place).stderr();
+            log.rfind("this node drives") > log.rfind("another node drives")
+        })
+    });
+    if replicas.contains(&driver) {
+        let spare = (0..5).find(|place| !replicas.contains(place)).unwrap();
+        let ends = format!(r#"{{"from":"{}","to":"{}"}}"#, id(driver), id(spare));
+        done(&cluster, driver, "POST", "/admin/shard/shard_0/migrate?timeout=60", &ends);
+    }
+    // The driver learns the leader from a write, and gets no further request that could correct it.
+    wait_for("a write through the driver", WITHIN, || {
+        (cluster.request(driver, "PUT", "/kv/key", "v").status == 200).then_some(())
+    });
+    let leader = cluster.leader_of("shard_0").await;
+    cluster.node(leader).signal(Signal::STOP);
+    let halves = r#"{"new_shards":["shard_0","half"]}"#;
+    let split = begun(&cluster, driver, "POST", "/admin/shard/shard_0/split", halves);
+    wait_for("the split to be done", WITHIN, || {
+        let target = format!("/admin/operation/{split}?timeout=1");
+        (cluster.request(driver, "GET", &target, "").json()["state"] == "done").then_some(())
+    });
 }

@@ -158,12 +158,12 @@ impl NodeAgent {
                     Err(error) => error,
                 },
             };
+            route.forget_leader();
             match &error {
                 RequestError::NotLeader { leader } => hint = *leader,
                 RequestError::Unavailable(_) => {}
                 _ => return Err(error),
             }
-            route.hint.store(0, std::sync::atomic::Ordering::Relaxed);
             if Instant::now() >= deadline {
                 return Err(error);
             }

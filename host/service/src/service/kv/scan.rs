@@ -412,7 +412,7 @@ impl KvFront {
             timeout_ms: request.timeout_ms(),
         };
         let pages = self.network.scan_shard(node, request).await.map_err(|error| {
-            route.hint.store(0, std::sync::atomic::Ordering::Relaxed);
+            route.forget_leader();
             if !matches!(error, RequestError::Overloaded) {
                 return passing();
             }

@@ -250,6 +250,7 @@ impl RequestRouter {
         loop {
             let Ok(result) = timeout_at(deadline.into(), ask(target)).await else {
                 Bound::RequestTimeout.reached();
+                route.forget_leader();
                 let (shard, lost) = (&route.name, self.routing.lost_majority(route.group));
                 let reason =
                     format!("no answer from shard {shard} in time (request-timeout-ms){lost}");
@@ -275,8 +276,12 @@ impl RequestRouter {
                 // The presumed leader is unreachable, has no replica any more, or is transferring
                 // leadership.
                 RequestError::Unavailable(_) if !self.routing.is_lost(route, &unable) => {
-                    route.hint.store(0, Ordering::Relaxed);
+                    route.forget_leader();
                     (None, true)
+                }
+                RequestError::OutcomeUnknown(_) => {
+                    route.forget_leader();
+                    (None, false)
                 }
                 _ => (None, false),
             };

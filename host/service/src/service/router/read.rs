@@ -10,7 +10,6 @@ mod short;
 use std::{
     collections::BTreeSet,
     slice,
-    sync::atomic::Ordering,
     time::{Duration, Instant},
 };
 
@@ -275,7 +274,7 @@ impl RequestRouter {
                 }
             };
             // A read has no effect, so it can be retried elsewhere.
-            route.hint.store(0, Ordering::Relaxed);
+            route.forget_leader();
             self.check_retryable(&error, route)?;
             match target {
                 Some(node) if matches!(error, RequestError::Unavailable(_)) => {

@@ -3,7 +3,7 @@
 //! It is a linearizable read that runs no plugin and needs no log entry, so it works on a full disk.
 
 use std::{
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -163,7 +163,7 @@ impl RequestRouter {
             Ok(Err(error)) => error.to_string(),
             Err(_) => "no answer in time".to_owned(),
         };
-        route.hint.store(0, Ordering::Relaxed);
+        route.forget_leader();
         Err(unavailable(route, &reason))
     }
 

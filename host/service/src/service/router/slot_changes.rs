@@ -50,7 +50,10 @@ impl RequestRouter {
                     Some(node) => self.network.call(node, order).await,
                 }
             };
-            let Ok(answer) = timeout_at(deadline.into(), asking).await else { continue };
+            let Ok(answer) = timeout_at(deadline.into(), asking).await else {
+                route.forget_leader();
+                continue;
+            };
             error = match answer {
                 Ok(indexes) => {
                     self.routing.note_leader(route, target);

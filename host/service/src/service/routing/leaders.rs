@@ -2,10 +2,17 @@
 
 use std::{collections::BTreeSet, sync::atomic::Ordering};
 
-use raft_lite::{GroupId, GroupStatus, NodeId, RequestError};
+use raft_lite::{GroupId, GroupStatus, NodeId, RequestError, Transport};
 
 use super::{Routing, ShardRoute};
 use crate::{service::ServiceError, storage::node_number};
+
+impl ShardRoute {
+    /// Drops the hint after a failed call. A node that does not answer never names its successor.
+    pub(in crate::service) fn forget_leader(&self) {
+        self.hint.store(0, Ordering::Relaxed);
+    }
+}
 
 impl Routing {
     /// The node that leads a shard, as far as known here.
@@ -15,9 +22,9 @@ impl Routing {
         if is_here && !self.is_halted(route) {
             return known;
         }
-        // The hint may predate a move of the shard, or name this node.
+        // The hint may predate a move of the shard or the loss of its node. This node is not its own peer.
         let heard = NodeId(route.hint.load(Ordering::Relaxed));
-        Some(heard).filter(|node| *node != self.info.number && route.nodes.contains(node))
+        Some(heard).filter(|node| route.nodes.contains(node) && self.network.is_connected(*node))
     }
 
     /// Whether this node has a replica of a shard that works and knows no leader.
