@@ -108,8 +108,10 @@ async fn a_driver_without_a_replica_finds_the_successor_of_a_silent_leader() {
     cluster.node(leader).signal(Signal::STOP);
     let halves = r#"{"new_shards":["shard_0","half"]}"#;
     let split = begun(&cluster, driver, "POST", "/admin/shard/shard_0/split", halves);
-    wait_for("the split to be done", WITHIN, || {
+    let ended = wait_for("the split to end", WITHIN, || {
         let target = format!("/admin/operation/{split}?timeout=1");
-        (cluster.request(driver, "GET", &target, "").json()["state"] == "done").then_some(())
+        let answer = cluster.request(driver, "GET", &target, "");
+        (answer.status == 200).then(|| answer.json()).filter(|split| split["state"] != "running")
     });
+    assert_eq!(ended["state"], "done", "{ended}");
 }

@@ -7,7 +7,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// `mi_option_purge_delay` in `mimalloc.h`. The crate has no name for it.
 const PURGE_DELAY: c_int = 15;
-/// How long freed pages stay resident. With mimalloc's default of a second, they add up to a gigabyte in a burst.
+/// How long freed pages stay resident. mimalloc's default of a second adds a tenth to the peak of a burst.
 const PURGE_DELAY_MS: c_long = 100;
 
 /// Must run before any other thread.

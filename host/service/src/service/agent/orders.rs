@@ -158,12 +158,16 @@ impl NodeAgent {
                     Err(error) => error,
                 },
             };
-            route.forget_leader();
             match &error {
                 RequestError::NotLeader { leader } => hint = *leader,
                 RequestError::Unavailable(_) => {}
+                RequestError::OutcomeUnknown(_) => {
+                    route.forget_leader();
+                    return Err(error);
+                }
                 _ => return Err(error),
             }
+            route.forget_leader();
             if Instant::now() >= deadline {
                 return Err(error);
             }

@@ -151,7 +151,10 @@ impl NodeAgent {
             }
             let order = OutboxOrder { group: route.group.0, search: search.encode_to_vec().into() };
             let asking = self.call_leader(route.group, order, FIND_WITHIN);
-            let Ok(answer) = timeout_at(deadline.into(), asking).await else { continue };
+            let Ok(answer) = timeout_at(deadline.into(), asking).await else {
+                route.forget_leader();
+                continue;
+            };
             match answer.and_then(|view| Found::decode(view).map_err(unavailable)) {
                 Ok(found) => return Ok(found),
                 Err(latest) => error = latest,
