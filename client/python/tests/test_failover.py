@@ -1,5 +1,7 @@
+import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import httpx
 import pytest
@@ -75,6 +77,18 @@ def test_upload_leaves_a_node_that_hangs(cluster, connect, proxy):
     proxy.on_request = hang
     connect(proxy.address, cluster.endpoints[1]).put("upload", bytes(2 << 20))
     over.set()
+
+
+def test_callers_that_give_up_early_leave_a_silent_node(cluster, proxy):
+    async def calls():
+        async with raftkv.AsyncClient([proxy.address, cluster.endpoints[1]]) as db:
+            for _ in range(20):
+                with suppress(TimeoutError):
+                    return await asyncio.wait_for(db.get("absent"), 0.3)
+        return "no answer"
+
+    proxy.on_answer = lambda *_: FAULTS["silent"]
+    assert asyncio.run(calls()) is None
 
 
 def test_refused_retry_leaves_the_outcome_unknown(connect, proxy):

@@ -19,6 +19,7 @@ import {
   FIRST_PATIENCE_MS,
   gaveUp,
   leave,
+  leaveIfSlow,
   MAX_ANSWER_BYTES,
   MAX_TIMEOUT_MS,
   outcomeUnknown,
@@ -125,7 +126,7 @@ export class FetchTransport {
         call.throwIfAborted();
         // Timers stop while a device sleeps, and the nodes may have forgotten the write since.
         if (Date.now() - begunAt > MAX_TIMEOUT_MS) throw gaveUp(timeoutMs, last);
-        const [endpoint, root] = [this.#endpoints[0], post.root ?? ""];
+        const [endpoint, root, sentAt] = [this.#endpoints[0], post.root ?? "", performance.now()];
         const attempt: Attempt = { endpoint, root, credentials, patienceMs, phase: "connecting", retryAfterMs: 0 };
         try {
           if (failures === 0 && post.decode) {
@@ -139,6 +140,7 @@ export class FetchTransport {
           return await this.#attempt(post, attempt, call);
         } catch (error) {
           mayBeApplied ||= attempt.phase === "sent" && (call.aborted || hasCode(error, ...AMBIGUOUS));
+          if (call.aborted && post.decode) leaveIfSlow(this.#endpoints, endpoint, sentAt);
           call.throwIfAborted();
           if (this.#credentials.discards(credentials, error) && !isRenewed) {
             isRenewed = true;

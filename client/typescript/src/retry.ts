@@ -7,6 +7,7 @@ export const MAX_ANSWER_BYTES = 256 << 20;
 /** Below the 30 minutes for which a node remembers a write. */
 export const MAX_TIMEOUT_MS = 25 * 60_000;
 export const FIRST_PATIENCE_MS = 2000;
+const SUSPECT_AFTER_MS = 40;
 export const SLOWEST_BYTES_PER_MS = 16;
 export const AMBIGUOUS = ["outcome_unknown", "internal", "bad_response", "timeout", "connection_failed"];
 export const ANSWERS_OF_STATE_MACHINE = ["plugin_error", "object_error", "version_mismatch", "answer_not_kept"];
@@ -45,4 +46,9 @@ export function retryAfterMs(header: unknown): number {
 /** Rotates the endpoints once, however many calls fail on the first. */
 export function leave(endpoints: URL[], endpoint: URL): void {
   if (endpoints[0] === endpoint) endpoints.push(...endpoints.splice(0, 1));
+}
+
+/** For an aborted attempt. Without it, callers with a short timeout of their own would never leave a silent node. */
+export function leaveIfSlow(endpoints: URL[], endpoint: URL, sentAt: number): void {
+  if (performance.now() - sentAt >= SUSPECT_AFTER_MS) leave(endpoints, endpoint);
 }

@@ -26,6 +26,7 @@ import {
   FIRST_PATIENCE_MS,
   gaveUp,
   leave,
+  leaveIfSlow,
   MAX_ANSWER_BYTES,
   MAX_TIMEOUT_MS,
   outcomeUnknown,
@@ -154,7 +155,8 @@ export class Transport {
         call.throwIfAborted();
         const credentials = this.#credentials.current ?? (await this.#credentials.ask(call));
         const [endpoint] = this.#endpoints;
-        const waitMs = Math.max(1, Math.floor(waitEnd - performance.now()));
+        const sentAt = performance.now();
+        const waitMs = Math.max(1, Math.floor(waitEnd - sentAt));
         const attempt: Attempt = { endpoint, root, credentials, patienceMs, phase: "connecting", retryAfterMs: 0 };
         try {
           const isUpload = (body?.length ?? 0) > UPLOAD_BYTES;
@@ -172,6 +174,7 @@ export class Transport {
           return await (isUpload ? this.#upload(prepared, attempt, call) : this.#attempt(prepared, attempt, call));
         } catch (error) {
           mayBeApplied ||= attempt.phase === "sent" && (call.aborted || hasCode(error, ...AMBIGUOUS));
+          if (call.aborted && !isDedicated) leaveIfSlow(this.#endpoints, endpoint, sentAt);
           call.throwIfAborted();
           if (this.#credentials.discards(credentials, error) && !isRenewed) {
             isRenewed = true;

@@ -143,6 +143,16 @@ for (const [name, entry] of Object.entries({ node, browser })) {
       deepEqual([await renewed.next(), await board.add({ amount: 1 }), await renewed.next()], [0, 1, 1]);
     });
 
+    test("callers that give up early leave a silent node", async (t) => {
+      const endpoints = [await proxy(t, cluster.endpoints[0], () => {}), cluster.endpoints[1]];
+      const board = visit(t, entry, { endpoints });
+      let total;
+      for (let calls = 0; calls < 20; calls++) {
+        total ??= await board.total({}, { signal: AbortSignal.timeout(300) }).catch(() => {});
+      }
+      equal(total, 0);
+    });
+
     test("a token function that hangs or fails is asked again", async (t) => {
       const answers = [() => new Promise(() => {}), () => Promise.reject(new Error("503")), jwt];
       const board = visit(t, entry, { token: () => answers.shift()() });

@@ -36,6 +36,9 @@ T = TypeVar("T")
 # Well within the 30 minutes for which a node remembers a write.
 MAX_TIMEOUT_S = 1200
 FIRST_PATIENCE_S = 2.0
+# An attempt that is cancelled after this long counts against its node. Otherwise callers with a
+# short timeout of their own would never leave a silent one.
+SUSPECT_AFTER_S = 0.04
 # Buffers hide the progress of an upload. A larger body gets time for the slowest rate, while the
 # node answers probes.
 UPLOAD_BYTES = 64 << 10
@@ -225,9 +228,13 @@ class Call(ABC, Generic[T]):
         transport, backoff, untrusted = self._transport, pauses(), set()
         self.node = transport.preferred
         while not transport.is_closed:
-            self._retry_after = None
+            self._retry_after, began = None, monotonic()
             try:
                 return await self._attempt()
+            except asyncio.CancelledError:
+                if self._request.wait is None and monotonic() - began >= SUSPECT_AFTER_S:
+                    transport.leave(self.node)
+                raise
             except errors.Unavailable as error:
                 self._failure = error
             except errors.TlsError as error:
