@@ -40,20 +40,47 @@ impl Store {
         if until > revision {
             return Err(Status::out_of_range(Refusal::FutureRevision.status().1));
         }
-        let mut history = History::default();
-        (history.until, history.whole_from, history.live_at) = (until, compacted + 1, until);
-        let (mut rest, mut hash) = (Some(history), crc(0, HISTORY.as_bytes()));
-        while let Some(page) = next_page(&pages, &mut rest).await? {
-            hash = pages.compute(move || page.changes.iter().fold(hash, add)).await?;
+        let pages = &pages;
+        let sum = |live_at| async move {
+            let mut history = History::default();
+            (history.until, history.whole_from, history.live_at) = (until, compacted + 1, live_at);
+            let mut sum = Sum { hash: crc(0, HISTORY.as_bytes()), compacted, keys: 0 };
+            let mut rest = Some(history);
+            while let Some(page) = next_page(pages, &mut rest).await? {
+                sum = pages.compute(move || page.changes.iter().fold(sum, Sum::with)).await?;
+            }
+            Ok::<_, Status>(sum)
+        };
+        let Sum { mut hash, keys, .. } = sum(until).await?;
+        // Of the rows that the compaction has kept, etcd takes those that are still live, but all if no key is.
+        if keys <= 0 && compacted > 0 {
+            let all = sum(compacted).await?;
+            if all.keys == 0 {
+                hash = all.hash;
+            }
         }
         let header = self.header(revision);
         Ok(api::HashKvResponse { header, hash, compact_revision: compacted, hash_revision: until })
     }
 }
 
-fn add(hash: u32, change: &Change) -> u32 {
-    let (key, value) = change_row(change.position, &change.pair);
-    crc(crc(hash, &key), &value)
+struct Sum {
+    hash: u32,
+    compacted: i64,
+    /// The keys that are live after these rows. It is lower by one for each kept row that is left out.
+    keys: i64,
+}
+
+impl Sum {
+    fn with(self, change: &Change) -> Self {
+        let (key, value) = change_row(change.position, &change.pair);
+        let added = match change.pair.version {
+            0 => -1,
+            1 => 1,
+            _ => i64::from(change.position.revision <= self.compacted),
+        };
+        Sum { hash: crc(crc(self.hash, &key), &value), keys: self.keys + added, ..self }
+    }
 }
 
 fn crc(so_far: u32, bytes: &[u8]) -> u32 {

@@ -71,6 +71,29 @@ async fn an_etcd_that_is_restored_from_our_snapshot_goes_on_with_the_same_answer
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs other tools: scripts/test-etcd.sh"]
+async fn hashes_are_equal_while_all_keys_are_deleted_after_a_compaction() {
+    let node = node();
+    let etcd = restored(&node, &[]);
+    let mut hashes = [Vec::new(), Vec::new()];
+    for (address, hashes) in [etcd.address(), etcd_address(&node)].into_iter().zip(&mut hashes) {
+        let mut client = connect(address).await;
+        for key in ["a", "a", "b", "c", "a", "d"] {
+            client.put(key, "v", None).await.unwrap();
+        }
+        client.compact(5, Some(CompactionOptions::new().with_physical())).await.unwrap();
+        for key in ["b", "c", "d", "a"] {
+            client.delete(key, None).await.unwrap();
+        }
+        client.put("a", "again", None).await.unwrap();
+        for revision in 6..=12 {
+            hashes.push(client.hash_kv(revision).await.unwrap().hash());
+        }
+    }
+    assert_eq!(hashes[0], hashes[1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs other tools: scripts/test-etcd.sh"]
 async fn etcd_can_compact_away_a_restored_tree_of_three_levels() {
     let node = node();
     let mut ours = connect(etcd_address(&node)).await;
