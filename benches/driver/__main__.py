@@ -11,7 +11,7 @@ from pathlib import Path
 import pages
 from bench import Bench
 from errors import RunError, UsageError
-from options import FIGURES, Options, add_flags, given
+from options import FIGURES, REPOSITORY, Options, add_flags, given
 from processes import say, stop_all
 from results import Results
 from scenario import NODE_AND_LOAD, Scenario
@@ -35,6 +35,10 @@ def check(scenario: Scenario, options: Options) -> None:
         ("--programs", options.programs, scenario.programs),
         ("--base", options.base, NODE_AND_LOAD),
     ):
+        if folder and folder.resolve().name == "debug":
+            if options.page and options.page.resolve().is_relative_to(REPOSITORY / "docs"):
+                raise UsageError(f"{folder} has the development build: run make build, and choose another {flag}")
+            say(f"warning: {folder} has the development build, which is several times slower than that of make build")
         for program in programs:
             if folder and not os.access(folder / program, os.X_OK):
                 raise UsageError(

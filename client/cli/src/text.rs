@@ -12,7 +12,7 @@ mod zones;
 use std::fmt::Write;
 
 use raft_kv_client::{ClockStatus, ShardStatus, SlotRange, StatusResponse};
-use raft_kv_text::escape;
+use raft_kv_text::{build, escape};
 
 use table::fields;
 pub use table::{Layout, table};
@@ -51,6 +51,12 @@ fn push<'a>(bytes: &mut Vec<u8>, byte: u8, rest: &'a [u8]) -> &'a [u8] {
     rest
 }
 
+/// A line on the development builds among these nodes and their versions; empty if there is none.
+pub fn builds<'a>(nodes: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let notice = build::notice(&build::in_development(nodes));
+    notice.map(|notice| format!("note: {}\n", escape(&notice))).unwrap_or_default()
+}
+
 /// A node's own status: a few fields and a table of its shards.
 pub fn status(status: &StatusResponse) -> String {
     // A release without levels sends 0.
@@ -68,7 +74,7 @@ pub fn status(status: &StatusResponse) -> String {
         ["boot clock".to_owned(), boot_clock(status.clock)],
     ];
     rows.retain(|[_, value]| !value.is_empty());
-    let mut text = fields(&rows);
+    let mut text = fields(&rows) + &builds([(&*status.node_id, &*status.version)]);
 
     let mut rows = vec![COLUMNS.map(str::to_owned)];
     rows.extend(status.shards.iter().map(shard_row));

@@ -11,6 +11,7 @@
 
 mod accounts;
 mod args;
+mod builds;
 mod cluster;
 mod cpu;
 mod keys;
@@ -32,7 +33,7 @@ use std::{
 
 use clap::{CommandFactory, FromArgMatches};
 use raft_kv_client::KeyspaceInfo;
-use raft_kv_text::{Escaping, escape, escape_json, to_stderr};
+use raft_kv_text::{Escaping, build, escape, escape_json, to_stderr};
 use tokio::runtime::Builder;
 
 use args::{Args, Output};
@@ -159,7 +160,11 @@ async fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
         DataSet::Keys | DataSet::Records | DataSet::Balances => None,
     };
     let population = Population::new(args.keys as u64);
-    let setup = Setup::new(args, &cluster);
+    let development_builds = builds::in_development(args).await;
+    if let Some(notice) = build::notice(&development_builds) {
+        say(&format!("warning: {notice}"));
+    }
+    let setup = Setup::new(args, &cluster, development_builds);
     if args.report.output == Output::Text {
         out.write_all(report::heading(&setup).as_bytes())?;
         out.flush()?;

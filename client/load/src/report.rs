@@ -36,12 +36,13 @@ pub struct Setup<'a> {
     /// The endpoints that answer.
     endpoints: Vec<String>,
     connections: usize,
+    development_builds: Vec<String>,
 }
 
 impl<'a> Setup<'a> {
-    pub fn new(args: &'a Args, cluster: &Cluster) -> Self {
+    pub fn new(args: &'a Args, cluster: &Cluster, development_builds: Vec<String>) -> Self {
         let endpoints = cluster.endpoints.iter().map(Endpoint::to_string).collect();
-        Self { args, endpoints, connections: cluster.connections() }
+        Self { args, endpoints, connections: cluster.connections(), development_builds }
     }
 }
 
@@ -324,6 +325,7 @@ pub fn json(setup: &Setup<'_>, phases: &[Figures], audit: Option<Audit>) -> Valu
         "warm_up_seconds": args.warm_up().as_secs_f64(),
         "phases": phases.collect::<Vec<_>>(),
         "audit": audit,
+        "development_builds": setup.development_builds,
     })
 }
 

@@ -71,7 +71,8 @@ pub fn run(steps: &[Step], node: SocketAddr, limit: Duration) {
 
     for (number, step) in steps.iter().enumerate() {
         let read = |kind: &str| read_lossy(&results.join(format!("{number}.{kind}")));
-        let (expected, actual) = (with_ports(&step.output, &ports), read("output"));
+        let expected = with_ports(&step.output, &ports);
+        let actual = without_build_notice(&read("output"));
         let problem = match read("code").trim() {
             "" if ended => format!("bash ended here: {}", read_lossy(&results.join("stderr"))),
             "" => format!("the page did not finish within {limit:?}"),
@@ -82,6 +83,11 @@ pub fn run(steps: &[Step], node: SocketAddr, limit: Duration) {
         let (place, command) = (&step.place, with_ports(&step.command, &ports));
         panic!("{place}: {problem}\n$ {command}\n--- expected\n{expected}--- actual\n{actual}");
     }
+}
+
+/// The pages hold for every build.
+fn without_build_notice(output: &str) -> String {
+    output.split_inclusive('\n').filter(|line| !line.contains(": development build (")).collect()
 }
 
 fn expects_failure(step: &Step) -> bool {

@@ -45,6 +45,7 @@ pub fn overview(cluster: &ClusterState, now: Duration) -> String {
     if let Some(status) = cluster.level.as_ref().filter(|s| s.level < s.newest_level || s.held) {
         text += &level(status);
     }
+    text += &super::builds(cluster.nodes.iter().map(|node| (&*node.node_id, &*node.version)));
     let _ = write!(text, "\n{}\n{}", nodes(&cluster.nodes), shards(&cluster.shards));
     for (place, line) in troubles(cluster).iter().enumerate() {
         let gap = if place == 0 { "\n" } else { "" };

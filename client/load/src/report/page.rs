@@ -116,6 +116,7 @@ fn settings(setup: &Setup<'_>) -> Vec<(&'static str, String)> {
         ("Watchers", (watching.watchers > 0).then_some(watchers)),
         ("Duration", Some(format!("{time} a phase after {warm_up} of warm-up"))),
         ("Program", Some(concat!("raft-kv-benchmark ", env!("CARGO_PKG_VERSION")).to_owned())),
+        ("Warning", raft_kv_text::build::notice(&setup.development_builds)),
     ];
     all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }

@@ -151,7 +151,7 @@ impl NodeFigures {
         let labels = [
             ("cluster_id", self.cluster_id.as_str()),
             ("node_id", self.node_id.as_str()),
-            ("version", env!("CARGO_PKG_VERSION")),
+            ("version", raft_kv_text::build::VERSION),
         ];
         let help = "Always 1; the labels name the node and the version of its program";
         page.gauge("raftkv_build_info", help).sample(&labels, 1);

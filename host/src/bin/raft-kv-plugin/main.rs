@@ -497,6 +497,9 @@ fn measured(measure: &Measure) -> Result<(), Failure> {
     let read = |path: &Path| measure.config.commands(path).map(|(script, _)| script.commands);
     let commands = read(&measure.commands)?;
     let queries = measure.queries.as_deref().map(read).transpose()?;
+    if let Some(notice) = raft_kv_text::build::own_notice("raft-kv-plugin") {
+        raft_kv_text::to_stderr(&format!("warning: {notice}"));
+    }
     let plan = bench::Plan {
         module: &module,
         commands: &commands,

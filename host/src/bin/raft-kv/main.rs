@@ -188,6 +188,9 @@ async fn serve(settings: Settings, stop: Stop) -> Result<(), NodeError> {
     }
     stop.now_serving();
     tracing::info!("node {node_id} serves gRPC and HTTP on {}", node.address());
+    if let Some(notice) = raft_kv_text::build::own_notice(&node_id) {
+        tracing::info!("{notice}");
+    }
     tracing::info!("the console is at {scheme}://{}/console/", node.published_address());
     node.serve(stop.asked()).await?;
     tracing::info!("stopped");

@@ -59,7 +59,7 @@ impl Export {
         let text = |text: &str| Value::Text(text.to_owned());
         let attributes = vec![
             attribute("service.name", text("raft-kv")),
-            attribute("service.version", text(env!("CARGO_PKG_VERSION"))),
+            attribute("service.version", text(raft_kv_text::build::VERSION)),
             attribute("service.instance.id", text(node_id)),
         ];
         let collector = Collector {

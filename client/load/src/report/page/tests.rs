@@ -40,7 +40,12 @@ fn page(duration: Duration, calls: Vec<(Duration, Duration, Answer)>) -> String 
         tally.record(latency, answer);
     }
     tally.timeline = Some(recorder.finish(&[]));
-    let setup = Setup { args: &args, endpoints: vec!["a&b:1".to_owned()], connections: 1 };
+    let setup = Setup {
+        args: &args,
+        endpoints: vec!["a&b:1".to_owned()],
+        connections: 1,
+        development_builds: Vec::new(),
+    };
     render(&setup, &[Figures::new(Phase::Mixed, duration, tally)], None)
 }
 

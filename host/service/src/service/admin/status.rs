@@ -140,7 +140,7 @@ impl AdminFront {
             node_id: self.info.node_id.clone(),
             cluster_id: self.info.cluster_id.clone(),
             address: self.info.address.clone(),
-            version: env!("CARGO_PKG_VERSION"),
+            version: raft_kv_text::build::VERSION,
             feature_level: self.meta.level().number(),
             uptime_seconds: self.info.started.elapsed().as_secs(),
             slots: self.info.slots,

@@ -293,7 +293,7 @@ impl NodeAgent {
             reason,
         };
         let whole = || NodeReport {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: raft_kv_text::build::VERSION.to_owned(),
             disk_usage_bytes: size.unwrap_or(0),
             disk_free_bytes: disks.free_bytes,
             disk_full: disks.is_nearly_full,
