@@ -1,31 +1,38 @@
 # RaftKV's everyday commands; `make` alone lists them.
 #
-# Everything is built with the release profile and for the whole workspace at once, so that cargo
+# The commands that run, test and lint share cargo's dev profile. They build the whole workspace at once, so that cargo
 # resolves the same features each time and compiles each dependency once.
 # The simulator is built apart: cargo would give its features to the node as well. Chosen as a program
 # of the whole workspace it shares all that others wrote; only our own crates below it are compiled again.
-# `make dist`, `make bench` and `make compare` use the profile dist, with RocksDB compiled from source.
+# `make build` uses the profile release. `make dist`, `make bench` and `make compare` use dist, with RocksDB compiled from source.
 
 CARGO ?= cargo
 # More for cargo, for example --locked.
 CARGO_FLAGS ?=
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 TOOLS := $(abspath $(TARGET_DIR))/tools
-LAST_RELEASE ?= 089484e1
+LAST_RELEASE ?= 667976ef
 
-# With QUICK=yes, the commands that build, run and test use the development build (scripts/rustc-quick.sh).
-QUICK ?= no
+# The commands that run and test use the profile dev, or with PROFILE=release the optimised one.
+# QUICK=yes stands for the first, and QUICK=no for the second.
 ifneq ($(filter-out yes no,$(QUICK)),)
 $(error QUICK has to be yes or no)
 endif
-ifeq ($(QUICK),yes)
-# Its programs get a folder of their own, while cargo's intermediate files stay where the dependencies are.
-QUICK_FLAGS := --config $(TARGET_DIR)/quick/cargo.toml --target-dir $(TARGET_DIR)/quick
+# Other tools have an environment variable of this name.
+ifneq ($(and $(filter command line,$(origin PROFILE)),$(filter-out dev release dist,$(PROFILE))),)
+$(error PROFILE has to be dev, release or dist)
 endif
-PROGRAMS := $(abspath $(TARGET_DIR))/$(if $(QUICK_FLAGS),quick/)release
-RELEASE := --release --workspace --exclude raft-lite-sim $(QUICK_FLAGS) $(CARGO_FLAGS)
-SIMULATOR := --release --workspace --bin raft-lite-sim $(CARGO_FLAGS)
-TEST_ENV := CARGO='$(CARGO)' CARGO_OPTIONS='$(RELEASE)' RAFTKV_TEST_BINARIES='$(PROGRAMS)'
+CHOSEN := $(sort $(filter dev release,$(PROFILE:dist=release) $(QUICK:yes=dev) $(QUICK:no=release)))
+ifneq ($(word 2,$(CHOSEN)),)
+$(error PROFILE=$(PROFILE) and QUICK=$(QUICK) exclude each other)
+endif
+EVERYDAY := $(or $(CHOSEN),dev)
+PROGRAMS := $(abspath $(TARGET_DIR))/$(EVERYDAY:dev=debug)
+WORKSPACE := --workspace --exclude raft-lite-sim $(CARGO_FLAGS)
+OPTIONS := --profile $(EVERYDAY) $(WORKSPACE)
+OPTIMISED := --profile $(or $(CHOSEN),release) $(WORKSPACE)
+SIMULATOR := --profile $(EVERYDAY) --workspace --bin raft-lite-sim $(CARGO_FLAGS)
+TEST_ENV := CARGO='$(CARGO)' CARGO_OPTIONS='$(OPTIONS)' RAFTKV_TEST_BINARIES='$(PROGRAMS)'
 RUN_TESTS := $(TEST_ENV) scripts/run-tests.sh
 
 # What `make run` starts.
@@ -49,39 +56,37 @@ help: ## List these commands
 node-deps:
 	@scripts/install-deps.sh run
 	@$(PROFILE_ENV) scripts/rocksdb.sh '$(ROCKSDB)'
-ifdef QUICK_FLAGS
-	@echo 'Development build: only the dependencies are fully optimised.'
-	@mkdir -p '$(TARGET_DIR)/quick'
-	@printf '[build]\nbuild-dir = "%s"\nrustc-workspace-wrapper = "%s"\n' \
-		'$(abspath $(TARGET_DIR))' '$(CURDIR)/scripts/rustc-quick.sh' >'$(TARGET_DIR)/quick/cargo.toml'
+ifeq ($(QUICK),yes)
+	@# Scripts may look for these programs in quick/release.
+	@mkdir -p '$(TARGET_DIR)/quick' && rm -rf '$(TARGET_DIR)/quick/release' && ln -s ../debug '$(TARGET_DIR)/quick/release'
 endif
 
 deps: node-deps ## Install what a build needs, and find, fetch or compile RocksDB; takes ROCKSDB=prebuilt or source
 	@scripts/install-deps.sh build
 
 programs: node-deps
-	$(CARGO) build $(RELEASE) --bin raft-kv --bin raft-kv-client --bin raft-kv-plugin
+	$(CARGO) build $(OPTIONS) --bin raft-kv --bin raft-kv-client --bin raft-kv-plugin
 	@printf '\nTo use the command line, in another terminal:\n    export PATH="%s:$$PATH"\n\n' '$(PROGRAMS)'
 
-run: programs ## Build the node and the command line, and start one node on port 5001, its data in ./data/node1; takes PORT, DATA_DIR and QUICK=yes
+run: programs ## Build the node and the command line, and start one node on port 5001, its data in ./data/node1; takes PORT, DATA_DIR, and PROFILE=release for a fast node
 	exec '$(PROGRAMS)/raft-kv' --node-id '$(NODE_ID)' --data-dir '$(DATA_DIR)' --port '$(PORT)'
 
-cluster: programs ## Build and start three nodes on ports 5001 to 5003, their data in ./data/cluster
+cluster: programs ## Build and start three nodes on ports 5001 to 5003, their data in ./data/cluster; takes PROFILE=release
 	exec scripts/run-cluster.sh '$(PROGRAMS)/raft-kv'
 
-build: deps ## Build all libraries and programs
-	$(CARGO) build $(RELEASE)
+build: deps ## Build all libraries and programs, optimised, into target/release
+	$(CARGO) build $(OPTIMISED)
 
 check: deps ## Check without starting nodes: format, lints, unit tests, 100 seeds of the simulator
 	$(CARGO) fmt --all --check
-	$(CARGO) clippy $(RELEASE) --all-targets -- -D warnings
-	$(CARGO) clippy --release -p raft-lite-sim --all-targets $(CARGO_FLAGS) -- -D warnings
-	$(CARGO) test $(RELEASE) --lib --bins
+	$(CARGO) clippy $(OPTIONS) --all-targets -- -D warnings
+	$(CARGO) clippy --profile $(EVERYDAY) -p raft-lite-sim --all-targets $(CARGO_FLAGS) -- -D warnings
+	$(CARGO) test $(OPTIONS) --lib --bins
 	@$(MAKE) --no-print-directory sim SIM_SEEDS=100
 
 testable: deps
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh test
-	$(CARGO) build $(RELEASE) --bins
+	$(CARGO) build $(OPTIONS) --bins
 
 quick: ## Build the programs for development, and run TESTS='SUITE [FILTER...]' on them, such as TESTS='functional scan::'
 	@$(MAKE) --no-print-directory QUICK=yes $(if $(TESTS),test-suites,programs)
@@ -91,7 +96,7 @@ test: ## Run the next four stages, also after one has failed; or only TESTS='SUI
 	@$(MAKE) --no-print-directory --keep-going test-suites $(if $(TESTS),,test-doc test-sim)
 
 test-programs: testable
-	$(CARGO) test $(RELEASE) --no-run --quiet
+	$(CARGO) test $(OPTIONS) --no-run --quiet
 
 test-suites: testable
 	@$(RUN_TESTS) $(if $(TESTS),some $(foreach word,$(TESTS),'$(subst ',,$(word))'),all)
@@ -121,7 +126,7 @@ left-out:
 # With CHART=no, the tests of the packages leave out the Helm chart.
 CHART ?= yes
 test-tools: export PYTEST_ADDOPTS += $(if $(filter no,$(CHART)),--ignore-glob=*/test_helm.py)
-test-tools: build ## Run the tests that need other tools: Python, Node.js, Prometheus, network namespaces; TESTS filters them
+test-tools: testable ## Run the tests that need other tools: Python, Node.js, Prometheus, network namespaces; TESTS filters them
 	@scripts/install-deps.sh plugins
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	@$(if $(if $(TESTS),$(filter go::,$(firstword $(TESTS))),all),CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/typescript.sh go)
@@ -130,27 +135,27 @@ test-tools: build ## Run the tests that need other tools: Python, Node.js, Prome
 	PATH='$(TOOLS)/bin:$(TOOLS)/venv/bin:$(TOOLS)/node_modules/.bin':"$$PATH":/usr/sbin \
 		CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' NODE_PATH='$(TOOLS)/node_modules' $(RUN_TESTS) ignored tools $(TESTS)
 
-test-clients: build ## Lint and pack the Python and TypeScript clients, and test the packages against three nodes
+test-clients: testable ## Lint and pack the Python and TypeScript clients, and test the packages against three nodes
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	export CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))'; for language in python typescript; do \
 		client/$$language/check.sh lint '$(TOOLS)'/client-$$language && \
 		client/$$language/check.sh test '$(TOOLS)'/client-$$language '$(PROGRAMS)' || exit; \
 	done
 
-test-console: build ## Drive the web console with Chromium against three nodes
+test-console: testable ## Drive the web console with Chromium against three nodes
 	@scripts/install-deps.sh plugins
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' host/console/check.sh test '$(TOOLS)' '$(PROGRAMS)'
 
-test-etcd: build ## Run etcd, its clients, Kubernetes and Patroni against etcd's API; TESTS filters them; requires micromamba
+test-etcd: testable ## Run etcd, its clients, Kubernetes and Patroni against etcd's API; TESTS filters them; requires micromamba
 	CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' $(TEST_ENV) scripts/test-etcd.sh $(TESTS)
 
 FROM ?= $(LAST_RELEASE)
-upgrade-test: build ## Roll three nodes from the last release, or the commit FROM, to this build, back and forward again, under load
-	$(PROFILE_ENV) scripts/build-base.sh '$(FROM)' '$(abspath $(TARGET_DIR))' quick
+upgrade-test: testable ## Roll three nodes from the last release, or the commit FROM, to this build, back and forward again, under load
+	$(PROFILE_ENV) scripts/build-base.sh '$(FROM)' '$(abspath $(TARGET_DIR))' dev
 	RAFTKV_TEST_PREVIOUS='$(abspath $(TARGET_DIR))/base/bin' $(RUN_TESTS) ignored cluster --test-threads 1 upgrade::rolling::
 
-test-release: build ## Run the last release's clients against this node, and build its plugins with these SDKs
+test-release: testable ## Run the last release's clients against this node, and build its plugins with these SDKs
 	@scripts/install-deps.sh plugins
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	$(TEST_ENV) scripts/test-release.sh '$(FROM)' clients
@@ -159,15 +164,17 @@ test-release: build ## Run the last release's clients against this node, and bui
 lint: deps ## Check format, lints, documentation, and the crates depended on
 	@scripts/install-deps.sh lint
 	$(CARGO) fmt --all --check
-	$(CARGO) clippy --release -p raft-lite-sim --all-targets $(CARGO_FLAGS) -- -D warnings
-	$(CARGO) clippy $(RELEASE) --all-targets -- -D warnings
+	$(CARGO) clippy --profile $(EVERYDAY) -p raft-lite-sim --all-targets $(CARGO_FLAGS) -- -D warnings
+	$(CARGO) clippy $(OPTIONS) --all-targets -- -D warnings
 	@# Not an attribute in the SDK: the committed plugin carries the hash of the SDK's sources.
-	$(CARGO) clippy --release -p raft-kv-sdk --features objects,prost $(CARGO_FLAGS) -- -D missing_docs
-	RUSTDOCFLAGS='-D warnings' $(CARGO) doc $(RELEASE) --no-deps
+	$(CARGO) clippy --profile $(EVERYDAY) -p raft-kv-sdk --features objects,prost $(CARGO_FLAGS) -- -D missing_docs
+	RUSTDOCFLAGS='-D warnings' $(CARGO) doc $(OPTIONS) --no-deps
 	@PATH="$$PATH":'$(TOOLS)/bin' scripts/check-dependencies.sh
 
-check-api: deps ## Check the public API of the libraries against the commit LAST_RELEASE
+check-api: deps ## Check the public API of the crates and the Python and TypeScript packages against the commit LAST_RELEASE
 	CARGO='$(CARGO)' scripts/check-api.sh '$(LAST_RELEASE)'
+	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
+	CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/check-package-api.sh '$(LAST_RELEASE)'
 
 check-packages: ## Check that the SDK and the client pass `cargo package`
 	CARGO='$(CARGO)' scripts/check-packages.sh
@@ -189,7 +196,7 @@ SIM_SEEDS ?= 2000
 SIM_FROM ?= 0
 sim: ## Run the simulator from SIM_SEEDS seeds, from SIM_FROM on
 	$(CARGO) build $(SIMULATOR)
-	'$(TARGET_DIR)/release/raft-lite-sim' --seeds $(SIM_SEEDS) --from $(SIM_FROM)
+	'$(PROGRAMS)/raft-lite-sim' --seeds $(SIM_SEEDS) --from $(SIM_FROM)
 
 sim-commit:
 	@$(MAKE) --no-print-directory sim SIM_FROM=$$(bash -c '. scripts/helpers.sh && commit_seed')0000
@@ -204,7 +211,7 @@ balancer-scale: ## Run the controller on SCALE_NODES simulated nodes with SCALE_
 MINUTES ?= 30
 hostile: deps ## Run a hostile client beside honest ones on three nodes, for MINUTES minutes
 	RAFTKV_TEST_HOSTILE_SECONDS=$$(($(MINUTES) * 60)) \
-		$(CARGO) test $(RELEASE) --test hostile -- --nocapture
+		$(CARGO) test $(OPTIMISED) --test hostile -- --nocapture
 
 TARGET ?= all
 SECONDS ?= 60
@@ -219,7 +226,6 @@ fmt: ## Format the code
 PROFILE ?= dist
 PROFILE_ENV := CARGO='$(CARGO)' CARGO_FLAGS='$(CARGO_FLAGS)'
 PROFILE_CARGO := $(PROFILE_ENV) scripts/cargo-profile.sh '$(PROFILE)'
-WORKSPACE := --workspace --exclude raft-lite-sim $(CARGO_FLAGS)
 MEASURED := $(TARGET_DIR)/$(PROFILE)
 DRIVER := $(PROFILE_ENV) COMPARE_RESULTS="$${COMPARE_RESULTS:-$(TARGET_DIR)/results}" python3 benches/driver --programs '$(MEASURED)' \
 	--profile '$(PROFILE)$(if $(filter yes,$(PGO)), PGO=yes)'
@@ -300,7 +306,7 @@ CALLERS ?= 100
 profile: SECONDS = 10
 profile: deps ## Profile three nodes under load into target/profile; takes SHARDS, OP, VIA, CALLERS and SECONDS
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh profile
-	$(CARGO) build $(RELEASE) --bin raft-kv --bin raft-kv-benchmark
+	$(CARGO) build --profile release $(WORKSPACE) --bin raft-kv --bin raft-kv-benchmark
 	PATH="$$PATH":'$(TOOLS)/bin' PROFILE_SHARDS='$(SHARDS)' PROFILE_OP='$(OP)' PROFILE_VIA='$(VIA)' \
 		PROFILE_CALLERS='$(CALLERS)' PROFILE_SECONDS='$(SECONDS)' \
 		benches/scripts/profile.sh '$(TARGET_DIR)/release' '$(TARGET_DIR)/profile'
@@ -321,7 +327,7 @@ manual: ## Build the manual into target/manual, and check its links
 	python3 scripts/manual/check_links.py '$(TARGET_DIR)/manual'
 	@echo 'Open $(abspath $(TARGET_DIR))/manual/index.html'
 
-reference: ## Regenerate the manual's tables of commands, settings and metrics; takes QUICK=yes
+reference: ## Regenerate the manual's tables of commands, settings and metrics
 	@UPDATE_GOLDEN=1 $(MAKE) --no-print-directory test TESTS='docs the_reference_of'
 
 clean-data: ## Delete the data of what `make run` and `make cluster` start

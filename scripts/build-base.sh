@@ -4,7 +4,7 @@
 # Usage: scripts/build-base.sh COMMIT TARGET_DIR [PROFILE]
 #
 # PROFILE is release (the default) or dist. The commit gets today's definition of dist, also if it has none.
-# With `quick`, its node and client are built as `make quick` does and with today's profiles, which spares the dependencies.
+# With dev or quick, its node and client are built with today's profile dev, which spares the dependencies.
 #
 # The commit is checked out to TARGET_DIR/base/source, its programs go to TARGET_DIR/base/bin. It is built in a
 # copy of the target folder: dependencies with unchanged versions and features are reused, and cargo can not take
@@ -25,38 +25,41 @@ dist=$(sed -n '/^\[profile\.dist\]$/,/^$/p' Cargo.toml)
 stamp=$commit
 [ "$profile" != dist ] || stamp="$commit $dist"
 names='raft-kv raft-kv-benchmark'
-if [ "$profile" = quick ]; then
-    stamp="$commit quick with client" profile=release names='raft-kv raft-kv-client'
-    export RUSTC_WORKSPACE_WRAPPER="$PWD/scripts/rustc-quick.sh"
+output=$profile
+if [ "$profile" = dev ] || [ "$profile" = quick ]; then
+    stamp="$commit dev" profile=dev output=debug names='raft-kv raft-kv-client'
+    export CARGO_INCREMENTAL=0
 fi
 if [ "$(cat "$programs/COMMIT" 2>/dev/null)" = "$stamp" ]; then exit 0; fi
 
 target=$folder/base/target
 rm -rf -- "$folder/base"
-mkdir -p "$source" "$programs" "$target/$profile"
+mkdir -p "$source" "$programs" "$target/$output"
 # Cargo's lock keeps another build from changing the files meanwhile.
 for part in .fingerprint build deps; do
-    [ ! -d "$folder/$profile/$part" ] ||
-        flock "$folder/$profile/.cargo-lock" cp -a --reflink=auto -- "$folder/$profile/$part" "$target/$profile/"
+    [ ! -d "$folder/$output/$part" ] ||
+        flock "$folder/$output/.cargo-lock" cp -a --reflink=auto -- "$folder/$output/$part" "$target/$output/"
 done
 # Cargo goes by the files' times: they have to be newer than what was built.
 git archive "$commit" | tar -x -m -C "$source"
 echo "$dist" >"$folder/base/dist.toml"
-if [ "${3:-}" = quick ]; then
+if [ "$profile" = dev ]; then
     sed -i '/^\[profile\./,$d' "$source/Cargo.toml"
     sed -n '/^\[profile\./,$p' Cargo.toml >>"$source/Cargo.toml"
 fi
 
 # Today's library fits only the same version of RocksDB with the same features.
 rocksdb_of() { grep -A 1 '^name = "librocksdb-sys"$' "$1/Cargo.lock"; grep '^rocksdb = ' "$1/Cargo.toml"; }
-if [ "$(rocksdb_of .)" = "$(rocksdb_of "$source")" ]; then
-    set -- "$PWD/scripts/cargo-profile.sh" "$profile" build --config "$PWD/.cargo/config.toml"
-else
+if [ "$(rocksdb_of .)" != "$(rocksdb_of "$source")" ]; then
     set -- env ROCKSDB_COMPILE=1 "${CARGO:-cargo}" build --profile "$profile"
+elif [ "$profile" = dev ]; then
+    set -- "${CARGO:-cargo}" build --config "$PWD/.cargo/config.toml"
+else
+    set -- "$PWD/scripts/cargo-profile.sh" "$profile" build --config "$PWD/.cargo/config.toml"
 fi
 for name in $names; do set -- "$@" --bin "$name"; done
 (cd "$source" && CARGO_TARGET_DIR=$folder "$@" --config "$folder/base/dist.toml" --workspace --exclude raft-lite-sim \
     --locked --target-dir "$target")
-for name in $names; do cp -- "$target/$profile/$name" "$programs/"; done
+for name in $names; do cp -- "$target/$output/$name" "$programs/"; done
 rm -rf -- "$target"
 echo "$stamp" >"$programs/COMMIT"

@@ -19,7 +19,7 @@ cd "$(dirname "$0")/.."
 . scripts/helpers.sh
 
 cargo=${CARGO:-cargo}
-read -ra options <<<"${CARGO_OPTIONS:---locked --release --workspace --exclude raft-lite-sim}"
+read -ra options <<<"${CARGO_OPTIONS:---locked --workspace --exclude raft-lite-sim}"
 capture=()
 record=${RAFTKV_CI_RECORD:-/dev/null}
 runner=${CARGO_TARGET_DIR:-target}/tools/bin/cargo-nextest

@@ -42,5 +42,5 @@ fi
 [[ ${1-} != install ]] || exit 0
 # All of PostgreSQL's programs must have one version, also where the system has some of them.
 export PATH=$tools/bin:$tools/kube/bin:$PATH RAFTKV_TEST_ETCD_CLIENTS=$clients
-export RAFTKV_TEST_BINARIES=${RAFTKV_TEST_BINARIES:-$target/release}
+export RAFTKV_TEST_BINARIES=${RAFTKV_TEST_BINARIES:-$target/debug}
 exec scripts/run-tests.sh ignored etcd --test-threads 2 "$@"
