@@ -76,6 +76,7 @@ has_debian_target() {
 # Finds a compiler and sets how it is called, once.
 cargo=
 build_std=
+overrides=
 find_rust() {
     [ -z "$cargo" ] || return 0
     if has_rustup_target; then
@@ -98,8 +99,11 @@ ADVICE
         exit 3
     fi
 
-    # Small and fast modules, whatever the workspace's own profile says. Inheriting from `release` would
-    # bring its overrides for single packages along.
+    # Small and fast modules, whatever the workspace's own profile says. A profile inherits the overrides
+    # for single packages too, so each is undone.
+    overrides=$(sed -En '/^\[profile\.dev\.package\]/,/^\[/{
+        s/^([[:alnum:]_-]+)[. ].*/--config=profile.module.package.\1.opt-level=3/p
+    }' Cargo.toml)
     export CARGO_PROFILE_MODULE_INHERITS=dev
     export CARGO_PROFILE_MODULE_DEBUG_ASSERTIONS=false
     export CARGO_INCREMENTAL=0
@@ -134,6 +138,7 @@ build_rust() { # build_rust PLUGIN
     export RAFTKV_SOURCE_HASH
     # shellcheck disable=SC2086 # the options are words
     "$cargo" rustc --profile module --locked --target "$target" --target-dir target/plugins \
+        --config 'profile.module.package."*".overflow-checks=true' $overrides \
         -p "raft-kv-plugin-$1" --lib --crate-type cdylib,rlib $build_std
     install -m 644 "target/plugins/$target/module/raft_kv_plugin_$1.wasm" "$out/$1.wasm"
     echo "$out/$1.wasm: $(wc -c <"$out/$1.wasm") bytes, source hash $RAFTKV_SOURCE_HASH"
