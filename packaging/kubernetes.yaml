@@ -79,7 +79,7 @@ spec:
       containers:
         - name: raft-kv
           # `make dist DIST_IMAGE=…` puts your registry's name into dist/kubernetes.yaml.
-          image: raft-kv:0.2.0
+          image: raft-kv:0.3.0
           ports:
             - {name: api, containerPort: 5001}
           env:

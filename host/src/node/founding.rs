@@ -15,8 +15,8 @@ use super::{
 use crate::{
     ingress::Listener,
     machine::{
-        BASE_PLUGIN, DEFAULT_PLUGIN, PREVIOUS_DEFAULT_PLUGIN, PluginFileError, PluginStore,
-        Threads, embedded_plugins, plugin_id, shipped_plugin,
+        BASE_PLUGIN, DEFAULT_PLUGIN, PluginFileError, PluginStore, Threads, embedded_plugins,
+        plugin_id, shipped_plugin,
     },
     meta::{
         FeatureLevel, FolderId, FolderNoted, META_GROUP, META_NAME, META_REPLICAS, MetaState,
@@ -71,8 +71,6 @@ pub(super) async fn settle(
     }
     let slots = config.initial.slots.unwrap_or(DEFAULT_SLOTS);
     let hash = plugin.map_or_else(|| ModuleHash::of(DEFAULT_PLUGIN), PluginFile::hash);
-    let fallback = (hash == ModuleHash::of(DEFAULT_PLUGIN))
-        .then(|| ModuleHash::of(PREVIOUS_DEFAULT_PLUGIN).to_string());
     let founding = Founding {
         members: members(config),
         slots,
@@ -80,10 +78,13 @@ pub(super) async fn settle(
         plugin: hash.to_string(),
     };
     let me = me(config, folder.number());
-    let introduction = Introduction::unborn(me.clone(), founding)
-        .in_zone(zone)
-        .holding(config.upgrade.hold_level)
-        .with_fallback_plugin(fallback);
+    let mut introduction =
+        Introduction::unborn(me.clone(), founding).in_zone(zone).holding(config.upgrade.hold_level);
+    if hash == ModuleHash::of(DEFAULT_PLUGIN) {
+        for older in default_plugins().skip(1) {
+            introduction = introduction.with_fallback_plugin(Some(older));
+        }
+    }
     let others = others(config, &me, &tls::dialer(config, listener));
     // Answer the other members while searching for them.
     let searching = find_cluster(&introduction, &others, |born| {
@@ -205,11 +206,15 @@ fn plugin_at_level(agreed: &str, level: FeatureLevel) -> String {
     agreed.to_owned()
 }
 
-/// Whether this is the hash of the default plugin of this release or the previous one.
+/// The hashes of the default plugins of the releases since feature level 3, the newest first.
+fn default_plugins() -> impl Iterator<Item = String> {
+    embedded_plugins()
+        .filter(|(name, module)| *name == "kv" && *module != BASE_PLUGIN)
+        .map(|(_, module)| ModuleHash::of(module).to_string())
+}
+
 fn is_default(hash: &str) -> bool {
-    [DEFAULT_PLUGIN, PREVIOUS_DEFAULT_PLUGIN]
-        .iter()
-        .any(|module| ModuleHash::of(module).to_string() == hash)
+    default_plugins().any(|default| default == hash)
 }
 
 fn shipped_name(hash: &str) -> Option<&'static str> {

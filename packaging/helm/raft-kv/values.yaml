@@ -4,7 +4,7 @@
 name: ""
 
 # A tag other than `latest`, or a digest, so that a restart cannot change a node's version.
-image: raft-kv:0.2.0
+image: raft-kv:0.3.0
 # Such as [{name: my-registry}].
 imagePullSecrets: []
 

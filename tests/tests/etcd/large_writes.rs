@@ -97,7 +97,8 @@ async fn delete_and_revoke(node: &Node, keys: i64, leased: i64) {
 #[tokio::test(flavor = "multi_thread")]
 async fn deletes_compares_and_leases_exceed_the_fuel() {
     let node = node();
-    run(&node, "--keyspace one plugin activate etcd 0.1.1 --fuel 4000000");
+    let version = raft_kv_tests::shipped_version("etcd");
+    run(&node, &format!("--keyspace one plugin activate etcd {version} --fuel 4000000"));
     delete_and_revoke(&node, 3_000, 3_000).await;
     let mut client = connect(etcd_address(&node)).await;
     for (keys, length, revokes) in [(200, 4_000, true), (200, 4_000, false), (20, 65_000, true)] {
@@ -152,7 +153,8 @@ async fn the_released_plugin_keeps_its_leases_through_an_upgrade_and_a_rollback(
     let mut client = connect(etcd_address(&node)).await;
     let lease = client.lease_grant(3600, None).await.unwrap().id();
     fill(&client, 100, lease).await;
-    for switch in ["activate etcd 0.1.1", "rollback etcd"] {
+    let upgrade = format!("activate etcd {}", raft_kv_tests::shipped_version("etcd"));
+    for switch in [upgrade.as_str(), "rollback etcd"] {
         run(&node, &format!("--keyspace one plugin {switch} --refuse-breaks"));
         let options = Some(LeaseTimeToLiveOptions::new().with_keys());
         assert_eq!(client.lease_time_to_live(lease, options).await.unwrap().keys().len(), 100);

@@ -20,13 +20,18 @@ pub static SHIPPED_PLUGINS: [(&str, &[u8]); 6] = [
     ("etcd", include_bytes!("../../../../plugins/dist/etcd.wasm")),
 ];
 
-/// The default plugin of release 089484e1.
+/// The default plugin of the last release.
 pub static PREVIOUS_DEFAULT_PLUGIN: &[u8] =
-    include_bytes!("../../../../plugins/dist/kv-0.5.0.wasm");
+    include_bytes!("../../../../plugins/dist/kv-0.5.1.wasm");
 
-/// Released modules that a later version has replaced. Scripts and backups still name them.
-static SUPERSEDED_PLUGINS: [(&str, &[u8]); 5] = [
+/// Released modules that a later version has replaced, the newest first. Scripts and backups still name them.
+static SUPERSEDED_PLUGINS: [(&str, &[u8]); 10] = [
     ("kv", PREVIOUS_DEFAULT_PLUGIN),
+    ("lock", include_bytes!("../../../../plugins/dist/lock-0.1.3.wasm")),
+    ("queue", include_bytes!("../../../../plugins/dist/queue-0.1.3.wasm")),
+    ("ledger", include_bytes!("../../../../plugins/dist/ledger-0.1.2.wasm")),
+    ("etcd", include_bytes!("../../../../plugins/dist/etcd-0.1.1.wasm")),
+    ("kv", include_bytes!("../../../../plugins/dist/kv-0.5.0.wasm")),
     ("lock", include_bytes!("../../../../plugins/dist/lock-0.1.2.wasm")),
     ("queue", include_bytes!("../../../../plugins/dist/queue-0.1.2.wasm")),
     ("ledger", include_bytes!("../../../../plugins/dist/ledger-0.1.1.wasm")),

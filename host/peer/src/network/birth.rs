@@ -164,7 +164,7 @@ struct State {
     zone: String,
     founding: Founding,
     /// See [`Introduction::with_fallback_plugin`].
-    fallback_plugin: Option<String>,
+    fallback_plugins: Vec<String>,
     cluster_id: Option<String>,
     /// The cluster's initial level; before bootstrap, the highest that this node accepts.
     level: FeatureLevel,
@@ -177,16 +177,18 @@ struct State {
 }
 
 impl State {
-    /// Switches to the fallback plugin if another initial member proposes it.
+    /// Switches to a fallback plugin if another initial member proposes it.
     fn consider_fallback(&mut self, proposed: Option<&v1::Founding>) {
-        let (None, Some(plugin), Some(proposed)) =
-            (&self.cluster_id, &self.fallback_plugin, proposed)
+        let (None, Some(proposed)) = (&self.cluster_id, proposed) else { return };
+        let Some(place) = self.fallback_plugins.iter().position(|one| *one == proposed.plugin)
         else {
             return;
         };
-        let fallback = Founding { plugin: plugin.clone(), ..self.founding.clone() };
+        let fallback = Founding { plugin: proposed.plugin.clone(), ..self.founding.clone() };
         if fallback.agrees_with(&Founding::from_wire(proposed.clone())) {
             self.founding = fallback;
+            // Members that only ever switch to an older plugin come to agree.
+            self.fallback_plugins.drain(..=place);
         }
     }
 }
@@ -200,7 +202,7 @@ impl Introduction {
             me,
             founding,
             zone: String::new(),
-            fallback_plugin: None,
+            fallback_plugins: Vec::new(),
             cluster_id: None,
             level,
             hindrance,
@@ -217,11 +219,11 @@ impl Introduction {
         self
     }
 
-    /// Sets the hash of a plugin that replaces this node's own if another initial member proposes it.
-    /// Nodes of two releases can thus bootstrap a cluster with the older default plugin.
+    /// Adds the hash of a plugin that replaces this node's own if another initial member proposes it.
+    /// Nodes of two releases can thus bootstrap a cluster with the older default plugin. Add the newest first.
     #[must_use]
     pub fn with_fallback_plugin(self, plugin: Option<String>) -> Self {
-        self.state.lock().fallback_plugin = plugin;
+        self.state.lock().fallback_plugins.extend(plugin);
         self
     }
 
@@ -537,6 +539,18 @@ mod tests {
         assert!(born.knew_another_folder(&member(1, 71)), "nobody said that it is the first one");
         let met = check_as(answer(2, grown(&[2, 3, 4]), Some("c")));
         assert!(matches!(met, Err(BirthError::Contradiction { .. })), "it does not know this node");
+    }
+
+    #[test]
+    fn a_member_keeps_the_oldest_fallback_that_was_proposed() {
+        let me = Introduction::unborn(member(1, 71), founding([0; 3]))
+            .with_fallback_plugin(Some("old".into()))
+            .with_fallback_plugin(Some("older".into()));
+        for (proposed, kept) in [("x", "p"), ("old", "old"), ("older", "older"), ("old", "older")] {
+            let theirs = Founding { plugin: proposed.into(), ..founding([0; 3]) };
+            let answer = me.meet(&Introduction::unborn(member(2, 72), theirs).request()).unwrap();
+            assert_eq!(answer.founding.unwrap().plugin, kept);
+        }
     }
 
     #[test]

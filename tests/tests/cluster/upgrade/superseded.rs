@@ -1,4 +1,4 @@
-//! Shipped plugins of an earlier release, which later versions have replaced.
+//! Shipped plugins of earlier releases, which later versions have replaced.
 
 use std::{fs, path::PathBuf};
 
@@ -7,17 +7,25 @@ use serde_json::Value;
 
 use super::{HOLD, recorded::run, restart};
 
-const KV: &str = "0.5.0";
-/// The versions of release 089484e1.
-const RELEASED: [(&str, &str); 5] =
-    [("kv", KV), ("lock", "0.1.2"), ("queue", "0.1.2"), ("ledger", "0.1.1"), ("etcd", "0.1.0")];
+/// Each plugin's versions in the releases 089484e1 and 667976ef.
+const RELEASED: [(&str, [&str; 2]); 5] = [
+    ("kv", ["0.5.0", "0.5.1"]),
+    ("lock", ["0.1.2", "0.1.3"]),
+    ("queue", ["0.1.2", "0.1.3"]),
+    ("ledger", ["0.1.1", "0.1.2"]),
+    ("etcd", ["0.1.0", "0.1.1"]),
+];
+
+fn released_modules() -> impl Iterator<Item = (&'static str, &'static str)> {
+    RELEASED.into_iter().flat_map(|(name, versions)| versions.map(|version| (name, version)))
+}
 
 fn options() -> NodeOptions {
     NodeOptions::new().default_plugin().shards(1)
 }
 
-fn released_kv() -> PathBuf {
-    workspace().join(format!("plugins/dist/kv-{KV}.wasm"))
+fn released_kv(version: &str) -> PathBuf {
+    workspace().join(format!("plugins/dist/kv-{version}.wasm"))
 }
 
 fn version_of(node: &Node, keyspace: &str) -> Value {
@@ -28,14 +36,15 @@ fn version_of(node: &Node, keyspace: &str) -> Value {
 #[test]
 fn a_keyspace_is_created_with_a_released_version_upgraded_and_rolled_back() {
     let node = options().start();
-    for (name, released) in RELEASED {
-        run(&node, &format!("keyspace create {name} --plugin {name} --version {released}"));
-        assert_eq!(version_of(&node, name), released);
+    for (name, released) in released_modules() {
+        let keyspace = format!("{name}-{}", released.replace('.', "-"));
+        run(&node, &format!("keyspace create {keyspace} --plugin {name} --version {released}"));
+        assert_eq!(version_of(&node, &keyspace), released);
         let newest = shipped_version(name);
-        run(&node, &format!("plugin activate {name} {newest} --keyspace {name}"));
-        assert_eq!(version_of(&node, name), newest);
-        run(&node, &format!("plugin rollback {name} --keyspace {name}"));
-        assert_eq!(version_of(&node, name), released);
+        run(&node, &format!("plugin activate {name} {newest} --keyspace {keyspace}"));
+        assert_eq!(version_of(&node, &keyspace), newest);
+        run(&node, &format!("plugin rollback {name} --keyspace {keyspace}"));
+        assert_eq!(version_of(&node, &keyspace), released);
     }
 }
 
@@ -53,7 +62,7 @@ fn a_released_version_is_activated_on_new_data_without_an_upload() {
     );
     run(&node, r#"--keyspace queue call k {"op":"send","body":"a"}"#);
     run(&node, r#"--keyspace ledger call k {"op":"open","account":"a","deposit":1}"#);
-    for (name, released) in RELEASED {
+    for (name, released) in released_modules() {
         run(&node, &format!("plugin activate {name} {released} --keyspace {name}"));
         assert_eq!(version_of(&node, name), released);
     }
@@ -63,7 +72,7 @@ fn a_released_version_is_activated_on_new_data_without_an_upload() {
 #[test]
 fn a_node_restarts_after_a_package_has_replaced_the_module_that_it_names() {
     let dist = workspace().join("plugins/dist");
-    for (name, released) in RELEASED {
+    for (name, released) in released_modules() {
         let module = tempfile::NamedTempFile::new().unwrap();
         fs::copy(dist.join(format!("{name}-{released}.wasm")), &module).unwrap();
         let mut node = options().plugin(module.path()).start();
@@ -76,10 +85,15 @@ fn a_node_restarts_after_a_package_has_replaced_the_module_that_it_names() {
 
 #[test]
 fn initial_members_agree_on_the_released_default_if_one_proposes_it() {
-    for (proposer, level, expected) in [(0, "3", KV), (2, "3", KV), (2, "2", "0.4.0")] {
+    for (proposer, proposed, level, expected) in [
+        (0, "0.5.1", "4", "0.5.1"),
+        (0, "0.5.0", "3", "0.5.0"),
+        (2, "0.5.0", "3", "0.5.0"),
+        (2, "0.5.0", "2", "0.4.0"),
+    ] {
         let mut cluster = ClusterOptions::new().node(options()).create();
         cluster.node_mut(proposer).add_argument("--plugin");
-        cluster.node_mut(proposer).add_argument(released_kv());
+        cluster.node_mut(proposer).add_argument(released_kv(proposed));
         cluster.node_mut(1).add_env(HOLD, level);
         cluster.launch_all();
         cluster.wait_until_ready();

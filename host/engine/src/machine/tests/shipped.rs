@@ -9,7 +9,7 @@ const ADVICE: &str = "run `make plugins` and commit plugins/dist";
 
 /// The SHA-256 of each version's module. A cluster refuses a second module under a version that it has,
 /// so the line of a released version never changes.
-const MODULES: [(&str, &str); 13] = [
+const MODULES: [(&str, &str); 18] = [
     // Released with commit fc02a1d.
     ("kv 0.3.0", "8accf5b66043e4abcd8bc7ee50109705958ff3372a5544e750f2b316b5476d2b"),
     // Released with commit 0d2f02e8.
@@ -21,12 +21,18 @@ const MODULES: [(&str, &str); 13] = [
     ("queue 0.1.2", "17d9b40102bdfc35d0842e69ee68996660d36afbb904d6fca99244178e5e1d5a"),
     ("ledger 0.1.1", "b31e9d12fbf6639f7428b3a792d6984de55b780e3d6840b25c48fc2b8540d608"),
     ("etcd 0.1.0", "cea899479860f4554e1d77bfe20f0c3d9bbb9df90c7b33f18e0da3feecbb92d6"),
-    // Version 0.2.0.
+    // Released with commit 667976ef.
     ("kv 0.5.1", "669a6e9a5c989a688d3fec61ad321cba80edcaf69b5b3ebd78aaeb68c79060b0"),
     ("lock 0.1.3", "5fa7754d45ec68f57c9e93f624594aa15f8d97f8e126754aeb56ac7806cc8ae9"),
     ("queue 0.1.3", "fbe36246ac7b073edf1dc0127c9f45a0415924a112d0ad047302fa69c4dee885"),
     ("ledger 0.1.2", "549f7388554d53f0b87409329b2953da025d4d372d0b193e194790a713ae08b5"),
     ("etcd 0.1.1", "5c220910ed411daf6ad48544346311c673f812cfd39bf3b297de60445053aa81"),
+    // Version 0.3.0.
+    ("kv 0.5.2", "3c5d815cdfb44e9f36a24cc771daf1804a1efde0165bf102e43e1bfa8b1dfa12"),
+    ("lock 0.1.4", "3d8cbf4de4c3ef22b165c8a963d22608749861701887e5cbace5d413d34959f2"),
+    ("queue 0.1.4", "ed6133abcd9afd8e93598ea5d2713ac7922b75966e138f99aa13f8a36ecae1b3"),
+    ("ledger 0.1.3", "de02af050af2dfcb28e25c87278ed4284ab828951cc22e8632b1a3abf7e5a10f"),
+    ("etcd 0.1.2", "d5ae293d38893e4784aa2ff6281f0bb29264ca4b34f42e2f129e0c24656a78e2"),
 ];
 
 #[test]
