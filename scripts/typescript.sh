@@ -57,7 +57,7 @@ lint() {
     cp plugins/shop-ts/src/index.ts "$copy/examples/shop.ts"
     cp tests/tests/tools/typescript/messages/probe.ts "$copy/examples/messages.ts"
     cp host/plugin-tool/src/template/typescript/index.ts.txt "$copy/examples/template.ts"
-    cp tests/tests/tools/typescript/probe.ts tests/tests/tools/typescript/state.ts "$copy/examples"
+    cp tests/tests/tools/typescript/probe.ts tests/tests/tools/typescript/state.ts tests/fixtures/orders.ts "$copy/examples"
     cp benches/driver/application.ts benches/driver/scores.ts plugins/checkout-ts/src/*.ts "$copy/examples"
     for name in chat leaderboard; do cp "plugins/$name-ts/src/index.ts" "$copy/examples/$name.ts"; done
     cd "$copy"
@@ -70,6 +70,8 @@ lint() {
     cp "$root/scripts/tools/eslint.config.js" "$root/tests/tests/tools/templates/browser.ts" apps
     (cd "$root/plugins" && cp --parents ./*-ts/web/*.ts ./*-ts/tests/*.ts "$copy/apps")
     node_modules/.bin/tsc --noEmit --strict --skipLibCheck --target es2023 --module preserve apps/browser.ts
+    cp "$root"/scripts/package-api/*.mts apps
+    node_modules/.bin/tsc --noEmit --strict --skipLibCheck --target es2023 --module nodenext apps/*.mts
     node_modules/.bin/eslint --max-warnings 0 --config apps/eslint.config.js apps
 }
 
