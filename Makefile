@@ -174,6 +174,7 @@ lint: deps ## Check format, lints, documentation, and the crates depended on
 check-api: deps ## Check the public API of the crates and the Python and TypeScript packages against the commit LAST_RELEASE
 	CARGO='$(CARGO)' scripts/check-api.sh '$(LAST_RELEASE)'
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
+	CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/check-package-api.sh --test
 	CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/check-package-api.sh '$(LAST_RELEASE)'
 
 check-packages: ## Check that the SDK and the client pass `cargo package`

@@ -320,7 +320,7 @@ install_semver_checks() {
 install_python_linters() {
     [ -x "$tools/linters/bin/pip" ] || python3 -m venv "$tools/linters"
     "$tools/linters/bin/pip" install -q "ruff==$ruff_version" "mypy==$mypy_version" \
-        --constraint scripts/tools/requirements.txt pytest 'types-PyYAML==6.*' >&2 ||
+        --constraint scripts/tools/requirements.txt pytest griffelib 'types-PyYAML==6.*' >&2 ||
         give_up "pip could not install ruff and mypy"
 }
 
