@@ -32,7 +32,9 @@ WORKSPACE := --workspace --exclude raft-lite-sim $(CARGO_FLAGS)
 OPTIONS := --profile $(EVERYDAY) $(WORKSPACE)
 OPTIMISED := --profile $(or $(CHOSEN),release) $(WORKSPACE)
 SIMULATOR := --profile $(EVERYDAY) --workspace --bin raft-lite-sim $(CARGO_FLAGS)
-TEST_ENV := CARGO='$(CARGO)' CARGO_OPTIONS='$(OPTIONS)' RAFTKV_TEST_BINARIES='$(PROGRAMS)'
+# The tests' nodes compile each module once. tests/src/compiled.rs prunes this folder.
+ARTIFACTS := $(PROGRAMS)/deps/artifacts
+TEST_ENV := RAFTKV_SHARED_ARTIFACTS='$(ARTIFACTS)' CARGO='$(CARGO)' CARGO_OPTIONS='$(OPTIONS)' RAFTKV_TEST_BINARIES='$(PROGRAMS)'
 RUN_TESTS := $(TEST_ENV) scripts/run-tests.sh
 
 # What `make run` starts.
@@ -64,7 +66,7 @@ endif
 deps: node-deps ## Install what a build needs, and find, fetch or compile RocksDB; takes ROCKSDB=prebuilt or source
 	@scripts/install-deps.sh build
 
-programs: node-deps
+programs: node-deps ## Build the node and the command lines into target/debug; takes PROFILE=release
 	$(CARGO) build $(OPTIONS) --bin raft-kv --bin raft-kv-client --bin raft-kv-plugin
 	@printf '\nTo use the command line, in another terminal:\n    export PATH="%s:$$PATH"\n\n' '$(PROGRAMS)'
 
@@ -87,6 +89,7 @@ check: deps ## Check without starting nodes: format, lints, unit tests, 100 seed
 testable: deps
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh test
 	$(CARGO) build $(OPTIONS) --bins
+	@mkdir -p '$(ARTIFACTS)'
 
 quick: ## Build the programs for development, and run TESTS='SUITE [FILTER...]' on them, such as TESTS='functional scan::'
 	@$(MAKE) --no-print-directory QUICK=yes $(if $(TESTS),test-suites,programs)
@@ -137,7 +140,7 @@ test-tools: testable ## Run the tests that need other tools: Python, Node.js, Pr
 
 test-clients: testable ## Lint and pack the Python and TypeScript clients, and test the packages against three nodes
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
-	export CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))'; for language in python typescript; do \
+	export CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' $(TEST_ENV); for language in python typescript; do \
 		client/$$language/check.sh lint '$(TOOLS)'/client-$$language && \
 		client/$$language/check.sh test '$(TOOLS)'/client-$$language '$(PROGRAMS)' || exit; \
 	done

@@ -27,19 +27,33 @@ pub fn binary(name: &str) -> PathBuf {
     path
 }
 
+/// `raft-kv-plugin build`, with one folder for the compiled dependencies of all projects. These may
+/// include the standard library.
+pub fn plugin_builder() -> Command {
+    let mut command = Command::new(binary("raft-kv-plugin"));
+    command.arg("build").env("CARGO_TARGET_DIR", profile_and_target().1);
+    command
+}
+
+/// The folder of the running test's profile, and the target folder around it.
+fn profile_and_target() -> (PathBuf, PathBuf) {
+    let test = env::current_exe().expect("the system knows the running program");
+    let [_, _, folder, target] = test.ancestors().take(4).collect::<Vec<&Path>>()[..] else {
+        panic!("{} is not in a target folder", test.display());
+    };
+    (folder.to_owned(), target.to_owned())
+}
+
 /// Builds all programs and gives their folder.
 ///
 /// The selection is the whole workspace's, so that cargo resolves features as it
 /// does for a build of everything, and compiles no dependency a second time.
 fn build() -> PathBuf {
-    let test = env::current_exe().expect("the system knows the running program");
-    let [_, _, folder, target] = test.ancestors().take(4).collect::<Vec<&Path>>()[..] else {
-        panic!("{} is not in a target folder", test.display());
-    };
+    let (folder, target) = profile_and_target();
     let profile = match folder.file_name().and_then(|name| name.to_str()) {
         Some("debug") => "dev",
         Some(profile) => profile,
-        None => panic!("{} is not in the folder of a profile", test.display()),
+        None => panic!("{} is not the folder of a profile", folder.display()),
     };
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
@@ -61,5 +75,5 @@ fn build() -> PathBuf {
         .status()
         .expect("cargo can be run");
     assert!(status.success(), "the programs under test do not build");
-    folder.to_owned()
+    folder
 }

@@ -49,7 +49,7 @@ mod wait;
 mod wall_clock;
 pub mod web;
 
-pub use binaries::binary;
+pub use binaries::{binary, plugin_builder};
 pub use cluster::{Cluster, ClusterOptions};
 pub use disk::{Disk, Loss, Lost};
 pub use endpoint::MockEndpoint;

@@ -6,8 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The polling interval.
-const POLL: Duration = Duration::from_millis(2);
+/// The time until the next poll. It grows, since most polls cost a node some work.
+fn pause(began: Instant) -> Duration {
+    (began.elapsed() / 8).clamp(Duration::from_millis(2), Duration::from_millis(50))
+}
 
 /// Blocks until `condition` returns `Some`.
 ///
@@ -18,13 +20,13 @@ pub fn wait_for<T>(
     limit: Duration,
     mut condition: impl FnMut() -> Option<T>,
 ) -> T {
-    let deadline = Instant::now() + limit;
+    let began = Instant::now();
     loop {
         if let Some(found) = condition() {
             return found;
         }
-        assert!(Instant::now() < deadline, "waited {limit:?} in vain for {what}");
-        thread::sleep(POLL);
+        assert!(began.elapsed() < limit, "waited {limit:?} in vain for {what}");
+        thread::sleep(pause(began));
     }
 }
 
@@ -37,12 +39,12 @@ pub async fn eventually<T>(
     limit: Duration,
     mut condition: impl AsyncFnMut() -> Option<T>,
 ) -> T {
-    let deadline = Instant::now() + limit;
+    let began = Instant::now();
     loop {
         if let Some(found) = condition().await {
             return found;
         }
-        assert!(Instant::now() < deadline, "waited {limit:?} in vain for {what}");
-        tokio::time::sleep(POLL).await;
+        assert!(began.elapsed() < limit, "waited {limit:?} in vain for {what}");
+        tokio::time::sleep(pause(began)).await;
     }
 }

@@ -34,7 +34,7 @@ export class Cluster {
       const flags = ["--node-id", id, "--cluster", members, "--shards", "1", "--log", "error", ...flagsOf(id)];
       const node = spawn(program("raft-kv"), flags, {
         cwd: this.folder,
-        env: {},
+        env: { RAFTKV_SHARED_ARTIFACTS: process.env.RAFTKV_SHARED_ARTIFACTS },
         stdio: ["ignore", "ignore", "inherit"],
       });
       process.on("exit", () => node.kill("SIGKILL"));

@@ -43,6 +43,7 @@ pub fn bash(node: SocketAddr) -> Command {
         }
     }
     bash.env("PATH", env::join_paths(path).unwrap()).env("no_proxy", "127.0.0.1");
+    bash.envs([crate::compiled::variable()]);
     bash.env("RAFT_KV_ENDPOINTS", format!("http://{node}")).stdin(Stdio::null());
     bash
 }

@@ -2,15 +2,17 @@
 
 use std::{fs, path::Path, process::Command};
 
-use raft_kv_tests::{NodeOptions, binary, cli, workspace};
+use raft_kv_tests::{NodeOptions, binary, cli, plugin_builder, workspace};
 
 /// Exit code, stdout and stderr of a run in `folder`.
 fn run(folder: &Path, arguments: &[&str]) -> (i32, String, String) {
-    let output = Command::new(binary("raft-kv-plugin"))
-        .current_dir(folder)
-        .args(arguments)
-        .output()
-        .unwrap();
+    // A project's native tests must not wait for the lock of the workspace's target folder.
+    let mut tool = Command::new(binary("raft-kv-plugin"));
+    outcome(folder, tool.args(arguments).env_remove("CARGO_TARGET_DIR"))
+}
+
+fn outcome(folder: &Path, command: &mut Command) -> (i32, String, String) {
+    let output = command.current_dir(folder).output().unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (output.status.code().unwrap(), text(&output.stdout), text(&output.stderr))
 }
@@ -39,7 +41,7 @@ fn a_new_project_builds_and_its_module_passes() {
     let cargo = |arguments: &[&str]| {
         let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         command.current_dir(&project).args(arguments).arg("--offline");
-        command.arg("--target-dir").arg(folder.path().join("target"));
+        command.arg("--target-dir").arg(project.join("target"));
         let output = command.output().unwrap();
         let text = [output.stdout, output.stderr].concat();
         (output.status.success(), String::from_utf8_lossy(&text).into_owned())
@@ -47,7 +49,7 @@ fn a_new_project_builds_and_its_module_passes() {
     let (passes, said) = cargo(&["test"]);
     assert!(passes && said.contains("what_fails_changes_nothing ... ok"), "{said}");
 
-    let (code, said, error) = run(&project, &["build"]);
+    let (code, said, error) = outcome(&project, &mut plugin_builder());
     assert_eq!(code, 0, "{error}");
     assert!(said.contains("a node would take it"), "{said}");
     assert!(said.contains("plugin       my-counter 0.1.0"), "{said}");
@@ -95,7 +97,6 @@ fn a_new_project_builds_and_its_module_passes() {
     let bytes = fs::read(project.join(module)).unwrap();
     let path = project.canonicalize().unwrap().display().to_string();
     assert!(!bytes.windows(path.len()).any(|window| window == path.as_bytes()), "{path}");
-    // In this project, because a new one may have to compile the standard library again.
     common_mistakes_are_caught(&project);
 }
 
@@ -107,7 +108,7 @@ fn common_mistakes_are_caught(project: &Path) {
         let source = format!("{source}raft_kv_sdk::plugin!(Bank, {options});");
         fs::write(project.join("src/lib.rs"), source).unwrap();
         fs::write(project.join("Cargo.toml"), manifest.replace("0.1.0", version)).unwrap();
-        run(project, &["build"])
+        outcome(project, &mut plugin_builder())
     };
     let (code, said, error) = build("0.1.0", "");
     assert_eq!(code, 0, "{error}");

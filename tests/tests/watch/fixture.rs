@@ -1,12 +1,11 @@
 //! Builds plugins from the sources in `tests/fixtures`.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, path::Path};
 
-use raft_kv_tests::{binary, files::sha256, workspace};
+use raft_kv_tests::{binary, files::sha256, plugin_builder, workspace};
 
 /// The module, or the tool's error. The manifest leaves the crate type to the tool.
 pub fn build(name: &str, version: &str, source: &str) -> Result<Vec<u8>, String> {
-    // All share one project, which stays, because a new one may have to compile the standard library.
     let project = Path::new(env!("CARGO_TARGET_TMPDIR")).join("prices");
     fs::create_dir_all(project.join("src")).unwrap();
     let lock = fs::File::create(project.join("lock")).unwrap();
@@ -29,8 +28,7 @@ pub fn build(name: &str, version: &str, source: &str) -> Result<Vec<u8>, String>
             fs::write(project.join(file), text).unwrap();
         }
     }
-    let mut tool = Command::new(binary("raft-kv-plugin"));
-    let output = tool.arg("build").current_dir(&project).output().unwrap();
+    let output = plugin_builder().current_dir(&project).output().unwrap();
     match output.status.code() {
         Some(0) => {
             fs::rename(project.join(format!("target/{name}.wasm")), &kept).unwrap();

@@ -18,9 +18,8 @@ use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use crate::{
     bounds::Bound,
     storage::{open_parent, write_durably},
-    wasm::{ModuleError, PluginEngine, PluginModule},
+    wasm::{ModuleError, PluginEngine},
 };
-use shared::Shared;
 
 /// The subcommand that compiles a module: `raft-kv compile-plugin MODULE ARTIFACT`, followed by the
 /// limits in bytes and seconds.
@@ -125,7 +124,7 @@ impl Compiler {
         match self {
             Compiler::Here => {
                 let bytes = fs::read(module).map_err(|e| failed("the module's file", &e))?;
-                let code = PluginModule::compile(engine, &bytes)?.artifact()?;
+                let code = shared::artifact(engine, &bytes, "here")?;
                 write_durably(artifact, &code).map_err(|e| failed("the artifact's file", &e))
             }
             Compiler::Process { program, limits } => {
@@ -223,15 +222,8 @@ pub fn compile_in_this_process(arguments: &[String]) -> ExitCode {
         confine(memory_bytes.parse()?, cpu_seconds.parse()?)?;
         start_threads()?;
         let bytes = fs::read(module)?;
-        let shared = Shared::of(&bytes, &format!("{memory_bytes}-{cpu_seconds}"));
-        let compiled = match shared.as_ref().and_then(Shared::read) {
-            Some(code) => Ok(code),
-            None => PluginModule::compile(&PluginEngine::for_compiling()?, &bytes)
-                .and_then(|module| module.artifact())
-                .inspect(|code| shared.iter().for_each(|place| place.write(code))),
-        };
-        drop(shared);
-        Ok(match compiled {
+        let limits = format!("{memory_bytes}-{cpu_seconds}");
+        Ok(match shared::artifact(&PluginEngine::for_compiling()?, &bytes, &limits) {
             Ok(code) => {
                 write_in_turn(Path::new(artifact), &code)?;
                 Ok(())

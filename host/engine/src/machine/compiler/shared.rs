@@ -9,19 +9,34 @@ use std::{
     path::PathBuf,
 };
 
-use crate::wasm::ModuleHash;
+use crate::wasm::{ModuleError, ModuleHash, PluginEngine, PluginModule};
 
 const VARIABLE: &str = "RAFTKV_SHARED_ARTIFACTS";
 
+/// Compiles a module, unless the folder has its machine code.
+pub(super) fn artifact(
+    engine: &PluginEngine,
+    module: &[u8],
+    limits: &str,
+) -> Result<Vec<u8>, ModuleError> {
+    let shared = Shared::of(module, limits);
+    if let Some(code) = shared.as_ref().and_then(Shared::read) {
+        return Ok(code);
+    }
+    let code = PluginModule::compile(engine, module)?.artifact()?;
+    shared.iter().for_each(|place| place.write(&code));
+    Ok(code)
+}
+
 /// The place of one artifact. Other compilers of the same module wait until it is dropped.
-pub(super) struct Shared {
+struct Shared {
     path: PathBuf,
     _lock: File,
 }
 
 impl Shared {
     /// None without a usable folder. Other limits or another program get another place.
-    pub fn of(module: &[u8], limits: &str) -> Option<Self> {
+    fn of(module: &[u8], limits: &str) -> Option<Self> {
         let folder = PathBuf::from(env::var_os(VARIABLE).filter(|folder| !folder.is_empty())?);
         let program = env::current_exe().and_then(fs::metadata).ok()?;
         let (hash, built) = (ModuleHash::of(module), program.mtime());
@@ -31,12 +46,12 @@ impl Shared {
         Some(Shared { path, _lock: lock })
     }
 
-    pub fn read(&self) -> Option<Vec<u8>> {
+    fn read(&self) -> Option<Vec<u8>> {
         fs::read(&self.path).ok()
     }
 
     /// After a failure the next compiler does the work again.
-    pub fn write(&self, code: &[u8]) {
+    fn write(&self, code: &[u8]) {
         let draft = self.path.with_extension("draft");
         let _ = fs::write(&draft, code).and_then(|()| fs::rename(&draft, &self.path));
     }
