@@ -7,6 +7,9 @@
 //! names here. The consensus itself is the crate `raft-lite`. `ARCHITECTURE.md`
 //! follows a write through all of them.
 //!
+//! Programs use [`client`], and [`node`] to embed a node. The modules of inner crates keep the
+//! names that were released, and gain no others.
+//!
 //! *Architecture invariant:* only this crate serves gRPC and HTTP. It reaches RocksDB
 //! only through [`storage`], and wasmtime only through [`wasm`].
 
@@ -16,23 +19,17 @@ mod api;
 mod ingress;
 pub mod logging;
 pub mod node;
+mod released;
 pub mod systemd;
 
 #[doc(hidden)]
 pub use api::recode_scan_url;
 #[doc(hidden)]
 pub use ingress::sign_token;
-pub use raft_kv_common::{bounds, failpoint, trace};
-pub use raft_kv_engine as machine;
 use raft_kv_peer as network;
 use raft_kv_peer::supervisor;
-pub use raft_kv_plugin_tool as author;
-pub use raft_kv_sandbox as wasm;
 use raft_kv_service::metrics;
-pub use raft_kv_service::service;
-pub use raft_kv_storage as storage;
+pub use released::{author, bounds, failpoint, machine, meta, service, storage, trace, wasm};
 
 /// The client library.
 pub use raft_kv_client as client;
-/// The cluster's metadata.
-pub use raft_kv_topology::meta;
