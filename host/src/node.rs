@@ -14,6 +14,7 @@ mod founding;
 mod identity;
 mod joining;
 pub mod offline;
+mod options;
 mod origin;
 mod resources;
 mod returning;
@@ -29,7 +30,6 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use raft_kv_topology::check_zone;
 use raft_lite::{EngineLogStore, EngineOptions, Entropy, GroupId, MultiRaft, Parts, SystemClock};
 use tokio::{runtime::Handle, sync::oneshot, task::JoinSet};
 
@@ -59,10 +59,11 @@ use founding::PluginFile;
 pub use identity::IdentityError;
 use identity::{DataFolder, Identity};
 pub use joining::{JoinSecret, Joining};
+pub use options::NodeOptions;
 pub use resources::Resources;
 pub use tls::TlsSettings;
 
-/// A node's startup configuration.
+/// A node's startup configuration. [`NodeOptions`] has further settings.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// The node's id; fixed for a data folder.
@@ -177,30 +178,44 @@ impl Node {
     /// Starts a node from its data folder. A new folder makes a cluster of one
     /// node, or waits for the other nodes of the cluster it is told of.
     pub async fn start(config: NodeConfig) -> Result<Node, NodeError> {
-        Self::start_in_zone(config, None).await
+        Self::start_with(config.into()).await
     }
 
-    /// Like [`Node::start`], for a node that may have a zone: a set of nodes that can fail together.
+    /// Like [`Node::start`], with [`NodeOptions::zone`].
     pub async fn start_in_zone(
         config: NodeConfig,
         zone: Option<String>,
     ) -> Result<Node, NodeError> {
-        zone.as_deref().map(check_zone).transpose().map_err(NodeError::Config)?;
-        Self::start_boxed(config, zone).await
+        Self::start_with(NodeOptions { zone, ..config.into() }).await
+    }
+
+    /// Like [`Node::start`], with all settings.
+    pub async fn start_with(options: NodeOptions) -> Result<Node, NodeError> {
+        Self::start_boxed(options).await
     }
 
     /// An async function is compiled in each crate that awaits it. Boxed here, the server is compiled
     /// once, and with this crate's optimisation.
     #[inline(never)]
-    fn start_boxed(
-        config: NodeConfig,
-        zone: Option<String>,
-    ) -> BoxFuture<'static, Result<Node, NodeError>> {
-        Box::pin(Self::open(config, zone))
+    fn start_boxed(options: NodeOptions) -> BoxFuture<'static, Result<Node, NodeError>> {
+        Box::pin(async move {
+            let endpoints =
+                options.endpoints_file.as_deref().map(EndpointsFile::read).transpose()?;
+            options.check()?;
+            let await_restore = options.await_restore;
+            let node = Self::open(options).await?;
+            if let Some(file) = endpoints {
+                node.follow_endpoints(file)?;
+            }
+            if await_restore {
+                node.await_restore();
+            }
+            Ok(node)
+        })
     }
 
-    async fn open(mut config: NodeConfig, zone: Option<String>) -> Result<Node, NodeError> {
-        checks::check(&config)?;
+    async fn open(options: NodeOptions) -> Result<Node, NodeError> {
+        let NodeOptions { mut config, zone, tenant_limits, .. } = options;
         config
             .auth
             .open(config.limits.callers.users.keys().cloned().collect())
@@ -261,7 +276,7 @@ impl Node {
         let disk_watch = watched.start();
         let info = node_info(&config, &identity, default_plugin);
         let local = LocalNode { raft, network, machine, levels, metrics, info };
-        let parts = Arc::new(assembly::construct(&local, copy, &config, zone));
+        let parts = Arc::new(assembly::construct(&local, copy, &config, zone, tenant_limits));
         let mut following = assembly::start_following(&local, &parts);
         let LocalNode { raft, network, .. } = local;
         let introduction = founding::introduction(&folder, &identity);
@@ -284,14 +299,13 @@ impl Node {
         })
     }
 
-    /// Keeps clients out of `default`, unless or until a backup was restored into it. Call it before
-    /// [`Node::serve`].
+    /// Does what [`NodeOptions::await_restore`] does. Call it before [`Node::serve`].
     pub fn await_restore(&self) {
         self.parts.routing.await_restore();
     }
 
-    /// Lets plugins call the file's endpoints, and reloads it when it changes. Call it once, before
-    /// [`Node::serve`].
+    /// Does what [`NodeOptions::endpoints_file`] does, for a node that started without one. Call it
+    /// once, before [`Node::serve`].
     pub fn follow_endpoints(&self, file: EndpointsFile) -> Result<(), NodeError> {
         file.follow(self.parts.router.endpoints()).map_err(NodeError::Server)
     }

@@ -44,7 +44,7 @@ pub struct Auth {
     pub file: Option<PathBuf>,
     /// A file that gets the audit log, besides the node's log.
     pub audit_file: Option<PathBuf>,
-    /// The caps on the plugin limits that the admins of keyspaces set.
+    /// The default of [`NodeOptions::tenant_limits`](crate::node::NodeOptions::tenant_limits).
     pub tenant_limits: TenantLimits,
     /// The file that opens keyspaces to end users and webhooks.
     pub web_file: Option<PathBuf>,
@@ -66,11 +66,6 @@ impl Auth {
         web::register_metrics();
         if self.file.is_none() && !limited.is_empty() {
             tracing::warn!("[user-limits] has no effect without a file of users (--auth-file)");
-        }
-        if self.file.is_none() && self.tenant_limits != TenantLimits::default() {
-            return Err("[tenant-limits] requires a file of users (--auth-file): without one, \
-                        every caller is the cluster's admin"
-                .to_owned());
         }
         let users = self.file.as_deref().map(|path| reload::follow(path, limited)).transpose();
         self.users = users.map_err(|error| format!("--auth-file: {error}"))?;

@@ -12,8 +12,8 @@ use crate::{
     meta::MetaState,
     service::{
         AdminFront, Admission, Couriers, KvFront, LiveFront, LocalNode, MetaWatch, NodeAgent,
-        ObjectFront, PluginKeeper, RequestRouter, Routing, Transactions, WaitFront, WakeScheduler,
-        WatchFront, keep_level,
+        ObjectFront, PluginKeeper, RequestRouter, Routing, TenantLimits, Transactions, WaitFront,
+        WakeScheduler, WatchFront, keep_level,
     },
     supervisor::supervise,
 };
@@ -24,6 +24,7 @@ pub(super) fn construct(
     copy: MetaState,
     config: &NodeConfig,
     zone: Option<String>,
+    tenant_limits: TenantLimits,
 ) -> Parts {
     let meta = Arc::new(MetaWatch::in_zone(node, copy, zone));
     let routing = Arc::new(Routing::new(node, Arc::clone(&meta)));
@@ -65,7 +66,7 @@ pub(super) fn construct(
         outbox: Outbox::new(config.limits.requests.answer_bytes, config.limits.server.silence),
         plugins,
         agent,
-        admin: Arc::new(admin.with_tenant_limits(config.auth.tenant_limits)),
+        admin: Arc::new(admin.with_tenant_limits(tenant_limits)),
         throttle,
         auth: config.auth.clone(),
         requires_join_token,

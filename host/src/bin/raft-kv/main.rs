@@ -21,7 +21,7 @@ use clap::Parser;
 use raft_kv::{
     logging,
     machine::{COMPILE, compile_in_this_process},
-    node::{EndpointsFile, Node, NodeError, check_config},
+    node::{EndpointsFile, Node, NodeError, NodeOptions, check_config},
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use settings::{Arguments, Settings};
@@ -172,20 +172,17 @@ fn start(runtime: &Runtime, mut settings: Settings, stop: Stop) -> ExitCode {
 async fn serve(settings: Settings, stop: Stop) -> Result<(), NodeError> {
     let node_id = settings.node.node_id.clone();
     let scheme = if settings.node.tls.clients.is_some() { "https" } else { "http" };
-    let endpoints = settings.endpoints_file.as_deref().map(EndpointsFile::read).transpose()?;
+    let mut options = NodeOptions::from(settings.node);
+    options.zone = settings.zone;
+    options.await_restore = settings.await_restore;
+    options.endpoints_file = settings.endpoints_file;
     let node = tokio::select! {
-        node = Node::start_in_zone(settings.node, settings.zone) => node?,
+        node = Node::start_with(options) => node?,
         () = stop.clone().asked() => {
             tracing::info!("stopped before it served");
             return Ok(());
         }
     };
-    if let Some(file) = endpoints {
-        node.follow_endpoints(file)?;
-    }
-    if settings.await_restore {
-        node.await_restore();
-    }
     stop.now_serving();
     tracing::info!("node {node_id} serves gRPC and HTTP on {}", node.address());
     if let Some(notice) = raft_kv_text::build::own_notice(&node_id) {
