@@ -22,6 +22,49 @@ const IRREGULAR_CALLS: [&str; 7] = [
 ];
 /// Fields that say how a call is made, not what its operation does.
 const CALL_FIELDS: [&str; 3] = ["timeout_ms", "request_id", "dry_run"];
+/// Messages that are `non_exhaustive`, and so can gain fields. List each new message here.
+const GROWING: &[&str] = &[
+    "CallLogLine",
+    "CallLogRequest",
+    "CallLogResponse",
+    "FailingTimer",
+    "FailingTimersRequest",
+    "FailingTimersResponse",
+    "OutboxRequest",
+    "OutboxResponse",
+    "OutboxMessage",
+    "BacklogsRequest",
+    "BacklogsResponse",
+    "KeyspaceBacklog",
+    "SlotLock",
+    "SlotLocksRequest",
+    "SlotLocksResponse",
+    "TakeCutRequest",
+    "TakeCutResponse",
+    "CutModule",
+    "GetLeaderZoneRequest",
+    "SetLeaderZoneRequest",
+    "LeaderZoneResponse",
+    "GrantRequest",
+    "ListGrantsRequest",
+    "GrantsResponse",
+    "ReadCutRequest",
+    "CutLeaseRequest",
+    "CutLeaseResponse",
+    "SubscribeRequest",
+    "SubscribeResponse",
+    "LiveQuery",
+    "RunId",
+    "WorkflowRun",
+    "ListRunsRequest",
+    "ListRunsResponse",
+    "WaitForRunRequest",
+    "CancelRunRequest",
+    "CancelRunResponse",
+    "TransactRequest",
+    "TransactionCall",
+    "TransactResponse",
+];
 /// Messages that the feature `serde` makes serializable.
 const VIEWS: &[&str] = &[
     "ActiveShard",
@@ -83,48 +126,7 @@ fn main() -> Result<()> {
     let pool = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
     fs::write(out.join("operation_calls.rs"), operation_calls(&pool)?)?;
     let mut builder = tonic_prost_build::configure();
-    for message in [
-        "CallLogLine",
-        "CallLogRequest",
-        "CallLogResponse",
-        "FailingTimer",
-        "FailingTimersRequest",
-        "FailingTimersResponse",
-        "OutboxRequest",
-        "OutboxResponse",
-        "OutboxMessage",
-        "BacklogsRequest",
-        "BacklogsResponse",
-        "KeyspaceBacklog",
-        "SlotLock",
-        "SlotLocksRequest",
-        "SlotLocksResponse",
-        "TakeCutRequest",
-        "TakeCutResponse",
-        "CutModule",
-        "GetLeaderZoneRequest",
-        "SetLeaderZoneRequest",
-        "LeaderZoneResponse",
-        "GrantRequest",
-        "ListGrantsRequest",
-        "GrantsResponse",
-        "ReadCutRequest",
-        "CutLeaseRequest",
-        "CutLeaseResponse",
-        "SubscribeRequest",
-        "SubscribeResponse",
-        "LiveQuery",
-        "RunId",
-        "WorkflowRun",
-        "ListRunsRequest",
-        "ListRunsResponse",
-        "WaitForRunRequest",
-        "CancelRunRequest",
-        "CancelRunResponse",
-        "TransactRequest",
-        "TransactionCall",
-        "TransactResponse",
-    ] {
+    for message in GROWING {
         builder = builder.message_attribute(format!(".raftkv.v1.{message}"), "#[non_exhaustive]");
     }
     if cfg!(feature = "serde") {
@@ -141,7 +143,27 @@ fn main() -> Result<()> {
         .codec_path("crate::codec::BoundedCodec")
         .extern_path(".raftkv.peer", "::raft_kv_formats::peer")
         .compile_fds(descriptors)?;
+    let generated = out.join("raftkv.v1.rs");
+    fs::write(&generated, with_default_bodies(&fs::read_to_string(&generated)?))?;
     Ok(())
+}
+
+/// Lets the methods of the servers' traits answer `UNIMPLEMENTED` by default, so that a new one
+/// breaks no implementation. A method that returns the implementation's stream type stays required.
+///
+/// tonic's `generate_default_stubs` would remove those associated types, which programs name.
+fn with_default_bodies(source: &str) -> String {
+    const BODY: &str = r#"{ Err(tonic::Status::unimplemented("this server lacks the method")) }"#;
+    let complete = |statement: &str| {
+        // The clients' methods begin with `pub`.
+        let is_declaration =
+            statement.lines().any(|line| line.trim_start().starts_with("async fn "));
+        match statement.strip_suffix(";\n") {
+            Some(head) if is_declaration && !head.contains("Self::") => format!("{head} {BODY}\n"),
+            _ => statement.to_owned(),
+        }
+    };
+    source.split_inclusive(";\n").map(complete).collect()
 }
 
 /// The source of `operation_calls!`; the crate's documentation describes its rows.

@@ -24,6 +24,8 @@ mod cluster;
 mod codec;
 mod detail;
 pub mod object;
+#[cfg(test)]
+mod tests;
 mod token;
 mod token_bucket;
 mod views;

@@ -45,5 +45,6 @@ pub fn grpc_service(_options: TokenStream, item: TokenStream) -> TokenStream {
         };
     }
     let owner = &service.self_ty;
-    quote!(#service impl #owner { #(#bodies)* }).into()
+    // The traits have default bodies, so rustc would accept a forgotten method.
+    quote!(#[deny(clippy::missing_trait_methods)] #service impl #owner { #(#bodies)* }).into()
 }
