@@ -498,7 +498,7 @@ fn measured(measure: &Measure) -> Result<(), Failure> {
     let commands = read(&measure.commands)?;
     let queries = measure.queries.as_deref().map(read).transpose()?;
     if let Some(notice) = raft_kv_text::build::own_notice("raft-kv-plugin") {
-        raft_kv_text::to_stderr(&format!("warning: {notice}"));
+        to_stderr(&format!("warning: {notice}"));
     }
     let plan = bench::Plan {
         module: &module,
