@@ -10,9 +10,13 @@
 //! 1. [`MetaWatch`]: the copy of the cluster's state.
 //! 2. [`Routing`]: the routing table and the leaders.
 //! 3. [`Admission`]: limits and budgets.
-//! 4. [`RequestRouter`]: commands and queries for any plugin, and the [`Couriers`] of their messages.
-//! 5. [`KvFront`], [`ObjectFront`], [`WatchFront`], [`WaitFront`], [`PluginKeeper`] and [`NodeAgent`], which do not know each other.
-//! 6. [`AdminFront`]: operations and views. [`LiveFront`]: live queries.
+//! 4. `Gate`: the queues at locked slots. `Proposals`: the way to a shard's leader. [`Endpoints`]: outside
+//!    services. `FuelAdviser`: the remedy for a call that ran out of fuel.
+//! 5. `Reads`: snapshots, queries and recorded outcomes. `MetaClient`: changes of the cluster's state.
+//! 6. `Writes`: callers' commands for one shard. [`Transactions`]. [`Couriers`]: messages and outside calls.
+//! 7. [`RequestRouter`]: commands and queries for any plugin. It constructs 4 to 6.
+//! 8. [`KvFront`], [`ObjectFront`], [`WatchFront`], [`WaitFront`], [`PluginKeeper`] and [`NodeAgent`], which do not know each other.
+//! 9. [`AdminFront`]: operations and views. [`LiveFront`]: live queries.
 
 mod access;
 mod admin;
@@ -22,17 +26,27 @@ mod caller;
 mod courier;
 mod endpoints;
 mod error;
+mod gate;
+mod handles;
 mod kv;
 mod live;
+mod meta_client;
 mod meta_watch;
 mod objects;
+mod out_of_fuel;
 mod plugins;
+mod proposals;
+mod reads;
+mod request;
+mod retry;
 mod router;
 mod routing;
+mod transactions;
 mod view;
 mod waiting;
 mod wakes;
 mod watch;
+mod writes;
 mod zone_store;
 
 use std::{path::PathBuf, sync::Arc, time::Instant};
@@ -82,12 +96,11 @@ pub use plugins::{
 };
 pub use raft_kv_controller::BalancerConfig;
 pub use raft_kv_topology::{ETCD_PLUGIN, KeyspaceId};
+pub use request::{Request, RequestKind, RequestTerms};
 pub use router::timers::TimerAction;
-pub use router::{
-    Request, RequestKind, RequestRouter, RequestTerms, ShardRequests, TransactionCall,
-    TransactionError, Transactions, propose_together,
-};
+pub use router::{RequestRouter, ShardRequests, propose_together};
 pub use routing::{ClusterMember, KeyspaceRoute, LeaderRoute, Routing, RoutingTable, ShardRoute};
+pub use transactions::{TransactionCall, TransactionError, Transactions};
 pub use waiting::*;
 pub use wakes::*;
 pub use watch::{

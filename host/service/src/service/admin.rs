@@ -34,12 +34,15 @@ use std::sync::{Arc, atomic::AtomicBool};
 use raft_lite::MultiRaft;
 
 use super::{
-    LocalNode, NodeInfo, ServiceError,
+    LocalNode, NodeInfo, ServiceError, Transactions,
     admission::Admission,
     agent::{LevelKeeper, NodeAgent},
+    meta_client::{AdminCall, MetaClient},
     meta_watch::MetaWatch,
     plugins::PluginKeeper,
-    router::{AdminCall, RequestRouter},
+    proposals::Proposals,
+    reads::Reads,
+    router::RequestRouter,
     routing::Routing,
 };
 use crate::{machine::Machine, metrics::Metrics, network::Network};
@@ -75,7 +78,10 @@ pub struct AdminFront {
     meta: Arc<MetaWatch>,
     routing: Arc<Routing>,
     admission: Arc<Admission>,
-    router: Arc<RequestRouter>,
+    proposals: Arc<Proposals>,
+    reads: Arc<Reads>,
+    meta_client: Arc<MetaClient>,
+    transactions: Arc<Transactions>,
     plugins: Arc<PluginKeeper>,
     agent: Arc<NodeAgent>,
     /// Whether this node has reached another since its start, or needed none.
@@ -101,7 +107,10 @@ impl AdminFront {
             meta: Arc::clone(&router.meta),
             routing: Arc::clone(&router.routing),
             admission: Arc::clone(&router.admission),
-            router,
+            proposals: Arc::clone(&router.proposals),
+            reads: Arc::clone(&router.reads),
+            meta_client: Arc::clone(&router.meta_client),
+            transactions: Arc::clone(&router.transactions),
             plugins,
             agent,
             has_had_contact: AtomicBool::new(false),
@@ -131,8 +140,11 @@ impl AdminFront {
     /// # Errors
     /// If there is no such plugin, or a shard or a replica may still need it.
     pub async fn delete_plugin(&self, name: &str, version: &str) -> Result<(), ServiceError> {
-        let call =
-            AdminCall::new(&self.router, "delete plugin", &[name.as_bytes(), version.as_bytes()]);
+        let call = AdminCall::new(
+            &self.meta_client,
+            "delete plugin",
+            &[name.as_bytes(), version.as_bytes()],
+        );
         call.apply(self.agent.check_plugin_deletion(name, version).await).await?;
         Ok(())
     }
@@ -148,6 +160,6 @@ impl AdminFront {
         arguments: &[&[u8]],
         action: impl Future<Output = Result<T, ServiceError>>,
     ) -> Result<T, ServiceError> {
-        AdminCall::new(&self.router, name, arguments).perform(Ok(()), |()| action).await
+        AdminCall::new(&self.meta_client, name, arguments).perform(Ok(()), |()| action).await
     }
 }

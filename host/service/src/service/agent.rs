@@ -31,8 +31,9 @@ use raft_lite::MultiRaft;
 use tokio::sync::watch;
 
 use super::{
-    LocalNode, NodeInfo, admission::Admission, meta_watch::MetaWatch, router::RequestRouter,
-    routing::Routing,
+    Couriers, Endpoints, LocalNode, NodeInfo, admission::Admission, gate::Gate,
+    meta_client::MetaClient, meta_watch::MetaWatch, out_of_fuel::FuelAdviser, proposals::Proposals,
+    reads::Reads, router::RequestRouter, routing::Routing, writes::Writes,
 };
 use crate::{machine::Machine, metrics::Metrics, network::Network};
 
@@ -56,7 +57,14 @@ pub struct NodeAgent {
     meta: Arc<MetaWatch>,
     routing: Arc<Routing>,
     admission: Arc<Admission>,
-    router: Arc<RequestRouter>,
+    gate: Arc<Gate>,
+    proposals: Arc<Proposals>,
+    reads: Arc<Reads>,
+    writes: Arc<Writes>,
+    meta_client: Arc<MetaClient>,
+    fuel: Arc<FuelAdviser>,
+    endpoints: Arc<Endpoints>,
+    couriers: Arc<Couriers>,
     balancer: BalancerConfig,
     /// Held while a group is created: an order may be retried before its first run has ended.
     founding: Arc<tokio::sync::Mutex<()>>,
@@ -86,7 +94,14 @@ impl NodeAgent {
             removed: watch::Sender::new(false),
             is_upgraded: AtomicBool::new(false),
             zones_heard: zones::Heard::default(),
-            router,
+            gate: Arc::clone(&router.gate),
+            proposals: Arc::clone(&router.proposals),
+            reads: Arc::clone(&router.reads),
+            writes: Arc::clone(&router.writes),
+            meta_client: Arc::clone(&router.meta_client),
+            fuel: Arc::clone(&router.fuel),
+            endpoints: Arc::clone(&router.endpoints),
+            couriers: Arc::clone(&router.couriers),
             balancer,
         }
     }

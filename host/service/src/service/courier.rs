@@ -24,7 +24,10 @@ use tokio::{
     task::{JoinError, JoinSet, spawn_blocking},
 };
 
-use super::{KeyspaceId, LocalNode, RequestRouter, wakes::WakeBudget};
+use super::{
+    Admission, Endpoints, KeyspaceId, LocalNode, MetaWatch, Routing, handles::Handles,
+    meta_client::MetaClient, proposals::Proposals, wakes::WakeBudget,
+};
 use crate::{
     machine::{Freshness, Machine, QueryError, ShardReader},
     storage::Slot,
@@ -41,6 +44,12 @@ const READERS: usize = 4;
 pub struct Couriers {
     raft: Arc<MultiRaft>,
     machine: Arc<Machine>,
+    meta: Arc<MetaWatch>,
+    routing: Arc<Routing>,
+    admission: Arc<Admission>,
+    proposals: Arc<Proposals>,
+    meta_client: Arc<MetaClient>,
+    endpoints: Arc<Endpoints>,
     desks: Mutex<BTreeMap<GroupId, Arc<Desk>>>,
     memory: Arc<Semaphore>,
     /// A keyspace gets a quarter of `memory`, so that its unavailable shards stall no other.
@@ -96,10 +105,16 @@ pub struct Backlog {
 }
 
 impl Couriers {
-    pub(super) fn new(node: &LocalNode) -> Self {
+    pub(super) fn new(node: &LocalNode, handles: &Handles, endpoints: Arc<Endpoints>) -> Self {
         Couriers {
             raft: Arc::clone(&node.raft),
             machine: Arc::clone(&node.machine),
+            meta: Arc::clone(&handles.meta),
+            routing: Arc::clone(&handles.routing),
+            admission: Arc::clone(&handles.admission),
+            proposals: Arc::clone(&handles.proposals),
+            meta_client: Arc::clone(&handles.meta_client),
+            endpoints,
             desks: Mutex::default(),
             memory: Arc::new(Semaphore::new(MEMORY_BYTES)),
             memory_shares: Shares::new(MEMORY_BYTES / 4),
@@ -112,15 +127,15 @@ impl Couriers {
     }
 
     /// Carries the messages of the shards that this node leads, until it is dropped.
-    pub async fn run(router: Arc<RequestRouter>) {
+    pub(super) async fn keep_carrying(self: Arc<Self>) {
         LazyLock::force(&proposing::COUNTERS);
-        let Couriers { machine, desks, .. } = router.couriers();
+        let Couriers { machine, desks, .. } = &*self;
         let (mut changes, mut tasks) = (machine.changes(), JoinSet::new());
         loop {
             for shard in machine.shards() {
                 if let Entry::Vacant(vacant) = desks.lock().entry(shard.record().group) {
                     let desk = Arc::clone(vacant.insert(Arc::new(Desk::of(shard.record()))));
-                    tasks.spawn(Courier { router: Arc::clone(&router), desk }.run());
+                    tasks.spawn(Courier { node: Arc::clone(&self), desk }.run());
                 }
             }
             tokio::select! {

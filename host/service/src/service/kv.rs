@@ -13,10 +13,8 @@ use bytes::{Buf, Bytes};
 use raft_kv_plugin_kv::protocol;
 
 use super::{
-    CallOptions, Consistency, LocalNode, Once, ServiceError, WriteOptions,
-    admission::Admission,
-    router::{Request, RequestKind, RequestRouter, RequestTerms},
-    routing::Routing,
+    CallOptions, Consistency, LocalNode, Once, Request, RequestKind, RequestTerms, ServiceError,
+    WriteOptions, admission::Admission, router::RequestRouter, routing::Routing,
 };
 use crate::{metrics::OperationKind, network::Network};
 

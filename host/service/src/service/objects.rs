@@ -22,7 +22,7 @@ use serde_json::json;
 
 use super::{
     CallOptions, Consistency, FailureKind, KeyspaceRoute, LocalNode, Reply, RequestRouter,
-    ServiceError, WriteOptions, admission::check_length, router::RequestTerms, routing::ShardRoute,
+    RequestTerms, ServiceError, WriteOptions, admission::check_length, routing::ShardRoute,
 };
 use crate::{bounds::Bound, storage::Slot};
 

@@ -19,8 +19,8 @@ use raft_kv_common::beat::next_beat;
 use tokio::{sync::Mutex, task};
 
 use super::{
-    LocalNode, NodeInfo, ServiceError, admission::Admission, meta_watch::MetaWatch,
-    router::RequestRouter,
+    LocalNode, NodeInfo, Routing, ServiceError, admission::Admission, meta_client::MetaClient,
+    meta_watch::MetaWatch, router::RequestRouter,
 };
 use crate::{
     machine::{Machine, PluginFileError, PluginMeter, shipped_plugin},
@@ -53,7 +53,8 @@ pub struct PluginKeeper {
     info: NodeInfo,
     meta: Arc<MetaWatch>,
     admission: Arc<Admission>,
-    router: Arc<RequestRouter>,
+    routing: Arc<Routing>,
+    meta_client: Arc<MetaClient>,
     uploads: Uploads,
     /// Held while limits are tried, so that concurrent requests take one thread.
     trying: Arc<Mutex<()>>,
@@ -71,7 +72,8 @@ impl PluginKeeper {
             admission: Arc::clone(&router.admission),
             uploads: Uploads::new(router.admission.limits.uploads),
             trying: Arc::default(),
-            router,
+            routing: Arc::clone(&router.routing),
+            meta_client: Arc::clone(&router.meta_client),
             metrics: Arc::clone(&node.metrics),
         }
     }
@@ -92,7 +94,7 @@ impl PluginKeeper {
         }
         let (node, folder) = (self.info.node_id.clone(), self.network.folder().0);
         let put = PutPlugin { description: describe_plugin(module, bytes.len()), node, folder };
-        self.router.tell_meta(Change::PutPlugin(put)).await?;
+        self.meta_client.tell_meta(Change::PutPlugin(put)).await?;
         Ok(())
     }
 
@@ -103,7 +105,7 @@ impl PluginKeeper {
             folder: self.network.folder().0,
             refusal,
         };
-        self.router.tell_meta(Change::HavePlugin(have)).await?;
+        self.meta_client.tell_meta(Change::HavePlugin(have)).await?;
         Ok(())
     }
 

@@ -1,61 +1,45 @@
-//! The request router: carries commands and queries for any plugin to their shards' leaders, and
-//! the answers back. It owns the retries.
+//! The request router: finds the shards of commands and queries for any plugin, and routes them again
+//! when a shard has changed.
+//!
+//! It has no state of its own. The fronts' public constructors take a router, so it also
+//! constructs the parts below it, and keeps their handles for the fronts. None of those parts knows it.
 
-mod admin_call;
-mod authorize;
-mod for_plugin;
-mod gate;
 mod idempotency;
-mod idle_time;
 mod keyspace;
-mod meta;
 mod older_plugin;
-mod out_of_fuel;
-mod propose;
-mod read;
-mod recall;
+mod released;
 mod retries;
-mod room;
-mod slot_changes;
 mod slots;
 mod state_machine;
 pub(super) mod timers;
-mod together;
-mod transact;
 
 use std::sync::Arc;
 
-use raft_lite::MultiRaft;
-use tokio::sync::Mutex;
-
 use super::{
-    Couriers, Endpoints, LocalNode, NodeInfo, admission::Admission, meta_watch::MetaWatch,
-    routing::Routing,
+    Admission, Couriers, Endpoints, LocalNode, MetaWatch, Routing, Transactions, gate::Gate,
+    handles::Handles, meta_client::MetaClient, out_of_fuel::FuelAdviser, proposals::Proposals,
+    reads::Reads, writes::Writes,
 };
-use crate::{machine::Machine, network::Network};
+use crate::machine::Machine;
 
-pub(super) use admin_call::{AdminCall, Claim};
-pub(super) use gate::LOCKED;
-pub(super) use idle_time::MovedOn;
-pub(super) use propose::{LocalProposer, backoff};
-pub use state_machine::{Request, RequestKind, RequestTerms, ShardRequests};
-pub use together::propose_together;
-pub use transact::{TransactionCall, TransactionError, Transactions};
+pub use released::propose_together;
+pub use state_machine::ShardRequests;
 
 /// A node's request router. See the module.
 pub struct RequestRouter {
-    raft: Arc<MultiRaft>,
-    network: Arc<Network>,
     machine: Arc<Machine>,
-    info: NodeInfo,
-    couriers: Couriers,
-    gate: Arc<gate::Gate>,
-    transactions: Transactions,
-    question: Mutex<keyspace::Question>,
-    endpoints: Arc<Endpoints>,
     pub(super) meta: Arc<MetaWatch>,
     pub(super) routing: Arc<Routing>,
     pub(super) admission: Arc<Admission>,
+    pub(super) gate: Arc<Gate>,
+    pub(super) proposals: Arc<Proposals>,
+    pub(super) reads: Arc<Reads>,
+    pub(super) meta_client: Arc<MetaClient>,
+    pub(super) fuel: Arc<FuelAdviser>,
+    pub(super) writes: Arc<Writes>,
+    pub(super) transactions: Arc<Transactions>,
+    pub(super) endpoints: Arc<Endpoints>,
+    pub(super) couriers: Arc<Couriers>,
 }
 
 impl RequestRouter {
@@ -65,35 +49,23 @@ impl RequestRouter {
         routing: Arc<Routing>,
         admission: Arc<Admission>,
     ) -> Self {
+        let handles = Handles::new(node, meta, routing, admission);
+        let endpoints = Arc::<Endpoints>::default();
         RequestRouter {
-            raft: Arc::clone(&node.raft),
-            network: Arc::clone(&node.network),
             machine: Arc::clone(&node.machine),
-            info: node.info.clone(),
-            couriers: Couriers::new(node),
-            gate: gate::Gate::install(node),
-            transactions: Transactions::new(),
-            question: Mutex::default(),
-            endpoints: Arc::default(),
-            meta,
-            routing,
-            admission,
+            writes: Arc::new(Writes::new(node, &handles)),
+            transactions: Arc::new(Transactions::new(node, &handles)),
+            couriers: Arc::new(Couriers::new(node, &handles, Arc::clone(&endpoints))),
+            endpoints,
+            meta: handles.meta,
+            routing: handles.routing,
+            admission: handles.admission,
+            gate: handles.gate,
+            proposals: handles.proposals,
+            reads: handles.reads,
+            meta_client: handles.meta_client,
+            fuel: handles.fuel,
         }
-    }
-
-    /// The HTTP services that plugins can call.
-    pub fn endpoints(&self) -> &Arc<Endpoints> {
-        &self.endpoints
-    }
-
-    /// The carriers of this node's messages.
-    pub fn couriers(&self) -> &Couriers {
-        &self.couriers
-    }
-
-    /// What its transactions share.
-    pub fn transactions(&self) -> &Transactions {
-        &self.transactions
     }
 
     /// The limits and budgets that requests are held to.

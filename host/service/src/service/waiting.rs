@@ -123,10 +123,10 @@ impl WaitFront {
     ) -> Result<u64, ServiceError> {
         let slot = (options.keyspace, self.authorized_slot(key, options)?);
         let Some(after) = after else {
-            return Ok(Box::pin(self.router.poll_slot(slot, None, None)).await?.changed);
+            return Ok(Box::pin(self.router.reads.poll_slot(slot, None, None)).await?.changed);
         };
         loop {
-            let changed = self.polls.join(&self.router, slot, after).await?.changed;
+            let changed = self.polls.join(&self.router.reads, slot, after).await?.changed;
             if changed > after {
                 return Ok(changed);
             }
@@ -202,7 +202,7 @@ impl WaitFront {
         options: CallOptions,
     ) -> Result<u64, ServiceError> {
         let slot = (options.keyspace, self.authorized_slot(key, options)?);
-        let mut known = Box::pin(self.router.poll_slot(slot, None, options.deadline)).await?;
+        let mut known = Box::pin(self.router.reads.poll_slot(slot, None, options.deadline)).await?;
         if after > known.applied {
             let limit = format!("at most {}", known.applied);
             let message = format!(
@@ -213,7 +213,7 @@ impl WaitFront {
             return Err(ServiceError::invalid("after_index", &limit, &message));
         }
         while known.changed <= after {
-            let poll = self.polls.join(&self.router, slot, known.changed);
+            let poll = self.polls.join(&self.router.reads, slot, known.changed);
             let Ok(polled) = timeout_at(until, poll).await else { break };
             known = polled?;
             self.authorized_slot(key, options)?;

@@ -128,7 +128,7 @@ impl WatchFront {
         meta: Arc<MetaWatch>,
     ) -> Arc<Self> {
         Arc::new(WatchFront {
-            sources: Arc::new(Sources::new(node, router, Arc::clone(&routing))),
+            sources: Arc::new(Sources::new(node, Arc::clone(&router.reads), Arc::clone(&routing))),
             routing,
             admission,
             meta,

@@ -6,7 +6,7 @@ use super::AdminFront;
 use crate::{
     machine::limits_of,
     meta::{Activation, Canary, Request},
-    service::{ServiceError, router::AdminCall},
+    service::{ServiceError, meta_client::AdminCall},
 };
 
 /// How long a canary is watched unless the request says otherwise.

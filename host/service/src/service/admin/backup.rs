@@ -115,9 +115,9 @@ impl<'a> BackupFront<'a> {
         if !slots.is_empty() && marks.iter().flatten().any(|it| it.since.elapsed() > OLD_LOCK) {
             return Err(failed(QueryError::Frozen));
         }
-        let (router, options) = (&self.admin.router, caller::options());
+        let (reads, options) = (&self.admin.reads, caller::options());
         let reader =
-            router.reader_of_slots(&route, &slots, Consistency::Linearizable, options).await?;
+            reads.reader_of_slots(&route, &slots, Consistency::Linearizable, options).await?;
         if !reader.owns(slot) {
             return Err(failed(QueryError::NoShard(route.group)));
         }

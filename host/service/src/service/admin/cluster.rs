@@ -27,7 +27,7 @@ use crate::{
         Origin, PutNode, REPLICAS, RebuildShardRequest, Request, SplitRequest, check_node_id,
     },
     service::{
-        ServiceError, agent::survey, caller, plugins::Plugin, router::AdminCall,
+        ServiceError, agent::survey, caller, meta_client::AdminCall, plugins::Plugin,
         view::keyspace_name,
     },
     storage::{PluginId, ShardDescriptor, ShardRecord, node_number},
@@ -213,7 +213,7 @@ impl AdminFront {
     ) -> Result<OperationId, ServiceError> {
         let name = if options.refuse_breaks { "begin compatible" } else { "begin" };
         // The request as it came: its defaults may resolve differently for a retry.
-        let call = AdminCall::new(&self.router, name, &[&request.encode()]);
+        let call = AdminCall::new(&self.meta_client, name, &[&request.encode()]);
         call.apply(check_begin(self, &call, request, request_id, options).await).await
     }
 
@@ -223,7 +223,8 @@ impl AdminFront {
         node: String,
         address: String,
     ) -> Result<OperationView, ServiceError> {
-        let call = AdminCall::new(&self.router, "add node", &[node.as_bytes(), address.as_bytes()]);
+        let call =
+            AdminCall::new(&self.meta_client, "add node", &[node.as_bytes(), address.as_bytes()]);
         let done = node_added(&node);
         call.apply(check_new_node(self, node, address)).await?;
         Ok(done)
@@ -273,14 +274,14 @@ impl AdminFront {
 
     /// Cancels an operation where that is safe: it rolls back.
     pub async fn cancel(&self, id: OperationId) -> Result<(), ServiceError> {
-        let call = AdminCall::new(&self.router, "cancel", &[&id.0.to_le_bytes()]);
+        let call = AdminCall::new(&self.meta_client, "cancel", &[&id.0.to_le_bytes()]);
         call.apply(Ok(Change::Cancel(id.0))).await?;
         Ok(())
     }
 
     /// Turns the balancer on or off.
     pub async fn set_balancer(&self, on: bool) -> Result<(), ServiceError> {
-        let call = AdminCall::new(&self.router, "balancer", &[&[u8::from(on)]]);
+        let call = AdminCall::new(&self.meta_client, "balancer", &[&[u8::from(on)]]);
         call.apply(Ok(Change::Balancer(on))).await?;
         Ok(())
     }
@@ -296,7 +297,8 @@ impl AdminFront {
     /// If the shard or the node does not exist, the node has no vote, or does not take over
     /// in time.
     pub async fn transfer_leader(&self, shard: &str, node: &str) -> Result<u64, ServiceError> {
-        let call = AdminCall::new(&self.router, "transfer", &[shard.as_bytes(), node.as_bytes()]);
+        let call =
+            AdminCall::new(&self.meta_client, "transfer", &[shard.as_bytes(), node.as_bytes()]);
         call.perform(self.voter_on(shard, node), |replica| async move {
             let table = self.routing.table();
             let route = table.named(shard)?;

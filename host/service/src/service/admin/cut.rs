@@ -40,10 +40,10 @@ impl BackupFront<'_> {
         &self,
         request: v1::TakeCutRequest,
     ) -> Result<v1::TakeCutResponse, ServiceError> {
-        let AdminFront { agent, routing, router, .. } = self.admin;
+        let AdminFront { agent, routing, meta_client, .. } = self.admin;
         check(&request)?;
         if request.keyspaces.iter().any(|name| routing.keyspace_named(name).is_none()) {
-            router.catch_up_with_meta().await?;
+            meta_client.catch_up_with_meta().await?;
         }
         let (table, mut keyspaces, mut response) =
             (routing.table(), BTreeMap::new(), v1::TakeCutResponse::default());

@@ -9,7 +9,7 @@ use raft_kv_proto::{
 use super::{AdminFront, keyspace::check_name};
 use crate::{
     meta::{Grantee, MetaState, SetGrant},
-    service::{ServiceError, endpoints::Endpoint, router::AdminCall},
+    service::{ServiceError, endpoints::Endpoint, meta_client::AdminCall},
 };
 
 impl AdminFront {
@@ -23,7 +23,7 @@ impl AdminFront {
         is_granted: bool,
     ) -> Result<GrantsResponse, ServiceError> {
         let name = if is_granted { "grant" } else { "revoke" };
-        let call = AdminCall::new(&self.router, name, &[&request.encode_to_vec()]);
+        let call = AdminCall::new(&self.meta_client, name, &[&request.encode_to_vec()]);
         let checked = async {
             check_name(&request.keyspace)?;
             self.confirm_keyspaces().await?;

@@ -91,7 +91,7 @@ impl AdminFront {
                 "there is a node {node} in the cluster, and it is up: choose another --node-id"
             ));
         }
-        let Ok(answer) = timeout(PATIENCE, self.router.tell_meta(change)).await else {
+        let Ok(answer) = timeout(PATIENCE, self.meta_client.tell_meta(change)).await else {
             let (shard, missing) = (META_NAME.to_owned(), self.routing.missing_votes(META_GROUP));
             let reason = format!("there is no answer from a majority of its members{missing}");
             return Err(ServiceError::ShardUnavailable { shard, reason });

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::AdminFront;
 use crate::{
     meta::{Change, FeatureLevel, META_NAME, PutJoinToken, PutNode, SpendJoinToken, check_node_id},
-    service::{ServiceError, router::AdminCall},
+    service::{ServiceError, meta_client::AdminCall},
 };
 
 const DEFAULT_VALIDITY: Duration = Duration::from_secs(3600);
@@ -71,7 +71,7 @@ impl AdminFront {
         let replaces_member = self.meta.copy().nodes.get(&node).is_some_and(|n| n.folder.is_some());
         let valid_for_ms = valid_for.as_millis() as u64;
         let call = AdminCall::new(
-            &self.router,
+            &self.meta_client,
             "join token",
             &[node.as_bytes(), &valid_for_ms.to_le_bytes()],
         );

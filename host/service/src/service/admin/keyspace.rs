@@ -21,7 +21,7 @@ use super::{
 use crate::{
     machine::limits_of,
     meta::{Change, CreateKeyspaceRequest, KeyspaceEntry, MetaState, Request, SetQuota},
-    service::{ServiceError, plugins::Shipped, router::AdminCall},
+    service::{ServiceError, meta_client::AdminCall, plugins::Shipped},
     storage::{ShardDescriptor, node_number, normalized, without},
 };
 
@@ -139,7 +139,7 @@ impl AdminFront {
     /// Brings the copy of meta up to date if meta answers. Views have to work without it.
     pub(super) async fn catch_up_briefly(&self) {
         if self.meta.level() >= FeatureLevel::PLATFORM {
-            let _ = timeout(CATCH_UP_WITHIN, self.router.catch_up_with_meta()).await;
+            let _ = timeout(CATCH_UP_WITHIN, self.meta_client.catch_up_with_meta()).await;
         }
     }
 
@@ -149,7 +149,7 @@ impl AdminFront {
     /// If meta does not answer.
     pub async fn confirm_keyspaces(&self) -> Result<(), ServiceError> {
         match self.meta.level() >= FeatureLevel::PLATFORM {
-            true => self.router.catch_up_with_meta().await,
+            true => self.meta_client.catch_up_with_meta().await,
             false => Ok(()),
         }
     }
@@ -168,14 +168,14 @@ impl AdminFront {
         let events = events.map(|mode| mode as u32);
         let quota = SetQuota { keyspace: 0, max_rate, max_bytes, events };
         let call =
-            AdminCall::new(&self.router, "quota", &[name.as_bytes(), &quota.encode_to_vec()]);
+            AdminCall::new(&self.meta_client, "quota", &[name.as_bytes(), &quota.encode_to_vec()]);
         let checked = async {
             check_name(name)?;
             if quota == SetQuota::default() {
                 let message = "nothing is given: set max_rate, max_bytes (0 is no limit) or events";
                 return Err(ServiceError::invalid("max_rate", "at least one setting", message));
             }
-            self.router.catch_up_with_meta().await?;
+            self.meta_client.catch_up_with_meta().await?;
             let feature = events.map_or("a quota", |_| "the setting events");
             self.meta.level().require(FeatureLevel::PLATFORM, feature)?;
             let entry = self.meta.copy().keyspace_named(name)?;

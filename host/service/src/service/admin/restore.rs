@@ -55,7 +55,7 @@ impl BackupFront<'_> {
         }
         let failed = |error| self.admin.routing.request_error(error, route);
         // A deposed leader could show an old phase. One that commits an entry first does not.
-        self.admin.router.move_time_on(route, caller::options()).await?;
+        self.admin.proposals.move_time_on(route, caller::options()).await?;
         let shard = self.admin.agent.look(route.group, FIND_WITHIN).await.map_err(failed)?.record;
         let goal = match step {
             RestoreStep::Begin(_) => Phase::Restoring { backup, is_sealed: false },
@@ -94,10 +94,10 @@ impl BackupFront<'_> {
             return Ok(());
         }
         // An old copy would bring back an old quota.
-        self.admin.router.catch_up_with_meta().await?;
+        self.admin.meta_client.catch_up_with_meta().await?;
         if let max_rate @ Some(_) = self.rate_to_restore(step, id) {
             let quota = SetQuota { keyspace: id.0, max_rate, ..SetQuota::default() };
-            self.admin.router.tell_meta(Change::SetQuota(quota)).await?;
+            self.admin.meta_client.tell_meta(Change::SetQuota(quota)).await?;
         }
         Ok(())
     }
@@ -149,7 +149,7 @@ impl BackupFront<'_> {
     async fn check_not_deleted(&self, group: GroupId) -> Result<(), ServiceError> {
         // An empty command brings this node's copy up to date: the deletion may have begun on another node.
         let nothing = Change::Observe(Observe { records: Vec::new() });
-        let version = self.admin.router.tell_meta(nothing).await?.version;
+        let version = self.admin.meta_client.tell_meta(nothing).await?.version;
         let copy = self.admin.meta.copy().clone();
         if copy.version < version {
             let reason = "this node's copy of it is behind".to_owned();
@@ -201,7 +201,7 @@ impl BackupFront<'_> {
             output_bytes: 0,
             until: self.admin.admission.deadline(options),
         };
-        match self.admin.router.propose_one(&route, forward, options).await?.pop() {
+        match self.admin.proposals.propose_one(&route, forward, options).await?.pop() {
             Some(CommandOutcome::Applied(_)) => Ok(()),
             // Retryable: this node may not have heard yet of a split just before the restore began.
             Some(CommandOutcome::Rejected(Rejection::SlotNotOwned)) => {

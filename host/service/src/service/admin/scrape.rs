@@ -73,7 +73,7 @@ impl AdminFront {
             long_reads: self.admission.long_reads.fill(),
             event_bytes: self.machine.events().bytes(),
             watches,
-            transactions: self.router.transactions().counters().into(),
+            transactions: self.transactions.counters().into(),
             storage: StorageFigures {
                 disk_usage_bytes: folder_bytes(&self.info.data_folder),
                 memory_bytes: self.machine.storage().memory_bytes(),

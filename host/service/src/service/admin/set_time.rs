@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::AdminFront;
 use crate::{
     machine::ShardChange,
-    service::{CallOptions, ServiceError, router::AdminCall},
+    service::{CallOptions, ServiceError, meta_client::AdminCall},
 };
 
 /// Timeout for finding the shard's leader.
@@ -64,7 +64,7 @@ impl AdminFront {
             return Ok(plan?.change);
         }
         let to = to_unix_ms.unwrap_or(0).to_le_bytes();
-        let call = AdminCall::new(&self.router, "set time", &[shard.as_bytes(), &to]);
+        let call = AdminCall::new(&self.meta_client, "set time", &[shard.as_bytes(), &to]);
         call.perform(plan, |plan| change_time(self, shard, plan, call.has_receipt())).await
     }
 }
@@ -86,7 +86,7 @@ async fn plan_time(
     let route = table.named(shard)?;
     let failed = |error| admin.routing.request_error(error, route);
     // The leader's time may be ahead of the last entry, and only a logged time can be set back.
-    admin.router.move_time_on(route, CallOptions::default()).await?;
+    admin.proposals.move_time_on(route, CallOptions::default()).await?;
     let look = admin.agent.look(route.group, FIND_WITHIN).await.map_err(failed)?;
     let to_unix_ms = match (to_unix_ms, admin.routing.agreed_unix_ms()) {
         (Some(named), Some(agreed)) if named.saturating_add(MOST_BEHIND_MS) < agreed => {

@@ -7,8 +7,8 @@ use crate::{
     meta::{Begin, Change, MetaState, Origin, PluginEntry, Request},
     service::{
         ServiceError,
+        meta_client::{AdminCall, Claim},
         plugins::Shipped,
-        router::{AdminCall, Claim},
     },
     storage::Allowance,
 };

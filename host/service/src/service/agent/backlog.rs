@@ -78,14 +78,14 @@ impl NodeAgent {
     pub(super) fn backlog_here(&self) -> Bytes {
         let table = self.routing.table();
         let granted = table.keyspaces().flat_map(|space| self.granted_endpoints(space.keyspace.id));
-        let lacks = BTreeSet::from_iter(granted.filter(|name| !self.router.endpoints().has(name)));
+        let lacks = BTreeSet::from_iter(granted.filter(|name| !self.endpoints.has(name)));
         let lacks = lacks.into_iter().collect();
         NodeBacklog { shards: self.shard_backlogs(), lacks }.encode_to_vec().into()
     }
 
     fn shard_backlogs(&self) -> Vec<ShardBacklog> {
         let table = self.routing.table();
-        let shards = self.router.couriers().backlogs().into_iter().filter_map(|backlog| {
+        let shards = self.couriers.backlogs().into_iter().filter_map(|backlog| {
             let route = table.group(backlog.group)?;
             let age_ms = |sent_ms| self.routing.time_of(route).saturating_sub(sent_ms);
             Some(ShardBacklog {

@@ -85,7 +85,7 @@ impl NodeAgent {
             Step::Drain if !pauses.has_budget(&claim) => {}
             Step::Drain => {
                 let groups = routes.iter().map(|route| route.group).collect();
-                let drained = self.router.drain_locks(cut, groups, max_pause).await;
+                let drained = self.gate.drain_locks(cut, groups, max_pause).await;
                 report.locked_group = drained.err().map(|group| group.0);
             }
             Step::Pause => {
@@ -106,12 +106,12 @@ impl NodeAgent {
             }
             Step::Confirm => {
                 report.shards = led_shards(self, &routes, Step::Confirm).await;
-                self.router.end_drain(cut);
+                self.gate.end_drain(cut);
                 report.paused_micros = pauses.end(cut).as_micros() as u64;
             }
             Step::Renew => pins.renew(cut),
             Step::Release => {
-                self.router.end_drain(cut);
+                self.gate.end_drain(cut);
                 report.paused_micros = pauses.end(cut).as_micros() as u64;
                 pins.release(cut);
             }
@@ -136,10 +136,10 @@ async fn led_shards(agent: &NodeAgent, routes: &[Arc<ShardRoute>], step: Step) -
     for route in routes.iter().filter(|route| agent.raft.leads_settled(route.group)) {
         reads.push(async move {
             if step == Step::Pause {
-                agent.router.drain_log(route, options).await.ok()?;
+                agent.reads.drain_log(route, options).await.ok()?;
             }
             let reader =
-                agent.router.reader(route, Consistency::Linearizable, options).await.ok()?;
+                agent.reads.reader(route, Consistency::Linearizable, options).await.ok()?;
             let slots = reader.shard().slots.iter().flat_map(|range| range.slots());
             let is_whole = step != Step::Confirm || reader.lock_times(slots).ok()?.is_empty();
             is_whole.then(|| position_of(&reader))
@@ -168,7 +168,7 @@ async fn read_at(
             groups.push(route.group);
             if (1..=MOST_BEHIND).contains(&shard.applied_index.saturating_sub(status.applied.0)) {
                 // Without a read, a follower hears of the last commit only with the next heartbeat.
-                barriers.push(agent.router.read_barrier(route, options));
+                barriers.push(agent.reads.read_barrier(route, options));
             }
         }
     }

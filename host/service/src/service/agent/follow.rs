@@ -129,7 +129,7 @@ impl NodeAgent {
             moved: true,
             newest_level: FeatureLevel::NEWEST.to_wire(),
         };
-        if let Err(error) = self.router.tell_meta(Change::PutNode(put)).await {
+        if let Err(error) = self.meta_client.tell_meta(Change::PutNode(put)).await {
             let error = error.to_string();
             if error != *last_error {
                 tracing::warn!("the cluster has not recorded this node's address yet: {error}");
@@ -157,7 +157,7 @@ impl NodeAgent {
         }
         crate::failpoint::hit("announce").await;
         let records = news.iter().map(|record| record.shard.encode().into()).collect();
-        if let Err(error) = self.router.tell_meta(Change::Observe(Observe { records })).await {
+        if let Err(error) = self.meta_client.tell_meta(Change::Observe(Observe { records })).await {
             tracing::debug!("cannot tell the cluster's own group of a change: {error}");
             sleep(PAUSE).await;
         }
@@ -177,7 +177,7 @@ impl NodeAgent {
             {
                 let last_index = record.shown_index(shard.applied().applied.index);
                 let end = EndShard { group: group.0, last_index, deletion: None };
-                if let Err(error) = self.router.tell_meta(Change::EndShard(end)).await {
+                if let Err(error) = self.meta_client.tell_meta(Change::EndShard(end)).await {
                     tracing::debug!("cannot end shard {}: {error}", record.name);
                 }
             }

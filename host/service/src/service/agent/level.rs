@@ -22,7 +22,7 @@ use super::NodeAgent;
 use crate::{
     meta::{Change, META_GROUP, RaiseLevel},
     network::reply_to,
-    service::{ServiceError, router::AdminCall, view::views},
+    service::{ServiceError, meta_client::AdminCall, view::views},
     storage::node_number,
 };
 
@@ -150,7 +150,7 @@ impl<'a> LevelKeeper<'a> {
     /// # Errors
     /// If no node has stored it, or the level rose meanwhile.
     pub async fn hold(&self) -> Result<LevelView, ServiceError> {
-        let call = AdminCall::new(&self.agent.router, "hold level", &[]);
+        let call = AdminCall::new(&self.agent.meta_client, "hold level", &[]);
         call.perform(Ok(()), |()| self.hold_now()).await
     }
 
@@ -174,7 +174,7 @@ impl<'a> LevelKeeper<'a> {
     /// # Errors
     /// If a node on record is down or runs an older release; nothing has changed then.
     pub async fn raise(&self) -> Result<LevelView, ServiceError> {
-        let call = AdminCall::new(&self.agent.router, "raise level", &[]);
+        let call = AdminCall::new(&self.agent.meta_client, "raise level", &[]);
         call.perform(Ok(()), |()| self.raise_now()).await
     }
 
@@ -198,7 +198,7 @@ impl<'a> LevelKeeper<'a> {
         let folders = answers.reports().map(|(node, report)| (node.clone(), report.folder));
         let raise = RaiseLevel { level: level.next().number(), folders: folders.collect() };
         crate::failpoint::hit("level-prepared").await;
-        match self.agent.router.tell_meta(Change::RaiseLevel(raise)).await {
+        match self.agent.meta_client.tell_meta(Change::RaiseLevel(raise)).await {
             Ok(_) => {
                 tracing::info!("the cluster has feature level {}", level.next());
                 Ok(())

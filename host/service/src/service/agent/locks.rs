@@ -66,7 +66,7 @@ impl NodeAgent {
                         space.keyspace.relative(Slot(attempt.home))
                     ),
                 };
-                lock.waiting = self.router.waiting_at(route.group, slot) as u32;
+                lock.waiting = self.gate.waiting_at(route.group, slot) as u32;
                 locks.push(lock);
             }
         }

@@ -58,11 +58,11 @@ impl NodeAgent {
             Kind::Found(order) => {
                 super::founding::found_here(self, order).await.map(FoundOrder::respond)
             }
-            Kind::Query(order) => self.router.answer_queries(order).await.map(QueryOrder::respond),
-            Kind::Recall(order) => self.router.answer_recall(order).await.map(RecallOrder::respond),
-            Kind::Room(order) => self.router.answer_room(order).await.map(RoomOrder::respond),
+            Kind::Query(order) => self.reads.answer_queries(order).await.map(QueryOrder::respond),
+            Kind::Recall(order) => self.reads.answer_recall(order).await.map(RecallOrder::respond),
+            Kind::Room(order) => self.writes.answer_room(order).await.map(RoomOrder::respond),
             Kind::Cut(order) => Ok(CutOrder::respond(self.cut_here(order).await)),
-            Kind::Wait(order) => self.router.wait_here(order).await.map(WaitOrder::respond),
+            Kind::Wait(order) => self.reads.wait_here(order).await.map(WaitOrder::respond),
             Kind::Flush(_) => self.flush_here().await.map(FlushOrder::respond),
             Kind::Transfer(TransferOrder { group, to }) => {
                 let route = self.routing.route_of(GroupId(group))?;
@@ -226,11 +226,11 @@ impl NodeAgent {
         let meets_locks = matches!(&outcome, CommandOutcome::Failed(failure)
             if failure.code == Refusal::Busy as u32 && failure.message == SWITCH_MEETS_LOCKS);
         let (drain, groups) = (rand::random(), [GroupId(order.group)].into());
-        if !meets_locks || self.router.drain_locks(drain, groups, DRAINED_FOR).await.is_err() {
+        if !meets_locks || self.gate.drain_locks(drain, groups, DRAINED_FOR).await.is_err() {
             return Ok(outcome);
         }
         let outcome = self.propose_change(order).await;
-        self.router.end_drain(drain);
+        self.gate.end_drain(drain);
         outcome
     }
 

@@ -25,7 +25,7 @@ use tokio::time::timeout_at;
 use super::NodeAgent;
 use crate::{
     bounds::Bound,
-    service::{CallOptions, KeyspaceId, ServiceError, router::backoff},
+    service::{CallOptions, KeyspaceId, ServiceError, retry::backoff},
     storage::Slot,
 };
 use request::{cursor_of, search_of};
@@ -103,7 +103,7 @@ impl NodeAgent {
                 // A sender is not told which plugin another keyspace runs.
                 let is_own = message.callback_failed || *message.destination == *space.name;
                 fuel_advice::add(&mut message.error, None, || match is_own {
-                    true => self.router.activation_at(keyspace.id, slot),
+                    true => self.fuel.activation_at(keyspace.id, slot),
                     false => fuel_advice::ANY_ACTIVATION.to_owned(),
                 });
                 if let Some(mend) = action.on(&item, asked.force) {
@@ -183,7 +183,7 @@ impl NodeAgent {
             let calls_back = items
                 .iter()
                 .any(|item| item.has_callback && item.mend.action() != MendAction::DropDead);
-            let receipts = self.router.order_mends(&route, &orders, calls_back).await?;
+            let receipts = self.couriers.order_mends(&route, &orders, calls_back).await?;
             for (item, receipt) in std::mem::take(&mut items).into_iter().zip(receipts) {
                 let receipt = match receipt {
                     Err(

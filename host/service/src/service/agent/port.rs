@@ -48,7 +48,7 @@ impl NodeAgent {
 async fn perform_kind(agent: &NodeAgent, call: Call) -> Result<Answer, ControlError> {
     Ok(match call {
         Call::TellMeta(change) => {
-            agent.router.tell_meta(change).await.map_err(for_controller)?;
+            agent.meta_client.tell_meta(change).await.map_err(for_controller)?;
             Answer::Done
         }
         Call::Order { node, kind } => {
@@ -69,14 +69,14 @@ async fn perform_kind(agent: &NodeAgent, call: Call) -> Result<Answer, ControlEr
         }
         Call::MoveTimeOn(group) => {
             let route = agent.routing.route_of(group).map_err(ControlError::Unavailable)?;
-            let moved = agent.router.move_time_on(&route, CallOptions::default()).await;
+            let moved = agent.proposals.move_time_on(&route, CallOptions::default()).await;
             moved.map_err(for_controller)?;
             Answer::Done
         }
         Call::DeletePlugin { name, version } => {
             let change =
                 agent.check_plugin_deletion(&name, &version).await.map_err(for_controller)?;
-            agent.router.tell_meta(change).await.map_err(for_controller)?;
+            agent.meta_client.tell_meta(change).await.map_err(for_controller)?;
             Answer::Done
         }
         Call::Failpoint(name) => {

@@ -16,7 +16,7 @@ use crate::{
     failpoint,
     machine::{CarriedOver, Machine, Retreat},
     network::pending_reply,
-    service::{ServiceError, router::LocalProposer},
+    service::{ServiceError, proposals::LocalProposer},
     storage::{Allowance, PluginId},
 };
 

@@ -69,7 +69,7 @@ impl Courier {
     async fn take_places(&self, flight: &Flight) -> Result<OwnedSemaphorePermit, String> {
         let name = &flight.to.name;
         self.check_grant(&Grantee::Endpoint(name.clone()), name)?;
-        let places = self.router.couriers().places.of((self.desk.keyspace, name.clone()));
+        let places = self.node.places.of((self.desk.keyspace, name.clone()));
         let Ok(Ok(mut taken)) = timeout(PLACE_PATIENCE, Arc::clone(&places).acquire_owned()).await
         else {
             return Err(format!("{PLACES} earlier calls to endpoint {name} have not ended"));
@@ -105,7 +105,7 @@ impl Courier {
             None => self.ask(call).await.map_err(plain)?,
         };
         let Some(mut settle) = settle else { return Ok(()) };
-        call.keep(settle.clone(), &self.router.couriers().answers);
+        call.keep(settle.clone(), &self.node.answers);
         (settle.finality, settle.was_held) = Stage::Settle.terms(call.holds.as_deref());
         let (route, orders) =
             (self.own_route().map_err(plain)?, [(call.id.0, Order::Settle(settle))]);
@@ -124,12 +124,12 @@ impl Courier {
     /// One request. None if the letter is gone.
     async fn ask(&self, call: &mut Call) -> Result<Option<Settle>, String> {
         self.pace(&[call.hops]).await;
-        let turn = self.router.endpoints().turn(self.desk.keyspace, &call.endpoint).await?;
+        let turn = self.node.endpoints.turn(self.desk.keyspace, &call.endpoint).await?;
         self.check_grant(&Grantee::Endpoint(call.endpoint.clone()), &call.endpoint)?;
         let Some(letter) = self.letter_of(call).await? else { return Ok(None) };
         let trying_for = call.first_tried.get_or_insert_with(Instant::now).elapsed();
-        let age_ms = self.router.couriers().raft.unix_ms().saturating_sub(letter.sent_ms);
-        let shard = self.router.couriers().machine.shard(self.desk.group);
+        let age_ms = self.node.raft.unix_ms().saturating_sub(letter.sent_ms);
+        let shard = self.node.machine.shard(self.desk.group);
         let is_inherited =
             shard.is_none_or(|shard| shard.mailbox().is_inherited(call.id.0, call.number));
         let outcome = match turn.call(&letter, trying_for, is_inherited).await {
@@ -148,10 +148,7 @@ impl Courier {
 
     async fn letter_of(&self, call: &Call) -> Result<Option<Letter>, String> {
         let (slot, key) = (call.id.0, letter_key(&call.id.1, call.number));
-        self.router
-            .couriers()
-            .read(self.desk.group, move |reader| reader.mail_row(slot, &key))
-            .await
+        self.node.read(self.desk.group, move |reader| reader.mail_row(slot, &key)).await
     }
 }
 

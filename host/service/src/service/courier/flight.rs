@@ -60,7 +60,7 @@ impl Courier {
         &self,
         flight: &mut Flight,
     ) -> Result<[Option<OwnedSemaphorePermit>; 2], String> {
-        let node = self.router.couriers();
+        let node = &self.node;
         let share = node.memory_shares.of(self.desk.keyspace);
         let share = share.acquire_many_owned(FLIGHT_BYTES as u32).await;
         let memory = Arc::clone(&node.memory).acquire_many_owned(FLIGHT_BYTES as u32).await;
@@ -90,7 +90,7 @@ impl Courier {
     }
 
     fn target_of(&self, flight: &Flight) -> Result<Arc<KeyspaceRoute>, String> {
-        let (name, table) = (&flight.to.name, self.router.routing.table());
+        let (name, table) = (&flight.to.name, self.node.routing.table());
         let id = self.keyspace_of(&flight.to).ok_or_else(|| {
             format!("there is no keyspace {name}: create and grant it, or drop the messages")
         })?;
@@ -110,7 +110,7 @@ impl Courier {
         flight: &mut Flight,
         space: &KeyspaceRoute,
     ) -> Result<Option<Arc<ShardRoute>>, String> {
-        let (table, keyspace) = (self.router.routing.table(), space.keyspace);
+        let (table, keyspace) = (self.node.routing.table(), space.keyspace);
         let (mut found, mut refusal) = (None, None);
         for parcel in &mut flight.parcels {
             let Some(first) = parcel.letters.first() else { continue };
@@ -206,7 +206,7 @@ impl Courier {
 
     /// Tries once to free the outcomes of idle channels. Otherwise their next delivery does.
     pub(super) async fn release(&self, releases: Vec<Release>) {
-        let (table, mut by_shard) = (self.router.routing.table(), BTreeMap::new());
+        let (table, mut by_shard) = (self.node.routing.table(), BTreeMap::new());
         for (keyspace, slot, deliver) in releases {
             if let Ok(route) = table.owner(keyspace, slot) {
                 let (_, orders) = by_shard.entry(route.group).or_insert((route, Vec::new()));

@@ -13,11 +13,11 @@ use raft_kv_topology::mail::{FREE_HOPS, Final, Hold, Order, Receipt, Terms};
 use raft_lite::CommandOutcome;
 use tokio::time::timeout;
 
-use super::{Trouble, shard::Courier};
+use super::{Couriers, Trouble, shard::Courier};
 use crate::{
     meta::{Grantee, OperationKind},
     network::Forward,
-    service::{CallOptions, KeyspaceId, RequestRouter, ServiceError, ShardRoute, wakes::series},
+    service::{CallOptions, KeyspaceId, ServiceError, ShardRoute, wakes::series},
     storage::Slot,
 };
 
@@ -39,7 +39,7 @@ pub(super) static COUNTERS: LazyLock<[IntCounter; 3]> = LazyLock::new(|| {
 
 type Answers = Vec<Result<Receipt, ServiceError>>;
 
-impl RequestRouter {
+impl Couriers {
     /// Proposes an operator's decisions. Without room, their callbacks share the couriers' credit.
     pub(in crate::service) async fn order_mends(
         &self,
@@ -66,7 +66,7 @@ impl RequestRouter {
                 other => return other,
             },
         };
-        let credits = &self.couriers().credits;
+        let credits = &self.credits;
         if Terms::without_room(passage != Passage::Foreign) == Terms::Waits
             || (passage == Passage::Own && !credits.charge(route.keyspace, 0))
         {
@@ -79,7 +79,7 @@ impl RequestRouter {
 
     /// Proposes orders for slots of one shard together. With `makes_room` they pass a nearly full disk, and are
     /// measured. Only a letter may lead to an order: it shows that the cluster has level 4.
-    pub(in crate::service) async fn order_mail(
+    async fn order_mail(
         &self,
         route: &ShardRoute,
         orders: &[(Slot, Order)],
@@ -101,7 +101,8 @@ impl RequestRouter {
             CommandOutcome::Failed(failure) => Err(failure.into()),
             CommandOutcome::Rejected(why) => Err(ServiceError::of_rejection(why, &route.name)),
         };
-        Ok(self.propose_one(route, forward, options).await?.into_iter().map(answer).collect())
+        let outcomes = self.proposals.propose_one(route, forward, options).await?;
+        Ok(outcomes.into_iter().map(answer).collect())
     }
 }
 
@@ -187,13 +188,13 @@ impl Stage {
 
 impl Courier {
     pub(super) fn own_name(&self) -> Result<Arc<str>, String> {
-        let table = self.router.routing.table();
+        let table = self.node.routing.table();
         let space = table.keyspace(self.desk.keyspace).map_err(|error| error.to_string())?;
         Ok(Arc::clone(&space.name))
     }
 
     pub(super) fn own_route(&self) -> Result<Arc<ShardRoute>, String> {
-        match self.router.routing.route_of(self.desk.group) {
+        match self.node.routing.route_of(self.desk.group) {
             Ok(route) if route.is_restoring => Err("its shard awaits a restore".to_owned()),
             other => other.map_err(|error| error.to_string()),
         }
@@ -202,7 +203,7 @@ impl Courier {
     /// Also checks that the shard is open.
     pub(super) fn check_grant(&self, grantee: &Grantee, name: &str) -> Result<(), String> {
         self.own_route()?;
-        if self.router.routing.is_granted(self.desk.keyspace, grantee) {
+        if self.node.routing.is_granted(self.desk.keyspace, grantee) {
             return Ok(());
         }
         let (kind, flag) = match grantee {
@@ -221,10 +222,7 @@ impl Courier {
         orders: &[(Slot, Order)],
         passage: Passage,
     ) -> Result<Answers, String> {
-        self.router
-            .order_within_room(route, orders, passage)
-            .await
-            .map_err(|error| error.to_string())
+        self.node.order_within_room(route, orders, passage).await.map_err(|error| error.to_string())
     }
 
     /// Makes the misfits final that no activation can mend, each up to a number.
@@ -237,7 +235,8 @@ impl Courier {
                     continue;
                 }
                 if is_current.is_none() && self.is_steady(keyspace, hold) {
-                    let asked = timeout(META_PATIENCE, self.router.catch_up_with_meta()).await;
+                    let asked =
+                        timeout(META_PATIENCE, self.node.meta_client.catch_up_with_meta()).await;
                     is_current = Some(matches!(asked, Ok(Ok(()))));
                 }
                 if since.elapsed() >= LONGEST_HOLD
@@ -251,7 +250,7 @@ impl Courier {
 
     /// Whether all of a keyspace's shards run the module, and no activation is under way there.
     fn is_steady(&self, keyspace: KeyspaceId, hold: &Hold) -> bool {
-        let meta = Arc::clone(&self.router.meta.copy());
+        let meta = Arc::clone(&self.node.meta.copy());
         let mut shards = meta.user_shards().filter(|shard| shard.keyspace.id == keyspace);
         let mut running = meta.operations_in(keyspace);
         shards.all(|shard| shard.plugin[..] == hold.module)
@@ -261,7 +260,7 @@ impl Courier {
     /// Waits for the budget, if any of some letters belongs to a long chain.
     pub(super) async fn pace(&self, hops: &[u32]) {
         if hops.iter().any(|hops| *hops > FREE_HOPS) {
-            self.router.couriers().budget.until_paid(self.desk.keyspace).await;
+            self.node.budget.until_paid(self.desk.keyspace).await;
         }
     }
 
@@ -269,7 +268,7 @@ impl Courier {
     pub(super) fn charge(&self, hops: &[u32], fuel: u64) {
         let long = hops.iter().filter(|hops| **hops > FREE_HOPS).count();
         if long > 0 {
-            let budget = &self.router.couriers().budget;
+            let budget = &self.node.budget;
             let replicas = self.own_route().map_or(1, |route| route.nodes.len() as u64);
             let work = FLIGHT_WORK + Duration::from_nanos(fuel.saturating_mul(replicas));
             budget.charge(

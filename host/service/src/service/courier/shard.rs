@@ -19,13 +19,14 @@ use tokio::{
 };
 
 use super::{
+    Couriers,
     calls::Call,
     joined,
     plan::{ChannelId, Plan},
 };
 use crate::{
     machine::{QueryError, Shard, ShardReader},
-    service::{KeyspaceId, RequestRouter},
+    service::KeyspaceId,
     storage::{ShardDescriptor, Slot},
 };
 
@@ -74,14 +75,14 @@ fn channels_of(reader: &ShardReader) -> Result<Vec<(ChannelId, Channel)>, QueryE
 
 #[derive(Clone)]
 pub(super) struct Courier {
-    pub(super) router: Arc<RequestRouter>,
+    pub(super) node: Arc<Couriers>,
     pub(super) desk: Arc<Desk>,
 }
 
 impl Courier {
     /// Returns its group once the replica is gone.
     pub(super) async fn run(self) -> GroupId {
-        let (node, group) = (self.router.couriers(), self.desk.group);
+        let (node, group) = (&self.node, self.desk.group);
         while let Some(shard) = node.machine.shard(group) {
             // Boxed, so that the task of an idle shard is small.
             if shard.record().is_frozen() || !Box::pin(self.serve(&shard)).await {
@@ -93,7 +94,7 @@ impl Courier {
 
     /// False if no letter waits.
     async fn serve(&self, shard: &Shard) -> bool {
-        let (node, group, desk) = (self.router.couriers(), self.desk.group, Arc::clone(&self.desk));
+        let (node, group, desk) = (&self.node, self.desk.group, Arc::clone(&self.desk));
         if let Ok((0, _)) = node.read(group, move |reader| desk.count(reader)).await {
             return false;
         }
@@ -116,7 +117,7 @@ impl Courier {
     /// Works until the replica loses the lead, or may have missed a letter.
     async fn lead(&self, shard: &Shard, tasks: &mut JoinSet<Vec<Call>>) -> Result<(), String> {
         let subscription = shard.mailbox().subscribe();
-        let found = self.router.couriers().read(self.desk.group, channels_of).await?;
+        let found = self.node.read(self.desk.group, channels_of).await?;
         self.desk.has_sent.fetch_or(!found.is_empty(), Relaxed);
         *self.desk.plan.lock() = Plan::of(found);
         while let Some(letters) = subscription.take().filter(|_| self.still_leads(shard)) {
@@ -137,7 +138,7 @@ impl Courier {
     }
 
     fn still_leads(&self, before: &Shard) -> bool {
-        let (node, group) = (self.router.couriers(), self.desk.group);
+        let (node, group) = (&self.node, self.desk.group);
         node.raft.leads(group)
             && node.machine.shard(group).is_some_and(|now| {
                 Arc::ptr_eq(now.mailbox(), before.mailbox())
@@ -160,7 +161,7 @@ impl Courier {
                 plan.note_sent((*slot, channel.into()), number, time_ms);
             }
         }
-        let table = self.router.routing.table();
+        let table = self.node.routing.table();
         let shard_of = |to: &Destination, slot: u32| {
             let id = self.keyspace_of(to)?;
             let keyspace = table.keyspace(id).ok()?.keyspace;
@@ -190,7 +191,7 @@ impl Courier {
     pub(super) fn keyspace_of(&self, to: &Destination) -> Option<KeyspaceId> {
         match to.scope() {
             Scope::Own => Some(self.desk.keyspace),
-            Scope::Keyspace => self.router.routing.keyspace_named(&to.name),
+            Scope::Keyspace => self.node.routing.keyspace_named(&to.name),
             _ => None,
         }
     }

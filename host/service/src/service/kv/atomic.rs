@@ -17,9 +17,8 @@ use crate::{
     bounds::Bound,
     metrics::OperationKind,
     service::{
-        Consistency, KeyspaceId, Once, ServiceError, WriteOptions,
-        admission::check_length,
-        router::{Request, RequestKind, RequestTerms},
+        Consistency, KeyspaceId, Once, Request, RequestKind, RequestTerms, ServiceError,
+        WriteOptions, admission::check_length,
     },
 };
 

@@ -19,9 +19,8 @@ use crate::{
     bounds::Bound,
     metrics::OperationKind,
     service::{
-        CallOptions, Consistency, Once, ServiceError,
+        CallOptions, Consistency, Once, Request, RequestKind, RequestTerms, ServiceError,
         admission::check_length,
-        router::{Request, RequestKind, RequestTerms},
     },
 };
 

@@ -35,7 +35,8 @@ use crate::{
     service::{
         CallOptions, Caller, Consistency, ServiceError,
         admission::{Admission, ScanCounting, Share, check_length, timed},
-        router::{MovedOn, backoff},
+        proposals::MovedOn,
+        retry::backoff,
         routing::{KeyspaceRoute, Routing, ShardRoute},
     },
     storage::Slot,
@@ -370,16 +371,16 @@ impl KvFront {
     ) -> Result<(crate::machine::ShardReader, Vec<Slot>), ServiceError> {
         let options = request.options();
         let moved_on = MovedOn::load(route);
-        let open = || self.router.reader_of_slots(route, slots, request.consistency, options);
+        let open = || self.router.reads.reader_of_slots(route, slots, request.consistency, options);
         let mut reader = open().await?;
         if request.consistency == Consistency::Linearizable
-            && self.router.lags(reader.time_ms(), moved_on).await
+            && self.router.proposals.lags(reader.time_ms(), moved_on).await
         {
             // Advance the time before the first pair, because a scan keeps its snapshot.
             let expiring;
             (reader, expiring) = self.is_expiring(route, reader, slots).await?;
             if expiring {
-                self.router.move_time_on(route, options).await?;
+                self.router.proposals.move_time_on(route, options).await?;
                 reader = open().await?;
             }
         }

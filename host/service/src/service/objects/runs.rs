@@ -52,7 +52,7 @@ impl ObjectFront {
             self.router.query_slots((&route, &[slot]), query, Linearizable, options).await;
         let reply = replies?.pop().ok_or_else(|| ServiceError::Internal("no reply".to_owned()))?;
         let mut run = read_run(&owner.name, &reply.map_err(|error| explain(error, owner))?)?;
-        self.router.explain_fuel_of_run(&mut run, space.keyspace);
+        self.router.fuel.explain_fuel_of_run(&mut run, space.keyspace);
         Ok(run)
     }
 
@@ -122,7 +122,7 @@ impl ObjectFront {
             }
         }
         for run in &mut response.runs {
-            self.router.explain_fuel_of_run(run, space.keyspace);
+            self.router.fuel.explain_fuel_of_run(run, space.keyspace);
         }
         Ok(response)
     }

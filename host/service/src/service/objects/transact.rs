@@ -85,7 +85,8 @@ impl ObjectFront {
                 Ok(described) => plugins.push(described),
                 Err(refusal @ ServiceError::NoObjects { .. }) => {
                     let calls = calls.iter().map(|call| call.encode(None, true)).collect();
-                    let first = Box::pin(self.router.recall_transaction(calls, options)).await;
+                    let first =
+                        Box::pin(self.router.transactions.recall_transaction(calls, options)).await;
                     return first.unwrap_or(Err(TransactionError::at(place, refusal)));
                 }
                 Err(error) => return Err(TransactionError::at(place, error)),
@@ -98,7 +99,7 @@ impl ObjectFront {
             let encoded = (calls.iter().zip(&plugins))
                 .map(|(call, described)| call.encode(described.as_deref(), writes))
                 .collect::<Vec<_>>();
-            let mut failed = match self.router.transact(encoded, options).await {
+            let mut failed = match self.router.transactions.transact(encoded, options).await {
                 Ok(results) => return Ok(results),
                 Err(failed) => failed,
             };

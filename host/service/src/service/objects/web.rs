@@ -166,7 +166,7 @@ impl ObjectFront {
         }
         let mut described = self.objects_at(key, options.call).await?;
         if visitor.kind_of(method, described.as_deref()).is_none() && self.may_ask_meta() {
-            _ = timeout(CATCH_UP, self.router.catch_up_with_meta()).await;
+            _ = timeout(CATCH_UP, self.router.meta_client.catch_up_with_meta()).await;
             described = self.objects_at(key, options.call).await?;
         }
         let name = described.as_ref().map_or(method, |one| one.interface.sent_name(method));

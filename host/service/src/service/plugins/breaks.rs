@@ -23,7 +23,7 @@ impl PluginKeeper {
     /// One line per breaking change, prefixed with the running version.
     pub async fn breaks(&self, plugin: &Plugin, module: Bytes) -> Vec<String> {
         let running: BTreeSet<_> =
-            self.router.routing.table().shards().iter().map(|route| route.module).collect();
+            self.routing.table().shards().iter().map(|route| route.module).collect();
         let copy = self.meta.copy().clone();
         let versions = running.into_iter().filter_map(|id| {
             let other = &copy.plugins.get(&id)?.description;

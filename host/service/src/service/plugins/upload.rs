@@ -24,7 +24,7 @@ use crate::{
     service::{
         CallOptions, ServiceError,
         admission::timed,
-        router::{AdminCall, Claim},
+        meta_client::{AdminCall, Claim},
     },
     storage::{Allowance, PluginId},
     wasm::{MAX_MODULE_BYTES, PluginModule},
@@ -65,7 +65,7 @@ impl PluginKeeper {
         module: Bytes,
         request_id: u64,
     ) -> Result<(OperationId, Plugin), ServiceError> {
-        let call = AdminCall::new(&self.router, "upload", &[&module]);
+        let call = AdminCall::new(&self.meta_client, "upload", &[&module]);
         // A retry must not bring back a module that was deleted since.
         match call.claim(Ok(())).await? {
             Claim::Done(operation, plugin) => Ok((operation, plugin)),

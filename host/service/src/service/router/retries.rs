@@ -10,28 +10,16 @@ use std::{sync::Arc, time::Instant};
 use bytes::Bytes;
 use raft_lite::Command;
 
-use super::{
-    RequestKind, RequestRouter, RequestTerms, authorize::authorize, propose::command, recall::Reach,
-};
+use super::RequestRouter;
 use crate::{
-    metrics::OperationKind,
     service::{
-        CallOptions, Consistency, Reply, ServiceError, WriteOptions,
+        CallOptions, Consistency, Reply, RequestTerms, ServiceError, WriteOptions,
+        reads::{Reach, is_lasting},
+        request::{authorize, command},
         routing::{RoutingTable, ShardRoute},
     },
     storage::Slot,
 };
-
-/// Whether an earlier attempt may have escaped this refusal, and waiting will not end it.
-pub(super) fn is_lasting(refusal: &ServiceError) -> bool {
-    matches!(
-        refusal,
-        ServiceError::KeyspaceFull { .. }
-            | ServiceError::DiskFull { .. }
-            | ServiceError::OtherPlugin { .. }
-            | ServiceError::NoObjects { .. }
-    )
-}
 
 /// A write as its session knows it, without the payload. None if it has no id or its caller may not send it.
 fn identify(
@@ -64,17 +52,6 @@ pub(super) fn admit_lookup<'a>(
     Ok((write, route))
 }
 
-impl RequestTerms {
-    /// The terms of a command for any plugin.
-    pub(in crate::service) fn of_command(options: WriteOptions) -> Self {
-        RequestTerms {
-            kind: RequestKind::Apply,
-            once: options.once,
-            operation: OperationKind::Apply,
-        }
-    }
-}
-
 impl RequestRouter {
     /// The first answer of a request that was refused before it was routed, or else the refusal.
     pub(in crate::service) async fn first_answer_or(
@@ -85,7 +62,8 @@ impl RequestRouter {
     ) -> Reply {
         let write =
             admit_lookup(&self.routing.table(), request, &refusal, (&options, Instant::now()))?.0;
-        self.recall(&[write], Reach::Logged, options).await.pop().flatten().unwrap_or(Err(refusal))
+        let mut first = self.reads.recall(&[write], Reach::Logged, options).await;
+        first.pop().flatten().unwrap_or(Err(refusal))
     }
 
     /// Replaces the lasting refusals among the replies to `commands` by first answers, where there are any.
@@ -99,7 +77,7 @@ impl RequestRouter {
             .filter(|(write, reply)| write.session != 0 && reply.as_ref().is_err_and(is_lasting))
             .map(|(write, reply)| (write.clone(), reply))
             .unzip();
-        let found = self.recall(&writes, Reach::Logged, options).await;
+        let found = self.reads.recall(&writes, Reach::Logged, options).await;
         for (reply, first) in refused.into_iter().zip(found) {
             if let Some(first) = first {
                 *reply = first;
@@ -125,8 +103,9 @@ impl RequestRouter {
                 Err(error) => Err(error),
             }
         };
-        let first =
-            async { Ok(self.recall(write.as_slice(), Reach::Acknowledged, options.call).await) };
+        let first = async {
+            Ok(self.reads.recall(write.as_slice(), Reach::Acknowledged, options.call).await)
+        };
         // The query is polled first, so a request that the rate quota refuses is not looked up.
         let (reply, mut first) = futures::future::try_join(query, first).await?;
         first.pop().flatten().unwrap_or(reply)

@@ -3,10 +3,13 @@
 use bytes::Bytes;
 use raft_lite::Command;
 
-use super::{RequestKind, RequestRouter, propose::Asked};
+use super::RequestRouter;
 use crate::{
     metrics::OperationKind,
-    service::{CallOptions, Consistency, Reply, ServiceError, routing::ShardRoute},
+    service::{
+        CallOptions, Consistency, Reply, RequestKind, ServiceError, routing::ShardRoute,
+        writes::Asked,
+    },
     storage::Slot,
 };
 

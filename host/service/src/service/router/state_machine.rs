@@ -12,53 +12,24 @@ use std::{
 use bytes::Bytes;
 use raft_lite::{Budget, Command, GroupId, Permit, Tenant};
 
-use super::{
-    RequestRouter,
-    authorize::authorize,
-    for_plugin::{name_caller, name_protocol},
-    propose::{Asked, backoff, command, has_time_for_retry, removes},
-    retries::{admit_lookup, is_lasting},
-    together::propose_together,
-};
+use super::{RequestRouter, retries::admit_lookup};
 use crate::{
     bounds::Bound,
     metrics::OperationKind,
     service::{
-        CallOptions, Consistency, KeyspaceId, Once, Reply, ServiceError, WriteOptions,
-        admission::{Counting, check_length},
+        CallOptions, Consistency, KeyspaceId, Once, Reply, Request, RequestKind, RequestTerms,
+        ServiceError, WriteOptions,
+        admission::Counting,
+        reads::is_lasting,
+        request::{
+            authorize, check_once, command, name_caller, name_protocol, plugin_terms, removes,
+        },
+        retry::{backoff, has_time_for_retry},
         routing::{RoutingTable, ShardRoute},
+        writes::Asked,
     },
     storage::Slot,
 };
-
-/// A command or a query of a batch or pipeline, until it is routed with the others.
-#[derive(Clone, Debug)]
-pub struct Request {
-    /// The routing key. The router keeps it only if the shard may need it.
-    pub key: Bytes,
-    /// The plugin's input.
-    pub payload: Bytes,
-    pub terms: RequestTerms,
-}
-
-/// The attributes of a command or query that the router needs.
-#[derive(Clone, Copy, Debug)]
-pub struct RequestTerms {
-    pub kind: RequestKind,
-    /// Deduplicates retries of a command.
-    pub once: Option<Once>,
-    /// The kind of operation, as counted in metrics.
-    pub operation: OperationKind,
-}
-
-/// Command or query.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RequestKind {
-    /// Change the state, through the log.
-    Apply,
-    /// Read the state.
-    Query(Consistency),
-}
 
 /// Requests of one kind for one shard, with their positions in the original list.
 pub struct ShardRequests {
@@ -101,8 +72,6 @@ impl ShardRequests {
 
 /// Memory overhead of a request beyond its payload and key.
 const OVERHEAD_BYTES: usize = 256;
-/// How far in the future a retryable write's expiry may be.
-const LONGEST_ONCE_MS: u64 = 3_600_000;
 
 impl RequestRouter {
     /// Runs a command in the slot of `key`.
@@ -131,14 +100,7 @@ impl RequestRouter {
         kind: RequestKind,
         once: Option<Once>,
     ) -> Result<RequestTerms, ServiceError> {
-        let (field, operation) = match kind {
-            RequestKind::Apply => ("command", OperationKind::Apply),
-            RequestKind::Query(_) => ("request", OperationKind::Query),
-        };
-        self.admission.check_key(key)?;
-        let limit = self.admission.limits.command_bytes();
-        check_length(field, payload.len(), limit, Bound::ValueBytes)?;
-        Ok(RequestTerms { kind, once, operation })
+        plugin_terms(&self.admission, (key, payload), kind, once)
     }
 
     /// The fast path for one validated request. `key` is copied only if the shard may need it.
@@ -161,7 +123,8 @@ impl RequestRouter {
             }
         };
         let RequestTerms { kind, once, operation } = terms;
-        self.admission.admitted(self.check_once(once, &route, || self.routing.unix_ms()))?;
+        self.admission
+            .admitted(check_once(&self.routing, once, &route, || self.routing.unix_ms()))?;
         let runs = [(operation, 1)];
         let counting = Counting::start(&self.admission, &route, &runs);
         let kept = route.keeps_key(operation).then(|| Bytes::copy_from_slice(key));
@@ -199,7 +162,7 @@ impl RequestRouter {
         let mut running = pin!(futures::future::join_all(running));
         let done = poll_fn(|context| match has_queries {
             true => running.as_mut().poll(context),
-            false => propose_together(self, || running.as_mut().poll(context)),
+            false => self.proposals.together(|| running.as_mut().poll(context)),
         });
         for (place, reply) in done.await.into_iter().flatten() {
             replies[place] = Some(reply);
@@ -241,7 +204,7 @@ impl RequestRouter {
                     }
                 };
                 let RequestTerms { kind, once, operation } = terms;
-                self.check_once(once, route, || *cluster_ms)?;
+                check_once(&self.routing, once, route, || *cluster_ms)?;
                 let order = match kind {
                     RequestKind::Apply => 0,
                     RequestKind::Query(Consistency::Linearizable) => 1,
@@ -350,7 +313,7 @@ impl RequestRouter {
                     *unix_ms = own.unwrap_or_else(|| self.routing.time_of(route));
                 }
                 Err(error) => {
-                    self.explain_fuel(error, route.keyspace, command, *operation);
+                    self.fuel.explain_fuel(error, route.keyspace, command, *operation);
                     self.explain(error, route.keyspace, Slot(command.slot), *operation);
                 }
                 Ok(_) => {}
@@ -434,38 +397,6 @@ impl RequestRouter {
         }
     }
 
-    /// Validates a write's deduplication id and expiry. `cluster_ms` returns the cluster's time.
-    pub(super) fn check_once(
-        &self,
-        once: Option<Once>,
-        route: &ShardRoute,
-        cluster_ms: impl FnOnce() -> u64,
-    ) -> Result<(), ServiceError> {
-        let Some(once) = once else { return Ok(()) };
-        let refuse = |field: &str, limit: &str| {
-            let message = format!("{field} is out of bounds: it has to be {limit}");
-            Err(ServiceError::invalid(field, limit, &message))
-        };
-        if once.session == 0 {
-            return refuse("session", "above 0");
-        }
-        if once.acked_below > once.sequence {
-            return refuse("acked_below", "at most the write's own sequence number");
-        }
-        // `time_of` is never behind the cluster's time, so most writes pass without a look at the shard.
-        if (1..=cluster_ms().saturating_add(LONGEST_ONCE_MS)).contains(&once.not_after_ms) {
-            return Ok(());
-        }
-        let unix_ms = self.routing.time_of(route);
-        // Without an agreed cluster time, the node cannot judge whether an expiry is too distant.
-        let is_far_off = self.routing.agreed_unix_ms().is_some()
-            && once.not_after_ms > unix_ms.saturating_add(LONGEST_ONCE_MS);
-        if once.not_after_ms == 0 || is_far_off {
-            return Err(ServiceError::NotOpen { unix_ms, is_over: false });
-        }
-        Ok(())
-    }
-
     /// Requests of one kind for one shard.
     async fn run_once(
         &self,
@@ -476,9 +407,9 @@ impl RequestRouter {
     ) -> Result<Vec<Reply>, ServiceError> {
         match kind {
             // Boxed, or every read would copy its large future.
-            RequestKind::Apply => Ok(Box::pin(self.propose(route, asked, options)).await),
+            RequestKind::Apply => Ok(Box::pin(self.writes.propose(route, asked, options)).await),
             RequestKind::Query(consistency) => {
-                self.read(route, asked.commands, consistency, options).await
+                self.reads.read(route, asked.commands, consistency, options).await
             }
         }
     }

@@ -8,17 +8,23 @@ use std::{
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
 use raft_kv_proto::v1::{FailingTimer, FailingTimersRequest, FailingTimersResponse};
-use raft_kv_sdk::__private::timers::{ATTEMPTS, Page, QUERY, REQUEST, Request};
+use raft_kv_sdk::{
+    __private::timers::{ATTEMPTS, Page, QUERY, REQUEST, Request},
+    storage::KeyBytes,
+};
 use raft_kv_topology::{fuel_advice, wake_command};
 use raft_lite::Command;
+use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
 use super::RequestRouter;
 use crate::{
     bounds::Bound,
     service::{
-        CallOptions, Consistency, Reply, ServiceError, admission::check_length,
-        objects::interface_in, routing::ShardRoute,
+        CallOptions, Consistency, Reply, ServiceError,
+        admission::check_length,
+        objects::{MAX_NAME_BYTES, interface_in},
+        routing::ShardRoute,
     },
     storage::Slot,
     wasm::{custom_section, has_named_timers},
@@ -89,7 +95,7 @@ impl RequestRouter {
                     let (added, id) = (&page.object_type, (&key[..], &name[..]));
                     method = self.method_of_timer((route, slot), added, id, options).await;
                 }
-                let activation = || self.activation_at(options.keyspace, slot);
+                let activation = || self.fuel.activation_at(options.keyspace, slot);
                 fuel_advice::add(&mut error, method.as_deref(), activation);
                 bytes += key.len() + name.len() + error.len();
                 let mut timer = FailingTimer::default();
@@ -171,6 +177,31 @@ impl RequestRouter {
                 reason: "this node cannot read its plugin yet".to_owned(),
             }),
         }
+    }
+
+    /// The method that an object's timer calls, if it is still set. `added` is empty for the main type.
+    async fn method_of_timer(
+        &self,
+        (route, slot): (&ShardRoute, Slot),
+        added: &str,
+        (key, name): (&[u8], &str),
+        options: CallOptions,
+    ) -> Option<String> {
+        // Without its last byte, the timer's stored key is the cursor just before it.
+        let mut before = Vec::new();
+        name.encode_key(&mut before);
+        before.pop();
+        let (key, after) = (str::from_utf8(key).ok()?, hex::encode(before));
+        let request = json!({ "key": key, "table": "$timers", "after": after, "limit": 1 });
+        let dot = if added.is_empty() { "" } else { "." };
+        let query = format!("$show{dot}{added} {request}").into();
+        let replies =
+            self.query_slots((route, &[slot]), query, Consistency::Linearizable, options).await;
+        let shown: Value = serde_json::from_slice(&replies.ok()?.pop()?.ok()?).ok()?;
+        let row = &shown["tables"]["$timers"]["rows"][0];
+        let method = row["value"]["method"].as_str()?;
+        let is_method = method.len() <= MAX_NAME_BYTES && !method.starts_with('$');
+        (is_method && row["key"] == name).then(|| format!("{added}{dot}{method}"))
     }
 }
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use raft_kv_proto::v1::SlotIndexes;
 
 use crate::{
-    service::{KeyspaceId, RequestRouter, ServiceError},
+    service::{KeyspaceId, ServiceError, reads::Reads},
     storage::Slot,
 };
 
@@ -28,7 +28,7 @@ impl Polls {
     /// The poll for a slot's next change after `changed`, which is begun if there is none.
     pub(super) fn join(
         &self,
-        router: &Arc<RequestRouter>,
+        reads: &Arc<Reads>,
         slot: (KeyspaceId, Slot),
         changed: u64,
     ) -> Shared<Poll> {
@@ -36,10 +36,10 @@ impl Polls {
         if let Some(poll) = polls.get(&subject).and_then(WeakShared::upgrade) {
             return poll;
         }
-        let (router, listed) = (Arc::clone(router), Listed(self.clone(), subject));
+        let (reads, listed) = (Arc::clone(reads), Listed(self.clone(), subject));
         let poll = async move {
             let _listed = listed;
-            router.poll_slot(slot, Some(changed), None).await
+            reads.poll_slot(slot, Some(changed), None).await
         };
         let poll = poll.boxed().shared();
         polls.extend(poll.downgrade().map(|weak| (subject, weak)));

@@ -26,10 +26,7 @@ use super::{
 use crate::{
     machine::{Freshness, Shard, Wake, WakeCost},
     network::{Forwarded, pending_reply},
-    service::{
-        ServiceError,
-        router::{LOCKED, LocalProposer},
-    },
+    service::{ServiceError, gate::LOCKED, proposals::LocalProposer},
     storage::{RowChanges, Slot},
     wasm::Protocol,
 };

@@ -21,8 +21,8 @@ use crate::{
     machine::{EventFilter, EventHead, EventPage, EventRead, EventStore, Machine, Position},
     network::Network,
     service::{
-        CallOptions, Consistency, KeyspaceId, LocalNode, RequestRouter, Routing, RoutingTable,
-        ServiceError, routing::ShardRoute,
+        CallOptions, Consistency, KeyspaceId, LocalNode, Routing, RoutingTable, ServiceError,
+        reads::Reads, routing::ShardRoute,
     },
     storage::{MAX_SLOTS, Slot, SlotRange},
     wasm::Events,
@@ -110,17 +110,17 @@ fn pauses() -> Backoff {
 pub(super) struct Sources {
     machine: Arc<Machine>,
     network: Arc<Network>,
-    router: Arc<RequestRouter>,
+    reads: Arc<Reads>,
     routing: Arc<Routing>,
     here: NodeId,
     searches: Semaphore,
 }
 
 impl Sources {
-    pub(super) fn new(node: &LocalNode, router: Arc<RequestRouter>, routing: Arc<Routing>) -> Self {
+    pub(super) fn new(node: &LocalNode, reads: Arc<Reads>, routing: Arc<Routing>) -> Self {
         let (machine, network) = (Arc::clone(&node.machine), Arc::clone(&node.network));
         let searches = Semaphore::new(CONCURRENT_SEARCHES);
-        Sources { machine, network, router, routing, here: node.info.number, searches }
+        Sources { machine, network, reads, routing, here: node.info.number, searches }
     }
 
     pub(super) fn store(&self) -> &EventStore {
@@ -258,7 +258,7 @@ impl Sources {
         let awaited =
             Vec::from_iter(slots.slots().take(if past_locks { MAX_SLOTS as usize } else { 0 }));
         // A frozen shard is refused too: its merge's target may have taken writes already.
-        self.router
+        self.reads
             .reader_of_slots(route, &awaited, Consistency::Linearizable, options)
             .await
             .ok()?;

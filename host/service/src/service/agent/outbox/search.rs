@@ -15,7 +15,7 @@ use raft_lite::{GroupId, RequestError};
 use super::{NodeAgent, PAGE_BYTES, WAITING, unavailable, view};
 use crate::{
     machine::ShardReader,
-    service::{CallOptions, Consistency, RequestRouter},
+    service::{CallOptions, Consistency, Couriers},
     storage::Slot,
 };
 
@@ -99,7 +99,7 @@ impl NodeAgent {
         }
         let search = Search::decode(order.search).map_err(unavailable)?;
         let (route, hurries) = (self.routing.route_of(group)?, search.hurries);
-        let reader = self.router.reader(&route, Consistency::Linearizable, CallOptions::default());
+        let reader = self.reads.reader(&route, Consistency::Linearizable, CallOptions::default());
         let reader = reader.await.map_err(unavailable)?;
         let slot = Slot(reader.shard().keyspace.first.0.saturating_add(search.from.slot));
         let enters_shard = search.from.last.is_none()
@@ -107,7 +107,7 @@ impl NodeAgent {
         let is_by_id = search.number.is_some();
         let table = self.routing.table();
         let scan = Scan {
-            router: Arc::clone(&self.router),
+            couriers: Arc::clone(&self.couriers),
             group,
             keyspace: Arc::clone(&table.keyspace(route.keyspace).map_err(unavailable)?.name),
             now_ms: self.routing.time_of(&route),
@@ -121,7 +121,7 @@ impl NodeAgent {
         let waits = found.items.iter().any(|item| item.message.state == WAITING);
         let is_due = if is_by_id { waits } else { enters_shard };
         if hurries && is_due {
-            self.router.couriers().hurry(group);
+            self.couriers.hurry(group);
         }
         Ok(found.encode_to_vec().into())
     }
@@ -129,7 +129,7 @@ impl NodeAgent {
 
 /// A search under way. `search.from` advances.
 struct Scan {
-    router: Arc<RequestRouter>,
+    couriers: Arc<Couriers>,
     group: GroupId,
     keyspace: Arc<str>,
     now_ms: u64,
@@ -216,7 +216,7 @@ impl Scan {
         } else {
             let letter = Letter::decode(value)?;
             let mut message = view::of_letter(&letter, &self.keyspace);
-            if let Some(trouble) = self.router.couriers().trouble(self.group, slot, &letter) {
+            if let Some(trouble) = self.couriers.trouble(self.group, slot, &letter) {
                 (message.error, message.attempts) = (view::cut(&trouble.error), trouble.attempts);
             }
             (message, letter)

@@ -78,7 +78,7 @@ impl KvFront {
         call: CallOptions,
     ) -> Result<AtomicReply, ServiceError> {
         let AtomicTransaction { calls, shares, kinds, once, .. } = transaction;
-        match self.router.transact(calls, WriteOptions { call, once }).await {
+        match self.router.transactions.transact(calls, WriteOptions { call, once }).await {
             Ok(answers) if shares.is_empty() => {
                 let replies = answers.into_iter().map(|answer| KvKind::Get.reply(answer));
                 replies.collect::<Result<_, _>>().map(AtomicReply::Held)

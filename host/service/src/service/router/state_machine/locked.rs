@@ -2,8 +2,11 @@
 
 use std::{collections::BTreeMap, mem};
 
-use super::{RequestKind, RequestRouter, ShardRequests};
-use crate::{service::Consistency, storage::Slot};
+use super::{RequestRouter, ShardRequests};
+use crate::{
+    service::{Consistency, RequestKind},
+    storage::Slot,
+};
 
 impl RequestRouter {
     /// Moves the linearizable queries of each locked slot to a group of their own, behind the others.
