@@ -2,27 +2,18 @@
 //!
 //! It carries out orders, sends orders to other nodes, keeps the node's replicas in line with the cluster's
 //! state, and runs the controller.
+//!
+//! `orders` dispatches each order to its subject: `replicas`, `members`, `plugins`, `outbox`, `cut` or
+//! `inspect`. `control` runs the controller.
 
-mod backlog;
-mod catch_up;
+mod control;
 mod cut;
-mod driver;
-mod follow;
-mod founding;
-mod history;
 mod inspect;
-mod level;
-mod locks;
-mod moves;
+mod members;
 mod orders;
 mod outbox;
 mod plugins;
-mod port;
-mod releases;
-mod stop;
-mod trial;
-mod walk;
-mod zones;
+mod replicas;
 
 use std::sync::{Arc, atomic::AtomicBool};
 
@@ -37,15 +28,14 @@ use super::{
 };
 use crate::{machine::Machine, metrics::Metrics, network::Network};
 
-pub(super) use catch_up::catch_up_everywhere;
+pub(super) use control::{reports_within, survey};
 pub(super) use cut::LONGEST_PAUSE;
-pub use follow::COPY_FILE;
-pub use history::{NodeHistory, NodeSample};
 pub(super) use inspect::ask_all;
-pub use level::{LevelKeeper, LevelView, keep_level};
+pub use inspect::{NodeHistory, NodeSample};
+pub use members::{LevelKeeper, LevelView, keep_level};
 pub use outbox::OutboxAction;
-pub(super) use port::{reports_within, survey};
-pub use stop::transfer_leaderships;
+pub(super) use replicas::catch_up_everywhere;
+pub use replicas::{COPY_FILE, transfer_leaderships};
 
 /// A node's agent. See the module.
 pub struct NodeAgent {
@@ -71,9 +61,9 @@ pub struct NodeAgent {
     /// Whether the node was removed from the cluster.
     removed: watch::Sender<bool>,
     is_upgraded: AtomicBool,
-    zones_heard: zones::Heard,
+    zones_heard: members::Heard,
     cuts: cut::Cuts,
-    history: parking_lot::Mutex<history::Recorded>,
+    history: parking_lot::Mutex<inspect::Recorded>,
 }
 
 impl NodeAgent {
@@ -93,7 +83,7 @@ impl NodeAgent {
             history: Default::default(),
             removed: watch::Sender::new(false),
             is_upgraded: AtomicBool::new(false),
-            zones_heard: zones::Heard::default(),
+            zones_heard: members::Heard::default(),
             gate: Arc::clone(&router.gate),
             proposals: Arc::clone(&router.proposals),
             reads: Arc::clone(&router.reads),

@@ -1,4 +1,4 @@
-//! This node's copy of the zones, and its file. `agent/zones.rs` exchanges it with the other nodes.
+//! This node's copy of the zones, and its file. `agent/members/zones.rs` exchanges it with the other nodes.
 
 use std::{fs, io, path::PathBuf, sync::Arc};
 

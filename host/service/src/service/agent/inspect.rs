@@ -1,4 +1,7 @@
-//! Asks all nodes for their counters or their plugins' log lines, and gives this node's.
+//! Asks all nodes for their counters, history, locks or plugins' log lines, and gives this node's.
+
+mod history;
+mod locks;
 
 use std::collections::BTreeMap;
 
@@ -7,7 +10,7 @@ use prost::Message;
 use raft_kv_controller::{ANSWER_WITHIN, Call};
 use raft_kv_proto::v1::PluginLogOrder;
 
-use super::{NodeAgent, port::order_all};
+use super::{NodeAgent, control::order_all};
 use crate::{
     metrics::{BUCKETS_MICROS, PluginFigures},
     network,
@@ -17,6 +20,9 @@ use crate::{
     },
     storage::node_number,
 };
+
+pub(super) use history::Recorded;
+pub use history::{NodeHistory, NodeSample};
 
 /// The most shards in each list of a node's activity.
 const MAX_SHARDS: usize = 10_000;

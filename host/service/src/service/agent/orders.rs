@@ -23,7 +23,7 @@ use raft_lite::{
 };
 use tokio::{sync::oneshot, task};
 
-use super::{NodeAgent, inspect};
+use super::{NodeAgent, inspect, members, replicas};
 use crate::{
     machine::{Refusal, Shard, ShardChange},
     network::{Call, outcome_from_wire, outcome_to_wire, reply_to},
@@ -55,9 +55,7 @@ impl NodeAgent {
                 let moved = self.move_step(&route, &order).await?;
                 Ok(MoveOrder::respond(MoveAnswer { done: moved.done, message: moved.message }))
             }
-            Kind::Found(order) => {
-                super::founding::found_here(self, order).await.map(FoundOrder::respond)
-            }
+            Kind::Found(order) => replicas::found_here(self, order).await.map(FoundOrder::respond),
             Kind::Query(order) => self.reads.answer_queries(order).await.map(QueryOrder::respond),
             Kind::Recall(order) => self.reads.answer_recall(order).await.map(RecallOrder::respond),
             Kind::Room(order) => self.writes.answer_room(order).await.map(RoomOrder::respond),
@@ -83,11 +81,9 @@ impl NodeAgent {
             Kind::TrySwitch(order) => {
                 self.try_switch_here(order).await.map(TrySwitchOrder::respond)
             }
-            Kind::Level(order) => {
-                super::level::level_here(self, order).await.map(LevelOrder::respond)
-            }
+            Kind::Level(order) => members::level_here(self, order).await.map(LevelOrder::respond),
             Kind::CatchUp(order) => {
-                super::catch_up::catch_up_here(self, order).await.map(CatchUpOrder::respond)
+                replicas::catch_up_here(self, order).await.map(CatchUpOrder::respond)
             }
             Kind::Activity(_) => Ok(ActivityOrder::respond(inspect::activity_here(self))),
             Kind::History(_) => Ok(HistoryOrder::respond(self.history_here())),

@@ -1,6 +1,7 @@
 //! Lists, retries and drops a keyspace's waiting messages and dead letters. Each shard's leader finds them,
 //! and a [`Mend`](raft_kv_topology::mail::Mend) in its log decides on each.
 
+mod backlog;
 mod request;
 mod search;
 mod view;

@@ -14,7 +14,7 @@ use raft_kv_proto::v1::RoomOrder;
 use raft_lite::RequestError;
 use tokio::time::{sleep, timeout};
 
-use super::NodeAgent;
+use crate::service::agent::NodeAgent;
 use crate::storage::node_number;
 
 /// The intervals between rounds, before and after a majority has answered.

@@ -8,7 +8,7 @@ use raft_kv_proto::{Backoff, v1::CatchUpOrder};
 use raft_lite::{GroupId, RequestError};
 use tokio::time::timeout;
 
-use super::NodeAgent;
+use crate::service::agent::NodeAgent;
 use crate::{
     network::Call,
     storage::{ShardDescriptor, node_number},
@@ -28,7 +28,7 @@ pub(in crate::service) async fn catch_up_everywhere(agent: &NodeAgent, shard: &S
 }
 
 /// Waits until the routing table has reached an epoch of a shard, and so has the replica here, if any.
-pub(super) async fn catch_up_here(
+pub(in crate::service::agent) async fn catch_up_here(
     agent: &NodeAgent,
     order: CatchUpOrder,
 ) -> Result<(), RequestError> {

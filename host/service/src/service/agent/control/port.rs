@@ -18,7 +18,10 @@ use crate::{
 };
 
 impl NodeAgent {
-    pub(super) fn perform(&self, call: Call) -> BoxFuture<'_, Result<Answer, ControlError>> {
+    pub(in crate::service::agent) fn perform(
+        &self,
+        call: Call,
+    ) -> BoxFuture<'_, Result<Answer, ControlError>> {
         // Boxed, because the future is large.
         Box::pin(perform_kind(self, call))
     }
@@ -87,7 +90,7 @@ async fn perform_kind(agent: &NodeAgent, call: Call) -> Result<Answer, ControlEr
 }
 
 /// The responses to concurrent orders, or the reason for one that fails or takes longer.
-pub(super) async fn order_all(
+pub(in crate::service::agent) async fn order_all(
     agent: &NodeAgent,
     calls: Vec<Call>,
     within: Duration,
@@ -129,7 +132,7 @@ pub(in crate::service) async fn survey(
 }
 
 /// Changes a shard at its current epoch; `None` if its leader does not answer.
-pub(super) async fn change_now(
+pub(in crate::service::agent) async fn change_now(
     agent: &NodeAgent,
     group: GroupId,
     change: ShardChange,

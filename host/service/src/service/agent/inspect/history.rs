@@ -18,7 +18,7 @@ use serde::Serialize;
 use tokio::time::sleep;
 use utoipa::ToSchema;
 
-use super::{NodeAgent, port::order_all};
+use crate::service::agent::{NodeAgent, control::order_all};
 use crate::{
     metrics::{BUCKETS_MICROS, Cause, Metrics},
     storage::node_number,
@@ -83,7 +83,7 @@ pub struct NodeSample {
 }
 
 #[derive(Default)]
-pub(super) struct Recorded {
+pub(in crate::service::agent) struct Recorded {
     cores: u64,
     memory_limit_bytes: u64,
     samples: VecDeque<(Instant, NodeSample)>,
@@ -190,7 +190,7 @@ impl NodeAgent {
         }
     }
 
-    pub(super) fn history_here(&self) -> Bytes {
+    pub(in crate::service::agent) fn history_here(&self) -> Bytes {
         self.history.lock().view(Instant::now()).encode_to_vec().into()
     }
 

@@ -12,7 +12,7 @@ use raft_kv_proto::{
 };
 use raft_kv_topology::{KeyspaceId, meta::Grantee};
 
-use super::{NodeAgent, ask_all};
+use crate::service::agent::{NodeAgent, ask_all};
 
 /// The most warnings of each kind for one keyspace.
 const MAX_WARNINGS: usize = 4;
@@ -75,7 +75,7 @@ impl NodeAgent {
     }
 
     /// Reads from the disk.
-    pub(super) fn backlog_here(&self) -> Bytes {
+    pub(in crate::service::agent) fn backlog_here(&self) -> Bytes {
         let table = self.routing.table();
         let granted = table.keyspaces().flat_map(|space| self.granted_endpoints(space.keyspace.id));
         let lacks = BTreeSet::from_iter(granted.filter(|name| !self.endpoints.has(name)));

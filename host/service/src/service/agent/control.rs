@@ -1,6 +1,8 @@
 //! Runs the controller (`raft-kv-controller`) while this node leads meta: feeds it events, and performs
 //! each of its calls in a task of its own.
 
+mod port;
+
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -22,6 +24,9 @@ use crate::{
     meta::META_GROUP,
     supervisor::{count_restart, supervise},
 };
+
+pub(super) use port::{change_now, order_all};
+pub(in crate::service) use port::{reports_within, survey};
 
 /// Polling interval while a new leader of meta applies its log.
 const CHECK_EVERY: Duration = Duration::from_millis(10);

@@ -11,7 +11,7 @@ use raft_kv_proto::v1::{ChangedRow, SwitchTrial, TrySwitchOrder};
 use raft_lite::{Command, CommandOutcome, GroupId, Proposal, RequestError, Tenant};
 use tokio::{sync::oneshot, time::timeout};
 
-use super::NodeAgent;
+use crate::service::agent::NodeAgent;
 use crate::{
     failpoint,
     machine::{CarriedOver, Machine, Retreat},
@@ -31,7 +31,7 @@ type Tried<T> = Result<T, Box<dyn Error>>;
 
 impl NodeAgent {
     /// This node must lead the shard.
-    pub(super) async fn try_switch_here(
+    pub(in crate::service::agent) async fn try_switch_here(
         &self,
         order: TrySwitchOrder,
     ) -> Result<SwitchTrial, RequestError> {

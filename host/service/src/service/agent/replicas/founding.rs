@@ -6,7 +6,7 @@ use std::{io, panic::resume_unwind, sync::Arc, thread, time::Instant};
 use raft_kv_proto::{FeatureLevel, v1::FoundOrder};
 use raft_lite::{GroupId, MultiRaft, RequestError};
 
-use super::{NodeAgent, orders::off_thread};
+use crate::service::agent::{NodeAgent, orders::off_thread};
 use crate::{
     failpoint,
     machine::{Machine, apply_log_tail},
@@ -17,7 +17,10 @@ use crate::{
 /// Plugins run on this stack, as on that of an applier.
 const STACK_BYTES: usize = 8 << 20;
 
-pub(super) async fn found_here(agent: &NodeAgent, order: FoundOrder) -> Result<(), RequestError> {
+pub(in crate::service::agent) async fn found_here(
+    agent: &NodeAgent,
+    order: FoundOrder,
+) -> Result<(), RequestError> {
     let refused = |message: String| RequestError::Refused(message);
     let mut shard = ShardDescriptor::decode(&order.record).map_err(refused)?;
     if FolderId(order.folder) != agent.network.folder() {

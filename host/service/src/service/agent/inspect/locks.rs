@@ -44,7 +44,10 @@ impl NodeAgent {
         Ok(list)
     }
 
-    pub(super) fn locks_here(&self, LocksOrder { keyspace }: &LocksOrder) -> Bytes {
+    pub(in crate::service::agent) fn locks_here(
+        &self,
+        LocksOrder { keyspace }: &LocksOrder,
+    ) -> Bytes {
         let (table, mut locks) = (self.routing.table(), Vec::new());
         for route in table.shards() {
             let Ok(space) = table.keyspace(route.keyspace) else { continue };

@@ -18,7 +18,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::NodeAgent;
+use crate::service::agent::NodeAgent;
 use crate::{
     meta::{Change, META_GROUP, RaiseLevel},
     network::reply_to,
@@ -244,7 +244,7 @@ impl<'a> LevelKeeper<'a> {
 }
 
 /// Carries out an order. It never fails with `Refused`.
-pub(super) async fn level_here(
+pub(in crate::service::agent) async fn level_here(
     agent: &NodeAgent,
     order: LevelOrder,
 ) -> Result<LevelReport, RequestError> {

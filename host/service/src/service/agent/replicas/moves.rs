@@ -11,7 +11,7 @@ use raft_lite::{
 };
 use tokio::{sync::oneshot, time::sleep};
 
-use super::NodeAgent;
+use crate::service::agent::NodeAgent;
 use crate::{service::routing::ShardRoute, storage::node_number};
 
 /// Polling interval during a leader transfer.
@@ -29,7 +29,7 @@ pub struct Moved {
 
 impl NodeAgent {
     /// Takes one step of a move, at the shard's leader. It changes the shard only at the order's epoch.
-    pub(super) async fn move_step(
+    pub(in crate::service::agent) async fn move_step(
         &self,
         route: &ShardRoute,
         order: &MoveOrder,
@@ -66,7 +66,7 @@ impl NodeAgent {
     }
 
     /// Transfers a shard's leadership to a node's replica. Runs at the leader.
-    pub(super) async fn transfer_here(
+    pub(in crate::service::agent) async fn transfer_here(
         &self,
         route: &ShardRoute,
         node: &str,
@@ -132,7 +132,7 @@ impl NodeAgent {
     }
 
     /// The members' replication progress. Runs at the leader.
-    pub(super) async fn progress(
+    pub(in crate::service::agent) async fn progress(
         &self,
         route: &ShardRoute,
     ) -> Result<Vec<MemberProgress>, RequestError> {

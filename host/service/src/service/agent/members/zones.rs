@@ -10,7 +10,7 @@ use raft_kv_topology::Zones;
 use raft_lite::RequestError;
 use tokio::time::{sleep, timeout};
 
-use super::{NodeAgent, orders::off_thread};
+use crate::service::agent::{NodeAgent, orders::off_thread};
 use crate::storage::node_number;
 
 /// The time for another node to store the copy and answer.
@@ -21,7 +21,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
 /// The nodes that have answered since this one started.
 #[derive(Default)]
-pub(super) struct Heard(Mutex<BTreeSet<String>>);
+pub(in crate::service::agent) struct Heard(Mutex<BTreeSet<String>>);
 
 impl NodeAgent {
     /// Keeps this node's copy of the zones and those of the other nodes equal.
@@ -71,7 +71,10 @@ impl NodeAgent {
     }
 
     /// Merges another copy into this node's, stores the result, and returns it.
-    pub(super) async fn merge_zones(&self, table: ZoneTable) -> Result<ZoneTable, RequestError> {
+    pub(in crate::service::agent) async fn merge_zones(
+        &self,
+        table: ZoneTable,
+    ) -> Result<ZoneTable, RequestError> {
         let (store, copy) = (Arc::clone(&self.meta.zone_store), self.meta.copy().clone());
         store.change(|zones| {
             zones.merge(table);

@@ -11,16 +11,13 @@ use raft_kv_controller::{ChangeOutcome, MERGE_WITHIN};
 use raft_lite::GroupId;
 use tokio::{task::spawn_blocking, time::sleep};
 
-use super::{
-    NodeAgent,
-    port::change_now,
-    walk::{INTERVAL, Walk},
-};
+use super::walk::{INTERVAL, Walk};
 use crate::{
     machine::{Refusal, ShardChange},
     meta::{
         Change, EndShard, FeatureLevel, Grants, META_GROUP, MetaState, Observe, PutNode, Table,
     },
+    service::agent::{NodeAgent, control::change_now},
     storage::{Frozen, Phase, ShardDescriptor, ShardRecord, write_durably},
 };
 

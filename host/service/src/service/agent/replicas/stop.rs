@@ -9,7 +9,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::NodeAgent;
+use crate::service::agent::NodeAgent;
 
 /// Time for all transfers, of the 8 s that a node has to stop. The remaining groups hold elections.
 const TRANSFERS_WITHIN: Duration = Duration::from_secs(2);

@@ -1,0 +1,9 @@
+//! The facts that the cluster's members exchange about themselves: feature levels, releases and zones.
+
+mod level;
+mod releases;
+mod zones;
+
+pub(super) use level::level_here;
+pub use level::{LevelKeeper, LevelView, keep_level};
+pub(super) use zones::Heard;
