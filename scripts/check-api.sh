@@ -10,9 +10,10 @@ cd "$(dirname "$0")/.."
 # shellcheck source=scripts/helpers.sh
 . scripts/helpers.sh
 
-public=(raft_kv raft_kv_backup raft_kv_client raft_kv_sdk raft_lite raft_kv_plugin_{ledger,lock,queue})
+# docs/rust-api.md declares these crates to users.
+public=(raft_kv raft_kv_{backup,client,proto,sdk} raft_lite raft_kv_plugin_{counter,etcd,kv,ledger,lock,queue,seats})
 # Of these, only the items that a public crate re-exports are checked.
-inner=(raft_kv_{common,controller,engine,formats,peer,plugin_kv,plugin_tool,proto,sandbox,sdk_macros,service,storage,tls,topology})
+inner=(raft_kv_{common,controller,engine,formats,peer,plugin_tool,sandbox,sdk_macros,service,storage,tls,topology})
 
 [[ $# == 1 ]] || quit 2 "usage: scripts/check-api.sh COMMIT"
 commit=$(git rev-parse --verify --quiet "$1^{commit}") ||
@@ -37,7 +38,7 @@ document() { # document SOURCE OUTPUT
     rm -rf -- "$work/doc"
     RUSTDOC=$work/rustdoc CARGO_BUILD_BUILD_DIR=$target \
         RUSTDOCFLAGS='-Zunstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow' \
-        "${CARGO:-cargo}" doc --locked --release --workspace --exclude raft-lite-sim --lib --no-deps \
+        "${CARGO:-cargo}" doc --locked --workspace --exclude raft-lite-sim --lib --no-deps \
         --features raft-kv-sdk/objects,raft-kv-sdk/prost,raft-kv-client/clap,raft-kv-client/lock,raft-kv-client/serde \
         --manifest-path "$1/Cargo.toml" --target-dir "$work"
     python3 scripts/merge_rustdoc.py "$work/doc" "${public[@]}" >"$work/merged.json"
@@ -55,7 +56,7 @@ if [[ ! -f $released ]]; then
     sed -i '/^\[profile\./,$d' "$work/source/Cargo.toml"
     sed -n '/^\[profile\./,$p' Cargo.toml >>"$work/source/Cargo.toml"
     # Cargo keeps the outputs of each wrapper apart. With ours, it would take the release's crates for today's.
-    RUSTC_WORKSPACE_WRAPPER=/usr/bin/env document "$work/source" "$released"
+    CARGO_INCREMENTAL=0 RUSTC_WORKSPACE_WRAPPER=/usr/bin/env document "$work/source" "$released"
     rm -rf -- "$work/source"
 fi
 document . "$work/current.json"
