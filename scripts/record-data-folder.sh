@@ -1,18 +1,17 @@
 #!/bin/sh
-# Records a small data folder, a backup and two modules of a release, which later builds have to replay,
-# restore and run (tests/tests/cluster/upgrade/level_3.rs).
+# Records small data folders, backups and modules of a release, which later builds have to replay,
+# restore and run (tests/tests/cluster/upgrade/level_4.rs). Requires age-keygen.
 #
 # Usage: scripts/record-data-folder.sh PROGRAMS ARCHIVE [PORT]
 #
-# PROGRAMS is the folder with that release's raft-kv and raft-kv-client, and with seats.wasm and seats-ts.wasm.
-# Its `raft-kv-plugin build` makes these of its plugins/seats and, after `npm pkg set name=seats-ts` there,
-# of its plugins/seats-ts. ARCHIVE is tests/fixtures/level-N.tar.xz.
+# PROGRAMS is the folder with that release's raft-kv and raft-kv-client, and with the modules of
+# scripts/record-modules.sh. ARCHIVE is tests/fixtures/level-N.tar.xz.
 # The node is killed at the end, so its last writes are only in the Raft log. All timers but one key's
-# are due in an hour. Compiled plugins are left out: they fit only one processor.
+# are due in an hour, as are the sleeping runs. Compiled plugins are left out: they fit only one processor.
 set -eu
 
 if [ $# -lt 2 ] || [ $# -gt 3 ] || [ ! -x "$1/raft-kv" ] || [ ! -f "$1/seats.wasm" ] || [ ! -f "$1/seats-ts.wasm" ]; then
-    echo "usage: scripts/record-data-folder.sh PROGRAMS ARCHIVE [PORT]; PROGRAMS has to hold raft-kv, seats.wasm and seats-ts.wasm" >&2
+    echo "usage: scripts/record-data-folder.sh PROGRAMS ARCHIVE [PORT]; PROGRAMS has to hold raft-kv and the modules" >&2
     exit 2
 fi
 programs=$1 archive=$2 port=${3:-5001}
@@ -20,6 +19,7 @@ work=$(mktemp -d)
 node=
 trap '[ -z "$node" ] || kill -KILL "$node"; rm -rf -- "$work"' EXIT
 
+fail() { echo "record-data-folder: $1" >&2; exit 1; }
 client() { "$programs/raft-kv-client" --endpoints "http://127.0.0.1:$port" --timeout 5m "$@"; }
 post() { curl -sSf -w '\n' "http://127.0.0.1:$port/ks/$1" -d "$2"; } # post PATH BODY
 
@@ -32,10 +32,26 @@ start() { # start FOLDER
     done
 }
 
+stop() {
+    kill -TERM "$node"
+    wait "$node"
+    node=
+}
+
 crash() {
     kill -KILL "$node"
     wait "$node" 2>/dev/null || true
     node=
+}
+
+wait_for() { # wait_for TEXT WORD...
+    text=$1
+    shift
+    for _ in $(seq 300); do
+        case $(client "$@") in *"$text"*) return ;; esac
+        sleep 0.2
+    done
+    fail "'$*' does not print '$text'"
 }
 
 write() { # write PREFIX
@@ -67,6 +83,9 @@ call_plugins() { # call_plugins KEY LEASE
         token=$(post "$plugin/objects/$1/hold" '{"seat":"A1","who":"ada"}')
         post "$plugin/objects/$1/confirm" '{"seat":"A1","token":'"$token"'}'
         post "$plugin/objects/$1/hold" '{"seat":"A2","who":"bob","seconds":3600}'
+        post "$plugin/objects/$1/Order.place" '{}'
+        wait_for sleep --keyspace $plugin workflow show "$1" checkout
+        wait_for "$1" --keyspace $plugin outbox list --dead
     done
 } >/dev/null
 
@@ -87,21 +106,46 @@ ask_plugins() {
     done
 }
 
+# Leaves the locks of one transaction before its commit point, and of one after it.
+hold_transactions() { # hold_transactions PREFIX
+    for state in undecided committed; do
+        before=$(client shard locks | wc -l)
+        puts=$(seq -s , -f '{"put":{"key":"'"$1/$state"'/%g","value":"'$state'"}}' 5)
+        post default/kv-atomic '{"operations":['"$puts"']}' >/dev/null 2>&1 || [ $state = undecided ]
+        [ "$(client shard locks | wc -l)" -gt "$before" ] || fail "the keys $1/$state* need free slots in both shards"
+    done
+}
+
+# Notes the state hashes that the release itself replays a folder to. The command has to wait for the replay.
+note_hashes() { # note_hashes FOLDER WORD...
+    folder=$work/$1
+    shift
+    cp -R -- "$folder" "$work/copy"
+    start copy
+    client "$@" >/dev/null
+    client status --node --output json >"$folder-status.json"
+    crash
+    find "$folder/plugins" -type f ! -name '*.wasm' -delete
+    rm -rf -- "$work/copy" "$folder"/state/LOG*
+}
+
+age-keygen -o "$work/identity.txt"
+age-keygen -y "$work/identity.txt" >"$work/recipients.txt"
+cp -- "$programs/example.wasm" "$programs/seats.wasm" "$programs/seats-ts.wasm" "$work"
+
 start data
-for plugin in seats seats-ts; do
-    cp -- "$programs/$plugin.wasm" "$work"
-    client plugin upload "$work/$plugin.wasm" >/dev/null
-done
+for plugin in seats seats-ts; do client plugin upload "$work/$plugin.wasm" >/dev/null; done
 for plugin in lock queue ledger seats seats-ts; do
     client keyspace create $plugin --plugin $plugin --slots 4 --shards 1 --max-bytes 1GiB >/dev/null
 done
+# Calls wait since the node lacks the endpoint, and messages to `default` since they have no grant.
+for plugin in seats seats-ts; do client keyspace grant $plugin --endpoint payments >/dev/null; done
 client keyspace create etcd --plugin etcd --config keep-revisions=1000 >/dev/null
 post ledger/apply/bank '{"op":"open","account":"ann","deposit":100}' >/dev/null
 write flushed
 call_plugins flushed 1
 client shard split shard_0 --into shard_0,shard_2 >/dev/null
-kill -TERM "$node"
-wait "$node"
+stop
 
 start data
 write replayed
@@ -110,16 +154,20 @@ client scan "" --output json >"$work/pairs.json"
 ask_plugins >"$work/answers.txt"
 post etcd/v3/kv/range '{"key":"AA==","range_end":"AA=="}' >"$work/etcd.json"
 client backup create "$work/data-backup" --all-keyspaces >/dev/null
+client --keyspace default backup create "$work/encrypted-backup" --recipients "$work/recipients.txt" >/dev/null
 crash
+note_hashes data backup compare "$work/data-backup"
 
-# Notes the state hashes that the release itself replays its folder to.
-cp -R -- "$work/data" "$work/copy"
-start copy
-client backup compare "$work/data-backup" >/dev/null
-client status --node --output json >"$work/data-status.json"
+# A lock prevents backups, so the transactions get a folder of their own.
+export RAFTKV_FAILPOINTS="decide=refuse(undecided);finish=refuse(committed);recover=hold($work)"
+start locked
+hold_transactions flushed
+stop
+start locked
+hold_transactions replayed
+client shard locks >"$work/locks.txt"
 crash
-find "$work/data/plugins" -type f ! -name '*.wasm' -delete
-rm -rf -- "$work/copy" "$work"/data/state/LOG*
+note_hashes locked shard locks
 
 date +%s >"$work/time"
 # Unlike gzip, xz stores the copies of a module once.

@@ -4,7 +4,7 @@
 # Usage: scripts/test-release.sh COMMIT clients   runs its Python and TypeScript clients' tests against this node
 #        scripts/test-release.sh COMMIT plugins   builds its examples and its templates with these SDKs
 #
-# The programs are those in RAFTKV_TEST_BINARIES, or else in the folder `release` of cargo's target directory.
+# The programs are those in RAFTKV_TEST_BINARIES, or else in the folder `debug` of cargo's target directory.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/helpers.sh
@@ -15,9 +15,9 @@ commit=$(git rev-parse --verify --quiet "$1^{commit}") ||
     quit 2 "this clone lacks the release $1, so nothing was tested: run git fetch --unshallow"
 CARGO_TARGET_DIR=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR npm_config_prefer_offline=true
-programs=$(realpath -m -- "${RAFTKV_TEST_BINARIES:-$CARGO_TARGET_DIR/release}")
+programs=$(realpath -m -- "${RAFTKV_TEST_BINARIES:-$CARGO_TARGET_DIR/debug}")
 for program in "$programs"/raft-kv{,-client,-plugin}; do
-    [[ -x $program ]] || quit 2 "there is no $program: run make build"
+    [[ -x $program ]] || quit 2 "there is no $program: run make programs"
 done
 tool=$programs/raft-kv-plugin
 # Cargo hashes the path of this copy's rustc wrapper, so it shares only the dependencies with other trees.
@@ -31,7 +31,7 @@ clients() {
     mkdir "$source/programs"
     ln -s -- "$programs"/raft-kv{,-client,-plugin} "$source/programs"
     # The recorded module spares the tests a build of their own.
-    tar -xf "${records[-1]}" -C "$source/programs" ./seats.wasm
+    tar -xOf "${records[-1]}" ./example.wasm >"$source/programs/seats.wasm"
     for language in python typescript; do
         "$source/client/$language/check.sh" test "$CARGO_TARGET_DIR/tools/released-clients" "$source/programs" || code=1
     done

@@ -16,13 +16,14 @@ use raft_kv_formats::{
     stored::SnapshotData,
 };
 use raft_kv_topology::{
-    ApplyState, ShardChange, ShardRecord,
-    meta::{MetaCommand, MetaReply, MetaState},
+    ApplyState, KeyspaceId, ShardChange, ShardRecord, Slot, mail,
+    meta::{MetaCommand, MetaReply, MetaState, SetGrant},
+    transaction,
 };
-use raft_lite::{Entry, Index, LogPosition, Term};
+use raft_lite::{Command, Entry, Index, LogPosition, Term};
 
 /// The level of the last release.
-const RELEASED: FeatureLevel = FeatureLevel::PLATFORM;
+const RELEASED: FeatureLevel = FeatureLevel::APPLICATIONS;
 
 /// The named samples of one kind, of all levels that this build has to upgrade from.
 fn recorded(kind: &str) -> Vec<(u32, String, Vec<u8>)> {
@@ -50,6 +51,18 @@ fn recoded_delta(level: u32, base: &str, delta: &[u8]) -> Vec<u8> {
     let (.., base) = stored.find(|(of, name, _)| *of == level && name == base).unwrap();
     let base = MetaState::decode(&base).unwrap();
     base.with_delta(delta).unwrap().delta_since(&base)
+}
+
+fn recoded_mail_order(payload: &[u8]) -> Vec<u8> {
+    let command = Command { payload: Bytes::copy_from_slice(payload), ..Command::default() };
+    let (order, measures) = mail::Order::of_command(&command, KeyspaceId(3)).unwrap();
+    order.into_command(KeyspaceId(3), Slot(0), measures).payload.to_vec()
+}
+
+fn recoded_transaction_order(command: &[u8]) -> Vec<u8> {
+    let command = Command::decode(command).unwrap();
+    let order = transaction::Order::peek(&command).unwrap();
+    order.into_command(KeyspaceId::DEFAULT, Slot(command.slot)).encode_to_vec()
 }
 
 #[test]
@@ -86,10 +99,21 @@ fn entries_and_records_of_older_levels_are_read_without_loss() {
             "change:" => ShardChange::decode(&bytes).unwrap().encode().to_vec(),
             "entry:" => Entry::decode(position, Bytes::from(bytes.clone())).unwrap().encode(),
             "meta" | "meta with a removed node" => MetaState::decode(&bytes).unwrap().encode(),
+            "meta:" if name.starts_with("meta: grant") || name == "meta: revoke" => {
+                // The command is one field, whose tag takes two bytes.
+                SetGrant::decode_length_delimited(&bytes[2..]).unwrap().to_bytes().to_vec()
+            }
             "meta:" => recoded::<MetaCommand>(&bytes),
             "reply of meta" => recoded::<MetaReply>(&bytes),
             "record" | "record:" => ShardRecord::decode(&bytes).unwrap().encode(),
             "snapshot" => recoded::<SnapshotData>(&bytes),
+            "row:" if name == "row: head" => recoded::<mail::Head>(&bytes),
+            "row:" if name == "row: letter" => recoded::<mail::Letter>(&bytes),
+            "row:" if name == "row: dead letter" => recoded::<mail::DeadLetter>(&bytes),
+            "order:" => recoded_mail_order(&bytes),
+            "home" => recoded::<transaction::Home>(&bytes),
+            "lock" => recoded::<transaction::Lock>(&bytes),
+            "prepare" | "decide" | "finish" => recoded_transaction_order(&bytes),
             // Keys and values are joined here; the recorded data folder has real rows.
             "rows of meta" | "rows of meta with a removed node" => continue,
             _ => panic!("{name} has no decoder"),

@@ -1,9 +1,11 @@
 //! Upgrades: the feature level, data folders of older releases, and stops that no client notices.
 
+mod contents;
 mod format_2;
 mod keyspaces;
 mod level_2;
 mod level_3;
+mod level_4;
 mod levels;
 mod messages;
 mod recorded;

@@ -1,6 +1,7 @@
 //! The features of level 4: messages, grants and declared protocols.
 
 use raft_kv_tests::{Node, NodeOptions, cli, wait_for};
+use serde_json::Value;
 
 use super::{HOLD, WITHIN, cluster_command, recorded::run};
 
@@ -49,10 +50,44 @@ pub(super) fn assert_refused(node: &Node) {
     assert_no_grant(node);
 }
 
-/// Sends messages within a new keyspace, and to `target`, which switches to their plugin.
-pub(super) fn assert_delivered(node: &Node, target: &str) {
+fn upload_relay(node: &Node) {
     let answer = node.http().request("POST", "/admin/plugin", &relay()).unwrap();
     assert_eq!(answer.status, 200, "{}", answer.text());
+}
+
+/// Creates the keyspace for [`assert_relayed`], with a shard for each node to lead.
+pub(super) fn create_mail(node: &Node) {
+    upload_relay(node);
+    run(node, "keyspace create mail --plugin relay --shards 3");
+}
+
+/// Sends a message from each of several slots, and checks that each arrives once.
+pub(super) fn assert_relayed(node: &Node) {
+    let arrived = || run(node, "--keyspace mail call inbox ? --query").trim_end().len();
+    let before = arrived();
+    for key in 0..6 {
+        let answer = node.http().request("POST", &format!("/ks/mail/apply/{key}"), b"-").unwrap();
+        assert_eq!(answer.status, 200, "{}", answer.text());
+    }
+    wait_for_empty_outbox(node, "mail");
+    assert_eq!(arrived(), before + 6);
+}
+
+pub(super) fn wait_for_empty_outbox(node: &Node, keyspace: &str) {
+    wait_for(format!("an empty outbox in {keyspace}"), WITHIN, || {
+        outbox(node, keyspace, "").is_empty().then_some(())
+    });
+}
+
+/// The keyspace's waiting messages and dead letters that match a query string.
+pub(super) fn outbox(node: &Node, keyspace: &str, query: &str) -> Vec<Value> {
+    let page = node.http().get(&format!("/ks/{keyspace}/outbox{query}")).unwrap().json();
+    page["messages"].as_array().unwrap_or_else(|| panic!("{page}")).clone()
+}
+
+/// Sends messages within a new keyspace, and to `target`, which switches to their plugin.
+pub(super) fn assert_delivered(node: &Node, target: &str) {
+    upload_relay(node);
     run(node, "keyspace create relay --plugin relay --version 1.0.0 --shards 2");
     run(node, &format!("--keyspace {target} plugin activate relay 1.0.0 --force"));
     run(node, &format!("keyspace grant relay --to {target}"));

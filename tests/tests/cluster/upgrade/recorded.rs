@@ -66,18 +66,24 @@ impl Record {
         node
     }
 
-    /// Starts a node on a folder, and checks that it replays the log to the release's state hashes.
+    /// Replays a folder, and compares it with its backup.
     pub(super) fn replay(&self, folder: &str) -> Node {
+        let node = self.replay_with(NodeOptions::new(), folder);
+        run(&node, &format!("backup compare {}-backup", self.path(folder)));
+        node
+    }
+
+    /// Starts a node on a folder, and checks that it replays the log to the release's state hashes.
+    pub(super) fn replay_with(&self, options: NodeOptions, folder: &str) -> Node {
         let found = cli::offline("check", self.path(folder).as_ref(), &["--output", "json"]).json();
         let mut replicas = found[0]["replicas"].as_array().unwrap().iter();
         assert!(replicas.any(|replica| replica["applied"].as_u64() < replica["last"].as_u64()));
-        let node = self.start(NodeOptions::new().data_dir(self.path(folder)), Duration::ZERO);
+        let node = self.start(options.data_dir(self.path(folder)), Duration::ZERO);
         let status = self.text(&format!("{folder}-status.json"));
         let expected = hashes(&serde_json::from_str(&status).unwrap());
         wait_for(format!("{expected:?}"), WITHIN, || {
             (hashes(&node.status()) == expected).then_some(())
         });
-        run(&node, &format!("backup compare {}-backup", self.path(folder)));
         node
     }
 

@@ -173,7 +173,7 @@ async fn roll(
             assert!(refused.stderr.contains("node node3 runs an older release"), "{refused:?}");
         }
         match to {
-            _ if PREVIOUS.level >= 4 => {}
+            _ if PREVIOUS.level >= 4 => messages::assert_relayed(cluster.node(place)),
             Release::This => messages::assert_refused(cluster.node(place)),
             Release::Previous => messages::assert_no_grant(cluster.node(place)),
         }
@@ -214,6 +214,9 @@ async fn a_cluster_rolls_forward_back_and_forward_under_load_and_is_raised() {
     if previous_has_keyspaces() {
         shipped.push(Shipped::create(cluster.node(0), "old"));
         shipped[0].write_and_check(cluster.node(0));
+    }
+    if level >= 4 {
+        messages::create_mail(cluster.node(0));
     }
     let mut load = strict_load(&cluster).await;
     load.wait_for_acknowledged(300).await;
@@ -365,7 +368,7 @@ fn zones_outlive_a_rollback_and_reach_a_node_after_its_upgrade() {
 
 #[test]
 #[ignore = "needs the previous release: make upgrade-test"]
-fn a_backup_says_that_it_is_not_one_moment_until_all_nodes_are_upgraded() {
+fn a_backup_says_whether_it_is_one_moment_while_the_nodes_are_upgraded() {
     let (installed, folder) = (Installed::new(Release::Previous), tempfile::tempdir().unwrap());
     let node = NodeOptions::new().default_plugin().shards(4).program(installed.path());
     let mut cluster = ClusterOptions::new().node(node).start();
@@ -374,9 +377,11 @@ fn a_backup_says_that_it_is_not_one_moment_until_all_nodes_are_upgraded() {
     let back_up = |cluster: &Cluster, number| {
         run(cluster.node(0), &format!("backup create {}", path(number).display()))
     };
+    let while_mixed =
+        if PREVIOUS.level >= 4 { "one for all shards" } else { "runs an older release" };
     for place in 0..3 {
         let text = back_up(&cluster, place);
-        assert!(text.contains("runs an older release"), "{text}");
+        assert!(text.contains(while_mixed), "{text}");
         cluster.node_mut(place).stop();
         restart(&mut cluster, place);
     }
