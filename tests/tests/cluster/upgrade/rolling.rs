@@ -61,8 +61,12 @@ impl Facts {
         let installed = Installed::new(release);
         let printed = Command::new(installed.path()).arg("--version").output().unwrap().stdout;
         let node = NodeOptions::new().default_plugin().program(installed.path()).start();
+        let version = node.status()["version"].as_str().unwrap().to_owned();
+        // A node adds build metadata, such as `+dev`.
+        let printed = String::from_utf8(printed).unwrap();
+        assert!(version.starts_with(printed.split_whitespace().nth(1).unwrap()), "{printed}");
         Facts {
-            version: String::from_utf8(printed).unwrap().split_whitespace().nth(1).unwrap().into(),
+            version,
             level: node.status()["feature_level"].as_u64().unwrap_or(1) as u32,
             format: format_of(&node),
         }
