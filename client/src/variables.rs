@@ -73,13 +73,15 @@ pub fn unknown<'a>(
     environment: impl IntoIterator<Item = (OsString, OsString)>,
     known: &[&'a str],
 ) -> Vec<Unknown<'a>> {
+    let spellings: Vec<_> = known.iter().map(|known| letters(known)).collect();
     let judge = |(name, value): (OsString, OsString)| {
         let name = name.to_string_lossy().into_owned();
         if known.contains(&name.as_str()) || !is_meant(&name, &value.to_string_lossy()) {
             return None;
         }
         let Some(own) = name.strip_prefix(PREFIX) else {
-            let same = known.iter().copied().find(|known| letters(known) == letters(&name))?;
+            let spelling = letters(&name);
+            let same = known[spellings.iter().position(|known| *known == spelling)?];
             return Some(Unknown { name, similar: Some(same), is_typo: true });
         };
         let short = |known: &'a str| known.strip_prefix(PREFIX).unwrap_or(known);

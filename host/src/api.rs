@@ -13,7 +13,7 @@ mod operation;
 mod outbox;
 mod watch;
 
-use std::{io, sync::Arc};
+use std::sync::Arc;
 
 use raft_kv_etcd::EtcdFront;
 use tonic_health::pb::health_server::{Health, HealthServer};
@@ -81,24 +81,21 @@ pub(crate) fn handlers(
     doors: Doors,
     health: HealthServer<impl Health>,
     paused: Arc<Paused>,
-) -> io::Result<Shortcut> {
+) -> Shortcut {
     let (parts, silence) = (Arc::clone(&doors.parts), doors.limits.silence);
     let kv = Arc::clone(&parts.kv);
     let etcd = etcd::EtcdApi { parts: Arc::clone(&parts), silence };
     let (routes, usual) = http::router(parts);
-    let router = grpc::router(doors, health, paused)?.merge(routes);
-    Ok(Shortcut::new(router.fallback(http::not_found), Some(kv), silence)
+    let router = grpc::router(doors, health, paused).merge(routes);
+    Shortcut::new(router.fallback(http::not_found), Some(kv), silence)
         .with_etcd(etcd)
-        .with_http(usual))
+        .with_http(usual)
 }
 
 /// The handlers during bootstrap.
-pub(crate) async fn birth_handlers(
-    introduction: Introduction,
-    closing: Closing,
-) -> io::Result<Shortcut> {
-    let router = grpc::birth_router(introduction.clone(), closing).await?;
+pub(crate) async fn birth_handlers(introduction: Introduction, closing: Closing) -> Shortcut {
+    let router = grpc::birth_router(introduction.clone(), closing).await;
     let router = router.merge(http::birth_router(introduction.clone()));
     let router = router.fallback(move |request| http::not_born(introduction, request));
-    Ok(Shortcut::new(router, None, ServerLimits::default().silence))
+    Shortcut::new(router, None, ServerLimits::default().silence)
 }

@@ -20,7 +20,6 @@ mod watch;
 mod workflows;
 
 use std::{
-    io,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -77,7 +76,7 @@ pub(super) fn router(
     doors: Doors,
     health: HealthServer<impl Health>,
     paused: Arc<Paused>,
-) -> io::Result<Router> {
+) -> Router {
     pipeline::register_counters();
     let Doors { parts, network, introduction, limits } = doors;
     // The service enforces its own limits, with an error detail. The decoder's limit only bounds
@@ -101,7 +100,7 @@ pub(super) fn router(
     let raft =
         raft::RaftApi { network: Some(network), parts: Some(Arc::clone(&parts)), introduction };
     let raft = raft_server(raft);
-    let routes = standard::add_to(admin, health, closing)?
+    let routes = standard::add_to(admin, health, closing)
         .add_service(kv.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX))
         .add_service(
             state_machine.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX),
@@ -127,7 +126,7 @@ pub(super) fn router(
     };
     let router = routes.into_axum_router().layer(middleware::map_response(finish));
     let router = live::add_to(watch::add_to(router, &parts), &parts);
-    Ok(router.route(PIPELINE, post(pipeline::serve).with_state(pipelines)))
+    router.route(PIPELINE, post(pipeline::serve).with_state(pipelines))
 }
 
 /// Counts the codec's refusal of long lists.
@@ -169,10 +168,7 @@ impl HttpBody for Counted {
 }
 
 /// The services available during bootstrap.
-pub(super) async fn birth_router(
-    introduction: Introduction,
-    closing: Closing,
-) -> io::Result<Router> {
+pub(super) async fn birth_router(introduction: Introduction, closing: Closing) -> Router {
     let (reporter, health) = tonic_health::server::health_reporter();
     set_health(&reporter, false).await;
     let raft = raft_server(raft::RaftApi { network: None, parts: None, introduction });
@@ -180,8 +176,8 @@ pub(super) async fn birth_router(
         status::complete(response.headers_mut());
         response
     };
-    let routes = standard::add_to(Routes::default(), health, closing)?.add_service(raft);
-    Ok(routes.into_axum_router().layer(middleware::map_response(finish)))
+    let routes = standard::add_to(Routes::default(), health, closing).add_service(raft);
+    routes.into_axum_router().layer(middleware::map_response(finish))
 }
 
 fn raft_server(api: raft::RaftApi) -> RaftServer<raft::RaftApi> {

@@ -58,7 +58,7 @@ pub(super) async fn serve(
     let hosts =
         Hosts::new(parts.routing.published_address(), allowed_hosts, is_on_loopback(&listener)?);
     let entrance = Entrance::new(Stage::Member(member), limits, auth.clone(), hosts);
-    let handlers = api::handlers(doors, health_service, entrance.paused())?;
+    let handlers = api::handlers(doors, health_service, entrance.paused());
     let connections = accept(entrance, handlers, &listener, stop).await;
     drop(listener);
     health_task.abort();
@@ -82,7 +82,7 @@ pub(super) async fn serve_birth<T>(
     let (found, finding) = oneshot::channel::<()>();
     // Dropping the sender also ends the wait.
     let closing = finding.map(drop).boxed().shared();
-    let handlers = api::birth_handlers(introduction.clone(), closing.clone()).await?;
+    let handlers = api::birth_handlers(introduction.clone(), closing.clone()).await;
     let hosts =
         Hosts::new(&introduction.published_address(), allowed_hosts, is_on_loopback(listener)?);
     let stage = Stage::Waiting(introduction.clone());

@@ -1,11 +1,15 @@
 //! gRPC's standard services, health and reflection. They are served before bootstrap too.
 
-use std::io;
+use std::{
+    convert::Infallible,
+    sync::{Arc, LazyLock},
+};
 
 use axum::{
+    Router,
     extract::{Request, State},
     middleware::{self, Next},
-    response::Response,
+    response::{IntoResponse, Response},
 };
 use futures::{
     StreamExt, TryStreamExt,
@@ -13,12 +17,13 @@ use futures::{
     stream,
 };
 use raft_kv_proto::v1;
-use tonic::{Status, service::Routes};
+use tonic::{Status, server::NamedService, service::Routes};
 use tonic_health::pb::{
     HealthCheckResponse,
     health_check_response::ServingStatus,
     health_server::{Health, HealthServer},
 };
+use tower::{Service, ServiceExt, service_fn};
 
 use super::{
     HEALTH_WATCH, framing,
@@ -36,21 +41,34 @@ pub(super) fn add_to(
     routes: Routes,
     health: HealthServer<impl Health>,
     closing: Closing,
-) -> io::Result<Routes> {
+) -> Routes {
     let reflection = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(v1::FILE_DESCRIPTOR_SET)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
-    let current = reflection().build_v1().map_err(io::Error::other)?;
+    let valid = "the compiled descriptors are valid";
+    let router =
+        routes.add_service(health.max_decoding_message_size(NAME_BYTES)).into_axum_router();
+    let router = add_on_demand(router, move || {
+        reflection().build_v1().expect(valid).max_decoding_message_size(NAME_BYTES)
+    });
     // Python's client and older tools know this version only.
-    let alpha = reflection().build_v1alpha().map_err(io::Error::other)?;
-    let router = routes
-        .add_service(health.max_decoding_message_size(NAME_BYTES))
-        .add_service(current.max_decoding_message_size(NAME_BYTES))
-        .add_service(alpha.max_decoding_message_size(NAME_BYTES))
-        .into_axum_router();
-    Ok(Routes::from(router.route_layer(middleware::from_fn_with_state(closing, serve))))
+    let router = add_on_demand(router, move || {
+        reflection().build_v1alpha().expect(valid).max_decoding_message_size(NAME_BYTES)
+    });
+    Routes::from(router.route_layer(middleware::from_fn_with_state(closing, serve)))
+}
+
+/// Builds a service at its first call. Decoding the descriptors would take a fifth of a node's start.
+fn add_on_demand<S>(router: Router, build: impl FnOnce() -> S + Send + 'static) -> Router
+where
+    S: Service<Request, Error = Infallible, Response: IntoResponse, Future: Send + 'static>,
+    S: NamedService + Clone + Send + Sync + 'static,
+{
+    let service = Arc::new(LazyLock::new(build));
+    let call = move |request: Request| S::clone(&service).oneshot(request);
+    router.route_service(&format!("/{}/{{*rest}}", S::NAME), service_fn(call))
 }
 
 async fn serve(State(closing): State<Closing>, request: Request, next: Next) -> Response {
