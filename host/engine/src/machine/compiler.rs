@@ -275,7 +275,10 @@ fn confine(memory_bytes: u64, cpu_seconds: u64) -> Result<(), rustix::io::Errno>
     // The hard limit sends SIGKILL, which looks external, so the soft limit must end the process.
     limit(Resource::Cpu, cpu_seconds, cpu_seconds.saturating_add(5))?;
     limit(Resource::Core, 0, 0)?;
-    rustix::process::nice(10)?;
+    // Other nodes wait for a shared artifact, and the busy ones among them would starve its compiler.
+    if shared::folder().is_none() {
+        rustix::process::nice(10)?;
+    }
     Ok(())
 }
 

@@ -13,6 +13,10 @@ use crate::wasm::{ModuleError, ModuleHash, PluginEngine, PluginModule};
 
 const VARIABLE: &str = "RAFTKV_SHARED_ARTIFACTS";
 
+pub(super) fn folder() -> Option<PathBuf> {
+    env::var_os(VARIABLE).filter(|folder| !folder.is_empty()).map(PathBuf::from)
+}
+
 /// Compiles a module, unless the folder has its machine code.
 pub(super) fn artifact(
     engine: &PluginEngine,
@@ -37,7 +41,7 @@ struct Shared {
 impl Shared {
     /// None without a usable folder. Other limits or another program get another place.
     fn of(module: &[u8], limits: &str) -> Option<Self> {
-        let folder = PathBuf::from(env::var_os(VARIABLE).filter(|folder| !folder.is_empty())?);
+        let folder = folder()?;
         let program = env::current_exe().and_then(fs::metadata).ok()?;
         let (hash, built) = (ModuleHash::of(module), program.mtime());
         let path = folder.join(format!("{hash}-{limits}-{}-{built}", program.ino()));
