@@ -39,4 +39,17 @@ jobs:
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
+      # No older cache is taken as a start, so none collects the files of dependencies that are gone.
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /usr/local/cargo/registry
+            ~/.cache/raftkv
+          key: ci-rust-1.95-bookworm-${{ runner.arch }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.cargo/config.toml', 'scripts/rustc.sh', 'scripts/rocksdb.sh', 'scripts/install-deps.sh', 'scripts/tools/*') }}
       - run: .ci/run
+      # A new checkout makes cargo compile our own crates again, so they would only fill the cache.
+      - name: Keep only the dependencies
+        run: |
+          cd ~/.cache/raftkv/ci-target
+          rm -rf tmp doc debug/examples debug/deps/artifacts
+          find debug debug/deps -maxdepth 1 -type f \( ! -name '*.*' -o -name '*raft_kv*' -o -name '*raft_lite*' \) -delete

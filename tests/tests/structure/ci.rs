@@ -6,6 +6,9 @@ use std::{collections::BTreeSet, env, fs, os::unix::fs::PermissionsExt, process:
 use raft_kv_tests::workspace;
 use tempfile::TempDir;
 
+/// The slots of every run.
+const REGULAR: [&str; 2] = ["upgrade", "languages"];
+
 struct Repository(TempDir);
 
 impl Repository {
@@ -73,7 +76,7 @@ fn changed_paths_choose_their_slots() {
         "{chosen:?}"
     );
     let chosen = repository.chosen("RAFTKV_CI_BASE=HEAD~1");
-    assert!(chosen.contains("packages") && chosen.len() <= 2, "{chosen:?}");
+    assert!(chosen.contains("packages") && chosen.len() <= REGULAR.len() + 2, "{chosen:?}");
     assert!(!repository.run("RAFTKV_CI_BASE=unknown .ci/slots", 0).contains("chaos 2 unchanged"));
 }
 
@@ -85,7 +88,8 @@ fn the_rotation_reaches_every_slot() {
     for seed in 0..all.len() {
         repository.write("scripts/helpers.sh", &format!("commit_seed() {{ echo {seed}; }}"));
         let chosen = repository.chosen("RAFTKV_CI_BASE=HEAD");
-        assert_eq!(chosen.len(), 1, "{chosen:?}");
+        assert!(REGULAR.iter().all(|slot| chosen.contains(*slot)), "{chosen:?}");
+        assert_eq!(chosen.len(), REGULAR.len() + 1, "{chosen:?}");
         reached.extend(chosen);
     }
     assert_eq!(reached, all);
@@ -123,6 +127,19 @@ fn a_run_that_is_short_of_time_still_upgrades_and_lists_the_rest() {
         ["chaos", "large"].map(|slot| said.contains(&format!("slot {slot}: no time left")));
     assert!(dropped.contains(&true), "{said}");
     assert_eq!(said.contains("TESTS=chaos"), !dropped[0], "{said}");
+}
+
+#[test]
+fn the_upgrade_the_clients_and_typescript_come_first_whatever_has_changed() {
+    let repository = Repository::new();
+    for base in ["HEAD", "unknown"] {
+        let said = repository.run(&format!("RAFTKV_CI_BASE={base} .ci/run"), 0);
+        let (_, later) = said.split_once("== In the background").expect(&said);
+        let mut steps = later.lines().filter(|line| line.starts_with("== "));
+        for command in ["make upgrade-test", "make test-clients", "TESTS=typescript::"] {
+            assert!(steps.next().unwrap().contains(command), "{command}: {said}");
+        }
+    }
 }
 
 #[test]
