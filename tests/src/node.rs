@@ -477,11 +477,20 @@ impl Node {
     /// # Panics
     /// If the process does not run.
     pub fn resident_bytes(&self) -> u64 {
+        self.memory_bytes("VmRSS:")
+    }
+
+    /// [`Node::resident_bytes`] without the pages of files, such as the program's code.
+    pub fn anonymous_bytes(&self) -> u64 {
+        self.memory_bytes("RssAnon:")
+    }
+
+    fn memory_bytes(&self, label: &str) -> u64 {
         let path = format!("/proc/{}/status", self.process_id());
         let status = fs::read_to_string(path).expect("the process runs");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+        let line = status.lines().find_map(|line| line.strip_prefix(label));
         let kibibytes = line.and_then(|line| line.trim().strip_suffix(" kB"));
-        let kibibytes: u64 = kibibytes.expect("VmRSS is given in kB").parse().unwrap();
+        let kibibytes: u64 = kibibytes.expect("memory is given in kB").parse().unwrap();
         kibibytes * 1024
     }
 

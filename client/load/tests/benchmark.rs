@@ -57,8 +57,10 @@ fn empty_folder(name: &str) -> PathBuf {
     folder
 }
 
+/// Without the line that only a development build prints.
 fn stderr(ran: &Output) -> String {
-    String::from_utf8(ran.stderr.clone()).unwrap()
+    let lines = str::from_utf8(&ran.stderr).unwrap().split_inclusive('\n');
+    lines.filter(|line| !line.starts_with("warning: development build (")).collect()
 }
 
 /// The report of a run that ended with this code.

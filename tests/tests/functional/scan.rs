@@ -288,6 +288,16 @@ async fn a_cursor_and_a_prefix_of_any_length_go_in_headers() {
 /// A scan that has reached its limit is dropped while the end of its stream is still on the way.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_scans_with_a_limit_do_not_break_their_connection() {
+    scan_with_a_limit(40).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "large: make test-large"]
+async fn sixteen_thousand_scans_with_a_limit_do_not_break_their_connection() {
+    scan_with_a_limit(250).await;
+}
+
+async fn scan_with_a_limit(rounds: usize) {
     let node = Node::start();
     let client = node.client().await;
     let pairs = numbered("{one}", 60).into_keys().map(|key| (key, vec![7; 1000]));
@@ -295,7 +305,7 @@ async fn many_scans_with_a_limit_do_not_break_their_connection() {
     let scans = (0..64).map(|_| {
         let client = client.clone();
         tokio::spawn(async move {
-            for _ in 0..250 {
+            for _ in 0..rounds {
                 assert_eq!(client.scan("{one}").limit(50).collect().await.unwrap().len(), 50);
             }
         })

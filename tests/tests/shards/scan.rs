@@ -153,6 +153,16 @@ async fn change_everything(cluster: &Cluster, round: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scans_skip_and_repeat_nothing_while_shards_change_under_them() {
+    scan_through_changes(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "large: make test-large"]
+async fn scans_skip_and_repeat_nothing_through_several_rounds_of_changes() {
+    scan_through_changes(ROUNDS).await;
+}
+
+async fn scan_through_changes(rounds: usize) {
     let cluster = four_nodes(2);
     let client = cluster.client().await;
     let data = Data::put(&client, STABLE, KEYS).await;
@@ -171,7 +181,7 @@ async fn scans_skip_and_repeat_nothing_while_shards_change_under_them() {
             spawn_blocking(move || scan_over_http(node, &scanned)).await.unwrap()
         });
     }
-    for round in 0..ROUNDS {
+    for round in 0..rounds {
         change_everything(&cluster, round).await;
         let passed = || scanned.passes.each_ref().map(|passes| passes.load(SeqCst));
         let before = passed();

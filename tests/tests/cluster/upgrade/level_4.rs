@@ -136,6 +136,7 @@ fn held_transactions_end_whole_on_either_side_of_their_commit_point() {
     });
     drop(hold);
     wait_for("their release", WITHIN, || run(&node, "shard locks").find("no slot is locked"));
-    let pairs = KEYS.map(|key| [1, 2, 3, 4, 5].map(|n| format!("{key}/committed/{n}\tcommitted\n")));
+    let pairs =
+        KEYS.map(|key| [1, 2, 3, 4, 5].map(|n| format!("{key}/committed/{n}\tcommitted\n")));
     assert_eq!(run(&node, "scan "), pairs.as_flattened().concat());
 }
