@@ -62,6 +62,7 @@ export SOURCE_DATE_EPOCH
 tar_level=-9 deb_compression=(-Zxz)
 [[ -z ${DIST_FAST:-} ]] || tar_level=-1 deb_compression=(-Znone)
 version=$("$programs/raft-kv" --version | cut -d ' ' -f 2)
+[[ $(realpath "$programs") != */debug ]] || echo "warning: $programs has the development build; make dist packs the fast one" >&2
 # Kubernetes pulls an image without a tag at every start.
 [[ -n ${DIST_IMAGE:-} ]] || image+=:$version
 architecture=$(dpkg --print-architecture)

@@ -28,6 +28,11 @@ def files(scenario: Scenario, options: Options) -> tuple[Path, Path]:
     return options.results / f"{scenario.name}.json", options.results / f"{scenario.name}.partial.json"
 
 
+def is_development(programs: Path) -> bool:
+    stamp = programs / "COMMIT"  # Of scripts/build-base.sh.
+    return programs.resolve().name == "debug" or (stamp.exists() and "dev" in stamp.read_text().split())
+
+
 def check(scenario: Scenario, options: Options) -> None:
     if not Path("/proc/self/io").exists():
         raise UsageError("measuring requires Linux with /proc/PID/io")
@@ -35,7 +40,7 @@ def check(scenario: Scenario, options: Options) -> None:
         ("--programs", options.programs, scenario.programs),
         ("--base", options.base, NODE_AND_LOAD),
     ):
-        if folder and folder.resolve().name == "debug":
+        if folder and is_development(folder):
             if options.page and options.page.resolve().is_relative_to(REPOSITORY / "docs"):
                 raise UsageError(f"{folder} has the development build: run make build, and choose another {flag}")
             say(f"warning: {folder} has the development build, which is several times slower than that of make build")
