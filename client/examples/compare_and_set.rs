@@ -1,6 +1,6 @@
 //! Ten tasks share one client and append to one value. Compare-and-set loses no update.
 //!
-//! `cargo run --release --example compare_and_set [ENDPOINTS]`
+//! `cargo run --example compare_and_set [ENDPOINTS]`
 
 use std::env;
 

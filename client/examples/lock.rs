@@ -1,6 +1,6 @@
 //! A lock with a TTL, whose version fences the writes of its holder. Run several at once.
 //!
-//! `cargo run --release --example lock [ENDPOINTS]`
+//! `cargo run --example lock [ENDPOINTS]`
 
 use std::{env, process, time::Duration};
 

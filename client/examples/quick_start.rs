@@ -1,6 +1,6 @@
 //! Puts, gets, a batch and a scan.
 //!
-//! `cargo run --release --example quick_start [ENDPOINTS]`
+//! `cargo run --example quick_start [ENDPOINTS]`
 
 use std::{env, time::Duration};
 
