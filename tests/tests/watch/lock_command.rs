@@ -135,8 +135,9 @@ fn check(run: &Run, cause: Cause, start: &str) {
     if matches!(cause, Cause::Kill | Cause::Pause) {
         wait_for("the step's end", LIMIT, || run.process("step").is_none().then_some(()));
     }
-    if cause == Cause::Pause {
-        run.signal("lock", Signal::CONT);
+    // On a terminal, the command's end orphans the group of `lock`, which is then resumed and may be gone.
+    if let (Cause::Pause, Some(lock)) = (cause, run.process("lock")) {
+        _ = kill_process(lock, Signal::CONT);
     }
     let (code, said) = match cause {
         Cause::Loss | Cause::Pause => ("3", "the command was stopped"),
