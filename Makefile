@@ -32,6 +32,9 @@ WORKSPACE := --workspace --exclude raft-lite-sim $(CARGO_FLAGS)
 OPTIONS := --profile $(EVERYDAY) $(WORKSPACE)
 OPTIMISED := --profile $(or $(CHOSEN),release) $(WORKSPACE)
 SIMULATOR := --profile $(EVERYDAY) --workspace --bin raft-lite-sim $(CARGO_FLAGS)
+# With the profile test, clippy checks a program's tests.
+LINT_SIMULATOR := for profile in dev test; do \
+	$(CARGO) clippy --profile $$profile --workspace --bin raft-lite-sim $(CARGO_FLAGS) -- -D warnings || exit; done
 # The tests' nodes compile each module once. tests/src/compiled.rs prunes this folder.
 ARTIFACTS := $(PROGRAMS)/deps/artifacts
 TEST_ENV := RAFTKV_SHARED_ARTIFACTS='$(ARTIFACTS)' CARGO='$(CARGO)' CARGO_OPTIONS='$(OPTIONS)' RAFTKV_TEST_BINARIES='$(PROGRAMS)'
@@ -82,7 +85,7 @@ build: deps ## Build all libraries and programs, optimised, into target/release
 check: deps ## Check without starting nodes: format, lints, unit tests, 100 seeds of the simulator
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy $(OPTIONS) --all-targets -- -D warnings
-	$(CARGO) clippy --profile $(EVERYDAY) -p raft-lite-sim --all-targets $(CARGO_FLAGS) -- -D warnings
+	$(LINT_SIMULATOR)
 	$(CARGO) test $(OPTIONS) --lib --bins
 	@$(MAKE) --no-print-directory sim SIM_SEEDS=100
 
@@ -167,7 +170,7 @@ test-release: testable ## Run the last release's clients against this node, and 
 lint: deps ## Check format, lints, documentation, and the crates depended on
 	@scripts/install-deps.sh lint
 	$(CARGO) fmt --all --check
-	$(CARGO) clippy --profile $(EVERYDAY) -p raft-lite-sim --all-targets $(CARGO_FLAGS) -- -D warnings
+	$(LINT_SIMULATOR)
 	$(CARGO) clippy $(OPTIONS) --all-targets -- -D warnings
 	@# Not an attribute in the SDK: the committed plugin carries the hash of the SDK's sources.
 	$(CARGO) clippy --profile $(EVERYDAY) -p raft-kv-sdk --features objects,prost $(CARGO_FLAGS) -- -D missing_docs

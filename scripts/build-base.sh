@@ -45,7 +45,8 @@ git archive "$commit" | tar -x -m -C "$source"
 echo "$dist" >"$folder/base/dist.toml"
 if [ "$profile" = dev ]; then
     sed -i '/^\[profile\./,$d' "$source/Cargo.toml"
-    sed -n '/^\[profile\./,$p' Cargo.toml >>"$source/Cargo.toml"
+    # Optimising the commit's own crates would take longer than its tests.
+    sed -n '/^\[profile\./,$p' Cargo.toml | grep -Ev '^raft-(kv|lite).* = \{ opt-level' >>"$source/Cargo.toml"
 fi
 
 # Today's library fits only the same version of RocksDB with the same features.
