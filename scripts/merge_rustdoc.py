@@ -110,6 +110,20 @@ def check_reexports(merged: Json) -> None:
                 sys.exit(f"merge_rustdoc: {path} is re-exported, but not documented: add its crate to check-api.sh")
 
 
+def qualify_methods(index: dict[int, Json]) -> None:
+    """Names a method of `impl To<Endpoint>` as `send<Endpoint>`, or it would be compared with every `send` of `To`."""
+    for item in index.values():
+        impl = item["inner"].get("impl")
+        if not impl or impl["trait"]:
+            continue
+        brackets = impl["for"].get("resolved_path", {}).get("args") or {}
+        arguments = brackets.get("angle_bracketed", {}).get("args", [])
+        paths = [argument.get("type", {}).get("resolved_path") for argument in arguments]
+        if names := [path["path"].rpartition("::")[2] for path in paths if path]:
+            for member in impl["items"]:
+                index[member]["name"] += f"<{', '.join(names)}>"
+
+
 def main() -> None:
     folder, *public = sys.argv[1:]
     # The collector would spend seconds on millions of objects that form no cycles.
@@ -117,6 +131,7 @@ def main() -> None:
     crates = {file.stem: json.loads(file.read_bytes()) for file in Path(folder).glob("*.json")}
     merged = Merger(crates).merge(public)
     check_reexports(merged)
+    qualify_methods(merged["index"])
     sys.stdout.write(json.dumps(merged))
 
 
