@@ -29,9 +29,11 @@ endif
 EVERYDAY := $(or $(CHOSEN),dev)
 PROGRAMS := $(abspath $(TARGET_DIR))/$(EVERYDAY:dev=debug)
 WORKSPACE := --workspace --exclude raft-lite-sim $(CARGO_FLAGS)
-OPTIONS := --profile $(EVERYDAY) $(WORKSPACE)
-OPTIMISED := --profile $(or $(CHOSEN),release) $(WORKSPACE)
-SIMULATOR := --profile $(EVERYDAY) --workspace --bin raft-lite-sim $(CARGO_FLAGS)
+# Not --profile, which means something else to nextest.
+PROFILE_FLAG := $(if $(filter release,$(EVERYDAY)),--release)
+OPTIONS := $(PROFILE_FLAG) $(WORKSPACE)
+OPTIMISED := $(if $(filter dev,$(CHOSEN)),,--release) $(WORKSPACE)
+SIMULATOR := $(PROFILE_FLAG) --workspace --bin raft-lite-sim $(CARGO_FLAGS)
 # With the profile test, clippy checks a program's tests.
 LINT_SIMULATOR := for profile in dev test; do \
 	$(CARGO) clippy --profile $$profile --workspace --bin raft-lite-sim $(CARGO_FLAGS) -- -D warnings || exit; done
@@ -173,7 +175,7 @@ lint: deps ## Check format, lints, documentation, and the crates depended on
 	$(LINT_SIMULATOR)
 	$(CARGO) clippy $(OPTIONS) --all-targets -- -D warnings
 	@# Not an attribute in the SDK: the committed plugin carries the hash of the SDK's sources.
-	$(CARGO) clippy --profile $(EVERYDAY) -p raft-kv-sdk --features objects,prost $(CARGO_FLAGS) -- -D missing_docs
+	$(CARGO) clippy $(PROFILE_FLAG) -p raft-kv-sdk --features objects,prost $(CARGO_FLAGS) -- -D missing_docs
 	RUSTDOCFLAGS='-D warnings' $(CARGO) doc $(OPTIONS) --no-deps
 	@PATH="$$PATH":'$(TOOLS)/bin' scripts/check-dependencies.sh
 
@@ -313,7 +315,7 @@ CALLERS ?= 100
 profile: SECONDS = 10
 profile: deps ## Profile three nodes under load into target/profile; takes SHARDS, OP, VIA, CALLERS and SECONDS
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh profile
-	$(CARGO) build --profile release $(WORKSPACE) --bin raft-kv --bin raft-kv-benchmark
+	$(CARGO) build --release $(WORKSPACE) --bin raft-kv --bin raft-kv-benchmark
 	PATH="$$PATH":'$(TOOLS)/bin' PROFILE_SHARDS='$(SHARDS)' PROFILE_OP='$(OP)' PROFILE_VIA='$(VIA)' \
 		PROFILE_CALLERS='$(CALLERS)' PROFILE_SECONDS='$(SECONDS)' \
 		benches/scripts/profile.sh '$(TARGET_DIR)/release' '$(TARGET_DIR)/profile'

@@ -49,11 +49,10 @@ fn dry_run(words: &str) -> Result<String, String> {
 fn everyday_commands_share_one_profile_and_the_others_are_optimised() {
     let everyday = "run,cluster,test,quick,lint,test-clients,build QUICK=yes";
     let optimised = "build,profile,run PROFILE=release,cluster PROFILE=release,test QUICK=no";
-    for (commands, used, unused) in [(everyday, "dev", "release"), (optimised, "release", "dev")] {
+    for (commands, is_optimised) in [(everyday, false), (optimised, true)] {
         for words in commands.split(',') {
             let plan = dry_run(words).unwrap();
-            let uses = |profile| plan.contains(&format!("--profile {profile}"));
-            assert!(uses(used) && !uses(unused), "make {words}: {plan}");
+            assert_eq!(plan.contains(" --release "), is_optimised, "make {words}: {plan}");
         }
     }
     assert!(dry_run("run PROFILE=release").unwrap().contains("/release/raft-kv' --node-id"));
