@@ -2,7 +2,10 @@
 //!
 //! A module that the cluster knows always wins over a shipped one of the same name and version.
 
-use std::{collections::BTreeSet, sync::LazyLock};
+use std::{
+    collections::BTreeSet,
+    sync::{LazyLock, OnceLock},
+};
 
 use bytes::Bytes;
 use raft_kv_proto::FeatureLevel;
@@ -21,18 +24,15 @@ const MOST_LISTED: usize = 32;
 /// An error repeats at most this many characters of a name or version.
 const MOST_SHOWN: usize = 80;
 
-static SHIPPED: LazyLock<Vec<Shipped>> = LazyLock::new(|| {
-    let read = |(_, module): (&str, &'static [u8])| {
-        let info = check_module(module).expect("a shipped module is valid");
-        let description = describe_module(ModuleHash::of(module), &info, module.len());
-        Shipped {
-            description,
-            level: level_of_plugin(module, &info),
-            module: Bytes::from_static(module),
-        }
-    };
-    tokio::task::block_in_place(|| embedded_plugins().map(read).collect())
-});
+/// The shipped versions of a plugin, the newest first. A module is checked when it is first reached.
+fn versions_of(name: &str) -> impl Iterator<Item = &'static Shipped> {
+    static CHECKED: LazyLock<Vec<OnceLock<Shipped>>> =
+        LazyLock::new(|| embedded_plugins().map(|_| OnceLock::new()).collect());
+    let named = embedded_plugins().zip(CHECKED.iter()).filter(move |((one, _), _)| *one == name);
+    named.map(|((_, module), checked)| {
+        checked.get_or_init(|| tokio::task::block_in_place(|| Shipped::of(module)))
+    })
+}
 
 /// A module in the node's program.
 pub(in crate::service) struct Shipped {
@@ -40,6 +40,17 @@ pub(in crate::service) struct Shipped {
     /// See [`level_of_plugin`].
     pub(super) level: (FeatureLevel, &'static str),
     pub(super) module: Bytes,
+}
+
+impl Shipped {
+    fn of(module: &'static [u8]) -> Self {
+        let info = check_module(module).expect("a shipped module is valid");
+        Shipped {
+            description: describe_module(ModuleHash::of(module), &info, module.len()),
+            level: level_of_plugin(module, &info),
+            module: Bytes::from_static(module),
+        }
+    }
 }
 
 impl PluginKeeper {
@@ -52,9 +63,7 @@ impl PluginKeeper {
         if self.meta.copy().plugin_named(name, version).is_ok() {
             return None;
         }
-        SHIPPED
-            .iter()
-            .find(|one| one.description.name == name && one.description.version == version)
+        versions_of(name).find(|one| one.description.version == version)
     }
 
     /// The shipped version that a new keyspace gets instead of an earlier patch that is not uploaded.
@@ -65,7 +74,7 @@ impl PluginKeeper {
         version: &str,
     ) -> Option<&'static str> {
         let asked = Version::parse(version).ok().filter(|asked| asked.pre.is_empty())?;
-        let shipped = &SHIPPED.iter().find(|one| one.description.name == name)?.description.version;
+        let shipped = &versions_of(name).next()?.description.version;
         let Version { major, minor, patch, .. } = Version::parse(shipped).ok()?;
         let is_later = (major, minor) == (asked.major, asked.minor) && patch > asked.patch;
         let exists = self.shipped_only(name, version).is_some()
@@ -82,11 +91,15 @@ impl PluginKeeper {
     ) -> Result<String, ServiceError> {
         let copy = self.meta.copy().clone();
         let uploaded = copy.plugins.values().map(|entry| &entry.description);
-        let shipped = SHIPPED.iter().map(|shipped| &shipped.description);
+        let shipped = versions_of(name).map(|shipped| &shipped.description);
         let is_offered =
             |one: &&_| !version.is_empty() || !uploaded.clone().any(|own| replaces(own, one));
         let all = uploaded.clone().chain(shipped.filter(is_offered));
-        let known: Vec<(&str, &str)> = all.map(|one| (&*one.name, &*one.version)).collect();
+        let mut known: Vec<(&str, &str)> = all.map(|one| (&*one.name, &*one.version)).collect();
+        // An error lists only the names of the others.
+        for (other, _) in embedded_plugins().filter(|(other, _)| *other != name) {
+            known.push((other, ""));
+        }
         resolve(&known, name, self.later_patch(name, version).unwrap_or(version)).map(str::to_owned)
     }
 }
@@ -98,11 +111,11 @@ fn replaces(upload: &PluginDescription, shipped: &PluginDescription) -> bool {
         Version::parse(&one.version).ok().map(|version| (version.major, version.minor))
     };
     let is_replaced = |Shipped { description: one, .. }: &Shipped| {
-        one.name == upload.name && one.version == upload.version && one.plugin != upload.plugin
+        one.version == upload.version && one.plugin != upload.plugin
     };
     upload.name == shipped.name
         && series(upload) == series(shipped)
-        && SHIPPED.iter().any(is_replaced)
+        && versions_of(&upload.name).any(is_replaced)
 }
 
 fn resolve<'a>(
