@@ -96,7 +96,9 @@ pub use activation::{LocalPlugin, LocalRefusal, LocalSwitch};
 use applying::Applying;
 pub use applying::HEAVY_BYTES;
 use checkpoints::Checkpoints;
-pub use compiler::{COMPILE, CompileError, CompileLimits, Compiler, compile_in_this_process};
+pub use compiler::{
+    COMPILE, CompileError, CompileLimits, Compiler, compile_in_this_process, compile_in_tool,
+};
 pub use events::*;
 use executors::ExecutorPool;
 use fences::Differed;

@@ -21,6 +21,8 @@ use crate::{
     wasm::{ModuleError, PluginEngine},
 };
 
+pub use shared::compile_in_tool;
+
 /// The subcommand that compiles a module: `raft-kv compile-plugin MODULE ARTIFACT`, followed by the
 /// limits in bytes and seconds.
 pub const COMPILE: &str = "compile-plugin";

@@ -42,6 +42,7 @@ use raft_kv::{
         interface_faults,
     },
 };
+use raft_kv_engine::compile_in_tool;
 use raft_kv_text::{escape, escape_lines, to_stderr};
 
 use config::Configuration;
@@ -535,7 +536,7 @@ fn accept(path: &Path, bytes: &[u8], engine: &PluginEngine) -> Result<PluginModu
         };
         Failure::Plugin(format!("{shown}: a node would refuse it:{why}"))
     };
-    PluginModule::compile(engine, bytes).map_err(refused)
+    compile_in_tool(engine, bytes).map_err(refused)
 }
 
 /// Writes lines to stdout. A closed pipe is not an error.
