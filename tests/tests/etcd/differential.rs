@@ -120,7 +120,7 @@ impl Requests {
             0..22 => ("kv/put", self.put()),
             22..44 => ("kv/range", self.range()),
             44..50 => ("kv/deleterange", self.delete()),
-            50..84 => ("kv/txn", self.txn(0)),
+            50..84 => ("kv/txn", without_puts_that_need_deleted_keys(self.txn(0))),
             84 => {
                 let operations =
                     vec![json!({ "request_range": { "key": "YQ==" } }); self.one_of(&[128, 129])];
@@ -154,6 +154,17 @@ impl Requests {
         }
         (key, if self.chance(60) { options.with_prev_key() } else { options })
     }
+}
+
+/// etcd panics if a put keeps the value or lease of a key that its transaction has deleted.
+fn without_puts_that_need_deleted_keys(txn: Value) -> Value {
+    let mut text = txn.to_string();
+    if text.contains("request_delete_range") {
+        for flag in ["ignore_value", "ignore_lease"] {
+            text = text.replace(&format!(r#""{flag}":true"#), &format!(r#""{flag}":false"#));
+        }
+    }
+    serde_json::from_str(&text).unwrap()
 }
 
 /// Normalizes server ids, countdowns, and lists that etcd does not order.
