@@ -41,6 +41,7 @@ LINT_SIMULATOR := for profile in dev test; do \
 ARTIFACTS := $(PROGRAMS)/deps/artifacts
 TEST_ENV := RAFTKV_SHARED_ARTIFACTS='$(ARTIFACTS)' CARGO='$(CARGO)' CARGO_OPTIONS='$(OPTIONS)' RAFTKV_TEST_BINARIES='$(PROGRAMS)'
 RUN_TESTS := $(TEST_ENV) scripts/run-tests.sh
+COMMIT_SEED := $$(bash -c '. scripts/helpers.sh && commit_seed')
 
 # What `make run` starts.
 NODE_ID ?= node1
@@ -97,7 +98,7 @@ testable: deps
 	@mkdir -p '$(ARTIFACTS)'
 
 quick: ## Build the programs for development, and run TESTS='SUITE [FILTER...]' on them, such as TESTS='functional scan::'
-	@$(MAKE) --no-print-directory QUICK=yes $(if $(TESTS),test-suites,programs)
+	@$(MAKE) --no-print-directory $(if $(filter release,$(CHOSEN)),,QUICK=yes) $(if $(TESTS),test-suites,programs)
 	@$(if $(TESTS),,echo "No test ran. To run some: make quick TESTS='functional scan::'")
 
 test: ## Run the next four stages, also after one has failed; or only TESTS='SUITE [FILTER...]'
@@ -119,9 +120,9 @@ test-doc: testable ## Run the examples in rustdoc
 	@$(RUN_TESTS) doc
 
 test-sim: deps ## Run the simulator's own tests
-	$(CARGO) test $(SIMULATOR) --no-fail-fast
+	RAFTKV_TEST_SEED=$${RAFTKV_TEST_SEED:-$(COMMIT_SEED)} $(CARGO) test $(SIMULATOR) --no-fail-fast
 
-test-long: testable ## Run the long forms of the random tests, or those in TESTS: chaos, keyspaces, watch, hostile
+test-long: testable ## Run the long forms of the random tests, or those in TESTS: chaos, keyspaces, watch, hostile, faults
 	@$(RUN_TESTS) long $(TESTS)
 
 test-large: testable ## Run the tests with much data or many simulated nodes
@@ -208,7 +209,7 @@ sim: ## Run the simulator from SIM_SEEDS seeds, from SIM_FROM on
 	'$(PROGRAMS)/raft-lite-sim' --seeds $(SIM_SEEDS) --from $(SIM_FROM)
 
 sim-commit:
-	@$(MAKE) --no-print-directory sim SIM_FROM=$$(bash -c '. scripts/helpers.sh && commit_seed')0000
+	@$(MAKE) --no-print-directory sim SIM_FROM=$(COMMIT_SEED)0000
 
 SCALE_NODES ?= 100
 SCALE_SHARDS ?= 100000

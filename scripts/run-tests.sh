@@ -8,7 +8,7 @@
 #   doc                      the examples in rustdoc
 #   ignored SUITE [WORD...]  the ignored tests of one program, in one process; the words go to that program
 #   large                    the ignored tests that no other make target runs
-#   long [FORM...]           the long forms of the random tests, under two minutes each
+#   long [FORM...]           the long forms of the random tests; `faults` is the full size of all other tests that have two
 #   left-out                 lists the ignored tests that the file RAFTKV_CI_RECORD lacks; stages add to it
 #
 # RAFTKV_TEST_BINARIES is the folder of the programs. CARGO_OPTIONS must be those of their build, or cargo
@@ -31,6 +31,10 @@ export RAFTKV_TEST_SEED
 readonly NEED_NAMESPACES='test(/^(disks|full_disk)::/)'
 readonly NEED_WASM='test(/^(author::|live::|strain::|failing_timers::|migrations::a_gradual_step_serves)/)'
 readonly HAVE_TARGETS='binary(tools) | binary(etcd) | test(/^upgrade::rolling::/)'
+# The tests that RAFTKV_TEST_FULL changes, except those with a long form of their own.
+readonly HAVE_FULL_SIZE='binary(consistency) | binary(disasters) | binary(swaps) | binary(transactions) & test(chaos::)
+    | binary(shards) & test(/^(admin|nodes|placement|points|zones)::/) | binary(process) & test(startup::)
+    | binary(cluster) & test(/^(kills|members|pauses|power|upgrade::levels)::/) | test(cannot_flood_the_log) | test(log_store::engine::)'
 
 ignored_in() { # ignored_in FILTER [WORD...]: prints PROGRAM/TEST
     "$runner" nextest list "${options[@]}" --cargo-quiet --color never --message-format oneline \
@@ -39,7 +43,7 @@ ignored_in() { # ignored_in FILTER [WORD...]: prints PROGRAM/TEST
 
 nextest() { # nextest FILTER [WORD...]
     # Most tests wait for clusters.
-    "$runner" nextest run "${options[@]}" --test-threads "${NEXTEST_TEST_THREADS:-$((2 * $(nproc)))}" \
+    "$runner" nextest run "${options[@]}" --test-threads "${NEXTEST_TEST_THREADS:-$((3 * $(nproc)))}" \
         "${capture[@]}" -E "$@"
 }
 
@@ -92,20 +96,22 @@ ignored() { # ignored SUITE [WORD...]
 }
 
 long_form() {
-    local filter='all()'
+    local filter='all()' suite=(--test "$1")
     case $1 in
         chaos) local -x RAFTKV_TEST_CHAOS=80 ;;
         keyspaces) local -x RAFTKV_TEST_CHAOS=80 && filter='test(chaos::)' ;;
         watch) local -x RAFTKV_TEST_CHAOS=60 && filter='test(chaos::)' ;;
         # A minute is too short to compare latencies.
         hostile) local -x RAFTKV_TEST_HOSTILE_SECONDS=60 RAFTKV_TEST_ANY_LATENCY=1 ;;
-        *) quit 2 "'$1' has no long form; chaos, keyspaces, watch and hostile have one" ;;
+        faults) filter=$HAVE_FULL_SIZE suite=() ;;
+        *) quit 2 "'$1' has no long form; chaos, keyspaces, watch, hostile and faults have one" ;;
     esac
-    nextest "$filter" --test "$1"
+    nextest "$filter" "${suite[@]}"
 }
 
 stage=${1:-}
 shift || true
+case $stage in ignored | large | long) export RAFTKV_TEST_FULL=1 NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((2 * $(nproc)))} ;; esac
 case $stage in
     all) ordinary 'all()' ;;
     unit) ordinary '(not kind(test))' ;;
@@ -119,7 +125,7 @@ case $stage in
         nextest "$filter" --run-ignored only
         ;;
     long)
-        (($# > 0)) || set -- chaos keyspaces watch hostile
+        (($# > 0)) || set -- chaos keyspaces watch hostile faults
         for form; do long_form "$form"; done
         ;;
     left-out) ignored_in 'all()' | sort | comm -23 - <(sort "$record") ;;

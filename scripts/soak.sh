@@ -44,7 +44,7 @@ case $name in
             checkout) suite='tools' && set -- --ignored shop_chaos::each_checkout ;;
             *) set -- ;;
         esac
-        env "$variable=$seconds" "RAFTKV_TEST_SEED=$seed" \
+        env RAFTKV_TEST_FULL=1 "$variable=$seconds" "RAFTKV_TEST_SEED=$seed" \
             cargo test --release --workspace --exclude raft-lite-sim --locked --test "$suite" -- --nocapture "$@" \
             >"$log" 2>&1 || result=failed
         ;;

@@ -16,6 +16,7 @@
 //! | `RAFTKV_TEST_PLUGIN` | plugin of every node whose test does not give its own |
 //! | `RAFTKV_TEST_BINARIES` | folder of programs to test instead of building any |
 //! | `RAFTKV_TEST_PREVIOUS` | folder of the previous release's programs, for `make upgrade-test` |
+//! | `RAFTKV_TEST_FULL` | `1` for the full size of the tests that are [`sized`], and for loads without a [`Pace`] |
 //! | `RAFTKV_TEST_SEED` | seed of the tests that kill at random |
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
@@ -36,6 +37,7 @@ pub mod http;
 mod load;
 mod metrics;
 mod node;
+mod pace;
 mod port;
 pub mod prefix;
 mod preload;
@@ -58,8 +60,10 @@ pub use history::History;
 pub use load::{Load, LoadOptions, Tally};
 pub use metrics::Metrics;
 pub use node::{Node, NodeOptions};
+pub use pace::Pace;
 pub use port::ReservedPort;
 pub use proxy::Proxy;
+pub use raft_kv_golden::sized;
 pub use registers::Registers;
 pub use resolver::Resolver;
 pub use rustix::process::Signal;

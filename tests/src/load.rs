@@ -16,7 +16,7 @@ use std::{
 use raft_kv_client::{Error, RaftKVClient, Version};
 use tokio::task::JoinSet;
 
-use crate::wait::eventually;
+use crate::{Pace, wait::eventually};
 
 /// The concurrency, timeout and error tolerance of a load.
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +63,7 @@ pub struct Tally {
 #[derive(Debug, Default)]
 struct Shared {
     stop: AtomicBool,
+    pace: Pace,
     attempted: AtomicU64,
     acknowledged: AtomicU64,
     errors_allowed: bool,
@@ -117,6 +118,7 @@ impl Load {
     /// Starts to write to this client's keyspace, with the client's own timeout.
     pub fn start_on(client: &RaftKVClient, options: LoadOptions) -> Self {
         let shared = Arc::new(Shared {
+            pace: Pace::new(options.writers + options.counters),
             errors_allowed: options.errors_allowed,
             writers: (0..options.writers).map(|_| Writer::default()).collect(),
             ..Shared::default()
@@ -145,6 +147,7 @@ impl Load {
     pub async fn wait_for_acknowledged(&self, more: u64) {
         let goal = self.tally().acknowledged + more;
         eventually(format!("{more} acknowledged writes"), PROGRESS_WITHIN, async || {
+            self.shared.pace.burst();
             (self.tally().acknowledged >= goal).then_some(())
         })
         .await;
@@ -242,6 +245,7 @@ impl Shared {
 
     /// Puts once, and says whether that was acknowledged.
     async fn put(&self, client: &RaftKVClient, key: String, value: String) -> bool {
+        self.pace.rest().await;
         self.attempted.fetch_add(1, SeqCst);
         match client.put(key, value).await {
             Ok(_) => {
@@ -303,6 +307,7 @@ async fn write(client: RaftKVClient, shared: Arc<Shared>, writer: usize) {
 async fn count(client: RaftKVClient, shared: Arc<Shared>) {
     let counter = &shared.counter;
     while shared.running() {
+        shared.pace.rest().await;
         let found = match client.get_with_version(COUNTER_KEY).await {
             Ok(found) => found,
             Err(error) => {

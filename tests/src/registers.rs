@@ -13,7 +13,7 @@ use std::{
 use raft_kv_client::RaftKVClient;
 use tokio::task::JoinSet;
 
-use crate::history::History;
+use crate::{Pace, history::History};
 
 /// The clients and their history.
 #[derive(Debug)]
@@ -27,6 +27,7 @@ struct Shared {
     keys: usize,
     history: History,
     stop: AtomicBool,
+    pace: Pace,
     /// The longest that a request took, in milliseconds.
     longest: AtomicU64,
 }
@@ -46,6 +47,8 @@ impl Registers {
             keys,
             history: History::new(keys),
             stop: AtomicBool::new(false),
+            // Half of the tasks, so that reads and writes of a key still overlap.
+            pace: Pace::new(keys.midpoint(readers)),
             longest: AtomicU64::new(0),
         });
         let mut tasks = JoinSet::new();
@@ -101,6 +104,7 @@ fn key(number: usize) -> String {
 
 async fn write(client: RaftKVClient, number: usize, all: Arc<Shared>) {
     while !all.stop.load(SeqCst) {
+        all.pace.rest().await;
         let value = all.history.send(number);
         let began = Instant::now();
         let written = client.put(key(number), value.to_string()).await;
@@ -113,6 +117,7 @@ async fn write(client: RaftKVClient, number: usize, all: Arc<Shared>) {
 async fn read(client: RaftKVClient, first: usize, all: Arc<Shared>) {
     let mut number = first % all.keys;
     while !all.stop.load(SeqCst) {
+        all.pace.rest().await;
         number = (number + 1) % all.keys;
         let began = Instant::now();
         let read = client.get(key(number)).await;

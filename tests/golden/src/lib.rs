@@ -21,6 +21,7 @@
 mod files;
 mod script;
 mod show;
+mod size;
 
 use std::{
     fs,
@@ -31,6 +32,7 @@ use raft_kv_topology::{ApplyState, ShardRecord};
 use raft_lite::{Command, GroupId, SnapshotMeta, StateMachine};
 
 pub use files::{Samples, check_script, check_sent, check_stored};
+pub use size::sized;
 
 /// A node's state machine under test.
 pub trait Subject {

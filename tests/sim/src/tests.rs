@@ -15,6 +15,7 @@ mod zones;
 
 use std::time::Duration;
 
+use raft_kv_golden::sized;
 use raft_lite::{GroupId, LogState, LogStore, NodeId, Role};
 use rand::{SeedableRng, rngs::SmallRng};
 
@@ -80,6 +81,11 @@ const CALM: Climate = Climate {
     lose_node: false,
 };
 
+/// This run's share of a number of seeds, or of the events that they must cause.
+fn share(full: u64) -> u64 {
+    sized(full / 4, full)
+}
+
 fn storms(seeds: u64, slow_publish: f64) -> Summary {
     let mut sum = Summary::default();
     for seed in 0..seeds {
@@ -91,24 +97,30 @@ fn storms(seeds: u64, slow_publish: f64) -> Summary {
 
 #[test]
 fn storms_with_reads_between_storing_and_publishing_break_nothing() {
-    let sum = storms(300, 0.9);
-    assert!(sum.lease_reads > 1000 && sum.follower_reads > 500, "{sum:?}");
+    let sum = storms(share(300), 0.9);
+    assert!(sum.lease_reads > share(1000) && sum.follower_reads > share(500), "{sum:?}");
 }
 
 #[test]
 fn storms_break_nothing() {
-    let sum = storms(700, 0.0);
+    let sum = storms(share(700), 0.0);
     // A storm in which nothing happened would prove nothing.
     println!("{sum:?}");
-    assert!(sum.acknowledged > 5000, "{sum:?}");
-    assert!(sum.lease_reads > 1000, "{sum:?}");
-    assert!(sum.follower_reads > 500, "{sum:?}");
-    assert!(sum.joined > 300, "{sum:?}");
-    assert!(sum.snapshots > 100, "{sum:?}");
-    assert!(sum.crashes > 300, "{sum:?}");
-    assert!(sum.splits > 200 && sum.merges > 50 && sum.cancelled > 50, "{sum:?}");
-    assert!(sum.deletions > 20 && sum.creations > 20, "{sum:?}");
-    assert!(sum.deaths > 5 && sum.failures > 5 && sum.wiped_disks > 5, "{sum:?}");
+    assert!(sum.acknowledged > share(5000), "{sum:?}");
+    assert!(sum.lease_reads > share(1000), "{sum:?}");
+    assert!(sum.follower_reads > share(500), "{sum:?}");
+    assert!(sum.joined > share(300), "{sum:?}");
+    assert!(sum.snapshots > share(100), "{sum:?}");
+    assert!(sum.crashes > share(300), "{sum:?}");
+    assert!(
+        sum.splits > share(200) && sum.merges > share(50) && sum.cancelled > share(50),
+        "{sum:?}"
+    );
+    assert!(sum.deletions > share(20) && sum.creations > share(20), "{sum:?}");
+    assert!(
+        sum.deaths > share(5) && sum.failures > share(5) && sum.wiped_disks > share(5),
+        "{sum:?}"
+    );
 }
 
 /// A run in which leaders fail right after their election, as in figure 8 of the Raft paper.
@@ -130,7 +142,7 @@ fn strike_leaders(seed: u64) {
 
 #[test]
 fn leaders_that_are_struck_break_nothing() {
-    (0..50).for_each(strike_leaders);
+    (0..share(50)).for_each(strike_leaders);
 }
 
 /// A storm in which replicas come and go all the time, and messages come late.
@@ -154,7 +166,7 @@ fn churn_members(seed: u64) {
 
 #[test]
 fn replicas_that_come_and_go_break_nothing() {
-    (0..50).for_each(churn_members);
+    (0..share(50)).for_each(churn_members);
 }
 
 /// A seed's usual run, with its fault mix adjusted by `with`.
@@ -189,7 +201,7 @@ fn read_in_a_minority(seed: u64) {
 
 #[test]
 fn a_follower_that_is_cut_off_with_its_leader_answers_no_stale_read() {
-    (0..40).for_each(read_in_a_minority);
+    (0..share(40)).for_each(read_in_a_minority);
 }
 
 /// With this seed, a snapshot that is never released would keep groups from quiescing.
@@ -200,7 +212,7 @@ fn a_snapshot_is_released_although_the_log_was_longer_when_a_generation_ended() 
 
 #[test]
 fn messages_keep_their_guarantee() {
-    for seed in 0..1000 {
+    for seed in 0..share(1000) {
         assert!(std::panic::catch_unwind(|| crate::mail::run(seed)).is_ok(), "seed {seed}");
     }
 }
@@ -208,15 +220,18 @@ fn messages_keep_their_guarantee() {
 #[test]
 fn transactions_are_strictly_serializable_and_recover() {
     let mut sum = Summary::default();
-    for seed in 0..1000 {
+    for seed in 0..share(1000) {
         let summary = std::panic::catch_unwind(|| crate::transactions::run(seed));
         sum += summary.unwrap_or_else(|_| panic!("seed {seed}"));
     }
     println!("{sum}");
-    assert!(sum.commits_across_shards > 5000 && sum.aborted_transactions > 1000, "{sum}");
-    assert!(sum.dead_coordinators > 1000 && sum.fenced_attempts > 1000, "{sum}");
-    assert!(sum.splits_under_locks > 100 && sum.merges_under_locks > 100, "{sum}");
-    assert!(sum.reads_under_newer_locks > 500 && sum.accepted_cuts > 500, "{sum}");
+    assert!(
+        sum.commits_across_shards > share(5000) && sum.aborted_transactions > share(1000),
+        "{sum}"
+    );
+    assert!(sum.dead_coordinators > share(1000) && sum.fenced_attempts > share(1000), "{sum}");
+    assert!(sum.splits_under_locks > share(100) && sum.merges_under_locks > share(100), "{sum}");
+    assert!(sum.reads_under_newer_locks > share(500) && sum.accepted_cuts > share(500), "{sum}");
 }
 
 #[test]

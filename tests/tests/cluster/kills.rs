@@ -9,7 +9,7 @@ use std::{
 };
 
 use raft_kv_client::RaftKVClient;
-use raft_kv_tests::{Cluster, ClusterOptions, Load, LoadOptions, generator};
+use raft_kv_tests::{Cluster, ClusterOptions, Load, LoadOptions, generator, sized};
 use rand::Rng;
 use tokio::{task::JoinSet, time::timeout};
 
@@ -21,7 +21,7 @@ const RESUMED_WITHIN: Duration = Duration::from_secs(2);
 /// The number of kills; `RAFTKV_TEST_KILLS` overrides it.
 fn kills() -> usize {
     let given = std::env::var("RAFTKV_TEST_KILLS").ok();
-    given.map_or(6, |kills| kills.parse().expect("the number of kills is a number"))
+    given.map_or(sized(3, 6), |kills| kills.parse().expect("the number of kills is a number"))
 }
 
 /// Fifty tasks, none of which may see an error.

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, LazyLock,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
     time::{Duration, Instant},
@@ -10,7 +10,7 @@ use std::{
 
 use raft_kv_client::RaftKVClient;
 use raft_kv_proto::v1::{GetRequest, kv_client::KvClient};
-use raft_kv_tests::{Cluster, History, Signal, eventually, grpc};
+use raft_kv_tests::{Cluster, History, Pace, Signal, eventually, grpc, sized};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
@@ -21,12 +21,15 @@ const READERS: usize = 24;
 /// Reads queued at the paused node.
 const READS_IN_WAIT: usize = 20 * KEYS;
 
+static PACE: LazyLock<Pace> = LazyLock::new(|| Pace::new(KEYS + READERS));
+
 fn key(number: usize) -> String {
     format!("paused/{number}")
 }
 
 async fn write(client: RaftKVClient, history: Arc<History>, number: usize, stop: Arc<AtomicBool>) {
     while !stop.load(SeqCst) {
+        PACE.rest().await;
         let value = history.send(number).to_string();
         client.put(key(number), value).await.expect("a write survives the pause of a node");
         history.acknowledge(number);
@@ -48,6 +51,7 @@ async fn read(mut node: KvClient<Channel>, history: Arc<History>, number: usize)
 async fn read_on(node: KvClient<Channel>, history: Arc<History>, stop: Arc<AtomicBool>) {
     let mut number = 0;
     while !stop.load(SeqCst) {
+        PACE.rest().await;
         number = (number + 1) % KEYS;
         if !read(node.clone(), Arc::clone(&history), number).await {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -72,10 +76,11 @@ async fn a_leader_that_was_stopped_serves_no_stale_read_when_it_goes_on() {
         }
     }
     let more = async |what: &str| {
-        let before = history.counts();
+        let (before, count) = (history.counts(), sized(100, 500));
         eventually(what, Duration::from_secs(30), async || {
+            PACE.burst();
             let now = history.counts();
-            (now.0 >= before.0 + 500 && now.1 >= before.1 + 500).then_some(())
+            (now.0 >= before.0 + count && now.1 >= before.1 + count).then_some(())
         })
         .await;
     };

@@ -24,7 +24,7 @@ use std::{
 
 use attacks::{ATTACKS, Target};
 use honest::{Honest, Latencies};
-use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions};
+use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, sized};
 use serde_json::json;
 use tokio::{task::JoinSet, time::sleep};
 
@@ -85,13 +85,13 @@ async fn watch(cluster: &mut Cluster, time: Duration) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_hostile_client_ends_no_node_and_starves_nobody() {
-    let time = Duration::from_secs(seconds().unwrap_or(20));
+    let time = Duration::from_secs(seconds().unwrap_or(sized(8, 20)));
     let mut cluster = cluster();
     let target = Arc::new(Target::prepare(&cluster).await);
     let callers = env::var("RAFTKV_TEST_CALLERS").map_or(4, |text| text.parse().unwrap());
     let honest = Honest::start(&cluster, callers);
     // The first writes remove expired keys, which would flatter the comparison.
-    watch(&mut cluster, WARM_UP).await;
+    watch(&mut cluster, WARM_UP.min(time / 4)).await;
     honest.forget();
     watch(&mut cluster, LONGEST_CALM.min(time / 4)).await;
     let before = honest.latencies();

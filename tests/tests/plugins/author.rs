@@ -4,11 +4,13 @@ use std::{fs, path::Path, process::Command};
 
 use raft_kv_tests::{NodeOptions, binary, cli, plugin_builder, workspace};
 
+/// The projects' native builds share their dependencies, but not the lock of the workspace's target folder.
+const NATIVE: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/native");
+
 /// Exit code, stdout and stderr of a run in `folder`.
 fn run(folder: &Path, arguments: &[&str]) -> (i32, String, String) {
-    // A project's native tests must not wait for the lock of the workspace's target folder.
     let mut tool = Command::new(binary("raft-kv-plugin"));
-    outcome(folder, tool.args(arguments).env_remove("CARGO_TARGET_DIR"))
+    outcome(folder, tool.args(arguments).env("CARGO_TARGET_DIR", NATIVE))
 }
 
 fn outcome(folder: &Path, command: &mut Command) -> (i32, String, String) {
@@ -41,7 +43,7 @@ fn a_new_project_builds_and_its_module_passes() {
     let cargo = |arguments: &[&str]| {
         let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         command.current_dir(&project).args(arguments).arg("--offline");
-        command.arg("--target-dir").arg(project.join("target"));
+        command.args(["--target-dir", NATIVE]);
         let output = command.output().unwrap();
         let text = [output.stdout, output.stderr].concat();
         (output.status.success(), String::from_utf8_lossy(&text).into_owned())
@@ -259,7 +261,7 @@ fn a_project_uses_a_written_sdk_which_is_never_overwritten() {
     let project = folder.path().join("fine");
     assert!(!project.join("sdk").exists());
     let checked = Command::new("cargo")
-        .args(["check", "--target-dir=target"])
+        .args(["check", "--target-dir", NATIVE])
         .current_dir(project)
         .output()
         .unwrap();

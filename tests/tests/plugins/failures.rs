@@ -8,7 +8,7 @@ use raft_kv_proto::v1::{
     ApplyRequest, PipelineRequest, QueryRequest, pipeline_request::Request,
     pipeline_response::Result as Answer,
 };
-use raft_kv_tests::{Node, grpc, wait_for};
+use raft_kv_tests::{Node, grpc, sized, wait_for};
 use tokio::{sync::mpsc, time::timeout};
 
 use crate::module::{failure, hostile_node, options, reusing_node};
@@ -296,7 +296,7 @@ async fn commands_that_fail_cannot_flood_the_log() {
     let node = hostile_node(2);
     let client = node.client().await;
     let started = Instant::now();
-    for n in 0..20 {
+    for n in 0..sized(6, 20) {
         let (kind, ..) = failure(client.apply(format!("log {n}"), "G").await);
         assert_eq!(kind, Kind::OutOfFuel);
     }

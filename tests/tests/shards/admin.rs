@@ -2,12 +2,14 @@
 
 use std::time::Instant;
 
-use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, cli, eventually};
+use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, cli, eventually, sized};
 use serde_json::Value;
 
 use crate::support::{Data, OVER_WITHIN, client_of, done, ended, four_nodes, id, three_nodes};
 
-const KEYS: usize = 200;
+fn key_count() -> usize {
+    sized(40, 200)
+}
 
 /// The data is there through every node, and every slot has one owner.
 async fn check(cluster: &Cluster, data: &Data) {
@@ -27,7 +29,7 @@ fn without_and_with(cluster: &Cluster, shard: &str) -> (String, String) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shard_is_created_migrated_split_merged_and_handed_over_with_its_data() {
     let cluster = four_nodes(4);
-    let data = Data::put(&cluster.client().await, "kept/", KEYS).await;
+    let data = Data::put(&cluster.client().await, "kept/", key_count()).await;
     assert_eq!(cluster.agreed_view().owned_once(), Ok(()));
 
     // All slots have owners: half of the largest shard's come from it.
@@ -97,7 +99,7 @@ async fn a_shard_is_created_migrated_split_merged_and_handed_over_with_its_data(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shards_on_different_nodes_are_merged() {
     let cluster = four_nodes(3);
-    let data = Data::put(&cluster.client().await, "kept/", KEYS).await;
+    let data = Data::put(&cluster.client().await, "kept/", key_count()).await;
     done(&cluster, 0, "POST", "/admin/shard/shard_0/migrate", r#"{"from":"node1","to":"node4"}"#);
     done(&cluster, 0, "POST", "/admin/shard/shard_1/migrate", r#"{"from":"node2","to":"node4"}"#);
     let all = r#"{"sources": ["shard_0","shard_1","shard_2"], "target": "shard_2"}"#;
@@ -114,7 +116,7 @@ async fn shards_on_different_nodes_are_merged() {
 async fn a_deleted_shard_needs_force_if_it_has_data_and_its_slots_are_unavailable() {
     let cluster = three_nodes(2);
     let client = cluster.client().await;
-    let data = Data::put(&client, "kept/", KEYS).await;
+    let data = Data::put(&client, "kept/", key_count()).await;
     let answer = cluster.request(0, "DELETE", "/admin/shard/shard_0", "");
     assert_eq!(answer.status, 409, "{}", answer.text());
     assert_eq!(answer.error().0, "rolled_back");
@@ -164,7 +166,7 @@ async fn a_deleted_shard_needs_force_if_it_has_data_and_its_slots_are_unavailabl
     for key in gone.pairs.keys() {
         assert_eq!(client.get(key).await.unwrap(), None, "{key}");
     }
-    let again = Data::put(&client, "again/", KEYS).await;
+    let again = Data::put(&client, "again/", key_count()).await;
     check(&cluster, &again).await;
 }
 
@@ -172,7 +174,7 @@ async fn a_deleted_shard_needs_force_if_it_has_data_and_its_slots_are_unavailabl
 async fn an_empty_shard_is_deleted_without_force() {
     let cluster = three_nodes(2);
     let client = cluster.client().await;
-    let data = Data::put(&client, "gone/", KEYS).await;
+    let data = Data::put(&client, "gone/", key_count()).await;
     for key in data.pairs.keys() {
         client.delete(key).await.unwrap();
     }
@@ -184,14 +186,14 @@ async fn an_empty_shard_is_deleted_without_force() {
     );
     // A cluster without shards gets new ones, on the nodes that it chooses.
     done(&cluster, 0, "POST", "/admin/shard", r#"{"shard_id": "only"}"#);
-    let data = Data::put(&client, "kept/", KEYS).await;
+    let data = Data::put(&client, "kept/", key_count()).await;
     check(&cluster, &data).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_are_listed_added_and_removed() {
     let mut cluster = three_nodes(2);
-    let data = Data::put(&cluster.client().await, "kept/", KEYS).await;
+    let data = Data::put(&cluster.client().await, "kept/", key_count()).await;
     let known = |cluster: &Cluster, node: &str| cluster.agreed_view().node(node).cloned();
     // A node can be added before it has started.
     let address = cluster.node(0).address().to_string();
@@ -237,7 +239,7 @@ async fn nodes_are_listed_added_and_removed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operation_outlives_the_request_and_can_be_asked_for() {
     let cluster = four_nodes(2);
-    let data = Data::put(&cluster.client().await, "kept/", KEYS).await;
+    let data = Data::put(&cluster.client().await, "kept/", key_count()).await;
     for (timeout, shard) in [("0", "shard_0"), ("1ms", "shard_1")] {
         let (to, from) = without_and_with(&cluster, shard);
         let target = format!("/admin/shard/{shard}/migrate?timeout={timeout}");
@@ -263,7 +265,7 @@ async fn an_operation_outlives_the_request_and_can_be_asked_for() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_are_added_and_removed_one_by_one() {
     let cluster = four_nodes(1);
-    let data = Data::put(&cluster.client().await, "kept/", KEYS).await;
+    let data = Data::put(&cluster.client().await, "kept/", key_count()).await;
     let nodes = |count: usize| (0..count).map(id).collect::<Vec<String>>();
     done(&cluster, 1, "POST", "/admin/shard/shard_0/replica", r#"{"node": "node4"}"#);
     assert_eq!(cluster.agreed_view().replicas("shard_0").unwrap(), nodes(4));
@@ -282,7 +284,7 @@ async fn replicas_are_added_and_removed_one_by_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shard_that_moved_is_found_through_nodes_that_led_it_before() {
     let cluster = four_nodes(1);
-    let data = Data::put(&cluster.client().await, "kept/", KEYS).await;
+    let data = Data::put(&cluster.client().await, "kept/", key_count()).await;
     let replicas = "/admin/shard/shard_0/replica";
     for place in 0..2 {
         // The node takes a change as the leader, and so has heard who leads: itself.
@@ -331,7 +333,7 @@ async fn shards_that_sleep_are_changed_as_well() {
     cluster.stop_balancer();
     cluster.join(0);
     cluster.wait_until_ready();
-    let data = Data::put(&cluster.client().await, "kept/", KEYS).await;
+    let data = Data::put(&cluster.client().await, "kept/", key_count()).await;
     let steps = [
         ("/admin/shard/shard_0/split", r#"{"new_shards":["shard_0","a"]}"#),
         ("/admin/shard/a/migrate", r#"{"from":"node1","to":"node4"}"#),
@@ -389,7 +391,7 @@ fn an_unknown_operation_is_not_waited_for_on_a_node_without_a_meta_replica() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operations_are_begun_by_the_names_of_their_calls() {
     let cluster = four_nodes(1);
-    let data = Data::put(&cluster.client().await, "kept/", KEYS).await;
+    let data = Data::put(&cluster.client().await, "kept/", key_count()).await;
     let begin = |call: &str| {
         let line = format!("--output json operation begin {call}");
         cli::run(&cluster.node(1).endpoint(), line.split(' '))

@@ -3,7 +3,7 @@
 use std::{fs, time::Duration};
 
 use raft_kv_client::RaftKVClient;
-use raft_kv_tests::{Cluster, ClusterOptions, Load, LoadOptions, NodeOptions, eventually};
+use raft_kv_tests::{Cluster, ClusterOptions, Load, LoadOptions, NodeOptions, eventually, sized};
 use serde_json::Value;
 
 use crate::support::{Data, client_of, done, id};
@@ -55,7 +55,7 @@ async fn spread_over(cluster: &Cluster, places: &[usize]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_grows_to_five_nodes_and_shrinks_to_three_others_under_load() {
     let mut cluster = hasty(3, 4);
-    let data = Data::put(&cluster.client().await, "kept/", 200).await;
+    let data = Data::put(&cluster.client().await, "kept/", sized(50, 200)).await;
     let mut load = Load::start_with(&cluster.endpoints(), patient_load()).await;
     load.wait_for_acknowledged(200).await;
     let of_first = client_of(&cluster, 0).await;
@@ -91,7 +91,7 @@ async fn a_cluster_grows_to_five_nodes_and_shrinks_to_three_others_under_load() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_lost_its_folder_joins_again_and_gets_its_replicas_back() {
     let mut cluster = hasty(3, 2);
-    let data = Data::put(&cluster.client().await, "kept/", 200).await;
+    let data = Data::put(&cluster.client().await, "kept/", sized(50, 200)).await;
     let mut load = Load::start_with(&cluster.endpoints(), patient_load()).await;
     load.wait_for_acknowledged(100).await;
     cluster.kill(2);
@@ -128,7 +128,7 @@ async fn a_node_that_lost_its_folder_joins_again_and_gets_its_replicas_back() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_gone_is_replaced_and_holds_nothing_stale_when_it_returns() {
     let mut cluster = hasty(4, 3);
-    let data = Data::put(&cluster.client().await, "kept/", 200).await;
+    let data = Data::put(&cluster.client().await, "kept/", sized(50, 200)).await;
     let mut load = Load::start_with(&cluster.endpoints(), patient_load()).await;
     load.wait_for_acknowledged(100).await;
     spread_over(&cluster, &[0, 1, 2, 3]).await;
@@ -182,7 +182,7 @@ async fn everything_is_as_it_was_after_all_nodes_were_killed_at_once() {
     let mut cluster = crate::support::three_nodes(2);
     cluster.join(2);
     cluster.wait_until_ready();
-    let data = Data::put(&cluster.client().await, "kept/", 200).await;
+    let data = Data::put(&cluster.client().await, "kept/", sized(50, 200)).await;
     let steps = [
         ("/admin/shard/shard_0/split", r#"{"new_shards":["shard_0","a"]}"#),
         ("/admin/shard/a/migrate", r#"{"from":"node1","to":"node4"}"#),
@@ -205,7 +205,7 @@ async fn everything_is_as_it_was_after_all_nodes_were_killed_at_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_joins_by_way_of_any_node_and_serves_at_once() {
     let mut cluster = crate::support::three_nodes(2);
-    let data = Data::put(&cluster.client().await, "kept/", 200).await;
+    let data = Data::put(&cluster.client().await, "kept/", sized(50, 200)).await;
     let fourth = cluster.join(1);
     cluster.wait_until_ready();
     // A node can also join through one that is not an initial member.
@@ -230,7 +230,7 @@ async fn a_node_joins_by_way_of_any_node_and_serves_at_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_are_nearly_full_give_their_data_to_one_that_joins() {
     let mut cluster = crate::support::three_nodes(1);
-    let data = Data::put(&cluster.client().await, "kept/", 200).await;
+    let data = Data::put(&cluster.client().await, "kept/", sized(50, 200)).await;
     // A reserve larger than any disk.
     let settings = cluster.node(0).folder().join("full.toml");
     fs::write(&settings, "[storage]\ndisk-reserve-bytes = 4611686018427387904\n").unwrap();

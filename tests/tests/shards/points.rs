@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
-use raft_kv_tests::{Cluster, ClusterOptions, Load, LoadOptions, NodeOptions, eventually, http};
+use raft_kv_tests::{
+    Cluster, ClusterOptions, Load, LoadOptions, NodeOptions, eventually, http, sized,
+};
 use serde_json::Value;
 
 use crate::support::{Data, OVER_WITHIN, SLOTS, id};
@@ -82,7 +84,7 @@ impl Scene {
             cluster.join(0);
         }
         cluster.wait_until_ready();
-        let data = Data::put(&cluster.client().await, "kept/", 100).await;
+        let data = Data::put(&cluster.client().await, "kept/", sized(25, 100)).await;
         let options = LoadOptions {
             writers: 3,
             counters: 1,

@@ -11,7 +11,9 @@ use std::{
 };
 
 use raft_kv_client::RaftKVClient;
-use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, eventually, http::Response, wait_for};
+use raft_kv_tests::{
+    Cluster, ClusterOptions, NodeOptions, Pace, eventually, http::Response, wait_for,
+};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
@@ -160,10 +162,11 @@ pub struct Callers {
 impl Callers {
     pub fn start(client: &RaftKVClient, count: usize) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
+        let pace = Arc::new(Pace::new(count.div_ceil(2)));
         let answered: Vec<Arc<AtomicUsize>> = (0..count).map(|_| Arc::default()).collect();
         let call = |(key, answered): (String, &Arc<AtomicUsize>)| {
             let (client, stop) = (client.clone(), Arc::clone(&stop));
-            let answered = Arc::clone(answered);
+            let (answered, pace) = (Arc::clone(answered), Arc::clone(&pace));
             tokio::spawn(async move {
                 let mut counted = Counted { key, answers: Vec::new(), longest: Duration::ZERO };
                 while !stop.load(Ordering::Relaxed) {
@@ -177,6 +180,7 @@ impl Callers {
                     counted.answers.push(answer);
                     answered.fetch_add(1, Ordering::Relaxed);
                     counted.longest = counted.longest.max(took);
+                    pace.rest().await;
                 }
                 counted
             })

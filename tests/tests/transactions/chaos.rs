@@ -24,7 +24,7 @@ use raft_kv_client::{NewKeyspace, RaftKVClient};
 use raft_kv_tests::{
     Cluster, ClusterOptions, NodeOptions,
     chaos::{self, BRIEFLY, ENDS_WITHIN, FaultKind, Operator, inject_faults, renumbered},
-    eventually, generator, workspace,
+    eventually, generator, sized, workspace,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tempfile::TempDir;
@@ -36,8 +36,6 @@ use lists::Appends;
 const NODES: usize = 4;
 /// Of each keyspace, in a long run.
 const BACKUPS: u32 = 50;
-/// In each keyspace.
-const CALLS_BETWEEN_FAULTS: u32 = 100;
 
 struct Work {
     bank: Bank,
@@ -58,7 +56,7 @@ impl Work {
             self.calls[usize::from(is_bank)].fetch_add(1, Relaxed);
             // Most calls follow at once, and so race with the release of the last one's locks.
             if rng.random_bool(0.25) {
-                sleep(Duration::from_millis(rng.random_range(0..80))).await;
+                sleep(Duration::from_millis(rng.random_range(0..sized(800, 80)))).await;
             }
         }
     }
@@ -72,7 +70,7 @@ impl Work {
             (FaultKind::Blackout, 0..1),
             (FaultKind::Pause, BRIEFLY),
         ];
-        let mut count = 0;
+        let (mut count, calls_between_faults) = (0, sized(30, 100));
         while count < plan.len() || !may_end.get() {
             let fault = [plan[count % plan.len()].clone()];
             inject_faults(cluster, &fault, StdRng::from_rng(&mut rng), &Cell::new(true)).await;
@@ -82,7 +80,7 @@ impl Work {
             eventually("calls to flow again", ENDS_WITHIN, async || {
                 self.calls
                     .iter()
-                    .all(|calls| calls.load(Relaxed) >= CALLS_BETWEEN_FAULTS)
+                    .all(|calls| calls.load(Relaxed) >= calls_between_faults)
                     .then_some(())
             })
             .await;

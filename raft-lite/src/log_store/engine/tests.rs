@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use raft_kv_golden::sized;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tempfile::TempDir;
 
@@ -165,10 +166,10 @@ fn engine_log_store_keeps_the_contract() {
 
 #[test]
 fn random_operations_and_torn_tails_lose_nothing_synced() {
-    for seed in 0..12 {
+    for seed in 0..sized(3, 12) {
         conformance::check_random_operations(&mut EngineSubject::new(TINY), seed, 300);
     }
-    for seed in 100..103 {
+    for seed in 100..sized(101, 103) {
         let compressed =
             EngineOptions { compression_threshold_bytes: 256, ..EngineOptions::default() };
         conformance::check_random_operations(&mut EngineSubject::new(compressed), seed, 150);
@@ -178,7 +179,7 @@ fn random_operations_and_torn_tails_lose_nothing_synced() {
 #[test]
 fn flipped_bit_is_reported_and_never_served() {
     let mut reported = 0;
-    for seed in 0..15 {
+    for seed in 0..sized(4, 15) {
         let random = &mut StdRng::seed_from_u64(seed);
         let mut subject =
             EngineSubject::new(if seed == 0 { EngineOptions::default() } else { TINY });

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    fs,
+    env, fs,
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
     thread,
@@ -66,10 +66,13 @@ fn is_found(bug: &'static str) -> bool {
     true
 }
 
-/// The bugs that are not found.
+/// The bugs that are not found. A small run plants a quarter of them, which its seed chooses.
 fn missed(bugs: &[Bug]) -> Vec<&'static str> {
+    let seed: usize = env::var("RAFTKV_TEST_SEED").map_or(0, |seed| seed.parse().unwrap());
+    let step = sized(4, 1);
+    let bugs = bugs.iter().skip(seed % step).step_by(step);
     thread::scope(|scope| {
-        let searches = bugs.iter().map(|&(bug, _)| (bug, scope.spawn(move || is_found(bug))));
+        let searches = bugs.map(|&(bug, _)| (bug, scope.spawn(move || is_found(bug))));
         let mut missed = Vec::new();
         for (bug, search) in searches.collect::<Vec<_>>() {
             match search.join() {

@@ -33,10 +33,13 @@ pub(super) fn churn_keyspaces(seed: u64) -> Summary {
 #[test]
 fn keyspaces_that_reuse_slots_break_nothing() {
     let mut sum = Summary::default();
-    for seed in 0..100 {
+    for seed in 0..share(100) {
         println!("seed {seed}");
         sum += churn_keyspaces(seed);
     }
     println!("{sum:?}");
-    assert!(sum.reused_ranges > 50 && sum.closings > 100 && sum.merges > 50, "{sum:?}");
+    assert!(
+        sum.reused_ranges > share(50) && sum.closings > share(100) && sum.merges > share(50),
+        "{sum:?}"
+    );
 }

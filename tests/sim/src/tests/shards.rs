@@ -114,8 +114,11 @@ fn a_target_is_released_only_at_the_epoch_at_which_it_was_seen_prepared() {
 #[test]
 fn groups_that_are_split_and_merged_break_nothing() {
     let mut sum = Summary::default();
-    (0..80).for_each(|seed| sum += shuffle_shards(seed));
-    assert!(sum.splits > 200 && sum.merges > 100 && sum.cancelled > 100, "{sum:?}");
+    (0..share(80)).for_each(|seed| sum += shuffle_shards(seed));
+    assert!(
+        sum.splits > share(200) && sum.merges > share(100) && sum.cancelled > share(100),
+        "{sum:?}"
+    );
 }
 
 /// A storm in which they also move from node to node meanwhile, and some replicas fall so
@@ -150,8 +153,8 @@ fn move_shards(seed: u64) -> Summary {
 #[test]
 fn groups_that_are_split_and_merged_and_moved_break_nothing() {
     let mut sum = Summary::default();
-    (0..50).for_each(|seed| sum += move_shards(seed));
-    assert!(sum.merges > 50 && sum.left > 100, "{sum:?}");
+    (0..share(50)).for_each(|seed| sum += move_shards(seed));
+    assert!(sum.merges > share(50) && sum.left > share(100), "{sum:?}");
 }
 
 /// Three nodes with one group, its leader, and another node.

@@ -10,6 +10,7 @@ use std::{
 };
 
 use raft_kv_client::{Error, RaftKVClient};
+use raft_kv_tests::Pace;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -42,11 +43,12 @@ impl Callers {
         let mut slots: Vec<_> = (0..SLOTS).map(slot).collect();
         let stop = Arc::clone(&self.stop);
         self.tasks.spawn(async move {
-            let (mut round, mut is_last) = (0, false);
+            let (mut round, mut is_last, pace) = (0, false, Pace::new(8));
             while !is_last {
                 is_last = stop.load(SeqCst);
                 for (slot, model) in &mut slots {
                     model.visit(slot, round).await;
+                    pace.rest().await;
                 }
                 round += 1;
             }
