@@ -151,7 +151,7 @@ impl Admin {
             }
             _ => time,
         };
-        let request_id = rand::random_range(1..=u64::MAX);
+        let request_id = crate::identity::unique();
         let begin = change::Begin { change, timeout_ms: poll_ms(time), request_id };
         match self.cluster.call_probing(probe, time, begin, change::send).await {
             Err(Error::Unsupported { .. }) if checks => Err(Error::Unsupported {

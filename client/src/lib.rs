@@ -82,6 +82,7 @@ mod error;
 mod failure;
 mod handles;
 mod health;
+mod identity;
 mod keyspace;
 #[cfg(feature = "lock")]
 mod lock;

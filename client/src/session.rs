@@ -27,7 +27,10 @@ use std::{
 use raft_kv_proto::{slot_of, v1::Once};
 use tokio::sync::Notify;
 
-use crate::error::{Error, Result};
+use crate::{
+    error::{Error, Result},
+    identity,
+};
 
 /// A write stays valid this long beyond its request timeout, to allow for clock skew and delayed
 /// duplicates.
@@ -101,7 +104,7 @@ impl Session {
     fn new() -> Self {
         let window = Window { first: 1, outstanding: VecDeque::new(), abandoned: BTreeMap::new() };
         Self {
-            id: rand::random_range(1..=u64::MAX),
+            id: identity::unique(),
             window: Mutex::new(window),
             has_abandoned: AtomicBool::new(false),
             moved: Notify::new(),
@@ -139,10 +142,11 @@ impl Session {
     }
 
     fn begin(this: &Arc<Self>, tag: Tag, not_after_ms: u64) -> Ticket {
+        let session = identity::in_this_process(this.id);
         let mut window = this.window();
         let sequence = window.first + window.outstanding.len() as u64;
         window.outstanding.push_back((true, tag));
-        let once = Once { session: this.id, sequence, not_after_ms, acked_below: window.first };
+        let once = Once { session, sequence, not_after_ms, acked_below: window.first };
         Ticket { session: this.clone(), once, has_outcome: false }
     }
 
@@ -209,6 +213,36 @@ mod tests {
         assert_eq!(first.once().session, second.once().session);
         assert_ne!(first.once().session, 0);
         assert_ne!(first.once().session, begin(&self::session()).once().session);
+    }
+
+    /// What `draw` gives in a forked process.
+    #[cfg(unix)]
+    fn in_a_fork(draw: impl Fn() -> u64) -> u64 {
+        use std::io::{Read, Write, pipe};
+        unsafe extern "C" {
+            fn fork() -> i32;
+            safe fn _exit(code: i32) -> !;
+        }
+        let (mut reader, mut writer) = pipe().unwrap();
+        // SAFETY: the child takes no lock of another thread but the allocator's, which libc prepares for a fork.
+        if unsafe { fork() } == 0 {
+            _exit(writer.write_all(&draw().to_le_bytes()).is_err().into());
+        }
+        drop(writer);
+        let mut drawn = [0; 8];
+        reader.read_exact(&mut drawn).unwrap();
+        u64::from_le_bytes(drawn)
+    }
+
+    #[test]
+    #[cfg(unix)]
+    fn forked_processes_share_neither_new_nor_inherited_sessions() {
+        let inherited = session();
+        let draws: [&dyn Fn() -> u64; 2] = [&|| session().id, &|| begin(&inherited).once().session];
+        for draw in draws {
+            let [one, other, own] = [in_a_fork(draw), in_a_fork(draw), draw()];
+            assert!(one != other && one != own && other != own, "{one} {other} {own}");
+        }
     }
 
     #[test]

@@ -1,5 +1,8 @@
 import asyncio
+import copy
 import multiprocessing
+import os
+import pickle
 import re
 from pathlib import Path
 
@@ -149,3 +152,34 @@ def test_forked_process_needs_its_own_client(db, cluster):
     process.start()
     process.join()
     assert db.get("forked") == b"2"
+
+
+@pytest.mark.parametrize("is_used_before", [False, True])
+@pytest.mark.parametrize("has_parents_pid", [False, True])
+def test_forked_workers_count_each_increment(
+    db, cluster, monkeypatch, is_used_before, has_parents_pid
+):
+    key = f"visits {is_used_before} {has_parents_pid}"
+    if has_parents_pid:
+        # As in a new namespace, or once the id of an ended parent is given out again.
+        monkeypatch.setattr(os, "getpid", lambda pid=os.getpid(): pid)  # noqa: B008
+    shared = raftkv.AsyncClient(cluster.endpoints, timeout=PATIENCE)
+
+    def count():
+        asyncio.run(shared.increment(key))
+
+    if is_used_before:
+        count()
+    for _ in range(3):
+        process = multiprocessing.get_context("fork").Process(target=count, daemon=True)
+        process.start()
+        process.join()
+        assert process.exitcode == 0
+    count()
+    assert int(db.get(key)) == 4 + is_used_before
+
+
+@pytest.mark.parametrize("clone", [pickle.dumps, copy.deepcopy])
+def test_the_sessions_of_a_client_cannot_be_cloned(clone):
+    with pytest.raises(TypeError):
+        clone(raftkv.AsyncClient("127.0.0.1:1"))

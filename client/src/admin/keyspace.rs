@@ -149,7 +149,7 @@ impl Admin {
         check_name(&name)?;
         let request = v1::CreateKeyspaceRequest {
             timeout_ms: poll_ms(self.timeout),
-            request_id: rand::random_range(1..=u64::MAX),
+            request_id: crate::identity::unique(),
             ..keyspace.0
         };
         let create =

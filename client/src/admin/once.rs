@@ -32,7 +32,7 @@ impl Admin {
         S: Fn(Connection, Request<Q>) -> F,
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let key: u64 = rand::random();
+        let key = crate::identity::unique();
         let keyed = move |channel, message| {
             let mut request = Request::new(message);
             request.metadata_mut().insert("idempotency-key", key.into());

@@ -183,7 +183,7 @@ impl Admin {
         let request = v1::UploadPluginRequest {
             module: module.into_bytes(),
             timeout_ms: poll_ms(self.timeout),
-            request_id: rand::random_range(1..=u64::MAX),
+            request_id: crate::identity::unique(),
         };
         let upload = |channel: Connection, request| async move {
             admin(channel).upload_plugin(request).await

@@ -27,13 +27,15 @@ export interface Ticket {
 
 /** Keeps state only for outstanding writes: all sessions take numbers from one counter. */
 export class Sessions {
-  readonly #seed = randomBytes(16);
+  /** Drawn at the first write, so that a snapshot of the started program does not hold it. */
+  #seed: Buffer | undefined;
   readonly #windows = new Map<bigint, Window>();
   #numbers = 0;
 
   /** `key` is percent-encoded. */
   ticket(key: string, lane = ""): Ticket {
     const tag = /%7B(.*?)(%7D|$)/i.exec(key);
+    this.#seed ??= randomBytes(16);
     const hash = createHash("sha256").update(this.#seed).update(`${lane}:`);
     hash.update(tag?.[1] && tag[2] ? tag[1] : key);
     const [session, number] = [hash.digest().readBigUInt64BE() || 1n, ++this.#numbers];

@@ -3,6 +3,7 @@
 Invariants:
 - `acked_below` never passes a write whose caller still waits.
 - It passes every write that was abandoned before this one began. The shard then refuses those.
+- Each process draws its own seed. Equal sessions would make its writes retries of another's.
 
 A *lane* is a further session of a key, for the commands of a lease. These never wait, so they fence
 off only the abandoned writes that no outstanding one of their lane precedes.
@@ -18,6 +19,10 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
 _TAG = re.compile(rb"[^{]*\{([^}]+)\}")
+# A process id alone can come back, and a server in C may fork without telling Python.
+_forks: list[None] = []
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=lambda: _forks.append(None))
 
 
 class Ticket:
@@ -47,7 +52,8 @@ class Sessions:
     """Keeps state only for outstanding writes: all sessions take numbers from one counter."""
 
     def __init__(self) -> None:
-        self._seed = os.urandom(16)
+        self._seed = b""
+        self._process: tuple[int, int] | None = None
         self._numbers = itertools.count(1)
         self._windows: dict[int, _Window] = {}
 
@@ -56,6 +62,8 @@ class Sessions:
 
     @asynccontextmanager
     async def ticket(self, key: bytes, lane: str) -> AsyncIterator[Ticket]:
+        if self._process != (process := (os.getpid(), len(_forks))):
+            self._process, self._seed, self._windows = process, os.urandom(16), {}
         tag = _TAG.match(key)
         digest = hashlib.sha256(
             self._seed + f"{lane}:".encode() + (tag[1] if tag else key)

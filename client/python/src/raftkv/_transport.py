@@ -98,6 +98,8 @@ class Request:
 class Transport:
     """The state that the clients of all keyspaces share."""
 
+    _connections: Connections | None = None
+
     def __init__(
         self,
         endpoints: str | Iterable[str],
@@ -107,7 +109,6 @@ class Transport:
         *,
         coalesces: bool,
     ) -> None:
-        self._connections: Connections | None = None
         urls = endpoint_urls(endpoints, tls is not None)
         self.timeout = seconds("timeout", timeout, 0.001, MAX_TIMEOUT_S)
         self.coalesces = coalesces
@@ -142,7 +143,7 @@ class Transport:
             if old.loop is asyncio.get_running_loop():
                 old.check("the event loop")
             _inherited.append((old, self.closers))
-            self.sessions, self.closers = Sessions(), set()
+            self.closers = set()
         elif not old.loop.is_closed() and (old.loop.is_running() or old.open_calls or self.closers):
             old.check("the client")
         else:
