@@ -79,7 +79,7 @@ programs: node-deps ## Build the node and the command lines into target/debug; t
 run: programs ## Build the node and the command line, and start one node on port 5001, its data in ./data/node1; takes PORT, DATA_DIR, and PROFILE=release for a fast node
 	exec '$(PROGRAMS)/raft-kv' --node-id '$(NODE_ID)' --data-dir '$(DATA_DIR)' --port '$(PORT)'
 
-cluster: programs ## Build and start three nodes on ports 5001 to 5003, their data in ./data/cluster; takes PROFILE=release
+cluster: programs ## Build and start three nodes on ports 5001 to 5003, their data in ./data/cluster; takes CLUSTER_PORT, CLUSTER_DIR and PROFILE=release
 	exec scripts/run-cluster.sh '$(PROGRAMS)/raft-kv'
 
 build: deps ## Build all libraries and programs, optimised, into target/release

@@ -13,7 +13,7 @@ set -euo pipefail
 
 program=${1:-}
 if [[ ! -x $program ]]; then
-    echo "usage: scripts/run-cluster.sh PROGRAM" >&2
+    echo "usage: scripts/run-cluster.sh PROGRAM${program:+; there is no program $program}" >&2
     exit 2
 fi
 folder=${CLUSTER_DIR:-./data/cluster}

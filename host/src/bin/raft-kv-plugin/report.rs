@@ -4,11 +4,13 @@ use raft_kv::{
     author::bench::{Report, Speed},
     wasm::Manifest,
 };
+use raft_kv_text::build::{VERSION, in_development};
 use serde_json::{Value, json};
 
 /// One object: the plugin's name and version, and the report's fields.
 pub fn json(plugin: &Manifest, report: &Report) -> String {
     let mut object = json!({ "plugin": plugin.name, "version": plugin.version });
+    object["development_builds"] = json!(in_development([("raft-kv-plugin", VERSION)]));
     if let (Some(object), Ok(Value::Object(fields))) =
         (object.as_object_mut(), serde_json::to_value(report))
     {
