@@ -44,8 +44,10 @@ fn uploads_that_are_given_up_hold_up_no_other_and_leave_nothing() {
         .start();
     let before = stored(&node);
     for version in 0..4 {
+        // Before connecting, since the node closes a connection that stays silent.
+        let request = post(&slow(version, 40));
         let mut connection = node.raw_http();
-        connection.send(&post(&slow(version, 40))).unwrap();
+        connection.send(&request).unwrap();
         // It is on its way, or waits for its turn.
         let begun = || (stored(&node).len() > before.len()).then_some(());
         wait_for("the first one to be stored", SOON, begun);
@@ -127,8 +129,9 @@ fn uploads_that_never_reach_meta_do_not_accumulate_and_are_removed() {
 /// Begins an upload that takes long, and lasts as long as the connection.
 fn begin_slow_upload(node: &Node) -> RawConnection {
     let before = stored(node).len();
+    let request = post(&slow(0, 40));
     let mut connection = node.raw_http();
-    connection.send(&post(&slow(0, 40))).unwrap();
+    connection.send(&request).unwrap();
     wait_for("it to be stored", SOON, || (stored(node).len() > before).then_some(()));
     connection
 }

@@ -152,7 +152,8 @@ async fn end_users_share_only_impersonal_results_until_their_tokens_expire() {
 #[ignore = "needs a compiler for wasm32: make test runs it if there is one"]
 async fn a_slow_reader_skips_to_the_latest_result_and_holds_one_message() {
     const WRITES: u32 = 40;
-    let node = boards().start();
+    // The slow reader takes nothing for as long as the writes last.
+    let node = boards().config("[server]\nsilence = '10m'").start();
     let mut slow = Stream::open(&node, &[padded(500_000)], "").await.unwrap();
     let mut quick = Stream::open(&node, &[padded(500_000)], "").await.unwrap();
     for number in 0..=WRITES {

@@ -43,7 +43,9 @@ impl Stream {
 
     async fn message(&mut self) -> String {
         loop {
-            let Some(end) = self.unread.find("\n\n") else {
+            // The search for one character is the only fast one in an unoptimised build.
+            let mut lines = self.unread.match_indices('\n').map(|(end, _)| end);
+            let Some(end) = lines.find(|end| self.unread[*end..].starts_with("\n\n")) else {
                 let frame = self.body.frame().await.unwrap().unwrap();
                 self.unread += str::from_utf8(frame.data_ref().unwrap()).unwrap();
                 continue;
