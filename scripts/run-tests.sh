@@ -32,7 +32,7 @@ readonly NEED_NAMESPACES='test(/^(disks|full_disk)::/)'
 readonly NEED_WASM='test(/^(author::|live::|strain::|failing_timers::|migrations::a_gradual_step_serves)/)'
 readonly HAVE_TARGETS='binary(tools) | binary(etcd) | test(/^upgrade::rolling::/)'
 # The tests that RAFTKV_TEST_FULL changes, except those with a long form of their own.
-readonly HAVE_FULL_SIZE='binary(consistency) | binary(disasters) | binary(swaps) | binary(transactions) & test(chaos::)
+readonly HAVE_FULL_SIZE='binary(consistency) | binary(disasters) | binary(swaps) & test(random::) | binary(transactions) & test(chaos::)
     | binary(shards) & test(/^(admin|nodes|placement|points|zones)::/) | binary(process) & test(startup::)
     | binary(cluster) & test(/^(kills|members|pauses|power|upgrade::levels)::/) | test(cannot_flood_the_log) | test(log_store::engine::)'
 
@@ -43,7 +43,7 @@ ignored_in() { # ignored_in FILTER [WORD...]: prints PROGRAM/TEST
 
 nextest() { # nextest FILTER [WORD...]
     # Most tests wait for clusters.
-    "$runner" nextest run "${options[@]}" --test-threads "${NEXTEST_TEST_THREADS:-$((3 * $(nproc)))}" \
+    "$runner" nextest run "${options[@]}" --test-threads "${NEXTEST_TEST_THREADS:-$((2 * $(nproc) + 1))}" \
         "${capture[@]}" -E "$@"
 }
 
@@ -111,7 +111,7 @@ long_form() {
 
 stage=${1:-}
 shift || true
-case $stage in ignored | large | long) export RAFTKV_TEST_FULL=1 NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((2 * $(nproc)))} ;; esac
+case $stage in ignored | large | long) export RAFTKV_TEST_FULL=1 ;; esac
 case $stage in
     all) ordinary 'all()' ;;
     unit) ordinary '(not kind(test))' ;;

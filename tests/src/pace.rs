@@ -5,18 +5,23 @@ use std::{
     time::{Duration, Instant},
 };
 
+use tokio::{sync::Notify, time::timeout};
+
 use crate::sized;
 
 /// The mean time between two requests of a paced load.
-const INTERVAL: Duration = Duration::from_millis(12);
+const INTERVAL: Duration = Duration::from_millis(16);
 /// Longer than a poll, and than the time from the end of a wait to the fault that follows it.
 const BURST: Duration = Duration::from_millis(100);
+/// Races need requests that overlap, so bursts also come unasked.
+const BURST_EVERY: Duration = Duration::from_secs(1);
 
-/// Shared by the tasks of one load. A test of full size is not paced.
+/// Shared by the tasks of one load. The default sets no limit, nor does any in a test of full size.
 #[derive(Debug, Default)]
 pub struct Pace {
     rest: Duration,
-    burst_began: Mutex<Option<Instant>>,
+    last_burst: Mutex<Option<Instant>>,
+    bursts: Notify,
 }
 
 impl Pace {
@@ -26,19 +31,19 @@ impl Pace {
 
     /// Lifts the limit for a moment. A test calls this while it waits for the load's progress.
     pub fn burst(&self) {
-        *self.burst_began.lock().unwrap() = Some(Instant::now());
+        *self.last_burst.lock().unwrap() = Some(Instant::now());
+        self.bursts.notify_waiters();
     }
 
     /// A task calls this between two requests.
     pub async fn rest(&self) {
-        // Uneven, or the tasks would send in step.
-        let end = Instant::now() + self.rest.mul_f64(rand::random_range(0.0..2.0));
-        while Instant::now() < end && !self.is_bursting() {
-            tokio::time::sleep_until(end.min(Instant::now() + BURST).into()).await;
+        let next_burst = self.bursts.notified();
+        let since = self.last_burst.lock().unwrap().map_or(BURST_EVERY, |began| began.elapsed());
+        if since >= BURST_EVERY {
+            self.burst();
+        } else if since >= BURST && !self.rest.is_zero() {
+            // Uneven, or the tasks would send in step.
+            let _ = timeout(self.rest.mul_f64(rand::random_range(0.0..2.0)), next_burst).await;
         }
-    }
-
-    fn is_bursting(&self) -> bool {
-        self.burst_began.lock().unwrap().is_some_and(|began| began.elapsed() < BURST)
     }
 }

@@ -47,8 +47,7 @@ impl Registers {
             keys,
             history: History::new(keys),
             stop: AtomicBool::new(false),
-            // Half of the tasks, so that reads and writes of a key still overlap.
-            pace: Pace::new(keys.midpoint(readers)),
+            pace: Pace::new(keys + readers),
             longest: AtomicU64::new(0),
         });
         let mut tasks = JoinSet::new();

@@ -15,7 +15,7 @@ use std::{
 use raft_kv_client::{Change, ClusterState, Error, OperationState, RaftKVClient};
 use raft_kv_proto::v1::{ChecksumRequest, StatusRequest};
 use raft_kv_tests::{
-    Loss, Node, NodeOptions, Registers, chaos::cut_power, eventually, generator, grpc,
+    Loss, Node, NodeOptions, Registers, chaos::cut_power, eventually, generator, grpc, sized,
 };
 use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
 
@@ -280,7 +280,8 @@ async fn held_by(node: &Node, shard: &str) -> Option<(u64, String, String)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shards_drift_and_clients_notice_nothing() {
-    let seconds = std::env::var("RAFTKV_TEST_CHAOS").map_or(20, |text| text.parse().unwrap());
+    let seconds =
+        std::env::var("RAFTKV_TEST_CHAOS").map_or(sized(12, 20), |text| text.parse().unwrap());
     let rng = generator();
     let fleet = Fleet::start();
     let endpoints = fleet.endpoints();

@@ -16,7 +16,7 @@ use std::{
 
 use raft_kv_tests::{
     Cluster, ClusterOptions, ClusterView, Load, LoadOptions, NodeOptions, Registers, Signal,
-    WallClock, eventually, files::copy_folder, generator, http,
+    WallClock, eventually, files::copy_folder, generator, http, sized,
 };
 use rand::{Rng, rngs::StdRng};
 
@@ -283,7 +283,8 @@ impl Drop for Disasters {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_acknowledged_is_lost_while_the_disks_of_a_majority_are_whole() {
-    let seconds = env::var("RAFTKV_TEST_DISASTERS").map_or(15, |text| text.parse().unwrap());
+    let seconds =
+        env::var("RAFTKV_TEST_DISASTERS").map_or(sized(10, 15), |text| text.parse().unwrap());
     let mut disasters = Disasters::new(generator());
     let endpoints = disasters.cluster.endpoints();
     let options =

@@ -85,7 +85,7 @@ async fn watch(cluster: &mut Cluster, time: Duration) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_hostile_client_ends_no_node_and_starves_nobody() {
-    let time = Duration::from_secs(seconds().unwrap_or(sized(8, 20)));
+    let time = Duration::from_secs(seconds().unwrap_or(sized(12, 20)));
     let mut cluster = cluster();
     let target = Arc::new(Target::prepare(&cluster).await);
     let callers = env::var("RAFTKV_TEST_CALLERS").map_or(4, |text| text.parse().unwrap());

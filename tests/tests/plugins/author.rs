@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, process::Command};
 
-use raft_kv_tests::{NodeOptions, binary, cli, plugin_builder, workspace};
+use raft_kv_tests::{NodeOptions, binary, cli, files::sha256, plugin_builder, workspace};
 
 /// The projects' native builds share their dependencies, but not the lock of the workspace's target folder.
 const NATIVE: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/native");
@@ -167,6 +167,8 @@ fn a_bench_tells_what_is_the_plugins_and_what_the_hosts() {
     let (code, said, error) = run(folder.path(), &bench);
     assert_eq!(code, 0, "{error}");
     let report: serde_json::Value = serde_json::from_str(&said).unwrap();
+    let is_marked = report["development_builds"][0] == "raft-kv-plugin";
+    assert_eq!(is_marked, error.contains("development build"), "{report}");
     let fuel = |which: &str| report["fuel"][which].as_u64().unwrap();
     assert!((5_000..6_500).contains(&fuel("min")), "{report}");
     assert!(
@@ -253,7 +255,10 @@ fn what_is_asked_wrongly_is_told_and_makes_nothing() {
 
 #[test]
 fn a_project_uses_a_written_sdk_which_is_never_overwritten() {
-    let folder = tempfile::tempdir().unwrap();
+    // Always the same path, since cargo keeps a build of the SDK for each.
+    let name = format!("raft-kv-sdk-{}", &sha256(NATIVE.as_bytes())[..16]);
+    let _ = fs::remove_dir_all(std::env::temp_dir().join(&name));
+    let folder = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempdir().unwrap();
     for arguments in [&["sdk", "shared"][..], &["new", "fine", "--sdk", "shared"]] {
         let (code, _, error) = run(folder.path(), arguments);
         assert_eq!(code, 0, "{error}");

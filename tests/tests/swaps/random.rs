@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_kv_tests::sized;
+use raft_kv_tests::Pace;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::json;
 
@@ -11,14 +11,15 @@ use crate::{
     support::{Callers, Record, active, three_nodes, upload},
 };
 
-/// Sets the number of swaps.
+/// The default number of swaps; `VARIABLE` overrides it.
+const SWAPS: usize = 25;
 const VARIABLE: &str = "RAFTKV_TEST_SWAPS";
 const VERSIONS: u8 = 5;
 const WAIT: &str = "60s";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_switches_under_load_with_crashes_lose_and_mix_nothing() {
-    let swaps = std::env::var(VARIABLE).map_or(sized(12, 25), |text| text.parse().unwrap());
+    let swaps = std::env::var(VARIABLE).map_or(SWAPS, |text| text.parse().unwrap());
     let mut random = StdRng::seed_from_u64(swaps as u64);
     let versions: Vec<Version> = (1..=VERSIONS).map(Version::new).collect();
     let mut cluster = three_nodes(&versions[0], 3);
@@ -26,7 +27,7 @@ async fn random_switches_under_load_with_crashes_lose_and_mix_nothing() {
         upload(&cluster, 0, version);
     }
     let client = cluster.client().await;
-    let callers = Callers::start(&client, 9);
+    let callers = Callers::start_at(&client, 9, Pace::new(9));
     let mut record = Record::default();
     record.note(active(&cluster, 0));
     let mut kills = 0;

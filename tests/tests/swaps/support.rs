@@ -161,8 +161,12 @@ pub struct Callers {
 
 impl Callers {
     pub fn start(client: &RaftKVClient, count: usize) -> Self {
+        Self::start_at(client, count, Pace::default())
+    }
+
+    pub fn start_at(client: &RaftKVClient, count: usize, pace: Pace) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let pace = Arc::new(Pace::new(count.div_ceil(2)));
+        let pace = Arc::new(pace);
         let answered: Vec<Arc<AtomicUsize>> = (0..count).map(|_| Arc::default()).collect();
         let call = |(key, answered): (String, &Arc<AtomicUsize>)| {
             let (client, stop) = (client.clone(), Arc::clone(&stop));
