@@ -1,10 +1,8 @@
-//! The shipped plugins at their limits, with the default fuel and memory.
+//! The shipped plugins at their limits, with default settings.
 
 mod dead_letters;
 mod growth;
 mod maxima;
-
-use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use raft_kv_client::RaftKVClient;
@@ -23,15 +21,11 @@ struct Plugin {
 
 impl Plugin {
     async fn start(plugin: &str) -> Self {
-        // The largest requests take seconds of CPU time in the development build.
-        let node =
-            NodeOptions::new().shards(1).config("[limits]\nrequest-timeout = '120s'").start();
+        let node = NodeOptions::new().shards(1).start();
         let words = format!("--timeout=120s keyspace create it --slots 1 --plugin {plugin}");
         let ran = cli::run(&node.endpoint(), words.split(' '));
         assert_eq!(ran.code, 0, "{ran:?}");
-        let builder = RaftKVClient::builder().endpoints([node.endpoint()]);
-        let client = builder.request_timeout(Duration::from_secs(120)).connect().await.unwrap();
-        Self { client: client.keyspace("it"), node, key: "key".into() }
+        Self { client: node.client().await.keyspace("it"), node, key: "key".into() }
     }
 
     fn run(&self, words: &str) {
