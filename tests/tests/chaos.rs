@@ -2,7 +2,7 @@
 //! killed, drained and replaced, and lose power alone or together. No acknowledged write may be lost,
 //! the history must be linearizable, and no client may see an error.
 //!
-//! `RAFTKV_TEST_CHAOS` sets the duration in seconds (default: 20), and `RAFTKV_TEST_SEED` the seed.
+//! `RAFTKV_TEST_CHAOS` sets the duration in seconds (default: 12, or 20 at full size), and `RAFTKV_TEST_SEED` the seed.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -15,7 +15,9 @@ use std::{
 use raft_kv_client::{Change, ClusterState, Error, OperationState, RaftKVClient};
 use raft_kv_proto::v1::{ChecksumRequest, StatusRequest};
 use raft_kv_tests::{
-    Loss, Node, NodeOptions, Registers, chaos::cut_power, eventually, generator, grpc, sized,
+    Loss, Node, NodeOptions, Registers,
+    chaos::{cut_power, duration},
+    eventually, generator, grpc, sized,
 };
 use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
 
@@ -280,8 +282,6 @@ async fn held_by(node: &Node, shard: &str) -> Option<(u64, String, String)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shards_drift_and_clients_notice_nothing() {
-    let seconds =
-        std::env::var("RAFTKV_TEST_CHAOS").map_or(sized(12, 20), |text| text.parse().unwrap());
     let rng = generator();
     let fleet = Fleet::start();
     let endpoints = fleet.endpoints();
@@ -294,7 +294,7 @@ async fn shards_drift_and_clients_notice_nothing() {
         down: None,
         done: BTreeMap::new(),
     };
-    let end = Instant::now() + Duration::from_secs(seconds);
+    let end = Instant::now() + duration(sized(12, 20));
     while Instant::now() < end {
         chaos.step().await;
         clients.check_clients();

@@ -2,7 +2,7 @@
 //! wrong clocks. While a majority of disks is intact, no acknowledged write may be lost, the
 //! history must be linearizable, and every shard must recover unaided.
 //!
-//! `RAFTKV_TEST_DISASTERS` sets the duration in seconds (default: 15), `RAFTKV_TEST_SEED` the seed,
+//! `RAFTKV_TEST_DISASTERS` sets the duration in seconds (default: 10, or 15 at full size), `RAFTKV_TEST_SEED` the seed,
 //! and `RAFTKV_TEST_LOGS` a folder for the nodes' logs.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
