@@ -64,6 +64,19 @@ impl Attempt<'_> {
         let known = self.cx.newest.state.shards.get(&shard.group)?;
         (known.epoch < shard.epoch).then(|| Call::observe(shard))
     }
+
+    /// Fails while meta has not heard of the child of a split that took effect after its rollback.
+    /// The child's slots look unowned, and only the parent's `last_group` shows that they are not.
+    /// A split, merge or deletion of the parent would erase that.
+    pub(crate) fn check_child_known(&self, parent: &ShardDescriptor) -> Result<(), ControlError> {
+        let (child, name) = (parent.last_group, &parent.name);
+        if self.copy.unborn.contains(&child) && self.copy.operation_on(child).is_none() {
+            return Err(ControlError::Conflict(format!(
+                "a shard that was split off {name} has not reported yet: it needs a majority of its nodes"
+            )));
+        }
+        Ok(())
+    }
 }
 
 impl From<Verdict> for Plan {

@@ -22,6 +22,7 @@ mod events;
 mod guard;
 mod harness;
 mod keyspaces;
+mod late_split;
 mod merge;
 mod migrate;
 mod panics;

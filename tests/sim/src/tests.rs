@@ -210,6 +210,12 @@ fn a_snapshot_is_released_although_the_log_was_longer_when_a_generation_ended() 
     run(703_977, Options::default());
 }
 
+/// With this seed, a node that skipped the split by a snapshot reports the parent alone.
+#[test]
+fn no_shard_is_created_in_the_slots_of_a_late_split() {
+    run(1_964_158_361_338, Options::default());
+}
+
 #[test]
 fn messages_keep_their_guarantee() {
     for seed in 0..share(1000) {

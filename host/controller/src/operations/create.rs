@@ -4,7 +4,7 @@
 use raft_kv_topology::{
     ShardChange,
     meta::{Create, CreateStep, OperationKind},
-    node_number,
+    node_number, overlap,
 };
 
 use crate::{
@@ -64,6 +64,12 @@ fn found(at: &Attempt<'_>, create: &Create, afterwards: Next) -> Next {
     if operation.is_undone() {
         // The rollback ends the group, wherever it is.
         return undone(operation.why_undone());
+    }
+    for other in copy.shards_of(create.keyspace) {
+        if overlap(&other.slots, &create.slots) {
+            return undone(format!("its slots belong to shard {}: create it again", other.name));
+        }
+        at.check_child_known(other)?;
     }
     order_founding(at, create)
 }

@@ -29,6 +29,9 @@ pub(crate) fn resume(at: &Attempt<'_>, delete: &Delete, stage: Stage, reply: Rep
         Stage::Looking => match reply.look()? {
             look if look.record.phase == Phase::Retired => end(&look, done()),
             look => {
+                if !at.operation.cancelled {
+                    at.check_child_known(&look.record)?;
+                }
                 let retire = Call::change(&look.record, delete.retirement(at.operation));
                 ask(retire).resume(Stage::Retiring)
             }

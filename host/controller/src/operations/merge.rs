@@ -217,6 +217,8 @@ impl<'a> Merging<'a> {
         if let Some(reason) = why_no_merge(&from.record, &into.record) {
             return undone(reason);
         }
+        self.at.check_child_known(&from.record)?;
+        self.at.check_child_known(&into.record)?;
         if nodes_of(&from.record) != nodes_of(&into.record)
             || from.record.settled_nodes().is_none()
             || into.record.settled_nodes().is_none()

@@ -91,6 +91,7 @@ fn split(at: &Attempt<'_>, cut: Cut, parent: &ShardDescriptor) -> Next {
     if at.operation.cancelled {
         return ask(stop_changes(parent)).resume(Stage::Voiding);
     }
+    at.check_child_known(parent)?;
     if parent.settled_nodes().is_none() {
         return settle(at, parent.group);
     }
