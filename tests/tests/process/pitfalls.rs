@@ -66,6 +66,8 @@ fn commands_name_what_they_replace_or_ignore() {
         ("client put a 1", 0, ""),
         ("client plugin activate heir 1.0.0 --refuse-breaks", 3, "one-way takeover"),
         ("plugin deploy heir.wasm --keyspace default --no-canary", 0, "warning: one-way takeover"),
+        ("client keyspace create raw", 0, ""),
+        ("plugin deploy heir.wasm --keyspace raw --no-canary", 0, "none were compared"),
         ("plugin check old.wasm", 0, "no effect with `abi=1`"),
         ("plugin test heir.wasm --determinism", 1, "1 unexpected result"),
         ("client certs init", 0, ""),

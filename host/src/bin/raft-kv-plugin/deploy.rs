@@ -25,6 +25,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 /// Nodes of this version check no rows. A node that is down has no version, and may be one of them.
 const VERSION_WITHOUT_CHECKS: &str = "0.1.0";
 const OUT_OF_TIME: &str = "nothing was activated: give a longer --timeout, or --allow-breaking";
+const NOT_COMPARED: &str = "warning: a byte-level plugin declares no types, so none were compared: \
+                            if it stores its values differently, it needs a new layout with a step";
 
 #[derive(Debug, Args)]
 pub(super) struct Deploy {
@@ -161,6 +163,9 @@ impl Deploy {
             known_breaks = breaks_on(&shards, upload.breaks);
             let settings = client.admin().keyspace(&keyspace).await?;
             activation = activation.limits(settings.fuel, settings.memory_bytes);
+        }
+        if !has_objects && !shards.is_empty() {
+            say(NOT_COMPARED)?;
         }
         let admin = client.admin().timeout(self.timeout);
         self.judge(admin.preview_activation(activation.clone()).await?, known_breaks)?;
