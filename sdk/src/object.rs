@@ -55,7 +55,10 @@ mod inspect;
 mod json;
 mod machine;
 mod migrate;
+mod nulls;
+mod outcome;
 mod post;
+mod probe;
 mod reply;
 mod rows;
 pub mod shipped;
@@ -109,8 +112,9 @@ pub mod __private {
     pub use super::initial::{initial, require_settled, with_fixed_entropy};
     pub use super::inspect::Inspection;
     pub use super::json::{Members, Writer};
-    pub use super::machine::{Call, Data, Field, Kind, Method, Outcome};
+    pub use super::machine::{Call, Data, Field, Kind, Method};
     pub use super::migrate::{convert, irreversible};
+    pub use super::outcome::{Outcome, Returned};
     pub use super::post::{Post, fail, post, post_http};
     pub use super::reply::{Callback, NoReply, Posted, Reply, Takes, typed_outcome};
     pub use super::table::LostEdit;
@@ -118,6 +122,11 @@ pub mod __private {
     pub use super::unknown::Type;
     pub use super::workflow::__private as workflow;
     pub use crate::timers::Scope;
+
+    /// Facts about types, and warnings.
+    pub mod probe {
+        pub use crate::object::probe::{Otherwise, Probe, UnsortedNames, Warn, has};
+    }
 
     /// The visitor of the running call.
     pub mod web {

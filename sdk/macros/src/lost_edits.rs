@@ -12,7 +12,12 @@ use syn::{
     Block, Expr, Ident, ImplItem, ImplItemFn, ItemImpl, Member, Pat, Stmt, spanned::Spanned,
 };
 
+use crate::probe;
+
 const READ_ROWS: &str = "iter values range";
+const READ_INDEX: &str = "iter range get top";
+/// Methods that take one row from a collection of rows.
+const TAKE: &str = "pop remove swap_remove first_mut last_mut get_mut";
 /// Methods that take one row from several.
 const PICK: &str = "next next_back last find nth min_by max_by min_by_key max_by_key";
 /// Methods whose result has the same rows as their receiver.
@@ -23,7 +28,7 @@ const ADD: &str = "insert push push_str push_back extend";
 /// Functions that store nothing.
 const SHOW: &str = "Ok Some Err drop emit";
 
-fn is_among(name: &Ident, names: &str) -> bool {
+pub fn is_among(name: &Ident, names: &str) -> bool {
     names.split(' ').any(|one| name == one)
 }
 
@@ -31,11 +36,13 @@ fn is_among(name: &Ident, names: &str) -> bool {
 pub fn warnings(block: &ItemImpl) -> Tokens {
     let (object, private) = (&block.self_ty, crate::private());
     let checks = find(block).into_iter().map(|(function, lost)| {
-        let attributes = block.attrs.iter().chain(&function.attrs).filter(|attribute| {
-            attribute.path().get_ident().is_some_and(|name| is_among(name, "allow deny cfg"))
-        });
         let call = match lost {
-            Lost::Copy(table, span) => {
+            Lost::Copy(Source::Index(reader), span) => {
+                let readers = quote!(<#object as ::raft_kv_sdk::object::Object>::__INDEX_READERS);
+                let is_index = quote!({ #private::probe::has(#readers, #reader) });
+                probe::warn_if(is_index, "edit_of_a_copy", span)
+            }
+            Lost::Copy(Source::Field(table), span) => {
                 let warn = Ident::new("__edit_of_a_copy", span);
                 quote!(_object.#table.#warn())
             }
@@ -44,20 +51,20 @@ pub fn warnings(block: &ItemImpl) -> Tokens {
                 quote!(().#warn())
             }
         };
-        quote! {
-            #(#attributes)*
-            const _: fn(&#object) = |_object| {
-                #[allow(unused_imports)]
-                use #private::LostEdit as _;
-                #call;
-            };
-        }
+        probe::check(object, [&block.attrs, &function.attrs], call)
     });
     checks.collect()
 }
 
+#[derive(Clone)]
+pub enum Source {
+    Field(Ident),
+    /// A method that may be the reader of an index.
+    Index(String),
+}
+
 pub enum Lost {
-    Copy(Ident, Span),
+    Copy(Source, Span),
     Deleted(Span),
 }
 
@@ -93,14 +100,42 @@ fn tail(block: &Block) -> Option<&Expr> {
     if let Stmt::Expr(result, None) = block.stmts.last()? { Some(result) } else { None }
 }
 
-/// The field that a value was read from.
+/// The place that a value was read from.
 #[derive(Clone)]
 struct Origin {
-    table: Ident,
+    table: Source,
+    /// The index itself, and not rows of it.
+    is_index: bool,
     /// An iterator or a collection.
     is_many: bool,
     /// The place of the variable that owns it, unless it is a temporary.
     owner: Option<usize>,
+}
+
+impl Origin {
+    /// The origin of the result of a method of this value.
+    fn after(self, call: &syn::ExprMethodCall) -> Option<Self> {
+        let is = |names| is_among(&call.method, names);
+        if self.is_index {
+            is(READ_INDEX).then_some(Self { is_index: false, owner: None, ..self })
+        } else if is(PICK) || (self.is_many && is(TAKE)) {
+            Some(Self { is_many: false, ..self })
+        } else {
+            (is(PASS) || (is("map") && call.args.iter().all(drops_the_key))).then_some(self)
+        }
+    }
+}
+
+/// Whether a closure is `|(_, row)| row`.
+fn drops_the_key(closure: &Expr) -> bool {
+    let Expr::Closure(closure) = closure else { return false };
+    let Some(Pat::Tuple(pair)) = closure.inputs.first() else { return false };
+    matches!(pair.elems.last(), Some(Pat::Ident(row)) if is_named(&closure.body, &row.ident.to_string()))
+}
+
+/// Whether a value is a member of a row, and not the row in a pair of key and row.
+fn is_member(value: &Expr) -> bool {
+    matches!(value, Expr::Field(it) if !matches!(&it.member, Member::Unnamed(at) if at.index == 1))
 }
 
 struct Variable {
@@ -123,14 +158,14 @@ fn is_named(value: &Expr, names: &str) -> bool {
 }
 
 /// The `name` of `self.name`.
-fn own_field(value: &Expr) -> Option<&Ident> {
+pub fn own_field(value: &Expr) -> Option<&Ident> {
     let Expr::Field(field) = value else { return None };
     let Member::Named(name) = &field.member else { return None };
     is_named(&field.base, "self").then_some(name)
 }
 
 /// The value that an expression is a part of, or refers to.
-fn whole(value: &Expr) -> Option<&Expr> {
+pub fn whole(value: &Expr) -> Option<&Expr> {
     match value {
         Expr::Field(it) => Some(&it.base),
         Expr::Index(it) => Some(&it.expr),
@@ -145,7 +180,12 @@ fn whole(value: &Expr) -> Option<&Expr> {
 
 impl Search {
     fn origin(&self, value: &Expr) -> Option<Origin> {
-        let read = |table: &Ident, is_many| Origin { table: table.clone(), is_many, owner: None };
+        let read = |table: &Ident, is_many| Origin {
+            table: Source::Field(table.clone()),
+            is_index: false,
+            is_many,
+            owner: None,
+        };
         match value {
             Expr::Path(it) => {
                 self.variables.iter().rfind(|one| it.path.is_ident(&one.name))?.origin.clone()
@@ -156,15 +196,21 @@ impl Search {
             Expr::Index(it) => Some(Origin { is_many: false, ..self.origin(&it.expr)? }),
             Expr::Match(it) => self.origin(&it.expr),
             Expr::MethodCall(it) if is_named(&it.receiver, "self") => {
-                Some(Origin { owner: None, ..self.helpers.get(&it.method)?.clone() })
+                if let Some(origin) = self.helpers.get(&it.method) {
+                    return Some(Origin { owner: None, ..origin.clone() });
+                }
+                let table = Source::Index(it.method.to_string());
+                it.args.is_empty().then_some(Origin {
+                    table,
+                    is_index: true,
+                    is_many: true,
+                    owner: None,
+                })
             }
             Expr::MethodCall(it) => match own_field(&it.receiver) {
                 Some(table) if it.method == "get" => Some(read(table, false)),
                 Some(table) => is_among(&it.method, READ_ROWS).then(|| read(table, true)),
-                None if is_among(&it.method, PICK) => {
-                    Some(Origin { is_many: false, ..self.origin(&it.receiver)? })
-                }
-                None => self.origin(&it.receiver).filter(|_| is_among(&it.method, PASS)),
+                None => self.origin(&it.receiver)?.after(it),
             },
             _ => self.origin(whole(value)?),
         }
@@ -278,7 +324,7 @@ impl VisitMut for Search {
             Stmt::Local(local) => {
                 let value = local.init.as_ref().map(|init| &*init.expr);
                 // A member of a row, such as a number, may begin a calculation.
-                let row = value.filter(|value| !matches!(value, Expr::Field(_)));
+                let row = value.filter(|value| !is_member(value));
                 let origin = row.and_then(|row| self.origin(row));
                 if let Some(value @ (Expr::Struct(_) | Expr::Tuple(_))) = value {
                     self.hand_over(value);
@@ -338,7 +384,7 @@ impl VisitMut for Search {
     }
 }
 
-fn is_assignment(operator: &syn::BinOp) -> bool {
+pub fn is_assignment(operator: &syn::BinOp) -> bool {
     let text = operator.to_token_stream().to_string();
     text.ends_with('=') && !["==", "!=", "<=", ">="].contains(&&*text)
 }

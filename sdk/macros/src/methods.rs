@@ -2,17 +2,18 @@
 //! the handle for tests, and the module's exports.
 
 mod mail;
+mod returned;
 mod web;
 mod workflows;
 
 use proc_macro2::{Span, TokenStream as Tokens};
-use quote::{format_ident, quote, quote_spanned};
+use quote::{format_ident, quote};
 use syn::{
-    FnArg, Ident, ImplItem, ImplItemFn, ItemImpl, Pat, ReturnType, Signature, Type, Visibility,
-    ext::IdentExt, spanned::Spanned,
+    FnArg, Ident, ImplItem, ImplItemFn, ItemImpl, Pat, Signature, Type, Visibility, ext::IdentExt,
 };
 
-use crate::{documentation, lost_edits, private, refuse, take, used_fields};
+use self::returned::Returned;
+use crate::{documentation, lost_edits, private, probe, refuse, sandbox, take, used_fields};
 
 struct Method {
     ident: Ident,
@@ -29,13 +30,13 @@ struct Method {
     takes_cx: bool,
     arguments: Vec<(Ident, Type)>,
     /// Its result's type, as a `Result`.
-    outcome: Tokens,
-    returns_result: bool,
+    outcome: Returned,
+    attributes: Vec<syn::Attribute>,
 }
 
 pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
-    let functions = item.items.iter_mut().filter_map(|item| match item {
-        ImplItem::Fn(function) => Method::of(function).transpose(),
+    let functions = item.items.iter_mut().filter_map(|member| match member {
+        ImplItem::Fn(function) => Method::of(&item.self_ty, function).transpose(),
         _ => None,
     });
     // All are visited before an error is returned, so that no `#[timer]` is left.
@@ -67,7 +68,10 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
     let (replay, starter) =
         (workflows::members(&workflows), workflows::starter(object, ident, is_added, &workflows));
     let descriptions = descriptions.chain(workflows.iter().map(workflows::describe));
-    let warnings = lost_edits::warnings(item);
+    let mut warnings = Tokens::from_iter([lost_edits::warnings(item), sandbox::warnings(item)]);
+    warnings.extend(methods.iter().chain(&workflows).map(|method| {
+        probe::check(object, [&item.attrs, &method.attributes], method.outcome.warning())
+    }));
     let (of, exports) = if is_added {
         narrow_contexts(item);
         (quote!(#object), None)
@@ -139,7 +143,7 @@ fn narrow_contexts(block: &mut ItemImpl) {
         let ImplItem::Fn(function) = item else { continue };
         for input in &function.sig.inputs {
             if let FnArg::Typed(input) = input
-                && let (Pat::Ident(name), Type::Reference(to)) = (&*input.pat, &*input.ty)
+                && let (Pat::Ident(name), Type::Reference(to)) = (&*input.pat, bare(&input.ty))
                 && last_name(&to.elem).is_some_and(|name| name == "Cx")
             {
                 let cx = &name.ident;
@@ -170,12 +174,14 @@ fn exports(object: &Type) -> Tokens {
     }
 }
 
+/// A type without the invisible parentheses of a `$kind:ty`.
+pub fn bare(kind: &Type) -> &Type {
+    if let Type::Group(group) = kind { bare(&group.elem) } else { kind }
+}
+
 fn last_name(kind: &Type) -> Option<&Ident> {
-    match kind {
-        Type::Path(path) => path.path.segments.last().map(|segment| &segment.ident),
-        Type::Group(group) => last_name(&group.elem),
-        _ => None,
-    }
+    let Type::Path(path) = bare(kind) else { return None };
+    path.path.segments.last().map(|segment| &segment.ident)
 }
 
 /// Whether the receiver is `&mut self`, if it is that or `&self`.
@@ -190,7 +196,7 @@ pub fn writes(signature: &Signature) -> Option<bool> {
 
 impl Method {
     /// None for a helper: a function that is neither `pub` nor marked.
-    fn of(function: &mut ImplItemFn) -> syn::Result<Option<Self>> {
+    fn of(object: &Type, function: &mut ImplItemFn) -> syn::Result<Option<Self>> {
         let marks = ["timer", "message", "callback", "web", "webhook", "workflow"]
             .map(|mark| take(&mut function.attrs, mark));
         marks.iter().flatten().try_for_each(|mark| mark.meta.require_path_only().map(drop))?;
@@ -226,7 +232,7 @@ impl Method {
             return refuse(&signature.ident, "a method's name must be ASCII");
         }
         let (takes_cx, arguments) = arguments(signature, writes)?;
-        let (outcome, returns_result) = outcome(signature)?;
+        let outcome = Returned::of(object, signature)?;
         let (ident, about) = (signature.ident.clone(), documentation(&function.attrs));
         mail::prepare(Self {
             ident,
@@ -243,7 +249,7 @@ impl Method {
             takes_cx,
             arguments,
             outcome,
-            returns_result,
+            attributes: function.attrs.clone(),
         })
         .and_then(web::prepare)
         .map(Some)
@@ -276,7 +282,7 @@ impl Method {
         let personal = web::personal(self, block);
         let call =
             quote!(object.#ident(#cx #answer #request #(_arguments.argument::<#types>(#names)?),*));
-        let call = if self.returns_result { call } else { quote!(Ok(#call)) };
+        let call = outcome.convert(call, self.writes);
         let settled = (!self.writes).then(|| match used_fields::of(block, ident) {
             Some(fields) => quote!(#private::require_settled(Some(&[#(#fields),*]))?;),
             None => quote!(#private::require_settled(None)?;),
@@ -352,7 +358,7 @@ fn arguments(signature: &Signature, writes: bool) -> syn::Result<(bool, Vec<(Ide
     let (mut takes_cx, mut arguments) = (false, Vec::<(Ident, Type)>::new());
     for (place, input) in signature.inputs.iter().skip(1).enumerate() {
         let FnArg::Typed(input) = input else { continue };
-        let reference = if let Type::Reference(to) = &*input.ty { Some(to) } else { None };
+        let reference = if let Type::Reference(to) = bare(&input.ty) { Some(to) } else { None };
         let name = last_name(reference.map_or(&input.ty, |to| &to.elem)).map(Ident::to_string);
         let is_shared = reference.is_some_and(|to| to.mutability.is_none());
         let problem = match (name.as_deref(), &*input.pat) {
@@ -382,22 +388,4 @@ fn arguments(signature: &Signature, writes: bool) -> syn::Result<(bool, Vec<(Ide
         return refuse(input, problem);
     }
     Ok((takes_cx, arguments))
-}
-
-/// The type of a result as a `Result`, and whether it is one already.
-fn outcome(signature: &Signature) -> syn::Result<(Tokens, bool)> {
-    Ok(match &signature.output {
-        ReturnType::Type(_, kind) if matches!(**kind, Type::Reference(_)) => {
-            return refuse(kind, "a result must be owned, such as `String` for `&str`");
-        }
-        ReturnType::Type(_, kind)
-            if last_name(kind).is_some_and(|name| name.to_string().ends_with("Result")) =>
-        {
-            (quote!(#kind), true)
-        }
-        ReturnType::Type(_, kind) => {
-            (quote_spanned!(kind.span()=> ::raft_kv_sdk::object::Result<#kind>), false)
-        }
-        ReturnType::Default => (quote!(::raft_kv_sdk::object::Result), false),
-    })
 }

@@ -1,5 +1,6 @@
 //! The types that a plugin has beside its main one. A call names one before its method: `Stock.reserve`.
 
+use std::cell::Cell;
 use std::marker::PhantomData;
 use std::ops::Deref;
 
@@ -8,7 +9,7 @@ use super::inspect::{self, Reader};
 use super::machine::{self, Access};
 use super::{Cx, Error, ErrorKind, Methods, Timer, callback, cx, json, workflow};
 use crate::timers::Scope;
-use crate::{Context, Failure, Response};
+use crate::{Context, Failure, Response, codes};
 
 /// An added type with its code. A plugin without one contains none of this.
 pub struct AddedType {
@@ -99,6 +100,27 @@ pub(super) const fn uses<O: Methods>() -> Uses {
         types = rest;
     }
     all
+}
+
+thread_local! {
+    /// The added types of the running plugin. None for an added type that is tested alone.
+    static LISTED: Cell<Option<&'static [AddedType]>> = const { Cell::new(None) };
+}
+
+/// Begins a command or a timer of the plugin with the main type `O`.
+pub(super) fn enter<O: Methods>() {
+    LISTED.set(O::SCOPE.is_main().then_some(O::ADDED));
+}
+
+/// Refuses a message to a type that the running plugin lacks.
+pub(super) fn check_listed(name: &str) -> Result<(), Failure> {
+    let has_it = |types: &[AddedType]| types.iter().any(|added| added.scope.name == name);
+    if name.is_empty() || LISTED.get().is_none_or(has_it) {
+        return Ok(());
+    }
+    let message =
+        format!("a message to {name} cannot arrive: add it to the main type's `with(..)`");
+    Err(Failure::new(codes::UNWRITABLE, message))
 }
 
 pub(super) fn find<O: Methods>(name: &[u8]) -> Option<&'static AddedType> {

@@ -7,10 +7,10 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use uuid::Uuid;
 
-use super::json::Writer;
+use super::json::{self, Writer};
 use super::workflow::{check_timer, moment};
 use super::{ObjectEvent, call, rows, web};
-use crate::{Buffer, Event, Failure, Json, Level};
+use crate::{Buffer, Encode, Event, Failure, Level};
 
 /// The context of a query, which a method may take after `&self`.
 pub struct QueryCx(PhantomData<*const ()>);
@@ -106,11 +106,16 @@ pub(super) fn emit<O: 'static>(event: impl serde::Serialize) {
     });
 }
 
-#[derive(serde::Serialize)]
 struct AsJson<E>(E);
 
 impl<E: serde::Serialize> Event for AsJson<E> {
-    type Format = Json;
+    type Format = Self;
+}
+
+impl<E: serde::Serialize> Encode<Self> for AsJson<E> {
+    fn encode(event: &Self, bytes: &mut Vec<u8>) -> Result<(), String> {
+        json::write_sent(bytes, "its data", &event.0).map_err(|failure| failure.message)
+    }
 }
 
 /// Gives `Utc::now()` the log's time, unless chrono's feature `now` is on.

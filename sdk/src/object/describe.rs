@@ -5,7 +5,8 @@ use std::mem::take;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-use super::machine::{Data, Kind, Outcome};
+use super::machine::{Data, Kind};
+use super::outcome::Outcome;
 use super::{Methods, Refusal, StoredRow, migrate::actions};
 
 type StepFn = fn(&mut StoredRow) -> super::Result;

@@ -7,6 +7,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
+use super::nulls::{self, Losses};
 use super::{Error, ErrorKind, arguments, machine::Data, unknown::Type};
 use crate::{Failure, codes};
 
@@ -132,12 +133,64 @@ pub(super) fn write(
     what: &str,
     value: &(impl Serialize + ?Sized),
 ) -> Result<(), Failure> {
-    serde_json::to_writer(bytes, value)
+    write_noting_null(bytes, what, value).map(drop)
+}
+
+fn write_noting_null(
+    bytes: &mut Vec<u8>,
+    what: &str,
+    value: &(impl Serialize + ?Sized),
+) -> Result<bool, Failure> {
+    nulls::write(bytes, value)
         .map_err(|error| Failure::new(codes::UNWRITABLE, format!("{what} is no JSON: {error}")))
 }
 
+/// Appends a value, and says whether to search it for losses. A step that an older SDK has sent
+/// must still replay.
+fn write_and_suspect(
+    bytes: &mut Vec<u8>,
+    what: &str,
+    value: &impl Serialize,
+) -> Result<bool, Failure> {
+    Ok(write_noting_null(bytes, what, value)? && !super::workflow::repeats_a_step())
+}
+
+/// Appends a value that leaves the plugin.
+pub(super) fn write_sent(
+    bytes: &mut Vec<u8>,
+    what: &str,
+    value: &impl Serialize,
+) -> Result<(), Failure> {
+    if write_and_suspect(bytes, what, value)?
+        && let Some(loss) = Losses::of(value).float
+    {
+        let message =
+            nulls::describe(what, loss) + ": floats must be finite; use `None` for no number";
+        return Err(Failure::new(codes::UNWRITABLE, message));
+    }
+    Ok(())
+}
+
+/// Appends a value, unless a part of it becomes a `null` from which its type does not restore it.
+fn write_whole<T: Data>(bytes: &mut Vec<u8>, what: &str, value: &T) -> Result<(), Failure> {
+    let start = bytes.len();
+    if write_and_suspect(bytes, what, value)?
+        && let Losses { count: count @ 1.., float, nested } = Losses::of(value)
+        && !serde_json::from_slice(&bytes[start..])
+            .is_ok_and(|read: T| Losses::of(&read).count >= count)
+        && let Some(loss) = float.or(nested)
+    {
+        let advice = if float.is_some() { "floats must be finite" } else { "use an enum" };
+        let message = format!("a value was not stored ({}): {advice}", nulls::describe(what, loss));
+        return Err(Failure::new(codes::UNWRITABLE, message));
+    }
+    Ok(())
+}
+
 pub(super) fn text(value: &impl Serialize) -> Option<String> {
-    serde_json::to_string(value).ok()
+    let mut bytes = Vec::with_capacity(128);
+    nulls::write(&mut bytes, value).ok()?;
+    String::from_utf8(bytes).ok()
 }
 
 /// Whether two texts have the same bytes in any order, as two writings of one `HashMap` do.
@@ -166,14 +219,14 @@ pub(super) fn write_stored<T: Data>(
     value: &T,
 ) -> Result<(), Failure> {
     let start = bytes.len();
-    write(bytes, what, value)?;
+    write_whole(bytes, what, value)?;
     let read = serde_json::from_slice::<T>(&bytes[start..]);
     read.map(drop).map_err(|error| no_round_trip(&format!("{what}: {}", problem(&error))))
 }
 
 pub(super) fn no_round_trip(problem: &str) -> Failure {
     let message = format!(
-        "a value could not be read back, and was not stored ({problem}): floats must be finite, and \
+        "a value could not be read back, and was not stored ({problem}): \
          serde's `tag`, `untagged` and `flatten` take neither maps with integer keys nor 128-bit numbers"
     );
     Failure::new(codes::UNWRITABLE, message)
@@ -209,7 +262,7 @@ impl Writer {
     /// Writes a field with the unknown members of the one that it replaces.
     pub(super) fn field<T: Data>(&mut self, name: &str, value: &T) -> Result<(), Failure> {
         let start = self.name(name)?.len();
-        write(&mut self.bytes, name, value)?;
+        write_whole(&mut self.bytes, name, value)?;
         if let Some((_, stored)) = self.replaced.iter().find(|(found, _)| found == name)
             && let Some(merged) =
                 Type::with::<T, _>(|of| of.keep_unknown(stored.as_bytes(), &self.bytes[start..]))

@@ -14,7 +14,7 @@ use super::inspect::{self, Inspection};
 use super::json::{self, Members, Writer};
 use super::rows::Address;
 use super::workflow::{self, __private::End};
-use super::{Cx, Error, ErrorKind, Refusal, Table, callback, cx, post, rows, web};
+use super::{Cx, Error, ErrorKind, Table, callback, cx, post, rows, web};
 use crate::mail::{OUTBOX_FULL, Origin, Sender};
 use crate::storage::Key;
 use crate::timers::Scope;
@@ -34,6 +34,12 @@ pub trait Object: Sized {
     const NAMES: &[&str] = &[];
     #[doc(hidden)]
     const ADDED: &[AddedType] = &[];
+    /// The names of the methods that read its indexes.
+    #[doc(hidden)]
+    const __INDEX_READERS: &[&str] = &[];
+    /// For each field, its name if it is an integer of more than 32 bits.
+    #[doc(hidden)]
+    const __WIDE_FIELDS: &[&str] = &[];
     #[doc(hidden)]
     fn load(fields: &mut Members<'_>) -> Result<Self, Failure>;
     #[doc(hidden)]
@@ -178,31 +184,6 @@ impl<K: Key, V: Data> Default for Table<K, V> {
     }
 }
 
-/// A method's result as a `Result`.
-#[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot be the result of a method",
-    note = "return a `Result`, or a type that can be passed as JSON"
-)]
-pub trait Outcome {
-    /// The type of a success.
-    type Value: Data;
-    /// The type of a failure.
-    type Error: Refusal;
-    /// The response or the failure.
-    fn respond(self) -> Result<Response, Failure>;
-}
-
-impl<T: Data, E: Refusal> Outcome for Result<T, E> {
-    type Value = T;
-    type Error = E;
-
-    fn respond(self) -> Result<Response, Failure> {
-        let mut bytes = crate::Buffer::new();
-        json::write(&mut bytes, "the result", &self.map_err(Into::<Error>::into)?)?;
-        Ok(bytes.into())
-    }
-}
-
 /// A method's visibility, and whether it writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -243,6 +224,7 @@ pub struct Objects<O>(PhantomData<fn() -> O>);
 
 impl<O: Methods> StateMachine for Objects<O> {
     fn apply(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
+        added::enter::<O>();
         if let Some(answer) = visit::<O>((context, Some(context)), command) {
             return answer;
         }
@@ -305,6 +287,7 @@ impl<O: Methods> Timers for Objects<O> {
     }
 
     fn __on_timer(scope: &'static Scope, context: &Context<'_>, name: &str) -> Result<(), Failure> {
+        added::enter::<O>();
         index::on_timer::<O>(scope, context, name)?;
         if const { added::uses::<O>().workflows } && workflow::on_timer::<O>(scope, context, name)?
         {

@@ -10,7 +10,7 @@ use super::json::{self, Writer};
 use super::post::{Post, fail};
 use super::reply::{self, Callback, NoReply, Posted, Reply, Takes};
 use super::workflow::__private::Awaited;
-use super::{Cx, Methods, QueryCx, call, cx};
+use super::{Cx, Methods, QueryCx, added, call, cx};
 use crate::Failure;
 use crate::http::{Request, Response};
 use crate::mail::{Destination, Origin, Sender};
@@ -34,6 +34,7 @@ impl Cx {
         // An added type can be tested alone, in the place of the main one.
         let of =
             call::with(|call| if call.is_of::<O>() { call.object.scope } else { O::SCOPE }).name;
+        added::check_listed(of).unwrap_or_else(fail);
         To::own(of, key.to_string()).into()
     }
 
@@ -154,7 +155,7 @@ impl<R> To<Keyspace, R> {
         R: Takes<T>,
     {
         let mut command = format!("{method} ").into_bytes();
-        json::write(&mut command, "the arguments", arguments).unwrap_or_else(fail);
+        json::write_sent(&mut command, "the arguments", arguments).unwrap_or_else(fail);
         self.post(key, command.strip_suffix(b" null").unwrap_or(&command))
     }
 
@@ -224,7 +225,7 @@ impl<R: Takes<Response>> To<Endpoint, R> {
     }
 
     fn send_json(mut self, mut request: Request, body: &impl Serialize) -> R::Sent {
-        json::write(&mut request.body, "the body", body).unwrap_or_else(fail);
+        json::write_sent(&mut request.body, "the body", body).unwrap_or_else(fail);
         request.headers.append(&mut self.destination.headers);
         if request.header("content-type").is_none() {
             request = request.with_header("content-type", "application/json");

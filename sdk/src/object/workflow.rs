@@ -52,6 +52,7 @@ pub use self::handle::Workflow;
 pub use self::journal::Status;
 pub use self::listing::Run;
 pub(super) use self::listing::{list, show, summary};
+pub(super) use self::replay::repeats_a_step;
 pub(super) use self::runs::{
     Code, Token, advance_due, check, on_callback, on_cancel, on_dropped, on_timer, on_timer_dropped,
 };

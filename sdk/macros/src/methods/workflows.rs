@@ -50,8 +50,7 @@ pub(super) fn members(workflows: &[Method]) -> Option<Tokens> {
     let arms = workflows.iter().map(|workflow| {
         let (Method { ident, name, outcome, .. }, names) = (workflow, workflow.names());
         let types = workflow.arguments.iter().map(|(_, kind)| kind);
-        let result =
-            if workflow.returns_result { quote!(future.await) } else { quote!(Ok(future.await)) };
+        let result = outcome.convert(quote!(future.await), true);
         quote! {
             #name => {
                 let wf = ::raft_kv_sdk::object::workflow::Workflow::__new::<Self>(&[#(#names),*]);

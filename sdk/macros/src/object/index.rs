@@ -5,7 +5,7 @@ use quote::{format_ident, quote, quote_spanned};
 use syn::parse::{Parse, ParseStream};
 use syn::{Field, GenericArgument, Ident, Path, PathArguments, Token, Type, ext::IdentExt};
 
-use crate::{private, refuse};
+use crate::{methods::bare, private, probe, refuse};
 
 const MAX_MEMBERS: usize = 3;
 const FORM: &str = "write `index(MEMBER: TYPE)`, or `index(NAME = (MEMBER: TYPE, -MEMBER: TYPE))` with up to 3 members";
@@ -58,6 +58,17 @@ impl Parse for Index {
 }
 
 impl Index {
+    /// The name of its method.
+    pub fn reader(&self, field: &Ident) -> Ident {
+        format_ident!("{}_by_{}", field.unraw(), self.name, span = self.name.span())
+    }
+
+    pub fn warnings(&self) -> impl Iterator<Item = Tokens> {
+        self.members.iter().map(|Member { name, kind, .. }| {
+            probe::warn_if(probe::fact(kind, "IS_MISORDERED"), "order_by_name", name.span())
+        })
+    }
+
     /// Its definition and its method. `table` is the field's stored name.
     pub fn expand(&self, field: &Field, table: &str) -> syn::Result<(Tokens, Tokens)> {
         let (Some(ident), Some([key, value])) = (&field.ident, table_types(&field.ty)) else {
@@ -81,8 +92,7 @@ impl Index {
                 #private::typed_members(stored, |#row: #value| [#(#values),*])
             })
         };
-        let method =
-            format_ident!("{ident}_by_{name}", ident = ident.unraw(), span = self.name.span());
+        let method = self.reader(ident);
         let (visibility, kinds) = (&field.vis, self.members.iter().map(|member| &member.kind));
         let about = format!("The index `{name}` of `{ident}`.");
         let method = quote! {
@@ -126,7 +136,7 @@ pub fn items(
 }
 
 fn table_types(table: &Type) -> Option<[&GenericArgument; 2]> {
-    let Type::Path(table) = table else { return None };
+    let Type::Path(table) = bare(table) else { return None };
     let last = table.path.segments.last().filter(|last| last.ident == "Table")?;
     let PathArguments::AngleBracketed(types) = &last.arguments else { return None };
     Vec::from_iter(&types.args).try_into().ok()

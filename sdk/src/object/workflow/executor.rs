@@ -10,8 +10,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use super::replay::{self, End, Settled, mismatch};
 use super::runs;
 use crate::object::json::{self, Members, Writer};
-use crate::object::machine::{Data, Outcome};
 use crate::object::{Error, call, post::fail};
+use crate::object::{machine::Data, outcome::Outcome};
 use crate::{Failure, codes};
 
 thread_local! {

@@ -121,6 +121,11 @@ pub fn mismatch(problem: impl Into<String>) -> Failure {
     Failure::new(codes::UNREADABLE, problem)
 }
 
+/// Whether a workflow is running, and its next step was sent by an earlier command.
+pub(in crate::object) fn repeats_a_step() -> bool {
+    REPLAY.with_borrow(|replay| replay.as_ref().and_then(Replay::next_recorded).is_some())
+}
+
 impl Replay {
     fn is_replaying(&self) -> bool {
         self.known_steps > 0 && self.turn <= self.known_outcomes
