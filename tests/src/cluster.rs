@@ -387,6 +387,11 @@ impl Cluster {
         self.links[&(from, to)].cut();
     }
 
+    /// The two proxies between two nodes.
+    pub fn link(&self, one: usize, other: usize) -> [&Proxy; 2] {
+        [&self.links[&(one, other)], &self.links[&(other, one)]]
+    }
+
     /// Cuts all links of a node.
     pub fn isolate(&self, place: usize) {
         for other in (0..self.size()).filter(|other| *other != place) {

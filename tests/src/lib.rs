@@ -6,7 +6,8 @@
 //! link. A [`WallClock`] skews a node's time, and a [`Resolver`] slows its DNS. [`Load`] writes
 //! continuously and verifies the data afterwards. [`History`] checks linearizability, and
 //! [`Registers`] are clients that record such a history. [`docs`] runs the examples of the
-//! documentation, and [`chaos`] injects random faults. A [`Disk`] can lose power.
+//! documentation, and [`chaos`] injects random faults. A [`Disk`] can lose power, and a [`BadDisk`]
+//! is slow or hangs.
 //!
 //! The programs are built once for each test process, with the profile of the
 //! running test. Environment:
@@ -21,6 +22,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod bad_disk;
 mod binaries;
 pub mod chaos;
 pub mod cli;
@@ -51,6 +53,7 @@ mod wait;
 mod wall_clock;
 pub mod web;
 
+pub use bad_disk::BadDisk;
 pub use binaries::{binary, plugin_builder};
 pub use cluster::{Cluster, ClusterOptions};
 pub use disk::{Disk, Loss, Lost};

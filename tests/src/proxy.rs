@@ -1,4 +1,4 @@
-//! A TCP proxy for simulating partitions.
+//! A TCP proxy for simulating broken links.
 //!
 //! A cut link forwards nothing and closes nothing, like a network that drops every packet. Data
 //! sent meanwhile arrives when the link is restored.
@@ -11,11 +11,35 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 /// The interval between checks for shutdown.
 const POLL: Duration = Duration::from_millis(20);
+/// The share of packets that a lossy link drops.
+const LOSS: f64 = 0.2;
+/// When TCP sends a lost packet again. The connection ends if all of these are lost too.
+const RESENT_AFTER_MS: [u64; 2] = [200, 400];
+
+#[derive(Clone, Copy, Debug)]
+enum State {
+    Whole,
+    Cut,
+    Flapping { since: Instant, phase: Duration },
+    Lossy,
+}
+
+impl State {
+    fn is_cut(self) -> bool {
+        match self {
+            Self::Whole | Self::Lossy => false,
+            Self::Cut => true,
+            Self::Flapping { since, phase } => {
+                (since.elapsed().as_nanos() / phase.as_nanos()).is_multiple_of(2)
+            }
+        }
+    }
+}
 
 /// See the module. Dropping it closes all its connections.
 #[derive(Debug)]
@@ -27,8 +51,8 @@ pub struct Proxy {
 #[derive(Debug)]
 struct Shared {
     target: SocketAddr,
-    cut: Mutex<bool>,
-    mended: Condvar,
+    state: Mutex<State>,
+    changed: Condvar,
     over: AtomicBool,
 }
 
@@ -43,8 +67,8 @@ impl Proxy {
         listener.set_nonblocking(true).expect("the system allows it");
         let shared = Arc::new(Shared {
             target,
-            cut: Mutex::new(false),
-            mended: Condvar::new(),
+            state: Mutex::new(State::Whole),
+            changed: Condvar::new(),
             over: AtomicBool::new(false),
         });
         let accepting = Arc::clone(&shared);
@@ -58,13 +82,27 @@ impl Proxy {
 
     /// Stops forwarding.
     pub fn cut(&self) {
-        *self.shared.lock() = true;
+        self.set(State::Cut);
+    }
+
+    /// Is cut for `phase` and whole for as long, in turns.
+    pub fn flap(&self, phase: Duration) {
+        self.set(State::Flapping { since: Instant::now(), phase });
+    }
+
+    /// Acts as TCP does when packets are lost: data stalls, and now and then a connection ends.
+    pub fn lose_packets(&self) {
+        self.set(State::Lossy);
     }
 
     /// Resumes forwarding.
     pub fn mend(&self) {
-        *self.shared.lock() = false;
-        self.shared.mended.notify_all();
+        self.set(State::Whole);
+    }
+
+    fn set(&self, state: State) {
+        *self.shared.lock() = state;
+        self.shared.changed.notify_all();
     }
 }
 
@@ -76,20 +114,28 @@ impl Drop for Proxy {
 }
 
 impl Shared {
-    fn lock(&self) -> std::sync::MutexGuard<'_, bool> {
-        self.cut.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn is_over(&self) -> bool {
         self.over.load(Ordering::SeqCst)
     }
 
-    /// Waits while the link is cut.
-    fn pass(&self) {
-        let mut cut = self.lock();
-        while *cut && !self.is_over() {
-            cut = self.mended.wait(cut).unwrap_or_else(PoisonError::into_inner);
+    /// Waits until a packet has crossed the link.
+    fn pass(&self) -> io::Result<()> {
+        let mut state = self.lock();
+        while state.is_cut() && !self.is_over() {
+            state =
+                self.changed.wait_timeout(state, POLL).unwrap_or_else(PoisonError::into_inner).0;
         }
+        let is_lossy = matches!(*state, State::Lossy);
+        drop(state);
+        let mut waits = RESENT_AFTER_MS.into_iter();
+        while is_lossy && rand::random_bool(LOSS) {
+            thread::sleep(Duration::from_millis(waits.next().ok_or(ErrorKind::TimedOut)?));
+        }
+        Ok(())
     }
 
     fn accept(self: Arc<Self>, listener: &TcpListener) {
@@ -105,8 +151,7 @@ impl Shared {
     }
 
     fn connect(self: Arc<Self>, near: TcpStream) {
-        self.pass();
-        let Ok(far) = TcpStream::connect(self.target) else { return };
+        let Ok(far) = self.pass().and_then(|()| TcpStream::connect(self.target)) else { return };
         let (Ok(near_too), Ok(far_too)) = (near.try_clone(), far.try_clone()) else { return };
         let back = Arc::clone(&self);
         thread::spawn(move || back.copy(far_too, near_too));
@@ -129,7 +174,7 @@ impl Shared {
             match from.read(&mut buffer) {
                 Ok(0) => return Ok(()),
                 Ok(length) => {
-                    self.pass();
+                    self.pass()?;
                     to.write_all(&buffer[..length])?;
                 }
                 Err(error)
