@@ -145,11 +145,13 @@ impl Applier {
     /// The missing prerequisite of a long task, if it cannot run yet.
     pub(crate) fn lacks(&self, task: &ApplyTask) -> Option<String> {
         match task {
-            ApplyTask::Entries { group, .. } => {
+            ApplyTask::Entries { group, entries, .. } => {
                 if group.halted().is_some() || self.is_buried(group.group, group.replica) {
                     return None;
                 }
-                self.state_machine.change_lacks(group.group, &task.change()?)
+                let lacks = self.state_machine.change_lacks(group.group, &task.change()?);
+                group.set_parked_at(lacks.is_some().then_some(entries.last()?.index()));
+                lacks
             }
             ApplyTask::Install { group, snapshot, fetched, .. } => {
                 self.state_machine.snapshot_lacks(*group, snapshot, fetched)

@@ -480,6 +480,13 @@ impl MultiRaft {
         self.registry.with(group, |shared| shared.halted().is_some()).unwrap_or(false)
     }
 
+    /// Whether this node's replica of a group applies nothing: it is halted, or its state machine lacks
+    /// something for a committed change.
+    #[doc(hidden)]
+    pub fn is_halted_or_parked(&self, group: GroupId) -> bool {
+        self.registry.with(group, |it| it.halted().is_some() || it.is_parked()).unwrap_or(false)
+    }
+
     /// Halts a replica permanently. The caller must record the reason, so that the replica stays
     /// halted after a restart.
     pub fn halt(&self, group: GroupId, replica: ReplicaId, reason: &str) {

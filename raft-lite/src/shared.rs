@@ -135,6 +135,8 @@ pub(crate) struct GroupShared {
     changes: ChangeQueue,
     /// Bytes of entries handed to the applier and not yet applied.
     apply_backlog: AtomicUsize,
+    /// The index of the change that the state machine lacks something for, or 0.
+    parked_at: AtomicU64,
     /// The worker holds entries or answers back until more is applied.
     pub(crate) wants_wake: AtomicBool,
     halt: Halt,
@@ -168,6 +170,7 @@ impl GroupShared {
             members: RwLock::new((Arc::new(membership), epoch)),
             changes: ChangeQueue::default(),
             apply_backlog: AtomicUsize::new(0),
+            parked_at: AtomicU64::new(0),
             wants_wake: AtomicBool::new(false),
             halt: Halt::default(),
         }
@@ -225,6 +228,15 @@ impl GroupShared {
     /// everything committed before.
     pub(crate) fn leads_settled(&self) -> bool {
         self.halted().is_none() && self.applied() >= self.lead_start()
+    }
+
+    pub(crate) fn set_parked_at(&self, index: Option<Index>) {
+        self.parked_at.store(index.map_or(0, |index| index.0), Ordering::Relaxed);
+    }
+
+    /// Whether a committed change waits for the state machine, and no snapshot has covered it.
+    pub(crate) fn is_parked(&self) -> bool {
+        self.applied().0 < self.parked_at.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_lease_end(&self, end: Option<BootTime>) {

@@ -9,10 +9,14 @@ use crate::{
     types::{Index, ReplicaId},
 };
 
+/// The patience with a leader whose state machine has said that it lacks something.
+const PARKED_PATIENCE: Duration = Duration::from_secs(1);
+
 /// Tracks how long the applied index has been stuck behind the commit index.
 #[derive(Debug)]
 pub(super) struct Standstill {
     patience: Duration,
+    is_parked: bool,
     applied: Index,
     /// `None` while there is nothing to apply: a sleeping group has no ticks that would renew a time.
     since: Option<BootTime>,
@@ -22,7 +26,7 @@ pub(super) struct Standstill {
 
 impl Standstill {
     pub(super) fn new(patience: Duration) -> Self {
-        Standstill { patience, applied: Index(0), since: None, asked: None }
+        Standstill { patience, is_parked: false, applied: Index(0), since: None, asked: None }
     }
 
     /// Whether the stall has exceeded `patience`; true once per such period.
@@ -30,7 +34,9 @@ impl Standstill {
         if applied != self.applied || !has_more {
             (self.applied, self.since, self.asked) = (applied, None, None);
         }
-        let is_too_long = has_more && now >= *self.since.get_or_insert(now) + self.patience;
+        let patience =
+            if self.is_parked { self.patience.min(PARKED_PATIENCE) } else { self.patience };
+        let is_too_long = has_more && now >= *self.since.get_or_insert(now) + patience;
         if is_too_long {
             self.since = Some(now);
         }
@@ -46,6 +52,7 @@ impl Standstill {
     ) -> Option<ReplicaId> {
         let applied = replica.shared.applied();
         let has_more = replica.is_leader() && applied.0 < replica.node.raft.raft_log.committed;
+        self.is_parked = replica.shared.is_parked();
         if !self.is_too_long(applied, has_more, now) {
             return None;
         }

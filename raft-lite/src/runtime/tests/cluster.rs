@@ -85,7 +85,8 @@ impl Drop for Cluster {
 
 #[test]
 fn a_leader_that_can_not_apply_hands_its_leadership_over() {
-    let patience = Duration::from_millis(300);
+    // It knows that it lacks something, and so does not wait this long.
+    let patience = Duration::from_secs(3600);
     let cluster = Cluster::start(&Config { apply_patience: patience, ..Config::default() });
     let leader = cluster.await_leader(None);
     let machine = &cluster.0[&leader].machine;

@@ -52,10 +52,10 @@ impl Routing {
         }
     }
 
-    /// Whether this node has a working replica of a group. A quarantined one does not count, so
-    /// requests go to other nodes.
+    /// Whether this node has a working replica of a group. One that is quarantined or waits for a
+    /// module does not count, so requests go to other nodes.
     pub(in crate::service) fn has_replica(&self, group: GroupId) -> bool {
-        self.machine.shard(group).is_some() && !self.raft.is_halted(group)
+        self.machine.shard(group).is_some() && !self.raft.is_halted_or_parked(group)
     }
 
     /// Whether requests for a shard are for other nodes to answer.
