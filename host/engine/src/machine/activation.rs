@@ -294,18 +294,6 @@ impl Machine {
         }
     }
 
-    /// Whether a module is loaded. If not, that begins in the background.
-    ///
-    /// # Errors
-    /// Why the last attempt has failed.
-    #[doc(hidden)]
-    pub fn preload(&self, plugin: &PluginId) -> Result<bool, String> {
-        match self.plugins.prepare(plugin, None) {
-            Readiness::Failed(reason) => Err(reason),
-            readiness => Ok(readiness == Readiness::Ready),
-        }
-    }
-
     /// Why a module could run no command within an allowance, if so.
     ///
     /// # Errors
