@@ -12,7 +12,8 @@
 //!   another protocol version, cluster, node id or election timeout than expected, or lacks the
 //!   cluster's feature level ([`levels`]).
 //! - With TLS, both sides also check that the other's certificate names that node ([`route`]).
-//! - A broken connection is re-established with back-off.
+//! - A broken connection is re-established with back-off, through a third node if need be ([`paths`]).
+//! - Nodes tell each other of their disks and links ([`vitals`]).
 //! - A node that restarts at another address is followed there ([`moves`]).
 
 mod address;
@@ -22,6 +23,7 @@ mod dial;
 mod directory;
 mod fetch;
 mod folders;
+mod forward;
 mod hello;
 mod inbound;
 mod levels;
@@ -31,39 +33,31 @@ mod memory;
 mod moves;
 mod orders;
 mod outbox;
+mod paths;
 mod peer;
+mod relay;
 mod route;
 mod spans;
 mod traffic;
+mod vitals;
 mod wire;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     panic::AssertUnwindSafe,
     path::PathBuf,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::{Arc, OnceLock, Weak},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
-use raft_kv_common::{folders::SnapshotFolders, trace::Span};
+use raft_kv_common::folders::SnapshotFolders;
 use raft_kv_proto::{FeatureLevel, TokenBucket, v1};
 use raft_kv_topology::{meta::FolderId, node_number};
-use raft_lite::{
-    Command, CommandOutcome, FetchReply, GroupId, LogProgress, MultiRaft, NodeId, RaftMessage,
-    RequestError, Transport,
-};
-use tokio::{
-    runtime::Handle,
-    sync::{oneshot, watch},
-    task::AbortHandle,
-};
-use tonic::transport::Channel;
+use raft_lite::{FetchReply, GroupId, LogProgress, MultiRaft, NodeId, RaftMessage, Transport};
+use tokio::{runtime::Handle, sync::watch};
 
 use crate::supervisor::supervise;
 
@@ -73,18 +67,21 @@ pub use coalesce::Coalesced;
 pub use dial::describe as describe_status;
 use directory::Directory;
 pub use fetch::Chunks;
+pub use forward::{Forward, Forwarded, Forwarding};
 pub use hello::{RefusalLog, check_certificate};
 pub use levels::{FolderFormat, Levels, UpgradeConfig};
 pub use link::{ByteStream, LINK_PREFACE, refuse_link};
 use memory::Memory;
 pub use moves::expelled;
 pub use orders::{MetaCopies, ScannedPages, join_cluster, reply_to};
-use outbox::Outbox;
+use peer::{BAD_DISK, Peer};
 pub use raft_kv_formats::{Call, PROTOCOL};
+pub use relay::RELAY_PREFACE;
 pub use route::{Dialer, Route};
 pub use spans::pending_reply;
 pub use traffic::Traffic;
-use traffic::TrafficCounter;
+use vitals::Latest;
+pub use vitals::Vitals;
 pub use wire::{error_to_wire, outcome_from_wire, outcome_to_wire, recode_response};
 
 /// Above the largest frame: a log entry may be as large as a request.
@@ -138,24 +135,6 @@ pub struct PeerConfig {
     pub dial: Route,
 }
 
-/// Commands for a group that another node leads.
-#[derive(Clone, Copy, Debug)]
-pub struct Forward<'a> {
-    /// The group.
-    pub group: GroupId,
-    /// The commands.
-    pub commands: &'a [Command],
-    /// Whether the commands only delete data.
-    pub makes_room: bool,
-    /// The expected total size of their outcomes.
-    pub output_bytes: usize,
-    /// The caller's deadline.
-    pub until: Instant,
-}
-
-/// Outcomes of a forwarded proposal, one for each command.
-pub type Forwarded = Result<Vec<CommandOutcome>, RequestError>;
-
 /// This node's connections to all others.
 pub struct Network {
     config: NetworkConfig,
@@ -175,29 +154,12 @@ pub struct Network {
     snapshots: Arc<SnapshotFolders>,
     snapshot_rate: Mutex<TokenBucket>,
     runtime: Handle,
-}
-
-/// The connections to one other node.
-struct Peer {
-    config: PeerConfig,
-    outbox: Outbox,
-    sent: TrafficCounter,
-    connected: AtomicBool,
-    /// The address in its hello on the last connection.
-    advertised: Mutex<String>,
-    /// Why the last connection attempt failed.
-    trouble: Mutex<String>,
-    next_request: AtomicU64,
-    /// The task that maintains the link.
-    dialer: OnceLock<AbortHandle>,
-    /// For orders; connects when it is used.
-    channel: OnceLock<Channel>,
-    /// For scans: unread ones can take all streams of a connection, or get it closed.
-    scan_channel: OnceLock<Channel>,
-    /// For long polls.
-    lanes: long_polls::Lanes,
-    /// Forwarded proposals that were not answered yet.
-    waiting: Mutex<BTreeMap<u64, oneshot::Sender<Forwarded>>>,
+    own: Arc<Latest>,
+    /// The groups whose messages pass while this node is down.
+    leaving: Mutex<BTreeSet<GroupId>>,
+    /// Held while a link that may be lossy is tried.
+    trials: Arc<tokio::sync::Mutex<()>>,
+    this: Weak<Network>,
 }
 
 /// The status of the connection to a peer, for operators.
@@ -209,6 +171,8 @@ pub struct PeerStatus {
     pub address: String,
     /// Whether there is a connection to it.
     pub connected: bool,
+    /// Whether that connection leads through a third node.
+    pub is_relayed: bool,
     /// Raft messages dropped because the queue was full or disconnected.
     pub dropped_messages: u64,
     /// The frames sent to it.
@@ -229,7 +193,7 @@ impl Network {
         let directory = Arc::new(Directory::default());
         directory.record(config.peers.iter().map(|p| (p.node_id.as_str(), p.address.as_str())));
         config.hints.iter().for_each(|(node, address)| directory.hint(node, address));
-        Arc::new(Network {
+        Arc::new_cyclic(|this| Network {
             memory: Arc::new(Memory::load(&config, log)),
             config,
             peers,
@@ -246,6 +210,10 @@ impl Network {
                 Instant::now(),
             )),
             runtime: Handle::current(),
+            own: Arc::default(),
+            leaving: Mutex::default(),
+            trials: Arc::default(),
+            this: Weak::clone(this),
         })
     }
 
@@ -258,13 +226,14 @@ impl Network {
     }
 
     fn dial(&self, peer: &Arc<Peer>) {
-        let hello = self.hello_with_address(&peer.config.node_id);
-        let (dialled, memory) = (Arc::clone(peer), Arc::clone(&self.memory));
-        let directory = Arc::clone(&self.directory);
-        let keep = move || {
-            let (memory, directory) = (Arc::clone(&memory), Arc::clone(&directory));
-            dial::keep_connected(Arc::clone(&dialled), hello.clone(), memory, directory)
+        let caller = dial::Caller {
+            peer: Arc::clone(peer),
+            hello: self.hello_with_address(&peer.config.node_id),
+            memory: Arc::clone(&self.memory),
+            directory: Arc::clone(&self.directory),
+            network: Weak::clone(&self.this),
         };
+        let keep = move || caller.clone().keep_connected();
         let dialer = self.runtime.spawn(supervise("dial", keep));
         // Each peer gets only one dialer.
         let _ = peer.dialer.set(dialer.abort_handle());
@@ -313,34 +282,13 @@ impl Network {
         }
     }
 
-    /// Sends commands to the node that leads their group. The answer is an error if the
-    /// node does not lead it, or can not be reached.
-    pub fn forward(&self, to: NodeId, forward: &Forward<'_>) -> Forwarding {
-        let (sender, receiver) = oneshot::channel();
-        let Some(peer) = self.peers.read().get(&to).cloned() else {
-            let reason = "its leader is not a node of the cluster".to_owned();
-            let _ = sender.send(Err(RequestError::Unavailable(reason)));
-            return Forwarding { receiver, place: None, span: None };
-        };
-        let id = peer.next_request.fetch_add(1, Ordering::Relaxed);
-        let mut request = wire::forward_request(id, forward);
-        let span = spans::forward_span(forward.group, &peer.config.node_id);
-        if let Some(span) = &span {
-            request.traceparent = span.context().traceparent();
-        }
-        peer.waiting.lock().insert(id, sender);
-        if let Err(error) = peer.outbox.push_request(request, forward.until) {
-            peer.answer(id, Err(error.of_request(&peer.config.node_id)));
-        }
-        Forwarding { receiver, place: Some((peer, id)), span }
-    }
-
     /// All other nodes.
     pub fn peers(&self) -> Vec<PeerStatus> {
         let status = |peer: &Arc<Peer>| PeerStatus {
             node_id: peer.config.node_id.clone(),
             address: peer.config.address.clone(),
-            connected: peer.connected.load(Ordering::Relaxed),
+            connected: peer.is_connected(),
+            is_relayed: peer.relay().is_some(),
             dropped_messages: peer.outbox.dropped(),
             sent: peer.sent.total(),
         };
@@ -353,17 +301,15 @@ impl Network {
         self.at_work.lock().elapsed() > patience && !self.peers.read().is_empty()
     }
 
-    /// A random connected node among `nodes`.
+    /// A random node among `nodes` that is connected and not down.
     pub fn any_of(&self, nodes: impl Iterator<Item = NodeId>) -> Option<NodeId> {
         let peers = self.peers.read();
-        let is_connected = |node: &NodeId| {
-            peers.get(node).is_some_and(|peer| peer.connected.load(Ordering::Relaxed))
-        };
-        let nodes: Vec<NodeId> = nodes.filter(is_connected).collect();
+        let is_up = |node: &NodeId| peers.get(node).is_some_and(|peer| peer.is_up());
+        let nodes: Vec<NodeId> = nodes.filter(is_up).collect();
         (!nodes.is_empty()).then(|| nodes[rand::random_range(0..nodes.len())])
     }
 
-    /// A random connected peer.
+    /// The same among all peers.
     pub fn any_peer(&self) -> Option<NodeId> {
         let nodes: Vec<NodeId> = self.peers.read().keys().copied().collect();
         self.any_of(nodes.into_iter())
@@ -371,15 +317,17 @@ impl Network {
 
     /// Id and address of another node.
     pub fn peer(&self, number: NodeId) -> Option<PeerConfig> {
-        self.peers.read().get(&number).map(|peer| peer.config.clone())
+        self.peers.read().get(&number).map(|peer| peer.present_config())
     }
 
-    /// Why there is no connection to a node; `None` if there is one.
+    /// Why a node is out of reach or down, if it is.
     pub fn trouble_with(&self, node: &str) -> Option<String> {
         let peer = self.peers.read().get(&node_number(node)).cloned();
         let Some(peer) = peer else { return Some("not a node of the cluster".to_owned()) };
-        let is_connected = peer.connected.load(Ordering::Relaxed);
-        (!is_connected).then(|| peer.trouble.lock().clone())
+        match peer.is_connected() {
+            true => peer.latest.is_down().then(|| BAD_DISK.to_owned()),
+            false => Some(peer.trouble.lock().clone()),
+        }
     }
 
     /// How long a replica waits for its leader, in milliseconds.
@@ -403,7 +351,8 @@ impl Transport for Network {
         self.config.levels.cluster() >= FeatureLevel::PLATFORM
     }
 
-    fn send(&self, to: NodeId, messages: Vec<RaftMessage>) {
+    fn send(&self, to: NodeId, mut messages: Vec<RaftMessage>) {
+        self.mute(&mut messages);
         // The lock is not held during the write.
         let peer = self.peers.read().get(&to).cloned();
         if let Some(peer) = peer {
@@ -417,53 +366,27 @@ impl Transport for Network {
     }
 
     fn is_connected(&self, node: NodeId) -> bool {
-        self.peers.read().get(&node).is_some_and(|peer| peer.connected.load(Ordering::Relaxed))
+        self.peers.read().get(&node).is_some_and(|peer| peer.is_up())
     }
 
     fn fetch_snapshot(&self, from: NodeId, group: GroupId, data: Bytes, reply: FetchReply) {
-        let Some(peer) = self.peers.read().get(&from).cloned() else {
+        let Some(peer) = self.peer(from) else {
             // Reply from another thread, because this one receives the reply.
             let failed = Err("it comes from a node that is not of the cluster".to_owned());
             drop(self.runtime.spawn_blocking(move || reply(failed)));
             return;
         };
         let own = node_number(&self.config.node_id);
-        let hello = self.hello(&peer.config.node_id);
+        let hello = self.hello(&peer.node_id);
         let folders = Arc::clone(&self.snapshots);
         self.runtime.spawn(async move {
-            let fetching = fetch::fetch(&peer.config, (own, hello), &folders, group, data);
+            let fetching = fetch::fetch(&peer, (own, hello), &folders, group, data);
             // The replica waits for an answer, whatever happens here.
             let fetched = AssertUnwindSafe(fetching).catch_unwind().await;
             let fetched = fetched.unwrap_or_else(|_| Err("fetching it panicked".to_owned()));
             // The reply may block on a full queue.
             drop(tokio::task::spawn_blocking(move || reply(fetched)).await);
         });
-    }
-}
-
-/// The pending answer to a forwarded proposal. Dropping it discards the answer.
-pub struct Forwarding {
-    receiver: oneshot::Receiver<Forwarded>,
-    place: Option<(Arc<Peer>, u64)>,
-    span: Option<Span>,
-}
-
-impl Forwarding {
-    /// Waits for the answer.
-    pub async fn outcome(mut self) -> Forwarded {
-        let outcomes = (&mut self.receiver).await.unwrap_or(Err(RequestError::Stopping));
-        if let Some(span) = self.span.take() {
-            span.end(spans::error_of(&outcomes));
-        }
-        outcomes
-    }
-}
-
-impl Drop for Forwarding {
-    fn drop(&mut self) {
-        if let Some((peer, id)) = &self.place {
-            peer.waiting.lock().remove(id);
-        }
     }
 }
 

@@ -45,7 +45,7 @@ use super::{
 };
 use crate::{
     bounds::Bound,
-    network::{ByteStream, Coalesced, LINK_PREFACE, refuse_link},
+    network::{ByteStream, Coalesced, LINK_PREFACE, RELAY_PREFACE, refuse_link},
 };
 use bare_errors::{Explained, Unanswered};
 use frames::{Framed, Streams};
@@ -295,11 +295,12 @@ async fn speech_of(stream: &mut (impl AsyncRead + Unpin)) -> Option<(Speech, Vec
     loop {
         length += stream.read(&mut first[length..]).await.ok().filter(|read| *read > 0)?;
         let said = &first[..length];
-        if said.starts_with(LINK_PREFACE) {
+        let of_nodes = [LINK_PREFACE, RELAY_PREFACE];
+        if of_nodes.iter().any(|preface| said.starts_with(*preface)) {
             return Some((Speech::Link, said.to_vec()));
         }
         let may_be_http2 = length < PREFACE.len() && PREFACE.starts_with(said);
-        if !may_be_http2 && !LINK_PREFACE.starts_with(said) {
+        if !may_be_http2 && !of_nodes.iter().any(|preface| preface.starts_with(said)) {
             return Some((Speech::Http, said.to_vec()));
         }
     }

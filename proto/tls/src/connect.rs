@@ -124,6 +124,14 @@ pub struct Connector {
     lookup_within: Duration,
     /// The only address to dial, whatever the name resolves to.
     pinned: Option<SocketAddr>,
+    tunnel: Option<Arc<dyn Tunnel>>,
+}
+
+/// Opens sockets that reach a server through another machine. TLS runs from end to end over them.
+#[doc(hidden)]
+pub trait Tunnel: fmt::Debug + Send + Sync {
+    /// A socket on which nothing was sent to the server yet.
+    fn open(&self) -> Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send + '_>>;
 }
 
 #[derive(Clone, Debug)]
@@ -146,7 +154,14 @@ impl Connector {
     }
 
     fn with(security: Security, within: Duration) -> Self {
-        Connector { security, within, lookup_within: LOOKUP_WITHIN, pinned: None }
+        Connector { security, within, lookup_within: LOOKUP_WITHIN, pinned: None, tunnel: None }
+    }
+
+    /// The same connector, with the sockets of a tunnel.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn through(&self, tunnel: Arc<dyn Tunnel>) -> Self {
+        Connector { tunnel: Some(tunnel), ..self.clone() }
     }
 
     /// Sets how long the lookup of a name may take, besides the time for the connection; 25 s unless set.
@@ -171,6 +186,7 @@ impl Connector {
     /// If the lookup, the connection or its handshake fails, or takes too long. Nothing was sent then.
     pub async fn stream(&self, address: &str) -> Result<Stream, TlsError> {
         let found = match self.pinned {
+            _ if self.tunnel.is_some() => Found { addresses: Vec::new(), is_old: false },
             Some(pinned) => Found { addresses: vec![pinned], is_old: false },
             None => look_up(address, self.lookup_within).await?,
         };
@@ -185,7 +201,10 @@ impl Connector {
     }
 
     async fn open(&self, address: &str, found: &[SocketAddr]) -> Result<Stream, TlsError> {
-        let stream = dial(found).await?;
+        let stream = match &self.tunnel {
+            Some(tunnel) => tunnel.open().await?,
+            None => dial(found).await?,
+        };
         stream.set_nodelay(true)?;
         let handshake = |config: Arc<ClientConfig>, stream: TcpStream| {
             host_of(address).map(|host| TlsConnector::from(config).connect(host, buffered(stream)))

@@ -39,6 +39,8 @@ pub use accept::{Accepted, HANDSHAKE_BYTE, PEER_PROTOCOL, Presented, accept};
 pub use authority::{Authority, Holder, Issued, Validity};
 pub use certificate::Identity;
 pub use certificates::{Certificates, Expiry, Files, Summary};
+#[doc(hidden)]
+pub use connect::Tunnel;
 pub use connect::{ClientTls, Connector};
 pub use error::TlsError;
 pub use halves::{Decryptor, Encryptor};

@@ -3,7 +3,7 @@
 use super::MultiRaft;
 use crate::{
     shared::{GroupShared, Observer},
-    types::GroupId,
+    types::{GroupId, NodeId},
 };
 
 impl MultiRaft {
@@ -20,5 +20,11 @@ impl MultiRaft {
     /// only with a call of the group's observer.
     pub fn leads(&self, group: GroupId) -> bool {
         self.registry.with(group, GroupShared::leads).unwrap_or(false)
+    }
+
+    /// Whether another node's heartbeats have been missing for an election timeout.
+    #[doc(hidden)]
+    pub fn is_silent(&self, node: NodeId) -> bool {
+        self.liveness.is_silent(node)
     }
 }

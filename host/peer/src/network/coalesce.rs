@@ -47,6 +47,11 @@ impl<T> Coalesced<T> {
     pub fn new(inner: T) -> Self {
         Coalesced { inner, gathered: BytesMut::new(), yielded: false }
     }
+
+    /// The connection, without the bytes that were not flushed.
+    pub(super) fn into_inner(self) -> T {
+        self.inner
+    }
 }
 
 impl<T: AsyncWrite + Unpin> Coalesced<T> {

@@ -1,10 +1,11 @@
 //! Keeping the connection to one node.
 
 use std::{
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, Weak, atomic::Ordering},
     time::Duration,
 };
 
+use futures::{StreamExt, stream::FuturesUnordered};
 use raft_kv_proto::{
     Backoff,
     v1::{Hello, PeerFrame, raft_client::RaftClient},
@@ -16,10 +17,12 @@ use tonic::{
 };
 
 use super::{
-    MAX_FRAME_BYTES, Peer, Route,
+    MAX_FRAME_BYTES, Network, Peer, PeerConfig, Route,
     directory::Directory,
     link::{self, ByteStream, Link, Side},
     memory::Memory,
+    paths::Proof,
+    peer::Path,
     wire,
 };
 
@@ -32,48 +35,112 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(2000);
 /// The flow-control window, sized for large answers.
 const WINDOW_BYTES: u32 = 8 << 20;
 
-/// Connects and reconnects to a node until aborted.
-pub(super) async fn keep_connected(
-    peer: Arc<Peer>,
-    hello: Hello,
-    memory: Arc<Memory>,
-    directory: Arc<Directory>,
-) {
-    let mut backoff = Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE);
-    let mut last_said = String::new();
-    let node = peer.config.node_id.clone();
-    // The task may be restarting after a panic.
-    peer.disconnect("it is not made yet");
-    loop {
+/// Makes the links to one node.
+#[derive(Clone)]
+pub(super) struct Caller {
+    pub(super) peer: Arc<Peer>,
+    pub(super) hello: Hello,
+    pub(super) memory: Arc<Memory>,
+    pub(super) directory: Arc<Directory>,
+    pub(super) network: Weak<Network>,
+}
+
+/// A link whose hellos are verified.
+pub(super) struct Connected {
+    link: Link,
+    path: Path,
+    theirs: Hello,
+}
+
+impl Connected {
+    pub(super) fn is_relayed(&self) -> bool {
+        self.path.relay.is_some()
+    }
+}
+
+impl Caller {
+    /// Connects and reconnects until aborted.
+    pub(super) async fn keep_connected(self) {
+        let Caller { peer, memory, .. } = &self;
+        let PeerConfig { node_id: node, dial, .. } = &peer.config;
+        let mut backoff = Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE);
+        let (mut last_said, mut proof) = (String::new(), Proof::default());
+        // The task may be restarting after a panic.
+        peer.disconnect("it is not made yet");
+        loop {
+            let failure = match self.find().await {
+                Ok(connected) => {
+                    backoff.reset();
+                    last_said.clear();
+                    describe(&self.stay_connected(connected, &mut proof).await)
+                }
+                Err(status) => {
+                    if status.code() == Code::NotFound {
+                        memory.note_removed();
+                    }
+                    describe(&status)
+                }
+            };
+            peer.disconnect(&failure);
+            failure.clone_into(&mut peer.trouble.lock());
+            // Log a repeated failure only once.
+            if failure != last_said {
+                tracing::warn!("no connection to node {node} at {dial}: {failure}");
+                last_said = failure;
+            }
+            sleep(Backoff::jitter(backoff.pause())).await;
+            backoff.advance();
+        }
+    }
+
+    /// Uses a link, and those on better paths after it. Returns why the last one ended.
+    async fn stay_connected(&self, mut connected: Connected, proof: &mut Proof) -> Status {
+        let PeerConfig { node_id: node, dial, .. } = &self.peer.config;
+        self.peer.note_return(connected.theirs.log.unwrap_or_default().start);
+        loop {
+            let is_relayed = connected.is_relayed();
+            let Connected { link, path, theirs } = connected;
+            match &path.relay {
+                None => tracing::info!("connected to node {node} at {dial}"),
+                Some(relay) => tracing::warn!(
+                    "the link to node {node} at {dial} fails: connected through node {relay}"
+                ),
+            }
+            *self.peer.advertised.lock() = theirs.address;
+            self.peer.take_path(path);
+            // A future of its own, so that the link's traffic does not poll it.
+            let mut better = FuturesUnordered::from_iter([self.better(is_relayed, proof)]);
+            connected = tokio::select! {
+                biased;
+                Some(better) = better.next() => better,
+                status = run(&self.peer, link, &self.memory) => return status,
+            };
+            self.peer.end_link("its path fails");
+        }
+    }
+
+    /// Opens a link. It is established once the peer's hello is verified.
+    pub(super) async fn connect(&self, path: Path) -> Result<Connected, Status> {
+        let Caller { hello: wanted, memory, directory, .. } = self;
+        let mut link = open_link(&path.route).await?;
         let hello = Hello {
             level: memory.levels.cluster().to_wire(),
             log: Some(memory.own()),
-            remembered: Some(memory.of(&node)),
-            ..hello.clone()
+            remembered: Some(memory.of(&wanted.to)),
+            ..wanted.clone()
         };
-        let failure = match connect(&peer, hello, &memory, &directory).await {
-            Ok(link) => {
-                tracing::info!("connected to node {node} at {}", peer.config.dial);
-                backoff.reset();
-                last_said.clear();
-                describe(&run(&peer, link, &memory).await)
-            }
-            Err(status) => {
-                if status.code() == Code::NotFound {
-                    memory.note_removed();
-                }
-                describe(&status)
-            }
-        };
-        peer.disconnect(&failure);
-        failure.clone_into(&mut peer.trouble.lock());
-        // Log a repeated failure only once.
-        if failure != last_said {
-            tracing::warn!("no connection to node {node} at {}: {failure}", peer.config.dial);
-            last_said = failure;
+        let theirs = link.greet(hello).await?;
+        if (&theirs.cluster_id, &theirs.from) != (&wanted.cluster_id, &wanted.to) {
+            let message = format!("it says it is node {} of {}", theirs.from, theirs.cluster_id);
+            return Err(Status::failed_precondition(message));
         }
-        sleep(Backoff::jitter(backoff.pause())).await;
-        backoff.advance();
+        memory.levels.check(&theirs).map_err(Status::unavailable)?;
+        if !memory.check(&theirs.from, theirs.remembered) {
+            return Err(Status::failed_precondition("this node's data folder is old"));
+        }
+        memory.follow_level(&theirs).map_err(Status::unavailable)?;
+        theirs.others.iter().for_each(|other| directory.hint(&other.node_id, &other.address));
+        Ok(Connected { link, path, theirs })
     }
 }
 
@@ -100,33 +167,10 @@ pub(super) fn client(channel: Channel) -> RaftClient<Channel> {
         .max_encoding_message_size(MAX_FRAME_BYTES)
 }
 
-async fn open_link(route: &Route) -> Result<Link, Status> {
+pub(super) async fn open_link(route: &Route) -> Result<Link, Status> {
     let opened = route.connector.stream(&route.address).await;
     let stream = opened.map_err(|error| Status::unavailable(error.to_string()))?;
     Ok(Link::new(ByteStream::new(stream, Vec::new(), None)))
-}
-
-/// Opens the link. It is established once the peer's hello is verified.
-async fn connect(
-    peer: &Peer,
-    wanted: Hello,
-    memory: &Memory,
-    directory: &Directory,
-) -> Result<Link, Status> {
-    let mut link = open_link(&peer.config.dial).await?;
-    let theirs = link.greet(wanted.clone()).await?;
-    if (&theirs.cluster_id, &theirs.from) != (&wanted.cluster_id, &wanted.to) {
-        let message = format!("it says it is node {} of {}", theirs.from, theirs.cluster_id);
-        return Err(Status::failed_precondition(message));
-    }
-    memory.levels.check(&theirs).map_err(Status::unavailable)?;
-    if !memory.check(&theirs.from, theirs.remembered) {
-        return Err(Status::failed_precondition("this node's data folder is old"));
-    }
-    memory.follow_level(&theirs).map_err(Status::unavailable)?;
-    theirs.others.iter().for_each(|other| directory.hint(&other.node_id, &other.address));
-    *peer.advertised.lock() = theirs.address;
-    Ok(link)
 }
 
 /// Makes a link that carries only the hellos. Returns the other node's, if it accepts the link.
@@ -152,7 +196,7 @@ async fn run(peer: &Arc<Peer>, link: Link, memory: &Arc<Memory>) -> Status {
             peer.answer(response.id, wire::result(response));
         }
     };
-    link::run(Side::Caller, link.reader, outbox, receive).await
+    link::run(Side::Caller, link.reader.noting(&peer.latest), outbox, receive).await
 }
 
 /// A short description of a failure, preferring its root cause.

@@ -14,15 +14,17 @@ use tonic::Status;
 use super::{
     Forwarded, Network, check_certificate, expelled,
     link::{self, ByteStream, Link, Side},
-    memory::Memory,
     outbox::Outbox,
     spans::pending_reply,
     wire,
 };
 
 impl Network {
-    /// Serves another node's link until it ends. `accepted` is called once its hello is accepted.
+    /// Serves another node's link or relayed connection until it ends. `accepted` is called once its hello is accepted.
     pub async fn accept(self: Arc<Self>, stream: ByteStream, accepted: impl FnOnce()) {
+        if stream.is_for_relay() {
+            return Box::pin(self.relay(stream, accepted)).await;
+        }
         let certified = stream.certified.clone();
         let mut link = Link::new(stream);
         let admit = |hello| Reader::admit(&self, hello, certified.as_deref());
@@ -45,7 +47,7 @@ impl Network {
         let mut hung_up = self.hung_up.subscribe();
         let tell_folders = self.memory.teller();
         let expelled = expelled(Arc::clone(&self), certified);
-        let outbox = reader.outbox.open(link.writer, move |frame, messages| {
+        let outbox = reader.outbox.open(link.writer.telling(&self.own), move |frame, messages| {
             tell_folders(frame);
             if let Some(peer) = self.peers.read().get(&from) {
                 peer.sent.count(frame, messages);
@@ -66,14 +68,18 @@ struct Reader {
     from: NodeId,
     raft: Arc<MultiRaft>,
     outbox: Arc<Outbox>,
-    memory: Arc<Memory>,
+    network: Arc<Network>,
     /// The peer's id, and the log mark in its hello.
     told: (String, LogMark),
 }
 
 impl Reader {
     /// Checks a caller's hello, and follows the caller to its address.
-    fn admit(network: &Network, hello: Hello, certified: Option<&str>) -> Result<Self, Status> {
+    fn admit(
+        network: &Arc<Network>,
+        hello: Hello,
+        certified: Option<&str>,
+    ) -> Result<Self, Status> {
         check_certificate(certified, &hello.from)
             .inspect_err(|refused| network.refusals.log(&refused.message()))?;
         let from = network.check_hello(&hello).map_err(|refused| {
@@ -84,16 +90,22 @@ impl Reader {
             return Err(Status::unavailable("the node is starting"));
         };
         network.follow(&hello);
-        let (outbox, memory) = (Arc::new(Outbox::new()), Arc::clone(&network.memory));
-        Ok(Reader { from, raft, outbox, memory, told: (hello.from, hello.log.unwrap_or_default()) })
+        let (outbox, network) = (Arc::new(Outbox::new()), Arc::clone(network));
+        Ok(Reader {
+            from,
+            raft,
+            outbox,
+            network,
+            told: (hello.from, hello.log.unwrap_or_default()),
+        })
     }
 
     fn receive(&self, frame: PeerFrame) {
         let (node, log) = &self.told;
-        if !self.memory.hear(node, frame.folders) {
+        if !self.network.memory.hear(node, frame.folders) {
             return;
         }
-        self.memory.note(node, LogMark { write: frame.written, ..*log });
+        self.network.memory.note(node, LogMark { write: frame.written, ..*log });
         self.deliver(frame.messages);
         let proposals = frame.requests.into_iter().filter_map(|request| self.proposal(request));
         self.raft.propose_all(proposals.collect());
@@ -113,6 +125,7 @@ impl Reader {
         };
         let mut messages = Vec::with_capacity(encoded.len());
         messages.extend(encoded.into_iter().filter_map(decode));
+        self.network.mute(&mut messages);
         self.raft.deliver(self.from, messages);
     }
 
@@ -129,6 +142,10 @@ impl Reader {
         } = request;
         let reply = Box::new(Caller::new(id, Arc::clone(&self.outbox), timeout_ms));
         match wire::commands(commands) {
+            _ if self.network.is_down() => {
+                reply.answer(Err(RequestError::NotLeader { leader: None }));
+                None
+            }
             Some(commands) => {
                 let output_bytes = usize::try_from(output_bytes).unwrap_or(usize::MAX);
                 let group = GroupId(group);

@@ -5,7 +5,8 @@
 //! it reads, writes what the [`Outbox`](super::outbox::Outbox) leaves to it, and watches for silence.
 //!
 //! An empty frame is a keep-alive. The caller sends one at each tick, and the callee only if bytes
-//! have arrived since its last tick. So the caller notices a loss in either direction.
+//! have arrived since its last tick. So the caller notices a loss in either direction. The callee's
+//! keep-alives carry its [vitals](super::vitals).
 
 mod frames;
 mod messages;
@@ -19,7 +20,7 @@ use std::{
 
 use raft_kv_common::beat::next_beat;
 use raft_kv_proto::v1::{Hello, LinkRefusal, PeerFrame};
-use tokio::time::timeout;
+use tokio::{net::TcpStream, time::timeout};
 use tonic::{Code, Status};
 
 use super::{MAX_FRAME_BYTES, outbox::Opened};
@@ -36,7 +37,7 @@ const MAX_HELLO_BYTES: usize = 16 << 10;
 /// Time that the callee has to answer a hello.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// The keep-alive interval.
-const TICK: Duration = Duration::from_millis(500);
+pub(super) const TICK: Duration = Duration::from_millis(500);
 
 /// One end of a link.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,7 +73,20 @@ impl Link {
 
     /// Begins as the caller. Returns the callee's hello, or its refusal.
     pub(super) async fn greet(&mut self, hello: Hello) -> Result<Hello, Status> {
-        self.writer.add_preface();
+        self.greet_with(LINK_PREFACE, hello).await
+    }
+
+    /// The socket, outside any TLS session. Neither side may have sent more than its first frame.
+    pub(super) fn into_socket(self) -> TcpStream {
+        self.reader.incoming.reunite(self.writer.outgoing)
+    }
+
+    pub(super) async fn greet_with(
+        &mut self,
+        preface: &[u8],
+        hello: Hello,
+    ) -> Result<Hello, Status> {
+        self.writer.add_preface(preface);
         let greeting = async {
             self.send_first(Ok(hello)).await?;
             self.reader.first(MAX_FRAME_BYTES).await

@@ -7,10 +7,7 @@ use std::sync::OnceLock;
 
 use raft_kv_proto::v1::{ReadEventsRequest, ReadEventsResponse};
 use raft_lite::{NodeId, RequestError};
-use tokio::{
-    sync::{Semaphore, SemaphorePermit},
-    time::timeout,
-};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::transport::Channel;
 
 use super::{
@@ -60,11 +57,13 @@ impl Network {
         request: ReadEventsRequest,
     ) -> Result<ReadEventsResponse, RequestError> {
         let (peer, hello) = self.reach(from)?;
-        let (node, place) = (&peer.config.node_id, peer.lanes.take()?);
+        let path = peer.path();
+        let (node, place) = (&peer.config.node_id, path.lanes.take()?);
         let request = ReadEventsRequest { hello: Some(hello), ..request };
-        let mut client = peer.client_on(place.channel)?;
-        let late = |_| RequestError::Unavailable(format!("no answer from node {node} in time"));
-        let answer = timeout(ANSWER_WITHIN, client.read_events(request)).await.map_err(late)?;
+        let mut client = path.client_on(place.channel)?;
+        let late = || RequestError::Unavailable(format!("no answer from node {node} in time"));
+        let answer =
+            peer.answer_to(ANSWER_WITHIN, client.read_events(request)).await.ok_or_else(late)?;
         answer.map(tonic::Response::into_inner).map_err(|status| failed(node, &status))
     }
 }

@@ -128,7 +128,7 @@ impl Network {
         let mut places = Vec::new();
         for peer in self.peers() {
             let node = peer.node_id;
-            if peer.connected {
+            if peer.connected && !peer.is_relayed {
                 self.directory.forget_hints(&node, &peer.address);
             } else if !self.config.dialer.detours.contains_key(&node) {
                 let hints = self.directory.hints(&node).into_iter().chain(seed.cloned());

@@ -16,7 +16,11 @@ use raft_lite::{NodeId, RequestError};
 use tokio::time::timeout;
 use tonic::{Code, Status, Streaming, transport::Channel};
 
-use super::{Call, Network, Peer, Route, dial, wire};
+use super::{
+    Call, Network, Peer, Route, dial,
+    peer::{BAD_DISK, Path},
+    wire,
+};
 
 /// The default timeout of an order.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -34,12 +38,27 @@ pub type MetaCopies = Pin<Box<dyn Stream<Item = Result<MetaCopy, Status>> + Send
 pub type ScannedPages = Pin<Box<dyn Stream<Item = Result<ScanShardPage, Status>> + Send>>;
 
 impl Peer {
+    /// A call's answer, unless it takes too long, the node goes down, or its path turns out to be broken.
+    pub(super) async fn answer_to<T>(
+        &self,
+        within: Duration,
+        call: impl Future<Output = T>,
+    ) -> Option<T> {
+        tokio::select! {
+            biased;
+            answer = timeout(within, call) => answer.ok(),
+            () = self.latest.lost.notified() => None,
+        }
+    }
+}
+
+impl Path {
     fn client(&self) -> Result<RaftClient<Channel>, RequestError> {
-        self.client_on(&self.channel)
+        self.client_on(&self.orders)
     }
 
     fn scan_client(&self) -> Result<RaftClient<Channel>, RequestError> {
-        self.client_on(&self.scan_channel)
+        self.client_on(&self.scans)
     }
 
     pub(super) fn client_on(
@@ -49,14 +68,14 @@ impl Peer {
         let channel = match kept.get() {
             Some(channel) => channel,
             None => {
-                let endpoint = dial::endpoint(&self.config.dial);
+                let endpoint = dial::endpoint(&self.route);
                 let bad =
                     |error: tonic::transport::Error| RequestError::Unavailable(error.to_string());
                 let endpoint = endpoint
                     .map_err(bad)?
                     .initial_stream_window_size(CALL_WINDOW_BYTES)
                     .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-                let channel = self.config.dial.connector.lazy_channel(endpoint);
+                let channel = self.route.connector.lazy_channel(endpoint);
                 kept.get_or_init(|| channel)
             }
         };
@@ -74,18 +93,24 @@ impl Network {
     pub async fn order(&self, to: NodeId, order: Order) -> Result<OrderResponse, RequestError> {
         let (peer, hello) = self.reach(to)?;
         let node = peer.config.node_id.clone();
+        let is_inspection =
+            matches!(order.kind, Some(Kind::Activity(_) | Kind::History(_) | Kind::PluginLog(_)));
+        if peer.is_connected() && !peer.is_up() && !is_inspection {
+            return Err(RequestError::Unavailable(format!("node {node}: {BAD_DISK}")));
+        }
         let is_trial = matches!(order.kind, Some(Kind::TrySwitch(_)));
         let within = if is_trial { TRIAL_WITHIN } else { ANSWER_WITHIN };
         let waits = matches!(order.kind, Some(Kind::Wait(WaitOrder { after: Some(_), .. })));
-        let place = waits.then(|| peer.lanes.take()).transpose()?;
+        let path = peer.path();
+        let place = waits.then(|| path.lanes.take()).transpose()?;
         let mut client = match &place {
-            Some(place) => peer.client_on(place.channel)?,
-            None => peer.client()?,
+            Some(place) => path.client_on(place.channel)?,
+            None => path.client()?,
         };
         let request = OrderRequest { hello: Some(hello), order: Some(order) };
-        let answer = timeout(within, client.order(request)).await;
+        let answer = peer.answer_to(within, client.order(request)).await;
         let late = || RequestError::OutcomeUnknown(format!("no answer from node {node} in time"));
-        let answer = answer.map_err(|_| late())?;
+        let answer = answer.ok_or_else(late)?;
         let response = answer.map_err(|status| failed(&node, &status))?.into_inner();
         match response.error {
             Some(error) => Err(wire::error_from_wire(error)),
@@ -102,7 +127,7 @@ impl Network {
     ) -> Result<Streaming<MetaCopy>, RequestError> {
         let (peer, hello) = self.reach(from)?;
         let request = WatchMetaRequest { hello: Some(hello), version, wants_whole };
-        let answer = timeout(ANSWER_WITHIN, peer.client()?.watch_meta(request)).await;
+        let answer = timeout(ANSWER_WITHIN, peer.path().client()?.watch_meta(request)).await;
         let late = |_| RequestError::Unavailable("no answer in time".to_owned());
         let copies = answer.map_err(late)?;
         copies.map(tonic::Response::into_inner).map_err(|s| failed(&peer.config.node_id, &s))
@@ -116,7 +141,7 @@ impl Network {
     ) -> Result<Streaming<ScanShardPage>, RequestError> {
         let (peer, hello) = self.reach(from)?;
         let request = ScanShardRequest { hello: Some(hello), ..request };
-        let answer = timeout(ANSWER_WITHIN, peer.scan_client()?.scan_shard(request)).await;
+        let answer = timeout(ANSWER_WITHIN, peer.path().scan_client()?.scan_shard(request)).await;
         let late = |_| RequestError::Unavailable("no answer in time".to_owned());
         let pages = answer.map_err(late)?;
         pages.map(tonic::Response::into_inner).map_err(|s| failed(&peer.config.node_id, &s))
@@ -223,7 +248,8 @@ mod tests {
         let address = closed.local_addr().unwrap().to_string();
         let (node_id, dial) = ("node2".to_owned(), Dialer::default().route(None, &address));
         let peer = Peer::new(PeerConfig { node_id, number: NodeId(2), address, dial });
-        let status = peer.client().unwrap().order(OrderRequest::default()).await.unwrap_err();
+        let status =
+            peer.path().client().unwrap().order(OrderRequest::default()).await.unwrap_err();
         assert!(matches!(failed("node2", &status), RequestError::Unavailable(_)), "{status:?}");
     }
 
@@ -233,7 +259,8 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         let (node_id, dial) = ("node2".to_owned(), Dialer::default().route(None, &address));
         let peer = Peer::new(PeerConfig { node_id, number: NodeId(2), address, dial });
-        let (mut scans, mut orders) = (peer.scan_client().unwrap(), peer.client().unwrap());
+        let (mut scans, mut orders) =
+            (peer.path().scan_client().unwrap(), peer.path().client().unwrap());
         tokio::spawn(async move { scans.scan_shard(ScanShardRequest::default()).await.is_ok() });
         tokio::spawn(async move { orders.order(OrderRequest::default()).await.is_ok() });
         let both = async { (listener.accept().await.unwrap(), listener.accept().await.unwrap()) };

@@ -350,11 +350,11 @@ impl Opened<'_> {
         }
     }
 
-    /// Sends an empty frame, unless other bytes are on their way.
+    /// Sends a keep-alive, unless other bytes are on their way.
     pub(super) fn send_keep_alive(&self) {
         let sender = self.outbox.state.lock().take_idle_sender();
         if let Some(mut sender) = sender {
-            sender.writer.add(&PeerFrame::default());
+            sender.writer.add_keep_alive();
             self.outbox.write_now(sender);
         }
     }

@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, fmt, net::SocketAddr, sync::Arc, time::Duration};
 
-use raft_kv_tls::{Certificates, Connector, TlsError};
+use raft_kv_tls::{Certificates, Connector, TlsError, Tunnel};
+use tokio::net::TcpStream;
 
 use super::{Address, host_and_port};
 
@@ -50,6 +51,16 @@ impl Dialer {
 }
 
 impl Route {
+    /// The route to the same node through a tunnel.
+    pub(super) fn through(&self, tunnel: impl Tunnel + 'static) -> Route {
+        Route { address: self.address.clone(), connector: self.connector.through(Arc::new(tunnel)) }
+    }
+
+    /// A connection without a handshake.
+    pub(super) async fn socket(&self) -> Result<TcpStream, TlsError> {
+        Ok(Connector::new(None, CONNECT_WITHIN).stream(&self.address).await?.into_parts().0)
+    }
+
     /// A route to each address of this one's name, which may stand for several nodes.
     pub(super) async fn each_address(&self) -> Result<Vec<(SocketAddr, Route)>, TlsError> {
         let pinned = self.connector.each_address(&self.address).await?;

@@ -6,7 +6,10 @@
 //!   long, and a short one must not pin a read buffer. So a short frame is copied out of the buffer, which
 //!   is used again, and a long one is read into memory of its own.
 
-use std::{io, mem};
+use std::{
+    io, mem,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use bytes::Bytes;
 use prost::Message;
@@ -18,7 +21,7 @@ use super::{
     LINK_PREFACE, Messages, broken,
     stream::{Incoming, Outgoing},
 };
-use crate::network::{MAX_FRAME_BYTES, PROTOCOL};
+use crate::network::{MAX_FRAME_BYTES, PROTOCOL, RELAY_PREFACE, Vitals, vitals::Latest};
 
 const LENGTH_BYTES: usize = 4;
 /// The size of the read buffer.
@@ -28,9 +31,14 @@ const WRITE_BYTES: usize = 256 << 10;
 /// A larger write buffer is freed once it is sent.
 const KEPT_BYTES: usize = 1 << 20;
 
+/// The key of field 8, which makes a frame a callee's vitals. A node that does not know the field
+/// reads an empty frame.
+const VITALS_KEY: u8 = (8 << 3) | 2;
+
 /// Reads frames.
 pub(in crate::network) struct FrameReader {
-    incoming: Incoming,
+    pub(super) incoming: Incoming,
+    theirs: Arc<Latest>,
     buffer: Vec<u8>,
     /// Bytes at the start of the buffer that are parsed.
     parsed: usize,
@@ -40,7 +48,12 @@ impl FrameReader {
     pub(super) fn new(first: &[u8], incoming: Incoming) -> Self {
         let mut buffer = Vec::with_capacity(BUFFER_BYTES);
         buffer.extend_from_slice(first);
-        FrameReader { incoming, buffer, parsed: 0 }
+        FrameReader { incoming, theirs: Arc::default(), buffer, parsed: 0 }
+    }
+
+    /// Has the other side's vitals noted there.
+    pub(in crate::network) fn noting(self, theirs: &Arc<Latest>) -> Self {
+        FrameReader { theirs: Arc::clone(theirs), ..self }
     }
 
     /// Waits for more bytes. All whole frames must have been taken.
@@ -48,7 +61,10 @@ impl FrameReader {
         self.drop_parsed();
         match self.incoming.read(&mut self.buffer).await.map_err(broken)? {
             0 => Err(Status::unavailable("it ended the call")),
-            _ => Ok(()),
+            _ => {
+                self.theirs.reads.fetch_add(1, Relaxed);
+                Ok(())
+            }
         }
     }
 
@@ -61,7 +77,7 @@ impl FrameReader {
         while self.buffer.len() < LINK_PREFACE.len() {
             self.fill().await?;
         }
-        if !self.buffer.starts_with(LINK_PREFACE) {
+        if !self.buffer.starts_with(LINK_PREFACE) && !self.buffer.starts_with(RELAY_PREFACE) {
             return Err(Status::invalid_argument("a link has to begin with its preface"));
         }
         self.parsed = LINK_PREFACE.len();
@@ -83,6 +99,11 @@ impl FrameReader {
         let mut all: Option<PeerFrame> = None;
         while let Some(encoded) = self.take(MAX_FRAME_BYTES)? {
             if encoded.is_empty() {
+                continue;
+            }
+            if let [VITALS_KEY, vitals @ ..] = &encoded[..] {
+                let vitals = Vitals::decode_length_delimited(vitals);
+                self.theirs.set(vitals.map_err(|error| Status::internal(error.to_string()))?);
                 continue;
             }
             let frame: PeerFrame = decode_message(encoded)?;
@@ -141,7 +162,8 @@ fn oversized(prefix: [u8; LENGTH_BYTES], most_bytes: usize) -> Status {
 
 /// Writes frames, and keeps the bytes that the connection has not taken yet.
 pub(in crate::network) struct FrameWriter {
-    outgoing: Outgoing,
+    pub(super) outgoing: Outgoing,
+    own: Arc<Latest>,
     buffer: Vec<u8>,
     /// Bytes at the start of the buffer that are sent.
     sent: usize,
@@ -149,11 +171,24 @@ pub(in crate::network) struct FrameWriter {
 
 impl FrameWriter {
     pub(super) fn new(outgoing: Outgoing) -> Self {
-        FrameWriter { outgoing, buffer: Vec::new(), sent: 0 }
+        FrameWriter { outgoing, own: Arc::default(), buffer: Vec::new(), sent: 0 }
     }
 
-    pub(super) fn add_preface(&mut self) {
-        self.buffer.extend_from_slice(LINK_PREFACE);
+    /// Has its keep-alives carry these vitals.
+    pub(in crate::network) fn telling(self, own: &Arc<Latest>) -> Self {
+        FrameWriter { own: Arc::clone(own), ..self }
+    }
+
+    pub(in crate::network) fn add_keep_alive(&mut self) {
+        let Some(vitals) = self.own.get() else { return self.add(&PeerFrame::default()) };
+        let encoded = vitals.encode_length_delimited_to_vec();
+        self.buffer.extend_from_slice(&(1 + encoded.len() as u32).to_be_bytes());
+        self.buffer.push(VITALS_KEY);
+        self.buffer.extend(encoded);
+    }
+
+    pub(super) fn add_preface(&mut self, preface: &[u8]) {
+        self.buffer.extend_from_slice(preface);
     }
 
     /// Encodes a frame behind the unsent bytes.

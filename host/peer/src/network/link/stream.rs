@@ -11,7 +11,7 @@ use tokio::{
     },
 };
 
-use crate::network::Coalesced;
+use crate::network::{Coalesced, RELAY_PREFACE};
 
 /// A connection between two nodes.
 #[derive(Debug)]
@@ -36,6 +36,10 @@ impl ByteStream {
         ByteStream { stream, first, certified }
     }
 
+    pub(in crate::network) fn is_for_relay(&self) -> bool {
+        self.first.starts_with(RELAY_PREFACE)
+    }
+
     /// Returns the bytes that were read already, too.
     pub(super) fn split(self) -> (Vec<u8>, Incoming, Outgoing) {
         let (socket, tls) = self.stream.into_parts();
@@ -52,6 +56,10 @@ pub(super) struct Incoming {
 }
 
 impl Incoming {
+    pub(super) fn reunite(self, outgoing: Outgoing) -> TcpStream {
+        self.socket.into_inner().reunite(outgoing.socket).expect("both are halves of one link")
+    }
+
     /// Reads into the spare capacity of `buffer`. Returns 0 at the end of the stream.
     pub(super) async fn read(&mut self, buffer: &mut Vec<u8>) -> io::Result<usize> {
         match &mut self.decryptor {

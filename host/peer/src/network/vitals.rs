@@ -1,0 +1,148 @@
+//! What each node tells all others about its disks and links.
+//!
+//! Vitals are the callee's keep-alives on a link, so they flow while its Raft threads stall, and every
+//! node knows the same. A node whose vitals say that it is down takes no part in Raft, and the others
+//! treat it like a dead one.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use raft_lite::{GroupId, NodeId, RaftMessage};
+use tokio::sync::Notify;
+
+use super::{Network, link::TICK};
+
+/// The most broken links that a node names.
+const MAX_BROKEN_LINKS: usize = 64;
+/// A keep-alive that comes this long after its time is late. TCP resends a packet after 200 ms or more.
+const LATE_BY: Duration = Duration::from_millis(150);
+
+/// A node's health, by its own account. It is a message between nodes, so its tags must not change.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Vitals {
+    /// It takes no part in Raft, because of its disk.
+    #[prost(bool, tag = "1")]
+    pub is_down: bool,
+    /// A disk does not answer, or the Raft threads stall.
+    #[prost(bool, tag = "2")]
+    pub is_hung: bool,
+    /// The disk of its log is much slower than the others', or was so lately.
+    #[prost(bool, tag = "3")]
+    pub is_slow: bool,
+    /// A disk is nearly full.
+    #[prost(bool, tag = "4")]
+    pub is_full: bool,
+    /// Its disks are far from full.
+    #[prost(bool, tag = "5")]
+    pub is_roomy: bool,
+    /// The median time of a sync on the disk of its log; 0 until that is known.
+    #[prost(uint64, tag = "6")]
+    pub sync_micros: u64,
+    /// Its wall clock differs from the majority's.
+    #[prost(bool, tag = "7")]
+    pub has_wrong_clock: bool,
+    /// The nodes that it has no direct link to, each with its relay or an empty string.
+    #[prost(btree_map = "string, string", tag = "8")]
+    pub broken_links: BTreeMap<String, String>,
+}
+
+/// The latest vitals of one node.
+#[derive(Default)]
+pub(super) struct Latest {
+    vitals: Mutex<Option<(Instant, Vitals)>>,
+    is_down: AtomicBool,
+    /// Counts the reads from the node's link, and the vitals that came late.
+    pub(super) reads: AtomicU64,
+    pub(super) late: AtomicU64,
+    /// Ends the orders that wait for the node: it is down, or their path is broken.
+    pub(super) lost: Notify,
+}
+
+impl Latest {
+    pub(super) fn get(&self) -> Option<Vitals> {
+        self.vitals.lock().as_ref().map(|(_, vitals)| vitals.clone())
+    }
+
+    pub(super) fn set(&self, vitals: Vitals) {
+        let is_down = vitals.is_down;
+        let before = self.vitals.lock().replace((Instant::now(), vitals));
+        if before.is_some_and(|(at, _)| at.elapsed() > TICK + LATE_BY) {
+            self.late.fetch_add(1, Relaxed);
+        }
+        if !self.is_down.swap(is_down, Relaxed) && is_down {
+            self.lost.notify_waiters();
+        }
+    }
+
+    pub(super) fn forget(&self) {
+        *self.vitals.lock() = None;
+        self.is_down.store(false, Relaxed);
+    }
+
+    pub(super) fn is_down(&self) -> bool {
+        self.is_down.load(Relaxed)
+    }
+}
+
+impl Network {
+    /// Publishes this node's vitals, with its broken links filled in. While it is down, only the messages
+    /// of the groups in `leaving` pass: a removed replica needs them to free its space.
+    pub fn set_vitals(&self, vitals: Vitals, leaving: BTreeSet<GroupId>) {
+        *self.leaving.lock() = leaving;
+        self.own.set(Vitals { broken_links: self.broken_links(), ..vitals });
+    }
+
+    fn broken_links(&self) -> BTreeMap<String, String> {
+        let peers = self.peers.read();
+        let broken = peers.values().filter(|peer| peer.has_broken_link()).take(MAX_BROKEN_LINKS);
+        broken.map(|peer| (peer.config.node_id.clone(), peer.relay().unwrap_or_default())).collect()
+    }
+
+    /// This node's vitals.
+    pub fn own_vitals(&self) -> Vitals {
+        Vitals { broken_links: self.broken_links(), ..self.own.get().unwrap_or_default() }
+    }
+
+    /// The vitals of the connected nodes, by their ids. Release 0.2.0 sends none.
+    pub fn vitals(&self) -> BTreeMap<String, Vitals> {
+        let peers = self.peers.read();
+        let known =
+            peers.values().filter_map(|peer| Some((peer.config.node_id.clone(), peer.vitals()?)));
+        known.collect()
+    }
+
+    /// Whether this node counts as down.
+    pub fn is_down(&self) -> bool {
+        self.own.is_down()
+    }
+
+    /// Whether a node, which may be this one, hands its leaderships to others.
+    pub fn is_slow(&self, node: NodeId) -> bool {
+        let peer = self.peers.read().get(&node).cloned();
+        peer.map_or_else(|| self.own.get(), |peer| peer.vitals()).is_some_and(|its| its.is_slow)
+    }
+
+    /// Whether another node keeps dropping out, without restarts. If most do, the fault is this node's.
+    pub fn is_flapping(&self, node: NodeId) -> bool {
+        let peers = self.peers.read();
+        peers.get(&node).is_some_and(|peer| peer.is_flapping())
+            && 2 * peers.values().filter(|peer| peer.is_flapping()).count() <= peers.len()
+    }
+
+    /// The number of this node's newest log write.
+    pub fn log_writes(&self) -> u64 {
+        self.memory.own().write
+    }
+
+    /// Drops the Raft messages to or from this node while it is down.
+    pub(super) fn mute(&self, messages: &mut Vec<RaftMessage>) {
+        if self.is_down() {
+            let leaving = self.leaving.lock();
+            messages.retain(|message| leaving.contains(&message.group()));
+        }
+    }
+}
