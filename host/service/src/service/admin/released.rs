@@ -171,7 +171,7 @@ part! {
         unavailable_shards: Vec<UnavailableShard>,
         operations: Vec<OperationView> => convert_each,
     }
-    |view| { zones: Vec::new() }
+    |view| { faults: Vec::new(), zones: Vec::new() }
 }
 
 fn convert_each<T, U: From<T>>(views: Vec<T>) -> Vec<U> {
