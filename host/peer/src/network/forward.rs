@@ -92,6 +92,18 @@ pub struct Forwarding {
 impl Forwarding {
     /// Waits for the answer.
     pub async fn outcome(mut self) -> Forwarded {
+        self.answer().await
+    }
+
+    /// Whether it is still queued here, so that dropping it keeps it from the leader.
+    #[doc(hidden)]
+    pub fn is_unsent(&self) -> bool {
+        self.place.as_ref().is_some_and(|(peer, id)| peer.outbox.holds_request(*id))
+    }
+
+    /// [`Self::outcome`] that may be cancelled and begun again.
+    #[doc(hidden)]
+    pub async fn answer(&mut self) -> Forwarded {
         let outcomes = (&mut self.receiver).await.unwrap_or(Err(RequestError::Stopping));
         if let Some(span) = self.span.take() {
             span.end(spans::error_of(&outcomes));

@@ -221,6 +221,11 @@ impl Outbox {
         left.requests.waiting.into_iter().map(|(_, (request, _))| request).collect()
     }
 
+    /// Whether a request has yet to leave. Ids are queued in about their order, so the oldest one tells.
+    pub(super) fn holds_request(&self, id: u64) -> bool {
+        self.state.lock().requests.waiting.front().is_some_and(|(_, (first, _))| first.id <= id)
+    }
+
     /// Raft messages dropped so far.
     pub(super) fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
