@@ -120,11 +120,13 @@ pub(crate) enum Probe {
 
 impl Probe {
     /// Resolves when the node fails a probe.
-    async fn fails(self, link: &Link, heading: &Heading) {
+    async fn fails(self, node: &Node, link: &Link, heading: &Heading) {
         loop {
             sleep(ASKED_AFTER).await;
             let has_passed = match self {
-                Probe::Prompt => link.is_there(heading).await,
+                Probe::Prompt => {
+                    node.link.is_worth_waiting(link, &node.health, heading).boxed().await
+                }
                 Probe::Patient => is_working(heading.clone().over(&link.channel)).await,
                 Probe::Never => pending().await,
             };
@@ -546,7 +548,7 @@ impl Cluster {
             biased;
             answered = timeout_at(by.into(), answer) => answered,
             // On the heap, so that the futures of all requests stay small.
-            () = Box::pin(probe.fails(&link, &self.heading)) => {
+            () = Box::pin(probe.fails(node, &link, &self.heading)) => {
                 node.health.silent(Instant::now());
                 return Err(Failure::late(&node.endpoint, self.request_timeout));
             }

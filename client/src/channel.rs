@@ -150,6 +150,7 @@ impl Pool {
             Node::new(endpoint, &connector, link, Health::new(born))
         };
         let nodes = endpoints.into_iter().enumerate().map(node).collect::<Result<Vec<_>>>()?;
+        nodes[0].health.set_alone(nodes.len() == 1);
         Ok(Self {
             cluster,
             is_direct,
@@ -235,9 +236,12 @@ impl Pool {
             place <= self.given || members.contains(&node.endpoint)
         });
         drop(nodes);
+        // The only member may be known under two addresses.
+        let is_alone = members.len() == 1 && self.given == 1;
         for member in members {
             let _ = self.node(member);
         }
+        self.all().iter().for_each(|node| node.health.set_alone(is_alone));
     }
 
     /// All nodes known.
@@ -279,6 +283,7 @@ impl Pool {
             // Evict the oldest discovered node. Callers that hold it can keep using it.
             nodes.remove(self.given);
         }
+        nodes.iter().for_each(|known| known.health.set_alone(false));
         nodes.push(node.clone());
         Ok(node)
     }

@@ -34,6 +34,8 @@ pub(crate) struct Health {
     foreign: AtomicBool,
     /// Whether the address was given by the user, or the node has answered there.
     is_proven: AtomicBool,
+    /// Whether the client has no other node to turn to.
+    is_alone: AtomicBool,
 }
 
 impl Health {
@@ -45,6 +47,7 @@ impl Health {
             failed_connections: AtomicU32::new(0),
             foreign: AtomicBool::new(false),
             is_proven: AtomicBool::new(true),
+            is_alone: AtomicBool::new(false),
         }
     }
 
@@ -140,6 +143,14 @@ impl Health {
         self.foreign.store(false, Ordering::Relaxed);
         self.failed_connections.store(0, Ordering::Relaxed);
         self.resting_until.store(self.at(now + REST_OF_SILENT), Ordering::Relaxed);
+    }
+
+    pub fn is_alone(&self) -> bool {
+        self.is_alone.load(Ordering::Relaxed)
+    }
+
+    pub fn set_alone(&self, is_alone: bool) {
+        self.is_alone.store(is_alone, Ordering::Relaxed);
     }
 
     fn at(&self, time: Instant) -> u64 {

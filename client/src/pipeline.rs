@@ -11,6 +11,7 @@
 //! - When a stream ends, all callers that wait for an answer or for queue space are notified at
 //!   once. The next request opens a new stream.
 //! - A request is in doubt after a break only if the connection took it from the queue.
+//! - A request whose caller has left the queue is not sent.
 //! - Requests have no timers of their own: while any are pending, the stream's task checks their
 //!   deadlines every few milliseconds.
 //! - A slow node is waited for, because retrying elsewhere would only add load. The requests count
@@ -37,7 +38,7 @@ use tokio::{
 use tonic::{Code, Status};
 
 use crate::{
-    channel::Link,
+    channel::{CurrentLink, Link},
     failure::{is_caller_limit, is_denial, is_keyspace_missing, is_of_other_cluster},
     health::Health,
     request::Reply,
@@ -82,7 +83,7 @@ impl Lost {
 
 /// Drives a stream until it ends.
 async fn run(
-    link: Arc<Link>,
+    (link, current): (Arc<Link>, Arc<CurrentLink>),
     heading: Heading,
     direct: bool,
     queue: mpsc::Receiver<PipelineRequest>,
@@ -95,7 +96,7 @@ async fn run(
     let why = tokio::select! {
         biased;
         why = exchange(client, direct, queue, &waiting, &health) => why,
-        () = silence(&link, &heading, &waiting) => {
+        () = silence(&waiting, || current.is_worth_waiting(&link, &health, &heading)) => {
             health.silent(Instant::now());
             Lost::Late
         }
@@ -171,11 +172,11 @@ async fn sweep(link: &Link, waiting: &Waiting) -> Infallible {
 }
 
 /// Resolves when a silent node with pending requests fails a liveness probe.
-async fn silence(link: &Link, heading: &Heading, waiting: &Waiting) {
+async fn silence<F: Future<Output = bool>>(waiting: &Waiting, probe: impl Fn() -> F) {
     loop {
         waiting.quiet.notified().await;
         let asked = Instant::now();
-        let is_there = link.is_there(heading).await;
+        let is_there = probe().await;
         if !waiting.found_out(is_there, asked) {
             return;
         }
@@ -273,14 +274,12 @@ impl Waiting {
         Some((tag, receiver))
     }
 
-    /// Marks a request as sent. Returns false once the stream has ended, because its caller has
-    /// been told that it was not sent.
+    /// Marks a request as sent. Returns false if nobody waits for it: its caller has left, or the
+    /// stream has ended.
     fn release(&self, tag: u64) -> bool {
         let mut places = self.lock();
-        if let Some(waiter) = places.find(tag).and_then(|place| place.waiter.as_mut()) {
-            waiter.is_sent = true;
-        }
-        !places.closed
+        let waiter = places.find(tag).and_then(|place| place.waiter.as_mut());
+        waiter.map(|waiter| waiter.is_sent = true).is_some()
     }
 
     /// Whether several callers wait, or several were answered since this was last asked.

@@ -22,11 +22,15 @@ use tonic::{
 use tower::service_fn;
 
 use super::traffic::{Counted, Traffic};
-use crate::rpc::{Heading, is_working};
+use crate::{
+    attempts::LONGEST_PAUSE,
+    health::Health,
+    rpc::{Heading, is_working},
+};
 
 /// A node is probed for liveness after a call has been unanswered for this long.
 pub(crate) const ASKED_AFTER: Duration = Duration::from_secs(1);
-/// The timeout of a liveness probe. Even a busy node answers within it.
+/// The timeout of a liveness probe.
 const SIGN_WITHIN: Duration = Duration::from_millis(500);
 
 /// One HTTP/2 connection, which is reopened when it breaks.
@@ -143,6 +147,30 @@ impl CurrentLink {
         let mut link = self.link.lock().unwrap_or_else(PoisonError::into_inner);
         link.take_if(|link| link.is_retired());
         link.get_or_insert_with(|| self.dialer.lazy()).clone()
+    }
+
+    /// Probes the connection of a call, and tells whether the call should go on waiting.
+    ///
+    /// A second attempt at a client's only node would wait behind the first. So that is given up only if the
+    /// connection is at fault: it stays silent while the node answers on a new one.
+    pub async fn is_worth_waiting(&self, link: &Link, health: &Health, heading: &Heading) -> bool {
+        if link.is_there(heading).await {
+            return true;
+        }
+        if !health.is_alone() {
+            return false;
+        }
+        let has_other_way = async {
+            while health.is_alone() && !self.get().is_there(heading).await {
+                sleep(LONGEST_PAUSE).await;
+            }
+            sleep(SIGN_WITHIN).await;
+        };
+        tokio::select! {
+            biased;
+            true = is_working(heading.clone().over(&link.channel)).boxed() => true,
+            () = has_other_way => link.traffic.is_steady(),
+        }
     }
 
     #[cfg(test)]

@@ -41,9 +41,18 @@ impl Sending {
             if frame.gathers(|| queue.len(), &waiting) {
                 return poll_after_others(context);
             }
-            let next = queue.poll_recv(context);
-            frame = if next.is_ready() { Frame::Filling } else { Frame::Empty };
-            next.map(|next| next.filter(|request| waiting.release(request.tag)))
+            loop {
+                let next = queue.poll_recv(context);
+                frame = if next.is_ready() { Frame::Filling } else { Frame::Empty };
+                match &next {
+                    Poll::Ready(Some(request)) if !waiting.release(request.tag) => {
+                        if waiting.lock().closed {
+                            return Poll::Ready(None);
+                        }
+                    }
+                    _ => return next,
+                }
+            }
         });
         let (queued, requests) = stream::abortable(queued);
         (Self { queue: kept, requests }, queued)

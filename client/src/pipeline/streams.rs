@@ -151,7 +151,8 @@ impl Pipeline {
         let (requests, queue) = mpsc::channel(QUEUED_REQUESTS);
         let waiting = Arc::new(Waiting::default());
         let (link, health) = (self.link.get(), self.health.clone());
-        let run = run(link.clone(), heading.clone(), self.direct, queue, waiting.clone(), health);
+        let links = (link.clone(), self.link.clone());
+        let run = run(links, heading.clone(), self.direct, queue, waiting.clone(), health);
         let task = tokio::spawn(run).abort_handle();
         Arc::new(Open { requests, waiting, task, link })
     }

@@ -110,6 +110,20 @@ fn a_request_still_queued_when_the_stream_breaks_is_reported_as_not_sent_and_nev
     assert!(matches!(sent.next().now_or_never(), Some(None)));
 }
 
+#[test]
+fn a_request_whose_caller_has_left_the_queue_is_not_sent() {
+    let (waiting, now) = (Arc::new(Waiting::default()), Instant::now());
+    let (requests, queue) = mpsc::channel(2);
+    let (_sending, sent) = Sending::begin(queue, waiting.clone());
+    let [left, stays] = [(); 2].map(|()| {
+        let (tag, _) = waiting.enter(now, now..now).unwrap();
+        requests.try_send(PipelineRequest { tag, ..PipelineRequest::default() }).unwrap();
+        tag
+    });
+    drop(Place { waiting: &waiting, tag: Some(left) });
+    assert_eq!(pin!(sent).next().now_or_never().unwrap().unwrap().tag, stays);
+}
+
 /// Polls a new stream once after each step, in which that many callers ask. Tells which polls gave a request.
 fn polls_that_send(answered: u64, steps: &[usize]) -> Vec<bool> {
     let (waiting, now) = (Arc::new(Waiting::default()), Instant::now());
@@ -146,8 +160,10 @@ fn callers_that_keep_asking_delay_a_frame_by_four_turns_at_most() {
 async fn a_frame_that_waits_for_other_tasks_is_woken_without_a_further_request() {
     let (waiting, (requests, queue)) = (Arc::new(Waiting::default()), mpsc::channel(1));
     (0..2).for_each(|tag| waiting.answer(tag, reply()));
+    let now = Instant::now();
+    let (tag, _answer) = waiting.enter(now, now..now).unwrap();
     let (_sending, sent) = Sending::begin(queue, waiting);
-    requests.try_send(PipelineRequest::default()).unwrap();
+    requests.try_send(PipelineRequest { tag, ..PipelineRequest::default() }).unwrap();
     let sending = tokio::spawn(async { pin!(sent).next().await });
     let sent = tokio::time::timeout(Duration::from_secs(60), sending).await;
     assert!(sent.unwrap().unwrap().is_some());

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::common::{BATCH_KEY, CLUSTER_TIME_MS, Proxy, Running, eventually, not_leader};
+use crate::common::{
+    BATCH_KEY, CLUSTER_TIME_MS, Proxy, ROUTING_KEY, Running, eventually, not_leader,
+};
 use futures::future::join_all;
 use raft_kv_client::{Error, Operation, Outcome, RaftKVClient, Version};
 use raft_kv_proto::{
@@ -210,4 +212,21 @@ async fn nothing_of_a_batch_is_sent_behind_a_write_of_its_key_that_may_still_tak
     assert!(results[0].as_ref().is_err_and(Error::may_have_taken_effect), "{results:?}");
     assert!(matches!(results[1..], [Err(_), Ok(_), Ok(_)]), "{results:?}");
     assert_eq!(node.node.requests(), 2);
+}
+
+#[tokio::test]
+async fn no_write_is_sent_again_while_the_only_node_is_too_busy_for_probes() {
+    let (node, _proxy, client) = leader().await;
+    client.put("k", "v").await.unwrap();
+    let held = ["small", "large", ROUTING_KEY];
+    held.iter().for_each(|key| node.node.hold(key));
+    let stall = async {
+        eventually("both have come in", || node.node.onces().len() >= 3).await;
+        tokio::time::sleep(Duration::from_millis(2500)).await;
+        held.iter().for_each(|key| node.node.release(key));
+        Ok(())
+    };
+    let (small, large) = (client.put("small", "v"), client.put("large", vec![1; 300 << 10]));
+    tokio::try_join!(small, large, stall).unwrap();
+    assert_eq!(node.node.onces().len(), 3);
 }

@@ -6,6 +6,7 @@
  */
 
 import { type Answer, BATCH_TYPE, callOf } from "./batch.js";
+import { Budget } from "./budget.js";
 import { checkFields, flag, parseEndpoints, whole } from "./checks.js";
 import { type Attempt, type Batch, Coalescer } from "./coalescer.js";
 import { badResponse, errorOf, hasCode, RaftKVError, UnavailableError } from "./errors.js";
@@ -66,6 +67,7 @@ export class FetchTransport {
   readonly #endpoints: [URL, ...URL[]];
   readonly #timeoutMs: number;
   readonly #credentials: Credentials;
+  readonly #budget = new Budget();
   readonly #coalescer: Coalescer | undefined;
 
   constructor(endpoints: string | readonly string[], options: ClientOptions) {
@@ -135,9 +137,9 @@ export class FetchTransport {
               attempt,
               call,
             );
-            if (answer) return resultOf(answer, post.decode, attempt);
+            if (answer) return this.#budget.earn(resultOf(answer, post.decode, attempt));
           }
-          return await this.#attempt(post, attempt, call);
+          return this.#budget.earn(await this.#attempt(post, attempt, call));
         } catch (error) {
           mayBeApplied ||= attempt.phase === "sent" && (call.aborted || hasCode(error, ...AMBIGUOUS));
           if (call.aborted && post.decode) leaveIfSlow(this.#endpoints, endpoint, sentAt);
@@ -151,7 +153,8 @@ export class FetchTransport {
         }
         if (last.code === "timeout") patienceMs *= 2;
         leave(this.#endpoints, endpoint);
-        await call.pause(Math.max(backoffMs(failures), attempt.retryAfterMs));
+        const pauseMs = this.#budget.pauseMs(attempt.retryAfterMs, begunAt + timeoutMs - Date.now());
+        await call.pause(Math.max(backoffMs(failures), pauseMs));
       }
     } catch (cause) {
       throw post.isWrite && mayBeApplied && !hasCode(cause, ...ANSWERS_OF_STATE_MACHINE)

@@ -13,6 +13,7 @@ import * as http from "node:http";
 import * as https from "node:https";
 import { setImmediate } from "node:timers";
 import { type Answer, BATCH_TYPE, callOf } from "./batch.js";
+import { Budget } from "./budget.js";
 import { checkFields, flag, parseEndpoints, whole } from "./checks.js";
 import { type Attempt, type Batch, Coalescer } from "./coalescer.js";
 import { badResponse, errorOf, hasCode, InvalidArgumentError, RaftKVError, UnavailableError } from "./errors.js";
@@ -101,6 +102,7 @@ export class Transport {
   readonly #endpoints: [URL, ...URL[]];
   readonly #timeoutMs: number;
   readonly #credentials: Credentials;
+  readonly #budget = new Budget();
   readonly #pooled: http.Agent;
   readonly #dedicated: http.Agent;
   readonly #coalescer: Coalescer | undefined;
@@ -169,9 +171,10 @@ export class Transport {
               attempt,
               call,
             );
-            if (answer) return resultOf(answer, read, attempt);
+            if (answer) return this.#budget.earn(resultOf(answer, read, attempt));
           }
-          return await (isUpload ? this.#upload(prepared, attempt, call) : this.#attempt(prepared, attempt, call));
+          const answering = isUpload ? this.#upload(prepared, attempt, call) : this.#attempt(prepared, attempt, call);
+          return this.#budget.earn(await answering);
         } catch (error) {
           mayBeApplied ||= attempt.phase === "sent" && (call.aborted || hasCode(error, ...AMBIGUOUS));
           if (call.aborted && !isDedicated) leaveIfSlow(this.#endpoints, endpoint, sentAt);
@@ -190,7 +193,8 @@ export class Transport {
         if (last.code === "timeout") patienceMs *= 2;
         if (last.code === "timeout" || last.code === "connection_failed") this.#closeIdle();
         leave(this.#endpoints, endpoint);
-        await call.pause(Math.max(backoffMs(failures), attempt.retryAfterMs));
+        const pauseMs = this.#budget.pauseMs(attempt.retryAfterMs, waitEnd + timeoutMs - performance.now());
+        await call.pause(Math.max(backoffMs(failures), pauseMs));
       }
     } catch (cause) {
       if (!request.isWrite || !mayBeApplied || isAnswer(cause)) throw cause;

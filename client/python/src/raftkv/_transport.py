@@ -22,6 +22,7 @@ from typing import Generic, TypeVar
 from urllib.parse import unquote_to_bytes
 
 from . import _errors as errors
+from ._budget import Budget
 from ._coalescing import Coalescer, Member, to_record
 from ._config import Tls, authorization, endpoint_urls, tls_context
 from ._connections import Connections
@@ -116,6 +117,7 @@ class Transport:
         self.is_closed = False
         self.closers: set[Callable[[], Awaitable[None]]] = set()
         self.sessions = Sessions()
+        self.budget = Budget()
         # Whether the node that answered last offers sessions.
         self.has_sessions: bool | None = None
         headers, context = authorization(token), tls_context(Tls() if tls is None else tls)
@@ -249,7 +251,9 @@ class Call(ABC, Generic[T]):
                     raise
             transport.leave(self.node)
             self.node = (self.node + 1) % len(transport.endpoints)
-            await asyncio.sleep(self._retry_after or next(backoff))
+            left = self._wait_ends + self._timeout - monotonic()
+            advised = self._retry_after
+            await asyncio.sleep(transport.budget.pause(advised, left) if advised else next(backoff))
         raise errors.Closed("the client is closed")
 
     async def _attempt(self) -> T:
@@ -354,6 +358,7 @@ class UnaryCall(Call[T]):
         if response.status != 200:
             raise self._refusal(response)
         self._note_sessions(response)
+        self._transport.budget.earn()
         return self._decode(response)
 
     async def _together(self, coalescer: Coalescer, target: str) -> Response | None:
