@@ -27,6 +27,7 @@ use super::{
     overlay::ScanBounds,
     row_cache::{Reach, RowCache},
     runs::Runs,
+    tombstones::Litter,
     view::Found,
     write_buffer::WriteBuffer,
     write_set::WriteSet,
@@ -84,6 +85,7 @@ pub struct Storage {
     pub(super) shares: Mutex<Shares>,
     pub(super) is_collecting: AtomicBool,
     pub(super) runs: Runs,
+    pub(super) litter: Litter,
     pub(super) disk_waits: DiskWaits,
     pub(super) failure: OnceLock<Failure>,
 }
@@ -127,6 +129,7 @@ impl Storage {
             shares: Mutex::default(),
             is_collecting: AtomicBool::new(false),
             runs: Runs::default(),
+            litter: Litter::default(),
             disk_waits: DiskWaits::default(),
             failure: OnceLock::new(),
         })

@@ -1,15 +1,15 @@
 //! Finds where a scan begins in each of many slots, with one iterator for all of them.
 
-use std::time::Instant;
+use std::{mem, time::Instant};
 
 use raft_kv_topology::Slot;
 
 use super::{
     OwnedSnapshot, ScanBounds, StorageError,
-    db::stop_counting,
     iterator::bounded,
     keys::{self, DATA_PREFIX_LEN},
     keys_only::skip_blobs,
+    tombstones::counted,
 };
 
 /// Tombstones that one seek passes at most. They may lie in slots that are not asked for.
@@ -32,21 +32,26 @@ impl OwnedSnapshot {
         let (Some(first), Some(last)) = (slots.first(), slots.last()) else {
             return Ok(Vec::new());
         };
-        stop_counting();
         let began = Instant::now();
         let mut bounds = ScanBounds::new(*first, from, None, false);
         bounds.end = keys::data_end(*last).to_vec();
         let mut options = bounded([&bounds.start, &bounds.end]);
         options.set_max_skippable_internal_keys(MOST_SKIPPED);
         skip_blobs(&mut options);
-        let mut rows = self.iterate(&bounds, options);
+        let (mut rows, mut tombstones) = counted(|| self.iterate(&bounds, options));
         let mut keys = Vec::with_capacity(slots.len());
         for slot in slots {
             let prefix = keys::data_prefix(*slot);
             bounds.start[..DATA_PREFIX_LEN].copy_from_slice(&prefix);
             let is_behind = rows.key().map_or(rows.has_given_up(), |key| *key < *bounds.start);
             if is_behind && slot != first {
-                rows.seek(&bounds.start);
+                tombstones = counted(|| rows.seek(&bounds.start)).1;
+            }
+            let passed = mem::take(&mut tombstones);
+            // After giving up, the slot's own scan finds the end of the tombstones.
+            if passed > 0 && !rows.has_given_up() {
+                let reached = rows.key().unwrap_or(&bounds.end);
+                self.storage().litter.note([&bounds.start, reached], 0, passed);
             }
             keys.push(match rows.row() {
                 Ok(row) => match row.and_then(|(key, _)| key.strip_prefix(&prefix)) {

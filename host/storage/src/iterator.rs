@@ -7,6 +7,7 @@ use rocksdb::{DBRawIterator, ReadOptions};
 use super::{
     db::StorageError,
     overlay::ScanBounds,
+    tombstones::count_buffered,
     write_buffer::{BufferedRows, Write},
 };
 
@@ -103,6 +104,7 @@ impl<'a> RowIterator<'a> {
             if is_stored_first || write.is_some() {
                 break !is_stored_first;
             }
+            count_buffered();
             self.pass_buffered();
         };
     }

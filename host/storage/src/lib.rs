@@ -28,6 +28,7 @@ mod overlay;
 mod prefetch;
 mod row_cache;
 mod runs;
+mod tombstones;
 mod transfer;
 mod view;
 mod wake_time;

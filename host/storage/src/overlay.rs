@@ -35,6 +35,7 @@ use self::{
 use super::{
     db::StorageError,
     keys::{self, DATA_PREFIX_LEN, SessionKey},
+    tombstones::counted,
     view::ReadView,
     wake_time,
     write_set::WriteSet,
@@ -104,6 +105,11 @@ impl ScanBounds {
 
     fn is_empty(&self) -> bool {
         self.start >= self.end
+    }
+
+    /// The bound at which the scan begins, and the other.
+    fn ends(&self) -> [&[u8]; 2] {
+        if self.reverse { [&self.end, &self.start] } else { [&self.start, &self.end] }
     }
 
     /// Whether the scan comes to `key` before `other`.
@@ -338,11 +344,16 @@ impl Overlay {
     pub fn scan_next(&mut self, id: u8, row: &mut RowSink<'_>) -> Result<(), StorageError> {
         let Some(scan) = self.scans.get_mut(&id) else { return Ok(()) };
         let started = Instant::now();
-        let result = scan.next(&mut self.sealed, row);
+        self.key.clear();
+        self.key.extend_from_slice(scan.sealed.ahead.ends()[0]);
+        let (rows, tombstones) = counted(|| scan.next(&mut self.sealed, row));
         let time = started.elapsed();
         self.clock.add(time);
         self.sealed.view.note_scan(time);
-        result
+        let rows = rows?;
+        let reached = scan.sealed.row()?.map_or(scan.sealed.ahead.ends()[1], |(key, _)| key);
+        self.sealed.view.storage().litter.note([&self.key, reached], rows, tombstones);
+        Ok(())
     }
 
     /// The time that all scans have taken so far.
@@ -442,8 +453,9 @@ impl Overlay {
 }
 
 impl OverlayScan {
-    /// Merges the two sources. On equal keys the command layer wins.
-    fn next(&mut self, sealed: &mut Sealed, row: &mut RowSink<'_>) -> Result<(), StorageError> {
+    /// Merges the two sources. On equal keys the command layer wins. Gives the number of sealed rows passed.
+    fn next(&mut self, sealed: &mut Sealed, row: &mut RowSink<'_>) -> Result<u64, StorageError> {
+        let mut passed = 0;
         loop {
             self.sealed.settle(sealed)?;
             let below = self.sealed.row()?;
@@ -452,15 +464,16 @@ impl OverlayScan {
                 below.is_none_or(|(other, _)| !self.sealed.ahead.precedes(other, key))
             });
             let first = own.or(below.map(|(key, value)| (key, Some(value))));
-            let Some((key, value)) = first else { return Ok(()) };
+            let Some((key, value)) = first else { return Ok(passed) };
             if let Some(value) = value
                 && row(&key[DATA_PREFIX_LEN..], value).is_break()
             {
-                return Ok(());
+                return Ok(passed);
             }
             let is_own = own.is_some();
             if !is_own || below.is_some_and(|(other, _)| other == key) {
                 self.sealed.advance();
+                passed += 1;
             }
             if is_own {
                 self.command.next();

@@ -249,6 +249,13 @@ pub enum ReadView {
 }
 
 impl ReadView {
+    pub(super) fn storage(&self) -> &Storage {
+        match self {
+            ReadView::Latest(storage) => storage,
+            ReadView::Snapshot(snapshot) | ReadView::Hasty(snapshot) => &snapshot.storage,
+        }
+    }
+
     /// Calls `read` with the value stored under a key, or with none.
     pub(super) fn get<R>(
         &self,

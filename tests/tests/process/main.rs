@@ -23,5 +23,6 @@ mod stream_ends;
 mod streams;
 mod systemd;
 mod tasks;
+mod tombstones;
 mod traces;
 mod unborn;

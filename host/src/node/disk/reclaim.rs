@@ -3,7 +3,7 @@
 //!
 //! A sweep rewrites the live rows among the deleted ones. With enough free space it therefore waits
 //! until it pays off, and takes a bounded share of the time. On a nearly full disk it is the only
-//! way to free space.
+//! way to free space. A purge, of the tombstones that slow scans down, has a share of its own.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const LEAST_GARBAGE_BYTES: u64 = 1 << 20;
 /// A routine sweep is due when garbage is 1/N of the bytes to rewrite, and has the given age.
 const DUE: [(u64, Duration); 2] = [(4, Duration::from_secs(5)), (32, Duration::from_secs(600))];
-/// The pause before the next routine sweep, as a multiple of the last one's duration.
+/// The pause before the next routine sweep or purge, as a multiple of the last one's duration.
 const PAUSE_TIMES: u32 = 10;
 /// On a nearly full disk a sweep waits this long at most for the deletes to end: it would miss later ones,
 /// and can take long.
@@ -41,7 +41,8 @@ pub(super) async fn run(watched: Watched) {
         let is_full = reclaimer.watched.metrics.disks().is_nearly_full;
         let has_garbage = reclaimer.watched.storage.deleted_bytes() >= LEAST_GARBAGE_BYTES;
         let has_runs = reclaimer.watched.storage.has_costly_runs();
-        if is_full || has_garbage || has_runs || reclaimer.needs_collector() {
+        let has_litter = reclaimer.is_purge_due();
+        if is_full || has_garbage || has_runs || has_litter || reclaimer.needs_collector() {
             let stepped = spawn_blocking(move || reclaimer.step(is_full)).await;
             reclaimer = match stepped.map_err(tokio::task::JoinError::try_into_panic) {
                 Ok(reclaimer) => reclaimer,
@@ -61,6 +62,7 @@ struct Reclaimer {
     /// Its size at the last step.
     garbage_bytes: u64,
     paused_until: Instant,
+    next_purge: Instant,
     trimmed: Option<Instant>,
     /// The last due sweep lacked working space. Suppresses repeated warnings.
     is_cramped: bool,
@@ -75,6 +77,7 @@ impl Reclaimer {
             garbage_since: None,
             garbage_bytes: 0,
             paused_until,
+            next_purge: paused_until,
             trimmed: None,
             is_cramped: false,
         }
@@ -106,7 +109,28 @@ impl Reclaimer {
                 self.sweep(garbage);
             }
         }
+        if !is_full && self.is_purge_due() {
+            self.purge();
+        }
         self
+    }
+
+    fn is_purge_due(&self) -> bool {
+        Instant::now() >= self.next_purge && self.watched.storage.is_purge_due()
+    }
+
+    fn purge(&mut self) {
+        let (storage, began) = (&self.watched.storage, Instant::now());
+        if !self.has_space_for(storage.purge_needs_bytes()) {
+            return;
+        }
+        // As for a sweep.
+        _ = storage.stop_collecting();
+        match storage.purge() {
+            Ok(()) => tracing::debug!("purged tombstones in {:.1?}", began.elapsed()),
+            Err(error) => tracing::warn!("cannot compact the rows that slow scans down: {error}"),
+        }
+        self.next_purge = Instant::now() + began.elapsed() * PAUSE_TIMES;
     }
 
     fn sweep(&mut self, garbage: Garbage) {
