@@ -363,6 +363,12 @@ impl Executor {
         self.kept.clear();
     }
 
+    /// Drops the kept instances of all other modules. An instance holds its module's code.
+    #[doc(hidden)]
+    pub fn retain(&mut self, stays: &dyn Fn(ModuleHash) -> bool) {
+        self.kept.retain(|(hash, _)| stays(*hash));
+    }
+
     /// Linear memory of all kept instances, in bytes.
     pub fn kept_memory_bytes(&self) -> usize {
         self.kept.iter().map(|(_, instance)| instance.memory_bytes()).sum()

@@ -91,8 +91,8 @@ pub use objects::{
     ShowRequest, Visitor,
 };
 pub use plugins::{
-    ActiveShard, Plugin, PluginKeeper, PluginView, describe_plugin, level_of_module,
-    level_of_plugin,
+    ActiveShard, Plugin, PluginKeeper, PluginView, describe_module, describe_plugin,
+    level_of_module, level_of_plugin,
 };
 pub use raft_kv_controller::BalancerConfig;
 pub use raft_kv_topology::{ETCD_PLUGIN, KeyspaceId};

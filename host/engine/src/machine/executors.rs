@@ -126,6 +126,11 @@ impl ExecutorPool {
         result
     }
 
+    /// Visits the executors that are not in use.
+    pub(super) fn each_idle(&self, visit: impl FnMut(&mut Executor)) {
+        self.state.lock().idle.iter_mut().for_each(visit);
+    }
+
     /// Waits for a permit to use an executor.
     fn take(&self, tenant: Tenant) -> Place<'_> {
         let mut state = self.state.lock();

@@ -55,6 +55,15 @@ impl InlineReaders {
         result
     }
 
+    /// Visits the executors that are not in use.
+    pub(super) fn each_idle(&self, mut visit: impl FnMut(&mut Executor)) {
+        for mut place in self.places.iter().filter_map(|place| place.0.try_lock()) {
+            if let Some(reader) = &mut *place {
+                visit(&mut reader.executor);
+            }
+        }
+    }
+
     /// A free place. If there is none, the wait is as short as an inline query.
     fn lock_place(&self) -> MutexGuard<'_, Option<InlineReader>> {
         let last = LAST_PLACE.get().min(self.places.len() - 1);

@@ -1,8 +1,11 @@
-//! The plugin modules a node holds: files named by their SHA-256, compiled once.
+//! The plugin modules a node holds: files named by their SHA-256, and the compiled code of those in use.
+
+mod idle;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
+    panic::AssertUnwindSafe,
     path::{Path, PathBuf},
     sync::Arc,
     thread,
@@ -11,6 +14,7 @@ use std::{
 
 use parking_lot::{Mutex, MutexGuard};
 use raft_kv_common::files::create_folder_durably;
+use tokio::sync::Notify;
 
 use super::{
     compiler::{CompileError, Compiler, Job},
@@ -74,6 +78,8 @@ pub struct PluginStore {
     /// Held while a module is added, compiled or removed: one at a time.
     compiling: Mutex<()>,
     loaded: Mutex<Loaded>,
+    /// Tells that a background load has failed.
+    lacking: AssertUnwindSafe<Notify>,
 }
 
 #[derive(Default)]
@@ -86,11 +92,17 @@ struct Loaded {
     damaged: BTreeSet<PluginId>,
     /// Modules requested for background loading.
     awaited: BTreeMap<PluginId, Attempt>,
+    /// Modules whose own file was verified, with or without compiled code.
+    intact: BTreeSet<PluginId>,
+    /// Modules that are known to have no compiled code.
+    released: BTreeSet<PluginId>,
+    /// When each module was last asked for.
+    asked: BTreeMap<PluginId, Instant>,
 }
 
 /// The state of a background load.
 enum Attempt {
-    UnderWay,
+    UnderWay { since: Instant },
     Failed { reason: String, try_again: Instant },
 }
 
@@ -123,6 +135,7 @@ impl PluginStore {
             compiler,
             compiling: Mutex::default(),
             loaded: Mutex::default(),
+            lacking: AssertUnwindSafe::default(),
         })
     }
 
@@ -196,6 +209,7 @@ impl PluginStore {
 
     /// A stored module, compiled.
     pub fn module(&self, id: &PluginId) -> Result<PluginModule, PluginFileError> {
+        self.loaded.lock().asked.insert(*id, Instant::now());
         match self.loaded(id) {
             Some(module) => Ok(module),
             None => self.get_in_turn(&self.compiling.lock(), id, &|| true),
@@ -228,11 +242,14 @@ impl PluginStore {
             return Ok(module);
         }
         let bytes = self.bytes(id).or_else(|error| self.put_back(id).ok_or(error))?;
+        self.loaded.lock().released.remove(id);
         let module = match self.load(id, &bytes) {
             Some(module) => module,
             None => self.compile(id, &bytes, is_wanted)?,
         };
-        self.loaded.lock().modules.insert(*id, module.clone());
+        let mut loaded = self.loaded.lock();
+        loaded.modules.insert(*id, module.clone());
+        loaded.asked.insert(*id, Instant::now());
         Ok(module)
     }
 
@@ -290,18 +307,19 @@ impl PluginStore {
     /// if it is not stored here, and the caller polls again.
     pub(super) fn prepare(self: &Arc<Self>, id: &PluginId, spare: Option<PathBuf>) -> Readiness {
         let mut loaded = self.loaded.lock();
+        loaded.asked.insert(*id, Instant::now());
         if loaded.modules.contains_key(id) {
             loaded.awaited.remove(id);
             return Readiness::Ready;
         }
         match loaded.awaited.get(id) {
-            Some(Attempt::UnderWay) => return Readiness::UnderWay,
+            Some(Attempt::UnderWay { .. }) => return Readiness::UnderWay,
             Some(Attempt::Failed { reason, try_again }) if Instant::now() < *try_again => {
                 return Readiness::Failed(reason.clone());
             }
             _ => {}
         }
-        loaded.awaited.insert(*id, Attempt::UnderWay);
+        loaded.awaited.insert(*id, Attempt::UnderWay { since: Instant::now() });
         drop(loaded);
         let (store, wanted) = (Arc::clone(self), *id);
         let load = move || store.load_awaited(&wanted, spare);
@@ -336,6 +354,7 @@ impl PluginStore {
         loaded.awaited.insert(*id, attempt);
         // Its file may have been damaged since it was verified.
         loaded.whole.remove(id);
+        self.lacking.notify_one();
     }
 
     /// Whether a module is stored here, intact, and compiled by this engine.
@@ -367,7 +386,9 @@ impl PluginStore {
         let mut loaded = self.loaded.lock();
         if bytes.is_ok() {
             loaded.damaged.remove(id);
+            loaded.intact.insert(*id);
         } else {
+            loaded.intact.remove(id);
             loaded.whole.remove(id);
             if loaded.modules.contains_key(id) {
                 loaded.damaged.insert(*id);
@@ -390,25 +411,16 @@ impl PluginStore {
     pub fn remove(&self, id: &PluginId) {
         let _turn = self.compiling.lock();
         let mut loaded = self.loaded.lock();
-        loaded.modules.remove(id);
-        loaded.meters.remove(id);
-        loaded.whole.remove(id);
-        loaded.damaged.remove(id);
-        loaded.awaited.remove(id);
+        let _module = loaded.unload(id);
+        loaded.released.remove(id);
         drop(loaded);
         self.remove_files(id);
     }
 
-    /// Removes a module's files, including partly written ones.
     fn remove_files(&self, id: &PluginId) {
-        let (artifact, module) = (self.artifact_path(id), self.path(id));
-        for path in [draft_of(&artifact), artifact, draft_of(&module), module] {
-            if let Err(error) = fs::remove_file(&path)
-                && error.kind() != io::ErrorKind::NotFound
-            {
-                tracing::warn!("cannot remove {}: {error}", path.display());
-            }
-        }
+        remove_with_draft(self.artifact_path(id));
+        remove_with_draft(self.path(id));
+        self.loaded.lock().intact.remove(id);
     }
 
     /// The plugins that are stored here.
@@ -443,6 +455,17 @@ impl PluginStore {
 
     fn artifact_path(&self, id: &PluginId) -> PathBuf {
         self.folder.join(format!("{}.compiled", ModuleHash(*id)))
+    }
+}
+
+/// Removes a file, also if it is partly written.
+fn remove_with_draft(path: PathBuf) {
+    for path in [draft_of(&path), path] {
+        if let Err(error) = fs::remove_file(&path)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!("cannot remove {}: {error}", path.display());
+        }
     }
 }
 

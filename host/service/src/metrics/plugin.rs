@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::page::{Family, Page};
 
-/// Statistics of one plugin version since the node started.
+/// Statistics of one plugin version since the node loaded it.
 #[derive(Clone, Debug, Default)]
 pub struct PluginFigures {
     pub name: String,

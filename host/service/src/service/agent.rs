@@ -4,16 +4,18 @@
 //! state, and runs the controller.
 //!
 //! `orders` dispatches each order to its subject: `replicas`, `members`, `plugins`, `outbox`, `cut` or
-//! `inspect`. `control` runs the controller.
+//! `inspect`. `control` runs the controller, and `health` judges the disks.
 
 mod control;
 mod cut;
+mod health;
 mod inspect;
 mod members;
 mod orders;
 mod outbox;
 mod plugins;
 mod replicas;
+mod revival;
 
 use std::sync::{Arc, atomic::AtomicBool};
 

@@ -1,9 +1,11 @@
 //! The plugin keeper: owns the modules on this node. It takes uploads, fetches the modules that the
-//! cluster knows, removes forgotten ones, and describes them.
+//! cluster knows, releases idle ones, removes forgotten ones, and describes them.
 
 mod breaks;
+mod idle;
 mod level;
 mod limits;
+mod missing;
 mod shipped;
 mod upload;
 mod view;
@@ -11,7 +13,7 @@ mod view;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -23,28 +25,26 @@ use super::{
     meta_watch::MetaWatch, router::RequestRouter,
 };
 use crate::{
-    machine::{Machine, PluginFileError, PluginMeter, shipped_plugin},
+    machine::{Machine, PluginFileError, PluginMeter},
     meta::{Change, HavePlugin, MetaState, PluginDescription, PutPlugin},
     metrics::{Metrics, PluginFigures},
     network::Network,
-    storage::{PluginId, node_number},
+    storage::PluginId,
     wasm::{ModuleHash, ModuleInfo, PluginModule},
 };
 
+pub(super) use idle::kept_compiled;
 pub use level::{level_of_module, level_of_plugin};
+use missing::Progress;
 pub(super) use shipped::Shipped;
 use upload::Uploads;
-use view::view_of;
 pub use view::{ActiveShard, Plugin, PluginView};
+use view::{PluginManifest, view_of};
 
 /// Interval between checks for missing plugins while nothing changes.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Delay after startup until unused local modules can be identified.
 const LEFT_BEHIND_AFTER: Duration = Duration::from_secs(10);
-/// Retry delay for a module that this node cannot run. A new upload is tried immediately.
-const TRY_AGAIN_AFTER: Duration = Duration::from_secs(600);
-/// A node that fails to store or compile a module for this long tells the cluster why, and keeps trying.
-const REPORT_FAULT_AFTER: Duration = Duration::from_secs(5);
 
 /// The keeper of a node's modules. See the module.
 pub struct PluginKeeper {
@@ -59,6 +59,8 @@ pub struct PluginKeeper {
     /// Held while limits are tried, so that concurrent requests take one thread.
     trying: Arc<Mutex<()>>,
     metrics: Arc<Metrics>,
+    /// The declarations of the modules that were released.
+    manifests: parking_lot::Mutex<BTreeMap<PluginId, PluginManifest>>,
 }
 
 impl PluginKeeper {
@@ -75,6 +77,7 @@ impl PluginKeeper {
             routing: Arc::clone(&router.routing),
             meta_client: Arc::clone(&router.meta_client),
             metrics: Arc::clone(&node.metrics),
+            manifests: parking_lot::Mutex::default(),
         }
     }
 
@@ -129,7 +132,10 @@ impl PluginKeeper {
     /// All plugins that the cluster knows, by name and age.
     pub fn plugin_views(&self) -> Vec<PluginView> {
         let copy = self.meta.copy().clone();
-        let view = |(id, entry)| view_of(&copy, id, entry, self.machine.plugins().loaded(id));
+        let view = |(id, entry)| {
+            let loaded = self.machine.plugin(id).as_ref().map(PluginManifest::of);
+            view_of(&copy, id, entry, loaded.or_else(|| self.manifests.lock().get(id).cloned()))
+        };
         let mut views: Vec<PluginView> = copy.plugins.iter().map(view).collect();
         views.sort_by_key(|view| (view.name.clone(), view.uploaded_unix_ms));
         views
@@ -145,7 +151,7 @@ impl PluginKeeper {
         self.machine.plugins().recent_lines()
     }
 
-    /// Statistics of each plugin version on this node since startup.
+    /// Statistics of each plugin version on this node since it was loaded.
     pub(super) fn plugin_figures(machine: &Machine) -> Vec<PluginFigures> {
         let figures = |(module, meter): (PluginModule, Arc<PluginMeter>)| {
             let counts = meter.counts();
@@ -167,16 +173,17 @@ impl PluginKeeper {
     }
 
     /// Reconciles local modules with meta: fetches missing ones, registers those that local shards
-    /// run, and removes forgotten ones.
+    /// run, releases idle ones, and removes forgotten ones.
     pub async fn keep_plugins(self: Arc<Self>) {
         let mut copies = self.meta.subscribe();
-        let (mut known, mut failures) = (BTreeSet::new(), Failures::default());
+        let (mut known, mut progress) = (BTreeSet::new(), Progress::default());
         let mut left_behind = None;
         loop {
             let copy = copies.borrow_and_update().clone();
             if copy.version > 0 && copy.nodes.contains_key(&self.info.node_id) {
                 self.make_known(&copy).await;
-                self.get_missing(&copy, &mut failures).await;
+                let has_tried_all = self.get_missing(&copy, &mut progress).await;
+                self.release_idle().await;
                 self.remove_unconfirmed().await;
                 let is_time = self.info.started.elapsed() >= LEFT_BEHIND_AFTER;
                 if left_behind.is_none() && is_time && self.meta.has_heard_of_changes() {
@@ -190,9 +197,13 @@ impl PluginKeeper {
                     true => known = now,
                     false => known.extend(now),
                 }
+                if !has_tried_all {
+                    continue;
+                }
             }
             tokio::select! {
                 changed = copies.changed() => if changed.is_err() { return },
+                () = self.machine.plugins().until_lacking() => {}
                 () = next_beat(INTERVAL) => {}
             }
         }
@@ -213,93 +224,6 @@ impl PluginKeeper {
             }
         }
     }
-
-    /// Gets the plugins that are missing here.
-    async fn get_missing(&self, copy: &MetaState, failures: &mut Failures) {
-        let (node, Failures { refused, faulty_since }) = (&self.info.node_id, failures);
-        faulty_since.retain(|id, _| copy.plugins.contains_key(id));
-        refused.retain(|id, at| copy.plugins.contains_key(id) && at.elapsed() < TRY_AGAIN_AFTER);
-        for (id, entry) in &copy.plugins {
-            let is_refused = entry.refusals.contains_key(node) && refused.contains_key(id);
-            // Only the first check reads the file, so only it needs `block_in_place`.
-            let store = self.machine.plugins();
-            let read = || task::block_in_place(|| store.has(id));
-            let is_here = || store.known_to_have(id).unwrap_or_else(read);
-            if is_refused || (copy.has_plugin(node, id) && is_here()) {
-                continue;
-            }
-            let PluginDescription { name, version, .. } = &entry.description;
-            let refusal = match self.get_plugin(copy, id).await {
-                Ok(Ok(_)) => {
-                    faulty_since.remove(id);
-                    String::new()
-                }
-                Ok(Err(Refused::Module(reason))) => {
-                    refused.insert(*id, Instant::now());
-                    reason
-                }
-                Ok(Err(Refused::Node(reason))) => {
-                    tracing::warn!("cannot get plugin {name} {version}: {reason}");
-                    let since = faulty_since.entry(*id).or_insert_with(Instant::now);
-                    if since.elapsed() < REPORT_FAULT_AFTER || entry.refusals.contains_key(node) {
-                        continue;
-                    }
-                    // A new upload restarts the timer.
-                    faulty_since.remove(id);
-                    reason
-                }
-                Err(reason) => {
-                    tracing::warn!("cannot get plugin {name} {version}: {reason}");
-                    continue;
-                }
-            };
-            if entry.refusals.get(node).is_some_and(|known| *known == refusal) {
-                continue;
-            }
-            if let Err(error) = self.tell_have(id, refusal).await {
-                tracing::debug!("cannot say that this node has a plugin: {error}");
-            }
-        }
-    }
-
-    /// A plugin, compiled, from the program, its file or another node. The outer error says why no
-    /// module arrived.
-    async fn get_plugin(
-        &self,
-        copy: &MetaState,
-        id: &PluginId,
-    ) -> Result<Result<PluginModule, Refused>, String> {
-        if let Some(module) =
-            shipped_plugin(id).filter(|_| !copy.has_plugin(&self.info.node_id, id))
-        {
-            // It is new here; the store would report its file as lost.
-            return Ok(self.add_module(Bytes::from_static(module)).await);
-        }
-        let (plugins, wanted) = (Arc::clone(self.machine.plugins()), *id);
-        let own = task::spawn_blocking(move || plugins.module_with_file(&wanted)).await;
-        match own.map_err(|error| error.to_string())?.map_err(Refused::from) {
-            // It is not there, or damaged.
-            Err(Refused::Node(_)) => {}
-            known => return Ok(known),
-        }
-        let holders = copy.holders_of(id).into_iter().map(|node| node_number(&node));
-        let holder = self.network.any_of(holders);
-        let holder = holder.ok_or("no node that has it is up")?;
-        let bytes = self.network.fetch_plugin(holder, id).await?;
-        if ModuleHash::of(&bytes).0 != *id {
-            return Err("what came is another module".to_owned());
-        }
-        Ok(self.add_module(bytes.into()).await)
-    }
-}
-
-/// The modules that this node has failed to get.
-#[derive(Default)]
-struct Failures {
-    /// When each module was last found invalid. The check can take a minute of CPU time.
-    refused: BTreeMap<PluginId, Instant>,
-    /// Since when a local fault has prevented storing or compiling each module.
-    faulty_since: BTreeMap<PluginId, Instant>,
 }
 
 /// Why a module could not be loaded.
@@ -327,7 +251,8 @@ pub fn describe_plugin(module: &PluginModule, bytes: usize) -> PluginDescription
     describe_module(module.hash(), module.info(), bytes)
 }
 
-fn describe_module(hash: ModuleHash, info: &ModuleInfo, bytes: usize) -> PluginDescription {
+/// The same for a module that is not compiled.
+pub fn describe_module(hash: ModuleHash, info: &ModuleInfo, bytes: usize) -> PluginDescription {
     let hex = |hash: [u8; 32]| ModuleHash(hash).to_string();
     PluginDescription {
         plugin: Bytes::copy_from_slice(&hash.0),

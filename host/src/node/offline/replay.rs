@@ -20,8 +20,9 @@ use crate::{
         identity::{DataFolder, Identity},
         origin, stored_copy,
     },
-    service::describe_plugin,
+    service::describe_module,
     storage::{PluginId, SnapshotFolders, Storage, StorageOptions, copy_database},
+    wasm::{ModuleHash, check_module},
 };
 
 const THREADS: Threads = Threads { appliers: 1, servers: 1 };
@@ -109,8 +110,8 @@ fn describe_plugins(store: &PluginStore) -> Vec<Encoded<PluginDescription>> {
     let mut ids = store.stored();
     ids.sort_unstable();
     let describe = |id: &PluginId| {
-        let module = store.module(id).ok()?;
-        Some(Encoded(describe_plugin(&module, store.bytes(id).ok()?.len())))
+        let module = store.bytes(id).ok()?;
+        Some(Encoded(describe_module(ModuleHash(*id), &check_module(&module).ok()?, module.len())))
     };
     ids.iter().filter_map(describe).collect()
 }

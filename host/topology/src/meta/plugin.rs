@@ -46,7 +46,7 @@ pub struct PluginEntry {
     /// When it was registered, milliseconds since 1970.
     #[prost(uint64, tag = "2")]
     pub uploaded_ms: u64,
-    /// The nodes that have it compiled, and the numbers of their data folders then.
+    /// The nodes that have its module, and the numbers of their data folders then.
     #[prost(btree_map = "string, uint64", tag = "3")]
     holders: BTreeMap<String, u64>,
     /// The nodes that can not run it, and why.
@@ -165,14 +165,14 @@ impl MetaState {
         found.map(|(id, plugin)| (*id, plugin)).ok_or(not_found)
     }
 
-    /// Whether a node has a plugin, compiled, in the data folder that it has now.
+    /// Whether a node has a plugin's module in the data folder that it has now.
     pub fn has_plugin(&self, node: &str, plugin: &PluginId) -> bool {
         let held = self.plugins.get(plugin).and_then(|entry| entry.holders.get(node));
         held.is_some()
             && held.copied() == self.nodes.get(node).map(|node| FolderId::to_wire(node.folder))
     }
 
-    /// The nodes that have a plugin, compiled.
+    /// The nodes that have a plugin's module. It is compiled unless it is idle.
     pub fn holders_of(&self, plugin: &PluginId) -> Vec<String> {
         self.nodes.keys().filter(|node| self.has_plugin(node, plugin)).cloned().collect()
     }

@@ -78,7 +78,7 @@ impl NodeAgent {
                     ..self.replica_report(&shard)
                 })))
             }
-            Kind::TrySwitch(order) => self.try_switch_here(order).await,
+            Kind::TrySwitch(order) => self.revive_and_try(order).await,
             Kind::Level(order) => members::level_here(self, order).await.map(LevelOrder::respond),
             Kind::CatchUp(order) => {
                 replicas::catch_up_here(self, order).await.map(CatchUpOrder::respond)

@@ -1,7 +1,11 @@
 //! The interfaces of the modules on this node. They come from the modules' files, so a node without a
 //! replica need not load a module to serve its objects.
 
-use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    panic::AssertUnwindSafe,
+    sync::Arc,
+};
 
 use parking_lot::Mutex;
 use raft_kv_interface::{Interface, SECTION};
@@ -100,7 +104,9 @@ impl Interfaces {
         let read = read.await.map_err(|error| ServiceError::Internal(error.to_string()))?;
         let (known, _turn) = read.map_err(lacking)?;
         let bytes = |one: &Known| one.as_ref().map_or(0, |one| one.weight()).max(LEAST_BYTES);
+        let running = BTreeSet::from_iter(self.meta.copy().user_shards().map(|shard| shard.plugin));
         let mut all = self.known.lock();
+        all.retain(|id, _| running.contains(id));
         // The order of hashes is as good as random.
         while all.values().map(bytes).sum::<usize>() > KEPT_BYTES {
             let victim = all.range(id..).chain(all.iter()).next().map(|(victim, _)| *victim);

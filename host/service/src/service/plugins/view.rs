@@ -32,7 +32,7 @@ views! {
         pub migrates: bool,
         /// When it was uploaded, in milliseconds since 1970.
         pub uploaded_unix_ms: u64,
-        /// The nodes that have it compiled.
+        /// The nodes that have its module.
         pub nodes: Vec<String>,
         /// The nodes that can not run it, and why.
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -108,7 +108,7 @@ pub(super) fn view_of(
     copy: &MetaState,
     id: &PluginId,
     entry: &PluginEntry,
-    module: Option<PluginModule>,
+    manifest: Option<PluginManifest>,
 ) -> PluginView {
     let active = copy.user_shards().filter(|shard| shard.plugin == *id);
     let previous = copy.user_shards().filter(|shard| shard.previous == Some(*id));
@@ -126,11 +126,17 @@ pub(super) fn view_of(
         refusals: entry.refusals.clone(),
         active: active.map(|shard| active_shard(copy, shard)).collect(),
         previous: previous.map(|shard| shard.name.clone()).collect(),
-        manifest: module.map(|module| PluginManifest {
+        manifest,
+    }
+}
+
+impl PluginManifest {
+    pub(super) fn of(module: &PluginModule) -> Self {
+        PluginManifest {
             layout: module.info().manifest.layout,
             takes_over: module.info().manifest.takes_over.clone(),
             reuses_instances: module.reuses_instances(),
-        }),
+        }
     }
 }
 
