@@ -183,6 +183,11 @@ impl Bound {
     }
 }
 
+/// Counts a refusal for the bound `queue-delay`. [`Bound`] is released, and can get no case for it.
+pub fn queue_delay_reached() {
+    COUNTS.with_label_values(&["queue-delay"]).inc();
+}
+
 static COUNTS: LazyLock<IntCounterVec> = LazyLock::new(|| {
     let options = Opts::new(METRIC, "How often something was refused or cut, by the bound's name");
     let counts = IntCounterVec::new(options, &["bound"]).expect("the name is valid");

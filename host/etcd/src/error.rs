@@ -26,6 +26,7 @@ pub fn status_of(error: ServiceError) -> Status {
         E::KeyspaceFull { .. } | E::DiskFull { .. } => {
             Status::resource_exhausted(Refusal::NoSpace.status().1)
         }
+        _ if error.is_overload() => too_many_requests(),
         E::ResourceExhausted { .. } | E::CallerLimit { .. } => {
             Status::resource_exhausted(error.to_string())
         }
@@ -74,6 +75,10 @@ pub fn no_message() -> Status {
     Status::invalid_argument("the call has no message")
 }
 
+pub(crate) fn too_many_requests() -> Status {
+    Status::resource_exhausted("etcdserver: too many requests")
+}
+
 pub(crate) fn no_leader() -> Status {
     Status::unavailable("etcdserver: no leader")
 }
@@ -94,4 +99,16 @@ pub(crate) fn malformed(error: impl std::fmt::Display) -> Status {
 /// A reply that the plugin `etcd` would not have given.
 pub(crate) fn foreign_reply() -> Status {
     Status::internal("the keyspace's plugin does not answer like the plugin etcd")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overload_is_the_error_that_clients_of_etcd_know() {
+        let status = status_of(ServiceError::overload());
+        assert_eq!(status.code(), Code::ResourceExhausted);
+        assert_eq!(status.message(), "etcdserver: too many requests");
+    }
 }

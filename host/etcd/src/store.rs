@@ -64,7 +64,7 @@ pub(crate) enum Effect {
     MayGrow,
     /// Exempt from the byte quota, and accepted on a nearly full disk.
     MakesRoom,
-    /// Also exempt from the rate quota.
+    /// Also exempt from the rate quota, and not refused for overload.
     KeepsAlive,
 }
 
@@ -311,6 +311,7 @@ impl Store {
                 Err(ServiceError::CallerLimit { retry_after_ms, .. }) if waits_for_quota => {
                     Some(Duration::from_millis(retry_after_ms))
                 }
+                Err(ref error) if error.is_overload() && !waits_for_quota => None,
                 Err(ServiceError::ResourceExhausted { .. }) => Some(RETRY_PAUSE),
                 _ => None,
             };

@@ -10,7 +10,7 @@ use crate::{
     machine::{CompileLimits, DEFAULT_EVENT_BYTES, MAX_KEPT_BYTES, MAX_OUTCOMES},
     meta::{MAX_JOIN_TOKENS, MAX_RECEIPT_BYTES, MAX_REMOVED_NODES},
     metrics::{Metrics, NodeFigures},
-    service::{RequestLimits, heavy_cpu_percent},
+    service::{Admission, RequestLimits, heavy_cpu_percent},
     wasm::{
         Limits, MAX_EMITTED_BYTES, MAX_ENTRY_COST, MAX_MODULE_BYTES, MAX_OUTPUT_BYTES,
         MAX_RESPONSE_BYTES, MAX_WRITES, MAX_WRITTEN_BYTES,
@@ -61,6 +61,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("batch-operations", count(limits.batch_operations as u64)),
         ("message-items", count(raft_kv_proto::MAX_MESSAGE_ITEMS as u64)),
         ("request-bytes", bytes(limits.request_bytes as u64)),
+        ("queue-delay", format!("{} s", Admission::QUEUE_DELAY.as_secs())),
         ("request-timeout-ms", count(limits.timeout.as_millis() as u64)),
         ("answer-bytes", bytes(limits.answer_bytes as u64)),
         ("node-request-bytes", bytes(limits.node_request_bytes as u64)),
@@ -97,6 +98,7 @@ fn the_table_of_bounds_is_that_of_the_code() {
     let settings = fs::read_to_string(root.join("docs/settings.md")).unwrap();
     crate::ingress::Throttle::new(&super::CallerLimits::default());
     Bound::ALL.into_iter().for_each(Bound::reached);
+    bounds::queue_delay_reached();
     let shown = Metrics::default().text(&NodeFigures::default());
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `"));
     let rows = rows.map(|row| row.split('|').map(str::trim).collect::<Vec<_>>());

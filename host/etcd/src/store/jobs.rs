@@ -54,8 +54,7 @@ impl Store {
             answered => return answered,
         }
         let place = self.tenant.long_work.waiting.try_acquire_many(bytes.max(LEAST_BYTES) as u32);
-        let _place =
-            place.map_err(|_| Status::resource_exhausted("etcdserver: too many requests"))?;
+        let _place = place.map_err(|_| error::too_many_requests())?;
         let latest = Instant::now() + LONGEST_WAIT;
         let deadline = self.options.deadline.map_or(latest, |own| own.min(latest));
         let waiting = async {

@@ -7,9 +7,15 @@ mod helpers;
 mod idle;
 mod large_reads;
 mod limits;
+mod line;
+mod overload;
 mod pacing;
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::Arc,
+    thread::available_parallelism,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use raft_lite::{Budget, Tenant};
@@ -31,6 +37,8 @@ pub(super) use helpers::MethodCost;
 use large_reads::LargeReads;
 pub(super) use large_reads::is_large;
 pub use limits::RequestLimits;
+use line::KeyspaceLines;
+pub(super) use line::{Claim, Line, Permit, Window};
 pub(super) use pacing::timed;
 pub use pacing::{Pacer, heavy_cpu_percent};
 
@@ -45,6 +53,8 @@ pub struct Admission {
     pub(super) request_room: Arc<Budget>,
     /// Bounds the reads that have threads of their own.
     pub(super) long_reads: Arc<Budget>,
+    /// Each admits two for each executor that a keyspace can have.
+    long_queries: KeyspaceLines,
     pub(super) prefetches: Arc<Semaphore>,
     pub(super) helpers: Helpers,
     pub(super) large_reads: LargeReads,
@@ -55,6 +65,9 @@ pub struct Admission {
 }
 
 impl Admission {
+    #[doc(hidden)]
+    pub const QUEUE_DELAY: Duration = overload::QUEUE_DELAY;
+
     pub fn new(node: &LocalNode, limits: RequestLimits) -> Self {
         let machine = Arc::clone(&node.machine);
         let pacer = Pacer::new(limits.heavy_cpu_percent, move || machine.light_batches());
@@ -63,6 +76,7 @@ impl Admission {
             answers: Answers::new(limits.answer_bytes),
             request_room: Budget::new(limits.node_request_bytes),
             long_reads: Budget::new(limits.long_reads),
+            long_queries: KeyspaceLines::new(2 * available_parallelism().map_or(1, usize::from)),
             prefetches: Arc::new(Semaphore::new(PREFETCHES)),
             helpers: Helpers::new(node.machine.query_helpers()),
             large_reads: LargeReads::new(),
@@ -172,6 +186,19 @@ impl Admission {
     ) -> Result<T, ServiceError> {
         run_in_place(&self.long_reads, tenant, work).await
     }
+
+    /// Like `run_long_for`, in its turn among the keyspace's long queries.
+    pub(super) async fn run_long_query<T: Send + 'static>(
+        &self,
+        tenant: Tenant,
+        claim: Claim,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ServiceError> {
+        let place = place_among(&self.long_reads, tenant)?;
+        let (_visit, permit) = self.long_queries.of(tenant).enter(claim).await?;
+        permit.note_run();
+        run_holding((place, permit), work).await
+    }
 }
 
 pub(super) fn check_length(
@@ -193,12 +220,20 @@ async fn run_in_place<T: Send + 'static>(
     tenant: Tenant,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ServiceError> {
-    let Some(place) = places.take_for(tenant, 1) else {
-        return Err(ServiceError::of_bound(Bound::LongReads));
-    };
+    run_holding(place_among(places, tenant)?, work).await
+}
+
+fn place_among(places: &Arc<Budget>, tenant: Tenant) -> Result<raft_lite::Permit, ServiceError> {
+    places.take_for(tenant, 1).ok_or_else(|| ServiceError::of_bound(Bound::LongReads))
+}
+
+/// Runs `work` on a blocking thread, and holds the permits until it ends, even if the caller has left.
+async fn run_holding<T: Send + 'static>(
+    permits: impl Send + 'static,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ServiceError> {
     let run = move || {
-        // Hold the permit until the work ends, even if the caller has left.
-        let _place = place;
+        let _permits = permits;
         work()
     };
     task::spawn_blocking(run).await.map_err(|error| ServiceError::Internal(error.to_string()))

@@ -5,9 +5,17 @@ use raft_kv_topology::ETCD_PLUGIN;
 use raft_kv_users::Role;
 use raft_lite::{CommandFailure, Rejection, RequestError};
 
-use crate::{bounds::Bound, machine::QueryError, meta::MetaError, wasm::PluginFailure};
+use crate::{
+    bounds::{self, Bound},
+    machine::QueryError,
+    meta::MetaError,
+    wasm::PluginFailure,
+};
 
 pub use crate::wasm::FailureKind;
+
+/// The resource of a refusal for overload.
+const OVERLOAD: &str = "more requests come than can be served in time (queue-delay)";
 
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -274,6 +282,18 @@ impl ServiceError {
             Bound::TrackedCallers => "there are too many callers",
         };
         ServiceError::ResourceExhausted { resource: bound.refusal(what) }
+    }
+
+    /// Counts a refusal for overload, and returns its error. Nothing happened.
+    #[doc(hidden)]
+    pub fn overload() -> Self {
+        bounds::queue_delay_reached();
+        ServiceError::ResourceExhausted { resource: OVERLOAD.to_owned() }
+    }
+
+    #[doc(hidden)]
+    pub fn is_overload(&self) -> bool {
+        matches!(self, ServiceError::ResourceExhausted { resource } if resource == OVERLOAD)
     }
 
     /// Whether the request had no effect, and is retryable after a routing update or an unfreeze.

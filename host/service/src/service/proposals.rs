@@ -9,6 +9,7 @@
 
 mod idle_time;
 mod together;
+mod turns;
 
 use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
@@ -20,7 +21,9 @@ use raft_lite::{
 use tokio::{sync::oneshot, time::timeout_at};
 
 use super::{
-    Admission, CallOptions, LocalNode, Reply, Routing, ServiceError, caller,
+    Admission, CallOptions, LocalNode, Reply, Routing, ServiceError,
+    admission::Permit,
+    caller,
     gate::LOCKED,
     retry::{backoff, has_time_for_retry, pause_for_retry},
     routing::ShardRoute,
@@ -32,6 +35,8 @@ use crate::{
 };
 
 pub(super) use idle_time::MovedOn;
+pub(super) use turns::Turn;
+use turns::{HeldHere, held_elsewhere};
 
 /// Delivers a node's proposals. See the module.
 pub(super) struct Proposals {
@@ -53,14 +58,14 @@ impl Proposals {
         }
     }
 
-    /// Delivers one proposal to the leader.
+    /// Delivers one of the node's own proposals to the leader. It waits in no line.
     pub(super) async fn propose_one(
         &self,
         route: &ShardRoute,
         forward: Forward<'_>,
         options: CallOptions,
     ) -> Result<Vec<CommandOutcome>, ServiceError> {
-        let ask = |target| self.ask(target, route, &forward, options);
+        let ask = |target| self.ask(target, route, &forward, None, options);
         self.at_leader(route, forward.until, options, ask).await
     }
 
@@ -181,20 +186,24 @@ impl Proposals {
         target: Option<NodeId>,
         route: &ShardRoute,
         forward: &Forward<'_>,
+        permit: Option<&Arc<Permit>>,
         options: CallOptions,
     ) -> Forwarded {
         if options.direct && self.routing.is_elsewhere(route) {
             return Err(RequestError::NotLeader { leader: target });
         }
         let outcomes = match target.filter(|node| *node != self.here && !options.direct) {
-            Some(node) => self.network.forward(node, forward).outcome().await,
+            Some(node) => {
+                held_elsewhere(self.network.forward(node, forward), permit.cloned(), forward.until)
+                    .await
+            }
             None => {
                 let payloads = forward.commands.iter().map(|command| &command.payload[..]);
                 if failpoint::refuses("disk-full", payloads) {
                     return Err(RequestError::DiskFull { node: self.here });
                 }
                 // The worker would say the same, but perhaps after the deadline: it waits for the disk.
-                if self.routing.is_leaderless(route) {
+                if self.routing.is_leaderless(route) || self.network.is_down() {
                     return Err(RequestError::NotLeader { leader: None });
                 }
                 let (sender, receiver) = oneshot::channel();
@@ -205,7 +214,7 @@ impl Proposals {
                     makes_room: forward.makes_room,
                     output_bytes: forward.output_bytes,
                     reply: pending_reply(
-                        Box::new(LocalProposer(sender)),
+                        Box::new(HeldHere(LocalProposer(sender), permit.cloned())),
                         trace::current(),
                         group,
                         count,

@@ -25,7 +25,7 @@ use tokio::{sync::oneshot, time::timeout_at};
 
 use super::{
     Admission, CallOptions, Consistency, LocalNode, Reply, Routing, ServiceError,
-    admission::is_large,
+    admission::{Claim, is_large},
     proposals::{MovedOn, Proposals},
     retry::{backoff, pause_for_retry},
     routing::ShardRoute,
@@ -194,7 +194,7 @@ impl Reads {
                             .await?;
                 }
                 let time_ms = reader.time_ms();
-                let answers = self.run_queries(route, reader, requests, short).await?;
+                let answers = self.run_queries(route, reader, requests, short, options).await?;
                 (answers.replies, answers.depends_on_time.then_some(time_ms))
             }
         };
@@ -208,7 +208,7 @@ impl Reads {
                 (reader, locked) =
                     Box::pin(self.pass_locks(route, reader, slots_of(requests), options)).await?;
             }
-            replies = self.run_queries(route, reader, requests, short).await?.replies;
+            replies = self.run_queries(route, reader, requests, short, options).await?.replies;
         }
         let mut replies = Vec::from_iter(replies.into_iter().map(|reply| reply_of(reply, route)));
         if !locked.is_empty() {
@@ -228,6 +228,7 @@ impl Reads {
         reader: ShardReader,
         requests: &[Command],
         short: Option<Short<'_>>,
+        options: CallOptions,
     ) -> Result<QueryReplies, ServiceError> {
         let queries: Vec<Query> = requests.iter().map(query_of).collect();
         if reader.takes_key() && queries.iter().any(|query| query.key.is_none()) {
@@ -236,7 +237,8 @@ impl Reads {
         let of_query = |error| ServiceError::of_query(error, &route.name);
         if queries.len() <= INLINE_QUERIES
             && let Some(short) = short
-            && let Some(answers) = self.run_short(route, &reader, &queries, short).await?
+            && let Some(answers) =
+                self.run_short(route, &reader, &queries, short, options.is_exempt).await?
         {
             if answers.replies.iter().any(is_large) {
                 self.admission.large_reads.note(&queries, &answers.replies);
@@ -244,7 +246,10 @@ impl Reads {
             return Ok(answers);
         }
         let owned = queries.clone();
-        let run = self.admission.run_long_for(reader.tenant(), move || reader.query(&owned, false));
+        let claim = Claim::of_query(self.admission.deadline(options), options.is_exempt);
+        let run = self
+            .admission
+            .run_long_query(reader.tenant(), claim, move || reader.query(&owned, false));
         let answers = Box::pin(run).await?.map_err(of_query)?;
         self.admission.large_reads.note(&queries, &answers.replies);
         Ok(answers)
@@ -338,7 +343,7 @@ impl Reads {
     ) -> Result<(), ServiceError> {
         if let RequestError::Overloaded = error {
             // The other node has counted the bound, and does not say which it was.
-            let bounds = "answer-bytes, long-reads or max-incoming-bytes";
+            let bounds = "queue-delay, answer-bytes, long-reads or max-incoming-bytes";
             let resource = format!("a replica of shard {} is busy ({bounds})", route.name);
             return Err(ServiceError::ResourceExhausted { resource });
         }
@@ -360,7 +365,7 @@ impl Reads {
         let gone = || RequestError::Unavailable("it has no replica of the shard".to_owned());
         let group = GroupId(order.group);
         let route = table.group(group).ok_or_else(gone)?;
-        if self.machine.shard(group).is_none() {
+        if self.machine.shard(group).is_none() || self.network.is_down() {
             return Err(gone());
         }
         let consistency = if order.stale { Consistency::Stale } else { Consistency::Linearizable };

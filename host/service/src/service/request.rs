@@ -17,7 +17,7 @@ use crate::{bounds::Bound, metrics::OperationKind, storage::Slot, wasm::without_
 
 pub(super) use authorize::authorize;
 pub(super) use for_plugin::{caller_of, for_log_of, name_caller, name_protocol};
-pub(super) use method::method_of;
+pub(super) use method::{method_name, method_of};
 
 /// Version tag of the fingerprint algorithm; see [`Command`]. A new algorithm needs a new tag.
 const FINGERPRINT: u32 = 2 << 24;

@@ -6,9 +6,9 @@
 
 mod closed;
 mod fronts;
-mod fuel_window;
 mod keyspaces;
 mod leaders;
+mod lines;
 mod time;
 
 use std::{
@@ -35,10 +35,10 @@ use crate::{
 };
 
 pub use fronts::ClusterMember;
-pub(super) use fuel_window::EXPENSIVE_FUEL;
-use fuel_window::FuelWindow;
 pub use keyspaces::KeyspaceRoute;
 use keyspaces::Keyspaces;
+pub(super) use lines::EXPENSIVE_FUEL;
+use lines::Lines;
 
 /// Slots and the shards that own them.
 pub struct RoutingTable {
@@ -89,7 +89,7 @@ pub struct ShardRoute {
     pub hint: Arc<AtomicU64>,
     /// Average size of recent variable-length responses.
     pub answer_bytes: Arc<AtomicUsize>,
-    pub(super) fuel_window: Arc<FuelWindow>,
+    pub(super) lines: Arc<Lines>,
     /// Held while commands are tried for lack of room, and proposed. All writes before its time are applied.
     pub(super) trial_turn: Arc<tokio::sync::Mutex<Option<std::time::Instant>>>,
     /// When this node last advanced the shard's time, in Unix milliseconds by the cluster's clock.
@@ -280,7 +280,7 @@ impl Routing {
                     .map(|route| Arc::clone(&route.answer_bytes))
                     .unwrap_or_default(),
                 trial_turn: known.map(|route| Arc::clone(&route.trial_turn)).unwrap_or_default(),
-                fuel_window: known.map(|route| Arc::clone(&route.fuel_window)).unwrap_or_default(),
+                lines: known.map(|route| Arc::clone(&route.lines)).unwrap_or_default(),
                 moved_on_ms: known.map(|route| Arc::clone(&route.moved_on_ms)).unwrap_or_default(),
                 locked_elsewhere: known
                     .map(|route| Arc::clone(&route.locked_elsewhere))
@@ -521,7 +521,7 @@ mod tests {
             metrics: Metrics::default().shard("shard_0", plugin),
             hint: Arc::default(),
             answer_bytes: Arc::default(),
-            fuel_window: Arc::default(),
+            lines: Arc::default(),
             trial_turn: Arc::default(),
             moved_on_ms: Arc::default(),
             locked_elsewhere: Arc::default(),

@@ -3,6 +3,7 @@
 
 mod parts;
 mod room;
+mod urgent;
 mod without_room;
 
 use std::{
@@ -17,7 +18,7 @@ use raft_lite::{Command, CommandOutcome, MultiRaft, NodeId, Rejection};
 use super::{
     Admission, CallOptions, KeyspaceRoute, LocalNode, Reply, Routing, ServiceError,
     handles::Handles,
-    proposals::Proposals,
+    proposals::{Proposals, Turn},
     reads::Reads,
     request::{for_log_of, removes},
     retry::{backoff, pause_for_retry},
@@ -36,7 +37,7 @@ use parts::is_open_ended;
 /// The expected answers and fuel of a proposal.
 struct Weight {
     output_bytes: usize,
-    fuel: u64,
+    fuel: Option<u64>,
 }
 
 /// Replies to some commands, and the error, if any, that stops all later ones.
@@ -115,6 +116,7 @@ impl Writes {
         while replies.len() < commands.len() {
             let usual_bytes = route.answer_bytes.load(Ordering::Relaxed);
             let shard = if is_weighed { self.machine.shard(route.group) } else { None };
+            let is_known = !is_weighed || shard.is_some();
             let usual_fuel = shard.map_or(0, |shard| shard.usual_fuel());
             let (affordable, _) = all.after(replies.len()).affordable(usual_fuel);
             let (part, output_bytes) = affordable.next_part(usual_bytes, &self.admission.answers);
@@ -123,7 +125,7 @@ impl Writes {
                 replies.push(Err(ServiceError::of_bound(Bound::AnswerBytes)));
                 continue;
             }
-            let (_, fuel) = part.affordable(usual_fuel);
+            let fuel = is_known.then(|| part.affordable(usual_fuel).1);
             let Answered { replies: answered, end } = match refusal {
                 None => {
                     self.propose_part(route, part, Weight { output_bytes, fuel }, options).await
@@ -169,12 +171,14 @@ impl Writes {
         let _reserved = self.admission.answers.reserve(output_bytes);
         let makes_room = options.makes_room || operations.iter().all(removes);
         let (group, until) = (route.group, self.admission.deadline(options));
-        let _room = match route.fuel_window.enter(fuel, until).await {
-            Ok(room) => room,
-            Err(error) => return Answered { replies: Vec::new(), end: Some(error) },
-        };
+        let is_urgent =
+            options.is_exempt || commands.iter().any(|one| urgent::is_urgent(&route.plugin, one));
         let forward = Forward { group, commands, makes_room, output_bytes, until };
-        match self.proposals.propose_one(route, forward, options).await {
+        match self
+            .proposals
+            .propose_in_turn(route, forward, Turn { fuel, is_urgent }, options)
+            .await
+        {
             Ok(outcomes) => {
                 let is_left_out = |outcome: &CommandOutcome| {
                     matches!(outcome, CommandOutcome::Rejected(Rejection::EntryFull))

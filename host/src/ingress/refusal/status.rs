@@ -12,6 +12,9 @@ use crate::{
     service::{FailureKind, MAX_MODULE_BYTES, ServiceError},
 };
 
+/// Less than the work that an overloaded line holds, so that it does not run empty meanwhile.
+const OVERLOAD_RETRY_MS: u64 = 100;
+
 /// The status of a failed call.
 pub(crate) fn status_of(error: ServiceError) -> Status {
     let message = error.to_string();
@@ -113,6 +116,7 @@ fn with_detail_of_code(status: &Status) -> Status {
 }
 
 fn code_and_detail(error: ServiceError) -> (Code, Detail) {
+    let pause_ms = if error.is_overload() { OVERLOAD_RETRY_MS } else { 0 };
     match error {
         ServiceError::InvalidArgument { field, limit, .. } => {
             let detail = v1::InvalidArgument { field, limit, unix_ms: 0 };
@@ -167,7 +171,7 @@ fn code_and_detail(error: ServiceError) -> (Code, Detail) {
             let detail = v1::PluginError { kind: plugin_kind(kind) as i32, code, message };
             (status, Detail::PluginError(detail))
         }
-        ServiceError::ResourceExhausted { resource } => exhausted(resource, 0),
+        ServiceError::ResourceExhausted { resource } => exhausted(resource, pause_ms),
         ServiceError::CallerLimit { limit, retry_after_ms } => exhausted(limit, retry_after_ms),
         ServiceError::DiskFull { node, .. } => exhausted(format!("disk of node {node}"), 0),
         ServiceError::OtherPlugin { shard, plugin } | ServiceError::NoObjects { shard, plugin } => {

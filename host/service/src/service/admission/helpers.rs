@@ -8,12 +8,16 @@ use std::{
         Arc,
         atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use raft_lite::Tenant;
-use tokio::{sync::Semaphore, task, time::timeout_at};
+use tokio::{sync::Semaphore, time::timeout_at};
 
+use super::{
+    line::{Claim, KeyspaceLines, LINES},
+    run_holding,
+};
 use crate::{bounds::Bound, service::ServiceError};
 
 /// Queries are worth a helper from this time on, several times that of waking two threads.
@@ -25,8 +29,6 @@ const MOST_MICROS: u32 = 4 * WORTH_MICROS as u32;
 /// After a wait for the disk, this many queries of the method have to run without one before it leaves the helpers.
 const COLD_QUERIES: u32 = 1000;
 const PLACES: usize = 4096;
-/// Keyspaces whose ids are this far apart share a line.
-const LINES: usize = 256;
 /// Estimates for each line. A plugin whose keys look like methods fills only its own.
 const METHODS: usize = 128;
 /// A query that was too long is tried as a short one again after this many runs. Also a mask for their count.
@@ -84,7 +86,7 @@ pub(in crate::service) struct Helpers {
     count: usize,
     threads: Arc<Semaphore>,
     /// A keyspace has no more jobs waiting for `threads` than there are threads, so keyspaces take turns.
-    lines: Vec<Arc<Semaphore>>,
+    lines: KeyspaceLines,
     costs: Vec<MethodCost>,
     /// Hashes of queries that were too long, with the runs that are left in their lowest bits.
     long: Vec<AtomicU64>,
@@ -92,11 +94,10 @@ pub(in crate::service) struct Helpers {
 
 impl Helpers {
     pub(super) fn new(count: usize) -> Self {
-        let permits = || Arc::new(Semaphore::new(count));
         Helpers {
             count,
-            threads: permits(),
-            lines: (0..LINES).map(|_| permits()).collect(),
+            threads: Arc::new(Semaphore::new(count)),
+            lines: KeyspaceLines::new(count),
             costs: (0..LINES * METHODS).map(|_| MethodCost::default()).collect(),
             long: (0..PLACES).map(|_| AtomicU64::default()).collect(),
         }
@@ -123,30 +124,26 @@ impl Helpers {
         self.long[query_hash as usize % PLACES].fetch_update(Relaxed, Relaxed, fewer).is_ok()
     }
 
-    /// Runs `work` on a blocking thread, unless no helper is free before the deadline.
+    /// Runs `work` on a blocking thread, unless no helper is free in time.
     pub(in crate::service) async fn run<T: Send + 'static>(
         &self,
         tenant: Tenant,
-        deadline: Instant,
+        claim: Claim,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
-        let waiting = async {
-            let line = Arc::clone(&self.lines[tenant.0 as usize % LINES]).acquire_owned().await;
-            (line, Arc::clone(&self.threads).acquire_owned().await)
-        };
-        let permits = timeout_at(deadline.into(), waiting).await;
-        let permits = permits.map_err(|_| ServiceError::of_bound(Bound::RequestTimeout))?;
-        let run = move || {
-            // Hold the permits until the work ends, even if the caller has left.
-            let _permits = permits;
-            work()
-        };
-        task::spawn_blocking(run).await.map_err(|error| ServiceError::Internal(error.to_string()))
+        let (_visit, permit) = self.lines.of(tenant).enter(claim).await?;
+        let thread =
+            timeout_at(claim.deadline.into(), Arc::clone(&self.threads).acquire_owned()).await;
+        let thread = thread.map_err(|_| ServiceError::of_bound(Bound::RequestTimeout))?;
+        permit.note_run();
+        run_holding((thread, permit), work).await
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Instant;
+
     use futures::{FutureExt, future::join_all};
 
     use super::*;
@@ -194,10 +191,11 @@ mod tests {
 
     #[tokio::test]
     async fn keyspaces_take_turns_and_wait_no_longer_than_their_deadline() {
-        let (helpers, later) = (Helpers::new(1), Instant::now() + Duration::from_secs(600));
+        let within = |time| Claim::of_query(Instant::now() + time, false);
+        let (helpers, later) = (Helpers::new(1), within(Duration::from_secs(600)));
         let (end, ended) = std::sync::mpsc::channel::<()>();
         assert!(helpers.run(Tenant(1), later, move || ended.recv()).now_or_never().is_none());
-        assert!(helpers.run(Tenant(2), Instant::now(), || ()).await.is_err());
+        assert!(helpers.run(Tenant(2), within(Duration::from_millis(5)), || ()).await.is_err());
         let ran = Arc::new(AtomicU32::new(0));
         let mut all = join_all([1, 1, 2].map(|tenant| {
             let ran = Arc::clone(&ran);

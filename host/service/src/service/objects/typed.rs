@@ -18,7 +18,7 @@ use super::{ObjectFront, interface_in};
 use crate::{
     machine::Machine,
     meta::MetaState,
-    service::{CallOptions, ServiceError},
+    service::{CallOptions, ServiceError, admission::Claim},
     storage::PluginId,
     wasm::custom_section,
 };
@@ -84,7 +84,9 @@ impl ObjectFront {
         if admission.helpers.count() == 0 {
             return Ok(work());
         }
-        admission.helpers.run(Tenant(options.keyspace.0), admission.deadline(options), work).await
+        // Urgent, because it may be the answer of a command that has taken effect.
+        let claim = Claim::of_query(admission.deadline(options), true);
+        admission.helpers.run(Tenant(options.keyspace.0), claim, work).await
     }
 }
 

@@ -118,7 +118,7 @@ impl Reads {
             }
             let time_ms = reader.time_ms();
             let short = self.plan_short(route, requests, false, options).filter(|_| !is_long);
-            let answers = self.run_queries(route, reader, requests, short).await?;
+            let answers = self.run_queries(route, reader, requests, short, options).await?;
             match moved_on.take().filter(|_| answers.depends_on_time) {
                 Some(moved_on) if self.proposals.lags(time_ms, moved_on).await => {
                     self.proposals.move_time_on(route, options).await?;

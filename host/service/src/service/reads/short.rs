@@ -12,7 +12,7 @@ use crate::{
     machine::{Query, QueryReplies, QueryReply, ShardReader},
     service::{
         CallOptions, ServiceError,
-        admission::{LARGE_READ_BYTES, MethodCost},
+        admission::{Claim, LARGE_READ_BYTES, MethodCost},
         request::method_of,
         routing::ShardRoute,
     },
@@ -68,6 +68,7 @@ impl Reads {
         reader: &ShardReader,
         queries: &[Query],
         short: Short<'_>,
+        is_urgent: bool,
     ) -> Result<Option<QueryReplies>, ServiceError> {
         let helpers = &self.admission.helpers;
         let mut all = QueryReplies { replies: Vec::new(), depends_on_time: false };
@@ -80,7 +81,8 @@ impl Reads {
                 Some(deadline) => {
                     let (tenant, reader, turn) = (reader.tenant(), reader.clone(), turn.to_vec());
                     let work = move || timed(|| reader.query_on_helper(&turn));
-                    Box::pin(helpers.run(tenant, deadline, work)).await?
+                    Box::pin(helpers.run(tenant, Claim::of_query(deadline, is_urgent), work))
+                        .await?
                 }
             };
             let (more, Cost { took, has_waited }) =

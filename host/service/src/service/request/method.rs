@@ -14,7 +14,11 @@ struct Tagged<'a> {
 
 /// Identifies the method of a command.
 pub(in crate::service) fn method_of(payload: &[u8]) -> u64 {
-    xxh3_64(name_in(without_visitor(payload)))
+    xxh3_64(method_name(payload))
+}
+
+pub(in crate::service) fn method_name(payload: &[u8]) -> &[u8] {
+    name_in(without_visitor(payload))
 }
 
 /// The tag of a JSON object, or else the first word, or else the first byte.

@@ -15,6 +15,7 @@ use crate::{
     network::Forward,
     service::{
         ServiceError,
+        proposals::Turn,
         retry::{backoff, has_time_for_retry, pause_for_retry},
         routing::{EXPENSIVE_FUEL, ShardRoute},
     },
@@ -85,6 +86,7 @@ impl Transactions {
         &self,
         route: &ShardRoute,
         command: &Command,
+        has_locks: bool,
         Admitted { coordinator, options, .. }: &Admitted,
     ) -> Result<CommandOutcome, ServiceError> {
         let (calls, answers) = (coordinator.part().len(), &self.admission.answers);
@@ -94,14 +96,17 @@ impl Transactions {
         }
         let _reserved = answers.reserve(output_bytes);
         let (group, until) = (route.group, self.admission.deadline(*options));
-        let usual = self.machine.shard(group).map_or(0, |shard| shard.usual_fuel());
-        let fuel = if usual < EXPENSIVE_FUEL { 0 } else { usual.saturating_mul(calls as u64) };
-        let _room = route.fuel_window.enter(fuel, until).await?;
+        let fuel = self.machine.shard(group).map(|shard| match shard.usual_fuel() {
+            ..EXPENSIVE_FUEL => 0,
+            usual => usual.saturating_mul(calls as u64),
+        });
+        // A refusal would waste the locks, or leave an outcome unknown.
+        let turn = Turn { fuel, is_urgent: has_locks || coordinator.is_unsure() };
         let is_long_read = command.payload.len() > SHORT_READ_BYTES && coordinator.only_reads();
         let (commands, makes_room) =
             (slice::from_ref(command), options.makes_room && !is_long_read);
         let forward = Forward { group, commands, makes_room, output_bytes, until };
-        match self.proposals.propose_one(route, forward, *options).await?.pop() {
+        match self.proposals.propose_in_turn(route, forward, turn, *options).await?.pop() {
             Some(CommandOutcome::Applied(receipt)) => {
                 route.answer_bytes.store(receipt.len() / calls.max(1), Relaxed);
                 self.admission.pacer.charge_bytes(receipt.len(), route.nodes.len());
@@ -118,14 +123,14 @@ impl Transactions {
 impl Running<'_> {
     /// Gives the cause in place of [`Ending::Later`].
     async fn run(mut self, generation: Option<u64>) -> Result<Ending, ServiceError> {
-        let mut command = self.begin(generation)?;
+        let (mut command, mut has_locks) = (self.begin(generation)?, false);
         loop {
             if self.admitted.coordinator.is_deciding() && self.stops_at("decide") {
                 return Ok(Ending::Unknown);
             }
-            let (heard, cause) = self.propose(&command).await;
+            let (heard, cause) = self.propose(&command, has_locks).await;
             match self.admitted.coordinator.hear(heard) {
-                Next::Propose(next) => command = next,
+                Next::Propose(next) => (command, has_locks) = (next, true),
                 Next::End(ending, cleanup) => {
                     if !self.stops_at("finish")
                         && let Some(permit) = self.permit.take()
@@ -172,13 +177,13 @@ impl Running<'_> {
     }
 
     /// What became of a command, and why if it was not applied.
-    async fn propose(&self, command: &Command) -> (Heard, Option<ServiceError>) {
+    async fn propose(&self, command: &Command, has_locks: bool) -> (Heard, Option<ServiceError>) {
         use Rejection::{EntryFull, Frozen, OtherProtocol, SlotNotOwned, StaleEpoch};
         let route = match self.transactions.owner_of(Slot(command.slot), self.admitted) {
             Ok(route) => route,
             Err(error) => return (Heard::NotProposed, Some(error)),
         };
-        match self.transactions.propose_order(&route, command, self.admitted).await {
+        match self.transactions.propose_order(&route, command, has_locks, self.admitted).await {
             // A proposal enters the log once at most, so these need no verdict from a home that may be frozen.
             Ok(CommandOutcome::Rejected(EntryFull)) => {
                 let reason = "other commands fill its log entries".to_owned();

@@ -102,7 +102,7 @@ impl Writes {
         if !admitted.is_empty() {
             *turn = None;
             let forward = Forward { commands: &admitted, ..*forward };
-            let proposing = self.proposals.ask(None, route, &forward, CallOptions::default());
+            let proposing = self.proposals.ask(None, route, &forward, None, CallOptions::default());
             outcomes = proposing.await?.into_iter();
         }
         // Only this caller waits for the pacer, so that a costly producer does not hold up consumers.
