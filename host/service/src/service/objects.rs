@@ -80,7 +80,7 @@ pub struct ObjectFront {
 
 impl ObjectFront {
     pub fn new(node: &LocalNode, router: Arc<RequestRouter>) -> Self {
-        let interfaces = Interfaces::new(Arc::clone(&node.machine), Arc::clone(&router.meta));
+        let interfaces = Interfaces::new(node, Arc::clone(&router.meta));
         ObjectFront {
             router,
             interfaces,

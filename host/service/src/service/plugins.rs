@@ -2,6 +2,7 @@
 //! cluster knows, releases idle ones, removes forgotten ones, and describes them.
 
 mod breaks;
+mod fetch;
 mod idle;
 mod level;
 mod limits;
@@ -33,6 +34,7 @@ use crate::{
     wasm::{ModuleHash, ModuleInfo, PluginModule},
 };
 
+pub(super) use fetch::fetch_module;
 pub(super) use idle::kept_compiled;
 pub use level::{level_of_module, level_of_plugin};
 use missing::Progress;

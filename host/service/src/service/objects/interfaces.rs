@@ -14,7 +14,8 @@ use tokio::task::spawn_blocking;
 use super::typed::Typed;
 use crate::{
     machine::Machine,
-    service::{MetaWatch, ServiceError, routing::ShardRoute},
+    network::Network,
+    service::{LocalNode, MetaWatch, ServiceError, plugins::fetch_module, routing::ShardRoute},
     storage::PluginId,
     wasm::{custom_section, takes_caller},
 };
@@ -52,6 +53,7 @@ type Known = Result<Arc<Described>, String>;
 
 pub(super) struct Interfaces {
     pub(super) machine: Arc<Machine>,
+    network: Arc<Network>,
     meta: Arc<MetaWatch>,
     known: Mutex<BTreeMap<PluginId, Known>>,
     /// Held while a module's file is read.
@@ -64,8 +66,9 @@ pub(in crate::service) fn interface_in(module: &[u8]) -> Result<Option<Interface
 }
 
 impl Interfaces {
-    pub(super) fn new(machine: Arc<Machine>, meta: Arc<MetaWatch>) -> Self {
-        Interfaces { machine, meta, known: Mutex::default(), reading: Arc::default() }
+    pub(super) fn new(node: &LocalNode, meta: Arc<MetaWatch>) -> Self {
+        let (machine, network) = (Arc::clone(&node.machine), Arc::clone(&node.network));
+        Interfaces { machine, network, meta, known: Mutex::default(), reading: Arc::default() }
     }
 
     /// The objects of the plugin that a shard runs.
@@ -87,22 +90,29 @@ impl Interfaces {
             shard: route.name.to_string(),
             reason: format!("this node cannot read its plugin yet: {problem}"),
         };
-        let description = self.meta.copy().plugins.get(&id).map(|entry| entry.description.clone());
+        let copy = self.meta.copy().clone();
+        let description = copy.plugins.get(&id).map(|entry| entry.description.clone());
         let description = description.ok_or_else(|| lacking("it is unknown here".to_owned()))?;
         let (plugin, version, machine) =
             (description.name, description.version, Arc::clone(&self.machine));
+        let stored = spawn_blocking(move || (machine.plugins().bytes(&id).ok(), turn)).await;
+        let (stored, turn) = stored.map_err(|error| ServiceError::Internal(error.to_string()))?;
+        let module = match stored {
+            Some(module) => module,
+            // A node that cannot store a module still passes calls on.
+            None => fetch_module(&self.network, &copy, &id).await.map_err(lacking)?,
+        };
         let read = spawn_blocking(move || {
-            let module = machine.plugins().bytes(&id).map_err(|error| error.to_string())?;
-            let Ok(Some(interface)) = interface_in(&module) else { return Ok((Err(plugin), turn)) };
+            let Ok(Some(interface)) = interface_in(&module) else { return (Err(plugin), turn) };
             let json =
                 String::from_utf8_lossy(custom_section(&module, SECTION).unwrap_or_default());
             let (json, takes_caller) = (json.into_owned(), takes_caller(&module));
             let typed = AssertUnwindSafe::default();
             let described = Described { plugin, version, json, interface, takes_caller, typed };
-            Ok((Ok(Arc::new(described)), turn))
+            (Ok(Arc::new(described)), turn)
         });
-        let read = read.await.map_err(|error| ServiceError::Internal(error.to_string()))?;
-        let (known, _turn) = read.map_err(lacking)?;
+        let (known, _turn) =
+            read.await.map_err(|error| ServiceError::Internal(error.to_string()))?;
         let bytes = |one: &Known| one.as_ref().map_or(0, |one| one.weight()).max(LEAST_BYTES);
         let running = BTreeSet::from_iter(self.meta.copy().user_shards().map(|shard| shard.plugin));
         let mut all = self.known.lock();

@@ -10,19 +10,18 @@ use std::{
 use bytes::Bytes;
 use tokio::task;
 
-use super::{PluginKeeper, Refused};
+use super::{PluginKeeper, Refused, fetch_module};
 use crate::{
     machine::shipped_plugin,
     meta::{MetaState, PluginDescription},
-    storage::{PluginId, node_number},
-    wasm::ModuleHash,
+    storage::PluginId,
 };
 
 /// After this long with idle modules, those in use have their turn again.
 const IDLE_TURN: Duration = Duration::from_millis(500);
 /// Retry delay for a module that this node cannot run. A new upload is tried immediately.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(600);
-/// A node that fails to store or compile a module for this long tells the cluster why, and keeps trying.
+/// A node that fails to fetch, store or compile a module for this long tells the cluster why, and keeps trying.
 const REPORT_FAULT_AFTER: Duration = Duration::from_secs(5);
 
 /// What one turn leaves for the next.
@@ -97,7 +96,7 @@ impl PluginKeeper {
                 refused.insert(*id, Instant::now());
                 reason
             }
-            Ok(Err(Refused::Node(reason))) => {
+            Ok(Err(Refused::Node(reason))) | Err(reason) => {
                 tracing::warn!("cannot get plugin {name} {version}: {reason}");
                 let since = faulty_since.entry(*id).or_insert_with(Instant::now);
                 if since.elapsed() < REPORT_FAULT_AFTER || entry.refusals.contains_key(node) {
@@ -106,10 +105,6 @@ impl PluginKeeper {
                 // A new upload restarts the timer.
                 faulty_since.remove(id);
                 reason
-            }
-            Err(reason) => {
-                tracing::warn!("cannot get plugin {name} {version}: {reason}");
-                return;
             }
         };
         if entry.refusals.get(node).is_some_and(|known| *known == refusal) {
@@ -140,7 +135,7 @@ impl PluginKeeper {
             Err(Refused::Node(_)) => {}
             known => return Ok(known.map(drop)),
         }
-        let module = self.fetch(copy, id).await?;
+        let module = fetch_module(&self.network, copy, id).await?.into();
         Ok(self.add_module(module).await.map(drop))
     }
 
@@ -152,21 +147,10 @@ impl PluginKeeper {
     ) -> Result<Result<(), Refused>, String> {
         let module = match shipped_plugin(id) {
             Some(module) => Bytes::from_static(module),
-            None => self.fetch(copy, id).await?,
+            None => fetch_module(&self.network, copy, id).await?.into(),
         };
         let plugins = Arc::clone(self.machine.plugins());
         let stored = task::spawn_blocking(move || plugins.add_idle(&module)).await;
         Ok(stored.map_err(|error| error.to_string())?.map_err(Refused::from))
-    }
-
-    async fn fetch(&self, copy: &MetaState, id: &PluginId) -> Result<Bytes, String> {
-        let holders = copy.holders_of(id).into_iter().map(|node| node_number(&node));
-        let holder = self.network.any_of(holders);
-        let holder = holder.ok_or("no node that has it is up")?;
-        let bytes = self.network.fetch_plugin(holder, id).await?;
-        if ModuleHash::of(&bytes).0 != *id {
-            return Err("what came is another module".to_owned());
-        }
-        Ok(bytes.into())
     }
 }
