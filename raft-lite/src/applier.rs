@@ -56,8 +56,16 @@ pub(crate) enum Notice {
 /// A new replica to start, after a split or the creation of its group.
 pub(crate) struct Birth {
     pub(crate) descriptor: GroupDescriptor,
-    /// The local replica of the split's parent is its leader.
-    pub(crate) leads_parent: bool,
+    /// It campaigns at once. After a split, the parent's leader does.
+    pub(crate) campaigns: bool,
+}
+
+impl Birth {
+    /// Only the first voter campaigns, so that the votes are not split.
+    pub(crate) fn of_new_group(descriptor: GroupDescriptor) -> Self {
+        let campaigns = descriptor.membership.voters.keys().next() == Some(&descriptor.replica);
+        Birth { descriptor, campaigns }
+    }
 }
 
 impl Notice {
@@ -213,11 +221,11 @@ impl Applier {
         if !effects.born.is_empty() {
             let led = self.children_of_leaders(entries, work);
             for descriptor in effects.born.drain(..) {
-                let leads_parent = match work {
+                let campaigns = match work {
                     [parent] => parent.group.role() == Role::Leader,
                     _ => led.contains(&descriptor.group),
                 };
-                (self.notify)(Notice::Born(Birth { descriptor, leads_parent }));
+                (self.notify)(Notice::Born(Birth { descriptor, campaigns }));
             }
         }
         for (group, replica) in effects.gone.drain(..) {

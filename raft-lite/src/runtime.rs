@@ -316,7 +316,7 @@ impl MultiRaft {
     /// votes and campaigns without waiting. Does nothing if the group has a replica here, or had
     /// this one. Blocks while the worker's inbox is full.
     pub fn add_replica(&self, descriptor: GroupDescriptor) {
-        let birth = Birth { descriptor, leads_parent: false };
+        let birth = Birth::of_new_group(descriptor);
         (self.inbox())(birth.descriptor.group, Input::Notice(Notice::Born(birth)));
     }
 

@@ -255,7 +255,7 @@ impl SteppedRaft {
 
     /// See [`MultiRaft::add_replica`](crate::MultiRaft::add_replica).
     pub fn add_replica(&mut self, descriptor: GroupDescriptor) {
-        let birth = Birth { descriptor, leads_parent: false };
+        let birth = Birth::of_new_group(descriptor);
         self.handle(Input::Notice(Notice::Born(birth)));
     }
 

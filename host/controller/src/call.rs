@@ -35,6 +35,9 @@ pub enum Call {
     TellMeta(Change),
     /// The same for findings.
     Note(Note),
+    /// The same for the first record of a shard that has no replica yet. The driver gives it its
+    /// generation, which needs a random number.
+    Enroll(Box<ShardDescriptor>),
     /// Gives an order to a node, which may be the controller's own. [`Answer::Response`].
     Order { node: NodeId, kind: Kind },
     /// Gives an order to the leader of a group. [`Answer::Response`].
@@ -193,7 +196,7 @@ impl Call {
         Call::Order { node, kind: Kind::Flush(FlushOrder {}) }
     }
 
-    /// Has a node make the first replica of a shard, in this data folder only.
+    /// Has a node make its replica of a new shard, in this data folder only.
     pub(crate) fn found(node: NodeId, shard: &ShardDescriptor, folder: Option<FolderId>) -> Self {
         let order = FoundOrder { record: shard.encode().into(), folder: FolderId::to_wire(folder) };
         Call::Order { node, kind: Kind::Found(order) }
@@ -205,7 +208,7 @@ impl Call {
     }
 
     /// Gives meta a shard's descriptor.
-    pub(crate) fn observe(shard: &ShardDescriptor) -> Self {
+    pub fn observe(shard: &ShardDescriptor) -> Self {
         Call::TellMeta(Change::Observe(Observe { records: vec![shard.encode().into()] }))
     }
 }

@@ -7,6 +7,7 @@ mod create_keyspace;
 mod delete;
 mod delete_keyspace;
 mod drain;
+pub(crate) mod founding;
 pub(crate) mod merge;
 pub(crate) mod migrate;
 mod rebuild;
@@ -43,6 +44,7 @@ stages! {
     Delete(delete::Stage),
     DeleteKeyspace(delete_keyspace::Stage),
     Drain(drain::Stage),
+    Founding(founding::Stage),
     Leaderless(leaderless::Stage),
     Merge(merge::Stage),
     Migrate(migrate::Stage),
@@ -85,6 +87,7 @@ impl Attempt<'_> {
                 refound::resume(self, of, stage, reply)
             }
             (Stage::Create(stage), _) => create::resume(self, stage, reply),
+            (Stage::Founding(stage), _) => founding::resume(self, stage, reply),
             (Stage::Leaderless(stage), _) => Ok(leaderless::resume(self, stage, reply)),
             (Stage::Migrate(stage), _) => migrate::resume(self, stage, reply),
             (Stage::Split(stage), _) => split::resume(self, stage, reply),

@@ -7,7 +7,7 @@ use std::{
 };
 
 use raft_kv_topology::{
-    Zones,
+    ShardDescriptor, Zones,
     meta::{
         Activate, ActivateStep, CreateStep, MergeStep, MetaState, Operation, OperationId,
         OperationKind, RebuildShardStep, RebuildStep,
@@ -18,7 +18,7 @@ use raft_lite::{Epoch, GroupId, NodeId, ReplicaId};
 
 use crate::{
     observed::Observed,
-    operations::{may_be_given_up, migrate::next_spread},
+    operations::{founding::quorum_of, may_be_given_up, migrate::next_spread},
 };
 
 /// How long an operation may wait.
@@ -114,6 +114,38 @@ impl Observed {
         }
     }
 
+    /// The replicas that an operation waits for. A creation does not wait for unreachable nodes, and fails
+    /// once it has lost the majority.
+    fn needed(
+        &self,
+        copy: &MetaState,
+        operation: &Operation,
+        patience: Patience,
+        now: Instant,
+    ) -> Result<Vec<(GroupId, String)>, String> {
+        let mut needed = Vec::from_iter(coming(copy, &operation.kind));
+        let Some((nodes, group)) = quorum_of(copy, operation).zip(operation.kind.child()) else {
+            return Ok(needed);
+        };
+        let is_founding = copy.shards.get(&group).is_none_or(ShardDescriptor::is_closed);
+        let is_lost = |node: &str| {
+            self.silence(node, now) >= patience.silence
+                || is_founding && copy.nodes.get(node).is_none_or(|it| it.may_have_lost(group))
+        };
+        let lost = Vec::from_iter(nodes.iter().map(String::as_str).filter(|node| is_lost(node)));
+        if 2 * lost.len() >= nodes.len() {
+            let lost = lost.join(", ");
+            return Err(format!(
+                "too many of its nodes are out of reach or lost their data: {lost}"
+            ));
+        }
+        if is_founding {
+            needed = nodes.iter().map(|node| (group, node.clone())).collect();
+        }
+        needed.retain(|(_, node)| self.is_connected(node) && !is_lost(node));
+        Ok(needed)
+    }
+
     /// Why an operation can not succeed, if so, and if it can be rolled back.
     pub(crate) fn hopeless(
         &self,
@@ -125,7 +157,11 @@ impl Observed {
         if !may_be_given_up(copy, &operation.kind) {
             return None;
         }
-        if let Some((group, node)) = coming(copy, &operation.kind) {
+        let needed = match self.needed(copy, operation, patience, now) {
+            Ok(needed) => needed,
+            Err(reason) => return Some(reason),
+        };
+        for (group, node) in needed {
             let entry = copy.nodes.get(&node);
             let silence = self.silence(&node, now);
             let replica = self.replica(&node, group, now);

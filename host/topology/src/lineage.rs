@@ -53,6 +53,12 @@ impl Generation {
         let least = now_ms.min(u64::MAX >> (RANDOM_BITS + 1)) << RANDOM_BITS;
         Generation(self.0.max(least).saturating_add(1 + random % (1 << RANDOM_BITS)))
     }
+
+    /// The time at which a new shard got this as its first generation.
+    #[doc(hidden)]
+    pub fn founded_ms(self) -> u64 {
+        self.0.saturating_sub(1) >> RANDOM_BITS
+    }
 }
 
 /// The end of the history that has survived.

@@ -90,7 +90,7 @@ impl Expected {
 impl Worker {
     /// Starts a replica that is on record and never ran.
     pub(super) fn born(&mut self, birth: Birth) {
-        let Birth { descriptor, leads_parent } = birth;
+        let Birth { descriptor, campaigns } = birth;
         let (id, replica) = (descriptor.group, descriptor.replica);
         let is_here = self.parts.registry.get(id).is_some() || self.absent.has(id);
         if is_here || self.is_gone(id, replica) {
@@ -109,7 +109,7 @@ impl Worker {
         let now = self.parts.clock.now();
         self.guarded(id, |group| {
             group.open_gate();
-            if leads_parent && !group.replica.is_leader() {
+            if campaigns && !group.replica.is_leader() {
                 group.campaign()?;
             }
             match request {

@@ -1,10 +1,12 @@
-//! Creating a shard. In slots without an owner it is founded closed, put on record, and then opened;
+//! Creating a shard. In slots without an owner it is founded closed (`founding`), and then opened;
 //! otherwise it is split off another shard. Then its replicas move to their nodes.
 
+use std::time::Duration;
+
 use raft_kv_topology::{
-    ShardChange,
+    ShardChange, ShardDescriptor,
     meta::{Create, CreateStep, OperationKind},
-    node_number, overlap,
+    overlap,
 };
 
 use crate::{
@@ -12,11 +14,15 @@ use crate::{
     call::Call,
     exchange::Reply,
     operations::{
-        migrate::{finish_spread, migrate, next_spread, undo_move},
+        founding::{make_replicas, put_on_record, quorum_of},
+        migrate::{finish_spread, migrate, next_spread, undo_move, void_orders},
         split::{self, Cut},
     },
     shortfall::creation_warning,
 };
+
+/// The wait for an unreachable node. The node that took the request may have reconnected to it first.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(2);
 
 pub(crate) enum Stage {
     Opening,
@@ -43,23 +49,37 @@ pub(crate) fn resume(at: &Attempt<'_>, stage: Stage, reply: Reply) -> Next {
     }
 }
 
-/// Ends a creation, with a warning if its replicas are too few or not spread.
+/// Ends a creation, with a warning if its replicas are too few, not spread or on other nodes.
 pub(super) fn created(at: &Attempt<'_>, create: &Create, subject: &str) -> Next {
-    let warning = creation_warning(at.copy, &at.cx.observed.zones, subject, &create.nodes);
-    let end = warning.map_or_else(done, done_with);
-    match at.copy.shards.get(&create.child) {
-        Some(shard) => finish_spread(at, shard, end),
-        None => end,
+    let Some(shard) = at.copy.shards.get(&create.child) else {
+        return undone("the shard is gone");
+    };
+    let nodes = destination(at, create, shard);
+    let is_awaited = |node: &&String| {
+        !at.cx.is_reachable(node)
+            && at.cx.since(at.since) < GIVE_UP_AFTER
+            && at.cx.observed.silence(node, at.cx.now) < at.cx.balancer.patience().silence
+    };
+    if let Some(node) = nodes.iter().find(is_awaited) {
+        return wait(format!("node {node} is out of reach"));
     }
+    let present = Vec::from_iter(nodes.iter().filter(|node| at.cx.is_reachable(node)).cloned());
+    let warning = creation_warning(at.copy, &at.cx.observed.zones, subject, &present);
+    let Some(skipped) = create.nodes.iter().find(|node| !nodes.contains(node)) else {
+        return finish_spread(at, shard, warning.map_or_else(done, done_with));
+    };
+    let warning = warning.unwrap_or_else(|| format!("{subject} is on {}", nodes.join(", ")));
+    let end = done_with(format!("node {skipped} is out of reach, so {warning}"));
+    finish_spread(at, shard, void_orders(shard, end))
 }
 
-/// Creates the first replica. It serves no requests until meta has recorded it.
+/// Founds the shard. It serves no requests until meta has recorded it.
 fn found(at: &Attempt<'_>, create: &Create, afterwards: Next) -> Next {
     let Attempt { copy, operation, .. } = at;
     let known = copy.shards.get(&create.child);
     if known.is_some_and(|known| !known.is_closed() || !operation.is_undone()) {
         // The step is on record before the shard is opened: after a write there is no rollback.
-        return afterwards;
+        return make_replicas(at, create, afterwards);
     }
     if operation.is_undone() {
         // The rollback ends the group, wherever it is.
@@ -71,18 +91,24 @@ fn found(at: &Attempt<'_>, create: &Create, afterwards: Next) -> Next {
         }
         at.check_child_known(other)?;
     }
-    order_founding(at, create)
+    put_on_record(at, create)
 }
 
-pub(super) fn order_founding(at: &Attempt<'_>, create: &Create) -> Next {
-    let Attempt { cx, copy, operation, .. } = at;
-    let Some(node) = create.nodes.first() else {
-        return undone("there is no node to put it on");
-    };
-    let folder = copy.node_named(node)?.folder;
-    let shard = create.first_record(copy, operation.merge(), node, cx.default_plugin);
-    ask(Call::found(node_number(node), &shard, folder))
-        .before(wait(format!("node {node} is making the first replica")))
+/// The nodes that a shard ends up on. Its present voters stand in for a minority that it cannot move to.
+fn destination(at: &Attempt<'_>, create: &Create, shard: &ShardDescriptor) -> Vec<String> {
+    let (cx, mut voters) = (at.cx, shard.node_ids(&shard.membership.voters));
+    let waited = |node: &str| cx.observed.silence(node, cx.now).min(cx.since(at.since));
+    let is_away = |node: &str| !cx.is_reachable(node) && waited(node) >= GIVE_UP_AFTER;
+    let (mut nodes, wanted) = (create.nodes.clone(), create.nodes.len());
+    let away = nodes.iter().filter(|node| is_away(node)).count();
+    if quorum_of(at.copy, at.operation).is_some() && 2 * away < wanted {
+        nodes.retain(|node| voters.contains(node) || !is_away(node));
+        voters.retain(|node| !nodes.contains(node));
+        voters.sort_by_key(|node| (is_away(node), cx.observed.zones.sharing(node, &nodes)));
+        nodes.extend(voters);
+        nodes.truncate(wanted);
+    }
+    nodes
 }
 
 /// Opens the shard, and moves its replicas to their nodes.
@@ -95,7 +121,8 @@ pub(super) fn place(at: &Attempt<'_>, create: &Create, afterwards: Next) -> Next
             .then(Call::look(shard.group))
             .resume(Stage::Opening);
     }
-    let Some(wanted) = next_spread(shard, &create.nodes, &at.cx.observed.zones) else {
+    let Some(wanted) = next_spread(shard, &destination(at, create, shard), &at.cx.observed.zones)
+    else {
         return afterwards;
     };
     if at.operation.is_undone() {

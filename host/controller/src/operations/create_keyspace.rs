@@ -1,5 +1,4 @@
-//! Creating a keyspace. Its first shard is created with all slots and brought to its nodes. The others are
-//! split off it, which needs no further snapshots.
+//! Creating a keyspace. Its first shard is founded with all slots, and the others are split off it.
 //!
 //! The keyspace takes no requests before the operation is done, so a rollback only has meta end its groups.
 
@@ -7,6 +6,7 @@ use raft_kv_topology::meta::{CreateKeyspace, CreateKeyspaceRequest};
 
 use super::{
     create,
+    founding::{make_replicas, put_on_record, quorum_of},
     split::{self, Cut},
     spread::spread,
 };
@@ -20,15 +20,16 @@ pub(crate) fn begin(at: &Attempt<'_>, creation: &CreateKeyspace) -> Next {
     }
     let is_away =
         |node: &&String| cx.observed.silence(node, cx.now) >= cx.balancer.patience().silence;
-    if let Some(node) = nodes.iter().find(is_away) {
+    let needs_all = quorum_of(copy, operation).is_none();
+    if needs_all && let Some(node) = nodes.iter().find(is_away) {
         return undone(format!("node {node} is out of reach: create the keyspace again"));
     }
     let first = creation.first_shard();
     if !copy.shards.contains_key(&creation.first) {
         let nodes: Vec<&String> = nodes.iter().collect();
-        return spread(at, (plugin, version), &nodes, undone, create::order_founding(at, &first));
+        return spread(at, (plugin, version), &nodes, undone, put_on_record(at, &first));
     }
-    create::place(at, &first, split_next(at, creation))
+    make_replicas(at, &first, create::place(at, &first, split_next(at, creation)))
 }
 
 fn split_next(at: &Attempt<'_>, creation: &CreateKeyspace) -> Next {

@@ -15,7 +15,7 @@ use raft_kv_topology::{
     meta::{META_GROUP, MoveReplica, Movement},
     node_number,
 };
-use raft_lite::{GroupId, Membership};
+use raft_lite::{GroupId, Membership, planted};
 
 use crate::{
     attempt::{Attempt, Next, ask, ask_each, done, done_with, stop_changes, undone, wait},
@@ -85,7 +85,8 @@ pub(crate) fn resume(at: &Attempt<'_>, stage: Stage, reply: Reply) -> Next {
                 return wait(waiting.map_or(answer.message, str::to_owned));
             }
             // In meta, the entry that ends the operation has the same effect.
-            ask_each((group != META_GROUP).then_some(Call::MoveTimeOn(group)))
+            let needs_entry = group != META_GROUP && !planted("move ends before a majority knows");
+            ask_each(needs_entry.then_some(Call::MoveTimeOn(group)))
                 .then(Call::look(group))
                 .resume(Stage::Publishing { moved })
         }
@@ -165,7 +166,7 @@ pub(crate) fn move_once(shard: &ShardDescriptor, wanted: &Move, moved: Next) -> 
 
 /// Completes the last of the moves that [`next_spread`] gave. Meta may show the new voters before that.
 pub(crate) fn finish_spread(at: &Attempt<'_>, shard: &ShardDescriptor, afterwards: Next) -> Next {
-    if is_given_up(at) {
+    if is_given_up(at) || planted("move ends before a majority knows") {
         return afterwards;
     }
     move_once(shard, &Move { from: None, to: None }, afterwards)

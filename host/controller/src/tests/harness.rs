@@ -52,6 +52,11 @@ impl Harness {
         self.cluster().tell_meta(Change::Cancel(id.0)).unwrap();
     }
 
+    /// Drops the controller with its open calls. A new one starts with the next tick.
+    pub(super) fn restart_controller(&mut self) {
+        (self.world.term, self.world.crashed) = (self.world.term + 1, true);
+    }
+
     /// Has a call meet a fault: the next one if `skipped` is 0. The periodic reports count as calls.
     fn inject(&mut self, skipped: usize, fault: Fault) {
         let world = &mut self.world;
@@ -60,7 +65,7 @@ impl Harness {
     }
 
     /// All calls so far, in words.
-    fn calls(&self) -> Vec<String> {
+    pub(super) fn calls(&self) -> Vec<String> {
         self.world.calls.clone()
     }
 

@@ -155,6 +155,7 @@ impl World {
     pub(super) fn perform(&mut self, call: Call) -> Result<Answer, ControlError> {
         let answer = match call {
             Call::TellMeta(change) => return self.tell_meta(change),
+            Call::Enroll(shard) => return self.perform(Call::observe(&shard)),
             Call::Note(note) => {
                 let apply = |cluster: &mut Cluster, _: &str| {
                     Ok(cluster.meta.apply(&note.into_bytes(), cluster.now_ms))

@@ -84,7 +84,11 @@ pub(super) fn begin(
         OperationKind::Split(split) if operation.is_automatic() => {
             state.split_off.insert(split.child, split.parent);
         }
-        OperationKind::Activate(_) if state.level >= FeatureLevel::SAFETY => {
+        OperationKind::Activate(_)
+        | OperationKind::Create(_)
+        | OperationKind::CreateKeyspace(_)
+            if state.level >= FeatureLevel::SAFETY =>
+        {
             state.findings_mut().reports.insert(id.0, Default::default());
         }
         OperationKind::RemoveNode(removal) => {

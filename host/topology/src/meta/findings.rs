@@ -1,7 +1,8 @@
 //! The findings of activations and rollbacks: a report for each listed one, and each keyspace's
 //! leftovers. Level 5. A switch that began at a lower level never gets a report.
 //!
-//! Any other operation gets one only if it is given up with an unknown outcome.
+//! A creation gets an empty one, which shows that it began at level 5. Any other operation gets one only
+//! if it is given up with an unknown outcome.
 
 use std::{collections::BTreeMap, sync::Arc};
 

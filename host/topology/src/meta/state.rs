@@ -195,6 +195,8 @@ impl MetaState {
             return false;
         }
         let is_news = match self.shards.get(&group) {
+            // All voters are founded from the first record, so a second controller must not replace it.
+            Some(_) if record.is_closed() && self.level >= FeatureLevel::SAFETY => false,
             Some(known) => known.epoch < record.epoch,
             None => self.unborn.contains(&group) || planted("ended group comes back"),
         };

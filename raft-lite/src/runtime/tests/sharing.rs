@@ -87,7 +87,7 @@ fn each_child_of_a_batch_learns_whether_its_own_parent_leads() {
     queue.put(2, &[12]).0.publish(Role::Leader, 2, 6, 6);
     assert_eq!(queue.work(), [[1, 2]]);
     let born = queue.notices.try_iter().filter_map(|notice| match notice {
-        Notice::Born(birth) => Some((birth.descriptor.group.0, birth.leads_parent)),
+        Notice::Born(birth) => Some((birth.descriptor.group.0, birth.campaigns)),
         _ => None,
     });
     assert_eq!(born.collect::<Vec<_>>(), [(11, false), (12, true)]);

@@ -121,6 +121,7 @@ impl AdminFront {
             nodes: copy.nodes.iter().map(node).collect(),
             zones: zone_views(&copy, &zones),
             unavailable_shards: shards.iter().filter_map(UnavailableShard::of).collect(),
+            faults: self.faults(),
             shards,
             operations: copy
                 .operations
@@ -379,7 +380,7 @@ async fn check_begin(
             if !is_repeated {
                 admin.wait_for_nodes().await;
             }
-            *nodes = nodes_of_new(admin).await?;
+            *nodes = admin.with_absent_voter(nodes_of_new(admin).await?);
         }
         Request::RebuildShard(RebuildShardRequest { shard, from, force }) if !is_repeated => {
             admin.try_rebuild(shard, from, *force).await?;

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::AdminFront;
 use crate::{
-    meta::{OperationId, OperationKind, Outcome, REPLICAS},
+    meta::{FeatureLevel, OperationId, OperationKind, Outcome, REPLICAS},
     service::caller,
 };
 
@@ -41,6 +41,20 @@ impl AdminFront {
         *self.outage.0.lock() = is_in_vain.then_some(began);
     }
 
+    /// Adds an unreachable node to a choice that is one short. As a voter from the start, it gets its replica
+    /// when it returns, and can then stand in for either of the others.
+    pub(super) fn with_absent_voter(&self, mut nodes: Vec<String>) -> Vec<String> {
+        let (copy, zones) = (self.meta.copy().clone(), self.meta.zones());
+        if nodes.len() + 1 == REPLICAS && copy.level >= FeatureLevel::SAFETY {
+            let members = copy.nodes.iter().filter(|(_, it)| !it.draining && it.folder.is_some());
+            let others = members.map(|(node, _)| node).filter(|node| !nodes.contains(node));
+            let absent = others.filter(|node| !self.routing.is_reachable(node));
+            let best = absent.min_by_key(|node| zones.sharing(node, &nodes));
+            nodes.extend(best.cloned());
+        }
+        nodes
+    }
+
     fn lacks_nodes(&self) -> bool {
         let (copy, zones) = (self.meta.copy().clone(), self.meta.zones());
         let replicas_and_zones = |nodes: Vec<String>| {
@@ -61,7 +75,9 @@ impl AdminFront {
         let operation = copy.operations.get(&OperationId(operation))?;
         let OperationKind::CreateKeyspace(creation) = &operation.kind else { return None };
         let subject = format!("keyspace {}", creation.terms.name);
-        creation_warning(&copy, &self.meta.zones(), &subject, &creation.terms.nodes)
+        let mut present = creation.terms.nodes.clone();
+        present.retain(|node| self.routing.is_reachable(node));
+        creation_warning(&copy, &self.meta.zones(), &subject, &present)
             .filter(|_| operation.outcome != Outcome::RolledBack)
     }
 }

@@ -10,5 +10,6 @@ mod walk;
 pub(in crate::service) use catch_up::catch_up_everywhere;
 pub(super) use catch_up::catch_up_here;
 pub use follow::COPY_FILE;
-pub(super) use founding::found_here;
+pub(super) use founding::{begin_generation, found_here};
+pub(super) use stop::hand_over_all;
 pub use stop::transfer_leaderships;

@@ -16,7 +16,7 @@ use crate::{
     failpoint,
     machine::ShardChange,
     meta::MetaState,
-    service::{CallOptions, ServiceError},
+    service::{CallOptions, ServiceError, agent::replicas::begin_generation},
     storage::{ShardDescriptor, node_number},
 };
 
@@ -62,6 +62,10 @@ async fn perform_kind(agent: &NodeAgent, call: Call) -> Result<Answer, ControlEr
                 .await
                 .map_err(for_controller)?;
             Answer::Done
+        }
+        Call::Enroll(mut shard) => {
+            begin_generation(agent, &mut shard).map_err(ControlError::Unavailable)?;
+            agent.perform(Call::observe(&shard)).await?
         }
         Call::Order { node, kind } => {
             let response = agent.order(node, Order { kind: Some(kind) }).await;

@@ -1,4 +1,4 @@
-//! Creates a group's first replica on this node, for unowned slots or from the replica of a shard
+//! Creates a new group's replica on this node, for unowned slots or from the replica of a shard
 //! that is being rebuilt.
 
 use std::{io, panic::resume_unwind, sync::Arc, thread, time::Instant};
@@ -29,6 +29,10 @@ pub(in crate::service::agent) async fn found_here(
     let group = shard.group;
     let own = shard.membership.replica_on(agent.info.number);
     let replica = own.ok_or_else(|| refused("it is meant for another node".to_owned()))?;
+    if agent.raft.status(group).is_some() && agent.machine.shard(group).is_some() {
+        // A repeated order does not queue behind other groups' writes.
+        return Ok(());
+    }
     let turn = Arc::clone(&agent.founding).lock_owned().await;
     if agent.machine.shard(group).is_some() || agent.machine.was_removed(group, replica) {
         return Ok(());
@@ -36,10 +40,11 @@ pub(in crate::service::agent) async fn found_here(
     if shard.rebuilt_from.is_some_and(|old| !agent.raft.is_halted(old)) {
         return Err(refused("the replica it is to begin with is in service".to_owned()));
     }
-    let time_ms = founding_ms(agent, group)?;
-    if agent.meta.level() >= FeatureLevel::PLATFORM {
-        shard.lineage.generation = shard.lineage.generation.next(time_ms, rand::random());
-    }
+    // Several voters have to begin with the same state.
+    let time_ms = match shard.membership.voters.len() {
+        1 => begin_generation(agent, &mut shard)?,
+        _ => shard.lineage.generation.founded_ms(),
+    };
     let (machine, raft) = (Arc::clone(&agent.machine), Arc::clone(&agent.raft));
     let record = shard.into_record(replica);
     // One uncancellable job, since the caller may give up: a persisted replica must be started.
@@ -63,6 +68,18 @@ pub(in crate::service::agent) async fn found_here(
         founded.map(|descriptor| raft.add_replica(descriptor)).map_err(|error| error.to_string())
     })
     .await
+}
+
+/// Gives a new group its generation, and returns its initial time.
+pub(in crate::service::agent) fn begin_generation(
+    agent: &NodeAgent,
+    shard: &mut ShardDescriptor,
+) -> Result<u64, RequestError> {
+    let time_ms = founding_ms(agent, shard.group)?;
+    if agent.meta.level() >= FeatureLevel::PLATFORM {
+        shard.lineage.generation = shard.lineage.generation.next(time_ms, rand::random());
+    }
+    Ok(time_ms)
 }
 
 /// A new group's initial time. The local clock may be wrong, so without an agreed cluster time this
