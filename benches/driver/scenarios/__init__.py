@@ -1,6 +1,7 @@
 """The scenarios by name. Each has a file of its own."""
 
 from . import (
+    age,
     backup,
     base,
     clients,
@@ -14,9 +15,11 @@ from . import (
     live,
     messages,
     objects,
+    overload,
     peers,
     plugin_cost,
     real_size,
+    recovery,
     scale_out,
     shards,
     sleepers,
@@ -43,6 +46,7 @@ SCENARIOS = {
         messages,
         workflows,
         sleepers,
+        age,
         live,
         base,
         tls,
@@ -50,7 +54,9 @@ SCENARIOS = {
         cores,
         clients,
         keyspaces,
+        overload,
         backup,
+        recovery,
         plugin_cost,
     )
 }
