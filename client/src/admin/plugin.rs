@@ -14,7 +14,7 @@ use crate::{
     error::{Error, Result},
     rpc::{Connection, admin},
     value::IntoBytes,
-    views::ClusterOperation,
+    views::{ClusterOperation, OperationState},
 };
 
 /// The plugin to activate on shards, and the options of the rollout.
@@ -164,8 +164,8 @@ pub struct PluginDetails {
 }
 
 impl Admin {
-    /// Uploads a plugin, and waits until every node has compiled it. Returns its name, version and
-    /// hash.
+    /// Uploads a plugin, and waits until every node that can has compiled it, and at least a majority.
+    /// Returns its name, version and hash.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if the module is refused, which says why;
@@ -179,9 +179,28 @@ impl Admin {
 
     /// Like `upload_plugin`, and also reports breaking changes against the running versions.
     pub async fn upload(&self, module: impl IntoBytes) -> Result<Upload> {
-        let deadline = self.deadline();
+        let (module, deadline) = (module.into_bytes(), self.deadline());
+        let mut upload = self.upload_once(module.clone(), deadline).await?;
+        if upload.operation.state == OperationState::RolledBack
+            && self.is_stranded(&upload.plugin).await.unwrap_or(false)
+        {
+            let rest = self.clone().timeout(deadline.saturating_duration_since(Instant::now()));
+            upload = rest.upload_once(module, deadline).await?;
+        }
+        Ok(Upload { operation: Self::success(upload.operation)?, ..upload })
+    }
+
+    /// Whether the node that took a module has failed before another had a copy.
+    async fn is_stranded(&self, plugin: &v1::PluginInfo) -> Result<bool> {
+        let (plugins, nodes) = (self.plugins().await?, self.cluster().await?.nodes);
+        let is_up = |id: &String| nodes.iter().any(|it| it.node_id == *id && it.state == "up");
+        let known = plugins.iter().find(|known| known.sha256 == plugin.sha256);
+        Ok(known.is_some_and(|known| !known.refusals.is_empty() && !known.nodes.iter().any(is_up)))
+    }
+
+    async fn upload_once(&self, module: Bytes, deadline: Instant) -> Result<Upload> {
         let request = v1::UploadPluginRequest {
-            module: module.into_bytes(),
+            module,
             timeout_ms: poll_ms(self.timeout),
             request_id: crate::identity::unique(),
         };
@@ -195,7 +214,7 @@ impl Admin {
         let missing = || Error::BadResponse { message: "without the plugin".to_owned() };
         let plugin = answer.plugin.ok_or_else(missing)?;
         let operation = operation_in(answer.operation)?;
-        let operation = Self::success(self.until_ended(operation, deadline).await?)?;
+        let operation = self.until_ended(operation, deadline).await?;
         Ok(Upload { plugin, operation, breaks: answer.breaks })
     }
 

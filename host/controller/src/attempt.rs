@@ -4,7 +4,7 @@
 //! `Stage` with a reply. Both give a [`Plan`]: some asks, then another stage or the verdict.
 //!
 //! ```text
-//! ask(flush(&record)).then(Call::Failpoint("split")).then(split).resume(Stage::Splitting)
+//! ask(flush(at, &record)).then(Call::Failpoint("split")).then(split).resume(Stage::Splitting)
 //! ```
 //!
 //! The asks are made one after the other, and the stage gets the reply to the last one. Any other single
@@ -16,8 +16,15 @@ use raft_kv_topology::{
     MergeId, ShardChange, ShardDescriptor,
     meta::{MetaState, Note, Operation, OperationKind, Outcome},
 };
+use raft_lite::NodeId;
 
-use crate::{call::Call, context::Context, error::ControlError, exchange::Ask, operations::Stage};
+use crate::{
+    call::{ANSWER_WITHIN, Call},
+    context::Context,
+    error::ControlError,
+    exchange::Ask,
+    operations::Stage,
+};
 
 /// The inputs of an attempt.
 pub(crate) struct Attempt<'a> {
@@ -64,6 +71,16 @@ impl Attempt<'_> {
     pub(crate) fn publish(&self, shard: &ShardDescriptor) -> Option<Call> {
         let known = self.cx.newest.state.shards.get(&shard.group)?;
         (known.epoch < shard.epoch).then(|| Call::observe(shard))
+    }
+
+    /// Asks those of a shard's nodes that may answer, and waits only briefly.
+    pub(crate) fn ask_connected(
+        &self,
+        shard: &ShardDescriptor,
+        call: impl Fn(NodeId) -> Call,
+    ) -> Ask {
+        let nodes = shard.nodes.iter().filter(|(_, node)| self.cx.observed.is_connected(node));
+        Ask::All(nodes.map(|(node, _)| call(*node)).collect(), Some(self.cx.now + ANSWER_WITHIN))
     }
 
     /// Fails while meta has not heard of the child of a split that took effect after its rollback.
@@ -154,8 +171,8 @@ pub(crate) fn stop_changes(shard: &ShardDescriptor) -> Call {
     Call::change(shard, ShardChange::Unfreeze { merge: MergeId::default() })
 }
 
-/// Has all nodes of a shard flush their state, so that the flush for the next change is short. A node
+/// Has the nodes of a shard flush their state, so that the flush for the next change is short. A node
 /// that fails to only makes that change slower.
-pub(crate) fn flush(shard: &ShardDescriptor) -> Ask {
-    Ask::All(shard.nodes.keys().copied().map(Call::flush).collect(), None)
+pub(crate) fn flush(at: &Attempt<'_>, shard: &ShardDescriptor) -> Ask {
+    at.ask_connected(shard, Call::flush)
 }

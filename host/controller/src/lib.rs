@@ -26,6 +26,7 @@ mod error;
 mod exchange;
 mod findings;
 mod guard;
+mod holders;
 mod inspection;
 mod isolated;
 mod leaderless;

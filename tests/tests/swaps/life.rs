@@ -140,27 +140,18 @@ async fn a_node_that_was_away_or_joins_gets_what_it_missed_and_compiles_nothing_
     cluster.wait_for_connections();
     let answer = cluster.request(0, "POST", "/admin/plugin?timeout=1", "");
     assert_eq!(answer.status, 400, "an empty module: {}", answer.text());
-    let mut node = cluster.node(0).http();
-    let answer = node.request("POST", "/admin/plugin?timeout=3s", &two.module()).unwrap();
-    assert_eq!(answer.status, 202, "one node is away: {}", answer.text());
-    let operation = answer.json()["operation"]["id"].as_u64().unwrap();
-    eventually("the upload to wait for node3 alone", WITHIN, async || {
-        let shown = cluster.request(0, "GET", &format!("/admin/operation/{operation}"), "");
-        shown.text().contains("not there yet: node3").then_some(())
-    })
-    .await;
+    upload(&cluster, 0, &two);
     cluster.restart(2);
-    let target = format!("/admin/operation/{operation}?timeout=30");
-    assert_eq!(cluster.request(1, "GET", &target, "").json()["state"], "done");
     let fourth = cluster.join(0);
     cluster.wait_until_ready();
     let has_both = || {
         let plugins = cluster.request(fourth, "GET", "/admin/plugin", "").json();
         let plugins = plugins["plugins"].as_array().unwrap().clone();
-        let held = |p: &serde_json::Value| p["nodes"].as_array().unwrap().contains(&json!("node4"));
+        let held =
+            |p: &serde_json::Value| p["nodes"] == json!(["node1", "node2", "node3", "node4"]);
         (plugins.len() == 2 && plugins.iter().all(held)).then_some(())
     };
-    eventually("the new node to have both versions", WITHIN, async || has_both()).await;
+    eventually("all nodes to have both versions", WITHIN, async || has_both()).await;
     activated(&cluster, fourth, &two);
     cluster.node_mut(fourth).stop();
     cluster.node_mut(fourth).launch();

@@ -51,8 +51,13 @@ impl<W: Write> Session<'_, W> {
                 let uploaded = admin.upload(module).await;
                 match uploaded {
                     Ok(Upload { plugin, operation, breaks, .. }) => {
+                        let mut place = "on all nodes";
+                        if !operation.message.is_empty() {
+                            self.warn(&operation.message);
+                            place = "uploaded";
+                        }
                         let mut text = format!(
-                            "plugin {} {} is on all nodes (sha256 {})\n",
+                            "plugin {} {} is {place} (sha256 {})\n",
                             plugin.name, plugin.version, plugin.sha256
                         );
                         let mut object = json::plugin::uploaded(&plugin, &operation);

@@ -27,11 +27,9 @@ use crate::{
     call::{Call, ChangeOutcome, Look},
     error::ControlError,
     exchange::Reply,
+    holders::Holders,
     inspection::Inspection,
-    operations::{
-        split::Cut,
-        spread::{spread, why_missing},
-    },
+    operations::{split::Cut, spread::once_held},
     survey,
 };
 
@@ -148,8 +146,11 @@ impl Switching<'_> {
             Purpose::Rehearse(rehearsal) => self.rehearse(*rehearsal, &look.record),
             Purpose::Choose(named, rehearsal) => self.choose(&look.record, named, rehearsal),
             Purpose::Switch => self.try_switch(look.record),
-            Purpose::Watch(watch) => ask(survey::ask(&look.record, self.at.cx.now))
-                .resume(Stage::Replicas(watch, Box::new(look))),
+            Purpose::Watch(watch) => {
+                let report = |node| Call::look_at(node, look.record.group);
+                ask(self.at.ask_connected(&look.record, report))
+                    .resume(Stage::Replicas(watch, Box::new(look)))
+            }
             Purpose::Revert(after) => self.revert(after, look.record),
         }
     }
@@ -205,17 +206,15 @@ impl Switching<'_> {
         })
     }
 
-    /// Waits until the nodes of the shards have the plugin.
+    /// Waits until enough nodes of each shard have the plugin.
     fn spread(&self) -> Next {
-        let (copy, terms) = (self.at.copy, &self.activate.terms);
-        let needs = |node: &&String| {
-            copy.shards_among(terms.keyspace, &terms.shards)
-                .any(|shard| shard.nodes.values().any(|on| on == *node))
-        };
-        let nodes: Vec<&String> = copy.nodes.keys().filter(needs).collect();
-        let after = Activate { step: ActivateStep::Activate, ..self.activate.clone() };
-        let afterwards = self.at.step(OperationKind::Activate(after));
-        spread(self.at, (&terms.plugin, &terms.version), &nodes, undone, afterwards)
+        let terms = &self.activate.terms;
+        once_held(self.at, (&terms.plugin, &terms.version), undone, |holders| {
+            let mut shards = self.at.copy.shards_among(terms.keyspace, &terms.shards);
+            shards.try_for_each(|shard| holders.check_shard(shard))?;
+            let after = Activate { step: ActivateStep::Activate, ..self.activate.clone() };
+            Ok(self.at.step(OperationKind::Activate(after)))
+        })
     }
 
     /// Goes on with the switch that is on record, or chooses the next shard.
@@ -325,8 +324,8 @@ impl Switching<'_> {
                 None => self.note_switched(&shard),
             };
         }
-        if let Some(reason) = why_missing(self.at.copy, shard.nodes.values(), &goal.plugin) {
-            return wait(reason);
+        if let Err(lack) = Holders::of(self.at, goal.plugin).check_shard(&shard) {
+            return lack.wait_or(|reason| self.give_up(reason));
         }
         let trial = goal.into_trial(shard.group, self.activate.terms.force);
         ask(trial).resume(Stage::Trial(Box::new(shard)))
@@ -370,7 +369,7 @@ impl Switching<'_> {
         // The plugin that is rolled back must not become the target of the next rollback.
         let restores = (self.activate.direction == Direction::Back).then(Previous::default);
         let change = self.goal(shard.group).into_change(self.activate.terms.force, restores);
-        ask(flush(shard))
+        ask(flush(self.at, shard))
             .then(Call::Failpoint("activate"))
             .then(Call::change(shard, change))
             .resume(Stage::Switched { name: shard.name.clone() })

@@ -227,7 +227,7 @@ impl<'a> Merging<'a> {
         }
         if !from.all_caught_up || !into.all_caught_up {
             // The freeze would time out.
-            let reason = "not all replicas of both shards are up";
+            let reason = self.why_not_ready(&into.record);
             let is_late = self.at.cx.since(self.at.since) >= READY_WITHIN;
             return if is_late { undone(reason) } else { wait(reason) };
         }
@@ -238,6 +238,23 @@ impl<'a> Merging<'a> {
             .then(Call::MoveTimeOn(self.merge.target))
             .then(Call::look(self.source))
             .resume(Stage::Prepare(Preparing::SourceTime(Box::new(timing))))
+    }
+
+    /// Names the nodes that are down, or whose replica of either shard is halted.
+    fn why_not_ready(&self, target: &ShardDescriptor) -> String {
+        let cx = self.at.cx;
+        let mut reason = "not all replicas of both shards are up".to_owned();
+        for node in nodes_of(target) {
+            let is_halted = |group| {
+                cx.observed.replica(&node, group, cx.now).is_some_and(|it| !it.halted.is_empty())
+            };
+            if !cx.observed.is_connected(&node) {
+                reason = format!("{reason}; node {node} is down");
+            } else if is_halted(self.source) || is_halted(target.group) {
+                reason = format!("{reason}; one on node {node} is quarantined");
+            }
+        }
+        reason
     }
 
     /// The replicated times of both shards are at least `gap` apart.
@@ -256,7 +273,7 @@ impl<'a> Merging<'a> {
             return if closes_soon { wait(reason) } else { undone(reason) };
         }
         let prepare = ShardChange::Prepare { merge: self.id, nodes: nodes_of(target) };
-        let asks = ask(flush(target)).then(Call::change(target, prepare));
+        let asks = ask(flush(self.at, target)).then(Call::change(target, prepare));
         asks.resume(Stage::Prepare(Preparing::Prepared))
     }
 

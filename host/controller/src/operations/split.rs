@@ -96,5 +96,5 @@ fn split(at: &Attempt<'_>, cut: Cut, parent: &ShardDescriptor) -> Next {
         return settle(at, parent.group);
     }
     let split = Call::change(parent, ShardChange::Split { child, name, slots });
-    ask(flush(parent)).then(Call::Failpoint("split")).then(split).resume(Stage::Splitting)
+    ask(flush(at, parent)).then(Call::Failpoint("split")).then(split).resume(Stage::Splitting)
 }

@@ -1,14 +1,13 @@
-//! Adding a plugin: the nodes fetch and compile it by themselves, and the operation waits for them.
+//! Adding a plugin: the nodes fetch and compile it by themselves, and the operation waits for those that
+//! can. A majority of meta's voters must be among them, so that the module is as durable as its record.
 
-use raft_kv_topology::{
-    PluginId,
-    meta::{AddPlugin, MetaState},
-};
+use raft_kv_topology::meta::{AddPlugin, META_GROUP};
 
 use crate::{
-    attempt::{Attempt, Next, ask, done, undone, wait},
+    attempt::{Attempt, Next, ask, done_with, undone},
     call::Call,
     exchange::Reply,
+    holders::{Holders, Lack},
 };
 
 pub(crate) enum Stage {
@@ -18,51 +17,58 @@ pub(crate) enum Stage {
 
 pub(crate) fn begin(at: &Attempt<'_>, added: &AddPlugin) -> Next {
     let AddPlugin { plugin, version } = added;
-    let staying = at.copy.nodes.iter().filter(|(_, node)| !node.draining);
-    let nodes: Vec<&String> = staying.map(|(id, _)| id).collect();
+    let staying = || at.copy.nodes.iter().filter(|(_, node)| !node.draining).map(|(id, _)| id);
     let give_up = |reason| {
         let delete = Call::DeletePlugin { name: plugin.clone(), version: version.clone() };
         ask(delete).resume(Stage::Deleting(reason))
     };
-    spread(at, (plugin, version), &nodes, give_up, done())
+    once_held(at, (plugin, version), give_up, |holders| {
+        holders.check_arrived(staying())?;
+        match at.copy.shards.get(&META_GROUP) {
+            Some(meta) => holders.check_voters(meta)?,
+            None => holders.check_majority("the nodes", &Vec::from_iter(staying().cloned()))?,
+        }
+        Ok(done_with(holders.warning(staying()).unwrap_or_default()))
+    })
 }
 
 pub(crate) fn resume(stage: Stage, reply: Reply) -> Next {
     let Stage::Deleting(reason) = stage;
-    // The plugin stays if a replica needs it already.
+    // The plugin stays if a replica needs it already, or may do so on a node that is down.
     tracing::debug!("a plugin is given up: {:?}", reply.one().map(drop));
     undone(reason)
 }
 
-/// Goes on with `afterwards` once these nodes have a plugin. Gives up if one of them can not run it, or
-/// if the operation is cancelled.
+/// Goes on with `afterwards` once enough of the nodes of a new group have a plugin.
 pub(crate) fn spread(
     at: &Attempt<'_>,
-    (name, version): (&str, &str),
+    plugin: (&str, &str),
     nodes: &[&String],
     give_up: impl FnOnce(String) -> Next,
     afterwards: Next,
 ) -> Next {
-    let (id, entry) = match at.copy.plugin_named(name, version) {
-        Ok(found) => found,
-        Err(gone) => return undone(gone.to_string()),
-    };
-    if let Some((node, reason)) = entry.refusals.iter().find(|(node, _)| nodes.contains(node)) {
-        return give_up(format!("node {node}: {reason}"));
-    }
-    if at.operation.cancelled {
-        return give_up("it was cancelled".to_owned());
-    }
-    why_missing(at.copy, nodes.iter().copied(), &id).map_or(afterwards, wait)
+    once_held(at, plugin, give_up, |holders| {
+        let nodes = Vec::from_iter(nodes.iter().copied().cloned());
+        if at.copy.report_of(at.operation.id).is_none() {
+            // Below feature level 5, a creation needs each of its nodes.
+            holders.check_unrefused(&nodes)?;
+        }
+        holders.check_arrived(nodes.iter())?;
+        holders.check_majority("its nodes", &nodes)?;
+        Ok(afterwards)
+    })
 }
 
-/// Names the nodes among these that lack a plugin, if any do.
-pub(crate) fn why_missing<'a>(
-    copy: &MetaState,
-    nodes: impl Iterator<Item = &'a String>,
-    plugin: &PluginId,
-) -> Option<String> {
-    let missing: Vec<&str> =
-        nodes.filter(|node| !copy.has_plugin(node, plugin)).map(String::as_str).collect();
-    (!missing.is_empty()).then(|| format!("not there yet: {}", missing.join(", ")))
+/// Goes on as `check` says. Gives up if that finds a lasting lack, or if the operation is cancelled.
+pub(crate) fn once_held(
+    at: &Attempt<'_>,
+    (name, version): (&str, &str),
+    give_up: impl FnOnce(String) -> Next,
+    check: impl FnOnce(&Holders<'_>) -> Result<Next, Lack>,
+) -> Next {
+    match at.copy.plugin_named(name, version) {
+        Err(gone) => undone(gone.to_string()),
+        Ok(_) if at.operation.cancelled => give_up("it was cancelled".to_owned()),
+        Ok((id, _)) => check(&Holders::of(at, id)).unwrap_or_else(|lack| lack.wait_or(give_up)),
+    }
 }

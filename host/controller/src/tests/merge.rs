@@ -112,3 +112,12 @@ fn the_minute_for_all_replicas_to_be_up_counts_from_the_end_of_the_alignment() {
     assert_eq!(operation.outcome, Outcome::RolledBack);
     assert_eq!(operation.message, "not all replicas of both shards are up");
 }
+
+#[test]
+fn a_merge_names_the_node_that_it_waits_for() {
+    let (mut harness, id) = begin();
+    harness.cluster().dead.insert("node3".to_owned());
+    harness.run_for(3);
+    let operation = &harness.cluster().meta.operations[&id];
+    assert!(operation.message.ends_with("node node3 is down"), "{operation:?}");
+}

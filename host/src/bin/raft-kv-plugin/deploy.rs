@@ -16,7 +16,7 @@ use raft_kv::{
     },
 };
 use raft_kv_interface::Interface;
-use raft_kv_proto::{keyspace::check_keyspace_name, slot_of};
+use raft_kv_proto::{FeatureLevel, keyspace::check_keyspace_name, slot_of};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::{
@@ -240,6 +240,9 @@ impl Deploy {
         let plugin = upload.plugin;
         let keyspace = keyspace_name(self.keyspace.as_deref(), &plugin.name)?;
         say(&format!("uploaded {} {}", plugin.name, plugin.version))?;
+        if !upload.operation.message.is_empty() {
+            warn(&raft_kv_text::escape(&upload.operation.message))?;
+        }
         let mut report = self.report(&keyspace, plugin);
         if create_if_missing(client, (&keyspace, &report.plugin), &self.config).await? {
             report.action = Action::Create;
@@ -293,7 +296,7 @@ impl Deploy {
         report: &mut Report,
     ) -> Result<Option<Switch>, Failure> {
         let Report { keyspace, plugin, .. } = &*report;
-        let ClusterState { mut shards, nodes, .. } = client.admin().cluster().await?;
+        let ClusterState { mut shards, nodes, level, .. } = client.admin().cluster().await?;
         shards.retain(|shard| shard.keyspace == *keyspace && shard.plugin.as_ref() != Some(plugin));
         let mut activation = Activation::new(&plugin.name, &plugin.version);
         if self.config.is_given() {
@@ -302,8 +305,11 @@ impl Deploy {
         if shards.is_empty() && activation.config.is_none() {
             return say(&format!("{} already", report.runs())).map(|()| None);
         }
-        let may_meet_older_node =
-            nodes.iter().any(|node| ["", VERSION_WITHOUT_CHECKS].contains(&node.version.as_str()));
+        let may_meet_older_node = level
+            .is_none_or(|status| status.level < FeatureLevel::APPLICATIONS.number())
+            && nodes
+                .iter()
+                .any(|node| ["", VERSION_WITHOUT_CHECKS].contains(&node.version.as_str()));
         if may_meet_older_node {
             // It resets limits that are not named.
             let settings = client.admin().keyspace(keyspace).await?;

@@ -16,6 +16,7 @@ use super::{
 use crate::{
     attempt::{Next, ask, changed, done_with, undone, wait},
     exchange::Reply,
+    holders::Holders,
     inspection::{Inspected, Inspection},
 };
 
@@ -141,6 +142,10 @@ impl Switching<'_> {
         if self.report().is_none() {
             found = found.map(level_4::shown);
         }
-        left.into_iter().chain(found).flat_map(|warning| ["; warning: ", warning]).collect()
+        let behind = self.activate.switched.iter().find_map(|(group, switch)| {
+            Holders::of(self.at, switch.to).warning(self.at.copy.shards.get(group)?.nodes.values())
+        });
+        let all = [behind.as_deref(), left, found].into_iter().flatten();
+        all.flat_map(|warning| ["; warning: ", warning]).collect()
     }
 }

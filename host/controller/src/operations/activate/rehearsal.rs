@@ -17,7 +17,7 @@ use crate::{
     call::Call,
     exchange::Reply,
     findings::{losses, trial_in},
-    operations::spread::why_missing,
+    holders::Holders,
 };
 
 /// A call is repeated this often before the rehearsal begins again.
@@ -87,8 +87,8 @@ impl Switching<'_> {
             Ok(to) => to,
             Err(reason) => return self.give_up(reason),
         };
-        if let Some(reason) = why_missing(self.at.copy, shard.nodes.values(), &to) {
-            return wait(reason);
+        if let Err(lack) = Holders::of(self.at, to).check_shard(shard) {
+            return lack.wait_or(|reason| self.give_up(reason));
         }
         let goal = Goal::of_switch(self.activate, &Switch::of(shard, to));
         let call = goal.into_trial(shard.group, self.activate.terms.force).checking(Bytes::new());

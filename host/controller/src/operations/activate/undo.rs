@@ -138,7 +138,7 @@ impl Switching<'_> {
         let took_over = from.zip(to).is_some_and(|(from, to)| from.name != to.name && to.migrates);
         let force = !took_over || self.activate.terms.force;
         let change = Goal::of_undo(switch).into_change(force, restores);
-        asks.then(flush(&undo.shard))
+        asks.then(flush(self.at, &undo.shard))
             .then(Call::change(&undo.shard, change))
             .resume(Stage::Reverted(undo))
     }

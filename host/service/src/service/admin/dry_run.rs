@@ -22,6 +22,8 @@ use crate::{
 const VERSION_WITHOUT_CHECKS: &str = "0.1.0";
 /// Bytes of breaks in a refusal, which has to fit into gRPC's trailers.
 const QUOTED_BYTES: usize = 1500;
+/// A trial that fails sooner may have lost its leader, and is repeated once. It changes nothing.
+const REPEAT_WITHIN: Duration = Duration::from_secs(20);
 
 /// The result of a dry run.
 #[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
@@ -118,9 +120,8 @@ impl AdminFront {
             return Ok(self.meta.copy().plugin_named(name, version)?.0);
         };
         self.plugins.upload_shipped(shipped, None, None).await?;
-        let mut nodes: BTreeSet<&str> =
+        let nodes: BTreeSet<&str> =
             shards.iter().flat_map(|shard| shard.nodes.values()).map(String::as_str).collect();
-        nodes.retain(|node| self.routing.is_reachable(node));
         self.plugins.await_plugin(name, version, &Vec::from_iter(nodes)).await
     }
 
@@ -274,8 +275,11 @@ impl AdminFront {
     ) -> Result<(SwitchTrial, Vec<Finding>), ServiceError> {
         let Switch { shard, plugin, allowance, config, force } = switch;
         let call = Call::try_switch(shard.group, plugin, *allowance, config.clone(), *force);
-        let began = Instant::now();
-        let tried = self.agent.try_switch(shard, call.checking(resume)).await;
+        let (began, call) = (Instant::now(), call.checking(resume));
+        let mut tried = self.agent.try_switch(shard, call.clone()).await;
+        if tried.is_err() && began.elapsed() < REPEAT_WITHIN {
+            tried = self.agent.try_switch(shard, call).await;
+        }
         *longest = began.elapsed().max(*longest);
         tried
     }

@@ -1,15 +1,21 @@
 //! Checks that a plugin starts within the fuel and memory of a request, and accepts its configuration,
 //! before any shard runs it.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use raft_kv_proto::keyspace::MAX_KEYSPACE_SLOTS;
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::{task::spawn_blocking, time::sleep};
 
-use super::PluginKeeper;
+use super::{
+    PluginKeeper,
+    upload::{BAD_DISK, for_another_node},
+};
 use crate::{
-    meta::{META_NAME, MetaState},
+    meta::META_NAME,
     service::{ServiceError, caller},
     storage::{Allowance, PluginId},
     wasm::Declared,
@@ -19,35 +25,55 @@ const _: () = assert!(Declared::MAX_SLOTS == MAX_KEYSPACE_SLOTS);
 
 /// Time for nodes to fetch and compile a module.
 const SPREAD_WITHIN: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(20);
 
 impl PluginKeeper {
-    /// Waits until these nodes have a plugin that meta knows.
+    /// Waits until each of these nodes has a plugin that meta knows, has failed to get it, or is down.
     pub(in crate::service) async fn await_plugin(
         &self,
         name: &str,
         version: &str,
         nodes: &[&str],
     ) -> Result<PluginId, ServiceError> {
-        let is_settled = |copy: &Arc<MetaState>| {
-            copy.plugin_named(name, version).is_ok_and(|(id, entry)| {
-                nodes
-                    .iter()
-                    .all(|node| copy.has_plugin(node, &id) || entry.refusals.contains_key(*node))
-            })
-        };
-        let mut copies = self.meta.subscribe();
-        if timeout(caller::in_time(SPREAD_WITHIN), copies.wait_for(is_settled)).await.is_err() {
-            let reason = format!("plugin {name} {version} has not reached all nodes yet");
-            return Err(ServiceError::ShardUnavailable { shard: META_NAME.to_owned(), reason });
+        let deadline = Instant::now() + caller::in_time(SPREAD_WITHIN);
+        loop {
+            let copy = self.meta.copy().clone();
+            let known = copy.plugin_named(name, version).ok();
+            let mut coming = nodes.to_vec();
+            if let Some((id, entry)) = known {
+                coming.retain(|node| {
+                    !copy.has_plugin(node, &id)
+                        && !entry.refusals.contains_key(*node)
+                        && self.routing.is_reachable(node)
+                });
+                if coming.is_empty() {
+                    return Ok(id);
+                }
+            }
+            if Instant::now() >= deadline {
+                let nodes = coming.join(", ");
+                let reason = format!("plugin {name} {version} has not reached {nodes} yet");
+                return Err(ServiceError::ShardUnavailable { shard: META_NAME.to_owned(), reason });
+            }
+            sleep(POLL).await;
         }
+    }
+
+    /// Waits until this node has a plugin that meta knows.
+    async fn await_here(&self, name: &str, version: &str) -> Result<PluginId, ServiceError> {
+        let node = &self.info.node_id;
+        let id = self.await_plugin(name, version, &[node]).await?;
         let copy = self.meta.copy().clone();
-        let (id, entry) = copy.plugin_named(name, version)?;
-        match nodes.iter().find_map(|node| entry.refusals.get_key_value(*node)) {
-            None => Ok(id),
-            Some((node, reason)) => Err(ServiceError::Conflict {
-                message: format!("node {node} cannot run plugin {name} {version}: {reason}"),
-            }),
+        let (_, entry) = copy.plugin_named(name, version)?;
+        if copy.has_plugin(node, &id) {
+            return Ok(id);
         }
+        let reason = entry.refusals.get(node).map_or(BAD_DISK, String::as_str);
+        let message = format!("node {node} cannot run plugin {name} {version}: {reason}");
+        Err(match copy.holders_of(&id).is_empty() {
+            true => ServiceError::Conflict { message },
+            false => for_another_node(&message),
+        })
     }
 
     /// The protocol and slots of an uploaded or shipped plugin.
@@ -59,7 +85,7 @@ impl PluginKeeper {
         if let Some(shipped) = self.shipped_only(name, version) {
             return Ok(Declared::of(&shipped.module));
         }
-        let id = self.await_plugin(name, version, &[&self.info.node_id]).await?;
+        let id = self.await_here(name, version).await?;
         let plugins = Arc::clone(self.machine.plugins());
         let module = spawn_blocking(move || plugins.module(&id)).await.map_err(internal)?;
         Ok(module.map_err(internal)?.declared())
@@ -73,7 +99,7 @@ impl PluginKeeper {
         allowance: Allowance,
         config: Option<Bytes>,
     ) -> Result<(), ServiceError> {
-        let id = self.await_plugin(name, version, &[&self.info.node_id]).await?;
+        let id = self.await_here(name, version).await?;
         self.try_limits(id, allowance, config).await
     }
 

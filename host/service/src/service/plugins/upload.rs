@@ -8,19 +8,20 @@
 //! it stays until meta has answered whether it knows the module, and no other upload is compiled
 //! meanwhile.
 
-use std::{collections::BTreeSet, path::Path, sync::Arc};
+use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tokio::{
     sync::{Mutex, MutexGuard, Semaphore},
     task,
+    time::sleep,
 };
 
 use super::{PluginKeeper, Refused, Shipped, view::Plugin};
 use crate::{
     bounds::Bound,
     machine::PluginFileError,
-    meta::{AddPlugin, Begin, Change, OperationId, Origin, PluginDescription, Request},
+    meta::{AddPlugin, Begin, Change, META_NAME, OperationId, Origin, PluginDescription, Request},
     service::{
         CallOptions, ServiceError,
         admission::timed,
@@ -29,6 +30,16 @@ use crate::{
     storage::{Allowance, PluginId},
     wasm::{MAX_MODULE_BYTES, PluginModule},
 };
+
+/// Between two looks at the disk's health during a compilation.
+const POLL: Duration = Duration::from_millis(250);
+pub(super) const BAD_DISK: &str = "its disk hangs or is full";
+
+/// A fault of this node alone, after which clients try another.
+pub(super) fn for_another_node(fault: &str) -> ServiceError {
+    let reason = format!("{fault}; ask another node");
+    ServiceError::ShardUnavailable { shard: META_NAME.to_owned(), reason }
+}
 
 /// The uploads of a node.
 pub(super) struct Uploads {
@@ -56,7 +67,7 @@ impl Uploads {
 
 impl PluginKeeper {
     /// Validates, compiles, stores and registers a module, and starts the operation that
-    /// distributes it to all nodes. Returns the operation's id and the plugin.
+    /// distributes it to the nodes. Returns the operation's id and the plugin.
     ///
     /// # Errors
     /// If the module is refused, or another one has its name and version; nothing has changed then.
@@ -135,7 +146,16 @@ impl PluginKeeper {
         }
     }
 
+    async fn until_down(&self) {
+        while !self.network.is_down() {
+            sleep(POLL).await;
+        }
+    }
+
     fn check_disk(&self) -> Result<(), ServiceError> {
+        if self.network.is_down() {
+            return Err(for_another_node(&format!("node {}: {BAD_DISK}", self.info.node_id)));
+        }
         if self.metrics.disks().is_nearly_full {
             let node = &self.info.node_id;
             let message = format!("the disk of node {node} is nearly full: make room first");
@@ -151,9 +171,16 @@ impl PluginKeeper {
         module: Bytes,
     ) -> Result<PluginModule, ServiceError> {
         self.settle_unconfirmed(turn).await?;
-        self.add_module(module).await.map_err(|error| match error {
+        let added = tokio::select! {
+            added = self.add_module(module) => added,
+            () = self.until_down() => Err(Refused::Node(BAD_DISK.to_owned())),
+        };
+        added.map_err(|error| match error {
             Refused::Module(reason) => {
                 ServiceError::invalid("module", "a module that a node can run", &reason)
+            }
+            Refused::Node(reason) if self.meta.copy().nodes.len() > 2 => {
+                for_another_node(&format!("node {}: {reason}", self.info.node_id))
             }
             Refused::Node(reason) => ServiceError::Internal(reason),
         })

@@ -1,9 +1,10 @@
 //! Refuses to delete a plugin while a replica needs it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use raft_lite::GroupId;
+use raft_lite::{Epoch, GroupId};
+use tokio::time::sleep;
 
 use crate::service::agent::NodeAgent;
 use crate::{
@@ -11,6 +12,9 @@ use crate::{
     service::ServiceError,
     storage::{PluginId, ShardDescriptor, overlap},
 };
+
+/// The time for healthy followers to apply a change that their leader has just answered.
+const FOLLOWERS_WITHIN: Duration = Duration::from_millis(500);
 
 impl NodeAgent {
     /// Returns the meta command that deletes a plugin.
@@ -22,13 +26,25 @@ impl NodeAgent {
         name: &str,
         version: &str,
     ) -> Result<Change, ServiceError> {
+        let checked = self.check_unneeded(name, version).await;
+        if !matches!(checked, Err(ServiceError::Conflict { .. })) {
+            return checked;
+        }
+        sleep(FOLLOWERS_WITHIN).await;
+        self.check_unneeded(name, version).await
+    }
+
+    async fn check_unneeded(&self, name: &str, version: &str) -> Result<Change, ServiceError> {
         let copy = self.meta.copy().clone();
         let (id, _) = copy.plugin_named(name, version)?;
         let mut running = self.reports().await;
         let mut replicas = Vec::new();
         for node in copy.nodes.keys() {
             let Some(report) = running.remove(node) else {
-                let message = format!("node {node} does not say whether a replica there needs it");
+                let message = format!(
+                    "node {node} does not say whether a replica there needs it: try again when \
+                     the node is back, or removed"
+                );
                 return Err(ServiceError::Conflict { message });
             };
             let records =
@@ -44,13 +60,14 @@ impl NodeAgent {
 }
 
 /// The reason why a plugin cannot be deleted, if any. `replicas` holds each node's shard records,
-/// and meta's with `None` as the node. A replica that has not applied its shard's latest activation
-/// may still need other plugins, for its own log or that of a child it has yet to split off.
+/// and meta's with `None` as the node. A replica that has not applied its shard's latest change
+/// may still need other plugins, for its own log or that of a child it has yet to split off. A switch
+/// that was refused needs its plugin too, and only the epoch of its undo shows it.
 fn why_needed(plugin: &PluginId, replicas: &[(Option<&str>, ShardDescriptor)]) -> Option<String> {
-    let mut newest: BTreeMap<GroupId, u64> = BTreeMap::new();
+    let mut newest: BTreeMap<GroupId, (Epoch, u64)> = BTreeMap::new();
     for (_, record) in replicas {
         let at = newest.entry(record.group).or_default();
-        *at = record.activated_at.max(*at);
+        *at = (record.epoch, record.activated_at).max(*at);
     }
     let has_child_ahead = |parent: &ShardDescriptor| {
         replicas.iter().any(|(_, child)| {
@@ -65,7 +82,9 @@ fn why_needed(plugin: &PluginId, replicas: &[(Option<&str>, ShardDescriptor)]) -
         let (node, name) = ((*node)?, &record.name);
         if record.plugin == *plugin {
             Some(format!("the replica of shard {name} on node {node} runs it"))
-        } else if record.activated_at < newest[&record.group] || has_child_ahead(record) {
+        } else if (record.epoch, record.activated_at) < newest[&record.group]
+            || has_child_ahead(record)
+        {
             Some(format!(
                 "the replica of shard {name} on node {node} lags, and may need it to catch up: try \
                  again when it has"
@@ -78,8 +97,6 @@ fn why_needed(plugin: &PluginId, replicas: &[(Option<&str>, ShardDescriptor)]) -
 
 #[cfg(test)]
 mod tests {
-    use raft_lite::Epoch;
-
     use super::*;
 
     #[test]
@@ -107,6 +124,13 @@ mod tests {
         // Meta knows of a change that neither node has applied.
         replicas.push((None, record(1, 5, 40)));
         assert!(why_needed(&[3; 32], &replicas).is_some());
+    }
+
+    #[test]
+    fn a_module_stays_while_a_replica_has_yet_to_refuse_the_switch_to_it() {
+        let at = |epoch| ShardDescriptor { epoch: Epoch(epoch), ..ShardDescriptor::default() };
+        assert!(why_needed(&[9; 32], &[(Some("a"), at(2)), (Some("b"), at(1))]).is_some());
+        assert!(why_needed(&[9; 32], &[(Some("a"), at(2)), (Some("b"), at(2))]).is_none());
     }
 
     #[test]

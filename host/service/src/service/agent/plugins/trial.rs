@@ -11,6 +11,7 @@ use prost::Message;
 use raft_kv_controller::trial_response;
 use raft_kv_proto::v1::{ChangedRow, OrderResponse, SwitchTrial, TrySwitchOrder};
 use raft_lite::{Command, CommandOutcome, GroupId, Proposal, RequestError, Tenant};
+use rand::seq::IndexedRandom;
 use tokio::{sync::oneshot, time::timeout};
 
 use crate::service::agent::NodeAgent;
@@ -18,7 +19,7 @@ use crate::{
     failpoint,
     machine::{CarriedOver, Machine, Retreat},
     network::pending_reply,
-    service::{ServiceError, proposals::LocalProposer},
+    service::{ServiceError, proposals::LocalProposer, routing::ShardRoute},
     storage::{Allowance, PluginId},
 };
 
@@ -53,6 +54,7 @@ impl NodeAgent {
         let plugin = order.plugin.as_ref().try_into();
         let plugin: PluginId =
             plugin.map_err(|_| RequestError::Refused("a plugin's hash has 32 bytes".into()))?;
+        self.step_aside_if_unable(&route, &plugin).await?;
         match order.retreat {
             true => match self.retreat(group, tenant, plugin).await {
                 // The switch passes a full disk, and converts the rest if that fits its limits.
@@ -65,6 +67,25 @@ impl NodeAgent {
                 self.run_long(tenant, move |machine| try_and_check(machine, &plugin, order)).await
             }
         }
+    }
+
+    /// If this node has failed to get a module, fails and has a voter lead that has it.
+    async fn step_aside_if_unable(
+        &self,
+        route: &ShardRoute,
+        plugin: &PluginId,
+    ) -> Result<(), RequestError> {
+        let (copy, here) = (self.meta.copy().clone(), &self.info.node_id);
+        let refusal = copy.plugins.get(plugin).and_then(|entry| entry.refusals.get(here));
+        let Some((refusal, shard)) = refusal.zip(copy.shards.get(&route.group)) else {
+            return Ok(());
+        };
+        let mut heirs = shard.node_ids(&shard.membership.voters);
+        heirs.retain(|node| copy.has_plugin(node, plugin) && self.routing.is_reachable(node));
+        let heir = heirs.choose(&mut rand::rng());
+        let unable = || RequestError::Refused(format!("node {here} lacks the module: {refusal}"));
+        self.transfer_here(route, heir.ok_or_else(unable)?).await?;
+        Err(RequestError::NotLeader { leader: None })
     }
 
     async fn run_long<T: Send + 'static>(
