@@ -97,7 +97,11 @@ pub const NODE: &[Bug] = &[
     ("read index on frozen source", "a frozen shard is read, if the others confirmed the index"),
 ];
 
+/// Bugs of `raft-kv-controller`.
+pub const CONTROLLER: &[Bug] =
+    &[("move ends before a majority knows", "a majority of the new voters cannot elect a leader")];
+
 pub fn find(name: &str) -> Option<&'static str> {
-    let mut all = [RULES, MAIL, TRANSACTIONS, RAFT, NODE].into_iter().flatten();
+    let mut all = [RULES, MAIL, TRANSACTIONS, RAFT, NODE, CONTROLLER].into_iter().flatten();
     all.find(|bug| bug.0 == name).map(|bug| bug.0)
 }

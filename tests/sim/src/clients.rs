@@ -32,6 +32,11 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
+    /// The number of the newest command.
+    pub(crate) fn last_command(&self) -> u64 {
+        self.next_command
+    }
+
     /// Whether no request or retry is pending.
     pub(crate) fn are_idle(&self) -> bool {
         self.again.is_empty()
@@ -123,7 +128,6 @@ impl Sim {
     }
 
     /// Proposes a command at a node, for a slot that its group owns there.
-    #[cfg(test)]
     pub(crate) fn write_to(&mut self, group: GroupId, node: NodeId) {
         let record = self.nodes[&node].machine.record(group).unwrap();
         let ranges = record.slots.iter().flat_map(raft_kv_topology::SlotRange::slots);

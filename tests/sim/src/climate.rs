@@ -1,6 +1,7 @@
 //! The fault mix ("climate") of a run. It varies by seed, because faults can mask each other when
 //! all are enabled (Groce et al., "Swarm Testing", 2012).
 
+use raft_kv_topology::meta::FeatureLevel;
 use rand::rngs::SmallRng;
 
 use crate::pick;
@@ -91,8 +92,11 @@ pub(crate) struct Climate {
     pub(crate) writes_per_flush: u64,
     /// Bytes of entries that a replica keeps in memory although they are not applied.
     pub(crate) log_cache_bytes: u64,
-    /// A node that no group needs for a quorum stays down after the storm.
-    pub(crate) lose_node: bool,
+    /// A second outage follows the move of a replica.
+    pub(crate) ends_with_move: bool,
+    /// All nodes crash when an outage begins.
+    pub(crate) blackout: bool,
+    pub(crate) level: FeatureLevel,
 }
 
 /// Scales a rate randomly: usually unchanged, sometimes zero, lower or higher.
@@ -148,12 +152,14 @@ impl Climate {
             slow_writes: *pick(rng, &[0.0, 0.0, 0.0, 0.0, 0.0, 0.02]),
             writes_per_flush: *pick(rng, &[1, 1, 50]),
             log_cache_bytes: *pick(rng, &[1 << 20, 1 << 20, 500]),
-            lose_node: *pick(rng, &[false, false, true]),
+            blackout: *pick(rng, &[false, false, true]),
             lease_reads: *pick(rng, &[true, true, true, true, true, true, true, false]),
             lying_clocks: *pick(rng, &[2, 5]),
             wipe: *pick(rng, &[0.0, 0.0, 0.0, 0.01]),
             slow_publish: *pick(rng, &[0.0, 0.0, 0.5, 0.9]),
             keyspaces: *pick(rng, &[0.0, 0.0, 0.0, 0.0, 0.0, 0.2]),
+            ends_with_move: *pick(rng, &[false, false, false, true]),
+            level: *pick(rng, &[FeatureLevel::APPLICATIONS, FeatureLevel::SAFETY]),
         }
     }
 }

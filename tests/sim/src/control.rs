@@ -243,7 +243,7 @@ fn deliver(sim: &mut Sim) {
             sim.control.lose(ticket);
             continue;
         };
-        let tells_meta = matches!(*call, Call::TellMeta(_));
+        let tells_meta = matches!(*call, Call::TellMeta(_) | Call::Enroll(_));
         let replies = Arc::clone(&sim.control.replies);
         port::perform(sim, node, *call, move |result| replies.lock().push((ticket, node, result)));
         // The answer to a change of meta comes after the state that shows it.
@@ -266,7 +266,9 @@ fn deliver(sim: &mut Sim) {
 /// search for a while first.
 fn addressee(sim: &mut Sim, caller: NodeId, call: &Call) -> Option<NodeId> {
     match call {
-        Call::TellMeta(_) | Call::Note(_) | Call::DeletePlugin { .. } => sim.control.leader(),
+        Call::TellMeta(_) | Call::Note(_) | Call::Enroll(_) | Call::DeletePlugin { .. } => {
+            sim.control.leader()
+        }
         Call::Order { node, .. } => Some(*node),
         Call::OrderLeader { group, .. }
         | Call::Look { group, .. }

@@ -35,6 +35,8 @@ pub(crate) struct Operation {
 pub(crate) struct History {
     /// Commands acknowledged, by slot.
     pub(crate) acknowledged: BTreeMap<KeyspaceSlot, Vec<(u64, Place)>>,
+    /// The highest number of an acknowledged command, by the group that it was first sent to.
+    pub(crate) last_written: BTreeMap<GroupId, u64>,
     /// The highest place of an operation that was answered.
     answered: BTreeMap<KeyspaceSlot, Place>,
     pub(crate) reads: usize,
@@ -60,6 +62,8 @@ impl History {
              place was answered: {operation:?}"
         );
         self.acknowledged.entry(operation.slot).or_default().push((number, place));
+        let last = self.last_written.entry(operation.group).or_default();
+        *last = number.max(*last);
         self.answer(operation.slot, place);
     }
 

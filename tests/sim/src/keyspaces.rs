@@ -7,8 +7,8 @@ use bytes::Bytes;
 use raft_kv_topology::{
     KeyspaceId,
     meta::{
-        CreateKeyspaceRequest, DeleteKeyspaceRequest, FeatureLevel, FolderId, KeyspaceState,
-        PluginDescription, PluginEntry, Request,
+        CreateKeyspaceRequest, DeleteKeyspaceRequest, FolderId, KeyspaceState, PluginDescription,
+        PluginEntry, Request,
     },
 };
 use rand::Rng;
@@ -22,7 +22,7 @@ const NAMES: [&str; 2] = ["a", "b"];
 const PLUGIN: &str = "first";
 
 impl Sim {
-    /// Raises the level, and makes the plugin of the first shards known. With the same plugin everywhere,
+    /// Makes the plugin of the first shards known. With the same plugin everywhere,
     /// only their keyspaces keep two shards from being merged.
     pub(crate) fn allow_keyspaces(&mut self) {
         let meta = Arc::make_mut(&mut self.meta);
@@ -30,7 +30,6 @@ impl Sim {
         let description = PluginDescription { plugin, name, ..PluginDescription::default() };
         let holders = meta.nodes.iter().map(|(id, it)| (id.clone(), FolderId::to_wire(it.folder)));
         meta.plugins.insert([0; 32], PluginEntry::held_by(description, holders.collect()));
-        meta.level = FeatureLevel::PLATFORM;
     }
 
     /// Begins to create a keyspace, or less often to delete it if it exists.

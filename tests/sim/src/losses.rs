@@ -1,4 +1,4 @@
-//! Permanent losses of replicas, disks and nodes. Each loss leaves every group a majority.
+//! Permanent losses of replicas and disks. Each loss leaves every group a majority.
 
 use std::sync::Arc;
 
@@ -22,17 +22,6 @@ impl Sim {
             self.summary.failures += 1;
             self.nodes.get_mut(&node).unwrap().fail(group);
         }
-    }
-
-    /// Stops a node permanently, if all groups keep a quorum.
-    pub(crate) fn lose_node(&mut self) {
-        let Some(node) = self.spare_node() else { return };
-        self.crash(node);
-        self.summary.deaths += 1;
-        self.lost = Some(node);
-        // A late move of a replica could cost a group its majority now.
-        self.control.restart();
-        self.find_groups();
     }
 
     /// Wipes a node's disk, if all groups keep a quorum and meta knows all their members.

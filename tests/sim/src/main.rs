@@ -7,8 +7,8 @@
 //! and read. The invariants in `invariants/` are checked after each step. A failing seed always
 //! fails in the same way.
 //!
-//! A run has a fault phase (the *storm*) and a recovery phase (the *peace*). *True time* is the
-//! simulation's global time, as opposed to a node's clocks.
+//! A run has a fault phase (the *storm*), a phase with only a healthy majority (the *outage*), and a
+//! recovery phase (the *peace*). *True time* is the simulation's global time, as opposed to a node's clocks.
 //!
 //! Each seed also runs the simulations in `mail.rs` and `transactions.rs`.
 //!
@@ -41,7 +41,9 @@ mod network;
 mod node;
 mod operator;
 mod orders;
+mod outage;
 mod peace;
+mod quorums;
 mod storm;
 mod summary;
 #[cfg(test)]
@@ -72,6 +74,7 @@ use machine::{EntryId, Event, Snapshots};
 use network::Network;
 use node::SimNode;
 use orders::Orders;
+use quorums::Quorums;
 use summary::Summary;
 
 #[global_allocator]
@@ -105,7 +108,7 @@ impl Default for Options {
 ///
 /// # Panics
 /// If an invariant is broken, a history is not linearizable, or the cluster makes
-/// no progress once it is healed.
+/// no progress once a majority is healed.
 fn run(seed: u64, options: Options) -> Summary {
     run_in(Climate::draw(&mut SmallRng::seed_from_u64(seed)), seed, options)
 }
@@ -113,7 +116,12 @@ fn run(seed: u64, options: Options) -> Summary {
 fn run_in(climate: Climate, seed: u64, options: Options) -> Summary {
     let mut sim = Sim::new(seed, climate, options.nodes, options.groups);
     sim.storm(options.steps);
+    sim.outage();
     sim.settle();
+    if climate.ends_with_move {
+        sim.outage_after_move();
+        sim.settle();
+    }
     sim.check_history();
     sim.check_slots();
     sim.rest();
@@ -146,11 +154,12 @@ struct Sim {
     /// Changes of shards and members that took effect.
     changed: BTreeSet<(GroupId, Index)>,
     invariants: Invariants,
+    quorums: Quorums,
     starts: u64,
     climate: Climate,
     /// Whether clients are writing.
     is_busy: bool,
-    /// A permanently lost node.
+    /// A node that a test has stopped for good.
     lost: Option<NodeId>,
     /// Voters that were lost with their disks.
     wiped: Vec<(GroupId, ReplicaId)>,
@@ -212,7 +221,8 @@ impl Sim {
         let founders = nodes.min(climate.founders);
         let records: Vec<ShardDescriptor> =
             (1..=groups).map(|group| first_record(group, groups, slots, founders)).collect();
-        let meta = Arc::new(first_meta(nodes, slots, &records));
+        let meta =
+            Arc::new(MetaState { level: climate.level, ..first_meta(nodes, slots, &records) });
         let snapshots = Arc::<Snapshots>::default();
         let ids: Vec<NodeId> = (1..=nodes).map(|node| node_number(&name_of(node))).collect();
         let mut sim_nodes = BTreeMap::new();
@@ -242,6 +252,7 @@ impl Sim {
             clients: Clients::default(),
             changed: BTreeSet::new(),
             invariants: Invariants::default(),
+            quorums: Quorums::default(),
             starts: 0,
             climate,
             is_busy: true,
@@ -399,6 +410,7 @@ impl Sim {
                 self.invariants.keyspaces.check_records(&records);
                 self.invariants.destroyed.check(*id, &records);
                 self.invariants.owners.check(&records);
+                self.quorums.note_records(&records);
                 check_local_ownership(*id, &records);
             }
             for group in node.log.groups() {

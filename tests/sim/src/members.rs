@@ -61,9 +61,22 @@ impl Sim {
         self.with_raft(leader, |raft| raft.transfer_leader(group, to));
     }
 
+    /// Proposes a membership change that no operation has asked for.
+    pub(crate) fn change(&mut self, group: GroupId, leader: NodeId, change: MembershipChange) {
+        if let Some((status, _)) = self.nodes[&leader].status(group) {
+            self.quorums.note_unasked_change(group, status.epoch);
+        }
+        self.propose_members(group, leader, change);
+    }
+
     /// Proposes a membership change at the leader. While a replica has failed, no healthy one is
     /// removed, since the group could lose its quorum.
-    pub(crate) fn change(&mut self, group: GroupId, leader: NodeId, change: MembershipChange) {
+    pub(crate) fn propose_members(
+        &mut self,
+        group: GroupId,
+        leader: NodeId,
+        change: MembershipChange,
+    ) {
         let is_failed = |replica: &u64| self.failed().contains(&(group, ReplicaId(*replica)));
         if self.has_failed(group) && !change.remove.iter().all(is_failed) {
             return;

@@ -49,6 +49,8 @@ pub(crate) struct Network {
     cut: BTreeSet<(NodeId, NodeId)>,
     /// Nodes that crashed and have not started again.
     pub(crate) down: BTreeSet<NodeId>,
+    /// Nodes that lose half of the messages that they send.
+    pub(crate) lossy: BTreeSet<NodeId>,
     pub(crate) loss: f64,
     pub(crate) duplication: f64,
     pub(crate) most_delay: Duration,
@@ -68,7 +70,8 @@ impl Network {
         rng: &mut SmallRng,
     ) -> Vec<(NodeId, NodeId, RaftMessage)> {
         for (from, to, bytes) in std::mem::take(&mut self.sent) {
-            if self.cut.contains(&(from, to)) || rng.random_bool(self.loss) {
+            let loss = if self.lossy.contains(&from) { 0.5 } else { self.loss };
+            if self.cut.contains(&(from, to)) || rng.random_bool(loss) {
                 continue;
             }
             let copies = if rng.random_bool(self.duplication) { 2 } else { 1 };
@@ -113,6 +116,12 @@ impl Network {
         self.sent.retain(|(from, ..)| *from != node);
     }
 
+    /// Drops all messages that have not arrived.
+    pub(crate) fn drop_all(&mut self) {
+        self.sent.clear();
+        self.under_way.clear();
+    }
+
     pub(crate) fn cut(&mut self, from: NodeId, to: NodeId) {
         self.cut.insert((from, to));
     }
@@ -134,9 +143,13 @@ impl Network {
         self.cut.clear();
     }
 
-    /// Ends all network faults.
-    pub(crate) fn heal(&mut self) {
-        self.cut.clear();
+    /// Ends the partitions between these nodes.
+    pub(crate) fn mend_among(&mut self, nodes: &BTreeSet<NodeId>) {
+        self.cut.retain(|(from, to)| !nodes.contains(from) || !nodes.contains(to));
+    }
+
+    /// Ends the faults that all links share.
+    pub(crate) fn calm_down(&mut self) {
         self.loss = 0.0;
         self.late = 0.0;
         self.duplication = 0.0;

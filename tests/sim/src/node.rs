@@ -129,6 +129,15 @@ impl SimNode {
         self.applier_rests_until = until;
     }
 
+    /// A pause of the process or of the applier that is under way does not end.
+    pub(crate) fn prolong_stalls(&mut self) {
+        for until in [&mut self.paused_until, &mut self.applier_rests_until] {
+            if *until > self.now {
+                *until = Duration::MAX;
+            }
+        }
+    }
+
     pub(crate) fn is_at_work(&self) -> bool {
         self.raft.is_some() && !self.is_paused
     }

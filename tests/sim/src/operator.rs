@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 use raft_kv_topology::{
     MergeId, Phase, ShardChange, ShardDescriptor,
     meta::{
-        Begin, Change, CreateRequest, DeleteRequest, KeyspaceState, Merge, MergeRequest, Operation,
-        OperationId, OperationKind, Origin, Request, SplitRequest,
+        Begin, Change, CreateRequest, DeleteRequest, KeyspaceState, Merge, MergeRequest,
+        MoveRequest, Movement, Operation, OperationId, OperationKind, Origin, Request,
+        SplitRequest,
     },
     node_number,
 };
@@ -47,7 +48,8 @@ pub(crate) fn attend(sim: &mut Sim) {
     }
     // The storm adds learners without an operation, and the controller would wait for them for ever.
     // A storm with zones adds none, and a fourth voter would break the spread.
-    if let Some(group) = group.filter(|_| sim.control.zones.is_empty()) {
+    let is_move = matches!(sim.meta.operations[&id].kind, OperationKind::Move(_));
+    if let Some(group) = group.filter(|_| sim.control.zones.is_empty() && !is_move) {
         sim.promote_learner(group);
     }
 }
@@ -85,6 +87,21 @@ impl Sim {
         if let Some(shard) = self.random_shard().filter(|_| self.has_room()) {
             self.begin(Request::Split(SplitRequest { shard, new_shard }));
         }
+    }
+
+    /// Begins to add a replica to a shard, or to move one.
+    pub(crate) fn begin_move(&mut self) {
+        let Some(shard) = self.random_shard() else { return };
+        let taken = nodes_of(self.meta.shard_named(&shard).unwrap());
+        let (taken, free): (Vec<_>, Vec<_>) =
+            self.meta.nodes.keys().cloned().partition(|node| taken.contains(node));
+        if free.is_empty() {
+            return;
+        }
+        let [from, to] = [&taken, &free].map(|nodes| pick(&mut self.rng, nodes).clone());
+        let movement =
+            if taken.len() < 3 { Movement::Add { to } } else { Movement::Migrate { from, to } };
+        self.begin(Request::Move(MoveRequest { shard, movement }));
     }
 
     /// Resends a change of a finished operation, as a lagging sender might.

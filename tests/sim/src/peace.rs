@@ -19,8 +19,8 @@ use crate::{
 const STEPS_TO_SETTLE: u64 = 12_000;
 
 impl Sim {
-    /// Runs without faults until every member of every group applied the same.
-    pub(crate) fn settle(&mut self) {
+    /// No new faults occur from now on.
+    pub(crate) fn calm_down(&mut self) {
         self.climate.reboot_asked = 0.0;
         self.climate.control = 1.0;
         self.climate.control_deposed = 0.0;
@@ -31,24 +31,31 @@ impl Sim {
         self.climate.orders_again = 0.0;
         self.climate.duties = 0.2;
         self.crashes = 0.0;
-        self.network.lock().unwrap().heal();
+        self.network.lock().unwrap().calm_down();
+    }
+
+    /// Ends a node's faults, but for its partitions.
+    pub(crate) fn heal_node(&mut self, id: NodeId) {
+        self.network.lock().unwrap().lossy.remove(&id);
+        let node = self.nodes.get_mut(&id).unwrap();
+        node.pause_until(Duration::ZERO);
+        node.rest_applier_until(Duration::ZERO);
+        node.speed = 0.95;
+        node.aside_speed = 0.5;
+        node.slow_writes = 0.0;
+        node.slow_publish = 0.0;
+        node.machine.set_asks(1);
+        if node.raft.is_none() && Some(id) != self.lost {
+            self.start(id);
+        }
+    }
+
+    /// Runs without faults until every member of every group applied the same.
+    pub(crate) fn settle(&mut self) {
+        self.calm_down();
+        self.network.lock().unwrap().mend();
         self.control.heal();
-        if self.climate.lose_node && self.lost.is_none() {
-            self.lose_node();
-        }
-        for id in self.node_ids() {
-            let node = self.nodes.get_mut(&id).unwrap();
-            node.pause_until(Duration::ZERO);
-            node.rest_applier_until(Duration::ZERO);
-            node.speed = 0.95;
-            node.aside_speed = 0.5;
-            node.slow_writes = 0.0;
-            node.slow_publish = 0.0;
-            node.machine.set_asks(1);
-            if node.raft.is_none() && Some(id) != self.lost {
-                self.start(id);
-            }
-        }
+        self.node_ids().into_iter().for_each(|id| self.heal_node(id));
         for step in 1..=STEPS_TO_SETTLE {
             self.step();
             if self.is_settled() {
@@ -86,20 +93,13 @@ impl Sim {
         picture
     }
 
-    /// Waits until all groups quiesce, if that is enabled. A lost node then returns, and the groups
-    /// must wake and catch it up. Finally a group loses its leader, and must wake and elect
-    /// another.
+    /// Waits until all groups quiesce, if that is enabled. Then a group loses its leader, and must wake
+    /// and elect another. Groups that can do without that node must quiesce again, and wake when it returns.
     pub(crate) fn rest(&mut self) {
         if self.climate.quiesce_after_ticks == 0 {
             return;
         }
         self.await_steps("fell asleep", Sim::all_sleep);
-        if self.lost.take().is_some() {
-            self.climate.lose_node = false;
-            self.settle();
-            self.check_history();
-            self.await_steps("fell asleep again", Sim::all_sleep);
-        }
         let group = self.random_group();
         let Some((leader, status)) = self.leader(group) else {
             panic!("a group without a leader fell asleep");
@@ -111,6 +111,11 @@ impl Sim {
         self.await_steps("woke and elected a leader", |sim| {
             sim.leader(group).is_some_and(|(node, _)| sim.nodes[&node].leads_settled(group))
         });
+        if self.meta.shards.values().all(|shard| shard.membership.voters.len() >= 3) {
+            self.await_steps("fell asleep without a node", Sim::all_sleep);
+            self.settle();
+            self.check_history();
+        }
     }
 
     pub(crate) fn await_steps(&mut self, what: &str, is_so: impl Fn(&Sim) -> bool) {

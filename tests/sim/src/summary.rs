@@ -47,8 +47,8 @@ counts! {
     elections,
     /// Nodes that crashed.
     crashes,
-    /// Nodes lost permanently.
-    deaths,
+    /// Nodes that stayed faulty until each shard had taken a write.
+    lasting_faults,
     /// Disks with voters on them that were lost.
     wiped_disks,
     /// Replicas that failed permanently.
@@ -59,7 +59,7 @@ counts! {
     left,
     /// Snapshots installed.
     snapshots,
-    /// Shards created.
+    /// Replicas founded.
     creations,
     /// Shards deleted.
     deletions,

@@ -16,6 +16,7 @@ mod zones;
 use std::time::Duration;
 
 use raft_kv_golden::sized;
+use raft_kv_topology::meta::FeatureLevel;
 use raft_lite::{GroupId, LogState, LogStore, NodeId, Role};
 use rand::{SeedableRng, rngs::SmallRng};
 
@@ -78,7 +79,9 @@ const CALM: Climate = Climate {
     slow_publish: 0.0,
     writes_per_flush: 1,
     log_cache_bytes: 1 << 20,
-    lose_node: false,
+    ends_with_move: false,
+    blackout: false,
+    level: FeatureLevel::SAFETY,
 };
 
 /// This run's share of a number of seeds, or of the events that they must cause.
@@ -118,7 +121,7 @@ fn storms_break_nothing() {
     );
     assert!(sum.deletions > share(20) && sum.creations > share(20), "{sum:?}");
     assert!(
-        sum.deaths > share(5) && sum.failures > share(5) && sum.wiped_disks > share(5),
+        sum.lasting_faults > share(500) && sum.failures > share(5) && sum.wiped_disks > share(5),
         "{sum:?}"
     );
 }

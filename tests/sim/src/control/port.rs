@@ -13,7 +13,7 @@ use raft_kv_formats::peer::{
 };
 use raft_kv_topology::{
     Refusal, ShardDescriptor, ShardRecord,
-    meta::{Change, EndShard},
+    meta::{Change, EndShard, OperationId},
 };
 use raft_lite::{
     CommandOutcome, GroupId, NodeId, PendingReply, Proposal, RequestError, Role, StateMachine,
@@ -37,6 +37,10 @@ pub(super) fn perform(
     let unavailable = ControlError::Unavailable;
     match call {
         Call::TellMeta(change) => reply(tell_meta(sim, change)),
+        Call::Enroll(mut shard) => {
+            shard.lineage.generation = shard.lineage.generation.next(sim.control.now().unix_ms, 0);
+            perform(sim, id, Call::observe(&shard), reply);
+        }
         Call::Order { kind, .. } | Call::OrderLeader { kind, .. } => {
             let response = carry_out(sim, id, kind).map(Box::new);
             reply(response.map(Answer::Response).map_err(unavailable));
@@ -74,7 +78,11 @@ fn tell_meta(sim: &mut Sim, change: Change) -> CallResult {
     if matches!(change, Change::EndShard(EndShard { deletion: Some(_), .. })) {
         return Err(ControlError::Unavailable(not_simulated()));
     }
+    let stepping = if let Change::Step(step) = &change { Some(step.operation.id) } else { None };
     sim.tell_meta(change)?;
+    if let Some(id) = stepping {
+        sim.quorums.note_step(&sim.meta, OperationId(id));
+    }
     Ok(Answer::Done)
 }
 
@@ -142,7 +150,7 @@ fn look(sim: &mut Sim, id: NodeId, group: GroupId) -> Result<Look, RequestError>
     Ok(Look::of(ReplicaReport { members, ..report(node, &record) }).unwrap())
 }
 
-/// Makes the first replica of a shard.
+/// Makes a replica of a new shard.
 fn found(sim: &mut Sim, id: NodeId, order: &FoundOrder) -> Result<(), RequestError> {
     let shard = ShardDescriptor::decode(&order.record).unwrap();
     let (group, replica) = (shard.group, shard.membership.replica_on(id).unwrap());
@@ -153,8 +161,11 @@ fn found(sim: &mut Sim, id: NodeId, order: &FoundOrder) -> Result<(), RequestErr
     if machine.replica(group).is_some() || machine.was_removed(group).is_some() {
         return Ok(());
     }
-    let Some(descriptor) = machine.found(shard.into_record(replica), sim.control.now().unix_ms)
-    else {
+    let time_ms = match shard.membership.voters.len() {
+        1 => sim.control.now().unix_ms,
+        _ => shard.lineage.generation.founded_ms(),
+    };
+    let Some(descriptor) = machine.found(shard.into_record(replica), time_ms) else {
         return Err(RequestError::Unavailable("another replica owns its slots".to_owned()));
     };
     sim.summary.creations += 1;
@@ -183,7 +194,7 @@ fn move_step(sim: &mut Sim, id: NodeId, order: MoveOrder) -> Result<MoveAnswer, 
             "another replica is taking over the leadership".to_owned()
         }
         NextMove::Change(change) => {
-            sim.change(group, id, change);
+            sim.propose_members(group, id, change);
             "the shard's replicas are changing".to_owned()
         }
     };

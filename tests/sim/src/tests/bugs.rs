@@ -12,7 +12,7 @@ use raft_kv_golden::all_hold;
 
 use super::*;
 use crate::{
-    bugs::{Bug, MAIL, NODE, RAFT, RULES, TRANSACTIONS, plant},
+    bugs::{Bug, CONTROLLER, MAIL, NODE, RAFT, RULES, TRANSACTIONS, plant},
     machine::SimMachine,
 };
 
@@ -92,6 +92,13 @@ fn planted_bugs_are_found() {
 }
 
 #[test]
+fn bugs_of_the_controller_are_found() {
+    for (bug, _) in CONTROLLER {
+        assert!(is_found(bug), "{bug}: not found within {SEEDS} seeds");
+    }
+}
+
+#[test]
 fn broken_rules_of_shards_are_found() {
     assert_eq!(missed(RULES), [""; 0], "not found within {SEEDS} seeds");
 }
@@ -126,10 +133,12 @@ fn planted_in(folder: &Path, found: &mut BTreeSet<String>) {
 fn every_bug_in_the_code_is_listed() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut found = BTreeSet::new();
-    for folder in ["src", "../../raft-lite/src", "../../host/topology/src"] {
+    for folder in
+        ["src", "../../raft-lite/src", "../../host/topology/src", "../../host/controller/src"]
+    {
         planted_in(&here.join(folder), &mut found);
     }
-    let listed = [RULES, MAIL, TRANSACTIONS, RAFT, NODE]
+    let listed = [RULES, MAIL, TRANSACTIONS, RAFT, NODE, CONTROLLER]
         .into_iter()
         .flatten()
         .map(|(name, _)| (*name).to_owned());

@@ -1,31 +1,46 @@
-//! As soon as an operation has given a shard its voters, any majority of them can elect a leader.
+//! As soon as an operation has given a shard its voters, any majority of them serves.
 
-use raft_kv_topology::meta::{CreateKeyspaceRequest, MoveRequest, Movement, Request};
+use raft_kv_topology::meta::{CreateKeyspaceRequest, MoveRequest, Movement, Outcome, Request};
 
 use super::*;
 
-/// All nodes crash in the step in which the operation ends, and only two of the three voters return.
+/// All nodes crash in the step in which the operation ends, and only a majority returns.
 fn survives_a_loss_after(founders: u64, nodes: u64, request: &Request) {
     for seed in 0..60 {
-        let mut sim = Sim::new(seed, Climate { founders, ..CALM }, nodes, 1);
-        sim.allow_keyspaces();
-        sim.settle();
-        sim.begin(request.clone());
-        sim.await_steps("saw the operation end", |sim| {
-            sim.meta.operations.values().any(|operation| !operation.is_running())
-        });
-        let shard = sim.meta.user_shards().max_by_key(|shard| shard.group).unwrap().clone();
-        assert_eq!(shard.membership.voters.len(), 3, "seed {seed}");
-        sim.node_ids().into_iter().for_each(|id| sim.crash(id));
-        for (place, id) in (0..).zip(shard.membership.voters.values()) {
-            if place != seed % 3 {
-                sim.start(*id);
-            }
-        }
-        sim.await_steps(&format!("had a leader with seed {seed}"), |sim| {
-            sim.nodes.values().any(|node| node.leads_settled(shard.group))
-        });
+        let level = if seed % 2 == 0 { FeatureLevel::APPLICATIONS } else { FeatureLevel::SAFETY };
+        let mut sim =
+            begin(seed, Climate { founders, level, blackout: true, ..CALM }, nodes, request);
+        await_three_voters(&mut sim);
+        sim.outage();
+        assert!(sim.summary.lasting_faults > 0, "seed {seed}");
     }
+}
+
+fn begin(seed: u64, climate: Climate, nodes: u64, request: &Request) -> Sim {
+    let mut sim = Sim::new(seed, climate, nodes, 1);
+    sim.allow_keyspaces();
+    sim.settle();
+    sim.begin(request.clone());
+    sim
+}
+
+fn await_three_voters(sim: &mut Sim) {
+    sim.await_steps("saw the operation done", |sim| {
+        sim.meta.operations.values().any(|operation| operation.outcome == Outcome::Done)
+    });
+    let shard = sim.meta.user_shards().max_by_key(|shard| shard.group).unwrap();
+    assert_eq!(shard.membership.voters.len(), 3, "seed {}", sim.seed);
+}
+
+fn creation(shards: u32) -> Request {
+    Request::CreateKeyspace(CreateKeyspaceRequest {
+        name: "a".to_owned(),
+        plugin: "first".to_owned(),
+        slots: 2,
+        shards,
+        nodes: (1..=3).map(name_of).collect(),
+        ..CreateKeyspaceRequest::default()
+    })
 }
 
 fn move_of(movement: Movement) -> Request {
@@ -36,15 +51,23 @@ fn move_of(movement: Movement) -> Request {
 #[test]
 fn a_new_keyspace_needs_no_particular_node() {
     for shards in [1, 2] {
-        let request = CreateKeyspaceRequest {
-            name: "a".to_owned(),
-            plugin: "first".to_owned(),
-            slots: 2,
-            shards,
-            nodes: (1..=3).map(name_of).collect(),
-            ..CreateKeyspaceRequest::default()
-        };
-        survives_a_loss_after(3, 3, &Request::CreateKeyspace(request));
+        survives_a_loss_after(3, 3, &creation(shards));
+    }
+}
+
+/// When the dead node returns, it may have to stand in for another before it has any replica.
+#[test]
+fn a_creation_survives_the_death_of_any_node_at_any_step() {
+    for seed in 0..share(720) {
+        let mut sim =
+            begin(seed, Climate { blackout: true, ..CALM }, 3 + seed / 180 % 2, &creation(2));
+        (0..seed / 3 % 60).for_each(|_| sim.step());
+        sim.crash(node(1 + seed % 3));
+        await_three_voters(&mut sim);
+        sim.outage();
+        sim.settle();
+        sim.check_history();
+        sim.check_slots();
     }
 }
 
@@ -55,10 +78,10 @@ fn a_shard_with_an_added_replica_needs_no_particular_node() {
 
 #[test]
 fn a_shard_does_not_need_the_node_that_a_replica_moved_from() {
-    survives_a_loss_after(3, 4, &move_of(Movement::Migrate { from: name_of(1), to: name_of(4) }));
+    survives_a_loss_after(3, 5, &move_of(Movement::Migrate { from: name_of(1), to: name_of(4) }));
 }
 
 #[test]
 fn a_shard_does_not_need_a_removed_replica() {
-    survives_a_loss_after(4, 4, &move_of(Movement::Remove { from: name_of(1) }));
+    survives_a_loss_after(4, 5, &move_of(Movement::Remove { from: name_of(1) }));
 }
