@@ -1,6 +1,7 @@
 """Three nodes of etcd."""
 
 import shutil
+from collections.abc import Callable
 
 from bench import Bench
 from cluster import Cluster, Node
@@ -11,13 +12,17 @@ from processes import run
 QUOTA_BYTES = 32 << 30
 
 
-def start(bench: Bench, client: str = "`raft-kv-benchmark --target etcd`") -> Cluster:
+def start(
+    bench: Bench, client: str = "`raft-kv-benchmark --target etcd`", advertise: Callable[[int], int] = int
+) -> Cluster:
+    """For each node in turn, `advertise` gets the port for its peers, and gives the one that they should dial."""
     if not shutil.which("etcd"):
         raise PeerMissing("it was not on the PATH")
     cluster = Cluster(
         bench.folder("etcd"), generator=[bench.options.programs / "raft-kv-benchmark", "--target", "etcd"]
     )
-    peers = {f"etcd{number}": f"http://127.0.0.1:{bench.port()}" for number in range(3)}
+    ports = {f"etcd{number}": bench.port() for number in range(3)}
+    peers = {name: f"http://127.0.0.1:{advertise(port)}" for name, port in ports.items()}
     for name, peer in peers.items():
         folder, port = cluster.folder / name, bench.port()
         url = f"http://127.0.0.1:{port}"
@@ -34,7 +39,7 @@ def start(bench: Bench, client: str = "`raft-kv-benchmark --target etcd`") -> Cl
                 QUOTA_BYTES,
             ),
             *("--listen-client-urls", url, "--advertise-client-urls", url),
-            *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
+            *("--listen-peer-urls", f"http://127.0.0.1:{ports[name]}", "--initial-advertise-peer-urls", peer),
             *("--initial-cluster", ",".join(map("=".join, peers.items()))),
         ]
         cluster.nodes.append(Node(folder, port, command))
