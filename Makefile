@@ -122,7 +122,7 @@ test-doc: testable ## Run the examples in rustdoc
 test-sim: deps ## Run the simulator's own tests
 	RAFTKV_TEST_SEED=$${RAFTKV_TEST_SEED:-$(COMMIT_SEED)} $(CARGO) test $(SIMULATOR) --no-fail-fast
 
-test-long: testable ## Run the long forms of the random tests, or those in TESTS: chaos, keyspaces, watch, hostile, faults
+test-long: testable ## Run the long forms of the random tests, or those in TESTS: chaos, keyspaces, watch, hostile, majority, faults
 	@$(RUN_TESTS) long $(TESTS)
 
 test-large: testable ## Run the tests with much data or many simulated nodes

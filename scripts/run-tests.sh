@@ -30,7 +30,7 @@ export RAFTKV_TEST_SEED
 # Groups of ignored tests, as filters of nextest.
 readonly NEED_NAMESPACES='test(/^(disks|full_disk)::/)'
 readonly NEED_WASM='test(/^(author::|live::|strain::|failing_timers::|migrations::a_gradual_step_serves)/)'
-readonly HAVE_TARGETS='binary(tools) | binary(etcd) | test(/^upgrade::rolling::/)'
+readonly HAVE_TARGETS='binary(tools) | binary(etcd) | binary(majority) | test(/^upgrade::rolling::/)'
 # The tests that RAFTKV_TEST_FULL changes, except those with a long form of their own.
 readonly HAVE_FULL_SIZE='binary(consistency) | binary(disasters) | binary(swaps) & test(random::) | binary(transactions) & test(chaos::)
     | binary(shards) & test(/^(admin|nodes|placement|points|zones)::/) | binary(process) & test(startup::)
@@ -103,8 +103,12 @@ long_form() {
         watch) local -x RAFTKV_TEST_CHAOS=60 && filter='test(chaos::)' ;;
         # A minute is too short to compare latencies.
         hostile) local -x RAFTKV_TEST_HOSTILE_SECONDS=60 RAFTKV_TEST_ANY_LATENCY=1 ;;
+        majority)
+            filter='not test(chosen_by_the_seed)' suite+=(--run-ignored all)
+            ignored_in 'binary(majority)' >>"$record"
+            ;;
         faults) filter=$HAVE_FULL_SIZE suite=() ;;
-        *) quit 2 "'$1' has no long form; chaos, keyspaces, watch, hostile and faults have one" ;;
+        *) quit 2 "'$1' has no long form; chaos, keyspaces, watch, hostile, majority and faults have one" ;;
     esac
     nextest "$filter" "${suite[@]}"
 }
@@ -125,7 +129,7 @@ case $stage in
         nextest "$filter" --run-ignored only
         ;;
     long)
-        (($# > 0)) || set -- chaos keyspaces watch hostile faults
+        (($# > 0)) || set -- chaos keyspaces watch hostile majority faults
         for form; do long_form "$form"; done
         ;;
     left-out) ignored_in 'all()' | sort | comm -23 - <(sort "$record") ;;

@@ -1,5 +1,6 @@
 //! Random faults of nodes and random changes of shards, for tests that run both under load.
 
+mod kind;
 mod operator;
 
 use std::{
@@ -8,12 +9,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_client::{Change, ClusterShard, Error};
+use futures::future::{join_all, try_join_all};
+use raft_kv_client::{Change, ClusterShard, Error, RaftKVClient};
 use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
 use tokio::time::sleep;
 
-use crate::{Cluster, Loss, Metrics, Node, Signal, eventually};
+use crate::{Cluster, Loss, Metrics, Node, Signal, eventually, sized};
 
+pub use kind::{FaultKind, leave_little_room};
 pub use operator::{Operator, Step, renumbered};
 
 /// The limit of any wait during or after the faults.
@@ -22,6 +25,8 @@ pub const ENDS_WITHIN: Duration = Duration::from_secs(120);
 pub const BRIEFLY: Range<u64> = 200..2000;
 /// Of one keyspace.
 const MAX_SHARDS: usize = 4;
+/// Enough to reach most shards.
+const PROBED_KEYS: usize = 32;
 
 /// The length of a run: the seconds in `RAFTKV_TEST_CHAOS`, or `default_seconds`.
 pub fn duration(default_seconds: u64) -> Duration {
@@ -78,24 +83,6 @@ impl Reshape {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FaultKind {
-    Kill,
-    Pause,
-    /// From the other nodes, but not from clients. Requires a cluster with proxies.
-    Partition,
-    /// A kill that loses unsynced changes. Requires [`crate::NodeOptions::power_cuts`].
-    PowerCut,
-    /// A power cut of all nodes at once.
-    Blackout,
-}
-
-impl FaultKind {
-    pub fn ends_process(self) -> bool {
-        matches!(self, Self::Kill | Self::PowerCut | Self::Blackout)
-    }
-}
-
 /// The record of a fault of one node.
 #[derive(Clone, Debug)]
 pub struct Fault {
@@ -107,8 +94,14 @@ pub struct Fault {
     pub snapshot_by: Option<Instant>,
 }
 
+/// Partial faults for a plan, in random order: one, or all at full size.
+pub fn partial_faults(rng: &mut StdRng) -> Vec<(FaultKind, Range<u64>)> {
+    let kinds = FaultKind::PARTIAL.choose_multiple(rng, sized(1, FaultKind::PARTIAL.len()));
+    kinds.map(|kind| (*kind, 1000..sized(3000, 8000))).collect()
+}
+
 /// Injects one fault at a time, until `is_over` and all of `plan` has happened. The plan is repeated, and
-/// holds each fault's kind and the range of its milliseconds.
+/// holds each fault's kind and the range of its milliseconds. No fault ends before all other nodes have taken writes.
 pub async fn inject_faults(
     cluster: &mut Cluster,
     plan: &[(FaultKind, Range<u64>)],
@@ -129,16 +122,12 @@ pub async fn inject_faults(
         let installed = if kind.ends_process() { 0.0 } else { snapshots(cluster, place) };
         println!("{kind:?} {} for {length:?}", nodes.join(", "));
         let start = Instant::now();
-        match kind {
-            FaultKind::Kill => cluster.kill(place),
-            FaultKind::Pause => cluster.node(place).signal(Signal::STOP),
-            FaultKind::Partition => cluster.isolate(place),
-            FaultKind::PowerCut | FaultKind::Blackout => {
-                cluster.cut_power(places.clone(), Loss::random(&mut rng), &mut rng);
-            }
-        }
-        sleep(length).await;
-        bring_back(cluster, places.clone(), kind).await;
+        kind.begin(cluster, place, &mut rng);
+        let mut others = cluster.endpoints();
+        others.remove(place);
+        tokio::join!(sleep(length), write_through(others));
+        kind.end(cluster, place);
+        await_return(cluster, places.clone()).await;
         let time = start..Instant::now();
         sleep(Duration::from_millis(rng.random_range(BRIEFLY))).await;
         for (place, node) in places.zip(nodes) {
@@ -158,14 +147,24 @@ pub fn cut_power<'a>(nodes: impl IntoIterator<Item = &'a mut Node>, loss: Loss, 
     }
 }
 
-async fn bring_back(cluster: &mut Cluster, places: Range<usize>, kind: FaultKind) {
-    for place in places.clone() {
-        match kind {
-            FaultKind::Kill | FaultKind::PowerCut | FaultKind::Blackout => cluster.restart(place),
-            FaultKind::Pause => cluster.node(place).signal(Signal::CONT),
-            FaultKind::Partition => cluster.heal(),
+/// Requires that each of these nodes takes writes to the keyspace `default`. They delete absent keys, which
+/// no checker notices.
+pub async fn write_through(endpoints: Vec<String>) {
+    join_all(endpoints.into_iter().map(async |endpoint| {
+        let client = eventually(format!("{endpoint} to listen"), ENDS_WITHIN, async || {
+            let builder = RaftKVClient::builder().endpoints(endpoint.clone()).direct(false);
+            builder.request_timeout(ENDS_WITHIN).connect().await.ok()
+        })
+        .await;
+        let deletes = (0..PROBED_KEYS).map(|number| client.delete(format!("absent/{number}")));
+        if let Err(error) = try_join_all(deletes).await {
+            panic!("{endpoint} takes no write while the fault lasts: {error}");
         }
-    }
+    }))
+    .await;
+}
+
+async fn await_return(cluster: &mut Cluster, places: Range<usize>) {
     for place in places {
         let node = cluster.node_mut(place);
         eventually("the node to come back", ENDS_WITHIN, async || {

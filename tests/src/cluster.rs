@@ -12,7 +12,7 @@ use raft_kv_proto::v1::{ChecksumRequest, StatusRequest, StatusResponse};
 use rand::rngs::StdRng;
 
 use crate::{
-    chaos,
+    BadDisk, WallClock, chaos,
     disk::Loss,
     grpc, http,
     node::{Node, NodeOptions},
@@ -34,12 +34,13 @@ pub struct ClusterOptions {
     nodes: usize,
     node: NodeOptions,
     proxies: bool,
+    faulty: bool,
 }
 
 impl ClusterOptions {
     /// Three nodes with the defaults of the program.
     pub fn new() -> Self {
-        Self { nodes: 3, node: NodeOptions::new(), proxies: false }
+        Self { nodes: 3, node: NodeOptions::new(), proxies: false, faulty: false }
     }
 
     /// Sets the number of nodes.
@@ -58,6 +59,12 @@ impl ClusterOptions {
     pub fn proxies(mut self) -> Self {
         self.proxies = true;
         self
+    }
+
+    /// Adds proxies, and gives each initial node a [`BadDisk`] and a [`WallClock`].
+    pub fn faulty(mut self) -> Self {
+        self.faulty = true;
+        self.proxies()
     }
 
     /// Starts the cluster and waits until all nodes are ready and connected.
@@ -102,7 +109,9 @@ impl ClusterOptions {
                 links.extend(proxies.into_iter().map(|(other, proxy)| ((place, other), proxy)));
             }
         }
-        Cluster { nodes, list, links, options: self.node }
+        let faulty = nodes.iter_mut().filter(|_| self.faulty);
+        let (disks, clocks) = faulty.map(|node| (BadDisk::of(node), WallClock::of(node))).unzip();
+        Cluster { nodes, list, links, disks, clocks, options: self.node }
     }
 }
 
@@ -127,6 +136,8 @@ pub struct Cluster {
     options: NodeOptions,
     /// The proxies, by source and destination.
     links: BTreeMap<(usize, usize), Proxy>,
+    pub(crate) disks: Vec<BadDisk>,
+    pub(crate) clocks: Vec<WallClock>,
 }
 
 impl Cluster {

@@ -43,18 +43,26 @@ impl Registers {
         readers: usize,
         patience: Duration,
     ) -> Self {
+        let mut clients = Vec::new();
+        for _ in 0..keys + readers {
+            let builder = RaftKVClient::builder().endpoints(endpoints.to_vec());
+            let client = builder.request_timeout(patience).connect().await;
+            clients.push(client.expect("a node that is ready takes connections"));
+        }
+        Self::start_on(clients, keys)
+    }
+
+    /// The first `keys` clients write, and the others read.
+    pub fn start_on(clients: Vec<RaftKVClient>, keys: usize) -> Self {
         let shared = Arc::new(Shared {
             keys,
             history: History::new(keys),
             stop: AtomicBool::new(false),
-            pace: Pace::new(keys + readers),
+            pace: Pace::new(clients.len()),
             longest: AtomicU64::new(0),
         });
         let mut tasks = JoinSet::new();
-        for number in 0..keys + readers {
-            let builder = RaftKVClient::builder().endpoints(endpoints.to_vec());
-            let client = builder.request_timeout(patience).connect().await;
-            let client = client.expect("a node that is ready takes connections");
+        for (number, client) in clients.into_iter().enumerate() {
             let shared = Arc::clone(&shared);
             if number < keys {
                 tasks.spawn(write(client, number, shared));

@@ -16,7 +16,7 @@ use raft_kv_client::{Change, ClusterState, Error, OperationState, RaftKVClient};
 use raft_kv_proto::v1::{ChecksumRequest, StatusRequest};
 use raft_kv_tests::{
     Loss, Node, NodeOptions, Registers,
-    chaos::{cut_power, duration},
+    chaos::{cut_power, duration, write_through},
     eventually, generator, grpc, sized,
 };
 use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
@@ -102,13 +102,13 @@ struct Chaos {
 
 impl Chaos {
     async fn step(&mut self) {
-        self.bring_back();
+        self.bring_back().await;
         let state = match self.client.admin().cluster().await {
             Ok(state) => state,
             Err(error) => panic!("the cluster does not say how it is: {error}"),
         };
         match self.rng.random_range(0..100) {
-            0..2 => self.black_out(),
+            0..2 => self.black_out().await,
             2..12 if self.down.is_none() => self.kill(),
             12..17 if self.down.is_none() => self.replace().await,
             choice => {
@@ -119,10 +119,17 @@ impl Chaos {
     }
 
     /// Starts the node that is down again, if it is time to.
-    fn bring_back(&mut self) {
+    async fn bring_back(&mut self) {
         if let Some((node, _)) = self.down.take_if(|(_, until)| Instant::now() >= *until) {
-            self.fleet.nodes.get_mut(&node).unwrap().launch();
+            self.write_and_launch(&node).await;
         }
+    }
+
+    /// The others have to serve before the node is back.
+    async fn write_and_launch(&mut self, down: &str) {
+        let others = self.fleet.nodes.values().filter(|node| node.is_running());
+        write_through(others.map(Node::endpoint).collect()).await;
+        self.fleet.nodes.get_mut(down).unwrap().launch();
     }
 
     fn kill(&mut self) {
@@ -137,11 +144,14 @@ impl Chaos {
         self.down = Some((victim, Instant::now() + pause));
     }
 
-    fn black_out(&mut self) {
+    async fn black_out(&mut self) {
         println!("all nodes lose power");
         cut_power(self.fleet.nodes.values_mut(), Loss::random(&mut self.rng), &mut self.rng);
         self.down = None;
-        self.fleet.nodes.values_mut().for_each(Node::launch);
+        let last = self.fleet.ids().choose(&mut self.rng).unwrap().clone();
+        let majority = self.fleet.nodes.iter_mut().filter(|(id, _)| **id != last);
+        majority.for_each(|(_, node)| node.launch());
+        self.write_and_launch(&last).await;
         self.fleet.nodes.values_mut().for_each(Node::wait_until_ready);
     }
 
@@ -212,7 +222,7 @@ impl Chaos {
         while operation.state == OperationState::Running {
             assert!(began.elapsed() < ENDS_WITHIN, "{operation:?}");
             tokio::time::sleep(Duration::from_millis(20)).await;
-            self.bring_back();
+            self.bring_back().await;
             match admin.operation(operation.id).await {
                 // A node that has just come back may not have heard of it yet.
                 Err(Error::NotFound { .. }) => {}

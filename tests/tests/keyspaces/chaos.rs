@@ -155,7 +155,7 @@ async fn five_plugins_keep_their_invariants_and_nothing_crosses_keyspaces() {
     let mut rng = generator();
     let node = NodeOptions::new().default_plugin().shards(2).arg("--slots").arg(SLOTS.to_string());
     let node = node.arg("--replace-after").arg("600").several_threads().power_cuts();
-    let mut cluster = ClusterOptions::new().nodes(NODES).node(node).start();
+    let mut cluster = ClusterOptions::new().nodes(NODES).node(node).faulty().start();
     let client = connect(&cluster.endpoints()).await;
     create_keyspaces(&client).await;
     let transient = Transient::start(cluster.endpoints(), &client.admin()).await;
@@ -166,12 +166,13 @@ async fn five_plugins_keep_their_invariants_and_nothing_crosses_keyspaces() {
     let mut callers = Callers::start(&client);
 
     let is_over = Cell::new(false);
-    let plan = [
+    let mut plan = vec![
         (FaultKind::Kill, BRIEFLY),
         (FaultKind::Blackout, 0..1),
         (FaultKind::Pause, BRIEFLY),
         (FaultKind::PowerCut, 0..500),
     ];
+    plan.extend(chaos::partial_faults(&mut rng));
     let faults = inject_faults(&mut cluster, &plan, StdRng::from_rng(&mut rng), &is_over);
     let mut operator = Operator { rng, client: client.clone(), transient, done: BTreeMap::new() };
     let end = Instant::now() + chaos::duration(10);

@@ -64,12 +64,13 @@ impl Work {
     /// Injects faults, then ends the work, and gives their count. Each waits until calls flow again, so that it
     /// meets transactions under way.
     async fn disturb(&self, cluster: &mut Cluster, mut rng: StdRng, may_end: &Cell<bool>) -> usize {
-        let plan = [
+        let mut plan = vec![
             (FaultKind::PowerCut, 0..500),
             (FaultKind::Partition, 1000..3000),
             (FaultKind::Blackout, 0..1),
             (FaultKind::Pause, BRIEFLY),
         ];
+        plan.extend(chaos::partial_faults(&mut rng));
         let (mut count, calls_between_faults) = (0, sized(30, 100));
         while count < plan.len() || !may_end.get() {
             let fault = [plan[count % plan.len()].clone()];
@@ -158,7 +159,7 @@ async fn money_is_conserved_and_appends_are_strictly_serializable() {
     let node = NodeOptions::new().default_plugin().shards(1);
     let spare_node = node.clone().start();
     let node = node.several_threads().power_cuts().arg("--replace-after").arg("600");
-    let mut cluster = ClusterOptions::new().nodes(NODES).node(node).proxies().start();
+    let mut cluster = ClusterOptions::new().nodes(NODES).node(node).faulty().start();
     let (client, spare) = (connect(cluster.endpoints(), true).await, spare_node.client().await);
     let mut operators = create_keyspaces(&client, &mut rng).await;
     let bank = Bank::open(&client.keyspace("bank")).await;

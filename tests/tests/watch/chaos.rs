@@ -70,7 +70,7 @@ async fn fifty_watchers_see_exactly_the_committed_events() {
     let mut cluster = ClusterOptions::new()
         .nodes(NODES)
         .node(node.several_threads().power_cuts())
-        .proxies()
+        .faulty()
         .start();
     // The operator has to know of every move.
     cluster.stop_balancer();
@@ -88,6 +88,7 @@ async fn fifty_watchers_see_exactly_the_committed_events() {
             .flat_map(|kind| [plan.clone(), vec![(kind, LONG_OUTAGE_MS)]].concat())
             .collect();
     }
+    plan.extend(chaos::partial_faults(&mut rng));
     let is_over = Cell::new(false);
     let end = Instant::now() + duration;
     let changes = async {
