@@ -212,8 +212,8 @@ async fn an_upload_is_repeated_if_its_only_copy_is_lost() {
     progress.changed().await.unwrap();
     cluster.kill(2);
     obstacles.iter().try_for_each(fs::remove_dir).unwrap();
-    let message = uploading.await.unwrap().unwrap().operation.message;
-    assert!(message.contains("node3 is down"), "{message}");
+    uploading.await.unwrap().unwrap();
+    activated(&cluster, 0, &Version::new(2));
 }
 
 #[test]
