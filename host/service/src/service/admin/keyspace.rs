@@ -131,7 +131,8 @@ impl AdminFront {
             let declared = self.plugins.declared(&creation.plugin, &creation.version).await?;
             creation.slots = declared.slots.unwrap_or(DEFAULT_SLOTS).max(creation.shards);
         }
-        creation.nodes = self.with_absent_voter(self.nodes_of_keyspace().await?);
+        creation.nodes = self
+            .with_absent_voter(self.nodes_of_keyspace(&creation.plugin, &creation.version).await?);
         let shipped = self.plugins.shipped_only(&creation.plugin, &creation.version);
         self.rehearse(Request::CreateKeyspace(creation.clone()), shipped)?;
         Ok(shipped)

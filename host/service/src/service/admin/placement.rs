@@ -23,8 +23,13 @@ const SURVEY_LASTS: Duration = Duration::from_secs(5);
 pub(super) struct FullNodes(Mutex<Option<(BTreeSet<String>, Instant)>>);
 
 impl AdminFront {
-    /// The reachable nodes with room that have the fewest replicas, in different zones.
-    pub(super) async fn nodes_of_keyspace(&self) -> Result<Vec<String>, ServiceError> {
+    /// The reachable nodes with room that have the fewest replicas, in different zones. Those that have
+    /// failed to get the plugin are left out, unless all have.
+    pub(super) async fn nodes_of_keyspace(
+        &self,
+        plugin: &str,
+        version: &str,
+    ) -> Result<Vec<String>, ServiceError> {
         let mut last = self.full_nodes.0.lock().await;
         let (full, at) = match last.take().filter(|(_, at)| at.elapsed() < SURVEY_LASTS) {
             Some(recent) => recent,
@@ -44,6 +49,11 @@ impl AdminFront {
             return Err(no_room());
         }
         *last = Some((full, at));
+        if let Ok((_, entry)) = copy.plugin_named(plugin, version)
+            && nodes.iter().any(|node| !entry.refusals.contains_key(node))
+        {
+            nodes.retain(|node| !entry.refusals.contains_key(node));
+        }
         let replicas = copy.replica_counts();
         // Random tie-breaking spreads concurrent creations, and the initial leaders.
         nodes.sort_by_cached_key(|node| {
