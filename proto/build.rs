@@ -29,6 +29,9 @@ const GROWING: &[&str] = &[
     "CallLogLine",
     "CallLogRequest",
     "CallLogResponse",
+    "ClusterFault",
+    "FaultsRequest",
+    "FaultsResponse",
     "FailingTimer",
     "FailingTimersRequest",
     "FailingTimersResponse",
@@ -75,6 +78,7 @@ const GROWING: &[&str] = &[
 const VIEWS: &[&str] = &[
     "ActiveShard",
     "ClockStatus",
+    "ClusterFault",
     "FailedReplica",
     "KeyspaceBacklog",
     "LevelStatus",

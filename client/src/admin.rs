@@ -122,6 +122,12 @@ impl Admin {
         ClusterState::try_from(answer)
     }
 
+    /// The faults of the cluster's links, disks and clocks. It needs the role `monitor`.
+    pub async fn faults(&self) -> Result<Vec<v1::ClusterFault>> {
+        let faults = |channel, request| async move { admin(channel).faults(request).await };
+        Ok(self.cluster.call(v1::FaultsRequest::default(), faults).await?.answer.faults)
+    }
+
     /// Changes the cluster: begins an operation and waits until it is done. Nodes may
     /// fail meanwhile.
     ///

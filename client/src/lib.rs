@@ -137,10 +137,10 @@ pub use raft_kv_proto::v1::{
     StatusResponse, SwitchFinding, plugin_error::Kind as PluginErrorKind,
 };
 pub use raft_kv_proto::v1::{
-    BacklogsResponse, CallLogLine, CallLogRequest, CallLogResponse, DescribeObjectsResponse,
-    FailingTimer, FailingTimersRequest, FailingTimersResponse, KeyspaceBacklog,
-    ListObjectsResponse, ListRunsRequest, ListRunsResponse, OutboxMessage, OutboxRequest,
-    OutboxResponse, PluginLogLine, PluginLogsResponse, ShowObjectRequest, SlotLock,
+    BacklogsResponse, CallLogLine, CallLogRequest, CallLogResponse, ClusterFault,
+    DescribeObjectsResponse, FailingTimer, FailingTimersRequest, FailingTimersResponse,
+    KeyspaceBacklog, ListObjectsResponse, ListRunsRequest, ListRunsResponse, OutboxMessage,
+    OutboxRequest, OutboxResponse, PluginLogLine, PluginLogsResponse, ShowObjectRequest, SlotLock,
     SlotLocksResponse, WorkflowRun,
 };
 pub use raft_kv_tls::{ClientTls, TlsError};

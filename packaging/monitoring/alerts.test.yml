@@ -41,6 +41,48 @@ tests:
           - exp_labels: { job: raft-kv, peer: c, severity: warning }
             exp_annotations:
               summary: "No node reaches c. Start it, or remove it from the cluster."
+  - name: links that are broken, and not those to a dead node
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_peer_relayed{job="raftkv", instance="a", peer="b"}', values: 1x30 }
+      - { series: 'raftkv_peer_connected{job="raftkv", instance="a", peer="c"}', values: 0x30 }
+      - { series: 'raftkv_peer_connected{job="raftkv", instance="a", peer="d"}', values: 0x30 }
+      - { series: 'raftkv_peer_connected{job="raftkv", instance="b", peer="d"}', values: 1x30 }
+    alert_rule_test:
+      - { alertname: RaftKVLinkBroken, eval_time: 0m }
+      - alertname: RaftKVLinkBroken
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, instance: a, peer: b, severity: warning }
+            exp_annotations:
+              summary: "a cannot reach b, though others can. Check the network between them."
+          - exp_labels: { job: raftkv, instance: a, peer: d, severity: warning }
+            exp_annotations:
+              summary: "a cannot reach d, though others can. Check the network between them."
+  - name: a disk that hangs, and one that is slower than the others
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_storage_disk_hung{job="raftkv", instance="a"}', values: 1x30 }
+      - { series: 'raftkv_storage_disk_hung{job="raftkv", instance="b"}', values: 0x30 }
+      - { series: 'raftkv_storage_disk_slow{job="raftkv", instance="a"}', values: 0x30 }
+      - { series: 'raftkv_storage_disk_slow{job="raftkv", instance="b"}', values: 1x30 }
+      - { series: 'raftkv_storage_disk_sync_seconds{job="raftkv", instance="a"}', values: 0.001x30 }
+      - { series: 'raftkv_storage_disk_sync_seconds{job="raftkv", instance="b"}', values: 0.15x30 }
+    alert_rule_test:
+      - { alertname: RaftKVDiskHangs, eval_time: 0m }
+      - { alertname: RaftKVDiskFallsBehind, eval_time: 0m }
+      - alertname: RaftKVDiskHangs
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, instance: a, severity: critical }
+            exp_annotations:
+              summary: "a has a disk that does not answer. Check it, and stop no other node."
+      - alertname: RaftKVDiskFallsBehind
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, instance: b, severity: warning }
+            exp_annotations:
+              summary: "b takes 150 ms to sync, so others lead its shards. Check its disk."
   - name: all pods are gone, and not one that has a new address
     interval: 1m
     input_series:
@@ -212,7 +254,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: raftkv, instance: a, severity: critical }
             exp_annotations:
-              summary: "The shards on a refuse writes. Make room, or move replicas."
+              summary: "a has a nearly full disk: it counts as down, or its shards refuse writes. Make room, or move replicas."
   - name: a keyspace over its quota
     interval: 1m
     input_series:

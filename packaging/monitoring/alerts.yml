@@ -16,6 +16,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "No node reaches {{ $labels.peer }}. Start it, or remove it from the cluster."
+      - alert: RaftKVLinkBroken
+        expr: >-
+          raftkv_peer_relayed == 1
+          or (raftkv_peer_connected == 0 and on (job, peer) raftkv_peer_connected == 1)
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach {{ $labels.peer }}, though others can. Check the network between them."
       - alert: RaftKVClusterGone
         # It ends a day after the last node was seen.
         expr: count by (job) (last_over_time(raftkv_ready[1d])) unless on (job) raftkv_ready
@@ -86,6 +94,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "One fsync in 100 takes over 100 ms on {{ $labels.instance }}. Check its disk."
+      - alert: RaftKVDiskHangs
+        expr: raftkv_storage_disk_hung == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has a disk that does not answer. Check it, and stop no other node."
+      - alert: RaftKVDiskFallsBehind
+        expr: round(1000 * raftkv_storage_disk_sync_seconds) and raftkv_storage_disk_slow == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} takes {{ $value }} ms to sync, so others lead its shards. Check its disk."
       - alert: RaftKVDiskFillsUp
         expr: predict_linear(raftkv_storage_disk_room_bytes[1h], 6 * 3600) < 0
         for: 30m
@@ -96,7 +116,7 @@ groups:
         expr: raftkv_storage_disk_nearly_full == 1
         labels: { severity: critical }
         annotations:
-          summary: "The shards on {{ $labels.instance }} refuse writes. Make room, or move replicas."
+          summary: "{{ $labels.instance }} has a nearly full disk: it counts as down, or its shards refuse writes. Make room, or move replicas."
       - alert: RaftKVKeyspaceOverQuota
         expr: max by (job, keyspace) (raftkv_keyspace_full) == 1
         for: 1m

@@ -14,6 +14,7 @@ export function failureTests() {
 
     await cluster.kill(3);
     await sees(health, "node3 is down");
+    await sees(health, "node1 and node2 cannot reach node3");
     await sees(health, "Degraded");
     await row(region(page, "Nodes"), /node3\s*down/).waitFor();
     await screenshot(page, "node-down");

@@ -5,7 +5,7 @@
 //! at one epoch, and meta takes every step once.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
 };
 
@@ -103,6 +103,11 @@ impl Controller {
             }
         }
         self.exchange.take_actions()
+    }
+
+    /// Names the nodes that are left out when leaders are spread. A driver says so before each event.
+    pub fn give_no_leaders_to(&mut self, nodes: BTreeSet<String>) {
+        self.cx.observed.unfit_to_lead = nodes;
     }
 
     /// The time of the next [`Event::Tick`]. It changes with each event.

@@ -2,7 +2,7 @@
 //! on meta's state and on the time only, so each can be tested without a cluster.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -27,6 +27,8 @@ pub struct Observed {
     /// The time since each running operation's last progress.
     pub(crate) waits: Waits,
     pub(crate) zones: Arc<Zones>,
+    /// The nodes that have a slow disk, or keep dropping out.
+    pub(crate) unfit_to_lead: BTreeSet<String>,
 }
 
 /// The observed state of a node.
@@ -138,6 +140,7 @@ impl Observed {
             refused_bytes: BTreeMap::new(),
             waits: Waits::default(),
             zones: Arc::default(),
+            unfit_to_lead: BTreeSet::new(),
         }
     }
 

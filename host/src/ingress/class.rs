@@ -293,7 +293,7 @@ impl Class {
             (
                 "raftkv.v1.Admin",
                 "Status" | "Cluster" | "ListKeyspaces" | "GetLeaderZone" | "ListGrants"
-                | "ListPlugins" | "Operation",
+                | "ListPlugins" | "Operation" | "Faults",
             ) => traced.role(Role::Monitor).audited(Audit::Read),
             ("raftkv.v1.Admin", "LogLevel" | "Checksum") => traced.audited(Audit::Read),
             ("raftkv.v1.Outbox", "Backlogs") | ("raftkv.v1.SlotLocks", "List") => {

@@ -85,6 +85,7 @@ pub(super) fn start_following(node: &LocalNode, parts: &Parts) -> JoinSet<()> {
     keep(&mut tasks, "releases", &parts.agent, NodeAgent::follow_releases);
     keep(&mut tasks, "zones", &parts.agent, NodeAgent::keep_zones);
     keep(&mut tasks, "controller", &parts.agent, NodeAgent::control);
+    keep(&mut tasks, "health", &parts.agent, NodeAgent::keep_health);
     keep(&mut tasks, "watches", &parts.watches, WatchFront::run);
     let wakes = WakeScheduler::new(node).with_quotas(Arc::clone(&parts.routing));
     keep(&mut tasks, "wakes", &Arc::new(wakes), WakeScheduler::run);

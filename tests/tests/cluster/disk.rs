@@ -32,6 +32,14 @@ async fn a_node_whose_disk_is_nearly_full_ends_writes_but_no_reads_and_deletes()
     fs::write(&file, format!("[storage]\ndisk-reserve-bytes = {reserve}\n")).unwrap();
     cluster.node_mut(2).add_argument("--config");
     cluster.node_mut(2).add_argument(&file);
+    // The others are not full, but have too little room to go on without it.
+    let tight = folder.join("tight.toml");
+    let reserve = (reserve + MARGIN) / 5 * 3;
+    fs::write(&tight, format!("[storage]\ndisk-reserve-bytes = {reserve}\n")).unwrap();
+    for place in 0..2 {
+        cluster.node_mut(place).add_argument("--config");
+        cluster.node_mut(place).add_argument(&tight);
+    }
     cluster.launch_all();
     cluster.wait_until_ready();
     let client = cluster.client().await;

@@ -13,6 +13,7 @@ mod damage;
 mod disk;
 mod doors;
 mod expiry;
+mod faults;
 mod folders;
 mod kills;
 mod leases;

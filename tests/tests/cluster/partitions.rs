@@ -142,12 +142,13 @@ async fn a_node_hears_of_changes_although_one_that_it_could_follow_is_cut_off() 
         (answer.status == 200).then(|| answer.json()["enabled"].as_bool().unwrap())
     };
     // Three nodes replicate meta, and the fourth follows one of them. Each of the three is cut off
-    // in turn.
+    // in turn, so that the fourth can ask it, but cannot relay its messages.
     for lost in 0..3 {
         for other in (0..3).filter(|other| *other != lost) {
             cluster.cut(lost, other);
             cluster.cut(other, lost);
         }
+        cluster.cut(lost, 3);
         let (asked, enabled) = ((lost + 1) % 3, lost == 1);
         let body = format!(r#"{{"enabled": {enabled}}}"#);
         eventually("the others to agree", ELECTED_WITHIN, async || balancer(asked, "PUT", &body))

@@ -88,7 +88,9 @@ async fn a_dead_node_holds_up_no_switch_and_replays_each_once_it_can_compile_the
 
     let obstacle = obstruct(&cluster, 2, &Version::new(3).module(), "compiled");
     cluster.node_mut(2).restart();
+    await_text(&cluster, 2, "/readyz?verbose", "waits for plugin vers 0.3.0: ");
     await_text(&cluster, 0, "/admin/plugin", "refusals");
+    says(&cluster, "status", true, "the replicas on node3 wait for plugin vers 0.3.0");
     says(&cluster, "plugin status", true, "refused on node3");
     says(&cluster, "plugin delete vers 0.3.0", false, "on node node3 lags");
     fs::remove_dir(obstacle).unwrap();
@@ -151,6 +153,7 @@ async fn a_leader_that_cannot_store_a_module_steps_aside_and_passes_calls_on() {
     let tried = activate(&cluster, 2, &two, &json!({"dry_run": true}));
     assert_eq!(tried.status, 200, "{}", tried.text());
     activated(&cluster, 2, &two);
+    await_text(&cluster, 2, "/readyz?verbose", "waits for plugin vers 0.2.0: cannot access");
     for line in ["--no-direct call a i", "--no-direct call a q --query"] {
         let ran = cli::run(&cluster.node(2).endpoint(), line.split(' '));
         assert!(ran.code == 0 && ran.stdout.starts_with(b"2"), "{ran:?}");

@@ -6,6 +6,7 @@ mod clients;
 pub(crate) mod cluster;
 mod files;
 mod pem;
+mod relay;
 mod renewal;
 mod strangers;
 

@@ -7,8 +7,8 @@ use std::{
 };
 
 use raft_kv_client::{
-    Admin, Change, ClientBuilder, ClusterOperation, ClusterState, Error, KeyspaceBacklog,
-    RaftKVClient,
+    Admin, Change, ClientBuilder, ClusterFault, ClusterOperation, ClusterState, Error,
+    KeyspaceBacklog, RaftKVClient,
 };
 use raft_kv_proto::FeatureLevel;
 use serde_json::Value;
@@ -38,8 +38,11 @@ impl<W: Write> Session<'_, W> {
             }
             tokio::join!(self.backlogs(&cluster), self.old_lock(), self.check_keyspaces())
         };
-        let (warning, (backlogs, lock, ())) =
-            tokio::join!(disagreement(builder, endpoints, self.timeout), applications);
+        let (warning, faults, (backlogs, lock, ())) = tokio::join!(
+            disagreement(builder, endpoints, self.timeout),
+            self.faults(),
+            applications
+        );
         if let Some(warning) = warning {
             self.warn(&warning);
         }
@@ -48,8 +51,11 @@ impl<W: Write> Session<'_, W> {
             Vec::new()
         });
         let mut text =
-            text::cluster::overview(&cluster, now()) + &text::outbox::backlogs(&backlogs);
+            text::cluster::overview(&cluster, &faults, now()) + &text::outbox::backlogs(&backlogs);
         let mut object = json::cluster::state(&cluster);
+        if !faults.is_empty() {
+            object["faults"] = json::of(&faults);
+        }
         if !backlogs.is_empty() {
             object["outboxes"] = json::of(&backlogs);
         }
@@ -58,6 +64,16 @@ impl<W: Write> Session<'_, W> {
             object["oldest_lock"] = json::of(&lock);
         }
         self.print(&text, [object])
+    }
+
+    async fn faults(&self) -> Vec<ClusterFault> {
+        async { self.admin().await?.faults().await }.await.unwrap_or_else(|error| {
+            // An older node lacks the call, and refuses it in one of these ways.
+            if !matches!(error, Error::Unsupported { .. } | Error::PermissionDenied { .. }) {
+                self.warn(&format!("the faults of links and disks are not shown: {error}"));
+            }
+            Vec::new()
+        })
     }
 
     async fn check_keyspaces(&self) {

@@ -9,8 +9,8 @@ use std::{
 };
 
 use raft_kv_client::{
-    ClusterNode, ClusterOperation, ClusterShard, ClusterState, FailedReplica, LevelStatus,
-    OperationState, RebuildPreview, TimeChange, scripting::is_switch,
+    ClusterFault, ClusterNode, ClusterOperation, ClusterShard, ClusterState, FailedReplica,
+    LevelStatus, OperationState, RebuildPreview, TimeChange, scripting::is_switch,
 };
 use raft_kv_proto::keyspace::DEFAULT_KEYSPACE;
 use raft_kv_text::escape;
@@ -27,7 +27,7 @@ const ENDED_SHOWN: usize = 5;
 const REASONS_SHOWN: usize = 10;
 
 /// A summary line, the nodes, the shards, and running and recent operations.
-pub fn overview(cluster: &ClusterState, now: Duration) -> String {
+pub fn overview(cluster: &ClusterState, faults: &[ClusterFault], now: Duration) -> String {
     let ClusterState { cluster_id, version, slots: count, .. } = cluster;
     let balancer = on_or_off(cluster.balancer);
     let (extent, of_default) = if keyspace::are_shown(&cluster.shards) {
@@ -47,9 +47,10 @@ pub fn overview(cluster: &ClusterState, now: Duration) -> String {
     }
     text += &super::builds(cluster.nodes.iter().map(|node| (&*node.node_id, &*node.version)));
     let _ = write!(text, "\n{}\n{}", nodes(&cluster.nodes), shards(&cluster.shards));
-    for (place, line) in troubles(cluster).iter().enumerate() {
+    let causes = faults.iter().map(|fault| format!("{}. {}", fault.message, fault.advice));
+    for (place, line) in causes.chain(troubles(cluster)).enumerate() {
         let gap = if place == 0 { "\n" } else { "" };
-        let _ = writeln!(text, "{gap}{}", escape(line));
+        let _ = writeln!(text, "{gap}{}", escape(&line));
     }
     let mut shown: Vec<ClusterOperation> = cluster.operations.clone();
     shown.sort_by_key(|operation| Reverse(operation.id));
@@ -282,7 +283,6 @@ pub fn operation(operation: &ClusterOperation, now: Duration) -> String {
 /// How an operation ended, in a line.
 pub fn end(operation: &ClusterOperation) -> String {
     let ClusterOperation { id, description, state, message, .. } = operation;
-    let message = without_breaks(message, &operation.breaks);
     let mut text = format!("{description}: {state}");
     // An operation that completed immediately has no id. Writing to a string cannot fail.
     if *id != 0 {
@@ -292,13 +292,6 @@ pub fn end(operation: &ClusterOperation) -> String {
         let _ = write!(text, ": {}", escape(message));
     }
     text
-}
-
-/// A switch's message ends with its breaks, which are printed on lines of their own.
-fn without_breaks<'a>(message: &'a str, breaks: &[String]) -> &'a str {
-    let listed = Vec::from_iter(breaks.iter().map(|line| line.replace(" | ", " \\| "))).join(" | ");
-    let rest = message.strip_suffix(&format!(" it breaks: {listed}"));
-    rest.map_or(message, |rest| rest.trim_end_matches(" warning:").trim_end_matches(';'))
 }
 
 /// The progress of an operation, in a line.

@@ -27,7 +27,15 @@ export interface Cluster {
   nodes: Node[];
   zones?: Zone[];
   shards: Shard[];
+  faults?: Fault[];
   operations: Operation[];
+}
+
+export interface Fault {
+  kind: string;
+  node_id: string;
+  message: string;
+  advice: string;
 }
 
 export interface Node {

@@ -18,6 +18,8 @@ const ZONES_NEEDED = 3;
 const LATE_MS = 300_000;
 /** A plugin's fault is mentioned for this long. */
 const RECENT_MS = 600_000;
+/** The faults that a node also gives as warnings, as nodes of release 0.2.0 do. */
+const AMONG_WARNINGS = ["full_disk", "wrong_clock"];
 const WORST_FIRST = ["bad", "warn", "plain"] as const;
 
 export interface Problem {
@@ -107,7 +109,7 @@ function* ofZones({ zones = [], nodes, balancer }: Cluster): Generator<Problem> 
   }
 }
 
-export function* ofNode(node: Node, { activity }: Reading, rates?: Rates): Generator<Problem> {
+export function* ofNode(node: Node, { activity, cluster }: Reading, rates?: Rates): Generator<Problem> {
   const name = node.node_id;
   const problem = (title: string, detail: string): Problem => ({
     tone: "warn",
@@ -115,13 +117,15 @@ export function* ofNode(node: Node, { activity }: Reading, rates?: Rates): Gener
     detail,
     link: link(["nodes", name]),
   });
+  const faults = (cluster.faults ?? []).filter((fault) => fault.node_id === name);
   if (node.state === "down") {
-    yield problem(
-      "is down",
-      `It holds ${plural(node.replicas, "replica")}. Start it, or check the network to ${node.address}.`,
-    );
+    const causes = faults.map(({ message, advice }) => `${message}. ${advice}`).join(" ");
+    const detail = causes || `Start it, or check the network to ${node.address}.`;
+    yield problem("is down", `It holds ${plural(node.replicas, "replica")}. ${detail}`);
     return;
   }
+  for (const { kind, message, advice } of faults)
+    if (!AMONG_WARNINGS.includes(kind)) yield { ...problem("", advice), title: message };
   const [missing, behind] = [member(activity.missing, name), rates?.behind.get(name) ?? []];
   if (missing) yield problem("reports no rates", `The figures here leave it out: ${missing}.`);
   if (node.catching_up)

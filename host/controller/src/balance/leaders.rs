@@ -23,7 +23,7 @@ const MOST_LAG: u64 = 1024;
 /// A shard whose transfer has failed is left alone for this long, so that other shards get their turn.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// The shards that each node leads. Nodes that are down or being removed are left out.
+/// The shards that each node leads. Nodes that are down, being removed or unfit to lead are left out.
 type Led<'a> = BTreeMap<&'a str, Vec<&'a ShardDescriptor>>;
 
 /// A shard, its leader's node, and the node that takes over.
@@ -57,7 +57,8 @@ impl Transfers {
     }
 
     fn led<'a>(&self, review: &Review<'a>) -> Led<'a> {
-        let mut led: Led<'a> = review.up.iter().map(|node| (*node, Vec::new())).collect();
+        let fit = review.up.iter().filter(|node| !review.observed.unfit_to_lead.contains(**node));
+        let mut led: Led<'a> = fit.map(|node| (*node, Vec::new())).collect();
         for shard in review.copy.user_shards() {
             let target = self.pending.get(&shard.group).map(|(to, _)| to.as_str());
             if let Some(node) = target.or_else(|| review.observed.leader(shard, review.now))
@@ -117,6 +118,7 @@ impl Transfers {
         let number = node_number(to);
         shard.membership.voters.values().any(|on| *on == number)
             && review.observed.is_connected(to)
+            && (review.copy.has_plugin(to, &shard.plugin) || shard.activated_at == 0)
             && !self.pending.contains_key(&shard.group)
             && !self.failed.contains_key(&shard.group)
             && !review.is_taken(shard)

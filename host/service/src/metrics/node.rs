@@ -39,6 +39,8 @@ pub struct NodeFigures {
     pub meta: Option<GroupStatus>,
     /// The other nodes.
     pub peers: Vec<PeerFigures>,
+    /// The health of its disks.
+    pub vitals: crate::network::Vitals,
     /// The keyspaces that serve.
     pub keyspaces: Vec<KeyspaceFigures>,
     /// The plugins that ran here.
@@ -106,6 +108,8 @@ pub struct PeerFigures {
     pub node_id: String,
     /// Whether this node has a connection to it.
     pub is_connected: bool,
+    /// Whether that connection leads through a third node.
+    pub is_relayed: bool,
     /// Raft messages to it that were dropped.
     pub dropped_messages: u64,
     /// Frames sent to it.
@@ -142,6 +146,7 @@ impl NodeFigures {
             family.sample(&[("result", result)], count);
         }
         self.storage.write(page);
+        self.write_vitals(page);
         self.write_peers(page);
         keyspace::write(page, &self.keyspaces);
         plugin::write(page, &self.plugins);
@@ -271,6 +276,16 @@ impl NodeFigures {
         page.gauge("raftkv_event_bytes", help).set(self.event_bytes);
     }
 
+    fn write_vitals(&self, page: &mut Page) {
+        let help = "1 if a disk does not answer, or the Raft threads stall";
+        page.gauge("raftkv_storage_disk_hung", help).set(u8::from(self.vitals.is_hung));
+        let help = "1 if the node hands over its leaderships because its disk is slow";
+        page.gauge("raftkv_storage_disk_slow", help).set(u8::from(self.vitals.is_slow));
+        let help = "Median time of the last ten trial syncs on the log's disk; 0 on a single node";
+        let seconds = self.vitals.sync_micros as f64 / 1e6;
+        page.gauge("raftkv_storage_disk_sync_seconds", help).set(seconds);
+    }
+
     fn write_peers(&self, page: &mut Page) {
         let each = |mut family: Family<'_>, value: fn(&PeerFigures) -> u64| {
             for peer in &self.peers {
@@ -279,6 +294,8 @@ impl NodeFigures {
         };
         let help = "1 if there is a connection to the node";
         each(page.gauge("raftkv_peer_connected", help), |peer| u64::from(peer.is_connected));
+        let help = "1 if the node is reached only through a third one";
+        each(page.gauge("raftkv_peer_relayed", help), |peer| u64::from(peer.is_relayed));
         let help = "Raft messages to the node that were dropped: no connection, or a full queue";
         let dropped = page.counter("raftkv_peer_dropped_messages_total", help);
         each(dropped, |peer| peer.dropped_messages);

@@ -121,7 +121,8 @@ impl MetaWatch {
         let mut standing = self.subscribe_to_standing();
         loop {
             let state = own.borrow_and_update().clone();
-            let is_here = state.is_some() && !self.raft.is_halted(META_GROUP);
+            let is_here =
+                state.is_some() && !self.raft.is_halted(META_GROUP) && !self.network.is_down();
             if let Some(state) = state {
                 self.take_copy(state);
             }
@@ -178,10 +179,15 @@ impl MetaWatch {
         self.standing.subscribe()
     }
 
+    /// This node has begun or ceased to count as down.
+    pub(super) fn note_standing(&self) {
+        self.standing.send_replace(());
+    }
+
     /// Whether this node sees cluster changes directly: it has a meta replica that knows its
     /// leader.
     pub fn hears_of_changes(&self) -> bool {
-        self.raft.leader(META_GROUP).is_some()
+        self.raft.leader(META_GROUP).is_some() && !self.network.is_down()
     }
 
     /// Whether this node has had a source of cluster changes since startup.

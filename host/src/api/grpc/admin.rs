@@ -181,6 +181,12 @@ impl Admin for AdminApi {
         Ok(Response::new(view.into()))
     }
 
+    async fn faults(&self, _: Request<v1::FaultsRequest>) -> Answer<v1::FaultsResponse> {
+        let mut response = v1::FaultsResponse::default();
+        response.faults = self.admin.faults().into_iter().map(Into::into).collect();
+        Ok(Response::new(response))
+    }
+
     async fn log_level(&self, _: Request<v1::LogLevelRequest>) -> Answer<v1::LogLevelResponse> {
         Ok(Response::new(log_level::show(&self.admin)))
     }

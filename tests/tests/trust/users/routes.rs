@@ -74,7 +74,7 @@ pub(super) const KEYS: [&str; 43] = [
     "/raftkv.v1.StateMachine/Wait",
     "/raftkv.v1.StateMachine/Watch",
 ];
-const MONITOR: [&str; 30] = [
+const MONITOR: [&str; 31] = [
     "GET /status",
     "GET /metrics",
     "GET /admin/cluster",
@@ -99,6 +99,7 @@ const MONITOR: [&str; 30] = [
     "/raftkv.v1.Admin/Status",
     "/raftkv.v1.Admin/Cluster",
     "/raftkv.v1.Admin/ListKeyspaces",
+    "/raftkv.v1.Admin/Faults",
     "/raftkv.v1.Admin/GetLeaderZone",
     "/raftkv.v1.Admin/ListGrants",
     "/raftkv.v1.Admin/ListPlugins",

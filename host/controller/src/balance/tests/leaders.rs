@@ -89,3 +89,10 @@ fn the_last_report_of_a_leader_that_is_out_of_reach_causes_no_transfers() {
     scene.look();
     assert_eq!(batch(&mut scene, |_| false), [0; 0]);
 }
+
+#[test]
+fn a_node_that_is_unfit_to_lead_gets_no_leaders() {
+    let mut scene = node3_leads_none();
+    scene.observed.unfit_to_lead = [node(3)].into();
+    assert!(batch(&mut scene, |_| false).is_empty());
+}

@@ -86,7 +86,10 @@ impl AdminFront {
             self.check_address(&node, &address)?;
         }
         let is_other = known.and_then(|known| known.folder).is_some_and(|known| known.0 != folder);
-        if folder == 0 || (is_other && self.routing.is_reachable(&node)) {
+        // A node that counts as down for its disk still runs.
+        let is_running = node == self.info.node_id
+            || self.network.peers().iter().any(|peer| peer.node_id == node && peer.connected);
+        if folder == 0 || (is_other && is_running) {
             return refuse(format!(
                 "there is a node {node} in the cluster, and it is up: choose another --node-id"
             ));

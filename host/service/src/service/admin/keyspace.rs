@@ -16,8 +16,8 @@ use raft_lite::{GroupId, NodeId};
 use tokio::time::timeout;
 
 use super::{
-    AdminFront, KeyspaceDetails, KeyspaceView, ShardDetails, cluster::PluginConfig, leftovers,
-    status::Slots,
+    AdminFront, KeyspaceDetails, KeyspaceView, ShardDetails, cluster::PluginConfig, lacking,
+    leftovers, status::Slots,
 };
 use crate::{
     machine::limits_of,
@@ -298,6 +298,7 @@ impl AdminFront {
             warnings: closed
                 .into_iter()
                 .chain(wake_warning(wake_faults))
+                .chain(lacking::warnings(copy, shards.iter().map(|it| (*it, replicas(it.group)))))
                 .chain(leftovers::warnings(copy, keyspace.id))
                 .collect(),
             unavailable_shards: unavailable.map(|shard| shard.shard_id.clone()).collect(),

@@ -10,7 +10,7 @@ use raft_lite::{GroupId, NodeId, Role};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{AdminFront, cluster::ShardView};
+use super::{AdminFront, cluster::ShardView, lacking::lacking};
 use crate::{
     meta::META_GROUP,
     service::view::name_unless_default,
@@ -116,6 +116,11 @@ impl AdminFront {
         if self.routing.stands_still() {
             return Err("its Raft threads stand still: its disk may not answer".to_owned());
         }
+        if self.network.is_down() {
+            let is_hung = self.network.own_vitals().is_hung;
+            let fault = if is_hung { "does not answer" } else { "is nearly full" };
+            return Err(format!("its disk {fault}, so it takes no part in its shards"));
+        }
         let applying = self.machine.applying_for();
         if applying > self.admission.limits.timeout {
             return Err(format!(
@@ -173,7 +178,7 @@ impl AdminFront {
 
     /// The state of a shard that cannot serve, and the reason without its subject.
     fn trouble_of(&self, group: GroupId) -> Option<(&'static str, String)> {
-        let Some(shard) = self.machine.shard(group) else {
+        let Some(shard) = self.machine.shard(group).filter(|_| !self.network.is_down()) else {
             let missing = self.routing.missing_votes(group);
             return (!missing.is_empty())
                 .then(|| (UNREACHABLE, format!("has no reachable majority{missing}")));
@@ -183,6 +188,13 @@ impl AdminFront {
         };
         if let Some(reason) = status.halted.or(status.suspended) {
             return Some((QUARANTINED, format!("is quarantined: {reason}")));
+        }
+        if self.raft.is_halted_or_parked(group) {
+            let copy = self.meta.copy().clone();
+            let known = copy.shards.get(&group);
+            let module = known.and_then(|shard| lacking(&copy, shard, &self.info.node_id));
+            let module = module.as_deref().unwrap_or("the module of a switch in its log");
+            return Some((APPLYING, format!("waits for {module}")));
         }
         if status.leader.is_none() {
             return Some((

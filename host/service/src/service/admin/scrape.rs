@@ -34,6 +34,7 @@ impl AdminFront {
         let peers = self.network.peers().into_iter().map(|peer| PeerFigures {
             node_id: peer.node_id,
             is_connected: peer.connected,
+            is_relayed: peer.is_relayed,
             dropped_messages: peer.dropped_messages,
             sent_frames: peer.sent.frames,
             sent_bytes: peer.sent.bytes,
@@ -60,6 +61,7 @@ impl AdminFront {
             replicas: replicas.collect(),
             meta: self.raft.status(META_GROUP),
             peers,
+            vitals: self.network.own_vitals(),
             keyspaces: self.keyspace_figures(&table),
             plugins: PluginKeeper::plugin_figures(&self.machine),
             clock: self.raft.clock_status(),
@@ -129,7 +131,7 @@ impl AdminFront {
 
     /// The number of shards that lack a voter, or have one that is unreachable or quarantined here.
     fn under_replicated(&self, copy: &MetaState, peers: &[PeerFigures]) -> usize {
-        let connected = peers.iter().filter(|peer| peer.is_connected);
+        let connected = peers.iter().filter(|peer| self.routing.is_reachable(&peer.node_id));
         let connected: BTreeSet<NodeId> =
             connected.map(|peer| node_number(&peer.node_id)).collect();
         let is_short = |shard: &ShardDescriptor| {

@@ -22,6 +22,7 @@ use tokio::{
 use super::NodeAgent;
 use crate::{
     meta::META_GROUP,
+    storage::node_number,
     supervisor::{count_restart, supervise},
 };
 
@@ -35,18 +36,22 @@ const CHECK_EVERY: Duration = Duration::from_millis(10);
 type Ended = (CallId, Option<Result<Answer, ControlError>>);
 
 impl NodeAgent {
+    pub(super) fn is_in_control(&self) -> bool {
+        self.raft.leads_settled(META_GROUP) && self.routing.leads(META_GROUP)
+    }
+
     /// Drives operations whenever this node leads meta. Dropping the future cancels all calls.
     pub fn control(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut standing = self.meta.subscribe_to_standing();
             loop {
-                if self.raft.leads_settled(META_GROUP) {
+                if self.is_in_control() {
                     tracing::info!("this node drives the cluster's operations");
                     Driver::new(Arc::clone(&self)).run().await;
                     self.metrics.set_stuck_operations(0);
                     tracing::info!("another node drives the cluster's operations");
                 }
-                if self.raft.leads(META_GROUP) {
+                if self.routing.leads(META_GROUP) {
                     sleep(CHECK_EVERY).await;
                 } else if standing.changed().await.is_err() {
                     return;
@@ -91,7 +96,7 @@ impl Driver {
                 Ok(()) = changes.changed() => (None, true),
             };
             let woken = Instant::now();
-            if !self.agent.raft.leads_settled(META_GROUP) {
+            if !self.agent.is_in_control() {
                 return;
             }
             let event = match ended {
@@ -113,6 +118,8 @@ impl Driver {
     /// Tells the controller if meta's state, the zones or the reachable nodes have changed.
     fn observe(&mut self) {
         let state = self.agent.meta.copy().clone();
+        let unfit = state.nodes.keys().filter(|it| !self.agent.is_fit_to_lead(node_number(it)));
+        self.controller.give_no_leaders_to(unfit.cloned().collect());
         let nodes = state.nodes.keys().filter(|node| self.agent.routing.is_reachable(node));
         let zones = self.agent.meta.zones();
         if Arc::ptr_eq(&zones, &self.observed.zones)

@@ -133,7 +133,10 @@ async fn led_shards(agent: &NodeAgent, routes: &[Arc<ShardRoute>], step: Step) -
     let deadline = Some(Instant::now() + SHARD_WITHIN);
     let options = CallOptions { deadline, direct: true, ..CallOptions::default() };
     let reads = FuturesUnordered::new();
-    for route in routes.iter().filter(|route| agent.raft.leads_settled(route.group)) {
+    for route in routes
+        .iter()
+        .filter(|route| agent.raft.leads_settled(route.group) && agent.routing.leads(route.group))
+    {
         reads.push(async move {
             if step == Step::Pause {
                 agent.reads.drain_log(route, options).await.ok()?;

@@ -96,7 +96,7 @@ fn warnings(agent: &NodeAgent) -> Vec<String> {
             "is stuck applying log entries: check its disk and the plugins' fuel",
         ),
         (
-            agent.metrics.disks().is_nearly_full,
+            agent.metrics.disks().is_nearly_full && !agent.network.is_down(),
             "has a nearly full disk, so its shards refuse writes: make room, or move replicas",
         ),
         (

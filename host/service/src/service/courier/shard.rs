@@ -99,7 +99,7 @@ impl Courier {
             return false;
         }
         for _ in 0..POLLS {
-            if node.raft.leads_settled(group) && node.raft.leads(group) {
+            if node.raft.leads_settled(group) && node.routing.leads(group) {
                 let mut tasks = JoinSet::new();
                 let result = self.lead(shard, &mut tasks).await;
                 tasks.shutdown().await;
@@ -139,7 +139,7 @@ impl Courier {
 
     fn still_leads(&self, before: &Shard) -> bool {
         let (node, group) = (&self.node, self.desk.group);
-        node.raft.leads(group)
+        node.routing.leads(group)
             && node.machine.shard(group).is_some_and(|now| {
                 Arc::ptr_eq(now.mailbox(), before.mailbox())
                     && now.record().lineage.generation == before.record().lineage.generation

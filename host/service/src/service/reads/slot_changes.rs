@@ -82,7 +82,7 @@ impl Reads {
         order: WaitOrder,
     ) -> Result<SlotIndexes, RequestError> {
         let (group, slot) = (GroupId(order.group), Slot(order.slot));
-        let leader = self.raft.leader(group);
+        let leader = self.raft.leader(group).filter(|_| !self.network.is_down());
         let leads = leader == Some(self.here) && !self.raft.is_halted(group);
         let shard = self.machine.shard(group).filter(|_| leads);
         let shard = shard.ok_or(RequestError::NotLeader { leader })?;

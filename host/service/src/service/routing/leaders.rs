@@ -19,7 +19,7 @@ impl Routing {
     pub fn leader_of(&self, route: &ShardRoute) -> Option<NodeId> {
         let known = self.raft.leader(route.group);
         let is_here = known.is_some() || self.machine.shard(route.group).is_some();
-        if is_here && !self.is_halted(route) {
+        if is_here && !self.is_halted(route) && !self.network.is_down() {
             return known;
         }
         // The hint may predate a move of the shard or the loss of its node. This node is not its own peer.
@@ -32,6 +32,7 @@ impl Routing {
         let has_none = |status: GroupStatus| status.leader.is_none() && status.halted.is_none();
         // The whole status is too costly for every proposal.
         self.raft.leader(route.group).is_none()
+            && !self.network.is_down()
             && self.raft.status(route.group).is_some_and(has_none)
     }
 
@@ -52,10 +53,12 @@ impl Routing {
         }
     }
 
-    /// Whether this node has a working replica of a group. One that is quarantined or waits for a
-    /// module does not count, so requests go to other nodes.
+    /// Whether this node has a working replica of a group. One that is quarantined, waits for a
+    /// module or is on a node that is down does not count, so requests go to other nodes.
     pub(in crate::service) fn has_replica(&self, group: GroupId) -> bool {
-        self.machine.shard(group).is_some() && !self.raft.is_halted_or_parked(group)
+        self.machine.shard(group).is_some()
+            && !self.raft.is_halted_or_parked(group)
+            && !self.network.is_down()
     }
 
     /// Whether requests for a shard are for other nodes to answer.
@@ -113,10 +116,18 @@ impl Routing {
         self.network.peer(node).map(|peer| (peer.node_id, peer.address))
     }
 
-    /// Whether a node is this one, or there is a connection to it.
+    /// Whether a node is this one or connected to it, and not down.
     pub(in crate::service) fn is_reachable(&self, node: &str) -> bool {
         let number = node_number(node);
-        number == self.info.number || self.network.any_of([number].into_iter()).is_some()
+        match number == self.info.number {
+            true => !self.network.is_down(),
+            false => self.network.is_connected(number),
+        }
+    }
+
+    /// Whether this node leads a group. One whose disk hangs never learns that it was replaced.
+    pub(in crate::service) fn leads(&self, group: GroupId) -> bool {
+        self.raft.leads(group) && !self.network.is_down()
     }
 
     /// Whether this node's Raft threads are stalled. Other nodes may still serve its shards.
@@ -132,8 +143,10 @@ impl Routing {
         let Some(record) = own.or_else(known) else { return String::new() };
         let voters = record.node_ids(&record.membership.voters);
         let others = voters.iter().filter(|node| **node != self.info.node_id);
+        let is_out = self.network.is_down() && voters.contains(&self.info.node_id);
         let missing: Vec<String> = others
             .filter_map(|node| Some(format!("{node} ({})", self.network.trouble_with(node)?)))
+            .chain(is_out.then(|| format!("{} (its disk hangs or is full)", self.info.node_id)))
             .collect();
         let has_majority = 2 * (voters.len() - missing.len()) > voters.len();
         if has_majority { String::new() } else { format!(": missing are {}", missing.join(", ")) }

@@ -24,7 +24,7 @@ impl Routing {
 
     /// The session time at the local replica's last applied entry, if there is a replica.
     pub(in crate::service) fn own_time_of(&self, route: &ShardRoute) -> Option<u64> {
-        let shard = self.machine.shard(route.group)?;
+        let shard = self.machine.shard(route.group).filter(|_| !self.network.is_down())?;
         Some(shard.applied().time_ms.saturating_add(route.session_ahead_ms))
     }
 }

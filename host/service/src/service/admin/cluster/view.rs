@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::Serializer;
 
 use crate::service::{
-    admin::{readiness::UnavailableShard, status::Slots},
+    admin::{faults::Fault, readiness::UnavailableShard, status::Slots},
     agent::LevelView,
     plugins::Plugin,
     view::{IntoField, views},
@@ -73,6 +73,9 @@ views! {
         not_in_message {
             /// The shards that cannot serve, in the same order.
             pub unavailable_shards: Vec<UnavailableShard>,
+            /// The faults of links, disks and clocks; absent if there are none.
+            #[serde(skip_serializing_if = "Vec::is_empty")]
+            pub faults: Vec<Fault>,
         }
         /// Operations, in the order they began.
         pub operations: Vec<OperationView>,

@@ -20,7 +20,7 @@ use tokio::{
 
 use crate::service::agent::NodeAgent;
 use crate::{
-    meta::{Change, META_GROUP, RaiseLevel},
+    meta::{Change, RaiseLevel},
     network::reply_to,
     service::{ServiceError, meta_client::AdminCall, view::views},
     storage::node_number,
@@ -110,7 +110,7 @@ pub async fn keep_level(agent: Arc<NodeAgent>) {
     let mut last_error = String::new();
     while agent.meta.level() < FeatureLevel::NEWEST {
         sleep(CHECK_EVERY).await;
-        if !agent.raft.leads_settled(META_GROUP) {
+        if !agent.is_in_control() {
             continue;
         }
         let view = keeper.view().await;

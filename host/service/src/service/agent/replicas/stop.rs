@@ -1,9 +1,10 @@
-//! Transfers a node's leaderships before it stops, so that its shards need not wait for an election.
+//! Transfers a node's leaderships before it stops or when its disk is bad, so that its shards need not wait
+//! for an election.
 
 use std::time::Duration;
 
 use futures::{StreamExt, stream::FuturesUnordered};
-use raft_lite::{GroupId, MemberProgress, Role};
+use raft_lite::{GroupId, MemberProgress, NodeId, Role};
 use tokio::{
     sync::oneshot,
     time::{sleep, timeout},
@@ -20,6 +21,14 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// Transfers all of this node's leaderships, including meta's. The node keeps serving meanwhile.
 pub async fn transfer_leaderships(agent: &NodeAgent) {
+    hand_over_all(agent, |_| true).await;
+}
+
+/// The same, only to nodes that suit.
+pub(in crate::service::agent) async fn hand_over_all(
+    agent: &NodeAgent,
+    suits: impl Fn(NodeId) -> bool + Copy,
+) {
     let mut groups: Vec<GroupId> =
         agent.machine.replicas().iter().map(|replica| replica.record().group).collect();
     groups.retain(|group| leads(agent, *group));
@@ -32,7 +41,7 @@ pub async fn transfer_leaderships(agent: &NodeAgent) {
             if running.len() == AT_ONCE {
                 running.next().await;
             }
-            running.push(transfer_away(agent, *group, turn));
+            running.push(transfer_away(agent, *group, turn, suits));
         }
         while running.next().await.is_some() {}
     };
@@ -48,7 +57,12 @@ fn leads(agent: &NodeAgent, group: GroupId) -> bool {
 
 /// Transfers one leadership to a voter that has caught up, if there is one. `turn` spreads the
 /// groups over the voters.
-async fn transfer_away(agent: &NodeAgent, group: GroupId, turn: usize) -> Option<()> {
+async fn transfer_away(
+    agent: &NodeAgent,
+    group: GroupId,
+    turn: usize,
+    suits: impl Fn(NodeId) -> bool,
+) -> Option<()> {
     let (sender, receiver) = oneshot::channel();
     // The receivers may have given up.
     agent.raft.progress(group, move |result| drop(sender.send(result)));
@@ -58,6 +72,7 @@ async fn transfer_away(agent: &NodeAgent, group: GroupId, turn: usize) -> Option
         agent.network.any_of([member.node].into_iter()).is_some()
     };
     heirs.retain(|member| member.is_voter && member.is_caught_up && is_connected(member));
+    heirs.retain(|member| suits(member.node));
     let heir = heirs.get(turn.checked_rem(heirs.len())?)?;
     let (sender, receiver) = oneshot::channel();
     agent.raft.transfer_leader(group, heir.replica, move |result| drop(sender.send(result)));
