@@ -29,7 +29,7 @@ const PLANS: Record<string, Record<string, string>> = {
   remove_replica: { move: "Remove the replica" },
   rebuild: { expel: "Remove the replica", readmit: "Copy it from the others" },
   remove_node: { drain: "Move its replicas away", leave: "Remove it from the cluster" },
-  add_plugin: { spread: "Compile the module on every node" },
+  add_plugin: { spread: "Compile the module on the nodes" },
   activate_plugin: SWITCH,
   roll_back_plugin: SWITCH,
   create_keyspace: { "create shards": "Create its shards" },

@@ -274,8 +274,11 @@ impl Machine {
     ) -> Result<raft_lite::GroupDescriptor, OpenError> {
         let _turn = self.changing.lock();
         let replicas = self.replicas();
-        if let Some(other) = bars_founding(&record, replicas.iter().map(|shard| &shard.record)) {
-            let reason = format!("{} owns some of its slots here", other.name);
+        let owner = bars_founding(&record, replicas.iter().map(|shard| &shard.record));
+        let taken = owner.map(|other| format!("{} owns some of its slots here", other.name));
+        // The other voters do not wait for this one, and may have replaced it meanwhile.
+        let was_removed = self.was_removed(record.group, record.local.replica);
+        if let Some(reason) = taken.or(was_removed.then(|| "its replica was removed".to_owned())) {
             return Err(
                 crate::storage::StorageError::Damaged { group: record.group, reason }.into()
             );

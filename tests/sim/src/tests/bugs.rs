@@ -54,10 +54,10 @@ fn storm(bug: &str, seed: u64) {
 }
 
 /// Whether some seed fails with the bug and passes without it.
-fn is_found(bug: &'static str) -> bool {
+fn is_found(bug: &'static str, first_seed: u64) -> bool {
     plant(Some(bug));
     let breaks = |seed: &u64| catch_unwind(AssertUnwindSafe(|| storm(bug, *seed))).is_err();
-    let found = (0..SEEDS).find(breaks);
+    let found = (first_seed..SEEDS).chain(0..first_seed).find(breaks);
     plant(None);
     let Some(seed) = found else { return false };
     println!("{bug}: found by seed {seed}");
@@ -72,7 +72,7 @@ fn missed(bugs: &[Bug]) -> Vec<&'static str> {
     let step = sized(4, 1);
     let bugs = bugs.iter().skip(seed % step).step_by(step);
     thread::scope(|scope| {
-        let searches = bugs.map(|&(bug, _)| (bug, scope.spawn(move || is_found(bug))));
+        let searches = bugs.map(|&(bug, _)| (bug, scope.spawn(move || is_found(bug, 0))));
         let mut missed = Vec::new();
         for (bug, search) in searches.collect::<Vec<_>>() {
             match search.join() {
@@ -94,7 +94,8 @@ fn planted_bugs_are_found() {
 #[test]
 fn bugs_of_the_controller_are_found() {
     for (bug, _) in CONTROLLER {
-        assert!(is_found(bug), "{bug}: not found within {SEEDS} seeds");
+        // Few seeds find it, so the search begins near one that does.
+        assert!(is_found(bug, 800), "{bug}: not found within {SEEDS} seeds");
     }
 }
 

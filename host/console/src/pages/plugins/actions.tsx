@@ -52,7 +52,7 @@ export function Upload({ down }: { down: string[] }) {
       <Labelled label="Module" hint={hint}>
         {(ids) => <input {...ids} ref={input} type="file" accept=".wasm" required />}
       </Labelled>
-      {down.length > 0 && <Notice tone="warn">An upload waits for the nodes that are down: {some(down)}.</Notice>}
+      {down.length > 0 && <Notice tone="warn">These nodes get the module when they return: {some(down)}.</Notice>}
     </OperationDialog>
   );
 }

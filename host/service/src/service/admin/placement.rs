@@ -50,7 +50,8 @@ impl AdminFront {
         }
         *last = Some((full, at));
         if let Ok((_, entry)) = copy.plugin_named(plugin, version)
-            && nodes.iter().any(|node| !entry.refusals.contains_key(node))
+            && 2 * nodes.iter().filter(|node| !entry.refusals.contains_key(*node)).count()
+                > REPLICAS.min(nodes.len())
         {
             nodes.retain(|node| !entry.refusals.contains_key(node));
         }
