@@ -144,7 +144,7 @@ impl Replay<'_> {
             Startup::Quarantine(reason) => replica.fault = Some(reason),
         }
         if record.group != META_GROUP && shard.module().is_none() {
-            let file = format!("plugins/{}.wasm", crate::wasm::ModuleHash(record.plugin));
+            let file = format!("plugins/{}.wasm", ModuleHash(record.plugin));
             replica.fault = Some(format!("its module {file} cannot be loaded"));
         }
         if let Some(fence) = self.machine.storage().fence(record.group, record.local.replica)? {
