@@ -81,6 +81,12 @@ impl<'a> Holders<'a> {
         if refusals.is_empty() { Ok(()) } else { Err(Lack::Lasting(refusals)) }
     }
 
+    /// Fails unless those of these nodes that have failed to get the module are a minority.
+    pub(crate) fn check_few_refuse(&self, nodes: &[String]) -> Result<(), Lack> {
+        let refusing = nodes.iter().filter(|node| self.refusal(node).is_some());
+        if 2 * refusing.count() < nodes.len() { Ok(()) } else { self.check_unrefused(nodes) }
+    }
+
     /// Fails unless all of these voters have the module, or a majority that is up.
     pub(crate) fn check_majority(&self, subject: &str, voters: &[String]) -> Result<(), Lack> {
         let able = voters.iter().filter(|node| self.has(node) && !self.is_away(node));

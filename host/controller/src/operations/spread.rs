@@ -24,10 +24,12 @@ pub(crate) fn begin(at: &Attempt<'_>, added: &AddPlugin) -> Next {
     };
     once_held(at, (plugin, version), give_up, |holders| {
         holders.check_arrived(staying())?;
+        let nodes = Vec::from_iter(staying().cloned());
         match at.copy.shards.get(&META_GROUP) {
             Some(meta) => holders.check_voters(meta)?,
-            None => holders.check_majority("the nodes", &Vec::from_iter(staying().cloned()))?,
+            None => holders.check_majority("the nodes", &nodes)?,
         }
+        holders.check_few_refuse(&nodes)?;
         Ok(done_with(holders.warning(staying()).unwrap_or_default()))
     })
 }

@@ -76,7 +76,12 @@ impl AdminFront {
         let OperationKind::CreateKeyspace(creation) = &operation.kind else { return None };
         let subject = format!("keyspace {}", creation.terms.name);
         let mut present = creation.terms.nodes.clone();
-        present.retain(|node| self.routing.is_reachable(node));
+        // A retry gets the first answer, whichever nodes are up by then.
+        if operation.is_running() {
+            present.retain(|node| self.routing.is_reachable(node));
+        } else if operation.outcome == Outcome::Done && !operation.message.is_empty() {
+            return Some(operation.message.clone());
+        }
         creation_warning(&copy, &self.meta.zones(), &subject, &present)
             .filter(|_| operation.outcome != Outcome::RolledBack)
     }
