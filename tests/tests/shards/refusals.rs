@@ -9,6 +9,8 @@ use crate::support::{begun, done, ended, four_nodes};
 /// The state that a refused request must not change.
 fn state(cluster: &Cluster) -> Value {
     let mut view = cluster.view().json().clone();
+    // Like the fields below, these are observed, and change by themselves.
+    view["faults"].take();
     for node in view["nodes"].as_array_mut().unwrap() {
         for varying in ["disk_usage_bytes", "disk_free_bytes", "disk_room_bytes", "leaders"] {
             node[varying].take();
