@@ -283,6 +283,7 @@ pub fn operation(operation: &ClusterOperation, now: Duration) -> String {
 /// How an operation ended, in a line.
 pub fn end(operation: &ClusterOperation) -> String {
     let ClusterOperation { id, description, state, message, .. } = operation;
+    let message = without_breaks(message, &operation.breaks);
     let mut text = format!("{description}: {state}");
     // An operation that completed immediately has no id. Writing to a string cannot fail.
     if *id != 0 {
@@ -292,6 +293,13 @@ pub fn end(operation: &ClusterOperation) -> String {
         let _ = write!(text, ": {}", escape(message));
     }
     text
+}
+
+/// A switch's message ends with its breaks, which are printed on lines of their own.
+fn without_breaks<'a>(message: &'a str, breaks: &[String]) -> &'a str {
+    let listed = Vec::from_iter(breaks.iter().map(|line| line.replace(" | ", " \\| "))).join(" | ");
+    let rest = message.strip_suffix(&format!(" it breaks: {listed}"));
+    rest.map_or(message, |rest| rest.trim_end_matches(" warning:").trim_end_matches(';'))
 }
 
 /// The progress of an operation, in a line.
