@@ -126,10 +126,12 @@ pub async fn inject_faults(
         let mut others = cluster.endpoints();
         others.remove(place);
         tokio::join!(sleep(length), write_through(others));
+        // The calm grows with the fault: a merge needs all replicas to have caught up.
+        let overrun = start.elapsed().saturating_sub(length);
         kind.end(cluster, place);
         await_return(cluster, places.clone()).await;
         let time = start..Instant::now();
-        sleep(Duration::from_millis(rng.random_range(BRIEFLY))).await;
+        sleep(Duration::from_millis(rng.random_range(BRIEFLY)) + 2 * overrun).await;
         for (place, node) in places.zip(nodes) {
             let snapshot_by = (snapshots(cluster, place) > installed).then(Instant::now);
             faults.push(Fault { kind, node, time: time.clone(), snapshot_by });
