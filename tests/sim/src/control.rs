@@ -100,12 +100,6 @@ impl Control {
         self.pace = PACE_IN_PEACE;
     }
 
-    /// Drops all controllers, and their calls that have not arrived. A new one starts in the next step.
-    pub(crate) fn restart(&mut self) {
-        self.drivers.clear();
-        self.calls.clear();
-    }
-
     /// Whether no call is under way, and no deposed controller runs.
     pub(crate) fn is_idle(&self) -> bool {
         self.calls.is_empty() && self.drivers.iter().all(Driver::is_idle)
