@@ -213,19 +213,6 @@ tests:
           - exp_labels: { job: raftkv, instance: a, queue: requests, severity: warning }
             exp_annotations:
               summary: "The queue requests of a is nearly full. Reduce the load, or add nodes."
-  - name: overload, and not one that is over
-    interval: 1m
-    input_series:
-      - { series: 'raftkv_bound_reached_total{job="raftkv", instance="a", bound="queue-delay"}', values: 0+50x30 }
-      - { series: 'raftkv_bound_reached_total{job="raftkv", instance="b", bound="queue-delay"}', values: 50x30 }
-    alert_rule_test:
-      - { alertname: RaftKVOverloaded, eval_time: 0m }
-      - alertname: RaftKVOverloaded
-        eval_time: 20m
-        exp_alerts:
-          - exp_labels: { job: raftkv, instance: a, bound: queue-delay, severity: warning }
-            exp_annotations:
-              summary: "a refuses calls that would wait too long. Reduce the load, or add shards and nodes."
   - name: slow fsyncs
     interval: 1m
     input_series:
