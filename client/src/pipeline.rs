@@ -274,8 +274,7 @@ impl Waiting {
         Some((tag, receiver))
     }
 
-    /// Marks a request as sent. Returns false if nobody waits for it: its caller has left, or the
-    /// stream has ended.
+    /// Marks a request as sent. Returns false if it was cancelled, or the stream has ended.
     fn release(&self, tag: u64) -> bool {
         let mut places = self.lock();
         let waiter = places.find(tag).and_then(|place| place.waiter.as_mut());

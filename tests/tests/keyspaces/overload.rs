@@ -87,7 +87,7 @@ fn commands_run(node: &Node) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_burst_is_served_and_overload_is_refused_without_running_what_nobody_waits_for() {
+async fn a_burst_is_served_and_overload_is_refused_without_running_cancelled_commands() {
     let node = options().start();
     create_busy(&node, FUEL).await;
     for answer in join_all((0..100).map(|_| post(&node, "apply"))).await {

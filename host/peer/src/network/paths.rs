@@ -27,7 +27,7 @@ const MARGIN: Duration = Duration::from_millis(150);
 const HEAD_START: Duration = Duration::from_millis(300);
 /// Silent ticks after which a direct link has to race.
 const SILENT_TICKS: u32 = 2;
-/// A link with late keep-alives runs this many races, and is left if it loses so many.
+/// Late keep-alives start `TRIAL_RACES` races. A relay replaces the direct link once it wins `LOST_RACES`.
 const TRIAL_RACES: u32 = 10;
 const LOST_RACES: u32 = 3;
 /// The time between two trials of one link.

@@ -1,5 +1,5 @@
-//! Idle modules, of which only the file is kept. Whoever asks for one has it compiled again, so releasing a
-//! module too early costs only time.
+//! An idle module keeps only its file. The next use compiles it again, so releasing a module too
+//! early costs only time.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

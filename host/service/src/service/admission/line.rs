@@ -1,7 +1,7 @@
 //! A line in front of work that cannot be taken back, such as a command in a log.
 //!
-//! Only a window of work is under way. The rest waits here, where it delays nobody else, and where a refusal or
-//! a caller that leaves costs nothing.
+//! A window limits the work in flight. Further requests queue here, where they can be refused or
+//! cancelled without wasted work.
 
 mod queue;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The decisions of a line: who begins, who waits and who is refused. It has no clock and wakes nobody.
+//! The admission policy: it starts, queues or refuses each request. It reads no clock and wakes no task.
 
 use std::{
     collections::BTreeMap,
