@@ -124,13 +124,27 @@ async fn a_node_that_has_missed_switches_catches_up_by_a_snapshot() {
     says(&cluster, "plugin rollback vers", true, "done");
     // Only a snapshot gets the node past this version.
     obstruct(&cluster, 2, &Version::new(2).module(), "wasm.tmp");
+    // At first it cannot store the snapshot's own version either.
+    let obstacle = obstruct(&cluster, 2, &Version::new(3).module(), "wasm.tmp");
+    // The gauge is sampled every few seconds, so a low value may be from before the writes.
+    let mut low_since = Instant::now();
     wait_for("the logs to be truncated", WITHIN, || {
         let bytes = |place| Metrics::of(cluster.node(place)).sum("raftkv_raft_log_bytes", &[]);
-        (bytes(0).max(bytes(1)) < 17e6).then_some(())
+        if bytes(0).max(bytes(1)) >= 17e6 {
+            low_since = Instant::now();
+        }
+        (low_since.elapsed() > Duration::from_secs(5)).then_some(())
     });
     cluster.node_mut(2).restart();
+    wait_for("a snapshot", WITHIN, || (snapshots_of_node3(&cluster) > 0.0).then_some(()));
+    await_text(&cluster, 0, "/admin/plugin", &obstacle.with_extension("").display().to_string());
+    fs::remove_dir(obstacle).unwrap();
+    wait_for("the snapshot to be installed", WITHIN, || {
+        let installed = [r#"kind="install""#, r#"result="ok""#];
+        (Metrics::of(cluster.node(2)).sum("raftkv_snapshots_total", &installed) > 0.0).then_some(())
+    });
+    assert!(!cluster.node(2).stderr().contains("replica halted"));
     cluster.assert_replicas_identical().await;
-    assert!(snapshots_of_node3(&cluster) > 0.0);
     cluster.kill(0);
     let answer = Answer::read(&client.apply("key0", "i").await.unwrap());
     assert_eq!((answer.version, answer.count), (3, 151));

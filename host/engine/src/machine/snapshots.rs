@@ -1,6 +1,7 @@
 //! Creates and installs shard snapshots.
 
 use std::{
+    collections::BTreeMap,
     fs, io,
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
@@ -10,9 +11,11 @@ use std::{
         mpsc::{Sender, channel},
     },
     thread,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message;
 use raft_kv_topology::Installed;
 use raft_lite::{GroupDescriptor, GroupId, ReplicaId, SnapshotMeta, SnapshotReply};
@@ -21,14 +24,17 @@ use super::{Machine, PluginStore, Replicas, apply::host_failure, counters, plugi
 use crate::{
     meta::{META_GROUP, MetaState},
     storage::{
-        ApplyState, Arrival, ExportedFile, OwnedSnapshot, ShardDescriptor, ShardRecord, SlotRange,
-        SnapshotData, SnapshotFile, SnapshotFolders, SnapshotRefusal, Storage, StorageError,
-        WriteSet, folder_of,
+        ApplyState, Arrival, ExportedFile, OwnedSnapshot, PluginId, ShardDescriptor, ShardRecord,
+        SlotRange, SnapshotData, SnapshotFile, SnapshotFolders, SnapshotRefusal, Storage,
+        StorageError, WriteSet, folder_of,
     },
 };
 
 /// A snapshot includes the plugin's module, because the receiver may lack it.
 const PLUGIN_FILE: &str = "plugin.wasm";
+
+/// Snapshots whose module could not be stored are refused for this long, unless it is loaded meanwhile.
+const REFUSED_FOR: Duration = Duration::from_secs(30);
 
 type AnyError = Box<dyn std::error::Error>;
 type Job = Box<dyn FnOnce() + Send>;
@@ -43,6 +49,8 @@ pub(super) struct Snapshots {
     plugins: Arc<PluginStore>,
     replicas: Arc<Replicas>,
     maker: Sender<Job>,
+    /// When and why each of those modules failed.
+    unusable: Mutex<BTreeMap<PluginId, (Instant, String)>>,
 }
 
 impl Snapshots {
@@ -67,6 +75,7 @@ impl Snapshots {
             plugins: Arc::clone(plugins),
             replicas: Arc::clone(replicas),
             maker,
+            unusable: Mutex::default(),
         })
     }
 
@@ -146,7 +155,7 @@ impl Snapshots {
     }
 
     /// Why a snapshot cannot be installed yet: its plugin is still loading. If the plugin is
-    /// unusable, the installation fails instead.
+    /// unusable, [`Snapshots::check`] refuses the snapshot instead, and the replica stays as it is.
     pub(super) fn lacks(
         &self,
         group: GroupId,
@@ -156,10 +165,34 @@ impl Snapshots {
         let data = SnapshotData::decode(snapshot.data.clone()).ok().filter(|_| group != META_GROUP);
         let plugin = ShardDescriptor::decode(&data?.record).ok()?.plugin;
         let spare = folder_of(fetched).map(|id| self.folders.folder(id).join(PLUGIN_FILE));
-        match self.plugins.prepare(&plugin, spare) {
+        match self.plugins.prepare(&plugin, spare.clone()) {
             Readiness::UnderWay => Some("the plugin that came with a snapshot is compiled".into()),
-            Readiness::Ready | Readiness::Failed(_) => None,
+            Readiness::Ready => None,
+            // That attempt may have been without this snapshot's copy.
+            Readiness::Failed(_) => {
+                if let Err(error) = self.add_module(&plugin, &spare?) {
+                    self.unusable.lock().insert(plugin, (Instant::now(), error.to_string()));
+                }
+                None
+            }
         }
+    }
+
+    fn add_module(&self, plugin: &PluginId, copy: &Path) -> Result<(), AnyError> {
+        if self.plugins.module(plugin).is_err()
+            && self.plugins.add(&fs::read(copy)?, Path::new("a snapshot"))? != *plugin
+        {
+            return Err("the plugin that came with it is another".into());
+        }
+        Ok(())
+    }
+
+    /// Fails if this module could not be stored lately.
+    fn check_module(&self, plugin: &PluginId) -> Result<(), AnyError> {
+        let mut unusable = self.unusable.lock();
+        unusable
+            .retain(|id, (at, _)| at.elapsed() < REFUSED_FOR && self.plugins.loaded(id).is_none());
+        unusable.get(plugin).map_or(Ok(()), |(_, reason)| Err(reason.as_str().into()))
     }
 
     /// Checks that a snapshot can be installed now.
@@ -172,8 +205,11 @@ impl Snapshots {
         snapshot: &SnapshotMeta,
     ) -> Result<(), AnyError> {
         let data = SnapshotData::decode(snapshot.data.clone())?;
-        self.replicas.after_snapshot(ShardDescriptor::decode(&data.record)?, replica)?;
-        Ok(())
+        let source = ShardDescriptor::decode(&data.record)?;
+        let (group, plugin) = (source.group, source.plugin);
+        self.replicas.after_snapshot(source, replica)?;
+        self.check_module(&plugin)
+            .inspect_err(|error| self.note_not_installed(group, replica, &**error))
     }
 }
 
@@ -202,12 +238,8 @@ impl Machine {
         }
         let folder = folder_of(fetched).map(|id| self.snapshots.folders.folder(id));
         let folder = folder.ok_or("there is no such data")?;
-        if self.plugins.module(&source.plugin).is_err() && group != META_GROUP {
-            let module = fs::read(folder.join(PLUGIN_FILE))?;
-            let stored = self.plugins.add(&module, Path::new("a snapshot"))?;
-            if stored != source.plugin {
-                return Err("the plugin that came with it is another".into());
-            }
+        if group != META_GROUP {
+            self.snapshots.add_module(&source.plugin, &folder.join(PLUGIN_FILE))?;
         }
         let meta = data.meta.as_deref().map(MetaState::decode).transpose()?;
         let names = data.files.into_iter().map(|file| file.name);
