@@ -27,8 +27,9 @@ const MARGIN: Duration = Duration::from_millis(150);
 const HEAD_START: Duration = Duration::from_millis(300);
 /// Silent ticks after which a direct link has to race.
 const SILENT_TICKS: u32 = 2;
-/// Late keep-alives start `TRIAL_RACES` races. A relay replaces the direct link once it wins `LOST_RACES`.
-const TRIAL_RACES: u32 = 10;
+/// A late keep-alive starts a trial of races. The direct link passes once it wins `WON_RACES` in a row, and a
+/// relay replaces it once it has lost `LOST_RACES`.
+const WON_RACES: u32 = 10;
 const LOST_RACES: u32 = 3;
 /// The time between two trials of one link.
 const TRIAL_EVERY: Duration = Duration::from_secs(10);
@@ -141,13 +142,14 @@ impl Caller {
             }
             // One link at a time, because all keep-alives are late on a busy node.
             let turn = trials.lock().await;
-            let mut lost = 0;
-            for _ in 0..TRIAL_RACES {
+            let (mut won, mut lost) = (0, 0);
+            while won < WON_RACES {
                 let Some(relayed) = self.winning_relay().await else {
+                    won += 1;
                     sleep(MARGIN).await;
                     continue;
                 };
-                lost += 1;
+                (won, lost) = (0, lost + 1);
                 // A link that keeps losing may never deliver the last answers.
                 if lost >= LOST_RACES && (self.peer.drain().await || lost > LOST_RACES) {
                     return relayed;
