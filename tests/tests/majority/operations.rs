@@ -81,9 +81,11 @@ impl Operator<'_> {
 
     async fn back_up(&self) -> Outcome {
         let (folder, options) = (tempfile::tempdir()?, Options::new());
-        raft_kv_backup::create(&self.client("default"), folder.path(), None, &options).await?;
+        let client = self.client("default");
+        let manifest = raft_kv_backup::create(&client, folder.path(), None, &options).await?;
         raft_kv_backup::verify(folder.path(), &options).await?;
-        Ok(())
+        let moment = manifest.consistency.unwrap_or_default();
+        require(moment.one_moment, format!("it is not one moment: {}", moment.reason))
     }
 
     async fn split(&self) -> Outcome {

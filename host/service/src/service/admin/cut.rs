@@ -225,6 +225,7 @@ impl Attempt {
         let shards = shards_in(self.step(Step::Pause).await);
         self.check_cover(&shards)?;
         self.order.shards = shards.values().cloned().collect();
+        self.agent.catch_up_with_cut(&self.order).await;
         let pinned = shards_in(self.step(Step::Pin).await);
         self.order.shards.clear();
         let confirmed = shards_in(self.step(Step::Confirm).await);

@@ -69,11 +69,18 @@ impl NodeAgent {
         self.cuts.pins.find(cut, keyspace, slot)
     }
 
+    /// Gives the coordinator's replicas more time than the others to reach a cut, because its client may reach
+    /// no other node. It leaves half of the longest pause to the later steps.
+    pub(in crate::service) async fn catch_up_with_cut(&self, order: &CutOrder) {
+        let within = self.cuts.pauses.left(order.cut).saturating_sub(max_pause_of(order) / 2);
+        catch_up(self, self.routing.table().shards(), &order.shards, within).await;
+    }
+
     pub(super) async fn cut_here(&self, order: CutOrder) -> CutReport {
         let (Cuts { pauses, pins }, cut) = (&self.cuts, order.cut);
         let keyspaces = order.keyspaces.iter().copied().collect();
         let claim = Claim { cut, keyspaces, is_tenant: order.is_tenant };
-        let max_pause = Duration::from_millis(order.max_pause_ms.into()).min(LONGEST_PAUSE);
+        let max_pause = max_pause_of(&order);
         let mut routes = self.routing.table().shards().to_vec();
         routes.retain(|route| claim.keyspaces.contains(&route.keyspace.0));
         let mut report = CutReport::default();
@@ -127,6 +134,10 @@ impl NodeAgent {
     }
 }
 
+fn max_pause_of(order: &CutOrder) -> Duration {
+    Duration::from_millis(order.max_pause_ms.into()).min(LONGEST_PAUSE)
+}
+
 /// The positions of the shards that this node leads, each by a linearizable read. Frozen ones are left out,
 /// and none with a lock is confirmed.
 async fn led_shards(agent: &NodeAgent, routes: &[Arc<ShardRoute>], step: Step) -> Vec<CutShard> {
@@ -158,8 +169,24 @@ async fn read_at(
     wanted: &[CutShard],
     within: Duration,
 ) -> Vec<ShardReader> {
-    let wanted: BTreeMap<GroupId, &CutShard> =
-        wanted.iter().map(|shard| (GroupId(shard.group), shard)).collect();
+    let (groups, wanted) = (catch_up(agent, routes, wanted, within).await, by_group(wanted));
+    let mut readers = task::block_in_place(|| agent.machine.pinned_readers(&groups));
+    readers.retain(|reader| *wanted[&reader.shard().group] == position_of(reader));
+    readers
+}
+
+fn by_group(shards: &[CutShard]) -> BTreeMap<GroupId, &CutShard> {
+    shards.iter().map(|shard| (GroupId(shard.group), shard)).collect()
+}
+
+/// Gives the healthy replicas time to reach these positions, and returns their groups.
+async fn catch_up(
+    agent: &NodeAgent,
+    routes: &[Arc<ShardRoute>],
+    wanted: &[CutShard],
+    within: Duration,
+) -> Vec<GroupId> {
+    let wanted = by_group(wanted);
     let options = CallOptions { deadline: Some(Instant::now() + within), ..CallOptions::default() };
     let (mut groups, barriers) = (Vec::new(), FuturesUnordered::new());
     for route in routes {
@@ -176,9 +203,7 @@ async fn read_at(
         }
     }
     barriers.count().await;
-    let mut readers = task::block_in_place(|| agent.machine.pinned_readers(&groups));
-    readers.retain(|reader| *wanted[&reader.shard().group] == position_of(reader));
-    readers
+    groups
 }
 
 fn position_of(reader: &ShardReader) -> CutShard {

@@ -61,6 +61,12 @@ impl Pauses {
         budget_left(&all, claim) >= LEAST_CHARGE
     }
 
+    /// The time until a cut's pause ends by itself.
+    pub(super) fn left(&self, cut: u64) -> Duration {
+        let end = self.0.lock().iter().rfind(|pause| pause.claim.cut == cut).map(|pause| pause.end);
+        end.map_or(Duration::ZERO, |end| end.saturating_duration_since(Instant::now()))
+    }
+
     /// Ends a cut's pause unless it has ended, and gives its length.
     pub(super) fn end(&self, cut: u64) -> Duration {
         let mut all = self.0.lock();
