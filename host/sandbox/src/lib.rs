@@ -129,14 +129,14 @@ pub use limits::{
 pub use log::without_log;
 pub use manifest::{Manifest, is_plugin_name};
 pub use memory::{MemoryStorage, Sealed, Writes};
-pub use module::{ModuleHash, PluginModule, instrumentation_fault};
+pub use module::{ModuleHash, PluginModule, instrumentation_fault, reuses_instances};
 pub use outgoing::Outgoing;
 pub use preload::Preloaded;
 pub use prepared::Prepared;
 pub use recent::{LogLine, RecentLines};
 pub use sections::{
-    custom_section, has_named_timers, takes_caller, uses_messages, with_custom_section,
-    with_version,
+    custom_section, has_named_timers, manifest_of, takes_caller, uses_messages,
+    with_custom_section, with_version,
 };
 pub use seed::Seed;
 pub use stand_in::{StandIn, StandInFn};

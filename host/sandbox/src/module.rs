@@ -12,11 +12,17 @@ use super::error::{HostError, ModuleError, PluginFailure};
 use super::instrument::instrument;
 use super::linked::Linked;
 use super::log::PluginLog;
+use super::manifest::Manifest;
 use super::origin::Origin;
 use super::prepared::Prepared;
 use super::sections::has_named_timers;
 use super::stand_in::StandIn;
 use super::validate::{Halt, validate};
+
+/// [`PluginModule::reuses_instances`] of a module that is not compiled.
+pub fn reuses_instances(hash: ModuleHash, manifest: &Manifest) -> bool {
+    manifest.reuse_instances || AUDITED_FOR_REUSE.contains(&&*hash.to_string())
+}
 
 /// The released modules of `kv` that predate the manifest's `instances=reuse`.
 const AUDITED_FOR_REUSE: [&str; 3] = [
@@ -93,8 +99,7 @@ impl PluginModule {
             engine.log_lines_per_second,
             recent,
         ));
-        let reuses_instances =
-            info.manifest.reuse_instances || AUDITED_FOR_REUSE.contains(&&*hash.to_string());
+        let reuses_instances = reuses_instances(hash, &info.manifest);
         let (origin, stand_in) = (OnceLock::new(), OnceLock::new());
         let has_named_timers = has_named_timers(bytes);
         let takes_origin =

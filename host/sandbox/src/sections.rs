@@ -3,7 +3,7 @@
 use wasm_encoder::{CustomSection, Module, RawSection};
 use wasmparser::{Parser, Payload};
 
-use super::abi;
+use super::{abi, manifest::Manifest};
 
 pub(super) fn payloads(module: &[u8]) -> impl Iterator<Item = Payload<'_>> {
     Parser::new(0).parse_all(module).map_while(Result::ok)
@@ -15,6 +15,11 @@ pub fn custom_section<'a>(module: &'a [u8], name: &str) -> Option<&'a [u8]> {
         Payload::CustomSection(section) if section.name() == name => Some(section.data()),
         _ => None,
     })
+}
+
+/// A module's manifest, if it has a valid one.
+pub fn manifest_of(module: &[u8]) -> Option<Manifest> {
+    Manifest::parse(custom_section(module, abi::MANIFEST_SECTION)?).ok()
 }
 
 /// Whether a module imports `caller`.

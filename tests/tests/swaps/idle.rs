@@ -62,6 +62,12 @@ async fn idle_versions_are_released_and_compiled_again_before_a_switch() {
     wait_until_idle(&cluster, fourth);
     let compilations = |place| cluster.node(place).stderr().matches("compiled plugin vers").count();
     assert_eq!([2, fourth].map(compilations), [0, 3]);
+    for place in [2, fourth] {
+        wait_for("the manifests of idle versions", WITHIN, || {
+            let own = cluster.request(place, "GET", "/admin/plugin", "").json();
+            (own["plugins"][0]["manifest"] == listed["plugins"][0]["manifest"]).then_some(())
+        });
+    }
 
     cluster.wait_for_connections();
     let tried = activate(&cluster, fourth, &Version::new(1), &json!({"dry_run": true}));

@@ -61,8 +61,8 @@ pub struct PluginKeeper {
     /// Held while limits are tried, so that concurrent requests take one thread.
     trying: Arc<Mutex<()>>,
     metrics: Arc<Metrics>,
-    /// The declarations of the modules that were released.
-    manifests: parking_lot::Mutex<BTreeMap<PluginId, PluginManifest>>,
+    /// The declarations of the idle modules, as read from their files.
+    manifests: parking_lot::Mutex<BTreeMap<PluginId, Option<PluginManifest>>>,
 }
 
 impl PluginKeeper {
@@ -135,8 +135,9 @@ impl PluginKeeper {
     pub fn plugin_views(&self) -> Vec<PluginView> {
         let copy = self.meta.copy().clone();
         let view = |(id, entry)| {
-            let loaded = self.machine.plugin(id).as_ref().map(PluginManifest::of);
-            view_of(&copy, id, entry, loaded.or_else(|| self.manifests.lock().get(id).cloned()))
+            let loaded =
+                self.machine.plugin(id).map(|it| PluginManifest::of(id, &it.info().manifest));
+            view_of(&copy, id, entry, loaded.or_else(|| self.manifests.lock().get(id)?.clone()))
         };
         let mut views: Vec<PluginView> = copy.plugins.iter().map(view).collect();
         views.sort_by_key(|view| (view.name.clone(), view.uploaded_unix_ms));

@@ -8,6 +8,7 @@ use super::{PluginKeeper, PluginManifest};
 use crate::{
     meta::{MetaState, OperationKind},
     storage::PluginId,
+    wasm::manifest_of,
 };
 
 /// This many of the latest uploads stay compiled, since they may be activated next.
@@ -61,14 +62,18 @@ impl PluginKeeper {
     pub(super) async fn release_idle(&self) {
         let copy = self.meta.copy().clone();
         let (used, store) = (BTreeSet::from_iter(self.in_use(&copy)), self.machine.plugins());
-        for &id in copy.plugins.keys() {
-            if used.contains(&id) || !store.can_release(&id) {
-                continue;
-            }
-            let store = Arc::clone(store);
-            let release = move || store.release(&id).as_ref().map(PluginManifest::of);
-            if let Ok(Some(manifest)) = spawn_blocking(release).await {
+        for &id in copy.plugins.keys().filter(|id| !used.contains(*id)) {
+            let is_described = self.manifests.lock().contains_key(&id);
+            if !is_described
+                && store.was_intact(&id)
+                && let Some(module) = self.stored_module(id).await
+            {
+                let manifest = manifest_of(&module).map(|found| PluginManifest::of(&id, &found));
                 self.manifests.lock().insert(id, manifest);
+            }
+            if store.can_release(&id) {
+                let store = Arc::clone(store);
+                drop(spawn_blocking(move || drop(store.release(&id))).await);
             }
         }
         self.manifests.lock().retain(|id, _| copy.plugins.contains_key(id));

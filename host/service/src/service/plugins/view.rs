@@ -10,7 +10,7 @@ use crate::{
     meta::{MetaState, PluginDescription, PluginEntry},
     service::view::{IntoField, name_unless_default, views},
     storage::{PluginId, ShardDescriptor},
-    wasm::{ModuleHash, PluginModule},
+    wasm::{Manifest, ModuleHash, PluginModule, reuses_instances},
 };
 
 views! {
@@ -131,11 +131,11 @@ pub(super) fn view_of(
 }
 
 impl PluginManifest {
-    pub(super) fn of(module: &PluginModule) -> Self {
+    pub(super) fn of(id: &PluginId, manifest: &Manifest) -> Self {
         PluginManifest {
-            layout: module.info().manifest.layout,
-            takes_over: module.info().manifest.takes_over.clone(),
-            reuses_instances: module.reuses_instances(),
+            layout: manifest.layout,
+            takes_over: manifest.takes_over.clone(),
+            reuses_instances: reuses_instances(ModuleHash(*id), manifest),
         }
     }
 }
