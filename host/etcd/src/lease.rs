@@ -35,7 +35,7 @@ impl Store {
 
     pub async fn revoke(&self, request: api::LeaseRequest) -> Result<api::HeaderResponse, Status> {
         self.check_lease(request.id).await?;
-        let reply = self.apply(&Request::Revoke(request.id), Effect::MakesRoom).await?;
+        let reply = self.apply(&Request::Revoke(request.id), Effect::KeepsAlive).await?;
         Ok(api::HeaderResponse { header: self.header(reply.revision) })
     }
 

@@ -123,4 +123,5 @@ async fn renewals_pass_the_rate_quota() {
     for _ in 0..20 {
         client.lease_keep_alive(lease).await.unwrap();
     }
+    client.lease_revoke(lease).await.unwrap();
 }

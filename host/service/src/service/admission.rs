@@ -194,7 +194,9 @@ impl Admission {
         claim: Claim,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
-        let place = place_among(&self.long_reads, tenant)?;
+        // Waiting queries may hold all places. The line bounds the urgent ones.
+        let place =
+            (!claim.is_urgent).then(|| place_among(&self.long_reads, tenant)).transpose()?;
         let (_visit, permit) = self.long_queries.of(tenant).enter(claim).await?;
         permit.note_run();
         run_holding((place, permit), work).await
