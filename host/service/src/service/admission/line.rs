@@ -13,18 +13,23 @@ use std::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use parking_lot::{Mutex, MutexGuard};
 use raft_lite::{NodeId, Tenant};
-use tokio::{sync::oneshot, time::timeout_at};
+use tokio::{
+    sync::oneshot,
+    time::{sleep, timeout_at},
+};
 
 use crate::{bounds::Bound, service::ServiceError};
 
 use queue::{Arrival, Begun, Number, Queue};
 
 pub(super) const LINES: usize = 256;
+/// The time between two looks of a waiter for a new leader.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// Dropping a sender refuses its caller.
 type Callers = Queue<oneshot::Sender<Arc<Permit>>>;
@@ -117,6 +122,21 @@ impl Line {
         };
         (visit.number, visit.permit) = (None, Arc::downgrade(&permit));
         Ok((visit, permit))
+    }
+
+    /// Has those who wait go on at a new leader, also if no other caller arrives.
+    pub(in crate::service) async fn keep_following(
+        self: &Arc<Self>,
+        leader: impl Fn() -> Option<NodeId>,
+    ) -> ! {
+        loop {
+            // Boxed, so that the futures of those who need not wait stay small.
+            Box::pin(sleep(LOOK_EVERY)).await;
+            let (leader, now) = (leader(), Instant::now());
+            let mut queue = self.0.lock();
+            queue.follow(leader, now);
+            self.call_next(queue, now);
+        }
     }
 
     fn permit(self: &Arc<Self>, work: Begun) -> Arc<Permit> {

@@ -43,12 +43,16 @@ impl Proposals {
         // Such a caller will only be told of the leader.
         let is_urgent = is_urgent || (options.direct && leader != Some(self.here));
         let claim = Claim { cost, deadline: forward.until, is_urgent, leader };
-        let (_visit, permit) = line.enter(claim).await.map_err(|error| {
-            match !error.is_overload() && self.lacks_leader(route) {
+        let entered = tokio::select! {
+            biased;
+            entered = line.enter(claim) => entered,
+            never = line.keep_following(|| self.routing.leader_of(route)) => never,
+        };
+        let (_visit, permit) =
+            entered.map_err(|error| match !error.is_overload() && self.lacks_leader(route) {
                 true => self.routing.request_error(RequestError::NotLeader { leader: None }, route),
                 false => error,
-            }
-        })?;
+            })?;
         let ask = |target| self.ask(target, route, &forward, Some(&permit), options);
         self.at_leader(route, forward.until, options, ask).await
     }

@@ -93,7 +93,7 @@ impl<T> Queue<T> {
     }
 
     /// Work that hangs at a former leader must not keep callers from the new one.
-    fn follow(&mut self, leader: Option<NodeId>, now: Instant) {
+    pub(super) fn follow(&mut self, leader: Option<NodeId>, now: Instant) {
         let is_silent = || self.answered_at.is_none_or(|at| now - at > LOST_AFTER);
         if leader != self.leader && (leader.is_some() || is_silent()) {
             (self.leader, self.era, self.under_way) = (leader, self.era + 1, 0);

@@ -140,3 +140,14 @@ async fn work_keeps_its_permit_without_its_caller_but_not_against_urgent_work_or
     assert!(next.await.is_ok());
     assert!(line.enter(Claim { deadline: Instant::now(), ..elsewhere }).await.is_err());
 }
+
+#[tokio::test]
+async fn a_waiter_goes_on_at_a_new_leader_without_another_arrival() {
+    let line = Line::new(Window::fixed(1));
+    let plain = Claim { leader: Some(NodeId(1)), ..claim(Instant::now()) };
+    let _hung = line.enter(plain).await.unwrap();
+    tokio::select! {
+        entered = line.enter(plain) => assert!(entered.is_ok()),
+        never = line.keep_following(|| Some(NodeId(2))) => never,
+    }
+}
