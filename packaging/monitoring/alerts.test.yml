@@ -213,6 +213,19 @@ tests:
           - exp_labels: { job: raftkv, instance: a, queue: requests, severity: warning }
             exp_annotations:
               summary: "The queue requests of a is nearly full. Reduce the load, or add nodes."
+  - name: overload, and not a short one
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_server_overloaded{job="raftkv", instance="a"}', values: 1x30 }
+      - { series: 'raftkv_server_overloaded{job="raftkv", instance="b"}', values: 0x17 1 0x10 }
+    alert_rule_test:
+      - { alertname: RaftKVOverloaded, eval_time: 0m }
+      - alertname: RaftKVOverloaded
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a refuses calls that would wait too long. Reduce the load, or add shards and nodes."
   - name: slow fsyncs
     interval: 1m
     input_series:

@@ -88,6 +88,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The queue {{ $labels.queue }} of {{ $labels.instance }} is nearly full. Reduce the load, or add nodes."
+      - alert: RaftKVOverloaded
+        expr: max_over_time(raftkv_server_overloaded[2m]) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses calls that would wait too long. Reduce the load, or add shards and nodes."
       - alert: RaftKVSlowDisk
         expr: histogram_quantile(0.99, rate(raftkv_raft_fsync_duration_seconds_bucket[5m])) > 0.1
         for: 10m

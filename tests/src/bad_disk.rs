@@ -1,4 +1,4 @@
-//! Nodes whose disks are slow or hang.
+//! Nodes whose disks are slow, hang or are nearly full.
 
 use std::{fs, os::unix::fs::FileExt, path::PathBuf, sync::OnceLock, time::Duration};
 
@@ -8,6 +8,8 @@ use crate::{node::Node, preload};
 #[derive(Debug)]
 pub struct BadDisk {
     file: PathBuf,
+    /// While it exists, the node finds only half of its reserve free. All nodes share the real disk.
+    full: PathBuf,
 }
 
 impl BadDisk {
@@ -20,7 +22,8 @@ impl BadDisk {
         let compile = || fs::read(preload::compile("bad_disk", node.folder())).unwrap();
         let library = node.folder().join("bad_disk.so");
         fs::write(&library, COMPILED.get_or_init(compile)).unwrap();
-        let disk = Self { file: node.folder().join("bad_disk") };
+        let disk = Self { file: node.folder().join("bad_disk"), full: node.folder().join("full") };
+        node.add_env("RAFTKV_FAILPOINTS", format!("little-room=hold({})", disk.full.display()));
         fs::write(&disk.file, 0u64.to_ne_bytes()).unwrap();
         node.add_env("LD_PRELOAD", library.display().to_string());
         node.add_env("RAFTKV_TEST_BAD_DISK", disk.file.display().to_string());
@@ -40,7 +43,14 @@ impl BadDisk {
         file.write_all_at(&ms.to_ne_bytes(), 0).unwrap();
     }
 
+    pub fn fill(&self) {
+        fs::write(&self.full, "").unwrap();
+    }
+
     pub fn heal(&self) {
+        if self.full.exists() {
+            fs::remove_file(&self.full).unwrap();
+        }
         self.slow(Duration::ZERO);
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::{Cluster, Loss, Metrics, Node, Signal, eventually, sized};
 
-pub use kind::{FaultKind, leave_little_room};
+pub use kind::FaultKind;
 pub use operator::{Operator, Step, renumbered};
 
 /// The limit of any wait during or after the faults.

@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use prometheus::{IntCounterVec, Opts};
+use prometheus::{IntCounter, IntCounterVec, Opts};
 
 /// The counter of how often each bound was reached.
 pub const METRIC: &str = "raftkv_bound_reached_total";
@@ -183,10 +183,9 @@ impl Bound {
     }
 }
 
-/// Counts a refusal for the bound `queue-delay`. [`Bound`] is released, and can get no case for it.
-pub fn queue_delay_reached() {
-    COUNTS.with_label_values(&["queue-delay"]).inc();
-}
+/// The refusals for the bound `queue-delay`. [`Bound`] is released, and can get no case for it.
+pub static OVERLOAD_REFUSALS: LazyLock<IntCounter> =
+    LazyLock::new(|| COUNTS.with_label_values(&["queue-delay"]));
 
 static COUNTS: LazyLock<IntCounterVec> = LazyLock::new(|| {
     let options = Opts::new(METRIC, "How often something was refused or cut, by the bound's name");

@@ -176,7 +176,8 @@ impl Disks {
         // A missing folder must not stop the monitoring of the others.
         let space = Space::of(&folder).or_else(|error| Space::to_come(&folder).ok_or(error))?;
         let reserve = self.reserve_bytes.unwrap_or_else(|| space.reserve_for(self.compactions));
-        Ok(Look { folder, free: space.free, pending: 0, reserve })
+        let free = if crate::failpoint::holds("little-room") { reserve / 2 } else { space.free };
+        Ok(Look { folder, free, pending: 0, reserve })
     }
 }
 
@@ -257,8 +258,10 @@ impl Guard {
         let (free, folder) = (least.free >> 20, least.folder.display());
         match (was_full, is_nearly_full) {
             (false, true) => tracing::error!(
-                "the disk of {folder} is nearly full, {free} MiB are left: its shards take \
-                 only reads and writes that free space until there is more room"
+                "the disk of {folder} is nearly full, {free} MiB are left and {} MiB are \
+                 reserved (disk-reserve-bytes): shards that need this node take only reads and \
+                 writes that free space until there is more room",
+                least.reserve >> 20
             ),
             (true, false) => tracing::info!("the disk of {folder} has {free} MiB left again"),
             _ => {}

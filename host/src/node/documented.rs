@@ -98,7 +98,7 @@ fn the_table_of_bounds_is_that_of_the_code() {
     let settings = fs::read_to_string(root.join("docs/settings.md")).unwrap();
     crate::ingress::Throttle::new(&super::CallerLimits::default());
     Bound::ALL.into_iter().for_each(Bound::reached);
-    bounds::queue_delay_reached();
+    bounds::OVERLOAD_REFUSALS.inc();
     let shown = Metrics::default().text(&NodeFigures::default());
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `"));
     let rows = rows.map(|row| row.split('|').map(str::trim).collect::<Vec<_>>());

@@ -1,22 +1,15 @@
 //! The faults that a test can give a node.
 
-use std::{
-    fs::{self, File},
-    time::Duration,
-};
+use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-use crate::{Cluster, Loss, Node, Proxy, Signal};
+use crate::{Cluster, Loss, Proxy, Signal};
 
 /// Long enough for an election while the link is cut, and for a new connection while it is whole.
 const FLAP_PHASE: Duration = Duration::from_millis(2500);
 const SLOW_SYNC: Duration = Duration::from_millis(150);
 const CLOCK_AHEAD_MS: i64 = 3_600_000;
-/// Far more than other programs take or free meanwhile.
-const ROOM_BYTES: u64 = 1 << 30;
-const BALLAST: &str = "ballast";
 
 /// The faults of one link concern the link to the next node. They, bad disks and wrong clocks require
 /// [`crate::ClusterOptions::faulty`].
@@ -39,14 +32,13 @@ pub enum FaultKind {
     LossyLink,
     HungDisk,
     SlowDisk,
-    /// Requires [`leave_little_room`].
     FullDisk,
     WrongClock,
 }
 
 impl FaultKind {
     /// The faults that leave a node half alive, and that any node of a faulty cluster can get.
-    pub const PARTIAL: [Self; 8] = [
+    pub const PARTIAL: [Self; 9] = [
         Self::CutLink,
         Self::CutOutward,
         Self::CutInward,
@@ -54,6 +46,7 @@ impl FaultKind {
         Self::LossyLink,
         Self::HungDisk,
         Self::SlowDisk,
+        Self::FullDisk,
         Self::WrongClock,
     ];
 
@@ -86,10 +79,7 @@ impl FaultKind {
             Self::LossyLink => link().for_each(Proxy::lose_packets),
             Self::HungDisk => cluster.disks[place].hang(),
             Self::SlowDisk => cluster.disks[place].slow(SLOW_SYNC),
-            Self::FullDisk => {
-                let ballast = File::create(cluster.node(place).folder().join(BALLAST)).unwrap();
-                fallocate(ballast, FallocateFlags::empty(), 0, 2 * ROOM_BYTES).unwrap();
-            }
+            Self::FullDisk => cluster.disks[place].fill(),
             Self::WrongClock => cluster.clocks[place].set_ahead(CLOCK_AHEAD_MS),
         }
     }
@@ -105,18 +95,8 @@ impl FaultKind {
             | Self::CutInward
             | Self::FlappingLink
             | Self::LossyLink => cluster.heal(),
-            Self::HungDisk | Self::SlowDisk => cluster.disks[place].heal(),
-            Self::FullDisk => fs::remove_file(cluster.node(place).folder().join(BALLAST)).unwrap(),
+            Self::HungDisk | Self::SlowDisk | Self::FullDisk => cluster.disks[place].heal(),
             Self::WrongClock => cluster.clocks[place].set_ahead(0),
         }
     }
-}
-
-/// From its next start on, the node's reserve is so high that one large file crosses it. All nodes share a
-/// disk, so this suits only one of them.
-pub fn leave_little_room(node: &mut Node) {
-    let disk = statvfs(node.folder()).unwrap();
-    let reserve = (disk.f_bavail * disk.f_frsize).checked_sub(ROOM_BYTES);
-    let reserve = reserve.expect("the disk has room to spare");
-    node.add_env("RAFT_KV_STORAGE_DISK_RESERVE_BYTES", reserve.to_string());
 }

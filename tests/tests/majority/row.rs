@@ -31,7 +31,7 @@ const HEAD_START: Duration = Duration::from_millis(100);
 pub async fn check(fault: FaultKind) {
     let started = Instant::now();
     let say = |stage| println!("{fault:?} at {:.1?}: {stage}", started.elapsed());
-    let (mut cluster, site) = Site::start(fault).await;
+    let (mut cluster, site) = Site::start().await;
     let report = Report::default();
     let mut ready = NODES.to_vec();
     ready.retain(|place| *place != VICTIM || !fault.takes_down());
@@ -51,17 +51,9 @@ pub async fn check(fault: FaultKind) {
     let before = terms(&cluster).await;
 
     say("the fault begins");
-    let registers = if fault == FaultKind::FullDisk {
-        // Writes are refused for lack of room until the node has withdrawn.
-        fault.begin(&mut cluster, VICTIM, &mut generator());
-        report.cell("Withdrawal", withdrawal(&cluster, &site, &ready)).await;
-        Registers::start_on(clients, REGISTERS)
-    } else {
-        let registers = Registers::start_on(clients, REGISTERS);
-        sleep(HEAD_START).await;
-        fault.begin(&mut cluster, VICTIM, &mut generator());
-        registers
-    };
+    let registers = Registers::start_on(clients, REGISTERS);
+    sleep(HEAD_START).await;
+    fault.begin(&mut cluster, VICTIM, &mut generator());
     tokio::join!(
         join_all(first),
         report.cell("Readiness", readiness(&cluster, fault, &ready)),
@@ -107,16 +99,6 @@ async fn register_clients(cluster: &Cluster, site: &Site, ready: &[usize]) -> Ve
     let direct = direct.connect().await.unwrap();
     let clients = ready.iter().map(|place| site.clients[*place].clone()).chain([direct]);
     clients.cycle().take(REGISTERS + ready.len() + 1).collect()
-}
-
-async fn withdrawal(cluster: &Cluster, site: &Site, ready: &[usize]) -> Outcome {
-    readiness(cluster, FaultKind::FullDisk, ready).await?;
-    leaders_leave(site, FaultKind::FullDisk).await?;
-    for led in NODES {
-        let key = site.key("default", led, "room");
-        until(async || Ok(site.clients[BYSTANDER].put(key.clone(), "").await?)).await?;
-    }
-    Ok(())
 }
 
 /// The nodes that the row uses are exactly those that say they are ready.

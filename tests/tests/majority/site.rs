@@ -6,8 +6,7 @@ use futures::future::{join_all, try_join_all};
 use raft_kv_client::{ClusterShard, Grantee, NewKeyspace, RaftKVClient};
 use raft_kv_sdk::http::Response;
 use raft_kv_tests::{
-    Cluster, ClusterOptions, Metrics, MockEndpoint, NodeOptions, ReservedPort,
-    chaos::{ENDS_WITHIN, FaultKind, leave_little_room},
+    Cluster, ClusterOptions, Metrics, MockEndpoint, NodeOptions, ReservedPort, chaos::ENDS_WITHIN,
     workspace,
 };
 
@@ -52,7 +51,7 @@ pub struct Site {
 }
 
 impl Site {
-    pub async fn start(fault: FaultKind) -> (Cluster, Site) {
+    pub async fn start() -> (Cluster, Site) {
         let payments = MockEndpoint::start(|_| Some(Response::new(201)));
         let node = NodeOptions::new().default_plugin().shards(3);
         let node = node.arg("--slots").arg(SLOTS.to_string());
@@ -66,9 +65,6 @@ impl Site {
             cluster.node_mut(place).add_argument(format!("--etcd-ports={}", list.join(",")));
             ports
         });
-        if fault == FaultKind::FullDisk {
-            leave_little_room(cluster.node_mut(VICTIM));
-        }
         cluster.launch_all();
         cluster.wait_until_ready();
         cluster.wait_for_connections();

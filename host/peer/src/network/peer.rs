@@ -24,7 +24,7 @@ use super::{
 };
 
 /// Why a connected node is not used.
-pub(super) const BAD_DISK: &str = "its disk hangs or is full";
+pub const BAD_DISK: &str = "its disk hangs or is full";
 /// The time for forwarded proposals to be answered before a link is replaced, and the polling interval.
 const DRAIN_WITHIN: Duration = Duration::from_secs(1);
 const DRAIN_PAUSE: Duration = Duration::from_millis(2);

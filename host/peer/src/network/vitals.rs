@@ -48,6 +48,9 @@ pub struct Vitals {
     /// The nodes that it has no direct link to, each with its relay or an empty string.
     #[prost(btree_map = "string, string", tag = "8")]
     pub broken_links: BTreeMap<String, String>,
+    /// It has refused calls for overload lately.
+    #[prost(bool, tag = "9")]
+    pub is_overloaded: bool,
 }
 
 /// The latest vitals of one node.
@@ -122,8 +125,19 @@ impl Network {
 
     /// Whether a node, which may be this one, hands its leaderships to others.
     pub fn is_slow(&self, node: NodeId) -> bool {
+        self.vitals_of(node).is_some_and(|its| its.is_slow)
+    }
+
+    /// Whether a node whose disk is nearly full may yet count as down, so that its shards go on without it.
+    pub fn may_withdraw(&self, node: NodeId) -> bool {
+        let has_others = self.peers.read().len() >= 2;
+        has_others && self.vitals_of(node).is_some_and(|its| its.is_down || !its.is_full)
+    }
+
+    /// This node's own, unless `node` is a peer.
+    fn vitals_of(&self, node: NodeId) -> Option<Vitals> {
         let peer = self.peers.read().get(&node).cloned();
-        peer.map_or_else(|| self.own.get(), |peer| peer.vitals()).is_some_and(|its| its.is_slow)
+        peer.map_or_else(|| self.own.get(), |peer| peer.vitals())
     }
 
     /// Whether another node keeps dropping out, without restarts. If most do, the fault is this node's.

@@ -281,6 +281,8 @@ impl NodeFigures {
         page.gauge("raftkv_storage_disk_hung", help).set(u8::from(self.vitals.is_hung));
         let help = "1 if the node hands over its leaderships because its disk is slow";
         page.gauge("raftkv_storage_disk_slow", help).set(u8::from(self.vitals.is_slow));
+        let help = "1 if the node has refused calls for overload within the last 10 s";
+        page.gauge("raftkv_server_overloaded", help).set(u8::from(self.vitals.is_overloaded));
         let help = "Median time of the last ten trial syncs on the log's disk; 0 on a single node";
         let seconds = self.vitals.sync_micros as f64 / 1e6;
         page.gauge("raftkv_storage_disk_sync_seconds", help).set(seconds);

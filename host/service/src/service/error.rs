@@ -287,7 +287,7 @@ impl ServiceError {
     /// Counts a refusal for overload, and returns its error. Nothing happened.
     #[doc(hidden)]
     pub fn overload() -> Self {
-        bounds::queue_delay_reached();
+        bounds::OVERLOAD_REFUSALS.inc();
         ServiceError::ResourceExhausted { resource: OVERLOAD.to_owned() }
     }
 

@@ -11,7 +11,11 @@ mod idle_time;
 mod together;
 mod turns;
 
-use std::{collections::BTreeSet, sync::Arc, time::Instant};
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use raft_kv_common::trace;
@@ -37,6 +41,9 @@ use crate::{
 pub(super) use idle_time::MovedOn;
 pub(super) use turns::Turn;
 use turns::{HeldHere, held_elsewhere};
+
+/// A write waits this long for a node with a nearly full disk to leave its shard to the others.
+const WITHDRAWN_WITHIN: Duration = Duration::from_secs(5);
 
 /// Delivers a node's proposals. See the module.
 pub(super) struct Proposals {
@@ -81,6 +88,7 @@ impl Proposals {
         let mut target = self.routing.leader_of(route).or_else(|| self.routing.anybody(route));
         // Nodes whose replicas are unavailable, possibly only for now.
         let mut unable = BTreeSet::new();
+        let mut full_since = None;
         loop {
             let Ok(result) = timeout_at(deadline.into(), ask(target)).await else {
                 Bound::RequestTimeout.reached();
@@ -100,6 +108,13 @@ impl Proposals {
                 }
                 Err(error) => error,
             };
+            if let RequestError::DiskFull { node } = error
+                && self.network.may_withdraw(node)
+                && full_since.get_or_insert_with(Instant::now).elapsed() < WITHDRAWN_WITHIN
+                && pause_for_retry(&mut pauses, deadline).await
+            {
+                continue;
+            }
             match (&error, target) {
                 (RequestError::Unavailable(_), Some(node)) => drop(unable.insert(node)),
                 (RequestError::Unavailable(_), None) => {}

@@ -14,11 +14,11 @@ const SLOW_SYNC_MS: u64 = 100;
 /// The nodes that one message names.
 const MAX_NAMED: usize = 3;
 
-/// A fault of a link, a disk or a clock.
+/// A fault of a link, a disk or a clock, or an overload.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct Fault {
-    /// `unreachable`, `relayed`, `hung_disk`, `slow_disk`, `full_disk` or `wrong_clock`.
+    /// `unreachable`, `relayed`, `hung_disk`, `slow_disk`, `full_disk`, `wrong_clock` or `overloaded`.
     pub kind: &'static str,
     /// The node that has it, or that others cannot reach.
     pub node_id: String,
@@ -74,12 +74,18 @@ fn of_node(node: &str, vitals: &Vitals) -> Vec<Fault> {
     if vitals.is_full {
         let advice = match vitals.is_down {
             true => "It counts as down. Make room or move replicas, and stop no other node.",
-            false => "Its shards refuse writes. Delete keys, make room, or move replicas.",
+            false => {
+                "Its shards refuse writes. Start nodes that are down, delete keys, or make room."
+            }
         };
         add("full_disk", "has a nearly full disk", advice);
     }
     if vitals.has_wrong_clock {
         add("wrong_clock", "has a wrong clock", "The others' time counts. Check its time service.");
+    }
+    if vitals.is_overloaded {
+        let advice = "It refuses calls that would wait too long. Lower the load, or add nodes.";
+        add("overloaded", "is overloaded", advice);
     }
     faults
 }

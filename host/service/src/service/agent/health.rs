@@ -1,4 +1,4 @@
-//! Judges this node's disks, publishes its vitals, and acts on them.
+//! Judges this node's disks and load, publishes its vitals, and acts on them.
 //!
 //! | the disk | the node |
 //! |---|---|
@@ -20,7 +20,7 @@ use raft_lite::{GroupId, Membership, NodeId};
 use tokio::time::sleep;
 
 use super::{NodeAgent, replicas::hand_over_all};
-use crate::{meta::META_GROUP, network::Vitals, storage::node_number};
+use crate::{bounds::OVERLOAD_REFUSALS, meta::META_GROUP, network::Vitals, storage::node_number};
 use probe::Probe;
 use slowness::Slowness;
 
@@ -37,10 +37,12 @@ const STATE_PATIENCE: u32 = 20;
 const STALLED_BEATS: u32 = 4;
 /// Beats for which a node stays down after its disk has answered, unless it is needed.
 const RECOVERY_BEATS: u32 = 10;
+/// Beats for which a node counts as overloaded after a refusal.
+const OVERLOAD_BEATS: u32 = 20;
 /// The time between two attempts to hand leaderships over. A transfer that fails holds up writes.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(5);
 
-/// The disks' past, as far as it bears on the vitals.
+/// The node's past, as far as it bears on the vitals.
 struct Checks {
     log: Probe,
     state: Probe,
@@ -50,6 +52,8 @@ struct Checks {
     stalled_beats: u32,
     /// Beats until a disk that has hung is trusted again.
     down_beats: u32,
+    refusals: u64,
+    overload_beats: u32,
 }
 
 impl NodeAgent {
@@ -68,6 +72,8 @@ impl NodeAgent {
             beats_without_write: 0,
             stalled_beats: 0,
             down_beats: 0,
+            refusals: OVERLOAD_REFUSALS.get(),
+            overload_beats: 0,
         };
         loop {
             let before = self.network.own_vitals();
@@ -88,7 +94,13 @@ impl NodeAgent {
 
     fn examine(&self, checks: &mut Checks, was_down: bool) -> Vitals {
         let disks = self.metrics.disks();
+        let refusals = std::mem::replace(&mut checks.refusals, OVERLOAD_REFUSALS.get());
+        checks.overload_beats = match refusals == checks.refusals {
+            true => checks.overload_beats.saturating_sub(1),
+            false => OVERLOAD_BEATS,
+        };
         let vitals = Vitals {
+            is_overloaded: checks.overload_beats > 0,
             is_full: disks.is_nearly_full,
             // The room is as large as the reserve.
             is_roomy: !disks.is_nearly_full && disks.room_bytes >= disks.free_bytes / 2,
@@ -182,6 +194,11 @@ fn log_change(before: &Vitals, now: &Vitals) {
     match (before.is_down, now.is_down) {
         (false, true) => tracing::error!("this node counts as down: its disk {fault}"),
         (true, false) => tracing::info!("this node takes part in its shards again"),
+        _ => {}
+    }
+    match (before.is_overloaded, now.is_overloaded) {
+        (false, true) => tracing::warn!("this node is overloaded, and refuses calls (queue-delay)"),
+        (true, false) => tracing::info!("this node is no longer overloaded"),
         _ => {}
     }
     match (before.is_slow, now.is_slow) {

@@ -10,12 +10,10 @@ use bytes::Bytes;
 use raft_kv_proto::keyspace::MAX_KEYSPACE_SLOTS;
 use tokio::{task::spawn_blocking, time::sleep};
 
-use super::{
-    PluginKeeper,
-    upload::{BAD_DISK, for_another_node},
-};
+use super::{PluginKeeper, upload::for_another_node};
 use crate::{
     meta::META_NAME,
+    network::BAD_DISK,
     service::{ServiceError, caller},
     storage::{Allowance, PluginId},
     wasm::Declared,

@@ -22,6 +22,7 @@ use crate::{
     bounds::Bound,
     machine::PluginFileError,
     meta::{AddPlugin, Begin, Change, META_NAME, OperationId, Origin, PluginDescription, Request},
+    network::BAD_DISK,
     service::{
         CallOptions, ServiceError,
         admission::timed,
@@ -33,7 +34,6 @@ use crate::{
 
 /// Between two looks at the disk's health during a compilation.
 const POLL: Duration = Duration::from_millis(250);
-pub(super) const BAD_DISK: &str = "its disk hangs or is full";
 
 /// A fault of this node alone, after which clients try another.
 pub(super) fn for_another_node(fault: &str) -> ServiceError {

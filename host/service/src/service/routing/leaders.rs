@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::atomic::Ordering};
 use raft_lite::{GroupId, GroupStatus, NodeId, RequestError, Transport};
 
 use super::{Routing, ShardRoute};
-use crate::{service::ServiceError, storage::node_number};
+use crate::{network::BAD_DISK, service::ServiceError, storage::node_number};
 
 impl ShardRoute {
     /// Drops the hint after a failed call. A node that does not answer never names its successor.
@@ -146,7 +146,7 @@ impl Routing {
         let is_out = self.network.is_down() && voters.contains(&self.info.node_id);
         let missing: Vec<String> = others
             .filter_map(|node| Some(format!("{node} ({})", self.network.trouble_with(node)?)))
-            .chain(is_out.then(|| format!("{} (its disk hangs or is full)", self.info.node_id)))
+            .chain(is_out.then(|| format!("{} ({BAD_DISK})", self.info.node_id)))
             .collect();
         let has_majority = 2 * (voters.len() - missing.len()) > voters.len();
         if has_majority { String::new() } else { format!(": missing are {}", missing.join(", ")) }
