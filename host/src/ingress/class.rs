@@ -162,6 +162,14 @@ impl Class {
         self.framing == Framing::Messages && matches!(self.kind, Kind::Pipeline | Kind::Watch)
     }
 
+    /// Whether it is a short call for data, which a saturated node may refuse.
+    pub(super) fn may_be_shed(self) -> bool {
+        self.kind == Kind::Ordinary
+            && self.need == Need::RoleInKeyspace(Role::Read)
+            && self.audit.is_none()
+            && self.etcd.and_then(EtcdPath::method) != Some(EtcdMethod::LeaseRevoke)
+    }
+
     pub(super) fn renews_leases(self) -> bool {
         self.etcd.and_then(EtcdPath::method) == Some(EtcdMethod::LeaseKeepAlive)
     }

@@ -19,7 +19,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures::{FutureExt, future, task::AtomicWaker};
+use futures::{FutureExt, future};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
@@ -38,7 +38,7 @@ use tower::service_fn;
 
 use super::{
     MAX_BATCH_CALLS, NodeTls,
-    limits::{OpenConnection, ServerLimits},
+    limits::{OpenConnection, ServerLimits, pressure::Share},
     screen::Arrival,
     stack::{Entrance, Handlers, Stage, Visitor},
     status::node_unavailable,
@@ -66,10 +66,6 @@ const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(15);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Bytes of a request's headers: room for the longest key, percent-encoded.
 const MAX_HEADER_BYTES: u32 = 256 << 10;
-/// One connection may use 1/N of the limit of concurrent requests.
-const SHARE_OF_REQUESTS: usize = 64;
-/// Minimum stream limit: clients assume 100 until they receive the server's settings.
-const LEAST_STREAMS: usize = 128;
 /// Streams per connection that were reset before the node accepted them. While the node stalls,
 /// clients keep replacing timed-out requests with new ones.
 const MAX_GIVEN_UP_STREAMS: usize = 16 << 10;
@@ -202,8 +198,9 @@ impl Server {
         }
         let throttle = member.map(|member| member.throttle.watch(caller.ip())).unwrap_or_default();
         let (address, watches, lasting) = (caller, Arc::default(), Arc::default());
-        let streams = streams_of(&entrance.limits, &lasting);
-        let batched = Arc::new(Semaphore::new(share_of(&entrance.limits).max(MAX_BATCH_CALLS)));
+        let share = Share::new(&entrance.pressure, &lasting);
+        let streams = Streams::new(Arc::clone(&share), &lasting);
+        let batched = Arc::new(Semaphore::new(entrance.limits.share().max(MAX_BATCH_CALLS)));
         let visitor = Arc::new(Visitor {
             entrance,
             address,
@@ -212,6 +209,7 @@ impl Server {
             throttle,
             watches,
             lasting,
+            share,
             batched,
         });
         let delays_stop = delays_stop(stopping.clone(), &visitor);
@@ -335,15 +333,6 @@ fn prepare(stream: &TcpStream, silence: Duration) {
     }
 }
 
-fn streams_of(limits: &ServerLimits, lasting: &Arc<AtomicWaker>) -> Streams {
-    Streams::new(share_of(limits), lasting)
-}
-
-/// The requests that one connection may have at once.
-fn share_of(limits: &ServerLimits) -> usize {
-    (limits.requests / SHARE_OF_REQUESTS).max(LEAST_STREAMS)
-}
-
 fn connection_builder(limits: &ServerLimits) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     // Without `half_close`: the end of a client's stream is the only sign that it has given a request up.
@@ -411,7 +400,7 @@ mod tests {
             client.write_all(&[0, 0, 3, 1, 5, 0, 0, 0, stream, 0x82, 0x86, 0x84]).await.unwrap();
         }
         let (sender, mut written) = mpsc::unbounded_channel();
-        let streams = streams_of(&ServerLimits::default(), &Arc::default());
+        let streams = Streams::fixed(ServerLimits::default().share(), &Arc::default());
         let (stream, _) =
             http_stream(PREFACE.to_vec(), join(incoming, Writes(sender)), streams, Arc::default());
         let router =

@@ -1,6 +1,7 @@
 //! Limits on the resources that clients can hold before their requests reach a handler.
 
 pub(super) mod intake;
+pub(super) mod pressure;
 pub(super) mod throttle;
 pub(super) mod turns;
 pub(super) mod watches;
@@ -26,6 +27,18 @@ pub struct ServerLimits {
     pub silence: Duration,
     /// An HTTP/1 connection is closed if the head of its next request has not come in this time.
     pub idle_timeout: Duration,
+}
+
+/// One connection may use 1/N of the limit of concurrent requests.
+const SHARE_OF_REQUESTS: usize = 64;
+/// Minimum stream limit: clients assume 100 until they receive the server's settings.
+const LEAST_STREAMS: usize = 128;
+
+impl ServerLimits {
+    /// The requests that one connection may have at once.
+    pub(super) fn share(&self) -> usize {
+        (self.requests / SHARE_OF_REQUESTS).max(LEAST_STREAMS)
+    }
 }
 
 impl Default for ServerLimits {

@@ -116,6 +116,7 @@ impl Refusal {
                 etcd::etcd_refusal(status, !is_grpc)
             }
             (Reason::Preflight, _) => StatusCode::NO_CONTENT.into_response(),
+            (Reason::Service(error), true) if error.is_overload() => status::overloaded(&error),
             (Reason::Service(error), true) => status::status_of(error).into_http(),
             (Reason::Service(error), false) => ApiError::from(error).into_response(),
             (Reason::Either(_, status), true) | (Reason::Grpc(status), _) => status.into_http(),

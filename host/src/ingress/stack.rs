@@ -32,6 +32,7 @@ use super::{
     limits::{
         ServerLimits,
         intake::{Room, Ticket},
+        pressure::{Call, Pressure, Share},
         throttle::{Charge, Throttle, Watched},
         turns::Paused,
     },
@@ -78,6 +79,7 @@ pub(crate) struct Entrance {
     pub(super) auth: Auth,
     hosts: Hosts,
     pub(super) room: Arc<Room>,
+    pub(super) pressure: Arc<Pressure>,
 }
 
 pub(crate) enum Stage {
@@ -106,7 +108,7 @@ impl Entrance {
     pub(crate) fn new(stage: Stage, limits: ServerLimits, auth: Auth, hosts: Hosts) -> Self {
         assert!(auth.is_open(), "the file of users is open");
         let room = Room::new(limits, stage.member().map(|member| member.admission.pacer()));
-        Entrance { stage, limits, auth, hosts, room }
+        Entrance { stage, limits, auth, hosts, room, pressure: Pressure::new(limits.share()) }
     }
 
     /// The queue that the handler of pipelines shares with the intake.
@@ -126,6 +128,7 @@ pub(super) struct Visitor {
     pub(super) watches: Arc<()>,
     /// Each open watch and each wait holds a clone, which raises the limit of streams.
     pub(super) lasting: Arc<AtomicWaker>,
+    pub(super) share: Arc<Share>,
     /// The places for the calls of its batches.
     pub(super) batched: Arc<Semaphore>,
 }
@@ -174,7 +177,7 @@ impl Visitor {
         if let Some(line) = &mut line {
             line.identify(head.extensions(), &keyspace);
         }
-        let (pass, charge, ticket) = match checked {
+        let (pass, charge, ticket, call) = match checked {
             Ok(admitted) => admitted,
             Err(refusal) => {
                 let mut body = Body::new(body);
@@ -205,6 +208,9 @@ impl Visitor {
         if let Some((batch, handlers)) = batch {
             return batch.around(answer, handlers);
         }
+        if let Some(call) = call {
+            return answer.inspect(move |_| call.note_answer()).boxed();
+        }
         match class.kind {
             Kind::Watch => holding((Arc::clone(&self.watches), self.count_lasting()), answer),
             Kind::Wait => {
@@ -227,7 +233,7 @@ impl Visitor {
         class: Class,
         head: &mut Request<()>,
         keyspace: &mut Selection,
-    ) -> Result<(Option<Pass>, Charge, Ticket), Refusal> {
+    ) -> Result<(Option<Pass>, Charge, Ticket, Option<Call>), Refusal> {
         let Entrance { stage, auth, hosts, room, .. } = &*self.entrance;
         self.arrival.check(class, head)?;
         self.guest.check(class, head)?;
@@ -249,6 +255,7 @@ impl Visitor {
         }
         conform::check(class, head)?;
         let ticket = room.check(class, self.address.ip(), || keyspace.tenant(stage.member()))?;
-        Ok((pass, charge, ticket))
+        let call = if class.may_be_shed() { self.share.admit(room)? } else { None };
+        Ok((pass, charge, ticket, call))
     }
 }

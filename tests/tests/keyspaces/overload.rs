@@ -1,5 +1,7 @@
 //! More load than a shard can serve is refused, and a burst is not.
 
+mod saturation;
+
 use std::{
     thread::available_parallelism,
     time::{Duration, Instant},

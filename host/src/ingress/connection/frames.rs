@@ -1,5 +1,5 @@
-//! Follows the frames of an HTTP/2 connection, for two things that hyper has no hook for: a limit of
-//! [`streams`] that changes while the connection is open, and a malformed [`authority`].
+//! Follows the frames of an HTTP/2 connection, for two things that hyper has no hook for: limits of
+//! [`streams`] that change while the connection is open, and a malformed [`authority`].
 //!
 //! Invariants:
 //! - frames keep their order, received ones their lengths too, and data is never changed;
@@ -105,7 +105,7 @@ impl Incoming {
             if head.kind == HEADERS {
                 streams.open(head.stream)?;
             }
-            streams.note_end(head, Side::Client);
+            streams.note(head, Side::Client);
             at = end;
         }
         self.rest = at.saturating_sub(bytes.len());
@@ -134,7 +134,7 @@ impl Outgoing {
             self.rest = head.length;
             self.is_within_headers =
                 matches!(head.kind, HEADERS | CONTINUATION) && !head.has(END_HEADERS);
-            streams.note_end(head, Side::Node);
+            streams.note(head, Side::Node);
         }
         self.rest -= bytes.len();
     }
@@ -185,7 +185,11 @@ impl<T: AsyncRead + Unpin> AsyncRead for Framed<T> {
         let Some(streams) = streams else { return Pin::new(inner).poll_read(context, buffer) };
         while *inspected == 0 {
             let before = buffer.filled().len();
-            ready!(Pin::new(&mut *inner).poll_read(context, buffer))?;
+            ready!(streams.poll_turn(context));
+            if Pin::new(&mut *inner).poll_read(context, buffer)?.is_pending() {
+                streams.end_burst();
+                return Poll::Pending;
+            }
             let new = &mut buffer.filled_mut()[before..];
             let has_ended = new.is_empty();
             let passed = if held.is_empty() { incoming.inspect(new, streams) } else { Ok(0) };

@@ -62,6 +62,7 @@ pub(crate) const MAX_HEALTH_CALLS: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct Room {
     requests: Arc<Semaphore>,
+    most_requests: usize,
     pipelines: Arc<Semaphore>,
     /// The places of watches and waiting queries.
     lasting: Arc<Budget>,
@@ -99,6 +100,7 @@ impl Room {
         };
         Arc::new(Room {
             requests: Arc::new(semaphore(limits.requests)),
+            most_requests: limits.requests.min(Semaphore::MAX_PERMITS),
             pipelines: Arc::new(semaphore(pipelines)),
             lasting: Budget::new(limits.watches),
             renewals: Budget::new(limits.watches.max(pipelines.saturating_mul(2))),
@@ -110,6 +112,10 @@ impl Room {
             silence: limits.silence,
             pacer,
         })
+    }
+
+    pub(super) fn requests_under_way(&self) -> usize {
+        self.most_requests - self.requests.available_permits()
     }
 
     pub(in crate::ingress) fn check(

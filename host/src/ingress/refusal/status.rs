@@ -1,5 +1,8 @@
 //! The service's errors as gRPC statuses: the one place where they are mapped.
 
+use std::sync::OnceLock;
+
+use axum::response::Response;
 use http::HeaderMap;
 use raft_kv_proto::{
     status_with_detail,
@@ -20,6 +23,15 @@ pub(crate) fn status_of(error: ServiceError) -> Status {
     let message = error.to_string();
     let (code, detail) = code_and_detail(error);
     status_with_detail(code, message, detail)
+}
+
+/// The gRPC answer for overload. It is encoded once, because a saturated node gives it to most calls.
+pub(super) fn overloaded(error: &ServiceError) -> Response {
+    static HEADERS: OnceLock<HeaderMap> = OnceLock::new();
+    let encode = || status_of(error.clone()).into_http::<()>().into_parts().0.headers;
+    let mut response = Response::default();
+    *response.headers_mut() = HEADERS.get_or_init(encode).clone();
+    response
 }
 
 /// The failure of one operation among many.

@@ -10,15 +10,19 @@ use std::{
         Arc, Weak,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
-    task::Waker,
+    task::{Context, Poll, Waker, ready},
 };
 
-use futures::task::AtomicWaker;
+use futures::{FutureExt, task::AtomicWaker};
+use tokio::task::JoinHandle;
 
 use super::{DATA, END_STREAM, HEADERS, Head, RESET};
-use crate::{bounds::Bound, ingress::connection::MAX_LOCAL_RESETS};
+use crate::{
+    bounds::Bound,
+    ingress::{connection::MAX_LOCAL_RESETS, limits::pressure::Share},
+};
 
-/// A smaller change of the limit is not announced.
+/// A smaller change of the limit is not announced, unless it is a quarter of the share.
 const STEP: usize = 32;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,22 +51,54 @@ impl Excess {
     }
 }
 
+#[derive(Default)]
+struct Stream {
+    ended: Option<Side>,
+    is_answering: bool,
+}
+
 pub(in crate::ingress::connection) struct Streams {
     pub(in crate::ingress::connection) excess: Excess,
-    share: usize,
+    share: Arc<Share>,
     /// Each admitted lasting call holds a clone, and wakes the connection.
     lasting: Weak<AtomicWaker>,
     limit: usize,
     highest_limit: usize,
-    /// By id, with the side that has ended, if one has.
-    open: BTreeMap<u32, Option<Side>>,
+    open: BTreeMap<u32, Stream>,
+    /// The open streams whose answers have begun, such as pipelines and scans.
+    answering: usize,
     newest: u32,
+    /// The streams that were opened since the last turn, or since there was nothing to read.
+    burst: usize,
+    turn: Option<JoinHandle<()>>,
 }
 
 impl Streams {
-    pub(in crate::ingress::connection) fn new(share: usize, lasting: &Arc<AtomicWaker>) -> Self {
+    pub(in crate::ingress::connection) fn new(
+        share: Arc<Share>,
+        lasting: &Arc<AtomicWaker>,
+    ) -> Self {
         let (lasting, excess, open) = (Arc::downgrade(lasting), Excess::default(), BTreeMap::new());
-        Streams { excess, share, lasting, limit: share, highest_limit: share, open, newest: 0 }
+        let limit = share.full();
+        Streams {
+            excess,
+            share,
+            lasting,
+            limit,
+            highest_limit: limit,
+            open,
+            answering: 0,
+            newest: 0,
+            burst: 0,
+            turn: None,
+        }
+    }
+
+    /// With a share that never falls.
+    #[cfg(test)]
+    pub(in crate::ingress::connection) fn fixed(share: usize, lasting: &Arc<AtomicWaker>) -> Self {
+        let pressure = crate::ingress::limits::pressure::Pressure::new(share);
+        Streams::new(Share::new(&pressure, lasting), lasting)
     }
 
     pub(super) fn limit(&self) -> usize {
@@ -72,18 +108,41 @@ impl Streams {
     /// The new limit, if one has to be announced.
     pub(super) fn adjust(&mut self, connection: &Waker) -> Option<usize> {
         self.lasting.upgrade()?.register(connection);
-        let wanted = self.share + self.lasting.strong_count().saturating_sub(1);
-        (wanted.abs_diff(self.limit) >= STEP).then(|| {
+        let lasting = self.lasting.strong_count().saturating_sub(1);
+        // Long answers alone could use up a lowered share.
+        let (share, beside) = match self.share.lowered() {
+            Some(lowered) => (lowered, lasting.max(self.answering)),
+            None => (self.share.full(), lasting),
+        };
+        let (wanted, step) = (share + beside, (share / 4).clamp(1, STEP));
+        (self.limit < share || wanted.abs_diff(self.limit) >= step).then(|| {
             (self.limit, self.highest_limit) = (wanted, wanted.max(self.highest_limit));
             wanted
         })
     }
 
+    /// Ready when the connection may be read.
+    pub(super) fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if self.turn.is_none() {
+            self.turn = self.share.turn_after(self.burst);
+        }
+        if let Some(turn) = &mut self.turn {
+            // It fails only if the runtime shuts down.
+            let _ = ready!(turn.poll_unpin(context));
+            (self.turn, self.burst) = (None, 0);
+        }
+        Poll::Ready(())
+    }
+
+    pub(super) fn end_burst(&mut self) {
+        self.burst = 0;
+    }
+
     /// Goes by the highest limit, since the client may not have a lowered one yet. Fails if refusals pile up.
     pub(super) fn open(&mut self, stream: u32) -> io::Result<()> {
         if stream > self.newest {
-            self.newest = stream;
-            self.open.insert(stream, None);
+            (self.newest, self.burst) = (stream, self.burst + 1);
+            self.open.insert(stream, Stream::default());
             if self.open.len() > self.highest_limit {
                 self.excess.beyond.fetch_add(1, Relaxed);
             } else {
@@ -99,16 +158,19 @@ impl Streams {
         Ok(())
     }
 
-    /// Forgets a stream once it is reset, or both sides have ended it.
-    pub(super) fn note_end(&mut self, head: Head, side: Side) {
-        let is_closed = match head.kind {
-            DATA | HEADERS if head.has(END_STREAM) => {
-                let ended = self.open.get_mut(&head.stream).and_then(|ended| ended.replace(side));
-                ended.is_some_and(|other| other != side)
-            }
-            kind => kind == RESET,
-        };
-        if is_closed {
+    /// Follows a frame, and forgets its stream once that is reset, or both sides have ended it.
+    pub(super) fn note(&mut self, head: Head, side: Side) {
+        let ends = matches!(head.kind, DATA | HEADERS) && head.has(END_STREAM);
+        let answers = head.kind == HEADERS && side == Side::Node;
+        if !ends && !answers && head.kind != RESET {
+            return;
+        }
+        let Some(stream) = self.open.get_mut(&head.stream) else { return };
+        if answers && !std::mem::replace(&mut stream.is_answering, true) {
+            self.answering += 1;
+        }
+        if head.kind == RESET || ends && stream.ended.replace(side).is_some_and(|it| it != side) {
+            self.answering -= usize::from(stream.is_answering);
             self.open.remove(&head.stream);
         }
     }

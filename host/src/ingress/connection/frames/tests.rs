@@ -23,7 +23,7 @@ async fn received(frames: &[u8], piece_bytes: usize) -> io::Result<Vec<u8>> {
     let ((mut client, node), sent) = (duplex(piece_bytes), [PREFACE, frames].concat());
     tokio::spawn(async move { client.write_all(&sent).await });
     let mut all = Vec::new();
-    Framed::new(node, Some(Streams::new(2, &Arc::default()))).read_to_end(&mut all).await?;
+    Framed::new(node, Some(Streams::fixed(2, &Arc::default()))).read_to_end(&mut all).await?;
     Ok(all.split_off(PREFACE.len()))
 }
 
@@ -60,17 +60,17 @@ fn a_damaged_block_changes_only_if_it_is_reported_as_mended() {
 
 #[test]
 fn streams_beyond_the_limit_are_refused_until_refusals_pile_up() {
-    let mut streams = Streams::new(2, &Arc::default());
+    let mut streams = Streams::fixed(2, &Arc::default());
     let admits = |streams: &mut Streams, id| {
         streams.open(id).unwrap();
         streams.excess.admit().is_ok()
     };
     let end = |kind, stream| Head { length: 0, kind, flags: END_STREAM, stream };
     assert!(admits(&mut streams, 1) && admits(&mut streams, 3));
-    streams.note_end(end(DATA, 1), Side::Client);
+    streams.note(end(DATA, 1), Side::Client);
     assert!(!admits(&mut streams, 5));
-    streams.note_end(end(RESET, 5), Side::Node);
-    streams.note_end(end(HEADERS, 1), Side::Node);
+    streams.note(end(RESET, 5), Side::Node);
+    streams.note(end(HEADERS, 1), Side::Node);
     assert!(admits(&mut streams, 7));
     let error = (9..99_999).try_for_each(|id| streams.open(id)).unwrap_err();
     assert!(error.to_string().contains("(max-requests)"), "{error}");
@@ -79,7 +79,7 @@ fn streams_beyond_the_limit_are_refused_until_refusals_pile_up() {
 #[tokio::test]
 async fn the_limit_follows_the_lasting_calls_and_is_announced_between_frames() {
     let (lasting, mut written) = (Arc::default(), Vec::new());
-    let mut node = Framed::new(join(&b""[..], &mut written), Some(Streams::new(100, &lasting)));
+    let mut node = Framed::new(join(&b""[..], &mut written), Some(Streams::fixed(100, &lasting)));
     node.write_all(&frame(SETTINGS, 0, 0, &[0, 4, 0, 1, 0, 0])).await.unwrap();
     let calls: Vec<_> = (0..50).map(|_| Arc::clone(&lasting)).collect();
     let answer = [frame(HEADERS, 0, 1, b"ab"), frame(CONTINUATION, END_HEADERS, 1, b"c")].concat();

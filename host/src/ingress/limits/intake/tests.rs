@@ -19,6 +19,7 @@ fn room(bytes: usize) -> Arc<Room> {
     let (requests, pipelines, paused) = (places(), places(), Arc::new(Paused::new(9)));
     Arc::new(Room {
         requests,
+        most_requests: 9,
         pipelines,
         lasting: Budget::new(9),
         renewals: Budget::new(9),

@@ -1,0 +1,122 @@
+//! Cheap calls in such numbers that the serving thread is the bottleneck.
+
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use h2::client::SendRequest;
+use raft_kv_tests::{Metrics, Node, NodeOptions, cli, eventually};
+use tokio::{net::TcpStream, task::JoinSet, time::timeout};
+use tonic::codegen::http::Request;
+
+use super::WITHIN;
+
+const CONNECTIONS: usize = 32;
+const FULL_SHARE: usize = 256;
+const PIPELINES: usize = 200;
+
+#[derive(Default)]
+struct Flood {
+    served: AtomicU64,
+    refused: AtomicU64,
+}
+
+async fn connect(address: SocketAddr) -> SendRequest<Bytes> {
+    let stream = TcpStream::connect(address).await.unwrap();
+    stream.set_nodelay(true).unwrap();
+    let mut builder = h2::client::Builder::new();
+    builder.initial_max_send_streams(FULL_SHARE).max_local_error_reset_streams(None);
+    let (calls, connection) = builder.handshake(stream).await.unwrap();
+    tokio::spawn(connection);
+    calls
+}
+
+async fn open_pipeline(calls: SendRequest<Bytes>) -> impl Sized {
+    let request = Request::post("http://127.0.0.1/raftkv.v1.StateMachine/Pipeline");
+    let request = request.header("content-type", "application/grpc").body(()).unwrap();
+    let (answer, requests) = calls.ready().await.unwrap().send_request(request, false).unwrap();
+    (answer.await.unwrap(), requests)
+}
+
+/// False if the put is refused.
+async fn put(calls: SendRequest<Bytes>) -> bool {
+    let request = Request::put("http://127.0.0.1/kv/key").body(()).unwrap();
+    let (answer, _) = calls.ready().await.unwrap().send_request(request, true).unwrap();
+    let answer = answer.await.unwrap();
+    let is_refused = answer.status() == 429 && answer.headers()["retry-after"] == "1";
+    assert!(is_refused || answer.status().is_success(), "{answer:?}");
+    !is_refused
+}
+
+async fn keep_calling(calls: SendRequest<Bytes>, flood: Arc<Flood>) {
+    loop {
+        let count = if put(calls.clone()).await { &flood.served } else { &flood.refused };
+        count.fetch_add(1, Relaxed);
+    }
+}
+
+async fn keep_giving_up(calls: SendRequest<Bytes>) {
+    loop {
+        let _ = timeout(Duration::from_millis(5), put(calls.clone())).await;
+    }
+}
+
+fn share(node: &Node) -> usize {
+    Metrics::of(node).sum("raftkv_server_connection_share", &[]) as usize
+}
+
+async fn until(what: &str, holds: impl Fn() -> bool) {
+    eventually(what, WITHIN, async || holds().then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn patient_callers_wait_and_a_flood_whose_callers_give_up_is_refused_alone() {
+    let settings =
+        "[limits]\nrequest-timeout-ms = 120000\n[server]\nthreads = 1\nmax-requests = 16384\n";
+    let node = NodeOptions::new().default_plugin().shards(1).config(settings).start();
+    let (flood, mut callers) = (Arc::new(Flood::default()), JoinSet::new());
+    let (mut pipelines, mut beside_pipelines) = (Vec::new(), None);
+    for _ in 0..CONNECTIONS {
+        let calls = connect(node.address()).await;
+        if pipelines.is_empty() {
+            pipelines = join_all((0..PIPELINES).map(|_| open_pipeline(calls.clone()))).await;
+            beside_pipelines = Some(calls.clone());
+        }
+        for _ in 0..FULL_SHARE {
+            callers.spawn(keep_calling(calls.clone(), Arc::clone(&flood)));
+        }
+    }
+    until("the share to fall", || share(&node) < FULL_SHARE / 4).await;
+    let (served, all) = (flood.served.load(Relaxed), (CONNECTIONS * FULL_SHARE) as u64);
+    until("a turn of all callers", || flood.served.load(Relaxed) > served + all).await;
+    assert_eq!(flood.refused.load(Relaxed), 0);
+    assert!(beside_pipelines.unwrap().current_max_send_streams() > PIPELINES);
+
+    let mut hasty = JoinSet::new();
+    for _ in 0..CONNECTIONS {
+        let calls = connect(node.address()).await;
+        (0..4).for_each(|_| drop(hasty.spawn(keep_giving_up(calls.clone()))));
+    }
+    until("refusals", || flood.refused.load(Relaxed) > 100).await;
+    hasty.shutdown().await;
+    let (bystander, served) = (connect(node.address()).await, flood.served.load(Relaxed));
+    for _ in 0..5 {
+        assert!(!join_all((0..16).map(|_| put(bystander.clone()))).await.contains(&false));
+    }
+    until("the flood to be served in part", || flood.served.load(Relaxed) > served + 1000).await;
+    until("status to name the cause", || {
+        cli::run(&node.endpoint(), ["status"]).text().contains("node1 is overloaded")
+    })
+    .await;
+
+    assert!(callers.try_join_next().is_none(), "a caller has failed");
+    callers.shutdown().await;
+    until("the full share", || share(&node) == FULL_SHARE).await;
+}
