@@ -20,7 +20,7 @@ TICK_SECONDS = 0.002
 TOGETHER = 32
 DATA, HEADERS, RESET, SETTINGS, PING, GO_AWAY, WINDOW = 0, 1, 3, 4, 6, 7, 8
 END_STREAM, ACK, END_HEADERS, CANCEL = 1, 1, 4, 8
-FIRST_DYNAMIC_INDEX = 62
+FIRST_DYNAMIC_INDEX, MAX_CONCURRENT_STREAMS = 62, 3
 HEAD = struct.Struct(">IBI")
 
 
@@ -34,11 +34,13 @@ class Calls:
 
 @dataclass
 class Outcomes:
-    """When each call was sent, and when it ended."""
+    """When each call was due, and when it ended."""
 
     served: list[tuple[float, float]] = field(default_factory=list)
     refused: list[tuple[float, float]] = field(default_factory=list)
     lost: list[tuple[float, float]] = field(default_factory=list)
+    # When calls were last due that never found a stream.
+    unsent_at: float = 0.0
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
@@ -58,18 +60,19 @@ class Connection:
         self._unsent = bytearray(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
         self._unsent += frame(SETTINGS, 0, 0) + frame(WINDOW, 0, 0, (1 << 30).to_bytes(4))
         self._unread, self._stream, self._window = b"", 1, 65_535
+        self._streams = STREAMS
         self._answered: set[int] = set()
         self.open: dict[int, float] = {}
         self.flush()
 
     def room(self, body_bytes: int) -> int:
-        return min(STREAMS - len(self.open), self._window // body_bytes)
+        return max(0, min(self._streams - len(self.open), self._window // body_bytes))
 
-    def call(self, body: bytes, now: float) -> None:
+    def call(self, body: bytes, due: float) -> None:
         stream = self._stream
         self._unsent += frame(HEADERS, END_HEADERS, stream, self._headers) + frame(DATA, END_STREAM, stream, body)
         self._headers, self._stream, self._window = self._indexes, stream + 2, self._window - len(body)
-        self.open[stream] = now
+        self.open[stream] = due
 
     def give_up(self, sent_before: float, now: float) -> None:
         while self.open and self.open[stream := next(iter(self.open))] < sent_before:
@@ -107,6 +110,9 @@ class Connection:
                 self._window += int.from_bytes(data[start:at])
             elif kind in (SETTINGS, PING) and not flags & ACK:
                 self._unsent += frame(kind, ACK, 0, data[start:at] if kind == PING else b"")
+                if kind == SETTINGS:
+                    settings = dict(struct.iter_unpack(">HI", data[start:at]))
+                    self._streams = min(STREAMS, settings.get(MAX_CONCURRENT_STREAMS, self._streams))
             elif kind == GO_AWAY:
                 return False
         self._unread = data[at:]
@@ -115,8 +121,12 @@ class Connection:
 
 
 class Generator:
-    def __init__(self, ports: Sequence[int], calls: Calls) -> None:
-        self.outcomes = Outcomes()
+    """A call that finds no free stream waits for `queued_seconds`, behind the earlier ones."""
+
+    def __init__(self, ports: Sequence[int], calls: Calls, queued_seconds: float = 0) -> None:
+        self.outcomes, self._queued_seconds = Outcomes(), queued_seconds
+        # When calls were due, and how many.
+        self._queue: deque[tuple[float, int]] = deque()
         self._ports, self._calls, self._bodies = ports, calls, cycle(calls.bodies)
         self._selector = selectors.DefaultSelector()
         self._connections = deque(map(self._connect, range(CONNECTIONS)))
@@ -132,7 +142,6 @@ class Generator:
             connection.socket.close()
 
     def at_rate(self, rate: float, seconds: float) -> None:
-        """A call that finds no free stream when it is due is never sent."""
         began, done = time.monotonic(), 0
         while (now := time.monotonic()) < began + seconds:
             due = int((now - began) * rate)
@@ -152,15 +161,25 @@ class Generator:
     def _open_calls(self) -> int:
         return sum(len(connection.open) for connection in self._connections)
 
-    def _tick(self, calls: int) -> None:
-        now, full = time.monotonic(), 0
-        while calls > 0 and full < CONNECTIONS:
+    def _send_queued(self) -> None:
+        full = 0
+        while self._queue and full < CONNECTIONS:
             self._connections.rotate()
-            connection = self._connections[0]
+            connection, (due, calls) = self._connections[0], self._queue.popleft()
             count = min(calls, TOGETHER, connection.room(len(self._calls.bodies[0])))
             for _ in range(count):
-                connection.call(next(self._bodies), now)
-            calls, full = calls - count, 0 if count else full + 1
+                connection.call(next(self._bodies), due)
+            if count < calls:
+                self._queue.appendleft((due, calls - count))
+            full = 0 if count else full + 1
+
+    def _tick(self, calls: int) -> None:
+        now = time.monotonic()
+        if calls > 0:
+            self._queue.append((now, calls))
+        self._send_queued()
+        while self._queue and self._queue[0][0] <= now - self._queued_seconds:
+            self.outcomes.unsent_at, _ = self._queue.popleft()
         for connection in self._connections:
             connection.give_up(now - PATIENCE_SECONDS, now)
         time.sleep(TICK_SECONDS)

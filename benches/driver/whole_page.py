@@ -38,7 +38,7 @@ SIZES: dict[str, dict[str, Any]] = {
     "etcd-watches": {"rounds": 1},
     "figures": {"kills": 3},
     "keyspaces": {},
-    "overload": {"rounds": 1, "duration": 8.0},
+    "overload": {"rounds": 1, "duration": 16.0},
     "backup": {},
     "recovery": {"rounds": 1, "duration": 35.0},
     "tls": {"trials": 10, "rounds": 1, "duration": 0.5},

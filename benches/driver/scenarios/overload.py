@@ -16,7 +16,13 @@ from results import Figures, Results
 from scenario import Scenario, Section
 from tables import figure, grid, system, work
 
-TIMES = (1, 3, 10)
+# The rate as a multiple of the capacity, and how long a call waits for a stream.
+PACES = {
+    "1 times capacity": (1, 0.0),
+    "3 times capacity": (3, 0.0),
+    "10 times capacity": (10, 0.0),
+    "1.5 times capacity, queued": (1.5, PATIENCE_SECONDS),
+}
 SHARDS, STEPS, KEYS, VALUE_BYTES = 4, 20_000, 10_000, 100
 PUT_CALLERS, COMMAND_CALLERS = 1024, 32
 CAPACITY_SECONDS, AFTER_SECONDS = 3, 3
@@ -49,9 +55,11 @@ def capacity_of(cluster: Cluster, calls: Calls, callers: int) -> tuple[float, fl
     return served / CAPACITY_SECONDS, served / cpu
 
 
-def overload(cluster: Cluster, calls: Calls, capacity: tuple[float, float], times: int, seconds: float) -> Figures:
-    (rate, per_cpu), half = capacity, seconds / 2
-    with closing(Generator([node.port for node in cluster.nodes], calls)) as load:
+def overload(
+    cluster: Cluster, calls: Calls, capacity: tuple[float, float], pace: tuple[float, float], seconds: float
+) -> Figures:
+    (rate, per_cpu), (times, queued_seconds), half = capacity, pace, seconds / 2
+    with closing(Generator([node.port for node in cluster.nodes], calls, queued_seconds)) as load:
         load.at_rate(times * rate, half)
         start, cpu = time.monotonic(), cluster.cpu_seconds()
         load.at_rate(times * rate, half)
@@ -63,6 +71,7 @@ def overload(cluster: Cluster, calls: Calls, capacity: tuple[float, float], time
         [ended - sent for sent, ended in ends if start <= ended < end]
         for ends in (load.outcomes.served, load.outcomes.refused, load.outcomes.lost)
     )
+    failed = (sent for sent, _ in load.outcomes.refused + load.outcomes.lost)
     return {
         "rate": len(served) / (end - start),
         "share": len(served) / (end - start) / rate,
@@ -70,16 +79,16 @@ def overload(cluster: Cluster, calls: Calls, capacity: tuple[float, float], time
         "sent": (len(served) + len(refused) + len(lost)) / (end - start) / rate,
         "lost": len(lost) / (end - start),
         "refusal": median(refused) * 1000 if refused else None,
-        "recovery": max([end, *(sent for sent, _ in load.outcomes.refused + load.outcomes.lost)]) - end,
+        "recovery": max(end, load.outcomes.unsent_at, *failed) - end,
     }
 
 
 def measure(bench: Bench) -> None:
     def series(title: str, name: str, cluster: Cluster, calls: Calls, callers: int) -> None:
         capacity = capacity_of(cluster, calls, callers)
-        for times in TIMES:
-            figures = overload(cluster, calls, capacity, times, bench.options.duration)
-            bench.record((f"{title}, {times} times capacity", name), figures)
+        for label, pace in PACES.items():
+            figures = overload(cluster, calls, capacity, pace, bench.options.duration)
+            bench.record((f"{title}, {label}", name), figures)
 
     module = modules.build(bench, modules.SCORES["TypeScript"])
     # A cluster that has collapsed would take the next one's CPU, so only one runs at a time.
@@ -117,5 +126,5 @@ def describe(results: Results) -> Section:
 
 
 SCENARIO = Scenario(
-    "overload", "Overload", measure, describe, programs=application.PROGRAMS, defaults={"duration": 8.0, "rounds": 3}
+    "overload", "Overload", measure, describe, programs=application.PROGRAMS, defaults={"duration": 16.0, "rounds": 3}
 )
