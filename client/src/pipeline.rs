@@ -18,6 +18,7 @@
 //!   as lost if the node also fails a liveness probe.
 //! - An attempt outlasts its timeout while a transfer arrives steadily: that may be its answer.
 
+mod backlog;
 mod sending;
 mod streams;
 
@@ -45,6 +46,7 @@ use crate::{
     rpc::{Connection, Heading, machine, set_direct},
 };
 
+use backlog::Backlog;
 use sending::Sending;
 pub(crate) use streams::Pipeline;
 
@@ -233,6 +235,7 @@ struct Places {
     last_heard: Option<Instant>,
     /// Whether a liveness probe is in flight.
     is_asked: bool,
+    backlog: Backlog,
 }
 
 /// A reusable entry of the waiter table. `round` is its generation.
@@ -274,11 +277,22 @@ impl Waiting {
         Some((tag, receiver))
     }
 
-    /// Marks a request as sent. Returns false if it was cancelled, or the stream has ended.
+    /// Marks a request as sent. Returns false if it was cancelled or is refused, or the stream has ended.
     fn release(&self, tag: u64) -> bool {
         let mut places = self.lock();
-        let waiter = places.find(tag).and_then(|place| place.waiter.as_mut());
-        waiter.map(|waiter| waiter.is_sent = true).is_some()
+        let Some(waiter) = places.find(tag).and_then(|place| place.waiter.as_mut()) else {
+            return false;
+        };
+        waiter.is_sent = true;
+        let deadline = waiter.by.end;
+        if places.backlog.admits(deadline) {
+            return true;
+        }
+        if let Some(waiter) = places.take(tag) {
+            // If the caller is gone it needs no answer.
+            let _ = waiter.answer.send(Ok(backlog::refusal()));
+        }
+        false
     }
 
     /// Whether several callers wait, or several were answered since this was last asked.
@@ -292,6 +306,7 @@ impl Waiting {
         places.heard = true;
         places.answered += 1;
         let waiter = places.take(tag);
+        places.backlog.note_answer(waiter.is_some());
         drop(places);
         if let Some(waiter) = waiter {
             // If the caller is gone it needs no answer.

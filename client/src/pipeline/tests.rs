@@ -124,6 +124,24 @@ fn a_request_whose_caller_has_left_the_queue_is_not_sent() {
     assert_eq!(pin!(sent).next().now_or_never().unwrap().unwrap().tag, stays);
 }
 
+#[test]
+fn a_request_behind_many_others_is_refused_only_after_late_answers() {
+    let (waiting, now) = (Waiting::default(), Instant::now());
+    let ask = || waiting.enter(now, now..now).unwrap();
+    let tags = Vec::from_iter((0..100).map(|_| ask().0));
+    assert!(tags.iter().all(|tag| waiting.release(*tag)));
+    for &tag in &tags[..8] {
+        drop(Place { waiting: &waiting, tag: Some(tag) });
+        waiting.answer(tag, reply());
+    }
+    let (tag, mut answer) = ask();
+    assert!(!waiting.release(tag));
+    let Ok(Reply::Error(error)) = answer.try_recv().unwrap() else { panic!("it is not refused") };
+    assert_eq!(error.code, Code::ResourceExhausted as i32);
+    tags[8..].iter().for_each(|tag| waiting.answer(*tag, reply()));
+    assert!(waiting.release(ask().0));
+}
+
 /// Polls a new stream once after each step, in which that many callers ask. Tells which polls gave a request.
 fn polls_that_send(answered: u64, steps: &[usize]) -> Vec<bool> {
     let (waiting, now) = (Arc::new(Waiting::default()), Instant::now());
