@@ -66,6 +66,13 @@ fn deploy(cluster: &Cluster, places: &[usize], number: &str) -> String {
     String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap()
 }
 
+/// Unlike a restart, this does not wait for its replicas, which may lack a module.
+fn start_node3(cluster: &mut Cluster) {
+    cluster.node_mut(2).launch();
+    wait_for("the node to listen", WITHIN, || cluster.node(2).is_listening().then_some(()));
+    await_text(cluster, 2, "/readyz?verbose", r#""ready":true"#);
+}
+
 fn snapshots_of_node3(cluster: &Cluster) -> f64 {
     Metrics::of(cluster.node(2)).sum("raftkv_snapshot_received_bytes_total", &[])
 }
@@ -87,7 +94,7 @@ async fn a_dead_node_holds_up_no_switch_and_replays_each_once_it_can_compile_the
     says(&cluster, "plugin delete vers 0.2.0", false, "node node3");
 
     let obstacle = obstruct(&cluster, 2, &Version::new(3).module(), "compiled");
-    cluster.node_mut(2).restart();
+    start_node3(&mut cluster);
     await_text(&cluster, 2, "/readyz?verbose", "waits for plugin vers 0.3.0: ");
     await_text(&cluster, 0, "/admin/plugin", "refusals");
     says(&cluster, "status", true, "the replicas on node3 wait for plugin vers 0.3.0");
@@ -135,7 +142,7 @@ async fn a_node_that_has_missed_switches_catches_up_by_a_snapshot() {
         }
         (low_since.elapsed() > Duration::from_secs(5)).then_some(())
     });
-    cluster.node_mut(2).restart();
+    start_node3(&mut cluster);
     wait_for("a snapshot", WITHIN, || (snapshots_of_node3(&cluster) > 0.0).then_some(()));
     await_text(&cluster, 0, "/admin/plugin", &obstacle.with_extension("").display().to_string());
     fs::remove_dir(obstacle).unwrap();
