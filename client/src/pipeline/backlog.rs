@@ -1,4 +1,4 @@
-//! Keeps a stream from holding so many requests that every answer comes too late.
+//! Limits the unanswered requests of a stream while its answers arrive after their deadlines.
 //!
 //! The node neither sees the queue here, nor that a caller of a pipeline has left. A burst is not affected: its answers come in time.
 
