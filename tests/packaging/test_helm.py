@@ -24,6 +24,10 @@ nodeSelector: {pool: "1"}
 tolerations: [{key: storage, operator: Exists}]
 priorityClassName: high
 podAnnotations: {team: "a: b"}
+podLabels: {tier: "1"}
+podSecurityContext: {supplementalGroups: [2000000]}
+securityContext: {runAsNonRoot: true}
+service: {type: LoadBalancer, annotations: {internal: "true"}}
 updateStrategy: OnDelete
 backup: {claim: backups, keep: 1, encrypt: true, extraArgs: [--rate=50MiB], serviceAccountName: backup}
 monitoring: {podMonitor: true, alerts: true, dashboard: true, labels: {release: prometheus}}
@@ -86,6 +90,39 @@ def test_selectors_match_the_nodes_and_neither_backups_nor_another_release() -> 
         assert [selector.get("matchLabels", selector).items() <= pod.items() for pod in pods] == [True, False, False], name
 
 
+def pod_templates(values: str) -> list[Yaml]:
+    """Those of the nodes and of the backups."""
+    objects = render({"backup": {"claim": "backups"}} | yaml.safe_load(values))
+    owners = [objects["StatefulSet/raft-kv"], objects["CronJob/raft-kv-backup"]["spec"]["jobTemplate"]]
+    return [owner["spec"]["template"] for owner in owners]
+
+
+def test_the_platform_or_the_values_choose_the_user_the_labels_and_the_service() -> None:
+    for values, expected in [
+        ("{}", [10001] * 3),
+        ("assignedUser: true", [None] * 3),
+        ("podSecurityContext: {runAsUser: 1000650000, runAsGroup: 0}", [1000650000, 0, 10001]),
+    ]:
+        for pod in pod_templates(values):
+            context = pod["spec"]["securityContext"]
+            assert [context.get(key) for key in ["runAsUser", "runAsGroup", "fsGroup"]] == expected and context["runAsNonRoot"]
+    for pod in pod_templates("{podLabels: {tier: data}, securityContext: {readOnlyRootFilesystem: false}}"):
+        context = pod["spec"]["containers"][0]["securityContext"]
+        assert (context["readOnlyRootFilesystem"], context["capabilities"]) == (False, {"drop": ["ALL"]})
+        assert pod["metadata"]["labels"]["tier"] == "data"
+    service = render(EVERYTHING)["Service/raft-kv"]
+    assert (service["spec"]["type"], service["metadata"]["annotations"]) == ("LoadBalancer", {"internal": "true"})
+
+
+def test_only_a_lower_limit_changes_a_default_request() -> None:
+    lower = "{resources: {limits: {cpu: 1500m, memory: 4G}}, backup: {claim: a, resources: {limits: {cpu: 0.1, memory: 64Mi}}}}"
+    for values, expected in [
+        ("resources: {limits: {cpu: 10, memory: 1Ti}}", [{"cpu": 2, "memory": "4Gi"}, {"cpu": "250m", "memory": "128Mi"}]),
+        (lower, [{"cpu": "1500m", "memory": "4G"}, {"cpu": 0.1, "memory": "64Mi"}]),
+    ]:
+        assert [pod["spec"]["containers"][0]["resources"]["requests"] for pod in pod_templates(values)] == expected
+
+
 @pytest.mark.parametrize(
     ("values", "message"),
     [
@@ -94,6 +131,9 @@ def test_selectors_match_the_nodes_and_neither_backups_nor_another_release() -> 
         ("resources: {limit: {memory: 1Gi}}", "limit"),
         ("resources: {limits: {memory: 512m}}", "memory"),
         ("resources: {limits: {memory: 512Mi}}", "the plugin compiler"),
+        ("resources: {requests: {memory: 16Gi}}", "16Gi exceeds the limit"),
+        ("podLabels: {app.kubernetes.io/name: mine}", "selects its pods"),
+        ("service: {type: ExternalName}", "type"),
         ("replicas: 2", "replicas"),
         ("catchUpSeconds: 0", "catchUpSeconds"),
         ("files: {users: null}", "users"),

@@ -40,7 +40,7 @@ env:
   # The plugin compiler shares the memory limit, and exceeding that kills the node too. Raise both together.
   RAFT_KV_PLUGINS_COMPILE_MEMORY_BYTES: 512MiB
 
-# No limit on CPU: a throttled leader misses its heartbeats.
+# No limit on CPU: a throttled leader misses its heartbeats. A lower limit also lowers a default request.
 resources:
   requests: {cpu: 2, memory: 4Gi}
   limits: {memory: 4Gi}
@@ -63,6 +63,18 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 podAnnotations: {}
+podLabels: {}
+
+# The pods run as user and group 10001. With true they name none, and the platform must assign them, as OpenShift does.
+assignedUser: false
+# Each member replaces the chart's, which meet the Pod Security Standard `restricted`.
+podSecurityContext: {}
+securityContext: {}
+
+# The Service for clients. The nodes' certificates need the name by which clients reach it.
+service:
+  type: ClusterIP
+  annotations: {}
 
 # With OnDelete, a pod is updated when you delete it.
 updateStrategy: RollingUpdate

@@ -15,7 +15,7 @@ spec:
       activeDeadlineSeconds: 43200
       template:
         metadata:
-          labels: {app.kubernetes.io/name: raft-kv-backup, app.kubernetes.io/instance: {{ quote $name }}}
+          labels: {{ include "raft-kv.podLabels" (list . "raft-kv-backup") }}
           {{- with .Values.podAnnotations }}
           annotations: {{ toJson . }}
           {{- end }}
@@ -28,7 +28,7 @@ spec:
           containers:
             - name: backup
               {{- include "raft-kv.container" . | nindent 14 }}
-              resources: {{ toJson $backup.resources }}
+              resources: {{ include "raft-kv.resources" (list "backup.resources" $backup.resources (dict "cpu" "250m" "memory" "128Mi")) }}
               command: [raft-kv-client, backup, create]
               args:
                 - {{ $backup.s3 | default (print "/backups/" $name) | quote }}

@@ -13,7 +13,13 @@ spec:
 apiVersion: v1
 kind: Service
 {{ include "raft-kv.metadata" (list . "") }}
+  {{- with (.Values.service).annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
+  {{- with (.Values.service).type }}
+  type: {{ . }}
+  {{- end }}
   selector: {{ include "raft-kv.selector" . }}
   ports:
     - {name: api, port: 5001, targetPort: api}

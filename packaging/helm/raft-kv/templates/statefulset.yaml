@@ -19,7 +19,7 @@ spec:
     matchLabels: {{ $selector }}
   template:
     metadata:
-      labels: {{ $selector }}
+      labels: {{ include "raft-kv.podLabels" (list . "raft-kv-node") }}
       annotations:
         # A node reads its file in the ConfigMap only at its start.
         checksum/nodes: {{ list .Values.zones.ofPods (omit .Values.bootstrap "enabled") | toJson | sha256sum | quote }}
@@ -51,7 +51,7 @@ spec:
       containers:
         - name: raft-kv
           {{- include "raft-kv.container" . | nindent 10 }}
-          resources: {{ toJson .Values.resources }}
+          resources: {{ include "raft-kv.resources" (list "resources" .Values.resources (dict "cpu" "2" "memory" "4Gi")) }}
           ports:
             - {name: api, containerPort: 5001}
             {{- $etcdPorts := list }}
