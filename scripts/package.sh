@@ -187,7 +187,7 @@ sha256sum raft-kv* {helm,npm,python}/* >SHA256SUMS
 sed "s|image: raft-kv:.*|image: $image|" "$root/packaging/kubernetes.yaml" >kubernetes.yaml
 
 rm -f "$out"/raft-kv-*-linux-*.{tar.gz,cdx.json} "$out"/raft-kv_*_*.deb "$out/SHA256SUMS" \
-    "$out"/{helm/raft-kv,npm/raft-kv,npm/raftkv}-[0-9]*.tgz "$out"/python/{raft_kv,raftkv}-[0-9]*.whl
+    "$out"/{helm/raft-kv,npm/raft-kv,npm/raftkv}-[0-9]*.tgz "$out"/python/{raft_kv,raft_kv_programs,raftkv}-[0-9]*.whl
 cp -R . "$out"
 rm -rf "$out/image" && mv "$tree" "$out/image"
 cat SHA256SUMS

@@ -3,6 +3,8 @@
 
 Both install the programs themselves as commands. No launcher stands between a caller and the node, so signals
 and exit codes need no forwarding. Neither package has a dependency or an install script.
+
+Neither is named raft-kv: npm and PyPI refuse a name that differs from the client's, raftkv, only in punctuation.
 """
 
 import argparse
@@ -46,7 +48,8 @@ def mode_of(path: str) -> int:
 def write_npm_package(release: Release, folder: Path) -> None:
     cpu = NPM_CPUS.get(platform.machine(), platform.machine())
     manifest = {
-        "name": "raft-kv",
+        # A registry holds one file for each name and version.
+        "name": f"raft-kv-linux-{cpu}",
         "version": release.version,
         "description": SUMMARY,
         "license": "SEE LICENSE IN LICENSE",
@@ -88,10 +91,10 @@ def write_wheel(release: Release, folder: Path) -> None:
     platforms = [f"{system}_{platform.machine()}" for system in systems]
     tags = "".join(f"Tag: py3-none-{name}\n" for name in platforms)
     version = release.version.replace("-", "")
-    stem = f"raft_kv-{version}"
+    stem = f"raft_kv_programs-{version}"
     info = f"{stem}.dist-info"
     metadata = (
-        f"Metadata-Version: 2.4\nName: raft-kv\nVersion: {version}\nSummary: {SUMMARY}\n"
+        f"Metadata-Version: 2.4\nName: raft-kv-programs\nVersion: {version}\nSummary: {SUMMARY}\n"
         "License-File: LICENSE\nDescription-Content-Type: text/markdown\n\n"
     )
     files = {

@@ -26,6 +26,7 @@ def test_the_packer_names_the_maintainer_and_the_image_and_older_packages_go(tmp
     older = ["raft-kv-0.0.1-linux-amd64.tar.gz", "raft-kv-0.0.1-linux-amd64.cdx.json", "raft-kv_0.0.1_amd64.deb"]
     older += ["npm/raft-kv-0.0.1-linux-x64.tgz", "npm/raftkv-0.0.1.tgz", "helm/raft-kv-0.0.1.tgz"]
     older += ["python/raft_kv-0.0.1-py3-none-linux_x86_64.whl", "python/raftkv-0.0.1-py3-none-any.whl"]
+    older += ["python/raft_kv_programs-0.0.1-py3-none-linux_x86_64.whl"]
     for name in [*older, "notes"]:
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).touch()
@@ -49,6 +50,20 @@ def test_only_a_wheel_of_static_programs_is_for_other_linux_systems(dist: Path, 
         install += tmp_path.glob(f"{name}/python/*.whl")
         accepted = [system for system in systems if subprocess.run([*install, "--platform", system]).returncode == 0]
         assert accepted == expected
+
+
+def test_no_two_packages_have_names_that_a_registry_takes_for_the_same(tmp_path: Path) -> None:
+    notices = ["share/doc/raft-kv/copyright", "share/doc/raft-kv/sbom.cdx.json"]
+    for path in [*(f"bin/{name}" for name in NAMES), *notices]:
+        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / path).touch()
+    for cpu in ["x86_64", "aarch64"]:
+        script = f"import platform, package_programs; platform.machine = lambda: '{cpu}'; package_programs.main()"
+        run("python3", "-Bc", script, "1.2.3", "0", tmp_path, tmp_path, cwd=ROOT / "scripts")
+    in_npm = [json.loads(run("tar", "-xzOf", file, "package/package.json"))["name"] for file in tmp_path.glob("npm/*")]
+    # PyPI holds a wheel for each platform under one name.
+    [in_pypi] = {file.name.split("-")[0] for file in tmp_path.glob("python/*")}
+    assert len({re.sub("[-_.]", "", name) for name in ["raftkv", *in_npm, in_pypi]}) == 4
 
 
 def test_the_workflows_are_valid() -> None:

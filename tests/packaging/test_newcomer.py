@@ -75,9 +75,10 @@ def test_from_npm_the_chat_passes_its_tests_and_runs_in_a_browser(terminal: Term
     assert install in (ROOT / "docs/start/node.md").read_text()
     terminal.set_up(install)
     installed = json.loads((terminal.folder / "package-lock.json").read_text())["packages"]
-    for package in [installed["node_modules/raft-kv"], installed["node_modules/raftkv"]]:
+    programs = "node_modules/raft-kv-linux-" + terminal.run("node --print process.arch").strip()
+    for package in [installed[programs], installed["node_modules/raftkv"]]:
         assert package["resolved"].startswith("file:") and "hasInstallScript" not in package
-    assert "The LevelDB Authors" in (terminal.folder / "node_modules/raft-kv/LICENSE").read_text()
+    assert "The LevelDB Authors" in (terminal.folder / programs / "LICENSE").read_text()
     terminal.assert_signals_reach_the_node()
     (terminal.folder / "greeting.test.mjs").write_text(example("typescript"))
     # The library finds the programs without the PATH.
@@ -101,14 +102,14 @@ def test_from_npm_the_chat_passes_its_tests_and_runs_in_a_browser(terminal: Term
 
 def test_from_the_wheels_a_pytest_stores_and_reads_a_key(terminal: Terminal) -> None:
     terminal.set_up(documented("in an empty folder, or your Python project's"))
-    [licences] = terminal.folder.glob(".venv/lib/*/site-packages/raft_kv-*/licenses/LICENSE")
+    [licences] = terminal.folder.glob(".venv/lib/*/site-packages/raft_kv_programs-*/licenses/LICENSE")
     assert "The LevelDB Authors" in licences.read_text()
     terminal.assert_signals_reach_the_node()
     assert example("python") in (ROOT / "docs/start/keys.md").read_text()
     (terminal.folder / "test_greeting.py").write_text(example("python"))
     # An editor runs it like this, without activating the environment.
     assert "1 passed" in terminal.run('PATH="${PATH#*:}" .venv/bin/pytest')
-    terminal.run("raft-kv-client --version; raft-kv-plugin --version; pip uninstall --yes raft-kv")
+    terminal.run("raft-kv-client --version; raft-kv-plugin --version; pip uninstall --yes raft-kv-programs")
     assert not list(terminal.folder.glob(".venv/bin/raft-kv*"))
 
 

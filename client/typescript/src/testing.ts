@@ -38,7 +38,7 @@ export class NodeError extends RaftKVError {
 export interface NodeOptions {
   /** Further arguments of `raft-kv`. */
   flags?: readonly string[];
-  /** The folder of the programs. By default they come from the package `raft-kv`, or else from the PATH. */
+  /** The folder of the programs. By default they come from the package `raft-kv-linux-CPU`, or else the PATH. */
   programs?: string;
   /** How long to wait until the node is ready: 60 s by default. */
   timeoutMs?: number;
@@ -154,7 +154,10 @@ function find(name: string, programs: string | undefined): string {
     throw new NodeError("RaftKV's node requires Linux: use a container or a virtual machine");
   }
   const modules = createRequire(import.meta.url).resolve.paths("raft-kv") ?? [];
-  const usual = modules.map((folder) => `${folder}/raft-kv/bin`).concat(process.env.PATH?.split(delimiter) ?? []);
+  // The second is the package's name in 0.2.0.
+  const packages = [`raft-kv-linux-${process.arch}`, "raft-kv"];
+  const installed = modules.flatMap((folder) => packages.map((one) => `${folder}/${one}/bin`));
+  const usual = installed.concat(process.env.PATH?.split(delimiter) ?? []);
   const paths = (programs ? [programs] : usual).map((folder) => resolve(folder, name));
   const found = paths.find((path) => existsSync(path) && statSync(path).isFile());
   if (found) return found;

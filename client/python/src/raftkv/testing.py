@@ -144,7 +144,7 @@ def _find(name: str, programs: _Path | None) -> str:
     if programs:
         raise NodeError(f"the folder {programs} has no program {name}")
     raise NodeError(
-        f"cannot find the program {name}: install the file raft_kv-*.whl that RaftKV's "
+        f"cannot find the program {name}: install the file raft_kv_programs-*.whl that RaftKV's "
         "`make dist` writes to dist/python, or put the program on the PATH"
     )
 
