@@ -50,6 +50,6 @@ pub(crate) use stack::{Entrance, Handlers, Member, Stage};
 pub use tls::{NodeTls, TlsMode};
 pub(crate) use traced::parent_of;
 pub use web::sign_token;
-pub(crate) use web::{BodyLimit, Webhook};
+pub(crate) use web::{BodyLimit, Delivery, Webhook};
 #[cfg(test)]
 pub(crate) use {limits::intake::MAX_HEALTH_CALLS, tls::MAX_HANDSHAKES};

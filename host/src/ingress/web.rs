@@ -41,7 +41,7 @@ pub(super) use cors::Cors;
 pub use crypto::sign_token;
 pub(super) use reload::{WebFile, register_metrics};
 use token::Issuer;
-pub(crate) use webhook::Webhook;
+pub(crate) use webhook::{Delivery, Webhook};
 
 static WITHOUT_ROLES: LazyLock<Caller> = LazyLock::new(|| Caller::new("(end user)"));
 
@@ -74,7 +74,7 @@ impl Web {
     pub(super) fn cors<B>(&self, request: &Request<B>) -> Option<Cors> {
         let origin = request.headers().get(header::ORIGIN)?;
         let site = self.site(keyspace_of(request))?;
-        site.lists(origin).then(|| Cors::new(origin.clone()))
+        site.lists(origin).then(|| Cors::new(origin.clone(), request.headers()))
     }
 
     fn site(&self, keyspace: &str) -> Option<Arc<Site>> {
@@ -156,7 +156,13 @@ pub(super) fn check(
         }
     } else {
         hosts.check(class, head)?;
-        if !token.is_some_and(token::is_jwt) || is_excepted() {
+        // Only the message differs: with users, their gate would refuse an opaque token too.
+        let is_opaque = |token: &[u8]| {
+            let has_issuers =
+                || web.site(keyspace_of(head)).is_some_and(|one| !one.issuers.is_empty());
+            auth.file.is_some() && class.takes_end_users && !is_like_users(token) && has_issuers()
+        };
+        if !token.is_some_and(|one| token::is_jwt(one) || is_opaque(one)) || is_excepted() {
             return Ok(None);
         }
     }
@@ -190,9 +196,12 @@ fn admit(
     is_listed: bool,
 ) -> Result<(Visit, Charge), ServiceError> {
     check_route(class)?;
-    let token = bearer(head.headers()).filter(|token| token::is_jwt(token)).ok_or_else(|| {
+    let token = bearer(head.headers()).filter(|token| !is_like_users(token)).ok_or_else(|| {
         unauthenticated("a page must send an end user's JWT, as \"authorization: Bearer TOKEN\"")
     })?;
+    if !token::is_jwt(token) {
+        return Err(token::opaque());
+    }
     // Read first, so that a reload during the checks is noticed later.
     let generation = web.generation.load(Ordering::Acquire);
     let keyspace = keyspace_of(head);
@@ -213,6 +222,11 @@ fn admit(
         head.extensions_mut().insert(account);
     }
     Ok((visit, charge))
+}
+
+/// Whether a token has the mark of those in the file of users.
+fn is_like_users(token: &[u8]) -> bool {
+    token.starts_with(b"rkv_")
 }
 
 /// Attaches the webhook that the path names. Its handler verifies the signature, which needs the body.

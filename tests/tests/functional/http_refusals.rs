@@ -39,6 +39,11 @@ fn every_described_endpoint_refuses_an_unknown_parameter_and_names_the_known_one
                 assert_error(&answer, 409, "other_plugin");
                 continue;
             }
+            if path == "/webhooks/{name}" {
+                // Its query is the sender's, which `trust/web` tries.
+                assert!(!answer.text().contains("nonsense"), "{}", answer.text());
+                continue;
+            }
             assert_error(&answer, 400, "invalid_argument");
             let (_, message) = answer.error();
             assert!(message.contains("\"nonsense\" is unknown"), "{method} {path}: {message}");

@@ -55,8 +55,8 @@ struct Accepted {
     parameters: Vec<String>,
     /// Whether it writes and cannot honour `If-Match` and `If-None-Match`.
     refuses_conditions: bool,
-    /// Whether its query holds the arguments of a method, which the plugin checks.
-    takes_arguments: bool,
+    /// Whether its query is not the node's to check: the arguments of a method, or a webhook's sender's.
+    takes_any_query: bool,
 }
 
 impl Routes {
@@ -102,8 +102,9 @@ impl Routes {
         let is_read = filter == MethodFilter::GET;
         let operation = self.description.paths.get_path_operation(path, method.clone());
         let accepted = operation.map(|operation| Accepted::of(operation, is_read));
-        let takes_arguments = is_read && path == super::objects::METHOD_PATH;
-        let accepted = Arc::new(Accepted { takes_arguments, ..accepted.unwrap_or_default() });
+        let takes_any_query =
+            (is_read && path == super::objects::METHOD_PATH) || path == super::webhooks::PATH;
+        let accepted = Arc::new(Accepted { takes_any_query, ..accepted.unwrap_or_default() });
         let endpoint =
             Endpoint { handler, accepted, is_admin: path.starts_with("/admin/"), is_read };
         self.served.push((method, path, endpoint.clone()));
@@ -160,13 +161,13 @@ impl Accepted {
         Accepted {
             parameters: in_query.map(|one| one.name.clone()).collect(),
             refuses_conditions: !is_read && !all().any(|one| one.name == "If-Match"),
-            takes_arguments: false,
+            takes_any_query: false,
         }
     }
 
     fn check(&self, request: &Request) -> Result<(), ApiError> {
         check_segments(request.uri().path())?;
-        if !self.takes_arguments {
+        if !self.takes_any_query {
             self.check_query(request.uri())?;
         }
         let has = |name| request.headers().contains_key(name);

@@ -2,9 +2,13 @@
 
 use std::sync::{Arc, LazyLock};
 
-use axum::{body::Body, extract::State};
-use http::{StatusCode, request::Parts};
-use utoipa::openapi::path::HttpMethod::Post;
+use axum::{
+    body::Body,
+    extract::State,
+    response::{IntoResponse, Response},
+};
+use http::{StatusCode, header, request::Parts};
+use utoipa::openapi::path::HttpMethod::{Get, Post};
 
 use super::{
     Answer, Fronts,
@@ -15,19 +19,21 @@ use super::{
     routes::Routes,
 };
 use crate::{
-    ingress::{Turns, Webhook},
+    ingress::{Delivery, Turns, Webhook},
     service::{Consistency, MethodCall, ServiceError, WriteOptions},
 };
+
+pub(super) const PATH: &str = "/webhooks/{name}";
 
 /// The bodies that are still arriving. Anyone can send one, so they take none of the clients' places.
 static UNVERIFIED: LazyLock<Turns> = LazyLock::new(|| Turns::new(128));
 
 #[derive(utoipa::OpenApi)]
-#[openapi(paths(webhook))]
+#[openapi(paths(webhook, webhook_challenge))]
 struct Description;
 
 pub(super) fn add_to(routes: Routes) -> Routes {
-    routes.describe::<Description>().serve(Post, "/webhooks/{name}", webhook)
+    routes.describe::<Description>().serve(Post, PATH, webhook).serve(Get, PATH, webhook_challenge)
 }
 
 /// Gives a signed request to the method that the node's web file names.
@@ -38,9 +44,7 @@ pub(super) fn add_to(routes: Routes) -> Routes {
     responses((status = 200, body = Value))
 )]
 async fn webhook(State(Fronts(parts)): State<Fronts>, head: Parts, body: Body) -> Answer {
-    let unknown =
-        || ApiError::new(StatusCode::NOT_FOUND, "unknown_path", "there is no such webhook");
-    let webhook = head.extensions.get::<Arc<Webhook>>().ok_or_else(unknown)?;
+    let webhook = webhook_of(&head)?;
     let body = tokio::select! {
         biased;
         body = body::read(body, "body", webhook.body_bytes, None) => body?,
@@ -49,7 +53,10 @@ async fn webhook(State(Fronts(parts)): State<Fronts>, head: Parts, body: Body) -
             return Err(ServiceError::ResourceExhausted { resource }.into());
         }
     };
-    let (key, visitor) = webhook.accept(&head.headers, &body)?;
+    let (key, visitor, body) = match webhook.accept(&head.headers, body)? {
+        Delivery::Call { key, visitor, body } => (key, visitor, body),
+        Delivery::Answered(answer) => return Ok(text(answer)),
+    };
     let call = MethodCall {
         key: key.as_bytes(),
         method: &webhook.method,
@@ -59,4 +66,31 @@ async fn webhook(State(Fronts(parts)): State<Fronts>, head: Parts, body: Body) -
     };
     let options = WriteOptions { call: call_of(&head.extensions), once: None };
     json(parts.objects.call_as(Some(&visitor), call, options).await.map_err(ApiError::of_objects)?)
+}
+
+/// Returns the challenge by which a sender verifies the URL, if the node's web file names one.
+#[utoipa::path(
+    get, path = "/webhooks/{name}", tag = "objects",
+    params(("name" = String, Path)),
+    responses((status = 200, body = String))
+)]
+async fn webhook_challenge(head: Parts) -> Answer {
+    let answer = webhook_of(&head)?.answer_get(head.uri.query().unwrap_or_default())?;
+    Ok(answer.map(text).unwrap_or_else(|| {
+        let message =
+            "this webhook takes only POST: for a sender that verifies by GET, set challenge";
+        let error = ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message);
+        ([(header::ALLOW, "POST")], error).into_response()
+    }))
+}
+
+fn webhook_of(head: &Parts) -> Result<&Arc<Webhook>, ApiError> {
+    let unknown =
+        || ApiError::new(StatusCode::NOT_FOUND, "unknown_path", "there is no such webhook");
+    head.extensions.get().ok_or_else(unknown)
+}
+
+/// Plain text. A stranger may have chosen it, so no browser may take it for a page or a script.
+fn text(answer: String) -> Response {
+    ([(header::X_CONTENT_TYPE_OPTIONS, "nosniff")], answer).into_response()
 }

@@ -1,21 +1,23 @@
 //! Lets a page of a listed origin read its answers, refusals included (Fetch Standard, "CORS protocol").
 
 use futures::TryFutureExt;
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+use raft_kv_proto::keyspace::KEYSPACE_METADATA;
 
 use crate::ingress::stack::Answering;
 
-/// `raftkv-keyspace` is missing on purpose: a preflight does not show its value.
+/// Allowed unasked, so that a browser can keep one preflight for all calls.
 const REQUEST_HEADERS: &str = "authorization, content-type, idempotency-key, raftkv-key, \
                                cache-control, traceparent, tracestate";
 
 pub(in crate::ingress) struct Cors {
     origin: HeaderValue,
+    requested: Option<HeaderValue>,
 }
 
 impl Cors {
-    pub(super) fn new(origin: HeaderValue) -> Self {
-        Cors { origin }
+    pub(super) fn new(origin: HeaderValue, request: &HeaderMap) -> Self {
+        Cors { origin, requested: request.get(header::ACCESS_CONTROL_REQUEST_HEADERS).cloned() }
     }
 
     pub(in crate::ingress) fn around(self, answer: Answering) -> Answering {
@@ -23,11 +25,14 @@ impl Cors {
             let is_preflight = response.status() == StatusCode::NO_CONTENT;
             let headers = response.headers_mut();
             headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, self.origin);
+            if is_preflight {
+                headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, allowed(self.requested));
+            }
             let mut add = |name, value| headers.append(name, HeaderValue::from_static(value));
             add(header::VARY, "origin");
             if is_preflight {
                 add(header::ACCESS_CONTROL_ALLOW_METHODS, "GET, POST");
-                add(header::ACCESS_CONTROL_ALLOW_HEADERS, REQUEST_HEADERS);
+                add(header::VARY, "access-control-request-headers");
                 add(header::ACCESS_CONTROL_MAX_AGE, "7200");
             } else {
                 add(
@@ -38,4 +43,16 @@ impl Cors {
             response
         }))
     }
+}
+
+/// Any header that a page asks for, except `raftkv-keyspace`: the preflight does not show its value, so
+/// the page could reach a keyspace that does not list it.
+fn allowed(requested: Option<HeaderValue>) -> HeaderValue {
+    let requested = requested.as_ref().and_then(|names| names.to_str().ok()).unwrap_or_default();
+    let is_allowed = |name: &&str| {
+        !["", "*", KEYSPACE_METADATA].iter().any(|refused| name.eq_ignore_ascii_case(refused))
+    };
+    let names = requested.split(',').map(str::trim).filter(is_allowed);
+    let all = Vec::from_iter([REQUEST_HEADERS].into_iter().chain(names)).join(", ");
+    HeaderValue::try_from(all).expect("the parts come from a header's value")
 }

@@ -1,25 +1,24 @@
 //! The format of the web file.
 
+mod webhook;
+
 use std::{
     collections::HashMap,
+    iter,
     ops::RangeInclusive,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
-use base64::{Engine, prelude::BASE64_STANDARD};
-use http::HeaderName;
 use jsonwebtoken::DecodingKey;
 use raft_kv_proto::keyspace::check_keyspace_name;
 use reqwest::Url;
-use ring::hmac;
 use toml::de::DeTable;
 
 use super::{
     Site, Sites,
     keys::{self, Key, Keys},
     token::Issuer,
-    webhook::{KeySource, Scheme, Webhook},
 };
 use crate::{
     ingress::{
@@ -33,9 +32,7 @@ use crate::{
 
 const SHAPE: &str = "write each keyspace as a table [keyspaces.NAME]";
 const SITE_KEYS: &str = "origins, issuers, webhooks, rate, streams, body-bytes";
-const ISSUER_KEYS: &str = "issuer, audience, claims, secret, keys, keys-url, ca";
-const WEBHOOK_KEYS: &str =
-    "method, key, key-from, headers, signature, signature-header, secret, body-bytes";
+const ISSUER_KEYS: &str = "issuer, audience, audience-claim, claims, secret, keys, keys-url, ca";
 /// A shorter one can be guessed from a token (RFC 7518, 3.2).
 const LEAST_SECRET_BYTES: usize = 32;
 const BODY_BYTES: RangeInclusive<usize> = 1..=1 << 20;
@@ -142,7 +139,7 @@ impl Reader<'_> {
         let mut webhooks = HashMap::new();
         if let Some(all) = section.get("webhooks") {
             for (name, value) in table(all, shape)? {
-                let webhook = webhook(name.get_ref(), value)?;
+                let webhook = webhook::read(name.get_ref(), value)?;
                 webhooks.insert(webhook.name.clone(), Arc::new(webhook));
             }
         }
@@ -176,7 +173,8 @@ impl Reader<'_> {
         let section = Section::of(value, ISSUER_KEYS)?;
         let keys = match ["secret", "keys", "keys-url", "ca"].map(|key| section.get(key)) {
             [Some(_), None, None, None] => {
-                Keys::fixed(each(Some(section.required("secret")?), token_secret)?)
+                let secrets = each(Some(section.required("secret")?), token_secret)?;
+                Keys::fixed(secrets.into_iter().flatten().collect())
             }
             [None, Some(file), None, None] => {
                 let text = raft_kv_text::read(self.path(file)?).map_err(|error| {
@@ -191,9 +189,14 @@ impl Reader<'_> {
                 return Err(at(value, rule));
             }
         };
+        let audience_claims = match section.get("audience-claim") {
+            Some(_) => each(Some(section.required("audience-claim")?), text)?,
+            None => vec!["aud".to_owned()],
+        };
         Ok(Issuer {
             name: text(section.required("issuer")?)?,
             audiences: each(Some(section.required("audience")?), text)?,
+            audience_claims,
             claims: each(section.get("claims"), text)?,
             keys: Arc::new(keys),
         })
@@ -225,65 +228,23 @@ fn is_local(url: &Url) -> bool {
     host.ends_with(".localhost") || is_loopback(&format!("{host}:1"))
 }
 
-fn token_secret(value: &Value<'_>) -> Result<Key, Fault> {
+fn token_secret(value: &Value<'_>) -> Result<Vec<Key>, Fault> {
     let secret = string(value)?;
     if secret.contains("-----BEGIN") {
         return Err(at(value, "a PEM key is no secret: put it in a file, and name that in keys"));
     }
-    let key = DecodingKey::from_secret(secret.as_bytes()).ok();
-    key.filter(|_| secret.len() >= LEAST_SECRET_BYTES).map(Key::new).ok_or_else(|| {
-        at(value, "a secret must have 32 bytes or more: `openssl rand -hex 32` makes one")
-    })
-}
-
-fn webhook(name: &str, value: &Value<'_>) -> Result<Webhook, Fault> {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
-    if !(1..=64).contains(&name.len()) || !name.bytes().all(is_plain) {
-        return Err(at(value, "a webhook's name has 1 to 64 ASCII letters, digits, _ or -"));
+    if secret.len() < LEAST_SECRET_BYTES {
+        let rule = "a secret must have 32 bytes or more: `openssl rand -hex 32` makes one";
+        return Err(at(value, rule));
     }
-    let section = Section::of(value, WEBHOOK_KEYS)?;
-    let key = match (section.get("key"), section.get("key-from")) {
-        (Some(key), None) => KeySource::Fixed(text(key)?),
-        (None, Some(from)) if string(from)?.starts_with('/') => KeySource::Pointer(text(from)?),
-        (None, Some(from)) => return Err(at(from, "write a JSON pointer such as \"/order/id\"")),
-        _ => return Err(at(value, "a webhook has one of key and key-from")),
-    };
-    let signature = section.required("signature")?;
-    let scheme = match (string(signature)?, section.get("signature-header")) {
-        ("github", None) => Scheme::Body(HeaderName::from_static("x-hub-signature-256")),
-        ("stripe", None) => Scheme::Stripe,
-        ("standard", None) => Scheme::Standard,
-        ("hmac-sha256", Some(name)) => Scheme::Body(header_name(name)?),
-        ("none", None) if section.get("secret").is_none() => Scheme::Unsigned,
-        _ => {
-            let rule = "signature is \"github\", \"stripe\", \"standard\", \"hmac-sha256\" with a \
-                        signature-header, or \"none\" without a secret";
-            return Err(at(signature, rule));
-        }
-    };
-    let secrets = (scheme != Scheme::Unsigned).then(|| section.required("secret")).transpose()?;
-    Ok(Webhook {
-        name: name.to_owned(),
-        method: text(section.required("method")?)?,
-        body_bytes: section.number("body-bytes", 256 << 10, BODY_BYTES)?,
-        key,
-        headers: each(section.get("headers"), header_name)?,
-        secrets: each(secrets, |secret| webhook_secret(&scheme, secret))?,
-        scheme,
-    })
+    let keys = spellings(secret, LEAST_SECRET_BYTES).map(DecodingKey::from_secret);
+    Ok(keys.flatten().map(Key::new).collect())
 }
 
-fn webhook_secret(scheme: &Scheme, value: &Value<'_>) -> Result<hmac::Key, Fault> {
-    let secret = text(value)?;
-    let bytes = match scheme {
-        Scheme::Standard => (BASE64_STANDARD.decode(secret.trim_start_matches("whsec_")).ok())
-            .filter(|bytes| !bytes.is_empty())
-            .ok_or_else(|| at(value, "a secret of Standard Webhooks is whsec_ and Base64"))?,
-        _ => secret.into_bytes(),
-    };
-    Ok(hmac::Key::new(hmac::HMAC_SHA256, &bytes))
-}
-
-fn header_name(value: &Value<'_>) -> Result<HeaderName, Fault> {
-    string(value)?.parse().map_err(|_| at(value, "no header can have this name"))
+/// A secret as it is written and, if enough is left, without the white space that pasting adds. The
+/// other side may have either.
+fn spellings(secret: &str, least_bytes: usize) -> impl Iterator<Item = &[u8]> {
+    let trimmed =
+        Some(secret.trim()).filter(|one| (least_bytes..secret.len()).contains(&one.len()));
+    iter::once(secret).chain(trimmed).map(str::as_bytes)
 }

@@ -1,30 +1,36 @@
-//! An issuer's keys: secrets, a file of JWKS or PEM, or a URL of JWKS.
+//! An issuer's keys: secrets, or public keys in a file or at a URL.
 //!
 //! No request waits for a fetch, and only the file names URLs. Fetched keys stay in force until a fetch succeeds.
+//! A token with an unknown key is refused for good only by a fetch that began after the token first arrived.
 
 use std::{
+    collections::HashMap,
     error::Error,
     iter,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Header};
+use parking_lot::Mutex;
 use reqwest::{Client, Url};
 use serde_json::Value;
 use tokio::{
     sync::Notify,
     time::{sleep, timeout},
 };
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::reload::FETCH_FAILURES;
 
 const MAX_KEYS: usize = 32;
 const MAX_FETCHED_BYTES: usize = 256 << 10;
+/// Beyond it they are forgotten, and each waits for one more fetch.
+const MAX_UNKNOWN_TOKENS: usize = 4096;
 const REFRESH_EVERY: Duration = Duration::from_secs(300);
 /// The least time between fetches, however many tokens name unknown keys.
 const REST: Duration = Duration::from_secs(5);
@@ -50,11 +56,22 @@ impl Key {
         fits.then_some(&self.key)
     }
 
+    pub(super) fn is_named_by(&self, header: &Header) -> bool {
+        self.id.is_some() && self.id == header.kid
+    }
+
     fn of_jwk(jwk: &Value) -> Option<Self> {
         if jwk["use"].as_str().is_some_and(|purpose| purpose != "sig") {
             return None;
         }
-        let key = DecodingKey::from_jwk(&serde_json::from_value(jwk.clone()).ok()?).ok()?;
+        let mut strict = jwk.clone();
+        // Some issuers pad these numbers, or use the other alphabet of Base64.
+        for name in ["n", "e", "x", "y"] {
+            if let Some(Value::String(number)) = strict.get_mut(name) {
+                *number = number.trim_end_matches('=').replace('+', "-").replace('/', "_");
+            }
+        }
+        let key = DecodingKey::from_jwk(&serde_json::from_value(strict).ok()?).ok()?;
         let algorithm = jwk["alg"].as_str().map(str::parse).transpose().ok()?;
         Some(Key { id: jwk["kid"].as_str().map(str::to_owned), algorithm, key })
     }
@@ -73,49 +90,70 @@ impl Key {
     }
 }
 
-/// The usable keys of a JWKS, of one JWK, or of PEM blocks.
+/// The usable keys of a JWKS, of one JWK, of a JSON object of ids and PEM certificates, or of PEM blocks.
 pub(super) fn parse(text: &str) -> Result<Vec<Key>, String> {
-    let private = || Err("it holds a private key: give the node only the public one".to_owned());
-    let mut keys: Vec<Key> = match serde_json::from_str::<Value>(text) {
-        Ok(set) => {
-            let all = set["keys"].as_array().map_or(std::slice::from_ref(&set), Vec::as_slice);
-            if all.iter().any(|jwk| jwk.get("d").is_some()) {
-                return private();
-            }
-            all.iter().filter_map(Key::of_jwk).collect()
+    let json = serde_json::from_str::<Value>(text);
+    let jwks = json.as_ref().map_or(&[][..], |set| {
+        set["keys"].as_array().map_or(std::slice::from_ref(set), Vec::as_slice)
+    });
+    if text.contains("PRIVATE KEY-----") || jwks.iter().any(|jwk| jwk.get("d").is_some()) {
+        return Err("it holds a private key: give the node only the public one".to_owned());
+    }
+    let mut keys = Vec::from_iter(jwks.iter().filter_map(Key::of_jwk));
+    match &json {
+        Ok(Value::Object(blocks)) if keys.is_empty() => {
+            keys.extend(blocks.iter().take(MAX_KEYS + 1).filter_map(|(id, block)| {
+                Some(Key { id: Some(id.clone()), ..Key::of_pem(block.as_str()?)? })
+            }));
         }
-        Err(_) if text.contains("PRIVATE KEY-----") => return private(),
+        Ok(_) => {}
         Err(_) => {
             let starts = text.match_indices("-----BEGIN").take(MAX_KEYS + 1);
-            starts.filter_map(|(start, _)| Key::of_pem(&text[start..])).collect()
+            keys.extend(starts.filter_map(|(start, _)| Key::of_pem(&text[start..])));
         }
-    };
+    }
     keys.retain(Key::is_usable_and_public);
-    match keys.len() {
-        1..=MAX_KEYS => Ok(keys),
+    match (keys.len(), &json) {
+        (1..=MAX_KEYS, _) => Ok(keys),
+        // The error of a syntax gives the place, and quotes nothing.
+        (0, Err(error)) if text.trim_start().starts_with('{') => {
+            Err(format!("it is not valid JSON: {error}"))
+        }
+        (0, Ok(other)) if other.get("jwks_uri").is_some() => {
+            Err("it is an OpenID configuration: the keys are at its jwks_uri".to_owned())
+        }
         _ => Err(format!("it must be JWKS or PEM with 1 to {MAX_KEYS} {USABLE}")),
     }
 }
 
 #[derive(Default)]
+pub(super) struct KeySet {
+    pub(super) keys: Vec<Key>,
+    /// The start of the fetch that brought them.
+    as_of: Option<Instant>,
+}
+
+#[derive(Default)]
 pub(super) struct Keys {
-    current: ArcSwap<Vec<Key>>,
+    current: ArcSwap<KeySet>,
     source: Option<(Url, Client)>,
     wanted: Notify,
-    /// A fetch has just succeeded.
-    rests: AtomicBool,
+    /// The first arrival of each token with an unknown key, by the token's hash.
+    unknown: Mutex<HashMap<u64, Instant>>,
+    /// Why the last fetch failed, if it did.
+    fault: ArcSwapOption<String>,
 }
 
 impl Keys {
     pub(super) fn fixed(keys: Vec<Key>) -> Self {
-        Keys { current: ArcSwap::from_pointee(keys), ..Keys::default() }
+        Keys { current: ArcSwap::from_pointee(KeySet { keys, as_of: None }), ..Keys::default() }
     }
 
     pub(super) fn at(url: Url, client: Client) -> Self {
         Keys { source: Some((url, client)), ..Keys::default() }
     }
 
-    pub(super) fn current(&self) -> Arc<Vec<Key>> {
+    pub(super) fn current(&self) -> Arc<KeySet> {
         self.current.load_full()
     }
 
@@ -127,10 +165,28 @@ impl Keys {
         self.current.store(earlier.current());
     }
 
-    /// Asks for a fetch. Returns whether a retry may soon find more keys.
-    pub(super) fn ask_for_more(&self) -> bool {
+    pub(super) fn ask_for_more(&self) {
         self.wanted.notify_one();
-        self.source.is_some() && !self.rests.load(Ordering::Relaxed)
+    }
+
+    /// Some if the issuer may have published this token's key since `tried` was fetched.
+    pub(super) fn reason_to_retry(&self, tried: &KeySet, token: &[u8]) -> Option<String> {
+        self.source.as_ref()?;
+        let (hash, mut unknown) = (xxh3_64(token), self.unknown.lock());
+        if unknown.len() >= MAX_UNKNOWN_TOKENS {
+            unknown.clear();
+        }
+        let arrival = *unknown.entry(hash).or_insert_with(Instant::now);
+        if tried.as_of.is_some_and(|fetched| fetched > arrival) {
+            return None;
+        }
+        let reason = "the node has yet to fetch the keys of the token's issuer";
+        // An error of TLS goes on to quote host names, which a caller must not learn.
+        let fault = self.fault.load();
+        Some(match fault.as_ref().and_then(|fault| fault.split('"').next()) {
+            Some(fault) => format!("{reason}, and cannot use its keys-url: {}", fault.trim_end()),
+            None => reason.to_owned(),
+        })
     }
 
     /// Fetches the keys for ever, and raises `generation` when they change.
@@ -138,11 +194,12 @@ impl Keys {
         let Some((url, client)) = &self.source else { return };
         let mut last = None;
         loop {
+            let as_of = Some(Instant::now());
             let fetched = fetch(url, client).await.and_then(|text| {
-                self.current.store(Arc::new(parse(&text)?));
+                self.current.store(Arc::new(KeySet { keys: parse(&text)?, as_of }));
                 Ok(text)
             });
-            self.rests.store(fetched.is_ok(), Ordering::Relaxed);
+            self.fault.store(fetched.as_ref().err().cloned().map(Arc::new));
             let has_failed = fetched.is_err();
             FETCH_FAILURES.inc_by(has_failed.into());
             match &fetched {
@@ -154,7 +211,6 @@ impl Keys {
             }
             last = Some(fetched);
             sleep(REST).await;
-            self.rests.store(false, Ordering::Relaxed);
             if !has_failed {
                 _ = timeout(REFRESH_EVERY, self.wanted.notified()).await;
             }

@@ -13,9 +13,10 @@ use tower::ServiceExt;
 
 use super::{PATIENCE, Users, send};
 
-const OPEN: [&str; 5] = [
+const OPEN: [&str; 6] = [
     "GET /healthz",
     "GET /readyz",
+    "GET /webhooks/{name}",
     "POST /webhooks/{name}",
     "/grpc.health.v1.Health/Check",
     "/grpc.health.v1.Health/Watch",

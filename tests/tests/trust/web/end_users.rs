@@ -2,11 +2,12 @@
 
 use std::{fs, process::Command};
 
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
 use raft_kv_tests::{
     binary,
     http::RawConnection,
     wait_for,
-    web::{ISSUER, SECRET, WebFile, claims, now, sign, token},
+    web::{ISSUER, SECRET, WebFile, claims, hmac, now, sign, token},
 };
 use serde_json::{Value, json};
 
@@ -41,7 +42,7 @@ fn a_method_gets_the_identity_of_a_valid_token_and_no_other_token_passes() {
         (ada_with("sub", Value::Null), "(sub)"),
         (ada_with("sub", json!("")), "(sub)"),
         (ada_with("nbf", json!(now() + 600)), "(nbf)"),
-        (ada_with("name", json!("a".repeat(9000))), "8 KiB"),
+        (ada_with("name", json!("a".repeat(25_000))), "32 KiB"),
         ("..".to_owned(), "malformed"),
     ] {
         assert_refused(&site.call(&token, SAY, &[], ""), 401, words);
@@ -121,6 +122,48 @@ fn only_pages_of_a_listed_origin_are_served_and_they_can_read_their_refusals() {
     }
     let proxied = site.send("GET /status", &[("x-forwarded-for", "192.0.2.1")], b"");
     assert_refused(&proxied, 401, "--auth-file");
+}
+
+#[test]
+fn odd_but_valid_headers_and_claims_do_not_refuse_a_token() {
+    let site = Site::start(open_to_page());
+    let call = |audience: &str| {
+        let header = r#"{"alg":"HS256","gty":["refresh_token"],"ver":1}"#;
+        let (ahead, expiry) = (now() + 30, now() + 600);
+        let claims = format!(
+            r#"{{"iss":"{ISSUER}","aud":"{audience}","sub":"ada","iat":{ahead},"nbf":{ahead},
+                "exp":{expiry}.5,"name":"Ada \ud83d","nickname":"\ud83d"}}"#
+        );
+        let message = [header, &claims].map(|part| BASE64.encode(part)).join(".");
+        site.call(&format!("{message}.{}", BASE64.encode(hmac(SECRET, &message))), SAY, &[], "")
+    };
+    assert_eq!(mirrored(&call("app")).1["user"]["claims"], json!({"name": null}));
+    assert_refused(&call(r"app\ud83d"), 401, "(aud)");
+}
+
+#[test]
+fn a_page_may_send_any_header_but_that_of_the_keyspace() {
+    let site = Site::start(open_to_page());
+    let requested = "baggage,sentry-trace, RaftKV-Keyspace,*,x-app";
+    let page = [("origin", PAGE), ("access-control-request-headers", requested)];
+    let preflight = site.send("OPTIONS /objects/hall/say", &page, b"");
+    let allowed = preflight.header("access-control-allow-headers").unwrap();
+    assert!(allowed.ends_with("tracestate, baggage, sentry-trace, x-app"), "{allowed}");
+    let traced = [("origin", PAGE), ("baggage", "a=1"), ("sentry-trace", "1-2")];
+    assert_eq!(site.call(&token("ada", 600), SAY, &traced, "").status, 200);
+}
+
+#[test]
+fn an_opaque_token_is_told_from_a_users_invalid_one() {
+    let users = Users::new();
+    let site = Site::on(users.node(), open_to_page());
+    for opaque in ["eyJhbGciOiJkaXIifQ..aXY.dGV4dA.dGFn", "Xq3vGm0aTz8LwYc5RbN1uJe7KdH2sPfA"] {
+        for headers in [&[][..], &[("origin", PAGE)]] {
+            assert_refused(&site.call(opaque, SAY, headers, ""), 401, "opaque");
+        }
+        assert_refused(&site.call(opaque, "GET /status", &[], ""), 401, "file of users");
+    }
+    assert_refused(&site.call("rkv_revoked", SAY, &[], ""), 401, "file of users");
 }
 
 #[test]

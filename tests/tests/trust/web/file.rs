@@ -1,6 +1,6 @@
 //! Faults in the web file, and nodes that must not have one.
 
-use std::process::Command;
+use std::{fs, process::Command};
 
 use raft_kv_tests::{
     Metrics, binary, wait_for,
@@ -38,6 +38,7 @@ fn a_fault_is_named_by_its_line_and_never_quoted() {
     let site = "\u{feff}[keyspaces.a]\r\n";
     let issuer = "[[keyspaces.a.issuers]]\nissuer = 'i'\naudience = 'a'\n";
     let hook = "[keyspaces.a.webhooks.b]\nmethod = 'paid'\nkey = 'k'\n";
+    let own = &*format!("{hook}signature = 'hmac-sha256'\nsignature-header = 'a'\nsecret = 'a'\n");
     for (table, rest, words) in [
         ("", "", "line 1: write each keyspace"),
         (site, "s3cr3t = 1", "line 2: unknown key"),
@@ -58,10 +59,48 @@ fn a_fault_is_named_by_its_line_and_never_quoted() {
         (hook, "signature = 'github'\nsecret = ''", "line 5: the value must not be empty"),
         (hook, "signature = 'none'\nsecret = 's3cr3t'", "line 4: signature is"),
         (hook, "key-from = '/id'", "one of key and key-from"),
+        (issuer, &format!("secret = {SECRET:?}\naudience-claim = []"), "requires audience-claim"),
+        (hook, "signature = 'slack'\nsigned = '{body}'", "line 4: signature is"),
+        (hook, "signature = 'svix'\nsecret = 'whsec_s3cr3t0!'", "line 5: a secret of"),
+        (hook, "signature = 'svix'\nsecret = \"\\n\"", "line 5: a secret of"),
+        (own, "signed = '{time}'", "line 7: signed is text with {body} once"),
+        (own, "signed = '{body}{s3cr3t'", "line 7: signed is"),
+        (own, "signed = '{body}{s3cr3t }'", "line 7: signed is"),
+        (own, "time-header = 'x-time'", "line 7: time-header requires {time}"),
+        (own, "forms = true", "line 7: forms is \"raw\" or \"json\""),
+        (own, "without-key = 's3cr3t'", "line 7: without-key is"),
+        (own, "id-from = 's3cr3t id'", "line 7: id-from is"),
+        (own, "challenge-query = { a = 's3cr3t' }", "line 7: challenge-query requires"),
+        (own, "challenge = 'c'\nchallenge-query = { hub.token = 's3cr3t' }", "with the quotes"),
     ] {
         let complaint = check(&WebFile::new(&format!("{table}{rest}")), "");
         assert!(complaint.contains(words), "{rest}: {complaint}");
     }
+}
+
+#[test]
+fn a_file_of_keys_is_told_its_own_fault() {
+    let file = WebFile::new("[[keyspaces.a.issuers]]\nissuer = 'i'\naudience = 'a'\nkeys = 'keys'");
+    for (text, words) in [
+        ("{\"keys\": [\n{\"kid\": \"s3cr3t\"},\n]}", "not valid JSON: trailing comma at line 3"),
+        (r#"{"jwks_uri": "s3cr3t"}"#, "the keys are at its jwks_uri"),
+        (r#"{"private_key": "-----BEGIN PRIVATE KEY-----\ns3cr3t"}"#, "holds a private key"),
+        (r#"{"id": "s3cr3t"}"#, "JWKS or PEM"),
+    ] {
+        fs::write(file.path().with_file_name("keys"), text).unwrap();
+        let complaint = check(&file, "");
+        assert!(complaint.contains(words), "{text}: {complaint}");
+    }
+}
+
+#[test]
+fn the_audience_of_all_clients_of_a_realm_gets_a_warning() {
+    let site = Site::start(WebFile::new(&format!(
+        "[[keyspaces.a.issuers]]\nissuer = 'https://a.example/realms/a'\naudience = 'account'\n\
+         secret = {SECRET:?}"
+    )));
+    let is_logged = || site.node.stderr().contains("admits every client").then_some(());
+    wait_for("the warning", PATIENCE, is_logged);
 }
 
 #[test]

@@ -89,7 +89,9 @@ impl Keyspace {
         self.issuers.push(Table::from_iter(own.map(|(key, value)| (key.to_owned(), value))));
         for webhook in self.webhooks.values_mut().filter(|one| !one.contains_key("secret")) {
             webhook.insert("signature".to_owned(), "none".into());
-            webhook.remove("signature-header");
+            for key in ["signature-header", "signed", "time-header"] {
+                webhook.remove(key);
+            }
         }
     }
 }
