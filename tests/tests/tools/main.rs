@@ -14,6 +14,7 @@ mod objects;
 mod openapi;
 mod packages;
 mod prometheus;
+mod providers;
 mod proxies;
 mod readme;
 mod s3;
