@@ -10,8 +10,9 @@ use std::{
     thread,
 };
 
+use raft_kv_sdk::http::Response;
 use raft_kv_tests::{
-    Node, NodeOptions, binary,
+    MockEndpoint, Node, NodeOptions, binary,
     cli::{self, Ran},
     prefix::{Sequence, check_prefix},
 };
@@ -30,11 +31,12 @@ const ROWS: &str = "slots-00000.rows";
 fn backups_are_kept_encrypted_and_restored_in_s3_and_in_folders() {
     type Case = fn(&User<'_>, &str);
     let (store, both) = (&Store::start(), &[BUCKET, ""][..]);
-    let cases: [(&str, Case, &[&str]); 5] = [
+    let cases: [(&str, Case, &[&str]); 6] = [
         ("schedule", scheduled_backups_restore_a_prefix_of_the_writes, both),
         ("retention", retention_deletes_only_its_own_backups, both),
         ("rivals", jobs_at_once_leave_an_intact_backup, both),
         ("secret", only_reading_an_encrypted_backup_needs_the_secret_key, both),
+        ("others", stores_other_than_amazons_work_or_the_error_names_the_setting, &[BUCKET]),
         ("faults", a_failed_backup_says_why_and_changes_nothing, &[BUCKET]),
     ];
     thread::scope(|scope| {
@@ -184,13 +186,62 @@ fn only_reading_an_encrypted_backup_needs_the_secret_key(user: &User<'_>, place:
     }
 }
 
-fn a_failed_backup_says_why_and_changes_nothing(user: &User<'_>, place: &str) {
-    // The shard's file has two parts.
+/// The file of its shard has two parts.
+fn create_large_keyspace(user: &User<'_>) {
     user.ok("keyspace create large --shards 1");
     for key in 0..10 {
         let put = ["put", &key.to_string(), "-", "--keyspace", "large"];
         assert_eq!(cli::run_with_stdin(&user.node.endpoint(), put, &vec![b'~'; 900_000]).code, 0);
     }
+}
+
+fn stores_other_than_amazons_work_or_the_error_names_the_setting(user: &User<'_>, place: &str) {
+    create_large_keyspace(user);
+    let expect = |line: &str, variables: &[(&str, &str)], code: i32, problem: &str| {
+        let ran = run(user.command(line).envs(variables.iter().copied()));
+        assert!(ran.code == code && ran.stderr.contains(problem), "{variables:?}: {ran:?}");
+    };
+    let create = &format!("backup create {place} --keep 1 --keyspace large");
+    let plain = user.store.relay(
+        |piece| find(piece, b"?delete").or(find(piece, b"x-amz-checksum")).is_none(),
+        |_| true,
+    );
+    let locked = user.store.relay(
+        |piece| !piece.starts_with(b"PUT ") || find(piece, b"x-amz-checksum-sha256").is_some(),
+        |_| true,
+    );
+    expect(create, &[("AWS_ENDPOINT_URL", &locked), ("AWS_CHECKSUM_ALGORITHM", "sha256")], 0, "");
+    expect(create, &[("AWS_ENDPOINT_URL", &plain)], 0, "");
+    assert_eq!(user.list(place).len(), 1);
+
+    let with_bucket = format!("{}/backups", user.store.endpoint());
+    for command in ["backup create", "backup list", "backup verify", "restore"] {
+        let line = format!("{command} {place}");
+        expect(&line, &[("AWS_ENDPOINT_URL", &with_bucket)], 3, "without the bucket's name");
+    }
+
+    let private = MockEndpoint::start_tls(|request| {
+        Some(match request.method.as_str() {
+            "PUT" => Response::new(400).with_body(
+                "<Error><Code>InvalidRequest</Code><Message>Content-MD5 is required</Message></Error>",
+            ),
+            _ => Response::new(200).with_body("<ListBucketResult></ListBucketResult>"),
+        })
+    });
+    user.write("notes", b"no certificate");
+    for (bundle, code, problem) in [
+        (private.ca().to_str().unwrap(), 3, "set AWS_CHECKSUM_ALGORITHM"),
+        ("", 3, "name a private CA in AWS_CA_BUNDLE"),
+        ("absent", 2, "AWS_CA_BUNDLE names absent"),
+        ("notes", 2, "must hold certificates"),
+    ] {
+        let variables = [("AWS_ENDPOINT_URL", &*private.url()), ("AWS_CA_BUNDLE", bundle)];
+        expect(&format!("backup create {place} --timeout 3s"), &variables, code, problem);
+    }
+}
+
+fn a_failed_backup_says_why_and_changes_nothing(user: &User<'_>, place: &str) {
+    create_large_keyspace(user);
     let create = format!("backup create {place} --keep 1 --keyspace large");
     let older = path_of(&user.ok(&create));
     let before = user.store.keys("faults");

@@ -27,7 +27,7 @@ use tokio::{
 
 use super::{
     Claim, Entries, NewFile, Store,
-    s3_settings::{client, explain},
+    s3_settings::{client, explain, explain_listing},
 };
 use crate::options::Options;
 
@@ -106,7 +106,7 @@ impl Bucket {
 impl Store for Bucket {
     fn entries(&self, folder: &Path) -> io::Result<Entries> {
         let prefix = self.key(folder)?;
-        let listed = wait(self.s3().list_with_delimiter(Some(&prefix)))?;
+        let listed = wait(self.s3().list_with_delimiter(Some(&prefix))).map_err(explain_listing)?;
         // Web consoles create a folder as an empty object with the prefix as its key.
         let name = |key: &Key| key.filename().filter(|_| *key != prefix).map(str::to_owned);
         let files =

@@ -1,15 +1,17 @@
 //! The client of a bucket, configured by the variables `AWS_*`, and advice for its errors.
 
 use std::{
+    collections::BTreeMap,
     env,
     error::Error as _,
+    fs,
     io::{self, ErrorKind},
     iter::successors,
 };
 
 use object_store::{
-    ClientConfigKey, RetryConfig,
-    aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key},
+    Certificate, ClientConfigKey, ClientOptions, RetryConfig,
+    aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum},
 };
 use reqwest::Url;
 
@@ -17,7 +19,11 @@ use crate::options::Options;
 
 /// This sends no request.
 pub(super) fn client(bucket: &str, options: &Options) -> Result<AmazonS3, String> {
-    let mut builder = from_variables()?;
+    let variables = env::vars_os().filter_map(|(name, value)| {
+        // A secret that was made from a file often ends with a line feed.
+        Some((name.into_string().ok()?, value.to_string_lossy().trim().to_owned()))
+    });
+    let mut builder = from_variables(variables.collect())?;
     let is_set = |key| builder.get_config_value(key).is_some();
     // Without keys, object_store would ask the machine's metadata service.
     if !(options.machine_credentials || [Key::AccessKeyId, Key::SecretAccessKey].iter().all(is_set))
@@ -26,9 +32,7 @@ pub(super) fn client(bucket: &str, options: &Options) -> Result<AmazonS3, String
                     the role of this machine or pod with --machine-credentials"
             .to_owned());
     }
-    let endpoint =
-        [Key::S3Endpoint, Key::Endpoint].iter().find_map(|key| builder.get_config_value(key));
-    if endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")) {
+    if endpoint(&builder).is_some_and(|url| url.scheme() == "http") {
         // A machine without root certificates can still use such an endpoint.
         let needs_no_roots = (!options.machine_credentials).to_string();
         builder = builder
@@ -47,13 +51,15 @@ pub(super) fn client(bucket: &str, options: &Options) -> Result<AmazonS3, String
     built.map_err(|error| format!("check the variables AWS_*: {}", root_cause(&error)))
 }
 
-fn from_variables() -> Result<AmazonS3Builder, String> {
-    let mut builder = AmazonS3Builder::new();
-    for (name, value) in env::vars_os() {
-        let Some(name) = name.to_str().filter(|name| name.starts_with("AWS_")) else { continue };
+fn from_variables(variables: BTreeMap<String, String>) -> Result<AmazonS3Builder, String> {
+    let bundle = variables.get("AWS_CA_BUNDLE").filter(|file| !file.is_empty());
+    let roots = bundle.map_or(Ok(Vec::new()), |file| certificates(file))?;
+    let client = roots.into_iter().fold(ClientOptions::new(), ClientOptions::with_root_certificate);
+    // Not every store has `DeleteObjects`.
+    let mut builder =
+        AmazonS3Builder::new().with_client_options(client).with_disable_bulk_delete(true);
+    for (name, value) in variables.into_iter().filter(|(name, _)| name.starts_with("AWS_")) {
         let Ok(key) = name.to_ascii_lowercase().parse::<Key>() else { continue };
-        // A secret that was made from a file often ends with a line feed.
-        let value = value.to_string_lossy().trim().to_owned();
         match key {
             // An empty one is refused too: it would send the backup to Amazon.
             Key::Endpoint | Key::S3Endpoint => {
@@ -73,7 +79,37 @@ fn from_variables() -> Result<AmazonS3Builder, String> {
             _ => builder = builder.with_config(key, value),
         }
     }
+    // Object Lock requires the header. Some other stores refuse it, and the signature has the same hash.
+    let is_amazon = endpoint(&builder).is_none_or(|url| {
+        let host = url.host_str().unwrap_or_default();
+        host.trim_end_matches(".cn").ends_with(".amazonaws.com")
+    });
+    if is_amazon && builder.get_config_value(&Key::Checksum).is_none() {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
     Ok(builder)
+}
+
+fn endpoint(builder: &AmazonS3Builder) -> Option<Url> {
+    let keys = [Key::S3Endpoint, Key::Endpoint];
+    keys.iter().find_map(|key| builder.get_config_value(key))?.parse().ok()
+}
+
+fn certificates(file: &str) -> Result<Vec<Certificate>, String> {
+    let pem = fs::read(file).map_err(|error| format!("AWS_CA_BUNDLE names {file}: {error}"))?;
+    let text = raft_kv_text::decode(&pem).ok();
+    let all = text.and_then(|text| Certificate::from_pem_bundle(text.as_bytes()).ok());
+    all.filter(|all| !all.is_empty())
+        .ok_or_else(|| format!("AWS_CA_BUNDLE names {file}, which must hold certificates in PEM"))
+}
+
+/// A store lists even an unused prefix, so one that finds nothing has taken the bucket's name for a key.
+pub(super) fn explain_listing(error: io::Error) -> io::Error {
+    let advice = "the store finds no bucket at this address: give AWS_ENDPOINT_URL without the bucket's name";
+    match error.kind() {
+        ErrorKind::NotFound => io::Error::new(ErrorKind::InvalidInput, advice),
+        _ => error,
+    }
 }
 
 /// Quotes only the code and message of a response: the rest may repeat the session's token.
@@ -93,7 +129,13 @@ pub(super) fn explain(error: object_store::Error) -> io::Error {
         None | Some("NoSuchKey") if matches!(error, object_store::Error::NotFound { .. }) => {
             return ErrorKind::NotFound.into();
         }
+        Some(_) if element("Message").is_some_and(|message| message.contains("Content-MD5")) => {
+            "the store requires checksums: set AWS_CHECKSUM_ALGORITHM=sha256"
+        }
         Some(_) => "the store refuses the request",
+        None if root_cause(&error).contains("invalid peer certificate") => {
+            "the store's certificate is not trusted: check AWS_ENDPOINT_URL, and name a private CA in AWS_CA_BUNDLE"
+        }
         None => "the request failed: check the store, AWS_ENDPOINT_URL and AWS_REGION",
     };
     // `Other` stands for the failures that may pass.
@@ -121,4 +163,26 @@ pub(super) fn explain(error: object_store::Error) -> io::Error {
 
 fn root_cause(error: &object_store::Error) -> String {
     successors(error.source(), |&cause| cause.source()).last().unwrap_or(error).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_amazon_gets_checksums_unasked() {
+        let other = "AWS_ENDPOINT_URL=https://s3.example.com";
+        for (variables, expected) in [
+            ("AWS_REGION=eu-central-1", Some("sha256")),
+            ("AWS_ENDPOINT_URL=https://s3.cn-north-1.amazonaws.com.cn/", Some("sha256")),
+            ("AWS_CHECKSUM_ALGORITHM=crc64nvme", Some("crc64nvme")),
+            (other, None),
+            (&format!("{other} AWS_CHECKSUM_ALGORITHM=sha256"), Some("sha256")),
+        ] {
+            let pairs = variables.split(' ').map(|pair| pair.split_once('=').unwrap());
+            let builder = from_variables(pairs.map(|(a, b)| (a.into(), b.into())).collect());
+            let found = builder.unwrap().get_config_value(&Key::Checksum);
+            assert_eq!(found.as_deref(), expected, "{variables}");
+        }
+    }
 }
