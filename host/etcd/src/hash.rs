@@ -1,7 +1,6 @@
 //! `HashKV` and `Hash`: the CRC-32C of the rows in which etcd would store the same history.
 
-use std::{array, sync::LazyLock};
-
+use crc_fast::{CrcAlgorithm, Digest};
 use raft_kv_etcd_file::{HISTORY, change_row};
 use raft_kv_plugin_etcd::protocol::{
     Refusal, Reply, Request,
@@ -10,11 +9,6 @@ use raft_kv_plugin_etcd::protocol::{
 use tonic::Status;
 
 use crate::{api, kv::Pages, snapshot::next_page, store::Store};
-
-const CASTAGNOLI: u32 = 0x82f6_3b78;
-static REMAINDERS: LazyLock<[u32; 256]> = LazyLock::new(|| {
-    array::from_fn(|byte| (0..8).fold(byte as u32, |crc, _| (crc >> 1) ^ ((crc & 1) * CASTAGNOLI)))
-});
 
 impl Store {
     /// etcd's also covers its members, so it is comparable only within one cluster, as this is.
@@ -44,7 +38,8 @@ impl Store {
         let sum = |live_at| async move {
             let mut history = History::default();
             (history.until, history.whole_from, history.live_at) = (until, compacted + 1, live_at);
-            let mut sum = Sum { hash: crc(0, HISTORY.as_bytes()), compacted, keys: 0 };
+            let mut sum = Sum { hash: Digest::new(CrcAlgorithm::Crc32Iscsi), compacted, keys: 0 };
+            sum.hash.update(HISTORY.as_bytes());
             let mut rest = Some(history);
             while let Some(page) = next_page(pages, &mut rest).await? {
                 sum = pages.compute(move || page.changes.iter().fold(sum, Sum::with)).await?;
@@ -59,31 +54,28 @@ impl Store {
                 hash = all.hash;
             }
         }
-        let header = self.header(revision);
+        let (header, hash) = (self.header(revision), hash.finalize() as u32);
         Ok(api::HashKvResponse { header, hash, compact_revision: compacted, hash_revision: until })
     }
 }
 
 struct Sum {
-    hash: u32,
+    hash: Digest,
     compacted: i64,
     /// The keys that are live after these rows. It is lower by one for each kept row that is left out.
     keys: i64,
 }
 
 impl Sum {
-    fn with(self, change: &Change) -> Self {
+    fn with(mut self, change: &Change) -> Self {
         let (key, value) = change_row(change.position, &change.pair);
-        let added = match change.pair.version {
+        self.hash.update(&key);
+        self.hash.update(&value);
+        self.keys += match change.pair.version {
             0 => -1,
             1 => 1,
             _ => i64::from(change.position.revision <= self.compacted),
         };
-        Sum { hash: crc(crc(self.hash, &key), &value), keys: self.keys + added, ..self }
+        self
     }
-}
-
-fn crc(so_far: u32, bytes: &[u8]) -> u32 {
-    let remainders = &*REMAINDERS;
-    !bytes.iter().fold(!so_far, |crc, byte| (crc >> 8) ^ remainders[usize::from(crc as u8 ^ byte)])
 }
