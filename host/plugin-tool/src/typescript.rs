@@ -20,6 +20,7 @@ use raft_kv_sandbox::{
     PluginModule, Preloaded, QueryResult, Reuse, with_custom_section,
 };
 use raft_kv_text::{escape_lines, to_stderr};
+use serde_json::Value;
 
 use self::zones::Zones;
 use crate::commands;
@@ -98,20 +99,25 @@ pub(crate) fn compile(
     Ok((name.to_owned(), module))
 }
 
-/// The manifest's line for `"raftkv": {"slots": N}` in `package.json`, which the builder has parsed.
-fn slots_line(project: &Path) -> Result<String, BuildError> {
+/// The project's `package.json`, if Node.js can read it.
+fn package(project: &Path) -> Result<Value, BuildError> {
     let fault = |problem: String| BuildError::Script(format!("package.json: {problem}"));
     let text = fs::read(project.join("package.json")).map_err(|error| fault(error.to_string()))?;
-    let package: serde_json::Value =
-        serde_json::from_str(String::from_utf8_lossy(&text).trim_start_matches('\u{feff}'))
-            .map_err(|error| fault(error.to_string()))?;
+    serde_json::from_str(String::from_utf8_lossy(&text).trim_start_matches('\u{feff}'))
+        .map(Value::Object)
+        .map_err(|error| fault(format!("{error}: write a JSON object in UTF-8, without comments")))
+}
+
+/// The manifest's line for `"raftkv": {"slots": N}` in `package.json`.
+fn slots_line(project: &Path) -> Result<String, BuildError> {
+    let package = package(project)?;
     let Some(slots) = package["raftkv"].get("slots") else { return Ok(String::new()) };
     let most = u64::from(raft_kv_sandbox::Declared::MAX_SLOTS);
     match slots.as_u64().filter(|slots| (1..=most).contains(slots)) {
         Some(slots) => Ok(format!("slots={slots}\n")),
-        None => {
-            Err(fault(format!("raftkv.slots is {slots}, and must be a number from 1 to {most}")))
-        }
+        None => Err(BuildError::Script(format!(
+            "package.json: raftkv.slots is {slots}, and must be a number from 1 to {most}"
+        ))),
     }
 }
 
@@ -126,6 +132,8 @@ pub(crate) fn test(project: &Path, tool: &Path) -> Result<(), BuildError> {
 
 /// Prepares a script of the builder, which reports the author's mistakes itself.
 fn script(project: &Path, name: &str, packages: &[&str]) -> Result<Command, BuildError> {
+    // Node.js reads it before any script, and would print a stack trace.
+    package(project)?;
     write_sdk(project).map_err(|source| BuildError::Write { path: SDK_FOLDER.into(), source })?;
     let has =
         |tool: &&str| project.ancestors().any(|in_| in_.join("node_modules").join(tool).is_dir());

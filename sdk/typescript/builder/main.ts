@@ -36,7 +36,7 @@ try {
   const features = [description.$caller && "caller", description.$messages && "messages", hasZones && "zones"];
   process.stdout.write([...nameAndVersion(), features.filter(Boolean).join(" "), code].join("\n"));
 } catch (error) {
-  if (!(error instanceof Fault || error instanceof SyntaxError)) throw error;
-  console.error(error instanceof Fault ? error.message : `package.json: error: ${error.message}`);
+  if (!(error instanceof Fault)) throw error;
+  console.error(error.message);
   process.exitCode = 10;
 }

@@ -94,6 +94,7 @@ fn dev_serves_the_leaderboard_and_follows_the_changes_of_its_page() {
     let saved = "\u{feff}[keyspaces.mine]\r\norigins = \"https://app.example\"\r\nrate = 100\r\n";
     fs::write(project.folder.join("web.toml"), saved).unwrap();
     fs::write(project.folder.join("web/.env"), "private").unwrap();
+    fs::write(project.folder.join("web/Rules.PDF"), "").unwrap();
     let (mut dev, page) = project.dev(&node);
     let mut browser = Browser::start(&project.folder);
     browser.step("ada", "open", &format!("http://{page}/?user=ada"));
@@ -106,6 +107,9 @@ fn dev_serves_the_leaderboard_and_follows_the_changes_of_its_page() {
     let mut http = Connection::open(page).unwrap();
     for path in ["/../web.toml", "/%2e%2e/web.toml", "/.env", "/main.ts"] {
         assert_eq!(http.get(path).unwrap().status, 404, "{path}");
+    }
+    for (path, kind) in [("/", "text/html; charset=utf-8"), ("/Rules.PDF", "application/pdf")] {
+        assert_eq!(http.get(path).unwrap().header("content-type"), Some(kind));
     }
     let foreign =
         http.request_with_headers("GET", "/dev/token?user=a", &[("host", "app.example")], b"");
@@ -139,4 +143,24 @@ fn wrong_uses_of_templates_and_pages_are_explained() {
         assert!(output.status.code() == Some(2) && said.contains(advice), "{words}: {said}");
     }
     assert!(!parent.path().join("other").exists());
+}
+
+#[test]
+fn a_malformed_package_file_is_refused_with_the_place_of_its_fault() {
+    let parent = tempfile::tempdir().unwrap();
+    stdout_of(&mut tool(parent.path(), "new mine --lang typescript"));
+    for (text, fault) in [
+        (&b"{\n\"name\": \"mine\",\n}"[..], "trailing comma at line 3"),
+        (b"// mine\n{}", "at line 1 column 1"),
+        (b"\xff\xfe{\0}\0", "in UTF-8"),
+        (b"null", "a JSON object"),
+    ] {
+        fs::write(parent.path().join("mine/package.json"), text).unwrap();
+        for words in ["build", "test"] {
+            let output = tool(&parent.path().join("mine"), words).output().unwrap();
+            let said = String::from_utf8_lossy(&output.stderr);
+            assert!(!output.status.success() && said.lines().count() == 1, "{said}");
+            assert!(said.contains("package.json: ") && said.contains(fault), "{said}");
+        }
+    }
 }

@@ -42,7 +42,7 @@ pub(super) struct Content {
     pub(super) files: Files,
 }
 
-type Answer = Result<(&'static str, Vec<u8>), (StatusCode, &'static str)>;
+type Answer = Result<(String, Vec<u8>), (StatusCode, &'static str)>;
 
 impl Server {
     /// It runs until the process ends.
@@ -85,7 +85,7 @@ impl Server {
         for (name, value) in parameters {
             claims[name] = value.into();
         }
-        Ok(("text/plain", raft_kv::sign_token(&self.secret, &claims).into_bytes()))
+        Ok(("text/plain".to_owned(), raft_kv::sign_token(&self.secret, &claims).into_bytes()))
     }
 
     /// The page's own `config.json`, with the node and the keyspace of `dev`.
@@ -98,7 +98,7 @@ impl Server {
             .ok_or((StatusCode::INTERNAL_SERVER_ERROR, "web/config.json is not a JSON object\n"))?;
         config["nodes"] = json!([format!("http://127.0.0.1:{}", self.node_port)]);
         config["keyspace"] = json!(content.keyspace);
-        Ok(("application/json", config.to_string().into_bytes()))
+        Ok(("application/json".to_owned(), config.to_string().into_bytes()))
     }
 
     fn file(&self, path: &str) -> Answer {
@@ -138,16 +138,8 @@ pub(super) fn is_local(place: &str) -> bool {
     matches!(host, "localhost" | "127.0.0.1" | "[::1]") || host.ends_with(".localhost")
 }
 
-/// Browsers recognise other images and fonts by their contents.
-fn media_type(name: &str) -> &'static str {
-    match name.rsplit('.').next().unwrap_or_default() {
-        "html" => "text/html; charset=utf-8",
-        "js" | "mjs" => "text/javascript; charset=utf-8",
-        "css" => "text/css; charset=utf-8",
-        "txt" => "text/plain; charset=utf-8",
-        "json" => "application/json",
-        "svg" => "image/svg+xml",
-        "wasm" => "application/wasm",
-        _ => "application/octet-stream",
-    }
+fn media_type(name: &str) -> String {
+    let kind = mime_guess::from_path(name).first_or_octet_stream();
+    let charset = if kind.type_() == "text" { "; charset=utf-8" } else { "" };
+    format!("{kind}{charset}")
 }
