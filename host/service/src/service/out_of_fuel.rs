@@ -1,5 +1,7 @@
 //! Adds the method and the remedy to the error of a call that ran out of fuel.
 
+mod arguments;
+
 use std::sync::Arc;
 
 use raft_kv_proto::v1::WorkflowRun;
@@ -29,7 +31,7 @@ impl FuelAdviser {
         FuelAdviser { meta, routing }
     }
 
-    /// Leaves any other error as it is.
+    /// Also refuses the arguments of a call that has failed on their size. Leaves any other error as it is.
     pub(super) fn explain_fuel(
         &self,
         error: &mut ServiceError,
@@ -37,6 +39,7 @@ impl FuelAdviser {
         call: &Command,
         operation: OperationKind,
     ) {
+        arguments::blame(error, &call.payload);
         let ServiceError::Plugin { kind: FailureKind::OutOfFuel, message, .. } = error else {
             return;
         };

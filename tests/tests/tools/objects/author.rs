@@ -183,6 +183,21 @@ fn a_plugin_that_decides_by_the_caller_shows_its_data_only_to_backups_and_admins
 
 #[test]
 #[ignore = "needs other tools: make test-tools"]
+fn deep_nesting_is_refused_without_a_panic() {
+    let ((_folder, project), node) = (project(), NodeOptions::new().start());
+    stdout_of(&mut tool(&project, &format!("deploy --endpoints {}", node.endpoint())));
+    for (depth, status) in [(100, 200), (1000, 400), (30_000, 400)] {
+        let body = format!(r#"{{"note":{}{}}}"#, "[".repeat(depth), "]".repeat(depth));
+        let path = "/ks/diary/objects/mine/write";
+        let answer = node.http().request("POST", path, body.as_bytes()).unwrap();
+        // The node gives this name to a fault.
+        let is_fault = answer.text().contains("input_too_large");
+        assert_eq!((answer.status, is_fault), (status, false), "{}", answer.text());
+    }
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
 fn dev_swaps_after_each_save_and_keeps_the_data_through_errors_and_restarts() {
     let ((_folder, project), port) = (project(), ReservedPort::take());
     let (number, endpoint) = (port.number(), format!("127.0.0.1:{}", port.number()));
