@@ -41,7 +41,7 @@ interface Host {
   /** These two give `undefined` if the plan gives up. */
   read(plan: number, json: string): unknown;
   write(plan: number, value: unknown): string | undefined;
-  hasLongNumber(json: string): boolean;
+  parse(json: string | Uint8Array): unknown;
   random(): number;
   uuid(): string;
   /** These two are far faster than regular expressions, and accept what a Rust plugin does. */

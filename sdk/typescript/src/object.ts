@@ -144,9 +144,16 @@ export class ObjectType {
 function parameter(name: string, check: Check, allowsUnknownMembers: boolean): Codec {
   const read = (json?: string): unknown => {
     const unknown: string[] = [];
-    const copy = checkedNoting(unknown, check, json === undefined ? json : parse(json), (problem) => {
-      throw new InvalidArgument(`the argument "${name}" is ${json === undefined ? "missing" : `wrong: ${problem}`}`);
-    });
+    let copy: unknown;
+    try {
+      copy = checkedNoting(unknown, check, json === undefined ? json : parse(json), (problem) => {
+        throw new InvalidArgument(`the argument "${name}" is ${json === undefined ? "missing" : `wrong: ${problem}`}`);
+      });
+    } catch (error) {
+      // The SDK has checked the syntax, so only the depth fails the parser, or exhausts the stack of the check.
+      if (!(error instanceof SyntaxError || error instanceof RangeError)) throw error;
+      throw new InvalidArgument(`the argument "${name}" is nested too deeply`);
+    }
     if (unknown[0] !== undefined) {
       const problem = `the argument "${name}" has the unknown member ${JSON.stringify(unknown[0].slice(0, 60))}`;
       if (allowsUnknownMembers) warn(problem);

@@ -38,9 +38,8 @@ function request(): WebhookRequest {
   const [name, pairs, body] = natives.request();
   const text = (): string => natives.text(body);
   const json = (): unknown => {
-    const source = text();
     try {
-      return parse(source.startsWith("\uFEFF") ? source.slice(1) : source);
+      return parse(body);
     } catch (error) {
       throw new Invalid(`the body is not JSON: ${(error as Error).message}`);
     }

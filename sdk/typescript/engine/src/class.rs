@@ -134,7 +134,8 @@ impl Class {
     ) -> std::result::Result<Answer, Failure> {
         let method = &self.methods[method];
         self.answer(&method.kind, &method.errors, || {
-            self.run(method, stored, &method.arguments(arguments)?)
+            // The reset to the image frees them without fuel.
+            self.run(method, stored, method.arguments(arguments)?.leak())
         })
     }
 

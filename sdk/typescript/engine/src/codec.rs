@@ -4,6 +4,8 @@
 //! wrong value, and then they decide. So all messages are theirs.
 
 mod marks;
+mod number;
+mod parse;
 mod plan;
 mod read;
 mod text;
@@ -11,6 +13,7 @@ mod time;
 mod write;
 
 pub use self::marks::Marks;
+pub use self::parse::parse;
 pub use self::plan::{Plan, define, register};
 pub use self::read::Loss;
 pub use self::text::{append, plain_len};
@@ -64,6 +67,8 @@ struct Builtins {
     /// It also keeps the shape of dates alive.
     date: Js,
     get_time: Js,
+    /// The function `BigInt`.
+    bigint: Js,
 }
 
 thread_local! {
@@ -73,7 +78,8 @@ thread_local! {
 pub fn start() {
     let date = Js::date(0.0);
     let Ok(get_time) = date.member("getTime") else { unreachable!("the context has dates") };
-    let builtins = Builtins { object: Js::object(), array: Js::array(&[]), date, get_time };
+    let Ok(bigint) = Js::bigint(0).member("constructor") else { unreachable!("it has BigInt") };
+    let builtins = Builtins { object: Js::object(), array: Js::array(&[]), date, get_time, bigint };
     BUILTINS.set(Some(Box::leak(Box::new(builtins))));
 }
 

@@ -144,7 +144,6 @@ pub fn functions<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>> {
         "exists" => sdk::exists,
         "takeDraws" => draws::take,
         "shiftTime" => |ms: f64| draws::SHIFT_MS.set(ms),
-        "hasLongNumber" => |text: String| sdk::has_long_number(text.as_bytes()),
         "random" => || draw(draws::RANDOM),
         "uuid" => || {
             draws::note(draws::SECRET);
@@ -169,6 +168,7 @@ pub fn functions<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>> {
         ("serve", Js::function(class::serve)),
         ("define", Js::function(codec::define)),
         ("plan", Js::function(codec::register)),
+        ("parse", Js::function(codec::parse)),
         ("read", Js::function(codec::read)),
         ("write", Js::function(codec::write)),
         ("addTable", Js::function(tables::add)),

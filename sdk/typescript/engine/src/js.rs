@@ -42,6 +42,11 @@ impl Thrown {
         Self
     }
 
+    pub fn syntax_error(message: &str) -> Self {
+        rquickjs::Exception::throw_syntax(&ctx(), message);
+        Self
+    }
+
     pub fn catch(self) -> Js {
         Js(api!(JS_GetException()))
     }
@@ -54,10 +59,16 @@ pub struct Atom(qjs::JSAtom);
 impl Atom {
     pub const LENGTH: &Self = &Self(qjs::JS_ATOM_length as _);
     pub const PROTO: &Self = &Self(qjs::JS_ATOM___proto__ as _);
+    pub const TO_JSON: &Self = &Self(qjs::JS_ATOM_toJSON as _);
     pub const TO_STRING_TAG: &Self = &Self(qjs::JS_ATOM_Symbol_toStringTag as _);
 
     pub fn new(name: &str) -> Self {
         Self::of(&Js::string(name))
+    }
+
+    /// It makes no string for a name that is in use.
+    pub fn ascii(name: &[u8]) -> Self {
+        Self(api!(JS_NewAtomLen(name.as_ptr().cast(), name.len() as _)))
     }
 
     pub fn of(name: &Js) -> Self {
@@ -120,6 +131,14 @@ impl Js {
         Self(qjs::JS_NewFloat64(value))
     }
 
+    pub fn bigint(value: i64) -> Self {
+        Self::made(api!(JS_NewBigInt64(value)))
+    }
+
+    pub fn unsigned_bigint(value: u64) -> Self {
+        Self::made(api!(JS_NewBigUint64(value)))
+    }
+
     /// The text is UTF-8.
     #[inline(always)]
     pub fn string(text: impl AsRef<[u8]>) -> Self {
@@ -140,6 +159,15 @@ impl Js {
     pub fn array(items: &[Self]) -> Self {
         items.iter().cloned().for_each(mem::forget);
         Self::made(api!(JS_NewArrayFrom(items.len() as _, items.as_ptr().cast())))
+    }
+
+    /// Moves the items from the place `first` into an array.
+    pub fn take_array(items: &mut Vec<Self>, first: usize) -> Self {
+        let moved = &items[first..];
+        let array = api!(JS_NewArrayFrom(moved.len() as _, moved.as_ptr().cast()));
+        // SAFETY: the vector shrinks by the references that QuickJS has taken.
+        unsafe { items.set_len(first) };
+        Self::made(array)
     }
 
     /// A function of `N` arguments. Missing ones are `undefined`. It is never freed.
@@ -183,6 +211,10 @@ impl Js {
 
     pub fn is_object(&self) -> bool {
         self.tag() == qjs::JS_TAG_OBJECT
+    }
+
+    pub fn is_bigint(&self) -> bool {
+        matches!(self.tag(), qjs::JS_TAG_BIG_INT | qjs::JS_TAG_SHORT_BIG_INT)
     }
 
     pub fn is_string(&self) -> bool {
@@ -294,9 +326,20 @@ impl Js {
         }
     }
 
+    /// Defines an ordinary member. Unlike `set`, it calls no setter, such as that of `__proto__`.
+    #[inline(always)]
+    pub fn define(&self, name: &Atom, value: Self) -> Result<()> {
+        self.define_with(name, value, qjs::JS_PROP_ENUMERABLE)
+    }
+
     /// Defines a member that is not enumerable.
     pub fn set_hidden(&self, name: &Atom, value: Self) -> Result<()> {
-        let flags = qjs::JS_PROP_WRITABLE | qjs::JS_PROP_CONFIGURABLE | qjs::JS_PROP_THROW;
+        self.define_with(name, value, 0)
+    }
+
+    #[inline(always)]
+    fn define_with(&self, name: &Atom, value: Self, flags: u32) -> Result<()> {
+        let flags = flags | qjs::JS_PROP_WRITABLE | qjs::JS_PROP_CONFIGURABLE | qjs::JS_PROP_THROW;
         let status = api!(JS_DefinePropertyValue(self.0, name.0, value.into_raw(), flags as _));
         if status < 0 { Err(Thrown) } else { Ok(()) }
     }

@@ -4,13 +4,12 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::marks::{Mark, Marks, note, note_all};
+use super::number::{self, EXACT_DIGITS};
 use super::plan::{Member, Plan};
 use super::text::{is_uuid, plain_len, strip};
-use super::{MAX_DEPTH, MAX_SAFE_INTEGER, TIMES_MS, time};
+use super::{MAX_DEPTH, MAX_SAFE_INTEGER, TIMES_MS, parse, time};
 use crate::js::{Atom, Js};
 
-/// A double holds every number of this many digits, so one division rounds such a decimal correctly.
-const EXACT_DIGITS: usize = 15;
 /// JavaScript writes no longer number, and parsers may round longer ones differently.
 const MAX_NUMBER_BYTES: usize = 25;
 
@@ -99,13 +98,15 @@ impl<'a> Reader<'a> {
             (Plan::Text | Plan::Any, b'"') => self.string(),
             (Plan::Uuid, b'"') if is_uuid(self.plain()?) => self.string(),
             (Plan::Time, b'"') => self.time(),
+            (Plan::Any, b'[' | b'{') if self.marks.is_none() => parse::unknown(&mut self.rest),
             (Plan::Any, b'[') => self.array(&|_| Some(plan), None, depth),
             (Plan::Array(item), b'[') => self.array(&|_| Some(item), None, depth),
             (Plan::Tuple(items), b'[') => self.array(&|at| items.get(at), Some(items.len()), depth),
             (Plan::Any, b'{') => self.record(plan, depth),
             (Plan::Record(member), b'{') => self.record(member, depth),
             (Plan::Object(members), b'{') => self.object(members, depth),
-            (Plan::Double | Plan::Int64 | Plan::Uint32 | Plan::Any, _) => self.number(plan),
+            (Plan::Double | Plan::Int64 | Plan::Uint32, _) => self.number(plan),
+            (Plan::Any, _) => self.any_number(),
             (Plan::Constants(all), _) => all.iter().find_map(|(value, json)| {
                 let rest = self.rest.strip_prefix(json.as_bytes());
                 self.rest = rest.filter(|rest| !matches!(rest, [b'0'..=b'9' | b'.' | b'e', ..]))?;
@@ -150,6 +151,12 @@ impl<'a> Reader<'a> {
     #[inline(never)]
     fn number(&mut self, plan: &Plan) -> Option<Js> {
         self.double().filter(|number| plan.allows(*number)).map(Js::number)
+    }
+
+    #[inline(never)]
+    fn any_number(&mut self) -> Option<Js> {
+        let mut is_finite = true;
+        number::read(&mut self.rest, &mut is_finite).filter(|_| is_finite)
     }
 
     fn double(&mut self) -> Option<f64> {

@@ -53,6 +53,7 @@ impl Writer<'_> {
             Plan::Boolean | Plan::Any if value.as_bool().is_some() => {
                 value.as_bool().map(|value| self.put(if value { "true" } else { "false" }))
             }
+            Plan::Any if value.is_bigint() => self.bigint(value),
             Plan::Double | Plan::Int64 | Plan::Uint32 | Plan::Any if !value.is_object() => {
                 self.number(plan, value)
             }
@@ -111,6 +112,14 @@ impl Writer<'_> {
             return serde_json::to_writer(&mut self.json, &(number as i64)).ok();
         }
         value.with_bytes(|text| self.put(text));
+        Some(())
+    }
+
+    #[inline(never)]
+    fn bigint(&mut self, value: &Js) -> Option<()> {
+        // Authors often add this method.
+        value.get(Atom::TO_JSON).ok().filter(Js::is_undefined)?;
+        value.with_bytes(|digits| self.put(digits));
         Some(())
     }
 
