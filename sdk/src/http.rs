@@ -7,6 +7,12 @@
 //! | its payload | lines `name: value\n`, then `\n`, then the body |
 //! | a response | the status as a little-endian `u16`, then the same as a payload |
 
+pub(crate) mod terms;
+
+#[doc(hidden)]
+pub use self::terms::Terms;
+
+const HEADER_NAME_RULE: &str = "a header's name consists of letters, digits, `-` and `_`";
 const MAX_PATH_LEN: usize = 4000;
 const MAX_HEADERS: usize = 64;
 const MAX_HEADERS_LEN: usize = 16 * 1024;
@@ -14,7 +20,7 @@ const MAX_HEADERS_LEN: usize = 16 * 1024;
 /// `TRACE` would return the operator's headers, and `CONNECT` would name a host.
 const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
-/// Headers that only the node sets.
+/// Headers that the node sets. Of these, a plugin can choose the idempotency key.
 const OF_THE_NODE: [&str; 9] = [
     "connection",
     "content-length",
@@ -87,7 +93,9 @@ impl Request {
                 "a request has at most {MAX_HEADERS} headers of {MAX_HEADERS_LEN} bytes in all"
             ));
         }
-        self.headers.iter().try_for_each(|(name, value)| check_header(name, value))
+        terms::check(&self.headers)?;
+        let mut others = self.headers.iter().filter(|(name, _)| !terms::is_term(name));
+        others.try_for_each(|(name, value)| check_header(name, value))
     }
 
     /// The key and the payload of the message. Call [`check`](Self::check) first: a line break in
@@ -119,7 +127,7 @@ pub struct Response {
     pub status: u16,
     /// Names and values. A node gives the names in lower case.
     pub headers: Vec<(String, String)>,
-    /// The body, as the endpoint sent it.
+    /// The body. A node decodes gzip, unless the request has its own `Accept-Encoding`.
     pub body: Vec<u8>,
 }
 
@@ -148,9 +156,30 @@ impl Response {
         find(&self.headers, name)
     }
 
-    /// Whether a node repeats the request after this status, whatever the endpoint's settings.
+    /// Whether a node repeats the request after this response, whatever the endpoint's settings.
     pub fn is_retried(&self) -> bool {
-        matches!(self.status, 401 | 408 | 429 | 500..=599)
+        let is_limited = || {
+            self.header("retry-after").is_some()
+                || self.header("x-ratelimit-remaining") == Some("0")
+        };
+        self.retry_advice().unwrap_or_else(|| match self.status {
+            401 | 408 | 429 | 500..=599 => true,
+            403 | 413 => is_limited(),
+            _ => false,
+        })
+    }
+
+    /// The service's word on whether a retry can help, if it has given one.
+    #[doc(hidden)]
+    pub fn retry_advice(&self) -> Option<bool> {
+        let advice = |(name, value): &(String, String)| {
+            let is_advice = name.to_ascii_lowercase().ends_with("should-retry");
+            value.trim().to_ascii_lowercase().parse().ok().filter(|_| is_advice)
+        };
+        // A stored error is the answer to every repeat.
+        let is_stored = self.status >= 500 && self.header("idempotent-replayed") == Some("true");
+        let advice = self.headers.iter().find_map(advice).or(is_stored.then_some(false));
+        advice.filter(|_| self.status >= 400)
     }
 
     /// The data of a callback.
@@ -169,7 +198,7 @@ impl Response {
     }
 }
 
-/// Whether only the node may set the header `name`, which is in lower case.
+/// Whether the node sets the header `name`, which is in lower case.
 pub fn is_set_by_node(name: &str) -> bool {
     OF_THE_NODE.contains(&name)
 }
@@ -208,7 +237,7 @@ fn split(mut bytes: &[u8]) -> Result<(Headers, Vec<u8>), &'static str> {
 fn check_header(name: &str, value: &str) -> Result<(), String> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     if name.is_empty() || !name.bytes().all(is_plain) {
-        return Err("a header's name consists of letters, digits, `-` and `_`".into());
+        return Err(HEADER_NAME_RULE.into());
     }
     if value.bytes().any(|byte| byte.is_ascii_control() && byte != b'\t') {
         return Err(format!("the header {name} has a line break or another control character"));

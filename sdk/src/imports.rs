@@ -57,6 +57,21 @@ mod raw {
             token: *const u8,
             token_len: usize,
         ) -> u32;
+        pub fn send_for(
+            cause: *const u8,
+            cause_len: usize,
+            kind: u32,
+            to: *const u8,
+            to_len: usize,
+            key: *const u8,
+            key_len: usize,
+            payload: *const u8,
+            payload_len: usize,
+            from: *const u8,
+            from_len: usize,
+            token: *const u8,
+            token_len: usize,
+        ) -> u32;
         pub fn origin(buf: *mut u8, cap: usize) -> i64;
         pub fn log(level: u32, ptr: *const u8, len: usize);
         pub fn abort(ptr: *const u8, len: usize) -> !;
@@ -206,6 +221,29 @@ impl Backend<'_> {
         // SAFETY: all are slices.
         unsafe {
             raw::send(
+                kind,
+                to.as_ptr(),
+                to.len(),
+                key.as_ptr(),
+                key.len(),
+                payload.as_ptr(),
+                payload.len(),
+                from.as_ptr(),
+                from.len(),
+                token.as_ptr(),
+                token.len(),
+            )
+        }
+    }
+
+    pub fn send_for(&self, cause: &[u8], message: &Message<'_>) -> u32 {
+        let Message { to, key, payload, from, token } = message;
+        let (kind, to) = to.parts();
+        // SAFETY: all are slices.
+        unsafe {
+            raw::send_for(
+                cause.as_ptr(),
+                cause.len(),
                 kind,
                 to.as_ptr(),
                 to.len(),

@@ -203,6 +203,26 @@ impl Context<'_> {
     /// # Panics
     /// In a migration, and without a sending key in the running slot.
     pub fn send(&self, message: Message<'_>) -> Result<(), Failure> {
+        self.send_by(message, |message| self.backend().send(message))
+    }
+
+    /// The same for an effect that a restore must not repeat. It requires feature level 5.
+    ///
+    /// `cause` has random bytes that were stored when the effect was decided. The node derives a request's
+    /// idempotency key from them, and another keyspace runs the message only once. Without a cause, a request
+    /// of a handler or a callback derives its key from their message.
+    ///
+    /// # Errors
+    /// As [`send`](Self::send).
+    pub fn send_for(&self, cause: &[u8], message: Message<'_>) -> Result<(), Failure> {
+        self.send_by(message, |message| self.backend().send_for(cause, message))
+    }
+
+    fn send_by(
+        &self,
+        message: Message<'_>,
+        import: impl FnOnce(&Message<'_>) -> u32,
+    ) -> Result<(), Failure> {
         let own_key = message.from.is_empty().then(|| self.key());
         let message = own_key.as_ref().map_or(message, |key| message.with_sender(key));
         assert!(
@@ -210,7 +230,7 @@ impl Context<'_> {
             "a migration cannot send, and a wake requires `with_sender`"
         );
         message.check()?;
-        match self.backend().send(&message) {
+        match import(&message) {
             status::SENT => Ok(()),
             status => Err(message.failure(status)),
         }
@@ -226,5 +246,13 @@ impl QueryContext<'_> {
         self.backend()
             .origin(&mut record)
             .then(|| Origin::decode(&record).expect("the host's origin follows the ABI"))
+    }
+
+    /// In the callback of a request whose outcome is unknown: the endpoint's last response, if it gave one.
+    /// Only a request of [`send_for`](Context::send_for) has it.
+    #[must_use]
+    pub fn last_response(&self) -> Option<crate::http::Response> {
+        let mut record = Buffer::new();
+        self.backend().origin(&mut record).then(|| origin::last_response(&record))?
     }
 }

@@ -232,6 +232,11 @@ impl<'h> Backend<'h> {
         self.0.borrow_mut().send_message(message)
     }
 
+    /// Only a node is restored, so the cause changes nothing here.
+    pub(crate) fn send_for(&self, _cause: &[u8], message: &Message<'_>) -> u32 {
+        self.send(message)
+    }
+
     pub(crate) fn origin(&self, record: &mut Vec<u8>) -> bool {
         self.0
             .borrow()

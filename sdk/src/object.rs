@@ -45,6 +45,7 @@ mod added;
 mod arguments;
 mod call;
 mod callback;
+mod cause;
 mod cx;
 mod delete;
 mod describe;

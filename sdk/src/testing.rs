@@ -7,6 +7,7 @@
 //! `raft-kv-plugin test --compare` runs the same tests, and then replays their calls on the built
 //! module in the real sandbox: both must give the same results.
 
+mod attempts;
 mod command;
 mod delivery;
 mod events;

@@ -4,6 +4,7 @@ pub(crate) mod failing;
 mod firing;
 pub mod protocol;
 mod scope;
+mod turns;
 
 use self::scope::NAME;
 pub use self::scope::Scope;
@@ -60,6 +61,10 @@ pub trait Timers {
     /// The most handlers in one wake. With 1, each starts from the module's clean image, as a command does.
     /// More are faster, but share their `static`s and the limits of one command.
     const TIMERS_PER_WAKE: u8 = 1;
+
+    /// Whether routing keys take turns while timers are late. It requires one timer a wake.
+    #[doc(hidden)]
+    const __TAKES_TURNS: bool = false;
 
     /// Handles a timer, with the routing key that set it and no caller. It may set the timer again.
     fn on_timer(context: &Context<'_>, name: &str) -> Result<(), Failure>;

@@ -38,6 +38,8 @@ pub(super) const EMIT: &str = "emit";
 pub(super) const FUEL_LIMIT: &str = "fuel_limit";
 /// The import that appends a message to the slot's outbox.
 pub(super) const SEND: &str = "send";
+/// The same for a message whose identity follows from a cause.
+pub(super) const SEND_FOR: &str = "send_for";
 /// The import that tells a message or a callback from a client's command.
 pub(super) const ORIGIN: &str = "origin";
 
@@ -97,7 +99,7 @@ const fn import(
 }
 
 /// Every import there is.
-pub(super) const IMPORTS: [ImportType; 24] = [
+pub(super) const IMPORTS: [ImportType; 25] = [
     import("next_command", &[I32, I32], &[I64]),
     import("exchange", &[I32, I32, I32, I32, I32], &[I64]),
     import("get", &[I32, I32, I32, I32], &[I64]),
@@ -119,6 +121,7 @@ pub(super) const IMPORTS: [ImportType; 24] = [
     import(EMIT, &[I32, I32, I32, I32], &[]),
     import(FUEL_LIMIT, &[], &[I64]),
     import(SEND, &[I32; 11], &[I32]),
+    import(SEND_FOR, &[I32; 13], &[I32]),
     import(ORIGIN, &[I32, I32], &[I64]),
     import("log", &[I32, I32, I32], &[]),
     import("abort", &[I32, I32], &[]),

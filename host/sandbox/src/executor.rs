@@ -147,8 +147,24 @@ impl Executor {
         origin: (Bytes, u32),
         storage: Box<dyn PluginStorage>,
     ) -> Result<(BatchOutcome, u64), HostError> {
+        self.apply_mail_for(module, limits, call, (origin, Bytes::new()), storage)
+    }
+
+    /// The same with the cause of what it sends without one.
+    ///
+    /// # Errors
+    /// If this node failed.
+    #[doc(hidden)]
+    pub fn apply_mail_for(
+        &mut self,
+        module: &PluginModule,
+        limits: &Limits,
+        call: Call,
+        (origin, cause): ((Bytes, u32), Bytes),
+        storage: Box<dyn PluginStorage>,
+    ) -> Result<(BatchOutcome, u64), HostError> {
         let mut job = Job::new(Entry::Apply, vec![call], storage);
-        job.origin = Some(origin);
+        (job.origin, job.cause) = (Some(origin), cause);
         self.run_costed(module, limits, job)
     }
 

@@ -135,7 +135,7 @@ pub use preload::Preloaded;
 pub use prepared::Prepared;
 pub use recent::{LogLine, RecentLines};
 pub use sections::{
-    custom_section, has_named_timers, manifest_of, takes_caller, uses_messages,
+    custom_section, gives_causes, has_named_timers, manifest_of, takes_caller, uses_messages,
     with_custom_section, with_version,
 };
 pub use seed::Seed;

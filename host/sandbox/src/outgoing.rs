@@ -25,4 +25,8 @@ pub struct Outgoing {
     pub time_ms: u64,
     /// Differs for each send, and tells nothing of the command's seed.
     pub entropy: [u8; 32],
+    /// Whether it comes from `send_for`.
+    pub takes_response: bool,
+    /// The same whenever it is sent for the same cause.
+    pub identity: Option<[u8; 16]>,
 }

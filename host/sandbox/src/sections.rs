@@ -27,9 +27,14 @@ pub fn takes_caller(module: &[u8]) -> bool {
     imports_any(module, &[abi::CALLER])
 }
 
-/// Whether a module imports `send` or `origin`.
+/// Whether a module imports `send`, `send_for` or `origin`.
 pub fn uses_messages(module: &[u8]) -> bool {
-    imports_any(module, &[abi::SEND, abi::ORIGIN])
+    imports_any(module, &[abi::SEND, abi::SEND_FOR, abi::ORIGIN])
+}
+
+/// Whether a module imports `send_for`.
+pub fn gives_causes(module: &[u8]) -> bool {
+    imports_any(module, &[abi::SEND_FOR])
 }
 
 fn imports_any(module: &[u8], names: &[&str]) -> bool {

@@ -8,6 +8,7 @@
 //! - `job.events` holds the events of sealed commands, and after them those of the running one.
 //! - In the phase `Over` nothing that the plugin does can reach a result any more.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -127,6 +128,8 @@ pub(super) struct Job {
     pub(super) entry_cost: u64,
     /// If its only call is a message or a callback: the bytes of `origin`, and the hops of what it sends.
     pub(super) origin: Option<(Bytes, u32)>,
+    /// The cause of what that call sends without one.
+    pub(super) cause: Bytes,
     /// For the log: the position of the latest wake or callback, and the method that it has read from a row.
     pub(super) stored_call: Option<Box<(usize, LogSubject)>>,
 }
@@ -162,6 +165,7 @@ impl Job {
             entry_bytes: 0,
             entry_cost: 0,
             origin: None,
+            cause: Bytes::new(),
             stored_call: None,
         }
     }
@@ -278,6 +282,8 @@ pub(super) struct GuestState {
     writes: usize,
     /// Its calls of `send`.
     pub(super) sends: u64,
+    /// How often it has sent for each cause, destination and key, by their hash.
+    pub(super) repeats: BTreeMap<[u8; 32], u64>,
     /// Bytes of its packed events.
     emitted_bytes: usize,
     /// The earliest time that it has given to `wake_at`.
@@ -306,6 +312,7 @@ impl GuestState {
             written_bytes: 0,
             writes: 0,
             sends: 0,
+            repeats: BTreeMap::new(),
             emitted_bytes: 0,
             wake_ms: None,
             reads: ReadCost::default(),
@@ -368,7 +375,9 @@ impl GuestState {
         self.job.storage.begin(slot);
         self.written_bytes = 0;
         self.writes = 0;
-        self.sends = 0;
+        if std::mem::take(&mut self.sends) > 0 {
+            self.repeats.clear();
+        }
         self.emitted_bytes = 0;
         self.wake_ms = None;
         self.reads.reset();

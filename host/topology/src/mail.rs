@@ -14,6 +14,7 @@ mod origin;
 mod outbox;
 mod restored;
 mod rows;
+mod seen;
 mod settle;
 
 use bytes::Bytes;
@@ -80,6 +81,8 @@ pub struct Run {
     pub origin: Bytes,
     /// The `hops` of the letters that it sends; at least 1.
     pub hops: u32,
+    /// The same whenever this call is repeated after a restore.
+    pub cause: Bytes,
 }
 
 /// Why a handler or a callback had no effect.

@@ -19,6 +19,8 @@ export class Order {
   /** Reserves, charges and waits for the shipment. If the order ends otherwise, it undoes its steps. */
   static async checkout(wf: Workflow, lines: Line[]): Promise<End> {
     const undo: (() => Promise<unknown>)[] = [];
+    // With keys of its own, the order is charged once even if it is placed again after a restore.
+    const payments = (effect: string) => wf.http("payments").idempotencyKey(`${effect}-${encodeURIComponent(wf.key)}`);
     let end: End;
     try {
       let amount = 0;
@@ -27,8 +29,8 @@ export class Order {
         undo.push(() => wf.to(Stock, sku).release(count));
       }
       await wf.to(Order, wf.key).record("charging", lines);
-      await wf.http("payments").post("/charges", { order: wf.key, amount });
-      undo.push(() => wf.http("payments").post("/refunds", { order: wf.key, amount }));
+      await payments("charge").post("/charges", { order: wf.key, amount });
+      undo.push(() => payments("refund").post("/refunds", { order: wf.key, amount }));
       await wf.to(Order, wf.key).record("paid", lines);
       const tracking = await Promise.race([wf.signal<string>("shipped"), wf.sleep(days(14))]);
       end = tracking ? "shipped" : "overdue";

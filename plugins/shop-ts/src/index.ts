@@ -75,7 +75,9 @@ export class Order {
     if (this.status !== "reserving") return this.releaseAll(cx);
     if (this.waiting > 0) return;
     this.status = "charging";
-    cx.http("payments").reply(this.charged).post("/charges", { order: cx.key, amount: this.amount });
+    // With a key of its own, the order is charged once even if it is placed again after a restore.
+    const payments = cx.http("payments").idempotencyKey(`charge-${encodeURIComponent(cx.key)}`);
+    payments.reply(this.charged).post("/charges", { order: cx.key, amount: this.amount });
   }
   private charged(cx: Cx, outcome: Outcome<HttpResponse>): void {
     // After "unknown" the customer may have paid, so the items stay held.

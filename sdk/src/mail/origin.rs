@@ -11,6 +11,8 @@ const DONE: u8 = 0;
 const ANSWER_NOT_KEPT: u8 = 1;
 const REFUSED: u8 = 2;
 const UNKNOWN: u8 = 3;
+/// Its code is the length of the reason, which the response follows.
+const UNKNOWN_AFTER_RESPONSE: u8 = 4;
 
 /// The cause of a command that no client sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +57,8 @@ pub enum Outcome<T = Vec<u8>> {
     Unknown(String),
 }
 
-/// A target's failure, or an endpoint's final 4xx response.
+/// A target's failure, or an endpoint's final 4xx response. After a request's deadline or its last attempt,
+/// it can also be a response that is otherwise retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Refused {
@@ -70,7 +73,7 @@ impl Refused {
     #[must_use]
     pub fn response(&self) -> Option<http::Response> {
         http::Response::decode(&self.data).ok().filter(|response| {
-            (400..500).contains(&self.code) && u32::from(response.status) == self.code
+            (300..600).contains(&self.code) && u32::from(response.status) == self.code
         })
     }
 
@@ -90,6 +93,20 @@ impl From<Failure> for Refused {
     }
 }
 
+/// The code, the token and the data.
+fn callback_parts(record: &[u8]) -> Option<(u32, &[u8], &[u8])> {
+    let (code, rest) = record.split_first_chunk()?;
+    let (len, rest) = rest.split_first_chunk()?;
+    let (token, data) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+    Some((u32::from_le_bytes(*code), token, data))
+}
+
+pub(super) fn last_response(record: &[u8]) -> Option<http::Response> {
+    let (code, _, data) =
+        callback_parts(record.strip_prefix(&[CALLBACK, UNKNOWN_AFTER_RESPONSE])?)?;
+    http::Response::decode(data.get(code as usize..)?).ok()
+}
+
 impl Origin {
     pub(super) fn decode(record: &[u8]) -> Option<Self> {
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
@@ -100,15 +117,13 @@ impl Origin {
                 Some(Self::Message(Sender { keyspace, key: key.into() }))
             }
             [CALLBACK, kind, ref rest @ ..] => {
-                let (code, rest) = rest.split_first_chunk()?;
-                let (len, rest) = rest.split_first_chunk()?;
-                let (token, data) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
-                let code = u32::from_le_bytes(*code);
+                let (code, token, data) = callback_parts(rest)?;
                 let outcome = match kind {
                     DONE => Outcome::Done(Some(data.into())),
                     ANSWER_NOT_KEPT => Outcome::Done(None),
                     REFUSED => Outcome::Refused(Refused { code, data: data.into() }),
-                    UNKNOWN.. => Outcome::Unknown(text(data)),
+                    UNKNOWN_AFTER_RESPONSE => Outcome::Unknown(text(data.get(..code as usize)?)),
+                    UNKNOWN | 5.. => Outcome::Unknown(text(data)),
                 };
                 Some(Self::Callback { token: token.into(), outcome })
             }
@@ -118,7 +133,7 @@ impl Origin {
     }
 
     #[cfg(not(target_arch = "wasm32"))]
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self, last_response: Option<&http::Response>) -> Vec<u8> {
         match self {
             Self::Message(Sender { keyspace: None, key }) => {
                 [&[OWN_KEYSPACE, 0], &key[..]].concat()
@@ -128,11 +143,19 @@ impl Origin {
             }
             Self::Dropped { token } => [&[DROPPED], &token[..]].concat(),
             Self::Callback { token, outcome } => {
+                let last = last_response.map(http::Response::encode);
                 let (kind, code, data): (_, u32, &[u8]) = match outcome {
                     Outcome::Done(Some(answer)) => (DONE, 0, answer),
                     Outcome::Done(None) => (ANSWER_NOT_KEPT, 0, &[]),
                     Outcome::Refused(Refused { code, data }) => (REFUSED, *code, data),
-                    Outcome::Unknown(reason) => (UNKNOWN, 0, reason.as_bytes()),
+                    Outcome::Unknown(reason) => match &last {
+                        Some(last) => (
+                            UNKNOWN_AFTER_RESPONSE,
+                            reason.len() as u32,
+                            &[reason.as_bytes(), last].concat(),
+                        ),
+                        None => (UNKNOWN, 0, reason.as_bytes()),
+                    },
                 };
                 let len = token.len() as u32;
                 [&[CALLBACK, kind][..], &code.to_le_bytes(), &len.to_le_bytes(), token, data]

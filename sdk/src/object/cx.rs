@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::json::{self, Writer};
 use super::workflow::{check_timer, moment};
-use super::{ObjectEvent, call, rows, web};
+use super::{ObjectEvent, call, cause, rows, web};
 use crate::{Buffer, Encode, Event, Failure, Level};
 
 /// The context of a query, which a method may take after `&self`.
@@ -148,7 +148,7 @@ pub(super) fn time_after(delay: Duration) -> u64 {
 }
 
 /// A named timer of an object: `cx.timer("hold").after(minutes(5)).release(seat)` sets or moves it.
-/// [`Timers`](crate::Timers) has the guarantees. `O` is its object's type, if that is an added one.
+/// [`Timers`](crate::Timers) has the guarantees, except that objects take turns while timers are late. `O` is its object's type, if that is an added one.
 #[must_use = "call `after`, `at` or `cancel`"]
 pub struct Timer<O = ()> {
     name: String,
@@ -181,7 +181,11 @@ impl<O> Timer<O> {
 
 pub(super) fn cancel(call: &call::Running<'_, '_>, name: &str) -> Result<bool, Failure> {
     call.writer().delete(&call.object.row(rows::CALLS, name)?);
-    call.object.scope.cancel(call.writer(), name)
+    let was_set = call.object.scope.cancel(call.writer(), name)?;
+    if was_set {
+        cause::forget(call.writer(), call.object, name);
+    }
+    Ok(was_set)
 }
 
 /// A timer with its time. It has a function for each `#[timer]` method.
@@ -210,6 +214,7 @@ impl<O: 'static> Scheduled<O> {
                 check_timer(call.reader, call.object, name)?;
                 let key = call.object.row(rows::CALLS, name)?;
                 call.object.scope.set(call.writer(), name, self.time_ms)?;
+                cause::draw(call.writer(), call.object, name);
                 rows::put(call.writer(), &key, &command.finish())
             }))
         });

@@ -73,7 +73,9 @@ fn delete_row(context: &Context<'_>, object: Address<'_>, key: &[u8]) {
     let Some((_, table, name)) = rows::split(object.scope.name, key) else { return };
     match (&*table, table::read_key::<String>(&table, name)) {
         // A timer that cannot be cancelled finds no call.
-        (rows::CALLS, Ok(name)) => _ = object.scope.cancel(context, &name),
+        (rows::CALLS, Ok(name)) if object.scope.cancel(context, &name) == Ok(true) => {
+            super::cause::forget(context, object, &name);
+        }
         (rows::JOURNALS, Ok(name)) => context.delete(&workflow::summary_key(object, &name)),
         _ => {}
     }

@@ -15,7 +15,7 @@ use super::json::{self, Members, Writer};
 use super::pending::{Declare, wire};
 use super::rows::Address;
 use super::workflow::{self, __private::End};
-use super::{Cx, Error, ErrorKind, Table, callback, cx, post, rows, web};
+use super::{Cx, Error, ErrorKind, Table, callback, cause, cx, post, rows, web};
 use crate::mail::{OUTBOX_FULL, Origin, Sender};
 use crate::storage::Key;
 use crate::timers::Scope;
@@ -284,6 +284,8 @@ impl<O: Methods> StateMachine for Objects<O> {
 }
 
 impl<O: Methods> Timers for Objects<O> {
+    const __TAKES_TURNS: bool = true;
+
     fn on_timer(context: &Context<'_>, name: &str) -> Result<(), Failure> {
         on_timer::<O>(Scope::MAIN, context, name)
     }
@@ -327,7 +329,10 @@ impl<O: Methods> Timers for Objects<O> {
         {
             return Ok(());
         }
-        let row = Address { scope, key: key_text(&context.key())? }.row(rows::CALLS, name)?;
+        let own_key = context.key();
+        let object = Address { scope, key: key_text(&own_key)? };
+        let row = object.row(rows::CALLS, name)?;
+        cause::forget(context, object, name);
         let Some(refusal) = context.get(&row).and_then(|command| post::refusal(&command)) else {
             context.delete(&row);
             return Ok(());
@@ -384,6 +389,7 @@ pub(super) fn on_timer<O: Methods>(
     if workflow::expire(context, object, name, &command)? {
         return Ok(());
     }
+    let _firing = cause::fire(context, object, name);
     let (name, arguments) = split(&command);
     let mut commands = O::methods(scope.name)
         .iter()

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::callback::{self, Token};
 use super::pending::{Pass, wire};
 use super::rows::{self, Address};
-use super::{Error, ErrorKind, Methods, call, json, machine::key_text};
+use super::{Error, ErrorKind, Methods, call, cause, json, machine::key_text};
 use crate::mail::{Destination, Message};
 use crate::timers::Scope;
 use crate::{Context, Failure, http};
@@ -42,7 +42,12 @@ pub fn post(post: Post<'_>) -> Result<(), Failure> {
         }
         match post.time_ms {
             Some(time_ms) => schedule(call.writer(), call.object, post, time_ms),
-            None => send(call.writer(), call.object, post),
+            None => send(
+                call.writer(),
+                call.object,
+                post,
+                cause::running().as_ref().map_or(&[], |it| it),
+            ),
         }
     })
 }
@@ -88,8 +93,13 @@ fn with_message(
     Ok(Some(row))
 }
 
-fn send(context: &Context<'_>, object: Address<'_>, post: Post<'_>) -> Result<(), Failure> {
-    let row = with_message(context, object, post, |message| context.send(message))?;
+fn send(
+    context: &Context<'_>,
+    object: Address<'_>,
+    post: Post<'_>,
+    cause: &[u8],
+) -> Result<(), Failure> {
+    let row = with_message(context, object, post, |message| context.send_for(cause, message))?;
     if let Some((row, reply)) = row.zip(post.reply) {
         context.put(&row, reply);
     }
@@ -230,7 +240,10 @@ pub(super) fn send_delayed<O: Methods>(
                 &Token { of: scope.name, is_http: false, id: "" }.encode(),
             )?;
         }
-        reply => send(context, object, Post { to, key, payload, reply, time_ms: None })?,
+        // The name has random digits.
+        reply => {
+            send(context, object, Post { to, key, payload, reply, time_ms: None }, name.as_bytes())?
+        }
     }
     Ok(true)
 }

@@ -42,9 +42,10 @@ impl Answer for Buffer {
 }
 
 impl http::Response {
-    /// Reads the body as JSON.
+    /// Reads the body as JSON, after any byte-order mark.
     pub fn json<T: serde::de::DeserializeOwned>(&self) -> super::Result<T> {
-        serde_json::from_slice(&self.body).map_err(|error| {
+        let body = self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.body);
+        serde_json::from_slice(body).map_err(|error| {
             let message = format!("the response's body cannot be read: {}", json::problem(&error));
             super::Error::new(super::ErrorKind::Internal, message)
         })

@@ -4,6 +4,7 @@ use std::marker::PhantomData;
 use std::ops::Deref;
 use std::time::Duration;
 
+use chrono::{DateTime, Utc};
 use serde::Serialize;
 
 use super::json::{self, Writer};
@@ -13,7 +14,7 @@ use super::reply::{self, Callback, NoReply, Posted, Reply, Takes};
 use super::workflow::__private::Awaited;
 use super::{Cx, Methods, QueryCx, added, call, cx};
 use crate::Failure;
-use crate::http::{Request, Response};
+use crate::http::{Request, Response, terms};
 use crate::mail::{Destination, Origin, Sender};
 
 /// An object type with `#[message]` methods.
@@ -70,6 +71,12 @@ impl MessageCx {
             Origin::Message(sender) => Some(sender),
             Origin::Callback { .. } | Origin::Dropped { .. } => None,
         }
+    }
+
+    /// In the callback of a request whose outcome is unknown: the endpoint's last response, if it gave one.
+    #[must_use]
+    pub fn last_response(&self) -> Option<Response> {
+        call::with(|call| call.reader.last_response())
     }
 }
 
@@ -192,6 +199,36 @@ impl<R: Takes<Response>> To<Endpoint, R> {
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.destination.headers.push((name.into(), value.into()));
         self
+    }
+
+    /// Sets the idempotency key. Make it from the effect's own id, such as `charge-ORDER`: the endpoint takes
+    /// all requests with one key for the same.
+    pub fn idempotency_key(self, key: impl Into<String>) -> Self {
+        self.header("idempotency-key", key)
+    }
+
+    /// Gives up this long after the request is sent, in place of 24 hours. No attempt begins later.
+    pub fn deadline(self, time: Duration) -> Self {
+        self.limit(terms::WITHIN, time.as_millis())
+    }
+
+    /// Gives up at this time.
+    pub fn deadline_at(self, time: DateTime<Utc>) -> Self {
+        self.limit(terms::DEADLINE, time.timestamp_millis().try_into().unwrap_or(0))
+    }
+
+    /// Gives up after this many attempts. A new leader of the shard counts from the start.
+    pub fn attempts(self, count: u32) -> Self {
+        self.limit(terms::ATTEMPTS, count.into())
+    }
+
+    /// Ends each attempt after this time, if that is shorter than the endpoint's `timeout`.
+    pub fn timeout(self, time: Duration) -> Self {
+        self.limit(terms::TIMEOUT, time.as_millis())
+    }
+
+    fn limit(self, name: &str, number: u128) -> Self {
+        self.header(name, u64::try_from(number).unwrap_or(u64::MAX).to_string())
     }
 
     /// Sends a `GET` for a path below the endpoint's URL.

@@ -55,8 +55,9 @@ pub use self::journal::Status;
 pub use self::listing::Run;
 pub(super) use self::listing::{list, show, summary};
 pub(super) use self::replay::repeats_a_step;
+pub(crate) use self::runs::Token;
 pub(super) use self::runs::{
-    Code, Token, advance_due, check, on_callback, on_cancel, on_dropped, on_timer, on_timer_dropped,
+    Code, advance_due, check, on_callback, on_cancel, on_dropped, on_timer, on_timer_dropped,
 };
 pub(super) use self::store::{check_timer, expire, summary_key};
 
@@ -68,7 +69,8 @@ pub mod __private {
     pub use super::listing::{Run, state};
     pub use super::moment::{fill_random, is_replaying};
     pub use super::replay::{
-        End, Settled, call, http, ignore_cancel, listen, mismatch, name, next, patched, sleep, wait,
+        End, Settled, call, http, ignore_cancel, last_response, listen, mismatch, name, next,
+        patched, sleep, wait,
     };
     pub use super::runs::{cancel, signal, start};
 }

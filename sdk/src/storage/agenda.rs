@@ -114,6 +114,15 @@ impl<T: Key> Agenda<T> {
         Ok(self.scan_from(context, &start).up_to(&context.time_ms()).keys())
     }
 
+    /// The due items, the latest first.
+    pub(crate) fn due_in_reverse<'c, 'h>(
+        &self,
+        context: &'c QueryContext<'h>,
+    ) -> Result<impl Iterator<Item = Result<(u64, T), Failure>> + use<'c, 'h, T>, Failure> {
+        let due = self.scan_from(context, &self.beginning(context)?).up_to(&context.time_ms());
+        Ok(due.reverse().keys())
+    }
+
     /// Asks for the next wake. Before the earliest time that was [scheduled](Self::schedule) it writes
     /// nothing, so that the wake after a restore leaves the slot equal to its backup.
     pub fn rearm(&self, context: &Context<'_>) -> Result<(), Failure> {

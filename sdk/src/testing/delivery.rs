@@ -6,15 +6,11 @@ use std::sync::{Mutex, PoisonError};
 
 use super::{DeadLetter, Sent, TestHost};
 use crate::http::{Request, Response};
-use crate::mail::{Destination, MAX_ANSWER_LEN, MAX_MESSAGE_LEN, Origin, Outcome, Refused, Sender};
+use crate::mail::{Destination, MAX_ANSWER_LEN, Origin, Outcome, Sender};
 use crate::{Failure, StateMachine, codes};
 
 /// More handlers and callbacks than this in one delivery are taken for an endless exchange.
 const MAX_STEPS: u32 = 200_000;
-const GIVE_UP_MS: u64 = 86_400_000;
-/// How long a 409 is retried: twice the default timeout, and after an attempt that may be running.
-const CONFLICT_MS: u64 = 20_000;
-const PATIENCE_MS: u64 = 600_000;
 
 /// Makes an attempt at a time, and gives `None` if it is to be repeated. The mutex keeps a test host `Sync`.
 type Mock = Mutex<Box<dyn FnMut(&mut Sent, u64) -> Option<Outcome> + Send>>;
@@ -51,7 +47,7 @@ impl<M: StateMachine> TestHost<M> {
     }
 
     /// Sets the mock of an endpoint. Its requests have an `idempotency-key`. After a status that a node
-    /// retries, each delivery tries once more, and the outcome is unknown after 24 hours.
+    /// retries, each delivery tries once more, within the request's limits.
     pub fn on_http(
         &mut self,
         endpoint: &str,
@@ -59,9 +55,11 @@ impl<M: StateMachine> TestHost<M> {
     ) {
         self.mock(Destination::Endpoint(endpoint), move |sent, now_ms| {
             match Request::decode(&sent.key, &sent.payload) {
-                Ok(request) => {
-                    let key = format!("{:032x}", sent.number);
-                    of_response(&mock(&request.with_header("idempotency-key", key)), sent, now_ms)
+                Ok(mut request) => {
+                    let mut terms = request.take_terms(sent.place.time_ms);
+                    let key = terms.key.take().unwrap_or_else(|| format!("{:032x}", sent.number));
+                    let ask = || mock(&request.with_header("idempotency-key", key));
+                    sent.attempts.next(&terms, (sent.place.time_ms, now_ms), ask)
                 }
                 Err(problem) => {
                     let message = format!("invalid_request: {problem}");
@@ -90,7 +88,7 @@ impl<M: StateMachine> TestHost<M> {
         command: &[u8],
     ) -> Result<Vec<u8>, Failure> {
         let sender = Sender { keyspace: keyspace.map(Into::into), key: from.as_ref().into() };
-        self.apply_mail(self.slot, &self.key.clone(), &Origin::Message(sender), command)
+        self.apply_mail(self.slot, &self.key.clone(), Origin::Message(sender).encode(None), command)
     }
 
     /// The messages that wait, oldest first.
@@ -115,6 +113,7 @@ impl<M: StateMachine> TestHost<M> {
                     continue;
                 }
                 (message.outcome, message.place.time_ms) = (None, self.time_ms);
+                message.attempts = Default::default();
             }
             self.outbox.push(message);
         }
@@ -128,7 +127,8 @@ impl<M: StateMachine> TestHost<M> {
         {
             if !token.is_empty() {
                 // A node ignores its failure too.
-                let _ = self.apply_mail(place.slot, &from, &Origin::Dropped { token }, &[]);
+                let origin = Origin::Dropped { token }.encode(None);
+                let _ = self.apply_mail(place.slot, &from, origin, &[]);
             }
         }
     }
@@ -138,8 +138,14 @@ impl<M: StateMachine> TestHost<M> {
     /// # Errors
     /// The failure of the first new dead letter.
     pub fn drop_waiting(&mut self) -> Result<(), Failure> {
+        self.drop_where(|_| true)
+    }
+
+    pub(super) fn drop_where(&mut self, is_meant: impl Fn(&Sent) -> bool) -> Result<(), Failure> {
+        let (dropped, kept) = take(&mut self.outbox.waiting).into_iter().partition(is_meant);
+        self.outbox.waiting = kept;
         let mut result = Ok(());
-        for sent in take(&mut self.outbox.waiting) {
+        for sent in dropped {
             result =
                 result.and(self.settle(sent, Outcome::Unknown("an operator dropped it".into())));
         }
@@ -161,14 +167,12 @@ impl<M: StateMachine> TestHost<M> {
             return Some(of_result(self.apply_mail(
                 sent.place.slot,
                 &sent.key,
-                &origin,
+                origin.encode(None),
                 &sent.payload,
             )));
         }
         let mock = self.mocks.get_mut(&sent.to)?.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let is_late = self.time_ms.saturating_sub(sent.place.time_ms) >= GIVE_UP_MS;
         mock(sent, self.time_ms)
-            .or_else(|| is_late.then(|| Outcome::Unknown("it failed for 24 hours".into())))
     }
 
     fn settle(&mut self, mut message: Sent, outcome: Outcome) -> Result<(), Failure> {
@@ -177,7 +181,8 @@ impl<M: StateMachine> TestHost<M> {
         let result = match outcome {
             outcome if !message.token.is_empty() => {
                 let origin = Origin::Callback { token: message.token.clone(), outcome };
-                self.apply_mail(message.place.slot, &message.from, &origin, &[]).map(drop)
+                let origin = origin.encode(message.attempts.last.as_ref());
+                self.apply_mail(message.place.slot, &message.from, origin, &[]).map(drop)
             }
             Outcome::Done(_) => Ok(()),
             Outcome::Refused(refused) => Err(refused.failure()),
@@ -194,12 +199,12 @@ impl<M: StateMachine> TestHost<M> {
         &mut self,
         slot: u32,
         key: &[u8],
-        origin: &Origin,
+        origin: Vec<u8>,
         command: &[u8],
     ) -> Result<Vec<u8>, Failure> {
         let in_use =
             (replace(&mut self.slot, slot), replace(&mut self.key, key.into()), self.caller.take());
-        self.origin = Some(origin.encode());
+        self.origin = Some(origin);
         let result = self.apply(command);
         (self.slot, self.key, self.caller) = in_use;
         result
@@ -211,26 +216,4 @@ fn of_result(result: Result<Vec<u8>, Failure>) -> Outcome {
         Ok(answer) => Outcome::Done((answer.len() <= MAX_ANSWER_LEN).then_some(answer)),
         Err(failure) => Outcome::Refused(failure.into()),
     }
-}
-
-fn of_response(response: &Response, sent: &mut Sent, now_ms: u64) -> Option<Outcome> {
-    if matches!(response.status, 500 | 502 | 504) {
-        sent.doubt_ms = Some(now_ms);
-    }
-    let is_final = response.status == 402 || response.header("idempotent-replayed") == Some("true");
-    let may_be_running = match sent.doubt_ms {
-        Some(doubt_ms) => now_ms.saturating_sub(doubt_ms) < PATIENCE_MS,
-        None => now_ms.saturating_sub(sent.place.time_ms) < CONFLICT_MS,
-    };
-    let mut data = response.encode();
-    Some(match response.status {
-        _ if response.is_retried() => return None,
-        200..300 => Outcome::Done((data.len() <= MAX_MESSAGE_LEN).then_some(data)),
-        409 if may_be_running && !is_final => return None,
-        status @ 400..500 if is_final || sent.doubt_ms.is_none() => {
-            data.truncate(MAX_MESSAGE_LEN);
-            Outcome::Refused(Refused { code: status.into(), data })
-        }
-        status => Outcome::Unknown(format!("the endpoint answered {status}")),
-    })
 }

@@ -9,7 +9,9 @@ use serde_json::{Value, json};
 
 use super::{Aborted, Emitted, TestHost, transaction};
 use crate::Failure;
+use crate::mail::Destination;
 use crate::object::__private::{Data, Kind, Scope, Writer};
+use crate::object::workflow::Token;
 use crate::object::{Address, Error, Methods, Objects, Result, User, WEB_CALLER, WebhookRequest};
 
 /// 2030-01-01 00:00 UTC.
@@ -40,6 +42,8 @@ trait Host: Send + Sync + RefUnwindSafe {
     fn visit(&mut self, kind: Kind, head: &Value, message: &[u8]) -> Result<Vec<u8>, Failure>;
     fn builtin(&mut self, query: &str) -> Result<Value>;
     fn emitted(&mut self) -> &mut Vec<Emitted>;
+    /// Ends the requests of the selected object's run that have no outcome yet.
+    fn recall(&mut self, of: &str, name: &str) -> Result<(), Failure>;
 }
 
 impl<O: Methods> Host for TestHost<Objects<O>> {
@@ -68,6 +72,16 @@ impl<O: Methods> Host for TestHost<Objects<O>> {
 
     fn emitted(&mut self) -> &mut Vec<Emitted> {
         &mut self.events
+    }
+
+    fn recall(&mut self, of: &str, name: &str) -> Result<(), Failure> {
+        let key = self.key.clone();
+        self.drop_where(|sent| {
+            matches!(sent.to(), Destination::Endpoint(_))
+                && sent.outcome.is_none()
+                && sent.from == key
+                && Token::decode(&sent.token).is_some_and(|it| (it.of, it.name) == (of, name))
+        })
     }
 }
 
@@ -208,12 +222,17 @@ impl<'a, O: Methods> TestType<'a, O> {
         }
     }
 
-    /// Cancels a run as an operator does. With `force` it ends at once, and none of its code runs.
+    /// Cancels a run as an operator does. With `force` it ends at once, none of its code runs, and its
+    /// requests are not tried again.
     pub fn cancel(self, key: &str, name: &str, force: bool) -> Result {
         let request = json!({ "name": name, "force": force });
         let command = format!("$cancel{}{} {request}", self.dot(), self.scope.name);
         self.host.select(key);
-        Ok(self.host.call(Kind::Command, command.as_bytes()).map(drop)?)
+        self.host.call(Kind::Command, command.as_bytes())?;
+        if force {
+            self.host.recall(self.scope.name, name)?;
+        }
+        Ok(())
     }
 
     fn dot(&self) -> &'static str {

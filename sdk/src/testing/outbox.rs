@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::attempts::Attempts;
 use crate::mail::{Destination, Message, Outcome, status};
 use crate::{Failure, Place};
 
@@ -25,8 +26,7 @@ pub struct Sent {
     pub(super) to: (u32, String),
     pub(super) place: Place,
     pub(super) number: u64,
-    /// The time of the last attempt that may have had an effect.
-    pub(super) doubt_ms: Option<u64>,
+    pub(super) attempts: Attempts,
 }
 
 impl Sent {
@@ -43,7 +43,7 @@ impl Sent {
             to: (kind, name.into()),
             place,
             number: 0,
-            doubt_ms: None,
+            attempts: Attempts::default(),
         }
     }
 

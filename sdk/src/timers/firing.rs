@@ -5,7 +5,7 @@
 //! pass its head every ten minutes, so that all fire after a rollback to a module of an older SDK.
 
 use super::protocol::{self, ATTEMPTS, Note, TimerId};
-use super::{LONGEST_RETRY_MS, Scope, Timers, each, next_attempt_ms, rearm};
+use super::{LONGEST_RETRY_MS, Scope, Timers, each, next_attempt_ms, rearm, turns};
 use crate::mail::OUTBOX_FULL;
 use crate::storage::Key;
 use crate::{Context, Failure, warn};
@@ -21,12 +21,12 @@ const LEAST_SKIPPED_BYTES: usize = 512;
 /// A second byte says that a due timer was dropped.
 const SUSPECTS: &[u8] = b"\x07raftkv:timers";
 
-type Due = (u64, TimerId);
+pub(super) type Due = (u64, TimerId);
 type Answer = Result<&'static [u8], Failure>;
 
 pub(super) fn fire<M: Timers>(context: &Context<'_>, skips_retries: bool) -> Answer {
     let suspects = suspects(context);
-    let (scope, due) = next::<M>(context, suspects, skips_retries)?;
+    let (scope, due, is_in_order) = next::<M>(context, suspects, skips_retries)?;
     if suspects > 0 {
         set_suspects(context, if due.is_none() { 0 } else { suspects - 1 });
     }
@@ -57,21 +57,28 @@ pub(super) fn fire<M: Timers>(context: &Context<'_>, skips_retries: bool) -> Ans
             },
         )?;
     }
+    if let (true, Some([last])) = (is_in_order, due.as_deref()) {
+        turns::pass::<M>(context, (scope, last), false)?;
+    }
     rearm::<M>(context).map(|()| answer)
 }
 
 /// Sets aside what the last wake tried. `has_failed`: otherwise it only lacks room.
 pub(super) fn set_aside<M: Timers>(context: &Context<'_>, has_failed: bool) -> Answer {
     let (suspects, note) = (suspects(context), Note::decode(&context.key()));
-    let (scope, due) = next::<M>(context, suspects, note.skips_retries)?;
+    let (scope, due, is_in_order) = next::<M>(context, suspects, note.skips_retries)?;
     let answer = match &due.unwrap_or_default()[..] {
         due if is_outdated(scope, context, &note, due) => {
             set_suspects(context, suspects);
             protocol::IDLE
         }
-        [(_, id)] => {
+        [failed] => {
             set_suspects(context, suspects.saturating_sub(1));
-            postpone(scope, context, id, &note.error, has_failed)?
+            let answer = postpone(scope, context, &failed.1, &note.error, has_failed)?;
+            if is_in_order {
+                turns::pass::<M>(context, (scope, failed), true)?;
+            }
+            answer
         }
         batch => {
             set_suspects(context, batch.len() as u8);
@@ -99,8 +106,20 @@ pub(super) fn forget_failure(context: &Context<'_>) {
     context.put(SUSPECTS, &[suspects(context), 1]);
 }
 
-/// The timers of a wake, which are those of the type with the earliest one.
+/// The timers of a wake, and whether they are the next in the order of times.
 fn next<M: Timers>(
+    context: &Context<'_>,
+    suspects: u8,
+    skips_retries: bool,
+) -> Result<(&'static Scope, Option<Vec<Due>>, bool), Failure> {
+    match turns::take::<M>(context) {
+        Some((scope, due)) => Ok((scope, Some(vec![due]), false)),
+        None => earliest::<M>(context, suspects, skips_retries).map(|(of, due)| (of, due, true)),
+    }
+}
+
+/// The next timers of the type with the earliest one.
+fn earliest<M: Timers>(
     context: &Context<'_>,
     suspects: u8,
     skips_retries: bool,

@@ -51,6 +51,14 @@ impl Scope {
         [b"\x07", self.timers.as_bytes(), b":frontier"].concat()
     }
 
+    /// The row with the random bytes of an object's timer. It is shorter than the agenda's.
+    #[cfg(feature = "objects")]
+    pub(crate) fn cause_row(&self, key: &str, name: &str) -> crate::Buffer {
+        let mut row = crate::Buffer::from(&[b"\x07", self.timers.as_bytes(), b"\0"].concat()[..]);
+        crate::storage::KeyBytes::encode_key(&(key, name), &mut row);
+        row
+    }
+
     pub(crate) fn set(
         &self,
         context: &Context<'_>,

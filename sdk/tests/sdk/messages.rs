@@ -212,6 +212,7 @@ fn an_endpoints_status_decides_the_outcome_and_retries_keep_their_key() -> Resul
             response.clone()
         });
         accounts.of::<Bank>().at("b").charge("/charges".into())?;
+        accounts.deliver()?;
         accounts.run_for(days(1))?;
         assert_eq!(notes(&mut accounts), [note]);
         let requests = Vec::from_iter(requests.try_iter());

@@ -1,28 +1,62 @@
 /** A node's rules for an endpoint's responses, as `docs/operate/endpoints.md` has them. */
 
-import type { Ending, Response } from "./letters.js";
+import type { Ending, Letter, Response } from "./letters.js";
 
 const RETRY_MS = 24 * 3_600_000;
 /** How long a 409 is retried: twice the default timeout, and after an attempt that may be running. */
 const [CONFLICT_MS, PATIENCE_MS] = [20_000, 600_000];
 const INCONCLUSIVE = [500, 502, 504];
+const GAVE_UP = 1_000_412;
+
+/** The service's word on whether a retry can help, if it has given one. */
+function advice([status, headers]: Response, isStored: boolean): boolean | undefined {
+  const word = headers.find(([name, value]) => name.endsWith("should-retry") && /^(true|false)$/i.test(value));
+  if (status < 400) return undefined;
+  return word ? word[1].toLowerCase() === "true" : isStored && status >= 500 ? false : undefined;
+}
 
 /** The attempts of one request. */
 export class Attempts {
+  private count = 0;
   /** The time of the last that may have had an effect. */
   private doubtMs = -Infinity;
+  private last: Response | undefined;
 
-  constructor(private readonly firstMs: number) {}
+  constructor(
+    private readonly firstMs: number,
+    private readonly limits: NonNullable<Letter["request"]>,
+  ) {}
 
-  /** A text is the reason for a retry. */
-  judge(response: Response, nowMs: number): Ending | string {
-    const [status, headers] = response;
-    const [answered, ageMs] = [`the endpoint answered ${status}`, nowMs - this.firstMs];
-    const retry = ageMs < RETRY_MS ? answered : { unknown: `${answered} after 24 hours` };
-    if (INCONCLUSIVE.includes(status)) this.doubtMs = nowMs;
-    if (status >= 500 || [401, 408, 429].includes(status)) return retry;
-    if (status < 400 || status === 402 || new Map(headers).get("idempotent-replayed") === "true") return { response };
-    if (status === 409 && (ageMs < CONFLICT_MS || nowMs - this.doubtMs < PATIENCE_MS)) return retry;
-    return this.doubtMs < 0 ? { response } : { unknown: `${answered}, but an earlier attempt may have had an effect` };
+  /** Makes one, unless it is too late. A text is the reason for a retry. */
+  async next(nowMs: number, ask: () => Promise<Response>): Promise<Ending | string> {
+    const { deadlineMs, attempts } = this.limits;
+    if (deadlineMs !== null && nowMs >= deadlineMs) return this.givenUp();
+    if (deadlineMs === null && this.last && nowMs - this.firstMs >= RETRY_MS)
+      return { unsure: [`the endpoint answered ${this.last[0]} after 24 hours`, this.last] };
+    const ending = this.judge((this.last = await ask()), nowMs);
+    return typeof ending === "string" && ++this.count === attempts ? this.givenUp() : ending;
+  }
+
+  private judge(response: Response, nowMs: number): Ending | string {
+    const [status, headers] = [response[0], new Map(response[1])];
+    const [answered, isStored] = [`the endpoint answered ${status}`, headers.get("idempotent-replayed") === "true"];
+    if (INCONCLUSIVE.includes(status) || (isStored && status >= 500)) this.doubtMs = nowMs;
+    const isFinal = status === 402 || isStored;
+    const isLimited = headers.has("retry-after") || headers.get("x-ratelimit-remaining") === "0";
+    const mayBeRunning = nowMs - this.firstMs < CONFLICT_MS || nowMs - this.doubtMs < PATIENCE_MS;
+    const isPassing =
+      status >= 500 ||
+      [401, 408, 429].includes(status) ||
+      ([403, 413].includes(status) && isLimited) ||
+      (status === 409 && mayBeRunning && !isFinal);
+    if (advice(response, isStored) ?? isPassing) return answered;
+    if (status < 400 || status >= 500 || isFinal || this.doubtMs < 0) return { response };
+    return { unsure: [`${answered}, but an earlier attempt may have had an effect`, response] };
+  }
+
+  private givenUp(): Ending {
+    if (!this.last) return { refused: [GAVE_UP, "gave_up: its deadline passed before any attempt"] };
+    if (this.doubtMs < 0) return { declined: this.last };
+    return { unsure: ["it was given up, and may have had an effect", this.last] };
   }
 }

@@ -161,6 +161,7 @@ class TestObjects<T> {
   async cancel(key: string, name: string, { force = false }: { force?: boolean } = {}): Promise<void> {
     const call = { key, method: this.ofType("$cancel"), arguments: JSON.stringify({ name, force }) };
     await this.keyspace.run({ call });
+    if (force) this.keyspace.outbox.recall(this.typeName, key, name);
   }
 
   /** The plugin's time, which only `runFor` and `finish` move. */

@@ -16,13 +16,26 @@ export interface Letter {
   payload: string;
   from: string;
   token: string;
-  request: { method: string; path: string; headers: Pairs; body: string } | null;
+  request: {
+    method: string;
+    path: string;
+    headers: Pairs;
+    body: string;
+    deadlineMs: number | null;
+    attempts: number | null;
+  } | null;
 }
 
 export type Response = [status: number, headers: Pairs, body: string];
 
 export type Ending =
-  { done: string } | { refused: [code: number, message: string] } | { unknown: string } | { response: Response };
+  | { done: string }
+  | { refused: [code: number, message: string] }
+  | { unknown: string }
+  | { response: Response }
+  /** A request that was given up without an effect, and one that may have had one. */
+  | { declined: Response }
+  | { unsure: [reason: string, last: Response] };
 
 const bytesOf = (digits: string): Uint8Array => new Uint8Array(Buffer.from(digits, "hex"));
 export const textOf = (digits: string): string => Buffer.from(digits, "hex").toString();
@@ -75,9 +88,12 @@ export async function askKeyspace(mock: KeyspaceMock, letter: Letter): Promise<E
 export function errorOf(ending: Ending): string | undefined {
   if ("refused" in ending) return ending.refused[1];
   if ("unknown" in ending) return `outcome_unknown: ${ending.unknown}`;
+  if ("unsure" in ending) return `outcome_unknown: ${ending.unsure[0]}`;
+  if ("declined" in ending) return `the endpoint answered ${ending.declined[0]}`;
   return "response" in ending && ending.response[0] >= 300 ? `the endpoint answered ${ending.response[0]}` : undefined;
 }
 
 export function isUnknown(ending: Ending): boolean {
-  return "unknown" in ending || ("response" in ending && Math.floor(ending.response[0] / 100) === 3);
+  if ("response" in ending) return [3, 5].includes(Math.floor(ending.response[0] / 100));
+  return "unknown" in ending || "unsure" in ending;
 }

@@ -56,6 +56,16 @@ export class Outbox {
     for (const entry of this.entries) entry.ending ??= { unknown: "the message was dropped" };
   }
 
+  /** Ends the requests of a run that have no outcome yet. */
+  recall(type: string, key: string, name: string): void {
+    for (const entry of this.entries) {
+      const { request, from, token } = entry.letter;
+      const [, of, run] = /^([^/]*)\/w\d+\/\d+\/(.*)$/s.exec(textOf(token)) ?? [];
+      if (request && textOf(from) === key && of === type && run === name)
+        entry.ending ??= { unknown: "the message was dropped" };
+    }
+  }
+
   /** Tries each message once, also those that are sent meanwhile. */
   async deliver(limit: number | undefined): Promise<number> {
     if (this.isDelivering) throw new Error("`deliver` is running already: await it first");
@@ -101,7 +111,7 @@ export class Outbox {
     const mock = this.endpoints.get(to);
     if (!mock) return this.unmocked(`onHttp("${to}", …)`);
     const { timeMs } = this.keyspace;
-    return (entry.attempts ??= new Attempts(timeMs)).judge(await askEndpoint(mock, request), timeMs);
+    return (entry.attempts ??= new Attempts(timeMs, request)).next(timeMs, () => askEndpoint(mock, request));
   }
 
   private unmocked(remedy: string): string {

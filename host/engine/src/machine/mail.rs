@@ -50,6 +50,8 @@ pub(super) fn send(overlay: &mut Overlay, sent: Outgoing) -> Result<u32, Storage
     (letter.bucket, letter.hops) = (sent.target_slot, sent.hops);
     (letter.key, letter.payload) = (sent.key, sent.payload);
     (letter.from, letter.token) = (sent.from, sent.token);
+    letter.takes_response = sent.takes_response;
+    letter.idempotency_key = sent.identity.map_or_else(Bytes::new, |it| it.to_vec().into());
     let sender = Sender::new(sent.generation, sent.time_ms, sent.entropy);
     let result = mail::send(&mut CommandRows(overlay), letter, sender, mail::ALLOWANCE)?;
     Ok(result.map_or_else(|reason| reason as u32, |_| 0))
@@ -145,7 +147,13 @@ impl Host for OrderHost<'_, '_> {
         let call = self.next_call(run.key, run.payload);
         self.steps.overlay().seal();
         let (result, events) = self.steps.run(false, |executor, overlay| {
-            executor.apply_mail(module, limits, call, (run.origin, run.hops), overlay)
+            executor.apply_mail_for(
+                module,
+                limits,
+                call,
+                ((run.origin, run.hops), run.cause),
+                overlay,
+            )
         })?;
         self.steps.overlay().begin(self.slot);
         self.steps.emit(&events);

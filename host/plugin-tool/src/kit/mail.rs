@@ -44,12 +44,17 @@ pub(super) struct Letter {
 
 impl Letter {
     pub(super) fn of(sent: Outgoing) -> Result<Self, String> {
-        let Outgoing { kind, to, key, payload, from, token, entropy, .. } = sent;
+        let Outgoing { kind, to, key, payload, from, token, entropy, time_ms, .. } = sent;
         let request = (kind == ENDPOINT).then(|| Request::decode(&key, &payload)).transpose()?;
-        let request = request.map(|request| {
+        let request = request.map(|mut request| {
+            let terms = request.take_terms(time_ms);
+            let key = terms.key.unwrap_or_else(|| hex::encode(&entropy[16..]));
             let Request { method, path, headers, body, .. } =
-                request.with_header("idempotency-key", hex::encode(&entropy[16..]));
-            json!({ "method": method, "path": path, "headers": headers, "body": hex::encode(body) })
+                request.with_header("idempotency-key", key);
+            json!({
+                "method": method, "path": path, "headers": headers, "body": hex::encode(body),
+                "deadlineMs": terms.deadline_ms, "attempts": terms.attempts,
+            })
         });
         let [key, payload, from, token] = [key, payload, from, token].map(Hex);
         Ok(Letter { to, key, payload, from, token, request })
@@ -63,7 +68,29 @@ pub(super) enum Ending {
     Done(Hex),
     Refused(u32, String),
     Unknown(String),
-    Response(u16, Vec<(String, String)>, Hex),
+    Response(Answer),
+    /// A request that was given up without an effect.
+    Declined(Answer),
+    /// One that may have had an effect, with the reason.
+    Unsure(String, Answer),
+}
+
+/// A status, headers and a body.
+#[derive(Deserialize, Serialize)]
+pub(super) struct Answer(u16, Vec<(String, String)>, Hex);
+
+impl Answer {
+    fn encode(self) -> Vec<u8> {
+        let mut response = Response::new(self.0).with_body(self.2.0);
+        response.headers = self.1;
+        response.encode()
+    }
+
+    fn cut(self) -> Vec<u8> {
+        let mut data = self.encode();
+        data.truncate(MAX_RESPONSE_BYTES);
+        data
+    }
 }
 
 impl Ending {
@@ -87,19 +114,20 @@ impl Ending {
             Ending::Done(_) => Outcome::answer_not_kept(),
             Ending::Refused(code, message) => Outcome::refused(code, message).without_internals(),
             Ending::Unknown(reason) => Outcome::unknown(reason),
-            Ending::Response(status, headers, Hex(body)) => {
-                let mut response = Response::new(status).with_body(body);
-                response.headers = headers;
-                let mut data = response.encode();
-                match status {
-                    200..300 if data.len() <= MAX_RESPONSE_BYTES => Outcome::done(data),
-                    200..300 => Outcome::answer_not_kept(),
-                    400..500 => {
-                        data.truncate(MAX_RESPONSE_BYTES);
-                        Outcome::refused(status.into(), data)
-                    }
-                    _ => Outcome::unknown(format!("the endpoint answered {status}")),
-                }
+            Ending::Response(answer @ Answer(200..300, ..)) => match answer.encode() {
+                data if data.len() <= MAX_RESPONSE_BYTES => Outcome::done(data),
+                _ => Outcome::answer_not_kept(),
+            },
+            Ending::Response(answer @ Answer(400..500, ..)) | Ending::Declined(answer) => {
+                Outcome::refused(answer.0.into(), answer.cut())
+            }
+            Ending::Response(answer) => {
+                Ending::Unsure(format!("the endpoint answered {}", answer.0), answer).outcome()
+            }
+            Ending::Unsure(reason, answer) => {
+                let mut outcome = Outcome::unknown(reason);
+                outcome.response = answer.cut().into();
+                outcome
             }
         }
     }

@@ -1,5 +1,5 @@
 //! Takes the imports that a plugin does not use out of the engine, since a node acts on their presence. With
-//! `caller` it logs the callers and hides states from readers, and `send` and `origin` require feature level 4.
+//! `caller` it logs the callers and hides states from readers, and those of messages require a higher feature level.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +14,11 @@ const FILLER: &str = "config";
 /// The builder's name of a feature, an import that only it needs, that import's parameters, and its result
 /// in a plugin without the feature.
 /// A delayed message from another version gets a status that no node gives, and waits.
-const OPTIONAL: [(&str, &str, usize, Instruction<'static>); 3] = [
+const OPTIONAL: [(&str, &str, usize, Instruction<'static>); 4] = [
     ("caller", "caller", 2, Instruction::I64Const(-1)),
     ("messages", "origin", 2, Instruction::I64Const(-1)),
     ("messages", "send", 11, Instruction::I32Const(5)),
+    ("messages", "send_for", 13, Instruction::I32Const(5)),
 ];
 
 /// The code that replaces a call, by the function's index.

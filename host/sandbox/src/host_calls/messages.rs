@@ -12,66 +12,101 @@ use crate::{Outgoing, abi, fuel};
 
 /// The longest message: its key, payload, sending key and token together.
 const MAX_LETTER_BYTES: usize = 256 << 10;
-/// The longest key and sending key, as for a client.
+/// The longest key and sending key, as for a client, and the longest cause.
 const MAX_ROUTING_KEY_BYTES: usize = 65_536;
 const MAX_NAME_BYTES: usize = 64;
 /// What a message's row holds besides those.
 const ROW_BYTES: usize = 128;
 /// The fuel for reading and writing the outbox's head, and writing the row.
 const SEND: u64 = fuel::READ + 2 * fuel::WRITE;
+const HASHED_BYTE: u64 = 2;
+
+/// The kind of a destination in another keyspace.
+const FOREIGN: u32 = 1;
 
 const TOO_LARGE: u32 = 2;
 const INVALID_NAME: u32 = 3;
 
+/// The buffers of a message, as pointers and lengths: its destination, key, payload, sending key and token.
+type Buffers = [(u32, u32); 5];
+const BUFFER_NAMES: [&str; 5] = [
+    "a message's destination",
+    "a message's key",
+    "a message's payload",
+    "a message's sending key",
+    "a message's token",
+];
+
 pub(super) fn link(linker: &mut Linker<GuestState>, slots: SlotRule) -> wasmtime::Result<()> {
-    let send = move |guest: Guest<'_>,
-                     kind: u32,
-                     to: u32,
-                     to_len: u32,
-                     key: u32,
-                     key_len: u32,
-                     payload: u32,
-                     payload_len: u32,
-                     from: u32,
-                     from_len: u32,
-                     token: u32,
-                     token_len: u32| {
-        let buffers = [
-            ("a message's destination", to, to_len),
-            ("a message's key", key, key_len),
-            ("a message's payload", payload, payload_len),
-            ("a message's sending key", from, from_len),
-            ("a message's token", token, token_len),
-        ];
-        send(guest, &slots, kind, buffers)
+    let rule = slots.clone();
+    let plain = move |guest: Guest<'_>, kind, a, a_len, b, b_len, c, c_len, d, d_len, e, e_len| {
+        send(guest, &rule, None, kind, [(a, a_len), (b, b_len), (c, c_len), (d, d_len), (e, e_len)])
     };
-    linker.func_wrap(abi::IMPORT_MODULE, abi::SEND, send)?;
+    let caused = move |guest: Guest<'_>,
+                       cause,
+                       len,
+                       kind,
+                       a,
+                       a_len,
+                       b,
+                       b_len,
+                       c,
+                       c_len,
+                       d,
+                       d_len,
+                       e,
+                       e_len| {
+        let buffers = [(a, a_len), (b, b_len), (c, c_len), (d, d_len), (e, e_len)];
+        send(guest, &slots, Some((cause, len)), kind, buffers)
+    };
+    linker.func_wrap(abi::IMPORT_MODULE, abi::SEND, plain)?;
+    linker.func_wrap(abi::IMPORT_MODULE, abi::SEND_FOR, caused)?;
     linker.func_wrap(abi::IMPORT_MODULE, abi::ORIGIN, origin).map(drop)
 }
 
 fn send(
     mut guest: Guest<'_>,
     slots: &SlotRule,
+    cause: Option<(u32, u32)>,
     kind: u32,
-    buffers: [(&str, u32, u32); 5],
+    buffers: Buffers,
 ) -> wasmtime::Result<u32> {
     guest.data().writing(abi::SEND)?;
     fuel::charge(&mut guest, fuel::CALL)?;
     let fuel = guest.get_fuel()?;
     let (memory, state) = parts(&mut guest)?;
     let memory = &*memory;
+    let read = |what, (ptr, len)| window(memory, what, ptr, len).map(|range| &memory[range]);
     let [to, key, payload, from, token] =
-        buffers.map(|(what, ptr, len)| window(memory, what, ptr, len).map(|range| &memory[range]));
+        std::array::from_fn(|place| read(BUFFER_NAMES[place], buffers[place]));
+    let own_cause = cause.map(|cause| read("a message's cause", cause)).transpose()?;
     let (to, key, payload, from, token) = (to?, key?, payload?, from?, token?);
     if kind > 2 {
         return Err(Stop::bad_call(format!("`send`: unknown kind of destination {kind}")));
     }
     let bytes = key.len() + payload.len() + from.len() + token.len();
-    if bytes > MAX_LETTER_BYTES || key.len().max(from.len()) > MAX_ROUTING_KEY_BYTES {
+    let cause_bytes = own_cause.map_or(0, <[u8]>::len);
+    if bytes > MAX_LETTER_BYTES
+        || key.len().max(from.len()).max(cause_bytes) > MAX_ROUTING_KEY_BYTES
+    {
         return Ok(TOO_LARGE);
     }
     let Some(to) = name_of(kind, to).filter(|_| !key.is_empty()) else { return Ok(INVALID_NAME) };
-    let left = fuel::pay(fuel, SEND + fuel::moved(bytes), state)?;
+    let cause = match own_cause {
+        // Another keyspace does not answer a repeat, so a plugin has to ask for that.
+        Some([]) if kind != FOREIGN => &state.job.cause[..],
+        other => other.unwrap_or_default(),
+    };
+    // A request's body may have the time in it, and is still the same request.
+    let parts =
+        [cause, &[kind as u8], to.as_bytes(), key, if kind == FOREIGN { payload } else { &[] }];
+    let subject = (!cause.is_empty()).then(|| hash_of(&parts));
+    let hashed = subject.map_or(0, |_| parts.iter().map(|part| part.len()).sum());
+    let left = fuel::pay(fuel, SEND + fuel::moved(bytes) + HASHED_BYTE * hashed as u64, state)?;
+    let identity = subject.map(|subject| {
+        let repeats = state.repeats.entry(subject).and_modify(|count| *count += 1).or_default();
+        *hash_of(&[&subject, &repeats.to_le_bytes()]).first_chunk().expect("a hash is longer")
+    });
     state.write(ROW_BYTES + 2 * to.len() + bytes)?;
     let Some(call) = state.call().filter(|_| state.job.entry == Entry::Apply) else {
         return Err(Stop::bad_call("`send` was called outside `apply`".to_owned()));
@@ -95,10 +130,19 @@ fn send(
         generation: call.generation,
         time_ms: call.time_ms,
         entropy: entropy.chain_update(state.sends.to_le_bytes()).finalize().into(),
+        takes_response: own_cause.is_some(),
+        identity,
     };
     state.sends += 1;
     let result = state.job.storage.send(outgoing).map_err(Stop::storage)?;
     guest.set_fuel(left).map(|()| result)
+}
+
+fn hash_of(parts: &[&[u8]]) -> [u8; 32] {
+    let add = |hash: Sha256, part: &&[u8]| {
+        hash.chain_update((part.len() as u32).to_le_bytes()).chain_update(part)
+    };
+    parts.iter().fold(Sha256::new_with_prefix(abi::SEND_FOR), add).finalize().into()
 }
 
 fn name_of(kind: u32, name: &[u8]) -> Option<&str> {

@@ -6,7 +6,7 @@ use raft_lite::planted;
 
 use super::{
     Deliver, Hold, Host, Letter, MAX_ANSWER_BYTES, Outcome, Receipt, Run, WINDOW, keys::mark_key,
-    origin_of_message, rows::Mark,
+    origin_of_message, rows::Mark, seen::Seen,
 };
 
 /// No further letter runs once a mark keeps this many bytes of outcomes.
@@ -24,6 +24,7 @@ impl Deliver {
             from: letter.from.clone(),
             token: Bytes::from_static(if letter.token.is_empty() { &[] } else { &[1] }),
             hops: letter.hops,
+            idempotency_key: letter.idempotency_key.clone(),
             ..Letter::default()
         };
         let letters = letters.iter().take_while(|letter| letter.stream == first.stream);
@@ -82,13 +83,23 @@ impl Deliver {
         host: &mut H,
         letter: &Letter,
     ) -> Result<Result<Outcome, Hold>, H::Error> {
+        let is_foreign = !self.source.is_empty();
+        let seen = if is_foreign { Seen::read(host, &letter.idempotency_key)? } else { None };
+        if seen.as_ref().is_some_and(Seen::is_repeat) {
+            return Ok(Ok(Outcome::answer_not_kept()));
+        }
         let call = Run {
             key: letter.key.clone(),
             payload: letter.payload.clone(),
             origin: origin_of_message(&self.source, &letter.from),
             hops: letter.hops.saturating_add(1),
+            cause: letter.cause(b'h', &self.stream),
         };
-        Ok(match host.run(call)? {
+        let result = host.run(call)?;
+        if let Some(seen) = seen.filter(|_| result.is_ok()) {
+            seen.add(host);
+        }
+        Ok(match result {
             Ok(_) if letter.token.is_empty() => Ok(Outcome::default()),
             Ok(answer) if answer.len() > MAX_ANSWER_BYTES => Ok(Outcome::answer_not_kept()),
             Ok(answer) => Ok(Outcome::done(answer)),

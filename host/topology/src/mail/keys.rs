@@ -4,6 +4,7 @@
 //! 'd' | number (8)                                        a dead letter
 //! 'h'                                                     the head
 //! 'm' | stream (16) | channel                             a mark, at the target
+//! 'm' | 0 (16) | first byte of a key                      the keys of messages that have run, at the target
 //! 'o' | scope (1) | name | 0 | bucket (2) | number (8)    a waiting letter
 //! ```
 //! A *channel* is a letter's key without its number.

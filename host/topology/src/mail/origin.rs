@@ -11,8 +11,11 @@ pub fn origin_of_message(keyspace: &str, from: &[u8]) -> Bytes {
 }
 
 pub fn origin_of_callback(token: &[u8], outcome: &Outcome) -> Bytes {
-    let (code, len) = (outcome.code.to_le_bytes(), (token.len() as u32).to_le_bytes());
-    [&[3, outcome.kind as u8][..], &code, &len, token, &outcome.data].concat().into()
+    let Outcome { kind, code, data, response } = outcome;
+    let (kind, code) =
+        if response.is_empty() { (*kind as u8, *code) } else { (4, data.len() as u32) };
+    let len = (token.len() as u32).to_le_bytes();
+    [&[3, kind][..], &code.to_le_bytes(), &len, token, data, response].concat().into()
 }
 
 pub(super) fn origin_of_dropped(token: &[u8]) -> Bytes {

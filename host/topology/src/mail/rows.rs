@@ -56,15 +56,26 @@ pub struct Letter {
     /// The handlers and callbacks between it and a client's command or a wake; more if it found its lane full.
     #[prost(uint32, tag = "10")]
     pub hops: u32,
-    /// 16 bytes in a call to an endpoint.
+    /// 16 bytes in a call to an endpoint, and in a message that has a cause.
     #[prost(bytes = "bytes", tag = "11")]
     pub idempotency_key: Bytes,
+    /// Whether its callback can read [`Outcome::response`]. Level 5.
+    #[prost(bool, tag = "12")]
+    pub takes_response: bool,
 }
 
 impl Letter {
     /// The bytes that count against its lane's allowance.
     pub fn size(&self) -> u64 {
         (self.key.len() + self.payload.len() + self.from.len() + self.token.len()) as u64
+    }
+
+    /// The cause of what its handler or callback sends; `role` tells those apart.
+    pub(super) fn cause(&self, role: u8, stream: &[u8]) -> Bytes {
+        match &self.idempotency_key[..] {
+            [] => [&[role], stream, &self.number.to_le_bytes()].concat().into(),
+            key => [&[role], key].concat().into(),
+        }
     }
 }
 
@@ -131,6 +142,9 @@ pub struct Outcome {
     /// The answer, the refusal, or why neither is known.
     #[prost(bytes = "bytes", tag = "3")]
     pub data: Bytes,
+    /// If it is unknown: the endpoint's last response, if any. Level 5.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub response: Bytes,
 }
 
 impl Outcome {
@@ -143,7 +157,7 @@ impl Outcome {
     }
 
     pub fn refused(code: u32, data: impl Into<Bytes>) -> Self {
-        Outcome { kind: OutcomeKind::Refused.into(), code, data: data.into() }
+        Outcome { kind: OutcomeKind::Refused.into(), code, data: data.into(), ..Outcome::default() }
     }
 
     /// The outcome as a callback gets it, which may pass it on to an end user: without the text of a plugin's
@@ -159,7 +173,7 @@ impl Outcome {
     }
 
     pub fn unknown(reason: impl Into<Bytes>) -> Self {
-        Outcome { kind: OutcomeKind::Unknown.into(), code: 0, data: reason.into() }
+        Outcome { kind: OutcomeKind::Unknown.into(), data: reason.into(), ..Outcome::default() }
     }
 
     /// Whether the letter took effect.
@@ -190,4 +204,7 @@ pub(super) struct Mark {
     /// The outcomes that the source may not have settled, by number.
     #[prost(btree_map = "uint64, message", tag = "2")]
     pub(super) outcomes: std::collections::BTreeMap<u64, Outcome>,
+    /// Only in the rows of [`seen`](super::seen). Level 5.
+    #[prost(bytes = "vec", tag = "3")]
+    pub(super) seen: Vec<u8>,
 }

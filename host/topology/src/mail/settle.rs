@@ -133,6 +133,7 @@ fn call_back<H: Host>(
         payload: Bytes::new(),
         origin: origin_of_callback(&letter.token, outcome),
         hops: letter.hops.saturating_add(1),
+        cause: letter.cause(b'c', &letter.stream),
     };
     Ok(host.run(call)?.err())
 }
@@ -143,7 +144,8 @@ fn tell_dropped<H: Host>(host: &mut H, letter: Letter) -> Result<(), H::Error> {
         return Ok(());
     }
     let (origin, hops) = (origin_of_dropped(&letter.token), letter.hops.saturating_add(1));
-    host.run(Run { key: letter.from, payload: Bytes::new(), origin, hops }).map(drop)
+    let cause = letter.cause(b'd', &letter.stream);
+    host.run(Run { key: letter.from, payload: Bytes::new(), origin, hops, cause }).map(drop)
 }
 
 fn end<H: Host>(

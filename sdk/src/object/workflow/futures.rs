@@ -47,6 +47,14 @@ impl<T> Step<T> {
     }
 }
 
+impl Step<crate::http::Response> {
+    /// After [`StepError::Unknown`]: the endpoint's last response, if it gave one. Await `&mut step` to keep the step.
+    #[must_use]
+    pub fn last_response(&self) -> Option<crate::http::Response> {
+        replay::last_response(self.number)
+    }
+}
+
 impl<T: Answer> Future for Step<T> {
     type Output = Result<T, StepError>;
 

@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::http::Response;
 use crate::mail::{Outcome, Refused};
 use crate::object::{json::shown, post::Bytes};
 use crate::{QueryContext, entropy};
@@ -99,6 +100,9 @@ pub(super) struct Entry {
     pub(super) due_ms: Option<u64>,
     /// The time of its outcome, and the outcome.
     pub(super) end: Option<(u64, Ending)>,
+    /// The last response to a request whose outcome is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) last_response: Option<Bytes>,
 }
 
 #[derive(Clone, Deserialize, Serialize)]
@@ -129,7 +133,8 @@ impl Ending {
 impl Entry {
     pub(super) fn new(kind: Kind, target: &str) -> Self {
         let (target, method) = (target.to_owned(), String::new());
-        Self { kind, target, method, hash: 0, started_ms: 0, due_ms: None, end: None }
+        let (due_ms, end, last_response) = Default::default();
+        Self { kind, target, method, hash: 0, started_ms: 0, due_ms, end, last_response }
     }
 
     pub(super) fn is_pending(&self) -> bool {
@@ -155,7 +160,7 @@ impl Entry {
     fn size(&self) -> usize {
         let outcome = match &self.end {
             Some((_, Ending::Done(Some(data)) | Ending::Refused(_, data))) => data.len(),
-            _ => 0,
+            _ => self.last_response.as_ref().map_or(0, Bytes::len),
         };
         self.target.len() + self.method.len() + outcome
     }
@@ -214,9 +219,39 @@ impl Journal {
         self.order.push(step);
     }
 
+    fn room(&self) -> usize {
+        MAX_KEPT_BYTES.saturating_sub(self.size()).max(SHORT_ANSWER_BYTES)
+    }
+
+    /// Without room for it, only its status is kept.
+    pub(super) fn keep_last_response(&mut self, step: usize, response: &Response) {
+        let whole = Some(response.encode()).filter(|data| data.len() <= self.room());
+        let data = whole.unwrap_or_else(|| Response::new(response.status).encode());
+        self.steps[step].last_response = Some(Bytes::new(&data));
+    }
+
+    /// The seed after a restart. It follows from this one, so that a restore keeps the later causes too.
+    pub(super) fn next_seed(&self) -> [u64; 4] {
+        let (mut seed, mut random) = ([0; 32], [[0; 8]; 4]);
+        seed.copy_from_slice(self.seed.map(u64::to_le_bytes).as_flattened());
+        entropy::fill(seed, u64::MAX, random.as_flattened_mut());
+        random.map(u64::from_le_bytes)
+    }
+
+    /// The cause of a step's message. It counts the steps of the same target and method, since the step's
+    /// number and its arguments can differ after a restore.
+    pub(super) fn cause(&self, step: usize) -> Vec<u8> {
+        let Entry { kind, target, method, .. } = &self.steps[step];
+        let is_alike =
+            |one: &&Entry| (one.kind, &one.target, &one.method) == (*kind, target, method);
+        let earlier = self.steps[..step].iter().filter(is_alike).count() as u64;
+        [self.seed.map(u64::to_le_bytes).as_flattened(), &earlier.to_le_bytes(), method.as_bytes()]
+            .concat()
+    }
+
     /// Records the outcome of a message.
     pub(super) fn answer(&mut self, step: usize, now_ms: u64, outcome: Outcome) {
-        let room = MAX_KEPT_BYTES.saturating_sub(self.size()).max(SHORT_ANSWER_BYTES);
+        let room = self.room();
         let ending = match outcome {
             Outcome::Done(answer) => {
                 Ending::Done(answer.as_deref().filter(|data| data.len() <= room).map(Bytes::new))

@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use super::journal::{Ending, Entry, Journal, Kind, MAX_BYTES, MAX_STEPS, fingerprint};
 use super::moment::{MOMENT, Moment};
 use super::runs::{Code, Token};
-use crate::http::Request;
+use crate::http::{Request, Response, terms::is_term};
 use crate::mail::{Destination, Message, Outcome};
 use crate::object::{ErrorKind, call, json::shown, machine, pending::wire, post};
 use crate::{Failure, codes};
@@ -195,8 +195,7 @@ impl Replay {
         message: Message<'_>,
         check: &dyn Fn() -> Result<(), Failure>,
     ) -> Result<usize, Failure> {
-        let (step, is_new) =
-            self.begin(Entry { hash: fingerprint(message.key, message.payload), ..entry })?;
+        let (step, is_new) = self.begin(entry)?;
         if !is_new || call::with(|call| call.is_query()) {
             return Ok(step);
         }
@@ -211,7 +210,11 @@ impl Replay {
             let of = call.object.scope.name;
             let token = Token { of, id: self.journal.id, step, name: &self.name }.encode();
             check()?;
-            call.writer().send(message.with_sender(call.object.key.as_bytes()).with_token(&token))
+            // Another keyspace would not answer a repeat, and the run needs the answer.
+            let is_foreign = matches!(message.to, Destination::Keyspace(_));
+            let cause = if is_foreign { Vec::new() } else { self.journal.cause(step) };
+            let message = message.with_sender(call.object.key.as_bytes()).with_token(&token);
+            call.writer().send_for(&cause, message)
         });
         match sent {
             // No outbox would ever take it. A full one fails the command instead.
@@ -336,6 +339,7 @@ pub fn call(to: Destination<'_>, key: &[u8], payload: &[u8]) -> usize {
         |name: &&str| name.chars().all(|one| one.is_alphanumeric() || "_.$".contains(one));
     let method = str::from_utf8(machine::split(payload).0).ok().filter(is_name);
     entry.method = shown(method.unwrap_or("send")).to_owned();
+    entry.hash = fingerprint(key, payload);
     attempt(|replay| replay.send(entry, Message::new(to, key, payload), &|| Ok(())))
         .unwrap_or(NEVER)
 }
@@ -344,9 +348,25 @@ pub fn call(to: Destination<'_>, key: &[u8], payload: &[u8]) -> usize {
 pub fn http(endpoint: &str, request: &Request) -> usize {
     let (to, (key, payload)) = (Destination::Endpoint(endpoint), request.encode());
     let method = shown(&String::from_utf8_lossy(&key)).to_owned();
-    let entry = Entry { method, ..Entry::new(Kind::Http, shown(endpoint)) };
+    // A version may change a request's key and limits under a run.
+    let hash = if request.headers.iter().any(|(name, _)| is_term(name)) {
+        let mut plain = request.clone();
+        plain.headers.retain(|(name, _)| !is_term(name));
+        fingerprint(&key, &plain.encode().1)
+    } else {
+        fingerprint(&key, &payload)
+    };
+    let entry = Entry { method, hash, ..Entry::new(Kind::Http, shown(endpoint)) };
     let check = || post::check_request(to, request);
     attempt(|replay| replay.send(entry, Message::new(to, &key, &payload), &check)).unwrap_or(NEVER)
+}
+
+/// The last response to a request whose outcome the function has seen to be unknown.
+pub fn last_response(step: usize) -> Option<Response> {
+    with(|Replay { journal, turn, .. }| {
+        let stored = journal.steps.get(step)?.last_response.clone()?;
+        journal.order[..*turn].contains(&step).then(|| Response::decode(&stored.into_vec()).ok())?
+    })
 }
 
 /// Begins a sleep. One that is recorded keeps its time.

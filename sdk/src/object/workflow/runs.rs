@@ -29,10 +29,10 @@ pub(crate) type Code = fn(&str, &str) -> Result<Option<End>, Failure>;
 
 /// The token of a step's message: `TYPE/wID/STEP/NAME`.
 pub(crate) struct Token<'a> {
-    pub(super) of: &'a str,
+    pub(crate) of: &'a str,
     pub(super) id: u64,
     pub(super) step: usize,
-    pub(super) name: &'a str,
+    pub(crate) name: &'a str,
 }
 
 impl<'a> Token<'a> {
@@ -194,8 +194,9 @@ fn resume(
             }
             Some(End::Restart(arguments)) => {
                 let next = Journal::new(context, "", raw("the JSON of its arguments", arguments)?);
+                let seed = journal.next_seed();
                 let Journal { summary, signals, owes_cancel, .. } = journal;
-                journal = Journal { summary, signals, owes_cancel, ..next };
+                journal = Journal { summary, seed, signals, owes_cancel, ..next };
                 continue;
             }
         }
@@ -232,7 +233,11 @@ pub(crate) fn on_callback<O: Methods>(
     outcome: Outcome,
 ) -> Result<Response, Failure> {
     let run = (added::scope::<O>(token.of.as_bytes())?, token.name);
-    let record = |journal: &mut Journal| journal.answer(token.step, context.time_ms(), outcome);
+    let last_response = matches!(outcome, Outcome::Unknown(_)).then(|| context.last_response());
+    let record = |journal: &mut Journal| {
+        last_response.flatten().inspect(|last| journal.keep_last_response(token.step, last));
+        journal.answer(token.step, context.time_ms(), outcome);
+    };
     on_event::<O>(context, run, |journal| token.is_awaited_by(journal), record)?;
     Ok(Response::empty())
 }

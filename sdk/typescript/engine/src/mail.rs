@@ -90,10 +90,15 @@ fn response(response: Response) -> List<(u16, Vec<Pair>, Data)> {
 }
 
 fn outcome(ctx: Ctx<'_>) -> Result<Object<'_>> {
-    raw_outcome(ctx, sdk::outcome(), sdk::is_from_endpoint())
+    raw_outcome(ctx, sdk::outcome(), sdk::is_from_endpoint(), || CX.last_response())
 }
 
-pub fn raw_outcome(ctx: Ctx<'_>, outcome: Outcome, is_http: bool) -> Result<Object<'_>> {
+pub fn raw_outcome(
+    ctx: Ctx<'_>,
+    outcome: Outcome,
+    is_http: bool,
+    last_response: impl FnOnce() -> Option<Response>,
+) -> Result<Object<'_>> {
     let raw = Object::new(ctx)?;
     match outcome {
         Outcome::Done(data) => {
@@ -119,6 +124,7 @@ pub fn raw_outcome(ctx: Ctx<'_>, outcome: Outcome, is_http: bool) -> Result<Obje
         other => {
             raw.set("kind", "unknown")?;
             raw.set("message", if let Outcome::Unknown(why) = &other { why.as_str() } else { "" })?;
+            raw.set("response", last_response().map(response))?;
         }
     }
     Ok(raw)

@@ -47,7 +47,8 @@ fn next(ctx: Ctx<'_>) -> Result<Option<List<(usize, Value<'_>)>>> {
     };
     let settlement = match (text.into_js(&ctx)?, settled.outcome) {
         (text, Some(outcome)) if !text.is_string() => {
-            mail::raw_outcome(ctx, outcome, settled.is_http)?.into_value()
+            let last_response = || workflow::last_response(settled.step);
+            mail::raw_outcome(ctx, outcome, settled.is_http, last_response)?.into_value()
         }
         (text, _) => text,
     };

@@ -27,15 +27,34 @@ function encodeBody(body: unknown, any: Check): [body: Data, contentType?: strin
   return [plannedJson(any, body) ?? encode(any, converted(body, ""), "the body"), "application/json"];
 }
 
-export function withHeader(headers: Pair[], name: string, value: string): Pair[] {
-  return [...headers, [text("a header's name", name), text(`the header ${name}`, value)]];
+function limit(value: unknown, least: number, rule: string): string {
+  const whole = typeof value === "number" ? Math.ceil(value) : NaN;
+  if (!(whole >= least && whole <= Number.MAX_SAFE_INTEGER)) throw new RangeError(`${rule}, and got ${String(value)}`);
+  return String(Math.max(whole, 0));
+}
+
+/** The functions that add a header, and give all of them to `next`. Limits are headers that begin with `$`. */
+export function httpOptions<R>(headers: Pair[], next: (headers: Pair[]) => R) {
+  const header = (name: string, value: string): R =>
+    next([...headers, [text("a header's name", name), text(`the header ${name}`, value)]]);
+  return {
+    header,
+    idempotencyKey: (key: string) => header("idempotency-key", key),
+    deadline: (end: number | Date) =>
+      header(
+        end instanceof Date ? "$deadline" : "$within",
+        limit(end instanceof Date ? end.getTime() : end, -Infinity, "`deadline` takes milliseconds or a date"),
+      ),
+    attempts: (count: number) => header("$attempts", limit(count, 1, "`attempts` takes a number from 1")),
+    timeout: (time: number) => header("$timeout", limit(time, 1, "`timeout` takes milliseconds from 1")),
+  };
 }
 
 export function httpCall(endpoint: string, any: Check, draft: Draft, headers: Pair[] = []): HttpCall {
   return {
     reply: (callback, ...values) => httpCall(endpoint, any, draft.reply(callback, values), headers),
     after: (delay) => httpCall(endpoint, any, draft.after(delay), headers),
-    header: (name, value) => httpCall(endpoint, any, draft, withHeader(headers, name, value)),
+    ...httpOptions(headers, (all) => httpCall(endpoint, any, draft, all)),
     ...httpMethods(any, headers, (line, all, body) =>
       draft.send((options) => mail.request(endpoint, line, all, body, options)),
     ),

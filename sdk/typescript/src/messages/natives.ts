@@ -18,7 +18,7 @@ export interface Options {
 export type RawOutcome =
   | { kind: "done"; data?: Uint8Array; response?: RawResponse }
   | { kind: "refused"; code: string; status: number; message: string; response?: RawResponse }
-  | { kind: "unknown"; message: string };
+  | { kind: "unknown"; message: string; response?: RawResponse };
 
 interface Mail {
   post(keyspace: string | undefined, key: Data, payload: Data, options: Options): Failure;

@@ -36,6 +36,6 @@ export function outcomeReader(answer: Answer, checks: Checks): () => Outcome<unk
   return () => {
     const raw = mail.outcome();
     if (raw.kind === "done") return { kind: "done", answer: raw.data && read(raw.data, raw.response) };
-    return raw.kind === "refused" ? { ...raw, response: raw.response && httpResponse(raw.response) } : raw;
+    return { ...raw, response: raw.response && httpResponse(raw.response) };
   };
 }

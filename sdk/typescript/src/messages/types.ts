@@ -46,6 +46,8 @@ export interface Refused {
 export interface Unknown {
   readonly kind: "unknown";
   readonly message: string;
+  /** The endpoint's last response, if it gave one. */
+  readonly response?: HttpResponse | undefined;
 }
 
 type Callback<Answer, A extends unknown[]> = (cx: never, outcome: Outcome<Answer>, ...values: A) => unknown;
@@ -118,11 +120,23 @@ export interface RawKey {
   send(command: string | Uint8Array): Uint8Array;
 }
 
+/** Says how a request is made. After its deadline or its last attempt it is refused, or its outcome is unknown. */
+export interface RequestOptions<Self> {
+  /** Make it from the effect's own id, such as `charge-ORDER`: the endpoint takes all requests with one key for the same. */
+  idempotencyKey(key: string): Self;
+  /** Gives up this many milliseconds after the request is sent, or at a time, in place of 24 hours. No attempt begins later. */
+  deadline(end: number | Date): Self;
+  /** Gives up after this many attempts. A new leader of the shard counts from the start. */
+  attempts(count: number): Self;
+  /** Ends each attempt after this many milliseconds, if that is shorter than the endpoint's `timeout`. */
+  timeout(milliseconds: number): Self;
+}
+
 /**
  * A request that is sent by its last call, such as `post`. The path is appended to the endpoint's URL. A body is sent
  * as JSON, unless it is a string, a `Uint8Array` or a `URLSearchParams`.
  */
-export interface HttpCall {
+export interface HttpCall extends RequestOptions<HttpCall> {
   /** Names the private method that gets the outcome, and then these values. */
   reply<A extends unknown[]>(callback: Callback<HttpResponse, A> | Callback<void, A>, ...values: NoInfer<A>): HttpCall;
   /** Sends it after a delay in milliseconds, or at a time. */

@@ -23,6 +23,8 @@ export class StepRefused extends Untraced {
 /** The step may have had an effect. */
 export class StepUnknown extends Untraced {
   override readonly name = "StepUnknown";
+  /** The endpoint's last response, if it gave one. */
+  declare readonly response?: HttpResponse | undefined;
 }
 
 /** The run was cancelled, and this step had no effect. Later steps work, so that the run can undo earlier ones. */

@@ -120,8 +120,10 @@ export class Replay {
     const { reject } = step;
     if (typeof outcome === "string") this.answer(step, outcome);
     else if (!outcome) reject(new Cancelled("the run was cancelled"));
-    else if (outcome.kind === "unknown") reject(new StepUnknown(outcome.message));
-    else if (outcome.kind === "refused") {
+    else if (outcome.kind === "unknown") {
+      const { message, response } = outcome;
+      reject(Object.assign(new StepUnknown(message), response && { response: httpResponse(response) }));
+    } else if (outcome.kind === "refused") {
       const { code, status, message, response } = outcome;
       reject(new StepRefused(code, status, message, response && httpResponse(response)));
     } else if (outcome.response) step.resolve(httpResponse(outcome.response));

@@ -4,7 +4,7 @@ import type { Pair } from "../globals/natives.js";
 import { host } from "../host.js";
 import type { Messages } from "../messages.js";
 import { encodeArguments, encodeCall } from "../messages/draft.js";
-import { httpMethods, withHeader } from "../messages/http.js";
+import { httpMethods, httpOptions } from "../messages/http.js";
 import { text } from "../messages/natives.js";
 import { type Target, type TargetType, Targets, isMethodName, unknownType } from "../messages/targets.js";
 import { keepShapes } from "../warm.js";
@@ -87,7 +87,7 @@ export class WorkflowContext {
 
   private requests(endpoint: string, headers: Pair[]): object {
     return {
-      header: (name: string, value: string) => this.requests(endpoint, withHeader(headers, name, value)),
+      ...httpOptions(headers, (all) => this.requests(endpoint, all)),
       ...httpMethods(this.plugin.any, headers, (line, all, body) =>
         this.replay.step(runs.request(endpoint, line, all, body), "the request", "bytes"),
       ),

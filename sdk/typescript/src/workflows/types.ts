@@ -1,7 +1,7 @@
 /** The types of workflows. `docs/workflows.md` is the manual. */
 
 import type { WithoutContext } from "../cx.js";
-import type { HttpResponse, KvKey, Queue, RawKey, Remote } from "../messages/types.js";
+import type { HttpResponse, KvKey, Queue, RawKey, Remote, RequestOptions } from "../messages/types.js";
 
 /**
  * The first parameter of a workflow, which is a `static async` method of an object's class. Its steps reject with
@@ -60,7 +60,7 @@ export interface KeyspaceSteps {
 }
 
 /** Requests as in `HttpCall`. Each gives a 2xx response, and rejects with `StepRefused` after a final 4xx. */
-export interface HttpSteps {
+export interface HttpSteps extends RequestOptions<HttpSteps> {
   header(name: string, value: string): HttpSteps;
   get(path: string): Promise<HttpResponse>;
   head(path: string): Promise<HttpResponse>;

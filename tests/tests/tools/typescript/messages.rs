@@ -20,7 +20,7 @@ fn build(project: &Project, name: &str, source: &str) -> Vec<&'static str> {
     let text = String::from_utf8_lossy(&module);
     let is_imported =
         |name: &&str| text.contains(&format!("raftkv_v1{}{name}", name.len() as u8 as char));
-    ["send", "origin"].into_iter().filter(is_imported).collect()
+    ["send_for", "origin"].into_iter().filter(is_imported).collect()
 }
 
 #[test]
@@ -30,7 +30,7 @@ fn messages_end_alike_on_a_node_and_in_the_kit() {
     project.edit("package.json", r#""strict": true"#, r#""strict": false"#);
     assert!(build(&project, "plain", include_str!("messages/plain.ts")).is_empty());
     project.edit("package.json", r#""strict": false"#, r#""strict": true"#);
-    assert_eq!(build(&project, "probe", include_str!("messages/probe.ts")), ["send", "origin"]);
+    assert_eq!(build(&project, "probe", include_str!("messages/probe.ts")), ["send_for", "origin"]);
     let write = |file: &str, text: &str| fs::write(project.folder.join(file), text).unwrap();
     fs::remove_file(project.folder.join("tests/counter.test.ts")).unwrap();
     write("tests/notes.json", NOTES);

@@ -2,11 +2,13 @@
 
 use raft_kv_proto::FeatureLevel;
 
-use crate::wasm::{Accounting, Declared, ModuleInfo, uses_messages};
+use crate::wasm::{Accounting, Declared, ModuleInfo, gives_causes, uses_messages};
 
 /// The lowest level at which a cluster may know a module, and the kind of plugin that requires it.
 pub fn level_of_plugin(module: &[u8], info: &ModuleInfo) -> (FeatureLevel, &'static str) {
-    if uses_messages(module) {
+    if gives_causes(module) {
+        (FeatureLevel::SAFETY, "a plugin that imports `send_for`")
+    } else if uses_messages(module) {
         (FeatureLevel::APPLICATIONS, "a plugin that uses messages")
     } else if Declared::of(module).is_beyond_name {
         (FeatureLevel::APPLICATIONS, "a plugin that declares its protocol")
