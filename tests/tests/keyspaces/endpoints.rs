@@ -1,5 +1,7 @@
 //! Calls to endpoints, by a plugin that no SDK restrains. Every address is that of a mock.
 
+mod waiting;
+
 use std::{
     collections::BTreeSet,
     fs,
@@ -90,7 +92,7 @@ impl Tenant {
             Some(self.0.query(line, "?").await.unwrap()).filter(|origin| !origin.is_empty())
         })
         .await;
-        let kind = ["done", "not kept", "refused", "unknown"][usize::from(origin[1])];
+        let kind = ["done", "not kept", "refused", "unknown", "answered"][usize::from(origin[1])];
         let (code, data) = (u32::from_le_bytes(origin[2..6].try_into().unwrap()), &origin[11..]);
         assert!(data.len() <= 256 << 10);
         let text = format!("{kind} {code} {}", String::from_utf8_lossy(data));
@@ -253,6 +255,10 @@ fn a_faulty_file_is_refused_with_its_line_and_without_its_secrets() {
         (with("$ = '$'"), 2, "line 3: unknown key"),
         (with("timeout = '$'"), 2, "such as \"10s\""),
         (with("concurrency = 0"), 2, "1 to 256"),
+        (with("rate = '600 / m'"), 0, "an attempt every 100ms"),
+        (with("rate = 100"), 2, "line 3: write a rate with its unit"),
+        (with("rate = '0/s'"), 2, "at least 1 in a day"),
+        (with("calls-in-memory = 1"), 2, "16 to 1048576"),
         (with("retry-statuses = [200]"), 2, "300 to 599"),
         (with("ca = '$'"), 2, "requires a URL with https://"),
         (with("ca = '$'").replace("http:", "https:"), 2, "ca names no file"),

@@ -7,8 +7,10 @@ mod calls;
 mod flight;
 mod plan;
 mod proposing;
+mod roster;
 mod shard;
 mod shares;
+mod sweep;
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -59,7 +61,7 @@ pub struct Couriers {
     readers: Semaphore,
     budget: WakeBudget,
     credits: proposing::Credits,
-    places: Shares<(KeyspaceId, String)>,
+    unsettled: Shares<KeyspaceId>,
 }
 
 /// Why a message waits.
@@ -125,7 +127,7 @@ impl Couriers {
             readers: Semaphore::new(READERS),
             budget: WakeBudget::default(),
             credits: proposing::Credits::default(),
-            places: Shares::new(calls::PLACES),
+            unsettled: Shares::new(calls::UNSETTLED_BYTES),
         }
     }
 
@@ -159,10 +161,26 @@ impl Couriers {
 
     /// Ends the back-offs of a shard's letters.
     pub fn hurry(&self, group: GroupId) {
+        self.change_plan(group, |plan| {
+            plan.hurry();
+            plan.calls.hurry(None);
+        });
+    }
+
+    /// Ends the back-offs of some calls, by slot and number, and optionally those of all of a shard's channels.
+    pub(super) fn hurry_some(&self, group: GroupId, calls: &[(Slot, u64)], channels: bool) {
+        self.change_plan(group, |plan| {
+            plan.calls.hurry(Some(calls));
+            if channels {
+                plan.hurry();
+            }
+        });
+    }
+
+    fn change_plan(&self, group: GroupId, change: impl FnOnce(&mut plan::Plan)) {
         let desk = self.desks.lock().get(&group).cloned();
         if let Some((desk, shard)) = desk.zip(self.machine.shard(group)) {
-            desk.plan.lock().hurry();
-            desk.hurried.notify_waiters();
+            change(&mut desk.plan.lock());
             shard.mailbox().notify();
         }
     }

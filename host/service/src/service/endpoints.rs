@@ -4,47 +4,106 @@
 //!
 //! *Architecture invariant:* no error, metric or log line of the node has an endpoint's headers.
 
+mod advice;
 mod answer;
+mod attempts;
 mod counters;
-mod doubts;
 mod endpoint;
+mod pace;
 mod places;
+mod room;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant, SystemTime},
+};
 
 use parking_lot::Mutex;
 use raft_kv_sdk::http::Request;
 use raft_kv_topology::mail::{Letter, Outcome};
+use tokio::time::sleep_until;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::KeyspaceId;
-use doubts::Doubts;
+pub(super) use answer::invalid_request;
+pub(super) use attempts::{Again, Attempts};
 pub use endpoint::Endpoint;
-use places::{Place, Places};
+use pace::Pace;
+use places::{LineId, Place, Places, Reserve, Ticket};
+pub(super) use room::{Room, Seat};
 
 /// The most calls that a node makes at once.
 const MAX_CALLS: usize = 256;
 /// Of those, the ones that a keyspace with a hanging endpoint leaves to others.
 const RESERVED_CALLS: usize = 32;
+/// The calls in memory that wait for a grant or for their endpoint's definition.
+const CLOSED_CALLS: usize = 8192;
+/// A keyspace's first attempts queue in this many lines.
+const LINES: u64 = 16;
+/// And its retries in this many, so that a call that has failed once does not queue behind those that keep failing.
+const RETRY_LINES: u8 = 4;
+/// A call that waits for its rate notices a new one after this time.
+const RATE_CHECK: Duration = Duration::from_secs(1);
 
 /// A node's endpoints. By default it has none.
 pub struct Endpoints {
     by_name: Mutex<BTreeMap<String, Entry>>,
     places: Arc<Places>,
-    doubts: Arc<Doubts>,
+    closed: Arc<Room>,
 }
 
 #[derive(Clone)]
 struct Entry {
     endpoint: Arc<Endpoint>,
-    /// They outlast a reload, so that running calls still count.
+    /// It outlasts a reload, so that running calls still count.
+    load: Arc<Load>,
+}
+
+struct Load {
+    room: Arc<Room>,
     places: Arc<Places>,
+    /// Its one place is that of the call that begins next, if the endpoint has a rate.
+    gate: Arc<Places>,
+    pace: Pace,
+}
+
+impl Default for Load {
+    fn default() -> Self {
+        let (room, places, pace) = Default::default();
+        Load { room, places, gate: Arc::new(Places::new(1, Reserve::default())), pace }
+    }
+}
+
+/// The parts of a call by which it takes turns with others.
+#[derive(Clone, Copy)]
+pub(super) struct Party {
+    keyspace: KeyspaceId,
+    /// That of its next attempt if it has not failed in memory. First attempts go by the method and the path's
+    /// first segment, since such calls fail together.
+    line: LineId,
+    sender: u64,
+}
+
+impl Party {
+    pub(super) fn of(keyspace: KeyspaceId, letter: &Letter, was_tried: bool) -> Self {
+        let route = letter.key.split(|byte| b"/?".contains(byte)).take(2);
+        let route = Vec::from_iter(route.chain([letter.to.name.as_bytes()])).concat();
+        let line = match was_tried {
+            true => LineId::Retry(RETRY_LINES),
+            false => LineId::First((xxh3_64(&route) % LINES) as u8),
+        };
+        Party { keyspace, line, sender: xxh3_64(&letter.from) }
+    }
 }
 
 impl Default for Endpoints {
     fn default() -> Self {
         counters::register();
-        let places = Arc::new(Places::with_reserve(MAX_CALLS, RESERVED_CALLS));
-        Self { by_name: Mutex::default(), places, doubts: Arc::default() }
+        let places = Arc::new(Places::new(MAX_CALLS, Reserve::ForKeyspaces(RESERVED_CALLS)));
+        let closed = Arc::<Room>::default();
+        closed.resize(CLOSED_CALLS);
+        Self { by_name: Mutex::default(), places, closed }
     }
 }
 
@@ -54,10 +113,11 @@ impl Endpoints {
         let mut by_name = self.by_name.lock();
         let mut old = std::mem::take(&mut *by_name);
         for endpoint in endpoints {
-            let places = old.remove(&endpoint.name).map(|old| old.places).unwrap_or_default();
-            places.resize(endpoint.concurrency);
+            let load = old.remove(&endpoint.name).map(|old| old.load).unwrap_or_default();
+            load.places.resize(endpoint.concurrency);
+            load.room.resize(endpoint.calls_in_memory);
             counters::add(&endpoint.name);
-            by_name.insert(endpoint.name.clone(), Entry { endpoint: Arc::new(endpoint), places });
+            by_name.insert(endpoint.name.clone(), Entry { endpoint: Arc::new(endpoint), load });
         }
         counters::STALE.set(0);
     }
@@ -72,15 +132,53 @@ impl Endpoints {
         self.by_name.lock().contains_key(name)
     }
 
-    /// Waits until both the endpoint and the node have room for a call.
-    pub(crate) async fn turn(&self, keyspace: KeyspaceId, name: &str) -> Result<Turn, String> {
+    /// The same as an error, which is counted.
+    pub(super) fn check(&self, name: &str) -> Result<(), String> {
+        self.entry(name).map(drop)
+    }
+
+    /// The room of an endpoint's calls. Those that cannot be made share one.
+    pub(super) fn room(&self, name: &str, is_granted: bool) -> Arc<Room> {
+        let by_name = self.by_name.lock();
+        let entry = by_name.get(name).filter(|_| is_granted);
+        Arc::clone(entry.map_or(&self.closed, |entry| &entry.load.room))
+    }
+
+    /// Waits until the endpoint, its rate and the node allow a call. `share` gives this node's part of the rate.
+    pub(super) async fn turn(
+        &self,
+        name: &str,
+        (Party { keyspace, line, sender }, attempts): (Party, &Attempts),
+        share: impl Fn() -> f64,
+    ) -> Result<Turn, String> {
+        let Entry { endpoint, load } = self.entry(name)?;
+        let line = match (line, attempts.count().min(RETRY_LINES.into())) {
+            (LineId::First(_), failures @ 1..) => LineId::Retry(failures as u8),
+            _ => line,
+        };
+        let is_new = line < LineId::Retry(RETRY_LINES);
+        let new_until = is_new.then(|| Instant::now() + 2 * endpoint.timeout);
+        let ticket = Ticket { keyspace, line, sender, new_until };
+        drop(endpoint);
         // In this order, the calls that wait for a slow endpoint hold up no other endpoint.
-        let at_endpoint = self.entry(name)?.places.take(keyspace).await;
-        let at_node = Arc::clone(&self.places).take(keyspace).await;
+        let at_endpoint = Arc::clone(&load.places).take(ticket).await;
+        let mut start = None;
+        if self.entry(name)?.endpoint.interval.is_some() {
+            let at_gate = Arc::clone(&load.gate).take(ticket).await;
+            let due = loop {
+                let interval = self.entry(name)?.endpoint.interval.unwrap_or_default();
+                let (due, now) = (load.pace.next(interval, &share), Instant::now());
+                if due <= now {
+                    break due;
+                }
+                sleep_until(due.min(now + RATE_CHECK).into()).await;
+            };
+            start = Some((at_gate, load, due));
+        }
+        let at_node = Arc::clone(&self.places).take(ticket).await;
         // A reload may have changed or removed it meanwhile.
         let endpoint = self.entry(name)?.endpoint;
-        let doubts = Arc::clone(&self.doubts);
-        Ok(Turn { endpoint, doubts, _places: [at_node, at_endpoint] })
+        Ok(Turn { endpoint, start, _at_node: at_node, at_endpoint })
     }
 
     fn entry(&self, name: &str) -> Result<Entry, String> {
@@ -94,60 +192,60 @@ impl Endpoints {
     }
 }
 
-/// The right to one attempt.
-pub(crate) struct Turn {
+/// The right to one attempt. One that is not used costs none of the rate.
+pub(super) struct Turn {
     endpoint: Arc<Endpoint>,
-    doubts: Arc<Doubts>,
-    _places: [Place; 2],
+    start: Option<(Place, Arc<Load>, Instant)>,
+    _at_node: Place,
+    at_endpoint: Place,
 }
 
 impl Turn {
-    /// `trying_for` is the time since this leader's first attempt. If the letter `is_inherited`,
-    /// another leader may have made attempts. An error says why the call has to be repeated.
-    pub(crate) async fn call(
-        self,
+    /// `clock` gives the Unix time in milliseconds.
+    pub(super) async fn call(
+        mut self,
         letter: &Letter,
-        trying_for: Duration,
-        is_inherited: bool,
-    ) -> Result<Outcome, String> {
-        let result = self.attempt(letter, trying_for, is_inherited).await;
+        attempts: &mut Attempts,
+        clock: impl Fn() -> u64,
+    ) -> Result<Outcome, Again> {
+        let result = self.attempt(letter, attempts, &clock).await.or_else(|(what, wait)| {
+            self.at_endpoint.failing_until = Some(Instant::now() + 2 * self.endpoint.timeout);
+            let again =
+                Again { error: format!("the endpoint {} {what}", self.endpoint.name), wait };
+            attempts.end_after(&again, clock()).ok_or(again)
+        });
         counters::count(&self.endpoint.name, result.as_ref().ok());
-        result.map_err(|what| format!("the endpoint {} {what}", self.endpoint.name))
+        result
     }
 
     async fn attempt(
-        &self,
+        &mut self,
         letter: &Letter,
-        trying_for: Duration,
-        is_inherited: bool,
-    ) -> Result<Outcome, String> {
-        let (endpoint, key) = (&*self.endpoint, hex::encode(&letter.idempotency_key));
+        attempts: &mut Attempts,
+        clock: impl Fn() -> u64,
+    ) -> Result<Outcome, (String, Duration)> {
+        let endpoint = &*self.endpoint;
         let request = Request::decode(&letter.key, &letter.payload);
-        let request = match request.and_then(|request| endpoint.request(request, &key)) {
+        let (request, decodes) = match request.and_then(|it| endpoint.request(it, letter)) {
             Ok(request) => request,
-            Err(reason) => return Ok(answer::invalid_request(&reason)),
+            Err(reason) => return Ok(invalid_request(&reason)),
         };
-        let client = endpoint.client()?;
-        let mut attempt = self.doubts.begin(&key);
-        let answer = async { answer::read(client.execute(request).await?, endpoint).await }.await;
-        attempt.is_conclusive = match &answer {
-            Ok(answer) => !doubts::INCONCLUSIVE.contains(&answer.response.status),
-            Err(error) => error.is_connect(),
-        };
-        drop(attempt);
-        let answer = answer.map_err(|error| endpoint.explain(error))?;
-        let status = answer.response.status;
-        if answer.response.is_retried() || endpoint.retry_statuses.contains(&status) {
-            let advice = if status == 401 { ": check its headers" } else { "" };
-            return Err(format!("answered with status {status}{advice}"));
+        if let Some((_at_gate, load, due)) = self.start.take() {
+            load.pace.begin(due);
         }
-        if (400..500).contains(&status) {
-            let doubt = self.doubts.age(&key).or(is_inherited.then_some(trying_for));
-            let is_early = trying_for < 2 * endpoint.timeout;
-            if let Some(result) = doubts::judge(&answer.response, doubt, is_early) {
-                return result;
+        attempts.begin(clock());
+        let timeout = request.timeout().copied().unwrap_or(endpoint.timeout);
+        let client = endpoint.client().map_err(|error| (error, Duration::ZERO))?;
+        match async { answer::read(client.execute(request).await?, endpoint, decodes).await }.await
+        {
+            Ok(answer) => {
+                let wait = advice::wait_of(&answer.response, SystemTime::now());
+                attempts.judge(answer, endpoint, clock()).map_err(|what| (what, wait))
+            }
+            Err(error) => {
+                attempts.note_silence(!error.is_connect(), clock());
+                Err((endpoint::explain(error, timeout), Duration::ZERO))
             }
         }
-        Ok(answer.into_outcome())
     }
 }

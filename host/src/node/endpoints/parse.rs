@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use raft_kv_client::duration;
@@ -16,8 +17,8 @@ use crate::{
 
 const MAX_ENDPOINTS: usize = 256;
 const SHAPE: &str = "write each endpoint as a table [endpoints.NAME] with a line url = \"…\"";
-const KEYS: &str = "unknown key: an endpoint has url, headers, ca, timeout, concurrency and \
-                    retry-statuses";
+const KEYS: &str = "unknown key: an endpoint has url, headers, ca, timeout, concurrency, rate, \
+                    calls-in-memory and retry-statuses";
 
 #[derive(Default)]
 pub(super) struct File {
@@ -89,6 +90,16 @@ fn set(endpoint: &mut Endpoint, key: &str, value: &Value<'_>) -> Result<(), Faul
             endpoint.set_timeout(timeout).map_err(here)
         }
         "concurrency" => endpoint.set_concurrency(number(value)?).map_err(here),
+        "calls-in-memory" | "calls_in_memory" => {
+            endpoint.set_calls_in_memory(number(value)?).map_err(here)
+        }
+        "rate" => {
+            let rate = string(value).ok().and_then(rate_of);
+            let (attempts, per) = rate.ok_or_else(|| {
+                at(value, "write a rate with its unit, such as \"100/s\", \"600/m\" or \"50/10s\"")
+            })?;
+            endpoint.set_rate(attempts, per).map_err(here)
+        }
         "retry-statuses" | "retry_statuses" => {
             let statuses = value.get_ref().as_array();
             let statuses = statuses.ok_or_else(|| at(value, "write a list such as [404, 423]"))?;
@@ -98,4 +109,11 @@ fn set(endpoint: &mut Endpoint, key: &str, value: &Value<'_>) -> Result<(), Faul
         }
         _ => Err(at(value, KEYS)),
     }
+}
+
+fn rate_of(text: &str) -> Option<(u32, Duration)> {
+    let (attempts, per) = text.split_once('/')?;
+    let one = if per.trim().starts_with(|first: char| first.is_ascii_digit()) { "" } else { "1" };
+    let per = duration::parse(&format!("{one}{}", per.trim())).ok().filter(|it| !it.is_zero())?;
+    Some((attempts.trim().parse().ok()?, per))
 }

@@ -1,5 +1,5 @@
 //! Calls to endpoints. They have no order, so each leaves its channel for a task of its own, and one that keeps
-//! failing delays no other.
+//! failing delays no other. A call that waits has a [`Seat`] in memory, and nothing else.
 
 use std::{
     slice,
@@ -7,10 +7,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raft_kv_proto::FeatureLevel;
 use raft_kv_sdk::http::Response;
-use raft_kv_topology::mail::{Letter, MAX_ANSWER_BYTES, Order, Outcome, Settle, letter_key};
+use raft_kv_topology::mail::{
+    Letter, MAX_ANSWER_BYTES, Order, Outcome, OutcomeKind, Settle, letter_key,
+};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::{Notify, OwnedSemaphorePermit, Semaphore},
     time::timeout,
 };
 
@@ -20,15 +23,15 @@ use super::{
     proposing::{Holds, Passage, Stage},
     shard::Courier,
 };
-use crate::meta::Grantee;
+use crate::{
+    meta::Grantee,
+    service::endpoints::{Again, Attempts, Party, Room, Seat, Turn, invalid_request},
+};
 
-/// The calls of a keyspace to an endpoint that a node makes or retries. Later ones wait in their outboxes.
-pub(super) const PLACES: usize = 1024;
-const PLACE_PATIENCE: Duration = Duration::from_secs(1);
+/// The short answers that a keyspace's calls may keep for their callbacks. Beyond them no request begins.
+pub(super) const UNSETTLED_BYTES: usize = 32 << 20;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// A call that fails at this age ends as unknown.
-const GIVE_UP_MS: u64 = 24 * 3600 * 1000;
+pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 pub(super) struct Call {
     endpoint: String,
@@ -36,114 +39,243 @@ pub(super) struct Call {
     number: u64,
     hops: u32,
     passage: Passage,
-    first_tried: Option<Instant>,
-    /// Once the endpoint has answered.
-    settle: Option<Settle>,
-    memory: Option<OwnedSemaphorePermit>,
+    party: Party,
+    attempts: Attempts,
+    wake: Arc<Notify>,
+    answered: Option<Box<Answered>>,
+    seat: Seat,
+}
+
+/// An outcome that has yet to be settled.
+struct Answered {
+    settle: Settle,
     holds: Option<Box<Holds>>,
-    _place: Option<OwnedSemaphorePermit>,
+    _memory: [Option<OwnedSemaphorePermit>; 2],
+}
+
+/// Why a call waits.
+enum Setback {
+    /// It lacks a grant, or its endpoint.
+    Closed(String),
+    Failed(Again),
+    Other(Trouble),
+}
+
+impl From<String> for Setback {
+    fn from(error: String) -> Self {
+        Setback::Other(Trouble::new(&error))
+    }
 }
 
 impl Courier {
     /// Takes the first letters of a flight's channels out as calls.
     pub(super) async fn load_calls(&self, mut flight: Flight) -> Vec<Call> {
-        let places = self.take_places(&flight).await;
-        // Without places, reading still tells the letters' age and whether they were dropped.
-        flight.most_letters = places.as_ref().map_or(flight.most_letters, |it| it.num_permits());
         let read = self.read_letters(&mut flight).await;
-        let (mut plan, mut calls) = (self.desk.plan.lock(), Vec::new());
-        let result = read.and(places).map(|mut places| {
-            for parcel in &mut flight.parcels {
-                parcel.ended = parcel.letters.len();
-                for letter in &parcel.letters {
-                    plan.calls.insert((parcel.id.0, letter.number), (letter.sent_ms, None));
-                    calls.push(Call::of(parcel.id.clone(), letter, places.split(1)));
-                }
+        let (name, mut calls) = (flight.to.name.clone(), Vec::new());
+        let room = self.room_of(&name);
+        for parcel in &mut flight.parcels {
+            let seat = || room.enter(self.desk.keyspace, false);
+            for (letter, seat) in parcel.letters.iter().zip(std::iter::from_fn(seat)) {
+                calls.extend(self.call_of(&parcel.id, letter, seat, false));
+                parcel.ended += 1;
             }
+        }
+        let is_full = calls.is_empty() && flight.parcels.iter().any(|it| !it.letters.is_empty());
+        let result = read.and_then(|_| match is_full {
+            true => self.check_open(&name).and(Err(format!(
+                "the earlier calls to endpoint {name} have not ended, and fill its calls-in-memory"
+            ))),
+            false => Ok(()),
         });
-        plan.land(flight, result);
+        self.desk.plan.lock().land(flight, result);
         calls
     }
 
-    /// At least one.
-    async fn take_places(&self, flight: &Flight) -> Result<OwnedSemaphorePermit, String> {
-        let name = &flight.to.name;
-        self.check_grant(&Grantee::Endpoint(name.clone()), name)?;
-        let places = self.node.places.of((self.desk.keyspace, name.clone()));
-        let Ok(Ok(mut taken)) = timeout(PLACE_PATIENCE, Arc::clone(&places).acquire_owned()).await
-        else {
-            return Err(format!("{PLACES} earlier calls to endpoint {name} have not ended"));
-        };
-        let more = places.available_permits().min(flight.most_letters - 1);
-        if let Ok(more) = places.try_acquire_many_owned(more as u32) {
-            taken.merge(more);
-        }
-        Ok(taken)
+    pub(super) fn room_of(&self, endpoint: &str) -> Arc<Room> {
+        self.node.endpoints.room(endpoint, self.is_open(endpoint))
     }
 
-    /// Tries until the call's letter is gone.
+    /// None if the letter has a call already.
+    pub(super) fn call_of(
+        &self,
+        id: &ChannelId,
+        letter: &Letter,
+        seat: Seat,
+        was_tried: bool,
+    ) -> Option<Call> {
+        let wake = self.desk.plan.lock().calls.add((id.0, letter.number), letter.sent_ms)?;
+        Some(Call {
+            endpoint: letter.to.name.clone(),
+            id: id.clone(),
+            number: letter.number,
+            hops: letter.hops,
+            passage: if letter.token.is_empty() { Passage::Free } else { Passage::Own },
+            party: Party::of(self.desk.keyspace, letter, was_tried),
+            attempts: Attempts::of(letter, was_tried || self.is_inherited(id, letter.number)),
+            wake,
+            answered: None,
+            seat,
+        })
+    }
+
+    fn is_inherited(&self, id: &ChannelId, number: u64) -> bool {
+        let shard = self.node.machine.shard(self.desk.group);
+        shard.is_none_or(|shard| shard.mailbox().is_inherited(id.0, number))
+    }
+
+    pub(super) fn is_open(&self, endpoint: &str) -> bool {
+        self.node.endpoints.has(endpoint) && self.check_open(endpoint).is_ok()
+    }
+
+    fn check_open(&self, endpoint: &str) -> Result<(), String> {
+        self.check_grant(&Grantee::Endpoint(endpoint.to_owned()), endpoint)?;
+        self.node.endpoints.check(endpoint)
+    }
+
+    /// Tries until the call's letter is gone, or the call has to give up its seat.
     pub(super) async fn call(&self, mut call: Call) {
-        let (key, mut last) = ((call.id.0, call.number), None);
-        // Boxed, so that a call in its pause is small.
-        while let Err(trouble) = Box::pin(self.attempt(&mut call)).await {
-            let trouble = trouble.after(last.as_ref());
-            let pause = pause(trouble.attempts, SHORTEST_PAUSE, LONGEST_PAUSE);
-            last = Some(trouble);
-            self.desk.plan.lock().calls.entry(key).and_modify(|(_, it)| it.clone_from(&last));
-            _ = timeout(pause, self.desk.hurried.notified()).await;
-            if let Ok(None) = Box::pin(self.letter_of(&call)).await {
+        let key = (call.id.0, call.number);
+        while let Err(setback) = self.advance(&mut call).await {
+            let is_timed = match setback {
+                Setback::Closed(_) => call.attempts.has_deadline(),
+                Setback::Failed(_) => true,
+                Setback::Other(_) => false,
+            };
+            let left = call.attempts.time_left(self.node.raft.unix_ms()).filter(|_| is_timed);
+            let (trouble, wait) = match setback {
+                Setback::Closed(error) => {
+                    self.desk.plan.lock().calls.note_closed(key, &call.endpoint, &error);
+                    (None, LONGEST_PAUSE)
+                }
+                Setback::Failed(Again { wait, .. }) if !call.seat.is_kept() => {
+                    return self.desk.plan.lock().calls.shelve(&call.id, call.number, wait);
+                }
+                Setback::Failed(Again { error, wait }) => (Some(Trouble::new(&error)), wait),
+                Setback::Other(trouble) => (Some(trouble), Duration::ZERO),
+            };
+            let failures = trouble.map_or(0, |it| self.desk.plan.lock().calls.note(key, it));
+            let wait = wait.max(pause(failures, SHORTEST_PAUSE, LONGEST_PAUSE));
+            if !self.rest(&call, left.map_or(wait, |left| left.min(wait))).await {
                 break;
             }
         }
-        self.desk.plan.lock().calls.remove(&key);
+        self.desk.plan.lock().calls.remove(key);
     }
 
-    async fn attempt(&self, call: &mut Call) -> Result<(), Trouble> {
-        let plain = |error: String| Trouble::new(&error);
-        let settle = match call.settle.take() {
-            Some(settle) => Some(settle),
-            None => self.ask(call).await.map_err(plain)?,
+    /// Ends early when the call is woken. False if its letter is gone.
+    async fn rest(&self, call: &Call, time: Duration) -> bool {
+        let until = Instant::now() + time;
+        loop {
+            let part = until.saturating_duration_since(Instant::now()).min(LONGEST_PAUSE);
+            let is_woken = timeout(part, call.wake.notified()).await.is_ok();
+            if let Ok(None) = Box::pin(self.letter_of(call)).await {
+                return false;
+            }
+            if is_woken || Instant::now() >= until {
+                return true;
+            }
+        }
+    }
+
+    /// Its steps are boxed, so that a call that waits is small.
+    async fn advance(&self, call: &mut Call) -> Result<(), Setback> {
+        if call.answered.is_none() {
+            let turn = self.await_turn(call).await?;
+            Box::pin(self.ask(call, turn)).await?;
+        }
+        Box::pin(self.settle_call(call)).await
+    }
+
+    /// None once the call is out of time.
+    async fn await_turn(&self, call: &Call) -> Result<Option<Box<Turn>>, Setback> {
+        let (name, left) = (&call.endpoint, call.attempts.time_left(self.node.raft.unix_ms()));
+        match self.check_open(name) {
+            Err(error) if !(call.attempts.has_deadline() && left == Some(Duration::ZERO)) => {
+                return Err(Setback::Closed(error));
+            }
+            _ if left == Some(Duration::ZERO) => return Ok(None),
+            _ => {}
+        }
+        let turn = async {
+            Box::pin(self.pace(&[call.hops])).await;
+            let share = || self.share_of_rate(name);
+            self.node.endpoints.turn(name, (call.party, &call.attempts), share).await.map(Box::new)
         };
-        let Some(mut settle) = settle else { return Ok(()) };
-        call.keep(settle.clone(), &self.node.answers);
-        (settle.finality, settle.was_held) = Stage::Settle.terms(call.holds.as_deref());
-        let (route, orders) =
-            (self.own_route().map_err(plain)?, [(call.id.0, Order::Settle(settle))]);
-        let answer = self.propose(&route, &orders, call.passage).await.map_err(plain)?.pop();
+        let turn = timeout(left.unwrap_or(Duration::MAX), turn).await;
+        turn.ok().transpose().map_err(Setback::Closed)
+    }
+
+    /// The part that this node leads of the shards that may call an endpoint.
+    fn share_of_rate(&self, endpoint: &str) -> f64 {
+        let (node, grantee) = (&self.node, Grantee::Endpoint(endpoint.to_owned()));
+        let meta = Arc::clone(&node.meta.copy());
+        let granted =
+            meta.user_shards().filter(|it| node.routing.is_granted(it.keyspace.id, &grantee));
+        let (led, all) = granted.fold((0, 0), |(led, all), shard| {
+            (led + u32::from(node.raft.leads(shard.group)), all + 1_u32)
+        });
+        f64::from(led.max(1)) / f64::from(all.max(1))
+    }
+
+    /// Makes one request, or gives up. The call stays unanswered only if its letter is gone.
+    async fn ask(&self, call: &mut Call, turn: Option<Box<Turn>>) -> Result<(), Setback> {
+        let Some(letter) = self.letter_of(call).await? else { return Ok(()) };
+        let room = self.node.unsettled.of(self.desk.keyspace);
+        let Ok(mut short) = room.try_acquire_many_owned(MAX_ANSWER_BYTES as u32) else {
+            return Err("the answers of earlier calls wait for their callbacks".to_owned().into());
+        };
+        let (attempts, clock) = (&mut call.attempts, || self.node.raft.unix_ms());
+        attempts.is_inherited |= self.is_inherited(&call.id, call.number);
+        // A leader of an earlier release refuses terms, also after another's attempt.
+        let level =
+            self.node.meta.level().require(FeatureLevel::SAFETY, "a request's own key or limit");
+        let mut outcome = match (turn, level) {
+            (_, Err(error)) if attempts.has_terms && !letter.takes_response => {
+                invalid_request(&error.to_string())
+            }
+            (Some(turn), _) if attempts.time_left(clock()) != Some(Duration::ZERO) => {
+                self.check_open(&call.endpoint).map_err(Setback::Closed)?;
+                turn.call(&letter, attempts, clock).await.map_err(Setback::Failed)?
+            }
+            _ => {
+                let trouble = self.desk.plan.lock().trouble_of(call.id.0, &letter);
+                attempts.expired(trouble.as_ref().map(|it| &*it.error))
+            }
+        };
+        let long = fit(&mut outcome, &self.node.answers);
+        let short = short.split(size_of_outcome(&outcome).min(MAX_ANSWER_BYTES));
+        call.answered = Settle::of(slice::from_ref(&letter), vec![outcome]).map(|mut settle| {
+            // The stream would keep the memory of the whole row.
+            settle.stream = letter.stream.to_vec().into();
+            Box::new(Answered { settle, holds: None, _memory: [short, long] })
+        });
+        Ok(())
+    }
+
+    async fn settle_call(&self, call: &mut Call) -> Result<(), Setback> {
+        let Some(Answered { settle, holds, .. }) = call.answered.as_deref_mut() else {
+            return Ok(());
+        };
+        // Only this leader knows that a call which it gave up had no effect: the next one may make an attempt.
+        let is_refused = settle.settlements[0].outcome.kind() == OutcomeKind::Refused;
+        let direct = is_refused && call.attempts.has_terms && !call.attempts.is_inherited;
+        if direct && self.is_inherited(&call.id, call.number) {
+            call.answered = None;
+            return Err("its shard has changed its leader".to_owned().into());
+        }
+        (settle.finality, settle.was_held) = Stage::Settle.terms(holds.as_deref());
+        let (route, orders) = (self.own_route()?, [(call.id.0, Order::Settle(settle.clone()))]);
+        let answers = self.node.order_within_room(&route, &orders, call.passage, direct).await;
+        let answer = answers.map_err(|error| error.to_string())?.pop();
         let answer = answer.unwrap_or_else(|| Ok(Default::default()));
-        let (receipt, trouble) = Stage::Settle.read(answer, &mut call.holds);
+        let (receipt, trouble) = Stage::Settle.read(answer, holds);
         if receipt.passed > 0 {
             self.charge(&[call.hops], receipt.fuel);
             return Ok(());
         }
-        let held = call.holds.as_deref_mut().map(|holds| (holds, call.number));
+        let held = holds.as_deref_mut().map(|holds| (holds, call.number));
         self.judge(held.into_iter().collect(), self.desk.keyspace).await;
-        Err(trouble.unwrap_or_else(|| Trouble::new(&"its shard is busy")))
-    }
-
-    /// One request. None if the letter is gone.
-    async fn ask(&self, call: &mut Call) -> Result<Option<Settle>, String> {
-        self.pace(&[call.hops]).await;
-        let turn = self.node.endpoints.turn(self.desk.keyspace, &call.endpoint).await?;
-        self.check_grant(&Grantee::Endpoint(call.endpoint.clone()), &call.endpoint)?;
-        let Some(letter) = self.letter_of(call).await? else { return Ok(None) };
-        let trying_for = call.first_tried.get_or_insert_with(Instant::now).elapsed();
-        let age_ms = self.node.raft.unix_ms().saturating_sub(letter.sent_ms);
-        let shard = self.node.machine.shard(self.desk.group);
-        let is_inherited =
-            shard.is_none_or(|shard| shard.mailbox().is_inherited(call.id.0, call.number));
-        let outcome = match turn.call(&letter, trying_for, is_inherited).await {
-            Ok(outcome) => outcome,
-            // A call that has only waited, for a grant or in a backup, still gets some attempts.
-            Err(error) if age_ms < GIVE_UP_MS || trying_for < 10 * LONGEST_PAUSE => {
-                return Err(error);
-            }
-            Err(error) => Outcome::unknown(format!("no answer within 24 hours: {error}")),
-        };
-        let mut settle = Settle::of(slice::from_ref(&letter), vec![outcome]);
-        // The stream would keep the memory of the whole row.
-        settle.iter_mut().for_each(|settle| settle.stream = letter.stream.to_vec().into());
-        Ok(settle)
+        Err(Setback::Other(trouble.unwrap_or_else(|| Trouble::new(&"its shard is busy"))))
     }
 
     async fn letter_of(&self, call: &Call) -> Result<Option<Letter>, String> {
@@ -152,32 +284,21 @@ impl Courier {
     }
 }
 
-impl Call {
-    /// Keeps the outcome for a retry. A long answer loses its contents if the node has no memory for it.
-    fn keep(&mut self, mut settle: Settle, memory: &Arc<Semaphore>) {
-        let outcome = &mut settle.settlements[0].outcome;
-        if outcome.data.len() > MAX_ANSWER_BYTES && self.memory.is_none() {
-            match Arc::clone(memory).try_acquire_many_owned(outcome.data.len() as u32) {
-                Ok(permit) => self.memory = Some(permit),
-                Err(_) if outcome.is_done() => *outcome = Outcome::answer_not_kept(),
-                Err(_) => outcome.data = Response::new(outcome.code as u16).encode().into(),
-            }
-        }
-        self.settle = Some(settle);
-    }
+fn size_of_outcome(outcome: &Outcome) -> usize {
+    outcome.data.len() + outcome.response.len()
+}
 
-    fn of(id: ChannelId, letter: &Letter, place: Option<OwnedSemaphorePermit>) -> Self {
-        Call {
-            endpoint: letter.to.name.clone(),
-            id,
-            number: letter.number,
-            hops: letter.hops,
-            passage: if letter.token.is_empty() { Passage::Free } else { Passage::Own },
-            first_tried: None,
-            settle: None,
-            memory: None,
-            holds: None,
-            _place: place,
-        }
+/// A long answer loses its contents if the node has no memory for it.
+fn fit(outcome: &mut Outcome, memory: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+    let bytes = Some(size_of_outcome(outcome)).filter(|bytes| *bytes > MAX_ANSWER_BYTES)?;
+    let permit = Arc::clone(memory).try_acquire_many_owned(bytes as u32).ok();
+    if permit.is_none() && outcome.is_done() {
+        *outcome = Outcome::answer_not_kept();
+    } else if permit.is_none() {
+        let long =
+            if outcome.response.is_empty() { &mut outcome.data } else { &mut outcome.response };
+        let status = Response::decode(long).map_or(0, |response| response.status);
+        *long = Response::new(status).encode().into();
     }
+    permit
 }

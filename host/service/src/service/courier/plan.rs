@@ -14,7 +14,7 @@ use std::{
 use raft_kv_topology::mail::{Channel, Deliver, Destination, Letter, WINDOW, Window};
 use raft_lite::GroupId;
 
-use super::{Trouble, proposing::Holds};
+use super::{Trouble, proposing::Holds, roster::Roster};
 use crate::{service::KeyspaceId, storage::Slot};
 
 /// While one flight of a line is settled, the next can be delivered.
@@ -43,8 +43,7 @@ pub(super) struct Plan {
     usual_letters: Option<usize>,
     releases: HashMap<(ChannelId, Slot), Release>,
     release_at: Option<Instant>,
-    /// The calls to endpoints that have left their channels, by slot and number, and when they were sent.
-    pub(super) calls: BTreeMap<(Slot, u64), (u64, Option<Trouble>)>,
+    pub(super) calls: Roster,
     /// Why the outboxes could not be read.
     failure: Option<Trouble>,
 }
@@ -243,7 +242,7 @@ impl Plan {
         mem::take(&mut self.releases).into_values().collect()
     }
 
-    /// The end of the first pause.
+    /// The end of the first pause of a channel.
     pub(super) fn due(&self) -> Option<Instant> {
         let lines = self.lines.values().filter_map(|line| line.paused_until);
         lines.chain(self.asleep.first().map(|(due, _)| *due)).chain(self.release_at).min()
@@ -255,10 +254,11 @@ impl Plan {
     }
 
     pub(super) fn trouble_of(&self, slot: Slot, letter: &Letter) -> Option<Trouble> {
-        if let Some((_, trouble)) = self.calls.get(&(slot, letter.number)) {
-            return trouble.clone();
+        let id = (slot, letter.channel().into());
+        if let Some(trouble) = self.calls.trouble_of(&id, letter.number) {
+            return trouble;
         }
-        let Some(tracked) = self.channels.get(&(slot, letter.channel().into())) else {
+        let Some(tracked) = self.channels.get(&id) else {
             return self.failure.clone();
         };
         let line = self.lines.get(&(letter.to.clone(), tracked.shard));
@@ -269,12 +269,12 @@ impl Plan {
     pub(super) fn survey(&self) -> (Option<u64>, BTreeSet<String>) {
         let channels =
             self.channels.values().map(|it| (it.progress.oldest_ms, &it.progress.trouble));
-        let calls = self.calls.values().map(|(sent_ms, trouble)| (Some(*sent_ms), trouble));
         let lines = self.lines.values().map(|line| (None, &line.trouble));
-        let all = channels.chain(calls).chain(lines).chain([(None, &self.failure)]);
-        let troubles =
+        let all = channels.chain(lines).chain([(None, &self.failure)]);
+        let mut troubles =
             all.clone().filter_map(|(_, it)| it.as_ref().map(Trouble::summary)).collect();
-        (all.filter_map(|(sent_ms, _)| sent_ms).min(), troubles)
+        let oldest_call = self.calls.survey(&mut troubles);
+        (all.filter_map(|(sent_ms, _)| sent_ms).chain(oldest_call).min(), troubles)
     }
 }
 

@@ -50,20 +50,22 @@ impl Couriers {
         calls_back: bool,
     ) -> Result<Answers, ServiceError> {
         let passage = if calls_back { Passage::Own } else { Passage::Free };
-        self.order_within_room(route, orders, passage).await
+        self.order_within_room(route, orders, passage, false).await
     }
 
-    async fn order_within_room(
+    /// With `direct`, only this node may append them.
+    pub(super) async fn order_within_room(
         &self,
         route: &ShardRoute,
         orders: &[(Slot, Order)],
         passage: Passage,
+        direct: bool,
     ) -> Result<Answers, ServiceError> {
         let table = self.routing.table();
         let space = table.keyspace(route.keyspace)?;
         let shortage = match space.is_full {
             true => space.full_error(),
-            false => match self.order_mail(route, orders, false).await {
+            false => match self.order_mail(route, orders, false, direct).await {
                 Err(error @ ServiceError::DiskFull { .. }) => error,
                 other => return other,
             },
@@ -74,7 +76,7 @@ impl Couriers {
         {
             Box::pin(self.deliver_by_trial(route, orders, shortage)).await?
         } else {
-            self.order_mail(route, orders, true).await?
+            self.order_mail(route, orders, true, direct).await?
         };
         credits.charge(route.keyspace, answers.iter().flatten().map(|it| it.growth_bytes).sum());
         Ok(answers)
@@ -111,6 +113,7 @@ impl Couriers {
         route: &ShardRoute,
         orders: &[(Slot, Order)],
         makes_room: bool,
+        direct: bool,
     ) -> Result<Answers, ServiceError> {
         if orders.is_empty() {
             return Ok(Vec::new());
@@ -118,7 +121,7 @@ impl Couriers {
         let command =
             |(slot, order): (_, Order)| order.into_command(route.keyspace, slot, makes_room);
         let commands: Vec<_> = orders.iter().cloned().map(command).collect();
-        let options = CallOptions { keyspace: route.keyspace, ..CallOptions::default() };
+        let options = CallOptions { keyspace: route.keyspace, direct, ..CallOptions::default() };
         let (group, until) = (route.group, self.admission.deadline(options));
         let forward = Forward { group, commands: &commands, makes_room, output_bytes: 0, until };
         let answer = |outcome| match outcome {
@@ -254,7 +257,8 @@ impl Courier {
         orders: &[(Slot, Order)],
         passage: Passage,
     ) -> Result<Answers, String> {
-        self.node.order_within_room(route, orders, passage).await.map_err(|error| error.to_string())
+        let answers = self.node.order_within_room(route, orders, passage, false).await;
+        answers.map_err(|error| error.to_string())
     }
 
     /// Makes the misfits final that no activation can mend, each up to a number.

@@ -13,7 +13,6 @@ use raft_kv_common::beat::next_beat;
 use raft_kv_topology::mail::{Channel, Destination, Scope, split_letter_key};
 use raft_lite::GroupId;
 use tokio::{
-    sync::Notify,
     task::JoinSet,
     time::{sleep, sleep_until},
 };
@@ -42,13 +41,12 @@ pub(super) struct Desk {
     pub(super) has_sent: AtomicBool,
     /// Empty unless the replica leads.
     pub(super) plan: Mutex<Plan>,
-    pub(super) hurried: Notify,
 }
 
 impl Desk {
     pub(super) fn of(shard: &ShardDescriptor) -> Self {
-        let (has_sent, plan, hurried) = Default::default();
-        Desk { group: shard.group, keyspace: shard.keyspace.id, has_sent, plan, hurried }
+        let (has_sent, plan) = Default::default();
+        Desk { group: shard.group, keyspace: shard.keyspace.id, has_sent, plan }
     }
 
     /// The waiting and the dead letters.
@@ -120,9 +118,15 @@ impl Courier {
         let found = self.node.read(self.desk.group, channels_of).await?;
         self.desk.has_sent.fetch_or(!found.is_empty(), Relaxed);
         *self.desk.plan.lock() = Plan::of(found);
+        let mut poll = Instant::now();
         while let Some(letters) = subscription.take().filter(|_| self.still_leads(shard)) {
             let due = self.dispatch(&letters, shard.applied().time_ms, tasks);
-            let (poll, is_idle) = (Instant::now() + POLL, due.is_none() && tasks.is_empty());
+            if Instant::now() >= poll {
+                poll = Instant::now() + POLL;
+                self.tend_calls(tasks);
+            }
+            let is_idle =
+                due.is_none() && tasks.is_empty() && !self.desk.plan.lock().calls.has_shelves();
             tokio::select! {
                 () = shard.mailbox().changed() => {}
                 () = sleep_until(due.map_or(poll, |due| due.min(poll)).into()), if !is_idle => {}
@@ -135,6 +139,16 @@ impl Courier {
             }
         }
         Ok(())
+    }
+
+    /// Wakes the calls whose endpoint has opened, and reads shelved ones again.
+    fn tend_calls(&self, tasks: &mut JoinSet<Vec<Call>>) {
+        let calls = &mut self.desk.plan.lock().calls;
+        calls.wake_opened(|endpoint| self.is_open(endpoint));
+        for (id, range) in calls.sweeps(Instant::now()) {
+            let courier = self.clone();
+            tasks.spawn(async move { courier.sweep(id, range).await });
+        }
     }
 
     fn still_leads(&self, before: &Shard) -> bool {

@@ -4,19 +4,25 @@ use std::{error::Error, fmt, iter, sync::OnceLock, time::Duration};
 
 use raft_kv_sdk::http::{Request, is_set_by_node};
 use raft_kv_tls::{ClientTls, Connector};
+use raft_kv_topology::mail::Letter;
 use reqwest::{
     Client, Method, Url,
     dns::{Addrs, Name, Resolve, Resolving},
-    header::{CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue},
+    header::{ACCEPT_ENCODING, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue},
     redirect,
 };
 use rustls::{ClientConfig, RootCertStore, crypto::ring};
+use sha2::{Digest, Sha256};
 
 use super::MAX_CALLS;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_TIMEOUT: Duration = Duration::from_secs(300);
 const DEFAULT_CONCURRENCY: usize = 32;
+const DEFAULT_CALLS_IN_MEMORY: usize = 32_768;
+const MAX_CALLS_IN_MEMORY: usize = 1 << 20;
+/// Services take no longer idempotency key.
+const MAX_KEY_BYTES: usize = 255;
 const MAX_HEADERS: usize = 32;
 const IDLE_CONNECTIONS_STAY: Duration = Duration::from_secs(15);
 
@@ -29,6 +35,9 @@ pub struct Endpoint {
     tls: Option<ClientTls>,
     pub(super) timeout: Duration,
     pub(super) concurrency: usize,
+    pub(super) calls_in_memory: usize,
+    /// The time between two attempts of the whole cluster.
+    pub(super) interval: Option<Duration>,
     pub(super) retry_statuses: Vec<u16>,
     /// Made for the first call.
     client: OnceLock<Result<Client, String>>,
@@ -53,6 +62,8 @@ impl Endpoint {
             tls: None,
             timeout: DEFAULT_TIMEOUT,
             concurrency: DEFAULT_CONCURRENCY,
+            calls_in_memory: DEFAULT_CALLS_IN_MEMORY,
+            interval: None,
             retry_statuses: Vec::new(),
             client: OnceLock::new(),
         })
@@ -110,6 +121,22 @@ impl Endpoint {
         Ok(())
     }
 
+    /// Sets how many of its calls this node keeps in memory. The others wait on disk.
+    pub fn set_calls_in_memory(&mut self, calls: usize) -> Result<(), String> {
+        if !(16..=MAX_CALLS_IN_MEMORY).contains(&calls) {
+            return Err(format!("calls-in-memory must be 16 to {MAX_CALLS_IN_MEMORY}"));
+        }
+        self.calls_in_memory = calls;
+        Ok(())
+    }
+
+    /// Sets how many attempts the whole cluster begins in a time, evenly spaced.
+    pub fn set_rate(&mut self, attempts: u32, per: Duration) -> Result<(), String> {
+        let interval = per.checked_div(attempts).filter(|it| it.as_secs() <= 24 * 3600);
+        self.interval = Some(interval.ok_or("a rate must be at least 1 in a day")?);
+        Ok(())
+    }
+
     /// Repeats calls after this status too.
     pub fn add_retry_status(&mut self, status: usize) -> Result<(), String> {
         if !(300..600).contains(&status) {
@@ -126,7 +153,18 @@ impl Endpoint {
     }
 
     /// Places a plugin's checked request below the URL. Its text never reaches the parser of hosts.
-    pub(super) fn request(&self, wanted: Request, key: &str) -> Result<reqwest::Request, String> {
+    /// Also tells whether the node has to decode the response.
+    pub(super) fn request(
+        &self,
+        mut wanted: Request,
+        letter: &Letter,
+    ) -> Result<(reqwest::Request, bool), String> {
+        let terms = wanted.take_terms(letter.sent_ms);
+        let key = match terms.key {
+            None => hex::encode(&letter.idempotency_key),
+            Some(key) if key.len() <= MAX_KEY_BYTES && key.is_ascii() => key,
+            Some(key) => hex::encode(Sha256::digest(key)),
+        };
         let (mut url, mut target) = (self.url.clone(), wanted.path.splitn(2, '?'));
         if let Some(path) = target.next().filter(|path| !path.is_empty()) {
             url.set_path(&format!("{}{path}", self.url.path().trim_end_matches('/')));
@@ -136,7 +174,7 @@ impl Endpoint {
         let mut headers = self.headers.clone();
         let own = wanted.headers.iter().filter(|(name, _)| !self.sets_header(name));
         let own = own.map(|(name, value)| (name.as_str(), value.as_str()));
-        for (name, value) in own.chain([("idempotency-key", key)]) {
+        for (name, value) in own.chain([("idempotency-key", &*key)]) {
             let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
             let (name, value) = header.ok_or("a header is not valid")?;
             headers.append(name, value);
@@ -145,10 +183,14 @@ impl Endpoint {
         if [Method::POST, Method::PUT, Method::PATCH].contains(&method) {
             headers.insert(CONTENT_LENGTH, wanted.body.len().into());
         }
+        let decodes = !headers.contains_key(ACCEPT_ENCODING);
+        headers.entry(ACCEPT_ENCODING).or_insert(HeaderValue::from_static("identity"));
         let mut request = reqwest::Request::new(method, url);
+        *request.timeout_mut() =
+            terms.timeout_ms.map(|ms| self.timeout.min(Duration::from_millis(ms)));
         *request.headers_mut() = headers;
         *request.body_mut() = Some(wanted.body.into());
-        Ok(request)
+        Ok((request, decodes))
     }
 
     /// The node also fetches the keys of issuers with this.
@@ -165,23 +207,29 @@ impl Endpoint {
                 .timeout(self.timeout)
                 .pool_idle_timeout(IDLE_CONNECTIONS_STAY)
                 .pool_max_idle_per_host(self.concurrency);
-            builder.build().map_err(|error| self.explain(error))
+            builder.build().map_err(|error| explain(error, self.timeout))
         };
         self.client.get_or_init(build).clone()
     }
+}
 
-    /// The words that follow "the endpoint NAME".
-    pub(super) fn explain(&self, error: reqwest::Error) -> String {
-        if error.is_timeout() {
-            return format!("did not answer within {:?}", self.timeout);
-        }
-        let what = if error.is_connect() { "cannot be reached" } else { "gave no full answer" };
-        let error: &(dyn Error + 'static) = &error.without_url();
-        let cause = iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error);
-        let cause = cause.to_string();
-        let advice = if cause.contains("certificate") { "; check its `ca` and `url`" } else { "" };
-        format!("{what}: {cause:.200}{advice}")
+/// The words that follow "the endpoint NAME".
+pub(super) fn explain(error: reqwest::Error, timeout: Duration) -> String {
+    if error.is_timeout() {
+        return format!("did not answer within {timeout:?}");
     }
+    let what = if error.is_connect() { "cannot be reached" } else { "gave no full answer" };
+    let error: &(dyn Error + 'static) = &error.without_url();
+    let cause = iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error);
+    let cause = cause.to_string();
+    if cause.contains("CaUsedAsEndEntity") {
+        return format!(
+            "{what}: its certificate is that of a CA; make one with `openssl req -x509 -addext \
+             basicConstraints=critical,CA:FALSE`, or sign one with this CA"
+        );
+    }
+    let advice = if cause.contains("certificate") { "; check its `ca` and `url`" } else { "" };
+    format!("{what}: {cause:.200}{advice}")
 }
 
 /// Its settings, without the secret ones.
@@ -192,8 +240,11 @@ impl fmt::Display for Endpoint {
         write!(
             formatter,
             "{name}: {origin}, headers {headers}, timeout {timeout:?}, concurrency {concurrency}, \
-             retry-statuses {retry_statuses:?}"
-        )
+             retry-statuses {retry_statuses:?}, calls-in-memory {}",
+            self.calls_in_memory
+        )?;
+        self.interval
+            .map_or(Ok(()), |interval| write!(formatter, ", an attempt every {interval:?}"))
     }
 }
 

@@ -1,0 +1,62 @@
+//! Reads how long a service asks a caller to wait.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use raft_kv_sdk::http::Response;
+
+const LONGEST: Duration = Duration::from_secs(30 * 24 * 3600);
+/// A larger `X-RateLimit-Reset` is a Unix time, and a thousand times larger one has milliseconds.
+const UNIX_SECONDS: f64 = 1e9;
+
+/// Zero without usable advice. Times count from the response's `Date`, since the service's clock may differ.
+pub(super) fn wait_of(response: &Response, now: SystemTime) -> Duration {
+    let date = |name| httpdate::parse_http_date(response.header(name)?.trim()).ok();
+    let number =
+        |name| response.header(name)?.trim().parse().ok().filter(|it: &f64| it.is_finite());
+    let unix = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+    let now = unix(date("date").unwrap_or(now));
+    let is_used_up = response.header("x-ratelimit-remaining") == Some("0");
+    let reset = number("x-ratelimit-reset").filter(|_| is_used_up).map(|reset| match reset {
+        ..UNIX_SECONDS => reset,
+        _ if reset < 1000.0 * UNIX_SECONDS => reset - now,
+        _ => reset / 1000.0 - now,
+    });
+    let seconds = number("retry-after").or(date("retry-after").map(|then| unix(then) - now));
+    Duration::from_secs_f64(seconds.or(reset).unwrap_or(0.0).clamp(0.0, LONGEST.as_secs_f64()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_form_is_read_and_nonsense_is_no_advice() {
+        let now = UNIX_EPOCH + Duration::from_secs(1_700_000_000);
+        let slow_clock = ("date", "Tue, 14 Nov 2023 22:12:20 GMT");
+        let (after, reset, used_up) =
+            ("retry-after", "x-ratelimit-reset", ("x-ratelimit-remaining", "0"));
+        let rows: [(&[(&str, &str)], u128); 14] = [
+            (&[(after, " 60")], 60_000),
+            (&[(after, "0.503")], 503),
+            (&[(after, "99999999999999999999")], LONGEST.as_millis()),
+            (&[(after, "-5")], 0),
+            (&[(after, "NaN")], 0),
+            (&[(after, "soon")], 0),
+            (&[(after, "Tue, 14 Nov 2023 22:13:30 GMT")], 10_000),
+            (&[(after, "Tue, 14 Nov 2023 22:13:30 GMT"), slow_clock], 70_000),
+            (&[(after, "Tue, 14 Nov 2023 22:13:00 GMT")], 0),
+            (&[used_up, (reset, "1700000020")], 20_000),
+            (&[used_up, (reset, "1700000020000"), slow_clock], 80_000),
+            (&[used_up, (reset, "7")], 7_000),
+            (&[used_up, (reset, "7"), (after, "1")], 1_000),
+            (&[(reset, "1700000020")], 0),
+        ];
+        for (headers, expected) in rows {
+            let add = |response: Response, (name, value): &(&str, &str)| {
+                response.with_header(*name, *value)
+            };
+            let wait = wait_of(&headers.iter().fold(Response::new(429), add), now);
+            assert_eq!(wait.as_millis(), expected, "{headers:?}");
+        }
+    }
+}
