@@ -11,11 +11,20 @@ macro_rules! calls {
         impl RaftKVClient {$(
             $(#[$doc])*
             /// It needs the keyspace's role `admin`.
-            pub async fn $name(&self, request: OutboxRequest) -> Result<OutboxResponse> {
+            pub async fn $name(&self, mut request: OutboxRequest) -> Result<OutboxResponse> {
+                let OutboxRequest { sender, path, error, .. } = &request;
+                let is_filtered = sender.len() + path.len() + error.len() > 0;
+                // A node that ignores the filter must not take all.
+                request.all &= !is_filtered;
                 let left = self.cluster.bind(self.cluster.request_timeout).await?;
                 let ask =
                     |channel, request| async move { OutboxClient::new(channel).$method(request).await };
-                Ok(self.cluster.call_within(left, request, ask).await.map_err(explain)?.answer)
+                let page = self.cluster.call_within(left, request, ask).await.map_err(explain)?.answer;
+                if is_filtered && !page.is_filtered {
+                    let message = "its release cannot select by sender, path or error".to_owned();
+                    return Err(Error::Unsupported { message });
+                }
+                Ok(page)
             }
         )*}
     };

@@ -12,9 +12,16 @@ pub(super) async fn run(
     request: &OutboxRequest,
     options: CallOptions,
 ) -> Result<OutboxResponse, ServiceError> {
-    let OutboxRequest { id, state, destination, force, .. } = request;
+    let OutboxRequest { id, state, destination, force, error, .. } = request;
+    let [sender, path] = [&request.sender, &request.path].map(|it| String::from_utf8_lossy(it));
     let mut selection = if id.is_empty() { "all".to_owned() } else { format!("message {id:.32}") };
-    for (name, value) in [("state", state), ("to", destination)] {
+    for (name, value) in [
+        ("state", &**state),
+        ("to", destination),
+        ("sender", &sender),
+        ("path", &path),
+        ("error", error),
+    ] {
         if !value.is_empty() {
             selection += &format!(", {name} {value:.80}");
         }

@@ -11,7 +11,7 @@ pub enum OutboxCommand {
         #[command(flatten)]
         change: MessageChange,
         /// Retry it although its outcome is unknown. It may then take effect twice.
-        #[arg(long, conflicts_with = "all")]
+        #[arg(long, conflicts_with_all = ["all", "sender", "path", "error"])]
         force: bool,
     },
     /// Remove dead letters, or end waiting messages with an unknown outcome.
@@ -32,16 +32,25 @@ pub struct MessageSelection {
     /// Only those to this endpoint.
     #[arg(long, value_name = "NAME", conflicts_with = "to", value_parser = NonEmptyStringValueParser::new())]
     pub endpoint: Option<String>,
+    /// Only those that this key has sent.
+    #[arg(long, value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
+    pub sender: Option<String>,
+    /// Only those whose path, or target's key, begins with this.
+    #[arg(long, value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
+    pub path: Option<String>,
+    /// Only those whose error contains this.
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    pub error: Option<String>,
 }
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("which").args(["id", "all"]).required(true)))]
+#[command(group(ArgGroup::new("which").args(["id", "all", "sender", "path", "error"]).required(true).multiple(true)))]
 pub struct MessageChange {
     /// The message's id, as `outbox list` prints it.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub id: Option<String>,
     /// All dead letters of the keyspace; with --waiting, all waiting messages instead.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "id")]
     pub all: bool,
     #[command(flatten)]
     pub selection: MessageSelection,

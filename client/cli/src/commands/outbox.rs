@@ -49,6 +49,7 @@ impl<W: Write> Session<'_, W> {
             request.cursor = page.cursor;
         };
         let is_only_dead = request.all && request.state.is_empty();
+        let is_filtered = request.sender.len() + request.path.len() + request.error.len() > 0;
         if self.output == Output::Text {
             let state = if is_only_dead { "dead" } else { &request.state };
             writeln!(self.out, "{}{result}", text::outbox::counts(waiting, dead, state))?;
@@ -64,6 +65,9 @@ impl<W: Write> Session<'_, W> {
             OutboxCommand::Drop(_) if is_only_dead && dead == 0 => {
                 self.warn("to drop the waiting messages, add --waiting");
             }
+            OutboxCommand::Retry { .. } if is_only_dead && dead == 0 && is_filtered => {
+                self.warn("to retry the waiting messages, add --waiting");
+            }
             _ => {}
         }
         Ok(())
@@ -75,7 +79,8 @@ fn request_of(command: &OutboxCommand) -> OutboxRequest {
     let selection = match command {
         OutboxCommand::List(selection) => selection,
         OutboxCommand::Retry { change, .. } | OutboxCommand::Drop(change) => {
-            (request.id, request.all) = (change.id.clone().unwrap_or_default(), change.all);
+            (request.id, request.all) =
+                (change.id.clone().unwrap_or_default(), change.id.is_none());
             &change.selection
         }
     };
@@ -85,6 +90,9 @@ fn request_of(command: &OutboxCommand) -> OutboxRequest {
         (_, Some(name)) => format!("endpoint:{name}"),
         _ => String::new(),
     };
+    request.sender = selection.sender.clone().unwrap_or_default().into();
+    request.path = selection.path.clone().unwrap_or_default().into();
+    request.error = selection.error.clone().unwrap_or_default();
     if selection.dead || selection.waiting {
         request.state = if selection.dead { "dead" } else { "waiting" }.to_owned();
     }

@@ -36,7 +36,11 @@ impl Workflows for WorkflowsApi {
     async fn cancel(&self, request: Request<CancelRunRequest>) -> Answer<CancelRunResponse> {
         let (call, asked) = (call_of(&request), request.into_inner());
         let (id, once) = (asked.run.unwrap_or_default(), once(asked.once));
-        let cancelled = self.0.objects.cancel_run(&id, asked.force, WriteOptions { call, once });
+        let cancelled = self.0.agent.cancel_run(
+            &self.0.objects,
+            (&id, asked.force),
+            WriteOptions { call, once },
+        );
         cancelled.await.map(|()| Response::new(CancelRunResponse::default())).map_err(status)
     }
 }

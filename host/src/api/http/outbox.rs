@@ -42,7 +42,13 @@ struct MessageSelection {
     state: Option<String>,
     /// Only the messages to `keyspace:NAME` or `endpoint:NAME`.
     destination: Option<String>,
-    /// A change requires this.
+    /// Only the messages that this key has sent.
+    sender: Option<String>,
+    /// Only those whose path, or target's key, begins with this.
+    path: Option<String>,
+    /// Only those whose error contains this.
+    error: Option<String>,
+    /// A change requires this, or a sender, path or error.
     all: Option<bool>,
     /// The most messages of the page; at most and by default 1,000.
     limit: Option<u32>,
@@ -55,10 +61,17 @@ impl MessageSelection {
         if [&self.state, &self.destination].iter().any(|text| text.as_deref() == Some("")) {
             return Err(ApiError::bad_request("the state or destination is empty: leave it out"));
         }
+        let filters = [&self.sender, &self.path, &self.error];
+        if filters.iter().any(|text| text.as_deref() == Some("")) {
+            return Err(ApiError::bad_request("the sender, path or error is empty: leave it out"));
+        }
         let mut request = OutboxRequest::default();
+        request.all = self.all.unwrap_or_default() && filters.iter().all(|text| text.is_none());
+        request.sender = self.sender.unwrap_or_default().into();
+        request.path = self.path.unwrap_or_default().into();
+        request.error = self.error.unwrap_or_default();
         request.state = self.state.unwrap_or_default();
         request.destination = self.destination.unwrap_or_default();
-        request.all = self.all.unwrap_or_default();
         request.limit = self.limit.unwrap_or_default();
         request.cursor = self.cursor.unwrap_or_default();
         Ok(request)

@@ -114,7 +114,11 @@ async fn show_run(State(Fronts(parts)): State<Fronts>, head: Parts) -> Answer {
 async fn cancel_run(State(Fronts(parts)): State<Fronts>, token: WriteId, head: Parts) -> Answer {
     let (id, Force { force }) = (run_id(&head)?, parameters(&head.uri)?);
     let options = token.options(&parts.router, id.key.as_bytes())?;
-    parts.objects.cancel_run(&id, force, options).await.map_err(ApiError::of_objects)?;
+    parts
+        .agent
+        .cancel_run(&parts.objects, (&id, force), options)
+        .await
+        .map_err(ApiError::of_objects)?;
     json(Bytes::from_static(b"null"))
 }
 

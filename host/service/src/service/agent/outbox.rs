@@ -2,6 +2,8 @@
 //! and a [`Mend`](raft_kv_topology::mail::Mend) in its log decides on each.
 
 mod backlog;
+mod filter;
+mod recall;
 mod request;
 mod search;
 mod view;
@@ -80,10 +82,29 @@ impl NodeAgent {
         asked: &OutboxRequest,
         options: CallOptions,
     ) -> Result<OutboxResponse, ServiceError> {
+        let slots = self.routing.table().keyspace(options.keyspace)?.keyspace.slots;
+        let search = search_of(action, asked, slots)?;
+        let is_filtered = !search.filter.is_empty();
+        if is_filtered {
+            self.meta
+                .level()
+                .require(FeatureLevel::SAFETY, "a selection by sender, path or error")?;
+        }
+        let mut page = self.act_on(action, search, asked, options).await?;
+        page.is_filtered = is_filtered;
+        Ok(page)
+    }
+
+    async fn act_on(
+        &self,
+        action: OutboxAction,
+        mut search: Search,
+        asked: &OutboxRequest,
+        options: CallOptions,
+    ) -> Result<OutboxResponse, ServiceError> {
         let (began, deadline) = (Instant::now(), self.admission.deadline(options));
         let space = Arc::clone(self.routing.table().keyspace(options.keyspace)?);
         let keyspace = space.keyspace;
-        let mut search = search_of(action, asked, keyspace.slots)?;
         let unowned = self.meta.copy().unowned_in(keyspace.id);
         let has_messages = self.meta.level() >= FeatureLevel::APPLICATIONS;
         let (mut page, mut room) = (OutboxResponse::default(), search.limit);

@@ -56,19 +56,30 @@ impl ObjectFront {
         Ok(run)
     }
 
-    /// Cancels a run. With `force` it ends at once, and none of its code runs.
+    /// Cancels a run. With `force` it ends at once, and none of its code runs. The APIs use
+    /// [`NodeAgent::cancel_run`](crate::service::NodeAgent::cancel_run), which also ends its requests.
     pub async fn cancel_run(
         &self,
         id: &RunId,
         force: bool,
         options: WriteOptions,
     ) -> Result<(), ServiceError> {
+        self.cancel_run_of(id, force, options).await.map(drop)
+    }
+
+    /// Also gives the stored name of the run's type.
+    pub(in crate::service) async fn cancel_run_of(
+        &self,
+        id: &RunId,
+        force: bool,
+        options: WriteOptions,
+    ) -> Result<String, ServiceError> {
         let (_, described) = self.describe(Some(id.key.as_bytes()), options.call).await?;
         let owner = owner_of(id, &described.interface)?;
         let request = json!({ "name": id.name, "force": force });
         let command = types::query("$cancel", owner.added_name(), &request);
         let reply = self.router.apply(id.key.as_bytes(), command, options).await;
-        reply.map(drop).map_err(|mut error| {
+        reply.map(|_| owner.added_name().unwrap_or_default().to_owned()).map_err(|mut error| {
             let is_held = !force && error.object_error().is_none();
             if let (true, ServiceError::Plugin { message, .. }) = (is_held, &mut error) {
                 message.push_str("; to end the run without running its code, cancel it with force");

@@ -6,12 +6,15 @@ use raft_kv_proto::v1::OutboxRequest;
 
 use super::{
     DEAD, OutboxAction, PAGE_MESSAGES, WAITING,
+    filter::Filter,
     search::{Place, Search},
 };
 use crate::service::ServiceError;
 
 /// Longer than any id, destination or cursor.
 const LONGEST_FIELD: usize = 256;
+/// A list shows no more of a path or an error.
+const LONGEST_PART: usize = 1024;
 
 pub(super) fn cursor_of(place: &Place) -> String {
     BASE64.encode(place.encode_to_vec())
@@ -39,6 +42,7 @@ pub(super) fn search_of(
         destination: asked.destination.clone(),
         limit: if asked.limit == 0 { PAGE_MESSAGES } else { asked.limit },
         hurries: action == OutboxAction::Retry && state != DEAD,
+        filter: filter_of(asked),
     };
     if id.is_empty() {
         return Ok(search);
@@ -52,6 +56,10 @@ pub(super) fn search_of(
     Ok(Search { from: Place::at(slot), end_slot, number: Some(number), ..search })
 }
 
+fn filter_of(OutboxRequest { sender, path, error, .. }: &OutboxRequest) -> Filter {
+    Filter { sender: sender.clone(), path: path.clone(), error: error.clone(), run: None }
+}
+
 fn check(action: OutboxAction, asked: &OutboxRequest) -> Result<(), ServiceError> {
     let OutboxRequest { id, state, destination, all, force, cursor, limit, .. } = asked;
     for (field, text) in [("id", id), ("destination", destination), ("cursor", cursor)] {
@@ -59,7 +67,13 @@ fn check(action: OutboxAction, asked: &OutboxRequest) -> Result<(), ServiceError
             return Err(invalid(field, &format!("at most {LONGEST_FIELD} bytes")));
         }
     }
-    if !["", WAITING, DEAD].contains(&state.as_str()) {
+    let is_narrowed = !id.is_empty() || !filter_of(asked).is_empty();
+    if asked.path.len().max(asked.error.len()) > LONGEST_PART {
+        let field = if asked.path.len() > LONGEST_PART { "path" } else { "error" };
+        Err(invalid(field, &format!("at most {LONGEST_PART} bytes")))
+    } else if asked.sender.len() > 1 << 16 {
+        Err(invalid("sender", "at most 65536 bytes"))
+    } else if !["", WAITING, DEAD].contains(&state.as_str()) {
         Err(invalid("state", "waiting or dead"))
     } else if !destination.is_empty()
         && !matches!(destination.split_once(':'), Some(("keyspace" | "endpoint", _)))
@@ -67,8 +81,12 @@ fn check(action: OutboxAction, asked: &OutboxRequest) -> Result<(), ServiceError
         Err(invalid("destination", "keyspace:NAME or endpoint:NAME"))
     } else if *limit > PAGE_MESSAGES {
         Err(invalid("limit", &format!("at most {PAGE_MESSAGES}")))
-    } else if action != OutboxAction::List && *all != id.is_empty() {
-        Err(invalid("all", "true without an id, and false with one"))
+    } else if action != OutboxAction::List && *all == is_narrowed {
+        // An earlier release ignores a filter, and then refuses the change for want of `all`.
+        Err(invalid(
+            "all",
+            "true without an id, and false with one, or with a sender, path or error",
+        ))
     } else if *force && (id.is_empty() || action != OutboxAction::Retry) {
         Err(invalid("force", "false, except to retry one message by its id"))
     } else {

@@ -12,7 +12,7 @@ use raft_kv_topology::mail::{
 };
 use raft_lite::{GroupId, RequestError};
 
-use super::{NodeAgent, PAGE_BYTES, WAITING, unavailable, view};
+use super::{NodeAgent, PAGE_BYTES, WAITING, filter::Filter, unavailable, view};
 use crate::{
     machine::ShardReader,
     service::{CallOptions, Consistency, Couriers},
@@ -61,9 +61,12 @@ pub(super) struct Search {
     pub(super) destination: String,
     #[prost(uint32, tag = "7")]
     pub(super) limit: u32,
-    /// Whether the shard's back-offs end: once in a pass over all slots, or if the one letter waits.
+    /// Whether back-offs end: those of the calls that are found, and the channels' once in a pass over all slots.
     #[prost(bool, tag = "8")]
     pub(super) hurries: bool,
+    /// An earlier release would ignore it. Level 5.
+    #[prost(message, required, tag = "9")]
+    pub(super) filter: Filter,
 }
 
 #[derive(Message)]
@@ -105,6 +108,7 @@ impl NodeAgent {
         let enters_shard = search.from.last.is_none()
             && reader.shard().slots.iter().flat_map(|range| range.slots()).next() == Some(slot);
         let is_by_id = search.number.is_some();
+        let hurries_all = !is_by_id && search.destination.is_empty() && search.filter.is_empty();
         let table = self.routing.table();
         let scan = Scan {
             couriers: Arc::clone(&self.couriers),
@@ -118,10 +122,15 @@ impl NodeAgent {
         };
         let found = self.admission.run_long_for(reader.tenant(), move || scan.run(&reader));
         let found = found.await.map_err(unavailable)??;
-        let waits = found.items.iter().any(|item| item.message.state == WAITING);
-        let is_due = if is_by_id { waits } else { enters_shard };
-        if hurries && is_due {
-            self.couriers.hurry(group);
+        if hurries {
+            let waiting = found.items.iter().filter(|item| item.message.state == WAITING);
+            let waiting = Vec::from_iter(waiting.map(|item| (Slot(item.slot), item.mend.number)));
+            let is_due = if is_by_id { !waiting.is_empty() } else { enters_shard };
+            match hurries_all {
+                true if is_due => self.couriers.hurry(group),
+                true => {}
+                false => self.couriers.hurry_some(group, &waiting, is_due),
+            }
         }
         Ok(found.encode_to_vec().into())
     }
@@ -203,7 +212,7 @@ impl Scan {
         key: &[u8],
         value: &[u8],
     ) -> Result<ControlFlow<()>, prost::DecodeError> {
-        let Search { from, destination, limit, .. } = &mut self.search;
+        let Search { from, destination, limit, filter, .. } = &mut self.search;
         let is_full = self.items.len() >= *limit as usize || self.found_bytes >= PAGE_BYTES;
         if is_full || self.read_bytes >= READ_BYTES {
             from.row = key.to_vec();
@@ -223,7 +232,7 @@ impl Scan {
         };
         let is_wanted = destination.is_empty()
             || destination.split_once(':') == Some((&*message.kind, &*message.destination));
-        if is_wanted && Some(letter.number) <= from.last {
+        if is_wanted && filter.takes(&letter, &message) && Some(letter.number) <= from.last {
             message.id = format!("{}-{}", from.slot, letter.number);
             message.age_ms = self.now_ms.saturating_sub(letter.sent_ms);
             self.found_bytes += message.encoded_len();

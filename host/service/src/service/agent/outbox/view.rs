@@ -46,7 +46,7 @@ pub(super) fn of_dead(dead: &DeadLetter, keyspace: &str) -> OutboxMessage {
 
 fn failure_of(DeadLetter { letter, outcome, .. }: &DeadLetter) -> String {
     let code = outcome.code;
-    if letter.to.scope() == Scope::Endpoint && (400..500).contains(&code) {
+    if letter.to.scope() == Scope::Endpoint && (300..600).contains(&code) {
         let body =
             Response::decode(&outcome.data).map(|response| response.body).unwrap_or_default();
         let colon = if body.is_empty() { "" } else { ": " };
