@@ -11,12 +11,12 @@ mod carrier;
 mod customers;
 mod forgeries;
 mod operator;
+mod outside;
 mod payments;
 mod runs;
 
 use std::{
     cell::Cell,
-    collections::BTreeSet,
     path::Path,
     time::{Duration, Instant},
 };
@@ -46,11 +46,10 @@ enum Kind {
     Workflow,
 }
 
-/// The customers' receipts before a backup, and the orders whose charge had been sent before it.
+/// The customers' receipts before a backup.
 struct Backup {
     before: Receipts,
-    charged: BTreeSet<String>,
-    /// One whose charge is certainly in the backup's outbox.
+    /// An order whose charge is certainly in the backup's outbox.
     stalled: String,
 }
 
@@ -63,7 +62,6 @@ impl Backup {
     ) -> Self {
         let stalled = payments.stall_next_order().await;
         let before = customers.receipts();
-        let charged = payments.charges().into_iter().map(|charge| charge.order).collect();
         let options = Options::new().require_one_moment(true);
         // Faults can keep the shards from pausing together.
         eventually("a backup of one moment", ENDS_WITHIN, async || {
@@ -74,7 +72,7 @@ impl Backup {
         .await;
         payments.end_stall();
         println!("Backup after {} orders", before.orders.len());
-        Backup { before, charged, stalled }
+        Backup { before, stalled }
     }
 
     /// Restores it into a new keyspace, and lets that finish its orders.
@@ -95,14 +93,11 @@ impl Backup {
         let charges = || {
             let mut charges = payments.charges();
             let of_copy = charges.split_off(earlier);
-            // A charge that was sent after the backup gets a new key in the copy.
-            charges.retain(|charge| match restored.get(&charge.order).map(|order| order.status) {
-                _ if self.charged.contains(&charge.order) => true,
-                // A run has the charge's outcome before it records the next status.
-                Some(Status::Charging) if kind == Kind::Workflow => {
-                    of_copy.iter().all(|later| later.order != charge.order)
-                }
-                status => matches!(status, Some(Status::Paid | Status::Declined)),
+            // An order that had not reserved its items may fare otherwise in the copy.
+            charges.retain(|charge| {
+                let status = restored.get(&charge.order).map(|order| order.status);
+                matches!(status, Some(Status::Charging | Status::Paid | Status::Declined))
+                    || of_copy.iter().any(|later| later.order == charge.order)
             });
             [charges, of_copy].concat()
         };
