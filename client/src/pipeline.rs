@@ -204,7 +204,10 @@ impl Drop for Place<'_> {
     fn drop(&mut self) {
         if let Some(tag) = self.tag {
             // The caller is gone, so a late answer will be discarded.
-            drop(self.waiting.lock().take(tag));
+            let mut places = self.waiting.lock();
+            if let Some(waiter) = places.take(tag).filter(|waiter| waiter.is_sent) {
+                places.backlog.note_cancellation(tag, waiter.by.start);
+            }
         }
     }
 }
@@ -306,7 +309,7 @@ impl Waiting {
         places.heard = true;
         places.answered += 1;
         let waiter = places.take(tag);
-        places.backlog.note_answer(waiter.is_some());
+        places.backlog.note_answer(tag, waiter.is_some());
         drop(places);
         if let Some(waiter) = waiter {
             // If the caller is gone it needs no answer.

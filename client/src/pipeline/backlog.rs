@@ -2,7 +2,10 @@
 //!
 //! The node neither sees the queue here, nor that a caller of a pipeline has left. A burst is not affected: its answers come in time.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::HashMap,
+    time::{Duration, Instant},
+};
 
 use raft_kv_proto::v1::{ErrorDetail, OperationError, ResourceExhausted, error_detail::Detail};
 use tonic::Code;
@@ -23,6 +26,8 @@ const RETRY_AFTER_MS: u64 = 100;
 pub(super) struct Backlog {
     /// Requests that were sent, with or without a caller.
     unanswered: u64,
+    /// When those among them that were cancelled would have timed out, by tag.
+    cancelled: HashMap<u64, Instant>,
     late: u32,
     overload: Option<Overload>,
 }
@@ -36,13 +41,19 @@ struct Overload {
 }
 
 impl Backlog {
-    pub(super) fn note_answer(&mut self, is_awaited: bool) {
+    pub(super) fn note_cancellation(&mut self, tag: u64, timeout: Instant) {
+        self.cancelled.insert(tag, timeout);
+    }
+
+    pub(super) fn note_answer(&mut self, tag: u64, is_awaited: bool) {
         self.unanswered = self.unanswered.saturating_sub(1);
+        let is_timely = is_awaited
+            || self.cancelled.remove(&tag).is_some_and(|timeout| Instant::now() < timeout);
         if let Some(overload) = &mut self.overload {
             overload.answers += 1;
             return;
         }
-        self.late = if is_awaited { self.late.saturating_sub(1) } else { self.late + 1 };
+        self.late = if is_timely { self.late.saturating_sub(1) } else { self.late + 1 };
         if self.late >= MOST_LATE {
             let since = Instant::now();
             self.late = 0;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::common::{HANGING_KEY, Running, dead_endpoint, not_leader};
+use crate::common::{HANGING_KEY, Running, dead_endpoint, eventually, not_leader};
 use bytes::Bytes;
 use futures::{TryStreamExt, future::try_join_all};
 use raft_kv_client::{Error, Operation, Outcome, PluginErrorKind, RaftKVClient, Version};
@@ -326,4 +326,25 @@ async fn a_request_that_no_node_takes_is_refused_without_being_sent() {
         assert!(matches!(error, Error::InvalidArgument { .. }), "{error:?}");
     }
     assert_eq!(node.node.requests(), 0);
+}
+
+#[tokio::test]
+async fn cancelled_calls_are_no_sign_of_overload() {
+    let running = Running::start().await;
+    let (node, client) =
+        (&running.node, impatient(running.endpoint(), Duration::from_secs(60)).await);
+    let gets = |key, count| try_join_all((0..count).map(|_| client.get(key)).collect::<Vec<_>>());
+    node.hold("cancelled");
+    tokio::select! {
+        _ = gets("cancelled", 12) => panic!("the node holds the answers"),
+        () = eventually("the calls arrive", || node.requests() == 12) => {}
+    }
+    node.release("cancelled");
+    client.get("cancelled").await.unwrap();
+
+    node.hold("burst");
+    tokio::select! {
+        _ = gets("burst", 4000) => panic!("the node holds the answers"),
+        () = eventually("the whole burst arrives", || node.requests() == 4013) => {}
+    }
 }
