@@ -11,6 +11,7 @@
 
 mod binding;
 mod numbering;
+mod outage;
 mod transact;
 
 use std::{
@@ -35,6 +36,8 @@ use crate::{
     rpc::{Connection, Heading, is_working},
     session::Sessions,
 };
+
+pub(crate) use outage::OnRetry;
 
 /// The initial timeout of a forwarded attempt.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -28,6 +28,7 @@ use long_calls::LongCalls;
 pub(crate) use long_calls::Seat;
 
 use crate::{
+    call::OnRetry,
     endpoint::Endpoint,
     error::{Error, Result},
     health::Health,
@@ -115,6 +116,7 @@ pub(crate) struct Pool {
     pub cluster: ClusterId,
     /// Whether discovered addresses are used, in addition to the given endpoints.
     pub is_direct: bool,
+    pub on_retry: OnRetry,
     token: Token,
     /// Shared by all nodes, so that a discovered address cannot downgrade TLS to plain text.
     connector: Connector,
@@ -154,6 +156,7 @@ impl Pool {
         Ok(Self {
             cluster,
             is_direct,
+            on_retry: OnRetry::default(),
             token,
             connector,
             born,

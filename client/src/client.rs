@@ -10,7 +10,7 @@ use crate::{
     atomic::Atomic,
     attempts::LONGEST_TIMEOUT,
     batch,
-    call::{Cluster, Privilege, mismatched},
+    call::{Cluster, OnRetry, Privilege, mismatched},
     channel::Pool,
     endpoint::{Endpoint, IntoEndpoints},
     error::{Error, Result},
@@ -53,6 +53,7 @@ pub struct ClientBuilder {
     direct: bool,
     token: Result<Token, &'static str>,
     tls: Option<ClientTls>,
+    on_retry: OnRetry,
 }
 
 impl ClientBuilder {
@@ -117,6 +118,13 @@ impl ClientBuilder {
         self
     }
 
+    /// Sets a function that gets each failure which a watch, a live query, a lock or a wait outlasts.
+    /// It runs on the client's tasks, so it must neither block nor panic.
+    pub fn on_retry(mut self, on_retry: impl Fn(&Error) + Send + Sync + 'static) -> Self {
+        self.on_retry = OnRetry(Some(Arc::new(on_retry)));
+        self
+    }
+
     /// Connects to the endpoints and prefers the first of them that answers. A dead endpoint
     /// delays this by some tens of milliseconds. The client stays with the cluster it meets here.
     ///
@@ -143,7 +151,8 @@ impl ClientBuilder {
             connector = connector.lookup_timeout(timeout);
         }
         let endpoints = endpoints.into_iter().map(Endpoint::without_scheme).collect();
-        let pool = Pool::connect(endpoints, connector, self.direct, token).await?;
+        let mut pool = Pool::connect(endpoints, connector, self.direct, token).await?;
+        pool.on_retry = self.on_retry;
         let cluster = Cluster::connect(pool, keyspace, self.request_timeout).await;
         Ok(RaftKVClient { cluster: Arc::new(cluster), handles: Arc::default() })
     }
@@ -169,6 +178,7 @@ impl RaftKVClient {
             direct: true,
             token: Ok(Token::default()),
             tls: None,
+            on_retry: OnRetry::default(),
         }
     }
 

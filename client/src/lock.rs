@@ -96,9 +96,9 @@ impl RaftKVClient {
                 },
             };
             match next {
-                Ok(next) => seen = next,
-                Err(error) if error.is_passing() && !left().is_zero() => backoff.wait().await,
-                Err(error) => return Err(error),
+                Ok(next) => (seen, backoff) = (next, patient_backoff()),
+                Err(error) if left().is_zero() => return Err(error),
+                Err(error) => self.cluster.outlast(error, &mut backoff).await?,
             }
         }
     }

@@ -10,7 +10,9 @@ pub(crate) fn explain(status: Status) -> Status {
     let page = status.message().split_once(BEFORE_HTTP_STATUS);
     let Some((_, http)) = page.filter(|_| status.details().is_empty()) else { return status };
     let (code, advice) = match http.split(' ').next() {
-        Some("429" | "502" | "503" | "504") => (Code::Unavailable, "it reaches no node in time"),
+        Some("408" | "429" | "502" | "503" | "504") => {
+            (Code::Unavailable, "it reaches no node in time")
+        }
         Some("413") => (Code::Unknown, "raise its limit on the size of requests"),
         _ => (Code::Unknown, "check that it forwards gRPC to a node"),
     };

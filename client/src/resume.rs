@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use raft_kv_proto::Backoff;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::Status;
 
 use crate::{
@@ -18,8 +18,6 @@ use crate::{
 const SILENT_INTERVALS: u32 = 3;
 /// That time doubles with each silent call in a row: a large response may be on a slow link.
 const MOST_DOUBLINGS: u32 = 6;
-/// A proxy that cuts a stream causes an error of no known kind. More in a row are final.
-const MOST_UNKNOWN_ERRORS: u32 = 3;
 
 /// The node that serves a stream.
 pub(crate) struct Source {
@@ -27,28 +25,23 @@ pub(crate) struct Source {
     node: Arc<Node>,
     /// The longest time between two responses of a healthy node.
     progress: Duration,
-    failures: Failures,
-}
-
-/// The failures since a call last got beyond its first response.
-#[derive(Default)]
-struct Failures {
-    all: u32,
-    silent: u32,
-    unknown: u32,
+    /// These two count from when a call last got beyond its first response.
+    pauses: Backoff,
+    silences: u32,
 }
 
 impl Source {
     pub fn new(cluster: Arc<Cluster>, node: Arc<Node>, progress: Duration) -> Self {
-        Self { cluster, node, progress, failures: Failures::default() }
+        Self { cluster, node, progress, pauses: patient_backoff(), silences: 0 }
     }
 
     /// Waits for the stream's next response.
     pub async fn read<T>(&mut self, next: impl Future<Output = Result<T, Status>>) -> Result<T> {
-        let after = self.progress * (SILENT_INTERVALS << self.failures.silent);
+        let after = self.progress * (SILENT_INTERVALS << self.silences);
         match timeout(after, next).await {
             Ok(Ok(response)) => {
-                self.failures = Failures::default();
+                self.pauses.reset();
+                self.silences = 0;
                 Ok(response)
             }
             Ok(Err(status)) => {
@@ -58,7 +51,7 @@ impl Source {
                 Err(Error::from_call(status, &self.node.endpoint))
             }
             Err(_) => {
-                self.failures.silent = MOST_DOUBLINGS.min(self.failures.silent + 1);
+                self.silences = MOST_DOUBLINGS.min(self.silences + 1);
                 Err(Error::Timeout { endpoint: self.node.endpoint.to_string(), after })
             }
         }
@@ -73,9 +66,12 @@ impl Source {
     where
         F: Future<Output = Result<(Arc<Node>, C)>>,
     {
-        while self.survives(&error) {
-            sleep(Backoff::jitter(patient_backoff().pause_after(self.failures.all))).await;
-            self.failures.all = self.failures.all.saturating_add(1);
+        // Within a stream this is an event of an unknown kind, which any node would send again.
+        if matches!(error, Error::Unsupported { .. }) {
+            return Err(error);
+        }
+        loop {
+            self.cluster.outlast(error, &mut self.pauses).await?;
             self.cluster.leave(&self.node);
             match connect(self.cluster.clone()).await {
                 Ok((node, call)) => {
@@ -85,7 +81,6 @@ impl Source {
                 Err(failed) => error = failed,
             }
         }
-        Err(error)
     }
 
     /// Makes a new call once there is a keyspace with the name of the deleted one.
@@ -103,18 +98,9 @@ impl Source {
                     *self = Self::new(cluster, node, self.progress);
                     return Ok(call);
                 }
-                Err(Error::NotFound { .. }) => self.failures.unknown = 0,
-                Err(error) if self.survives(&error) => {}
-                Err(error) => return Err(error),
+                Err(Error::NotFound { .. }) => {}
+                Err(error) => self.cluster.outlast(error, &mut self.pauses).await?,
             }
         }
-    }
-
-    fn survives(&mut self, error: &Error) -> bool {
-        if matches!(error, Error::Internal { .. } | Error::Other(_)) {
-            self.failures.unknown += 1;
-            return self.failures.unknown <= MOST_UNKNOWN_ERRORS;
-        }
-        error.is_passing()
     }
 }

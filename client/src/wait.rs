@@ -8,10 +8,11 @@ use raft_kv_proto::v1::WaitRequest;
 use tonic::{Request, metadata::MetadataValue};
 
 use crate::{
+    attempts::patient_backoff,
     call::Probe,
     channel::Node,
     client::RaftKVClient,
-    error::{Result, check_duration, check_size},
+    error::{Error, Result, check_duration, check_size},
     rpc::{Heading, machine},
     value::IntoBytes,
 };
@@ -36,7 +37,18 @@ impl RaftKVClient {
         after_index: u64,
         wait: Duration,
     ) -> Result<(Bytes, u64)> {
-        self.wait_for(key.into_bytes(), request.into_bytes(), None, after_index, wait).await
+        let (key, request) = (key.into_bytes(), request.into_bytes());
+        let (start, mut left, mut pauses) = (Instant::now(), wait, patient_backoff());
+        loop {
+            match self.wait_for(key.clone(), request.clone(), None, after_index, left).await {
+                // A proxy's page. The call itself has retried the failures of nodes.
+                Err(page @ Error::Other(_)) if after_index != 0 && start.elapsed() < wait => {
+                    self.cluster.report_and_pause(&page, &mut pauses).await;
+                }
+                result => return result,
+            }
+            left = wait.saturating_sub(start.elapsed());
+        }
     }
 
     /// As [`wait`](Self::wait), but waits in turn for the response `awaited`. Older nodes ignore that.

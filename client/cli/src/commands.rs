@@ -99,7 +99,10 @@ async fn dispatch(
     (progress, retry): (&Progress, &Retry),
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let builder = credentials.add_to(builder_of(&args));
+    let mut builder = credentials.add_to(builder_of(&args));
+    if args.output == Output::Text {
+        builder = builder.on_retry(progress.retry_warner());
+    }
     let (without_endpoints, builder) = (builder.clone(), builder.endpoints(&args.endpoints));
     let mut escaping = Escaping(out);
     let mut out: &mut dyn Write = match is_verbatim(&args.command) {

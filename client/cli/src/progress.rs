@@ -8,16 +8,20 @@ use std::{
     fs::File,
     io::{self, Write},
     os::fd::AsFd,
-    time::Duration,
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
 };
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use raft_kv_client::Error;
 use raft_kv_text::{escape, to_stderr};
 use tokio::time::sleep;
 
 /// Commands that finish sooner show nothing.
 const DELAY: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(100);
+/// The least time between two warnings of an outage.
+const REMINDED_AFTER: Duration = Duration::from_secs(10);
 
 /// The spinner. Clones share it.
 #[derive(Clone)]
@@ -55,6 +59,18 @@ impl Progress {
     /// Writes a warning to stderr, on a line of its own.
     pub fn warn(&self, message: &str) {
         self.0.suspend(|| to_stderr(&format_args!("warning: {}", escape(message))));
+    }
+
+    /// A function that warns of the failures which a command outlasts.
+    pub fn retry_warner(&self) -> impl Fn(&Error) + use<> {
+        let (progress, warned) = (self.clone(), Mutex::new(None::<Instant>));
+        move |error| {
+            let mut warned = warned.lock().unwrap_or_else(PoisonError::into_inner);
+            if warned.is_none_or(|at| at.elapsed() >= REMINDED_AFTER) {
+                *warned = Some(Instant::now());
+                progress.warn(&format!("retrying after a failure: {error}"));
+            }
+        }
     }
 
     /// Asks on stderr, and reads a line from stdin. Anything but a yes is a no.

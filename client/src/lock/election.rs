@@ -68,9 +68,8 @@ impl Observer {
         let (known, mut backoff) = (seen.holder.clone(), patient_backoff());
         while seen.holder == known {
             match self.remote.look_after(seen, Duration::MAX).await {
-                Ok(next) => *seen = next,
-                Err(error) if error.is_passing() => backoff.wait().await,
-                Err(error) => return Err(error),
+                Ok(next) => (*seen, backoff) = (next, patient_backoff()),
+                Err(error) => self.remote.client.cluster.outlast(error, &mut backoff).await?,
             }
         }
         Ok(seen.holder.clone())

@@ -142,7 +142,9 @@ impl Keeper {
             match self.remote.renew(self.token, self.ttl).await {
                 Ok(is_held) => return is_held.then_some(sent),
                 Err(Error::NotFound { .. }) => return None,
-                Err(_) => backoff.wait().await,
+                Err(error) => {
+                    self.remote.client.cluster.report_and_pause(&error, &mut backoff).await
+                }
             }
         }
     }

@@ -9,7 +9,8 @@ use raft_kv_proto::v1::{
 
 use super::Objects;
 use crate::{
-    Result,
+    Error, Result,
+    attempts::patient_backoff,
     call::{Called, Probe},
     channel::Node,
     rpc::{Heading, workflows},
@@ -40,12 +41,13 @@ impl Objects {
         )
     }
 
-    /// A run once it has ended. If `wait` is over first, its status is `running`.
+    /// A run once it has ended. If `wait` is over first, its status is `running`. Once the client has
+    /// reached the cluster, the wait outlasts outages.
     ///
     /// # Errors
     /// As [`run`](Self::run). A failed run is no error.
     pub async fn await_run(&self, key: &str, name: &str, wait: Duration) -> Result<WorkflowRun> {
-        let start = Instant::now();
+        let (start, mut pauses, mut is_first) = (Instant::now(), patient_backoff(), true);
         loop {
             let time = self.bind().await?;
             let (poll, polled) =
@@ -62,11 +64,16 @@ impl Objects {
                 };
                 call.boxed()
             };
-            let run =
-                answer(self.client.cluster.call_nodes(Probe::Never, poll + time, send).await)?;
-            if run.status != "running" || start.elapsed() >= wait {
-                return Ok(run);
+            let called = self.client.cluster.call_nodes(Probe::Never, poll + time, send).await;
+            let is_over = start.elapsed() >= wait;
+            match answer(called) {
+                Ok(run) if run.status != "running" || is_over => return Ok(run),
+                Ok(_) => pauses.reset(),
+                Err(error @ Error::Unsupported { .. }) if is_first => return Err(error),
+                Err(error) if is_over => return Err(error),
+                Err(error) => self.client.cluster.outlast(error, &mut pauses).await?,
             }
+            is_first = false;
         }
     }
 

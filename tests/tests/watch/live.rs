@@ -1,6 +1,7 @@
 //! Live queries over HTTP, the client library and the command line.
 
 mod faults;
+mod outages;
 mod runs;
 mod stream;
 

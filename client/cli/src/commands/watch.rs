@@ -3,6 +3,10 @@
 use std::{
     future::pending,
     io::{self, Write},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use raft_kv_client::{Error, Event, EventKind, KeyValue};
@@ -30,7 +34,14 @@ impl<W: Write> Session<'_, W> {
 
     async fn follow(&mut self, asked: &Watch) -> Result<(), Failure> {
         let options = asked.options()?;
-        let client = self.builder.clone().connect().await?;
+        let is_stuck = Arc::new(AtomicBool::new(false));
+        let (tells_cause, warn) = (is_stuck.clone(), self.progress.retry_warner());
+        let on_retry = move |error: &Error| {
+            if tells_cause.load(Relaxed) {
+                warn(error);
+            }
+        };
+        let client = self.builder.clone().on_retry(on_retry).connect().await?;
         let (pairs, mut watch) = match asked.list {
             true => client.list_and_watch_with(options).await?,
             false => (Vec::new(), client.watch_with(options).await?),
@@ -49,7 +60,7 @@ impl<W: Write> Session<'_, W> {
                 return Ok(());
             }
             for Event { kind, key, value, version, .. } in
-                self.next_batch(&mut watch, asked).await?
+                self.next_batch(&mut watch, asked, &is_stuck).await?
             {
                 // A resume token covers its whole batch, so the batch is printed in full.
                 if left > 0 || asked.print_tokens {
@@ -65,11 +76,14 @@ impl<W: Write> Session<'_, W> {
         &self,
         watch: &mut raft_kv_client::Watch,
         asked: &Watch,
+        is_stuck: &AtomicBool,
     ) -> Result<Vec<Event>, Error> {
+        is_stuck.store(false, Relaxed);
         if let Ok(batch) = timeout(2 * asked.progress, watch.next_or_progress()).await {
             return batch;
         }
         self.warn("no node serves the watch; it keeps trying, and resumes where it stopped");
+        is_stuck.store(self.output == Output::Text, Relaxed);
         watch.next_or_progress().await.inspect(|_| self.warn("the watch has resumed"))
     }
 
