@@ -1,7 +1,10 @@
 import shutil
+import socket
+import ssl
+from contextlib import suppress
 
 import pytest
-from harness import cli
+from harness import PATIENCE, Cluster, Proxy, cli
 
 import raftkv
 from raftkv import Tls
@@ -31,6 +34,35 @@ def test_wrong_token_is_refused_and_not_shown(secure, connect):
 def test_node_of_another_ca_is_refused(secure, connect):
     with pytest.raises(raftkv.TlsError):
         connect(*secure.endpoints, tls=Tls(ca="other/ca.crt")).put("orders/1", "")
+
+
+def test_watch_outlasts_a_portals_certificate(secure: Cluster) -> None:
+    portal = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    portal.load_cert_chain("certs/alice.crt", "certs/alice.key")
+    tls = Tls(ca="certs/ca.crt", cert="certs/alice.crt", key="certs/alice.key")
+    clients: list[socket.socket] = []
+
+    class Captive(Proxy):
+        """The portal takes the second and third connection."""
+
+        def finish_request(self, client: socket.socket, address: object) -> None:
+            clients.append(client)
+            if len(clients) not in (2, 3):
+                super().finish_request(client, address)
+                return
+            with suppress(OSError):
+                portal.wrap_socket(client, server_side=True).close()
+
+    with (
+        Captive(secure.endpoints[0]) as front,
+        raftkv.Client(front.address, timeout=PATIENCE, tls=tls) as db,
+        raftkv.Client(secure.endpoints, timeout=PATIENCE, tls=tls) as writer,
+    ):
+        watch = db.watch(key="alice/2")
+        clients[0].shutdown(socket.SHUT_RDWR)
+        assert writer.put("alice/2", "") == watch.next(PATIENCE)[0].version
+        assert len(clients) == 4
+        front.shutdown()
 
 
 def test_only_a_revoked_node_is_refused(secure, connect, tmp_path):

@@ -52,13 +52,15 @@ def endpoint_urls(endpoints: str | Iterable[str], has_tls: bool) -> list[str]:
             urls.append(_url(scheme, text.removeprefix(f"{scheme}://")))
         except ValueError:
             raise InvalidArgument(
-                f"endpoint {number} must be HOST:PORT or {scheme}://HOST:PORT"
+                f"endpoint {number} must be HOST:PORT or {scheme}://HOST:PORT, "
+                "optionally with a path"
             ) from None
     return urls
 
 
 def _url(scheme: str, text: str) -> str:
-    match = re.fullmatch(r"([\w.-]+|\[[\w.]*:[\w:.]+\])(?::(\d+))?/?", text)
+    path = r"((?:/[A-Za-z0-9._~%!$&'()*+;=:@-]+)*)/?"
+    match = re.fullmatch(r"([\w.-]+|\[[\w.]*:[\w:.]+\])(?::(\d+))?" + path, text)
     if not match or not 0 < int(match[2] or 1) < 2**16:
         raise ValueError("not a host and a port")
     if re.fullmatch(r"\[.*|\d+(\.\d+){3}", match[1]):
@@ -70,7 +72,7 @@ def _url(scheme: str, text: str) -> str:
     )
     host.encode("idna")
     usual = 443 if scheme == "https" else 80
-    return f"{scheme}://{host}:{int(match[2] or usual)}".removesuffix(f":{usual}")
+    return f"{scheme}://{host}:{int(match[2] or usual)}".removesuffix(f":{usual}") + match[3]
 
 
 def authorization(token: str | None) -> dict[str, str]:

@@ -8,7 +8,6 @@ Invariants:
 
 import asyncio
 import inspect
-import logging
 import math
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
@@ -17,17 +16,15 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Self
 
-from ._errors import TRANSIENT, AnswerNotKept, Error, MessageLost, PluginError
+from ._errors import AnswerNotKept, Error, MessageLost, PluginError
 from ._lock import RENEWED_AFTER
 from ._message import MAX_RECEIVED, AsyncMessage, spread
-from ._transport import pauses
+from ._outage import Outage, is_fault, log, may_pass, pauses
 from ._values import seconds
 
 if TYPE_CHECKING:
     from ._queue import AsyncQueue
 
-_RETRIED = (*TRANSIENT, AnswerNotKept, PluginError)
-_log = logging.getLogger("raftkv")
 # The consumer whose handler or `on_error` is running.
 _inside: ContextVar[object] = ContextVar("consumer", default=None)
 
@@ -104,7 +101,9 @@ class AsyncConsumer:
                 messages = await self._queue._take(min(idle, MAX_RECEIVED), settings.visibility)
                 if not messages:
                     await _race(self._rest(next(backoff)), self._stopping.wait())
-            except _RETRIED as error:
+            except Error as error:
+                if not (may_pass(error) or isinstance(error, AnswerNotKept | PluginError)):
+                    raise
                 await self._report(error, None)
                 await _race(asyncio.sleep(next(backoff)), self._stopping.wait())
                 continue
@@ -190,12 +189,15 @@ class AsyncConsumer:
 
     async def _persist(self, command: Callable[[], Awaitable[None]]) -> None:
         """Repeats a command through an outage, until the consumer stops."""
+        outage = Outage(f"a command of the queue {self._queue.name!r}")
         for pause in spread():
             try:
                 return await command()
-            except TRANSIENT:
-                if self._stopping.is_set():
+            except Error as error:
+                # A fault may be this message's own, and would hold its handler's place for ever.
+                if not may_pass(error) or is_fault(error) or self._stopping.is_set():
                     raise
+                outage.report(error)
             await asyncio.sleep(pause)
 
     async def _report(self, error: BaseException, message: AsyncMessage | None) -> None:
@@ -203,9 +205,9 @@ class AsyncConsumer:
             try:
                 return await _finish(on_error(error, message))
             except Exception:  # noqa: BLE001
-                _log.exception("on_error failed")
+                log.exception("on_error failed")
         subject = message or f"receiving from the queue {self._queue.name!r}"
-        _log.error("%s failed: %s", subject, error, exc_info=error if message else None)
+        log.error("%s failed: %s", subject, error, exc_info=error if message else None)
 
     async def __aenter__(self) -> Self:
         return self

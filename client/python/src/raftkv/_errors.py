@@ -1,6 +1,7 @@
 """The exceptions, and their mapping from the node's error codes."""
 
 import json
+import re
 
 
 class Error(Exception):
@@ -139,10 +140,18 @@ TRANSIENT = (Unavailable, ResourceExhausted, OutcomeUnknown)
 MALFORMED = (ValueError, LookupError, TypeError, AttributeError)
 
 
+def _check_code(code: str, status: int) -> None:
+    """Gateways have errors of the same shape, with codes such as `BadGateway`."""
+    is_of_gateway = status in (408, 429, 500, 502, 503, 504) and code not in _BY_CODE
+    if is_of_gateway or not re.fullmatch("[a-z_]+", code):
+        raise ValueError("not a node's code")
+
+
 def parse_error(body: bytes | str, status: int) -> Error:
     """Decodes a node's error. A foreign body is not quoted, because it could echo the token."""
     try:
         fields = json.loads(body)["error"]
+        _check_code(fields["code"], status)
         error = _BY_CODE.get(fields["code"], Error)(fields["message"], fields["code"])
         if isinstance(error, ObjectError):
             error.name, error.status, error.message = fields["name"], status, fields["message"]

@@ -7,17 +7,18 @@ or cancelled caller neither fills memory nor misses the present state.
 import asyncio
 import json
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import dataclass
 from time import monotonic
 from typing import Any, Self, TypeVar
 
-from ._errors import MALFORMED, TRANSIENT, Closed, Error, parse_error
+from ._errors import Closed, Error, Unavailable, parse_error
 from ._events import Events
 from ._json import encode
-from ._transport import Request, StreamCall, Transport, pauses
+from ._outage import Outage
+from ._transport import Request, StreamCall, Transport
 from ._values import Json, seconds
-from ._watch import Stream
+from ._watch import Stream, reading
 
 T = TypeVar("T")
 
@@ -60,6 +61,7 @@ class AsyncSubscription(Stream[T]):
         self._end: Error | None = None
         self._is_deleted = self._follows_restores = False
         self._changed = asyncio.Event()
+        self._outage = Outage(f"the live query {query.method!r}")
 
     def follow_restores(self) -> Self:
         """Makes it outlast a deleted keyspace, and go on with the next one of that name."""
@@ -111,39 +113,36 @@ class AsyncSubscription(Stream[T]):
         return call.node, source
 
     async def _follow(self) -> None:
-        backoff = pauses()
         try:
             while self._end is None:
                 began = monotonic()
                 try:
                     await self._read()
                 except Error as error:
-                    if error.code != "unknown_keyspace" or not self._follows_restores:
-                        raise
-                    self._note_deletion(error)
-                self._connections.close_idle()
-                self._transport.leave(self._node)
-                if monotonic() - began > SILENCE_S:
-                    backoff = pauses()
-                await asyncio.sleep(next(backoff))
+                    self._connections.close_idle()
+                    self._transport.leave(self._node)
+                    if monotonic() - began > SILENCE_S:
+                        self._outage.end()
+                    if error.code == "unknown_keyspace" and self._follows_restores:
+                        self._note_deletion(error)
+                        await self._outage.pause()
+                    else:
+                        await self._outage.outlast(error)
         except Error as error:
             self._end = error
-        except MALFORMED:
-            self._end = Error("a message of the subscription is malformed", "bad_response")
         finally:
             self._end = self._end or Closed("the subscription is closed")
             self._transport.closers.discard(self.close)
             self._changed.set()
 
     async def _read(self) -> None:
-        """Returns when another node should be tried."""
-        with suppress(*TRANSIENT, OSError):
-            if self._source.is_closed:
-                self._node, self._source = await self._connect()
-            with closing(self._source):
-                async for message in self._source:
-                    if message.event in ("result", "error", "end"):
-                        self._take(message.event, message.data)
+        if self._source.is_closed:
+            self._node, self._source = await self._connect()
+        with reading(), closing(self._source):
+            async for message in self._source:
+                if message.event in ("result", "error", "end"):
+                    self._take(message.event, message.data)
+        raise Unavailable("the stream has ended")
 
     def _note_deletion(self, error: Error) -> None:
         """Reports it once. A restore may bring the keyspace back."""

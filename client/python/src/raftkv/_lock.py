@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any, Self
 
 from ._errors import (
     MALFORMED,
-    TRANSIENT,
     Closed,
     Error,
     InvalidArgument,
@@ -26,7 +25,7 @@ from ._errors import (
     Unavailable,
 )
 from ._http import Response
-from ._transport import pauses
+from ._outage import Outage, is_fault
 from ._values import seconds, to_bytes
 
 if TYPE_CHECKING:
@@ -60,7 +59,15 @@ class Remote:
         request = self._client._write("POST", "/apply/", self.name, command.encode())
         request.urgency = self.ttl / 2 if op == "renew" else self.transport.timeout
         request.lane = "lease" if "token" in fields else ""
-        return await self.transport.call(request, Response.json)
+
+        def decode(got: Response) -> Any:
+            lease = got.json()
+            # Any other 200, such as a proxy's, must not count as a renewal.
+            if op != "release" and lease["token"] != fields.get("token", int(lease["token"])):
+                raise ValueError("not this lease")
+            return lease
+
+        return await self.transport.call(request, decode)
 
     async def holder(self, index: int = 0, wait: float = 0) -> tuple[str | None, int]:
         """Returns the owner and an index, at this waiter's turn or after `wait`."""
@@ -74,7 +81,9 @@ class Remote:
                 raise
             # A shard that was rebuilt from an old replica may not have reached the index.
             return await self.holder()
-        except (PluginError, *MALFORMED):
+        except (PluginError, *MALFORMED) as error:
+            if index and isinstance(error, Error) and is_fault(error):
+                raise
             raise Error(
                 "the keyspace does not run the plugin lock: select one that does, or create one "
                 "with `raft-kv-client keyspace create locks --plugin lock`",
@@ -82,7 +91,7 @@ class Remote:
             ) from None
 
     async def lock(self, wait: float) -> "AsyncLock":
-        deadline, backoff = monotonic() + wait, pauses()
+        deadline, outage = monotonic() + wait, Outage(f"the wait for the lock {self.name!r}")
         # A query comes first, so that no command reaches another plugin.
         owner, index = await self.holder()
         while True:
@@ -94,10 +103,11 @@ class Remote:
                     raise LockHeld(f"{owner} holds the lock {self.name!r}")
                 left = max(0, deadline - monotonic())
                 owner, index = await self.holder(index if left else 0, min(left, LONGEST_WAIT_S))
-            except TRANSIENT:
+                outage.end()
+            except Error as error:
                 if monotonic() >= deadline:
                     raise
-                await asyncio.sleep(next(backoff))
+                await outage.outlast(error)
 
 
 class AsyncLock:
@@ -181,16 +191,17 @@ class AsyncLock:
 
     async def _renew(self) -> float:
         """Returns the time at which the renewal that succeeded was sent."""
-        backoff = pauses()
+        outage = Outage(f"the renewal of the lock {self._remote.name!r}")
         while True:
             sent = monotonic()
             try:
                 await self._remote.apply("renew", token=self._token, ttl_ms=self._remote.ttl_ms)
                 return sent
-            except (PluginError, NotFound, Closed):
-                raise
-            except Error:
-                await asyncio.sleep(next(backoff))
+            except Error as error:
+                if isinstance(error, PluginError | NotFound | Closed) and not is_fault(error):
+                    raise
+                outage.report(error)
+                await outage.pause()
 
     def _let_go(self) -> asyncio.Task[None]:
         if not self._releasing:

@@ -23,11 +23,12 @@ class Endpoint:
         parts = urlsplit(url)
         self.url, self._context = url, context if parts.scheme == "https" else None
         self._address = parts.hostname or "", parts.port or (443 if self._context else 80)
+        self._prefix = parts.path
         headers = {"host": parts.netloc, "user-agent": "raftkv-python"} | headers
         self._headers = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
 
     def encode(self, method: str, target: str, headers: dict[str, str], body: bytes) -> bytes:
-        head = f"{method} {target} HTTP/1.1\r\n{self._headers}"
+        head = f"{method} {self._prefix}{target} HTTP/1.1\r\n{self._headers}"
         for name, value in headers.items():
             # A cursor is the peer's own text.
             if not value.isprintable():

@@ -11,6 +11,7 @@ from ._consumer import AsyncConsumer, Settings
 from ._errors import MALFORMED, Error, InvalidArgument, PluginError
 from ._http import Response
 from ._message import MAX_HIDDEN_S, MAX_RECEIVED, AsyncMessage, milliseconds, spread
+from ._outage import Outage
 from ._values import U64, integer, seconds, to_bytes
 
 if TYPE_CHECKING:
@@ -22,6 +23,8 @@ MAX_CONCURRENCY = 256
 LONGEST_WAIT_S = 15
 # A receive may only move dead letters. So it goes on this long after its wait, if more are visible.
 GRACE_S = 1
+# A member of each answer, so that no other 200, such as a proxy's, counts as one.
+ANSWERS = {"send": "id", "receive": "messages", "extend": "deadline_ms", "ack": "id"}
 
 
 @dataclass(frozen=True)
@@ -64,14 +67,26 @@ class AsyncQueue:
     async def receive(
         self, *, max: int = 1, visibility: float = 30, wait: float = 0
     ) -> list[AsyncMessage]:
-        """Takes up to `max` messages, and hides them. Returns none after `wait` seconds."""
+        """Takes up to `max` messages, and hides them. Returns none after `wait` seconds.
+
+        The wait goes on through outages.
+        """
         integer("max", max, range(1, MAX_RECEIVED + 1))
         seconds("visibility", visibility, 0.001, MAX_HIDDEN_S)
         deadline, backoff = monotonic() + seconds("wait", wait), spread()
-        while not (messages := await self._take(max, visibility)):
+        messages = await self._take(max, visibility)
+        outage = Outage(f"the wait for the queue {self.name!r}")
+        while not messages:
             await asyncio.sleep(min(next(backoff), deadline - monotonic()))
-            if monotonic() > deadline + GRACE_S or not await self._until_ready(deadline):
-                break
+            try:
+                if monotonic() > deadline + GRACE_S or not await self._until_ready(deadline):
+                    break
+                messages = await self._take(max, visibility)
+                outage.end()
+            except Error as error:
+                if monotonic() >= deadline:
+                    raise
+                await outage.outlast(error)
         return messages
 
     async def consume(
@@ -198,8 +213,14 @@ class AsyncQueue:
         # Only the extensions of one message need an order.
         if op in ("receive", "ack", "extend"):
             request.lane = f"extend {fields['id']}" if op == "extend" else op
-        transport = self._client._transport
-        return await self._checked(op, lambda: transport.call(request, Response.json))
+
+        def decode(got: Response) -> Any:
+            answer = got.json()
+            if op in ANSWERS and ANSWERS[op] not in dict(answer):
+                raise ValueError("not the plugin's answer")
+            return answer
+
+        return await self._checked(op, lambda: self._client._transport.call(request, decode))
 
     async def _checked(self, op: str, call: Callable[[], Awaitable[Any]]) -> Any:
         # A query comes first, so that no command reaches another plugin.

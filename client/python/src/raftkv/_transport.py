@@ -9,11 +9,10 @@ Invariants:
 
 import asyncio
 import os
-import random
 import ssl
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import nullcontext, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -28,6 +27,7 @@ from ._config import Tls, authorization, endpoint_urls, tls_context
 from ._connections import Connections
 from ._events import Events
 from ._http import Response
+from ._outage import pauses
 from ._pool import Endpoint
 from ._sessions import Sessions
 from ._values import duration, seconds
@@ -65,14 +65,6 @@ def _is_answer(error: BaseException) -> bool:
     if isinstance(error, errors.Error) and error.code == "conflict":
         return error.call is not None
     return isinstance(error, _SETTLED)
-
-
-def pauses() -> Iterator[float]:
-    """Yields an exponential backoff with jitter, in seconds."""
-    pause = 0.02
-    while True:
-        yield pause * random.uniform(0.5, 1)
-        pause = min(2 * pause, 0.5)
 
 
 @dataclass
@@ -249,6 +241,14 @@ class Call(ABC, Generic[T]):
                 self._failure = error
                 if self._retry_after is None:
                     raise
+            except errors.Error as error:
+                if error.code != "bad_response":
+                    raise
+                self._failure = error
+                # The endpoint is probably wrong, unless an earlier answer has led to this wait.
+                if not self._request.wait:
+                    transport.leave(self.node)
+                    raise
             transport.leave(self.node)
             self.node = (self.node + 1) % len(transport.endpoints)
             left = self._wait_ends + self._timeout - monotonic()
@@ -357,6 +357,9 @@ class UnaryCall(Call[T]):
                 coalescer.note_offer(response)
         if response.status != 200:
             raise self._refusal(response)
+        # A plugin's response may be any bytes, so its decoder would accept a captive portal's page.
+        if response.headers.get("content-type", "").startswith("text/html"):
+            raise ValueError("a web page")
         self._note_sessions(response)
         self._transport.budget.earn()
         return self._decode(response)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from ._batch import Batch, Result
 from ._errors import ConditionFailed, InvalidArgument, VersionMismatch
-from ._transport import pauses
+from ._outage import pauses
 from ._values import Data, Entry, integer, to_keys
 
 if TYPE_CHECKING:

@@ -7,20 +7,34 @@ happens in a task that the watch owns, so a cancelled call loses nothing.
 import asyncio
 import json
 from abc import ABC, abstractmethod
-from collections.abc import AsyncGenerator
-from contextlib import closing
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from typing import Generic, Self, TypeVar
 
 from ._connections import ELSEWHERE
-from ._errors import MALFORMED, TRANSIENT, Closed, Error, Unavailable, parse_error
+from ._errors import MALFORMED, Closed, Error, Unavailable, parse_error
 from ._events import Events
-from ._transport import Request, StreamCall, Transport, pauses
+from ._outage import Outage
+from ._transport import Request, StreamCall, Transport
 from ._values import Event, escaped, read_event, seconds
 
 T = TypeVar("T")
 Message = tuple[str, list[Event]]
 Messages = AsyncGenerator[Message, None]
+
+
+@contextmanager
+def reading() -> Iterator[None]:
+    """Turns the failures of an open stream into an `Error`."""
+    try:
+        yield
+    except Error:
+        raise
+    except OSError as error:
+        raise Unavailable(f"the stream broke: {str(error) or type(error).__name__}") from None
+    except MALFORMED:
+        raise Error("a message of the stream is malformed", "bad_response") from None
 
 
 async def _message(source: Events) -> Message:
@@ -38,29 +52,25 @@ async def _begin(source: Events) -> tuple[Message, Events]:
 
 async def _feed(transport: Transport, request: Request) -> Messages:
     """Yields the messages of a watch, over as many connections and nodes as it takes."""
-    token, backoff = None, pauses()
+    token, outage = None, Outage("a watch")
     while True:
         call, is_open = StreamCall(transport, request, _begin), False
         try:
             (token, events), source = await call.run()
             is_open = True
-            with closing(source):
+            with reading(), closing(source):
                 while True:
                     yield token, events
                     token, events = await _message(source)
-                    backoff = pauses()
-        except (*TRANSIENT, OSError):
+                    outage.end()
+        except Error as error:
             if token is None:
                 raise
-        except Error:
-            raise
-        except MALFORMED:
-            raise Error("a message of the watch is malformed", "bad_response") from None
-        if is_open:
-            transport.connections().close_idle()
-            transport.leave(call.node)
+            if is_open:
+                transport.connections().close_idle()
+                transport.leave(call.node)
+            await outage.outlast(error)
         request = replace(request, query=request.query | {"token": escaped("token", token)})
-        await asyncio.sleep(next(backoff))
 
 
 class Stream(ABC, Generic[T]):

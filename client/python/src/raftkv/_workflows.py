@@ -7,9 +7,10 @@ from dataclasses import dataclass, replace
 from time import monotonic
 from typing import Any, Literal
 
-from ._errors import InvalidArgument, ObjectError, Unavailable
+from ._errors import Error, InvalidArgument, ObjectError
 from ._http import Response
 from ._objects import PAGE_SIZES, _key_header
+from ._outage import Outage
 from ._transport import Request, Transport
 from ._values import Json, escaped, integer, seconds
 
@@ -56,6 +57,8 @@ def _members(kind: type[Run | Step], fields: Json) -> Json:
 
 
 def _run(fields: Json) -> Run:
+    if "status" not in fields:
+        raise ValueError("not a run")
     steps = [Step(**_members(Step, step)) for step in fields.get("steps", [])]
     return Run(**_members(Run, fields | {"steps": steps}))
 
@@ -106,11 +109,14 @@ class AsyncWorkflows:
         """
         end = math.inf if wait is None else monotonic() + seconds("wait", wait)
         request = self._request(key, name, type)
-        run = await self._read(request)
+        run, outage = await self._read(request), Outage(f"the wait for the run {name!r}")
         while run.status == "running" and (left := end - monotonic()) > 0:
             try:
                 run = await self._read(replace(request, wait=min(POLL_S, left)))
-            except Unavailable:
+                outage.end()
+            except Error as error:
+                if monotonic() < end:
+                    await outage.outlast(error)
                 if monotonic() >= end:
                     raise
         return run
