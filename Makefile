@@ -146,6 +146,7 @@ test-tools: testable ## Run the tests that need other tools: Python, Node.js, Pr
 
 test-clients: testable ## Lint and pack the Python and TypeScript clients, and test the packages against three nodes
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
+	@scripts/install-deps.sh browser
 	export CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' $(TEST_ENV); for language in python typescript; do \
 		client/$$language/check.sh lint '$(TOOLS)'/client-$$language && \
 		client/$$language/check.sh test '$(TOOLS)'/client-$$language '$(PROGRAMS)' || exit; \

@@ -5,7 +5,7 @@
 #        check.sh test WORK PROGRAMS   tests the packed package against the nodes in the folder PROGRAMS
 #        check.sh load WORK            builds the benchmark driver's load, as WORK/typescript-load/load.mjs
 #
-# The test builds plugins/seats, unless PROGRAMS has a seats.wasm.
+# The test builds plugins/seats, unless PROGRAMS has a seats.wasm. Its browser is CHROMIUM, or /usr/bin/chromium.
 set -euo pipefail
 
 case "${1:-}:$#" in

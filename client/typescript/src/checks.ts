@@ -47,17 +47,25 @@ export function keyspacePath(name: unknown): string {
   return `/ks/${name}`;
 }
 
-export function parseEndpoints(given: unknown, hasTls: boolean): [URL, ...URL[]] {
+/** An endpoint may have a proxy's path. With the address of a `page`, the path alone is enough. */
+export function parseEndpoints(given: unknown, hasTls: boolean, page?: string): [URL, ...URL[]] {
   const list: unknown[] = typeof given === "string" ? given.split(",") : Array.isArray(given) ? given : [];
-  const texts = list.map((text) => (typeof text === "string" ? text.trim() : ""));
+  const texts = list
+    .map((text) => (typeof text === "string" ? text.trim() : ""))
+    .map((text) => (text.startsWith("/") && URL.canParse(text, page) ? new URL(text, page).href : text));
   const scheme = hasTls || texts.some((text) => /^https:/i.test(text)) ? "https:" : "http:";
   const [first, ...rest] = texts.map((text, index) => {
     const full = text.includes("://") ? text : `${scheme}//${text}`;
-    const url = URL.canParse(full) ? new URL(full) : undefined;
-    if (url?.protocol === scheme && url.href === `${url.origin}/`) return url;
+    const url = !text.startsWith("/") && URL.canParse(full) ? new URL(full) : undefined;
+    if (url?.protocol === scheme && url.href === url.origin + url.pathname) return url;
     // The text is not quoted, because it may hold a password.
-    throw invalid(`endpoint ${index + 1} must be host:port or ${scheme}//host:port`);
+    throw invalid(`endpoint ${index + 1} must be host:port or ${scheme}//host:port, optionally with a path`);
   });
   if (!first) throw invalid("endpoints must name at least one node");
   return [first, ...rest];
+}
+
+/** The part of each request's path that the endpoint gives. */
+export function prefixOf({ pathname }: URL): string {
+  return pathname.endsWith("/") ? pathname.slice(0, -1) : pathname;
 }

@@ -80,6 +80,7 @@ export class Client implements Disposable {
     this.#transport = endpoints instanceof Transport ? endpoints : new Transport(endpoints, options);
     this.#channel = {
       closed: this.#transport.life.signal,
+      onRetry: this.#transport.onRetry,
       keyspace: () => this.#pathPrefix.slice("/ks/".length) || "default",
       send: (request, call) => {
         checkNotDescribing();

@@ -9,8 +9,9 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { checkFields, checkOptions, whole } from "./checks.js";
-import { hasCode, invalid, OutcomeUnknownError, UnavailableError } from "./errors.js";
+import { hasCode, invalid } from "./errors.js";
 import { MAX_HIDDEN_MS, MAX_RECEIVED, type Message, spreadMs } from "./message.js";
+import { isFault, mayPass, retryPauseMs } from "./outage.js";
 import type { Queue } from "./queue.js";
 import type { CallOptions } from "./retry.js";
 import { Scope } from "./scope.js";
@@ -19,6 +20,7 @@ const MAX_CONCURRENCY = 256;
 /** A share of the visibility timeout. */
 const EXTENDED_AFTER = 1 / 3;
 const EXTENSION_RETRY_MS = 100;
+const MAX_RETRY_PAUSE_MS = 2000;
 /** The consumer whose handler or `onError` is running. */
 const inside = new AsyncLocalStorage<Consumer>();
 
@@ -116,7 +118,7 @@ export class Consumer implements AsyncDisposable {
   async #receive(): Promise<void> {
     const { concurrency, visibilityMs, timeoutMs } = this.#settings;
     const { signal } = this.#receiving;
-    for (let misses = 0; !signal.aborted;) {
+    for (let misses = 0, failures = 0; !signal.aborted;) {
       const idle = Math.min(concurrency - this.#jobs.size, MAX_RECEIVED);
       if (idle === 0) {
         await new Promise<void>((resolve) => (this.#onIdle = resolve));
@@ -124,6 +126,7 @@ export class Consumer implements AsyncDisposable {
       }
       try {
         const messages = await this.#queue.take(idle, visibilityMs, this.#call);
+        failures = 0;
         for (const message of messages) await this.#start(message);
         if (messages.length > 0) {
           misses = 0;
@@ -132,9 +135,9 @@ export class Consumer implements AsyncDisposable {
           await this.#queue.untilReady(Infinity, { signal, timeoutMs });
         }
       } catch (error) {
-        if (!isTransient(error) && !hasCode(error, "answer_not_kept", "plugin_error")) throw error;
+        if (!mayPass(error) && !hasCode(error, "answer_not_kept", "plugin_error")) throw error;
         await this.#report(error);
-        await this.#receiving.pause(spreadMs(misses++));
+        await this.#receiving.pause(retryPauseMs(error, failures++, MAX_RETRY_PAUSE_MS));
       }
     }
   }
@@ -196,9 +199,11 @@ export class Consumer implements AsyncDisposable {
         try {
           return await command();
         } catch (error) {
-          if (!isTransient(error) || this.#receiving.signal.aborted) throw error;
+          // A fault may be this message's own, and would hold its handler's place for ever.
+          if (!mayPass(error) || isFault(error) || this.#receiving.signal.aborted) throw error;
+          this.#queue.onRetry(error);
+          await scope.pause(retryPauseMs(error, failures, MAX_RETRY_PAUSE_MS));
         }
-        await scope.pause(spreadMs(failures));
       }
     } finally {
       scope.detach();
@@ -220,9 +225,4 @@ export class Consumer implements AsyncDisposable {
       log(new AggregateError([error, failure], "onError failed"));
     }
   }
-}
-
-function isTransient(error: unknown): boolean {
-  const isFull = hasCode(error, "quota_exceeded", "resource_exhausted");
-  return isFull || error instanceof UnavailableError || error instanceof OutcomeUnknownError;
 }

@@ -84,11 +84,17 @@ export function errorOf(status: number, body: string): RaftKVError {
     if (code === "object_error") return placed(new ObjectError(name, status, message, plugin_code));
     // A full disk outlasts the retries of a call.
     const hasRoom = status !== 507;
-    if (typeof code === "string") return placed(new ((hasRoom && CLASSES.get(code)) || RaftKVError)(code, message));
+    if (isOfNode(code, status)) return placed(new ((hasRoom && CLASSES.get(code)) || RaftKVError)(code, message));
   } catch {
     // Reported below.
   }
   return badResponse(`HTTP status ${status}`);
+}
+
+/** Gateways have errors of the same shape, with codes such as `BadGateway`. */
+function isOfNode(code: unknown, status: number): code is string {
+  if (typeof code !== "string" || !/^[a-z_]+$/.test(code)) return false;
+  return CLASSES.has(code) || ![408, 429, 500, 502, 503, 504].includes(status);
 }
 
 export function badResponse(detail: string): RaftKVError {

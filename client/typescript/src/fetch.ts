@@ -7,11 +7,12 @@
 
 import { type Answer, BATCH_TYPE, callOf } from "./batch.js";
 import { Budget } from "./budget.js";
-import { checkFields, flag, parseEndpoints, whole } from "./checks.js";
+import { checkFields, flag, parseEndpoints, prefixOf, whole } from "./checks.js";
+import { Claim, hasTabs, isKnownAsHttp1, page, reportStall } from "./claim.js";
 import { type Attempt, type Batch, Coalescer } from "./coalescer.js";
 import { badResponse, errorOf, hasCode, RaftKVError, UnavailableError } from "./errors.js";
 import { parseExact } from "./json.js";
-import { Live, type LiveOptions, type Stream } from "./live.js";
+import { checkStream, Live, type LiveOptions, type Stream } from "./live.js";
 import {
   AMBIGUOUS,
   ANSWERS_OF_STATE_MACHINE,
@@ -56,6 +57,7 @@ interface Post<T> {
 }
 
 interface Body extends Stream {
+  type: string | null;
   readBytes: () => Promise<Uint8Array | undefined>;
 }
 
@@ -72,18 +74,19 @@ export class FetchTransport {
 
   constructor(endpoints: string | readonly string[], options: ClientOptions) {
     checkFields("options", options, ["timeoutMs", "token", "onConnection", "coalesce", "followRestores"]);
-    this.#endpoints = parseEndpoints(endpoints, false);
+    this.#endpoints = parseEndpoints(endpoints, false, page.location?.href);
     this.#timeoutMs = whole("timeoutMs", options.timeoutMs ?? 10_000, 1, MAX_TIMEOUT_MS);
     this.#credentials = new Credentials(options.token, this.#life);
     const { coalesce = true } = options;
     // No timer, because a hidden tab delays those.
     const defer = (flush: () => void) => Promise.resolve().then(flush);
     this.#coalescer = flag("coalesce", coalesce) && new Coalescer(this.#life, (batch) => this.#post(batch), defer);
-    const read = (stream: Stream) => stream;
+    const read = (body: Body) => (checkStream(body.type), body);
     this.live = new Live(
       (path, body, signal) => this.#send({ path, body: encoder.encode(body), read }, { signal }),
       this.#life.signal,
       options,
+      (...claim) => (hasTabs() ? new Claim(this.#endpoints.some(isKnownAsHttp1), ...claim) : undefined),
     );
   }
 
@@ -151,7 +154,10 @@ export class FetchTransport {
           if (!(error instanceof UnavailableError)) throw error;
           last = { code: error.code, message: `${endpoint.host}: ${error.message}` };
         }
-        if (last.code === "timeout") patienceMs *= 2;
+        if (last.code === "timeout") {
+          patienceMs *= 2;
+          reportStall();
+        }
         leave(this.#endpoints, endpoint);
         const pauseMs = this.#budget.pauseMs(attempt.retryAfterMs, begunAt + timeoutMs - Date.now());
         await call.pause(Math.max(backoffMs(failures), pauseMs));
@@ -173,7 +179,7 @@ export class FetchTransport {
     const progress = () => scope.abortAfter(patienceMs, silence);
     scope.abortAfter(patienceMs + body.length / SLOWEST_BYTES_PER_MS, silence);
     try {
-      const response = await fetch(endpoint.origin + root + path, {
+      const response = await fetch(endpoint.origin + prefixOf(endpoint) + root + path, {
         method: "POST",
         headers: { "content-type": "application/json", ...headers, ...credentials },
         body: body as Uint8Array<ArrayBuffer>,
@@ -187,6 +193,7 @@ export class FetchTransport {
         .getReader();
       const decoder = new TextDecoder();
       const stream: Body = {
+        type: response.headers.get("content-type"),
         readBytes: async () => (await reader?.read())?.value,
         read: () => stream.readBytes().then((chunk) => chunk && decoder.decode(chunk, { stream: true })),
         close: () => scope.abort(),

@@ -31,6 +31,7 @@ export type {
 export type { DeadLetter, DeadLetterOptions, Queue, QueueStatus, ReceiveOptions } from "./queue.js";
 export type { CallOptions, ReadOptions } from "./retry.js";
 export type { Shape, Shapes } from "./shapes.js";
+export type { OnRetry } from "./outage.js";
 export type { OnError, OnResult } from "./subscriber.js";
 export type { Token } from "./token.js";
 export type {

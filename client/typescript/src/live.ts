@@ -7,10 +7,12 @@
  */
 
 import { createParser, type EventSourceMessage } from "eventsource-parser";
-import { badResponse, errorOf, hasCode, invalid, RaftKVError, UnavailableError } from "./errors.js";
+import type { Claim } from "./claim.js";
+import { badResponse, errorOf, hasCode, invalid, type RaftKVError, UnavailableError } from "./errors.js";
 import { parseExact } from "./json.js";
+import { mayPass, retryPauseMs } from "./outage.js";
 import { MAX_ANSWER_BYTES, silence } from "./retry.js";
-import { backoffMs, Scope } from "./scope.js";
+import { Scope } from "./scope.js";
 import { guarded, type Subscriber } from "./subscriber.js";
 
 /** A node's limit for one stream. */
@@ -21,6 +23,8 @@ const SILENCE_MS = 15_000;
 const SETTLE_MS = 100;
 const SETTLE_ROUNDS = 20;
 const MAX_BACKOFF_MS = 3000;
+/** The pause between the requests of a feed that may not keep a stream open. */
+const POLL_MS = 1000;
 const CHANGED = Symbol("changed");
 
 export interface LiveOptions {
@@ -42,6 +46,14 @@ export interface Stream {
 /** Posts to the first node that accepts, within the client's timeout. */
 type Open = (path: string, body: string, signal: AbortSignal) => Promise<Stream>;
 
+/** Gives a claim if streams share their connections with other tabs. */
+type Share = (interrupt: () => void, signal: AbortSignal) => Claim | undefined;
+
+/** A captive portal answers with 200 too. */
+export function checkStream(contentType: string | null | undefined): void {
+  if (!contentType?.startsWith("text/event-stream")) throw badResponse("it is no stream of events");
+}
+
 /** The subscriptions of one client. */
 export class Live {
   readonly followsRestores: boolean;
@@ -53,6 +65,7 @@ export class Live {
     readonly open: Open,
     readonly closed: AbortSignal,
     { onConnection, followRestores }: LiveOptions,
+    readonly share?: Share,
   ) {
     if (onConnection !== undefined && typeof onConnection !== "function")
       throw invalid("onConnection must be a function");
@@ -88,6 +101,9 @@ class Feed {
   isConnected: boolean | undefined;
   readonly #subscribers = new Map<string, Subscriber>();
   readonly #life: Scope;
+  readonly #claim: Claim | undefined;
+  /** That of the present request. */
+  #scope: Scope | undefined;
   #ids = 0;
   #onChange: (() => void) | undefined;
   #failures = 0;
@@ -100,6 +116,7 @@ class Feed {
     this.#life.signal.addEventListener("abort", () => {
       for (const id of this.#subscribers.keys()) this.#remove(id)?.stop();
     });
+    this.#claim = live.share?.(() => this.#scope?.abort(CHANGED), this.#life.signal);
   }
 
   get hasRoom(): boolean {
@@ -129,13 +146,12 @@ class Feed {
       await this.#life.pause(pauseMs).catch(() => {});
       if (this.#life.signal.aborted) return;
       const sent = [...this.#subscribers];
-      try {
-        await this.#follow(sent);
-      } catch (error) {
-        if (this.#life.signal.aborted) return;
-        this.#refused(sent, error as RaftKVError);
-      }
-      pauseMs = this.#failures && backoffMs(this.#failures, MAX_BACKOFF_MS);
+      const scope = (this.#scope = new Scope(this.#life.signal));
+      const error = await this.#follow(sent, scope).catch((error: unknown) => error);
+      scope.abort();
+      if (this.#life.signal.aborted) return;
+      if (error !== undefined && error !== CHANGED) this.#refused(sent, error as RaftKVError);
+      pauseMs = this.#failures && retryPauseMs(error, this.#failures, MAX_BACKOFF_MS);
     }
   }
 
@@ -143,8 +159,12 @@ class Feed {
     this.#failures++;
     this.#setConnected(false);
     if (error instanceof UnavailableError) return this.#subscribers.forEach((one) => one.fail(error, "outage"));
+    const hasBegun = sent.some(([, one]) => one.wasAccepted);
+    // A certificate that was never trusted is a mistake in the settings.
+    if (mayPass(error) && (hasBegun || error.code !== "tls_failed"))
+      return this.#subscribers.forEach((one) => one.fail(error, error.code));
     // A restore may bring a deleted keyspace back.
-    if (this.live.followsRestores && hasCode(error, "unknown_keyspace") && sent.some(([, one]) => one.wasAccepted))
+    if (this.live.followsRestores && hasCode(error, "unknown_keyspace") && hasBegun)
       return this.#subscribers.forEach((one) => one.fail(error, "deleted"));
     // A new query may be the cause, for example by its size. The others then try again without it.
     const added = sent.filter(([, one]) => !one.wasAccepted);
@@ -152,16 +172,20 @@ class Feed {
   }
 
   /** Returns when the stream has to be replaced. */
-  async #follow(sent: [string, Subscriber][]): Promise<void> {
+  async #follow(sent: [string, Subscriber][], scope: Scope): Promise<void> {
+    const isPoll = this.#claim?.mayStream === false;
     const changed = new Promise<void>((resolve) => (this.#onChange = resolve));
-    const body = `{"queries":[${sent.map(([id, one]) => one.query(id)).join()}]}`;
-    const stream = await this.live.open(`${this.root}/live`, body, this.#life.signal);
-    const [scope, openedAt] = [new Scope(this.#life.signal), performance.now()];
+    const body = `{"queries":[${sent.map(([id, one]) => one.query(id, isPoll)).join()}]}`;
+    const stream = await this.live.open(`${this.root}/live`, body, scope.signal);
+    const openedAt = performance.now();
     for (const [, one] of sent) one.wasAccepted = true;
     void Promise.allSettled([changed, this.#settle(sent, scope)]).then(() => scope.abort(CHANGED));
     try {
       this.#setConnected(true);
-      await this.#read(stream, scope);
+      await this.#read(stream, scope, isPoll ? new Set(sent.map(([id]) => id)) : undefined);
+      stream.close();
+      this.#failures = 0;
+      await scope.pause(POLL_MS);
     } catch (error) {
       if (error === CHANGED || performance.now() - openedAt > MAX_BACKOFF_MS) this.#failures = 0;
       if (error === CHANGED) return;
@@ -172,7 +196,6 @@ class Feed {
       stream.leave();
       this.#setConnected(false);
     } finally {
-      scope.abort();
       stream.close();
     }
   }
@@ -184,15 +207,16 @@ class Feed {
     }
   }
 
-  async #read(stream: Stream, scope: Scope): Promise<never> {
+  /** Returns only for a poll, once its `awaited` queries have had an outcome. */
+  async #read(stream: Stream, scope: Scope, awaited?: Set<string>): Promise<void> {
     const parser = createParser({
       maxBufferSize: MAX_ANSWER_BYTES,
-      onEvent: (message) => this.#dispatch(message),
+      onEvent: (message) => this.#dispatch(message, awaited),
       onError: () => {
-        throw new RaftKVError("bad_response", "the answer is no stream of live queries: check the endpoints");
+        throw badResponse("its stream is malformed");
       },
     });
-    for (;;) {
+    while (awaited?.size !== 0) {
       scope.abortAfter(SILENCE_MS, silence);
       const text = await scope.race(stream.read().catch(() => undefined));
       if (text === undefined) throw new UnavailableError("connection_failed", "the stream has ended");
@@ -200,8 +224,9 @@ class Feed {
     }
   }
 
-  #dispatch({ event, data }: EventSourceMessage): void {
+  #dispatch({ event, data }: EventSourceMessage, awaited?: Set<string>): void {
     const { id, tag, result, status } = fieldsOf(data);
+    awaited?.delete(id);
     if (event === "end") throw errorOf(status, data);
     if (event === "error") this.#subscribers.get(id)?.fail(errorOf(status, data));
     if (event === "result") this.#subscribers.get(id)?.give(tag, result);

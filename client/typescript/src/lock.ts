@@ -9,19 +9,12 @@
 import { parse, stringify } from "lossless-json";
 import { checkOptions, whole } from "./checks.js";
 import { bytes } from "./encoding.js";
-import {
-  hasCode,
-  invalid,
-  LockHeldError,
-  OutcomeUnknownError,
-  PluginError,
-  RaftKVError,
-  UnavailableError,
-} from "./errors.js";
+import { badResponse, hasCode, invalid, LockHeldError, PluginError, RaftKVError, UnavailableError } from "./errors.js";
+import { isFault, Outage, retryPauseMs } from "./outage.js";
 import { pluginRequest, waiting } from "./plugin.js";
 import type { CallOptions } from "./retry.js";
-import { backoffMs, Scope } from "./scope.js";
-import type { Channel } from "./transport.js";
+import { Scope } from "./scope.js";
+import { type Channel, decoded } from "./transport.js";
 
 /** Shares of the TTL. A shard's time may run a tenth fast, and a tenth is left for the holder to stop. */
 const RENEWED_AFTER = 1 / 3;
@@ -44,6 +37,13 @@ export interface LockOptions extends CallOptions {
   waitMs?: number;
 }
 
+interface Command {
+  op: string;
+  owner?: string;
+  token?: bigint;
+  ttl_ms?: number;
+}
+
 /** One lock in the cluster. Its name is its routing key. */
 class Remote {
   constructor(
@@ -62,6 +62,7 @@ class Remote {
     } catch (error) {
       // A shard that was rebuilt from an old replica may not have reached the index.
       if (after > 0n && hasCode(error, "invalid_argument")) return this.look(0n, 0, options);
+      if (after > 0n && isFault(error)) throw error;
       if (!(error instanceof PluginError || error instanceof SyntaxError)) throw error;
     }
     throw new RaftKVError(
@@ -70,14 +71,19 @@ class Remote {
     );
   }
 
-  /** Returns `undefined` if the plugin refuses with the code `expected`. */
-  async apply(command: object, expected: number, options: CallOptions): Promise<Buffer | undefined> {
+  /** Returns the lease's token, or `undefined` if the plugin refuses with the code `expected`. */
+  async apply(command: Command, expected: number, options: CallOptions): Promise<bigint | undefined> {
     const request = pluginRequest("apply", this.name, stringify({ ...command, lock: this.name }) ?? "");
+    const read = decoded((body) => {
+      const lease = parse(String(body), null, (digits) => BigInt(digits)) as { token?: unknown } | null;
+      const token = command.op === "release" && lease === null ? command.token : lease?.token;
+      // Any other 200, such as a proxy's, must not count as a renewal.
+      if (typeof token !== "bigint" || token !== (command.token ?? token)) throw badResponse("it has no lease");
+      return token;
+    });
     try {
-      return await this.channel.send(
-        { ...request, isDedicated: true, lane: "token" in command ? "lease" : "" },
-        options,
-      );
+      const lane = command.token === undefined ? "" : "lease";
+      return await this.channel.send({ ...request, isDedicated: true, lane, read }, options);
     } catch (error) {
       if (error instanceof PluginError && error.pluginCode === expected) return undefined;
       throw error;
@@ -90,9 +96,8 @@ class Remote {
 
   async take(owner: string, options: CallOptions): Promise<Lock | undefined> {
     let sent = performance.now();
-    const lease = await this.apply({ op: "acquire", owner, ttl_ms: this.ttlMs }, HELD, options);
-    if (!lease) return undefined;
-    const { token } = parse(String(lease), null, (digits) => BigInt(digits)) as { token: bigint };
+    const token = await this.apply({ op: "acquire", owner, ttl_ms: this.ttlMs }, HELD, options);
+    if (token === undefined) return undefined;
     if (performance.now() - sent > this.ttlMs * RENEWED_AFTER) {
       // Little of the lease is left, so the holder begins after a renewal.
       sent = performance.now();
@@ -119,7 +124,7 @@ export async function acquire(channel: Channel, name: string, options: LockOptio
   try {
     // A query comes first, so that no command reaches another plugin.
     let seen = await remote.look(0n, 0, call);
-    for (let failures = 0; seen.owner === undefined || leftMs() > 0;) {
+    for (const outage = new Outage(scope, channel.onRetry); seen.owner === undefined || leftMs() > 0;) {
       try {
         if (seen.owner === undefined) {
           taking = remote.take(owner, { timeoutMs });
@@ -128,9 +133,10 @@ export async function acquire(channel: Channel, name: string, options: LockOptio
           if (leftMs() === 0) seen.index = 0n;
         }
         seen = await remote.look(seen.index, Math.min(leftMs(), LONGEST_WAIT_MS), call);
+        outage.end();
       } catch (error) {
-        if (!(error instanceof UnavailableError || error instanceof OutcomeUnknownError) || leftMs() === 0) throw error;
-        await scope.pause(backoffMs(failures++));
+        if (leftMs() === 0) throw error;
+        await outage.outlast(error);
       }
     }
     throw new LockHeldError("lock_held", `${seen.owner} holds the lock ${name}`);
@@ -207,7 +213,9 @@ export class Lock implements AsyncDisposable {
         break;
       } catch (error) {
         if (hasCode(error, "unknown_keyspace")) break;
-        await this.#life.pause(backoffMs(failures));
+        this.#life.throwIfAborted();
+        this.#remote.channel.onRetry(error as RaftKVError);
+        await this.#life.pause(retryPauseMs(error, failures, 500));
       }
     }
     throw this.#lost("its renewal was refused");

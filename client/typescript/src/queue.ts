@@ -3,7 +3,7 @@
 import { checkOptions, whole } from "./checks.js";
 import { type ConsumeOptions, Consumer, type Handler, settingsOf } from "./consumer.js";
 import { bytes, unsigned } from "./encoding.js";
-import { hasCode, invalid, PluginError, RaftKVError } from "./errors.js";
+import { badResponse, hasCode, invalid, PluginError, RaftKVError } from "./errors.js";
 import { parseExact, stringifyExact } from "./json.js";
 import {
   type Command,
@@ -14,16 +14,19 @@ import {
   Message,
   spreadMs,
 } from "./message.js";
+import { Outage } from "./outage.js";
 import { pluginRequest, waiting } from "./plugin.js";
 import type { CallOptions } from "./retry.js";
 import { Scope } from "./scope.js";
-import type { Channel } from "./transport.js";
+import { type Channel, decoded } from "./transport.js";
 
 const UNKNOWN_REQUEST = 1_000_001;
 /** Bounds the time for which a hung node delays a waiter. */
 const LONGEST_WAIT_MS = 15_000;
 /** A receive may only move dead letters. So it goes on this long after its wait, if more are visible. */
 const GRACE_MS = 1000;
+/** A member of each answer, so that no other 200, such as a proxy's, counts as one. */
+const ANSWERS: Record<string, string> = { send: "id", receive: "messages", extend: "deadline_ms", ack: "id" };
 
 export interface ReceiveOptions extends CallOptions {
   /** 1 to 32; 1 by default. */
@@ -92,7 +95,7 @@ export class Queue {
     return BigInt((await this.#call<Pick<Delivered, "id">>({ op: "send", body, delay_ms }, options)).id);
   }
 
-  /** Takes messages, and hides them. Returns none after `waitMs`. */
+  /** Takes messages, and hides them. Returns none after `waitMs`. The wait goes on through outages. */
   async receive(options: ReceiveOptions = {}): Promise<Message[]> {
     checkOptions(options, "max", "visibilityMs", "waitMs");
     const { max = 1, visibilityMs = 30_000, waitMs = 0 } = options;
@@ -100,12 +103,19 @@ export class Queue {
     whole("visibilityMs", visibilityMs, 1, MAX_HIDDEN_MS);
     const end = performance.now() + (waitMs === Infinity ? waitMs : whole("waitMs", waitMs, 0));
     const scope = new Scope(this.#channel.closed, options.signal);
+    const outage = new Outage(scope, this.#channel.onRetry);
     try {
-      for (let misses = 0; ; misses++) {
-        const messages = await this.take(max, visibilityMs, options);
-        if (messages.length > 0) return messages;
-        await scope.pause(Math.min(spreadMs(misses), end - performance.now()));
-        if (performance.now() > end + GRACE_MS || !(await this.untilReady(end, options))) return [];
+      for (let misses = 0; ;) {
+        try {
+          const messages = await this.take(max, visibilityMs, options);
+          if (messages.length > 0) return messages;
+          outage.end();
+          await scope.pause(Math.min(spreadMs(misses++), end - performance.now()));
+          if (performance.now() > end + GRACE_MS || !(await this.untilReady(end, options))) return [];
+        } catch (error) {
+          if (misses === 0 || performance.now() >= end) throw error;
+          await outage.outlast(error);
+        }
       }
     } finally {
       scope.detach();
@@ -161,6 +171,11 @@ export class Queue {
   async purge(options: CallOptions = {}): Promise<number> {
     checkOptions(options);
     return this.#sweep("purge", "removed", options);
+  }
+
+  /** @internal */
+  onRetry(error: RaftKVError): void {
+    this.#channel.onRetry(error);
   }
 
   /** @internal */
@@ -231,9 +246,14 @@ export class Queue {
       ...pluginRequest(kind, this.name, stringifyExact(command)),
       isDedicated: command.op === "extend",
       lane: laneOf(command),
+      read: decoded((body) => {
+        const [answer, member] = [parseExact(String(body)), ANSWERS[command.op]];
+        if (member && !(member in Object(answer))) throw badResponse(`it lacks ${member}`);
+        return answer as T;
+      }),
     };
     try {
-      return parseExact(String(await this.#channel.send(request, options))) as T;
+      return await this.#channel.send(request, options);
     } catch (cause) {
       if (!(cause instanceof PluginError) || cause.pluginCode !== UNKNOWN_REQUEST) throw cause;
       const remedy = "activate queue 0.1.3 or later with `raft-kv-client plugin activate`";

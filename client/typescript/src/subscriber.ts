@@ -39,13 +39,15 @@ export class Subscriber {
     return (this.#last.tag ?? this.#last.failure) === undefined;
   }
 
-  /** Its entry in a stream's request. */
-  query(id: string): string {
+  /** Its entry in a stream's request. A poll ends with the last outcome, so it asks for unchanged ones too. */
+  query(id: string, isPoll: boolean): string {
     const { key, method, args } = this.#invocation;
-    return `{"arguments":${args},${JSON.stringify({ id, key, method, seen: this.#last.tag }).slice(1)}`;
+    const seen = isPoll ? undefined : this.#last.tag;
+    return `{"arguments":${args},${JSON.stringify({ id, key, method, seen }).slice(1)}`;
   }
 
   give(tag: string, result: unknown): void {
+    if (this.#last.tag === tag) return;
     this.#last = { tag };
     void this.#notify(() => this.#onResult(result));
   }
@@ -78,11 +80,11 @@ export class Subscriber {
   }
 }
 
-/** A callback's exception must not end the subscriptions beside it. */
+/** A callback's exception must not end the work beside it. */
 export async function guarded(callback: () => unknown): Promise<void> {
   try {
     await callback();
   } catch (error) {
-    console.error("raftkv: the callback of a live query failed:", error);
+    console.error("raftkv: a callback failed:", error);
   }
 }

@@ -3,13 +3,20 @@
 import { AccessError, hasCode, invalid, InvalidArgumentError, UnavailableError } from "./errors.js";
 import type { Scope } from "./scope.js";
 
-/** A passing failure of the sign-in service must not end all subscriptions. */
+/** A passing failure of the sign-in service must not fail all calls. */
 const RETRY_PAUSES_MS = [200, 1000, 5000];
 
 /** A function is called for the first request, and again after a node has refused its token. */
 export type Token = string | (() => string | Promise<string>);
 
 type Header = { authorization?: string };
+
+const renewable = new WeakSet<Error>();
+
+/** Whether a later call of the token function can mend this error. */
+export function isRenewable(error: unknown): boolean {
+  return error instanceof Error && renewable.has(error);
+}
 
 export class Credentials {
   /** Absent while the function has to be asked. */
@@ -45,8 +52,12 @@ export class Credentials {
         return (this.current = headerOf(await this.#source?.call(undefined)));
       } catch (cause) {
         const pauseMs = pauses.shift();
-        if (pauseMs === undefined || cause instanceof InvalidArgumentError) {
-          throw new AccessError("unauthenticated", `the token function gave no token (${String(cause)})`, { cause });
+        const isSignedOut = cause instanceof InvalidArgumentError;
+        if (pauseMs === undefined || isSignedOut) {
+          const message = `the token function gave no token (${String(cause)})`;
+          const error = new AccessError("unauthenticated", message, { cause });
+          if (!isSignedOut) renewable.add(error);
+          throw error;
         }
         await this.life.pause(pauseMs);
       }
@@ -57,6 +68,7 @@ export class Credentials {
   discards(sent: Header, error: unknown): boolean {
     if (!this.#source || !hasCode(error, "unauthenticated")) return false;
     if (this.current === sent) this.current = undefined;
+    renewable.add(error as Error);
     return true;
   }
 }

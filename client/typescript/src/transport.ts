@@ -14,11 +14,20 @@ import * as https from "node:https";
 import { setImmediate } from "node:timers";
 import { type Answer, BATCH_TYPE, callOf } from "./batch.js";
 import { Budget } from "./budget.js";
-import { checkFields, flag, parseEndpoints, whole } from "./checks.js";
+import { checkFields, flag, parseEndpoints, prefixOf, whole } from "./checks.js";
 import { type Attempt, type Batch, Coalescer } from "./coalescer.js";
-import { badResponse, errorOf, hasCode, InvalidArgumentError, RaftKVError, UnavailableError } from "./errors.js";
+import {
+  badResponse,
+  errorOf,
+  hasCode,
+  invalid,
+  InvalidArgumentError,
+  RaftKVError,
+  UnavailableError,
+} from "./errors.js";
 import type { Link } from "./handle.js";
-import { Live, type LiveOptions, type Stream } from "./live.js";
+import { checkStream, Live, type LiveOptions, type Stream } from "./live.js";
+import { type OnRetry, retryWarner } from "./outage.js";
 import {
   AMBIGUOUS,
   ANSWERS_OF_STATE_MACHINE,
@@ -37,6 +46,7 @@ import {
 } from "./retry.js";
 import { backoffMs, Scope } from "./scope.js";
 import { Sessions } from "./sessions.js";
+import { guarded } from "./subscriber.js";
 import { parseTls } from "./tls.js";
 import { Credentials, type Token } from "./token.js";
 
@@ -48,6 +58,7 @@ const BATCHED_PATHS = /^\/(kv\/|kv-atomic$|apply\/|query\/|transact$|objects\/-\
 const POOLED_CONNECTIONS = 64;
 /** Below the node's idle timeout of 75 s. */
 const IDLE_MS = 30_000;
+const OPTIONS = ["timeoutMs", "token", "tls", "onConnection", "onRetry", "coalesce", "followRestores"];
 
 export interface ClientOptions<T extends Token = string> extends LiveOptions {
   /** For a call with all its retries; 10,000 by default. */
@@ -58,6 +69,8 @@ export interface ClientOptions<T extends Token = string> extends LiveOptions {
   tls?: { ca?: string | Buffer; cert?: string | Buffer; key?: string | Buffer };
   /** Whether concurrent calls share requests; true by default. */
   coalesce?: boolean;
+  /** Gets each failure that a watch, a lock, a wait or a consumer's acknowledgement outlasts; a warning by default. */
+  onRetry?: OnRetry;
 }
 
 export interface Request<T> {
@@ -88,6 +101,7 @@ export interface Decoder<T> {
 export interface Channel {
   send<T>(request: Request<T>, options: CallOptions): Promise<T>;
   subscribe: Link["subscribe"];
+  onRetry: OnRetry;
   /** The same for all keyspaces of a client. */
   closed: AbortSignal;
   keyspace(): string;
@@ -99,6 +113,7 @@ type Prepared<T> = Omit<Request<T>, "query" | "isWrite" | "key" | "lane">;
 export class Transport {
   readonly life = new Scope();
   readonly live: Live;
+  readonly onRetry: OnRetry;
   readonly #endpoints: [URL, ...URL[]];
   readonly #timeoutMs: number;
   readonly #credentials: Credentials;
@@ -113,8 +128,10 @@ export class Transport {
   #hasSessions: boolean | undefined;
 
   constructor(endpoints: string | readonly string[], options: ClientOptions<Token>) {
-    checkFields("options", options, ["timeoutMs", "token", "tls", "onConnection", "coalesce", "followRestores"]);
-    const { timeoutMs = 10_000, token, tls, coalesce = true } = options;
+    checkFields("options", options, OPTIONS);
+    const { timeoutMs = 10_000, token, tls, coalesce = true, onRetry = retryWarner() } = options;
+    if (typeof onRetry !== "function") throw invalid("onRetry must be a function");
+    this.onRetry = (error) => void guarded(() => onRetry(error));
     this.#endpoints = parseEndpoints(endpoints, tls !== undefined);
     this.#timeoutMs = whole("timeoutMs", timeoutMs, 1, MAX_TIMEOUT_MS);
     this.#credentials = new Credentials(token, this.life);
@@ -208,6 +225,7 @@ export class Transport {
 
   #stream(path: string, body: string, signal: AbortSignal): Promise<Stream> {
     const read: Request<Stream>["read"] = (response, leave) => {
+      checkStream(response.headers["content-type"]);
       const chunks = response.setEncoding("utf8")[Symbol.asyncIterator]() as AsyncIterator<string, undefined>;
       return Promise.resolve({ read: async () => (await chunks.next()).value, close: () => response.destroy(), leave });
     };
@@ -271,7 +289,7 @@ export class Transport {
       host: endpoint.hostname.replace(/^\[|]$/g, ""),
       port: endpoint.port,
       method: request.method,
-      path: attempt.root + request.path,
+      path: prefixOf(endpoint) + attempt.root + request.path,
       headers: { ...request.headers, ...attempt.credentials },
       agent: request.isDedicated ? this.#dedicated : this.#pooled,
     });
@@ -301,6 +319,8 @@ export class Transport {
         this.#note(endpoint, response, request.path === PROBE.path);
         throw refusalOf({ status: statusCode, headers }, await scope.race(readBody(response)), attempt);
       }
+      // A plugin's response may be any bytes, so its decoder would accept a captive portal's page.
+      if (headers["content-type"]?.startsWith("text/html")) throw badResponse("it is a web page");
       const { read } = request;
       const result =
         "decode" in read

@@ -8,9 +8,10 @@ import type { IncomingMessage } from "node:http";
 import { createParser, type EventSourceMessage } from "eventsource-parser";
 import { checkFields, checkOptions, flag, whole } from "./checks.js";
 import { type Bytes, field, json, percent, type Row } from "./encoding.js";
-import { badResponse, errorOf, invalid, RaftKVError, UnavailableError } from "./errors.js";
+import { badResponse, errorOf, hasCode, invalid, RaftKVError, UnavailableError } from "./errors.js";
+import { Outage } from "./outage.js";
 import { type CallOptions, MAX_ANSWER_BYTES } from "./retry.js";
-import { backoffMs, Scope } from "./scope.js";
+import { Scope } from "./scope.js";
 import { type Channel, failureOf, type Request } from "./transport.js";
 
 /** A node is given up after this many progress intervals without a byte. */
@@ -187,16 +188,18 @@ export class Watch<E> implements AsyncIterableIterator<E[]>, Disposable {
   }
 
   async #nextBatch(): Promise<Batch> {
-    for (let failures = 0; ; failures++) {
+    for (const outage = new Outage(this.#life, this.#channel.onRetry); ;) {
       try {
         this.#stream ??= await this.#connect();
         return (await this.#stream.batches.next()).value;
       } catch (error) {
         this.#life.signal.throwIfAborted();
-        if (!(error instanceof UnavailableError)) throw error;
-        this.#stream?.leave();
+        const stream = this.#stream;
         this.#stream = undefined;
-        await this.#life.pause(backoffMs(failures));
+        if (error instanceof UnavailableError) stream?.leave();
+        // The next request renews the token, or is refused.
+        const hasExpired = stream && hasCode(error, "unauthenticated");
+        await outage.outlast(hasExpired ? new UnavailableError("unauthenticated", (error as Error).message) : error);
       }
     }
   }

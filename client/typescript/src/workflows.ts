@@ -2,11 +2,13 @@
 
 import { checkOptions, flag, objectKey, typeName, whole } from "./checks.js";
 import { json, percent } from "./encoding.js";
-import { invalid, ObjectError, UnavailableError } from "./errors.js";
+import { invalid, ObjectError } from "./errors.js";
 import { parseExact } from "./json.js";
 import type { KeysOptions } from "./objects.js";
+import { Outage } from "./outage.js";
 import { keyHeader } from "./plugin.js";
 import type { CallOptions } from "./retry.js";
+import { Scope } from "./scope.js";
 import { type Channel, decoded } from "./transport.js";
 
 const POLL_MS = 30_000;
@@ -104,15 +106,23 @@ export class Workflows {
     const end = performance.now() + (limitMs === Infinity ? limitMs : whole("waitMs", limitMs, 0));
     const request = reading<R>(key, name, options);
     let run = await this.#channel.send(request, options);
-    while (run.status === "running" && performance.now() < end) {
-      const waitMs = Math.min(POLL_MS, end - performance.now());
-      try {
-        run = await this.#channel.send({ ...request, waitMs, isDedicated: true }, options);
-      } catch (error) {
-        if (!(error instanceof UnavailableError) || options.signal?.aborted || performance.now() >= end) throw error;
+    const scope = new Scope(this.#channel.closed, options.signal);
+    const outage = new Outage(scope, this.#channel.onRetry);
+    try {
+      while (run.status === "running" && performance.now() < end) {
+        const waitMs = Math.min(POLL_MS, end - performance.now());
+        try {
+          run = await this.#channel.send({ ...request, waitMs, isDedicated: true }, options);
+          outage.end();
+        } catch (error) {
+          if (performance.now() < end) await outage.outlast(error);
+          if (performance.now() >= end) throw error;
+        }
       }
+      return run;
+    } finally {
+      scope.detach();
     }
-    return run;
   }
 
   /** Asks a run to stop, so that it can compensate. `force` ends it at once, without running its code. */

@@ -1,7 +1,7 @@
 /** End users, live queries and runs. The browser's client runs here on the `fetch` of Node.js. */
 
 import { deepEqual, equal, match, ok, rejects, throws } from "node:assert/strict";
-import { createHmac, randomUUID } from "node:crypto";
+import { randomUUID } from "node:crypto";
 import { EventEmitter, on, once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -9,24 +9,15 @@ import { after, before, describe, test } from "node:test";
 import * as node from "raftkv";
 import * as browser from "raftkv/browser";
 import { testCoalescing } from "./coalescing.js";
-import { Cluster, connect, proxy, run } from "./support.js";
+import { Cluster, connect, ISSUER, jwt, proxy, run } from "./support.js";
 
-const SECRET = randomUUID();
 const WEB = `[keyspaces.boards]
 origins = ["http://localhost:3000"]
 rate = 1000
-issuers = [{ issuer = "tests", audience = "boards", secret = "${SECRET}" }]
+issuers = [${ISSUER}]
 `;
 const cluster = new Cluster();
 let operator, boards, runs;
-
-function jwt(seconds = 3600) {
-  const claims = { iss: "tests", aud: "boards", sub: randomUUID(), exp: Math.ceil(Date.now() / 1000) + seconds };
-  const signed = [{ alg: "HS256" }, claims]
-    .map((part) => Buffer.from(JSON.stringify(part)).toString("base64url"))
-    .join(".");
-  return `${signed}.${createHmac("sha256", SECRET).update(signed).digest("base64url")}`;
-}
 
 /** `next` gives each result or error in turn. `onResult` can hold the subscription up. */
 function follow(query, args = {}, onResult = () => {}) {

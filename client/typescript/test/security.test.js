@@ -1,10 +1,13 @@
 import { doesNotMatch, equal, ok, rejects, throws } from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
+import net from "node:net";
 import { join } from "node:path";
+import { pipeline } from "node:stream";
 import { after, before, test } from "node:test";
+import { createServer } from "node:tls";
 import { inspect } from "node:util";
 import { AccessError, Client, InvalidArgumentError } from "raftkv";
-import { Cluster, connect, take } from "./support.js";
+import { Cluster, connect, listen, take } from "./support.js";
 
 const cluster = new Cluster();
 const pem = (name) => readFileSync(join(cluster.folder, "certs", name));
@@ -49,6 +52,25 @@ test("a wrong token, an untrusted node and plain text are refused", async (t) =>
   await rejects(connect(t, cluster.endpoints, { token: "wrong", tls: { ca } }).get("k"), AccessError);
   await rejects(connect(t, cluster.endpoints, { token, tls: {} }).put("k", ""), { code: "tls_failed" });
   await rejects(connect(t, cluster.endpoints).get("k"), { code: "tls_required" });
+});
+
+test("a watch outlasts a portal's certificate", async (t) => {
+  const portal = createServer({ cert: pem("billing.crt"), key: pem("billing.key") });
+  let isCaptive = false;
+  const open = [];
+  const front = net.createServer((socket) => {
+    open.push(socket);
+    if (isCaptive) portal.emit("connection", socket);
+    else pipeline(socket, net.connect(cluster.endpoints[0].split(":")[1], "127.0.0.1"), socket, () => {});
+  });
+  t.after(() => front.close());
+  const onRetry = ({ code }) => (isCaptive &&= code !== "tls_failed");
+  const watch = await connect(t, await listen(front), { token, tls: { ca }, onRetry }).watch({ key: "orders/2" });
+  isCaptive = true;
+  open.forEach((socket) => socket.destroy());
+  const version = await connect(t, cluster.endpoints, { token, tls: { ca } }).put("orders/2", "tea");
+  equal((await take(watch, 1))[0].version, version);
+  ok(!isCaptive);
 });
 
 test("bad settings are refused without quoting them", () => {

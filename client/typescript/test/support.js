@@ -1,6 +1,7 @@
 /** Real nodes, and a proxy in front of them, on free ports of loopback. */
 
 import { execFile, spawn } from "node:child_process";
+import { createHmac, randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import http from "node:http";
@@ -15,7 +16,20 @@ const program = (name) => join(process.env.PROGRAMS, name);
 // Exit handlers stop the nodes, also when the runner gives a file up.
 for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
 
-async function listen(server) {
+/** The issuer of `jwt`, for a web file. */
+const SECRET = randomUUID();
+export const ISSUER = `{ issuer = "tests", audience = "boards", secret = "${SECRET}" }`;
+
+/** The token of a new end user. */
+export function jwt(seconds = 3600) {
+  const claims = { iss: "tests", aud: "boards", sub: randomUUID(), exp: Math.ceil(Date.now() / 1000) + seconds };
+  const signed = [{ alg: "HS256" }, claims]
+    .map((part) => Buffer.from(JSON.stringify(part)).toString("base64url"))
+    .join(".");
+  return `${signed}.${createHmac("sha256", SECRET).update(signed).digest("base64url")}`;
+}
+
+export async function listen(server) {
   await once(server.listen(0, "127.0.0.1"), "listening");
   return `127.0.0.1:${server.address().port}`;
 }
@@ -29,17 +43,21 @@ export class Cluster {
     this.endpoints = await Promise.all(holders.map(listen));
     await Promise.all(holders.map((holder) => once(holder.close(), "close")));
     const members = this.endpoints.map((endpoint, index) => `node${index}=${endpoint}`).join();
-    this.nodes = this.endpoints.map((_, index) => {
+    this.flags = this.endpoints.map((_, index) => {
       const id = `node${index}`;
-      const flags = ["--node-id", id, "--cluster", members, "--shards", "1", "--log", "error", ...flagsOf(id)];
-      const node = spawn(program("raft-kv"), flags, {
-        cwd: this.folder,
-        env: { RAFTKV_SHARED_ARTIFACTS: process.env.RAFTKV_SHARED_ARTIFACTS },
-        stdio: ["ignore", "ignore", "inherit"],
-      });
-      process.on("exit", () => node.kill("SIGKILL"));
-      return { node, exit: once(node, "exit") };
+      return ["--node-id", id, "--cluster", members, "--shards", "1", "--log", "error", ...flagsOf(id)];
     });
+    this.endpoints.forEach((_, index) => this.launch(index));
+  }
+
+  launch(index) {
+    const node = spawn(program("raft-kv"), this.flags[index], {
+      cwd: this.folder,
+      env: { RAFTKV_SHARED_ARTIFACTS: process.env.RAFTKV_SHARED_ARTIFACTS },
+      stdio: ["ignore", "ignore", "inherit"],
+    });
+    process.on("exit", () => node.kill("SIGKILL"));
+    this.nodes[index] = { node, exit: once(node, "exit") };
   }
 
   async cli(line) {
