@@ -20,7 +20,9 @@ export class Order {
   static async checkout(wf: Workflow, lines: Line[]): Promise<End> {
     const undo: (() => Promise<unknown>)[] = [];
     // With keys of its own, the order is charged once even if it is placed again after a restore.
-    const payments = (effect: string) => wf.http("payments").idempotencyKey(`${effect}-${encodeURIComponent(wf.key)}`);
+    // A restore also gives its number out again, so the keys have the amount.
+    const payments = (effect: string, amount: number) =>
+      wf.http("payments").idempotencyKey(`${effect}-${encodeURIComponent(wf.key)}-${amount}`);
     let end: End;
     try {
       let amount = 0;
@@ -29,8 +31,8 @@ export class Order {
         undo.push(() => wf.to(Stock, sku).release(count));
       }
       await wf.to(Order, wf.key).record("charging", lines);
-      await payments("charge").post("/charges", { order: wf.key, amount });
-      undo.push(() => payments("refund").post("/refunds", { order: wf.key, amount }));
+      await payments("charge", amount).post("/charges", { order: wf.key, amount });
+      undo.push(() => payments("refund", amount).post("/refunds", { order: wf.key, amount }));
       await wf.to(Order, wf.key).record("paid", lines);
       const tracking = await Promise.race([wf.signal<string>("shipped"), wf.sleep(days(14))]);
       end = tracking ? "shipped" : "overdue";

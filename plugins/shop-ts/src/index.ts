@@ -76,7 +76,8 @@ export class Order {
     if (this.waiting > 0) return;
     this.status = "charging";
     // With a key of its own, the order is charged once even if it is placed again after a restore.
-    const payments = cx.http("payments").idempotencyKey(`charge-${encodeURIComponent(cx.key)}`);
+    // A restore also gives its number out again, so the key has the amount.
+    const payments = cx.http("payments").idempotencyKey(`charge-${encodeURIComponent(cx.key)}-${this.amount}`);
     payments.reply(this.charged).post("/charges", { order: cx.key, amount: this.amount });
   }
   private charged(cx: Cx, outcome: Outcome<HttpResponse>): void {

@@ -15,6 +15,8 @@ pub(super) struct Attempts {
     count: u64,
     /// The time of the last that may have had an effect.
     doubt_ms: Option<u64>,
+    /// Whether one was redirected, or met another.
+    is_unsure: bool,
     pub(super) last: Option<Response>,
 }
 
@@ -36,9 +38,10 @@ impl Attempts {
         }
         let response = self.last.insert(ask());
         let is_stored = response.header("idempotent-replayed") == Some("true");
-        if matches!(response.status, 500 | 502 | 504) || (is_stored && response.status >= 500) {
+        if response.status >= 500 && (is_stored || response.status != 503) {
             self.doubt_ms = Some(now_ms);
         }
+        self.is_unsure |= matches!(response.status, 300..400 | 409);
         let is_final = response.status == 402 || is_stored;
         let may_be_running = match self.doubt_ms {
             Some(doubt_ms) => now_ms.saturating_sub(doubt_ms) < PATIENCE_MS,
@@ -58,10 +61,10 @@ impl Attempts {
     }
 
     fn given_up(&self) -> Outcome {
-        match (&self.last, self.doubt_ms) {
-            (_, Some(_)) => Outcome::Unknown("it was given up, and may have had an effect".into()),
-            (Some(last), None) => refusal(last),
-            (None, None) => {
+        match (&self.last, self.doubt_ms.is_some() || self.is_unsure) {
+            (_, true) => Outcome::Unknown("it was given up, and may have had an effect".into()),
+            (Some(last), false) => refusal(last),
+            (None, false) => {
                 let message = "gave_up: its deadline passed before any attempt";
                 Outcome::Refused(Failure::new(codes::OBJECT + 412, message).into())
             }

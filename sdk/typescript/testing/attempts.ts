@@ -5,7 +5,6 @@ import type { Ending, Letter, Response } from "./letters.js";
 const RETRY_MS = 24 * 3_600_000;
 /** How long a 409 is retried: twice the default timeout, and after an attempt that may be running. */
 const [CONFLICT_MS, PATIENCE_MS] = [20_000, 600_000];
-const INCONCLUSIVE = [500, 502, 504];
 const GAVE_UP = 1_000_412;
 
 /** The service's word on whether a retry can help, if it has given one. */
@@ -20,6 +19,8 @@ export class Attempts {
   private count = 0;
   /** The time of the last that may have had an effect. */
   private doubtMs = -Infinity;
+  /** Whether one was redirected, or met another. */
+  private isUnsure = false;
   private last: Response | undefined;
 
   constructor(
@@ -40,7 +41,8 @@ export class Attempts {
   private judge(response: Response, nowMs: number): Ending | string {
     const [status, headers] = [response[0], new Map(response[1])];
     const [answered, isStored] = [`the endpoint answered ${status}`, headers.get("idempotent-replayed") === "true"];
-    if (INCONCLUSIVE.includes(status) || (isStored && status >= 500)) this.doubtMs = nowMs;
+    if (status >= 500 && (isStored || status !== 503)) this.doubtMs = nowMs;
+    this.isUnsure ||= status === 409 || (status >= 300 && status < 400);
     const isFinal = status === 402 || isStored;
     const isLimited = headers.has("retry-after") || headers.get("x-ratelimit-remaining") === "0";
     const mayBeRunning = nowMs - this.firstMs < CONFLICT_MS || nowMs - this.doubtMs < PATIENCE_MS;
@@ -56,7 +58,7 @@ export class Attempts {
 
   private givenUp(): Ending {
     if (!this.last) return { refused: [GAVE_UP, "gave_up: its deadline passed before any attempt"] };
-    if (this.doubtMs < 0) return { declined: this.last };
+    if (this.doubtMs < 0 && !this.isUnsure) return { declined: this.last };
     return { unsure: ["it was given up, and may have had an effect", this.last] };
   }
 }

@@ -35,7 +35,7 @@ pub struct MessageSelection {
     /// Only those that this key has sent.
     #[arg(long, value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
     pub sender: Option<String>,
-    /// Only those whose path, or target's key, begins with this.
+    /// Only those whose path below the endpoint's URL, or whose target's key, begins with this.
     #[arg(long, value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
     pub path: Option<String>,
     /// Only those whose error contains this.

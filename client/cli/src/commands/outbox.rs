@@ -65,7 +65,7 @@ impl<W: Write> Session<'_, W> {
             OutboxCommand::Drop(_) if is_only_dead && dead == 0 => {
                 self.warn("to drop the waiting messages, add --waiting");
             }
-            OutboxCommand::Retry { .. } if is_only_dead && dead == 0 && is_filtered => {
+            OutboxCommand::Retry { .. } if is_only_dead && is_filtered => {
                 self.warn("to retry the waiting messages, add --waiting");
             }
             _ => {}

@@ -50,7 +50,7 @@ pub(super) fn send(overlay: &mut Overlay, sent: Outgoing) -> Result<u32, Storage
     (letter.bucket, letter.hops) = (sent.target_slot, sent.hops);
     (letter.key, letter.payload) = (sent.key, sent.payload);
     (letter.from, letter.token) = (sent.from, sent.token);
-    letter.takes_response = sent.takes_response;
+    (letter.takes_response, letter.has_cause) = (sent.takes_response, sent.identity.is_some());
     letter.idempotency_key = sent.identity.map_or_else(Bytes::new, |it| it.to_vec().into());
     let sender = Sender::new(sent.generation, sent.time_ms, sent.entropy);
     let result = mail::send(&mut CommandRows(overlay), letter, sender, mail::ALLOWANCE)?;

@@ -210,8 +210,9 @@ impl Turn {
     ) -> Result<Outcome, Again> {
         let result = self.attempt(letter, attempts, &clock).await.or_else(|(what, wait)| {
             self.at_endpoint.failing_until = Some(Instant::now() + 2 * self.endpoint.timeout);
-            let again =
-                Again { error: format!("the endpoint {} {what}", self.endpoint.name), wait };
+            let error =
+                format!("the endpoint {} {what}{}", self.endpoint.name, advice::words(wait));
+            let again = Again { error, wait };
             attempts.end_after(&again, clock()).ok_or(again)
         });
         counters::count(&self.endpoint.name, result.as_ref().ok());

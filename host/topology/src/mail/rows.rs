@@ -62,6 +62,9 @@ pub struct Letter {
     /// Whether its callback can read [`Outcome::response`]. Level 5.
     #[prost(bool, tag = "12")]
     pub takes_response: bool,
+    /// Whether its key follows from a cause. Level 5.
+    #[prost(bool, tag = "13")]
+    pub has_cause: bool,
 }
 
 impl Letter {

@@ -1,4 +1,4 @@
-//! The keys of the last messages with a cause that a slot has taken from other keyspaces. A sender that was
+//! The keys of recent messages with a cause that a slot has taken from other keyspaces. A sender that was
 //! restored sends them again in a new stream, in which their numbers say nothing.
 
 use prost::Message;
@@ -30,8 +30,12 @@ impl<'a> Seen<'a> {
     }
 
     pub(super) fn add(mut self, rows: &mut impl Rows) {
-        self.mark.seen.truncate((PER_ROW - 1) * KEY_BYTES);
-        self.mark.seen.splice(..0, self.key.iter().copied());
+        // If the oldest went, each repeat of a forgotten key would push out the next one that is repeated.
+        let (is_full, seen) = (self.mark.seen.len() >= PER_ROW * KEY_BYTES, &mut self.mark.seen);
+        match seen.get_mut(usize::from(self.key[1]) % PER_ROW * KEY_BYTES..) {
+            Some(place) if is_full => place[..KEY_BYTES].copy_from_slice(self.key),
+            _ => seen.extend_from_slice(self.key),
+        }
         rows.set(&self.row, Some(&self.mark.encode_to_vec()));
     }
 }

@@ -27,9 +27,12 @@ function encodeBody(body: unknown, any: Check): [body: Data, contentType?: strin
   return [plannedJson(any, body) ?? encode(any, converted(body, ""), "the body"), "application/json"];
 }
 
-function limit(value: unknown, least: number, rule: string): string {
+/** A longer duration is rather a time since 1970. */
+const LONGEST_MS = 1e12;
+
+function limit(value: unknown, least: number, rule: string, most = Number.MAX_SAFE_INTEGER): string {
   const whole = typeof value === "number" ? Math.ceil(value) : NaN;
-  if (!(whole >= least && whole <= Number.MAX_SAFE_INTEGER)) throw new RangeError(`${rule}, and got ${String(value)}`);
+  if (!(whole >= least && whole <= most)) throw new RangeError(`${rule}, and got ${String(value)}`);
   return String(Math.max(whole, 0));
 }
 
@@ -41,11 +44,11 @@ export function httpOptions<R>(headers: Pair[], next: (headers: Pair[]) => R) {
     header,
     idempotencyKey: (key: string) => header("idempotency-key", key),
     deadline: (end: number | Date) =>
-      header(
-        end instanceof Date ? "$deadline" : "$within",
-        limit(end instanceof Date ? end.getTime() : end, -Infinity, "`deadline` takes milliseconds or a date"),
-      ),
-    attempts: (count: number) => header("$attempts", limit(count, 1, "`attempts` takes a number from 1")),
+      end instanceof Date
+        ? header("$deadline", limit(end.getTime(), -Infinity, "`deadline` takes a valid date"))
+        : header("$within", limit(end, -Infinity, "`deadline` takes milliseconds from now, or a Date", LONGEST_MS)),
+    attempts: (count: number) =>
+      header("$attempts", limit(count, Number.isInteger(count) ? 1 : NaN, "`attempts` takes a whole number from 1")),
     timeout: (time: number) => header("$timeout", limit(time, 1, "`timeout` takes milliseconds from 1")),
   };
 }
@@ -81,5 +84,5 @@ export function httpMethods<R>(any: Check, headers: Pair[], send: (line: Pair, h
 export function httpResponse([status, pairs, body]: RawResponse): HttpResponse {
   const headers = Object.create(null) as Record<string, string>;
   for (const [name, value] of pairs) headers[name] = name in headers ? `${headers[name]}, ${value}` : value;
-  return { status, headers, body, text: () => mail.text(body), json: () => parse(mail.text(body)) };
+  return { status, headers, body, text: () => mail.text(body), json: () => parse(body) };
 }

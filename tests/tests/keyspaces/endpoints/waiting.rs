@@ -58,6 +58,8 @@ fn advising(request: &Request, is_first: bool) -> Option<Response> {
         "stored" => with(500, "idempotent-replayed", "true"),
         "broken" => with(500, "x-trace", "7"),
         "busy" => with(503, "x-trace", "7"),
+        "gateway" => Response::new(524),
+        "conflict" => Response::new(409),
         "moved" => with(301, "location", "/elsewhere"),
         "silent" => {
             thread::sleep(PATIENCE);
@@ -95,6 +97,8 @@ async fn a_call_follows_its_own_limits_and_the_advice_of_its_service() {
         ("api", "/moved", "\n", "answered", "location: /elsewhere", 1),
         ("api", "/busy", "$attempts: 3\n\n", "refused 503", "x-trace: 7", 3),
         ("api", "/broken", "$attempts: 2\n\n", "answered", "x-trace: 7", 2),
+        ("api", "/gateway", "$attempts: 1\n\n", "answered", "may have had an effect", 1),
+        ("api", "/conflict", "$attempts: 2\n\n", "answered", "may have had an effect", 2),
         ("api", "/tomorrow", "$within: 3600000\n\n", "refused 429", "retry-after", 1),
         ("api", "/silent", "$timeout: 3000\n$attempts: 1\n\n", "unknown", "within 3s", 1),
         ("api", "/late", "$deadline: 1\n\n", gave_up, "", 0),
@@ -105,7 +109,7 @@ async fn a_call_follows_its_own_limits_and_the_advice_of_its_service() {
         ("api", "/gzip", "\n", "done", "\0\nplain text", 1),
         ("api", "/gzip/raw", "Accept-Encoding: gzip\n\n", "done", "content-encoding: gzip", 1),
         ("api", "/bomb", "\n", "not kept", "", 1),
-        ("api", "/damaged", "\n", "not kept", "", 1),
+        ("api", "/damaged", "\n", "done", "content-encoding: gzip", 1),
         ("api", "/empty", "\n", "done", "", 1),
     ];
     for (endpoint, path, payload, ..) in rows {
@@ -148,7 +152,7 @@ async fn failing_calls_beyond_the_memory_hold_up_no_other_and_an_operator_picks_
         |kind: &str, count| Vec::from_iter((0..count).map(|it| format!("GET /{kind}/{it}")));
     let (limited, down) = (lines("limited", 4), lines("down", 200));
     join_all(limited.iter().map(|line| shop.send("api", line, "\n"))).await;
-    site.await_outbox("list --error 429", 4);
+    site.await_outbox("list --error hours", 4);
     join_all(down.iter().map(|line| shop.send("api", line, "\n"))).await;
     shop.send("api", "GET /healthy", "\n").await;
     assert!(shop.outcome("GET /healthy").await.starts_with("done"));

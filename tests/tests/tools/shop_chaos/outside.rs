@@ -170,7 +170,7 @@ async fn orders_are_charged_under_one_key_beside_ten_thousand_failing_calls_and_
             (1..=serde_json::from_slice::<u64>(&placed).unwrap()).map(|it| format!("{cart}-{it}"))
         {
             let end = end_of(&shop, &order).await;
-            let stored = service.lock().unwrap().stored[&format!("charge-{order}")];
+            let stored = service.lock().unwrap().stored[&format!("charge-{order}-100")];
             assert_eq!(end, if stored == 200 { "paid" } else { "unknown" }, "{order}");
             *ends.entry(end).or_default() += 1;
         }

@@ -50,6 +50,11 @@ fn an_effect_has_one_key_and_code_can_give_up() {
         run("keyspace grant probe --to other");
         wait_for("the requests", WITHIN, || (api.requests().len() == 6 * life).then_some(()));
         wait_for("an empty outbox", WITHIN, || outbox().is_empty().then_some(()));
+        // A request that is given up after the restore may have been made before it.
+        let noted = wait_for("the note", WITHIN, || {
+            call("probe", "a noted")[0].as_str().map(str::to_owned)
+        });
+        assert_eq!(noted, ["refused undefined", "unknown undefined"][life - 1]);
     }
     let mut keys = BTreeMap::<String, BTreeSet<String>>::new();
     for request in api.requests() {

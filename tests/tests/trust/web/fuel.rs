@@ -81,7 +81,10 @@ fn a_fault_on_deep_or_long_input_is_the_callers_on_every_route() {
     expect(&deep, 400, "nest at most 100 deep");
     expect(&long, 500, "trapped");
     assert_eq!(run("plugin activate mirror 0.1.0 --force --fuel 1").code, 0);
-    expect(&long, 400, "send less in one call");
+    let (arguments, less) = (format!(r#"{{"v":{long}}}"#), "send less in one call");
+    assert_refused(&site.call(&token("ada", 600), SAY, &[], &arguments), 400, less);
+    assert_refused(&site.send("POST /webhooks/open", &[], long.as_bytes()), 400, less);
+    assert_refused(&site.send(SAY, &[], arguments.as_bytes()), 500, "out_of_fuel");
     let answer = site.send(SAY, &[], format!(r#"{{"v":{}}}"#, "9".repeat(2000)).as_bytes());
     assert_refused(&answer, 400, "a number of 2000 digits");
 }

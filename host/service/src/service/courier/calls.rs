@@ -104,6 +104,10 @@ impl Courier {
         was_tried: bool,
     ) -> Option<Call> {
         let wake = self.desk.plan.lock().calls.add((id.0, letter.number), letter.sent_ms)?;
+        let is_inherited = was_tried || self.is_inherited(id, letter.number);
+        let lineage = self.node.machine.shard(self.desk.group).map(|it| it.record().lineage);
+        let restored = lineage.filter(|lineage| lineage.restored_from.is_some());
+        let restored_ms = restored.map(|lineage| lineage.generation.founded_ms());
         Some(Call {
             endpoint: letter.to.name.clone(),
             id: id.clone(),
@@ -111,7 +115,7 @@ impl Courier {
             hops: letter.hops,
             passage: if letter.token.is_empty() { Passage::Free } else { Passage::Own },
             party: Party::of(self.desk.keyspace, letter, was_tried),
-            attempts: Attempts::of(letter, was_tried || self.is_inherited(id, letter.number)),
+            attempts: Attempts::of(letter, is_inherited, restored_ms),
             wake,
             answered: None,
             seat,

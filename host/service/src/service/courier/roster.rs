@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use super::{Trouble, calls::LONGEST_PAUSE, plan::ChannelId};
 use crate::storage::Slot;
 
-/// One call's `Retry-After` delays the sweep of all others for at most this time.
+/// `Retry-After` delays a pass for at most this time.
 const LONGEST_SHELF_WAIT: Duration = Duration::from_secs(600);
 const SHELVED: &str = "it has failed, and waits on disk for its next attempt: failing calls fill half of its endpoint's calls-in-memory";
 
@@ -43,6 +43,8 @@ struct Shelf {
     is_being_read: bool,
     /// The same for the next pass, and its time.
     next: Option<((Range<u64>, u64), Instant)>,
+    /// That time moves no further.
+    latest: Option<Instant>,
 }
 
 impl Roster {
@@ -107,11 +109,14 @@ impl Roster {
     pub(super) fn shelve(&mut self, id: &ChannelId, number: u64, wait: Duration) {
         let Some(Listed { sent_ms, .. }) = self.calls.remove(&(id.0, number)) else { return };
         let (now, shelf) = (Instant::now(), self.shelves.entry(id.clone()).or_default());
+        if shelf.next.is_none() {
+            shelf.latest = Some(now + LONGEST_SHELF_WAIT);
+        }
         let ((range, oldest_ms), due) =
             shelf.next.get_or_insert(((number..number + 1, sent_ms), now + LONGEST_PAUSE));
         *range = range.start.min(number)..range.end.max(number + 1);
         *oldest_ms = sent_ms.min(*oldest_ms);
-        *due = (now + wait.min(LONGEST_SHELF_WAIT)).max(*due);
+        *due = shelf.latest.unwrap_or(now).min(now + wait).max(*due);
     }
 
     /// The ranges that are due to be read. Each must be given to [`Roster::swept`].

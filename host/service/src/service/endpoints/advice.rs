@@ -25,6 +25,16 @@ pub(super) fn wait_of(response: &Response, now: SystemTime) -> Duration {
     Duration::from_secs_f64(seconds.or(reset).unwrap_or(0.0).clamp(0.0, LONGEST.as_secs_f64()))
 }
 
+/// Says why a call makes no attempts. It is coarse, since equal errors are reported once.
+pub(super) fn words(wait: Duration) -> &'static str {
+    match wait.as_secs() {
+        0..60 => "",
+        60..3600 => ", and asked for a pause of minutes",
+        3600..86_400 => ", and asked for a pause of hours",
+        _ => ", and asked for a pause of a day or more",
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -45,7 +45,11 @@ pub(super) async fn read(
         let mut plain = Vec::new();
         let read =
             MultiGzDecoder::new(&response.body[..]).take(room as u64 + 1).read_to_end(&mut plain);
-        is_cut |= read.is_err() || plain.len() > room;
+        // What only claims to be gzip stays as it came.
+        if read.is_err() && !is_cut {
+            return Ok(Answer { response, is_cut });
+        }
+        is_cut |= plain.len() > room;
         plain.truncate(room);
         response.body = plain;
         response

@@ -14,8 +14,6 @@ use super::{
     answer::{self, Answer},
 };
 
-/// These statuses leave open whether the service acted.
-const INCONCLUSIVE: [u16; 3] = [500, 502, 504];
 /// How long a service may work on an attempt that the node has given up.
 const PATIENCE_MS: u64 = 600_000;
 /// Services forget idempotency keys after this time, so it is the limit of a call without a deadline.
@@ -34,6 +32,8 @@ pub(crate) struct Attempts {
     first_ms: Option<u64>,
     /// The end of the last that may have had an effect.
     doubt_ms: Option<u64>,
+    /// Whether one was redirected, or met another.
+    is_unsure: bool,
     /// The last response, shortened.
     last: Option<Bytes>,
 }
@@ -45,9 +45,14 @@ pub(crate) struct Again {
 }
 
 impl Attempts {
-    pub(crate) fn of(letter: &Letter, is_inherited: bool) -> Self {
+    /// `restored_ms` is the time at which the letter's shard was restored.
+    pub(crate) fn of(letter: &Letter, is_inherited: bool, restored_ms: Option<u64>) -> Self {
         let request = Request::decode(&letter.key, &letter.payload);
         let terms = request.map(|mut it| it.take_terms(letter.sent_ms)).unwrap_or_default();
+        // The history that was lost may have used the key.
+        let is_inherited = is_inherited
+            || ((letter.has_cause || terms.key.is_some())
+                && restored_ms.is_some_and(|it| letter.sent_ms < it + KEY_LASTS_MS));
         Attempts {
             sent_ms: letter.sent_ms,
             deadline_ms: terms.deadline_ms,
@@ -58,6 +63,7 @@ impl Attempts {
             count: 0,
             first_ms: None,
             doubt_ms: None,
+            is_unsure: false,
             last: None,
         }
     }
@@ -99,7 +105,9 @@ impl Attempts {
             return Ok(answer.into_success());
         }
         let is_stored = response.header("idempotent-replayed") == Some("true");
-        self.note_silence(INCONCLUSIVE.contains(&status) || (is_stored && status >= 500), now_ms);
+        // Of the server errors, only 503 says that the service has not acted.
+        self.note_silence(status >= 500 && (is_stored || status != 503), now_ms);
+        self.is_unsure |= matches!(status, 300..400 | 409);
         self.last = (self.takes_response || self.has_terms).then(|| answer::shortened(response));
         // No service declines the payment that it has taken under the same key.
         let is_final = status == 402 || is_stored;
@@ -141,7 +149,8 @@ impl Attempts {
 
     /// The outcome once no time is left. `error` is the last reason for which the call waited.
     pub(crate) fn expired(&self, error: Option<&str>) -> Outcome {
-        let error = error.map(|error| format!(": {error}")).unwrap_or_default();
+        let error =
+            format!(": {}", error.unwrap_or("it waited for its turn, or was sent too late"));
         match (self.deadline_ms, self.count) {
             (None, _) => {
                 self.unknown(format!("no answer within 24 hours{error}"), self.last.clone())
@@ -154,7 +163,7 @@ impl Attempts {
     }
 
     fn given_up(&self, reason: String) -> Outcome {
-        if self.doubt_ms.is_some() || self.is_inherited {
+        if self.doubt_ms.is_some() || self.is_unsure || self.is_inherited {
             let reason = format!("it was given up, and may have had an effect; {reason}");
             return self.unknown(reason, self.last.clone());
         }
@@ -181,11 +190,11 @@ mod tests {
     #[test]
     fn no_attempt_begins_once_a_service_may_have_forgotten_the_key() {
         let (day, late_ms) = (Duration::from_millis(KEY_LASTS_MS), 2 * KEY_LASTS_MS);
-        let from_a_backup = Attempts::of(&Letter::default(), true);
+        let from_a_backup = Attempts::of(&Letter::default(), true, None);
         assert_eq!(from_a_backup.time_left(late_ms), Some(Duration::ZERO));
         assert_eq!(from_a_backup.expired(None).kind(), OutcomeKind::Unknown);
 
-        let mut never_tried = Attempts::of(&Letter::default(), false);
+        let mut never_tried = Attempts::of(&Letter::default(), false, None);
         assert_eq!(never_tried.time_left(late_ms), None);
         never_tried.begin(late_ms);
         assert_eq!(never_tried.time_left(late_ms), Some(day));

@@ -24,10 +24,12 @@ pub(super) fn blame(error: &mut ServiceError, payload: &[u8]) {
         FailureKind::Panic | FailureKind::Trap | FailureKind::CallDepth => ("failed", None),
     };
     let call = without_visitor(payload);
-    let is_method = call.len() < payload.len() || super::method_in(call).is_some();
+    // A backend may act on `out_of_fuel`, such as by sending smaller batches.
+    let is_outsider = call.len() < payload.len();
+    let is_method = is_outsider || super::method_in(call).is_some();
     let Some((method, Some(json))) = split_call(call).filter(|_| is_method) else { return };
     let problem = match limit {
-        Some(limit) if json.len() > READABLE_BYTES => format!(
+        Some(limit) if is_outsider && json.len() > READABLE_BYTES => format!(
             "of {} bytes: send less in one call, or have the keyspace's {limit} raised",
             json.len()
         ),

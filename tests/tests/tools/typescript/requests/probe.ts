@@ -25,6 +25,7 @@ export default class Probe {
   }
   private billed(cx: Cx, outcome: Outcome<HttpResponse>): void {
     cx.http("api").post(`/200/callback-${outcome.kind}`);
+    cx.http("ungranted").deadline(0).reply(this.answered).post("/");
   }
   relay(cx: Cx): void {
     cx.http("api").post("/200/handler");

@@ -85,7 +85,7 @@ fn check(action: OutboxAction, asked: &OutboxRequest) -> Result<(), ServiceError
         // An earlier release ignores a filter, and then refuses the change for want of `all`.
         Err(invalid(
             "all",
-            "true without an id, and false with one, or with a sender, path or error",
+            "true, unless an id, sender, path or error selects the messages; then false",
         ))
     } else if *force && (id.is_empty() || action != OutboxAction::Retry) {
         Err(invalid("force", "false, except to retry one message by its id"))
