@@ -22,7 +22,7 @@ export class Order {
     // With keys of its own, the order is charged once even if it is placed again after a restore.
     // A restore also gives its number out again, so the keys have the amount.
     const payments = (effect: string, amount: number) =>
-      wf.http("payments").idempotencyKey(`${effect}-${encodeURIComponent(wf.key)}-${amount}`);
+      wf.http("payments", { idempotencyKey: `${effect}-${encodeURIComponent(wf.key)}-${amount}` });
     let end: End;
     try {
       let amount = 0;

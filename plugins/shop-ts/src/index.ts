@@ -77,7 +77,7 @@ export class Order {
     this.status = "charging";
     // With a key of its own, the order is charged once even if it is placed again after a restore.
     // A restore also gives its number out again, so the key has the amount.
-    const payments = cx.http("payments").idempotencyKey(`charge-${encodeURIComponent(cx.key)}-${this.amount}`);
+    const payments = cx.http("payments", { idempotencyKey: `charge-${encodeURIComponent(cx.key)}-${this.amount}` });
     payments.reply(this.charged).post("/charges", { order: cx.key, amount: this.amount });
   }
   private charged(cx: Cx, outcome: Outcome<HttpResponse>): void {

@@ -4,10 +4,11 @@ import { type Check, type Checks, wrongType } from "./checks.js";
 import type { Answer, MethodDescription, TypeDescription } from "./description.js";
 import { requireCall } from "./host.js";
 import { Draft, type Signature } from "./messages/draft.js";
-import { httpCall } from "./messages/http.js";
+import { httpCall, optionHeaders } from "./messages/http.js";
 import { mail, text } from "./messages/natives.js";
 import { outcomeReader } from "./messages/outcome.js";
 import { type TargetType, Targets, message } from "./messages/targets.js";
+import type { HttpOptions } from "./messages/types.js";
 import type { Class } from "./object.js";
 
 export class Messages {
@@ -48,7 +49,8 @@ export class Messages {
       },
       to: (target: unknown, key: string) => own.to(target, key),
       keyspace: (name: string) => new Targets(this, begin, text("a keyspace's name", name)),
-      http: (endpoint: string) => httpCall(text("an endpoint's name", endpoint), this.any, draft),
+      http: (endpoint: string, options?: HttpOptions) =>
+        httpCall(text("an endpoint's name", endpoint), this.any, draft, optionHeaders(options)),
     };
   }
 

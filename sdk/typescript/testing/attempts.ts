@@ -30,7 +30,7 @@ export class Attempts {
 
   /** Makes one, unless it is too late. A text is the reason for a retry. */
   async next(nowMs: number, ask: () => Promise<Response>): Promise<Ending | string> {
-    const { deadlineMs, attempts } = this.limits;
+    const { deadlineMs = null, attempts } = this.limits;
     if (deadlineMs !== null && nowMs >= deadlineMs) return this.givenUp();
     if (deadlineMs === null && this.last && nowMs - this.firstMs >= RETRY_MS)
       return { unsure: [`the endpoint answered ${this.last[0]} after 24 hours`, this.last] };

@@ -21,8 +21,8 @@ export interface Letter {
     path: string;
     headers: Pairs;
     body: string;
-    deadlineMs: number | null;
-    attempts: number | null;
+    deadlineMs?: number | null;
+    attempts?: number | null;
   } | null;
 }
 

@@ -5,7 +5,7 @@ import type { Pair } from "../globals/natives.js";
 import { parse } from "../json.js";
 import type { Draft } from "./draft.js";
 import { type Data, type RawResponse, mail, text } from "./natives.js";
-import type { HttpCall, HttpResponse } from "./types.js";
+import type { HttpCall, HttpOptions, HttpResponse } from "./types.js";
 
 /** Applies `toJSON` as `JSON.stringify` does. Dates are left to the check, which refuses an invalid one. */
 function converted(given: unknown, name: string): unknown {
@@ -36,28 +36,34 @@ function limit(value: unknown, least: number, rule: string, most = Number.MAX_SA
   return String(Math.max(whole, 0));
 }
 
-/** The functions that add a header, and give all of them to `next`. Limits are headers that begin with `$`. */
-export function httpOptions<R>(headers: Pair[], next: (headers: Pair[]) => R) {
-  const header = (name: string, value: string): R =>
-    next([...headers, [text("a header's name", name), text(`the header ${name}`, value)]]);
-  return {
-    header,
-    idempotencyKey: (key: string) => header("idempotency-key", key),
-    deadline: (end: number | Date) =>
-      end instanceof Date
-        ? header("$deadline", limit(end.getTime(), -Infinity, "`deadline` takes a valid date"))
-        : header("$within", limit(end, -Infinity, "`deadline` takes milliseconds from now, or a Date", LONGEST_MS)),
-    attempts: (count: number) =>
-      header("$attempts", limit(count, Number.isInteger(count) ? 1 : NaN, "`attempts` takes a whole number from 1")),
-    timeout: (time: number) => header("$timeout", limit(time, 1, "`timeout` takes milliseconds from 1")),
-  };
+/** The headers that carry a request's options. Those of limits begin with `$`. */
+export function optionHeaders(options: HttpOptions = {}): Pair[] {
+  const { idempotencyKey, deadline, attempts, timeout, ...others } = options;
+  const [unknown] = Object.keys(others);
+  if (unknown !== undefined)
+    throw new RangeError(`a request has no option ${unknown}; it has idempotencyKey, deadline, attempts and timeout`);
+  const headers: Pair[] = [];
+  // An id that is missing by mistake must not pass for no key.
+  if ("idempotencyKey" in options) headers.push(["idempotency-key", text("the idempotency key", idempotencyKey)]);
+  if (deadline instanceof Date)
+    headers.push(["$deadline", limit(deadline.getTime(), -Infinity, "`deadline` takes a valid date")]);
+  else if (deadline !== undefined)
+    headers.push(["$within", limit(deadline, -Infinity, "`deadline` takes a delay or a Date", LONGEST_MS)]);
+  if (attempts !== undefined)
+    headers.push(["$attempts", limit(attempts, Number.isInteger(attempts) ? 1 : NaN, "`attempts` takes 1, 2, 3…")]);
+  if (timeout !== undefined) headers.push(["$timeout", limit(timeout, 1, "`timeout` takes milliseconds from 1")]);
+  return headers;
 }
 
-export function httpCall(endpoint: string, any: Check, draft: Draft, headers: Pair[] = []): HttpCall {
+export function withHeader(headers: Pair[], name: string, value: string): Pair[] {
+  return [...headers, [text("a header's name", name), text(`the header ${name}`, value)]];
+}
+
+export function httpCall(endpoint: string, any: Check, draft: Draft, headers: Pair[]): HttpCall {
   return {
     reply: (callback, ...values) => httpCall(endpoint, any, draft.reply(callback, values), headers),
     after: (delay) => httpCall(endpoint, any, draft.after(delay), headers),
-    ...httpOptions(headers, (all) => httpCall(endpoint, any, draft, all)),
+    header: (name, value) => httpCall(endpoint, any, draft, withHeader(headers, name, value)),
     ...httpMethods(any, headers, (line, all, body) =>
       draft.send((options) => mail.request(endpoint, line, all, body, options)),
     ),

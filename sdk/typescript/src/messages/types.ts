@@ -11,7 +11,7 @@ export interface Messaging {
   /** Another keyspace. Messages to it wait until this one has a grant. */
   keyspace(name: string): OtherKeyspace;
   /** Begins a request to an endpoint that the operator has named and granted. */
-  http(endpoint: string): HttpCall;
+  http(endpoint: string, options?: HttpOptions): HttpCall;
 }
 
 export interface Sender {
@@ -121,22 +121,22 @@ export interface RawKey {
 }
 
 /** Says how a request is made. After its deadline or its last attempt it is refused, or its outcome is unknown. */
-export interface RequestOptions<Self> {
+export interface HttpOptions {
   /** Make it from the effect's own id, such as `charge-ORDER`: the endpoint takes all requests with one key for the same. */
-  idempotencyKey(key: string): Self;
+  idempotencyKey?: string;
   /** Gives up this many milliseconds after the request is sent, or at a time, in place of 24 hours. No attempt begins later. */
-  deadline(end: number | Date): Self;
+  deadline?: number | Date | undefined;
   /** Gives up after this many attempts. A new leader of the shard counts from the start. */
-  attempts(count: number): Self;
+  attempts?: number | undefined;
   /** Ends each attempt after this many milliseconds, if that is shorter than the endpoint's `timeout`. */
-  timeout(milliseconds: number): Self;
+  timeout?: number | undefined;
 }
 
 /**
  * A request that is sent by its last call, such as `post`. The path is appended to the endpoint's URL. A body is sent
  * as JSON, unless it is a string, a `Uint8Array` or a `URLSearchParams`.
  */
-export interface HttpCall extends RequestOptions<HttpCall> {
+export interface HttpCall {
   /** Names the private method that gets the outcome, and then these values. */
   reply<A extends unknown[]>(callback: Callback<HttpResponse, A> | Callback<void, A>, ...values: NoInfer<A>): HttpCall;
   /** Sends it after a delay in milliseconds, or at a time. */

@@ -4,9 +4,10 @@ import type { Pair } from "../globals/natives.js";
 import { host } from "../host.js";
 import type { Messages } from "../messages.js";
 import { encodeArguments, encodeCall } from "../messages/draft.js";
-import { httpMethods, httpOptions } from "../messages/http.js";
+import { httpMethods, optionHeaders, withHeader } from "../messages/http.js";
 import { text } from "../messages/natives.js";
 import { type Target, type TargetType, Targets, isMethodName, unknownType } from "../messages/targets.js";
+import type { HttpOptions } from "../messages/types.js";
 import { keepShapes } from "../warm.js";
 import { runs } from "./natives.js";
 import type { Reading, Replay } from "./replay.js";
@@ -49,8 +50,8 @@ export class WorkflowContext {
     return new Targets(this.plugin, (target) => new Proxy(target, { get }), text("a keyspace's name", name));
   }
 
-  http(endpoint: string): object {
-    return this.requests(text("an endpoint's name", endpoint), []);
+  http(endpoint: string, options?: HttpOptions): object {
+    return this.requests(text("an endpoint's name", endpoint), optionHeaders(options));
   }
 
   sleep(delay: number | Date): Promise<unknown> {
@@ -87,7 +88,7 @@ export class WorkflowContext {
 
   private requests(endpoint: string, headers: Pair[]): object {
     return {
-      ...httpOptions(headers, (all) => this.requests(endpoint, all)),
+      header: (name: string, value: string) => this.requests(endpoint, withHeader(headers, name, value)),
       ...httpMethods(this.plugin.any, headers, (line, all, body) =>
         this.replay.step(runs.request(endpoint, line, all, body), "the request", "bytes"),
       ),

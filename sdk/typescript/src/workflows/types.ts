@@ -1,7 +1,7 @@
 /** The types of workflows. `docs/workflows.md` is the manual. */
 
 import type { WithoutContext } from "../cx.js";
-import type { HttpResponse, KvKey, Queue, RawKey, Remote, RequestOptions } from "../messages/types.js";
+import type { HttpOptions, HttpResponse, KvKey, Queue, RawKey, Remote } from "../messages/types.js";
 
 /**
  * The first parameter of a workflow, which is a `static async` method of an object's class. Its steps reject with
@@ -17,7 +17,7 @@ export interface Workflow {
   /** Another keyspace. Steps wait until this one has a grant. */
   keyspace(name: string): KeyspaceSteps;
   /** An endpoint that the operator has named and granted. */
-  http(endpoint: string): HttpSteps;
+  http(endpoint: string, options?: HttpOptions): HttpSteps;
   /** Waits for a delay in milliseconds, or until a time. */
   sleep(delay: number | Date): Promise<void>;
   /** Waits for the next value that a command gives to `cx.signal` under this name. */
@@ -60,7 +60,7 @@ export interface KeyspaceSteps {
 }
 
 /** Requests as in `HttpCall`. Each gives a 2xx response, and rejects with `StepRefused` after a final 4xx. */
-export interface HttpSteps extends RequestOptions<HttpSteps> {
+export interface HttpSteps {
   header(name: string, value: string): HttpSteps;
   get(path: string): Promise<HttpResponse>;
   head(path: string): Promise<HttpResponse>;

@@ -84,7 +84,7 @@ fn a_fault_on_deep_or_long_input_is_the_callers_on_every_route() {
     let (arguments, less) = (format!(r#"{{"v":{long}}}"#), "send less in one call");
     assert_refused(&site.call(&token("ada", 600), SAY, &[], &arguments), 400, less);
     assert_refused(&site.send("POST /webhooks/open", &[], long.as_bytes()), 400, less);
-    assert_refused(&site.send(SAY, &[], arguments.as_bytes()), 500, "out_of_fuel");
+    assert_refused(&site.send(SAY, &[], arguments.as_bytes()), 500, "ran out of fuel");
     let answer = site.send(SAY, &[], format!(r#"{{"v":{}}}"#, "9".repeat(2000)).as_bytes());
     assert_refused(&answer, 400, "a number of 2000 digits");
 }

@@ -25,7 +25,7 @@ export default class Probe {
   }
   private billed(cx: Cx, outcome: Outcome<HttpResponse>): void {
     cx.http("api").post(`/200/callback-${outcome.kind}`);
-    cx.http("ungranted").deadline(0).reply(this.answered).post("/");
+    cx.http("ungranted", { deadline: 0 }).reply(this.answered).post("/");
   }
   relay(cx: Cx): void {
     cx.http("api").post("/200/handler");
@@ -35,7 +35,7 @@ export default class Probe {
   }
 
   ask(cx: Cx, status: Int): void {
-    cx.http("api").attempts(2).idempotencyKey(`own-${status}`).reply(this.answered).post(`/${status}/callback`);
+    cx.http("api", { attempts: 2, idempotencyKey: `own-${status}` }).reply(this.answered).post(`/${status}/callback`);
     cx.start("ask", Probe.asking, status);
   }
   private answered(cx: Cx, outcome: Outcome<HttpResponse>): void {
@@ -43,7 +43,7 @@ export default class Probe {
   }
   static async asking(wf: Workflow, status: Int): Promise<void> {
     try {
-      await wf.http("api").attempts(2).deadline(3_600_000).post(`/${status}/step`);
+      await wf.http("api", { attempts: 2, deadline: 3_600_000 }).post(`/${status}/step`);
     } catch (error) {
       if (!(error instanceof StepRefused || error instanceof StepUnknown)) throw error;
       const kind = error instanceof StepRefused ? "refused" : "unknown";
