@@ -186,7 +186,9 @@ async fn lists_tables_and_rows_are_paged_in_full_through_a_node_without_a_replic
     let run = |words| client(&cluster.node(outer).endpoint(), &format!("--keyspace seats {words}"));
     assert_eq!(Vec::from_iter(run("object list").lines()), keys);
     assert_eq!(run("object list 1 --after 10 --limit 2"), "100\n101\n");
-    assert_eq!(run("plugin rows").matches("\t\\x08").count(), keys.len());
+    // A timer's cause is a random value, which can begin like an object's key.
+    let is_object = |row: &&str| row.split('\t').nth(1).is_some_and(|key| key.starts_with("\\x08"));
+    assert_eq!(run("plugin rows").lines().filter(is_object).count(), keys.len());
     assert!(run("plugin rows {t}").matches("\t\\x082{t}").count() == 300);
     assert_eq!(run("plugin rows --limit 3").lines().count(), 3);
     client(&cluster.node(0).endpoint(), "put greeting hello");

@@ -80,10 +80,12 @@ fn an_effect_has_one_key_and_code_can_give_up() {
         (call("other", "desk noted") == json!(["from a", "from b"])).then_some(())
     });
 
+    // In the restored keyspace, both would be unknown.
+    run("keyspace grant other --endpoint api");
     for (status, note) in [(503, "refused why"), (500, "unknown why")] {
-        call("probe", &format!("{status} ask status={status}"));
+        call("other", &format!("{status} ask status={status}"));
         let noted = wait_for("both outcomes", WITHIN, || {
-            Some(call("probe", &format!("{status} noted"))).filter(|notes| notes[1].is_string())
+            Some(call("other", &format!("{status} noted"))).filter(|notes| notes[1].is_string())
         });
         assert_eq!(noted, json!([note, note]));
     }
