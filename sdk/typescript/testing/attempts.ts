@@ -28,7 +28,7 @@ export class Attempts {
     private readonly limits: NonNullable<Letter["request"]>,
   ) {}
 
-  /** Makes one, unless it is too late. A text is the reason for a retry. */
+  /** Sends the request unless its deadline has passed. Returns its ending, or the reason for a retry. */
   async next(nowMs: number, ask: () => Promise<Response>): Promise<Ending | string> {
     const { deadlineMs = null, attempts } = this.limits;
     if (deadlineMs !== null && nowMs >= deadlineMs) return this.givenUp();
