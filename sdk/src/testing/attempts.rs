@@ -21,7 +21,7 @@ pub(super) struct Attempts {
 }
 
 impl Attempts {
-    /// Makes one, unless it is too late. `None` if the request is to be repeated.
+    /// Sends the request unless its deadline has passed. Returns its outcome, or `None` if it needs a retry.
     pub(super) fn next(
         &mut self,
         terms: &Terms,
