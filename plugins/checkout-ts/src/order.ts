@@ -31,10 +31,11 @@ export class Order {
         undo.push(() => wf.to(Stock, sku).release(count));
       }
       await wf.to(Order, wf.key).record("charging", lines);
-      await payments("charge", amount).post("/charges", { order: wf.key, amount });
+      // A cancellation would stop the charge's retries, and could leave its outcome unknown.
+      await wf.shield(() => payments("charge", amount).post("/charges", { order: wf.key, amount }));
       undo.push(() => payments("refund", amount).post("/refunds", { order: wf.key, amount }));
       await wf.to(Order, wf.key).record("paid", lines);
-      const tracking = await Promise.race([wf.signal<string>("shipped"), wf.sleep(days(14))]);
+      const tracking = await wf.signal<string>("shipped", { timeout: days(14) });
       end = tracking ? "shipped" : "overdue";
     } catch (error) {
       if (error instanceof Cancelled) end = "cancelled";
@@ -42,6 +43,7 @@ export class Order {
       // After StepUnknown the customer may have paid. The run fails, and the items stay held.
       else throw error;
     }
+    // The point of no return.
     wf.ignoreCancel();
     end = await wf.to(Order, wf.key).close(end);
     if (end !== "shipped") await Promise.all(undo.map((step) => step()));

@@ -1,13 +1,15 @@
 /** Bundles the library, the author's code and its packages into one file, with a table of its lines. */
 
+import { createHash } from "node:crypto";
 import { isBuiltin } from "node:module";
 import path from "node:path";
-import { decode } from "@jridgewell/sourcemap-codec";
+import { type SourceMapSegment, decode } from "@jridgewell/sourcemap-codec";
 import * as esbuild from "esbuild";
 
 import type { Description, Lines } from "../src/description.js";
 import { optionalGlobals } from "./globals.js";
 import { ENTRY, Fault, LIBRARY, remedyForModule } from "./project.js";
+import { type Origin, withShields } from "./shields.js";
 
 /** Refuses the modules of Node.js, unless a package of that name stands in for one. */
 const withoutNode: esbuild.Plugin = {
@@ -30,11 +32,17 @@ const withoutNode: esbuild.Plugin = {
 /** `library` is the folder with the library's sources. */
 export async function bundle(library: string, description: Description): Promise<{ code: string; hasZones: boolean }> {
   const plain = await bundleWith([], library, description);
-  const { files, hasZones } = optionalGlobals(plain);
-  return { code: files.length > 0 ? await bundleWith(files, library, description) : plain, hasZones };
+  const { files, hasZones } = optionalGlobals(plain.code);
+  const { code: bundled, map } = files.length > 0 ? await bundleWith(files, library, description) : plain;
+  const [sources, mappings] = [map.sources.map((file) => sourceOf(file, library)), decode(map.mappings)];
+  const origins = sources.map(({ origin }) => origin);
+  const code = description.$workflows ? withShields(bundled, mappings, origins) : bundled;
+  const table = JSON.stringify(JSON.stringify(lines(sources, mappings)));
+  const hash = createHash("sha256").update(code).digest().readUInt32BE() || 1;
+  return { code: `__raftkv.lines = ${table}; __raftkv.code = ${String(hash)};\n${code}`, hasZones };
 }
 
-async function bundleWith(globals: string[], library: string, description: Description): Promise<string> {
+async function bundleWith(globals: string[], library: string, description: Description): Promise<Bundled> {
   const [imported, added] = description.types ? ["main, { types }", "types"] : ["main", "{}"];
   const used = { Messages: description.$messages, Workflows: description.$workflows, Visitors: description.$visitors };
   const parts = Object.entries(used).flatMap(([name, isUsed]) => (isUsed ? name : []));
@@ -71,30 +79,40 @@ async function bundleWith(globals: string[], library: string, description: Descr
       throw errors ? new Fault(errors.map(describe).join("\n")) : failure;
     });
   const text = (ending: string): string => outputFiles.find((file) => file.path.endsWith(ending))?.text ?? "";
-  const table = lines(JSON.parse(text(".map")) as SourceMap, library);
-  return `__raftkv.lines = ${JSON.stringify(JSON.stringify(table))};\n${text(".js")}`;
+  return { code: text(".js"), map: JSON.parse(text(".map")) as Bundled["map"] };
 }
 
 function describe({ location, text }: esbuild.Message): string {
   return `${location ? `${location.file}:${String(location.line)}:${String(location.column + 1)}: ` : ""}error: ${text}`;
 }
 
-interface SourceMap {
-  sources: string[];
-  mappings: string;
+interface Bundled {
+  code: string;
+  map: { sources: string[]; mappings: string };
+}
+
+interface Source {
+  origin: Origin;
+  /** As errors name it. */
+  name: string;
+}
+
+function sourceOf(mapped: string, library: string): Source {
+  const name = decodeURIComponent(mapped);
+  if (name === "<stdin>" || path.resolve(name).startsWith(library + path.sep)) return { origin: "library", name };
+  const inPackage = /.*node_modules\/((@[^/]+\/)?[^/]+)/.exec(name)?.[1];
+  return inPackage === undefined ? { origin: "author", name } : { origin: "package", name: `the package ${inPackage}` };
 }
 
 /** The table is part of the image, so it has no lines of packages. It precedes the bundle, as line 1. */
-function lines({ sources, mappings }: SourceMap, library: string): Lines {
+function lines(sources: Source[], mappings: SourceMapSegment[][]): Lines {
   const table: Lines = { files: [], marks: [] };
-  const files = sources.map(decodeURIComponent).map((source) => {
-    if (source === "<stdin>" || path.resolve(source).startsWith(library + path.sep)) return { place: -1, isOwn: false };
-    const inPackage = /.*node_modules\/((@[^/]+\/)?[^/]+)/.exec(source)?.[1];
-    const name = inPackage === undefined ? source : `the package ${inPackage}`;
+  const files = sources.map(({ origin, name }) => {
+    if (origin === "library") return { place: -1, isOwn: false };
     if (!table.files.includes(name)) table.files.push(name);
-    return { place: table.files.indexOf(name), isOwn: inPackage === undefined };
+    return { place: table.files.indexOf(name), isOwn: origin === "author" };
   });
-  decode(mappings).forEach((segments, line) => {
+  mappings.forEach((segments, line) => {
     for (const [column, source = -1, sourceLine = 0] of segments) {
       const { place, isOwn } = files[source] ?? { place: -1, isOwn: false };
       const [last, shown] = [table.marks.at(-1), isOwn ? sourceLine + 1 : 0];

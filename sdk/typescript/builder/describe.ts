@@ -11,10 +11,12 @@ import {
   errorName,
   keyParts,
 } from "../src/description.js";
+import { Catches } from "./catches.js";
 import { type ObjectClass, addedClasses, constructed, mainClass } from "./classes.js";
 import { indexesOf, tableTypes } from "./indexes.js";
 import { CALLBACK, MessageSurvey } from "./messages.js";
 import { Fault, type Project, fault, isCode, reached, walk } from "./project.js";
+import { Races } from "./races.js";
 import { Schemas, isRequired } from "./schemas.js";
 import { Signals } from "./signals.js";
 import { VisitorSurvey } from "./visitors.js";
@@ -24,6 +26,9 @@ import { WorkflowSurvey, refuseAsync } from "./workflows.js";
 const KEY_PARTS = ["string", "boolean", "int64", "uint32", "uuid", "date-time"];
 /** The names that the SDK gives its own errors, and that nodes and clients act on. */
 const RESERVED_ERRORS = ["invalid_argument", "unknown_method", "not_a_query"];
+const NO_RULES =
+  'package.json: warning: put "workflows": 2 under "raftkv", so that runs follow the current rules for bugs ' +
+  'and cancellations, or "workflows": 1 to keep the earlier rules';
 
 export class Describer {
   private readonly checker: ts.TypeChecker;
@@ -61,6 +66,9 @@ export class Describer {
     }
     const workflows = classes.flatMap((one) => this.workflows.of(one));
     if (workflows.length === 0) this.workflows.asyncs.forEach((node) => this.attempt(() => refuseAsync(node)));
+    else if (!this.project.rules) console.error(NO_RULES);
+    for (const file of this.project.files())
+      walk(file, (node) => this.attempt(() => this.workflows.checkChild(node, classes)));
     this.messages.isUsed ||= this.workflows.isUsed;
     this.unlisted = unlisted(this.project, classes);
     const code = new Map(added.length > 0 ? classes.map((one) => [one, this.codeOf(one, classes)]) : []);
@@ -73,6 +81,7 @@ export class Describer {
       ...(added.length > 0 && { types: added.map((one) => this.objectType(one, (node) => has(one, node))) }),
       ...this.messages.summary(),
       ...(this.workflows.isUsed && { $workflows: true }),
+      ...(this.workflows.isUsed && this.project.rules === 2 && { $rules: 2 }),
       ...(this.visitors.isUsed && { $visitors: true }),
       $defs: this.schemas.definitions,
       $caller: this.hasCaller || this.visitors.hasMarks,
@@ -125,7 +134,11 @@ export class Describer {
   private workflowsOf(owner: ObjectClass): Pick<TypeDescription, "workflows" | "$signals"> {
     const { ofMethods, ofWorkflows } = this.workflows.code(owner);
     const signals = new Signals(this.project, this.schemas);
+    const races = new Races(this.project, ofWorkflows);
+    const catches = new Catches(this.project, this.workflows.of(owner));
     for (const node of ofWorkflows) {
+      this.attempt(() => races.check(node));
+      if (this.project.rules === 2) catches.check(node);
       this.attempt(() => this.workflows.checkInWorkflow(node));
       this.attempt(() => signals.noteAwaited(node));
     }

@@ -29,6 +29,15 @@ export function fault(node: ts.Node, message: string): never {
   throw new Fault(`${place(node.getSourceFile(), node.getStart())}: error: ${message}`);
 }
 
+const warned = new Set<string>();
+
+/** Prints a warning once, however many classes reach its place. */
+export function warn(node: ts.Node, message: string): void {
+  const line = `${place(node.getSourceFile(), node.getStart())}: warning: ${message}`;
+  if (!warned.has(line)) console.error(line);
+  warned.add(line);
+}
+
 export function place(file: ts.SourceFile, position: number): string {
   const { line, character } = file.getLineAndCharacterOfPosition(position);
   return `${path.relative(".", file.fileName)}:${String(line + 1)}:${String(character + 1)}`;
@@ -50,23 +59,33 @@ type Switch = (typeof SWITCHES)[number];
 
 export const isSet = (name: Switch): boolean => setting(name) === true;
 
-/** Reads a switch under `raftkv` in `package.json`. */
-export function setting(name: Switch): boolean | undefined {
+type Settings = Partial<Record<Switch, boolean>> & { workflows?: 1 | 2 };
+
+/** Reads a setting under `raftkv` in `package.json`. */
+export function setting<Name extends keyof Settings>(name: Name): Settings[Name] {
   const { raftkv = {} } = JSON.parse(ts.sys.readFile("package.json") ?? "{}") as { raftkv?: unknown };
   const json = JSON.stringify(raftkv);
   // `raft-kv-plugin` checks `slots`.
   const isKnown = ([key, value]: [string, unknown]): boolean =>
-    key === "slots" || (SWITCHES.some((known) => known === key) && typeof value === "boolean");
+    key === "slots" || key === "workflows" || (SWITCHES.some((known) => known === key) && typeof value === "boolean");
   if (!json.startsWith("{") || !Object.entries(raftkv as object).every(isKnown)) {
     const rule =
-      'write { "strict": true } or { "strict": false }, and optionally "types": true, "intl": true and "slots": 16';
+      'write { "strict": true } or { "strict": false }, ' +
+      'and optionally "types": true, "intl": true, "workflows": 2 and "slots": 16';
     throw new Fault(`package.json: error: "raftkv" is ${json}: ${rule}`);
   }
-  return (raftkv as Partial<Record<Switch, boolean>>)[name];
+  const { workflows = 1 } = raftkv as { workflows?: unknown };
+  if (workflows !== 1 && workflows !== 2) {
+    const rule = "write 2, or 1 for the earlier rules";
+    throw new Fault(`package.json: error: raftkv.workflows is ${JSON.stringify(workflows)}: ${rule}`);
+  }
+  return (raftkv as Settings)[name];
 }
 
 export class Project {
   readonly isStrict = isSet("strict");
+  /** The rule set of its workflows, if it has chosen one. */
+  readonly rules = setting("workflows");
   readonly program: ts.Program;
   readonly checker: ts.TypeChecker;
 
@@ -200,7 +219,8 @@ export class Project {
 
 function describe({ file, start = 0, length = 0, messageText }: ts.Diagnostic): string {
   const message = ts.flattenDiagnosticMessageText(messageText, "\n");
-  const word = file?.text.slice(start, start + length).replace(/["']/g, "") ?? "";
+  const source = file?.text ?? "";
+  const word = source.slice(start, start + length).replace(/["']/g, "");
   let remedy: string | undefined;
   if (message.startsWith("Cannot find name") && remedyForGlobal(word)) remedy = remedyForGlobal(word);
   else if (word === "subtle" && message.includes("randomUUID")) remedy = NO_SUBTLE;
@@ -209,9 +229,19 @@ function describe({ file, start = 0, length = 0, messageText }: ts.Diagnostic): 
   const hint =
     isChange && !isSet("strict")
       ? ' If this is a value of a table, `set` a changed copy, or put `"raftkv": { "strict": true }` in package.json.'
-      : hintForWorkflows(message, file?.text ?? "") || hintForMessages(message, file?.text ?? "");
+      : hintForRules(message, source.slice(0, start)) ||
+        hintForWorkflows(message, source) ||
+        hintForMessages(message, source);
   const text = remedy ? `${word}: ${remedy}` : message;
   return `${file ? `${place(file, start)}: ` : ""}error: ${text.replace(/$/m, () => hint)}`;
+}
+
+/** `before` is the source up to the error. */
+function hintForRules(error: string, before: string): string {
+  const isNew =
+    /'(onSignal|until|shield|child)' does not exist on type 'Workflow'/.test(error) ||
+    (error.startsWith("Expected 1 arguments, but got 2") && /\.signal(<.*>)?\([^()]*,\s*$/.test(before));
+  return isNew && setting("workflows") !== 2 ? ' This needs `"raftkv": { "workflows": 2 }` in package.json.' : "";
 }
 
 const OWN_OBJECT = "`await wf.to(Class, wf.key).method()`";

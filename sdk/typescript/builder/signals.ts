@@ -3,7 +3,7 @@
 import ts from "typescript";
 
 import type { Schema } from "../src/description.js";
-import { type Project, fault, place } from "./project.js";
+import { type Project, fault, warn } from "./project.js";
 import type { Schemas } from "./schemas.js";
 
 export class Signals {
@@ -16,9 +16,8 @@ export class Signals {
   ) {}
 
   noteAwaited(node: ts.Node): void {
-    const { checker } = this.project;
-    const name = this.project.argumentsOf(node, "Workflow", "signal")?.[0];
-    const type = name && checker.getTypeArguments(checker.getTypeAtLocation(node) as ts.TypeReference)[0];
+    const [name] = ["signal", "onSignal"].flatMap((one) => this.project.argumentsOf(node, "Workflow", one) ?? []);
+    const type = name && this.valueType(node as ts.CallExpression);
     if (!name || !type) return;
     const names = this.literals(name);
     const isUntyped = type.flags & (ts.TypeFlags.Void | ts.TypeFlags.Any | ts.TypeFlags.Unknown);
@@ -38,8 +37,23 @@ export class Signals {
   checkSent(node: ts.Node): void {
     const name = this.project.argumentsOf(node, "RunControl", "signal")?.[1];
     if (!name || this.hasComputedName || this.literals(name).every((one) => this.types.has(one))) return;
-    const at = place(name.getSourceFile(), name.getStart());
-    console.error(`${at}: warning: no workflow of this class awaits \`wf.signal(${name.getText()})\``);
+    warn(name, `no workflow of this class awaits \`wf.signal(${name.getText()})\``);
+  }
+
+  private valueType(call: ts.CallExpression): ts.Type | undefined {
+    const { checker } = this.project;
+    const [written] = call.typeArguments ?? [];
+    if (written && call.arguments.length > 1) return checker.getTypeFromTypeNode(written);
+    if (this.project.argumentsOf(call, "Workflow", "onSignal")) {
+      const handler = checker.getResolvedSignature(call)?.getTypeParameterAtPosition(1);
+      return handler?.getCallSignatures()[0]?.getTypeParameterAtPosition(0);
+    }
+    const [result] = checker.getTypeArguments(checker.getTypeAtLocation(call) as ts.TypeReference);
+    if (!result || call.arguments.length === 1) return result;
+    // With a timeout the result has `undefined` too, and `true` in place of no value.
+    const value = checker.getNonNullableType(result);
+    const isUntyped = value.flags & ts.TypeFlags.BooleanLiteral || result.flags & ts.TypeFlags.Unknown;
+    return isUntyped ? checker.getVoidType() : value;
   }
 
   /** The strings that an expression may be, or none if they are unknown. */

@@ -90,7 +90,7 @@ export function unlisted(project: Project, classes: ObjectClass[]): ts.Identifie
 }
 
 /** The expression that a node assigns to, or the collection that it changes. */
-function changedBy({ checker }: Project, node: ts.Node): ts.Expression | undefined {
+export function changedBy({ checker }: Project, node: ts.Node): ts.Expression | undefined {
   const { FirstAssignment, LastAssignment, PlusPlusToken, MinusMinusToken } = ts.SyntaxKind;
   if (ts.isDeleteExpression(node)) return node.expression;
   if (ts.isPrefixUnaryExpression(node) || ts.isPostfixUnaryExpression(node))

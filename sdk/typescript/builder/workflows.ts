@@ -3,7 +3,8 @@
 import ts from "typescript";
 
 import type { ObjectClass } from "./classes.js";
-import { type Project, fault, isCode, place, reached } from "./project.js";
+import { ENTRY, type Project, fault, isCode, reached } from "./project.js";
+import { isPromise } from "./syntax.js";
 
 const WORKFLOW = "`static async name(wf: Workflow, …)`";
 const MEMBERS = ["start", "signal", "cancel", "run"];
@@ -24,7 +25,7 @@ export class WorkflowSurvey {
   visit(node: ts.Node): void {
     if (node.kind === ts.SyntaxKind.AsyncKeyword) this.asyncs.push(node);
     if (MEMBERS.some((name) => this.project.namesMember(node, name, ["RunControl", "RunReading"]))) this.isUsed = true;
-    const named = this.project.argumentsOf(node, "RunControl", "start")?.[1];
+    const named = this.project.argumentsOf(node, "RunControl", "start")?.[1] ?? this.childOf(node);
     if (!named) return;
     for (const target of this.functions(named)) {
       if (!target || !this.isWorkflow(target))
@@ -47,14 +48,25 @@ export class WorkflowSurvey {
   /** The nodes that a type's methods run themselves, and those that its workflows run. */
   code(owner: ObjectClass): { ofMethods: ts.Node[]; ofWorkflows: ts.Node[] } {
     const follows = (target: ts.Node, name: ts.Node): boolean => isCode(target, name) && !this.isWorkflow(target);
+    const isChild = (name: ts.Node): boolean =>
+      ts.findAncestor(name, (node) => !ts.isSourceFile(node) && this.childOf(node.parent) === node) !== undefined;
     return {
       ofMethods: reached(this.project, owner.members, follows),
       ofWorkflows: reached(
         this.project,
         this.of(owner),
-        (one, name) => isCode(one, name) || ts.isVariableDeclaration(one),
+        (one, name) => (isCode(one, name) || ts.isVariableDeclaration(one)) && !isChild(name),
       ),
     };
+  }
+
+  /** A child is a run of its workflow's class. */
+  checkChild(node: ts.Node, classes: ObjectClass[]): void {
+    const named = this.childOf(node);
+    const isForeign = (one?: ts.Node): boolean =>
+      !!one && this.isWorkflow(one) && !classes.some((owner) => this.of(owner).includes(one));
+    if (named && this.functions(named).some(isForeign))
+      fault(named, `this is no workflow of an object type: add its class to \`export const types\` in ${ENTRY}`);
   }
 
   checkInMethod(node: ts.Node, owner: ObjectClass): void {
@@ -67,7 +79,6 @@ export class WorkflowSurvey {
 
   checkInWorkflow(node: ts.Node): void {
     if (ts.isExpressionStatement(node)) this.checkStatement(node.expression);
-    if (ts.isTryStatement(node) && node.finallyBlock) this.checkFinally(node.finallyBlock);
     if (ts.isBinaryExpression(node) && node.operatorToken.kind === ts.SyntaxKind.InstanceOfKeyword)
       this.checkCatch(node);
     if (!ts.isCallExpression(node) || !ts.isPropertyAccessExpression(node.expression)) return;
@@ -112,15 +123,6 @@ export class WorkflowSurvey {
       fault(right, `no step rejects with ${right.getText()}: test \`instanceof StepRefused\`, and then its \`code\``);
   }
 
-  /** A cancellation that arrives during the last call of a `try` rejects the first step of its `finally`. */
-  private checkFinally(block: ts.Block): void {
-    const nodes = reached(this.project, [block]);
-    const ignores = (node: ts.Node): unknown => this.project.argumentsOf(node, "Workflow", "ignoreCancel");
-    if (!nodes.some(ts.isAwaitExpression) || nodes.some(ignores)) return;
-    const at = place(block.getSourceFile(), block.getStart());
-    console.error(`${at}: warning: a cancellation can skip this \`finally\`: begin it with \`wf.ignoreCancel()\``);
-  }
-
   /** In a helper, the arguments are checked when it runs. */
   private checkRestart(call: ts.CallExpression): void {
     const workflow = ts.findAncestor(call, (node) => this.isWorkflow(node));
@@ -136,6 +138,11 @@ export class WorkflowSurvey {
     };
     if (call.arguments.length > parameters.length || !parameters.every(fits))
       fault(call, `\`restart\` takes the workflow's arguments: (${parameters.map((one) => one.getText()).join(", ")})`);
+  }
+
+  /** The workflow that a node starts, if it calls `wf.child`. */
+  private childOf(node: ts.Node): ts.Expression | undefined {
+    return this.project.argumentsOf(node, "Workflow", "child")?.[1];
   }
 
   /** Whether a method with a workflow's parameters is neither public nor started. */
@@ -162,8 +169,4 @@ export class WorkflowSurvey {
 export function refuseAsync(keyword: ts.Node): never {
   const remedy = `declare one as ${WORKFLOW}, and begin it with \`cx.start\``;
   fault(keyword, `a function or a method cannot be async outside a workflow: ${remedy}`);
-}
-
-function isPromise(type: ts.Type): boolean {
-  return type.getSymbol()?.name === "Promise";
 }

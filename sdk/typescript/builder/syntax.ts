@@ -1,0 +1,32 @@
+/** Questions about asynchronous code that several checks share. */
+
+import ts from "typescript";
+
+export function isAsync(node: ts.Node | undefined): boolean {
+  return ts.isFunctionLike(node) && (ts.getCombinedModifierFlags(node) & ts.ModifierFlags.Async) !== 0;
+}
+
+/** An `await`, also that of `for await`. */
+export function isAwait({ kind }: ts.Node): boolean {
+  return kind === ts.SyntaxKind.AwaitExpression || kind === ts.SyntaxKind.AwaitKeyword;
+}
+
+export function isPromise(type: ts.Type): boolean {
+  return type.getSymbol()?.name === "Promise";
+}
+
+/** A node and all below it, without the functions that it declares. */
+export function runsItself(root: ts.Node): ts.Node[] {
+  const nodes = [root];
+  for (const node of nodes) if (!ts.isFunctionLike(node)) node.forEachChild((child) => void nodes.push(child));
+  return nodes;
+}
+
+/** Whether the target of a `break` or `continue` is part of `code`. */
+export function jumpsWithin(jump: ts.BreakOrContinueStatement, code: ts.Node): boolean {
+  const isTarget = (node: ts.Node): boolean =>
+    jump.label
+      ? ts.isLabeledStatement(node) && node.label.text === jump.label.text
+      : ts.isIterationStatement(node, false) || (ts.isSwitchStatement(node) && ts.isBreakStatement(jump));
+  return (ts.findAncestor(jump, isTarget)?.pos ?? -1) >= code.pos;
+}
