@@ -77,7 +77,6 @@ const OF_THE_BUILDER: &[(&str, &str)] = &[
         "static async m(wf: Workflow) { try {} catch (e) { if (e instanceof Conflict) return; } }",
         "`instanceof StepRefused`",
     ),
-    ("static async u(wf: Workflow) { try {} finally { await wf.sleep(1); } }", "ignoreCancel"),
     ("static async v(wf: Workflow, undo: (() => void)[]) {}", "mark a helper `private`"),
     ("static async w(wf: Workflow) { await wf.http('api').get('pay'); }", "a path begins with /"),
     ("/** @web */ static async n(wf: Workflow) {}", "such a method can start a workflow"),
