@@ -1,4 +1,4 @@
-/** The log of a keyspace's plugin, or of one object. */
+/** The log of a keyspace's plugin, or of one object and the handlers of its messages. */
 
 import { useState } from "preact/hooks";
 import { json, path } from "../../api/http";
@@ -28,11 +28,20 @@ interface Line {
   key_base64?: string;
   method?: string;
   failure: boolean;
+  run?: string;
+  sender?: string;
+  sender_base64?: string;
+  sender_keyspace?: string;
+  sender_run?: string;
 }
 
 /** The added type in `Stock.reserve` or `$cancel.Stock`; empty for the main one. */
 const typeOf = ({ method = "" }: Line): string =>
   method.includes(".") ? method.split(".")[method.startsWith("$") ? 1 : 0]! : "";
+
+/** Whether the line is that of a handler of this key's message. A line has only the start of a long key. */
+const isSentBy = ({ sender, sender_base64, sender_keyspace }: Line, key: string): boolean =>
+  !sender_keyspace && bytesIn({ sender, sender_base64 }, "sender").join() === toBytes(key).slice(0, KEY_BYTES).join();
 
 function Key({ keyspace, line }: { keyspace: string; line: Line }) {
   const { key, key_base64, method } = line;
@@ -46,6 +55,38 @@ function Key({ keyspace, line }: { keyspace: string; line: Line }) {
   );
 }
 
+/** The run of a workflow's line, and the sender of a handler's. */
+function Cause({ line: { run, sender, sender_base64, sender_keyspace, sender_run } }: { line: Line }) {
+  const from = bytesIn({ sender, sender_base64 }, "sender");
+  if (!run && !from.length) return <>{DASH}</>;
+  return (
+    <>
+      {run && (
+        <div>
+          run <KeyText of={run} />
+        </div>
+      )}
+      {from.length > 0 && (
+        <div>
+          from{" "}
+          {sender_run && (
+            <>
+              run <KeyText of={sender_run} /> of{" "}
+            </>
+          )}
+          <KeyText of={from} />
+          {sender_keyspace && (
+            <>
+              {" "}
+              in <Text of={sender_keyspace} />
+            </>
+          )}
+        </div>
+      )}
+    </>
+  );
+}
+
 const columnsOf = (keyspace: string): Column<Line>[] => [
   { title: "Time", cell: (line) => moment(line.unix_ms) },
   {
@@ -55,6 +96,7 @@ const columnsOf = (keyspace: string): Column<Line>[] => [
   { title: "Version", cell: ({ plugin }) => <Text of={plugin} /> },
   { title: "Key", cell: (line) => <Key keyspace={keyspace} line={line} /> },
   { title: "Method", cell: ({ method }) => <Text of={method ?? DASH} limit={60} /> },
+  { title: "Cause", cell: (line) => <Cause line={line} /> },
   {
     title: "Message",
     kind: "wide",
@@ -83,12 +125,11 @@ export function Log({ keyspace, object }: { keyspace: string; object?: { type: s
   );
   const matches = (line: Line): boolean =>
     object
-      ? !line.method || typeOf(line) === object.type
-      : [line.level, line.plugin, line.key, line.method, line.text]
+      ? !line.method || typeOf(line) === object.type || isSentBy(line, object.key)
+      : [line.level, line.plugin, line.key, line.method, line.run, line.sender, line.sender_run, line.text]
           .join(" ")
           .toLowerCase()
           .includes(filter.toLowerCase());
-  const columns = columnsOf(keyspace).filter(({ title }) => !object || title !== "Key");
   const empty = (
     <Empty title={filter ? "No line matches" : onlyFailures ? "No recent failures" : "No lines"}>
       The last {LINES} appear here, from all nodes. An error by which a method refuses its caller is no failure.
@@ -104,7 +145,7 @@ export function Log({ keyspace, object }: { keyspace: string; object?: { type: s
             )}
             <Table
               rows={lines.filter(matches).reverse()}
-              columns={columns}
+              columns={columnsOf(keyspace)}
               keyOf={(_, place) => place}
               empty={!Object.keys(missing).length && empty}
             />
