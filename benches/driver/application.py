@@ -32,13 +32,15 @@ class Connection:
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
 
-    async def call(self, path: str, arguments: object = None, token: str = "") -> bytes:
+    async def call(
+        self, path: str, arguments: object = None, token: str = "", patience: int = PATIENCE_SECONDS
+    ) -> bytes:
         """A POST if it has arguments. The body of a stream is left in `reader`."""
         body = "" if arguments is None else json.dumps(arguments)
         lines = [f"{'POST' if body else 'GET'} {path} HTTP/1.1", "host: 127.0.0.1", f"content-length: {len(body)}"]
         lines += ["content-type: application/json", *([f"authorization: Bearer {token}"] if token else [])]
         self.writer.write("\r\n".join([*lines, "", body]).encode())
-        async with asyncio.timeout(PATIENCE_SECONDS):
+        async with asyncio.timeout(patience):
             head = await self.reader.readuntil(b"\r\n\r\n")
             length = re.search(rb"content-length: (\d+)", head.lower())
             answer = await self.reader.readexactly(int(length[1]) if length else 0)

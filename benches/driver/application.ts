@@ -3,6 +3,9 @@
 import { days } from "raftkv-plugin";
 import type { Cx, Int, QueryCx, Workflow } from "raftkv-plugin";
 
+/** The steps at each end of a run that are timed. */
+const TIMED = 200;
+
 export default class Counter {
   private sum: Int = 0;
 
@@ -18,12 +21,18 @@ export default class Counter {
     return cx.user ? this.sum : -1;
   }
 
-  begin(cx: Cx, counters: string[]): void {
-    cx.start("run", Counter.steps, counters);
+  begin(cx: Cx, steps: Int, first: Int, counters: Int): void {
+    cx.start("run", Counter.steps, steps, first, counters);
   }
-  static async steps(wf: Workflow, counters: string[]): Promise<string> {
-    for (const key of counters) await wf.to(Counter, key).add();
-    return "counted";
+  /** Gives the milliseconds of the first and of the last steps. */
+  static async steps(wf: Workflow, steps: Int, first: Int, counters: Int): Promise<{ early: number; late: number }> {
+    const times = [Date.now()];
+    for (let step = 0; step < steps; step++) {
+      await wf.to(Counter, `counter-${(first + step) % counters}`).add();
+      times.push(Date.now());
+    }
+    const span = (part: number[]): number => (part.at(-1) ?? 0) - (part[0] ?? 0);
+    return { early: span(times.slice(0, TIMED + 1)), late: span(times.slice(-TIMED - 1)) };
   }
 
   retire(cx: Cx, runs: Int): void {

@@ -88,7 +88,9 @@ class Options:
     port: int = option(20301, first_port, "first of the 500 ports that servers may take")
     rounds: int = option(5, count, "rounds of each measurement, unless the scenario has its own")
     duration: float = option(5.0, seconds, "length of each measurement, unless the scenario has its own")
-    callers: Sequence[int] = option((1, 10, 100), counts, "peers: callers; base, tls, shards, scale-out: the largest")
+    callers: Sequence[int] = option(
+        (1, 10, 100), counts, "peers, workflows: callers; base, tls, shards, scale-out: the largest"
+    )
     keys: int = option(10_000, count, "keys of puts and gets")
     value_size: int = option(256, count, "bytes of their values")
     figures: Sequence[str] = option((), names(list(FIGURES)), "measure only these single figures, or all of them")
@@ -99,6 +101,7 @@ class Options:
     restate: Path | None = option(None, path, "objects, workflows: folder with Restate's npm packages")
     workerd: Path | None = option(None, path, "objects: folder with workerd's npm package")
     rows: int = option(1000, count, "objects: rows that a query sums")
+    steps: int = option(10_000, count, "workflows: steps of the longest run")
     sleepers: int = option(1_000_000, count, "sleepers: sleeping runs")
     deploys: int = option(100, count, "age: versions to deploy")
     kills: int = option(10, count, "figures: leaders to kill")

@@ -44,9 +44,14 @@ const scores = restate.object({ name: "scores", handlers: {
   sum: shared(async (cx) => (await cx.get("rows")).reduce((sum, row) => sum + row.score, 0)),
   compute: shared({ enableLazyState: true }, async (_, { steps }) => compute(steps)),
 } });
-const workflow = (name, step) => restate.workflow({ name, handlers: { async run(cx, { counters }) {
-  for (const key of counters) await step(cx, key);
-  return "counted";
+const workflow = (name, take) => restate.workflow({ name, handlers: { async run(cx, { steps, first, counters }) {
+  const times = [Date.now()];
+  for (let step = 0; step < steps; step++) {
+    await take(cx, `counter-${(first + step) % counters}`);
+    times.push(Date.now());
+  }
+  const span = (part) => part.at(-1) - part[0];
+  return { early: span(times.slice(0, 201)), late: span(times.slice(-201)) };
 } } });
 const calls = workflow("calls", (cx, key) => cx.objectClient(counter, key).add());
 const local = workflow("local", (cx, key) => cx.run(() => key));

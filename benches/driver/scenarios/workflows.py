@@ -1,97 +1,149 @@
-"""A workflow of three steps beside Restate's."""
+"""Workflows of 3, 100 and 10,000 steps beside Restate's."""
 
+import json
 import random
 import time
 import uuid
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, replace
 from functools import partial
+from typing import Any
 
 import application
 import modules
 import network
 import raftkv
 import restate
-from application import OBJECTS, Connection, in_parallel, percentile
-from bench import Bench
+from application import SHARDS, Connection, in_parallel, percentile
+from bench import Bench, Measure
 from cluster import Cluster
 from errors import RunError
 from results import Figures, Results
 from scenario import Scenario, Section, method
 from tables import figure, grid, ratios, system, work
 
-NODES, STEPS, COUNTERS = 3, 3, 500
-WORKS = {"1 caller": 1, "64 callers": 64}
-Run = Callable[[Connection, str, object], Awaitable[bytes]]
+NODES, COUNTERS = 3, 500
+SHORT, MEDIUM = 3, 100
+# The steps at each end of a run that the workflows time.
+TIMED = 200
+PATIENCE_SECONDS = 1800
+IN_COMMAND = replace(application.PLUGIN, name="in-command", without=("raftkv.workflows",))
+# Gives a run's result.
+Run = Callable[[Connection, str, object], Awaitable[Any]]
 
 
-async def on_raftkv(connection: Connection, key: str, arguments: object) -> bytes:
-    await connection.call(f"{OBJECTS}/{key}/begin", arguments)
-    return await connection.call(f"{OBJECTS}/{key}/workflows/run?wait=30s")
+async def on_raftkv(objects: str, connection: Connection, key: str, arguments: object) -> Any:
+    await connection.call(f"{objects}/{key}/begin", arguments)
+    give_up = time.monotonic() + PATIENCE_SECONDS
+    while (run := json.loads(await connection.call(f"{objects}/{key}/workflows/run?wait=30s")))["status"] != "done":
+        if run.get("error") or time.monotonic() > give_up:
+            raise RunError(f"a run did not finish: it is {run['status']}, with the error {run.get('error')}")
+    return run["result"]
 
 
-async def on_restate(workflow: str, connection: Connection, key: str, arguments: object) -> bytes:
-    return await connection.call(f"/{workflow}/{key}/run", arguments)
+async def on_restate(workflow: str, connection: Connection, key: str, arguments: object) -> Any:
+    return json.loads(await connection.call(f"/{workflow}/{key}/run", arguments, patience=PATIENCE_SECONDS))
 
 
-def closed_loop(cluster: Cluster, run: Run, callers: int, seconds: float) -> Figures:
-    began, cpu, latencies = time.monotonic(), cluster.cpu_seconds(), []
+@dataclass(frozen=True)
+class System:
+    cluster: Cluster
+    run: Run
 
-    async def caller(connection: Connection) -> None:
-        while (started := time.monotonic()) < began + seconds:
-            counters = [f"counter-{random.randrange(COUNTERS)}" for _ in range(STEPS)]
-            answer = await run(connection, uuid.uuid4().hex, {"counters": counters})
-            if b'"counted"' not in answer:
-                raise RunError(f"a run did not finish: {answer[:300]!r}")
-            latencies.append((time.monotonic() - started) * 1000)
+    def closed_loop(self, steps: int, callers: int, seconds: float) -> Figures:
+        """Each caller finishes at least one run."""
+        began, cpu, latencies, results = time.monotonic(), self.cluster.cpu_seconds(), [], []
 
-    in_parallel(cluster.nodes[:NODES], callers, caller)
-    return {
-        "rate": len(latencies) / (time.monotonic() - began),
-        "cpu": (cluster.cpu_seconds() - cpu) * 1000 / len(latencies),
-        "p50": percentile(latencies, 0.5),
-        "p99": percentile(latencies, 0.99),
-    }
+        async def caller(connection: Connection) -> None:
+            while True:
+                arguments = {"steps": steps, "first": random.randrange(COUNTERS), "counters": COUNTERS}
+                started = time.monotonic()
+                results.append(await self.run(connection, uuid.uuid4().hex, arguments))
+                latencies.append((time.monotonic() - started) * 1000)
+                if time.monotonic() >= began + seconds:
+                    return
 
-
-def compare(bench: Bench, cluster: Cluster, peer: Cluster | None) -> None:
-    systems = {"RaftKV": partial(closed_loop, cluster, on_raftkv)}
-    if peer:
-        systems["Restate"] = partial(closed_loop, peer, partial(on_restate, "calls"))
-        systems["Restate, local steps"] = partial(closed_loop, peer, partial(on_restate, "local"))
-    for warm_up in systems.values():
-        warm_up(max(WORKS.values()), bench.options.duration)
-    bench.interleave(
-        {
-            title: {name: partial(loop, callers, bench.options.duration) for name, loop in systems.items()}
-            for title, callers in WORKS.items()
+        in_parallel(self.cluster.nodes[:NODES], callers, caller)
+        figures: Figures = {
+            "rate": len(latencies) / (time.monotonic() - began),
+            "cpu": (self.cluster.cpu_seconds() - cpu) * 1000 / len(latencies),
+            "p50": percentile(latencies, 0.5),
+            "p99": percentile(latencies, 0.99),
         }
-    )
+        if steps >= 2 * TIMED:
+            early, late = (sum(result[end] for result in results) / len(results) / TIMED for end in ("early", "late"))
+            figures |= {"early": early, "late": late, "growth": late / early}
+        return figures
+
+
+def title(steps: int, callers: int) -> str:
+    return f"{steps:,} steps, {callers} caller{'s' if callers > 1 else ''}"
+
+
+def compare(bench: Bench, systems: Mapping[str, System]) -> None:
+    """The longest run takes minutes, so each system has only one."""
+    options, most = bench.options, max(bench.options.callers)
+    main = {name: one for name, one in systems.items() if name in ("RaftKV", "Restate")}
+
+    def measures(steps: int, callers: int) -> dict[str, Measure]:
+        chosen = systems if steps == SHORT else main
+        return {name: partial(one.closed_loop, steps, callers, options.duration) for name, one in chosen.items()}
+
+    for warm_up in measures(SHORT, most).values():
+        warm_up()
+    works = [*((SHORT, callers) for callers in options.callers), (MEDIUM, most)]
+    bench.interleave({title(*one): measures(*one) for one in works})
+    for name, one in main.items():
+        bench.record((title(options.steps, 1), name), one.closed_loop(options.steps, 1, 0))
 
 
 def measure(bench: Bench) -> None:
-    modules.build(bench, application.PLUGIN)  # npm needs the network.
+    plugins = {"RaftKV": application.PLUGIN, "RaftKV, in the command": IN_COMMAND}
+    built = {name: modules.build(bench, plugin) for name, plugin in plugins.items()}  # npm needs the network.
     if bench.options.restate:
         network.isolate()
     with raftkv.start(bench, raftkv.Setup(shards=1)) as cluster:
-        application.deploy(bench, cluster)
+        systems = {
+            name: System(cluster, partial(on_raftkv, modules.deploy(bench, cluster, module, SHARDS)))
+            for name, module in built.items()
+        }
         if peer := bench.optional("Restate", restate.start):
             with peer:
-                compare(bench, cluster, peer)
+                systems["Restate"] = System(peer, partial(on_restate, "calls"))
+                systems["Restate, local steps"] = System(peer, partial(on_restate, "local"))
+                compare(bench, systems)
         else:
-            compare(bench, cluster, None)
+            compare(bench, systems)
 
 
 def describe(results: Results) -> Section:
+    longest = results.cases(title(results.options.steps, 1))
     running = {
         "work": work,
         "system": system,
-        "runs/s": figure("rate"),
+        "runs/s": figure("rate", 1),
         "p50": figure("p50", 1),
         "p99": figure("p99", 1),
         "CPU (ms)": figure("cpu", 2),
         **ratios(results, "Restate", {"runs/s": "rate"}),
     }
-    return [method(results), grid(results, results.cases(), running)]
+    one_run = {
+        "work": work,
+        "system": system,
+        "time (s)": figure("p50", 1, 1000),
+        "CPU (s)": figure("cpu", 1, 1000),
+        "early step (ms)": figure("early", 2),
+        "late step (ms)": figure("late", 2),
+        "late : early": figure("growth", 2),
+    }
+    return [
+        method(results),
+        grid(results, [case for case in results.cases() if case not in longest], running),
+        f"One long run. An early step is the mean of the first {TIMED}, and a late step that of the last {TIMED}.",
+        grid(results, longest, one_run),
+    ]
 
 
-SCENARIO = Scenario("workflows", "Workflows", measure, describe, programs=application.PROGRAMS)
+SCENARIO = Scenario(
+    "workflows", "Workflows", measure, describe, programs=application.PROGRAMS, defaults={"callers": (1, 64)}
+)
