@@ -335,6 +335,20 @@ tests:
             exp_annotations:
               summary: "The keyspace shop has dead letters. See `outbox list --dead`, then retry or drop them."
       - { alertname: RaftKVDeadLetters, eval_time: 25m }
+  - name: held runs
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_workflow_held_runs{job="raftkv", instance="a", keyspace="shop"}', values: 0x10 30x10 0x10 }
+      - { series: 'raftkv_workflow_held_runs{job="raftkv", instance="b", keyspace="shop"}', values: 0x30 }
+    alert_rule_test:
+      - { alertname: RaftKVRunsHeld, eval_time: 4m }
+      - alertname: RaftKVRunsHeld
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: raftkv, keyspace: shop, severity: warning }
+            exp_annotations:
+              summary: "Workflow runs of the keyspace shop cannot go on. `workflow list --status held` says why: deploy a fix, or roll back."
+      - { alertname: RaftKVRunsHeld, eval_time: 25m }
   - name: a lock that stays
     interval: 1m
     input_series:

@@ -159,6 +159,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The keyspace {{ $labels.keyspace }} has dead letters. See `outbox list --dead`, then retry or drop them."
+      - alert: RaftKVRunsHeld
+        expr: sum by (job, keyspace) (raftkv_workflow_held_runs) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Workflow runs of the keyspace {{ $labels.keyspace }} cannot go on. `workflow list --status held` says why: deploy a fix, or roll back."
       - alert: RaftKVSlotsLocked
         expr: max by (job, keyspace) (raftkv_transaction_oldest_lock_age_seconds) > 10
         for: 1m
