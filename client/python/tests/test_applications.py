@@ -122,3 +122,18 @@ def test_runs_are_awaited_cancelled_shown_and_listed(boards):
     with pytest.raises(raftkv.ObjectError):
         runs.wait(key, "none")
     assert [run.name for run in runs.list("runs/", status="cancelled", page_size=1)] == names[2:]
+
+
+def test_a_held_run_has_its_cause_and_is_retried(boards):
+    runs = boards.workflows()
+    boards.objects()["held/é"].begin(name="buggy")
+    while not (run := runs.wait("held/é", "buggy", wait=0.05)).held:
+        assert run.status == "running"
+    assert "a <b>bug</b>" in run.error["message"]
+    assert [run.name for run in runs.list("held/", status="held")] == ["buggy"]
+    assert (runs.retry_held("none/"), runs.retry_held("held/", type="Board")) == (0, 1)
+    assert runs.retry("held/é", "buggy")
+    rest = runs.show("held/é", "buggy", first_step=1)
+    assert (rest.steps, rest.first_step, rest.step_count) == ([], 1, 1)
+    runs.cancel("held/é", "buggy", force=True)
+    assert not runs.retry("held/é", "buggy")

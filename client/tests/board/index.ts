@@ -37,7 +37,9 @@ export default class Board {
 
   /** Adds the amount, and takes it back unless a verdict comes. */
   static async review(wf: Workflow, amount: Int): Promise<string> {
+    if (wf.name === "long") await Promise.all(Array.from({ length: 450 }, () => wf.sleep(0)));
     await wf.to(Board, wf.key).add(amount);
+    if (wf.name === "buggy") throw new TypeError("a <b>bug</b>");
     try {
       const verdict = await Promise.race([wf.signal<string>("verdict"), wf.sleep(seconds(3600))]);
       if (typeof verdict !== "string" || verdict === "no") throw new TooHigh("it was not approved");

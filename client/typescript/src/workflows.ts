@@ -1,4 +1,4 @@
-/** The runs of workflows: listing, showing, awaiting and cancelling them. */
+/** The runs of workflows: listing, showing, awaiting, cancelling and retrying them. */
 
 import { checkOptions, flag, objectKey, typeName, whole } from "./checks.js";
 import { json, percent } from "./encoding.js";
@@ -26,6 +26,7 @@ export interface RunSummary {
   cancelling: boolean;
   startedMs: number;
   endedMs?: number;
+  /** Why it has failed. A running one has the error `held` while it cannot go on. */
   error?: { name: string; message: string };
 }
 
@@ -33,6 +34,9 @@ export interface Run<R = unknown> extends RunSummary {
   arguments: unknown;
   result?: R;
   steps: Step[];
+  /** If `steps` may be only a part: the number of steps before them, and of all. */
+  firstStep?: number;
+  stepCount?: number;
 }
 
 export interface Step {
@@ -44,6 +48,11 @@ export interface Step {
   endedMs?: number;
   dueMs?: number;
   outcome?: unknown;
+  /** Both are set once an attempt has failed. */
+  attempts?: number;
+  lastError?: string;
+  /** Whether this call is a child run. */
+  child?: boolean;
 }
 
 export interface RunOptions extends CallOptions {
@@ -67,7 +76,9 @@ export class Workflows {
   }
 
   /** The runs, without their steps. The timeout applies to each page. */
-  async *list(options: RunsOptions = {}): AsyncGenerator<RunSummary, void> {
+  async *list(
+    options: Omit<RunsOptions, "status"> & { status?: RunStatus | "held" } = {},
+  ): AsyncGenerator<RunSummary, void> {
     checkOptions(options, "type", "prefix", "status", "pageSize");
     const { prefix = "", status, pageSize = 1000 } = options;
     const query = {
@@ -88,11 +99,18 @@ export class Workflows {
     }
   }
 
-  /** A run with its steps, or `undefined` if it does not exist. */
-  async show<R = unknown>(key: string, name: string, options: RunOptions = {}): Promise<Run<R> | undefined> {
-    checkOptions(options, "type");
+  /** A run with up to 200 steps, by default its last, or `undefined` if it does not exist. */
+  async show<R = unknown>(
+    key: string,
+    name: string,
+    options: RunOptions & { firstStep?: number } = {},
+  ): Promise<Run<R> | undefined> {
+    checkOptions(options, "type", "firstStep");
+    const { firstStep } = options;
+    const from = firstStep === undefined ? undefined : whole("firstStep", firstStep, 0, 2 ** 32 - 1);
+    const request = reading<R>(key, name, options);
     try {
-      return await this.#channel.send(reading<R>(key, name, options), options);
+      return await this.#channel.send({ ...request, query: { ...request.query, from } }, options);
     } catch (error) {
       if (error instanceof ObjectError && error.name === "unknown_run") return undefined;
       throw error;
@@ -132,6 +150,28 @@ export class Workflows {
     const query = { ...request.query, force: flag("force", options.force) };
     await this.#channel.send({ ...request, method: "DELETE", query, isWrite: true, read: decoded(json) }, options);
   }
+
+  /** Lets a held run try again now. False if it has ended. */
+  async retry(key: string, name: string, options: RunOptions = {}): Promise<boolean> {
+    checkOptions(options, "type");
+    const request = reading(key, name, options);
+    const read = decoded((body) => json<{ retried: boolean }>(body).retried);
+    return this.#channel.send({ ...request, method: "POST", path: `${request.path}/retry`, read }, options);
+  }
+
+  /** Retries the held runs, and gives their number. The timeout applies to each page. */
+  async retryHeld(options: RunOptions & { prefix?: string } = {}): Promise<number> {
+    checkOptions(options, "type", "prefix");
+    const headers: Record<string, string> = { "raftkv-prefix": percent("prefix", options.prefix ?? "") };
+    const read = decoded((body) => json<{ retried: number; cursor: string | null }>(body));
+    const request = { method: "POST", path: "/workflows/retry", query: { type: typeOf(options) }, headers, read };
+    for (let total = 0; ; ) {
+      const { retried, cursor } = await this.#channel.send(request, options);
+      total += retried;
+      if (!cursor) return total;
+      headers["raftkv-cursor"] = cursor;
+    }
+  }
 }
 
 function typeOf({ type }: RunOptions): string | undefined {
@@ -150,5 +190,6 @@ function reading<R>(key: string, name: string, options: RunOptions) {
 
 /** `started_ms` becomes `startedMs`. Arguments and results keep their names. */
 function renamed<T extends object>(fields: T): T {
-  return Object.fromEntries(Object.entries(fields).map(([name, value]) => [name.replace(/_ms$/, "Ms"), value])) as T;
+  const camel = (name: string): string => name.replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase());
+  return Object.fromEntries(Object.entries(fields).map(([name, value]) => [camel(name), value])) as T;
 }

@@ -227,6 +227,22 @@ test("runs are awaited, cancelled, shown and listed", async () => {
   deepEqual(listed, names.slice(2));
 });
 
+test("a held run has its cause, and is retried", async () => {
+  const [key, name] = ["held/é", "buggy"];
+  await boards.at(key).begin({ name });
+  let error;
+  while (!error) ({ error } = await runs.wait(key, name, { waitMs: 50 }));
+  equal(error.name, "held");
+  match(error.message, /a <b>bug<\/b>/);
+  equal((await runs.list({ prefix: "held/", status: "held" }).next()).value.name, name);
+  deepEqual([await runs.retryHeld({ prefix: "none/" }), await runs.retryHeld({ prefix: "held/" })], [0, 1]);
+  equal(await runs.retry(key, name), true);
+  const { steps, firstStep, stepCount } = await runs.show(key, name, { firstStep: 1 });
+  deepEqual([steps, firstStep, stepCount], [[], 1, 1]);
+  await runs.cancel(key, name, { force: true });
+  equal(await runs.retry(key, name), false);
+});
+
 test("subscriptions and waits go on when their node, the leader, is killed", async (t) => {
   await cluster.cli("shard transfer-leader boards.0 node0");
   await boards.at("kill").begin({ name: "run" });

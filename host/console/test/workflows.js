@@ -41,4 +41,33 @@ export function workflowTests() {
     await page.getByLabel("Status").selectOption("running");
     await sees(page, "No runs found");
   });
+
+  test("a held run shows its cause and is retried, and a long one has pages", async (t) => {
+    await cluster.json("POST /admin/plugin", readFileSync(process.env.BOARD));
+    await cluster.json("POST /admin/keyspace", { keyspace: "held", plugin: "board", slots: 4 });
+    t.after(() => cluster.cli("keyspace delete held --force"));
+    for (const name of ["buggy", "long"]) await cluster.json("POST /ks/held/objects/hall/begin", { name });
+    const page = await visit(t, "");
+    await page.getByRole("link", { name: /held has 1 held run/ }).click();
+    await sees(row(page, "buggy"), "a <b>bug</b>");
+    assert.equal(await row(page, "long").count(), 0);
+    await page.getByRole("link", { name: "buggy", exact: true }).click();
+    await sees(region(page, "Run buggy"), /^held$/);
+    const retried = page.waitForResponse(/\/retry\?/);
+    await button(page, "Retry now").click();
+    assert.deepEqual(await (await retried).json(), { retried: true });
+
+    await go(page, "Workflows");
+    await page.getByRole("link", { name: "long", exact: true }).click();
+    await sees(page, "Steps 254 to 453 of 453");
+    for (const [name, text] of [
+      ["Previous", "Steps 54 to 253"],
+      ["Previous", "Steps 1 to 200"],
+      ["Next", "Steps 201 to 400"],
+      ["Next", "Steps 254 to 453"],
+    ]) {
+      await button(page, name).click();
+      await sees(page, text);
+    }
+  });
 }

@@ -14,6 +14,7 @@ from typing import (
     Any,
     Concatenate,
     Generic,
+    Literal,
     ParamSpec,
     Self,
     TypeVar,
@@ -262,13 +263,15 @@ class Workflows(_Facade[AsyncWorkflows]):
     show = _blocking(AsyncWorkflows.show)
     wait = _blocking(AsyncWorkflows.wait)
     cancel = _blocking(AsyncWorkflows.cancel)
+    retry = _blocking(AsyncWorkflows.retry)
+    retry_held = _blocking(AsyncWorkflows.retry_held)
 
     def list(
         self,
         prefix: str = "",
         *,
         type: str | None = None,
-        status: RunStatus | None = None,
+        status: RunStatus | Literal["held"] | None = None,
         page_size: int = 1000,
     ) -> Iterator[Run]:
         """Yields the runs of the objects with a prefix, page by page."""

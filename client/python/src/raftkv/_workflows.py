@@ -1,4 +1,4 @@
-"""The runs of workflows: listing, showing, awaiting and cancelling them."""
+"""The runs of workflows: listing, showing, awaiting, cancelling and retrying them."""
 
 import builtins
 import math
@@ -21,7 +21,10 @@ POLL_S = 30
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Step:
-    """One thing that a run awaits. Times are seconds since 1970."""
+    """One thing that a run awaits. Times are seconds since 1970.
+
+    `attempts` and `last_error` are set once an attempt has failed. `child` marks a child run.
+    """
 
     kind: Literal["call", "http", "sleep", "signal", "patch"]
     target: str
@@ -31,11 +34,17 @@ class Step:
     ended: float | None
     due: float | None
     outcome: Any
+    attempts: int | None = None
+    last_error: str | None = None
+    child: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Run:
-    """A run. `error` has a `name` and a `message`. A list leaves out the last three fields."""
+    """A run. `error` has a `name` and a `message`. A list leaves out the fields after it.
+
+    `steps` follow the run's `first_step` earlier ones. `step_count` is set if there may be others.
+    """
 
     type: str
     key: str
@@ -49,6 +58,13 @@ class Run:
     arguments: Any
     result: Any
     steps: list[Step]
+    first_step: int = 0
+    step_count: int | None = None
+
+    @property
+    def held(self) -> bool:
+        """Whether it is running and cannot go on. `error` then has the cause."""
+        return self.status == "running" and (self.error or {}).get("name") == "held"
 
 
 def _members(kind: type[Run | Step], fields: Json) -> Json:
@@ -59,8 +75,8 @@ def _members(kind: type[Run | Step], fields: Json) -> Json:
 def _run(fields: Json) -> Run:
     if "status" not in fields:
         raise ValueError("not a run")
-    steps = [Step(**_members(Step, step)) for step in fields.get("steps", [])]
-    return Run(**_members(Run, fields | {"steps": steps}))
+    steps = [Step(**_members(Step, {"child": False} | step)) for step in fields.get("steps", [])]
+    return Run(**_members(Run, {"first_step": 0} | fields | {"steps": steps}))
 
 
 def _given(**texts: str | None) -> dict[str, str]:
@@ -81,7 +97,7 @@ class AsyncWorkflows:
         prefix: str = "",
         *,
         type: str | None = None,
-        status: RunStatus | None = None,
+        status: RunStatus | Literal["held"] | None = None,
         page_size: int = 1000,
     ) -> AsyncIterator[Run]:
         """Yields the runs of the objects with a prefix, page by page."""
@@ -91,10 +107,15 @@ class AsyncWorkflows:
             for run in runs:
                 yield run
 
-    async def show(self, key: str, name: str, *, type: str | None = None) -> Run | None:
-        """Returns a run with its steps, or None if it does not exist."""
+    async def show(
+        self, key: str, name: str, *, type: str | None = None, first_step: int | None = None
+    ) -> Run | None:
+        """Returns a run with up to 200 steps, by default its last. None if it does not exist."""
+        request = self._request(key, name, type)
+        if first_step is not None:
+            request.query["from"] = str(integer("first_step", first_step, range(2**32)))
         try:
-            return await self._read(self._request(key, name, type))
+            return await self._read(request)
         except ObjectError as error:
             if error.name == "unknown_run":
                 return None
@@ -105,7 +126,7 @@ class AsyncWorkflows:
     ) -> Run:
         """Returns the run once it has ended in any way, or as it is after `wait` seconds.
 
-        The wait goes on through outages.
+        The wait goes on through outages, and while the run is `held`.
         """
         end = math.inf if wait is None else monotonic() + seconds("wait", wait)
         request = self._request(key, name, type)
@@ -130,6 +151,28 @@ class AsyncWorkflows:
         request = replace(self._request(key, name, type), method="DELETE", is_write=True)
         request.query["force"] = str(force).lower()
         await self._transport.call(request, lambda got: got.json())
+
+    async def retry(self, key: str, name: str, *, type: str | None = None) -> bool:
+        """Lets a held run try again now. Returns False if it has ended."""
+        request = self._request(key, name, type)
+        request = replace(request, method="POST", path=f"{request.path}/retry")
+        return await self._transport.call(request, lambda got: bool(got.json()["retried"]))
+
+    async def retry_held(self, prefix: str = "", *, type: str | None = None) -> int:
+        """Retries the held runs of the objects with a prefix, and returns their number."""
+
+        def decode(got: Response) -> tuple[int, str | None]:
+            page = got.json()
+            return page["retried"], page["cursor"]
+
+        total = 0
+        cursor: str | None = ""
+        while cursor is not None:
+            headers = {"raftkv-prefix": escaped("prefix", prefix), "raftkv-cursor": cursor}
+            request = Request("POST", f"{self._root}/workflows/retry", _given(type=type), headers)
+            retried, cursor = await self._transport.call(request, decode)
+            total += retried
+        return total
 
     def _request(self, key: str, name: str, type: str | None) -> Request:
         if not isinstance(name, str) or not name:

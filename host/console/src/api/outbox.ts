@@ -8,7 +8,7 @@ export type Message = Fields & {
   id: string;
   state: "waiting" | "dead";
   age_ms: number;
-  kind: "keyspace" | "endpoint";
+  kind: "keyspace" | "endpoint" | "turn";
   destination: string;
   method: string;
   error: string;

@@ -118,6 +118,7 @@ export interface Backlog {
   dead: number;
   oldest_age_ms: number;
   warnings: string[];
+  held_runs: number;
 }
 
 export interface Plugin extends PluginName {

@@ -27,6 +27,9 @@ export interface Run extends RunSummary {
   arguments: unknown;
   result?: unknown;
   steps: Step[];
+  /** Both are set if `steps` may be only a part. */
+  first_step?: number;
+  step_count?: number;
 }
 
 export interface Step {
@@ -38,7 +41,12 @@ export interface Step {
   ended_ms?: number;
   due_ms?: number;
   outcome?: unknown;
+  attempts?: number;
+  last_error?: string;
+  child?: boolean;
 }
+
+export const isHeld = ({ status, error }: RunSummary): boolean => status === "running" && error?.name === "held";
 
 interface Page {
   runs: RunSummary[];
@@ -57,13 +65,27 @@ export async function listRuns(
   return page;
 }
 
-const targetOf = (keyspace: string, { type, name }: RunId): string =>
-  path`ks/${keyspace}/objects/-/workflows/-?name=` + encodeURIComponent(name) + (type && path`&type=${type}`);
+const targetOf = (keyspace: string, { type, name }: RunId, action = ""): string =>
+  path`ks/${keyspace}/objects/-/workflows/-` +
+  `${action}?name=` +
+  encodeURIComponent(name) +
+  (type && path`&type=${type}`);
 
-export async function showRun(keyspace: string, id: RunId, signal: AbortSignal): Promise<Run> {
-  return parseExact(await text(targetOf(keyspace, id), { headers: keyHeader(toBytes(id.key)), signal })) as Run;
+/** Without `from`, a long run has its last steps. */
+export async function showRun(
+  keyspace: string,
+  id: RunId,
+  from: number | undefined,
+  signal: AbortSignal,
+): Promise<Run> {
+  const target = targetOf(keyspace, id) + (from === undefined ? "" : `&from=${from}`);
+  return parseExact(await text(target, { headers: keyHeader(toBytes(id.key)), signal })) as Run;
 }
 
 export function cancelRun(keyspace: string, id: RunId, force: boolean): Promise<null> {
   return json(`${targetOf(keyspace, id)}&force=${force}`, { method: "DELETE", headers: keyHeader(toBytes(id.key)) });
+}
+
+export function retryRun(keyspace: string, id: RunId): Promise<{ retried: boolean }> {
+  return json(targetOf(keyspace, id, "/retry"), { method: "POST", headers: keyHeader(toBytes(id.key)) });
 }

@@ -168,7 +168,7 @@ function* ofKeyspaces({ at, keyspaces }: Reading, deployments: Deployment[]): Ge
 }
 
 function* ofOutboxes({ backlogs }: Reading): Generator<Problem> {
-  for (const { keyspace, waiting, dead, oldest_age_ms: age, warnings } of backlogs) {
+  for (const { keyspace, waiting, dead, oldest_age_ms: age, warnings, held_runs: held } of backlogs) {
     const about = { tone: "warn", link: link(["keyspaces", keyspace, "outbox"]) } as const;
     if (warnings.length || age > LATE_MS) {
       const title = waiting
@@ -178,6 +178,14 @@ function* ofOutboxes({ backlogs }: Reading): Generator<Problem> {
     }
     if (dead)
       yield { ...about, title: `${keyspace} has ${plural(dead, "dead letter")}`, detail: "Retry or drop them." };
+    if (held) {
+      yield {
+        tone: "warn",
+        link: link(["keyspaces", keyspace, "workflows"], { status: "held" }),
+        title: `${keyspace} has ${plural(held, "held run")}`,
+        detail: "The list has their causes. Deploy a fix, or roll back.",
+      };
+    }
   }
 }
 

@@ -1,18 +1,29 @@
 /** One run of a workflow, with its steps. */
 
 import { useState } from "preact/hooks";
-import { type Run, type RunId, type RunSummary, type Step, cancelRun, showRun } from "../../api/workflows";
-import { duration, moment } from "../../lib/format";
+import {
+  type Run,
+  type RunId,
+  type RunSummary,
+  type Step,
+  cancelRun,
+  isHeld,
+  retryRun,
+  showRun,
+} from "../../api/workflows";
+import { count, duration, moment } from "../../lib/format";
 import { useAction, useLoad } from "../../lib/hooks";
 import { link } from "../../lib/route";
 import { prefixes } from "../../model/session";
 import { Dialog, openDialog, useDialog } from "../../ui/dialog";
 import { Check } from "../../ui/form";
 import { Await, Badge, Button, Card, Notice, type Tone } from "../../ui/parts";
-import { type Column, Table } from "../../ui/table";
+import { type Column, Pager, Table } from "../../ui/table";
 import { Block, Text } from "../../ui/text";
 
 const INTERVAL_MS = 2000;
+/** A node gives this many steps at once. */
+const PAGE_STEPS = 200;
 const TONES: Record<(Run | Step)["status"], Tone> = {
   running: "info",
   waiting: "info",
@@ -32,6 +43,8 @@ export const lasted = ({ started_ms, ended_ms }: RunSummary | Step): string =>
   duration(ended_ms && ended_ms - started_ms);
 
 export function Status({ of }: { of: RunSummary | Step }) {
+  if (of.status === "running" && isHeld(of))
+    return <Badge tone="bad">{of.cancelling ? "held, cancelling" : "held"}</Badge>;
   if (of.status === "running" && of.cancelling) return <Badge tone="warn">cancelling</Badge>;
   return <Badge tone={TONES[of.status]}>{of.status}</Badge>;
 }
@@ -54,7 +67,7 @@ export function RunLink({ keyspace, id: { type, key, name } }: Props) {
 
 const COLUMNS: Column<Step & { number: number }>[] = [
   { title: "Step", kind: "number", cell: ({ number }) => number },
-  { title: "Kind", cell: ({ kind }) => <Text of={kind} /> },
+  { title: "Kind", cell: ({ kind, child }) => <Text of={child ? "child" : kind} /> },
   {
     title: "Target",
     cell: ({ target, method, due_ms }) => (
@@ -67,24 +80,43 @@ const COLUMNS: Column<Step & { number: number }>[] = [
   { title: "Status", cell: (step) => <Status of={step} /> },
   { title: "Started", cell: ({ started_ms }) => moment(started_ms) },
   { title: "Took", kind: "number", cell: lasted },
+  { title: "Attempts", kind: "number", cell: ({ attempts }) => attempts !== undefined && count(attempts) },
   {
     title: "Outcome",
     kind: "wide",
-    cell: ({ outcome }) =>
-      outcome != null && (
-        <span class="mono">
-          <Text of={JSON.stringify(outcome)} limit={400} />
-        </span>
-      ),
+    cell: ({ outcome, last_error }) => (
+      <>
+        {outcome != null && (
+          <span class="mono">
+            <Text of={JSON.stringify(outcome)} limit={400} />
+          </span>
+        )}
+        {last_error && (
+          <div class="muted">
+            Last error: <Text of={last_error} limit={400} />
+          </div>
+        )}
+      </>
+    ),
   },
 ];
 
 export function RunDetails({ keyspace, id }: Props) {
-  const loaded = useLoad(JSON.stringify([keyspace, id]), (signal) => showRun(keyspace, id, signal), INTERVAL_MS);
+  const which = JSON.stringify([keyspace, id]);
+  const [page, setPage] = useState<{ which: string; from?: number }>({ which });
+  const from = page.which === which ? page.from : undefined;
+  const loaded = useLoad(`${which} ${from}`, (signal) => showRun(keyspace, id, from, signal), INTERVAL_MS);
+  const retrying = useAction();
+  const refusal = prefixes(keyspace, "write").includes("") ? undefined : "Requires the role write on all keys";
+  const retry = (
+    <Button onClick={() => retrying.run(() => retryRun(keyspace, id).finally(loaded.reload))} refusal={refusal}>
+      Retry now
+    </Button>
+  );
   const cancel = (
     <Button
       onClick={() => openDialog(<Cancel keyspace={keyspace} id={id} onChange={loaded.reload} />)}
-      refusal={prefixes(keyspace, "write").includes("") ? undefined : "Requires the role write on all keys"}
+      refusal={refusal}
     >
       Cancel run…
     </Button>
@@ -99,21 +131,50 @@ export function RunDetails({ keyspace, id }: Props) {
                 Run <Text of={run.name} limit={80} />
               </>
             }
-            actions={run.status === "running" && cancel}
+            actions={
+              run.status === "running" && (
+                <div class="row inline">
+                  {isHeld(run) && retry}
+                  {cancel}
+                </div>
+              )
+            }
           >
+            {retrying.error && (
+              <div class="padded">
+                <Notice tone="bad">
+                  <Text of={retrying.error.message} />
+                </Notice>
+              </div>
+            )}
             <Facts keyspace={keyspace} run={run} />
           </Card>
           <Card title="Steps">
             <Table
-              rows={run.steps.map((step, place) => ({ ...step, number: place + 1 }))}
+              rows={run.steps.map((step, place) => ({ ...step, number: (run.first_step ?? 0) + place + 1 }))}
               columns={COLUMNS}
               keyOf={({ number }) => number}
               empty={<p class="padded muted">None.</p>}
             />
+            <StepPager run={run} onChange={(first) => setPage({ which, from: first })} />
           </Card>
         </>
       )}
     </Await>
+  );
+}
+
+/** The last page has no number, so that it follows new steps. */
+function StepPager({ run, onChange }: { run: Run; onChange: (from?: number) => void }) {
+  const { steps, first_step: first = 0, step_count: total = 0 } = run;
+  const end = first + steps.length;
+  if (steps.length >= total && !first) return null;
+  return (
+    <Pager
+      text={`Steps ${count(Math.min(first + 1, end))} to ${count(end)} of ${count(total)}`}
+      previous={first > 0 ? () => onChange(Math.max(0, first - PAGE_STEPS)) : undefined}
+      next={end < total ? () => onChange(end + PAGE_STEPS < total ? end : undefined) : undefined}
+    />
   );
 }
 

@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import { type RunSummary, listRuns } from "../../api/workflows";
 import { moment } from "../../lib/format";
 import { useLoad } from "../../lib/hooks";
+import { route } from "../../lib/route";
 import { Select, optionsOf } from "../../ui/form";
 import { Await, Button, Card, Empty } from "../../ui/parts";
 import { type Column, Table, useCursors } from "../../ui/table";
@@ -11,7 +12,7 @@ import { Text } from "../../ui/text";
 import { usePrefix } from "./prefix";
 import { ObjectLink, RunLink, Status, lasted } from "./run";
 
-const STATUSES: [string, string][] = [["", "all"], ...optionsOf(["running", "done", "failed", "cancelled"])];
+const STATUSES: [string, string][] = [["", "all"], ...optionsOf(["running", "held", "done", "failed", "cancelled"])];
 
 const columnsOf = (keyspace: string): Column<RunSummary>[] => [
   { title: "Object", cell: (run) => <ObjectLink keyspace={keyspace} id={run} /> },
@@ -25,7 +26,7 @@ const columnsOf = (keyspace: string): Column<RunSummary>[] => [
 
 /** A search reads all slots, so it is not repeated by itself. */
 export function Workflows({ keyspace }: { keyspace: string }) {
-  const [status, setStatus] = useState("");
+  const [status, setStatus] = useState(route.value.query.get("status") ?? "");
   const prefix = usePrefix(keyspace);
   const { cursor, pager } = useCursors(`${prefix.search} ${status}`);
   const page = useLoad(`${keyspace} ${prefix.search} ${status} ${cursor}`, (signal) =>
