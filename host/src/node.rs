@@ -215,7 +215,7 @@ impl Node {
     }
 
     async fn open(options: NodeOptions) -> Result<Node, NodeError> {
-        let NodeOptions { mut config, zone, tenant_limits, .. } = options;
+        let NodeOptions { mut config, zone, tenant_limits, workflow_cache_bytes, .. } = options;
         config
             .auth
             .open(config.limits.callers.users.keys().cloned().collect())
@@ -240,6 +240,7 @@ impl Node {
         let folders = Arc::new(folders.map_err(|source| NodeError::Snapshots { source })?);
         let opened = open_machine(&config, &identity, plugin.as_ref(), &storage, &folders)?;
         let (machine, default_plugin, copy) = opened;
+        machine.residents().set_most_bytes(workflow_cache_bytes);
         let usual = EngineOptions::for_logs_of(config.raft.node_log_bytes);
         let options = EngineOptions { history: identity.history, moved: identity.moved, ..usual };
         let log = EngineLogStore::open(&config.data_dir.join("raft"), options)?;

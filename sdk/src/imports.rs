@@ -236,7 +236,7 @@ impl Backend<'_> {
         }
     }
 
-    pub fn send_for(&self, cause: &[u8], message: &Message<'_>) -> u32 {
+    pub fn send_for(&self, cause: &[u8], flags: u32, message: &Message<'_>) -> u32 {
         let Message { to, key, payload, from, token } = message;
         let (kind, to) = to.parts();
         // SAFETY: all are slices.
@@ -244,7 +244,7 @@ impl Backend<'_> {
             raw::send_for(
                 cause.as_ptr(),
                 cause.len(),
-                kind,
+                kind | flags,
                 to.as_ptr(),
                 to.len(),
                 key.as_ptr(),

@@ -62,6 +62,17 @@ pub(crate) mod status {
     pub(crate) const NO_MESSAGES: u32 = 5;
 }
 
+/// The bits that `send_for` takes beside the kind of destination.
+#[cfg(feature = "objects")]
+pub(crate) mod flags {
+    /// The message is a workflow's step.
+    pub(crate) const STEP: u32 = 0x100;
+    /// It passes a full outbox.
+    pub(crate) const ALWAYS: u32 = 0x200;
+    /// It asks the runner for a turn.
+    pub(crate) const TURN: u32 = 0x400;
+}
+
 /// The receiver of a message. Without the operator's grant, a message to a name waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -215,7 +226,16 @@ impl Context<'_> {
     /// # Errors
     /// As [`send`](Self::send).
     pub fn send_for(&self, cause: &[u8], message: Message<'_>) -> Result<(), Failure> {
-        self.send_by(message, |message| self.backend().send_for(cause, message))
+        self.send_flagged(cause, 0, message)
+    }
+
+    pub(crate) fn send_flagged(
+        &self,
+        cause: &[u8],
+        flags: u32,
+        message: Message<'_>,
+    ) -> Result<(), Failure> {
+        self.send_by(message, |message| self.backend().send_for(cause, flags, message))
     }
 
     fn send_by(

@@ -232,8 +232,9 @@ impl<'h> Backend<'h> {
         self.0.borrow_mut().send_message(message)
     }
 
-    /// Only a node is restored, so the cause changes nothing here.
-    pub(crate) fn send_for(&self, _cause: &[u8], message: &Message<'_>) -> u32 {
+    /// Only a node is restored, so the cause changes nothing here. A test host knows a workflow's messages by
+    /// their tokens.
+    pub(crate) fn send_for(&self, _cause: &[u8], _flags: u32, message: &Message<'_>) -> u32 {
         self.send(message)
     }
 

@@ -17,6 +17,8 @@ mod outbox;
 mod record;
 mod slot;
 mod transaction;
+#[cfg(feature = "objects")]
+mod turns;
 mod wakes;
 
 use std::collections::BTreeMap;
@@ -118,8 +120,13 @@ impl<M: StateMachine> TestHost<M> {
     /// Applies one command, alone in its log entry, and gives its response or failure.
     pub fn apply(&mut self, command: &[u8]) -> Result<Vec<u8>, Failure> {
         self.log_index += 1;
-        self.run("apply", 0, command, |context| M::apply(context, command))
+        let result = self.run("apply", 0, command, |context| M::apply(context, command));
+        self.take_turns();
+        result
     }
+
+    #[cfg(not(feature = "objects"))]
+    fn take_turns(&mut self) {}
 
     /// Applies many commands that share one log entry, as the real host merges them.
     pub fn apply_entry<C: AsRef<[u8]>>(&mut self, commands: &[C]) -> Vec<Result<Vec<u8>, Failure>> {

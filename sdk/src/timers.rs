@@ -108,6 +108,12 @@ pub trait Timers {
         Self::on_timer(context, name)
     }
 
+    /// The same for a timer that has failed before.
+    #[doc(hidden)]
+    fn __on_retry(scope: &'static Scope, context: &Context<'_>, name: &str) -> Result<(), Failure> {
+        Self::__on_timer(scope, context, name)
+    }
+
     #[doc(hidden)]
     fn __on_timer_dropped(
         _: &'static Scope,

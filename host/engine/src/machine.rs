@@ -43,6 +43,7 @@ mod fences;
 #[cfg(test)]
 mod frozen;
 mod headroom;
+mod held;
 mod inline_readers;
 mod latest;
 mod latest_storage;
@@ -66,6 +67,7 @@ mod snapshots;
 mod steps;
 mod tally;
 mod transaction;
+mod turns;
 mod wakes;
 
 use std::{
@@ -107,6 +109,7 @@ pub use fences::Fences;
 use headroom::Headroom;
 #[doc(hidden)]
 pub use headroom::{Shortage, Verdict};
+pub use held::HeldRun;
 use inline_readers::InlineReaders;
 pub use latest::{LatestRead, LatestReply};
 pub use locks::{Locks, Mark};
@@ -333,6 +336,7 @@ pub struct Machine {
     extra_cores: usize,
     /// For queries that take long, on threads of their own.
     long_readers: ExecutorPool,
+    residents: crate::wasm::Residents,
     /// Time in scans after which such a query may open no further one.
     scan_time: Duration,
 }
@@ -368,6 +372,7 @@ impl Machine {
         fresh_from: GroupId,
     ) -> Result<Self, OpenError> {
         counters::register();
+        turns::register();
         let pool = |max| ExecutorPool::new(plugins.engine().clone(), max);
         let replicas = Arc::new(Replicas::new(storage.tombstones()?));
         let snapshots = Snapshots::start(snapshots, &storage, &plugins, &replicas);
@@ -400,6 +405,7 @@ impl Machine {
             helpers: InlineReaders::new(plugins.engine().clone(), extra_cores),
             extra_cores,
             long_readers: if has_reserve { long_readers.with_reserve() } else { long_readers },
+            residents: crate::wasm::Residents::new(plugins.engine()),
             scan_time: MAX_SCAN_TIME,
             plugins,
         };

@@ -4,6 +4,7 @@
 mod keyspace;
 mod mail;
 mod report;
+mod turns;
 mod version;
 
 use std::{
@@ -13,7 +14,7 @@ use std::{
     rc::Rc,
 };
 
-use raft_kv_sandbox::PluginEngine;
+use raft_kv_sandbox::{PluginEngine, Residents};
 use raft_kv_topology::transaction::MAX_CALLS;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -21,6 +22,7 @@ use serde_json::{Value, json};
 use self::keyspace::{Activation, Keyspace, MethodCall, WebhookCall};
 use self::mail::{Ending, Letter};
 use self::report::Report;
+use self::turns::Turns;
 use self::version::Version;
 
 /// Both last as long as the process of a test file.
@@ -67,7 +69,8 @@ pub fn serve(
     // That limit is in real time, on which no test should depend.
     engine.log_lines_per_second = u32::MAX;
     let (places, versions, keyspaces) = Default::default();
-    let mut kit = Kit { engine, places, versions, keyspaces, last_log_line: 0 };
+    let residents = Rc::new(Residents::new(&engine));
+    let mut kit = Kit { engine, residents, places, versions, keyspaces, last_log_line: 0 };
     for line in input.lines() {
         let reply = kit.answer(&line?).map_err(|error| error.to_string());
         writeln!(output, "{}", serde_json::to_string(&reply)?)?;
@@ -78,6 +81,7 @@ pub fn serve(
 
 struct Kit {
     engine: PluginEngine,
+    residents: Rc<Residents>,
     places: BTreeMap<PathBuf, usize>,
     versions: Vec<Rc<Version>>,
     keyspaces: Vec<Keyspace>,
@@ -95,10 +99,11 @@ impl Kit {
             Request::Create(version, time_ms) => {
                 check_room("keyspaces", self.keyspaces.len(), MAX_KEYSPACES)?;
                 let version = version_at(&self.versions, version)?;
-                self.keyspaces.push(Keyspace::new(self.engine.clone(), version, time_ms));
+                let turns = Turns::new(Rc::clone(&self.residents));
+                self.keyspaces.push(Keyspace::new(self.engine.clone(), turns, version, time_ms));
                 Ok(json!(self.keyspaces.len() - 1))
             }
-            Request::Act(keyspace, action) => Ok(json!(self.act(keyspace, action)?)),
+            Request::Act(keyspace, action) => Ok(json!(self.act(keyspace, action, true)?)),
             Request::Transact(keyspace, calls) => Ok(json!(self.transact(keyspace, calls)?)),
         }
     }
@@ -126,11 +131,12 @@ impl Kit {
         let before =
             self.keyspaces.get(keyspace).ok_or("there is no such keyspace")?.storage.clone();
         let mut reports = Vec::new();
-        for call in calls {
-            match self.act(keyspace, Action::Call(call)) {
+        for (call, place) in calls.into_iter().zip(1..) {
+            match self.act(keyspace, Action::Call(call), place == count) {
                 Ok(report) if report.failure.is_none() => reports.push(report),
                 failed => {
                     self.keyspaces[keyspace].storage = before;
+                    self.keyspaces[keyspace].turns.asked.clear();
                     reports.iter_mut().for_each(Report::withdraw);
                     reports.push(failed?);
                     break;
@@ -140,7 +146,7 @@ impl Kit {
         Ok(reports)
     }
 
-    fn act(&mut self, keyspace: usize, action: Action) -> Result<Report> {
+    fn act(&mut self, keyspace: usize, action: Action, commits: bool) -> Result<Report> {
         let keyspace = self.keyspaces.get_mut(keyspace).ok_or("there is no such keyspace")?;
         let done = match action {
             Action::Call(call) => keyspace.call(call),
@@ -153,6 +159,8 @@ impl Kit {
                 keyspace.activate(version_at(&self.versions, version)?, activation)
             }
         };
+        let done =
+            done.and_then(|()| if commits { keyspace.take_turns_unless_failed() } else { Ok(()) });
         let lines = self.engine.recent_lines.after(0, self.last_log_line);
         self.last_log_line = lines.last().map_or(self.last_log_line, |line| line.sequence);
         let mut report = keyspace.take_report();

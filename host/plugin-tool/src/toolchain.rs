@@ -408,6 +408,8 @@ pub fn test(folder: &Path, records: &Path) -> Result<(), BuildError> {
         .current_dir(folder)
         .arg("test")
         .env(RECORD_FOLDER, records)
+        // A workflow's steps record it.
+        .env("RAFTKV_SOURCE_HASH", source_hash(folder)?)
         .status()
         .map_err(|source| BuildError::Run { program: "cargo".to_owned(), source })?;
     if status.success() { Ok(()) } else { Err(BuildError::TestsFail) }

@@ -17,6 +17,7 @@ use super::error::HostError;
 use super::executor::{LEAST_KEPT_BYTES, MAX_KEPT_BYTES};
 use super::limits::{MAX_LOG_LINES_PER_SECOND, MAX_TABLE_ELEMENTS};
 use super::linked::MAX_PARTS;
+use super::residents::ACTIVE_PLACES;
 use super::stack::MAX_WASM_STACK_BYTES;
 use super::state::GuestState;
 use super::{fuel, host_calls};
@@ -45,6 +46,9 @@ const MEMORY_GUARD_BYTES: u64 = 32 << 20;
 const KEPT_PLACES: [usize; 4] = [MAX_KEPT_BYTES / LEAST_KEPT_BYTES, 16, 8, ENOUGH_PLACES];
 /// One for each shipped plugin. An executor gets fewer only with a warning.
 const ENOUGH_PLACES: usize = 4;
+/// Places for the instances of workflow runs: the first number that the address space allows, and at most 32 for
+/// each executor. Without any of them, one place is taken from the spare address space.
+const RESIDENT_PLACES: [usize; 2] = [256 + ACTIVE_PLACES, 16 + ACTIVE_PLACES];
 /// The pool leaves the rest of the process at least the address space of this many instances.
 const SPARE_INSTANCES: usize = 2;
 /// Bytes of an instance's own records: twice what a module at all limits of the checks needs, mostly 32 bytes
@@ -137,7 +141,12 @@ impl PluginEngine {
                  server.threads"
             );
         }
-        PluginEngine::with(&pooled(instances((executors, kept))), Seats::new(executors, kept))
+        let size = (executors, kept);
+        let has_room = |more: &usize| Engine::new(&pooled(with_spare(size) + more)).is_ok();
+        let wishes = RESIDENT_PLACES.map(|places| places.min(32 * executors));
+        let residents = wishes.into_iter().find(has_room).unwrap_or(1);
+        let seats = Seats { residents: Places::new(residents), ..Seats::new(executors, kept) };
+        PluginEngine::with(&pooled(instances(size) + residents), seats)
     }
 
     /// Sets up an engine for compiling only. It reserves no address space.
@@ -176,6 +185,10 @@ impl PluginEngine {
         self.seats.max
     }
 
+    pub(super) fn resident_places(&self) -> usize {
+        self.seats.residents.max
+    }
+
     pub(super) fn engine(&self) -> &Engine {
         &self.engine
     }
@@ -202,11 +215,41 @@ struct Seats {
     max: usize,
     /// Instances that the holder of a seat may keep between calls.
     kept_instances: usize,
+    residents: Arc<Places>,
+}
+
+/// Counts the instances of workflow runs in the same way.
+pub(super) struct Places {
+    taken: AtomicUsize,
+    max: usize,
+}
+
+/// Held by such an instance as long as it lives.
+pub(super) struct Place(Arc<Places>);
+
+impl Places {
+    fn new(max: usize) -> Arc<Self> {
+        Arc::new(Places { taken: AtomicUsize::new(0), max })
+    }
+
+    pub(super) fn take(self: &Arc<Self>) -> Result<Place, HostError> {
+        let more = |taken| (taken < self.max).then_some(taken + 1);
+        match self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more) {
+            Ok(_) => Ok(Place(Arc::clone(self))),
+            Err(_) => Err(HostError::TooManyExecutors { max: self.max }),
+        }
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.0.taken.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl Seats {
     fn new(max: usize, kept_instances: usize) -> Self {
-        Seats { taken: AtomicUsize::new(0), max, kept_instances }
+        Seats { taken: AtomicUsize::new(0), max, kept_instances, residents: Places::new(0) }
     }
 }
 
@@ -216,6 +259,10 @@ pub(super) struct Seat(Arc<Seats>);
 impl Seat {
     pub(super) fn kept_instances(&self) -> usize {
         self.0.kept_instances
+    }
+
+    pub(super) fn places(&self) -> Arc<Places> {
+        Arc::clone(&self.0.residents)
     }
 }
 

@@ -5,10 +5,11 @@
 mod config;
 
 use std::mem;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::engine::{PluginEngine, Seat};
+use super::engine::{Places, PluginEngine, Seat};
 use super::error::{FailureKind, HostError, PluginFailure, PluginResult};
 use super::events::Events;
 use super::image::Image;
@@ -147,10 +148,10 @@ impl Executor {
         origin: (Bytes, u32),
         storage: Box<dyn PluginStorage>,
     ) -> Result<(BatchOutcome, u64), HostError> {
-        self.apply_mail_for(module, limits, call, (origin, Bytes::new()), storage)
+        self.apply_mail_for(module, limits, call, (origin, Default::default()), storage)
     }
 
-    /// The same with the cause of what it sends without one.
+    /// The same with the cause of what it sends without one, and the token of a workflow's step.
     ///
     /// # Errors
     /// If this node failed.
@@ -160,11 +161,11 @@ impl Executor {
         module: &PluginModule,
         limits: &Limits,
         call: Call,
-        (origin, cause): ((Bytes, u32), Bytes),
+        (origin, [cause, token]): ((Bytes, u32), [Bytes; 2]),
         storage: Box<dyn PluginStorage>,
     ) -> Result<(BatchOutcome, u64), HostError> {
         let mut job = Job::new(Entry::Apply, vec![call], storage);
-        (job.origin, job.cause) = (Some(origin), cause);
+        (job.origin, job.cause, job.token) = (Some(origin), cause, token);
         self.run_costed(module, limits, job)
     }
 
@@ -388,6 +389,10 @@ impl Executor {
     /// Linear memory of all kept instances, in bytes.
     pub fn kept_memory_bytes(&self) -> usize {
         self.kept.iter().map(|(_, instance)| instance.memory_bytes()).sum()
+    }
+
+    pub(super) fn places(&self) -> Arc<Places> {
+        self.seat.places()
     }
 
     fn run(

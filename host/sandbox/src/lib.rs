@@ -96,6 +96,7 @@ mod protection;
 mod read_cost;
 mod recent;
 mod reset;
+mod residents;
 mod sections;
 mod seed;
 mod split;
@@ -107,6 +108,7 @@ mod storage;
 mod subject;
 #[cfg(test)]
 mod tests;
+mod turn;
 mod validate;
 mod wasi;
 
@@ -134,6 +136,8 @@ pub use outgoing::Outgoing;
 pub use preload::Preloaded;
 pub use prepared::Prepared;
 pub use recent::{LogLine, RecentLines};
+#[doc(hidden)]
+pub use residents::{Residents, WORKFLOW_CACHE_BYTES};
 pub use sections::{
     custom_section, gives_causes, has_named_timers, manifest_of, takes_caller, uses_messages,
     with_custom_section, with_version,
@@ -146,3 +150,5 @@ pub use storage::{PluginStorage, RowFn, ScanId, ScanRange};
 pub use subject::LogSubject;
 #[doc(hidden)]
 pub use subject::{split_call, without_visitor};
+#[doc(hidden)]
+pub use turn::{Resident, Taken, Turn};

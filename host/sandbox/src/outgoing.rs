@@ -27,6 +27,10 @@ pub struct Outgoing {
     pub entropy: [u8; 32],
     /// Whether it comes from `send_for`.
     pub takes_response: bool,
+    /// Whether it is a workflow's step or turn.
+    pub is_step: bool,
+    /// Whether it asks the runner for a turn.
+    pub is_turn: bool,
     /// The same whenever it is sent for the same cause.
     pub identity: Option<[u8; 16]>,
 }

@@ -130,6 +130,8 @@ pub(super) struct Job {
     pub(super) origin: Option<(Bytes, u32)>,
     /// The cause of what that call sends without one.
     pub(super) cause: Bytes,
+    /// For the log: the token of the workflow's step or turn that its only call is.
+    pub(super) token: Bytes,
     /// For the log: the position of the latest wake or callback, and the method that it has read from a row.
     pub(super) stored_call: Option<Box<(usize, LogSubject)>>,
 }
@@ -166,6 +168,7 @@ impl Job {
             entry_cost: 0,
             origin: None,
             cause: Bytes::new(),
+            token: Bytes::new(),
             stored_call: None,
         }
     }

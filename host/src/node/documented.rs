@@ -81,6 +81,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("session-results", count(MAX_OUTCOMES as u64)),
         ("kept-answer", bytes(MAX_KEPT_BYTES as u64)),
         ("module-bytes", bytes(MAX_MODULE_BYTES as u64)),
+        ("workflow-cache-bytes", bytes(crate::wasm::WORKFLOW_CACHE_BYTES as u64)),
         ("compile-memory-bytes", bytes(compiler.memory_bytes)),
         ("compile-cpu-seconds", count(compiler.cpu_seconds)),
         ("uploads", count(limits.uploads as u64)),

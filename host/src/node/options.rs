@@ -20,6 +20,8 @@ pub struct NodeOptions {
     pub await_restore: bool,
     /// The file of the HTTP services that plugins can call. It is reloaded when it changes.
     pub endpoints_file: Option<PathBuf>,
+    /// Memory for the instances of workflow runs between their turns.
+    pub workflow_cache_bytes: usize,
     /// The caps on the plugin limits that the admins of keyspaces set. They require a file of
     /// users, and default to those of [`NodeConfig::auth`].
     pub tenant_limits: TenantLimits,
@@ -28,7 +30,15 @@ pub struct NodeOptions {
 impl From<NodeConfig> for NodeOptions {
     fn from(config: NodeConfig) -> Self {
         let tenant_limits = config.auth.tenant_limits;
-        Self { config, zone: None, await_restore: false, endpoints_file: None, tenant_limits }
+        let workflow_cache_bytes = super::Resources::detect().workflow_cache_bytes();
+        Self {
+            config,
+            zone: None,
+            await_restore: false,
+            endpoints_file: None,
+            workflow_cache_bytes,
+            tenant_limits,
+        }
     }
 }
 

@@ -42,6 +42,11 @@ impl Resources {
         }
     }
 
+    /// The default of the memory for workflow runs between their turns.
+    pub fn workflow_cache_bytes(self) -> usize {
+        crate::wasm::WORKFLOW_CACHE_BYTES.min(self.part(8) as usize)
+    }
+
     /// The defaults of the database, from those that its disk allows. The system's page cache has the rest of
     /// the memory, and holds the files compressed.
     pub fn storage(self, of_disk: StorageOptions) -> StorageOptions {

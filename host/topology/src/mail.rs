@@ -35,6 +35,8 @@ pub use rows::{DeadLetter, Destination, Head, Lane, Letter, Outcome, OutcomeKind
 pub const WINDOW: usize = 256;
 /// The longest answer of a handler that reaches a callback.
 pub const MAX_ANSWER_BYTES: usize = 16 << 10;
+/// The same for a workflow's step.
+pub const MAX_STEP_ANSWER_BYTES: usize = 256 << 10;
 /// The destinations besides its own keyspace for which a slot may have messages waiting.
 pub const MAX_DESTINATIONS: usize = 16;
 /// Couriers pace the letters with more hops, so that an endless exchange is only slow.
@@ -83,6 +85,10 @@ pub struct Run {
     pub hops: u32,
     /// The same whenever this call is repeated after a restore.
     pub cause: Bytes,
+    /// The token of the workflow's step that it handles, if any.
+    pub token: Bytes,
+    /// Whether its response, unless that is empty, reports a fault of the plugin.
+    pub reports: bool,
 }
 
 /// Why a handler or a callback had no effect.
@@ -96,6 +102,11 @@ pub struct Failure {
 }
 
 impl Failure {
+    /// The command for a step's callback that has failed so. It stores the outcome, and runs no code of the author.
+    pub fn aside(&self) -> Bytes {
+        format!("$aside {}", self.message).into()
+    }
+
     /// The plugin called `fail`. The codes and names are the SDK's.
     pub fn refusal(code: u32, message: String) -> Self {
         let name = message.split_once(": ").map(|(name, _)| name);

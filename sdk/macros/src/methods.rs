@@ -3,6 +3,7 @@
 
 mod mail;
 mod returned;
+mod shields;
 mod unmarked;
 mod web;
 mod workflows;
@@ -68,13 +69,19 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
     let (mail, receiver) = (mail::members(&methods), mail::receiver(object, &methods));
     let (destinations, signals) =
         (mail::destinations(quote!(#item)), workflows::signals(quote!(#item)));
-    let (replay, starter) =
-        (workflows::members(&workflows), workflows::starter(object, ident, is_added, &workflows));
+    let (replay, starter) = (
+        workflows::members(item, &workflows),
+        workflows::starter(object, ident, is_added, &workflows),
+    );
+    let children = workflows::children(object, &workflows);
     let descriptions = descriptions.chain(workflows.iter().map(workflows::describe));
     let mut warnings = Tokens::from_iter([lost_edits::warnings(item), sandbox::warnings(item)]);
     warnings.extend(methods.iter().chain(&workflows).map(|method| {
         probe::check(object, [&item.attrs, &method.attributes], method.outcome.warning())
     }));
+    if !workflows.is_empty() {
+        shields::add(item);
+    }
     let (of, exports) = if is_added {
         narrow_contexts(item);
         (quote!(#object), None)
@@ -102,6 +109,7 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
 
         #receiver
         #starter
+        #children
 
         /// The methods that a timer can call.
         #[allow(dead_code, clippy::wrong_self_convention, clippy::too_many_arguments)]

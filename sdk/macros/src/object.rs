@@ -26,6 +26,7 @@ struct Options {
     steps: Vec<Step>,
     with: Vec<Path>,
     is_added: bool,
+    workflows: Option<LitInt>,
 }
 
 /// The parts in which the main type and an added one differ.
@@ -90,6 +91,13 @@ pub fn expand(options: Tokens, item: &mut ItemStruct) -> syn::Result<Tokens> {
     let [readers, indexes] = index::items(ident, indexes, &options.with)?;
     let irreversible = steps::irreversible(&options.steps);
     let pending = steps::pending(&options.steps);
+    let rules = match options.workflows.as_ref().map(|number| (number, number.base10_digits())) {
+        None | Some((_, "1")) => None,
+        Some((_, "2")) => Some(quote!(
+            const __SECOND_RULES: bool = true;
+        )),
+        Some((number, _)) => return refuse(number, "`workflows` is 1 or 2"),
+    };
     let result = |value| quote!(::core::result::Result<#value, ::raft_kv_sdk::Failure>);
     let (loaded, done) = (result(quote!(Self)), result(quote!(())));
     Ok(quote! {
@@ -101,6 +109,7 @@ pub fn expand(options: Tokens, item: &mut ItemStruct) -> syn::Result<Tokens> {
             #constants
             #indexes
             #pending
+            #rules
             const NAMES: &[&str] = &[#(#names),*];
             const __INDEX_READERS: &[&str] = &[#(#reader_names),*];
             const __WIDE_FIELDS: &[&str] = &[#(#wide),*];
@@ -170,10 +179,12 @@ fn set<T: Parse>(option: &mut Option<T>, meta: &syn::meta::ParseNestedMeta<'_>) 
 impl Options {
     fn parse(tokens: Tokens) -> syn::Result<Self> {
         let mut options = Self::default();
-        let parser = syn::meta::parser(|meta| match () {
+        let parser = syn::meta::parser(|meta| {
+            match () {
             () if meta.path.is_ident("name") => set(&mut options.name, &meta),
             () if meta.path.is_ident("events") => set(&mut options.events, &meta),
             () if meta.path.is_ident("layout") => set(&mut options.layout, &meta),
+            () if meta.path.is_ident("workflows") => set(&mut options.workflows, &meta),
             () if meta.path.is_ident("step") => {
                 let content;
                 syn::parenthesized!(content in meta.input);
@@ -191,7 +202,8 @@ impl Options {
                 Ok(())
             }
             () => Err(meta
-                .error("the options are `name`, `events`, `layout`, `step`, `with` and `added`")),
+                .error("the options are `name`, `events`, `layout`, `step`, `with`, `workflows` and `added`")),
+        }
         });
         parser.parse2(tokens)?;
         Ok(options)

@@ -78,6 +78,7 @@ pub(super) struct Uses {
     pub(super) mail: bool,
     pub(super) workflows: bool,
     pub(super) web: bool,
+    pub(super) rules: workflow::Rules,
 }
 
 impl Uses {
@@ -86,6 +87,9 @@ impl Uses {
             mail: O::TAKES_MAIL || O::HAS_WORKFLOWS,
             workflows: O::HAS_WORKFLOWS,
             web: O::HAS_WEB,
+            rules: workflow::Rules::NONE
+                .with(O::__SECOND_RULES, O::__CODE[0].as_bytes())
+                .with(false, O::__CODE[1].as_bytes()),
         }
     }
 }
@@ -97,6 +101,7 @@ pub(super) const fn uses<O: Methods>() -> Uses {
         all.mail |= uses.mail;
         all.workflows |= uses.workflows;
         all.web |= uses.web;
+        all.rules = all.rules.with(uses.rules.is_second, &uses.rules.code.to_le_bytes());
         types = rest;
     }
     all
@@ -111,6 +116,9 @@ thread_local! {
 pub(super) fn enter<O: Methods>() {
     LISTED.set(O::SCOPE.is_main().then_some(O::ADDED));
     super::pending::wire::DECLARED.set(O::__pending());
+    if const { uses::<O>().workflows } {
+        workflow::RULES.set(O::__rules());
+    }
 }
 
 /// Refuses a message to a type that the running plugin lacks.

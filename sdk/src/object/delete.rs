@@ -36,7 +36,7 @@ pub(super) fn on_delete<O: Methods>(
         let message = format!("there is no {noun} {:?}", json::shown(&key));
         return Err(Error::new(ErrorKind::NotFound, message).into());
     }
-    let more = context.with_own_key(key.as_bytes(), || delete_page(context, object))?;
+    let more = context.with_own_key(key.as_bytes(), || delete_page::<O>(context, object))?;
     match more {
         true => backend.put(&fields, TOMBSTONE),
         false => backend.delete(&fields),
@@ -45,7 +45,7 @@ pub(super) fn on_delete<O: Methods>(
 }
 
 /// Says whether rows are left.
-fn delete_page(context: &Context<'_>, object: Address<'_>) -> Result<bool, Failure> {
+fn delete_page<O: Methods>(context: &Context<'_>, object: Address<'_>) -> Result<bool, Failure> {
     // A key that is too long for a timer or a table has none.
     _ = object.scope.cancel(context, index::TIMER);
     // These go first, since they act without a caller.
@@ -57,7 +57,7 @@ fn delete_page(context: &Context<'_>, object: Address<'_>) -> Result<bool, Failu
             more = left == 0 || bytes >= PAGE_BYTES;
             if !more {
                 (left, bytes) = (left - 1, bytes + key.len() + value.len());
-                delete_row(context, object, key);
+                delete_row::<O>(context, object, key, value);
             }
             Ok(!more)
         })?;
@@ -68,7 +68,7 @@ fn delete_page(context: &Context<'_>, object: Address<'_>) -> Result<bool, Failu
     Ok(more)
 }
 
-fn delete_row(context: &Context<'_>, object: Address<'_>, key: &[u8]) {
+fn delete_row<O: Methods>(context: &Context<'_>, object: Address<'_>, key: &[u8], value: &[u8]) {
     context.delete(key);
     let Some((_, table, name)) = rows::split(object.scope.name, key) else { return };
     match (&*table, table::read_key::<String>(&table, name)) {
@@ -76,7 +76,12 @@ fn delete_row(context: &Context<'_>, object: Address<'_>, key: &[u8]) {
         (rows::CALLS, Ok(name)) if object.scope.cancel(context, &name) == Ok(true) => {
             super::cause::forget(context, object, &name);
         }
-        (rows::JOURNALS, Ok(name)) => context.delete(&workflow::summary_key(object, &name)),
+        (rows::JOURNALS, Ok(name)) => {
+            workflow::sweep::discard(context, object, &name, value);
+            if const { added::uses::<O>().workflows } {
+                workflow::sweep::abandon(context, object, &name, value);
+            }
+        }
         _ => {}
     }
 }

@@ -69,8 +69,11 @@ pub(super) fn answer<O: Methods>(
         match (parts.next().unwrap_or_default(), parts.next().unwrap_or_default()) {
             (b"$run", of) => return workflow::show(added::scope::<O>(of)?, context, request),
             (b"$runs", of) => return workflow::list(added::scope::<O>(of)?, context, request),
-            (b"$replay", _) => {
-                return workflow::check::<O>(context, request.get(1..).unwrap_or_default());
+            (b"$turn", _) => {
+                return workflow::turns::take_turn::<O>(
+                    context,
+                    request.get(1..).unwrap_or_default(),
+                );
             }
             _ => {}
         }

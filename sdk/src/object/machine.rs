@@ -41,6 +41,9 @@ pub trait Object: Sized {
     /// For each field, its name if it is an integer of more than 32 bits.
     #[doc(hidden)]
     const __WIDE_FIELDS: &[&str] = &[];
+    /// Whether it has `workflows = 2`.
+    #[doc(hidden)]
+    const __SECOND_RULES: bool = false;
     #[doc(hidden)]
     fn load(fields: &mut Members<'_>) -> Result<Self, Failure>;
     #[doc(hidden)]
@@ -82,6 +85,13 @@ pub trait Methods: Object + 'static {
     const HAS_WEB: bool = false;
     #[doc(hidden)]
     const HAS_WORKFLOWS: bool = false;
+    /// Hashes of its `#[methods]` block and of the plugin's source.
+    #[doc(hidden)]
+    const __CODE: [&str; 2] = ["", ""];
+    #[doc(hidden)]
+    fn __rules() -> workflow::Rules {
+        const { added::uses::<Self>().rules }
+    }
     /// Runs a workflow until it ends, or with `None` has to wait.
     #[doc(hidden)]
     fn __replay(_workflow: &str, _arguments: &str) -> Result<Option<End>, Failure> {
@@ -234,32 +244,19 @@ impl<O: Methods> StateMachine for Objects<O> {
         if let Some(answer) = visit::<O>((context, Some(context)), command) {
             return answer;
         }
+        if const { added::uses::<O>().workflows }
+            && let Some(answer) = for_workflow::<O>(context, command)
+        {
+            return answer;
+        }
         if const { added::uses::<O>().mail } && command.is_empty() {
             match context.origin() {
-                Some(Origin::Callback { token, outcome }) => {
-                    if const { added::uses::<O>().workflows }
-                        && let Some(token) = workflow::Token::decode(&token)
-                    {
-                        return workflow::on_callback::<O>(context, &token, outcome);
-                    }
+                Some(Origin::Callback { token, .. }) => {
                     return callback::route::<O>(context, &token);
                 }
-                Some(Origin::Dropped { token }) => {
-                    if const { added::uses::<O>().workflows }
-                        && let Some(token) = workflow::Token::decode(&token)
-                    {
-                        return workflow::on_dropped::<O>(context, &token);
-                    }
-                    return callback::forget(context, &token);
-                }
+                Some(Origin::Dropped { token }) => return callback::forget(context, &token),
                 _ => {}
             }
-        }
-        if const { added::uses::<O>().workflows }
-            && let Some(rest @ [b' ' | b'.', ..]) = command.strip_prefix(b"$cancel")
-            && context.origin().is_none()
-        {
-            return workflow::on_cancel::<O>(context, rest);
         }
         if let Some(rest @ [b' ' | b'.', ..]) = command.strip_prefix(b"$delete")
             && context.key().is_empty()
@@ -305,7 +302,8 @@ impl<O: Methods> Timers for Objects<O> {
     fn __on_timer(scope: &'static Scope, context: &Context<'_>, name: &str) -> Result<(), Failure> {
         added::enter::<O>();
         index::on_timer::<O>(scope, context, name)?;
-        if const { added::uses::<O>().workflows } && workflow::on_timer::<O>(scope, context, name)?
+        if const { added::uses::<O>().workflows }
+            && workflow::on_timer::<O>(scope, context, name, false)?
         {
             return Ok(());
         }
@@ -316,6 +314,16 @@ impl<O: Methods> Timers for Objects<O> {
             Some(added) => (added.on_timer)(scope, context, name),
             None => Self::on_timer(context, name),
         }
+    }
+
+    fn __on_retry(scope: &'static Scope, context: &Context<'_>, name: &str) -> Result<(), Failure> {
+        added::enter::<O>();
+        if const { added::uses::<O>().workflows }
+            && workflow::on_timer::<O>(scope, context, name, true)?
+        {
+            return Ok(());
+        }
+        Self::__on_timer(scope, context, name)
     }
 
     fn __on_timer_dropped(
@@ -344,6 +352,29 @@ impl<O: Methods> Timers for Objects<O> {
 
 /// A call's context, and unless it is a query, the same for writing.
 pub(super) type Access<'c, 'h> = (&'c QueryContext<'h>, Option<&'c Context<'h>>);
+
+/// The answer to a command that concerns a run.
+fn for_workflow<O: Methods>(
+    context: &Context<'_>,
+    command: &[u8],
+) -> Option<Result<Response, Failure>> {
+    if !workflow::is_of_callback(command) {
+        return workflow::on_operator::<O>(context, command)
+            .or_else(|| workflow::on_message::<O>(context, command));
+    }
+    match context.origin()? {
+        Origin::Callback { token, outcome } => Some(workflow::on_callback::<O>(
+            context,
+            &workflow::Token::decode(&token)?,
+            command,
+            outcome,
+        )),
+        Origin::Dropped { token } => {
+            Some(workflow::on_dropped::<O>(context, &workflow::Token::decode(&token)?))
+        }
+        Origin::Message(_) => None,
+    }
+}
 
 /// The answer to a call that comes from an end user or a webhook, or claims to.
 fn visit<O: Methods>(access: Access<'_, '_>, message: &[u8]) -> Option<Result<Response, Failure>> {
@@ -384,9 +415,11 @@ pub(super) fn on_timer<O: Methods>(
     let own_key = context.key();
     let object = Address { scope, key: key_text(&own_key)? };
     let key = object.row(rows::CALLS, name)?;
-    let Some(command) = context.get(&key) else { return Ok(()) };
+    let Some(command) = context.get(&key) else {
+        return workflow::sweep::go_on(context, object, name);
+    };
     context.delete(&key);
-    if workflow::expire(context, object, name, &command)? {
+    if workflow::sweep::expire(context, object, name, &command)? {
         return Ok(());
     }
     let _firing = cause::fire(context, object, name);
@@ -485,7 +518,7 @@ pub(super) fn run<O: Methods>(
         let Some((context, mut changed)) = writer.zip(changed) else { return Ok(response) };
         if call.is_deleted.get() {
             context.delete(&row_key);
-            return delete_rows(&call).map(|()| response);
+            return delete_rows::<O>(&call).map(|()| response);
         }
         object.save(&mut changed)?;
         // Fields of another version stay, so that a rollback and a second upgrade lose nothing.
@@ -505,7 +538,7 @@ pub(super) fn run<O: Methods>(
 }
 
 /// Deletes an object's timers, callbacks, runs and tables.
-fn delete_rows(call: &Running<'_, '_>) -> Result<(), Failure> {
+fn delete_rows<O: Methods>(call: &Running<'_, '_>) -> Result<(), Failure> {
     let prefix = call.object.tables()?;
     let mut stored = call.reader.scan().prefix(&prefix).rows();
     while let Some(row) = stored.next_row() {
@@ -515,7 +548,10 @@ fn delete_rows(call: &Running<'_, '_>) -> Result<(), Failure> {
             match &*table {
                 rows::CALLS => _ = cx::cancel(call, &name()?)?,
                 rows::JOURNALS => {
-                    call.writer().delete(&workflow::summary_key(call.object, &name()?))
+                    workflow::sweep::discard(call.writer(), call.object, &name()?, row.value);
+                    if O::HAS_WORKFLOWS {
+                        workflow::sweep::abandon(call.writer(), call.object, &name()?, row.value);
+                    }
                 }
                 _ => {}
             }

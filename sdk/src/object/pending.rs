@@ -210,15 +210,14 @@ pub fn convert_pending(
     is_up: bool,
     declare: Option<Declare>,
 ) -> Result<Option<Vec<u8>>, Failure> {
-    let Some((declare, (object, table, _))) =
-        declare.and_then(|it| Some((it, rows::split(of, row.key)?)))
-    else {
-        return Ok(None);
-    };
-    let convert: fn(Pass<'_>, &[u8]) -> _ = match &*table {
-        rows::CALLS => post::convert_timer,
-        rows::CALLBACKS => |pass, command| pass.call(command),
-        rows::JOURNALS => workflow::convert_journal,
+    let Some(declare) = declare else { return Ok(None) };
+    let page = workflow::SignalPage::of(of, row.key, row.value);
+    let (object, table, _) = rows::split(of, row.key).unwrap_or_default();
+    let convert: &dyn Fn(Pass<'_>, &[u8]) -> _ = match (&*table, &page) {
+        (_, Some(page)) => &|pass, row| page.convert(pass, row),
+        (rows::CALLS, _) => &post::convert_timer,
+        (rows::CALLBACKS, _) => &|pass, command| pass.call(command),
+        (rows::JOURNALS, _) => &workflow::convert_journal,
         _ => return Ok(None),
     };
     let mut conversions = Pending::of(declare).all;
@@ -232,10 +231,11 @@ pub fn convert_pending(
     let value =
         convert(Pass { conversions: &conversions, is_up }, row.value).map_err(|problem| {
             let noun = if of.is_empty() { "key" } else { of };
-            Failure::new(
-                codes::NO_MIGRATION,
-                format!("{noun} {:?}: {problem}", json::shown(&object)),
-            )
+            let owner = match page {
+                Some(_) => "a long run".to_owned(),
+                None => format!("{noun} {:?}", json::shown(&object)),
+            };
+            Failure::new(codes::NO_MIGRATION, format!("{owner}: {problem}"))
         })?;
     Ok(Some(value).filter(|value| value != row.value))
 }

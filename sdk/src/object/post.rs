@@ -117,10 +117,30 @@ struct Delayed {
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Target {
+pub(super) enum Target {
     Own,
     Keyspace(String),
     Endpoint(String),
+}
+
+impl From<Destination<'_>> for Target {
+    fn from(to: Destination<'_>) -> Self {
+        match to {
+            Destination::Own => Self::Own,
+            Destination::Keyspace(name) => Self::Keyspace(name.into()),
+            Destination::Endpoint(name) => Self::Endpoint(name.into()),
+        }
+    }
+}
+
+impl Target {
+    pub(super) fn destination(&self) -> Destination<'_> {
+        match self {
+            Self::Own => Destination::Own,
+            Self::Keyspace(name) => Destination::Keyspace(name),
+            Self::Endpoint(name) => Destination::Endpoint(name),
+        }
+    }
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -139,11 +159,6 @@ impl Bytes {
         }
     }
 
-    pub(super) fn len(&self) -> usize {
-        let (Self::Text(text) | Self::Latin1(text)) = self;
-        text.len()
-    }
-
     pub(super) fn into_vec(self) -> Vec<u8> {
         match self {
             Self::Text(text) => text.into(),
@@ -160,11 +175,7 @@ fn schedule(
 ) -> Result<(), Failure> {
     with_message(context, object, post, |message| message.check())?;
     let delayed = Delayed {
-        to: match post.to {
-            Destination::Own => Target::Own,
-            Destination::Keyspace(name) => Target::Keyspace(name.into()),
-            Destination::Endpoint(name) => Target::Endpoint(name.into()),
-        },
+        to: post.to.into(),
         key: Bytes::new(post.key),
         payload: Bytes::new(post.payload),
         reply: post.reply.map(Bytes::new),
@@ -225,11 +236,7 @@ pub(super) fn send_delayed<O: Methods>(
     };
     let Delayed { to, key, payload, reply } = serde_json::from_slice(stored)
         .map_err(|error| json::unreadable("a delayed message", &error))?;
-    let to = match &to {
-        Target::Own => Destination::Own,
-        Target::Keyspace(name) => Destination::Keyspace(name),
-        Target::Endpoint(name) => Destination::Endpoint(name),
-    };
+    let to = to.destination();
     let (key, payload, reply) = (&key.into_vec(), &payload.into_vec(), reply.map(Bytes::into_vec));
     context.delete(&row);
     match reply.as_deref() {

@@ -1,11 +1,11 @@
 //! Workflows: `async` functions that await messages, HTTP calls, sleeps and signals, and survive crashes and
-//! upgrades. They require a cluster at feature level 4.
+//! upgrades. They require a cluster at feature level 5.
 //!
 //! ```
 //! use raft_kv_sdk::object::workflow::{Winner, Workflow, race};
 //! use raft_kv_sdk::{prelude::*, testing::TestObjects};
 //!
-//! #[object]
+//! #[object(workflows = 2)]
 //! pub struct Expense {}
 //!
 //! #[methods]
@@ -34,21 +34,33 @@
 //! # Ok::<(), Error>(())
 //! ```
 //!
-//! The function is replayed from its start after each step, so it must depend only on its arguments and on
+//! The function can be replayed from its start at any time, so it must depend only on its arguments and on
 //! [`Workflow`]. `docs/workflows.md` is the manual.
 
+mod children;
+mod choice;
+mod commit;
 mod convert;
+mod decision;
+mod entry;
 mod executor;
 mod futures;
 mod handle;
 mod journal;
 mod listing;
 pub(super) mod moment;
+mod pages;
 mod replay;
-mod runs;
-mod store;
+pub(crate) mod runs;
+mod steps;
+pub(crate) mod store;
+pub(super) mod sweep;
+pub(crate) mod turns;
 
-pub(super) use self::convert::convert_journal;
+use std::cell::Cell;
+
+pub(super) use self::children::on_message;
+pub(super) use self::convert::{SignalPage, convert_journal};
 pub use self::futures::{Step, StepError, Winner, all, race};
 pub use self::handle::Workflow;
 pub use self::journal::Status;
@@ -57,20 +69,61 @@ pub(super) use self::listing::{list, show, summary};
 pub(super) use self::replay::repeats_a_step;
 pub(crate) use self::runs::Token;
 pub(super) use self::runs::{
-    Code, advance_due, check, on_callback, on_cancel, on_dropped, on_timer, on_timer_dropped,
+    Code, advance_due, is_of_callback, on_callback, on_dropped, on_operator, on_timer,
+    on_timer_dropped,
 };
-pub(super) use self::store::{check_timer, expire, summary_key};
+pub(super) use self::store::check_timer;
+
+thread_local! {
+    /// Those of the running plugin.
+    pub(super) static RULES: Cell<Rules> = const { Cell::new(Rules::NONE) };
+}
+
+/// What a plugin's workflows are subject to.
+#[doc(hidden)]
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub struct Rules {
+    /// Whether it has `workflows: 2`.
+    pub is_second: bool,
+    /// Tells its code from that of other versions.
+    pub code: u32,
+}
+
+impl Rules {
+    /// Those of a plugin without workflows.
+    pub const NONE: Self = Self { is_second: false, code: 0 };
+
+    /// Adds those of another type, or a hash of the source.
+    #[must_use]
+    pub const fn with(self, is_second: bool, mut source: &[u8]) -> Self {
+        let mut code = self.code;
+        while let [byte, rest @ ..] = source {
+            (code, source) = ((code ^ *byte as u32).wrapping_mul(0x0100_0193), rest);
+        }
+        // A step of an older SDK has the code 0.
+        Self { is_second: self.is_second | is_second, code: code | 1 }
+    }
+}
+
+fn rules() -> Rules {
+    RULES.get()
+}
 
 /// The functions by which a language runs workflows.
 #[doc(hidden)]
 pub mod __private {
-    pub use super::executor::{Start, arguments, drive, in_method, json};
-    pub use super::handle::Awaited;
+    pub use super::Rules;
+    pub use super::choice::{Listener, Settled, listen, next, release};
+    pub use super::decision::End;
+    pub use super::executor::{Guard, Start, arguments, drive, in_method, json};
+    pub use super::handle::{Awaited, Child, HasWorkflows};
     pub use super::listing::{Run, state};
     pub use super::moment::{fill_random, is_replaying};
-    pub use super::replay::{
-        End, Settled, call, http, ignore_cancel, last_response, listen, mismatch, name, next,
-        patched, sleep, wait,
-    };
+    pub use super::replay::{blame, bug, fault, mismatch, resumable};
     pub use super::runs::{cancel, signal, start};
+    pub use super::steps::{
+        NEVER, Shield, call, cancel_again, child, http, ignore_cancel, last_response, name,
+        patched, shield, sleep, until, wait,
+    };
 }

@@ -63,6 +63,9 @@
 //! | its tables | `0x0A`, type, then as after `0x06` | JSON |
 //! | its timers | as `Timers`, with `raftkv:timers:TYPE` for `raftkv:timers`; the `u8` is shared | as above |
 //! | the list of workflow runs | `0x0B`, type or an empty string, routing key, name | JSON |
+//! | the pages of a long run | `0x0C`, type or an empty string, and numbers | JSON or bytes |
+//! | the list of held runs | `0x0D`, then as after `0x0B` | nothing |
+//! | a request that its run has stopped | `0x0E`, its token | nothing |
 //!
 //! Names and routing keys are encoded as [`Key`]s, so that none is a prefix of another. Two
 //! collections of one kind must have different names; different kinds may share one. A plugin's raw

@@ -60,7 +60,7 @@ impl Attempts {
         })
     }
 
-    fn given_up(&self) -> Outcome {
+    pub(super) fn given_up(&self) -> Outcome {
         match (&self.last, self.doubt_ms.is_some() || self.is_unsure) {
             (_, true) => Outcome::Unknown("it was given up, and may have had an effect".into()),
             (Some(last), false) => refusal(last),

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use super::{DeadLetter, Sent, TestHost};
 use crate::http::{Request, Response};
-use crate::mail::{Destination, MAX_ANSWER_LEN, Origin, Outcome, Sender};
+use crate::mail::{Destination, MAX_ANSWER_LEN, MAX_MESSAGE_LEN, Origin, Outcome, Sender};
 use crate::{Failure, StateMachine, codes};
 
 /// More handlers and callbacks than this in one delivery are taken for an endless exchange.
@@ -21,12 +21,14 @@ impl<M: StateMachine> TestHost<M> {
     /// or endpoint without a mock keeps waiting, as one without a grant does. A handler runs in its sender's slot.
     ///
     /// # Errors
-    /// The failure of the first new dead letter. The other messages are delivered even so.
+    /// The failure of the first new dead letter, or of a workflow run that is newly held. The other messages are
+    /// delivered even so.
     ///
     /// # Panics
     /// After 200,000 handlers and callbacks.
     pub fn deliver(&mut self) -> Result<(), Failure> {
         self.check_no_transaction();
+        self.take_turns();
         let (mut held, mut result, mut steps) = (VecDeque::new(), Ok(()), 0);
         while let Some(mut sent) = self.outbox.waiting.pop_front() {
             if let Some(outcome) = sent.outcome.clone() {
@@ -43,7 +45,7 @@ impl<M: StateMachine> TestHost<M> {
             assert!(steps <= MAX_STEPS, "the handlers and callbacks keep sending messages");
         }
         self.outbox.waiting = held;
-        result
+        self.outbox.held.take().map_or(result, Err)
     }
 
     /// Sets the mock of an endpoint. Its requests have an `idempotency-key`. After a status that a node
@@ -63,7 +65,7 @@ impl<M: StateMachine> TestHost<M> {
                 }
                 Err(problem) => {
                     let message = format!("invalid_request: {problem}");
-                    Some(of_result(Err(Failure::new(codes::OBJECT + 400, message))))
+                    Some(Outcome::Refused(Failure::new(codes::OBJECT + 400, message).into()))
                 }
             }
         });
@@ -76,7 +78,7 @@ impl<M: StateMachine> TestHost<M> {
         name: &str,
         mut mock: impl FnMut(&Sent) -> Result<Vec<u8>, Failure> + Send + 'static,
     ) {
-        self.mock(Destination::Keyspace(name), move |sent, _| Some(of_result(mock(sent))));
+        self.mock(Destination::Keyspace(name), move |sent, _| Some(of_result(mock(sent), sent)));
     }
 
     /// Applies a command to the [key in use](Self::set_key) as a message from the key `from` of a keyspace,
@@ -164,12 +166,13 @@ impl<M: StateMachine> TestHost<M> {
     fn attempt(&mut self, sent: &mut Sent) -> Option<Outcome> {
         if sent.to() == Destination::Own {
             let origin = Origin::Message(Sender { keyspace: None, key: sent.from.clone() });
-            return Some(of_result(self.apply_mail(
-                sent.place.slot,
-                &sent.key,
-                origin.encode(None),
-                &sent.payload,
-            )));
+            let result =
+                self.apply_mail(sent.place.slot, &sent.key, origin.encode(None), &sent.payload);
+            return Some(of_result(result, sent));
+        }
+        #[cfg(feature = "objects")]
+        if let Some(outcome) = self.recalled(sent) {
+            return Some(outcome);
         }
         let mock = self.mocks.get_mut(&sent.to)?.get_mut().unwrap_or_else(PoisonError::into_inner);
         mock(sent, self.time_ms)
@@ -179,11 +182,7 @@ impl<M: StateMachine> TestHost<M> {
         self.outbox.load(message.place.slot).remove(&message);
         message.outcome = Some(outcome.clone());
         let result = match outcome {
-            outcome if !message.token.is_empty() => {
-                let origin = Origin::Callback { token: message.token.clone(), outcome };
-                let origin = origin.encode(message.attempts.last.as_ref());
-                self.apply_mail(message.place.slot, &message.from, origin, &[]).map(drop)
-            }
+            outcome if !message.token.is_empty() => self.call_back(&message, outcome),
             Outcome::Done(_) => Ok(()),
             Outcome::Refused(refused) => Err(refused.failure()),
             Outcome::Unknown(reason) => {
@@ -193,6 +192,25 @@ impl<M: StateMachine> TestHost<M> {
         result.inspect_err(|failure| {
             self.outbox.dead.push(DeadLetter { message, failure: failure.clone() })
         })
+    }
+
+    pub(super) fn call_back(&mut self, message: &Sent, outcome: Outcome) -> Result<(), Failure> {
+        let origin = Origin::Callback { token: message.token.clone(), outcome };
+        let origin = origin.encode(message.attempts.last.as_ref());
+        let mut run = |command: &[u8]| {
+            self.apply_mail(message.place.slot, &message.from, origin.clone(), command)
+        };
+        let response = match run(&[]) {
+            Err(failure) if message.is_step() => {
+                run(format!("$aside {}", failure.message).as_bytes()).map_err(|_| failure)
+            }
+            other => other,
+        }?;
+        if message.is_step() && !response.is_empty() {
+            let cause = format!("held: {}", String::from_utf8_lossy(&response));
+            self.outbox.held.get_or_insert(Failure::new(codes::OBJECT + 500, cause));
+        }
+        Ok(())
     }
 
     fn apply_mail(
@@ -211,9 +229,10 @@ impl<M: StateMachine> TestHost<M> {
     }
 }
 
-fn of_result(result: Result<Vec<u8>, Failure>) -> Outcome {
+fn of_result(result: Result<Vec<u8>, Failure>, sent: &Sent) -> Outcome {
+    let most = if sent.is_step() { MAX_MESSAGE_LEN } else { MAX_ANSWER_LEN };
     match result {
-        Ok(answer) => Outcome::Done((answer.len() <= MAX_ANSWER_LEN).then_some(answer)),
+        Ok(answer) => Outcome::Done((answer.len() <= most).then_some(answer)),
         Err(failure) => Outcome::Refused(failure.into()),
     }
 }

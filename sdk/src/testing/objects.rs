@@ -235,6 +235,14 @@ impl<'a, O: Methods> TestType<'a, O> {
         Ok(())
     }
 
+    /// Has a held run try again now, as an operator does. `false` if it has ended.
+    pub fn retry(self, key: &str, name: &str) -> Result<bool> {
+        let command =
+            format!("$retry{}{} {}", self.dot(), self.scope.name, json!({ "name": name }));
+        self.host.select(key);
+        Ok(read(&self.host.call(Kind::Command, command.as_bytes())?))
+    }
+
     fn dot(&self) -> &'static str {
         if self.scope.is_main() { "" } else { "." }
     }

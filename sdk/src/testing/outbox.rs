@@ -57,6 +57,16 @@ impl Sent {
         }
     }
 
+    #[cfg(not(feature = "objects"))]
+    pub(super) fn is_step(&self) -> bool {
+        false
+    }
+
+    #[cfg(not(feature = "objects"))]
+    fn is_turn(&self) -> bool {
+        false
+    }
+
     fn size(&self) -> usize {
         self.key.len() + self.payload.len() + self.from.len() + self.token.len()
     }
@@ -81,6 +91,7 @@ impl Load {
     pub(super) fn admit(&self, sent: &Sent, is_new_work: bool) -> u32 {
         let others = self.0.keys().filter(|(_, name)| !name.is_empty()).count();
         match self.0.get(&sent.to) {
+            _ if sent.is_turn() => status::SENT,
             Some(&(rows, bytes)) if is_new_work && (rows >= MAX_ROWS || bytes >= MAX_BYTES) => {
                 status::FULL
             }
@@ -107,6 +118,14 @@ impl Load {
 pub(super) struct Outbox {
     pub(super) waiting: VecDeque<Sent>,
     pub(super) dead: Vec<DeadLetter>,
+    /// The letters that ask for a workflow's turn, and how many each run has had.
+    pub(super) turns: VecDeque<Sent>,
+    #[cfg(feature = "objects")]
+    pub(super) turn_counts: BTreeMap<Vec<u8>, u64>,
+    #[cfg(feature = "objects")]
+    pub(super) is_in_turn: bool,
+    /// Why the first run since the last delivery is held.
+    pub(super) held: Option<Failure>,
     loads: BTreeMap<u32, Load>,
     count: u64,
 }
@@ -117,6 +136,9 @@ impl Outbox {
     }
 
     pub(super) fn push_new(&mut self, sent: Sent) {
+        if sent.is_turn() {
+            return self.turns.push_back(sent);
+        }
         self.count += 1;
         self.push(Sent { number: self.count, ..sent });
     }

@@ -46,16 +46,18 @@ pub(super) fn fire<M: Timers>(context: &Context<'_>, skips_retries: bool) -> Ans
             continue;
         }
         scope.timers().remove(context, id)?;
+        let mut on_timer: fn(_, &Context<'_>, &str) -> _ = M::__on_timer;
         if delay_ms > 0 {
+            if scope.failures().get(context, id)?.is_some_and(|(_, attempts, _)| attempts > 0) {
+                on_timer = M::__on_retry;
+            }
             scope.failures().remove(context, id)?;
         } else {
             answer = protocol::FIRED;
         }
-        context.with_own_key(&id.0, || M::__on_timer(scope, context, &id.1)).map_err(
-            |failure| {
-                Failure::new(failure.code, format!("{}: {}", scope.describe(id), failure.message))
-            },
-        )?;
+        context.with_own_key(&id.0, || on_timer(scope, context, &id.1)).map_err(|failure| {
+            Failure::new(failure.code, format!("{}: {}", scope.describe(id), failure.message))
+        })?;
     }
     if let (true, Some([last])) = (is_in_order, due.as_deref()) {
         turns::pass::<M>(context, (scope, last), false)?;

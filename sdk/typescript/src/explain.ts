@@ -7,7 +7,7 @@ import { remedyForError } from "./remedies.js";
 const MAX_CALLERS = 5;
 
 /** The places of a stack trace in the author's files, or else in packages, from the innermost on. */
-function places(stack: string): string[] {
+export function places(stack: string): string[] {
   const { files, marks } = JSON.parse(host.lines) as Lines;
   const own = new Set<string>();
   const packages = new Set<string>();

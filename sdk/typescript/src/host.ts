@@ -14,6 +14,9 @@ export interface Declaration {
     workflows: string[];
   }[];
   tables: { of: string; name: string; key: (string | undefined)[]; indexes?: object[] }[];
+  /** Whether the project has `workflows: 2`. */
+  isSecond: boolean;
+  code: number | undefined;
   layout: number;
   steps: { layout: number; of: string; gradual: boolean }[];
   pending: object[];
@@ -24,6 +27,8 @@ export interface Declaration {
 interface Host {
   /** `Lines` as JSON. */
   lines: string;
+  /** A hash of the bundle. */
+  code?: number;
   declare(declaration: string): void;
   log(level: number, line: string): void;
   /** Logs a warning with the call's key and method. */
@@ -80,6 +85,8 @@ interface Hooks {
   validateConfig: (config: string) => string | undefined;
   /** Its answer is `End` in `workflows/replay.ts`. */
   replay: (type: number, workflow: number, values: string) => string[];
+  /** Goes on with the latest replay. */
+  resume: () => string[];
   /** These two read JSON as its type, and write it again. */
   rewriteRow: (table: number, json: string) => string | undefined;
   rewriteField: (type: number, field: number, json: string) => string | undefined;

@@ -31,7 +31,7 @@ export class Messages {
           result: isVoid ? undefined : checks.of(method.result),
         });
       }
-      this.types.set(type, { name: described.name, methods });
+      this.types.set(type, { name: described.name, prefix: name && `${name}.`, methods });
     }
   }
 

@@ -23,6 +23,7 @@ const INTERNAL = [
   "$messages",
   "$answer",
   "$workflows",
+  "$rules",
   "$visitors",
   "$signals",
   "$errorNames",
@@ -57,6 +58,7 @@ export function start(main: Class, added: Record<string, Class>, json: string, p
   checkLayout(layout, steps);
   for (const { name, type } of types) if (type.options === options) checkInheritedSteps(name, steps);
   const pending = conversionsOf(steps);
+  project.isSecond = description.$rules === 2;
   host.declare(JSON.stringify(declaration(types, layout, steps, pending)));
   project.isStrict = description.$strict;
   const shared: Shared = { checks: new Checks(description.$defs), hasCaller: description.$caller, tables: [] };
@@ -150,6 +152,8 @@ function declaration(types: Declared[], layout: number, steps: NamedStep[], pend
     tables: types.flatMap(({ name: of, stored }) =>
       Object.entries(stored.tables).map(([name, { key, indexes }]) => ({ of, name, key: keyParts(key), indexes })),
     ),
+    isSecond: project.isSecond,
+    code: host.code,
     layout,
     steps: steps.map(({ layout, of, gradual }) => ({ layout, of, gradual })),
     pending,

@@ -2,7 +2,7 @@
 
 import { host, running } from "./host.js";
 
-export const project = { isStrict: false };
+export const project = { isStrict: false, isSecond: false };
 
 /** The way to turn it on, for messages. */
 export const SWITCH = '`"raftkv": { "strict": true }` in package.json';

@@ -3,7 +3,7 @@
 import { type Check, type Checks, checked } from "./checks.js";
 import type { TypeDescription, WorkflowDescription } from "./description.js";
 import { Conflict, Invalid, NotFound, NotSent } from "./errors.js";
-import { requireCall, requireCommand } from "./host.js";
+import { host, requireCall, requireCommand } from "./host.js";
 import { parse, stringify } from "./json.js";
 import type { Messages } from "./messages.js";
 import { encodeArguments } from "./messages/draft.js";
@@ -12,7 +12,7 @@ import type { Class } from "./object.js";
 import { requireAlive } from "./strict.js";
 import { type Answered, runs } from "./workflows/natives.js";
 import { type Definition, Replay } from "./workflows/replay.js";
-import { WorkflowContext } from "./workflows/steps.js";
+import { WorkflowContext, definitions } from "./workflows/steps.js";
 
 class RunExists extends Conflict {}
 class UnknownRun extends NotFound {}
@@ -52,15 +52,18 @@ export class Workflows {
         named: namedArguments(workflow, checks),
         result: checks.of(workflow.result),
         errors: workflow.$errorNames,
+        qualified: (messages.types.get(type)?.prefix ?? "") + workflow.name,
         signals: this.signals,
       };
       this.byFunction.set(run, definition);
+      definitions.set(run, [...(definitions.get(run) ?? []), definition]);
       return definition;
     });
   }
 
   replay(place: number, values: string): string[] {
     const replay = new Replay(this.definitions[place] as Definition);
+    host.resume = replay.resume.bind(replay);
     return replay.run(new WorkflowContext(replay, this.messages), values);
   }
 

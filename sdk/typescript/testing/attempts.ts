@@ -6,6 +6,8 @@ const RETRY_MS = 24 * 3_600_000;
 /** How long a 409 is retried: twice the default timeout, and after an attempt that may be running. */
 const [CONFLICT_MS, PATIENCE_MS] = [20_000, 600_000];
 const GAVE_UP = 1_000_412;
+/** The ending of a request that its run has stopped without an effect. */
+export const STOPPED: Ending = { refused: [1_000_499, "cancelled: its run was cancelled"] };
 
 /** The service's word on whether a retry can help, if it has given one. */
 function advice([status, headers]: Response, isStored: boolean): boolean | undefined {
@@ -36,6 +38,11 @@ export class Attempts {
       return { unsure: [`the endpoint answered ${this.last[0]} after 24 hours`, this.last] };
     const ending = this.judge((this.last = await ask()), nowMs);
     return typeof ending === "string" && ++this.count === attempts ? this.givenUp() : ending;
+  }
+
+  stopped(): Ending {
+    const ending = this.givenUp();
+    return "unsure" in ending ? ending : STOPPED;
   }
 
   private judge(response: Response, nowMs: number): Ending | string {

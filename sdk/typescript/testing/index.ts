@@ -26,7 +26,7 @@ export type { TestObjects, Transaction, TransactionCall };
 const [TIMERS, CALLBACKS, RUNS] = ["$timers", "$callbacks", "$workflows"];
 const ROWS_PER_PAGE = 100;
 /** Ends `finish` for a run that restarts for ever. */
-const MAX_SLEEPS = 1000;
+const MAX_SLEEPS = 10_000;
 
 /** Whether a transaction's function is running. */
 let isDescribing = false;
@@ -146,8 +146,12 @@ class TestObjects<T> {
       await this.deliver();
       const run = await this.existingRun(key, name);
       if (run.status !== "running") return run;
+      if (run.error) throw new CallError("held", 500, `the run "${name}" is held: ${run.error.message}`);
       const waiting = run.steps.filter(({ status }) => status === "waiting");
-      const dueMs = Math.min(...waiting.flatMap((step) => step.due_ms ?? []));
+      // The sleeps of a child, and those before the last page of steps, show only as timers.
+      const isHidden = run.first_step !== undefined || waiting.some(({ child }) => child);
+      const hiddenMs = (isHidden ? this.keyspace.wakeMs : null) ?? Infinity;
+      const dueMs = Math.min(hiddenMs, ...waiting.flatMap((step) => step.due_ms ?? []));
       if (dueMs === Infinity) {
         const steps = waiting.map(({ kind, target, method }) => [kind, target, method].filter(Boolean).join(" "));
         throw new Error(`the run "${name}" still waits for: ${steps.join(", ")}`);
@@ -164,22 +168,31 @@ class TestObjects<T> {
     if (force) this.keyspace.outbox.recall(this.typeName, key, name);
   }
 
+  /** Has a held run try again now, as an operator does. Gives `false` if it has ended. */
+  async retry(key: string, name: string): Promise<boolean> {
+    const call = { key, method: this.ofType("$retry"), arguments: JSON.stringify({ name }) };
+    return (await this.keyspace.run({ call })) as boolean;
+  }
+
   /** The plugin's time, which only `runFor` and `finish` move. */
   now(): Date {
     return new Date(this.keyspace.timeMs);
   }
 
-  /** Lets time pass, and fires each timer at its time. Afterwards it rejects with the first failure of a timer. */
+  /** Lets time pass, and fires each timer at its time. Afterwards it rejects with the first failure of a timer or a run. */
   async runFor(milliseconds: number): Promise<void> {
     await this.keyspace.run({ runFor: whole("the time in milliseconds", milliseconds) });
+    this.keyspace.reportHeld();
   }
 
   /**
    * Delivers messages and runs callbacks, until all that are left wait for a mock or a retry, or for this many steps.
-   * Gives the number of steps. A message's handler is one, and its callback another.
+   * Gives the number of steps. A message's handler is one, and its callback another. It rejects if a run is newly held.
    */
   async deliver(steps?: number): Promise<number> {
-    return this.keyspace.outbox.deliver(steps === undefined ? steps : whole("the number of steps", steps));
+    const count = await this.keyspace.outbox.deliver(steps === undefined ? steps : whole("the number of steps", steps));
+    this.keyspace.reportHeld();
+    return count;
   }
 
   /** Answers the requests to an endpoint. Where a node would retry, the next `deliver` does. */

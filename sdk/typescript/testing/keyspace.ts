@@ -32,6 +32,11 @@ interface Report {
   sent: Letter[];
   /** That of a handler or a callback. */
   ending: Ending | null;
+  /** Why runs are newly held. */
+  held: string[];
+  /** The tokens of the requests that their runs have stopped. */
+  recalled: string[];
+  wakeMs: number | null;
   logs: LogLine[];
   warnings: string[];
   timeMs: number;
@@ -72,6 +77,9 @@ export class Keyspace {
   readonly outbox = new Outbox(this);
   previous: Activation | undefined;
   timeMs = 0;
+  /** The time of the next timer. */
+  wakeMs: number | null = null;
+  private held: string | undefined;
   private events: { type: string; key: string; event: unknown }[] = [];
   private readonly printed = new Set<string>();
 
@@ -106,6 +114,13 @@ export class Keyspace {
     return report.ending as Ending;
   }
 
+  /** Throws if a run has been held since the last time. */
+  reportHeld(): void {
+    const { held } = this;
+    this.held = undefined;
+    if (held !== undefined) throw new CallError("held", 500, held);
+  }
+
   warn(warnings: string[]): void {
     append(this.warnings, warnings);
     for (const warning of warnings) {
@@ -135,16 +150,19 @@ export class Keyspace {
     this.receive(report);
   }
 
-  private receive({ answer, failure, refusal, breaks, events, sent, logs, warnings, timeMs }: Report): unknown {
+  private receive(report: Report): unknown {
+    const { answer, failure, refusal, breaks, events, sent, held, recalled, logs, warnings, timeMs } = report;
     const { version } = this.active;
     const revived = events.map(([type, key, json]) => {
       return { type, key, event: revive(parse(json), [typeOf(version, type)?.events], version.interface.$defs) };
     });
-    this.timeMs = timeMs;
+    [this.timeMs, this.wakeMs] = [timeMs, report.wakeMs];
+    this.held ??= held[0];
     append(this.events, revived);
     append(this.logs, logs);
     this.warn(warnings);
     this.outbox.add(sent);
+    if (recalled.length > 0) this.outbox.stop(new Set(recalled));
     if (refusal !== null) throw new SwitchError(refusal, breaks);
     if (failure) throw new CallError(failure.code, failure.status, failure.message);
     return parse(answer ?? "null");

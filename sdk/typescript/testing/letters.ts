@@ -16,6 +16,8 @@ export interface Letter {
   payload: string;
   from: string;
   token: string;
+  /** Whether it is a workflow's step. */
+  step: boolean;
   request: {
     method: string;
     path: string;

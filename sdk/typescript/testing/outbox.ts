@@ -1,12 +1,14 @@
 /** A keyspace's waiting messages and dead letters, and the courier that a node would run for them. */
 
-import { Attempts } from "./attempts.js";
+import { Attempts, STOPPED } from "./attempts.js";
 import type { Keyspace } from "./keyspace.js";
 import { type Ending, type Letter, askEndpoint, errorOf, isUnknown, shown, textOf } from "./letters.js";
 import type { HttpMock, SentMessage } from "./types.js";
 
 /** Ends an exchange that never stops. */
 const MAX_STEPS = 10_000;
+/** The same for the steps of workflows, of which a run has up to half as many. */
+const MAX_RUN_STEPS = 100_000;
 const MAX_KEPT = 100_000;
 
 interface Entry {
@@ -66,17 +68,25 @@ export class Outbox {
     }
   }
 
+  /** Makes no further attempt of the requests with these tokens. */
+  stop(tokens: Set<string>): void {
+    for (const entry of this.entries)
+      if (tokens.has(entry.letter.token)) entry.ending ??= entry.attempts?.stopped() ?? STOPPED;
+  }
+
   /** Tries each message once, also those that are sent meanwhile. */
   async deliver(limit: number | undefined): Promise<number> {
     if (this.isDelivering) throw new Error("`deliver` is running already: await it first");
     this.isDelivering = true;
     try {
-      let steps = 0;
+      let [steps, ofRuns] = [0, 0];
       for (const entry of this.entries) {
         if (steps === limit) break;
-        if (limit === undefined && steps === MAX_STEPS)
-          throw new Error(`stopped after ${MAX_STEPS} steps: if the exchange has an end, call \`deliver(steps)\``);
-        if (await this.step(entry)) steps++;
+        if (limit === undefined && (steps - ofRuns === MAX_STEPS || ofRuns === MAX_RUN_STEPS))
+          throw new Error(`stopped after ${steps} steps: if the exchange has an end, call \`deliver(steps)\``);
+        if (!(await this.step(entry))) continue;
+        steps++;
+        if (entry.letter.step) ofRuns++;
       }
       return steps;
     } finally {

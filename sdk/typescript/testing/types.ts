@@ -75,7 +75,10 @@ export interface RunState {
   arguments: Record<string, unknown>;
   result?: unknown;
   error?: { name: string; message: string };
+  /** The last 200. A longer run has their number, and the place of the first of these. */
   steps: StepState[];
+  step_count?: number;
+  first_step?: number;
 }
 
 export interface StepState {
@@ -87,6 +90,7 @@ export interface StepState {
   ended_ms?: number;
   due_ms?: number;
   outcome?: unknown;
+  child?: true;
 }
 
 export interface WebhookOptions {

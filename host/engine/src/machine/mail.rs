@@ -7,7 +7,7 @@ use std::{mem, slice};
 
 use bytes::Bytes;
 use prost::Message;
-use raft_kv_topology::mail::{self, Failure, Host, Letter, Order, Rows, Run, Sender};
+use raft_kv_topology::mail::{self, Failure, Host, Letter, Order, Rows, Run, Scope, Sender};
 use raft_lite::{Command, CommandOutcome};
 use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -47,6 +47,10 @@ impl Rows for CommandRows<'_> {
 pub(super) fn send(overlay: &mut Overlay, sent: Outgoing) -> Result<u32, StorageError> {
     let mut letter = Letter::default();
     (letter.to.scope, letter.to.name) = (sent.kind as i32, sent.to);
+    letter.is_step = sent.is_step;
+    if sent.is_turn {
+        letter.to.set_scope(Scope::Runner);
+    }
     (letter.bucket, letter.hops) = (sent.target_slot, sent.hops);
     (letter.key, letter.payload) = (sent.key, sent.payload);
     (letter.from, letter.token) = (sent.from, sent.token);
@@ -151,7 +155,7 @@ impl Host for OrderHost<'_, '_> {
                 module,
                 limits,
                 call,
-                ((run.origin, run.hops), run.cause),
+                ((run.origin, run.hops), [run.cause, run.token]),
                 overlay,
             )
         })?;
@@ -161,6 +165,9 @@ impl Host for OrderHost<'_, '_> {
         let is_refused = result.as_ref().is_err_and(|it| it.kind == FailureKind::Failed);
         if !(mem::take(&mut self.was_held) && is_refused) {
             tally.lock().count(slice::from_ref(&result));
+        }
+        if let Some(report) = result.as_ref().ok().filter(|it| run.reports && !it.is_empty()) {
+            tally.lock().count_fault(&String::from_utf8_lossy(report));
         }
         Ok(result.map_err(|failure| match failure.kind {
             FailureKind::Failed => Failure::refusal(failure.code, failure.message),

@@ -13,17 +13,20 @@ use raft_kv_sandbox::{
 use raft_kv_storage::Allowance;
 use raft_kv_topology::{
     fuel_advice::{self, ANY_ACTIVATION},
-    mail::{origin_of_callback, origin_of_message},
+    mail::{Failure, Outcome, origin_of_callback, origin_of_message},
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Ending, Letter, Report, Result, Version, mail::Hex};
+use super::{Ending, Letter, Report, Result, Turns, Version, mail::Hex};
 use crate::commands::{Command, SLOT};
 use crate::wakes::Wakes;
 
 /// Ends a timer that keeps setting itself within seconds.
 const MAX_WAKES_IN_A_ROW: usize = 10_000;
+const MAX_TURNS_IN_A_ROW: usize = 100_000;
+/// The first byte of the SDK's row for a request that its run has stopped.
+const RECALLED: u8 = 14;
 
 #[derive(Deserialize)]
 pub(super) struct MethodCall {
@@ -66,6 +69,7 @@ pub(super) struct Keyspace {
     allowance: Allowance,
     config: Bytes,
     pub(super) storage: MemoryStorage,
+    pub(super) turns: Turns,
     wakes: Wakes,
     index: u64,
     time_ms: u64,
@@ -73,13 +77,30 @@ pub(super) struct Keyspace {
 }
 
 impl Keyspace {
-    pub(super) fn new(engine: PluginEngine, version: Rc<Version>, time_ms: u64) -> Self {
+    pub(super) fn new(
+        engine: PluginEngine,
+        turns: Turns,
+        version: Rc<Version>,
+        time_ms: u64,
+    ) -> Self {
         let (allowance, config, storage, wakes, report) = Default::default();
-        Keyspace { engine, version, allowance, config, storage, wakes, index: 0, time_ms, report }
+        Keyspace {
+            engine,
+            version,
+            allowance,
+            config,
+            storage,
+            turns,
+            wakes,
+            index: 0,
+            time_ms,
+            report,
+        }
     }
 
     pub(super) fn take_report(&mut self) -> Report {
         self.report.time_ms = self.time_ms;
+        self.report.wake_ms = self.wakes.next_ms(&self.storage, self.time_ms);
         mem::take(&mut self.report)
     }
 
@@ -94,7 +115,13 @@ impl Keyspace {
             command = from_web(&json!({ "user": user }), command);
         }
         let kind = self.version.interface.method(&method).map(|method| method.kind);
-        self.invoke(&method, &command, kind == Some(Kind::Command) || method.starts_with("$cancel"))
+        self.invoke(
+            &method,
+            &command,
+            kind == Some(Kind::Command)
+                || method.starts_with("$cancel")
+                || method.starts_with("$retry"),
+        )
     }
 
     pub(super) fn webhook(&mut self, call: WebhookCall) -> Result<()> {
@@ -137,8 +164,59 @@ impl Keyspace {
             self.report.ending = Some(Ending::Refused(0, problem.to_owned()));
             return Ok(());
         }
-        let origin = origin_of_callback(&letter.token.0, &ending.outcome());
+        let outcome = ending.outcome(letter.step);
+        if letter.step {
+            self.report.ending =
+                Some(self.settle_step(letter.from.0, &letter.token.0, &outcome)?);
+            return Ok(());
+        }
+        let origin = origin_of_callback(&letter.token.0, &outcome);
         self.run_mail("a callback", (letter.from.0, Bytes::new()), origin)
+    }
+
+    /// Runs the callback of a workflow's step or turn.
+    fn settle_step(&mut self, key: Bytes, token: &[u8], outcome: &Outcome) -> Result<Ending> {
+        let (origin, base) =
+            (origin_of_callback(token, outcome), Command { key, ..self.command("", "") });
+        let mut run =
+            |payload| self.apply(&Command { payload, ..base.clone() }, Some(origin.clone()));
+        outcome.tried().map(&mut run).transpose()?;
+        let mut result = run(Bytes::new())?.0;
+        if let Err(failure) = &result {
+            result = run(Failure::fault(&failure.to_string()).aside())?.0.or(result);
+        }
+        let news = result.as_ref().ok().filter(|news| !news.is_empty());
+        self.report.held.extend(news.map(|news| String::from_utf8_lossy(news).into_owned()));
+        Ok(Ending::of(result))
+    }
+
+    /// A transaction whose last call has failed is about to be undone.
+    pub(super) fn take_turns_unless_failed(&mut self) -> Result<()> {
+        if self.report.failure.is_some() { Ok(()) } else { self.take_turns() }
+    }
+
+    fn take_turns(&mut self) -> Result<()> {
+        for _ in 0..MAX_TURNS_IN_A_ROW {
+            let Some(letter) = self.turns.asked.pop_front() else { return Ok(()) };
+            let call = Command { payload: letter.payload.clone(), ..self.command("", "") }
+                .call(self.index);
+            let mut executor = Executor::new(&self.engine, Reuse::Never)?;
+            let runner = (&mut executor, &self.version.module, limits_of(self.allowance));
+            let taken = self.turns.take(runner, (&letter, call), &mut self.storage)?;
+            drop(executor);
+            let Some((outcome, recalls)) = taken else { continue };
+            self.settle_step(letter.from, &letter.token, &outcome)?;
+            if recalls {
+                let prefix = [&SLOT.to_be_bytes()[..], &[RECALLED]].concat();
+                let rows = self.storage.rows().range(prefix.clone()..);
+                let tokens = rows.map_while(|(key, _)| key.strip_prefix(&prefix[..]));
+                self.report.recalled = tokens.map(|token| Hex(token.to_vec().into())).collect();
+            }
+        }
+        Err(format!(
+            "stopped after {MAX_TURNS_IN_A_ROW} turns: a workflow must await a step in its loop"
+        )
+        .into())
     }
 
     fn run_mail(
@@ -179,6 +257,7 @@ impl Keyspace {
                 (Ok(_), true) => self.report.warn_of_fuel("a timer", self.fuel()),
                 (Ok(_), false) => {}
             }
+            self.take_turns()?;
         }
         Err(format!(
             "stopped after {MAX_WAKES_IN_A_ROW} wakes: a timer must not keep setting itself without \
@@ -264,7 +343,10 @@ impl Keyspace {
         self.storage = MemoryStorage::back(batch.storage).unwrap_or_default();
         self.storage.take_sealed();
         for sent in self.storage.take_sent() {
-            self.report.sent.push(Letter::of(sent)?);
+            match sent.is_turn {
+                true => self.turns.asked.push_back(sent),
+                false => self.report.sent.push(Letter::of(sent)?),
+            }
         }
         self.report.emit(&batch.events);
         let result = batch.results.pop().expect("the first command of a batch always runs");

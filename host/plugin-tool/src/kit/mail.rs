@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raft_kv_sandbox::{FailureKind, Outgoing, PluginFailure, PluginResult};
 use raft_kv_sdk::http::{Request, Response};
-use raft_kv_topology::mail::{Failure, MAX_ANSWER_BYTES, Outcome};
+use raft_kv_topology::mail::{Failure, MAX_ANSWER_BYTES, MAX_STEP_ANSWER_BYTES, Outcome};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -38,13 +38,16 @@ pub(super) struct Letter {
     pub(super) payload: Hex,
     pub(super) from: Hex,
     pub(super) token: Hex,
+    /// Whether it is a workflow's step.
+    #[serde(default)]
+    pub(super) step: bool,
     /// Set for an endpoint.
     request: Option<Value>,
 }
 
 impl Letter {
     pub(super) fn of(sent: Outgoing) -> Result<Self, String> {
-        let Outgoing { kind, to, key, payload, from, token, entropy, time_ms, .. } = sent;
+        let Outgoing { kind, to, key, payload, from, token, entropy, time_ms, is_step, .. } = sent;
         let request = (kind == ENDPOINT).then(|| Request::decode(&key, &payload)).transpose()?;
         let request = request.map(|mut request| {
             let terms = request.take_terms(time_ms);
@@ -57,7 +60,7 @@ impl Letter {
             })
         });
         let [key, payload, from, token] = [key, payload, from, token].map(Hex);
-        Ok(Letter { to, key, payload, from, token, request })
+        Ok(Letter { to, key, payload, from, token, step: is_step, request })
     }
 }
 
@@ -108,10 +111,12 @@ impl Ending {
     }
 
     /// The outcome that a node makes of it, unless it would retry.
-    pub(super) fn outcome(self) -> Outcome {
+    pub(super) fn outcome(self, is_step: bool) -> Outcome {
+        let most = if is_step { MAX_STEP_ANSWER_BYTES } else { MAX_ANSWER_BYTES };
         match self {
-            Ending::Done(Hex(answer)) if answer.len() <= MAX_ANSWER_BYTES => Outcome::done(answer),
+            Ending::Done(Hex(answer)) if answer.len() <= most => Outcome::done(answer),
             Ending::Done(_) => Outcome::answer_not_kept(),
+            Ending::Refused(code, message) if is_step => Outcome::refused(code, message).for_step(),
             Ending::Refused(code, message) => Outcome::refused(code, message).without_internals(),
             Ending::Unknown(reason) => Outcome::unknown(reason),
             Ending::Response(answer @ Answer(200..300, ..)) => match answer.encode() {
@@ -122,7 +127,8 @@ impl Ending {
                 Outcome::refused(answer.0.into(), answer.cut())
             }
             Ending::Response(answer) => {
-                Ending::Unsure(format!("the endpoint answered {}", answer.0), answer).outcome()
+                Ending::Unsure(format!("the endpoint answered {}", answer.0), answer)
+                    .outcome(is_step)
             }
             Ending::Unsure(reason, answer) => {
                 let mut outcome = Outcome::unknown(reason);

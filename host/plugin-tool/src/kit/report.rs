@@ -6,7 +6,7 @@ use raft_kv_topology::fuel_advice::{self, ANY_ACTIVATION};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{Ending, Letter};
+use super::{Ending, Letter, mail::Hex};
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -21,6 +21,12 @@ pub(super) struct Report {
     pub(super) sent: Vec<Letter>,
     /// The result of a handler or a callback.
     pub(super) ending: Option<Ending>,
+    /// Why runs are newly held.
+    pub(super) held: Vec<String>,
+    /// The tokens of the requests that their runs have stopped.
+    pub(super) recalled: Vec<Hex>,
+    /// The time of the next timer.
+    pub(super) wake_ms: Option<u64>,
     logs: Vec<Value>,
     pub(super) warnings: Vec<String>,
     pub(super) time_ms: u64,

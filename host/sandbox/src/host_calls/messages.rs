@@ -24,6 +24,11 @@ const HASHED_BYTE: u64 = 2;
 /// The kind of a destination in another keyspace.
 const FOREIGN: u32 = 1;
 
+/// The flags that `send_for` takes beside the kind: a workflow's step, one that passes a full outbox, and a turn.
+const STEP: u32 = 0x100;
+const ALWAYS: u32 = 0x200;
+const TURN: u32 = 0x400;
+
 const TOO_LARGE: u32 = 2;
 const INVALID_NAME: u32 = 3;
 
@@ -81,7 +86,9 @@ fn send(
         std::array::from_fn(|place| read(BUFFER_NAMES[place], buffers[place]));
     let own_cause = cause.map(|cause| read("a message's cause", cause)).transpose()?;
     let (to, key, payload, from, token) = (to?, key?, payload?, from?, token?);
-    if kind > 2 {
+    let flags = cause.map_or(0, |_| kind & (STEP | ALWAYS | TURN));
+    let kind = kind & !flags;
+    if kind > 2 || (flags & TURN != 0 && kind != 0) {
         return Err(Stop::bad_call(format!("`send`: unknown kind of destination {kind}")));
     }
     let bytes = key.len() + payload.len() + from.len() + token.len();
@@ -126,11 +133,13 @@ fn send(
         token: Bytes::copy_from_slice(token),
         slot: call.slot,
         target_slot: slot_of(key),
-        hops: state.job.origin.as_ref().map_or(0, |(_, hops)| *hops),
+        hops: state.job.origin.as_ref().map_or((flags & ALWAYS != 0).into(), |(_, hops)| *hops),
         generation: call.generation,
         time_ms: call.time_ms,
         entropy: entropy.chain_update(state.sends.to_le_bytes()).finalize().into(),
         takes_response: own_cause.is_some(),
+        is_step: flags & (STEP | TURN) != 0 && !token.is_empty(),
+        is_turn: flags & TURN != 0,
         identity,
     };
     state.sends += 1;

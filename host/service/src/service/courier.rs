@@ -11,6 +11,7 @@ mod roster;
 mod shard;
 mod shares;
 mod sweep;
+mod turns;
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -62,6 +63,9 @@ pub struct Couriers {
     budget: WakeBudget,
     credits: proposing::Credits,
     unsettled: Shares<KeyspaceId>,
+    /// The flights that take turns of workflows. A keyspace gets half of them.
+    turns: Arc<Semaphore>,
+    turn_shares: Shares<KeyspaceId>,
 }
 
 /// Why a message waits.
@@ -110,7 +114,10 @@ pub struct Backlog {
 
 impl Couriers {
     pub(super) fn new(node: &LocalNode, handles: &Handles, endpoints: Arc<Endpoints>) -> Self {
+        let turns = node.machine.residents().most_active();
         Couriers {
+            turns: Arc::new(Semaphore::new(turns)),
+            turn_shares: Shares::new(turns.div_ceil(2)),
             raft: Arc::clone(&node.raft),
             machine: Arc::clone(&node.machine),
             meta: Arc::clone(&handles.meta),

@@ -176,6 +176,7 @@ async fn serve(settings: Settings, stop: Stop) -> Result<(), NodeError> {
     options.zone = settings.zone;
     options.await_restore = settings.await_restore;
     options.endpoints_file = settings.endpoints_file;
+    options.workflow_cache_bytes = settings.workflow_cache_bytes;
     let node = tokio::select! {
         node = Node::start_with(options) => node?,
         () = stop.clone().asked() => {

@@ -178,6 +178,7 @@ pub struct Settings {
     pub zone: Option<String>,
     pub await_restore: bool,
     pub endpoints_file: Option<PathBuf>,
+    pub workflow_cache_bytes: usize,
     pub log: LogFilter,
     pub log_format: LogFormat,
     /// Threads for connections and requests.
@@ -263,6 +264,8 @@ impl Settings {
             ));
         }
         let zone = zone(&mut sources, arguments.zone)?;
+        let workflow_cache_bytes =
+            sources.get("plugins.workflow-cache-bytes", resources.workflow_cache_bytes())?;
         let await_restore = sources.option("await-restore", arguments.await_restore, false)?;
         let endpoints_file =
             sources.optional("endpoints-file", arguments.endpoints_file, "none")?;
@@ -281,6 +284,7 @@ impl Settings {
             zone,
             await_restore,
             endpoints_file,
+            workflow_cache_bytes,
             log,
             log_format,
             server_threads,

@@ -5,8 +5,8 @@ use prost::Message;
 use raft_lite::planted;
 
 use super::{
-    Deliver, Hold, Host, Letter, MAX_ANSWER_BYTES, Outcome, Receipt, Run, WINDOW, keys::mark_key,
-    origin_of_message, rows::Mark, seen::Seen,
+    Deliver, Hold, Host, Letter, MAX_ANSWER_BYTES, MAX_STEP_ANSWER_BYTES, Outcome, Receipt, Run,
+    WINDOW, keys::mark_key, origin_of_message, rows::Mark, seen::Seen,
 };
 
 /// No further letter runs once a mark keeps this many bytes of outcomes.
@@ -22,7 +22,11 @@ impl Deliver {
             key: letter.key.clone(),
             payload: letter.payload.clone(),
             from: letter.from.clone(),
-            token: Bytes::from_static(if letter.token.is_empty() { &[] } else { &[1] }),
+            token: match letter.is_step || letter.token.is_empty() {
+                true => letter.token.clone(),
+                false => Bytes::from_static(&[1]),
+            },
+            is_step: letter.is_step,
             hops: letter.hops,
             idempotency_key: letter.idempotency_key.clone(),
             ..Letter::default()
@@ -94,14 +98,17 @@ impl Deliver {
             origin: origin_of_message(&self.source, &letter.from),
             hops: letter.hops.saturating_add(1),
             cause: letter.cause(b'h', &self.stream),
+            token: if letter.is_step { letter.token.clone() } else { Bytes::new() },
+            reports: false,
         };
+        let most_bytes = if letter.is_step { MAX_STEP_ANSWER_BYTES } else { MAX_ANSWER_BYTES };
         let result = host.run(call)?;
         if let Some(seen) = seen.filter(|_| result.is_ok()) {
             seen.add(host);
         }
         Ok(match result {
             Ok(_) if letter.token.is_empty() => Ok(Outcome::default()),
-            Ok(answer) if answer.len() > MAX_ANSWER_BYTES => Ok(Outcome::answer_not_kept()),
+            Ok(answer) if answer.len() > most_bytes => Ok(Outcome::answer_not_kept()),
             Ok(answer) => Ok(Outcome::done(answer)),
             Err(failure) => match Hold::of(host, letter.number, &failure, self.finality.as_ref()) {
                 Some(hold) => Err(hold),

@@ -118,6 +118,9 @@ pub struct Settle {
     /// Its first letter was held before, and has been counted for the canary.
     #[prost(bool, tag = "5")]
     pub was_held: bool,
+    /// For turns: the module that has taken them. Under another, their letters stay. Level 5.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub module: Bytes,
 }
 
 #[derive(Clone, PartialEq, Message)]

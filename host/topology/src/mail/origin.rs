@@ -11,7 +11,7 @@ pub fn origin_of_message(keyspace: &str, from: &[u8]) -> Bytes {
 }
 
 pub fn origin_of_callback(token: &[u8], outcome: &Outcome) -> Bytes {
-    let Outcome { kind, code, data, response } = outcome;
+    let Outcome { kind, code, data, response, .. } = outcome;
     let (kind, code) =
         if response.is_empty() { (*kind as u8, *code) } else { (4, data.len() as u32) };
     let len = (token.len() as u32).to_le_bytes();

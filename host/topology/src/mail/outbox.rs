@@ -50,7 +50,7 @@ pub fn send<R: Rows>(
         head.lanes.push(Lane { to: letter.to.clone(), letters: 0, bytes: 0 });
         head.lanes.len() - 1
     });
-    if head.lanes.iter().filter(|lane| lane.to.scope() != Scope::Own).count() > MAX_DESTINATIONS {
+    if head.lanes.iter().filter(|lane| !lane.to.name.is_empty()).count() > MAX_DESTINATIONS {
         return Ok(Err(NotSent::TooManyDestinations));
     }
     let lane = &mut head.lanes[place];
@@ -77,6 +77,7 @@ pub fn send<R: Rows>(
         Scope::Endpoint if letter.idempotency_key.is_empty() => {
             (letter.bucket, letter.idempotency_key) = (0, Bytes::copy_from_slice(for_key));
         }
+        Scope::Runner => letter.bucket = 0,
         Scope::Own | Scope::Endpoint => {}
     }
     rows.set(&letter_key(&letter.channel(), letter.number), Some(&letter.encode_to_vec()));

@@ -11,6 +11,8 @@ pub enum Scope {
     Own = 0,
     Keyspace = 1,
     Endpoint = 2,
+    /// The shard's leader, which takes a workflow's turn. Level 5.
+    Runner = 3,
 }
 
 /// A destination as its sender spelled it.
@@ -65,6 +67,9 @@ pub struct Letter {
     /// Whether its key follows from a cause. Level 5.
     #[prost(bool, tag = "13")]
     pub has_cause: bool,
+    /// Whether it is a workflow's step or turn. Level 5.
+    #[prost(bool, tag = "14")]
+    pub is_step: bool,
 }
 
 impl Letter {
@@ -148,6 +153,11 @@ pub struct Outcome {
     /// If it is unknown: the endpoint's last response, if any. Level 5.
     #[prost(bytes = "bytes", tag = "4")]
     pub response: Bytes,
+    /// For a workflow's step: its attempts, and the last error if there was any. Level 5.
+    #[prost(uint32, tag = "5")]
+    pub attempts: u32,
+    #[prost(string, tag = "6")]
+    pub last_error: String,
 }
 
 impl Outcome {
@@ -173,6 +183,29 @@ impl Outcome {
             }
             false => self,
         }
+    }
+
+    /// The same for a workflow's step, which keeps the text where only operators see it.
+    #[must_use]
+    pub fn for_step(self) -> Self {
+        let shown = self.clone().without_internals();
+        match shown == self {
+            true => self,
+            false => shown.after(1, &String::from_utf8_lossy(&self.data)),
+        }
+    }
+
+    /// Adds a step's attempts and its last error.
+    #[must_use]
+    pub fn after(self, attempts: u32, error: &str) -> Self {
+        let last_error = error[..error.floor_char_boundary(1024)].to_owned();
+        Outcome { attempts, last_error, ..self }
+    }
+
+    /// The command that tells a step of those.
+    pub fn tried(&self) -> Option<Bytes> {
+        let Outcome { attempts, last_error, .. } = self;
+        (*attempts > 0).then(|| format!("$tried {attempts} {last_error}").into())
     }
 
     pub fn unknown(reason: impl Into<Bytes>) -> Self {

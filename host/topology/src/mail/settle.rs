@@ -6,7 +6,7 @@ use raft_lite::planted;
 
 use super::{
     DeadLetter, Failure, Hold, Host, Letter, MAX_DESTINATIONS, Mend, MendAction, Outcome,
-    OutcomeKind, Receipt, Run, Settle, Settlement, dead_key, letter_key,
+    OutcomeKind, Receipt, Run, Scope, Settle, Settlement, dead_key, letter_key,
     origin::origin_of_dropped,
     origin_of_callback,
     outbox::{change_head, remove},
@@ -32,7 +32,7 @@ impl Settle {
     pub(super) fn apply<H: Host>(&self, host: &mut H) -> Result<Receipt, H::Error> {
         let mut receipt = Receipt::default();
         for Settlement { number, outcome } in &self.settlements {
-            if !host.has_room() {
+            if !host.has_room() || !(self.module.is_empty() || self.module == host.module()) {
                 break;
             }
             if let Some(letter) = waiting(host, &self.stream, &self.channel, *number)? {
@@ -122,20 +122,41 @@ fn call_back<H: Host>(
     letter: &Letter,
     outcome: &Outcome,
 ) -> Result<Option<Failure>, H::Error> {
-    if letter.token.is_empty() {
+    let is_turn = letter.to.scope() == Scope::Runner;
+    let is_idle = is_turn && outcome.kind() == OutcomeKind::AnswerNotKept;
+    if letter.token.is_empty() || is_idle {
         return Ok(None);
     }
-    if !host.takes_origin() {
-        return Ok(Some(Failure::fault("this version of the plugin takes no callbacks")));
-    }
-    let call = Run {
-        key: letter.from.clone(),
-        payload: Bytes::new(),
-        origin: origin_of_callback(&letter.token, outcome),
-        hops: letter.hops.saturating_add(1),
-        cause: letter.cause(b'c', &letter.stream),
+    let origin = origin_of_callback(&letter.token, outcome);
+    let mut run = |payload| match host.takes_origin() {
+        true => Ok(host.run(callback_of(letter, b'c', origin.clone(), payload))?.err()),
+        false => Ok(Some(Failure::fault("this version of the plugin takes no callbacks"))),
     };
-    Ok(host.run(call)?.err())
+    if let Some(tried) = outcome.tried().filter(|_| letter.is_step) {
+        run(tried)?;
+    }
+    let failure = run(Bytes::new())?;
+    match failure {
+        Some(failure) if letter.is_step => {
+            // A run asks again for a turn that was lost.
+            Ok((run(failure.aside())?.is_some() && !is_turn).then_some(failure))
+        }
+        other => Ok(other),
+    }
+}
+
+fn callback_of(letter: &Letter, role: u8, origin: Bytes, payload: Bytes) -> Run {
+    // A run has a bound of its own, and the runner shares the cores.
+    let hops = if letter.to.scope() == Scope::Runner { 1 } else { letter.hops.saturating_add(1) };
+    Run {
+        key: letter.from.clone(),
+        payload,
+        origin,
+        hops,
+        cause: letter.cause(role, &letter.stream),
+        token: Bytes::new(),
+        reports: letter.is_step,
+    }
 }
 
 /// Lets the plugin forget a callback that will never run. Its failure changes nothing.
@@ -143,9 +164,7 @@ fn tell_dropped<H: Host>(host: &mut H, letter: Letter) -> Result<(), H::Error> {
     if letter.token.is_empty() || !host.takes_origin() {
         return Ok(());
     }
-    let (origin, hops) = (origin_of_dropped(&letter.token), letter.hops.saturating_add(1));
-    let cause = letter.cause(b'd', &letter.stream);
-    host.run(Run { key: letter.from, payload: Bytes::new(), origin, hops, cause }).map(drop)
+    host.run(callback_of(&letter, b'd', origin_of_dropped(&letter.token), Bytes::new())).map(drop)
 }
 
 fn end<H: Host>(

@@ -3,7 +3,7 @@
 use proc_macro2::{Group, TokenStream as Tokens, TokenTree};
 use quote::{format_ident, quote};
 use syn::{
-    AngleBracketedGenericArguments, FnArg, Ident, ImplItemFn, LitStr, Token, Type,
+    AngleBracketedGenericArguments, FnArg, Ident, ImplItemFn, ItemImpl, LitStr, Token, Type,
     parse::{ParseStream, Parser},
 };
 
@@ -47,8 +47,9 @@ fn check_replayable(code: Tokens) -> syn::Result<()> {
 }
 
 /// The members of `impl Methods`.
-pub(super) fn members(workflows: &[Method]) -> Option<Tokens> {
+pub(super) fn members(block: &ItemImpl, workflows: &[Method]) -> Option<Tokens> {
     workflows.first()?;
+    let hash = hash_of(quote!(#block), 0xcbf2_9ce4_8422_2325).to_string();
     let private = private();
     let arms = workflows.iter().map(|workflow| {
         let (Method { ident, name, outcome, .. }, names) = (workflow, workflow.names());
@@ -60,12 +61,16 @@ pub(super) fn members(workflows: &[Method]) -> Option<Tokens> {
                 let future = #private::workflow::arguments(arguments, |_stored| {
                     Ok(Self::#ident(wf, #(_stored.argument::<#types>(#names)?),*))
                 })?;
-                #private::workflow::drive::<#outcome>(async { #result })
+                #private::workflow::drive::<#outcome>(async move { #result })
             }
         }
     });
     Some(quote! {
         const HAS_WORKFLOWS: bool = true;
+        const __CODE: [&str; 2] = [#hash, match ::core::option_env!("RAFTKV_SOURCE_HASH") {
+            ::core::option::Option::Some(hash) => hash,
+            ::core::option::Option::None => "",
+        }];
 
         #[allow(clippy::unit_arg, clippy::redundant_async_block)]
         fn __replay(workflow: &str, arguments: &str)
@@ -76,6 +81,52 @@ pub(super) fn members(workflows: &[Method]) -> Option<Tokens> {
                 _ => Err(#private::workflow::mismatch("the workflow no longer exists")),
             }
         }
+    })
+}
+
+/// FNV-1a over the tokens alone, since compilers differ in the spaces between them.
+fn hash_of(code: Tokens, hash: u64) -> u64 {
+    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    code.into_iter().fold(hash, |hash, token| match token {
+        TokenTree::Group(group) => mix(hash_of(group.stream(), mix(hash, b'(')), b')'),
+        other => other.to_string().bytes().fold(hash, mix),
+    })
+}
+
+/// The result of `wf.child`.
+pub(super) fn children(object: &Type, workflows: &[Method]) -> Option<Tokens> {
+    workflows.first()?;
+    let (private, sdk) = (private(), quote!(::raft_kv_sdk::object::workflow));
+    let functions = workflows.iter().map(|workflow| {
+        let (Method { ident, name, about, outcome, .. }, (parameters, write)) =
+            (workflow, workflow.forwarding());
+        quote! {
+            #[doc = #about]
+            pub fn #ident(self, #parameters) -> #sdk::Step<<#outcome as #private::Outcome>::Value> {
+                self.0.start(#name, #write)
+            }
+        }
+    });
+    Some(quote! {
+        #[allow(dead_code, missing_docs, private_bounds, private_interfaces, clippy::all)]
+        const _: () = {
+            #[must_use = "nothing starts until you name the workflow"]
+            pub struct __Children(#private::workflow::Child);
+
+            impl #private::workflow::HasWorkflows for #object {
+                type Children = __Children;
+            }
+
+            impl ::core::convert::From<#private::workflow::Child> for __Children {
+                fn from(child: #private::workflow::Child) -> Self {
+                    Self(child)
+                }
+            }
+
+            impl __Children {
+                #(#functions)*
+            }
+        };
     })
 }
 

@@ -1,14 +1,18 @@
-//! Polls a Rust workflow through one replay, for the code that `#[workflow]` writes.
+//! Polls a Rust workflow, for the code that `#[workflow]` writes.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::mem::ManuallyDrop;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::{ManuallyDrop, take};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use super::replay::{self, End, Settled, mismatch};
-use super::runs;
+use super::choice::{self, Settled};
+use super::decision::End;
+use super::replay::{bug, mismatch, resumable};
+use super::steps::{Shield, shield};
+use super::{rules, runs};
 use crate::object::json::{self, Members, Writer};
 use crate::object::{Error, call, post::fail};
 use crate::object::{machine::Data, outcome::Outcome};
@@ -23,6 +27,10 @@ thread_local! {
 pub(super) struct Task {
     pub(super) settled: BTreeMap<usize, Settled>,
     pub(super) wakers: BTreeMap<usize, Waker>,
+    /// The steps whose outcomes nobody will take.
+    pub(super) dropped: BTreeSet<usize>,
+    /// The last error that was made of a step's.
+    pub(super) step_error: Option<Error>,
     /// The arguments of a restart.
     pub(super) restart: Option<String>,
 }
@@ -36,12 +44,25 @@ impl Wake for Woken {
 }
 
 /// Runs a workflow's future until it ends or has to wait.
-pub fn drive<R: Outcome>(future: impl Future<Output = R>) -> Result<Option<End>, Failure> {
+pub fn drive<R: Outcome + 'static>(
+    future: impl Future<Output = R> + 'static,
+) -> Result<Option<End>, Failure> {
     // A suspended run has not ended, so the destructors of its variables must not run.
     let mut future = ManuallyDrop::new(Box::pin(future));
-    let woken = Arc::new(Woken(AtomicBool::new(true)));
-    let waker = Waker::from(Arc::clone(&woken));
-    TASK.take();
+    let (woken, mut task) = (Arc::new(Woken(AtomicBool::new(true))), Task::default());
+    resumable(move || {
+        TASK.set(take(&mut task));
+        let end = poll(future.as_mut(), &woken);
+        task = TASK.take();
+        end
+    })
+}
+
+fn poll<R: Outcome>(
+    mut future: Pin<&mut impl Future<Output = R>>,
+    woken: &Arc<Woken>,
+) -> Result<Option<End>, Failure> {
+    let waker = Waker::from(Arc::clone(woken));
     loop {
         while woken.0.swap(false, Ordering::Relaxed) {
             let polled = future.as_mut().poll(&mut Context::from_waker(&waker));
@@ -52,9 +73,11 @@ pub fn drive<R: Outcome>(future: impl Future<Output = R>) -> Result<Option<End>,
                 return end(result).map(Some);
             }
         }
-        let Some(settled @ Settled { step, .. }) = replay::next() else { return Ok(None) };
+        let Some(settled @ Settled { step, .. }) = choice::next() else { return Ok(None) };
         let waiting = TASK.with_borrow_mut(|task| {
-            task.settled.insert(step, settled);
+            if !task.dropped.remove(&step) {
+                task.settled.insert(step, settled);
+            }
             task.wakers.remove(&step)
         });
         waiting.into_iter().for_each(Waker::wake);
@@ -62,13 +85,36 @@ pub fn drive<R: Outcome>(future: impl Future<Output = R>) -> Result<Option<End>,
 }
 
 fn end(result: impl Outcome) -> Result<End, Failure> {
-    match result.respond() {
-        Ok(json) => Ok(End::Done(String::from_utf8_lossy(json.as_bytes()).into_owned())),
-        Err(failure) if failure.code == codes::UNWRITABLE => Err(failure),
-        Err(failure) => {
-            let error = Error::from(failure);
-            Ok(End::Failed { name: error.name().to_owned(), message: error.message().to_owned() })
-        }
+    let error = match result.respond() {
+        Ok(json) => return Ok(End::Done(String::from_utf8_lossy(json.as_bytes()).into_owned())),
+        Err(failure) if failure.code == codes::UNWRITABLE => return Err(failure),
+        Err(failure) => Error::from(failure),
+    };
+    let is_own = TASK.with_borrow(|task| task.step_error.as_ref() != Some(&error));
+    if rules().is_second && is_own && error.name() == "internal" {
+        return Err(bug(error.message()));
+    }
+    Ok(End::Failed { name: error.name().to_owned(), message: error.message().to_owned() })
+}
+
+/// Shields the steps that begin while it lives.
+pub struct Guard(Shield);
+
+impl Guard {
+    /// `#[methods]` puts one into each block that handles an error.
+    pub fn catching() -> Self {
+        Self::new(Shield::Catch)
+    }
+
+    pub(super) fn new(kind: Shield) -> Self {
+        shield(kind, true);
+        Self(kind)
+    }
+}
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        shield(self.0, false);
     }
 }
 

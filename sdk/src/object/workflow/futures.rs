@@ -2,13 +2,14 @@
 
 use std::fmt;
 use std::future::poll_fn;
-use std::marker::PhantomData;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
+use super::choice::{Listener, listen};
 use super::executor::TASK;
 use super::journal::CANCELLED;
 use super::replay::{self, mismatch};
+use super::steps;
 use crate::Failure;
 use crate::mail::{Outcome, Refused};
 use crate::object::{Answer, Error, ErrorKind, Refusal};
@@ -19,8 +20,12 @@ use crate::object::{Answer, Error, ErrorKind, Refusal};
 pub struct Step<T> {
     number: usize,
     is_signal: bool,
-    answer: PhantomData<fn() -> T>,
+    is_taken: bool,
+    /// Reads the value of a signal with a time-out, or the lack of one.
+    timed: Option<Read<T>>,
 }
+
+type Read<T> = fn(Option<&[u8]>) -> Result<T, String>;
 
 /// The reason why a step has no answer. With `?` it becomes an [`Error`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,14 +41,12 @@ pub enum StepError {
 
 impl<T> Step<T> {
     pub(super) fn new(number: usize) -> Self {
-        replay::listen(number, false);
-        Self { number, is_signal: false, answer: PhantomData }
+        Self { number, is_signal: false, is_taken: false, timed: None }
     }
 
-    pub(super) fn signal(name: &str) -> Self {
-        let mut step = Self::new(replay::wait(name));
-        step.is_signal = true;
-        step
+    pub(super) fn signal(name: &str, timed: Option<(u64, Read<T>)>) -> Self {
+        let (due_ms, timed) = timed.unzip();
+        Self { number: steps::wait(name, due_ms), is_signal: true, is_taken: false, timed }
     }
 }
 
@@ -51,27 +54,29 @@ impl Step<crate::http::Response> {
     /// After [`StepError::Unknown`]: the endpoint's last response, if it gave one. Await `&mut step` to keep the step.
     #[must_use]
     pub fn last_response(&self) -> Option<crate::http::Response> {
-        replay::last_response(self.number)
+        steps::last_response(self.number)
     }
 }
 
 impl<T: Answer> Future for Step<T> {
     type Output = Result<T, StepError>;
 
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let Some(settled) = TASK.with_borrow_mut(|task| task.settled.remove(&self.number)) else {
             TASK.with_borrow_mut(|task| task.wakers.insert(self.number, context.waker().clone()));
-            replay::listen(self.number, true);
+            listen(self.number, Listener::Awaiting);
             return Poll::Pending;
         };
+        self.is_taken = true;
+        let read = self.timed.unwrap_or(|answer| T::read(answer.unwrap_or_default()));
         Poll::Ready(match settled.outcome {
             None => Err(StepError::Cancelled),
             Some(Outcome::Refused(refused)) => Err(StepError::Refused(refused)),
             Some(Outcome::Unknown(reason)) => Err(StepError::Unknown(reason)),
-            Some(Outcome::Done(None)) => {
+            Some(Outcome::Done(None)) if self.timed.is_none() => {
                 Err(StepError::Unknown("it took effect, but its answer is too long".to_owned()))
             }
-            Some(Outcome::Done(Some(answer))) => match T::read(&answer) {
+            Some(Outcome::Done(answer)) => match read(answer.as_deref()) {
                 Ok(answer) => Ok(answer),
                 // It may be a caller's value, which must not be able to block the run.
                 Err(problem) if self.is_signal => {
@@ -93,7 +98,13 @@ impl<T: Answer> Future for Step<T> {
 
 impl<T> Drop for Step<T> {
     fn drop(&mut self) {
-        replay::listen(self.number, false);
+        if !self.is_taken {
+            listen(self.number, Listener::Nobody);
+            TASK.with_borrow_mut(|task| match task.settled.remove(&self.number) {
+                Some(_) => {}
+                None => _ = task.dropped.insert(self.number),
+            });
+        }
     }
 }
 
@@ -103,7 +114,11 @@ impl From<StepError> for Error {
             StepError::Refused(refused) if refused.response().is_some() => {
                 Self::named(ErrorKind::Precondition, "http_error", refused.failure().message)
             }
-            StepError::Refused(refused) => refused.error(),
+            StepError::Refused(refused) => {
+                let error = refused.error();
+                TASK.with_borrow_mut(|task| task.step_error = Some(error.clone()));
+                error
+            }
             StepError::Unknown(reason) => {
                 Self::named(ErrorKind::Internal, "outcome_unknown", reason)
             }

@@ -1,6 +1,7 @@
 //! The `wf` of a Rust workflow.
 
 use std::marker::PhantomData;
+use std::panic::Location;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
@@ -8,14 +9,15 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
-use super::executor::{TASK, json};
+use super::executor::{Guard, TASK, json};
+use super::steps::{self, Shield};
 use super::{Step, moment, replay};
 use crate::http::Request;
 use crate::object::json::Writer;
 use crate::object::machine::Data;
 use crate::object::post::Post;
 use crate::object::reply::Takes;
-use crate::object::{Answer, Cx, Endpoint, Keyspace, Object, Receiver, To, call, cx};
+use crate::object::{Answer, Cx, Endpoint, Keyspace, Methods, Object, Receiver, To, call, cx};
 use crate::{Buffer, Failure, Level, Random, codes};
 
 /// The first parameter of a `#[workflow]`. It makes the [steps](Step), and can be passed to `async` helpers.
@@ -42,7 +44,7 @@ impl Workflow {
     /// The run's name.
     #[must_use]
     pub fn name(self) -> String {
-        replay::name()
+        steps::name()
     }
 
     /// The time of the latest outcome, or of the start.
@@ -73,49 +75,93 @@ impl Workflow {
     }
 
     /// Calls a `#[message]` method of an object of this plugin: `wf.to::<Stock>(sku).reserve(2).await?`.
+    #[track_caller]
     pub fn to<O: Receiver>(self, key: impl ToString) -> O::Steps {
+        To::own(self.noted().type_name::<O>(), key.to_string()).into()
+    }
+
+    /// Starts a run of this name under an object's key, and gives its result:
+    /// `wf.child::<Parcel>(id, "ship").deliver(address).await?`. Cancelling this run cancels it too.
+    #[track_caller]
+    pub fn child<O: HasWorkflows>(self, key: impl ToString, name: impl ToString) -> O::Children {
+        let of = self.noted().type_name::<O>();
+        Child { of, key: key.to_string(), name: name.to_string() }.into()
+    }
+
+    fn type_name<O: Object>(self) -> &'static str {
         // An added type can be tested alone, in the place of the main one.
         let is_own = O::SCOPE.name == self.of;
-        let scope = if is_own { call::with(|call| call.object.scope) } else { O::SCOPE };
-        To::own(scope.name, key.to_string()).into()
+        if is_own { call::with(|call| call.object.scope) } else { O::SCOPE }.name
+    }
+
+    /// Notes the place in the source, for the message of a step that does not fit the journal.
+    #[track_caller]
+    fn noted(self) -> Self {
+        let place = Location::caller();
+        replay::with(|replay| replay.place = Some(place));
+        self
     }
 
     /// Calls another keyspace, like [`Cx::keyspace`].
+    #[track_caller]
     pub fn keyspace(self, name: impl ToString) -> To<Keyspace, Awaited> {
+        self.noted();
         To::keyspace(name.to_string())
     }
 
     /// Calls an endpoint, like [`Cx::http`].
+    #[track_caller]
     pub fn http(self, endpoint: impl ToString) -> To<Endpoint, Awaited> {
+        self.noted();
         To::endpoint(endpoint.to_string())
     }
 
     /// Waits for a time from [now](Self::now) on.
+    #[track_caller]
     pub fn sleep(self, time: Duration) -> Step<()> {
-        Step::new(replay::sleep(cx::time_after(time)))
+        self.noted();
+        Step::new(steps::sleep(cx::time_after(time)))
     }
 
     /// Waits until a time. One in the past counts as now.
+    #[track_caller]
     pub fn sleep_until(self, time: DateTime<Utc>) -> Step<()> {
-        Step::new(replay::sleep(time.timestamp_millis().try_into().unwrap_or(0)))
+        self.noted();
+        Step::new(steps::sleep(time.timestamp_millis().try_into().unwrap_or(0)))
     }
 
     /// Waits for the next value that a method gives with `cx.signal`. Earlier ones are kept until then.
     /// A value of another type is a refusal named `invalid_signal`.
+    #[track_caller]
     pub fn signal<T: Data + 'static>(self, name: &str) -> Step<T> {
-        Step::signal(name)
+        self.noted();
+        Step::signal(name, None)
+    }
+
+    /// The same for at most this time, after which it gives `None`.
+    #[track_caller]
+    pub fn signal_within<T: Data + 'static>(self, name: &str, time: Duration) -> Step<Option<T>> {
+        self.noted();
+        Step::signal(name, Some((cx::time_after(time), |value| value.map(T::read).transpose())))
+    }
+
+    /// Runs code that a cancellation does not reject: `wf.shield(async || release(wf).await).await`.
+    /// One that arrives meanwhile strikes afterwards.
+    pub async fn shield<T>(self, work: impl AsyncFnOnce() -> T) -> T {
+        let _guard = Guard::new(Shield::Explicit);
+        work().await
     }
 
     /// Whether to take the newer code of this name: `false` in the runs that passed this place before it
     /// was added.
     #[must_use]
     pub fn patched(self, name: &str) -> bool {
-        replay::patched(name)
+        steps::patched(name)
     }
 
     /// Keeps a cancellation from rejecting any further step. Call it before a compensation.
     pub fn ignore_cancel(self) {
-        replay::ignore_cancel();
+        steps::ignore_cancel();
     }
 
     /// Begins the run again with an empty journal: `return wf.restart(round + 1).await`. The arguments are
@@ -149,6 +195,33 @@ impl Workflow {
     }
 }
 
+/// An object type with workflows.
+#[diagnostic::on_unimplemented(message = "`{Self}` has no `#[workflow]`")]
+pub trait HasWorkflows: Methods {
+    /// The result of [`Workflow::child`]. It has a function for each workflow.
+    type Children: From<Child>;
+}
+
+/// A child run that is about to start.
+pub struct Child {
+    of: &'static str,
+    key: String,
+    name: String,
+}
+
+impl Child {
+    /// Starts it with this workflow.
+    pub fn start<T>(
+        self,
+        workflow: &str,
+        arguments: impl FnOnce(&mut Writer) -> Result<(), Failure>,
+    ) -> Step<T> {
+        let mut writer = Writer::new(&crate::object::json::qualified(self.of, workflow));
+        arguments(&mut writer).unwrap_or_else(replay::fault);
+        Step::new(steps::child(&self.key, &self.name, &writer.finish()))
+    }
+}
+
 /// Marks a message that is a workflow's step.
 pub struct Awaited;
 
@@ -156,11 +229,11 @@ impl<T> Takes<T> for Awaited {
     type Sent = Step<T>;
 
     fn post(Post { to, key, payload, .. }: Post<'_>) -> Step<T> {
-        Step::new(replay::call(to, key, payload))
+        Step::new(steps::call(to, key, payload))
     }
 
     fn request(endpoint: &str, request: &Request, _: Option<&[u8]>) -> Step<T> {
-        Step::new(replay::http(endpoint, request))
+        Step::new(steps::http(endpoint, request))
     }
 }
 

@@ -1,25 +1,28 @@
 //! The stored form of a run.
 //!
 //! - Steps are numbered in the order in which the function began them.
-//! - `order` has each step that has an outcome, once, in the order in which the function sees them.
+//! - The *order* has each step that has an outcome, once, in the order in which the function sees them.
 //! - Both only grow, until a restart begins a new journal with another `id`.
+//!
+//! A short run is one row, which a module of an older SDK can take over. A long one has [pages](super::pages).
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::http::Response;
-use crate::mail::{Outcome, Refused};
-use crate::object::{json::shown, post::Bytes};
-use crate::{QueryContext, entropy};
+use super::children::Parent;
+use super::entry::{Ending, Entry, Kind};
+use super::pages::Pages;
+use super::store::parse;
+use crate::object::json::{self, shown};
+use crate::{Failure, QueryContext, entropy};
 
-/// Every outcome replays all earlier ones, so these bound the fuel of a command.
-pub(super) const MAX_STEPS: usize = 200;
-pub(super) const MAX_BYTES: usize = 256 * 1024;
-/// Calls that are under way may answer beyond `MAX_BYTES`. Past this, only short answers are kept.
-const MAX_KEPT_BYTES: usize = 2 * MAX_BYTES;
-const SHORT_ANSWER_BYTES: usize = 1024;
-/// The time for which an ended run is kept: 7 days.
-const KEPT_MS: u64 = 7 * 86_400_000;
+pub(super) const MAX_STEPS: usize = 50_000;
+pub(super) const MAX_RUN_BYTES: usize = 128 << 20;
+/// Of a run's arguments, its result, or a signal's value.
+pub(super) const MAX_VALUE_BYTES: usize = 256 * 1024;
+const MESSAGE_BYTES: usize = 1024;
 pub(super) const CANCELLED: &str = "cancelled";
 
 /// The state of a run.
@@ -44,13 +47,16 @@ pub(super) struct Problem {
     pub(super) message: String,
 }
 
-/// The part of a run that lists show. The host reads its `status`, which must come first.
+/// The part of a run that lists show. The host reads its `status`, which must come first, and `held`.
 #[derive(Clone, Deserialize, PartialEq, Serialize)]
 pub(super) struct Summary {
     pub(super) status: Status,
     pub(super) workflow: String,
     pub(super) cancelling: bool,
     pub(super) started_ms: u64,
+    /// Why it cannot go on. An older SDK would keep that in `error` after the run's end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) held: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ended_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -67,6 +73,7 @@ pub(super) struct Journal {
     /// The time of its start, or of its last restart.
     pub(super) began_ms: u64,
     pub(super) arguments: Box<RawValue>,
+    /// These three have what is not in its pages.
     pub(super) steps: Vec<Entry>,
     pub(super) order: Vec<usize>,
     /// The names and JSON values of the signals that no step has taken, oldest first.
@@ -74,96 +81,91 @@ pub(super) struct Journal {
     /// Whether a cancellation has yet to reject a step.
     pub(super) owes_cancel: bool,
     pub(super) result: Option<Box<RawValue>>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) turns: Turns,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) pages: Option<Pages>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) parent: Option<Parent>,
+}
+
+/// The state of a run between turns. An older SDK drops it, and leaves a run that has seen all of its outcomes.
+#[derive(Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub(super) struct Turns {
+    /// The outcomes at the end of the order that the function has yet to see.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) unseen: usize,
+    /// That of the last decision. Only the instance that made it may go on, and only a decision from here counts.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) nonce: u64,
+    /// Whether that decision left steps for the next.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_cut: bool,
+    /// Whether a letter asks for a turn.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_asked: bool,
+    /// Since when it needs a turn.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) since_ms: u64,
+    /// Whether it began with `workflows: 2`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_second: bool,
+    /// Whether its turns are too much for a command.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_aside: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) counts: Counts,
+    /// The decisions to end it that have yielded to a signal.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) yielded: u8,
+    /// The restarts in a row that came before any step.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) idle_restarts: usize,
+    /// The last time at which its timer fired. No sleep ends before that has happened.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) rung_ms: u64,
+    /// The time to which its timer is set.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) timer_ms: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) strike: Strike,
+    /// The steps whose method has trapped.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) trapped: BTreeMap<usize, Resend>,
+}
+
+/// How many inputs of any kind, signals and cancellations a run has had.
+#[derive(Clone, Copy, Default, Deserialize, PartialEq, Serialize)]
+pub(super) struct Counts {
+    pub(super) inputs: u64,
+    pub(super) signals: u64,
+    pub(super) cancels: u64,
+}
+
+/// How far a cancellation has got.
+#[derive(Clone, Copy, Default, Deserialize, PartialEq, Serialize)]
+pub(super) struct Strike {
+    /// The calls below this number have been asked to stop.
+    pub(super) recalled: usize,
+    /// The awaited sleeps and signals below this number are rejected, once no call is under way.
+    pub(super) doomed: usize,
 }
 
 #[derive(Clone, Copy, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Kind {
-    Call,
-    Http,
-    Sleep,
-    Signal,
-    Patch,
+pub(super) enum Resend {
+    Waiting,
+    Due,
+    Sent,
 }
 
-/// A recorded step.
-#[derive(Deserialize, Serialize)]
-pub(super) struct Entry {
-    pub(super) kind: Kind,
-    /// An object's key, an endpoint, or the name of a signal or a patch.
-    pub(super) target: String,
-    pub(super) method: String,
-    /// The fingerprint of its message.
-    pub(super) hash: u32,
-    pub(super) started_ms: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) due_ms: Option<u64>,
-    /// The time of its outcome, and the outcome.
-    pub(super) end: Option<(u64, Ending)>,
-    /// The last response to a request whose outcome is unknown.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) last_response: Option<Bytes>,
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
-#[derive(Clone, Deserialize, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Ending {
-    Done(Option<Bytes>),
-    Refused(u32, Bytes),
-    Unknown(String),
-    Cancelled,
-}
-
-impl Ending {
-    pub(super) fn done(json: impl Into<String>) -> Self {
-        Self::Done(Some(Bytes::Text(json.into())))
-    }
-
-    /// `None` for a cancelled step.
-    pub(super) fn outcome(&self) -> Option<Outcome> {
-        Some(match self.clone() {
-            Self::Done(answer) => Outcome::Done(answer.map(Bytes::into_vec)),
-            Self::Refused(code, data) => Outcome::Refused(Refused { code, data: data.into_vec() }),
-            Self::Unknown(reason) => Outcome::Unknown(reason),
-            Self::Cancelled => return None,
-        })
-    }
-}
-
-impl Entry {
-    pub(super) fn new(kind: Kind, target: &str) -> Self {
-        let (target, method) = (target.to_owned(), String::new());
-        let (due_ms, end, last_response) = Default::default();
-        Self { kind, target, method, hash: 0, started_ms: 0, due_ms, end, last_response }
-    }
-
-    pub(super) fn is_pending(&self) -> bool {
-        self.end.is_none() && self.kind != Kind::Patch
-    }
-
-    /// Whether it can be given up, since nothing was sent for it.
-    pub(super) fn is_wait(&self) -> bool {
-        matches!(self.kind, Kind::Sleep | Kind::Signal)
-    }
-
-    /// It leaves out keys and paths, so that the runs which break alike are counted together.
-    pub(super) fn describe(&self) -> String {
-        match self.kind {
-            Kind::Call => format!("a call of {:?}", self.method),
-            Kind::Http => format!("a request to {:?}", self.target),
-            Kind::Sleep => "a sleep".to_owned(),
-            Kind::Signal => format!("a wait for the signal {:?}", shown(&self.target)),
-            Kind::Patch => format!("the patch {:?}", shown(&self.target)),
-        }
-    }
-
-    fn size(&self) -> usize {
-        let outcome = match &self.end {
-            Some((_, Ending::Done(Some(data)) | Ending::Refused(_, data))) => data.len(),
-            _ => self.last_response.as_ref().map_or(0, Bytes::len),
-        };
-        self.target.len() + self.method.len() + outcome
-    }
+pub(super) fn cut(message: &str) -> String {
+    message[..message.floor_char_boundary(MESSAGE_BYTES)].to_owned()
 }
 
 impl Journal {
@@ -180,10 +182,11 @@ impl Journal {
             workflow: workflow.to_owned(),
             cancelling: false,
             started_ms: now_ms,
+            held: None,
             ended_ms: None,
             error: None,
         };
-        let (steps, order, signals, owes_cancel, result) = Default::default();
+        let (steps, order, signals, owes_cancel, result, pages, parent) = Default::default();
         Self {
             summary,
             id,
@@ -195,39 +198,64 @@ impl Journal {
             signals,
             owes_cancel,
             result,
+            turns: Turns { is_second: super::rules().is_second, ..Turns::default() },
+            pages,
+            parent,
         }
+    }
+
+    pub(super) fn read(row: &[u8]) -> Result<Self, Failure> {
+        let mut journal: Self = parse(row)?;
+        journal.steps.pop_if(|last| last.kind == Kind::Seal);
+        Ok(journal)
+    }
+
+    /// A run that an older SDK would get wrong has a last step which that cannot read.
+    pub(super) fn write(&mut self) -> Result<Vec<u8>, Failure> {
+        let is_new =
+            self.pages.is_some() || self.parent.is_some() || !self.turns.trapped.is_empty();
+        self.steps.extend((is_new && self.is_running()).then(|| Entry::new(Kind::Seal, "")));
+        let mut row = Vec::with_capacity(1024);
+        let written = json::write(&mut row, "the journal", self);
+        self.steps.pop_if(|last| last.kind == Kind::Seal);
+        written.map(|()| row)
     }
 
     pub(super) fn is_running(&self) -> bool {
         self.summary.status == Status::Running
     }
 
+    pub(super) fn needs_turn(&self) -> bool {
+        self.turns.is_asked || self.summary.held.is_some()
+    }
+
+    pub(super) fn has_resends(&self) -> bool {
+        self.turns.trapped.values().any(|resend| *resend == Resend::Due)
+    }
+
     pub(super) fn cancel(&mut self) {
-        (self.summary.cancelling, self.owes_cancel) = (true, true);
+        if !self.owes_cancel {
+            (self.summary.cancelling, self.owes_cancel) = (true, true);
+            self.turns.counts.cancels += 1;
+            self.turns.strike.recalled = 0;
+            // The turn under way may end in a hold.
+            self.turns.is_asked &= self.summary.held.is_none();
+        }
     }
 
-    pub(super) fn size(&self) -> usize {
-        self.arguments.get().len() + self.steps.iter().map(Entry::size).sum::<usize>()
+    /// Has the next turn asked for anew, since the last letter may be lost, and send the trapped steps again.
+    pub(super) fn retry(&mut self) {
+        self.turns.is_asked = false;
+        for resend in self.turns.trapped.values_mut().filter(|it| **it == Resend::Waiting) {
+            *resend = Resend::Due;
+        }
     }
 
-    pub(super) fn endings(&self) -> impl Iterator<Item = &Ending> {
-        self.steps.iter().filter_map(|entry| Some(&entry.end.as_ref()?.1))
-    }
-
-    pub(super) fn settle(&mut self, step: usize, now_ms: u64, ending: Ending) {
-        self.steps[step].end = Some((now_ms, ending));
-        self.order.push(step);
-    }
-
-    fn room(&self) -> usize {
-        MAX_KEPT_BYTES.saturating_sub(self.size()).max(SHORT_ANSWER_BYTES)
-    }
-
-    /// Without room for it, only its status is kept.
-    pub(super) fn keep_last_response(&mut self, step: usize, response: &Response) {
-        let whole = Some(response.encode()).filter(|data| data.len() <= self.room());
-        let data = whole.unwrap_or_else(|| Response::new(response.status).encode());
-        self.steps[step].last_response = Some(Bytes::new(&data));
+    pub(super) fn hold(&mut self, now_ms: u64, cause: &str) {
+        if self.summary.held.is_none() {
+            self.turns.since_ms = now_ms;
+        }
+        self.summary.held = Some(cut(cause).replace('\n', ": "));
     }
 
     /// The seed after a restart. It follows from this one, so that a restore keeps the later causes too.
@@ -238,71 +266,28 @@ impl Journal {
         random.map(u64::from_le_bytes)
     }
 
-    /// The cause of a step's message. It counts the steps of the same target and method, since the step's
-    /// number and its arguments can differ after a restore.
-    pub(super) fn cause(&self, step: usize) -> Vec<u8> {
-        let Entry { kind, target, method, .. } = &self.steps[step];
-        let is_alike =
-            |one: &&Entry| (one.kind, &one.target, &one.method) == (*kind, target, method);
-        let earlier = self.steps[..step].iter().filter(is_alike).count() as u64;
-        [self.seed.map(u64::to_le_bytes).as_flattened(), &earlier.to_le_bytes(), method.as_bytes()]
-            .concat()
-    }
-
-    /// Records the outcome of a message.
-    pub(super) fn answer(&mut self, step: usize, now_ms: u64, outcome: Outcome) {
-        let room = self.room();
-        let ending = match outcome {
-            Outcome::Done(answer) => {
-                Ending::Done(answer.as_deref().filter(|data| data.len() <= room).map(Bytes::new))
-            }
-            Outcome::Refused(Refused { code, data }) => {
-                Ending::Refused(code, Bytes::new(&data[..data.len().min(room)]))
-            }
-            Outcome::Unknown(reason) => Ending::Unknown(reason),
-        };
-        self.settle(step, now_ms, ending);
-    }
-
-    /// The time and the number of the sleep that ends first.
-    pub(super) fn next_sleep(&self) -> Option<(u64, usize)> {
-        let pending = self.steps.iter().enumerate().filter(|(_, entry)| entry.is_pending());
-        pending.filter_map(|(step, entry)| Some((entry.due_ms?, step))).min()
-    }
-
-    /// The time of the run's timer.
-    pub(super) fn due_ms(&self) -> Option<u64> {
-        match self.summary.ended_ms {
-            Some(ended_ms) => Some(ended_ms.saturating_add(KEPT_MS)),
-            None => self.next_sleep().map(|(due_ms, _)| due_ms),
-        }
+    /// The end of the first sleep.
+    pub(super) fn next_sleep_ms(&self) -> Option<u64> {
+        let pending = self.steps.iter().filter(|entry| entry.is_pending());
+        let paged = self.pages.as_ref().and_then(|pages| pages.due_ms);
+        pending.filter_map(|entry| entry.due_ms).chain(paged).min()
     }
 
     pub(super) fn end(&mut self, now_ms: u64, status: Status) {
         let summary = &mut self.summary;
         (summary.status, summary.ended_ms, summary.cancelling) = (status, Some(now_ms), false);
+        summary.held = None;
         self.signals.clear();
-        for step in 0..self.steps.len() {
-            if self.steps[step].is_pending() && self.steps[step].is_wait() {
-                self.settle(step, now_ms, Ending::Cancelled);
-            }
+        let Turns { counts, is_second, .. } = self.turns;
+        self.turns = Turns { counts, is_second, ..Turns::default() };
+        for entry in self.steps.iter_mut().filter(|entry| entry.is_pending() && entry.is_wait()) {
+            entry.end = Some((now_ms, Ending::Cancelled));
         }
     }
 
     pub(super) fn fail(&mut self, now_ms: u64, name: &str, message: &str) {
         let is_cancelled = self.summary.cancelling && name == CANCELLED;
-        let message = message[..message.floor_char_boundary(SHORT_ANSWER_BYTES)].to_owned();
-        self.summary.error = Some(Problem { name: shown(name).to_owned(), message });
+        self.summary.error = Some(Problem { name: shown(name).to_owned(), message: cut(message) });
         self.end(now_ms, if is_cancelled { Status::Cancelled } else { Status::Failed });
     }
-}
-
-/// The sum of the FNV-1a hashes of a message's key and of its payload's members. Their order does not
-/// count, since a `HashMap` is written in another one each time.
-pub(super) fn fingerprint(key: &[u8], payload: &[u8]) -> u32 {
-    let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-    let members = payload.split(|byte| matches!(byte, b',' | b'{' | b'}' | b'[' | b']'));
-    let hashes = members.chain([key]).map(|part| part.iter().fold(0xcbf2_9ce4_8422_2325, mix));
-    // Squared, or changes in the last bytes of two members could cancel out.
-    hashes.fold(0, |sum, hash| sum.wrapping_add((hash.wrapping_mul(hash) >> 32) as u32))
 }

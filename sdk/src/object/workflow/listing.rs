@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json, value::RawValue};
 
-use super::journal::{Entry, Journal, Kind, Problem, Status, Summary};
+use super::entry::{Ending, Entry, Kind};
+use super::journal::{Journal, Problem, Status, Summary};
 use super::store::{RunId, SUMMARIES, parse, summary_key};
 use crate::mail::Outcome;
 use crate::object::inspect::{PAGE_BYTES, respond};
@@ -15,8 +16,12 @@ use crate::{Failure, MAX_KEY_LEN, QueryContext, Response, codes, http};
 
 /// `$run` shows this much of each step's outcome.
 const SHOWN_BYTES: usize = 2048;
+/// And this many steps.
+const SHOWN_STEPS: usize = 200;
+const HELD: &str = "held";
 /// The errors of a run whose text no visitor gets: that of the status 500, and JavaScript's own exceptions.
-const FAULTS: [&str; 9] = [
+const FAULTS: [&str; 10] = [
+    HELD,
     "internal",
     "error",
     "aggregate_error",
@@ -40,7 +45,10 @@ pub struct Run {
 
 impl Run {
     fn of(journal: &Journal) -> Self {
-        let Summary { status, error, .. } = journal.summary.clone();
+        let mut summary = journal.summary.clone();
+        // A program for the first rules takes any error for the run's end.
+        summary.held.take_if(|_| !journal.turns.is_second);
+        let Summary { status, error, .. } = with_error(summary);
         let result = (status == Status::Done).then(|| journal.result.clone().unwrap_or_default());
         Self { status, result, error }
     }
@@ -59,7 +67,7 @@ impl Run {
         Ok(self.result.as_ref().map(|result| parse(result.get().as_bytes())).transpose()?)
     }
 
-    /// The name and the message of the error that ended it.
+    /// The name and the message of the error that ended it. With `workflows = 2`, a held run has the error `held`.
     #[must_use]
     pub fn error(&self) -> Option<(&str, &str)> {
         self.error.as_ref().map(|Problem { name, message }| (&**name, &**message))
@@ -82,14 +90,20 @@ pub fn state(name: &str) -> Result<Option<Run>, Failure> {
         && web::has_visitor()
         && FAULTS.contains(&&*error.name)
     {
-        "the run failed".clone_into(&mut error.message);
+        if error.name == HELD { "the run is held" } else { "the run failed" }
+            .clone_into(&mut error.message);
     }
     Ok(run)
 }
 
 /// The summary in a stored journal.
 pub(crate) fn summary(journal: &[u8]) -> Result<impl Serialize, Failure> {
-    Ok(parse::<Journal>(journal)?.summary)
+    Ok(with_error(Journal::read(journal)?.summary))
+}
+
+fn with_error(mut summary: Summary) -> Summary {
+    let held = summary.held.take().map(|message| Problem { name: HELD.to_owned(), message });
+    Summary { error: summary.error.or(held), ..summary }
 }
 
 #[derive(Default, Deserialize)]
@@ -100,7 +114,16 @@ struct Request {
     prefix: String,
     after: Option<(String, String)>,
     limit: usize,
-    status: Option<Status>,
+    status: Option<Selected>,
+    from: Option<usize>,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Selected {
+    Held,
+    #[serde(untagged)]
+    Status(Status),
 }
 
 impl Request {
@@ -117,17 +140,17 @@ struct Listed {
     summary: Summary,
 }
 
-/// Gives a run whose timer is failing the error `held`. A failed callback leaves no row that a plugin can read.
+/// Gives a run that is held, or whose timer is failing, the error `held`.
 fn with_hold(
     context: &QueryContext<'_>,
     run: RunId<'_>,
     mut summary: Summary,
 ) -> Result<Summary, Failure> {
-    if summary.status == Status::Running {
+    if summary.status == Status::Running && summary.held.is_none() {
         let history = run.object.scope.history(context, &(run.object.key.into(), run.timer()))?;
-        summary.error = history.map(|(_, _, message)| Problem { name: "held".to_owned(), message });
+        summary.held = history.map(|(_, _, message)| message);
     }
-    Ok(summary)
+    Ok(with_error(summary))
 }
 
 /// The slot's first runs. `next` is the last one that was examined, if there may be more.
@@ -157,9 +180,16 @@ pub(crate) fn list(
             .ok_or_else(|| Failure::new(codes::UNREADABLE, "a run's key cannot be read"))?;
         let summary: Summary = parse(row.value)?;
         let run = RunId { object: Address { scope, key: &key }, name: &name };
-        if status.is_none_or(|status| status == summary.status) && context.contains(&run.row()?) {
+        let (wanted, needs_error) = match status {
+            Some(Selected::Held) => (Status::Running, true),
+            Some(Selected::Status(status)) => (status, false),
+            None => (summary.status, false),
+        };
+        if summary.status == wanted {
             let summary = with_hold(context, run, summary)?;
-            page.runs.push(Listed { key: key.clone(), name: name.clone(), summary });
+            if (!needs_error || summary.error.is_some()) && context.contains(&run.row()?) {
+                page.runs.push(Listed { key: key.clone(), name: name.clone(), summary });
+            }
         }
         bytes += row.key.len() + row.value.len();
         page.next = (page.runs.len() >= limit || bytes >= PAGE_BYTES).then_some((key, name));
@@ -167,7 +197,7 @@ pub(crate) fn list(
     respond(&page)
 }
 
-/// One run with its steps.
+/// One run with a page of its steps: by default the last.
 pub(crate) fn show(
     scope: &'static Scope,
     context: &QueryContext<'_>,
@@ -181,27 +211,44 @@ pub(crate) fn show(
         #[serde(skip_serializing_if = "Option::is_none")]
         result: Option<Box<RawValue>>,
         steps: Vec<Value>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        step_count: Option<usize>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        first_step: Option<usize>,
     }
-    let Request { key, name, .. } = Request::parse(request)?;
+    let Request { key, name, from, .. } = Request::parse(request)?;
     let run = RunId { object: Address { scope, key: &key }, name: &name };
     let journal = run.require(context)?;
-    let summary = with_hold(context, run, journal.summary.clone())?;
+    let (summary, count) =
+        (with_hold(context, run, journal.summary.clone())?, journal.step_count());
+    let first = from.unwrap_or(count.saturating_sub(SHOWN_STEPS)).min(count);
+    let entries = (first..count.min(first + SHOWN_STEPS))
+        .map(|number| journal.whole_entry(run.reader(context), number));
+    let steps = entries.map(|entry| Ok(step(entry?, summary.ended_ms)));
+    let is_paged = first > 0 || count > SHOWN_STEPS;
     respond(&Shown {
         result: Run::of(&journal).result,
-        steps: journal.steps.iter().map(step).collect(),
+        steps: steps.collect::<Result<_, Failure>>()?,
+        step_count: is_paged.then_some(count),
+        first_step: is_paged.then_some(first),
         run: Listed { key, name, summary },
         arguments: journal.arguments,
     })
 }
 
-fn step(entry: &Entry) -> Value {
-    let Entry { kind, target, method, started_ms, due_ms, end, .. } = entry;
-    let data = |data: &[u8]| match (*kind == Kind::Http).then(|| http::Response::decode(data)) {
+fn step(mut entry: Entry, run_ended_ms: Option<u64>) -> Value {
+    if entry.is_pending() && entry.is_wait() {
+        entry.end = run_ended_ms.map(|ended_ms| (ended_ms, Ending::Cancelled));
+    }
+    let is_pending = entry.is_pending();
+    let Entry { kind, target, method, started_ms, due_ms, end, is_child, tried, .. } = entry;
+    let ((ended_ms, ending), (attempts, last_error)) = (end.unzip(), tried.unzip());
+    let data = |data: &[u8]| match (kind == Kind::Http).then(|| http::Response::decode(data)) {
         Some(Ok(response)) => json!({ "status": response.status, "body": excerpt(&response.body) }),
         _ => excerpt(data),
     };
-    let (status, outcome) = match end.as_ref().map(|(_, ending)| ending.outcome()) {
-        None => (if entry.is_pending() { "waiting" } else { "done" }, None),
+    let (status, outcome) = match ending.map(Ending::into_outcome) {
+        None => (if is_pending { "waiting" } else { "done" }, None),
         Some(None) => ("cancelled", None),
         Some(Some(Outcome::Done(answer))) => ("done", answer.as_deref().map(data)),
         Some(Some(Outcome::Refused(refused))) => ("refused", Some(data(&refused.data))),
@@ -213,9 +260,12 @@ fn step(entry: &Entry) -> Value {
         "method": method,
         "status": status,
         "started_ms": started_ms,
-        "ended_ms": end.as_ref().map(|(ended_ms, _)| ended_ms),
+        "ended_ms": ended_ms,
         "due_ms": due_ms,
         "outcome": outcome,
+        "child": is_child.then_some(true),
+        "attempts": attempts,
+        "last_error": last_error,
     });
     if let Value::Object(members) = &mut step {
         members.retain(|_, value| !value.is_null());

@@ -1,37 +1,60 @@
-//! The commands that move a run: its start, an answer, its timer, a signal and a cancellation.
+//! The commands that move a run: its start, an answer, its timer, a signal, a cancellation and a decision.
 //!
-//! Each records its cause, replays the function, and stores the journal together with the new messages.
+//! Each records its input, and has the run take a [turn](super::turns).
 
 use serde::Deserialize;
-use serde_json::value::RawValue;
 
-use super::journal::{CANCELLED, Ending, Entry, Journal, MAX_BYTES, Status};
-use super::replay::{End, mismatch, replay};
-use super::store::{RunId, TIMER_PREFIX};
-use crate::mail::{OUTBOX_FULL, Outcome};
+use super::children::tell_parent;
+use super::commit::{commit, raw};
+use super::decision::{Decision, End};
+use super::entry::{Ending, Kind};
+use super::journal::{CANCELLED, Journal, MAX_RUN_BYTES, MAX_VALUE_BYTES, Resend, cut};
+use super::pages::SIGNALS_IN_ROW;
+use super::rules;
+use super::store::{RETRY_MS, RunId, TIMER_PREFIX, recall_key};
+use super::turns::{advance, ask};
+use crate::mail::{Outcome, Refused};
 use crate::object::call::{self, Running};
 use crate::object::machine::{key_text, split};
 use crate::object::rows::Address;
 use crate::object::{Error, ErrorKind, Methods, added, json};
-use crate::storage::Key;
 use crate::timers::Scope;
 use crate::{Context, Failure, QueryContext, Response, codes};
 
 const MAX_NAME_BYTES: usize = 256;
 /// Leaves room in the keys of all rows that a run will need.
 const MAX_KEY_BYTES: usize = 16 * 1024;
-const MAX_SIGNALS: usize = 100;
+/// With `workflows: 2`.
+const MAX_SIGNALS: usize = 10_000;
 /// One command may restart a run for each kept signal. Many more restarts are an endless loop.
-const MAX_RESTARTS: usize = 2 * MAX_SIGNALS;
+pub(super) const MAX_RESTARTS: usize = 2 * SIGNALS_IN_ROW;
+/// The step in the token of a turn's letter.
+pub(crate) const TURN: usize = u32::MAX as usize;
+/// The node's code for a request that was recalled without an effect.
+pub(crate) const RECALLED: u32 = codes::OBJECT + 499;
+/// The commands that a node gives a step's callback: its attempts beforehand, and the error after a failure.
+const TRIED: &[u8] = b"$tried ";
+const ASIDE: &[u8] = b"$aside ";
 
 /// Runs a type's workflow of this name, with these arguments, until it ends or has to wait.
 pub(crate) type Code = fn(&str, &str) -> Result<Option<End>, Failure>;
+
+/// What follows a change of a journal.
+pub(super) enum Next {
+    /// The function has a new input.
+    Turn,
+    /// The same for one that a full queue may delay.
+    TurnIfRoom,
+    Rest,
+    /// It waits for an answer.
+    Wait,
+}
 
 /// The token of a step's message: `TYPE/wID/STEP/NAME`.
 pub(crate) struct Token<'a> {
     pub(crate) of: &'a str,
     pub(super) id: u64,
-    pub(super) step: usize,
+    pub(crate) step: usize,
     pub(crate) name: &'a str,
 }
 
@@ -49,10 +72,6 @@ impl<'a> Token<'a> {
             name: parts.next()?,
         })
     }
-
-    fn is_awaited_by(&self, journal: &Journal) -> bool {
-        journal.id == self.id && journal.steps.get(self.step).is_some_and(Entry::is_pending)
-    }
 }
 
 fn check_len(what: &str, text: &str, max: usize) -> Result<(), Failure> {
@@ -63,42 +82,51 @@ fn check_len(what: &str, text: &str, max: usize) -> Result<(), Failure> {
     Err(Error::new(ErrorKind::Invalid, message).into())
 }
 
-fn raw(what: &str, text: String) -> Result<Box<RawValue>, Failure> {
-    check_len(what, &text, MAX_BYTES)?;
-    RawValue::from_string(text)
-        .map_err(|error| Failure::new(codes::UNWRITABLE, format!("{what} is no JSON: {error}")))
+pub(super) fn new_journal(
+    context: &QueryContext<'_>,
+    run: RunId<'_>,
+    workflow: &str,
+    arguments: &str,
+) -> Result<Journal, Failure> {
+    check_len("a run's name", run.name, MAX_NAME_BYTES)?;
+    check_len("the key of an object with runs", run.object.key, MAX_KEY_BYTES)?;
+    if context.contains(&run.row()?) {
+        let message = format!(
+            "{} has a run {:?} already, which is kept for 7 days after its end: choose another name",
+            run.object,
+            json::shown(run.name)
+        );
+        return Err(Error::named(ErrorKind::Conflict, "run_exists", message).into());
+    }
+    let what = "the JSON of a run's arguments";
+    check_len(what, arguments, MAX_VALUE_BYTES)?;
+    Ok(Journal::new(context, workflow, raw(what, arguments.to_owned())?))
 }
 
 /// Starts a run of the running call's object. Its function begins when the method has returned.
 pub fn start(name: &str, workflow: &str, arguments: &str) -> Result<(), Failure> {
     call::with(|call| {
         let run = RunId { object: call.object, name };
-        check_len("a run's name", name, MAX_NAME_BYTES)?;
-        check_len("the key of an object with runs", call.object.key, MAX_KEY_BYTES)?;
-        if call.reader.contains(&run.row()?) {
-            let message = format!(
-                "{} has a run {:?} already, which is kept for 7 days after its end: choose another name",
-                call.object,
-                json::shown(name)
-            );
-            return Err(Error::named(ErrorKind::Conflict, "run_exists", message).into());
-        }
-        let arguments = raw("the JSON of a run's arguments", arguments.to_owned())?;
-        defer(call, run, &Journal::new(call.reader, workflow, arguments))
+        defer(call, run, &mut new_journal(call.reader, run, workflow, arguments)?)
     })
 }
 
 /// Gives a run a signal with a JSON value, unless it has ended.
 pub fn signal(name: &str, signal: &str, value: &str) -> Result<bool, Failure> {
     check_len("a signal's name", signal, MAX_NAME_BYTES)?;
-    check_len("the JSON of a signal's value", value, MAX_BYTES)?;
-    change(name, |Journal { signals, .. }| {
-        signals.push((signal.to_owned(), value.to_owned()));
-        let bytes: usize = signals.iter().map(|(_, value)| value.len()).sum();
-        if signals.len() > MAX_SIGNALS || bytes > MAX_BYTES {
+    check_len("the JSON of a signal's value", value, MAX_VALUE_BYTES)?;
+    let (most, most_bytes) = match rules().is_second {
+        true => (MAX_SIGNALS, MAX_RUN_BYTES),
+        false => (SIGNALS_IN_ROW, MAX_VALUE_BYTES),
+    };
+    change(name, |journal| {
+        journal.signals.push((signal.to_owned(), value.to_owned()));
+        journal.turns.counts.signals += 1;
+        let (count, bytes) = journal.kept();
+        if count > most || bytes > most_bytes {
             let message = format!(
-                "the run {:?} keeps at most {MAX_SIGNALS} signals of {MAX_BYTES} bytes in all: try \
-                 again when it has taken some",
+                "the run {:?} keeps at most {most} signals of {most_bytes} bytes in all: try again \
+                 when it has taken some",
                 json::shown(name)
             );
             return Err(Error::named(ErrorKind::Exhausted, "too_many_signals", message).into());
@@ -124,13 +152,14 @@ fn change(
         let mut journal = run.require(call.reader)?;
         if journal.is_running() {
             change(&mut journal)?;
-            defer(call, run, &journal)?;
+            journal.turns.counts.inputs += 1;
+            defer(call, run, &mut journal)?;
         }
         Ok(journal.is_running())
     })
 }
 
-fn defer(call: &Running<'_, '_>, run: RunId<'_>, journal: &Journal) -> Result<(), Failure> {
+fn defer(call: &Running<'_, '_>, run: RunId<'_>, journal: &mut Journal) -> Result<(), Failure> {
     call.note_write();
     run.put(call.writer(), journal)?;
     let mut due = call.due_runs.borrow_mut();
@@ -141,120 +170,208 @@ fn defer(call: &Running<'_, '_>, run: RunId<'_>, journal: &Journal) -> Result<()
 }
 
 /// Advances the runs that a method has started, signalled or cancelled.
-pub(crate) fn advance_due(call: &Running<'_, '_>, code: Code) -> Result<(), Failure> {
+pub(in crate::object) fn advance_due(call: &Running<'_, '_>, code: Code) -> Result<(), Failure> {
     for name in &call.due_runs.take() {
         let run = RunId { object: call.object, name };
         let journal = run.require(call.reader)?;
-        run.save(call.writer(), &advance(call.writer(), code, name, journal, |_| ())?, None)?;
+        let is_start = journal.turns.counts.inputs == 0;
+        let mut journal = advance(call.writer(), code, run, journal, is_start)?;
+        run.save(call.writer(), &mut journal, None, false)?;
     }
     Ok(())
 }
 
-/// Records new outcomes, and runs the function as far as it gets.
-fn advance(
-    context: &Context<'_>,
-    code: Code,
-    name: &str,
-    mut journal: Journal,
-    record: impl FnOnce(&mut Journal),
-) -> Result<Journal, Failure> {
-    let (workflow, known_outcomes) = (journal.summary.workflow.clone(), journal.order.len());
-    record(&mut journal);
-    if !journal.is_running() {
-        return Ok(journal);
-    }
-    resume(context, code, name, journal, known_outcomes).map_err(|failure| {
-        if failure.message.starts_with(OUTBOX_FULL) {
-            return failure;
-        }
-        let code = if failure.code == codes::UNREADABLE { failure.code } else { codes::UNWRITABLE };
-        let (name, error) = (json::shown(name), Error::from(failure));
-        Failure::new(code, format!("run {name:?} of the workflow {workflow}: {}", error.message()))
-    })
-}
-
-fn resume(
-    context: &Context<'_>,
-    code: Code,
-    name: &str,
-    mut journal: Journal,
-    mut known_outcomes: usize,
-) -> Result<Journal, Failure> {
-    let now_ms = context.time_ms();
-    for _ in 0..MAX_RESTARTS {
-        let end;
-        (journal, end) = replay(code, name, journal, std::mem::take(&mut known_outcomes))?;
-        match end {
-            None if journal.steps.iter().any(Entry::is_pending) => {}
-            None => journal.fail(now_ms, "stalled", "it awaits something that is no step of `wf`"),
-            Some(End::Failed { name, message }) => journal.fail(now_ms, &name, &message),
-            Some(End::Done(result)) => {
-                journal.result = Some(raw("the JSON of its result", result)?);
-                journal.end(now_ms, Status::Done);
-            }
-            Some(End::Restart(arguments)) => {
-                let next = Journal::new(context, "", raw("the JSON of its arguments", arguments)?);
-                let seed = journal.next_seed();
-                let Journal { summary, signals, owes_cancel, .. } = journal;
-                journal = Journal { summary, seed, signals, owes_cancel, ..next };
-                continue;
-            }
-        }
-        return Ok(journal);
-    }
-    Err(Failure::new(codes::UNWRITABLE, "it keeps restarting: await a step before `wf.restart`"))
-}
-
-fn code_of<O: Methods>(scope: &Scope) -> Code {
+pub(super) fn code_of<O: Methods>(scope: &Scope) -> Code {
     added::find::<O>(scope.name.as_bytes()).map_or(O::__replay, |added| added.replay)
 }
 
-/// Advances a run of the command's key, if it exists and `is_meant`, and says whether it did.
-fn on_event<O: Methods>(
+/// Changes a run of the command's key, and says whether it did. `record` gives `None` to leave it as it was.
+pub(super) fn on_event<O: Methods>(
     context: &Context<'_>,
     (scope, name): (&'static Scope, &str),
-    is_meant: impl FnOnce(&Journal) -> bool,
-    record: impl FnOnce(&mut Journal),
+    record: impl FnOnce(RunId<'_>, &mut Journal) -> Result<Option<Next>, Failure>,
 ) -> Result<bool, Failure> {
     let key = context.key();
     let run = RunId { object: Address { scope, key: key_text(&key)? }, name };
-    let Some(journal) = run.load(context)?.filter(is_meant) else { return Ok(false) };
+    let Some(mut journal) = run.load(context)? else { return Ok(false) };
     let listed = journal.summary.clone();
     Running::new::<O>((context, Some(context)), run.object, &listed.workflow).run(|| {
-        let journal = advance(context, code_of::<O>(scope), name, journal, record)?;
-        run.save(context, &journal, Some(&listed)).map(|()| true)
+        let Some(next) = record(run, &mut journal)? else { return Ok(false) };
+        if matches!(next, Next::Turn | Next::TurnIfRoom) && journal.is_running() {
+            journal.turns.counts.inputs += 1;
+            let is_new_work = matches!(next, Next::TurnIfRoom);
+            journal = advance(context, code_of::<O>(scope), run, journal, is_new_work)?;
+        }
+        run.save(context, &mut journal, Some(&listed), matches!(next, Next::Wait)).map(|()| true)
     })
 }
 
-/// An ended run records the outcome too, so that it shows what became of a call that it did not await.
+/// Whether a command can be that of a step's callback.
+pub(crate) fn is_of_callback(command: &[u8]) -> bool {
+    command.is_empty() || command.starts_with(TRIED) || command.starts_with(ASIDE)
+}
+
+/// The callback of a step or a turn. Its response is the cause if that newly holds the run.
 pub(crate) fn on_callback<O: Methods>(
     context: &Context<'_>,
     token: &Token<'_>,
+    command: &[u8],
     outcome: Outcome,
 ) -> Result<Response, Failure> {
-    let run = (added::scope::<O>(token.of.as_bytes())?, token.name);
-    let last_response = matches!(outcome, Outcome::Unknown(_)).then(|| context.last_response());
-    let record = |journal: &mut Journal| {
-        last_response.flatten().inspect(|last| journal.keep_last_response(token.step, last));
-        journal.answer(token.step, context.time_ms(), outcome);
-    };
-    on_event::<O>(context, run, |journal| token.is_awaited_by(journal), record)?;
-    Ok(Response::empty())
+    let (run, mut news) = ((added::scope::<O>(token.of.as_bytes())?, token.name), String::new());
+    let text = |prefix| command.strip_prefix(prefix).map(String::from_utf8_lossy);
+    let mut may_be_recalled = token.step != TURN && text(TRIED).is_none();
+    on_event::<O>(context, run, |run, journal| {
+        may_be_recalled &= journal.turns.counts.cancels > 0;
+        let (was_held, aside) = (journal.summary.held.is_some(), text(ASIDE));
+        let next = match text(TRIED) {
+            _ if journal.id != token.id => None,
+            _ if token.step == TURN => {
+                on_decision(context, run, journal, aside.as_deref(), outcome)?
+            }
+            _ if token.step >= journal.step_count() => None,
+            Some(tried) => {
+                let (attempts, error) = tried.split_once(' ').unwrap_or_default();
+                let tried = (attempts.parse().unwrap_or(1), cut(error));
+                journal.change(run.writer(context), token.step, |entry| {
+                    entry.tried = Some(tried);
+                    true
+                })?;
+                Some(Next::Wait)
+            }
+            None => {
+                journal.turns.is_aside |= aside.is_some();
+                on_answer(context, run, journal, token.step, outcome)?
+            }
+        };
+        if let Some(cause) = journal.summary.held.as_ref().filter(|_| !was_held) {
+            news = format!(
+                "{}, {}",
+                run.object,
+                run.describe(journal, &format!("it is held: {cause}"))
+            );
+        }
+        Ok(next)
+    })?;
+    if may_be_recalled {
+        context.delete(&recall_key(&token.encode()));
+    }
+    Ok(news.into())
 }
 
-/// Ends the sleeps that are due, and says whether the timer was that of a sleeping run.
+/// An ended run records the outcome too, so that it shows what became of a call that it did not await.
+fn on_answer(
+    context: &Context<'_>,
+    run: RunId<'_>,
+    journal: &mut Journal,
+    step: usize,
+    outcome: Outcome,
+) -> Result<Option<Next>, Failure> {
+    let entry = journal.entry(run.reader(context), step)?;
+    let last_response = matches!(outcome, Outcome::Unknown(_)).then(|| context.last_response());
+    let ending = match outcome {
+        // It has started.
+        Outcome::Done(_) if entry.is_child => return Ok(None),
+        Outcome::Refused(Refused { code: RECALLED, .. }) if entry.kind == Kind::Http => {
+            Ending::Cancelled
+        }
+        Outcome::Refused(refused)
+            if is_trap(&refused)
+                && entry.is_pending()
+                && journal.is_running()
+                && rules().is_second =>
+        {
+            let told = String::from_utf8_lossy(&refused.data);
+            let error = entry.tried.as_ref().map_or(&*told, |(_, error)| error);
+            let cause = format!("step {}, {}, failed: {error}", step + 1, entry.describe());
+            journal.hold(context.time_ms(), &cause);
+            journal.turns.trapped.insert(step, Resend::Waiting);
+            // A cancellation has to find it anew.
+            journal.turns.strike.recalled = journal.turns.strike.recalled.min(step);
+            return Ok(Some(if journal.owes_cancel { Next::Turn } else { Next::Rest }));
+        }
+        outcome => outcome.into(),
+    };
+    let last_response = last_response.flatten().map(|response| response.encode());
+    Ok(journal.answer(run.writer(context), step, ending, last_response)?.then_some(Next::Turn))
+}
+
+/// Whether a method had a fault, as the node reports it, and did not refuse.
+fn is_trap(Refused { code, data }: &Refused) -> bool {
+    *code == codes::UNREADABLE || (*code == codes::OBJECT + 500 && data.starts_with(b"internal: "))
+}
+
+/// `failure` is that of a first attempt to store the decision.
+fn on_decision(
+    context: &Context<'_>,
+    run: RunId<'_>,
+    journal: &mut Journal,
+    failure: Option<&str>,
+    outcome: Outcome,
+) -> Result<Option<Next>, Failure> {
+    let cause = match (failure, outcome) {
+        _ if !journal.is_running() => return Ok(None),
+        (Some(failure), _) => failure.to_owned(),
+        (_, Outcome::Done(decision)) => {
+            let decision = Decision::decode(&decision.unwrap_or_default())?;
+            if decision.base != journal.turns.nonce {
+                return Ok(None);
+            }
+            let next = if decision.is_calling { Next::Wait } else { Next::Rest };
+            journal.turns.is_asked = false;
+            if commit(context, run, journal, decision)? {
+                ask(context, run, journal, false)?;
+            }
+            return Ok(Some(next));
+        }
+        (_, Outcome::Refused(refused)) => refused.failure().message,
+        (_, Outcome::Unknown(_)) => "an operator dropped the letter for its turn".to_owned(),
+    };
+    journal.hold(context.time_ms(), &cause);
+    journal.turns.is_asked = false;
+    Ok(Some(Next::Rest))
+}
+
+/// Says whether the timer was that of a running run. `has_failed`: its last firing has, which was a fault of the
+/// function or took too much fuel.
 pub(crate) fn on_timer<O: Methods>(
     scope: &'static Scope,
     context: &Context<'_>,
     timer: &str,
+    has_failed: bool,
 ) -> Result<bool, Failure> {
     let Some(name) = timer.strip_prefix(TIMER_PREFIX) else { return Ok(false) };
     let now_ms = context.time_ms();
-    on_event::<O>(context, (scope, name), Journal::is_running, |journal| {
-        while let Some((_, step)) = journal.next_sleep().filter(|(due_ms, _)| *due_ms <= now_ms) {
-            journal.settle(step, now_ms, Ending::done("null"));
+    on_event::<O>(context, (scope, name), |run, journal| {
+        if !journal.is_running() {
+            return Ok(None);
         }
+        let needs_turn = journal.needs_turn();
+        let is_news = |due_ms: &u64| !needs_turn || *due_ms > journal.turns.rung_ms;
+        let is_due = journal.next_sleep_ms().filter(is_news).is_some_and(|due_ms| due_ms <= now_ms);
+        let is_late = needs_turn && now_ms >= journal.turns.since_ms.saturating_add(RETRY_MS.0);
+        if is_late {
+            let since_ms = journal.turns.since_ms;
+            journal.retry();
+            // The pause goes on growing while the runner is behind.
+            ask(context, run, journal, true)?;
+            journal.turns.since_ms = since_ms;
+        }
+        let turns = &mut journal.turns;
+        (turns.timer_ms, turns.rung_ms) = (None, now_ms);
+        turns.is_aside |= has_failed;
+        Ok(Some(if is_due || is_late { Next::TurnIfRoom } else { Next::Rest }))
     })
+}
+
+fn give_up(
+    context: &Context<'_>,
+    run: RunId<'_>,
+    journal: &mut Journal,
+    (name, reason): (&str, &str),
+) -> Result<Option<Next>, Failure> {
+    journal.fail(context.time_ms(), name, reason);
+    tell_parent(context, run, journal).map(|()| Some(Next::Rest))
 }
 
 /// Ends a run that would wait forever, since an operator has dropped its dead letter.
@@ -262,13 +379,22 @@ pub(crate) fn on_dropped<O: Methods>(
     context: &Context<'_>,
     token: &Token<'_>,
 ) -> Result<Response, Failure> {
-    let run = (added::scope::<O>(token.of.as_bytes())?, token.name);
-    let is_meant = |journal: &Journal| journal.is_running() && token.is_awaited_by(journal);
-    on_event::<O>(context, run, is_meant, |journal| {
-        let (now_ms, reason) = (context.time_ms(), "an operator dropped the outcome of a step");
-        journal.settle(token.step, now_ms, Ending::Unknown(reason.to_owned()));
-        journal.fail(now_ms, "dropped", reason);
-    })?;
+    let reason = "an operator dropped the outcome of a step";
+    on_event::<O>(
+        context,
+        (added::scope::<O>(token.of.as_bytes())?, token.name),
+        |run, journal| {
+            let is_meant = journal.is_running()
+                && journal.id == token.id
+                && journal.answer(
+                    run.writer(context),
+                    token.step,
+                    Ending::Unknown(reason.into()),
+                    None,
+                )?;
+            if is_meant { give_up(context, run, journal, ("dropped", reason)) } else { Ok(None) }
+        },
+    )?;
     Ok(Response::empty())
 }
 
@@ -279,58 +405,67 @@ pub(crate) fn on_timer_dropped<O: Methods>(
     timer: &str,
 ) -> Result<bool, Failure> {
     let Some(name) = timer.strip_prefix(TIMER_PREFIX) else { return Ok(false) };
-    let record = |journal: &mut Journal| {
-        if journal.is_running() {
-            journal.fail(context.time_ms(), "dropped", "an operator dropped its timer");
-        }
-    };
-    on_event::<O>(context, (scope, name), |_| true, record)
+    on_event::<O>(context, (scope, name), |run, journal| match journal.is_running() {
+        true => give_up(context, run, journal, ("dropped", "an operator dropped its timer")),
+        false => Ok(Some(Next::Rest)),
+    })
 }
 
-/// The command `$cancel`, given the rest of its name and its request.
-pub(crate) fn on_cancel<O: Methods>(
+/// The operator's commands `$cancel` and `$retry`, if this is one of them.
+pub(crate) fn on_operator<O: Methods>(
+    context: &Context<'_>,
+    command: &[u8],
+) -> Option<Result<Response, Failure>> {
+    let retry = command.strip_prefix(b"$retry");
+    let rest @ [b' ' | b'.', ..] = retry.or(command.strip_prefix(b"$cancel"))? else { return None };
+    context.origin().is_none().then(|| operate::<O>(context, rest, retry.is_some()))
+}
+
+fn operate<O: Methods>(
     context: &Context<'_>,
     rest: &[u8],
+    is_retry: bool,
 ) -> Result<Response, Failure> {
     #[derive(Deserialize)]
     struct Request {
         name: String,
         #[serde(default)]
         force: bool,
+        /// A run that is gone is no error.
+        #[serde(default)]
+        quiet: bool,
     }
     let (of, request) = split(rest);
-    let scope = added::scope::<O>(of.strip_prefix(b".").unwrap_or(of))?;
-    let Request { name, force } =
+    let (scope, key) = (added::scope::<O>(of.strip_prefix(b".").unwrap_or(of))?, context.key());
+    let Request { name, force, quiet } =
         serde_json::from_slice(request).map_err(|error| json::invalid(error.to_string()))?;
-    let was_running = on_event::<O>(context, (scope, &name), Journal::is_running, |journal| {
-        journal.cancel();
-        if force {
-            journal.fail(context.time_ms(), CANCELLED, "the run was ended by force");
+    let run = RunId { object: Address { scope, key: key_text(&key)? }, name: &name };
+    let mut is_held = false;
+    let was_running = on_event::<O>(context, (scope, &name), |run, journal| {
+        if !journal.is_running() {
+            return Ok(None);
         }
-    })
-    .map_err(|Failure { code, message }| {
-        Failure::new(code, format!("{message}; cancel with force to end the run without its code"))
+        if is_retry {
+            is_held = journal.summary.held.is_some();
+            // An older SDK leaves these rows as they were.
+            if !is_held {
+                run.save(context, journal, None, false)?;
+            }
+            journal.retry();
+            (journal.turns.timer_ms, journal.turns.rung_ms) = (None, context.time_ms());
+            return ask(context, run, journal, false).map(|()| Some(Next::Turn));
+        }
+        journal.cancel();
+        match force {
+            true => give_up(context, run, journal, (CANCELLED, "the run was ended by force")),
+            false => Ok(Some(Next::Turn)),
+        }
     })?;
-    if !was_running {
-        RunId { object: Address { scope, key: key_text(&context.key())? }, name: &name }
-            .require(context)?;
+    if !was_running && !quiet {
+        run.require(context)?;
     }
-    Ok("null".into())
-}
-
-/// The query `$replay`, given the key of a run's summary. It fails if this version cannot resume the run.
-pub(crate) fn check<O: Methods>(
-    context: &QueryContext<'_>,
-    mut stored: &[u8],
-) -> Result<Response, Failure> {
-    added::enter::<O>();
-    let (_, of, key, name) = <(u8, String, String, String)>::decode_key(&mut stored)
-        .ok_or_else(|| json::invalid("this is not the key of a run".to_owned()))?;
-    let object = Address { scope: added::scope::<O>(of.as_bytes())?, key: &key };
-    let journal = RunId { object, name: &name }.require(context)?;
-    let (workflow, outcomes) = (journal.summary.workflow.clone(), journal.order.len());
-    // The inner failure does not get the object's key, so the host can count equal ones.
-    let replayed = Running::new::<O>((context, None), object, &workflow)
-        .run(|| Ok(replay(code_of::<O>(object.scope), &name, journal, outcomes)))?;
-    replayed.map(|_| "null".into()).map_err(|failure| mismatch(failure.message))
+    if is_retry && !is_held {
+        context.delete(&run.held_key());
+    }
+    Ok(if is_retry { was_running.to_string().into() } else { "null".into() })
 }

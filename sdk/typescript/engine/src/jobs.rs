@@ -6,18 +6,30 @@ use rquickjs::{Ctx, Exception, Persistent, Result, Value};
 
 type Kept = Persistent<Value<'static>>;
 
+/// The rejected promises that have no handler yet, each with its reason, and whether [`unhandled`] has given it.
+pub type Rejections = Vec<(Kept, Kept, bool)>;
+
 thread_local! {
-    /// The rejected promises that have no handler yet, each with its reason.
-    static UNHANDLED: RefCell<Vec<(Kept, Kept)>> = const { RefCell::new(Vec::new()) };
+    pub static UNHANDLED: RefCell<Rejections> = const { RefCell::new(Vec::new()) };
 }
 
 /// QuickJS calls this when a promise without a handler is rejected, and again if it gets one.
 pub fn track<'js>(ctx: Ctx<'js>, promise: Value<'js>, reason: Value<'js>, is_handled: bool) {
     let promise = Persistent::save(&ctx, promise);
     UNHANDLED.with_borrow_mut(|unhandled| match is_handled {
-        true => unhandled.retain(|(other, _)| *other != promise),
-        false => unhandled.push((promise, Persistent::save(&ctx, reason))),
+        true => unhandled.retain(|(other, ..)| *other != promise),
+        false => unhandled.push((promise, Persistent::save(&ctx, reason), false)),
     });
+}
+
+/// The reasons of the new ones, if there are any.
+pub fn unhandled(ctx: Ctx<'_>) -> Result<Option<Vec<Value<'_>>>> {
+    UNHANDLED.with_borrow_mut(|unhandled| {
+        let new = unhandled.iter_mut().rev().map_while(|(_, reason, is_known)| {
+            (!std::mem::replace(is_known, true)).then(|| reason.clone().restore(&ctx))
+        });
+        Ok(Some(new.collect::<Result<Vec<_>>>()?).filter(|new| !new.is_empty()))
+    })
 }
 
 /// Runs all callbacks, and says whether none of them threw.
@@ -33,7 +45,7 @@ pub fn drain(ctx: Ctx<'_>) -> bool {
 pub fn run(ctx: Ctx<'_>) -> Result<()> {
     let has_failed = !drain(ctx.clone());
     match UNHANDLED.take().into_iter().next() {
-        Some((_, reason)) => Err(ctx.throw(reason.restore(&ctx)?)),
+        Some((_, reason, _)) => Err(ctx.throw(reason.restore(&ctx)?)),
         None if has_failed => Err(Exception::throw_message(&ctx, "a microtask threw an exception")),
         None => Ok(()),
     }

@@ -200,6 +200,10 @@ impl Methods for Scripted {
         &program::object_type(of).methods
     }
 
+    fn __rules() -> sdk::workflow::Rules {
+        program::get().rules
+    }
+
     fn __replay(workflow: &str, arguments: &str) -> Result<Option<sdk::workflow::End>, Failure> {
         crate::workflows::replay(workflow, arguments)
     }

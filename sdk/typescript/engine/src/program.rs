@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use raft_kv_sdk::Layout;
-use raft_kv_sdk::object::__private::{self as sdk, AddedType, Kind, Method};
+use raft_kv_sdk::object::__private::{self as sdk, AddedType, Kind, Method, workflow::Rules};
 use serde::Deserialize;
 
 use crate::{key::Part, object, object::Scripted, steps};
@@ -20,6 +20,7 @@ pub struct Program {
     pub steps: Vec<Step>,
     pub pending: Vec<Conversion>,
     pub interface: String,
+    pub rules: Rules,
 }
 
 pub struct ObjectType {
@@ -58,7 +59,11 @@ pub struct Conversion {
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Declaration {
+    is_second: bool,
+    #[serde(default)]
+    code: u32,
     types: Vec<DeclaredType>,
     tables: Vec<Table>,
     layout: u32,
@@ -84,7 +89,7 @@ struct DeclaredMethod {
 }
 
 pub fn declare(json: &str) {
-    let Declaration { types, tables, layout, steps, pending, interface } =
+    let Declaration { types, tables, layout, steps, pending, interface, is_second, code } =
         serde_json::from_str(json).expect("the library writes a declaration");
     let method = |DeclaredMethod { name, kind, web, arguments }| Method {
         name: name.leak(),
@@ -117,6 +122,7 @@ pub fn declare(json: &str) {
         steps,
         pending,
         interface,
+        rules: Rules::NONE.with(is_second, &code.to_le_bytes()),
     });
 }
 

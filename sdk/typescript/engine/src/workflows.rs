@@ -1,8 +1,10 @@
 //! The functions for workflows: `Runs` in `../src/workflows/natives.ts`. The SDK keeps the journal.
 
+use std::mem::take;
+
 use raft_kv_sdk::mail::{Destination, Outcome};
 use raft_kv_sdk::object::__private as sdk;
-use raft_kv_sdk::object::__private::workflow::{self, End};
+use raft_kv_sdk::object::__private::workflow::{self, End, Listener, Shield};
 use raft_kv_sdk::{Failure, codes};
 use rquickjs::{Ctx, Function, IntoJs, Object, Result, Value, convert::List};
 use serde::Serialize;
@@ -16,12 +18,27 @@ pub fn replay(name: &str, arguments: &str) -> std::result::Result<Option<End>, F
     let Some(place) = of.workflows.iter().position(|known| known == name) else {
         return Err(workflow::mismatch(format!("its workflow {name} no longer exists")));
     };
-    let mut parts = script::hook::<Vec<String>>("replay", (of.place, place, arguments)).into_iter();
+    let (mut start, mut unhandled) = (Some((of.place, place, arguments.to_owned())), Vec::new());
+    workflow::resumable(move || {
+        // A suspended run may still await them, and no other code must fail of them.
+        jobs::UNHANDLED.set(take(&mut unhandled));
+        let parts = match start.take() {
+            Some(start) => script::hook("replay", start),
+            None => script::hook("resume", ()),
+        };
+        unhandled = jobs::UNHANDLED.take();
+        end(parts)
+    })
+}
+
+fn end(parts: Vec<String>) -> std::result::Result<Option<End>, Failure> {
+    let mut parts = parts.into_iter();
     let Some((kind, text)) = parts.next().zip(parts.next()) else { return Ok(None) };
     Ok(Some(match &*kind {
         "done" => End::Done(text),
         "restart" => End::Restart(text),
         "failed" => End::Failed { name: text, message: parts.next().unwrap_or_default() },
+        "bug" => return Err(workflow::bug(text)),
         _ => return Err(workflow::mismatch(text)),
     }))
 }
@@ -55,6 +72,11 @@ fn next(ctx: Ctx<'_>) -> Result<Option<List<(usize, Value<'_>)>>> {
     Ok(Some(List((settled.step, settlement))))
 }
 
+/// A step's number for the library.
+fn number(step: usize) -> i32 {
+    if step == workflow::NEVER { -1 } else { step as i32 }
+}
+
 pub fn functions(ctx: Ctx<'_>) -> Result<Object<'_>> {
     let runs = Object::new(ctx.clone())?;
     macro_rules! add {
@@ -71,14 +93,29 @@ pub fn functions(ctx: Ctx<'_>) -> Result<Object<'_>> {
         "state" => |name: String| answered(workflow::state(&name)),
         "call" => |keyspace: Option<String>, key: Data, payload: Data| {
             let to = keyspace.as_deref().map_or(Destination::Own, Destination::Keyspace);
-            workflow::call(to, &key.0, &payload.0)
+            number(workflow::call(to, &key.0, &payload.0))
         },
         "request" => |endpoint: String, line: Pair, headers: Vec<Pair>, body: Data| {
-            workflow::http(&endpoint, &mail::http_request(line, headers, body))
+            number(workflow::http(&endpoint, &mail::http_request(line, headers, body)))
         },
-        "sleep" => |due_ms: f64| workflow::sleep(due_ms as u64),
-        "wait" => |signal: String| workflow::wait(&signal),
-        "listen" => workflow::listen,
+        "child" => |key: String, name: String, start: Data| number(workflow::child(&key, &name, &start.0)),
+        "sleep" => |due_ms: f64| number(workflow::sleep(due_ms as u64)),
+        "wait" => |signal: String, due_ms: Option<f64>| {
+            number(workflow::wait(&signal, due_ms.map(|due_ms| due_ms as u64)))
+        },
+        "until" => |due_ms: Option<f64>| number(workflow::until(due_ms.map(|due_ms| due_ms as u64))),
+        "release" => |step: i32| workflow::release(step as usize),
+        "listen" => |step: i32, who: usize| {
+            workflow::listen(step as usize, [Listener::Nobody, Listener::Awaiting, Listener::Handler][who]);
+        },
+        "shield" => |kind: usize, is_entered: bool| {
+            workflow::shield([Shield::Catch, Shield::Finally, Shield::Explicit][kind], is_entered);
+        },
+        "cancelAgain" => workflow::cancel_again,
+        "isReplaying" => workflow::is_replaying,
+        "hold" => |cause: String| workflow::fault(workflow::bug(cause)),
+        "blame" => |place: String| workflow::blame(&place),
+        "unhandled" => jobs::unhandled,
         "patched" => |name: String| workflow::patched(&name),
         "ignoreCancel" => workflow::ignore_cancel,
         "name" => workflow::name,

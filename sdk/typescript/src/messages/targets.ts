@@ -9,6 +9,8 @@ import { type Data, data, mail, text } from "./natives.js";
 /** An object type of this plugin, with the methods that messages can call. */
 export interface TargetType {
   name: string;
+  /** What precedes the name of a method or a workflow in a call. */
+  prefix: string;
   /** A method that returns nothing has no `result`. */
   methods: Map<string, Signature & { isHandler: boolean; result: Check | undefined }>;
 }

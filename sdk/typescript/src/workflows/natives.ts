@@ -10,26 +10,46 @@ export type Settlement = string | RawOutcome | undefined;
 /** A method's functions give their result as JSON, unless they fail. */
 export type Answered = [json: string, failure: Failure];
 
+/** Who waits for a sleep or a signal: nobody, code that awaits it, or a handler, which takes no cancellation. */
+export type Listener = 0 | 1 | 2;
+
+/** A `catch`, a `finally`, or `wf.shield`. */
+export type Shield = 0 | 1 | 2;
+
 interface Runs {
   start(name: string, workflow: string, values: string): Answered;
   signal(name: string, signal: string, value: string): Answered;
   cancel(name: string): Answered;
   state(name: string): Answered;
 
-  /** These four give the step's number. */
+  /** These six give the step's number, which is -1 after a fault. */
   call(keyspace: string | undefined, key: Data, payload: Data): number;
   request(endpoint: string, line: [method: string, path: string], headers: Pair[], body: Data): number;
+  child(key: string, name: string, start: string): number;
   sleep(dueMs: number): number;
-  wait(signal: string): number;
-  /** Says whether any code awaits a sleep or a signal. */
-  listen(step: number, isAwaited: boolean): void;
+  wait(signal: string, dueMs: number | undefined): number;
+  until(dueMs: number | undefined): number;
+  /** Ends the last kind, whose condition is true. */
+  release(step: number): void;
+  listen(step: number, listener: Listener): void;
   patched(name: string): boolean;
   ignoreCancel(): void;
+  shield(kind: Shield, isEntered: boolean): void;
+  /** Passes a cancellation on that has struck a handler. */
+  cancelAgain(): void;
   name(): string;
+  /** Whether earlier turns have run the present code. */
+  isReplaying(): boolean;
+  /** Discards the turn, and holds the run. */
+  hold(cause: string): void;
+  /** Adds a place in the source to the fault. */
+  blame(place: string): void;
   /** The next step that has ended, in the order of the journal. */
   next(): [step: number, settlement: Settlement] | undefined;
   /** Runs the callbacks of promises, and leaves unhandled rejections to `host.runJobs`. False if one threw. */
   drain(): boolean;
+  /** The reasons of the rejections that have found no handler since the last call. */
+  unhandled(): unknown[] | undefined;
 }
 
 export const runs = (host as unknown as { workflows(): Runs }).workflows();

@@ -2,17 +2,19 @@
 
 import { type Check, checked, encode, plannedValue } from "../checks.js";
 import { errorName } from "../description.js";
-import { failureOf } from "../errors.js";
-import { explain } from "../explain.js";
+import { Refusal, failureOf } from "../errors.js";
+import { explain, places } from "../explain.js";
 import { natives } from "../globals/natives.js";
 import { host, running } from "../host.js";
 import { parse } from "../json.js";
 import type { Signature } from "../messages/draft.js";
 import { httpResponse } from "../messages/http.js";
 import { kvAnswer } from "../messages/kv.js";
+import { project } from "../strict.js";
 import { keepShapes } from "../warm.js";
 import { Cancelled, StepRefused, StepUnknown } from "./errors.js";
 import { type Settlement, runs } from "./natives.js";
+import { holdIfBug, isBug } from "./shields.js";
 import { Wait } from "./waits.js";
 
 export interface Definition extends Signature {
@@ -23,6 +25,8 @@ export interface Definition extends Signature {
   named: Check | undefined;
   result: Check;
   errors: string[];
+  /** Its name after that of its added type. */
+  qualified: string;
   signals: Map<string, Check>;
 }
 
@@ -30,17 +34,19 @@ export interface Definition extends Signature {
 export type Reading = Check | "ignored" | "bytes" | "kv";
 
 /** `replay` in the engine reads this. */
-type End = ["done" | "restart", json: string] | ["failed", name: string, message: string] | ["mismatch", string];
+type End = ["done" | "restart", json: string] | ["failed", name: string, message: string] | ["mismatch" | "bug", string];
 
 interface Pending {
   what: string;
   reading: Reading;
   isWait?: true;
+  /** Takes the place of `resolve` if a signal's time is up. */
+  expire?: () => void;
   resolve: (value: unknown) => void;
   reject: (error: Error) => void;
 }
 
-/** Those of the newest step. Each replay makes all earlier steps again, and a closure for each costs fuel. */
+/** Those of the newest step. A replay makes all earlier steps again, and a closure for each costs fuel. */
 const resolvers: Pick<Pending, "resolve" | "reject"> = { resolve() {}, reject() {} };
 
 function keepResolvers(resolve: Pending["resolve"], reject: Pending["reject"]): void {
@@ -52,45 +58,133 @@ export class Replay {
   /** The arguments of a restart, which takes place when the workflow returns. */
   restart: string | undefined;
   private end: End | undefined;
-  private readonly pending: (Pending | undefined)[] = [];
+  private readonly pending = new Map<number, Pending>();
+  /** For each wait for a condition: whether that has been released. */
+  private readonly conditions = new Map<number, () => boolean>();
 
   constructor(readonly definition: Definition) {}
 
-  /** Gives nothing if the run is suspended. */
+  /** These two give nothing if the run is suspended. */
   run(wf: object, json: string): string[] {
     const values = this.arguments(wf, json);
     if (this.end) return this.end;
     running.isWorkflow = true;
     void this.begin(values);
+    return this.resume();
+  }
+
+  resume(): string[] {
+    running.isWorkflow = true;
     for (;;) {
-      if (!runs.drain()) this.end ??= this.failure(new Error("a microtask threw an exception"));
+      do if (!runs.drain()) this.end ??= this.failure(new Error("a microtask threw an exception"));
+      while (!this.end && this.conditions.size > 0 && this.releaseOne());
+      if (project.isSecond) runs.unhandled()?.forEach(holdIfBug);
       const next = this.end ? undefined : runs.next();
       if (!next) break;
-      this.settle(this.pending[next[0]] as Pending, next[1]);
+      const step = this.pending.get(next[0]);
+      this.pending.delete(next[0]);
+      if (step) this.settle(step, next[1]);
     }
     try {
-      host.runJobs();
+      if (this.end) host.runJobs();
     } catch (thrown) {
-      // A suspended run may still await it.
-      if (this.end && !(thrown instanceof Cancelled))
+      if (!(thrown instanceof Cancelled))
         host.warn(`the run "${runs.name()}" has ended without awaiting a failure: ${explain(thrown)}`);
     }
     running.isWorkflow = false;
     return this.end ?? [];
   }
 
-  /** The promise of a call or a request. */
+  /** The promise of a call, a request or a child. */
   step(step: number, what: string, reading: Reading): Promise<unknown> {
     const promise = new Promise(keepResolvers);
-    this.pending[step] = { what, reading, resolve: resolvers.resolve, reject: resolvers.reject };
+    this.expect(step, { what, reading, resolve: resolvers.resolve, reject: resolvers.reject });
     return promise;
   }
 
   /** The promise of a sleep or a signal. */
   wait(step: number, what: string, reading: Reading): Promise<unknown> {
-    const wait = new Wait((resolve, reject) => (this.pending[step] = { what, reading, isWait: true, resolve, reject }));
-    runs.listen((wait.step = step), false);
+    return this.waiting(step, (resolve, reject) => ({ what, reading, isWait: true, resolve, reject }));
+  }
+
+  /** That of a signal with a time-out. A signal without a value gives `true`, to tell the two apart. */
+  timed(step: number, what: string, reading: Reading): Promise<unknown> {
+    return this.waiting(step, (resolve, reject) => ({
+      what,
+      reading,
+      isWait: true,
+      resolve: (value) => resolve(value === undefined ? true : value),
+      expire: () => resolve(undefined),
+      reject,
+    }));
+  }
+
+  /** That of a condition. */
+  until(step: number, condition: () => unknown): Promise<unknown> {
+    return this.waiting(step, (resolve, reject) => {
+      this.conditions.set(step, () => {
+        try {
+          if (!condition()) return false;
+          resolve(true);
+        } catch (thrown) {
+          reject(thrown as Error);
+        }
+        return true;
+      });
+      const ending = (end: (value: never) => void) => (value: unknown) => {
+        this.conditions.delete(step);
+        end(value as never);
+      };
+      return { what: "a condition", reading: "ignored", resolve: ending(() => resolve(false)), reject: ending(reject) };
+    });
+  }
+
+  /** Gives each value of a signal to a handler. */
+  handle(signal: string, reading: Reading, handler: (value: unknown) => unknown): void {
+    const [step, what] = [runs.wait(signal, undefined), `the signal "${signal}"`];
+    const take = async (value: unknown): Promise<void> => {
+      try {
+        await handler(value);
+      } catch (thrown) {
+        // Nothing awaits a handler, so an error has no way to the workflow's `catch` and `finally`.
+        if (thrown instanceof Cancelled) runs.cancelAgain();
+        else runs.hold(`the handler of ${what} threw: ${explain(thrown)}`);
+      }
+    };
+    let isTaken = false;
+    const then = (use: (value: never) => void) => (value: unknown) => {
+      if (isTaken) return;
+      isTaken = true;
+      this.handle(signal, reading, handler);
+      use(value as never);
+    };
+    const [resolve, reject] = [then((value) => void take(value)), then(({ message }: Error) => host.log(1, message))];
+    this.expect(step, { what, reading, isWait: true, resolve, reject });
+    runs.listen(step, 2);
+  }
+
+  private waiting(step: number, make: (resolve: Pending["resolve"], reject: Pending["reject"]) => Pending): Wait {
+    const wait = new Wait((resolve, reject) => this.expect(step, make(resolve, reject)));
+    wait.step = step;
     return wait;
+  }
+
+  private expect(step: number, pending: Pending): void {
+    if (step >= 0) return void this.pending.set(step, pending);
+    const [place] = places(new Error().stack ?? "");
+    if (place !== undefined) runs.blame(place);
+  }
+
+  /** One at a time, since the code that goes on may make the next condition false again. */
+  private releaseOne(): boolean {
+    for (const [step, isReleased] of this.conditions) {
+      if (!isReleased()) continue;
+      this.conditions.delete(step);
+      this.pending.delete(step);
+      runs.release(step);
+      return true;
+    }
+    return false;
   }
 
   private arguments(wf: object, json: string): unknown[] {
@@ -128,6 +222,7 @@ export class Replay {
       reject(new StepRefused(code, status, message, response && httpResponse(response)));
     } else if (outcome.response) step.resolve(httpResponse(outcome.response));
     else if (outcome.data) this.answer(step, outcome.data);
+    else if (step.expire) step.expire();
     else reject(new StepUnknown(`${step.what} took effect, but its answer was too large to keep`));
   }
 
@@ -163,8 +258,11 @@ export class Replay {
     if (thrown instanceof StepUnknown) return failed("outcome_unknown", thrown.message);
     if (thrown instanceof Cancelled) return failed("cancelled", thrown.message);
     const refusal = failureOf(thrown, this.definition.errors)?.[1];
+    // That of a validation library has a stack trace.
+    if (refusal && !(thrown instanceof Refusal)) host.log(1, `run ${JSON.stringify(runs.name())} failed: ${explain(thrown)}`);
     if (refusal) return failed(refusal.slice(0, refusal.indexOf(":")), refusal.slice(refusal.indexOf(":") + 2));
     const explained = explain(thrown);
+    if (project.isSecond || isBug(thrown)) return ["bug", explained];
     host.log(0, `key ${JSON.stringify(host.key())}, run ${JSON.stringify(runs.name())} failed: ${explained}`);
     return failed((thrown instanceof Error && errorName(thrown.constructor.name)) || "error", explained);
   }

@@ -10,7 +10,7 @@ import { type Target, type TargetType, Targets, isMethodName, unknownType } from
 import type { HttpOptions } from "../messages/types.js";
 import { keepShapes } from "../warm.js";
 import { runs } from "./natives.js";
-import type { Reading, Replay } from "./replay.js";
+import type { Definition, Reading, Replay } from "./replay.js";
 
 /** The end of the year 9999. */
 const LAST_TIME_MS = 253_402_300_799_999;
@@ -24,6 +24,15 @@ const OWN_OBJECT: ProxyHandler<{ replay: Replay; type: TargetType; key: string }
       replay.step(runs.call(undefined, key, encodeCall(method, values)), name, method.result ?? "ignored");
   },
 };
+
+/** The workflows of all types, by their functions. Classes can share a function that they inherit. */
+export const definitions = new Map<unknown, Definition[]>();
+
+function dueMs(what: string, delay: number | Date): number {
+  const due = delay instanceof Date ? delay.getTime() : Date.now() + delay;
+  if (Number.isFinite(due) && due <= LAST_TIME_MS) return due;
+  throw new RangeError(`${what} takes milliseconds or a date up to the year 9999, and got ${String(delay)}`);
+}
 
 export class WorkflowContext {
   constructor(
@@ -55,16 +64,42 @@ export class WorkflowContext {
   }
 
   sleep(delay: number | Date): Promise<unknown> {
-    const dueMs = delay instanceof Date ? delay.getTime() : Date.now() + delay;
-    if (!Number.isFinite(dueMs) || dueMs > LAST_TIME_MS)
-      throw new RangeError(`\`sleep\` takes milliseconds or a date up to the year 9999, and got ${String(delay)}`);
-    return this.replay.wait(runs.sleep(dueMs), "a sleep", "ignored");
+    return this.replay.wait(runs.sleep(dueMs("`sleep`", delay)), "a sleep", "ignored");
   }
 
-  signal(name: string): Promise<unknown> {
-    const check = this.replay.definition.signals.get(name) ?? this.plugin.any;
-    const reading = check === this.plugin.any ? (value: unknown) => value ?? undefined : check;
-    return this.replay.wait(runs.wait(text("a signal's name", name)), `the signal "${name}"`, reading);
+  signal(name: string, options?: { timeout?: number | Date }): Promise<unknown> {
+    const [signal, what, timeout] = [text("a signal's name", name), `the signal "${name}"`, options?.timeout];
+    if (timeout === undefined) return this.replay.wait(runs.wait(signal, undefined), what, this.reading(name));
+    return this.replay.timed(runs.wait(signal, dueMs("`timeout`", timeout)), what, this.reading(name));
+  }
+
+  onSignal(name: string, handler: (value: unknown) => unknown): void {
+    if (typeof handler !== "function") throw new TypeError("`onSignal` takes a name and a function");
+    this.replay.handle(text("a signal's name", name), this.reading(name), handler);
+  }
+
+  until(condition: () => unknown, timeout?: number | Date): Promise<unknown> {
+    if (typeof condition !== "function") throw new TypeError("`until` takes a function: write `wf.until(() => isDone)`");
+    return this.replay.until(runs.until(timeout === undefined ? timeout : dueMs("`until`", timeout)), condition);
+  }
+
+  async shield(work: () => unknown): Promise<unknown> {
+    runs.shield(2, true);
+    try {
+      return await work();
+    } finally {
+      runs.shield(2, false);
+    }
+  }
+
+  child(run: string | { key: string; name: string }, workflow: unknown, ...values: unknown[]): Promise<unknown> {
+    const { key, name } = typeof run === "string" ? { key: this.key, name: run } : run;
+    const all = definitions.get(workflow) ?? [];
+    const found = all.find(({ type }) => type === this.replay.definition.type) ?? all[0];
+    if (!found) throw new TypeError("`child` takes a workflow of this plugin: write `Class.workflow`");
+    const start = `${found.qualified} ${encodeArguments(found, values)}`;
+    const step = runs.child(text("an object's key", key), text("a run's name", name), start);
+    return this.replay.step(step, `the child "${name}"`, found.result);
   }
 
   patched(name: string): boolean {
@@ -78,6 +113,11 @@ export class WorkflowContext {
   restart(...values: unknown[]): Promise<void> {
     this.replay.restart = encodeArguments(this.replay.definition, values);
     return Promise.resolve();
+  }
+
+  private reading(signal: string): Reading {
+    const check = this.replay.definition.signals.get(signal) ?? this.plugin.any;
+    return check === this.plugin.any ? (value: unknown) => value ?? undefined : check;
   }
 
   private call({ keyspace, key, encoder, answers }: Target, method: string, values: unknown[]): Promise<unknown> {

@@ -37,7 +37,7 @@ export class Wait extends Promise<unknown> {
   private setAwaited(isAwaited: boolean): void {
     if (isAwaited === this.isAwaited) return;
     this.isAwaited = isAwaited;
-    if (this.step !== undefined) runs.listen(this.step, isAwaited);
+    if (this.step !== undefined) runs.listen(this.step, isAwaited ? 1 : 0);
     for (const source of this.sources) source.setAwaited((source.consumers += isAwaited ? 1 : -1) > 0);
   }
 }

@@ -10,11 +10,11 @@ const MAX_FINDINGS: usize = 64;
 const MAX_WAITING: usize = 256;
 const MAX_CHARS: usize = 300;
 /// A kind is stored as its place here.
-const KINDS: [FindingKind; 10] = {
+const KINDS: [FindingKind; 11] = {
     use FindingKind::{
-        Layout, Loss, Message, Numbers, Other, RemovedType, Row, Run, Takeover, Timer,
+        Layout, Loss, Message, Numbers, Other, RemovedType, Row, Run, Takeover, Timer, Warning,
     };
-    [Other, Timer, Message, Run, Row, Layout, RemovedType, Numbers, Loss, Takeover]
+    [Other, Timer, Message, Run, Row, Layout, RemovedType, Numbers, Loss, Takeover, Warning]
 };
 
 #[derive(Message)]

@@ -57,6 +57,8 @@ impl LetterChecker<'_> {
         };
         if let Some(Letter { to, payload, from, key, .. }) = letter
             && to.scope() == Scope::Own
+            // The SDK's own, between a run and its child.
+            && !payload.starts_with(b"$")
             && self.known.is_none_or(|known| known.refused_message(&payload).is_none())
             && let Some((kind, problem)) = self.problem(&payload)?
         {

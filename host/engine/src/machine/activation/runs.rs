@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     storage::{ReadView, Slot},
-    wasm::{Call, MemoryStorage, QueryResult, without_log},
+    wasm::{Call, Executor, MemoryStorage, QueryResult, Taken, Turn, without_log},
 };
 
 pub(super) struct RunChecker<'a> {
@@ -75,12 +75,22 @@ impl RunChecker<'_> {
         let Some((journal, row)) = journal.as_ref().zip(ObjectRow::of(&run.journal_key)) else {
             return Ok(());
         };
-        // The check of rows has reported a journal that cannot be converted.
-        let Some([before, after]) = self.converted(marker, &run.journal_key, journal)? else {
-            return Ok(());
-        };
+        let mut rows = [Page::new(), Page::new()];
+        let mut page = Page::from([(run.journal_key.clone(), journal.clone())]);
+        let prefix = run.pages(Marker::untagged(marker, journal));
+        let mut start = prefix.clone();
+        while !page.is_empty() {
+            // The check of rows has reported a row that cannot be converted.
+            let Some(converted) = self.converted(marker, page)? else { return Ok(()) };
+            rows.iter_mut().zip(converted).for_each(|(all, page)| all.extend(page));
+            let Some((prefix, from)) = prefix.as_ref().zip(start.take()) else { break };
+            page = page::read(self.view, slot, &from)?;
+            page.retain(|key, _| key.starts_with(prefix));
+            start = page.keys().next_back().map(|last| [last, &[0][..]].concat());
+        }
+        let [before, after] = rows;
         let (stays, place) = (self.switch.stays(), || format!("run {}", row.place()));
-        for finding in self.numbers.in_journal(row.added, &before) {
+        for finding in self.numbers.in_journal(row.added, &before[&run.journal_key]) {
             found.count(finding.kind, &finding.text, place);
         }
         let [was_declared, is_declared] = [self.old, self.new].map(|interface| {
@@ -89,64 +99,90 @@ impl RunChecker<'_> {
         });
         found.rows += 1;
         found.note_waiting(row.added, run.workflow);
-        let problem = match is_declared {
-            true => self.replay(self.switch, run, &after)?,
-            false => (was_declared || stays).then(|| "the workflow no longer exists".to_owned()),
+        let taken = match is_declared {
+            true => self.replay(self.switch, run, after)?,
+            false if was_declared || stays => {
+                Taken::Fault("the workflow no longer exists".to_owned())
+            }
+            false => return Ok(()),
         };
         let staying = Switch { record: self.switch.before, to: self.switch.from, ..*self.switch };
-        if let Some(problem) = problem
-            && (stays || !was_declared || self.replay(&staying, run, &before)?.is_none())
-        {
-            let of = row.added.map(|name| format!("{name}.")).unwrap_or_default();
-            let line = format!("runs of the workflow {of}{} would stop: {problem}", run.workflow);
-            found.count(FindingKind::Run, &line.replace(char::is_control, " "), place);
-        }
+        let (kind, effect, problem) = match taken {
+            Taken::Fault(problem)
+                if stays
+                    || !was_declared
+                    || !matches!(self.replay(&staying, run, before)?, Taken::Fault(_)) =>
+            {
+                (FindingKind::Run, "would stop", problem)
+            }
+            Taken::Nothing(edit) if !edit.is_empty() && !stays => {
+                (FindingKind::Warning, "keep what they have sent", edit)
+            }
+            _ => return Ok(()),
+        };
+        let of = row.added.map(|name| format!("{name}.")).unwrap_or_default();
+        // A second line differs from run to run.
+        let (problem, detail) = problem.split_at(problem.find('\n').unwrap_or(problem.len()));
+        let line = format!("runs of the workflow {of}{} {effect}: {problem}", run.workflow);
+        let example = || format!("{}{:.300}", place(), detail.replacen('\n', ": ", 1));
+        found.count(kind, &line.replace(char::is_control, " "), || {
+            example().replace(char::is_control, " ")
+        });
         Ok(())
     }
 
-    /// A stored journal as the running version and the next one see it.
-    fn converted(
-        &self,
-        marker: &[u8],
-        key: &[u8],
-        journal: &[u8],
-    ) -> Result<Option<[Vec<u8>; 2]>, AnyError> {
+    /// Stored rows as the running version and the next one see them.
+    fn converted(&self, marker: &[u8], mut page: Page) -> Result<Option<[Page; 2]>, AnyError> {
         let Switch { from, to, .. } = *self.switch;
         let mut converter = Converter::new(self.switch, self.executors);
-        let mut page = Page::from([(key.to_vec(), journal.to_vec())]);
+        let keys = Vec::from_iter(page.keys().cloned());
         page.extend((!marker.is_empty()).then(|| (MARKER_KEY.to_vec(), marker.to_vec())));
         let after = match Plan::of(from, to).migration {
             Some(forth) => converter.convert(&forth, &page)?,
             None => converter.finish(to, page.clone())?,
         };
-        let [before, after] = [converter.finish(from, page)?, after]
-            .map(|page| Some(Marker::untagged(marker, page.ok()?.get(key)?).to_vec()));
+        let [before, after] = [converter.finish(from, page)?, after].map(|page| {
+            let page = page.ok()?;
+            let row = |key: &Vec<u8>| {
+                Some((key.clone(), Marker::untagged(marker, page.get(key)?).to_vec()))
+            };
+            keys.iter().map(row).collect::<Option<Page>>()
+        });
         Ok(after.map(|after| [before.unwrap_or_else(|| after.clone()), after]))
     }
 
-    /// The reason why the switch's next version cannot resume a run, within its limits.
+    /// Has the switch's next version replay a run, within its limits.
     fn replay(
         &self,
         switch: &Switch<'_>,
         run: &RunningRun<'_>,
-        journal: &[u8],
-    ) -> Result<Option<String>, AnyError> {
+        rows: Page,
+    ) -> Result<Taken, AnyError> {
         let (keyspace, limits) = (&switch.record.keyspace, limits_of(switch.record.allowance));
         let mut storage = Box::new(MemoryStorage::default());
-        storage.insert(keyspace.first.0, &run.journal_key, journal);
-        let call = Call {
+        rows.into_iter().for_each(|(key, value)| storage.insert(keyspace.first.0, &key, &value));
+        let call = |payload: Vec<u8>| Call {
             key: Some(Bytes::new()),
             caller: Some(Bytes::new()),
-            ..switch.call(keyspace.first, 0, [b"$replay ", run.key].concat().into())
+            ..switch.call(keyspace.first, 0, payload.into())
         };
-        let outcome = self.executors.run_for(Tenant(keyspace.id.0), |executor| {
-            without_log(|| executor.query_one(switch.to, &limits, None, call, storage))
-        })?;
-        match outcome.result {
-            QueryResult::Done(result) => Ok(result.err().map(|failure| failure.message)),
-            QueryResult::OverBudget => {
-                Err("a replay exceeded a budget that it did not have".into())
+        let mut turn = Turn::new((switch.to, limits), call(run.key.into()), 1, storage);
+        let replay = |executor: &mut Executor| match turn.check(executor)? {
+            // A module of an older SDK replays within one query.
+            Taken::Unknown => {
+                let call = call([b"$replay ", run.key].concat());
+                Ok(
+                    match executor
+                        .query_one(switch.to, &limits, None, call, turn.finish().0)?
+                        .result
+                    {
+                        QueryResult::Done(Err(failure)) => Taken::Fault(failure.message),
+                        _ => Taken::Nothing(String::new()),
+                    },
+                )
             }
-        }
+            taken => Ok(taken),
+        };
+        Ok(without_log(|| self.executors.run_for(Tenant(keyspace.id.0), replay))?)
     }
 }

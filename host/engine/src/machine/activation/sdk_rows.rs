@@ -12,6 +12,8 @@ const ADDED_TABLES: u8 = 10;
 const ADDED_FIELDS: u8 = 9;
 /// The first byte of the keys of the summaries of workflow runs.
 pub(super) const RUNS: u8 = 11;
+/// That of the pages of a long run.
+const PAGES: u8 = 12;
 /// The table with their journals.
 pub(super) const JOURNALS: &str = "raftkv:workflows";
 const STRING_END: [u8; 2] = [0, 1];
@@ -134,6 +136,14 @@ impl<'a> RunningRun<'a> {
         let parts: [&[u8]; 6] =
             [&tables, object, &STRING_END, b"\x01raftkv:workflows", &STRING_END, name];
         Some(RunningRun { key, workflow, journal_key: parts.concat() })
+    }
+
+    /// The prefix of the pages that a replay of its journal reads, if it has any.
+    pub(super) fn pages(&self, journal: &[u8]) -> Option<Vec<u8>> {
+        let journal: serde_json::Value = serde_json::from_slice(journal).ok()?;
+        let [home, id] = [journal["pages"]["home"].as_u64()?, journal["id"].as_u64()?];
+        let (added, _) = split_string(self.key.get(1..)?)?;
+        Some([&[PAGES], added, &STRING_END, &home.to_be_bytes(), &id.to_be_bytes()].concat())
     }
 }
 

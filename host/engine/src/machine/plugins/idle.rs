@@ -104,5 +104,6 @@ impl Machine {
         self.long_readers.each_idle(tidy);
         self.inline_readers.each_idle(tidy);
         self.helpers.each_idle(tidy);
+        self.residents.retain(&|hash| loaded.contains(&hash.0));
     }
 }

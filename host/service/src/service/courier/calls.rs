@@ -24,6 +24,7 @@ use super::{
     shard::Courier,
 };
 use crate::{
+    machine::ShardReader,
     meta::Grantee,
     service::endpoints::{Again, Attempts, Party, Room, Seat, Turn, invalid_request},
 };
@@ -103,7 +104,8 @@ impl Courier {
         seat: Seat,
         was_tried: bool,
     ) -> Option<Call> {
-        let wake = self.desk.plan.lock().calls.add((id.0, letter.number), letter.sent_ms)?;
+        let wake =
+            self.desk.plan.lock().calls.add((id.0, letter.number), letter.sent_ms, &letter.from)?;
         let is_inherited = was_tried || self.is_inherited(id, letter.number);
         let lineage = self.node.machine.shard(self.desk.group).map(|it| it.record().lineage);
         let restored = lineage.filter(|lineage| lineage.restored_from.is_some());
@@ -159,7 +161,7 @@ impl Courier {
             };
             let failures = trouble.map_or(0, |it| self.desk.plan.lock().calls.note(key, it));
             let wait = wait.max(pause(failures, SHORTEST_PAUSE, LONGEST_PAUSE));
-            if !self.rest(&call, left.map_or(wait, |left| left.min(wait))).await {
+            if !self.rest(&mut call, left.map_or(wait, |left| left.min(wait))).await {
                 break;
             }
         }
@@ -167,15 +169,16 @@ impl Courier {
     }
 
     /// Ends early when the call is woken. False if its letter is gone.
-    async fn rest(&self, call: &Call, time: Duration) -> bool {
+    async fn rest(&self, call: &mut Call, time: Duration) -> bool {
         let until = Instant::now() + time;
         loop {
             let part = until.saturating_duration_since(Instant::now()).min(LONGEST_PAUSE);
             let is_woken = timeout(part, call.wake.notified()).await.is_ok();
+            let was_recalled = call.attempts.is_recalled;
             if let Ok(None) = Box::pin(self.letter_of(call)).await {
                 return false;
             }
-            if is_woken || Instant::now() >= until {
+            if is_woken || call.attempts.is_recalled != was_recalled || Instant::now() >= until {
                 return true;
             }
         }
@@ -246,6 +249,12 @@ impl Courier {
                 attempts.expired(trouble.as_ref().map(|it| &*it.error))
             }
         };
+        if letter.is_step
+            && (attempts.count() > 1 || !outcome.is_done())
+            && let Some(trouble) = self.desk.plan.lock().trouble_of(call.id.0, &letter)
+        {
+            outcome = outcome.after(attempts.count() as u32, &trouble.error);
+        }
         let long = fit(&mut outcome, &self.node.answers);
         let short = short.split(size_of_outcome(&outcome).min(MAX_ANSWER_BYTES));
         call.answered = Settle::of(slice::from_ref(&letter), vec![outcome]).map(|mut settle| {
@@ -282,9 +291,18 @@ impl Courier {
         Err(Setback::Other(trouble.unwrap_or_else(|| Trouble::new(&"its shard is busy"))))
     }
 
-    async fn letter_of(&self, call: &Call) -> Result<Option<Letter>, String> {
+    /// Also notes whether its run has recalled it.
+    async fn letter_of(&self, call: &mut Call) -> Result<Option<Letter>, String> {
         let (slot, key) = (call.id.0, letter_key(&call.id.1, call.number));
-        self.node.read(self.desk.group, move |reader| reader.mail_row(slot, &key)).await
+        let read = move |reader: &ShardReader| {
+            let Some(letter) = reader.mail_row(slot, &key)? else { return Ok((None, false)) };
+            reader.is_recalled(slot, &letter).map(|is_recalled| (Some(letter), is_recalled))
+        };
+        let (letter, is_recalled) = self.node.read(self.desk.group, read).await?;
+        if is_recalled {
+            call.attempts.recall();
+        }
+        Ok(letter)
     }
 }
 

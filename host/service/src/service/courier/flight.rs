@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_topology::mail::{Deliver, Letter, Order, Outcome, Settle, WINDOW};
+use raft_kv_topology::mail::{Deliver, Letter, Order, Outcome, Scope, Settle, WINDOW};
 use tokio::{sync::OwnedSemaphorePermit, time::sleep};
 
 use super::{
@@ -14,6 +14,7 @@ use super::{
     plan::{Flight, Parcel, Release},
     proposing::{Passage, Stage},
     shard::Courier,
+    turns::Turns,
 };
 use crate::{
     machine::ShardReader,
@@ -41,10 +42,20 @@ impl Courier {
 
     async fn carry(&self, flight: &mut Flight) -> Result<(), String> {
         let memory = self.read_letters(flight).await?;
-        let space = self.target_of(flight)?;
-        let Some(route) = self.address(flight, &space)? else { return Ok(()) };
-        let settles = self.deliver(flight, &space, &route).await?;
-        self.settle(flight, settles).await?;
+        let target = if flight.to.scope() == Scope::Runner {
+            let Turns { settles, recalling } = self.take_turns(flight).await?;
+            let settles = settles.into_iter().map(|(place, settle)| (place, settle, None));
+            self.settle(flight, settles.collect()).await?;
+            let calls = &self.desk.plan.lock().calls;
+            recalling.into_iter().for_each(|(slot, from)| calls.wake_sender(slot, &from));
+            self.desk.keyspace
+        } else {
+            let space = self.target_of(flight)?;
+            let Some(route) = self.address(flight, &space)? else { return Ok(()) };
+            let settles = self.deliver(flight, &space, &route).await?;
+            self.settle(flight, settles).await?;
+            space.keyspace.id
+        };
         drop(memory);
         let letters = flight.parcels.iter().flat_map(|parcel| &parcel.letters[..parcel.ended]);
         let bytes: u64 = letters.clone().map(Letter::size).sum();
@@ -56,7 +67,7 @@ impl Courier {
         let held = flight.parcels.iter_mut().filter_map(|parcel| {
             Some((parcel.progress.holds.as_deref_mut()?, parcel.window.range.end - 1))
         });
-        self.judge(held.collect(), space.keyspace.id).await;
+        self.judge(held.collect(), target).await;
         self.charge(&hops, flight.fuel + NANOS_PER_BYTE * bytes);
         self.pace(&hops).await;
         let refused = flight.parcels.iter().filter(|it| lacks_room(it.trouble.as_ref())).count();
@@ -245,7 +256,11 @@ fn lacks_room(trouble: Option<&Trouble>) -> bool {
 
 /// Without a callback, a failure becomes a dead letter, which only operators read.
 fn for_sender((letter, outcome): (&Letter, Outcome)) -> Outcome {
-    if letter.token.is_empty() { outcome } else { outcome.without_internals() }
+    match letter.token.is_empty() {
+        true => outcome,
+        false if letter.is_step => outcome.for_step(),
+        false => outcome.without_internals(),
+    }
 }
 
 /// What the plan needs of a letter, without the memory of its row.

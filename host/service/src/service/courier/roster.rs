@@ -4,6 +4,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     ops::Range,
     sync::Arc,
     time::{Duration, Instant},
@@ -31,6 +32,8 @@ pub(super) struct Roster {
 
 struct Listed {
     sent_ms: u64,
+    /// A hash of its sending key.
+    sender: u64,
     trouble: Option<Trouble>,
     is_closed: bool,
     wake: Arc<Notify>,
@@ -49,9 +52,10 @@ struct Shelf {
 
 impl Roster {
     /// Gives the signal that ends the call's pause. None if it is listed already.
-    pub(super) fn add(&mut self, key: CallKey, sent_ms: u64) -> Option<Arc<Notify>> {
+    pub(super) fn add(&mut self, key: CallKey, sent_ms: u64, from: &[u8]) -> Option<Arc<Notify>> {
         let Entry::Vacant(new) = self.calls.entry(key) else { return None };
-        let listed = Listed { sent_ms, trouble: None, is_closed: false, wake: Arc::default() };
+        let (sender, wake) = (hash_of(from), Arc::default());
+        let listed = Listed { sent_ms, sender, trouble: None, is_closed: false, wake };
         Some(Arc::clone(&new.insert(listed).wake))
     }
 
@@ -88,6 +92,14 @@ impl Roster {
                 call.wake.notify_one();
             }
         }
+    }
+
+    /// Ends the present or the next pause of a key's calls, so that they find out that they were recalled.
+    pub(super) fn wake_sender(&self, slot: Slot, from: &[u8]) {
+        let (sender, calls) = (hash_of(from), self.calls.range((slot, 0)..=(slot, u64::MAX)));
+        calls
+            .filter(|(_, call)| call.sender == sender)
+            .for_each(|(_, call)| call.wake.notify_one());
     }
 
     /// Ends the pauses of some calls, or of all, and those of the shelves.
@@ -169,6 +181,10 @@ impl Roster {
         let shelved = self.shelves.values().flat_map(Shelf::passes).map(|(_, sent_ms)| *sent_ms);
         self.calls.values().map(|call| call.sent_ms).chain(shelved).min()
     }
+}
+
+fn hash_of(key: &[u8]) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(key)
 }
 
 impl Shelf {

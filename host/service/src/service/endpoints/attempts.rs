@@ -19,6 +19,9 @@ const PATIENCE_MS: u64 = 600_000;
 /// Services forget idempotency keys after this time, so it is the limit of a call without a deadline.
 const KEY_LASTS_MS: u64 = 24 * 3600 * 1000;
 
+/// The SDK's code for a request that was recalled without an effect.
+const RECALLED: u32 = 1_000_499;
+
 pub(crate) struct Attempts {
     sent_ms: u64,
     deadline_ms: Option<u64>,
@@ -26,6 +29,8 @@ pub(crate) struct Attempts {
     /// Whether the request has its own key or limits.
     pub(crate) has_terms: bool,
     takes_response: bool,
+    /// Whether its run was cancelled, and wants no further attempt.
+    pub(crate) is_recalled: bool,
     /// Whether attempts may have been made that are not counted here.
     pub(crate) is_inherited: bool,
     count: u64,
@@ -59,6 +64,7 @@ impl Attempts {
             most: terms.attempts,
             has_terms: terms != Default::default(),
             takes_response: letter.takes_response,
+            is_recalled: false,
             is_inherited,
             count: 0,
             first_ms: None,
@@ -72,7 +78,11 @@ impl Attempts {
         self.deadline_ms.is_some()
     }
 
-    pub(super) fn count(&self) -> u64 {
+    pub(crate) fn recall(&mut self) {
+        (self.is_recalled, self.has_terms, self.deadline_ms) = (true, true, Some(0));
+    }
+
+    pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
@@ -152,6 +162,7 @@ impl Attempts {
         let error =
             format!(": {}", error.unwrap_or("it waited for its turn, or was sent too late"));
         match (self.deadline_ms, self.count) {
+            _ if self.is_recalled => self.given_up(format!("its run was cancelled{error}")),
             (None, _) => {
                 self.unknown(format!("no answer within 24 hours{error}"), self.last.clone())
             }
@@ -169,6 +180,7 @@ impl Attempts {
         }
         let last = self.last.clone().and_then(|last| Some((Response::decode(&last).ok()?, last)));
         match last {
+            _ if self.is_recalled => Outcome::refused(RECALLED, format!("cancelled: {reason}")),
             Some((response, last)) => Outcome::refused(response.status.into(), last),
             None => answer::gave_up(&reason),
         }

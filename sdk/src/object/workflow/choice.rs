@@ -1,0 +1,284 @@
+//! Chooses the outcome that a workflow's function sees next.
+//!
+//! First come those that it has seen before, in their order. Among new ones a cancellation comes first, then
+//! signals, then answers, and last the sleeps: so no time-out swallows a signal that has been accepted.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::decision::Seen;
+use super::entry::{Ending, Kind};
+use super::journal::Resend;
+use super::replay::{Replay, Turn, attempt, mismatch, reading, with};
+use super::rules;
+use crate::Failure;
+use crate::mail::Outcome;
+
+/// A step's outcome, for the function.
+pub struct Settled {
+    /// The step's number.
+    pub step: usize,
+    /// Whether the outcome's data is an HTTP response.
+    pub is_http: bool,
+    /// `None` if the step was cancelled.
+    pub outcome: Option<Outcome>,
+}
+
+/// The code that waits for a sleep or a signal.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Listener {
+    /// It takes no value and no cancellation, as the loser of a race.
+    Nobody,
+    /// It takes both.
+    Awaiting,
+    /// It takes only a value.
+    Handler,
+}
+
+struct Wait {
+    /// The outcomes that the function had seen when it began this.
+    after: usize,
+    signal: Option<String>,
+    due_ms: Option<u64>,
+}
+
+/// The sleeps and signals whose outcomes the function has not seen.
+#[derive(Default)]
+pub(super) struct Waits {
+    /// `None` for one that has its outcome in the journal.
+    all: BTreeMap<usize, Option<Wait>>,
+    awaited: BTreeSet<usize>,
+    /// For each signal. The last is the first of the latest ones, which is the least likely to be abandoned.
+    listening: BTreeMap<String, BTreeSet<(usize, Reverse<usize>)>>,
+    due: BTreeSet<(u64, usize)>,
+    /// Those that no decision has taken yet.
+    pub(super) released: Vec<usize>,
+}
+
+impl Waits {
+    pub(super) fn add(
+        &mut self,
+        step: usize,
+        after: usize,
+        signal: Option<String>,
+        due_ms: Option<u64>,
+        has_ended: bool,
+    ) {
+        self.due.extend(due_ms.filter(|_| !has_ended).map(|due_ms| (due_ms, step)));
+        self.all.insert(step, (!has_ended).then_some(Wait { after, signal, due_ms }));
+    }
+
+    fn listen(&mut self, step: usize, listener: Listener) {
+        let Some(Some(Wait { after, signal, .. })) = self.all.get(&step) else { return };
+        match listener {
+            Listener::Awaiting => self.awaited.insert(step),
+            _ => self.awaited.remove(&step),
+        };
+        let Some(signal) = signal else { return };
+        let steps = self.listening.entry(signal.clone()).or_default();
+        match listener {
+            Listener::Nobody => steps.remove(&(*after, Reverse(step))),
+            _ => steps.insert((*after, Reverse(step))),
+        };
+        if steps.is_empty() {
+            self.listening.remove(signal);
+        }
+    }
+
+    fn remove(&mut self, step: usize) -> Option<Wait> {
+        self.listen(step, Listener::Nobody);
+        let wait = self.all.remove(&step)??;
+        wait.due_ms.inspect(|due_ms| _ = self.due.remove(&(*due_ms, step)));
+        Some(wait)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(super) fn next_ms(&self) -> Option<u64> {
+        self.due.first().map(|(due_ms, _)| *due_ms)
+    }
+}
+
+impl Replay {
+    fn next(&mut self) -> Result<Option<Settled>, Failure> {
+        let (turn, seen) = (self.turn(), self.seen);
+        let is_known = seen < turn.journal.seen();
+        if !is_known {
+            if let Some(step) = self.next_recorded() {
+                return Err(self.differs(step, "the function no longer gets there"));
+            }
+            if turn.is_check || !self.may_have_input() {
+                return Ok(None);
+            }
+            let (steps, bytes) = turn.most;
+            let is_full = self.backlog.len() >= steps || self.backlog_bytes >= bytes;
+            if is_full || turn.decision.has_more || turn.decision.seen.len() >= steps {
+                self.turn_mut().decision.has_more = true;
+                return Ok(None);
+            }
+        }
+        let turn = self.turn_mut();
+        turn.is_interrupted = turn.allowed == 0;
+        if turn.is_interrupted {
+            return Ok(None);
+        }
+        turn.allowed -= 1;
+        if is_known { self.recorded().map(Some) } else { self.choose() }
+    }
+
+    fn may_have_input(&self) -> bool {
+        let Turn { journal, decision, position, .. } = self.turn();
+        *position < journal.outcome_count()
+            || decision.owes_cancel
+            || decision.strike.doomed > 0
+            || journal.kept_names().next().is_some()
+            || self.due_wait().is_some()
+    }
+
+    /// The next outcome of the order.
+    fn recorded(&mut self) -> Result<Settled, Failure> {
+        let turn = self.turn_mut();
+        if turn.position >= turn.order.0 + turn.order.1.len() {
+            turn.order = reading(|at| turn.journal.order_at(at, turn.position))?;
+        }
+        let step = turn.order.1[turn.position - turn.order.0];
+        turn.position += 1;
+        if step >= self.begun {
+            let missed = self.next_recorded().unwrap_or(step);
+            return Err(self.differs(missed, "the function no longer gets there"));
+        }
+        let entry = reading(|at| self.turn().journal.whole_entry(at, step))?;
+        let (time_ms, ending) = entry.end.ok_or_else(|| mismatch("a step lacks its outcome"))?;
+        Ok(self.settle(step, time_ms, ending))
+    }
+
+    fn settle(&mut self, step: usize, time_ms: u64, ending: Ending) -> Settled {
+        let is_http = self.calls.remove(&step).is_some_and(|call| call.is_http);
+        self.waits.remove(step);
+        self.has_failed |= !matches!(ending, Ending::Done(_));
+        self.seen += 1;
+        self.set_moment(time_ms);
+        Settled { step, is_http, outcome: ending.into_outcome() }
+    }
+
+    fn choose(&mut self) -> Result<Option<Settled>, Failure> {
+        if self.turn().decision.owes_cancel && !self.shields_waits() {
+            // Calls under way deliver first: a rejected time-out would win its race, and hide the call's effect.
+            if self.calls.is_empty() && !self.waits.awaited.is_empty() {
+                self.strike();
+            } else if !self.recall() {
+                self.turn_mut().decision.has_more = true;
+                return Ok(None);
+            }
+        }
+        let doomed = self.turn().decision.strike.doomed;
+        match self.waits.awaited.range(..doomed).next() {
+            Some(&step) if self.calls.is_empty() => {
+                return Ok(Some(self.own(step, Seen::Cancelled, Ending::Cancelled)));
+            }
+            Some(_) => {}
+            None => self.turn_mut().decision.strike.doomed = 0,
+        }
+        if let Some((step, value)) = self.take_signal()? {
+            return Ok(Some(self.own(step, Seen::Signal, Ending::done(value))));
+        }
+        if self.turn().position < self.turn().journal.outcome_count() {
+            let settled = self.recorded()?;
+            self.turn_mut().decision.seen.push((settled.step, Seen::Answer));
+            if settled.outcome.is_none() && self.turn().decision.owes_cancel {
+                self.strike();
+            }
+            return Ok(Some(settled));
+        }
+        Ok(self.due_wait().map(|step| {
+            let is_signal = self.waits.remove(step).is_some_and(|wait| wait.signal.is_some());
+            self.own(
+                step,
+                Seen::Due,
+                Ending::due(if is_signal { Kind::Signal } else { Kind::Sleep }),
+            )
+        }))
+    }
+
+    /// An outcome that this turn decides.
+    fn own(&mut self, step: usize, why: Seen, ending: Ending) -> Settled {
+        let decision = &mut self.turn_mut().decision;
+        decision.seen.push((step, why));
+        let now_ms = decision.now_ms;
+        self.settle(step, now_ms, ending)
+    }
+
+    fn strike(&mut self) {
+        let begun = self.begun;
+        let decision = &mut self.turn_mut().decision;
+        (decision.owes_cancel, decision.strike.doomed) = (false, begun);
+    }
+
+    /// Asks the calls under way to stop, and says whether it got to the last.
+    fn recall(&mut self) -> bool {
+        let turn = self.turn();
+        let (from, to, most) =
+            (turn.decision.strike.recalled, turn.journal.step_count(), turn.most.0);
+        let is_stoppable = |step: &usize| {
+            let (call, trapped) = (&self.calls[step], turn.journal.turns.trapped.get(step));
+            !call.is_shielded
+                && (call.stop.is_some()
+                    || (call.is_http && rules().is_second)
+                    || trapped == Some(&Resend::Waiting))
+        };
+        let under_way = self.calls.range(from..to.max(from)).map(|(step, _)| *step);
+        let steps = Vec::from_iter(under_way.filter(is_stoppable).take(most));
+        let rest = steps.get(most - 1).map(|last| last + 1);
+        for step in steps {
+            match self.calls.get_mut(&step).and_then(|call| call.stop.take()) {
+                Some(stop) => self.turn_mut().decision.letters.push(stop),
+                None => self.turn_mut().decision.recalled.push(step),
+            }
+        }
+        self.turn_mut().decision.strike.recalled = rest.unwrap_or(to);
+        rest.is_none()
+    }
+
+    /// The oldest kept signal to which a step listens.
+    fn take_signal(&mut self) -> Result<Option<(usize, Vec<u8>)>, Failure> {
+        let (Turn { journal, taken, .. }, mut found) = (self.turn(), Vec::new());
+        for name in BTreeSet::from_iter(journal.kept_names()) {
+            let listening = self.waits.listening.get(name).and_then(BTreeSet::last);
+            let Some((_, Reverse(step))) = listening else { continue };
+            let skipped = taken.get(name).copied().unwrap_or(0);
+            let kept = reading(|at| journal.kept_signal(at, name, skipped))?;
+            found.extend(kept.map(|(arrival, value)| (arrival, *step, name.clone(), value)));
+        }
+        let Some((_, step, name, value)) = found.into_iter().min() else { return Ok(None) };
+        *self.turn_mut().taken.entry(name).or_default() += 1;
+        Ok(Some((step, value)))
+    }
+
+    /// The first stored wait for which the run's timer has fired.
+    fn due_wait(&self) -> Option<usize> {
+        let journal = &self.turn().journal;
+        let rung = self.waits.due.iter().take_while(|(due_ms, _)| *due_ms <= journal.turns.rung_ms);
+        rung.map(|(_, step)| *step).find(|step| *step < journal.step_count())
+    }
+}
+
+/// The next outcome, or `None` if the function has to wait.
+pub fn next() -> Option<Settled> {
+    attempt(Replay::next).flatten()
+}
+
+/// Says which code waits for a sleep or a signal.
+pub fn listen(step: usize, listener: Listener) {
+    with(|replay| replay.waits.listen(step, listener));
+}
+
+/// Ends a wait without an outcome, since its condition is true. A replay finds that out in the same way.
+pub fn release(step: usize) {
+    with(|replay| {
+        if replay.waits.remove(step).is_some() {
+            replay.waits.released.push(step);
+        }
+    });
+}

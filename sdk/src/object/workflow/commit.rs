@@ -1,0 +1,156 @@
+//! Stores a turn's decision, and sends its messages.
+
+use serde_json::value::RawValue;
+
+use super::children;
+use super::decision::{Decision, End, Letter, Seen};
+use super::entry::{Ending, Kind};
+use super::journal::{Journal, MAX_RUN_BYTES, MAX_STEPS, Resend, Status, Turns};
+use super::store::{RunId, recall_key};
+use super::sweep;
+use crate::mail::{Message, flags};
+use crate::object::json::shown;
+use crate::{Context, Failure, codes};
+
+/// How often a run's end waits for a turn that sees the newest signals. A steady stream must not keep it alive.
+const MAX_YIELDS: u8 = 3;
+
+/// Says whether the run needs another turn.
+pub(super) fn commit(
+    context: &Context<'_>,
+    run: RunId<'_>,
+    journal: &mut Journal,
+    decision: Decision,
+) -> Result<bool, Failure> {
+    let (counts, at) = (journal.turns.counts, run.writer(context));
+    let ends = matches!(decision.end, Some(End::Done(_) | End::Failed { .. }));
+    let yields =
+        ends && decision.counts.signals != counts.signals && journal.turns.yielded < MAX_YIELDS;
+    if yields || decision.counts.cancels != counts.cancels {
+        journal.turns.yielded += u8::from(yields);
+        return Ok(true);
+    }
+    let Decision { steps, letters, seen, released, recalled, now_ms, .. } = decision;
+    let (first, mut refused) = (journal.step_count(), Vec::new());
+    for (step, mut entry) in (first..).zip(steps) {
+        refused.extend(entry.end.take().map(|(_, ending)| (step, ending)));
+        journal.steps.push(entry);
+    }
+    let answers = seen.iter().filter(|(_, why)| *why == Seen::Answer).count();
+    let unseen = journal.order.len() - journal.turns.unseen;
+    journal.order.splice(unseen..unseen + answers, seen.iter().map(|(step, _)| *step));
+    journal.turns.unseen -= answers;
+    let released = released.into_iter().map(|step| (step, Seen::Due));
+    for (step, why) in seen.into_iter().chain(released).filter(|(_, why)| *why != Seen::Answer) {
+        let entry = journal.entry(at.reader(), step)?;
+        let (kind, name) = (entry.kind, entry.target.clone());
+        let ending = match why {
+            Seen::Signal => Ending::done(journal.take_signal(at, &name)?),
+            Seen::Cancelled => Ending::Cancelled,
+            Seen::Due | Seen::Answer => Ending::due(kind),
+        };
+        journal.change(at, step, |entry| entry.end.replace((now_ms, ending)).is_none())?;
+    }
+    for (step, ending) in refused {
+        journal.answer(at, step, ending, None)?;
+    }
+    letters.into_iter().try_for_each(|letter| send(context, run, journal, letter))?;
+    recalled.into_iter().try_for_each(|step| recall(context, run, journal, step))?;
+    warn_at_half(context, run, journal, first);
+    let turns = &mut journal.turns;
+    (turns.nonce, turns.is_cut, turns.strike) = (decision.nonce, decision.is_cut, decision.strike);
+    journal.owes_cancel = decision.owes_cancel;
+    journal.summary.held.take_if(|_| turns.trapped.is_empty());
+    journal.pages.iter_mut().for_each(|pages| pages.due_ms = decision.due_ms);
+    match decision.end {
+        None => {
+            let has_input = decision.counts != counts || journal.turns.unseen > 0;
+            return Ok(decision.has_more || has_input || journal.has_resends());
+        }
+        Some(End::Restart(arguments)) => {
+            return restart(context, run, journal, arguments).map(|()| true);
+        }
+        Some(End::Failed { name, message }) => journal.fail(context.time_ms(), &name, &message),
+        Some(End::Done(result)) => {
+            journal.result = Some(raw("the JSON of its result", result)?);
+            journal.end(context.time_ms(), Status::Done);
+        }
+    }
+    children::tell_parent(context, run, journal).map(|()| false)
+}
+
+pub(super) fn raw(what: &str, text: String) -> Result<Box<RawValue>, Failure> {
+    RawValue::from_string(text)
+        .map_err(|error| Failure::new(codes::UNWRITABLE, format!("{what} is no JSON: {error}")))
+}
+
+fn send(
+    context: &Context<'_>,
+    run: RunId<'_>,
+    journal: &mut Journal,
+    Letter { step, to, parts: [key, payload, cause] }: Letter,
+) -> Result<(), Failure> {
+    let message = Message::new(to.destination(), &key, &payload);
+    let message = message.with_sender(run.object.key.as_bytes());
+    let Some(step) = step else { return context.send_flagged(&cause, flags::ALWAYS, message) };
+    journal.turns.trapped.entry(step).and_modify(|resend| *resend = Resend::Sent);
+    context.send_flagged(&cause, flags::STEP, message.with_token(&run.token(journal.id, step)))
+}
+
+/// The node makes no further attempt of a request that has such a row.
+fn recall(
+    context: &Context<'_>,
+    run: RunId<'_>,
+    journal: &mut Journal,
+    step: usize,
+) -> Result<(), Failure> {
+    let at = run.writer(context);
+    let entry = journal.entry(at.reader(), step)?;
+    if entry.kind == Kind::Http && entry.is_pending() {
+        context.put(&recall_key(&run.token(journal.id, step)), b"");
+    } else if journal.turns.trapped.get(&step).is_some_and(|resend| *resend != Resend::Sent) {
+        journal.answer(at, step, Ending::Cancelled, None)?;
+    }
+    Ok(())
+}
+
+/// `before` is the number of its steps before this decision. Near the limit of bytes, every 64th step warns.
+fn warn_at_half(context: &Context<'_>, run: RunId<'_>, journal: &Journal, before: usize) {
+    let steps = journal.step_count();
+    if (before..steps).contains(&(MAX_STEPS / 2))
+        || (before / 64 < steps / 64 && journal.size() > MAX_RUN_BYTES / 2)
+    {
+        crate::warn!(
+            context,
+            "{}, run {:?}: its journal is more than half full, with {steps} steps and {} bytes: \
+             begin a new one with `wf.restart`",
+            run.object,
+            shown(run.name),
+            journal.size(),
+        );
+    }
+}
+
+fn restart(
+    context: &Context<'_>,
+    run: RunId<'_>,
+    journal: &mut Journal,
+    arguments: String,
+) -> Result<(), Failure> {
+    let next = Journal::new(context, "", raw("the JSON of its arguments", arguments)?);
+    let old = std::mem::replace(journal, next);
+    let idle_restarts = if old.step_count() == 0 { old.turns.idle_restarts + 1 } else { 0 };
+    journal.seed = old.next_seed();
+    let Journal { mut summary, id, signals, owes_cancel, turns, pages, parent, .. } = old;
+    summary.held = None;
+    (journal.summary, journal.signals) = (summary, signals);
+    (journal.owes_cancel, journal.parent) = (owes_cancel, parent);
+    let Turns { counts, is_aside, timer_ms, .. } = turns;
+    let is_second = journal.turns.is_second;
+    journal.turns =
+        Turns { counts, is_aside, is_second, timer_ms, idle_restarts, ..Turns::default() };
+    let Some(pages) = pages else { return Ok(()) };
+    let home = pages.home;
+    journal.pages = pages.for_restart();
+    sweep::begin(context, run.object, home, journal.pages.as_ref().map(|_| id))
+}

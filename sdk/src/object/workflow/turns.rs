@@ -1,0 +1,210 @@
+//! Gives a run its turns: within the command that needs one, or on the leader's *runner*, which a letter asks.
+//!
+//! The runner calls the query `$turn` until it has a decision, and the letter's callback stores that.
+//! `docs/plugin-abi.md` has the bytes.
+
+use std::cell::RefCell;
+
+use super::commit::commit;
+use super::decision::Decision;
+use super::journal::Journal;
+use super::replay::{BUG, Replay};
+use super::rules;
+use super::runs::{Code, MAX_RESTARTS, TURN, code_of};
+use super::store::{RunId, summary_key};
+use crate::mail::{Destination, Message, OUTBOX_FULL, flags};
+use crate::object::call::Running;
+use crate::object::rows::Address;
+use crate::object::{Error, Methods, added, json};
+use crate::storage::Key;
+use crate::{Context, Failure, QueryContext, Response, codes};
+
+/// The first byte of a request that goes on with a turn, and of one that only replays.
+pub(crate) const GO_ON: u8 = b'm';
+pub(crate) const CHECK: u8 = b'c';
+/// A response begins with this, and one of the next five.
+pub(crate) const MARK: &[u8] = b"$turn ";
+const STALE: u8 = b's';
+pub(crate) const MORE: u8 = b'm';
+const NOTHING: u8 = b'n';
+pub(crate) const FAULT: u8 = b'f';
+pub(crate) const DECIDED: u8 = b'd';
+/// The bits of the byte before a decision: its instance is worth keeping; it stops requests; it ends the function.
+const KEEP: u8 = 1;
+const RECALLS: u8 = 2;
+pub(crate) const ENDS: u8 = 4;
+/// A shorter run that waits for no answer is cheaper to replay than to keep.
+const KEPT_STEPS: usize = 8;
+/// An instance serves one run. Natively, a test's runs share the thread.
+const MOST_PARKED: usize = if cfg!(target_arch = "wasm32") { 1 } else { 64 };
+
+thread_local! {
+    /// The functions that are suspended, each with the nonce of its last turn. `None` while the instance is clean.
+    static PARKED: RefCell<Option<Vec<(u64, Box<Replay>)>>> = const { RefCell::new(None) };
+}
+
+/// Has the function see a run's new inputs.
+pub(super) fn advance(
+    context: &Context<'_>,
+    code: Code,
+    run: RunId<'_>,
+    mut journal: Journal,
+    is_new_work: bool,
+) -> Result<Journal, Failure> {
+    let is_start = journal.turns.counts.inputs == 0;
+    let mut suspended = None;
+    for _ in 0..2 * MAX_RESTARTS {
+        let is_aside = journal.turns.is_aside || journal.needs_turn() || journal.is_long();
+        if rules().is_second || is_aside {
+            break;
+        }
+        let (mut replay, decided): (Box<Replay>, _);
+        replay = suspended.take().unwrap_or_else(|| Replay::new(run.name));
+        // No instance of the runner has the new nonce.
+        let nonce = journal.turns.nonce.wrapping_add((journal.turns.nonce != 0).into());
+        replay.begin_turn(journal, nonce, false);
+        (replay, decided) = replay.run(code, usize::MAX);
+        journal = replay.end_turn();
+        let decision = match decided {
+            Err(fault) if is_start && fault.code != BUG => {
+                return Err(of_run(run, &journal, fault));
+            }
+            Ok(Some(decision)) => decision,
+            // The runner meets the same fault, and reports it.
+            _ => break,
+        };
+        suspended = decision.end.is_none().then_some(replay);
+        match commit(context, run, &mut journal, decision) {
+            Ok(true) => {}
+            Ok(false) => return Ok(journal),
+            Err(failure) if failure.message.starts_with(OUTBOX_FULL) => return Err(failure),
+            Err(failure) => return Err(of_run(run, &journal, failure)),
+        }
+    }
+    ask(context, run, &mut journal, is_new_work).map(|()| journal)
+}
+
+fn of_run(run: RunId<'_>, journal: &Journal, failure: Failure) -> Failure {
+    let code = if failure.code == codes::UNREADABLE { failure.code } else { codes::UNWRITABLE };
+    Failure::new(code, run.describe(journal, Error::from(failure).message()))
+}
+
+/// Sends the letter for a turn, unless the run has one. Only new work can find the runner's queue full.
+pub(super) fn ask(
+    context: &Context<'_>,
+    run: RunId<'_>,
+    journal: &mut Journal,
+    is_new_work: bool,
+) -> Result<(), Failure> {
+    if journal.turns.is_asked {
+        return Ok(());
+    }
+    if journal.summary.held.is_none() {
+        journal.turns.since_ms = context.time_ms();
+    }
+    journal.turns.is_asked = true;
+    let workflow = json::qualified(run.object.scope.name, &journal.summary.workflow);
+    let (payload, token) = (summary_key(run.object, run.name), run.token(journal.id, TURN));
+    let message = Message::new(Destination::Own, workflow.as_bytes(), &payload);
+    let flags = flags::TURN | flags::STEP | if is_new_work { 0 } else { flags::ALWAYS };
+    context.send_flagged(
+        &[],
+        flags,
+        message.with_sender(run.object.key.as_bytes()).with_token(&token),
+    )
+}
+
+fn respond(kind: u8, text: &str) -> Response {
+    [MARK, &[kind], text.as_bytes()].concat().into()
+}
+
+fn unpark(nonce: u64) -> Option<Box<Replay>> {
+    PARKED.with_borrow_mut(|parked| {
+        let parked = parked.as_mut()?;
+        Some(parked.remove(parked.iter().rposition(|(own, _)| *own == nonce)?).1)
+    })
+}
+
+fn park(nonce: u64, replay: Box<Replay>) {
+    PARKED.with_borrow_mut(|parked| {
+        let parked = parked.get_or_insert_default();
+        parked.drain(..(parked.len() + 1).saturating_sub(MOST_PARKED));
+        parked.push((nonce, replay));
+    });
+}
+
+/// The query `$turn`. Its request is a byte for its mode, a nonce, and the key of the run's summary.
+pub(crate) fn take_turn<O: Methods>(
+    context: &QueryContext<'_>,
+    request: &[u8],
+) -> Result<Response, Failure> {
+    added::enter::<O>();
+    let mut rest = request;
+    let (mode, nonce, (_, of, key, name)) =
+        <(u8, u64, (u8, String, String, String))>::decode_key(&mut rest)
+            .ok_or_else(|| json::invalid("this is no request for a turn".to_owned()))?;
+    let visited = added::scope::<O>(of.as_bytes()).and_then(|scope| {
+        let run = RunId { object: Address { scope, key: &key }, name: &name };
+        let mut suspended = unpark(nonce).filter(|_| mode == GO_ON);
+        let journal = match &suspended {
+            Some(_) => None,
+            None => match run.load(context)?.filter(Journal::is_running) {
+                None => return Ok(respond(NOTHING, "")),
+                journal => journal,
+            },
+        };
+        if let Some(journal) = &journal {
+            // Only a replay makes the message of a trapped step again.
+            let may_go_on = mode != CHECK && !journal.has_resends();
+            suspended = may_go_on.then(|| unpark(journal.turns.nonce)).flatten();
+            let is_used = PARKED.with_borrow_mut(|parked| {
+                let is_used = parked.is_some();
+                parked.get_or_insert_default();
+                is_used
+            });
+            if suspended.is_none() && is_used && cfg!(target_arch = "wasm32") {
+                return Ok(respond(STALE, ""));
+            }
+        }
+        let of_suspended = || suspended.as_ref().map(|replay| &replay.turn().journal);
+        let workflow = journal.as_ref().or_else(of_suspended).map(|it| it.summary.workflow.clone());
+        // The inner failure does not get the object's key, so the host can count equal ones.
+        Running::new::<O>((context, None), run.object, &workflow.unwrap_or_default()).run(|| {
+            // A call has the fuel for the function's beginning, or for one outcome.
+            let outcomes = usize::from(suspended.is_some());
+            let mut replay = suspended.unwrap_or_else(|| Replay::new(&name));
+            journal.into_iter().for_each(|it| replay.begin_turn(it, nonce, mode == CHECK));
+            let (replay, decided) = replay.run(code_of::<O>(scope), outcomes);
+            Ok(decided.and_then(|decided| answer(nonce, replay, decided)))
+        })?
+    });
+    Ok(visited.unwrap_or_else(|fault| respond(FAULT, &fault.message)))
+}
+
+fn answer(
+    nonce: u64,
+    mut replay: Box<Replay>,
+    decided: Option<Decision>,
+) -> Result<Response, Failure> {
+    let Some(decision) = decided else {
+        park(nonce, replay);
+        return Ok(respond(MORE, ""));
+    };
+    if replay.turn().is_check {
+        return Ok(respond(NOTHING, &replay.edited.unwrap_or_default()));
+    }
+    replay.end_turn();
+    let is_busy = decision.is_calling || decision.has_more || replay.begun >= KEPT_STEPS;
+    let bits = match decision.end {
+        Some(_) => ENDS,
+        None if is_busy => KEEP,
+        None => 0,
+    };
+    let recalls = if decision.recalled.is_empty() { 0 } else { RECALLS };
+    let mut bytes = [MARK, &[DECIDED, bits | recalls]].concat();
+    decision.encode(&mut bytes)?;
+    if bits == KEEP {
+        park(nonce, replay);
+    }
+    Ok(bytes.into())
+}
