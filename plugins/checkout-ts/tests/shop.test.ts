@@ -68,6 +68,16 @@ test("a charge with an unknown outcome fails the run, and keeps the stock", asyn
   assert.equal((await shop.of<Order>("Order").run("ada-1", "checkout"))?.status, "failed");
 });
 
+test("a cancellation waits for a charge that is being retried, and then refunds it", async () => {
+  const { shop, order, settle } = await open(503);
+  await settle();
+  await order.cancel();
+  await settle();
+  shop.onHttp("payments", () => ({ status: 200 }));
+  await shop.runFor(days(1));
+  assert.deepEqual(await settle(), ["cancelled", 5]);
+});
+
 test("a cancellation at any moment gives back the stock and the money", async () => {
   for (const status of [200, 402]) {
     const steps = await (await open(status)).shop.deliver();

@@ -5,6 +5,7 @@ mod cluster;
 mod failures;
 mod globals;
 mod grpc;
+mod held;
 mod indexes;
 mod json;
 mod kit;
@@ -16,6 +17,7 @@ mod state;
 mod timers;
 mod types;
 mod upgrades;
+mod workflow_build;
 mod workflows;
 mod zones;
 

@@ -1,0 +1,167 @@
+import { Cancelled, type Cx, Invalid, StepRefused, type Workflow } from "raftkv-plugin";
+import { using } from "using";
+
+const missing = undefined as unknown as { name: string };
+
+async function isPaid(wf: Workflow): Promise<boolean> {
+  return (await wf.signal<boolean>("paid", { timeout: 1 })) ?? false;
+}
+
+function rethrow(error: unknown): never {
+  throw error;
+}
+
+function isCancelled(error: unknown): boolean {
+  return error instanceof Cancelled;
+}
+
+export class Part {
+  static async make(wf: Workflow): Promise<string> {
+    return wf.signal<string>("size");
+  }
+}
+
+export const types = { Part };
+
+export default class Job {
+  private notes: string[] = [];
+
+  begin(cx: Cx, how: string): void {
+    cx.start("run", Job.work, how);
+  }
+
+  note(cx: Cx, note: string): void {
+    this.notes.push(note);
+  }
+
+  noted(): string[] {
+    return this.notes;
+  }
+
+  tell(cx: Cx, signal: string, value: unknown): void {
+    cx.signal("run", signal === "size" ? "size" : "paid", value);
+  }
+
+  static async work(wf: Workflow, how: string): Promise<unknown> {
+    const note = (text: string): Promise<void> => wf.to(Job, wf.key).note(text);
+    switch (how) {
+      case "package":
+        return using(() => note("work"), () => note("undo"));
+      case "finally":
+        try {
+          return await note("work");
+        } finally {
+          await note("undo");
+        }
+      case "catch":
+        try {
+          throw await note("work").then(() => new Invalid("late"));
+        } catch (error) {
+          await note("undo");
+          throw error;
+        }
+      case "then":
+        return note("work")
+          .then(() => Promise.reject(new Invalid("late")))
+          .then(undefined, (error: unknown) => note("undo").then(() => rethrow(error)));
+      case "bug before catch":
+        try {
+          return await note("work").then(() => missing.name);
+        } catch (error) {
+          await note("undo");
+          throw error;
+        }
+      case "bug before finally":
+        try {
+          return await note("work").then(() => missing.name);
+        } catch (error) {
+          if (error instanceof StepRefused) return "refused";
+          throw error;
+        } finally {
+          await note("undo");
+        }
+      case "bug in a line":
+        // These are one line in the bundle, whose columns the added code moves.
+        return note("work")
+          .then(undefined, rethrow)
+          .then(() => missing.name)
+          .then(String);
+      case "handled":
+        try {
+          try {
+            return missing.name;
+          } finally {
+            await note("undo");
+          }
+        } catch (error) {
+          if (error instanceof TypeError) return "handled";
+          await note("other");
+          throw error;
+        }
+      case "ticks":
+        return Job.ticks();
+      default:
+        return wf.sleep(1);
+    }
+  }
+
+  /** The order of microtasks around clean-up code. */
+  private static async ticks(): Promise<string> {
+    let order = "";
+    const add = (mark: string | number): string => (order += String(mark));
+    const clock = async (): Promise<void> => {
+      for (let tick = 0; tick < 6; tick++) await Promise.resolve(add(tick));
+    };
+    const work = async (): Promise<void> => {
+      try {
+        await Promise.reject(new Invalid("no"));
+      } catch (error) {
+        await Promise.resolve(add("c"));
+        throw error;
+      } finally {
+        await Promise.resolve(add("f"));
+      }
+    };
+    await Promise.all([clock(), work().then(undefined, (error) => add(error instanceof Invalid ? "t" : "?"))]);
+    return order;
+  }
+
+  /** Never started: the build must have nothing to say about these forms. */
+  static async sound(wf: Workflow): Promise<unknown> {
+    const api = wf.http("api");
+    wf.onSignal("size", (size: number) => size);
+    await Promise.race([wf.signal("leave").then(() => true), wf.sleep(1)]);
+    await Promise.race([wf.child("part", Part.make), wf.child("work", Job.work, "x"), wf.sleep(1)]);
+    const paid = await isPaid(wf);
+    await Promise.race([wf.sleep(paid ? 1 : 2), wf.signal("leave")]);
+    const count = (): number => {
+      let sum = 0;
+      for (const one of [1, 2]) sum += one;
+      return sum;
+    };
+    await Promise.race([wf.signal("leave").then(count), wf.sleep(1)]);
+    await Promise.race([wf.http("api", { deadline: 1 }).post("/"), wf.sleep(1)]);
+    await Promise.any([api.get("/a"), wf.sleep(1).then(() => api.get("/b"))]);
+    const slow = api.post("/");
+    if (!(await Promise.race([slow, wf.sleep(1)]))) await api.post("/still-working");
+    await slow;
+
+    await api.get("/").catch(rethrow);
+    await api.get("/").catch((error: unknown) => (isCancelled(error) ? rethrow(error) : undefined));
+    await wf.shield(() => api.get("/").catch(() => undefined));
+    try {
+      JSON.parse("{");
+    } catch {
+      console.log("no step");
+    }
+    try {
+      await api.post("/");
+    } catch (error) {
+      for (const path of ["/a", "/b"]) if (await api.delete(path).catch(() => undefined)) break;
+      if (paid) return "failed";
+      else throw error;
+    }
+    wf.ignoreCancel();
+    return api.get("/").catch(() => undefined).then(() => "done");
+  }
+}
