@@ -48,7 +48,7 @@ pub(crate) use same_site::Hosts;
 pub(crate) use screen::EtcdArrival;
 pub(crate) use stack::{Entrance, Handlers, Member, Stage};
 pub use tls::{NodeTls, TlsMode};
-pub(crate) use traced::parent_of;
+pub(crate) use traced::{caller_trace, parent_of};
 pub use web::sign_token;
 pub(crate) use web::{BodyLimit, Delivery, Webhook};
 #[cfg(test)]

@@ -7,6 +7,7 @@
 //!
 //! The current span belongs to the task that serves the request. Tasks that it spawns do not inherit it.
 
+mod carried;
 mod context;
 
 use std::{
@@ -18,6 +19,7 @@ use std::{
 use prometheus::{IntCounter, register_int_counter_vec};
 use tokio::sync::mpsc;
 
+pub use carried::{CallerTrace, TRACESTATE};
 pub use context::{Parent, SpanContext, TRACEPARENT};
 
 /// Finished spans that may wait for the exporter: about 4 MiB.

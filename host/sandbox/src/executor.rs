@@ -127,12 +127,28 @@ impl Executor {
         calls: Vec<Call>,
         storage: Box<dyn PluginStorage>,
     ) -> Result<BatchOutcome, HostError> {
+        self.apply_traced(module, limits, (calls, Vec::new()), storage).map(|(outcome, _)| outcome)
+    }
+
+    /// The same with the trace contexts of some calls, by rising position, for the messages that they send. Also
+    /// gives the last entry's part of [`MAX_ENTRY_COST`](super::MAX_ENTRY_COST).
+    ///
+    /// # Errors
+    /// If this node failed.
+    #[doc(hidden)]
+    pub fn apply_traced(
+        &mut self,
+        module: &PluginModule,
+        limits: &Limits,
+        (calls, traces): (Vec<Call>, Vec<(usize, Bytes)>),
+        storage: Box<dyn PluginStorage>,
+    ) -> Result<(BatchOutcome, u64), HostError> {
         let mut job = Job::new(Entry::Apply, calls, storage);
+        job.traces = traces;
         if module.info().emits {
             job.expect_events();
         }
-        self.run(module, &mut Budget::full(limits), &mut job)?;
-        Ok(self.outcome_of(module, job))
+        self.run_costed(module, limits, job)
     }
 
     /// Runs a message's handler or a callback. `origin` has the bytes of that import, and the hops of the
@@ -151,7 +167,7 @@ impl Executor {
         self.apply_mail_for(module, limits, call, (origin, Default::default()), storage)
     }
 
-    /// The same with the cause of what it sends without one, and the token of a workflow's step.
+    /// The same with the cause of what it sends without one, the token of a workflow's step, and its trace context.
     ///
     /// # Errors
     /// If this node failed.
@@ -161,11 +177,12 @@ impl Executor {
         module: &PluginModule,
         limits: &Limits,
         call: Call,
-        (origin, [cause, token]): ((Bytes, u32), [Bytes; 2]),
+        (origin, [cause, token, trace]): ((Bytes, u32), [Bytes; 3]),
         storage: Box<dyn PluginStorage>,
     ) -> Result<(BatchOutcome, u64), HostError> {
         let mut job = Job::new(Entry::Apply, vec![call], storage);
         (job.origin, job.cause, job.token) = (Some(origin), cause, token);
+        job.traces.extend((!trace.is_empty()).then_some((0, trace)));
         self.run_costed(module, limits, job)
     }
 

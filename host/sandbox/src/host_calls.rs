@@ -215,6 +215,7 @@ fn get(mut guest: Guest<'_>, key: u32, key_len: u32, buf: u32, cap: u32) -> wasm
     let mut read = |value: Option<&[u8]>| {
         if let Some(value) = value {
             size = deliver(&mut memory[buffer.clone()], value);
+            state.job.inline_run.note_get(state.job.results.len(), &state.scratch, value);
             if state.seeks_stored_call
                 && let Some(subject) = LogSubject::stored_in(&state.scratch, value)
             {
@@ -313,6 +314,9 @@ fn put(
     let bytes = key.len() + value.len();
     let left = fuel::pay(fuel, fuel::CALL + fuel::WRITE + fuel::moved(bytes), state)?;
     state.write(bytes)?;
+    if state.log.has_objects {
+        state.job.inline_run.note_put(state.job.results.len(), &memory[key.clone()]);
+    }
     state.job.storage.put(&memory[key], &memory[value]).map_err(Stop::storage)?;
     guest.set_fuel(left)
 }

@@ -1,6 +1,6 @@
 //! Plugin output in the node's log, rate-limited and labelled with the plugin.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -8,6 +8,7 @@ use raft_kv_common::bounds::Bound;
 
 use super::error::{FailureKind, PluginFailure};
 use super::limits::MAX_LOG_LINE_BYTES;
+use super::module::PluginModule;
 use super::recent::{LogLine, RecentLines};
 use super::sections::{custom_section, has_named_timers};
 use super::state::{Call, Entry, Job};
@@ -20,6 +21,8 @@ const NO_ROOM_CODE: u32 = 1_000_429;
 
 thread_local! {
     static IS_MUTED: Cell<bool> = const { Cell::new(false) };
+    /// The lines that wait for the result of their call.
+    static DEFERRED: RefCell<Option<Vec<Written>>> = const { RefCell::new(None) };
 }
 
 /// Drops the lines of the plugins that `work` runs. Those of a trial would tell of things that did not happen.
@@ -32,6 +35,32 @@ pub fn without_log<T>(work: impl FnOnce() -> T) -> T {
     }
     let _restore = Restore(IS_MUTED.replace(true));
     work()
+}
+
+impl PluginModule {
+    /// Writes the lines that `work` has this module log only if its result `is_news`.
+    #[doc(hidden)]
+    pub fn log_if<T>(&self, work: impl FnOnce() -> T, is_news: impl FnOnce(&T) -> bool) -> T {
+        struct Reset;
+        impl Drop for Reset {
+            fn drop(&mut self) {
+                DEFERRED.set(None);
+            }
+        }
+        let _reset = Reset;
+        DEFERRED.set(Some(Vec::new()));
+        let result = work();
+        let lines = DEFERRED.take().filter(|_| is_news(&result));
+        lines.into_iter().flatten().for_each(|line| self.log().emit(line));
+        result
+    }
+}
+
+/// A line that has passed the rate limit.
+enum Written {
+    OfCall(LogLine, LogSubject),
+    /// Its level and text. It belongs to no keyspace, and stays in the node's own log.
+    Outside(u32, String),
 }
 
 /// The log of all instances of one module.
@@ -80,19 +109,19 @@ impl PluginLog {
         if place > self.lines_per_second {
             return;
         }
-        // A line outside a call belongs to no keyspace, and stays in the node's own log.
-        if let Some((job, call)) = call {
-            let subject = LogSubject { is_failure, ..self.subject(job, call) };
-            self.recent.push(self.line(level, job.entry, call, line), subject);
-        }
-        let (plugin, slot) = (&*self.plugin, call.map(|(_, call)| call.relative_slot()));
-        match level {
-            0 => tracing::error!(target: "plugin", plugin, slot, "{line}"),
-            1 => tracing::warn!(target: "plugin", plugin, slot, "{line}"),
-            2 => tracing::info!(target: "plugin", plugin, slot, "{line}"),
-            _ => tracing::debug!(target: "plugin", plugin, slot, "{line}"),
-        }
+        let written = match call {
+            Some((job, call)) => {
+                let subject = LogSubject { is_failure, ..self.subject(job, call) };
+                Written::OfCall(self.line(level, job.entry, call, line), subject)
+            }
+            None => Written::Outside(level, line.to_owned()),
+        };
+        DEFERRED.with_borrow_mut(|deferred| match deferred {
+            Some(lines) => lines.push(written),
+            None => self.emit(written),
+        });
         if place == self.lines_per_second {
+            let plugin = &*self.plugin;
             Bound::PluginLog.reached();
             let line = "the plugin logs too much: its lines are dropped for the rest of this second \
                         (plugin-log)";
@@ -105,8 +134,30 @@ impl PluginLog {
         }
     }
 
+    fn emit(&self, written: Written) {
+        let (level, slot, line) = match &written {
+            Written::OfCall(line, _) => (line.level, Some(line.slot), &line.text),
+            Written::Outside(level, text) => (*level, None, text),
+        };
+        let plugin = &*self.plugin;
+        match level {
+            0 => tracing::error!(target: "plugin", plugin, slot, "{line}"),
+            1 => tracing::warn!(target: "plugin", plugin, slot, "{line}"),
+            2 => tracing::info!(target: "plugin", plugin, slot, "{line}"),
+            _ => tracing::debug!(target: "plugin", plugin, slot, "{line}"),
+        }
+        if let Written::OfCall(line, subject) = written {
+            self.recent.push(line, subject);
+        }
+    }
+
     fn subject(&self, job: &Job, call: &Call) -> LogSubject {
-        if let Some(stored) = job.stored_call() {
+        let origin = job.origin.as_ref().map_or(&[][..], |(origin, _)| &origin[..]);
+        self.callee(job, call).caused_by(origin, &job.token)
+    }
+
+    fn callee(&self, job: &Job, call: &Call) -> LogSubject {
+        if let Some(stored) = job.inline_run.subject(job.results.len()).or(job.stored_call()) {
             return stored.clone();
         }
         if call.is_wake || !matches!(job.entry, Entry::Apply | Entry::Query) {

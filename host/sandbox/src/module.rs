@@ -71,6 +71,7 @@ struct Inner {
     reuses_instances: bool,
     has_named_timers: bool,
     takes_origin: bool,
+    sends: bool,
     origin: OnceLock<Origin>,
     stand_in: OnceLock<StandIn>,
 }
@@ -104,6 +105,8 @@ impl PluginModule {
         let has_named_timers = has_named_timers(bytes);
         let takes_origin =
             linked.code().imports().any(|import| import.name() == super::abi::ORIGIN);
+        let is_send = |name: &str| [super::abi::SEND, super::abi::SEND_FOR].contains(&name);
+        let sends = linked.code().imports().any(|import| is_send(import.name()));
         let inner = Inner {
             hash,
             info,
@@ -115,6 +118,7 @@ impl PluginModule {
             reuses_instances,
             has_named_timers,
             takes_origin,
+            sends,
             origin,
             stand_in,
         };
@@ -154,6 +158,12 @@ impl PluginModule {
     /// Whether it imports `origin`, and so can take callbacks.
     pub fn takes_origin(&self) -> bool {
         self.inner.takes_origin
+    }
+
+    /// Whether it imports `send` or `send_for`.
+    #[doc(hidden)]
+    pub fn sends(&self) -> bool {
+        self.inner.sends
     }
 
     /// The initial state of its calls. The first caller runs the initialisers, using an executor's

@@ -31,6 +31,8 @@ pub struct Outgoing {
     pub is_step: bool,
     /// Whether it asks the runner for a turn.
     pub is_turn: bool,
+    /// The trace context of its call, in the node's own form; empty for none.
+    pub trace: Bytes,
     /// The same whenever it is sent for the same cause.
     pub identity: Option<[u8; 16]>,
 }

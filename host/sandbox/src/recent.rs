@@ -44,9 +44,7 @@ struct Queue {
 impl Queue {
     /// Adds a line, and passes on the oldest ones that exceed `most` bytes.
     fn push(&mut self, line: Line, most: usize, mut evict: impl FnMut(Line)) {
-        let bytes = |(line, subject): &Line| {
-            size_of::<Line>() + line.text.len() + subject.key.len() + subject.method.len()
-        };
+        let bytes = |(line, subject): &Line| size_of::<Line>() + line.text.len() + subject.bytes();
         self.bytes += bytes(&line);
         self.lines.push_back(line);
         while self.bytes > most

@@ -27,7 +27,7 @@ use super::log::PluginLog;
 use super::read_cost::ReadCost;
 use super::seed::Seed;
 use super::storage::{Detached, PluginStorage, ScanId};
-use super::subject::LogSubject;
+use super::subject::{InlineRun, LogSubject};
 
 /// One command or query, as the plugin gets it.
 #[derive(Clone, Debug)]
@@ -134,6 +134,10 @@ pub(super) struct Job {
     pub(super) token: Bytes,
     /// For the log: the position of the latest wake or callback, and the method that it has read from a row.
     pub(super) stored_call: Option<Box<(usize, LogSubject)>>,
+    /// For the log: the workflow that runs within a method's command.
+    pub(super) inline_run: InlineRun,
+    /// The trace contexts of the calls that have one, by rising position.
+    pub(super) traces: Vec<(usize, Bytes)>,
 }
 
 impl Job {
@@ -170,6 +174,8 @@ impl Job {
             cause: Bytes::new(),
             token: Bytes::new(),
             stored_call: None,
+            inline_run: InlineRun::default(),
+            traces: Vec::new(),
         }
     }
 
@@ -182,6 +188,13 @@ impl Job {
     pub(super) fn stored_call(&self) -> Option<&LogSubject> {
         let (position, subject) = self.stored_call.as_deref()?;
         (*position == self.results.len()).then_some(subject)
+    }
+
+    /// The running call's trace context; empty for none.
+    pub(super) fn trace(&self) -> Bytes {
+        let found =
+            self.traces.binary_search_by_key(&self.results.len(), |(position, _)| *position);
+        found.map_or_else(|_| Bytes::new(), |place| self.traces[place].1.clone())
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -374,7 +387,12 @@ impl GuestState {
     /// The next command starts.
     pub(super) fn begin(&mut self) -> Result<(), StorageError> {
         let Some(&Call { slot, is_wake, ref payload, .. }) = self.call() else { return Ok(()) };
-        self.seeks_stored_call = (is_wake || payload.is_empty()) && self.log.has_objects;
+        let has_objects = self.log.has_objects;
+        let names_run = has_objects && InlineRun::is_named_by(payload);
+        self.seeks_stored_call = (is_wake || payload.is_empty()) && has_objects;
+        if names_run {
+            self.job.inline_run.expect(self.job.results.len());
+        }
         self.job.storage.begin(slot);
         self.written_bytes = 0;
         self.writes = 0;

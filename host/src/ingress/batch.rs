@@ -43,7 +43,7 @@ use super::{
 use crate::{
     bounds::Bound,
     service::{Answers, EndUser, ServiceError},
-    trace::TRACEPARENT,
+    trace::{TRACEPARENT, TRACESTATE},
 };
 pub(crate) use wire::{Batch, MAX_BATCH_CALLS};
 
@@ -58,6 +58,7 @@ pub(super) struct Admitted {
     keyspace: Selection,
     extensions: Extensions,
     traceparent: Option<HeaderValue>,
+    tracestate: Vec<HeaderValue>,
 }
 
 impl Admitted {
@@ -69,6 +70,7 @@ impl Admitted {
             keyspace: keyspace.clone(),
             extensions: head.extensions().clone(),
             traceparent: head.headers().get(TRACEPARENT).cloned(),
+            tracestate: head.headers().get_all(TRACESTATE).into_iter().cloned().collect(),
         })
     }
 
@@ -120,8 +122,14 @@ impl Admitted {
             }
         };
         call.extensions_mut().clone_from(&self.extensions);
-        if let Some(parent) = &self.traceparent {
-            call.headers_mut().entry(TRACEPARENT).or_insert_with(|| parent.clone());
+        if let Some(parent) = &self.traceparent
+            && !call.headers().contains_key(TRACEPARENT)
+        {
+            call.headers_mut().insert(TRACEPARENT, parent.clone());
+            call.headers_mut().remove(TRACESTATE);
+            for state in &self.tracestate {
+                call.headers_mut().append(TRACESTATE, state.clone());
+            }
         }
         let member = self.entrance.stage.member();
         let select = |call| self.keyspace.clone().serve(class, member, call, &mut handlers);

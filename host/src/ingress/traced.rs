@@ -5,25 +5,48 @@
 
 use axum::extract::Request;
 use futures::{FutureExt, future::Either};
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName, HeaderValue};
 use tonic::Code;
 
 use super::{
     class::{Class, Trace},
     stack::{Answer, Answering},
 };
-use crate::trace::{self, Parent, Span, TRACEPARENT};
+use crate::trace::{self, CallerTrace, Parent, Span, TRACEPARENT, TRACESTATE};
+
+static PARENT: HeaderName = HeaderName::from_static(TRACEPARENT);
 
 /// Characters in the name of a span, at most.
 const LONGEST_NAME: usize = 64;
 
 /// The trace that a request with these headers comes with.
 pub(crate) fn parent_of(headers: &HeaderMap) -> Parent {
-    headers.get(TRACEPARENT).map_or(Parent::None, |header| Parent::parse(header.as_bytes()))
+    headers.get(&PARENT).map_or(Parent::None, |header| Parent::parse(header.as_bytes()))
 }
 
-/// Runs `next` in a span, if the request is sampled.
+/// The trace that the messages of a request with these headers continue.
+pub(crate) fn caller_trace(headers: &HeaderMap) -> Option<CallerTrace> {
+    let parent = headers.get(&PARENT)?;
+    let states = Vec::from_iter(headers.get_all(TRACESTATE).into_iter().map(HeaderValue::as_bytes));
+    CallerTrace::parse(parent.as_bytes(), &states.join(&b','))
+}
+
+/// Runs `next` in its caller's trace, and in a span if the request is sampled.
 pub(super) fn serve<F>(
+    class: Class,
+    request: Request,
+    next: impl FnOnce(Request) -> F,
+) -> Either<F, Answering>
+where
+    F: Future<Output = Answer> + Send + 'static,
+{
+    match class.trace.and_then(|_| caller_trace(request.headers())) {
+        None => in_span(class, request, next),
+        Some(trace) => Either::Right(trace.around(in_span(class, request, next)).boxed()),
+    }
+}
+
+fn in_span<F>(
     class: Class,
     request: Request,
     next: impl FnOnce(Request) -> F,

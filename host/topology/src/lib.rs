@@ -37,6 +37,7 @@ mod restore;
 mod routing_key;
 mod shard_change;
 mod slots;
+mod traced;
 pub mod transaction;
 mod zones;
 
@@ -59,4 +60,5 @@ pub use shard_change::{Changed, Previous, Refusal, ShardChange, Surroundings};
 pub use slots::{
     MAX_SLOTS, Slot, SlotRange, count, flattened, normalized, overlap, slot_of, split_at, without,
 };
+pub use traced::{add_trace, caller_in, trace_in};
 pub use zones::{Zones, check_zone};

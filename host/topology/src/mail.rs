@@ -28,7 +28,7 @@ pub use orders::{
 };
 pub use origin::{origin_of_callback, origin_of_message};
 pub use outbox::{ALLOWANCE, NotSent, Sender, send};
-pub use restored::is_restorable;
+pub use restored::{has_trace, is_restorable};
 pub use rows::{DeadLetter, Destination, Head, Lane, Letter, Outcome, OutcomeKind, Scope};
 
 /// The most messages in one [`Deliver`], and the most outcomes that its target keeps.
@@ -87,6 +87,8 @@ pub struct Run {
     pub cause: Bytes,
     /// The token of the workflow's step that it handles, if any.
     pub token: Bytes,
+    /// The trace context of the letters that it sends.
+    pub trace: Bytes,
     /// Whether its response, unless that is empty, reports a fault of the plugin.
     pub reports: bool,
 }

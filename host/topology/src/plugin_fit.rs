@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use raft_lite::{Command, Rejection};
 
-use crate::slots::Slot;
+use crate::{slots::Slot, traced::has_caller};
 
 /// The name in the key-value store's manifest.
 pub const KV_PLUGIN: &str = "kv";
@@ -44,7 +44,7 @@ pub struct Protocols {
 
 /// Rejects a command that lacks the caller which the plugin at its log index asks for.
 pub fn check_caller(command: &Command, plugin_takes_caller: bool) -> Result<(), Rejection> {
-    match plugin_takes_caller && command.caller.is_none() {
+    match plugin_takes_caller && !has_caller(command) {
         true => Err(Rejection::CallerMissing),
         false => Ok(()),
     }

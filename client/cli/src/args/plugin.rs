@@ -45,7 +45,7 @@ pub struct Logs {
     /// Begin with at most N earlier lines.
     #[arg(short = 'n', long, value_name = "N", default_value_t = 100)]
     pub tail: usize,
-    /// Only the lines of the object with this key.
+    /// Only the lines of the object with this key, and of the handlers of its messages.
     #[arg(long, value_name = "KEY")]
     pub object: Option<String>,
     /// Only the failures of calls.

@@ -102,6 +102,22 @@ impl Sources {
     }
 }
 
+/// A line's call, as in `tea Stock.reserve, from run checkout of c1 in shop`.
+fn label_of(call: &CallLogLine) -> String {
+    let part = |before: &str, name: &str, after: &str| match name {
+        "" => String::new(),
+        name => format!("{before}{}{after}", escape(name)),
+    };
+    let (method, run) = (part(" ", &call.method, ""), part(", run ", &call.run, ""));
+    let label = format!("{}{method}{run}", escape_bytes(&call.key));
+    if call.sender.is_empty() {
+        return label;
+    }
+    let (run, keyspace) =
+        (part("run ", &call.sender_run, " of "), part(" in ", &call.sender_keyspace, ""));
+    format!("{label}, from {run}{}{keyspace}", escape_bytes(&call.sender))
+}
+
 /// Whether the error is not retryable.
 fn is_refusal(error: &Error) -> bool {
     matches!(
@@ -183,19 +199,24 @@ impl<W: Write> Session<'_, W> {
         match self.output {
             Output::Text => {
                 write!(self.out, "{time} {level:<5} {plugin}: ")?;
-                if names_call && !call.method.is_empty() {
-                    write!(self.out, "[{} {}] ", escape_bytes(&call.key), escape(&call.method))?;
+                if names_call && !(call.method.is_empty() && call.sender.is_empty()) {
+                    write!(self.out, "[{}] ", label_of(call))?;
                 }
                 writeln!(self.out, "{}", escape(text))?;
             }
             Output::Json => {
                 let mut line = json!({ "time": time, "level": level, "plugin": plugin, "slot": slot, "text": text });
                 line["failure"] = json!(call.failure);
-                if !call.key.is_empty() {
-                    line = with_bytes(line, "key", &call.key);
-                }
-                if !call.method.is_empty() {
-                    line["method"] = json!(call.method);
+                let parts = [
+                    ("key", &call.key[..]),
+                    ("method", call.method.as_bytes()),
+                    ("run", call.run.as_bytes()),
+                    ("sender", &call.sender[..]),
+                    ("sender_keyspace", call.sender_keyspace.as_bytes()),
+                    ("sender_run", call.sender_run.as_bytes()),
+                ];
+                for (name, part) in parts.into_iter().filter(|(_, part)| !part.is_empty()) {
+                    line = with_bytes(line, name, part);
                 }
                 write_json(self.out, &line)?;
             }

@@ -2,6 +2,8 @@
 
 /// The name of the HTTP header, and of the gRPC metadata.
 pub const TRACEPARENT: &str = "traceparent";
+/// The flag that says that the sender records the trace.
+pub(super) const SAMPLED: u8 = 1;
 
 /// A span of a sampled trace. Neither id is 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +35,11 @@ pub enum Parent {
 impl Parent {
     /// Reads a header. An invalid one counts as absent.
     pub fn parse(header: &[u8]) -> Parent {
-        read(header).unwrap_or(Parent::None)
+        match read(header) {
+            Some((context, flags)) if flags & SAMPLED != 0 => Parent::Sampled(context),
+            Some(_) => Parent::NotSampled,
+            None => Parent::None,
+        }
     }
 
     /// The sender's span, if the sender records it.
@@ -45,7 +51,8 @@ impl Parent {
     }
 }
 
-fn read(header: &[u8]) -> Option<Parent> {
+/// The ids and the flags of a valid header.
+pub(super) fn read(header: &[u8]) -> Option<(SpanContext, u8)> {
     let mut fields = header.split(|byte| *byte == b'-');
     let mut next = |digits| hex(fields.next()?, digits);
     let (version, trace_id, span_id, flags) = (next(2)?, next(32)?, next(16)?, next(2)?);
@@ -55,7 +62,7 @@ fn read(header: &[u8]) -> Option<Parent> {
         return None;
     }
     let context = SpanContext { trace_id, span_id: u64::try_from(span_id).ok()? };
-    Some(if flags & 1 == 1 { Parent::Sampled(context) } else { Parent::NotSampled })
+    Some((context, u8::try_from(flags).ok()?))
 }
 
 /// A number of exactly this many lower-case hex digits, at most 32.

@@ -3,9 +3,11 @@
 
 use std::cell::LazyCell;
 
+use bytes::Bytes;
 use raft_kv_topology::{
-    KV_PLUGIN, Protocols, WAKE_PROTOCOL, check_caller, check_key, check_protocol,
+    KV_PLUGIN, Protocols, WAKE_PROTOCOL, caller_in, check_caller, check_key, check_protocol,
     mail::{self, MAIL_PROTOCOL},
+    trace_in,
     transaction::{self, TRANSACTION_PROTOCOL},
 };
 use raft_lite::{
@@ -35,6 +37,8 @@ pub(super) struct Batch {
     pub(super) admissions: Vec<Admission>,
     /// The commands that run.
     pub(super) calls: Vec<Call>,
+    /// The trace contexts of those that have one, by their place.
+    pub(super) traces: Vec<(usize, Bytes)>,
     /// The commands that run one at a time, which are all in its last entry.
     pub(super) steps: Vec<Step>,
     /// The number of entries that were admitted.
@@ -123,6 +127,7 @@ impl Machine {
             state: shard.applied(),
             admissions: Vec::with_capacity(commands),
             calls: Vec::with_capacity(commands),
+            traces: Vec::new(),
             steps: Vec::new(),
             entries: 0,
             sessions: BatchRows::default(),
@@ -193,6 +198,9 @@ impl Machine {
         for (position, (command, admission)) in commands {
             if matches!(admission, Admission::Run) {
                 let call = call(record, &batch.state, position, command);
+                if let Some(trace) = trace_in(command) {
+                    batch.traces.push((batch.calls.len(), trace));
+                }
                 batch.calls.push(Call { seed: call.seed.with_entropy(entry.entropy), ..call });
             }
         }
@@ -233,6 +241,11 @@ pub(super) fn membership_change(
     }
 }
 
+/// A command's call as a batch of one, with its trace context.
+pub(super) fn alone(call: Call, command: &Command) -> (Vec<Call>, Vec<(usize, Bytes)>) {
+    (vec![call], Vec::from_iter(trace_in(command).map(|trace| (0, trace))))
+}
+
 #[inline]
 pub(super) fn call(
     record: &ShardRecord,
@@ -251,7 +264,7 @@ pub(super) fn call(
         seed: Seed::At { group: record.group.0, index, position },
         payload: command.payload.clone(),
         key: command.key.clone(),
-        caller: command.caller.clone(),
+        caller: caller_in(command),
         is_wake: command.protocol == WAKE_PROTOCOL,
     }
 }

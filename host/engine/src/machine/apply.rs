@@ -335,9 +335,12 @@ impl Machine {
         let mut overlay = self.overlays.take();
         let measured = MeasuredBatch::begin(&shard, &calls, &mut overlay.0);
         let (wakes, started) = (BatchWakes::among(&calls), Instant::now());
-        let outcome = self
+        let calls = (calls, mem::take(&mut batch.traces));
+        let (outcome, _) = self
             .appliers
-            .run_for(shard.tenant(), |executor| executor.apply(module, limits, calls, overlay))
+            .run_for(shard.tenant(), |executor| {
+                executor.apply_traced(module, limits, calls, overlay)
+            })
             .map_err(|error| fail(&error))?;
         let BatchOutcome { results, output_bytes, storage, fuel, wake_fuel, memory_bytes, events } =
             outcome;

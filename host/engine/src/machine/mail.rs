@@ -47,7 +47,7 @@ impl Rows for CommandRows<'_> {
 pub(super) fn send(overlay: &mut Overlay, sent: Outgoing) -> Result<u32, StorageError> {
     let mut letter = Letter::default();
     (letter.to.scope, letter.to.name) = (sent.kind as i32, sent.to);
-    letter.is_step = sent.is_step;
+    (letter.is_step, letter.trace) = (sent.is_step, sent.trace);
     if sent.is_turn {
         letter.to.set_scope(Scope::Runner);
     }
@@ -70,16 +70,18 @@ impl Steps<'_> {
         measures: bool,
     ) -> Result<CommandOutcome, AnyError> {
         let (fuel_before, scanned) = (self.fuel, self.overlay().busy_scan_time());
-        let was_held = match order {
-            Order::Deliver(deliver) => deliver.was_held,
-            Order::Settle(settle) => settle.was_held,
-            _ => false,
+        let (was_held, finality) = match order {
+            Order::Deliver(deliver) => (deliver.was_held, deliver.finality.as_ref()),
+            Order::Settle(settle) => (settle.was_held, settle.finality.as_ref()),
+            _ => (false, None),
         };
+        let is_same_module = finality.is_some_and(|it| it.module() == self.shard.record.plugin);
         if measures {
             self.overlay().measure(|_| false);
         }
         self.overlay().begin(slot);
-        let mut receipt = order.apply(&mut OrderHost { steps: self, slot, was_held })?;
+        let mut receipt =
+            order.apply(&mut OrderHost { steps: self, slot, was_held, is_same_module })?;
         self.overlay().seal();
         let agreed = receipt.encode_to_vec();
         self.bytes += agreed.len();
@@ -100,6 +102,8 @@ struct OrderHost<'a, 'b> {
     slot: Slot,
     /// Whether the next call repeats one that was held.
     was_held: bool,
+    /// Whether this module has held it, and so has logged its failure.
+    is_same_module: bool,
 }
 
 impl OrderHost<'_, '_> {
@@ -150,14 +154,16 @@ impl Host for OrderHost<'_, '_> {
         let ShardPlugin { module, limits, tally, .. } = self.steps.plugin;
         let call = self.next_call(run.key, run.payload);
         self.steps.overlay().seal();
+        let is_repeat = self.was_held && self.is_same_module;
+        let terms = ((run.origin, run.hops), [run.cause, run.token, run.trace]);
         let (result, events) = self.steps.run(false, |executor, overlay| {
-            executor.apply_mail_for(
-                module,
-                limits,
-                call,
-                ((run.origin, run.hops), [run.cause, run.token]),
-                overlay,
-            )
+            let apply = || executor.apply_mail_for(module, limits, call, terms, overlay);
+            match is_repeat {
+                true => module.log_if(apply, |ran| {
+                    ran.as_ref().is_ok_and(|(outcome, _)| outcome.results.iter().all(Result::is_ok))
+                }),
+                false => apply(),
+            }
         })?;
         self.steps.overlay().begin(self.slot);
         self.steps.emit(&events);

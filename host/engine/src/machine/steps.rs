@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
     Machine, OverlayStorage, Shard, ShardPlugin,
-    admission::{Batch, call},
+    admission::{Batch, alone, call},
     apply::outcome_of,
     applying::scheduling_fuel,
     headroom::MeasuredBatch,
@@ -204,8 +204,9 @@ impl Steps<'_> {
         let (call, fuel_before) = (self.next_call(command), self.fuel);
         let measured = MeasuredBatch::begin(shard, slice::from_ref(&call), self.overlay());
         let wakes = BatchWakes::among(slice::from_ref(&call));
-        let (result, events) =
-            self.run(false, |executor, overlay| executor.apply_one(module, limits, call, overlay))?;
+        let (result, events) = self.run(false, |executor, overlay| {
+            executor.apply_traced(module, limits, alone(call, command), overlay)
+        })?;
         self.emit(&events);
         let (results, fuel) = (slice::from_ref(&result), self.fuel - fuel_before);
         measured.finish(shard, results, self.overlay());

@@ -10,7 +10,7 @@ use raft_lite::{Command, CommandFailure, CommandOutcome, Rejection};
 
 use super::{
     ShardPlugin,
-    admission::Needs,
+    admission::{Needs, alone},
     apply::failure_of,
     locks::damaged,
     shipped::is_shipped_kv,
@@ -149,7 +149,7 @@ impl Host for OrderHost<'_, '_> {
         let mut next = self.steps.next_call(&call.command);
         let (result, events) = self.steps.run(call.is_query, |executor, overlay| {
             if !call.is_query {
-                return executor.apply_one(module, limits, next, overlay);
+                return executor.apply_traced(module, limits, alone(next, &call.command), overlay);
             }
             (next.position, next.seed) = (0, Seed::Given([0; 32]));
             let is_audited = is_shipped_kv(&module.hash().0);

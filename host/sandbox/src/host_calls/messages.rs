@@ -140,6 +140,7 @@ fn send(
         takes_response: own_cause.is_some(),
         is_step: flags & (STEP | TURN) != 0 && !token.is_empty(),
         is_turn: flags & TURN != 0,
+        trace: state.job.trace(),
         identity,
     };
     state.sends += 1;

@@ -12,6 +12,7 @@ mod endpoint;
 mod pace;
 mod places;
 mod room;
+mod trace;
 
 use std::{
     collections::BTreeMap,
@@ -227,7 +228,7 @@ impl Turn {
     ) -> Result<Outcome, (String, Duration)> {
         let endpoint = &*self.endpoint;
         let request = Request::decode(&letter.key, &letter.payload);
-        let (request, decodes) = match request.and_then(|it| endpoint.request(it, letter)) {
+        let (mut request, decodes) = match request.and_then(|it| endpoint.request(it, letter)) {
             Ok(request) => request,
             Err(reason) => return Ok(invalid_request(&reason)),
         };
@@ -237,8 +238,12 @@ impl Turn {
         attempts.begin(clock());
         let timeout = request.timeout().copied().unwrap_or(endpoint.timeout);
         let client = endpoint.client().map_err(|error| (error, Duration::ZERO))?;
-        match async { answer::read(client.execute(request).await?, endpoint, decodes).await }.await
-        {
+        let span = trace::begin(&letter.trace, &endpoint.name, request.headers_mut());
+        let answer =
+            async { answer::read(client.execute(request).await?, endpoint, decodes).await };
+        let answer = answer.await;
+        trace::end(span, answer.as_ref().ok().map(|answer| answer.response.status));
+        match answer {
             Ok(answer) => {
                 let wait = advice::wait_of(&answer.response, SystemTime::now());
                 attempts.judge(answer, endpoint, clock()).map_err(|what| (what, wait))

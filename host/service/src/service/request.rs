@@ -16,7 +16,7 @@ use super::{
 use crate::{bounds::Bound, metrics::OperationKind, storage::Slot, wasm::without_visitor};
 
 pub(super) use authorize::authorize;
-pub(super) use for_plugin::{caller_of, for_log_of, name_caller, name_protocol};
+pub(super) use for_plugin::{caller_of, for_log_of, name_caller, name_protocol, trace_for};
 pub(super) use method::{method_name, method_of};
 
 /// Version tag of the fingerprint algorithm; see [`Command`]. A new algorithm needs a new tag.

@@ -78,6 +78,8 @@ pub struct ShardRoute {
     pub plugin: Arc<str>,
     /// The API that serves its plugin, besides commands and queries.
     pub(super) protocol: Option<Protocol>,
+    /// Whether its plugin sends messages, or is not known here.
+    pub(super) may_send: bool,
     /// Its plugin's module.
     pub module: PluginId,
     /// Whether its plugin asks for routing keys, according to the module or to a rejection.
@@ -289,6 +291,7 @@ impl Routing {
                 takes_caller: Arc::new(AtomicBool::new(takes_caller)),
                 name: name.into(),
                 module: record.plugin,
+                may_send: module.as_ref().is_none_or(|module| module.sends()),
                 protocol: if may_declare { declared } else { Protocol::named(&plugin) },
                 plugin,
             })
@@ -516,6 +519,7 @@ mod tests {
             plugin: plugin.into(),
             protocol: Protocol::named(plugin),
             module: PluginId::default(),
+            may_send: false,
             takes_key: Arc::default(),
             takes_caller: Arc::default(),
             metrics: Metrics::default().shard("shard_0", plugin),

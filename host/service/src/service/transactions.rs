@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use raft_kv_proto::FeatureLevel;
 use raft_kv_topology::{
-    DECLARED_KV_PROTOCOL,
+    DECLARED_KV_PROTOCOL, add_trace,
     transaction::{Call, Coordinator, Ending, MAX_CALLS, MAX_REQUEST_BYTES, Receipt},
 };
 use raft_lite::{Budget, Command, MultiRaft, NodeId, Tenant};
@@ -37,7 +37,7 @@ use super::{
     out_of_fuel::FuelAdviser,
     proposals::Proposals,
     reads::{Reach, Reads, is_lasting},
-    request::{authorize, caller_of, check_once, command, plugin_terms, removes},
+    request::{authorize, caller_of, check_once, command, plugin_terms, removes, trace_for},
     routing::ShardRoute,
 };
 use crate::{
@@ -307,8 +307,15 @@ impl Transactions {
                 digest = xxh3_64_with_seed(exact, !digest);
             }
             let (slot, caller) = (space.keyspace.slot_of(&key).0, Some(caller_of(options)));
-            let command =
+            let mut command =
                 Command { slot, key: Some(key), caller, payload, protocol, ..Command::default() };
+            if protocol == 0
+                && kind == RequestKind::Apply
+                && let Ok(route) = table.owner(options.keyspace, Slot(slot))
+                && let Some(trace) = trace_for(route, &self.meta)
+            {
+                add_trace(&mut command, &trace);
+            }
             let mut call = Call::new(command, kind != RequestKind::Apply, expect);
             call.expect_exact = expect_exact;
             routed.push(call);

@@ -26,6 +26,8 @@ impl CallLog for CallLogApi {
             let mut one = CallLogLine::default();
             one.line = Some(PluginLogLine::message_of(line));
             (one.key, one.method, one.failure) = (subject.key, subject.method, subject.is_failure);
+            (one.run, one.sender) = (subject.run, subject.sender);
+            (one.sender_keyspace, one.sender_run) = (subject.sender_keyspace, subject.sender_run);
             response.lines.push(one);
         }
         Ok(Response::new(response))

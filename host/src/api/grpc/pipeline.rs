@@ -42,7 +42,7 @@ use super::{
 };
 use crate::{
     bounds::Bound,
-    ingress::{Paused, parent_of},
+    ingress::{Paused, caller_trace, parent_of},
     service::{
         self, AtomicReply, AtomicTransaction, CallOptions, KvFront, KvKind, Operation,
         OperationReply, PutTerms, RequestKind, ServiceError, ShardRequests, propose_together,
@@ -86,17 +86,21 @@ pub(super) struct Pipelines {
 pub(super) async fn serve(State(pipelines): State<Pipelines>, request: Request) -> Response {
     let Pipelines { front, paused, silence } = pipelines;
     let (head, body) = request.into_parts();
-    let parent = parent_of(&head.headers);
+    let (parent, trace) = (parent_of(&head.headers), caller_trace(&head.headers));
     let requests = Requests::new(body, front.admission().limits().message_bytes());
     let (frames, receiver) = mpsc::channel(FRAMES_WAITING);
     let outlet = Outlet { frames, held: front.admission().answers().clone(), paused, silence };
     let charges = Charges::of(&head.extensions);
     let metadata = MetadataMap::from_headers(head.headers);
     let options = call_of(&tonic::Request::from_parts(metadata, head.extensions, ()));
-    tokio::spawn(run_pipeline(
+    let running = run_pipeline(
         Pipeline { front, options, parent, outlet, charges, excess_bytes: Arc::default() },
         requests,
-    ));
+    );
+    match trace {
+        Some(trace) => tokio::spawn(trace.around(running)),
+        None => tokio::spawn(running),
+    };
     framing::response(ReceiverStream::new(receiver))
 }
 

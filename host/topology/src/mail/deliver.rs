@@ -27,6 +27,7 @@ impl Deliver {
                 false => Bytes::from_static(&[1]),
             },
             is_step: letter.is_step,
+            trace: letter.trace.clone(),
             hops: letter.hops,
             idempotency_key: letter.idempotency_key.clone(),
             ..Letter::default()
@@ -99,6 +100,7 @@ impl Deliver {
             hops: letter.hops.saturating_add(1),
             cause: letter.cause(b'h', &self.stream),
             token: if letter.is_step { letter.token.clone() } else { Bytes::new() },
+            trace: letter.trace.clone(),
             reports: false,
         };
         let most_bytes = if letter.is_step { MAX_STEP_ANSWER_BYTES } else { MAX_ANSWER_BYTES };

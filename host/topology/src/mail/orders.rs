@@ -141,6 +141,13 @@ pub struct Final {
     through: u64,
 }
 
+impl Final {
+    /// The module under which its first misfit has failed before.
+    pub fn module(&self) -> &[u8] {
+        &self.module
+    }
+}
+
 /// A misfit that stopped an order, and changed nothing.
 #[derive(Clone, PartialEq, Message)]
 #[non_exhaustive]

@@ -70,6 +70,9 @@ pub struct Letter {
     /// Whether it is a workflow's step or turn. Level 5.
     #[prost(bool, tag = "14")]
     pub is_step: bool,
+    /// The trace context of the client's command that it follows from, if that had one. Level 5.
+    #[prost(bytes = "bytes", tag = "15")]
+    pub trace: Bytes,
 }
 
 impl Letter {

@@ -155,6 +155,7 @@ fn callback_of(letter: &Letter, role: u8, origin: Bytes, payload: Bytes) -> Run 
         hops,
         cause: letter.cause(role, &letter.stream),
         token: Bytes::new(),
+        trace: letter.trace.clone(),
         reports: letter.is_step,
     }
 }

@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 use super::AdminFront;
 use crate::{
     service::{KeyspaceId, agent::ask_all},
-    wasm::{LogLine, LogSubject, RecentLines},
+    wasm::{LogLine, RecentLines},
 };
 
 /// The most lines of one answer. A line has at most 1 KiB.
@@ -68,6 +68,26 @@ pub struct PluginLogLine {
     /// Whether the line reports the call's failure.
     #[prost(bool, tag = "11")]
     pub failure: bool,
+    /// The name of the run, if a workflow has logged the line.
+    #[prost(string, optional, tag = "12")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub run: Option<String>,
+    /// If the call handles a message: the first 256 bytes of the key that sent it, if they are UTF-8.
+    #[prost(string, optional, tag = "13")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sender: Option<String>,
+    /// The same for other bytes.
+    #[prost(string, optional, tag = "14")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sender_base64: Option<String>,
+    /// The sender's keyspace, if that is another.
+    #[prost(string, optional, tag = "15")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sender_keyspace: Option<String>,
+    /// The name of the sender's run, if the message is a step of one.
+    #[prost(string, optional, tag = "16")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sender_run: Option<String>,
 }
 
 /// One node's lines, the oldest first.
@@ -86,17 +106,33 @@ impl NodeLog {
             recent.select(order.keyspace, 0, |of| of.matches(&order.key, order.only_failures));
         let older = all.len().saturating_sub(order.lines.min(MAX_LOG_LINES) as usize);
         let lines = all.into_iter().skip(older).map(|(line, subject)| {
-            let LogSubject { key, method, is_failure, .. } = subject;
-            let text = str::from_utf8(&key).ok();
+            let (key, key_base64) = text_or_base64(&subject.key);
+            let (sender, sender_base64) = text_or_base64(&subject.sender);
             PluginLogLine {
-                key: text.filter(|text| !text.is_empty()).map(str::to_owned),
-                key_base64: text.is_none().then(|| BASE64_STANDARD.encode(&key)),
-                method: Some(method).filter(|method| !method.is_empty()),
-                failure: is_failure,
+                key,
+                key_base64,
+                method: unless_empty(subject.method),
+                failure: subject.is_failure,
+                run: unless_empty(subject.run),
+                sender,
+                sender_base64,
+                sender_keyspace: unless_empty(subject.sender_keyspace),
+                sender_run: unless_empty(subject.sender_run),
                 ..PluginLogLine::from(line)
             }
         });
         NodeLog { lines: lines.collect(), has_subjects: true }
+    }
+}
+
+fn unless_empty(text: String) -> Option<String> {
+    (!text.is_empty()).then_some(text)
+}
+
+fn text_or_base64(key: &[u8]) -> (Option<String>, Option<String>) {
+    match str::from_utf8(key) {
+        Ok(text) => (unless_empty(text.to_owned()), None),
+        Err(_) => (None, Some(BASE64_STANDARD.encode(key))),
     }
 }
 

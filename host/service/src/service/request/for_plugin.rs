@@ -1,4 +1,4 @@
-//! The parts of a command that depend on the shard's plugin: routing key, caller and protocol.
+//! The parts of a command that depend on the shard's plugin: routing key, caller, trace and protocol.
 //!
 //! A key or a caller enters the log only if the plugin asks for it. Every replica checks that a command fits
 //! the plugin at its log index (`raft-kv-topology`), so a stale routing table costs only a retry.
@@ -6,13 +6,14 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use raft_kv_common::trace::CallerTrace;
 use raft_kv_proto::FeatureLevel;
-use raft_kv_topology::{DECLARED_KV_PROTOCOL, KV_PROTOCOL};
+use raft_kv_topology::{DECLARED_KV_PROTOCOL, KV_PROTOCOL, add_trace};
 use raft_lite::Command;
 
 use crate::{
     metrics::OperationKind,
-    service::{CallOptions, routing::ShardRoute},
+    service::{CallOptions, MetaWatch, routing::ShardRoute},
 };
 
 /// The caller's name as the plugin sees it; empty without a user.
@@ -46,13 +47,26 @@ pub(in crate::service) fn name_protocol(
     }
 }
 
+/// The trace context that this task's commands for a shard take along, if any.
+pub(in crate::service) fn trace_for(route: &ShardRoute, meta: &MetaWatch) -> Option<Bytes> {
+    let trace = route.may_send.then(CallerTrace::encode_current).flatten();
+    trace.filter(|_| meta.level() >= FeatureLevel::SAFETY)
+}
+
 /// Commands as they enter the log of this shard.
 pub(in crate::service) fn for_log_of<'a>(
     route: &ShardRoute,
     commands: &'a [Command],
     options: CallOptions,
+    meta: &MetaWatch,
 ) -> Cow<'a, [Command]> {
-    for_log(commands, route.takes_key(), route.takes_caller().then(|| caller_of(options)))
+    let caller = route.takes_caller().then(|| caller_of(options));
+    let mut commands = for_log(commands, route.takes_key(), caller);
+    if let Some(trace) = trace_for(route, meta) {
+        let of_client = commands.to_mut().iter_mut().filter(|command| command.protocol == 0);
+        of_client.for_each(|command| add_trace(command, &trace));
+    }
+    commands
 }
 
 /// Commands with their routing keys only if the plugin takes them, and with `caller`.

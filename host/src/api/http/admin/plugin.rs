@@ -182,7 +182,7 @@ struct Tail {
 /// The last log lines and faults of a keyspace's plugin, from all nodes.
 #[utoipa::path(
     get, path = "/admin/plugin-log", tag = "admin",
-    params(Tail, ("key" = Option<String>, Query, nullable = false, description = "Only the lines of this key; its first 256 bytes count.")),
+    params(Tail, ("key" = Option<String>, Query, nullable = false, description = "Only the lines of this key and of the handlers of its messages; its first 256 bytes count.")),
     responses((status = 200, body = PluginLog))
 )]
 async fn plugin_log(State(admin): AtAdmin, uri: Uri) -> Answer {
