@@ -58,6 +58,7 @@ lint() {
     cp tests/tests/tools/typescript/messages/probe.ts "$copy/examples/messages.ts"
     cp host/plugin-tool/src/template/typescript/index.ts.txt "$copy/examples/template.ts"
     cp tests/tests/tools/typescript/probe.ts tests/tests/tools/typescript/state.ts tests/fixtures/*.ts "$copy/examples"
+    (cd tests/tests/tools/typescript/patterns && cp coordination.ts lengths.ts payments.ts reports.ts ../programs/*.ts "$copy/examples")
     cp benches/driver/application.ts benches/driver/scores.ts plugins/checkout-ts/src/*.ts "$copy/examples"
     for name in chat leaderboard; do cp "plugins/$name-ts/src/index.ts" "$copy/examples/$name.ts"; done
     cd "$copy"

@@ -4,8 +4,9 @@
 //!
 //! `RAFTKV_TEST_CHAOS` is how many seconds it lasts (8 unless set), but each kind of change and fault
 //! happens at least once. `RAFTKV_TEST_SEED` makes the choices. With `RAFTKV_TEST_CHECKOUTS`, the workflow
-//! shop goes on until it has that many orders.
+//! shop goes on until it has that many orders. It also gets a version with a bug, which is rolled back.
 
+mod bad_deploy;
 mod books;
 mod carrier;
 mod customers;
@@ -135,12 +136,13 @@ async fn finish_runs(cluster: &Cluster, mut carrier: Carrier, charges: impl Fn()
     }
 }
 
-/// Upgrades to a changed workflow before the last fifth of the checkouts, and waits for those.
-/// Gives an order whose run waited for its charge throughout that upgrade.
+/// Before the last fifth of the checkouts, awaits `bad_deploy` and upgrades to a changed workflow. Waits for
+/// those checkouts, and gives an order whose run waited for its charge throughout the upgrade.
 async fn patch_under_load(
     operator: &mut Operator,
     customers: &Customers,
     payments: &Payments,
+    bad_deploy: impl Future<Output = ()>,
 ) -> String {
     let wanted: usize =
         std::env::var("RAFTKV_TEST_CHECKOUTS").map_or(100, |text| text.parse().unwrap());
@@ -154,6 +156,7 @@ async fn patch_under_load(
         operator.work_for(Duration::from_secs(5)).await;
         pass(count).await;
     }
+    bad_deploy.await;
     let stalled = payments.stall_next_order().await;
     operator::patch(&operator.admin).await;
     payments.end_stall();
@@ -192,6 +195,8 @@ async fn sell(kind: Kind) {
     let customers = Customers::start(&shop, rng()).await;
     let mut carrier = Carrier::new(&cluster, "shop");
     let folder = files.path().join("middle");
+    let nodes = Vec::from_iter((0..NODES).map(|place| cluster.node(place).address()));
+    let bad_deploy = bad_deploy::deploy_and_roll_back(client.admin(), nodes, rng());
 
     let (is_over, duration) = (Cell::new(false), chaos::duration(8));
     let plan = [
@@ -213,7 +218,7 @@ async fn sell(kind: Kind) {
             });
             let old_order = match kind {
                 Kind::Workflow => {
-                    Some(patch_under_load(&mut operator, &customers, &payments).await)
+                    Some(patch_under_load(&mut operator, &customers, &payments, bad_deploy).await)
                 }
                 Kind::Callbacks => None,
             };

@@ -3,6 +3,7 @@
 mod builds;
 mod cluster;
 mod failures;
+mod following;
 mod globals;
 mod grpc;
 mod held;
@@ -11,8 +12,11 @@ mod json;
 mod kit;
 mod language;
 mod messages;
+mod patterns;
+mod programs;
 mod requests;
 mod rows;
+mod sleepers;
 mod state;
 mod timers;
 mod types;
@@ -51,13 +55,7 @@ impl Project {
     /// One with the source of the example, whose package is added as a user would.
     fn seats() -> Self {
         let project = Project::new("seats");
-        let mut npm = Command::new("npm");
-        stdout_of(npm.current_dir(&project.folder).args([
-            "install",
-            "--no-audit",
-            "--prefer-offline",
-            "zod@4.6.7",
-        ]));
+        project.npm("install --no-audit --prefer-offline zod@4.6.7");
         project
             .write(&fs::read_to_string(workspace().join("plugins/seats-ts/src/index.ts")).unwrap());
         project
@@ -67,6 +65,10 @@ impl Project {
         let mut command = tool(&self.folder, words);
         command.env("PATH", self.parent.path()).env("npm_config_prefer_offline", "true");
         command
+    }
+
+    fn npm(&self, words: &str) {
+        stdout_of(Command::new("npm").current_dir(&self.folder).args(words.split(' ')));
     }
 
     fn write(&self, source: &str) {

@@ -9,7 +9,7 @@ use raft_kv_tests::{
 };
 use rand::rngs::StdRng;
 
-use super::Kind;
+use super::{Kind, bad_deploy};
 
 const OLD: &str = "0.1.0";
 const NEW: &str = "0.2.0";
@@ -37,8 +37,10 @@ pub async fn open_shop(client: &RaftKVClient, kind: Kind, rng: StdRng) -> Operat
     admin.grant("shop", Grantee::endpoint("payments")).await.unwrap();
     admin.upload_plugin(new).await.unwrap();
     if kind == Kind::Workflow {
-        let patched = fs::read(shop_module(example, PATCHED, add_step)).unwrap();
-        admin.upload_plugin(patched).await.unwrap();
+        let bad = shop_module(example, bad_deploy::VERSION, bad_deploy::add_bug);
+        for module in [bad, shop_module(example, PATCHED, add_step)] {
+            admin.upload_plugin(fs::read(module).unwrap()).await.unwrap();
+        }
     }
     Operator::new(&client.keyspace("shop"), ("shop", NEW), rng)
 }

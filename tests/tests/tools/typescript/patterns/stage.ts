@@ -1,0 +1,29 @@
+import { type MockRequest, type MockResponse, testObjects } from "raftkv-plugin/testing";
+
+type Answer = (request: MockRequest) => MockResponse | void | Promise<MockResponse | void>;
+
+/** A keyspace whose endpoint `api` notes each request as `POST /path`. It answers 200 unless `answers` says otherwise. */
+export async function stage<T>(module: string, type: string, answers: Record<string, Answer> = {}) {
+  const objects = (await testObjects(module)).of<T>(type);
+  const requests: string[] = [];
+  objects.onHttp("api", async (request) => {
+    const line = `${request.method} ${request.path}`;
+    requests.push(line);
+    return (await answers[line]?.(request)) ?? { status: 200 };
+  });
+  return {
+    objects,
+    object: objects.at("a"),
+    requests,
+    answers,
+    finish: () => objects.finish("a", "run"),
+    /** Lets time pass in equal parts, and delivers before and after each. */
+    pass: async (milliseconds: number, times = 1) => {
+      await objects.deliver();
+      for (let part = 0; part < times; part++) {
+        await objects.runFor(milliseconds);
+        await objects.deliver();
+      }
+    },
+  };
+}
