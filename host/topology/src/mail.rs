@@ -28,7 +28,7 @@ pub use orders::{
 };
 pub use origin::{origin_of_callback, origin_of_message};
 pub use outbox::{ALLOWANCE, NotSent, Sender, send};
-pub use restored::{has_trace, is_restorable};
+pub use restored::is_restorable;
 pub use rows::{DeadLetter, Destination, Head, Lane, Letter, Outcome, OutcomeKind, Scope};
 
 /// The most messages in one [`Deliver`], and the most outcomes that its target keeps.

@@ -4,15 +4,6 @@ use prost::Message;
 
 use super::{DeadLetter, HEAD_KEY, Head, Letter, Scope, dead_key, letter_key, rows::Mark};
 
-/// Whether a row has a trace context. Below level 5, only some replicas would pass that on.
-pub fn has_trace(key: &[u8], value: &[u8]) -> bool {
-    match key {
-        HEAD_KEY | [b'm', ..] => false,
-        [b'd', ..] => DeadLetter::decode(value).is_ok_and(|dead| !dead.letter.trace.is_empty()),
-        _ => Letter::decode(value).is_ok_and(|letter| !letter.trace.is_empty()),
-    }
-}
-
 /// Whether a keyspace with this number of slots can hold a row.
 pub fn is_restorable(key: &[u8], value: &[u8], slots: u32) -> bool {
     let fits = |letter: &Letter| letter.to.scope() != Scope::Own || letter.bucket < slots;

@@ -189,11 +189,6 @@ impl BackupFront<'_> {
         let command = if is_mail {
             self.admin.meta.level().require(FeatureLevel::APPLICATIONS, "a restore of messages")?;
             check_mail(&rows, keyspace.slots)?;
-            let has_trace = |(key, value)| mail::has_trace(key, value);
-            if rows_of(&rows).into_iter().flatten().any(has_trace) {
-                let what = "a restore of messages with traces";
-                self.admin.meta.level().require(FeatureLevel::SAFETY, what)?;
-            }
             BackupId(backup).mail_command(absolute, rows)
         } else {
             BackupId(backup).rows_command(absolute, rows)
