@@ -74,7 +74,6 @@ test("a cancellation waits for a charge that is being retried, and then refunds 
   await order.cancel();
   await settle();
   shop.onHttp("payments", () => ({ status: 200 }));
-  await shop.runFor(days(1));
   assert.deepEqual(await settle(), ["cancelled", 5]);
 });
 
