@@ -26,6 +26,8 @@ pub enum Failure {
     NoSuchRun(String),
     #[error("the run has not ended yet")]
     RunGoesOn,
+    #[error("the run has not ended, and is held: {0}")]
+    RunHeld(String),
     #[error("the run has ended as {0}")]
     RunNotDone(String),
     #[error("{0}")]
@@ -139,7 +141,9 @@ impl Failure {
             Self::BadSnapshot(_) => (Exit::Refused, "snapshot_refused"),
             Self::Source(_) | Self::SourceSetup(_) => (Exit::NotServed, "source_failed"),
             Self::RunNotDone(_) => (Exit::Refused, "run_not_done"),
-            Self::StillRunning(_) | Self::RunGoesOn => (Exit::NotServed, "still_running"),
+            Self::StillRunning(_) | Self::RunGoesOn | Self::RunHeld(_) => {
+                (Exit::NotServed, "still_running")
+            }
             Self::Output(_) | Self::Cut(_) => (Exit::NotServed, "output_failed"),
             Self::OtherPlugin(_) => (Exit::NotServed, "other_plugin"),
             Self::NotStopped { was_lost: false, .. } => (Exit::NotServed, "still_running"),

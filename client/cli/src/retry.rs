@@ -85,7 +85,9 @@ impl Nature {
                 may_pass: matches!(&stopped.cause, Cause::Cluster(error) if is_transient(error)),
                 is_unknown: !stopped.unknown.is_empty(),
             },
-            Failure::RunGoesOn | Failure::Source(_) => Nature { may_pass: true, is_unknown: false },
+            Failure::RunGoesOn | Failure::RunHeld(_) | Failure::Source(_) => {
+                Nature { may_pass: true, is_unknown: false }
+            }
             Failure::StillRunning(_) | Failure::LockLost(_) | Failure::NotStopped { .. } => {
                 Nature { may_pass: false, is_unknown: true }
             }
@@ -134,6 +136,7 @@ fn effect_of(command: &Command) -> Effect {
         Command::Plugin(Plugin::Rollback(switch)) if switch.checks.dry_run => Effect::Reads,
         Command::Object(ObjectCommand::Call(_) | ObjectCommand::Delete { .. })
         | Command::Workflow(WorkflowCommand::Cancel { .. }) => Effect::Writes,
+        Command::Workflow(WorkflowCommand::Retry { .. }) => Effect::Repeatable,
         Command::Get { .. }
         | Command::GetMany(_)
         | Command::Scan { .. }

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use raft_kv_proto::v1::{
-    CancelRunRequest, ListRunsRequest, ListRunsResponse, RunId, WaitForRunRequest, WorkflowRun,
+    CancelRunRequest, ListRunsRequest, ListRunsResponse, RetryHeldRunsRequest, RunId,
+    ShowRunFromRequest, WaitForRunRequest, WorkflowRun,
 };
 
 use super::Objects;
@@ -18,6 +19,7 @@ use crate::{
 
 /// A longer wait takes several calls, since proxies end silent ones.
 const LONGEST_POLL: Duration = Duration::from_secs(30);
+const RETRIES: &str = "retries of runs";
 
 impl Objects {
     /// A page of workflow runs: of the request's type, else that of [`of_type`](Self::of_type), else of all types.
@@ -29,7 +31,7 @@ impl Objects {
         answer(self.client.cluster.call_within(self.bind().await?, request, ask).await)
     }
 
-    /// A run with its steps. Without [`of_type`](Self::of_type), the object has the only type with workflows,
+    /// A run with its last 200 steps. Without [`of_type`](Self::of_type), the object has the only type with workflows,
     /// or else the main type.
     ///
     /// # Errors
@@ -41,8 +43,20 @@ impl Objects {
         )
     }
 
-    /// A run once it has ended. If `wait` is over first, its status is `running`. Once the client has
-    /// reached the cluster, the wait outlasts outages.
+    /// A run with up to 200 steps that follow its first `from`.
+    ///
+    /// # Errors
+    /// As [`run`](Self::run).
+    pub async fn run_from(&self, key: &str, name: &str, from: u32) -> Result<WorkflowRun> {
+        let mut request = ShowRunFromRequest::default();
+        (request.run, request.first_step) = (Some(self.run_id(key, name)), from);
+        let ask = |channel, request| async move { workflows(channel).show_from(request).await };
+        let called = self.client.cluster.call_within(self.bind().await?, request, ask).await;
+        Ok(called.map_err(|error| error.of_feature("pages of steps"))?.answer)
+    }
+
+    /// A run once it has ended. If `wait` is over first, its status is `running`, and if it is held, its JSON
+    /// has the cause as `error`. Once the client has reached the cluster, the wait outlasts outages.
     ///
     /// # Errors
     /// As [`run`](Self::run). A failed run is no error.
@@ -89,6 +103,36 @@ impl Objects {
         let result = answer(cluster.call_within(time, request, ask).await);
         ticket.end(&result);
         result.map(drop)
+    }
+
+    /// Lets a held run try again now. False if it has ended.
+    ///
+    /// # Errors
+    /// As [`run`](Self::run). That the run is held again is no error.
+    pub async fn retry_run(&self, key: &str, name: &str) -> Result<bool> {
+        let (time, id) = (self.bind().await?, self.run_id(key, name));
+        let ask = |channel, request| async move { workflows(channel).retry(request).await };
+        let called = self.client.cluster.call_within(time, id, ask).await;
+        Ok(called.map_err(|error| error.of_feature(RETRIES))?.answer.retried)
+    }
+
+    /// Retries the held runs of the objects whose keys begin with `prefix`, and counts them: those of
+    /// [`of_type`](Self::of_type), else of all types. The timeout applies to each page of them.
+    pub async fn retry_held_runs(&self, prefix: &str) -> Result<u64> {
+        let (mut request, mut retried) = (RetryHeldRunsRequest::default(), 0);
+        request.object_type = self.object_type.0.clone().unwrap_or_default();
+        prefix.clone_into(&mut request.prefix);
+        loop {
+            let ask =
+                |channel, request| async move { workflows(channel).retry_held(request).await };
+            let called = self.client.cluster.call_within(self.bind().await?, request.clone(), ask);
+            let page = called.await.map_err(|error| error.of_feature(RETRIES))?.answer;
+            retried += u64::from(page.retried);
+            if page.cursor.is_empty() {
+                return Ok(retried);
+            }
+            request.cursor = page.cursor;
+        }
     }
 
     fn run_id(&self, key: &str, name: &str) -> RunId {

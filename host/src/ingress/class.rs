@@ -227,6 +227,7 @@ impl Class {
                 }
             }
             ("workflows", None) => traced("/workflows").role_in_keyspace(Role::Read),
+            ("workflows", Some("retry")) => traced("/workflows/retry").role_in_keyspace(Role::Read),
             ("live", None) => {
                 Class { takes_end_users: true, ..traced("/live") }.lasting(Kind::Watch)
             }
@@ -280,7 +281,10 @@ impl Class {
             )
             | ("raftkv.v1.StateMachine", "Apply" | "Query")
             | ("raftkv.v1.Transactions", "Transact" | "TransactExact")
-            | ("raftkv.v1.Workflows", "List" | "Show" | "Cancel")
+            | (
+                "raftkv.v1.Workflows",
+                "List" | "Show" | "ShowFrom" | "Cancel" | "Retry" | "RetryHeld",
+            )
             | ("raftkv.v1.Objects", "Call" | "List" | "Show" | "Describe") => {
                 traced.role_in_keyspace(Role::Read)
             }

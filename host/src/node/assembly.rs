@@ -90,6 +90,8 @@ pub(super) fn start_following(node: &LocalNode, parts: &Parts) -> JoinSet<()> {
     let wakes = WakeScheduler::new(node).with_quotas(Arc::clone(&parts.routing));
     keep(&mut tasks, "wakes", &Arc::new(wakes), WakeScheduler::run);
     keep(&mut tasks, "messages", &parts.router, Couriers::run);
+    let objects = Arc::clone(&parts.objects);
+    keep(&mut tasks, "runs", &parts.agent, move |agent| agent.keep_held_runs(Arc::clone(&objects)));
     keep(&mut tasks, "transactions", &parts.router, Transactions::recover);
     let Resources { cores, memory_bytes } = Resources::detect();
     keep(&mut tasks, "history", &parts.agent, move |agent| agent.keep_history(cores, memory_bytes));

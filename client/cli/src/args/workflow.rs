@@ -14,15 +14,21 @@ pub enum WorkflowCommand {
         /// Only objects of this type.
         #[arg(long = "type", value_name = "TYPE")]
         object_type: Option<String>,
-        /// Only runs with this status.
-        #[arg(long, value_parser = ["running", "done", "failed", "cancelled"])]
+        /// Only runs with this status. A held run is also running.
+        #[arg(long, value_parser = ["running", "held", "done", "failed", "cancelled"])]
         status: Option<String>,
         /// Print at most N runs.
         #[arg(long, value_name = "N")]
         limit: Option<u64>,
     },
     /// Print a run and its steps as JSON.
-    Show(Run),
+    Show {
+        #[command(flatten)]
+        run: Run,
+        /// Leave out the first N steps, and print up to 200; by default, the last 200.
+        #[arg(long, value_name = "N")]
+        from: Option<u32>,
+    },
     /// Wait for a run's end, and print it. Exit with 4 if it failed or was cancelled.
     Wait {
         #[command(flatten)]
@@ -38,6 +44,28 @@ pub enum WorkflowCommand {
         /// End it at once, without running its code.
         #[arg(long)]
         force: bool,
+    },
+    /// Let a held run, or all of them, try again now.
+    Retry {
+        /// The object's key.
+        #[arg(
+            id = "object",
+            value_name = "KEY",
+            required_unless_present = "all",
+            requires = "name"
+        )]
+        key: Option<String>,
+        /// The name under which the object started the run.
+        name: Option<String>,
+        /// All held runs of the keyspace.
+        #[arg(long, conflicts_with = "object")]
+        all: bool,
+        /// With --all: only objects whose keys begin with this.
+        #[arg(long, conflicts_with = "object")]
+        prefix: Option<String>,
+        /// The object type; with --all, only objects of this type.
+        #[arg(long = "type", value_name = "TYPE")]
+        object_type: Option<String>,
     },
 }
 

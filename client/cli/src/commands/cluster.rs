@@ -52,6 +52,7 @@ impl<W: Write> Session<'_, W> {
         });
         let mut text =
             text::cluster::overview(&cluster, &faults, now()) + &text::outbox::backlogs(&backlogs);
+        text += &self.held_runs(&backlogs).await;
         let mut object = json::cluster::state(&cluster);
         if !faults.is_empty() {
             object["faults"] = json::of(&faults);

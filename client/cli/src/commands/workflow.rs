@@ -1,22 +1,26 @@
-//! Lists, shows, awaits and cancels workflow runs.
+//! Lists, shows, awaits, cancels and retries workflow runs.
 
-use std::{io::Write, time::Duration};
+use std::{convert::Infallible, io::Write, time::Duration};
 
-use raft_kv_client::{
-    FailingTimersRequest, ListRunsRequest, Objects, OutboxRequest, RaftKVClient, WorkflowRun,
-};
-use raft_kv_text::{escape_bytes, escape_json};
+use futures::future::join_all;
+use raft_kv_client::{KeyspaceBacklog, ListRunsRequest, Objects, RaftKVClient, WorkflowRun};
+use raft_kv_text::{escape, escape_json};
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
-use super::{Session, object::suggest_keyspace, timer::time_of, write_json};
+use super::{Session, object::suggest_keyspace, timer::time_of};
 use crate::{
     Failure,
     args::{Output, Run, WorkflowCommand},
-    text::table,
+    text::{outbox::held_runs, table},
 };
 
 /// The runs that one request asks for, and that one table has.
 const PAGE_RUNS: usize = 1000;
+/// The most keyspaces whose held runs `status` describes.
+const KEYSPACES_SHOWN: usize = 10;
+/// How often a wait looks whether its run is held.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 impl<W: Write> Session<'_, W> {
     pub(super) async fn workflow(self, command: WorkflowCommand) -> Result<(), Failure> {
@@ -41,60 +45,119 @@ impl<W: Write> Session<'_, W> {
                 let mut request = ListRunsRequest::default();
                 request.object_type = object_type.unwrap_or_default();
                 (request.prefix, request.status) = (prefix, status.unwrap_or_default());
-                self.warn_of_holds(client, None).await;
                 self.list_runs(objects, request, limit.unwrap_or(u64::MAX)).await
             }
-            WorkflowCommand::Show(run) => {
-                let run = owner(&run).run(&run.key, &run.name).await?;
-                self.warn_of_holds(client, Some(&run)).await;
+            WorkflowCommand::Show { run, from } => {
+                let run = match from {
+                    Some(from) => owner(&run).run_from(&run.key, &run.name, from).await?,
+                    None => owner(&run).run(&run.key, &run.name).await?,
+                };
+                warnings(&run).iter().for_each(|warning| self.warn(warning));
                 self.print_json(&run.json)
             }
             WorkflowCommand::Wait { run, within } => {
-                let wait = within.unwrap_or(Duration::MAX);
-                let run = owner(&run).await_run(&run.key, &run.name, wait).await?;
-                self.warn_of_holds(client, Some(&run)).await;
-                self.print_json(&run.json)?;
-                match &*run.status {
-                    "done" => Ok(()),
-                    "running" => Err(Failure::RunGoesOn),
-                    _ => Err(Failure::RunNotDone(run.status)),
-                }
+                self.await_run(&owner(&run), &run, within.unwrap_or(Duration::MAX)).await
             }
             WorkflowCommand::Cancel { run, force } => {
-                owner(&run).cancel_run(&run.key, &run.name, force).await?;
-                match self.output {
-                    Output::Text => {
-                        writeln!(self.out, "cancelled, unless it had ended: see `workflow wait`")?
-                    }
-                    Output::Json => {
-                        write_json(self.out, &json!({ "key": run.key, "name": run.name }))?
-                    }
-                }
-                Ok(())
+                self.cancel_run(&owner(&run), &run, force).await
+            }
+            WorkflowCommand::Retry { key: Some(key), name: Some(name), object_type, .. } => {
+                let run = Run { key, name, object_type };
+                let retried = owner(&run).retry_run(&run.key, &run.name).await?;
+                let text = match retried {
+                    true => "retried: `workflow show` tells whether it goes on\n",
+                    false => "not retried: the run has ended\n",
+                };
+                self.print(text, [json!({ "key": run.key, "name": run.name, "retried": retried })])
+            }
+            WorkflowCommand::Retry { prefix, object_type, .. } => {
+                let objects =
+                    object_type.map_or_else(|| objects.clone(), |name| objects.of_type(&name));
+                let retried = objects.retry_held_runs(&prefix.unwrap_or_default()).await?;
+                self.print(
+                    &format!("{} retried\n", held_runs(retried)),
+                    [json!({ "retried": retried })],
+                )
             }
         }
     }
 
-    /// A failed step changes nothing in its run, so only timers and the outbox tell of it. They need the role `admin`.
-    async fn warn_of_holds(&self, client: &RaftKVClient, run: Option<&WorkflowRun>) {
-        if self.output == Output::Json || run.is_some_and(|run| run.status != "running") {
-            return;
+    async fn await_run(self, objects: &Objects, id: &Run, wait: Duration) -> Result<(), Failure> {
+        let run = tokio::select! {
+            run = objects.await_run(&id.key, &id.name, wait) => run?,
+            never = self.report_holds(objects, id), if self.output == Output::Text => match never {},
+        };
+        self.print_json(&run.json)?;
+        match &*run.status {
+            "done" => Ok(()),
+            "running" => Err(cause_of_hold(&run).map_or(Failure::RunGoesOn, Failure::RunHeld)),
+            _ => Err(Failure::RunNotDone(run.status)),
         }
-        let mut request = FailingTimersRequest::default();
-        request.key = run.map(|run| run.key.clone()).unwrap_or_default().into();
-        let (timers, outbox) =
-            tokio::join!(client.failing_timers(request), client.outbox(OutboxRequest::default()));
-        let (timers, messages) =
-            (timers.unwrap_or_default().timers, outbox.unwrap_or_default().messages);
-        let timers = timers.iter().map(|timer| ("timer", &timer.key, &timer.error));
-        let messages = messages.iter().map(|message| ("outbox", &message.sender, &message.error));
-        let first = timers.chain(messages).find(|(_, key, error)| {
-            !error.is_empty() && run.is_none_or(|run| key[..] == *run.key.as_bytes())
-        });
-        if let Some((command, key, error)) = first {
-            let key = escape_bytes(key);
-            self.warn(&format!("a run of {key} may be held (see `{command} list`): {error}"));
+    }
+
+    /// Warns of each new cause. The wait itself reports a run that cannot be read.
+    async fn report_holds(&self, objects: &Objects, id: &Run) -> Infallible {
+        let mut reported = None;
+        loop {
+            if let Ok(run) = objects.run(&id.key, &id.name).await {
+                let cause = cause_of_hold(&run);
+                if let Some(cause) = cause.as_ref().filter(|_| cause != reported) {
+                    self.warn(&held_warning(cause));
+                }
+                reported = cause;
+            }
+            sleep(LOOK_EVERY).await;
         }
+    }
+
+    async fn cancel_run(self, objects: &Objects, id: &Run, force: bool) -> Result<(), Failure> {
+        objects.cancel_run(&id.key, &id.name, force).await?;
+        let mut object = json!({ "key": id.key, "name": id.name });
+        // A user who may cancel a run may lack the role to read it.
+        let Ok(run) = objects.run(&id.key, &id.name).await else {
+            return self.print(
+                "the cancellation is accepted; the run's status cannot be read\n",
+                [object],
+            );
+        };
+        object["status"] = json!(run.status);
+        let text = match (&*run.status, cause_of_hold(&run)) {
+            ("cancelled", _) => "cancelled".to_owned(),
+            ("running", None) => "cancelling: `workflow wait` awaits its end".to_owned(),
+            ("running", Some(cause)) => {
+                format!("cancelling, but held until it is fixed or cancelled with --force: {cause}")
+            }
+            (status, _) => format!("the run has ended as {status}"),
+        };
+        self.print(&format!("{}\n", escape(&text)), [object])
+    }
+
+    /// The part of `status` on held runs. A cause may quote data, so it is read with the user's own roles.
+    pub(super) async fn held_runs(&self, backlogs: &[KeyspaceBacklog]) -> String {
+        let held = Vec::from_iter(backlogs.iter().filter(|backlog| backlog.held_runs > 0));
+        if held.is_empty() || self.output == Output::Json {
+            return String::new();
+        }
+        let client = self.builder.clone().connect().await.ok();
+        let line = async |backlog: &&KeyspaceBacklog| {
+            let (keyspace, count) = (&backlog.keyspace, held_runs(backlog.held_runs));
+            let mut request = ListRunsRequest::default();
+            request.status = "held".to_owned();
+            let page = match &client {
+                Some(client) => client.keyspace(keyspace).objects().runs(request).await.ok(),
+                None => None,
+            };
+            let cause = page.and_then(|page| cause_of_hold(page.runs.first()?));
+            let cause = cause.map(|cause| format!("  {}\n", escape(&cause))).unwrap_or_default();
+            format!("{keyspace} has {count}: see `workflow list --status held`\n{cause}")
+        };
+        let mut text =
+            format!("\n{}", join_all(held.iter().take(KEYSPACES_SHOWN).map(line)).await.concat());
+        if let more @ 1.. = held.len().saturating_sub(KEYSPACES_SHOWN) {
+            text +=
+                &format!("and {more} more: --output json shows the held runs of all keyspaces\n");
+        }
+        text
     }
 
     async fn list_runs(
@@ -129,10 +192,48 @@ impl<W: Write> Session<'_, W> {
     }
 }
 
+fn cause_of_hold(run: &WorkflowRun) -> Option<String> {
+    let all: Value = serde_json::from_str(&run.json).ok()?;
+    let is_held = run.status == "running" && all["error"]["name"] == "held";
+    all["error"]["message"].as_str().filter(|_| is_held).map(str::to_owned)
+}
+
+fn held_warning(cause: &str) -> String {
+    format!("the run is held until its cause is fixed (see `workflow retry`): {cause}")
+}
+
+/// Why a run does not get on, and which steps are left out.
+fn warnings(run: &WorkflowRun) -> Vec<String> {
+    let all: Value = serde_json::from_str(&run.json).unwrap_or_default();
+    let steps = all["steps"].as_array().map_or(&[][..], Vec::as_slice);
+    let first = all["first_step"].as_u64().unwrap_or(0);
+    let mut numbered = (first + 1..).zip(steps).filter(|(_, step)| step["status"] == "waiting");
+    let failing = || {
+        numbered.find_map(|(number, step)| {
+            Some(format!(
+                "step {number} waits for another attempt: {}",
+                step["last_error"].as_str()?
+            ))
+        })
+    };
+    let trouble = cause_of_hold(run).map(|cause| held_warning(&cause)).or_else(failing);
+    let shown = steps.len() as u64;
+    let part = all["step_count"].as_u64().filter(|count| *count > shown).map(|count| {
+        format!(
+            "{shown} of {count} steps are shown, after the first {first}: --from N gives others"
+        )
+    });
+    trouble.into_iter().chain(part).collect()
+}
+
 fn as_row(run: WorkflowRun) -> [String; 7] {
     let all: Value = serde_json::from_str(&run.json).unwrap_or_default();
-    let is_cancelling = run.status == "running" && all["cancelling"] == true;
-    let status = if is_cancelling { "cancelling".to_owned() } else { run.status };
+    let status = match (cause_of_hold(&run).is_some(), all["cancelling"] == true) {
+        (true, true) => "held, cancelling".to_owned(),
+        (true, false) => "held".to_owned(),
+        (false, true) if run.status == "running" => "cancelling".to_owned(),
+        (false, _) => run.status,
+    };
     let started = all["started_ms"].as_u64().map(time_of).unwrap_or_default();
     let error = all["error"]["message"].as_str().unwrap_or_default().to_owned();
     [run.object_type, run.key, run.name, run.workflow, status, started, error]

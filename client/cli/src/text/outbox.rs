@@ -50,9 +50,15 @@ pub fn counts(waiting: u64, dead: u64, state: &str) -> String {
     }
 }
 
+pub fn held_runs(count: u64) -> String {
+    format!("{count} held run{}", if count == 1 { "" } else { "s" })
+}
+
 /// The part of `status` on outboxes, those with warnings or dead letters first.
 pub fn backlogs(backlogs: &[KeyspaceBacklog]) -> String {
-    let mut shown = Vec::from_iter(backlogs);
+    let has_messages = |it: &&KeyspaceBacklog| it.waiting + it.dead > 0 || !it.warnings.is_empty();
+    let mut shown = Vec::from_iter(backlogs.iter().filter(has_messages));
+    let more = shown.len().saturating_sub(BACKLOGS_SHOWN);
     shown.sort_by_key(|backlog| (backlog.warnings.is_empty(), backlog.dead == 0));
     let mut text = String::from(if shown.is_empty() { "" } else { "\n" });
     for backlog in shown.into_iter().take(BACKLOGS_SHOWN) {
@@ -64,7 +70,7 @@ pub fn backlogs(backlogs: &[KeyspaceBacklog]) -> String {
         text.push('\n');
         text.extend(backlog.warnings.iter().map(|warning| format!("  {}\n", escape(warning))));
     }
-    if let more @ 1.. = backlogs.len().saturating_sub(BACKLOGS_SHOWN) {
+    if more > 0 {
         text += &format!("and {more} more: --output json shows all outboxes\n");
     }
     text

@@ -1,4 +1,4 @@
-//! The metrics of keyspaces: twelve lines for each, and one for each shard outside `default`.
+//! The metrics of keyspaces: thirteen lines for each, and one for each shard outside `default`.
 
 use std::sync::{
     Arc,
@@ -61,6 +61,8 @@ pub(super) fn write(page: &mut Page, keyspaces: &[KeyspaceFigures]) {
     gauge("raftkv_outbox_waiting_messages", help, |one| one.backlog.waiting);
     let help = "A keyspace's dead letters in the shards that this node leads";
     gauge("raftkv_outbox_dead_letters", help, |one| one.backlog.dead);
+    let help = "A keyspace's held workflow runs in the shards that this node leads";
+    gauge("raftkv_workflow_held_runs", help, |one| one.backlog.held_runs);
     let help = "A keyspace's locked slots in the shards that this node leads";
     gauge("raftkv_transaction_locks", help, |one| one.locks);
     let help = "Age of a keyspace's oldest lock in the shards that this node leads";

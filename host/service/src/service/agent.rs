@@ -17,10 +17,13 @@ mod plugins;
 mod replicas;
 mod revival;
 
-use std::sync::{Arc, atomic::AtomicBool};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 use raft_kv_controller::BalancerConfig;
-use raft_lite::MultiRaft;
+use raft_lite::{GroupId, MultiRaft};
 use tokio::sync::watch;
 
 use super::{
@@ -65,6 +68,8 @@ pub struct NodeAgent {
     is_upgraded: AtomicBool,
     zones_heard: members::Heard,
     cuts: cut::Cuts,
+    /// The number of held workflow runs in each shard that this node leads.
+    held_runs: parking_lot::Mutex<BTreeMap<GroupId, u64>>,
     history: parking_lot::Mutex<inspect::Recorded>,
 }
 
@@ -82,6 +87,7 @@ impl NodeAgent {
             admission: Arc::clone(&router.admission),
             founding: Arc::default(),
             cuts: cut::Cuts::default(),
+            held_runs: Default::default(),
             history: Default::default(),
             removed: watch::Sender::new(false),
             is_upgraded: AtomicBool::new(false),

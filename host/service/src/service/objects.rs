@@ -33,6 +33,7 @@ pub use interfaces::Described;
 use interfaces::Interfaces;
 pub(super) use interfaces::interface_in;
 pub use list::{KeyPage, ListRequest};
+pub(super) use runs::{HELD, Members, cursor_after};
 pub use transact::{Action, NamedCall};
 pub use web::{EndUser, Visitor};
 

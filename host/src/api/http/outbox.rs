@@ -40,7 +40,7 @@ pub(super) fn add_to(routes: Routes) -> Routes {
 struct MessageSelection {
     /// `waiting` or `dead`. By default a list has both, and a change covers dead letters.
     state: Option<String>,
-    /// Only the messages to `keyspace:NAME` or `endpoint:NAME`.
+    /// Only the messages to `keyspace:NAME`, `endpoint:NAME` or `turn:WORKFLOW`.
     destination: Option<String>,
     /// Only the messages that this key has sent.
     sender: Option<String>,
@@ -119,10 +119,10 @@ struct OutboxMessage {
     /// In place of a sender that is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     sender_base64: Option<String>,
-    /// The destination's kind: `keyspace` or `endpoint`.
+    /// The destination's kind: `keyspace`, `endpoint`, or `turn` if a run waits for its workflow's code.
     kind: String,
     destination: String,
-    /// The target's key, or the path of an HTTP request.
+    /// The target's key, the path of an HTTP request, or the name of a turn's run.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
     /// In place of a key that is not UTF-8.
@@ -173,7 +173,7 @@ impl From<v1::OutboxMessage> for OutboxMessage {
 
 #[derive(Serialize, utoipa::ToSchema)]
 struct Backlogs {
-    /// The keyspaces with messages or warnings.
+    /// The keyspaces with messages, held runs or warnings.
     keyspaces: Vec<KeyspaceBacklog>,
     /// The nodes that did not answer. The totals lack any shards that they lead.
     missing_nodes: Vec<String>,
@@ -188,6 +188,8 @@ struct KeyspaceBacklog {
     oldest_age_ms: u64,
     /// Why messages wait, and which nodes lack a granted endpoint.
     warnings: Vec<String>,
+    /// The workflow runs that cannot go on.
+    held_runs: u64,
 }
 
 /// Lists waiting messages and dead letters.
@@ -279,8 +281,10 @@ async fn run(
 async fn list_backlogs(State(Fronts(parts)): State<Fronts>) -> Json<Backlogs> {
     let v1::BacklogsResponse { keyspaces, missing_nodes, .. } = parts.agent.backlogs().await;
     let keyspaces = keyspaces.into_iter().map(|backlog| {
-        let v1::KeyspaceBacklog { keyspace, waiting, dead, oldest_age_ms, warnings, .. } = backlog;
-        KeyspaceBacklog { keyspace, waiting, dead, oldest_age_ms, warnings }
+        let v1::KeyspaceBacklog {
+            keyspace, waiting, dead, oldest_age_ms, warnings, held_runs, ..
+        } = backlog;
+        KeyspaceBacklog { keyspace, waiting, dead, oldest_age_ms, warnings, held_runs }
     });
     Json(Backlogs { keyspaces: keyspaces.collect(), missing_nodes })
 }

@@ -5,9 +5,10 @@ use std::num::NonZeroU64;
 use axum::extract::State;
 use bytes::Bytes;
 use http::request::Parts;
-use raft_kv_proto::v1::{ListRunsRequest, RunId};
+use raft_kv_proto::v1::{ListRunsRequest, RetryHeldRunsRequest, RunId};
 use serde::Deserialize;
-use utoipa::openapi::path::HttpMethod::{Delete, Get};
+use serde_json::json;
+use utoipa::openapi::path::HttpMethod::{Delete, Get, Post};
 
 use super::{
     Answer, Fronts,
@@ -22,7 +23,7 @@ use super::{
 const RUN_PATH: &str = "/objects/{object}/workflows/{run}";
 
 #[derive(utoipa::OpenApi)]
-#[openapi(paths(list_runs, show_run, cancel_run))]
+#[openapi(paths(list_runs, show_run, cancel_run, retry_run, retry_held_runs))]
 struct Description;
 
 pub(super) fn add_to(routes: Routes) -> Routes {
@@ -31,6 +32,8 @@ pub(super) fn add_to(routes: Routes) -> Routes {
         .serve(Get, "/workflows", list_runs)
         .serve(Get, RUN_PATH, show_run)
         .serve(Delete, RUN_PATH, cancel_run)
+        .serve(Post, "/objects/{object}/workflows/{run}/retry", retry_run)
+        .serve(Post, "/workflows/retry", retry_held_runs)
 }
 
 #[derive(Deserialize, utoipa::IntoParams)]
@@ -39,7 +42,7 @@ struct Selection {
     /// Only the runs of this object type.
     #[serde(rename = "type")]
     object_type: Option<String>,
-    /// Only those that are `running`, `done`, `failed` or `cancelled`.
+    /// Only those that are `running`, `done`, `failed` or `cancelled`, or the running ones that are `held`.
     status: Option<String>,
     /// Maximum number of runs; 100 by default, and capped at 10,000.
     #[param(value_type = Option<u64>, minimum = 1)]
@@ -64,6 +67,21 @@ struct Force {
     force: bool,
 }
 
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+struct Steps {
+    /// The number of steps to leave out. Without it, a long run has its last 200. Not with `wait`.
+    from: Option<u32>,
+}
+
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+struct OfType {
+    /// Only the runs of this object type.
+    #[serde(rename = "type")]
+    object_type: Option<String>,
+}
+
 /// Lists workflow runs by type, key and name. A page can be short or empty and still have a cursor.
 #[utoipa::path(
     get, path = "/workflows", tag = "objects",
@@ -78,10 +96,10 @@ async fn list_runs(State(Fronts(parts)): State<Fronts>, head: Parts) -> Answer {
     request.limit = limit.map_or(0, |limit| limit.get().try_into().unwrap_or(u32::MAX));
     request.prefix = text("prefix", bytes_parameter(&head, "prefix", PREFIX_HEADER)?)?;
     request.cursor = text("cursor", bytes_parameter(&head, "cursor", CURSOR_HEADER)?)?;
-    let page = parts.objects.runs(&request, call_of(&head.extensions)).await;
+    let page = parts.agent.list_runs(&parts.objects, &request, call_of(&head.extensions)).await;
     let page = page.map_err(ApiError::of_objects)?;
     let runs = Vec::from_iter(page.runs.into_iter().map(|run| run.json)).join(",");
-    let cursor = serde_json::json!(Some(page.cursor).filter(|cursor| !cursor.is_empty()));
+    let cursor = json!(Some(page.cursor).filter(|cursor| !cursor.is_empty()));
     json(parts.admission.answers().hold(format!(r#"{{"runs":[{runs}],"cursor":{cursor}}}"#).into()))
 }
 
@@ -89,7 +107,7 @@ async fn list_runs(State(Fronts(parts)): State<Fronts>, head: Parts) -> Answer {
 #[utoipa::path(
     get, path = "/objects/{object}/workflows/{run}", tag = "objects",
     params(
-        Target, ("run" = String, Path), Address,
+        Target, ("run" = String, Path), Address, Steps,
         ("wait" = Option<String>, Query, description = "Waits for the run's end, up to `5m`."),
     ),
     responses((status = 200, body = Object), (status = 404, body = ErrorBody))
@@ -97,11 +115,16 @@ async fn list_runs(State(Fronts(parts)): State<Fronts>, head: Parts) -> Answer {
 async fn show_run(State(Fronts(parts)): State<Fronts>, head: Parts) -> Answer {
     let (id, call, wait) =
         (run_id(&head)?, call_of(&head.extensions), query_bytes(&head.uri, "wait")?);
+    let Steps { from } = parameters(&head.uri)?;
     drop(head);
-    let run = match wait.map(|wait| duration("wait", &text("wait", wait)?)).transpose()? {
-        None => Box::pin(parts.objects.run(&id, call)).await,
-        wait => parts.live.await_run(&id, wait, call).await,
+    let run = match (wait.map(|wait| duration("wait", &text("wait", wait)?)).transpose()?, from) {
+        (None, None) => Box::pin(parts.objects.run(&id, call)).await,
+        (None, Some(from)) => Box::pin(parts.objects.run_from(&id, from, call)).await,
+        (wait, None) => parts.live.await_run(&id, wait, call).await,
+        _ => return Err(ApiError::bad_request("a wait gives the last steps: leave out `from`")),
     };
+    let run = run.map_err(ApiError::of_objects)?;
+    let run = Box::pin(parts.agent.explain_run(&parts.objects, run, call)).await;
     json(parts.admission.answers().hold(run.map_err(ApiError::of_objects)?.json.into()))
 }
 
@@ -120,6 +143,39 @@ async fn cancel_run(State(Fronts(parts)): State<Fronts>, token: WriteId, head: P
         .await
         .map_err(ApiError::of_objects)?;
     json(Bytes::from_static(b"null"))
+}
+
+/// Lets a held run try again now. A repeat does no harm.
+#[utoipa::path(
+    post, path = "/objects/{object}/workflows/{run}/retry", tag = "objects",
+    params(Target, ("run" = String, Path), Address),
+    responses(
+        (status = 200, body = Object, description = "`retried` is false if the run has ended."),
+        (status = 404, body = ErrorBody),
+    )
+)]
+async fn retry_run(State(Fronts(parts)): State<Fronts>, head: Parts) -> Answer {
+    let (id, call) = (run_id(&head)?, call_of(&head.extensions));
+    let retried = parts.agent.retry_run(&parts.objects, &id, call).await;
+    json(json!({ "retried": retried.map_err(ApiError::of_objects)? }).to_string().into())
+}
+
+/// Retries a page of up to 100 held runs. A page can be empty and still have a cursor.
+#[utoipa::path(
+    post, path = "/workflows/retry", tag = "objects",
+    params(KeyRange, OfType),
+    responses((status = 200, body = Object, description = "The number `retried`, and a `cursor` or null."))
+)]
+async fn retry_held_runs(State(Fronts(parts)): State<Fronts>, head: Parts) -> Answer {
+    let (OfType { object_type }, call) = (parameters(&head.uri)?, call_of(&head.extensions));
+    let mut request = RetryHeldRunsRequest::default();
+    request.object_type = object_type.unwrap_or_default();
+    request.prefix = text("prefix", bytes_parameter(&head, "prefix", PREFIX_HEADER)?)?;
+    request.cursor = text("cursor", bytes_parameter(&head, "cursor", CURSOR_HEADER)?)?;
+    let page = parts.agent.retry_held_runs(&parts.objects, request, call).await;
+    let page = page.map_err(ApiError::of_objects)?;
+    let cursor = Some(page.cursor).filter(|cursor| !cursor.is_empty());
+    json(json!({ "retried": page.retried, "cursor": cursor }).to_string().into())
 }
 
 fn run_id(head: &Parts) -> Result<RunId, ApiError> {

@@ -39,7 +39,9 @@ async fn grpc_codes(node: &Node, token: &str) -> Vec<(&'static str, Code)> {
     (run.key, run.name) = ("b".into(), "run".into());
     let (mut end, mut cancel) = (v1::WaitForRunRequest::default(), v1::CancelRunRequest::default());
     (end.run, cancel.run) = (Some(run.clone()), Some(run.clone()));
-    let runs = v1::ListRunsRequest::default();
+    let (runs, held) = (v1::ListRunsRequest::default(), v1::RetryHeldRunsRequest::default());
+    let mut steps = v1::ShowRunFromRequest::default();
+    steps.run = Some(run.clone());
     let mut live = v1::live_client::LiveClient::new(node.channel().await);
     let mut queries = v1::SubscribeRequest::default();
     queries.queries.push(v1::LiveQuery::default());
@@ -88,6 +90,9 @@ async fn grpc_codes(node: &Node, token: &str) -> Vec<(&'static str, Code)> {
         ("/raftkv.v1.Transactions/TransactExact", code(exact)),
         ("/raftkv.v1.Live/Subscribe", code(live.subscribe(signed(token, queries)).await)),
         ("/raftkv.v1.Workflows/List", code(workflows.list(signed(token, runs)).await)),
+        ("/raftkv.v1.Workflows/Retry", code(workflows.retry(signed(token, run.clone())).await)),
+        ("/raftkv.v1.Workflows/RetryHeld", code(workflows.retry_held(signed(token, held)).await)),
+        ("/raftkv.v1.Workflows/ShowFrom", code(workflows.show_from(signed(token, steps)).await)),
         ("/raftkv.v1.Workflows/Show", code(workflows.show(signed(token, run)).await)),
         ("/raftkv.v1.Workflows/Wait", code(workflows.wait(signed(token, end)).await)),
         ("/raftkv.v1.Workflows/Cancel", code(workflows.cancel(signed(token, cancel)).await)),

@@ -30,7 +30,7 @@ const ANY_USER: [&str; 6] = [
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
 ];
 /// Their keys are checked one by one, so `keys` has to try each of them.
-pub(super) const KEYS: [&str; 43] = [
+pub(super) const KEYS: [&str; 48] = [
     "GET /kv",
     "GET /kv/{key}",
     "PUT /kv/{key}",
@@ -50,6 +50,8 @@ pub(super) const KEYS: [&str; 43] = [
     "GET /workflows",
     "GET /objects/{object}/workflows/{run}",
     "DELETE /objects/{object}/workflows/{run}",
+    "POST /objects/{object}/workflows/{run}/retry",
+    "POST /workflows/retry",
     "/raftkv.v1.Transactions/Transact",
     "/raftkv.v1.Transactions/TransactExact",
     "/raftkv.v1.Live/Subscribe",
@@ -57,6 +59,9 @@ pub(super) const KEYS: [&str; 43] = [
     "/raftkv.v1.Workflows/Show",
     "/raftkv.v1.Workflows/Wait",
     "/raftkv.v1.Workflows/Cancel",
+    "/raftkv.v1.Workflows/ShowFrom",
+    "/raftkv.v1.Workflows/Retry",
+    "/raftkv.v1.Workflows/RetryHeld",
     "/raftkv.v1.Objects/Call",
     "/raftkv.v1.Objects/List",
     "/raftkv.v1.Objects/Show",

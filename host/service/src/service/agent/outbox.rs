@@ -3,9 +3,12 @@
 
 mod backlog;
 mod filter;
+mod held;
 mod recall;
 mod request;
+mod runs;
 mod search;
+mod token;
 mod view;
 
 use std::{

@@ -1,6 +1,8 @@
-//! Workflow runs: one by its name, its cancellation, and lists. The plugin's SDK keeps them.
+//! Workflow runs: one by its name, its cancellation and retry, and lists. The plugin's SDK keeps them.
 
 mod page;
+mod retry;
+mod shown;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,8 +21,11 @@ use crate::{
     storage::Slot,
 };
 use page::{Page, Position, read_run};
+pub(in crate::service) use shown::Members;
 
-const STATUSES: [&str; 4] = ["running", "done", "failed", "cancelled"];
+/// The name of the error of a run that cannot go on, by which lists select such runs.
+pub(in crate::service) const HELD: &str = "held";
+const STATUSES: [&str; 5] = ["running", HELD, "done", "failed", "cancelled"];
 /// The slots that are asked together, which bounds their answers.
 const SLOTS_AT_ONCE: usize = 64;
 
@@ -34,8 +39,35 @@ struct Selection<'a> {
 }
 
 impl ObjectFront {
-    /// A run with its steps. It needs the same role as an object's state.
+    /// A run with its last steps. It needs the same role as an object's state.
     pub async fn run(&self, id: &RunId, options: CallOptions) -> Result<WorkflowRun, ServiceError> {
+        self.ask_for_run(id, None, options).await
+    }
+
+    /// The same with the steps that follow the first `from`.
+    pub async fn run_from(
+        &self,
+        id: &RunId,
+        from: u32,
+        options: CallOptions,
+    ) -> Result<WorkflowRun, ServiceError> {
+        let mut run = self.run(id, options).await?;
+        let mut members = Members::of(&run);
+        if members.get::<u64>("first_step").is_some() {
+            return self.ask_for_run(id, Some(from), options).await;
+        }
+        // A module counts the steps only of a long run, and one of an older SDK ignores `from`.
+        members.skip_steps(from as usize);
+        members.store_in(&mut run);
+        Ok(run)
+    }
+
+    async fn ask_for_run(
+        &self,
+        id: &RunId,
+        from: Option<u32>,
+        options: CallOptions,
+    ) -> Result<WorkflowRun, ServiceError> {
         let (space, slot, route) = self.locate(Some(id.key.as_bytes()), options)?;
         let described = self.interfaces.of(&route).await?;
         self.admit_inspection(&space, described.takes_caller, options)?;
@@ -46,7 +78,10 @@ impl ObjectFront {
             Bound::KeyBytes,
         )?;
         let owner = owner_of(id, &described.interface)?;
-        let request = json!({ "key": id.key, "name": id.name });
+        let mut request = json!({ "key": id.key, "name": id.name });
+        if let Some(from) = from {
+            request["from"] = json!(from);
+        }
         let query = types::query("$run", owner.added_name(), &request);
         let replies =
             self.router.query_slots((&route, &[slot]), query, Linearizable, options).await;
@@ -54,6 +89,17 @@ impl ObjectFront {
         let mut run = read_run(&owner.name, &reply.map_err(|error| explain(error, owner))?)?;
         self.router.fuel.explain_fuel_of_run(&mut run, space.keyspace);
         Ok(run)
+    }
+
+    /// The name of a run's type in its rows and tokens, which is empty for the main type.
+    pub(in crate::service) async fn stored_type_of(
+        &self,
+        run: &WorkflowRun,
+        options: CallOptions,
+    ) -> Result<String, ServiceError> {
+        let (_, described) = self.describe(Some(run.key.as_bytes()), options).await?;
+        let added = types::added_name(&described.interface, Some(&run.object_type))?;
+        Ok(added.unwrap_or_default().to_owned())
     }
 
     /// Cancels a run. With `force` it ends at once, and none of its code runs. The APIs use
@@ -132,6 +178,7 @@ impl ObjectFront {
                 break;
             }
         }
+        response.runs.retain(|run| request.status != HELD || Members::of(run).is_held());
         for run in &mut response.runs {
             self.router.fuel.explain_fuel_of_run(run, space.keyspace);
         }
@@ -182,8 +229,15 @@ impl ObjectFront {
         if !request.status.is_empty() {
             asked["status"] = json!(request.status);
         }
-        let query = types::query("$runs", is_added.then_some(*object_type), &asked);
-        let replies = self.router.query_slots(slots, query, Linearizable, options).await?;
+        let query = |asked: &_| types::query("$runs", is_added.then_some(*object_type), asked);
+        let mut replies =
+            self.router.query_slots(slots, query(&asked), Linearizable, options).await?;
+        // A module of an older SDK cannot select held runs, but marks those whose timers fail.
+        let is_refused = replies.iter().any(|reply| reply.as_ref().is_err_and(is_not_understood));
+        if request.status == HELD && is_refused {
+            asked["status"] = json!("running");
+            replies = self.router.query_slots(slots, query(&asked), Linearizable, options).await?;
+        }
         let pages = replies.into_iter().map(|reply| match reply {
             // During a canary, some shards run a module without workflows.
             Err(error) if is_not_understood(&error) => Ok(Page::default()),
@@ -228,6 +282,11 @@ fn check(request: &ListRunsRequest, key_bytes: usize) -> Result<(), ServiceError
     let limit = format!("one of {}", STATUSES.join(", "));
     let message = format!("status is {:?}: give {limit}", format!("{:.64}", request.status));
     Err(ServiceError::invalid("status", &limit, &message))
+}
+
+/// The cursor of the page that follows a run.
+pub(in crate::service) fn cursor_after(keyspace: KeyspaceId, run: &WorkflowRun) -> String {
+    cursor_of(keyspace, &run.object_type, Some((run.key.clone(), run.name.clone())))
 }
 
 fn cursor_of(keyspace: KeyspaceId, object_type: &str, after: Option<Position>) -> String {

@@ -40,10 +40,12 @@ struct ShardBacklog {
     oldest_age_ms: u64,
     #[prost(string, repeated, tag = "6")]
     troubles: Vec<String>,
+    #[prost(uint64, tag = "7")]
+    held_runs: u64,
 }
 
 impl NodeAgent {
-    /// The keyspaces that have messages or warnings. Asks all nodes: not for a hot path.
+    /// The keyspaces that have messages, held runs or warnings. Asks all nodes: not for a hot path.
     pub async fn backlogs(&self) -> BacklogsResponse {
         let mut response = BacklogsResponse::default();
         if self.meta.level() < FeatureLevel::APPLICATIONS {
@@ -95,9 +97,17 @@ impl NodeAgent {
                 dead: backlog.dead,
                 oldest_age_ms: backlog.oldest_ms.map_or(0, age_ms),
                 troubles: backlog.troubles.into_iter().take(MAX_WARNINGS + 1).collect(),
+                held_runs: 0,
             })
         });
-        shards.collect()
+        let mut shards = BTreeMap::from_iter(shards.map(|shard| (shard.group, shard)));
+        let held = self.held_runs.lock().clone();
+        for (group, held_runs) in held.into_iter().filter(|(group, _)| self.raft.leads(*group)) {
+            let Some(route) = table.group(group) else { continue };
+            let shard = shards.entry(group.0).or_default();
+            (shard.group, shard.keyspace, shard.held_runs) = (group.0, route.keyspace.0, held_runs);
+        }
+        shards.into_values().collect()
     }
 
     fn granted_endpoints(&self, keyspace: KeyspaceId) -> Vec<String> {
@@ -118,6 +128,7 @@ fn totals<'a>(
         let total = totals.entry(KeyspaceId(shard.keyspace)).or_default();
         total.waiting += shard.waiting;
         total.dead += shard.dead;
+        total.held_runs += shard.held_runs;
         total.oldest_age_ms = total.oldest_age_ms.max(shard.oldest_age_ms);
         for trouble in &shard.troubles {
             match total.warnings.len() {

@@ -1,9 +1,11 @@
-//! Selects messages by their sender, path or error, or as the requests of a workflow run.
+//! Selects messages by their sender, path or error, or as the steps of workflow runs.
 
 use bytes::Bytes;
 use prost::Message;
 use raft_kv_proto::v1::OutboxMessage;
 use raft_kv_topology::mail::{Letter, Scope};
+
+use super::token::StepToken;
 
 /// An empty field selects all.
 #[derive(Clone, PartialEq, Message)]
@@ -18,6 +20,9 @@ pub(super) struct Filter {
     pub(super) error: String,
     #[prost(message, optional, tag = "4")]
     pub(super) run: Option<OfRun>,
+    /// Only the letters of runs, and only with an error.
+    #[prost(bool, tag = "5")]
+    pub(super) only_failed_steps: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -27,9 +32,9 @@ pub(super) struct OfRun {
     pub(super) object_type: String,
     #[prost(string, tag = "2")]
     pub(super) name: String,
-    /// Requests from then on are those of a later run with this name.
-    #[prost(uint64, tag = "3")]
-    pub(super) before_ms: u64,
+    /// Only its requests. Those from then on belong to a later run with this name.
+    #[prost(uint64, optional, tag = "3")]
+    pub(super) requests_before_ms: Option<u64>,
 }
 
 impl Filter {
@@ -42,18 +47,17 @@ impl Filter {
             && shown.key.starts_with(&self.path)
             && shown.error.contains(&self.error)
             && self.run.as_ref().is_none_or(|run| run.has_sent(letter))
+            && (!self.only_failed_steps
+                || (!shown.error.is_empty() && StepToken::of(&letter.token).is_some()))
     }
 }
 
 impl OfRun {
-    /// The SDK's token of a step is `TYPE/wID/STEP/NAME`.
     fn has_sent(&self, letter: &Letter) -> bool {
-        let token =
-            Vec::from_iter(str::from_utf8(&letter.token).unwrap_or_default().splitn(4, '/'));
-        let [of, id, _, name] = token[..] else { return false };
-        (of, name) == (&self.object_type, &self.name)
-            && id.starts_with('w')
-            && letter.to.scope() == Scope::Endpoint
-            && letter.sent_ms < self.before_ms
+        let is_request =
+            |before_ms| letter.to.scope() == Scope::Endpoint && letter.sent_ms < before_ms;
+        StepToken::of(&letter.token)
+            .is_some_and(|token| token.object_type == self.object_type && token.name == self.name)
+            && self.requests_before_ms.is_none_or(is_request)
     }
 }

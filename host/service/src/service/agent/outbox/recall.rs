@@ -46,7 +46,8 @@ impl NodeAgent {
             search.end_slot = slot + 1;
             search.filter.sender = id.key.clone().into();
             let (object_type, name) = (object_type.clone(), id.name.clone());
-            search.filter.run = Some(OfRun { object_type, name, before_ms });
+            search.filter.run =
+                Some(OfRun { object_type, name, requests_before_ms: Some(before_ms) });
             asked.cursor = self.act_on(OutboxAction::Drop, search, &asked, options).await?.cursor;
             if asked.cursor.is_empty() {
                 return Ok(());

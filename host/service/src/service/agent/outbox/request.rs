@@ -57,7 +57,7 @@ pub(super) fn search_of(
 }
 
 fn filter_of(OutboxRequest { sender, path, error, .. }: &OutboxRequest) -> Filter {
-    Filter { sender: sender.clone(), path: path.clone(), error: error.clone(), run: None }
+    Filter { sender: sender.clone(), path: path.clone(), error: error.clone(), ..Filter::default() }
 }
 
 fn check(action: OutboxAction, asked: &OutboxRequest) -> Result<(), ServiceError> {
@@ -76,9 +76,9 @@ fn check(action: OutboxAction, asked: &OutboxRequest) -> Result<(), ServiceError
     } else if !["", WAITING, DEAD].contains(&state.as_str()) {
         Err(invalid("state", "waiting or dead"))
     } else if !destination.is_empty()
-        && !matches!(destination.split_once(':'), Some(("keyspace" | "endpoint", _)))
+        && !matches!(destination.split_once(':'), Some(("keyspace" | "endpoint" | "turn", _)))
     {
-        Err(invalid("destination", "keyspace:NAME or endpoint:NAME"))
+        Err(invalid("destination", "keyspace:NAME or endpoint:NAME, or turn:WORKFLOW"))
     } else if *limit > PAGE_MESSAGES {
         Err(invalid("limit", &format!("at most {PAGE_MESSAGES}")))
     } else if action != OutboxAction::List && *all == is_narrowed {

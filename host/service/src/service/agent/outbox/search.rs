@@ -41,6 +41,11 @@ impl Place {
     pub(super) fn at(slot: u32) -> Self {
         Place { slot, ..Place::default() }
     }
+
+    /// Whether a search has ended here because it was full.
+    pub(super) fn is_within_slot(&self) -> bool {
+        !self.row.is_empty()
+    }
 }
 
 #[derive(Message)]
@@ -89,6 +94,11 @@ pub(super) struct Item {
     pub(super) mend: Mend,
     #[prost(bool, tag = "4")]
     pub(super) has_callback: bool,
+    /// The letter's token and its whole sender, if the filter selects failed steps.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub(super) token: Bytes,
+    #[prost(bytes = "bytes", tag = "6")]
+    pub(super) sender: Bytes,
 }
 
 impl NodeAgent {
@@ -235,12 +245,16 @@ impl Scan {
         if is_wanted && filter.takes(&letter, &message) && Some(letter.number) <= from.last {
             message.id = format!("{}-{}", from.slot, letter.number);
             message.age_ms = self.now_ms.saturating_sub(letter.sent_ms);
-            self.found_bytes += message.encoded_len();
+            let [token, sender] = [&letter.token, &letter.from]
+                .map(|part| if filter.only_failed_steps { part.clone() } else { Bytes::new() });
+            self.found_bytes += message.encoded_len() + token.len() + sender.len();
             self.items.push(Item {
                 message,
                 slot: slot.0,
                 mend: Mend::of(&letter, MendAction::Retry),
                 has_callback: !letter.token.is_empty(),
+                token,
+                sender,
             });
         }
         Ok(ControlFlow::Continue(()))

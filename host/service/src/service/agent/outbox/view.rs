@@ -5,7 +5,7 @@ use raft_kv_proto::v1::OutboxMessage;
 use raft_kv_sdk::http::Response;
 use raft_kv_topology::mail::{DeadLetter, Letter, OutcomeKind, Scope};
 
-use super::{DEAD, WAITING};
+use super::{DEAD, WAITING, token::StepToken};
 use crate::wasm::split_call;
 
 /// Keys and errors are cut after this many bytes.
@@ -18,14 +18,20 @@ pub(super) fn of_letter(letter: &Letter, keyspace: &str) -> OutboxMessage {
         let line = str::from_utf8(&letter.key).ok().and_then(|line| line.split_once(' '));
         let (method, path) = line.unzip();
         ("endpoint", method, path.map_or(&letter.key[..], str::as_bytes))
+    } else if letter.to.scope() == Scope::Runner {
+        ("turn", None, StepToken::of(&letter.token).map_or(&[][..], |token| token.name.as_bytes()))
     } else {
         ("keyspace", split_call(&letter.payload).map(|(method, _)| method), &letter.key[..])
     };
-    let destination = if letter.to.scope() == Scope::Own { keyspace } else { &letter.to.name };
+    let destination = match letter.to.scope() {
+        Scope::Own => keyspace,
+        Scope::Runner => str::from_utf8(&letter.key).unwrap_or_default(),
+        _ => &letter.to.name,
+    };
     let method = method.filter(|name| name.len() <= LONGEST_METHOD).unwrap_or_default();
     let mut message = OutboxMessage::default();
     (message.state, message.sent_unix_ms) = (WAITING.to_owned(), letter.sent_ms);
-    (message.kind, message.destination) = (kind.to_owned(), destination.to_owned());
+    (message.kind, message.destination) = (kind.to_owned(), cut(destination));
     (message.sender, message.key) = (cut_key(&letter.from), cut_key(key));
     (message.method, message.bytes) = (method.to_owned(), letter.payload.len() as u32);
     message
