@@ -4,7 +4,7 @@
  */
 
 import { explain } from "../explain.js";
-import { host, running } from "../host.js";
+import { running } from "../host.js";
 import { project } from "../strict.js";
 import { type Shield, runs } from "./natives.js";
 
@@ -37,12 +37,14 @@ function shielded(kind: Shield, callback: unknown): unknown {
   };
 }
 
-Object.assign(host, {
+// The engine's functions have left that global by now.
+const value = {
   enter: (kind: Shield) => runs.shield(kind, true),
   leave: (kind: Shield) => runs.shield(kind, false),
   passing: holdIfBug,
   catching: (callback: unknown) => shielded(0, callback),
-});
+};
+Object.defineProperty(globalThis, "__raftkv", { value });
 
 for (const [name, kind] of [
   ["catch", 0],
