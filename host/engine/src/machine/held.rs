@@ -5,7 +5,7 @@
 use std::ops::ControlFlow;
 
 use super::{QueryError, ShardReader};
-use crate::storage::{ScanBounds, Slot};
+use crate::storage::{ScanBounds, Slot, data_key};
 
 /// The first bytes of the keys of summaries and of the index.
 const SUMMARIES: u8 = 11;
@@ -34,11 +34,12 @@ impl ShardReader {
     ) -> Result<Vec<HeldRun>, QueryError> {
         let (start, mut runs) = ([&[INDEX], after, &[0]].concat(), Vec::new());
         let bounds = ScanBounds::new(slot, &start, Some(&[INDEX + 1]), false);
+        let prefix_len = data_key(slot, &[INDEX]).len();
         self.view.scan(&bounds, &mut |key, _| {
             if runs.len() == most {
                 return ControlFlow::Break(());
             }
-            runs.push(HeldRun { run: key[1..].to_vec(), is_stale: true });
+            runs.push(HeldRun { run: key[prefix_len..].to_vec(), is_stale: true });
             ControlFlow::Continue(())
         })?;
         for held in &mut runs {

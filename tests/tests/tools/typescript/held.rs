@@ -129,7 +129,7 @@ fn runs_are_held_by_a_bug_and_go_on(has_new_rules: bool) {
     assert_eq!(club.run("workflow cancel a0 run"), "the run has ended as done\n");
 
     club.restart_without(&["wakes", "runs"]);
-    club.run("plugin rollback");
+    club.run("plugin rollback club");
     assert!(club.run("workflow retry b3 run").starts_with("retried"));
     club.wait_for_runs("b --status done", 1);
     assert_eq!(club.post("objects/b3/workflows/run/retry"), (200, json!({ "retried": false })));
@@ -252,7 +252,7 @@ async fn an_older_modules_dead_letters_and_failing_timers_are_held_runs() {
     assert_eq!(club.wait_for_runs("--status held", 2)[1]["key"], "sleeps");
 
     club.restart_without(&["wakes"]);
-    club.run("plugin rollback --allow-breaking");
+    club.run("plugin rollback seats");
     let next_attempt = || club.json("timer list sleeps")[0]["next_attempt_unix_ms"].clone();
     let before = next_attempt();
     assert_eq!(club.run("workflow retry --all"), "2 held runs retried\n");

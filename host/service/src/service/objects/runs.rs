@@ -51,14 +51,13 @@ impl ObjectFront {
         from: u32,
         options: CallOptions,
     ) -> Result<WorkflowRun, ServiceError> {
-        let mut run = self.run(id, options).await?;
+        let mut run = self.ask_for_run(id, Some(from), options).await?;
         let mut members = Members::of(&run);
-        if members.get::<u64>("first_step").is_some() {
-            return self.ask_for_run(id, Some(from), options).await;
+        // A module of an older SDK ignores `from`.
+        if members.get::<u64>("first_step").is_none() {
+            members.skip_steps(from as usize);
+            members.store_in(&mut run);
         }
-        // A module counts the steps only of a long run, and one of an older SDK ignores `from`.
-        members.skip_steps(from as usize);
-        members.store_in(&mut run);
         Ok(run)
     }
 

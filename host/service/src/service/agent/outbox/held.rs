@@ -30,8 +30,9 @@ const BEAT: Duration = Duration::from_secs(1);
 /// A count of a shard looks at this many rows of the index, and as many dead letters within these bytes.
 const COUNTED_ROWS: usize = 10_000;
 const COUNTED_BYTES: usize = 16 << 20;
-/// A shard is counted again after this many times the duration of its last count.
+/// A shard is counted again after this many times the duration of its last count, or of a long one.
 const COUNT_PAUSE_FACTOR: u32 = 100;
+const LONG_COUNT: Duration = Duration::from_millis(300);
 /// A node retries this many runs at once, and then pauses as long as that took, but at least for `PAUSE`.
 const RETRIED_AT_ONCE: usize = 32;
 const PAUSE: Duration = Duration::from_millis(50);
@@ -117,7 +118,7 @@ impl NodeAgent {
         let Some((count, took)) = self.read_shard(group, count).await else { return };
         self.held_runs.lock().insert(group, count);
         (led.counted_at, led.next_count) =
-            (Some(index), began + COUNT_PAUSE_FACTOR * took.min(BEAT));
+            (Some(index), began + COUNT_PAUSE_FACTOR * took.min(LONG_COUNT));
     }
 
     /// Says whether the shard has answered for some runs.
