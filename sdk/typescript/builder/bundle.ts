@@ -9,7 +9,7 @@ import * as esbuild from "esbuild";
 import type { Description, Lines } from "../src/description.js";
 import { optionalGlobals } from "./globals.js";
 import { ENTRY, Fault, LIBRARY, remedyForModule } from "./project.js";
-import { type Origin, PRELUDE, withShields } from "./shields.js";
+import { type Origin, withShields } from "./shields.js";
 
 /** Refuses the modules of Node.js, unless a package of that name stands in for one. */
 const withoutNode: esbuild.Plugin = {
@@ -39,8 +39,7 @@ export async function bundle(library: string, description: Description): Promise
   const code = description.$workflows ? withShields(bundled, mappings, origins) : bundled;
   const table = JSON.stringify(JSON.stringify(lines(sources, mappings)));
   const hash = createHash("sha256").update(code).digest().readUInt32BE() || 1;
-  const first = `__raftkv.lines = ${table}; __raftkv.code = ${String(hash)}; ${description.$workflows ? PRELUDE : ""}`;
-  return { code: `${first}\n${code}`, hasZones };
+  return { code: `__raftkv.lines = ${table}; __raftkv.code = ${String(hash)};\n${code}`, hasZones };
 }
 
 async function bundleWith(globals: string[], library: string, description: Description): Promise<Bundled> {

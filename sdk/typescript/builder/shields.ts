@@ -15,12 +15,8 @@ export type Origin = "author" | "package" | "library";
 
 type Insert = (position: number, text: string) => void;
 
-const HOST = "__raftkv_shields";
-/** Precedes the bundle, whose library deletes the global `__raftkv`. */
-export const PRELUDE = `const ${HOST} = __raftkv;`;
-
 const KINDS = { catch: 0, finally: 1 };
-const PASS_ON = ` catch (e) { ${HOST}.passing(e); throw e; }`;
+const PASS_ON = " catch (e) { __raftkv.passing(e); throw e; }";
 
 /** Gives the new code, and moves the columns in `mappings` to match. */
 export function withShields(code: string, mappings: SourceMapSegment[][], origins: Origin[]): string {
@@ -41,7 +37,7 @@ export function withShields(code: string, mappings: SourceMapSegment[][], origin
     }
     const callback = rejectionCallback(node);
     if (!callback || originOf(node) === "library") return;
-    insert(callback.getStart(), `${HOST}.catching(`);
+    insert(callback.getStart(), "__raftkv.catching(");
     insert(callback.end, ")");
   });
   insertions.sort((one, other) => one.position - other.position);
@@ -55,8 +51,8 @@ export function withShields(code: string, mappings: SourceMapSegment[][], origin
 
 function shield(block: ts.Block, kind: number, insert: Insert): void {
   if (!runsItself(block).some((node) => isAwait(node) || ts.isCallExpression(node))) return;
-  insert(block.getStart() + 1, ` ${HOST}.enter(${String(kind)}); try {`);
-  insert(block.end - 1, `} finally { ${HOST}.leave(${String(kind)}); } `);
+  insert(block.getStart() + 1, ` __raftkv.enter(${String(kind)}); try {`);
+  insert(block.end - 1, `} finally { __raftkv.leave(${String(kind)}); } `);
 }
 
 /** Reports an error that is sure to leave the statement, so that a bug holds the run before anything is undone. */
@@ -67,7 +63,7 @@ function announceErrors(node: ts.TryStatement, insert: Insert): void {
     const { statements } = clause.block;
     const rest = statements.slice(statements.findLastIndex((one) => mayLeave(one, clause)) + 1);
     if (rest[0] && rest.flatMap(runsItself).some(isAwait))
-      insert(rest[0].getStart(), `${HOST}.passing(${last.expression.getText()}); `);
+      insert(rest[0].getStart(), `__raftkv.passing(${last.expression.getText()}); `);
   }
   if (finallyBlock && runsItself(finallyBlock).some(isAwait) && !mayLeave(finallyBlock)) {
     insert(node.getStart(), clause ? "try { try { " : "try { ");
