@@ -1,5 +1,7 @@
 //! Nodes export the spans of requests to an OTLP collector, and never wait for it.
 
+mod outside;
+
 use std::{
     collections::BTreeSet,
     fs,

@@ -7,6 +7,7 @@ mod failures;
 mod hostile;
 mod hostile_commands;
 mod images;
+mod logs;
 mod notices;
 mod recursion;
 mod refusals;

@@ -41,8 +41,10 @@ fn failures_of_timers_messages_callbacks_and_workflows_name_key_and_method() {
     });
     assert_eq!(failed, "a armed, a nap, a refuse, b Bell.ring, c Bell.crack");
     let over_http = get("admin/plugin-log?key=a&failures=true").json();
-    assert_eq!(calls_in(over_http["lines"].as_array().unwrap()), "a armed, a nap, a refuse");
+    let of_a = calls_in(over_http["lines"].as_array().unwrap());
+    assert_eq!(of_a, "a armed, a nap, a refuse, c Bell.crack");
     assert!(run("plugin logs").text().contains("clock 0.1.0: begun\n"));
     let lines = run("plugin logs --object a").text();
-    assert!(lines.contains("clock 0.1.0: [a begin] begun\n") && !lines.contains("Bell"), "{lines}");
+    assert!(lines.contains("clock 0.1.0: [a begin] begun\n"), "{lines}");
+    assert!(lines.contains("[c Bell.crack, from a]") && !lines.contains("[b Bell"), "{lines}");
 }
