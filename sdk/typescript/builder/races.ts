@@ -102,12 +102,13 @@ export class Races {
     const { project } = this;
     const entry: Entry = { node: root, steps: [], chains: [] };
     const seen = [new Set<ts.Node>(), new Set<ts.Node>()];
+    const isSeen = (node: ts.Node): boolean => seen.some((nodes) => nodes.has(node));
     const visit = (node: ts.Node, isInFunction: boolean): void => {
       const known = seen[Number(isInFunction)] as Set<ts.Node>;
       // An `await` of the racing function has ended before the race begins.
       if (known.has(node) || ts.isTypeNode(node) || (ts.isAwaitExpression(node) && !isInFunction)) return;
       known.add(node);
-      if (ts.isIdentifier(node)) for (const source of this.sources(node, isInFunction)) visit(source, isInFunction);
+      if (ts.isIdentifier(node)) for (const source of this.sources(node, isSeen)) visit(source, isInFunction);
       if (!ts.isCallExpression(node)) return void node.forEachChild((one) => visit(one, isInFunction || isAsync(node)));
       if (isPromise(project.checker.getTypeAtLocation(node))) entry.steps.push({ call: node, isInFunction });
       // A child has its own signals.
@@ -124,7 +125,7 @@ export class Races {
   }
 
   /** The code that gives a name its value, if that is a promise, a list of promises or a function. */
-  private sources(name: ts.Identifier, isInFunction: boolean): ts.Node[] {
+  private sources(name: ts.Identifier, isSeen: (node: ts.Node) => boolean): ts.Node[] {
     const { checker } = this.project;
     const declaration = this.project.ownDeclaration(name);
     if (!declaration) return [];
@@ -132,7 +133,7 @@ export class Races {
     if (!isPromise(type.getNumberIndexType() ?? type) && type.getCallSignatures().length === 0) return [];
     if (!ts.isParameter(declaration)) return [declaration];
     // The arguments of a function that the entry calls are visited with that call.
-    if (isInFunction) return [];
+    if (isSeen(declaration)) return [];
     const [owner, place] = [declaration.parent, declaration.parent.parameters.indexOf(declaration)];
     return this.code
       .filter(ts.isCallExpression)

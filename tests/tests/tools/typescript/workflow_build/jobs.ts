@@ -132,7 +132,9 @@ export default class Job {
     wf.onSignal("size", (size: number) => size);
     await Promise.race([wf.signal("leave").then(() => true), wf.sleep(1)]);
     await Promise.race([wf.child("part", Part.make), wf.child("work", Job.work, "x"), wf.sleep(1)]);
-    const paid = await isPaid(wf);
+    const begin = (work: () => Promise<unknown>): Promise<unknown> => work();
+    const paid = await begin(() => isPaid(wf));
+    await Promise.race([begin(() => wf.sleep(1)), wf.sleep(2)]);
     await Promise.race([wf.sleep(paid ? 1 : 2), wf.signal("leave")]);
     const count = (): number => {
       let sum = 0;
