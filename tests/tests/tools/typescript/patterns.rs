@@ -111,8 +111,10 @@ impl Deployed {
     }
 
     fn assert_large_answers_arrive(&self) {
-        let pages = json!({"pages": 3, "bytes": LARGEST_ANSWER});
-        assert_eq!(self.run("answers", "Reader.countBytes", &pages), 3 * LARGEST_ANSWER);
+        // A response's status and headers count too.
+        let body = LARGEST_ANSWER - 100;
+        let pages = json!({"pages": 3, "bytes": body});
+        assert_eq!(self.run("answers", "Reader.countBytes", &pages), 3 * body);
         // In a list of JSON, each line takes three more bytes, and the list one.
         for length in [LARGEST_ANSWER / 8 - 3; 7].into_iter().chain([LARGEST_ANSWER / 8 - 4]) {
             self.call("history", "Session.say", &json!({"text": "x".repeat(length)}));

@@ -117,7 +117,7 @@ impl Record {
                 for run in self.wait_for_runs(keyspace, |run| !run["error"].is_null()) {
                     assert!(run["status"] == "running" && run["error"]["name"] == "held", "{run}");
                 }
-                self.run(keyspace, "plugin rollback --refuse-breaks");
+                self.run(keyspace, &format!("plugin rollback {plugin} --refuse-breaks"));
                 self.set_hours_later(keyspace, 3).await;
             }
             self.assert_runs_finish_once(keyspace);
@@ -164,7 +164,8 @@ async fn rust_runs_finish_on_their_module_on_new_ones_and_after_a_bad_one() {
     let build = |version: &Version| {
         let seats = source("plugins/seats/src/lib.rs") + &source("tests/fixtures/orders.rs");
         let rules = if version.has_new_rules { "workflows = 2, " } else { "" };
-        let seats = seats.replacen("#[object(", &format!("#[object({rules}with(Order), "), 1);
+        let seats = seats.replacen("#[object(", "#[object(with(Order), ", 1);
+        let seats = seats.replace("#[object(", &format!("#[object({rules}"));
         fs::write(project.join("src/lib.rs"), seats).unwrap();
         if version.has_bug {
             let bug = "assert!(wf.key().is_empty());";

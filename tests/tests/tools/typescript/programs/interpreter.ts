@@ -51,11 +51,8 @@ class Interpreter {
         const holds = await wf.until(() => this.heard > before, operation.amount ? options.timeout : undefined);
         return void this.trace.push(`until ${holds}`);
       }
-      case "race_signal": {
-        const others = this.begin(operation, (one, on) => this.withoutSignals(one, on));
-        // The signal takes its value only if it wins.
-        return this.took(await Promise.race([wf.signal<Int>("value"), ...others]));
-      }
+      case "race_signal":
+        return this.took(await Promise.race([wf.signal<Int>("value"), ...this.beginRace(operation)]));
       default:
         return this.perform(operation, line, (one, on) => this.anything(one, on));
     }
@@ -85,7 +82,7 @@ class Interpreter {
     else if (kind === "request") await this.step(`${amount ? "refused" : "request"}-${id}`, "branch");
     else if (kind === "sleep") await wf.sleep(due(operation));
     else if (kind === "all") await Promise.all(this.begin(operation, inner));
-    else if (kind === "race") await Promise.race(this.begin(operation, (one, on) => this.withoutSignals(one, on)));
+    else if (kind === "race") await Promise.race(this.beginRace(operation));
     else if (kind === "child") await wf.child(`child-${id}`, Program.run, parts[0] ?? []);
     else if (kind === "shield") await wf.shield(() => this.shielded(() => inTurn(parts[0], line, inner)));
     else if (kind === "catch") {
@@ -122,6 +119,12 @@ class Interpreter {
 
   private begin({ parts }: Operation, perform: Perform): Promise<void>[] {
     const branches = parts.map((part) => inTurn(part, "branch", perform));
+    this.branches.push(...branches);
+    return branches;
+  }
+
+  private beginRace({ parts }: Operation): Promise<void>[] {
+    const branches = parts.map((part) => inTurn(part, "branch", (one, on) => this.withoutSignals(one, on)));
     this.branches.push(...branches);
     return branches;
   }
