@@ -134,7 +134,7 @@ mod tests {
         assert!((400..525).contains(&failures.len()), "{}", failures.len());
         assert_eq!(failures.last().unwrap().0.slot, 1998, "other lines do not displace failures");
         let odd = recent.after(1, 0);
-        assert!((900..1050).contains(&odd.len()), "{}", odd.len());
+        assert_eq!(odd.len(), (KEPT_BYTES / (size_of::<Line>() + 1000)).div_ceil(2));
         let last = recent.after(1, odd[odd.len() - 3].sequence);
         assert_eq!(Vec::from_iter(last.iter().map(|line| line.slot)), [3997, 3999]);
         assert_eq!(recent.after(1, u64::MAX), odd);
