@@ -1,6 +1,10 @@
 //! A checkout as a workflow: its steps, compensation, cancellation and rows.
 
 mod cancels;
+mod children;
+mod held;
+mod long;
+mod programs;
 mod signals;
 mod upgrades;
 

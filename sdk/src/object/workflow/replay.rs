@@ -72,6 +72,8 @@ pub(super) struct Replay {
     /// New steps that no decision has taken yet, and the bytes of their messages.
     pub(super) backlog: VecDeque<(Entry, Option<Letter>)>,
     pub(super) backlog_bytes: usize,
+    /// The run's cancellations at its last turn.
+    cancels: u64,
     pub(super) calls: BTreeMap<usize, Call>,
     pub(super) waits: Waits,
     /// How many steps of each likeness it has begun.
@@ -135,6 +137,7 @@ impl Replay {
             time_ms,
             backlog,
             backlog_bytes,
+            cancels: 0,
             calls,
             waits,
             alike,
@@ -150,6 +153,12 @@ impl Replay {
         })
     }
 
+    /// Whether it can go on as a replay would. That makes a trapped step's message again, and rejects a backlog.
+    pub(super) fn suits(&self, journal: &Journal) -> bool {
+        !journal.has_resends()
+            && (self.backlog.is_empty() || self.cancels == journal.turns.counts.cancels)
+    }
+
     /// The journal must be in the state in which its last decision has left it, but for new inputs.
     pub(super) fn begin_turn(&mut self, journal: Journal, nonce: u64, is_check: bool) {
         let (now_ms, fuel) = call::with(|call| (call.reader.time_ms(), call.reader.fuel_limit()));
@@ -157,7 +166,9 @@ impl Replay {
         if self.resume.is_none() {
             self.patches = journal.patches();
         }
+        self.cancels = journal.turns.counts.cancels;
         let decision = Decision {
+            has_more: self.backlog.iter().any(|(entry, _)| entry.end.is_some()),
             base: journal.turns.nonce,
             counts: journal.turns.counts,
             nonce,
@@ -265,7 +276,7 @@ impl Replay {
             && let Some((entry, letter)) = self.backlog.pop_front()
         {
             bytes += letter.as_ref().map_or(0, |letter| letter.parts[1].len());
-            decision.steps.push(entry);
+            decision.steps.push(Entry { started_ms: decision.now_ms, ..entry });
             decision.letters.extend(letter);
         }
         self.backlog_bytes -= bytes;

@@ -74,7 +74,7 @@ impl Replay {
         Ok(Some(state))
     }
 
-    fn append(&mut self, mut entry: Entry, letter: Option<Letter>) -> Result<(), Failure> {
+    fn append(&mut self, entry: Entry, letter: Option<Letter>) -> Result<(), Failure> {
         let (step, turn) = (self.next_number(), self.turn());
         let bytes = if turn.journal.pages.is_some() { turn.journal.size() } else { 0 };
         if step >= MAX_STEPS || bytes > MAX_RUN_BYTES {
@@ -84,7 +84,6 @@ impl Replay {
             );
             return Err(Failure::new(codes::UNWRITABLE, message));
         }
-        entry.started_ms = turn.decision.now_ms;
         // Its outcome has to be stored before the function sees it.
         self.turn_mut().decision.has_more |= entry.end.is_some();
         self.backlog_bytes += letter.as_ref().map_or(0, |letter| letter.parts[1].len());

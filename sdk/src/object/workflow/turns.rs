@@ -3,6 +3,7 @@
 //! The runner calls the query `$turn` until it has a decision, and the letter's callback stores that.
 //! `docs/plugin-abi.md` has the bytes.
 
+use std::any::TypeId;
 use std::cell::RefCell;
 
 use super::commit::commit;
@@ -38,9 +39,12 @@ const KEPT_STEPS: usize = 8;
 /// An instance serves one run. Natively, a test's runs share the thread.
 const MOST_PARKED: usize = if cfg!(target_arch = "wasm32") { 1 } else { 64 };
 
+/// A suspended function, after the nonce of its last turn and its plugin, which a test can switch.
+type Parked = ((u64, TypeId), Box<Replay>);
+
 thread_local! {
-    /// The functions that are suspended, each with the nonce of its last turn. `None` while the instance is clean.
-    static PARKED: RefCell<Option<Vec<(u64, Box<Replay>)>>> = const { RefCell::new(None) };
+    /// `None` while the instance is clean.
+    static PARKED: RefCell<Option<Vec<Parked>>> = const { RefCell::new(None) };
 }
 
 /// Has the function see a run's new inputs.
@@ -118,18 +122,22 @@ fn respond(kind: u8, text: &str) -> Response {
     [MARK, &[kind], text.as_bytes()].concat().into()
 }
 
-fn unpark(nonce: u64) -> Option<Box<Replay>> {
+fn unpark<O: 'static>(nonce: u64) -> Option<Box<Replay>> {
     PARKED.with_borrow_mut(|parked| {
         let parked = parked.as_mut()?;
-        Some(parked.remove(parked.iter().rposition(|(own, _)| *own == nonce)?).1)
+        Some(
+            parked
+                .remove(parked.iter().rposition(|(own, _)| *own == (nonce, TypeId::of::<O>()))?)
+                .1,
+        )
     })
 }
 
-fn park(nonce: u64, replay: Box<Replay>) {
+fn park<O: 'static>(nonce: u64, replay: Box<Replay>) {
     PARKED.with_borrow_mut(|parked| {
         let parked = parked.get_or_insert_default();
         parked.drain(..(parked.len() + 1).saturating_sub(MOST_PARKED));
-        parked.push((nonce, replay));
+        parked.push(((nonce, TypeId::of::<O>()), replay));
     });
 }
 
@@ -145,7 +153,7 @@ pub(crate) fn take_turn<O: Methods>(
             .ok_or_else(|| json::invalid("this is no request for a turn".to_owned()))?;
     let visited = added::scope::<O>(of.as_bytes()).and_then(|scope| {
         let run = RunId { object: Address { scope, key: &key }, name: &name };
-        let mut suspended = unpark(nonce).filter(|_| mode == GO_ON);
+        let mut suspended = unpark::<O>(nonce).filter(|_| mode == GO_ON);
         let journal = match &suspended {
             Some(_) => None,
             None => match run.load(context)?.filter(Journal::is_running) {
@@ -154,9 +162,8 @@ pub(crate) fn take_turn<O: Methods>(
             },
         };
         if let Some(journal) = &journal {
-            // Only a replay makes the message of a trapped step again.
-            let may_go_on = mode != CHECK && !journal.has_resends();
-            suspended = may_go_on.then(|| unpark(journal.turns.nonce)).flatten();
+            let parked = (mode != CHECK).then(|| unpark::<O>(journal.turns.nonce)).flatten();
+            suspended = parked.filter(|replay| replay.suits(journal));
             let is_used = PARKED.with_borrow_mut(|parked| {
                 let is_used = parked.is_some();
                 parked.get_or_insert_default();
@@ -175,19 +182,19 @@ pub(crate) fn take_turn<O: Methods>(
             let mut replay = suspended.unwrap_or_else(|| Replay::new(&name));
             journal.into_iter().for_each(|it| replay.begin_turn(it, nonce, mode == CHECK));
             let (replay, decided) = replay.run(code_of::<O>(scope), outcomes);
-            Ok(decided.and_then(|decided| answer(nonce, replay, decided)))
+            Ok(decided.and_then(|decided| answer::<O>(nonce, replay, decided)))
         })?
     });
     Ok(visited.unwrap_or_else(|fault| respond(FAULT, &fault.message)))
 }
 
-fn answer(
+fn answer<O: 'static>(
     nonce: u64,
     mut replay: Box<Replay>,
     decided: Option<Decision>,
 ) -> Result<Response, Failure> {
     let Some(decision) = decided else {
-        park(nonce, replay);
+        park::<O>(nonce, replay);
         return Ok(respond(MORE, ""));
     };
     if replay.turn().is_check {
@@ -204,7 +211,7 @@ fn answer(
     let mut bytes = [MARK, &[DECIDED, bits | recalls]].concat();
     decision.encode(&mut bytes)?;
     if bits == KEEP {
-        park(nonce, replay);
+        park::<O>(nonce, replay);
     }
     Ok(bytes.into())
 }

@@ -40,6 +40,8 @@ impl Poll {
             "spin" => wf.restart(()).await,
             "arguments" => wf.restart(1).await,
             _ => loop {
+                let is_late = wf.now().timestamp() % 3600 >= 300;
+                (0..25_000).filter(|_| is_late).for_each(|_| _ = wf.signal::<()>("never"));
                 _ = wf.sleep(seconds(1)).await;
             },
         }
@@ -84,14 +86,18 @@ fn mistakes_in_a_workflow_are_named() -> Result {
     }
     polls.at("p").misuse("stall".into())?;
     assert_eq!(polls.of::<Poll>().run("p", "stall")?["error"]["name"], "stalled");
+    Ok(())
+}
+
+#[test]
+fn a_run_that_outgrows_a_command_goes_on_until_its_journal_is_full() -> Result {
+    let mut polls = TestObjects::<Poll>::new();
     polls.at("p").misuse("loop".into())?;
-    polls.run_for(seconds(199))?;
+    polls.run_for(seconds(300))?;
     assert!(polls.run_for(seconds(1)).unwrap_err().message().contains("`wf.restart`"));
-    // The next wake records the failure, and then the retry fails too.
-    polls.run_for(minutes(1)).unwrap_err();
+    assert_eq!(polls.logs().iter().filter(|(_, line)| line.contains("half full")).count(), 1);
     assert_eq!(polls.of::<Poll>().run("p", "loop")?["status"], "running");
     assert_eq!(polls.of::<Poll>().run("p", "loop")?["error"]["name"], "held");
     assert_eq!(polls.of::<Poll>().runs()?[0]["error"]["name"], "held");
-    assert!(polls.of::<Poll>().cancel("p", "loop", false).unwrap_err().message().contains("force"));
     Ok(())
 }

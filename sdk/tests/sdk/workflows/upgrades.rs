@@ -41,9 +41,11 @@ macro_rules! version {
 
 version!(first, 9, |wf, note| note(1).await);
 version!(other_argument, 9, |wf, note| note(2).await);
+version!(other_key, 9, |wf, _note| wf.to::<Self>("bob").note(1).await);
 version!(inserted, 9, |wf, note| (note(1).await, note(2).await));
 version!(failing, 9, |wf, note| note(1).await?.get(1).ok_or(NotFound)?);
 version!(patched, 8, |wf, note| note(if wf.patched("two") { 2 } else { 1 }).await);
+version!(guarded, 9, |wf, note| (wf.patched("more").then(|| wf.sleep(days(0))), note(1).await));
 
 #[object]
 pub struct Plain {}
@@ -74,24 +76,58 @@ fn stops_and_resumes<O: Methods>(expected: &str) -> Result {
 }
 
 #[test]
+fn another_version_may_change_the_arguments_of_a_step_that_was_sent() -> Result {
+    let mut diaries = begun().switch_to::<other_argument::Diary>()?;
+    diaries.run_for(days(1))?;
+    assert_eq!(run(&mut diaries, "ada")["result"], json!([1, 9]));
+    Ok(())
+}
+
+#[test]
+fn a_version_that_lacks_a_patch_says_so() -> Result {
+    let mut diaries = TestObjects::<guarded::Diary>::new();
+    diaries.at("ada").begin()?;
+    diaries.deliver()?;
+    let error = diaries.switch_to::<first::Diary>()?.run_for(days(1)).unwrap_err();
+    assert!(error.message().contains(r#"the run has taken the patch "more""#), "{error}");
+    Ok(())
+}
+
+#[test]
 fn a_sleeping_run_that_no_longer_replays_waits_for_a_version_that_fits() -> Result {
-    stops_and_resumes::<other_argument::Diary>(r#"step 1 was a call of "note", but now has"#)?;
-    stops_and_resumes::<inserted::Diary>(r#"run "day" of the workflow write: step 2 was a sleep"#)?;
+    stops_and_resumes::<other_key::Diary>(r#"step 1 was a call of "note", but now has"#)?;
+    stops_and_resumes::<other_key::Diary>(r#"it was "ada", and is now "bob""#)?;
+    stops_and_resumes::<inserted::Diary>(
+        r#"run "day" of the workflow write: it is held: at sdk/"#,
+    )?;
+    stops_and_resumes::<inserted::Diary>(r#"step 2 was a sleep, but is now a call of "note""#)?;
     stops_and_resumes::<failing::Diary>("now ends before it, with not_found")?;
     stops_and_resumes::<Plain>("no longer exists")
 }
 
 #[test]
-fn an_answer_that_meets_a_mismatch_is_a_dead_letter_to_retry_or_drop() -> Result {
-    let [retried, mut dropped] = [(); 2].map(|()| {
-        let mut diaries = begun().switch_to::<other_argument::Diary>().unwrap();
-        diaries.deliver().unwrap_err();
-        diaries
+fn an_answer_that_meets_a_mismatch_is_kept() -> Result {
+    let mut diaries = begun().switch_to::<other_key::Diary>()?;
+    assert_eq!(diaries.deliver().unwrap_err().name(), "held");
+    assert!(diaries.dead_letters().is_empty());
+    let mut diaries = diaries.switch_to::<first::Diary>()?;
+    assert!(diaries.of::<first::Diary>().retry("ada", "day")?);
+    diaries.run_for(days(1))?;
+    assert_eq!(run(&mut diaries, "ada")["result"], json!([1, 9]));
+    assert!(!diaries.of::<first::Diary>().retry("ada", "day")?);
+    Ok(())
+}
+
+#[test]
+fn an_answer_that_meets_no_workflow_is_a_dead_letter_to_retry_or_drop() -> Result {
+    let [mut retried, mut dropped] = [(); 2].map(|()| {
+        let mut diaries = begun().switch_to::<Plain>().unwrap();
+        diaries.drop_waiting().unwrap_err();
+        diaries.switch_to::<first::Diary>().unwrap()
     });
-    let mut retried = retried.switch_to::<first::Diary>()?;
     retried.retry_dead_letters()?;
     retried.run_for(days(1))?;
-    assert_eq!(run(&mut retried, "ada")["result"], json!([1, 9]));
+    assert_eq!(run(&mut retried, "ada")["result"], json!([9]));
     dropped.drop_dead_letters();
     assert_eq!(run(&mut dropped, "ada")["error"]["name"], "dropped");
     Ok(())
