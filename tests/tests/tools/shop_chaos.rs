@@ -196,7 +196,7 @@ async fn sell(kind: Kind) {
     let mut carrier = Carrier::new(&cluster, "shop");
     let folder = files.path().join("middle");
     let nodes = Vec::from_iter((0..NODES).map(|place| cluster.node(place).address()));
-    let bad_deploy = bad_deploy::deploy_and_roll_back(client.admin(), nodes, rng());
+    let bad_deploy = bad_deploy::deploy_and_roll_back(shop.admin(), nodes, rng());
 
     let (is_over, duration) = (Cell::new(false), chaos::duration(8));
     let plan = [
