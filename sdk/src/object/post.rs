@@ -115,7 +115,7 @@ struct Delayed {
     reply: Option<Bytes>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Target {
     Own,

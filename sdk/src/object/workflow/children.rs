@@ -145,7 +145,9 @@ fn on_ended<O: Methods>(
         let is_awaited = journal.id == token.id
             && journal.answer(run.writer(context), token.step, ending, None)?;
         // A failure of this command would be a dead letter of which the parent knows nothing.
-        journal.turns.is_aside = true;
+        if is_awaited && journal.is_running() {
+            super::turns::ask(context, run, journal, false)?;
+        }
         Ok(is_awaited.then_some(runs::Next::Turn))
     })
     .map(drop)

@@ -9,10 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::decision::Seen;
 use super::entry::{Ending, Kind};
 use super::journal::Resend;
-use super::replay::{Replay, Turn, attempt, mismatch, reading, with};
+use super::replay::{Replay, Turn, attempt, bug, mismatch, reading, with};
 use super::rules;
 use crate::Failure;
 use crate::mail::Outcome;
+
+const UNCANCELLABLE: &str = "a cancellation cannot reach it, since it awaits no step: wait for a \
+    handler of `wf.onSignal` with `wf.until`";
 
 /// A step's outcome, for the function.
 pub struct Settled {
@@ -22,6 +25,13 @@ pub struct Settled {
     pub is_http: bool,
     /// `None` if the step was cancelled.
     pub outcome: Option<Outcome>,
+}
+
+impl Settled {
+    /// Drops an outcome that no code takes. A cancellation must not end there.
+    pub(super) fn disregard(self) {
+        super::steps::cancel_again(self.step);
+    }
 }
 
 /// The code that waits for a sleep or a signal.
@@ -96,6 +106,10 @@ impl Waits {
         self.all.is_empty()
     }
 
+    fn has_only_handlers(&self) -> bool {
+        self.awaited.is_empty() && self.due.is_empty() && !self.listening.is_empty()
+    }
+
     pub(super) fn next_ms(&self) -> Option<u64> {
         self.due.first().map(|(due_ms, _)| *due_ms)
     }
@@ -113,7 +127,8 @@ impl Replay {
                 return Ok(None);
             }
             let (steps, bytes) = turn.most;
-            let is_full = self.backlog.len() >= steps || self.backlog_bytes >= bytes;
+            let is_full =
+                self.backlog.len() >= steps || self.backlog_bytes + turn.taken_bytes >= bytes;
             if is_full || turn.decision.has_more || turn.decision.seen.len() >= steps {
                 self.turn_mut().decision.has_more = true;
                 return Ok(None);
@@ -164,10 +179,10 @@ impl Replay {
     }
 
     fn choose(&mut self) -> Result<Option<Settled>, Failure> {
-        if self.turn().decision.owes_cancel && !self.shields_waits() {
+        if self.may_strike() {
             // Calls under way deliver first: a rejected time-out would win its race, and hide the call's effect.
             if self.calls.is_empty() && !self.waits.awaited.is_empty() {
-                self.strike();
+                self.strike(None);
             } else if !self.recall() {
                 self.turn_mut().decision.has_more = true;
                 return Ok(None);
@@ -175,7 +190,7 @@ impl Replay {
         }
         let doomed = self.turn().decision.strike.doomed;
         match self.waits.awaited.range(..doomed).next() {
-            Some(&step) if self.calls.is_empty() => {
+            Some(&step) if self.calls.is_empty() && !self.ignores_cancel => {
                 return Ok(Some(self.own(step, Seen::Cancelled, Ending::Cancelled)));
             }
             Some(_) => {}
@@ -187,10 +202,16 @@ impl Replay {
         if self.turn().position < self.turn().journal.outcome_count() {
             let settled = self.recorded()?;
             self.turn_mut().decision.seen.push((settled.step, Seen::Answer));
-            if settled.outcome.is_none() && self.turn().decision.owes_cancel {
-                self.strike();
+            if settled.outcome.is_none() && self.may_strike() {
+                self.strike(Some(settled.step));
             }
             return Ok(Some(settled));
+        }
+        if self.may_strike() && self.calls.is_empty() && self.waits.has_only_handlers() {
+            // What it has seen so far is stored first.
+            let decision = &mut self.turn_mut().decision;
+            decision.has_more = !decision.seen.is_empty();
+            return if decision.has_more { Ok(None) } else { Err(bug(UNCANCELLABLE)) };
         }
         Ok(self.due_wait().map(|step| {
             let is_signal = self.waits.remove(step).is_some_and(|wait| wait.signal.is_some());
@@ -210,10 +231,15 @@ impl Replay {
         self.settle(step, now_ms, ending)
     }
 
-    fn strike(&mut self) {
+    fn may_strike(&self) -> bool {
+        self.turn().decision.owes_cancel && !self.shields_waits()
+    }
+
+    fn strike(&mut self, call: Option<usize>) {
         let begun = self.begun;
         let decision = &mut self.turn_mut().decision;
         (decision.owes_cancel, decision.strike.doomed) = (false, begun);
+        decision.strike.spent_on = call;
     }
 
     /// Asks the calls under way to stop, and says whether it got to the last.
@@ -232,7 +258,9 @@ impl Replay {
         let steps = Vec::from_iter(under_way.filter(is_stoppable).take(most));
         let rest = steps.get(most - 1).map(|last| last + 1);
         for step in steps {
-            match self.calls.get_mut(&step).and_then(|call| call.stop.take()) {
+            // A child whose start has trapped does not exist.
+            let trapped = self.turn().journal.turns.trapped.get(&step);
+            match self.calls[&step].stop.clone().filter(|_| trapped != Some(&Resend::Waiting)) {
                 Some(stop) => self.turn_mut().decision.letters.push(stop),
                 None => self.turn_mut().decision.recalled.push(step),
             }
@@ -252,7 +280,9 @@ impl Replay {
             found.extend(kept.map(|(arrival, value)| (arrival, *step, name.clone(), value)));
         }
         let Some((_, step, name, value)) = found.into_iter().min() else { return Ok(None) };
-        *self.turn_mut().taken.entry(name).or_default() += 1;
+        let turn = self.turn_mut();
+        *turn.taken.entry(name).or_default() += 1;
+        turn.taken_bytes += value.len();
         Ok(Some((step, value)))
     }
 

@@ -60,7 +60,8 @@ pub(super) fn commit(
     let turns = &mut journal.turns;
     (turns.nonce, turns.is_cut, turns.strike) = (decision.nonce, decision.is_cut, decision.strike);
     journal.owes_cancel = decision.owes_cancel;
-    journal.summary.held.take_if(|_| turns.trapped.is_empty());
+    // A bug has set it aside, and not its size.
+    turns.is_aside &= journal.summary.held.take_if(|_| turns.trapped.is_empty()).is_none();
     journal.pages.iter_mut().for_each(|pages| pages.due_ms = decision.due_ms);
     match decision.end {
         None => {
@@ -145,10 +146,9 @@ fn restart(
     summary.held = None;
     (journal.summary, journal.signals) = (summary, signals);
     (journal.owes_cancel, journal.parent) = (owes_cancel, parent);
-    let Turns { counts, is_aside, timer_ms, .. } = turns;
+    let Turns { counts, timer_ms, .. } = turns;
     let is_second = journal.turns.is_second;
-    journal.turns =
-        Turns { counts, is_aside, is_second, timer_ms, idle_restarts, ..Turns::default() };
+    journal.turns = Turns { counts, is_second, timer_ms, idle_restarts, ..Turns::default() };
     let Some(pages) = pages else { return Ok(()) };
     let home = pages.home;
     journal.pages = pages.for_restart();

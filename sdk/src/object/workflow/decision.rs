@@ -35,7 +35,7 @@ pub(super) enum Seen {
     Cancelled,
 }
 
-#[derive(Deserialize, Serialize)]
+#[derive(Clone, Deserialize, Serialize)]
 pub(super) struct Letter {
     /// The step that gets its outcome.
     pub(super) step: Option<usize>,

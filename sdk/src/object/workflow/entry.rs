@@ -135,6 +135,26 @@ impl Entry {
         matches!(self.kind, Kind::Sleep | Kind::Signal)
     }
 
+    /// Whether a wait with a time may have ended at that time, or may yet.
+    pub(super) fn may_time_out(&self) -> bool {
+        match &self.end {
+            Some((ended_ms, Ending::Done(_))) if self.kind == Kind::Sleep => {
+                Some(*ended_ms) >= self.due_ms
+            }
+            Some((_, ending)) => matches!(ending, Ending::Done(None)),
+            None => true,
+        }
+    }
+
+    /// Whether an older SDK would take it for another step: a time-out for a signal, for one.
+    pub(super) fn is_new_kind(&self) -> bool {
+        match self.kind {
+            Kind::Signal => self.due_ms.is_some(),
+            Kind::Sleep => !self.method.is_empty(),
+            _ => self.is_child,
+        }
+    }
+
     pub(super) fn data(&mut self) -> Option<&mut Vec<u8>> {
         match &mut self.end {
             Some((_, Ending::Done(Some(Data(data))) | Ending::Refused(_, Data(data)))) => {

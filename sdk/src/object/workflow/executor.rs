@@ -75,7 +75,9 @@ fn poll<R: Outcome>(
         }
         let Some(settled @ Settled { step, .. }) = choice::next() else { return Ok(None) };
         let waiting = TASK.with_borrow_mut(|task| {
-            if !task.dropped.remove(&step) {
+            if task.dropped.remove(&step) {
+                settled.disregard();
+            } else {
                 task.settled.insert(step, settled);
             }
             task.wakers.remove(&step)

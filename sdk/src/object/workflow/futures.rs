@@ -101,7 +101,7 @@ impl<T> Drop for Step<T> {
         if !self.is_taken {
             listen(self.number, Listener::Nobody);
             TASK.with_borrow_mut(|task| match task.settled.remove(&self.number) {
-                Some(_) => {}
+                Some(settled) => settled.disregard(),
                 None => _ = task.dropped.insert(self.number),
             });
         }

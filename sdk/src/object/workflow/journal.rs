@@ -150,6 +150,8 @@ pub(super) struct Strike {
     pub(super) recalled: usize,
     /// The awaited sleeps and signals below this number are rejected, once no call is under way.
     pub(super) doomed: usize,
+    /// The call on which it has been spent.
+    pub(super) spent_on: Option<usize>,
 }
 
 #[derive(Clone, Copy, Deserialize, PartialEq, Serialize)]
@@ -212,8 +214,10 @@ impl Journal {
 
     /// A run that an older SDK would get wrong has a last step which that cannot read.
     pub(super) fn write(&mut self) -> Result<Vec<u8>, Failure> {
-        let is_new =
-            self.pages.is_some() || self.parent.is_some() || !self.turns.trapped.is_empty();
+        let is_new = self.pages.is_some()
+            || self.parent.is_some()
+            || !self.turns.trapped.is_empty()
+            || self.steps.iter().any(Entry::is_new_kind);
         self.steps.extend((is_new && self.is_running()).then(|| Entry::new(Kind::Seal, "")));
         let mut row = Vec::with_capacity(1024);
         let written = json::write(&mut row, "the journal", self);

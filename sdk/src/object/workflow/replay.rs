@@ -56,6 +56,7 @@ pub(super) struct Turn {
     pub(super) position: usize,
     /// How many signals of each name it has taken.
     pub(super) taken: BTreeMap<String, usize>,
+    pub(super) taken_bytes: usize,
     /// The steps and bytes of a decision.
     pub(super) most: (usize, usize),
 }
@@ -186,6 +187,7 @@ impl Replay {
             order: (0, Vec::new()),
             position: self.seen,
             taken: BTreeMap::new(),
+            taken_bytes: 0,
             most: (most(STEPS), most(BYTES)),
         });
     }

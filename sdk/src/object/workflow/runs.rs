@@ -359,7 +359,9 @@ pub(crate) fn on_timer<O: Methods>(
         }
         let turns = &mut journal.turns;
         (turns.timer_ms, turns.rung_ms) = (None, now_ms);
-        turns.is_aside |= has_failed;
+        if has_failed && is_due {
+            ask(context, run, journal, true)?;
+        }
         Ok(Some(if is_due || is_late { Next::TurnIfRoom } else { Next::Rest }))
     })
 }

@@ -63,6 +63,11 @@ impl Replay {
             let (old, new) = (old.detail(), new.detail());
             let now = format!("now has another target\nit was {old:?}, and is now {new:?}");
             return Err(self.differs(step, &now));
+        } else if old.due_ms.is_some() && new.due_ms.is_none() && old.may_time_out() {
+            return Err(self.differs(step, "no longer has its time-out"));
+        } else if old.due_ms.is_none() && new.due_ms.is_some() && old.is_pending() {
+            let what = format!("step {}, {}, began without its time-out", step + 1, old.describe());
+            self.edited.get_or_insert(what);
         } else if old.hash != new.hash {
             let what = format!("step {}, {}, now has other arguments", step + 1, old.describe());
             if old.code == rules().code {
@@ -296,9 +301,16 @@ pub fn shield(kind: Shield, is_entered: bool) {
     });
 }
 
-/// Passes a cancellation on that has struck code from which it cannot reach the function.
-pub fn cancel_again() {
-    with(|replay| replay.turn_mut().decision.owes_cancel |= !super::moment::is_replaying());
+/// Owes the cancellation again if it was spent on this step, from which it cannot reach the function.
+pub fn cancel_again(step: usize) {
+    try_with(|replay| {
+        let decision = &mut replay.turn_mut().decision;
+        if !super::moment::is_replaying()
+            && decision.strike.spent_on.take_if(|it| *it == step).is_some()
+        {
+            (decision.owes_cancel, decision.strike.doomed) = (true, 0);
+        }
+    });
 }
 
 /// The run's name.

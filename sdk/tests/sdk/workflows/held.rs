@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use raft_kv_sdk::http::Response;
-use raft_kv_sdk::object::workflow::Workflow;
+use raft_kv_sdk::object::workflow::{Workflow, race};
 use raft_kv_sdk::{prelude::*, testing::TestObjects};
 use serde_json::{Value, json};
 
@@ -25,6 +25,7 @@ impl Order {
         match &*how {
             "book" => cx.start("run").booking(),
             "draw" => cx.start("run").drawing(),
+            "race" => cx.start("run").racing(),
             "parse" => cx.start("run").parsing(),
             _ => cx.start("run").ship(),
         }
@@ -65,6 +66,15 @@ impl Order {
     #[workflow]
     async fn parsing(wf: Workflow) -> Result<u32> {
         wf.http("api").get("/text").await?.json()
+    }
+
+    #[workflow]
+    async fn racing(wf: Workflow) -> Result {
+        let post = |path| wf.http("api").post(path, &());
+        race(post("/slow"), post("/fast")).await;
+        wf.keyspace("bills").send("k", "bill").await?;
+        post("/ship").await?;
+        Ok(())
     }
 
     #[workflow]
@@ -182,5 +192,18 @@ fn a_cancellation_waits_for_a_compensation_and_for_a_shield() -> Result {
         assert_eq!(api.lock().unwrap().1, format!("/coupon/reserve{expected}"));
         assert_eq!(run(&mut orders)["error"]["name"], error);
     }
+    Ok(())
+}
+
+#[test]
+fn a_cancellation_is_not_spent_on_the_loser_of_a_race() -> Result {
+    let (mut orders, api) = placed("race", json!({ "/slow": 503 }));
+    orders.deliver()?;
+    orders.of::<Order>().cancel("o", "run", false)?;
+    orders.deliver()?;
+    orders.on_keyspace("bills", |_| Ok(Vec::new()));
+    orders.deliver()?;
+    assert_eq!(run(&mut orders)["status"], "cancelled");
+    assert_eq!(api.lock().unwrap().1, "/fast");
     Ok(())
 }

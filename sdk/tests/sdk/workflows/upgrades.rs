@@ -46,6 +46,8 @@ version!(inserted, 9, |wf, note| (note(1).await, note(2).await));
 version!(failing, 9, |wf, note| note(1).await?.get(1).ok_or(NotFound)?);
 version!(patched, 8, |wf, note| note(if wf.patched("two") { 2 } else { 1 }).await);
 version!(guarded, 9, |wf, note| (wf.patched("more").then(|| wf.sleep(days(0))), note(1).await));
+version!(timed, 9, |wf, _note| wf.signal_within::<()>("go", hours(1)).await);
+version!(untimed, 9, |wf, _note| wf.signal::<()>("go").await);
 
 #[object]
 pub struct Plain {}
@@ -80,6 +82,17 @@ fn another_version_may_change_the_arguments_of_a_step_that_was_sent() -> Result 
     let mut diaries = begun().switch_to::<other_argument::Diary>()?;
     diaries.run_for(days(1))?;
     assert_eq!(run(&mut diaries, "ada")["result"], json!([1, 9]));
+    Ok(())
+}
+
+#[test]
+fn no_version_without_the_time_out_takes_it_for_the_signal() -> Result {
+    let mut diaries = TestObjects::<timed::Diary>::new();
+    diaries.at("ada").begin()?;
+    let is_sealed = |row: &Vec<u8>| String::from_utf8_lossy(row).contains("SDK 0.3 or later");
+    assert!(diaries.stored().values().any(is_sealed));
+    let error = diaries.switch_to::<untimed::Diary>()?.run_for(hours(1)).unwrap_err();
+    assert!(error.message().contains("no longer has its time-out"), "{error}");
     Ok(())
 }
 

@@ -111,7 +111,7 @@ pub fn functions(ctx: Ctx<'_>) -> Result<Object<'_>> {
         "shield" => |kind: usize, is_entered: bool| {
             workflow::shield([Shield::Catch, Shield::Finally, Shield::Explicit][kind], is_entered);
         },
-        "cancelAgain" => workflow::cancel_again,
+        "cancelAgain" => |step: i32| workflow::cancel_again(step as usize),
         "isReplaying" => workflow::is_replaying,
         "hold" => |cause: String| workflow::fault(workflow::bug(cause)),
         "blame" => |place: String| workflow::blame(&place),

@@ -35,8 +35,8 @@ interface Runs {
   patched(name: string): boolean;
   ignoreCancel(): void;
   shield(kind: Shield, isEntered: boolean): void;
-  /** Passes a cancellation on that has struck a handler. */
-  cancelAgain(): void;
+  /** Owes the cancellation again, if it was spent on this step. */
+  cancelAgain(step: number): void;
   name(): string;
   /** Whether earlier turns have run the present code. */
   isReplaying(): boolean;

@@ -15,6 +15,7 @@ import { keepShapes } from "../warm.js";
 import { Cancelled, StepRefused, StepUnknown } from "./errors.js";
 import { type Settlement, runs } from "./natives.js";
 import { holdIfBug, isBug } from "./shields.js";
+import { endStrike, isStriking, passOn, strike } from "./strikes.js";
 import { Wait } from "./waits.js";
 
 export interface Definition extends Signature {
@@ -78,12 +79,15 @@ export class Replay {
     for (;;) {
       do if (!runs.drain()) this.end ??= this.failure(new Error("a microtask threw an exception"));
       while (!this.end && this.conditions.size > 0 && this.releaseOne());
-      if (project.isSecond) runs.unhandled()?.forEach(holdIfBug);
+      const unhandled = project.isSecond || isStriking() ? runs.unhandled() : undefined;
+      endStrike(unhandled);
+      unhandled?.forEach(holdIfBug);
       const next = this.end ? undefined : runs.next();
       if (!next) break;
       const step = this.pending.get(next[0]);
       this.pending.delete(next[0]);
-      if (step) this.settle(step, next[1]);
+      if (next[1] === undefined) step?.reject(strike(next[0]));
+      else if (step) this.settle(step, next[1]);
     }
     try {
       if (this.end) host.runJobs();
@@ -147,7 +151,7 @@ export class Replay {
         await handler(value);
       } catch (thrown) {
         // Nothing awaits a handler, so an error has no way to the workflow's `catch` and `finally`.
-        if (thrown instanceof Cancelled) runs.cancelAgain();
+        if (thrown instanceof Cancelled) passOn(thrown);
         else runs.hold(`the handler of ${what} threw: ${explain(thrown)}`);
       }
     };
@@ -210,10 +214,9 @@ export class Replay {
     }
   }
 
-  private settle(step: Pending, outcome: Settlement): void {
+  private settle(step: Pending, outcome: NonNullable<Settlement>): void {
     const { reject } = step;
     if (typeof outcome === "string") this.answer(step, outcome);
-    else if (!outcome) reject(new Cancelled("the run was cancelled"));
     else if (outcome.kind === "unknown") {
       const { message, response } = outcome;
       reject(Object.assign(new StepUnknown(message), response && { response: httpResponse(response) }));
@@ -254,6 +257,9 @@ export class Replay {
 
   private failure(thrown: unknown): End {
     const failed = (name: string, message: string): End => ["failed", name.toWellFormed(), message.toWellFormed()];
+    // Every entry of a `Promise.any` has failed.
+    if (project.isSecond && thrown instanceof AggregateError && thrown.errors.length > 0)
+      return this.failure(thrown.errors.find((one) => one instanceof Cancelled) ?? thrown.errors[0]);
     if (thrown instanceof StepRefused) return failed(thrown.code, thrown.message);
     if (thrown instanceof StepUnknown) return failed("outcome_unknown", thrown.message);
     if (thrown instanceof Cancelled) return failed("cancelled", thrown.message);

@@ -7,9 +7,7 @@ import { explain } from "../explain.js";
 import { running } from "../host.js";
 import { project } from "../strict.js";
 import { type Shield, runs } from "./natives.js";
-
-// eslint-disable-next-line @typescript-eslint/unbound-method -- it is called with `call`
-const { then } = Promise.prototype;
+import { notice, then } from "./strikes.js";
 
 /** Whether an exception is a bug under any rules. */
 export function isBug(thrown: unknown): boolean {
@@ -21,13 +19,18 @@ export function holdIfBug(thrown: unknown): void {
   if (running.isWorkflow && project.isSecond && isBug(thrown) && !runs.isReplaying()) runs.hold(explain(thrown));
 }
 
+function enter(kind: Shield): void {
+  notice();
+  runs.shield(kind, true);
+}
+
 /** The same callback, shielded until its promise has settled. */
 function shielded(kind: Shield, callback: unknown): unknown {
   if (!running.isWorkflow || typeof callback !== "function") return callback;
   const leave = (): void => runs.shield(kind, false);
   return (...values: unknown[]) => {
     let result: unknown;
-    runs.shield(kind, true);
+    enter(kind);
     try {
       return (result = (callback as (...values: unknown[]) => unknown)(...values));
     } finally {
@@ -39,7 +42,7 @@ function shielded(kind: Shield, callback: unknown): unknown {
 
 // The engine's functions have left that global by now.
 const value = {
-  enter: (kind: Shield) => runs.shield(kind, true),
+  enter,
   leave: (kind: Shield) => runs.shield(kind, false),
   passing: holdIfBug,
   catching: (callback: unknown) => shielded(0, callback),

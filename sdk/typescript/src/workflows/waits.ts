@@ -3,7 +3,10 @@
  * otherwise take a later value, or the run's cancellation, and lose it.
  */
 
+import { running } from "../host.js";
+import { project } from "../strict.js";
 import { runs } from "./natives.js";
+import { watch } from "./strikes.js";
 
 type Handler<T, R> = ((value: T) => R | PromiseLike<R>) | null | undefined;
 type Executor = ConstructorParameters<typeof Promise<unknown>>[0];
@@ -54,8 +57,13 @@ for (const name of ["race", "any", "all", "allSettled"]) {
   Reflect.set(Promise, name, function (this: unknown, given: Iterable<unknown>) {
     const entries = [...given];
     const waits = entries.filter((entry) => entry instanceof Wait);
-    if (waits.length === 0) return combine.call(this, entries);
-    const combined = combine.call(Combined, entries);
+    const combined = combine.call(waits.length === 0 ? this : Combined, entries);
+    if (running.isWorkflow && project.isSecond && name !== "allSettled" && waits.length < entries.length)
+      watch(
+        entries.filter((entry) => !(entry instanceof Wait)),
+        combined,
+      );
+    if (waits.length === 0) return combined;
     const release = (): void => combined.consume([]);
     combined.consume(waits);
     combined.observe(release, release);

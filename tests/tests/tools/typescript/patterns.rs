@@ -29,7 +29,14 @@ fn project() -> Project {
         write(&format!("src/{name}"), read(name));
     }
     fs::remove_file(project.folder.join("tests/counter.test.ts")).unwrap();
-    for name in ["patterns.test.ts", "reports.test.ts", "reports.ts", "stage.ts"] {
+    for name in [
+        "patterns.test.ts",
+        "reports.test.ts",
+        "reports.ts",
+        "stage.ts",
+        "strikes.ts",
+        "strikes.test.ts",
+    ] {
         write(&format!("tests/{name}"), read(name));
     }
     write("tests/next.ts", read("reports.ts").replace("boolean = false", "boolean = true"));

@@ -28,11 +28,11 @@ const MODULES: [(&str, &str); 18] = [
     ("ledger 0.1.2", "549f7388554d53f0b87409329b2953da025d4d372d0b193e194790a713ae08b5"),
     ("etcd 0.1.1", "5c220910ed411daf6ad48544346311c673f812cfd39bf3b297de60445053aa81"),
     // Version 0.3.0.
-    ("kv 0.5.2", "5a8b9fb1c3af83de646662376805fb4d9f8572a1a0543aac4114e7f29ccf0395"),
-    ("lock 0.1.4", "711c96aff0c1a2c06759957062c67af62df66a71a8ea7cbf2eac79c88386a2f5"),
-    ("queue 0.1.4", "1672abd2db012eaf8b5df4220acf7fa6719682aea36b582ad658117159824ff5"),
-    ("ledger 0.1.3", "407f41cfd703a7ff7aac787e431f9aa12182097de4b3aaff8caae529eb598685"),
-    ("etcd 0.1.2", "ad28282633317f1e121e00415a6add8c689f8d25cd5020c7fd3888469aab93fa"),
+    ("kv 0.5.2", "d2c7ebe745ac60b9ec50c0b82a4acc53b26e84cd3b2e609c4e473e29d0d93200"),
+    ("lock 0.1.4", "aef4b01153a52bdb06845ca1e00c4a749c868edbc05ae4c6ab5492b974d93897"),
+    ("queue 0.1.4", "030a3264dc2855dc89d1125a9b05fdb08bdf941bb869baf8b963eb605ea7a978"),
+    ("ledger 0.1.3", "aecedb2e9515e52bc5befe1081aac1360e4a2119d127b032384fc9c23a1cb40c"),
+    ("etcd 0.1.2", "6f9d462e076b62de62b1239eb72f3bafdccf3ec228bdf39e313a01fcc99f9c4c"),
 ];
 
 #[test]

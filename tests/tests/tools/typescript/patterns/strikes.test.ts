@@ -1,0 +1,25 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { stage } from "./stage.js";
+import type Job from "./strikes.js";
+
+const open = () => stage<Job>("tests/strikes.ts", "Job", { "POST /slow": () => ({ status: 503 }) });
+
+for (const how of ["any", "race", "void"])
+  test(`a cancellation is not spent on a request that nothing awaits: ${how}`, async () => {
+    const { objects, object, requests, finish } = await open();
+    await object.begin(how);
+    await objects.deliver();
+    await objects.cancel("a", "run");
+    await objects.deliver();
+    objects.onKeyspace("bills", () => new Uint8Array());
+    assert.deepEqual([(await finish()).status, requests.includes("POST /ship")], ["cancelled", false]);
+  });
+
+test("a run that a cancellation cannot reach says so", async () => {
+  const { objects, object } = await open();
+  await object.begin("handler");
+  await objects.cancel("a", "run");
+  await assert.rejects(objects.deliver(), /wf\.until/);
+});
