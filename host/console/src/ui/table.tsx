@@ -23,6 +23,7 @@ interface Props<T> {
   /** The title of the column that sorts at first. */
   sortedBy?: string;
   empty?: ComponentChildren;
+  pageRows?: number;
 }
 
 function sorted<T>(rows: T[], sort: Column<T>["sort"], isReversed: boolean): T[] {
@@ -32,14 +33,14 @@ function sorted<T>(rows: T[], sort: Column<T>["sort"], isReversed: boolean): T[]
   return rows.toSorted((one, other) => (isReversed ? -1 : 1) * compare(sort(one), sort(other)));
 }
 
-export function Table<T>({ rows, columns, keyOf, sortedBy, empty }: Props<T>) {
+export function Table<T>({ rows, columns, keyOf, sortedBy, empty, pageRows = PAGE_ROWS }: Props<T>) {
   const [order, setOrder] = useState({ title: sortedBy, isReversed: false });
   const [wanted, setPage] = useState(0);
   if (!rows[0]) return <>{empty}</>;
-  const pages = Math.ceil(rows.length / PAGE_ROWS);
+  const pages = Math.ceil(rows.length / pageRows);
   const page = Math.min(wanted, pages - 1);
   const sort = columns.find(({ title }) => title === order.title)?.sort;
-  const shown = sorted(rows, sort, order.isReversed).slice(page * PAGE_ROWS, (page + 1) * PAGE_ROWS);
+  const shown = sorted(rows, sort, order.isReversed).slice(page * pageRows, (page + 1) * pageRows);
   const direction = (typeof sort?.(rows[0]) === "number") === order.isReversed ? "ascending" : "descending";
   const sortBy = (title: string): void => {
     setOrder({ title, isReversed: title === order.title && !order.isReversed });
@@ -72,7 +73,7 @@ export function Table<T>({ rows, columns, keyOf, sortedBy, empty }: Props<T>) {
       </div>
       {pages > 1 && (
         <Pager
-          text={`${count(page * PAGE_ROWS + 1)} to ${count(page * PAGE_ROWS + shown.length)} of ${count(rows.length)}`}
+          text={`${count(page * pageRows + 1)} to ${count(page * pageRows + shown.length)} of ${count(rows.length)}`}
           previous={page > 0 ? () => setPage(page - 1) : undefined}
           next={page < pages - 1 ? () => setPage(page + 1) : undefined}
         />

@@ -154,6 +154,7 @@ export function RunDetails({ keyspace, id }: Props) {
               rows={run.steps.map((step, place) => ({ ...step, number: (run.first_step ?? 0) + place + 1 }))}
               columns={COLUMNS}
               keyOf={({ number }) => number}
+              pageRows={PAGE_STEPS}
               empty={<p class="padded muted">None.</p>}
             />
             <StepPager run={run} onChange={(first) => setPage({ which, from: first })} />
