@@ -58,7 +58,7 @@ impl PluginModule {
 
 /// A line that has passed the rate limit.
 enum Written {
-    OfCall(LogLine, LogSubject),
+    OfCall(LogLine, Box<LogSubject>),
     /// Its level and text. It belongs to no keyspace, and stays in the node's own log.
     Outside(u32, String),
 }
@@ -112,7 +112,7 @@ impl PluginLog {
         let written = match call {
             Some((job, call)) => {
                 let subject = LogSubject { is_failure, ..self.subject(job, call) };
-                Written::OfCall(self.line(level, job.entry, call, line), subject)
+                Written::OfCall(self.line(level, job.entry, call, line), Box::new(subject))
             }
             None => Written::Outside(level, line.to_owned()),
         };
@@ -147,7 +147,7 @@ impl PluginLog {
             _ => tracing::debug!(target: "plugin", plugin, slot, "{line}"),
         }
         if let Written::OfCall(line, subject) = written {
-            self.recent.push(line, subject);
+            self.recent.push(line, *subject);
         }
     }
 

@@ -3,7 +3,7 @@
 import ts from "typescript";
 
 import type { ObjectClass } from "./classes.js";
-import { ENTRY, type Project, fault, isCode, reached } from "./project.js";
+import { ENTRY, type Project, fault, isCode, reached, warn } from "./project.js";
 import { isPromise } from "./syntax.js";
 
 const WORKFLOW = "`static async name(wf: Workflow, …)`";
@@ -79,6 +79,7 @@ export class WorkflowSurvey {
 
   checkInWorkflow(node: ts.Node): void {
     if (ts.isExpressionStatement(node)) this.checkStatement(node.expression);
+    this.checkCondition(node);
     if (ts.isBinaryExpression(node) && node.operatorToken.kind === ts.SyntaxKind.InstanceOfKeyword)
       this.checkCatch(node);
     if (!ts.isCallExpression(node) || !ts.isPropertyAccessExpression(node.expression)) return;
@@ -95,6 +96,12 @@ export class WorkflowSurvey {
         fault(first, "a path begins with / or ?, and is appended to the URL that the operator gives the endpoint");
     }
     if (this.project.argumentsOf(node, "Workflow", "restart")) this.checkRestart(node);
+  }
+
+  private checkCondition(node: ts.Node): void {
+    const tested = conditionOf(node);
+    if (!tested || !isPromise(this.checker.getTypeAtLocation(tested))) return;
+    (this.project.rules === 2 ? fault : warn)(tested, "a promise is always true: write `await` before this");
   }
 
   private checkStatement(node: ts.Expression): void {
@@ -169,4 +176,12 @@ export class WorkflowSurvey {
 export function refuseAsync(keyword: ts.Node): never {
   const remedy = `declare one as ${WORKFLOW}, and begin it with \`cx.start\``;
   fault(keyword, `a function or a method cannot be async outside a workflow: ${remedy}`);
+}
+
+/** The expression whose truth a node tests. */
+function conditionOf(node: ts.Node): ts.Expression | undefined {
+  if (ts.isIfStatement(node) || ts.isWhileStatement(node) || ts.isDoStatement(node)) return node.expression;
+  if (ts.isConditionalExpression(node)) return node.condition;
+  if (ts.isPrefixUnaryExpression(node) && node.operator === ts.SyntaxKind.ExclamationToken) return node.operand;
+  return undefined;
 }

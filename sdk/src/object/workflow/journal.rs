@@ -105,6 +105,8 @@ pub(super) struct Turns {
     /// Whether a letter asks for a turn.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) is_asked: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) asked_ms: u64,
     /// Since when it needs a turn.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) since_ms: u64,

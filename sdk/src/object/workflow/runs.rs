@@ -8,7 +8,7 @@ use super::children::tell_parent;
 use super::commit::{commit, raw};
 use super::decision::{Decision, End};
 use super::entry::{Ending, Kind};
-use super::journal::{CANCELLED, Journal, MAX_RUN_BYTES, MAX_VALUE_BYTES, Resend, cut};
+use super::journal::{CANCELLED, Journal, MAX_RUN_BYTES, MAX_VALUE_BYTES, Resend, Turns, cut};
 use super::pages::SIGNALS_IN_ROW;
 use super::rules;
 use super::store::{RETRY_MS, RunId, TIMER_PREFIX, recall_key};
@@ -349,9 +349,13 @@ pub(crate) fn on_timer<O: Methods>(
         let needs_turn = journal.needs_turn();
         let is_news = |due_ms: &u64| !needs_turn || *due_ms > journal.turns.rung_ms;
         let is_due = journal.next_sleep_ms().filter(is_news).is_some_and(|due_ms| due_ms <= now_ms);
-        let is_late = needs_turn && now_ms >= journal.turns.since_ms.saturating_add(RETRY_MS.0);
+        let Turns { is_asked, asked_ms, since_ms, .. } = journal.turns;
+        // A letter that waits is rarely lost, and more of them would feed the backlog.
+        let is_late = match is_asked {
+            true => has_failed || now_ms >= asked_ms.saturating_add(RETRY_MS.1),
+            false => needs_turn && now_ms >= since_ms.saturating_add(RETRY_MS.0),
+        };
         if is_late {
-            let since_ms = journal.turns.since_ms;
             journal.retry();
             // The pause goes on growing while the runner is behind.
             ask(context, run, journal, true)?;

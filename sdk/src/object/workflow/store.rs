@@ -24,8 +24,8 @@ const RESUME: &[u8] = b"$resume {}";
 pub(super) const FORGET: &[u8] = b"$forget {}";
 /// The time for which an ended run is kept: 7 days.
 const KEPT_MS: u64 = 7 * 86_400_000;
-/// A run that needs a turn asks again after as long as it has waited, within these bounds. That retries a held run,
-/// replaces a letter that was dropped, and wakes a module of an older SDK.
+/// The timer of a run that needs a turn fires after as long as it has waited, within these bounds. That retries a
+/// held run, and wakes a module of an older SDK. After the longer time, a letter counts as lost.
 pub(super) const RETRY_MS: (u64, u64) = (10_000, 600_000);
 
 pub(crate) fn summary_key(object: Address<'_>, name: &str) -> Buffer {

@@ -106,7 +106,7 @@ pub(super) fn ask(
     if journal.summary.held.is_none() {
         journal.turns.since_ms = context.time_ms();
     }
-    journal.turns.is_asked = true;
+    (journal.turns.is_asked, journal.turns.asked_ms) = (true, context.time_ms());
     let workflow = json::qualified(run.object.scope.name, &journal.summary.workflow);
     let (payload, token) = (summary_key(run.object, run.name), run.token(journal.id, TURN));
     let message = Message::new(Destination::Own, workflow.as_bytes(), &payload);

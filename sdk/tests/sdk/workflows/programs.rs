@@ -181,7 +181,7 @@ fn play(seed: u8, is_cached: bool) -> (Value, Vec<String>, u32, bool) {
                 let is_shielded = serde_json::to_string(&op).unwrap().contains("Finally");
                 let has_worked = shard.sent[before..].iter().any(is_work);
                 assert!(
-                    !(has_worked && is_stopped && !is_shielded && !has_struck(&shown(&mut shard))),
+                    !has_worked || !is_stopped || is_shielded || has_struck(&shown(&mut shard)),
                     "seed {seed}"
                 );
             }
@@ -263,4 +263,14 @@ fn a_signal_or_a_cancellation_overtakes_a_decision_that_is_under_way() {
             "{run}"
         );
     }
+}
+
+#[test]
+fn a_run_asks_again_only_once_its_letter_has_waited_for_ten_minutes() {
+    let mut shard = Shard::new(100_000_000);
+    shard.call(&format!("begin {}", json!({ "op": Op::Sleep })));
+    while shard.sent.len() == 1 {
+        shard.wake();
+    }
+    assert!((600_000..1_200_000).contains(&shard.time_ms), "{}", shard.time_ms);
 }

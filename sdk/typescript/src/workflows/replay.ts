@@ -55,6 +55,8 @@ function keepResolvers(resolve: Pending["resolve"], reject: Pending["reject"]): 
   resolvers.reject = reject;
 }
 
+const TO_FAIL = "; to fail the run instead, throw a refusal such as `Conflict`";
+
 export class Replay {
   /** The arguments of a restart, which takes place when the workflow returns. */
   restart: string | undefined;
@@ -62,6 +64,8 @@ export class Replay {
   private readonly pending = new Map<number, Pending>();
   /** For each wait for a condition: whether that has been released. */
   private readonly conditions = new Map<number, () => boolean>();
+  /** The handlers of signals that are running. The run ends after them. */
+  private readonly handlers = new Set<Promise<unknown>>();
 
   constructor(readonly definition: Definition) {}
 
@@ -155,6 +159,10 @@ export class Replay {
         else runs.hold(`the handler of ${what} threw: ${explain(thrown)}`);
       }
     };
+    const begin = (value: unknown): void => {
+      const handling: Promise<unknown> = take(value).then(() => this.handlers.delete(handling));
+      this.handlers.add(handling);
+    };
     let isTaken = false;
     const then = (use: (value: never) => void) => (value: unknown) => {
       if (isTaken) return;
@@ -162,7 +170,7 @@ export class Replay {
       this.handle(signal, reading, handler);
       use(value as never);
     };
-    const [resolve, reject] = [then((value) => void take(value)), then(({ message }: Error) => host.log(1, message))];
+    const [resolve, reject] = [then(begin), then(({ message }: Error) => host.log(1, message))];
     this.expect(step, { what, reading, isWait: true, resolve, reject });
     runs.listen(step, 2);
   }
@@ -206,6 +214,7 @@ export class Replay {
   private async begin(values: unknown[]): Promise<void> {
     try {
       const result = await this.definition.run.apply(this.definition.type, values);
+      while (this.handlers.size > 0) await Promise.all(this.handlers);
       this.end ??= this.restart
         ? ["restart", this.restart]
         : ["done", encode(this.definition.result, result, "the result")];
@@ -268,7 +277,8 @@ export class Replay {
     if (refusal && !(thrown instanceof Refusal)) host.log(1, `run ${JSON.stringify(runs.name())} failed: ${explain(thrown)}`);
     if (refusal) return failed(refusal.slice(0, refusal.indexOf(":")), refusal.slice(refusal.indexOf(":") + 2));
     const explained = explain(thrown);
-    if (project.isSecond || isBug(thrown)) return ["bug", explained];
+    const isDeliberate = thrown instanceof Error && thrown.constructor === Error;
+    if (project.isSecond || isBug(thrown)) return ["bug", explained + (isDeliberate ? TO_FAIL : "")];
     host.log(0, `key ${JSON.stringify(host.key())}, run ${JSON.stringify(runs.name())} failed: ${explained}`);
     return failed((thrown instanceof Error && errorName(thrown.constructor.name)) || "error", explained);
   }

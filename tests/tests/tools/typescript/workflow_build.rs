@@ -47,6 +47,7 @@ const TAKES: &str = "a function still awaits its signal";
 
 const SWALLOWS: &str = "warning: this `catch` also takes a cancellation";
 const MISTAKES: &[(&str, &str)] = &[
+    ("static async z(wf: Workflow) { if (!wf.until(() => true)) return; }", "always true"),
     ("static async i(wf: Workflow) { wf.until(() => true); }", "write `await`"),
     ("static async j(wf: Workflow) { wf.shield(() => wf.sleep(1)); }", "write `await`"),
     ("static async k(wf: Workflow) { wf.child('c', Cart.j); }", "write `await`"),

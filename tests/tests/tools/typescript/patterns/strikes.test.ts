@@ -23,3 +23,9 @@ test("a run that a cancellation cannot reach says so", async () => {
   await objects.cancel("a", "run");
   await assert.rejects(objects.deliver(), /wf\.until/);
 });
+
+test("a run ends after its handlers", async () => {
+  const { object, requests, finish } = await open();
+  await object.leave();
+  assert.deepEqual([(await finish()).status, requests], ["done", ["POST /refund", "POST /mail"]]);
+});

@@ -1,4 +1,4 @@
-// Workflows in which a cancellation meets a step that no code awaits.
+// Workflows with steps that their function does not await.
 
 import { type Cx, type Workflow } from "raftkv-plugin";
 
@@ -7,6 +7,21 @@ const post = (wf: Workflow, name: string) => wf.http("api").post(`/${name}`);
 export default class Job {
   begin(cx: Cx, how: string): void {
     cx.start("run", Job.run, how);
+  }
+
+  leave(cx: Cx): void {
+    cx.start("run", Job.leaving);
+    cx.signal("run", "leave");
+  }
+
+  static async leaving(wf: Workflow): Promise<void> {
+    let hasLeft = false;
+    wf.onSignal("leave", async () => {
+      hasLeft = true;
+      await post(wf, "refund");
+      await post(wf, "mail");
+    });
+    await wf.until(() => hasLeft);
   }
 
   static async run(wf: Workflow, how: string): Promise<void> {
