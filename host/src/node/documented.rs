@@ -121,8 +121,12 @@ fn the_table_of_bounds_is_that_of_the_code() {
             assert!(settings.contains(&format!(".{key}` |")), "settings.md has no {key}");
         }
         for metric in metric.split('`').filter(|word| word.starts_with("raftkv_")) {
-            // These are shown once there is something to count.
-            let is_late = ["raftkv_plugin_commands_total", "raftkv_server_connections"];
+            // These are shown once there is something to count, or a machine to count on.
+            let is_late = [
+                "raftkv_plugin_commands_total",
+                "raftkv_server_connections",
+                "raftkv_workflow_replays_total",
+            ];
             assert!(
                 is_late.contains(&metric) || shown.contains(&format!("# HELP {metric} ")),
                 "{metric}"
