@@ -48,7 +48,8 @@ async fn deploy_names_the_rust_run_that_it_would_break() {
     edit(&project, "Cargo.toml", r#"version = "0.1.0""#, r#"version = "0.1.1""#);
     stdout_of(&mut tool(&project, "build"));
     let said = refusal(&mut deploy());
-    for words in ["Loan.borrow would stop: step 3", r#"run "book" of Loan "ada""#, "(1 row"] {
+    let step = "Loan.borrow would stop: at src/lib.rs:36: step 3";
+    for words in [step, r#"run "book" of Loan "ada""#, "(1 row"] {
         assert!(said.contains(words) && !said.contains("\"bob\""), "{words}: {said}");
     }
 

@@ -14,6 +14,8 @@ const TRIPS: &str = include_str!("workflows/trips.ts");
 #[ignore = "needs other tools: make test-tools"]
 fn workflows_run_in_the_kit_and_on_a_node() {
     let project = Project::new("trips");
+    // These tests are those of the first rules. `patterns` has those of the second.
+    project.edit("package.json", r#""workflows": 2, "#, "");
     project.write(TRIPS);
     stdout_of(&mut project.tool("build"));
     let write = |file: &str, text: &str| fs::write(project.folder.join(file), text).unwrap();

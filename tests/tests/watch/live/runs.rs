@@ -75,12 +75,10 @@ async fn runs_are_listed_in_order_awaited_and_cancelled() {
     assert_eq!(run(&node, "workflow list --status done", 0).text().lines().count(), 2);
 
     call("a", "begin", "held").await;
-    assert!(run(&node, "workflow cancel a held", 0).text().starts_with("cancelling"));
-    let warns = |words| run(&node, words, 0).stderr.contains("a fault");
-    wait_for("the hold", PATIENCE, || warns("workflow show a held").then_some(()));
-    assert!(run(&node, "workflow cancel a held", 0).text().contains("--force"));
+    assert!(run(&node, "workflow cancel a held", 3).stderr.contains("cancel it with force"));
     run(&node, "workflow cancel a held --force", 0);
     call("b", "nap", "tired").await;
+    let warns = |words| run(&node, words, 0).stderr.contains("a fault");
     wait_for("the warning", PATIENCE, || warns("workflow show b tired").then_some(()));
     assert_eq!(listed(&node, "status=held"), [["b", "tired"]]);
     assert!(!warns("workflow show a r2"));

@@ -96,10 +96,11 @@ test("an uncaught error fails the run, and not the command that started it", asy
   assert.match(JSON.stringify(trips.logs()), /failed: at src\/index.ts:\d+: RangeError/);
 });
 
-test("a full journal replays within half of the fuel, and a restart empties it", async () => {
-  const { trips } = await begin("rounds", "endless");
+test("a run outgrows its command without a shortage of fuel, and one restarts", async () => {
+  const { trips } = await begin("rounds", "long");
   assert.equal((await trips.finish("a", "rounds")).result, "rounds");
-  assert.match(trips.warnings().join("\n"), /^.*dead letter.*restart.*$/);
+  assert.equal((await trips.finish("a", "long")).result, "long");
+  assert.deepEqual([trips.warnings(), trips.deadLetters()], [[], []]);
 });
 
 test("deleting an object removes its runs", async () => {
@@ -122,13 +123,14 @@ test("a switch names the runs that it breaks, which resume after a rollback", as
     return true;
   });
   await trips.switchTo("tests/changed.ts", { allowBreaking: true });
+  await assert.rejects(trips.deliver(), { code: "held", message: /run "late".*step 1 was/ });
   await trips.at("b").book([], 200);
   const first = async (key: string) => (await trips.finish(key, "book")).steps[0]?.kind;
   await trips.webhook("a", "confirmed", { body: { at } });
   await trips.webhook("b", "confirmed", { body: { at } });
-  assert.deepEqual([await first("a"), await first("b"), trips.deadLetters().length], ["call", "patch", 2]);
+  assert.deepEqual([await first("a"), await first("b"), trips.deadLetters().length], ["call", "patch", 0]);
   await trips.rollback();
-  trips.retryDeadLetters();
+  await trips.retry("a", "late");
   assert.deepEqual((await trips.finish("a", "late")).result, ["fulfilled", "rejected"]);
 });
 

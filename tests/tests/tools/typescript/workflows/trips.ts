@@ -23,7 +23,7 @@ export class Hotel {
   }
 
   brochure(): string {
-    return "x".repeat(20_000);
+    return "x".repeat(300_000);
   }
 
   /** @webhook */
@@ -140,8 +140,9 @@ export default class Trip {
       case "rounds":
         for (let step = 0; step < 110; step++) await wf.to(Hotel, how).free();
         return round === 1 ? wf.name : wf.restart(how, round + 1);
-      case "endless":
-        for (;;) await wf.to(Hotel, how).free();
+      case "long":
+        for (let step = 0; step < 1100; step++) await wf.to(Hotel, how).free();
+        return wf.name;
       case "refusal":
         throw new SoldOut("no trips today");
       case "stalled":
