@@ -17,7 +17,7 @@ export interface Letter {
   from: string;
   token: string;
   /** Whether it is a workflow's step. */
-  step: boolean;
+  step?: boolean;
   request: {
     method: string;
     path: string;
