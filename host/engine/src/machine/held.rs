@@ -51,7 +51,7 @@ impl ShardReader {
         Ok(runs)
     }
 
-    /// The stored summary of a run; empty if there is none.
+    /// Reads the stored summary of a run. The result is empty if the run does not exist.
     pub fn run_summary(&self, slot: Slot, run: &[u8]) -> Result<Vec<u8>, QueryError> {
         self.head_of_row(slot, &[&[SUMMARIES], run].concat(), usize::MAX)
     }

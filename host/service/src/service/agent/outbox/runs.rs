@@ -156,7 +156,7 @@ impl NodeAgent {
     /// Lets a run try again now, and runs the failed callbacks of its steps. False if it has ended.
     ///
     /// # Errors
-    /// Those of a cancellation. That the run is held again is none.
+    /// It fails for the same reasons as a cancellation. It succeeds even if the run is held again.
     pub async fn retry_run(
         &self,
         objects: &ObjectFront,
