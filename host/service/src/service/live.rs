@@ -39,6 +39,10 @@ const MAX_QUERIES: usize = 100;
 const MAX_ID_BYTES: usize = 128;
 /// Queries may hold this fraction of `node-request-bytes`, and long results as much again.
 const ROOM_DIVISOR: usize = 4;
+/// A wait reads the steps of a longer run only at its end.
+const LONG_RUN_BYTES: usize = 1024;
+/// A wait reads a run that keeps changing less and less often, down to this interval.
+const LONGEST_RUN_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A node's live queries. See the module.
 pub struct LiveFront {
@@ -107,15 +111,21 @@ impl LiveFront {
         let _room = self.router.admission.admitted(room)?;
         let until = Instant::now() + ending_before(options.deadline, wait);
         let (pace, mut index) = (self.paces.of(options.keyspace), 0);
+        let (mut pause, mut is_long) = (SHORTEST_INTERVAL, false);
         loop {
             index = self.waits.index_unless_stopped(key, index, until, options).await?;
-            let run =
-                pace.run(self.max_rate(options.keyspace), || self.objects.run(id, options)).await?;
-            if run.status != "running" || Instant::now() >= until {
-                return Ok(run);
+            let rate = self.max_rate(options.keyspace);
+            let goes_on = |run: &WorkflowRun| run.status == "running" && Instant::now() < until;
+            let without_steps = || self.objects.run_from(id, u32::MAX, options);
+            if !is_long || !goes_on(&pace.run(rate, without_steps).await?) {
+                let run = pace.run(rate, || self.objects.run(id, options)).await?;
+                if !goes_on(&run) {
+                    return Ok(run);
+                }
+                is_long = run.json.len() > LONG_RUN_BYTES;
             }
-            drop(run);
-            sleep(SHORTEST_INTERVAL).await;
+            sleep(pause.min(until.saturating_duration_since(Instant::now()))).await;
+            pause = LONGEST_RUN_INTERVAL.min(pause + pause / 8);
         }
     }
 
