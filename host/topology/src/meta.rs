@@ -1,4 +1,4 @@
-//! The cluster's metadata: its nodes, keyspaces and shards, slot ownership, and running operations.
+//! The cluster's metadata: its nodes, keyspaces, shards and users, slot ownership, and running operations.
 //!
 //! This is the state of the group *meta*, a Raft group like any other whose state
 //! machine is this module instead of a plugin. Every node keeps a copy.
@@ -37,6 +37,7 @@ mod stored;
 mod table;
 #[cfg(test)]
 mod tests;
+mod users;
 
 use raft_lite::GroupId;
 
@@ -61,6 +62,11 @@ pub use receipt::{Attempt, KeptRefusal, MAX_RECEIPT_BYTES, OperationSummary, Rec
 pub use state::{EPOCHS_SKIPPED, MetaState};
 pub use stored::{ChangedRows, StoredOperation, StoredOrigin, StoredRequest, StoredSwitch};
 pub use table::Table;
+pub use users::{
+    AccessChange, AddUser, AuthSettings, ClusterUser, Configure, EditUser, ImportEffect,
+    ImportUsers, KeyspaceRoles, MAX_USER_TOKENS, MAX_USERS, MAX_USERS_BYTES, RevokeToken, Rotate,
+    UserCommand, UserToken, Users,
+};
 
 /// The meta group's id.
 pub const META_GROUP: GroupId = GroupId(0);

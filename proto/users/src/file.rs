@@ -127,13 +127,7 @@ impl UserFile {
     pub(crate) fn check(&self) -> Result<(), String> {
         let (mut tokens, mut certificates) = (HashMap::new(), HashMap::new());
         for (name, user) in &self.users {
-            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.@".contains(&byte);
-            if !(1..=MAX_NAME_BYTES).contains(&name.len()) || !name.bytes().all(is_allowed) {
-                return Err(format!(
-                    "the user name {:?} must have 1 to {MAX_NAME_BYTES} letters, digits or _-.@",
-                    without_tokens(name)
-                ));
-            }
+            check_user_name(name)?;
             for keyspace in user.home.iter().chain(user.keyspaces.keys()) {
                 check_keyspace_name(keyspace)
                     .map_err(|rule| format!("the user {name}: {}", without_tokens(&rule)))?;
@@ -157,6 +151,19 @@ impl UserFile {
         }
         Ok(())
     }
+}
+
+/// Checks the form of a user's name.
+///
+/// # Errors
+/// The rule that it breaks.
+pub fn check_user_name(name: &str) -> Result<(), String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.@".contains(&byte);
+    if (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    let shown: String = without_tokens(name).chars().take(2 * MAX_NAME_BYTES).collect();
+    Err(format!("the user name {shown:?} must have 1 to {MAX_NAME_BYTES} letters, digits or _-.@"))
 }
 
 /// Explains a character that looks like TOML's syntax, or like nothing. Web pages and word processors leave them.

@@ -14,7 +14,7 @@ mod roles;
 mod token;
 
 pub use edit::Editor;
-pub use file::{Grants, MAX_NAME_BYTES, User, UserFile, UserFileError};
+pub use file::{Grants, MAX_NAME_BYTES, User, UserFile, UserFileError, check_user_name};
 pub use raft_kv_formats::keyspace::DEFAULT_KEYSPACE;
 pub use roles::{Role, Roles};
-pub use token::{TokenHash, generate_token};
+pub use token::{TokenHash, generate_token, without_tokens};

@@ -14,6 +14,8 @@ use sha2::{Digest, Sha256};
 
 /// Begins every token, so that secret scanners can find one that has leaked.
 const TOKEN_MARK: &str = "rkv_";
+/// Fewer digits behind the mark are part of a name, such as `rkv_admin`.
+const LEAST_HIDDEN_DIGITS: usize = 16;
 /// Begins every hash in the file.
 const HASH_MARK: &str = "sha256:";
 
@@ -50,6 +52,18 @@ impl Hash for TokenHash {
     }
 }
 
+impl From<[u8; 32]> for TokenHash {
+    fn from(bytes: [u8; 32]) -> Self {
+        TokenHash(bytes)
+    }
+}
+
+impl From<TokenHash> for [u8; 32] {
+    fn from(hash: TokenHash) -> Self {
+        hash.0
+    }
+}
+
 impl From<TokenHash> for String {
     fn from(hash: TokenHash) -> Self {
         format!("{HASH_MARK}{}", hex::encode(hash.0))
@@ -67,14 +81,19 @@ impl TryFrom<String> for TokenHash {
     }
 }
 
-/// A message without the tokens that it quotes from a file in which they do not belong.
-pub(crate) fn without_tokens(message: &str) -> String {
+/// A text without the tokens that someone has put where they do not belong.
+pub fn without_tokens(message: &str) -> String {
     let mut parts = message.split(TOKEN_MARK);
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         text += TOKEN_MARK;
-        text += "…";
-        text += part.trim_start_matches(|character: char| character.is_ascii_hexdigit());
+        let rest = part.trim_start_matches(|character: char| character.is_ascii_hexdigit());
+        if part.len() - rest.len() < LEAST_HIDDEN_DIGITS {
+            text += part;
+        } else {
+            text += "…";
+            text += rest;
+        }
     }
     text
 }

@@ -16,6 +16,7 @@ use super::{
     plugin::PluginDescription,
     receipt::{Attempt, Receipt},
     stored::{StoredOperation, StoredOrigin, StoredRequest},
+    users::UserCommand,
 };
 
 /// Why a command has no effect.
@@ -64,6 +65,8 @@ pub(super) struct LaterCommand {
     pub(super) set_grant: Option<SetGrant>,
     #[prost(message, optional, tag = "61")]
     pub(super) note: Option<Note>,
+    #[prost(oneof = "UserCommand", tags = "70, 71, 72, 73, 74, 75, 76, 77")]
+    pub(super) users: Option<UserCommand>,
 }
 
 /// The kinds of command.
@@ -320,7 +323,7 @@ impl MetaReply {
 
     /// Converts a refusal to an error.
     pub fn checked(self) -> Result<Self, MetaError> {
-        const SUBJECTS: [&str; 18] = [
+        const SUBJECTS: [&str; 20] = [
             "shard",
             "node",
             "operation",
@@ -339,6 +342,8 @@ impl MetaReply {
             "keyspace",
             "slots",
             "config",
+            "user",
+            "token",
         ];
         let subject =
             SUBJECTS.into_iter().find(|known| *known == self.subject).unwrap_or("request");

@@ -100,7 +100,7 @@ impl Note {
 
     /// Encodes the command for the log.
     pub fn into_bytes(self) -> Bytes {
-        LaterCommand { note: Some(self), set_grant: None }.encode_to_vec().into()
+        LaterCommand { note: Some(self), ..LaterCommand::default() }.encode_to_vec().into()
     }
 
     /// The keyspace of its operation or shard, unless the note is stale.

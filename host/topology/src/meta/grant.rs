@@ -137,10 +137,12 @@ impl SetGrant {
 
     /// Encodes the command for the log.
     pub fn to_bytes(&self) -> Bytes {
-        LaterCommand { set_grant: Some(self.clone()), note: None }.encode_to_vec().into()
+        LaterCommand { set_grant: Some(self.clone()), ..LaterCommand::default() }
+            .encode_to_vec()
+            .into()
     }
 
-    pub(super) fn apply(self, state: &mut MetaState) -> Result<bool, MetaError> {
+    pub(super) fn apply(self, state: &mut MetaState, now_ms: u64) -> Result<bool, MetaError> {
         if state.level < FeatureLevel::APPLICATIONS {
             return Err(unknown_command());
         }
@@ -167,6 +169,9 @@ impl SetGrant {
             return full("the cluster", MAX_GRANTS);
         }
         grants.set((source, to), self.is_granted);
+        if !self.is_granted && state.level >= FeatureLevel::SAFETY {
+            state.note_access_change(now_ms);
+        }
         Ok(true)
     }
 }

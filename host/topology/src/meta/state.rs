@@ -74,7 +74,7 @@ pub struct MetaState {
     /// The outcomes of recent admin requests, by their ids. Level 3.
     pub receipts: Table<u64, Receipt>,
     /// `default` has a row only while it has a quota, and nothing else in it: [`MetaState::keyspace`]
-    /// completes it. Level 3. The table also carries [`MetaState::grants`].
+    /// completes it. Level 3. The table also carries [`MetaState::grants`] and [`MetaState::users`].
     pub keyspaces: Table<KeyspaceId, KeyspaceEntry>,
     /// No keyspace ever had a higher id.
     pub last_keyspace: KeyspaceId,
@@ -171,8 +171,9 @@ impl MetaState {
     /// Carries out a command that is no [`Change`].
     pub(super) fn carry_out_later(&mut self, command: &[u8], now_ms: u64) -> Result<(), MetaError> {
         let has_changed = match LaterCommand::decode(command) {
-            Ok(LaterCommand { set_grant: Some(grant), .. }) => grant.apply(self)?,
+            Ok(LaterCommand { set_grant: Some(grant), .. }) => grant.apply(self, now_ms)?,
             Ok(LaterCommand { note: Some(note), .. }) => note.apply(self, now_ms)?,
+            Ok(LaterCommand { users: Some(change), .. }) => change.apply(self, now_ms)?,
             _ => return Err(level::unknown_command()),
         };
         self.conclude(has_changed, now_ms);

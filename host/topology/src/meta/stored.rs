@@ -22,6 +22,7 @@ use super::{
     receipt::Receipt,
     state::MetaState,
     table::Table,
+    users::{AccessChange, AuthSettings, UserRow, Users},
 };
 use crate::{KeyspaceId, ShardDescriptor};
 
@@ -77,6 +78,15 @@ struct StoredState {
     reports: BTreeMap<u64, Report>,
     #[prost(btree_map = "uint64, message", tag = "62")]
     leftovers: BTreeMap<u64, Leftovers>,
+    #[prost(btree_map = "string, message", tag = "70")]
+    users: BTreeMap<String, UserRow>,
+    #[prost(uint64, tag = "71")]
+    users_version: u64,
+    /// None until the users are first changed.
+    #[prost(message, optional, tag = "72")]
+    auth_settings: Option<AuthSettings>,
+    #[prost(message, optional, tag = "73")]
+    access_change: Option<AccessChange>,
 }
 
 /// [`NodeEntry`] as it is stored and sent.
@@ -125,6 +135,9 @@ impl StoredState {
             last_index: state.last_index,
             last_epoch: state.last_epoch.0,
             last_keyspace: state.last_keyspace.0,
+            users_version: state.users().version,
+            auth_settings: (state.users().version > 0).then_some(state.users().settings),
+            access_change: Some(state.last_access_change()).filter(|change| change.version > 0),
             ..StoredState::default()
         }
     }
@@ -151,6 +164,7 @@ impl MetaState {
             grants: self.grants().iter().map(StoredGrant::of).collect(),
             reports: copied(&self.findings().reports),
             leftovers: copied(&self.findings().leftovers),
+            users: self.users().stored(),
             ..StoredState::header_of(self)
         }
         .encode_to_vec()
@@ -182,6 +196,9 @@ impl MetaState {
         for grant in stored.grants {
             keyspaces.grants.set(grant.read(), true);
         }
+        let settings = stored.auth_settings.unwrap_or_default();
+        keyspaces.cluster_users = Users::from_stored(stored.users_version, settings, stored.users);
+        keyspaces.access_change = stored.access_change.unwrap_or_default();
         Ok(MetaState {
             version: stored.version,
             level: FeatureLevel::from_wire(stored.level),

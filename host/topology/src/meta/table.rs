@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Grants, findings::Findings};
+use super::{AccessChange, Grants, Users, findings::Findings};
 
 // Named, because an opaque iterator would keep its table borrowed to the end of its scope.
 type Values<'a, K, V> = Map<btree_map::Values<'a, K, Arc<V>>, fn(&'a Arc<V>) -> &'a V>;
@@ -22,6 +22,9 @@ pub struct Table<K, V> {
     /// Empty except in the table of keyspaces. They lie here because programs construct `MetaState` and
     /// its rows field by field, so those can gain none.
     pub(super) grants: Grants,
+    /// Likewise only in the table of keyspaces.
+    pub(super) cluster_users: Users,
+    pub(super) access_change: AccessChange,
     /// Likewise only in the table of operations: the user who began each. A name goes with its row. Level 4.
     users: Arc<BTreeMap<K, String>>,
     /// Likewise only in the table of operations.
@@ -158,6 +161,8 @@ impl<K, V> Default for Table<K, V> {
         Table {
             rows: Arc::default(),
             grants: Grants::default(),
+            cluster_users: Users::default(),
+            access_change: AccessChange::default(),
             users: Arc::default(),
             findings: Arc::default(),
         }
@@ -172,6 +177,8 @@ impl<K: PartialEq, V: PartialEq> PartialEq for Table<K, V> {
                 && pairs.all(|(a, b)| a.0 == b.0 && is_same(a.1, b.1)));
         has_same_rows
             && self.grants == other.grants
+            && self.cluster_users == other.cluster_users
+            && self.access_change == other.access_change
             && self.users == other.users
             && self.findings == other.findings
     }

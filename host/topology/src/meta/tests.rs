@@ -1,3 +1,4 @@
+mod cluster_users;
 mod grants;
 mod join_tokens;
 mod keyspaces;

@@ -34,6 +34,7 @@ const RECEIPT: u8 = b'r';
 const KEYSPACE: u8 = b'k';
 const REPORT: u8 = b'f';
 const LEFTOVERS: u8 = b'l';
+const USER: u8 = b'w';
 /// Its id is its encoding.
 const GRANT: u8 = b'a';
 
@@ -153,6 +154,11 @@ impl MetaState {
                 stored.grants.push(grant);
             });
         });
+        self.users().diff(before.users(), |name, row| {
+            rows.note((USER, name.as_bytes()), row, |stored, row| {
+                stored.users.insert(name.clone(), row.clone());
+            });
+        });
         rows.note_findings(before.findings(), self.findings());
         rows
     }
@@ -219,6 +225,8 @@ impl MetaState {
         for grant in put.keyspaces.grants.iter() {
             next.keyspaces.grants.set(grant.clone(), true);
         }
+        next.keyspaces.cluster_users.merge(&put.keyspaces.cluster_users);
+        next.keyspaces.access_change = put.keyspaces.access_change;
         Ok(next)
     }
 }
@@ -241,6 +249,7 @@ fn remove_row(state: &mut MetaState, key: &[u8]) -> Option<()> {
         REPORT => _ = state.findings_mut().reports.remove(&number()?),
         LEFTOVERS => _ = state.findings_mut().leftovers.remove(&number()?),
         GRANT => state.keyspaces.grants.set(StoredGrant::decode(id).ok()?.read(), false),
+        USER => state.keyspaces.cluster_users.drop_row(str::from_utf8(id).ok()?),
         _ => return None,
     }
     Some(())
