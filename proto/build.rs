@@ -77,7 +77,32 @@ const GROWING: &[&str] = &[
     "TransactRequest",
     "TransactionCall",
     "TransactResponse",
+    "UserRoles",
+    "KeyspaceRoles",
+    "UserToken",
+    "ClusterUser",
+    "AuthSettings",
+    "WhoAmIRequest",
+    "WhoAmIResponse",
+    "ListUsersRequest",
+    "UserList",
+    "ImportUsersRequest",
+    "ImportUsersResponse",
+    "ImportedToken",
+    "AddUserRequest",
+    "ChangeUserRequest",
+    "RotateTokenRequest",
+    "RevokeTokenRequest",
+    "RemoveUserRequest",
+    "UserChange",
+    "ConfigureAuthRequest",
+    "ConfirmAuthRequest",
+    "AuthStatus",
+    "Confirmation",
+    "UnconfirmedNode",
 ];
+/// Messages that have to keep `Eq` and `Hash`, which prost derives for none that contains a list of messages.
+const HASHED: [&str; 2] = ["GrantsResponse", "Confirmation"];
 /// Messages that the feature `serde` makes serializable.
 const VIEWS: &[&str] = &[
     "ActiveShard",
@@ -101,6 +126,8 @@ const VIEWS: &[&str] = &[
 /// Their fields that need a `serde` attribute to appear as they do over HTTP.
 const VIEW_FIELDS: &[(&str, &str)] = &[
     ("ActiveShard.shard", r#"rename = "shard_id""#),
+    ("ClusterFault.entry", UNLESS_EMPTY),
+    ("ClusterFault.nodes", r#"skip_serializing_if = "Vec::is_empty""#),
     ("PluginView.refusals", r#"skip_serializing_if = "std::collections::HashMap::is_empty""#),
     ("PluginView.source_hash", UNLESS_EMPTY),
     ("RowSample.shard", "skip"),
@@ -125,6 +152,7 @@ fn main() -> Result<()> {
         "locks",
         "workflows",
         "transactions",
+        "users",
         "raft_service",
     ]
     .map(|name| format!("raftkv/v1/{name}.proto"));
@@ -143,6 +171,9 @@ fn main() -> Result<()> {
     let mut builder = tonic_prost_build::configure();
     for message in GROWING {
         builder = builder.message_attribute(format!(".raftkv.v1.{message}"), "#[non_exhaustive]");
+    }
+    for message in HASHED {
+        builder = builder.message_attribute(format!(".raftkv.v1.{message}"), "#[derive(Eq, Hash)]");
     }
     if cfg!(feature = "serde") {
         let path = |name| format!(".raftkv.v1.{name}");

@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+mod message;
 pub mod metrics;
 pub mod service;
 

@@ -3,6 +3,7 @@
 pub(super) mod keyspace;
 mod row;
 pub(super) mod table;
+pub(super) mod users;
 
 use std::time::{Duration, Instant};
 

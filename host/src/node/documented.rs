@@ -8,7 +8,10 @@ use crate::{
     bounds::{self, Bound},
     ingress::{MAX_HANDSHAKES, MAX_HEALTH_CALLS},
     machine::{CompileLimits, DEFAULT_EVENT_BYTES, MAX_KEPT_BYTES, MAX_OUTCOMES},
-    meta::{MAX_JOIN_TOKENS, MAX_RECEIPT_BYTES, MAX_REMOVED_NODES},
+    meta::{
+        MAX_JOIN_TOKENS, MAX_RECEIPT_BYTES, MAX_REMOVED_NODES, MAX_USER_TOKENS, MAX_USERS,
+        MAX_USERS_BYTES,
+    },
     metrics::{Metrics, NodeFigures},
     service::{Admission, RequestLimits, heavy_cpu_percent},
     wasm::{
@@ -50,6 +53,10 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("health-calls", count(MAX_HEALTH_CALLS as u64)),
         ("tls-handshakes", count(MAX_HANDSHAKES as u64)),
         ("admin-receipts", bytes(MAX_RECEIPT_BYTES as u64)),
+        ("cluster-users", count(MAX_USERS as u64)),
+        ("cluster-users-bytes", bytes(MAX_USERS_BYTES as u64)),
+        ("user-tokens", count(MAX_USER_TOKENS as u64)),
+        ("removed-users", count(MAX_USERS as u64)),
         ("join-tokens", count(MAX_JOIN_TOKENS as u64)),
         ("removed-nodes", count(MAX_REMOVED_NODES as u64)),
         ("max-incoming-bytes", bytes(server.incoming_bytes as u64)),

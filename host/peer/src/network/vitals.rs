@@ -51,6 +51,9 @@ pub struct Vitals {
     /// It has refused calls for overload lately.
     #[prost(bool, tag = "9")]
     pub is_overloaded: bool,
+    /// It enforces the users and grants of this version of the cluster's state.
+    #[prost(uint64, tag = "10")]
+    pub confirmed_version: u64,
 }
 
 /// The latest vitals of one node.
@@ -58,6 +61,8 @@ pub struct Vitals {
 pub(super) struct Latest {
     vitals: Mutex<Option<(Instant, Vitals)>>,
     is_down: AtomicBool,
+    /// It outlasts the link.
+    confirmed_version: AtomicU64,
     /// Counts the reads from the node's link, and the vitals that came late.
     pub(super) reads: AtomicU64,
     pub(super) late: AtomicU64,
@@ -72,6 +77,7 @@ impl Latest {
 
     pub(super) fn set(&self, vitals: Vitals) {
         let is_down = vitals.is_down;
+        self.confirmed_version.store(vitals.confirmed_version, Relaxed);
         let before = self.vitals.lock().replace((Instant::now(), vitals));
         if before.is_some_and(|(at, _)| at.elapsed() > TICK + LATE_BY) {
             self.late.fetch_add(1, Relaxed);
@@ -79,6 +85,10 @@ impl Latest {
         if !self.is_down.swap(is_down, Relaxed) && is_down {
             self.lost.notify_waiters();
         }
+    }
+
+    pub(super) fn confirmed(&self) -> u64 {
+        self.confirmed_version.load(Relaxed)
     }
 
     pub(super) fn forget(&self) {

@@ -8,7 +8,9 @@ mod activity;
 mod backup;
 mod checksum;
 mod cluster;
+mod confirmation;
 mod cut;
+mod differences;
 mod dry_run;
 mod faults;
 mod grants;
@@ -31,6 +33,7 @@ mod status;
 mod survey;
 mod target_disk;
 mod tenant_limits;
+mod users;
 
 use std::sync::{Arc, atomic::AtomicBool};
 
@@ -70,6 +73,7 @@ pub use set_time::TimeChange;
 pub use status::{MemberStatus, NodeStatus, ShardStatus, Slots};
 pub use survey::{RebuildPreview, ReplicaView};
 pub use tenant_limits::TenantLimits;
+pub use users::UserFront;
 
 /// A node's admin front. See the module.
 pub struct AdminFront {
@@ -91,6 +95,7 @@ pub struct AdminFront {
     has_had_contact: AtomicBool,
     full_nodes: placement::FullNodes,
     outage: replication::Outage,
+    comparisons: differences::Comparisons,
     tenant_limits: TenantLimits,
 }
 
@@ -119,6 +124,7 @@ impl AdminFront {
             has_had_contact: AtomicBool::new(false),
             full_nodes: placement::FullNodes::default(),
             outage: replication::Outage::default(),
+            comparisons: differences::Comparisons::default(),
             tenant_limits: TenantLimits::default(),
         }
     }

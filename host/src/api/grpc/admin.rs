@@ -3,6 +3,7 @@
 mod backup;
 mod cuts;
 mod switch;
+mod users;
 mod wire;
 
 use std::{sync::Arc, time::Duration};
@@ -13,6 +14,7 @@ use raft_kv_proto::v1::{
     self,
     admin_server::{Admin, AdminServer},
     cuts_server::CutsServer,
+    users_server::UsersServer,
 };
 use tonic::{Request, Response, Status, metadata::MetadataMap, service::Routes};
 
@@ -45,7 +47,9 @@ pub(super) fn routes(parts: &Parts) -> Routes {
     let server = server.max_decoding_message_size(MESSAGE_BYTES);
     let cuts = CutsServer::new(cuts::CutsApi(Arc::clone(&parts.admin)))
         .max_decoding_message_size(MESSAGE_BYTES);
-    let router = Routes::new(server).add_service(cuts).into_axum_router();
+    let users = UsersServer::new(users::UsersApi(Arc::clone(&parts.admin)))
+        .max_decoding_message_size(MESSAGE_BYTES);
+    let router = Routes::new(server).add_service(cuts).add_service(users).into_axum_router();
     let router = router.route_layer(middleware::from_fn(name_limit));
     let router = router.route_layer(middleware::from_fn(keep_request_id));
     let router = router.route_layer(middleware::from_fn(keep_caller));
@@ -183,7 +187,9 @@ impl Admin for AdminApi {
 
     async fn faults(&self, _: Request<v1::FaultsRequest>) -> Answer<v1::FaultsResponse> {
         let mut response = v1::FaultsResponse::default();
-        response.faults = self.admin.faults().into_iter().map(Into::into).collect();
+        let differences = self.admin.differences().await;
+        response.faults =
+            self.admin.faults().into_iter().chain(differences).map(Into::into).collect();
         Ok(Response::new(response))
     }
 

@@ -168,6 +168,20 @@ impl Raft for RaftApi {
         }
     }
 
+    async fn compare(
+        &self,
+        request: Request<v1::CompareRequest>,
+    ) -> Result<Response<v1::CompareResponse>, Status> {
+        let claim = check_speaker(&request, request.get_ref().hello.as_ref())?;
+        let request = request.into_inner();
+        self.network()?.check_comparison(request.hello)?;
+        claim.confirm();
+        let mut response = v1::CompareResponse::default();
+        let fingerprints = self.parts()?.admin.fingerprints(request.question);
+        response.fingerprints = fingerprints.map_err(status_of)?;
+        Ok(Response::new(response))
+    }
+
     type FetchPluginStream = Chunks;
 
     async fn fetch_plugin(
@@ -182,6 +196,18 @@ impl Raft for RaftApi {
         Ok(Response::new(self.network()?.send_module(module)))
     }
 
+    async fn confirm_access(
+        &self,
+        request: Request<v1::ConfirmAccessRequest>,
+    ) -> Result<Response<v1::ConfirmAccessResponse>, Status> {
+        let claim = check_speaker(&request, request.get_ref().hello.as_ref())?;
+        let v1::ConfirmAccessRequest { hello, version, wait_ms, .. } = request.into_inner();
+        self.network()?.check_order(hello)?;
+        claim.confirm();
+        let wait = Duration::from_millis(wait_ms.into());
+        Ok(Response::new(self.parts()?.admin.confirm_access_here(version, wait).await))
+    }
+
     async fn join(
         &self,
         request: Request<v1::JoinRequest>,
@@ -193,7 +219,8 @@ impl Raft for RaftApi {
             _ => None,
         };
         let parts = self.parts()?;
-        let proof = JoinProof { certified_id, is_required: parts.requires_join_token };
+        let is_required = parts.requires_join_token || parts.auth.try_requires_users().map_err(status_of)?;
+        let proof = JoinProof { certified_id, is_required };
         let joined = parts.admin.join(request, proof).await;
         joined.map(Response::new).map_err(status_of)
     }

@@ -10,6 +10,7 @@ mod keyspace;
 mod level;
 mod plugin;
 mod request;
+mod users;
 
 use std::time::Duration;
 
@@ -68,7 +69,7 @@ struct Description;
 
 pub(super) fn add_to(routes: Routes) -> Routes {
     let routes = grants::add_to(keyspace::add_to(join_token::add_to(level::add_to(routes))));
-    operation::table::add_to(plugin::add_to(routes))
+    operation::table::add_to(plugin::add_to(users::add_to(routes)))
         .describe::<Description>()
         .serve(Get, "/admin/cluster", cluster)
         .serve(Get, "/admin/activity", activity)
@@ -94,7 +95,10 @@ pub(super) fn add_to(routes: Routes) -> Routes {
     responses((status = 200, body = ClusterDetails))
 )]
 async fn cluster(State(admin): AtAdmin) -> Answer {
-    Ok(Json(admin.cluster_details().await?).into_response())
+    let (view, differences) = tokio::join!(admin.cluster_details(), admin.differences());
+    let mut view = view?;
+    view.faults.extend(differences);
+    Ok(Json(view).into_response())
 }
 
 /// The counters of all nodes. Rates and latencies follow from two answers.

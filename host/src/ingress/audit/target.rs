@@ -1,4 +1,4 @@
-//! The shard, node, plugin or operation of a gRPC admin call that no handler sees.
+//! The shard, node, plugin, user or operation of a gRPC admin call that no handler sees.
 //!
 //! HTTP has it in the path; gRPC has it in the message. The first bytes of that are copied while a
 //! refused call is drained, and only if its user is known.
@@ -41,6 +41,11 @@ pub(super) struct Target {
 impl Target {
     /// None if the call names none.
     pub(super) fn of(call: &str) -> Option<Self> {
+        if let Some(method) = call.strip_prefix("raftkv.v1.Users/") {
+            let names_user = ["Add", "Grant", "Revoke", "RotateToken", "RevokeToken", "Remove"];
+            let target = || Target { kind: Kind::Named("user"), kept: Arc::default() };
+            return names_user.contains(&method).then(target);
+        }
         let kind = match call.strip_prefix("raftkv.v1.Admin/")? {
             "CreateShard" | "DeleteShard" | "MigrateShard" | "SplitShard" | "RebuildShard"
             | "MergeShards" | "AddReplica" | "RemoveReplica" | "TransferLeader"

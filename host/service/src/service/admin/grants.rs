@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl AdminFront {
-    /// Adds or removes a grant, and returns those that the keyspace has now.
+    /// Adds or removes a grant, and returns those that the keyspace has now. A removal waits for the nodes.
     ///
     /// # Errors
     /// If a keyspace does not serve, a name is invalid, a limit is reached, or the feature level is below 4.
@@ -32,9 +32,14 @@ impl AdminFront {
             let source = copy.keyspace_named(&request.keyspace)?.keyspace.id;
             Ok(SetGrant::new(source, grantee_of(&copy, request)?, is_granted).to_bytes())
         };
-        call.apply_encoded(checked.await).await?;
+        let checked = checked.await.map(|command| (command, ()));
+        let (version, ()) = call.commit_encoded(checked, !is_granted).await?;
         // A retry succeeds even if the keyspace was deleted since.
-        Ok(self.known_grants(&request.keyspace).unwrap_or_default())
+        let mut grants = self.known_grants(&request.keyspace).unwrap_or_default();
+        if !is_granted {
+            grants.confirmation = Some(self.confirm_access(version).await);
+        }
+        Ok(grants)
     }
 
     /// The destinations that a keyspace may reach.

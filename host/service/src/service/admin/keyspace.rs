@@ -29,7 +29,7 @@ use crate::{
 const DEFAULT_PLUGIN_NAME: &str = "kv";
 /// Leaves a keyspace room to split, and the cluster room for about 4,000 keyspaces.
 const DEFAULT_SLOTS: u32 = 16;
-const CATCH_UP_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const CATCH_UP_WITHIN: Duration = Duration::from_secs(2);
 /// A parked timer fails once a day, so an older fault is over.
 const WAKE_FAULT_MS: u64 = 25 * 3_600_000;
 

@@ -101,6 +101,7 @@ impl NodeAgent {
         };
         let vitals = Vitals {
             is_overloaded: checks.overload_beats > 0,
+            confirmed_version: self.meta.enforcement.confirmed(),
             is_full: disks.is_nearly_full,
             // The room is as large as the reserve.
             is_roomy: !disks.is_nearly_full && disks.room_bytes >= disks.free_bytes / 2,

@@ -68,20 +68,16 @@ impl<'a> AdminCall<'a> {
             };
             return Ok((reply?.begun(), answer));
         };
-        self.commit_once(id, checked.map(|(change, answer)| (change.to_bytes(), answer))).await
+        let checked = checked.map(|(change, answer)| (change.to_bytes(), answer));
+        outcome_of(self.send(self.attempt(id, checked)?).await?)
     }
 
-    async fn commit_once<T: Message + Default>(
-        &self,
-        id: u64,
-        checked: Result<(Bytes, T)>,
-    ) -> Result<(OperationId, T)> {
+    fn attempt(&self, id: u64, checked: Result<(Bytes, impl Message)>) -> Result<Attempt> {
         let (command, outcome) = match checked {
             Ok((command, answer)) => (Some(command), Ok(answer)),
             Err(error) => (None, Err(error)),
         };
-        let receipt = self.receipt(id, outcome)?;
-        outcome_of(self.send(Attempt { receipt, command }).await?)
+        Ok(Attempt { receipt: self.receipt(id, outcome)?, command })
     }
 
     /// [`Self::commit`] for a call that needs no answer kept.
@@ -89,12 +85,23 @@ impl<'a> AdminCall<'a> {
         Ok(self.commit(checked.map(|change| (change, ()))).await?.0)
     }
 
-    /// [`Self::apply`] for a command that is no [`Change`].
-    pub async fn apply_encoded(&self, checked: Result<Bytes>) -> Result<()> {
-        match self.id {
-            Some(id) => self.commit_once(id, checked.map(|command| (command, ()))).await.map(drop),
-            None => self.client.propose_to_meta(checked?).await.map(drop),
+    /// [`Self::commit`] for a command that is no [`Change`]. Returns a version of meta that has its effect.
+    ///
+    /// Other users' receipts must not block a revocation, so it goes without one if there is no room.
+    pub async fn commit_encoded<T: Message + Default + Clone>(
+        &self,
+        checked: Result<(Bytes, T)>,
+        is_revocation: bool,
+    ) -> Result<(u64, T)> {
+        if let Some(id) = self.id {
+            let attempt = Change::Attempt(self.attempt(id, checked.clone())?);
+            let reply = self.client.tell_meta_persistently(attempt).await?;
+            if reply.receipt.is_some() || !is_revocation {
+                return Ok((reply.version, outcome_of(self.kept(reply.receipt).await?)?.1));
+            }
         }
+        let (command, answer) = checked?;
+        Ok((self.client.propose_to_meta(command).await?.version, answer))
     }
 
     /// Reserves the id with a plan, or keeps the refusal of the checks, unless an earlier attempt did.
@@ -158,7 +165,12 @@ impl<'a> AdminCall<'a> {
     /// Returns the receipt on record.
     async fn send(&self, attempt: Attempt) -> Result<Receipt> {
         let reply = self.client.tell_meta_persistently(Change::Attempt(attempt)).await?;
-        let kept = reply.receipt.ok_or_else(|| ServiceError::of_bound(Bound::AdminReceipts))?;
+        self.kept(reply.receipt).await
+    }
+
+    /// Checks the receipt in meta's reply.
+    async fn kept(&self, receipt: Option<Receipt>) -> Result<Receipt> {
+        let kept = receipt.ok_or_else(|| ServiceError::of_bound(Bound::AdminReceipts))?;
         if kept.fingerprint != self.fingerprint {
             let message = "the request id or idempotency key was used for another admin request, so \
                            nothing was done: give each request a new one";

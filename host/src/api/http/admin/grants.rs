@@ -9,7 +9,10 @@ use raft_kv_proto::v1;
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Put};
 
-use super::request::{InPath, Wait};
+use super::{
+    request::{InPath, Wait},
+    users::Confirmation,
+};
 use crate::api::{
     http::{Answer, AtAdmin, Routes},
     operation::keyspace::set_grant,
@@ -62,10 +65,15 @@ impl Grant {
 struct Grants {
     keyspaces: Vec<String>,
     endpoints: Vec<String>,
+    /// Only after a removal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    confirmation: Option<Confirmation>,
 }
 
 fn listed(grants: v1::GrantsResponse) -> Response {
-    Json(Grants { keyspaces: grants.keyspaces, endpoints: grants.endpoints }).into_response()
+    let v1::GrantsResponse { keyspaces, endpoints, confirmation, .. } = grants;
+    Json(Grants { keyspaces, endpoints, confirmation: confirmation.map(Into::into) })
+        .into_response()
 }
 
 /// Lists the keyspaces and endpoints that a keyspace may send to.
@@ -88,7 +96,8 @@ async fn grant(State(admin): AtAdmin, InPath(named): InPath<Grant>, _: Wait) -> 
     Ok(listed(set_grant(&admin, &named.into_request(), true).await?))
 }
 
-/// Removes a grant, if it exists. Messages that need it wait in their outbox.
+/// Removes a grant, if it exists. Messages that need it wait in their outbox. The answer says which nodes
+/// have confirmed that.
 #[utoipa::path(
     delete, path = "/admin/keyspace/{name}/grants/{kind}/{to}", tag = "admin",
     params(Grant, Wait),
