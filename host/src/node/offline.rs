@@ -25,8 +25,8 @@ use raft_lite::{
 pub use self::{
     check::{Finding, Inspection, ReplicaSummary, Severity, check},
     migrate::{MigratedShard, Migration, migrate},
-    recover::{Action, RecoverOptions, recover},
-    report::{LostSlots, Outcome, RecoveredKeyspace, RecoveredShard, Recovery},
+    recover::{Action, RecoverOptions, recover, recover_with_warnings},
+    report::{LostSlots, Outcome, RecoveredKeyspace, RecoveredShard, Recovery, RecoveryReport},
 };
 use super::IdentityError;
 use crate::{

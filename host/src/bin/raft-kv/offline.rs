@@ -9,12 +9,14 @@ use std::{
 };
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, ValueEnum};
-use raft_kv::node::offline::{Action, OfflineError, RecoverOptions, check, migrate, recover};
+use raft_kv::node::offline::{
+    Action, OfflineError, RecoverOptions, check, migrate, recover_with_warnings,
+};
 use raft_kv_client::scripting::{asks_for_json, usage_message, with_json_flags};
 use raft_kv_text::{escape, escape_json, escape_lines, to_stderr};
 use serde::Serialize;
 
-use super::{FAILED, USAGE};
+use super::{FAILED, USAGE, privacy};
 
 /// The first arguments that name one of them.
 pub const COMMANDS: [&str; 3] = ["check", "recover", "migrate"];
@@ -106,6 +108,13 @@ pub fn run() -> ExitCode {
     if let Err(error) = super::raise_file_limit() {
         return complain(&error, FAILED);
     }
+    match &command {
+        Command::Recover(Recover { common, confirm: true, .. }) => {
+            privacy::as_in(&common.data_dir);
+        }
+        // Scratch copies of the data, and inventories.
+        _ => privacy::for_owner(),
+    }
     let printed = match command {
         Command::Check(Common { data_dir, output }) => check(&data_dir)
             .map(|found| print(&found, output, if found.damaged { DAMAGED } else { 0 })),
@@ -120,7 +129,7 @@ pub fn run() -> ExitCode {
                 None => Action::DryRun,
             };
             let options = RecoverOptions { data_dir: common.data_dir, survivors, action };
-            recover(&options).map(|report| print(&report, common.output, 0))
+            recover_with_warnings(&options).map(|report| print(&report, common.output, 0))
         }
     };
     printed.unwrap_or_else(|error: OfflineError| {

@@ -25,8 +25,8 @@ use self::keyspaces::Keyspaces;
 use super::survivor::{Claim, Position, Replica, Survivor};
 use crate::{
     meta::{
-        EPOCHS_SKIPPED, FeatureLevel, FolderId, META_GROUP, META_NAME, MetaState, NodeEntry,
-        OperationId, PluginEntry, Table,
+        EPOCHS_SKIPPED, FeatureLevel, FolderId, Grants, META_GROUP, META_NAME, MetaState,
+        NodeEntry, OperationId, PluginEntry, Table,
     },
     storage::{
         Phase, PluginId, ShardDescriptor, Slot, SlotRange, first_replica, node_number, normalized,
@@ -225,6 +225,14 @@ impl<'a> Plan<'a> {
         let is_majority = |(lost, all): (usize, usize)| 2 * lost > all;
         self.after.level >= FeatureLevel::PLATFORM
             && newest.is_none_or(|newest| self.lost_voters(newest).into_iter().any(is_majority))
+    }
+
+    /// Whether they could also have revoked a user's access or a grant.
+    pub(super) fn may_lack_revocations(&self) -> bool {
+        let has_rules =
+            self.before.users().version() > 0 || *self.before.grants() != Grants::default();
+        let is_unknown = self.before.version == 0 && self.after.level >= FeatureLevel::APPLICATIONS;
+        (has_rules || is_unknown) && self.may_lack_keyspaces()
     }
 
     /// Why acknowledged writes may be missing in a piece; `None` if none can be.

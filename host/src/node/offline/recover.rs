@@ -14,7 +14,7 @@ use std::{
 use raft_kv_topology::refound;
 
 use super::{
-    OfflineError, Outcome, Recovery,
+    OfflineError, Outcome, Recovery, RecoveryReport,
     plan::{self, Plan},
     replay::replay,
     survivor::Survivor,
@@ -63,6 +63,14 @@ pub enum Action {
 /// # Errors
 /// If the folder is in use or unreadable, the inventories do not fit it, or the plan requires force.
 pub fn recover(options: &RecoverOptions) -> Result<Recovery, OfflineError> {
+    recover_with_warnings(options).map(|report| report.recovery)
+}
+
+/// The same as [`recover()`], with warnings about access that may come back.
+///
+/// # Errors
+/// As [`recover()`].
+pub fn recover_with_warnings(options: &RecoverOptions) -> Result<RecoveryReport, OfflineError> {
     thread::scope(|scope| {
         let worker = thread::Builder::new().stack_size(STACK_BYTES);
         let worker = worker.spawn_scoped(scope, || run(options));
@@ -71,13 +79,13 @@ pub fn recover(options: &RecoverOptions) -> Result<Recovery, OfflineError> {
     })
 }
 
-fn run(options: &RecoverOptions) -> Result<Recovery, OfflineError> {
+fn run(options: &RecoverOptions) -> Result<RecoveryReport, OfflineError> {
     let (mut folder, identity) = open(&options.data_dir)?;
     let node = identity.node_id.as_str();
     let mut survivors = read_survivors(&options.survivors)?;
     if !survivors.is_empty() && plan::cluster_id(&survivors) == identity.cluster_id {
-        let report = Recovery::of(&Plan::of(&survivors), node);
-        return Ok(Recovery { outcome: Outcome::AlreadyRecovered, ..report });
+        let plan = Plan::of(&survivors);
+        return Ok(Recovery::of(&plan, node).ending(Outcome::AlreadyRecovered, &plan));
     }
     let scratch = Scratch::create(folder.path()).map_err(|source| folder.error(source))?;
     let (own, storage) = replay(&folder, &identity, &scratch)?;
@@ -112,13 +120,10 @@ fn run(options: &RecoverOptions) -> Result<Recovery, OfflineError> {
             let cluster_id = plan::cluster_id(&survivors);
             let identity = new_identity(&identity, &plan, cluster_id.clone());
             let set_aside = folder.switch_to(scratch, identity, &plan.after)?;
-            return Ok(Recovery {
-                outcome: Outcome::Recovered { cluster_id, set_aside },
-                ..report
-            });
+            Outcome::Recovered { cluster_id, set_aside }
         }
     };
-    Ok(Recovery { outcome, ..report })
+    Ok(report.ending(outcome, &plan))
 }
 
 /// Takes the folder, and finishes a switch that a crash interrupted.

@@ -50,6 +50,16 @@ pub struct Recovery {
     pub needs_force: bool,
 }
 
+/// A [`Recovery`] with its warnings.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct RecoveryReport {
+    #[serde(flatten)]
+    pub recovery: Recovery,
+    /// Whether the lost nodes may have had changes of users or grants that no survivor has.
+    pub may_lack_revocations: bool,
+}
+
 /// The outcome of one run of the tool.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(tag = "outcome", rename_all = "snake_case")]
@@ -183,6 +193,11 @@ impl Recovery {
         }
     }
 
+    pub(super) fn ending(self, outcome: Outcome, plan: &Plan<'_>) -> RecoveryReport {
+        let recovery = Recovery { outcome, ..self };
+        RecoveryReport { recovery, may_lack_revocations: plan.may_lack_revocations() }
+    }
+
     fn write_plan(&self, f: &mut Formatter<'_>) -> fmt::Result {
         writeln!(f, "survivors: {}", self.survivors.join(", "))?;
         writeln!(f, "lost nodes: {}", self.lost_nodes.join(", "))?;
@@ -282,6 +297,21 @@ impl Display for RecoveredShard {
             Some(reason) => writeln!(f, "  a longer log cannot be used: {reason}"),
             None => Ok(()),
         }
+    }
+}
+
+impl Display for RecoveryReport {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.recovery)?;
+        let has_plan = matches!(self.recovery.outcome, Outcome::DryRun | Outcome::Recovered { .. });
+        if self.may_lack_revocations && has_plan {
+            writeln!(
+                f,
+                "Revocations that no survivor has confirmed are lost, so removed users, tokens and \
+                 grants may work again. Check `user list` and `keyspace grants` before clients return."
+            )?;
+        }
+        Ok(())
     }
 }
 

@@ -100,6 +100,7 @@ impl Plan<'_> {
         }
         self.after.keyspaces = rows.into_iter().map(|row| (row.keyspace.id, row)).collect();
         self.after.keep_grants(self.before.grants());
+        self.after.keep_users(self.before.users());
         if self.after.level >= FeatureLevel::PLATFORM {
             let last =
                 created(self.survivors).into_keys().fold(self.before.last_keyspace, Ord::max);
