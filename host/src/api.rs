@@ -24,7 +24,7 @@ use crate::{
     network::{Introduction, Network},
     service::{
         AdminFront, Admission, KvFront, LiveFront, MetaWatch, NodeAgent, ObjectFront, PluginKeeper,
-        RequestRouter, Routing, WaitFront, WatchFront,
+        RequestRouter, Routing, UserFeed, WaitFront, WatchFront,
     },
 };
 
@@ -51,6 +51,7 @@ pub struct Parts {
     pub admin: Arc<AdminFront>,
     pub throttle: Throttle,
     pub auth: Auth,
+    pub user_feed: Arc<UserFeed>,
     /// A node without a certificate joins through this one only with a token.
     pub requires_join_token: bool,
 }

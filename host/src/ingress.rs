@@ -27,7 +27,7 @@ mod traced;
 mod web;
 
 pub use auth::Auth;
-pub(crate) use auth::Pass;
+pub(crate) use auth::{AuthSetup, Pass, Standing};
 pub(crate) use batch::{Batch, MAX_BATCH_CALLS};
 pub(crate) use class::{acts_on_keyspace, is_grpc, is_plugin_service};
 pub(crate) use connection::{Claim, EtcdPort, Listener, accept};

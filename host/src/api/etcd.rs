@@ -6,6 +6,7 @@ mod probes;
 
 use std::{
     convert::Infallible,
+    future::pending,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -32,7 +33,7 @@ use super::{
     watch::Outlet,
 };
 use crate::{
-    ingress::{self, Account, EtcdArrival, KeyspaceInPath, PREFIX_BYTES, etcd_refusal},
+    ingress::{self, Account, EtcdArrival, KeyspaceInPath, PREFIX_BYTES, Pass, etcd_refusal},
     network::{Address, host_and_port},
     service::{CallOptions, ServiceError},
 };
@@ -110,11 +111,16 @@ impl EtcdApi {
         let terms = terms_of(&mut head);
         let requests = wire.requests(body, STREAM_MESSAGE_BYTES).await?;
         let requests = charged(requests, head.extensions.remove());
-        let ((outlet, pieces), pass) = (Outlet::new(), head.extensions.remove());
+        let ((outlet, pieces), pass) = (Outlet::new(), head.extensions.remove::<Pass>());
+        let revoked = revocation_of(pass.clone());
         let mut delivery = Delivery::new(self.clone(), wire, terms.options.keyspace, outlet, pass);
         let serving = async move {
             let front = Arc::clone(&delivery.api.parts.etcd);
-            front.stream(wire.method, requests, &terms, &mut delivery).await
+            tokio::select! {
+                biased;
+                ended = front.stream(wire.method, requests, &terms, &mut delivery) => ended,
+                status = revoked => Err(status),
+            }
         };
         let (serving, end) = serving.remote_handle();
         tokio::spawn(serving);
@@ -128,6 +134,14 @@ impl EtcdApi {
         let rest = pieces.map(|piece| piece.unwrap_or_else(|status| json::stream_error(&status)));
         let lines = stream::iter(first).chain(rest).map(Ok::<_, Infallible>);
         Ok((JSON_TYPE, Body::from_stream(lines)).into_response())
+    }
+}
+
+/// Etcd's streams have no heartbeats, so an idle one would never notice that it is revoked.
+async fn revocation_of(pass: Option<Pass>) -> Status {
+    match pass {
+        Some(mut pass) => error::status_of(pass.revoked().await),
+        None => pending().await,
     }
 }
 

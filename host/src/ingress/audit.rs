@@ -15,6 +15,7 @@ use http::{Extensions, HeaderMap, Request};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use raft_kv_tls::Identity;
+use raft_kv_users::without_tokens;
 use tonic::Code;
 
 use super::{
@@ -58,13 +59,16 @@ pub(crate) fn describe_block(backup: u64, slot: u32, bytes: usize) {
     let _ = DETAIL.try_with(|known| *known.lock() = Detail { text, block });
 }
 
+/// Also hides a token that a caller has sent in place of a name.
 fn cut(text: &str) -> String {
-    text.chars().take(LONGEST_TEXT).collect()
+    without_tokens(text).chars().take(LONGEST_TEXT).collect()
 }
 
 /// A line that is written when this is dropped.
 pub(super) struct Line {
     log: Arc<AuditLog>,
+    /// Whether the node checked users when the call arrived.
+    has_users: bool,
     user: Option<String>,
     keyspace: Selection,
     is_refused: bool,
@@ -85,15 +89,17 @@ impl Line {
     /// None unless the request is an admin call that gets a line.
     pub(super) fn begin(
         log: &Arc<AuditLog>,
+        has_users: bool,
         class: Class,
         head: &Request<()>,
         caller: SocketAddr,
     ) -> Option<Self> {
-        let audit = class.audit.filter(|audit| log.has_users || *audit != Audit::Read)?;
+        let audit = class.audit.filter(|audit| has_users || *audit != Audit::Read)?;
         let (is_grpc, path) = (class.framing != Framing::Bytes, head.uri().path());
         let target = head.uri().path_and_query().map_or(path, |target| target.as_str());
         Some(Line {
             log: Arc::clone(log),
+            has_users,
             user: None,
             keyspace: Selection::default(),
             is_refused: false,
@@ -117,7 +123,7 @@ impl Line {
     pub(super) fn identify(&mut self, extensions: &Extensions, keyspace: &Selection) {
         self.keyspace = keyspace.clone();
         self.user = match extensions.get() {
-            Some(Identity::Client(name)) if !self.log.has_users => Some(cut(name)),
+            Some(Identity::Client(name)) if !self.has_users => Some(cut(name)),
             _ => extensions.get::<Caller>().map(|user| user.name().to_owned()),
         };
     }
@@ -203,7 +209,7 @@ impl Line {
             status,
             duration_ms: self.started.elapsed().as_millis() as u64,
         };
-        self.log.write(&record, self.is_refused);
+        self.log.write(&record, self.is_refused || (self.has_users && self.user.is_none()));
     }
 }
 

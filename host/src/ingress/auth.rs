@@ -1,43 +1,48 @@
-//! The gate: each request is authenticated here, before its body is read, and checked against the role
-//! that its path needs ([`Need`]). The service then checks its keys.
+//! Each request is authenticated at the [`gate`], before its body is read, and checked against the role
+//! that its path needs. The service then checks its keys.
 //!
-//! A request that passes has its [`Caller`] in its extensions. It has none if the node has no users, or
+//! A node checks users if it has a file of them, or if its cluster requires that. It then serves the users
+//! of both ([`rules`]).
+//!
+//! A request that passes has its caller in its extensions. It has none if the node has no users, or
 //! if it is a health probe or comes from another node. Layers that need the caller go between the gate
 //! and the intake.
 //!
-//! A request can outlast its credentials, so its bodies check them again after each reload ([`pass`]).
+//! A request can outlast the rules that admitted it, so its bodies check them again after each change
+//! ([`pass`]).
 
 mod counters;
+mod credential;
 mod etcd;
+mod gate;
 mod pass;
 mod reload;
+mod rules;
 mod users;
 
-use std::{
-    path::PathBuf,
-    sync::{Arc, Once},
-};
+use std::{path::PathBuf, sync::Arc};
 
-use http::{Request, header};
-use raft_kv_users::TokenHash;
+use http::StatusCode;
+use raft_kv_users::UserFile;
 
 use super::{
     audit::AuditLog,
-    class::{Class, Kind, Need},
-    keyspace::Selection,
-    refusal::Refusal,
-    stack::Answering,
+    error::ApiError,
+    refusal::{Reason, Refusal},
+    status::node_unavailable,
     web::{self, Web, WebFile},
 };
-use crate::service::{Caller, ServiceError, TenantLimits};
+use crate::service::{Entries, ServiceError, TenantLimits, UserDoubt, UsersInForce};
 pub(super) use counters::count_refusal;
-pub(super) use pass::GuardedRequest;
+pub(super) use credential::{bearer, unauthenticated};
+pub(super) use gate::Gate;
+pub(crate) use gate::Standing;
 pub(crate) use pass::Pass;
-use pass::{GuardedResponse, UserPass};
-use users::{Credential, Users};
-pub(super) use users::{bearer, unauthenticated};
+pub(super) use pass::{GuardedRequest, guard};
+use users::Users;
 
-/// A node's users and its audit log. The default has no users, and lets every request in.
+/// A node's users and its audit log. The default has no users, and lets every request in unless the
+/// cluster requires authentication.
 #[derive(Clone, Debug, Default)]
 pub struct Auth {
     /// The file of users.
@@ -48,9 +53,24 @@ pub struct Auth {
     pub tenant_limits: TenantLimits,
     /// The file that opens keyspaces to end users and webhooks.
     pub web_file: Option<PathBuf>,
-    users: Option<Arc<Users>>,
+    /// The optional file that stands in for `web_file`, and why it needs users, if it does.
+    default_web_file: Option<(PathBuf, Option<&'static str>)>,
+    users: Arc<Users>,
     web: Option<Arc<Web>>,
     audit: Arc<AuditLog>,
+    is_open: bool,
+}
+
+/// The facts about a node that its gate depends on.
+#[derive(Default)]
+pub(crate) struct AuthSetup {
+    pub(crate) node: String,
+    /// The users that have limits of their own.
+    pub(crate) limited: Vec<String>,
+    /// Whether the stored copy of the cluster's state requires authentication.
+    pub(crate) is_required: bool,
+    pub(crate) has_tenant_limits: bool,
+    pub(crate) authenticates_peers: bool,
 }
 
 impl Auth {
@@ -59,19 +79,27 @@ impl Auth {
         Auth { file, audit_file, ..Auth::default() }
     }
 
-    /// Opens the files, and follows the changes of the users until the last clone is dropped.
-    /// `limited` are the users that have limits of their own.
-    pub(crate) fn open(&mut self, limited: Vec<String>) -> Result<(), String> {
+    /// Follows `path` unless `web_file` is set. `exposure` is the error for such a file without users.
+    pub(crate) fn default_to_web_file(&mut self, path: PathBuf, exposure: Option<&'static str>) {
+        self.default_web_file = Some((path, exposure));
+    }
+
+    /// Opens the files, and follows their changes until the last clone is dropped.
+    pub(crate) fn open(&mut self, setup: AuthSetup) -> Result<(), String> {
         counters::register();
         web::register_metrics();
-        if self.file.is_none() && !limited.is_empty() {
-            tracing::warn!("[user-limits] has no effect without a file of users (--auth-file)");
+        let has_tenant_limits = setup.has_tenant_limits;
+        let users = Arc::new(Users::new(setup));
+        let followed = self.file.as_deref().map_or(Ok(()), |path| reload::follow(path, &users));
+        followed.map_err(|error| format!("--auth-file: {error}"))?;
+        if has_tenant_limits {
+            users.insist();
         }
-        let users = self.file.as_deref().map(|path| reload::follow(path, limited)).transpose();
-        self.users = users.map_err(|error| format!("--auth-file: {error}"))?;
-        self.web = self.named_web_file().map(WebFile::follow).transpose()?;
-        let audit = AuditLog::open(self.audit_file.as_deref(), self.users.is_some());
+        self.users = Arc::clone(&users);
+        self.web = self.named_web_file(move || users.insist()).map(WebFile::follow).transpose()?;
+        let audit = AuditLog::open(self.audit_file.as_deref());
         self.audit = Arc::new(audit.map_err(|error| format!("--audit-file: {error}"))?);
+        self.is_open = true;
         Ok(())
     }
 
@@ -80,114 +108,93 @@ impl Auth {
     /// # Errors
     /// If a node would not start with them.
     pub fn check_web_file(&self) -> Result<(), String> {
-        self.named_web_file().map_or(Ok(()), WebFile::check)
+        self.check_web_file_with(self.file.is_some())
     }
 
-    fn named_web_file(&self) -> Option<WebFile> {
-        Some(WebFile::new(self.web_file.as_deref()?, self.file.is_some()))
+    pub(crate) fn check_web_file_with(&self, has_users: bool) -> Result<(), String> {
+        self.named_web_file(move || has_users).map_or(Ok(()), WebFile::check)
+    }
+
+    fn named_web_file(&self, has_users: impl Fn() -> bool + Send + 'static) -> Option<WebFile> {
+        match (&self.web_file, &self.default_web_file) {
+            (Some(path), _) => Some(WebFile::new(path, has_users)),
+            (None, Some((path, exposure))) => {
+                Some(WebFile::new(path, has_users).optional(*exposure))
+            }
+            (None, None) => None,
+        }
     }
 
     pub(super) fn web(&self) -> Option<&Arc<Web>> {
-        self.web.as_ref()
+        self.web.as_ref().filter(|web| web.has_file())
     }
 
-    /// Whether a token is a user's.
-    pub(super) fn knows(&self, token: &[u8]) -> bool {
-        let credential = || Credential::Token(TokenHash::of(token));
-        self.users.as_ref().is_some_and(|users| users.authenticate(&credential()).is_ok())
+    /// The web file in force, as nodes compare it.
+    pub(crate) fn web_entries(&self) -> Option<Arc<Entries>> {
+        self.web.as_ref()?.entries()
     }
 
     pub(super) fn is_open(&self) -> bool {
-        self.file.is_some() == self.users.is_some()
+        self.is_open
+    }
+
+    pub(super) fn gate(&self) -> Gate<'_> {
+        Gate::new(&self.users, self.web.as_deref())
+    }
+
+    /// Puts the cluster's users in force, and returns whether the node checks users now.
+    pub(crate) fn enforce(&self, cluster: UsersInForce) -> bool {
+        self.users.set_cluster(cluster);
+        self.checks_users()
+    }
+
+    /// Whether the node has a file of users, or acts on its cluster's requirement.
+    pub(crate) fn checks_users(&self) -> bool {
+        self.users.rules().checks_users
+    }
+
+    /// Whether the cluster requires authentication, as far as this node knows.
+    pub(crate) fn requires_users(&self) -> bool {
+        self.users.rules().is_required
+    }
+
+    /// The same, but an error while the node has no copy of the cluster's users.
+    pub(crate) fn try_requires_users(&self) -> Result<bool, ServiceError> {
+        let rules = self.users.rules();
+        match rules.doubt {
+            Some(doubt @ UserDoubt::NoCopy) => Err(rules.unavailable(doubt.reason())),
+            _ => Ok(rules.is_required),
+        }
+    }
+
+    /// The file in force. It is the same pointer until the file is reloaded.
+    pub(crate) fn file_users(&self) -> Option<Arc<UserFile>> {
+        self.users.rules().file.clone()
+    }
+
+    /// The file's users that the cluster overrules, sorted.
+    pub(crate) fn ignored_file_users(&self) -> Vec<String> {
+        self.users.rules().ignored.clone()
     }
 
     /// The users who have roles or their home in a keyspace of this name, sorted.
     pub(crate) fn users_of_keyspace(&self, name: &str) -> Vec<String> {
-        self.users.as_ref().map(|users| users.of_keyspace(name)).unwrap_or_default()
+        self.users.of_keyspace(name)
     }
 
     pub(crate) fn audit(&self) -> &Arc<AuditLog> {
         &self.audit
     }
 
-    pub(super) fn check(
-        &self,
-        class: Class,
-        head: &mut Request<()>,
-        keyspace: &mut Selection,
-    ) -> Result<Option<Pass>, Refusal> {
-        if class.etcd.is_some() {
-            return self.check_etcd(class, head, keyspace);
-        }
-        let Some(users) = &self.users else {
-            let has_token = head.headers().contains_key(header::AUTHORIZATION);
-            if has_token && (self.web.is_none() || class.need != Need::Nothing) {
-                warn_of_unchecked_credentials();
-            }
-            return Ok(None);
-        };
-        Ok(admit(users, class, head, keyspace).inspect_err(count_refusal)?)
-    }
-
     /// Whether a token is this user's; none if the node has no users.
     pub(crate) fn is_token_of(&self, user: &str, token: &str) -> Option<bool> {
-        if self.users.is_none() {
-            warn_of_unchecked_credentials();
-        }
-        let credential = Credential::Token(TokenHash::of(token.as_bytes().trim_ascii()));
-        let caller = self.users.as_ref()?.authenticate(&credential);
-        Some(caller.inspect_err(count_refusal).is_ok_and(|caller| caller.name() == user))
+        self.gate().is_token_of(user, token)
     }
 }
 
-/// It is no error, since clients get their tokens before a running cluster gets its users.
-fn warn_of_unchecked_credentials() {
-    static WARNED: Once = Once::new();
-    WARNED.call_once(|| {
-        tracing::warn!(
-            "a client sent a token or password, but this node has no users and accepts any: start \
-             it with --auth-file"
-        );
-    });
-}
-
-/// Cuts an answer off when its pass is revoked.
-pub(super) fn guard(class: Class, pass: Option<Pass>, answer: Answering) -> Answering {
-    let Some(mut pass) = pass else { return answer };
-    match class.kind {
-        // A pipeline ends with its requests, once those under way are answered. A watch has the pass in
-        // its extensions, and ends between two messages.
-        Kind::Pipeline | Kind::Watch => answer,
-        Kind::Wait => Box::pin(async move {
-            let response = answer.await?;
-            Ok(match pass.renew() {
-                Ok(()) => response,
-                Err(error) => Refusal::from(error).into_response(class),
-            })
-        }),
-        _ => Box::pin(async move { Ok(GuardedResponse::wrap(answer.await?, pass)) }),
-    }
-}
-
-/// Checks a request and attaches its caller. There is no pass for a path that needs no user.
-fn admit(
-    users: &Arc<Users>,
-    class: Class,
-    request: &mut Request<()>,
-    keyspace: &mut Selection,
-) -> Result<Option<Pass>, ServiceError> {
-    if class.need == Need::Nothing {
-        return Ok(None);
-    }
-    let credential = Credential::of(request.headers(), request.extensions())?;
-    // Read first, so that a reload during the checks is noticed later.
-    let generation = users.generation();
-    let caller: Caller = users.authenticate(&credential)?;
-    // The audit log also names a user who lacks the role.
-    request.extensions_mut().insert(caller);
-    keyspace.or_home_of(class, caller);
-    let (users, need, keyspace) = (Arc::clone(users), class.need, keyspace.clone());
-    let pass = UserPass { users, credential, caller, need, keyspace, generation };
-    pass.check_roles()?;
-    Ok(Some(Pass::User(pass)))
+/// A node that cannot decide says that it is unavailable itself, so that clients turn to another.
+fn refusal_of(error: ServiceError) -> Refusal {
+    let ServiceError::ShardUnavailable { reason, .. } = error else { return error.into() };
+    let json = ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_ready", reason.clone());
+    Refusal::new(Reason::Either(json, node_unavailable(reason)))
 }

@@ -25,6 +25,8 @@ pub(super) struct Class {
     pub(super) takes_end_users: bool,
     /// Whether it may be a call of a batch. Its `need` is then that of the batch.
     pub(super) fits_batch: bool,
+    /// Set for the frequent calls whose answer is complete when it begins.
+    pub(super) answers_once: bool,
     pub(super) scope: Scope,
     pub(super) kind: Kind,
     pub(super) framing: Framing,
@@ -117,6 +119,7 @@ impl Class {
             need: Need::Role(Role::Admin),
             takes_end_users: false,
             fits_batch: false,
+            answers_once: false,
             scope: Scope::Cluster,
             kind: Kind::Ordinary,
             framing: Framing::Bytes,
@@ -196,7 +199,7 @@ impl Class {
             (_, Some(method)) if method.waits() => class.lasting(Kind::Wait),
             (_, Some(method)) => {
                 let audit = method.changes_users().then_some(Audit::Change);
-                Class { trace: Some(trace), audit, ..class }.role_in_keyspace(Role::Read)
+                Class { trace: Some(trace), audit, ..class }.single_call()
             }
             (_, None) => Class { need: Need::User, scope: Scope::Any, ..class },
         }
@@ -206,7 +209,7 @@ impl Class {
         let is_read = matches!(*method, Method::GET | Method::HEAD);
         let is_known = is_read || matches!(*method, Method::PUT | Method::POST | Method::DELETE);
         let traced = |route| Class { trace: is_known.then_some(Trace::Route(route)), ..self };
-        let call = |route| Class { fits_batch: true, ..traced(route) }.role_in_keyspace(Role::Read);
+        let call = |route| Class { fits_batch: true, ..traced(route) }.single_call();
         match (first, rest) {
             ("batch", None) => Class { takes_end_users: true, ..self }.lasting(Kind::Batch),
             ("kv", Some(_)) => call("/kv/{key}"),
@@ -221,7 +224,7 @@ impl Class {
                     1 if method == Method::DELETE => {
                         class.role_in_keyspace(Role::Admin).audited(Audit::Change)
                     }
-                    2 => Class { takes_end_users: true, fits_batch: true, ..class },
+                    2 => Class { takes_end_users: true, ..call("/objects/{key}") },
                     3 if is_read && query.is_some_and(is_long_poll) => self.lasting(Kind::Wait),
                     _ => class,
                 }
@@ -257,6 +260,9 @@ impl Class {
             ("admin", Some("timer/retry" | "timer/drop")) if !is_read => {
                 traced("/admin/{call}").role_in_keyspace(Role::Admin).audited(Audit::Change)
             }
+            ("admin", Some("auth/users")) if is_read => {
+                traced("/admin/{call}").role(Role::Backup).audited(Audit::Change)
+            }
             ("admin", Some("shard")) if !is_read => {
                 traced("/admin/{call}").in_keyspace().audited(Audit::Change)
             }
@@ -275,17 +281,16 @@ impl Class {
         let traced = Class { trace: Some(Trace::GrpcMethod), ..self };
         let open = |kind| Class { kind, need: Need::Nothing, framing: Framing::OneMessage, ..self };
         match (service, method) {
-            (
-                "raftkv.v1.Kv",
-                "Put" | "Get" | "Delete" | "Increment" | "Atomic" | "Scan" | "Batch",
-            )
+            ("raftkv.v1.Kv", "Put" | "Get" | "Delete" | "Increment" | "Atomic" | "Batch")
             | ("raftkv.v1.StateMachine", "Apply" | "Query")
             | ("raftkv.v1.Transactions", "Transact" | "TransactExact")
+            | ("raftkv.v1.Objects", "Call") => traced.single_call(),
+            ("raftkv.v1.Kv", "Scan")
             | (
                 "raftkv.v1.Workflows",
                 "List" | "Show" | "ShowFrom" | "Cancel" | "Retry" | "RetryHeld",
             )
-            | ("raftkv.v1.Objects", "Call" | "List" | "Show" | "Describe") => {
+            | ("raftkv.v1.Objects", "List" | "Show" | "Describe") => {
                 traced.role_in_keyspace(Role::Read)
             }
             ("raftkv.v1.StateMachine", "Pipeline") => {
@@ -340,7 +345,11 @@ impl Class {
             ("raftkv.v1.Admin", "CreateShard" | "RestoreShard" | "RestoreRows") => {
                 traced.in_keyspace().audited(Audit::Change)
             }
-            ("raftkv.v1.Admin", _) => traced.audited(Audit::Change),
+            ("raftkv.v1.Users", "WhoAmI") => Class { need: Need::User, ..self },
+            ("raftkv.v1.Users", "List") => traced.audited(Audit::Read),
+            ("raftkv.v1.Users", "Confirm") => traced.role(Role::Monitor).audited(Audit::Read),
+            ("raftkv.v1.Users", "Export") => traced.role(Role::Backup).audited(Audit::Change),
+            ("raftkv.v1.Admin" | "raftkv.v1.Users", _) => traced.audited(Audit::Change),
             ("raftkv.v1.Raft", _) => open(Kind::Node),
             ("grpc.health.v1.Health", "Check") => open(Kind::HealthCheck),
             ("grpc.health.v1.Health", "Watch") => open(Kind::HealthWatch),
@@ -362,6 +371,10 @@ impl Class {
 
     fn role_in_keyspace(self, role: Role) -> Self {
         Class { need: Need::RoleInKeyspace(role), ..self }.in_keyspace()
+    }
+
+    fn single_call(self) -> Self {
+        Class { answers_once: true, ..self }.role_in_keyspace(Role::Read)
     }
 
     fn lasting(self, kind: Kind) -> Self {
@@ -431,6 +444,7 @@ fn is_view(path: &str) -> bool {
                 | "activity"
                 | "outbox"
                 | "locks"
+                | "auth"
                 | "balancer"
                 | "level"
                 | "keyspace"

@@ -124,8 +124,7 @@ pub(crate) async fn accept(
     listener: &Listener,
     stop: impl Future<Output = ()>,
 ) -> Connections {
-    let mut places = Places::new(entrance.limits.connections.min(half_of_file_handles()))
-        .with_strangers(listener.tls.is_on() || entrance.auth.audit().has_users);
+    let mut places = Places::new(entrance.limits.connections.min(half_of_file_handles()));
     let mut etcd_builder = connection_builder(&entrance.limits);
     etcd_builder.http2().auto_date_header(false);
     let server = Arc::new(Server {
@@ -144,6 +143,7 @@ pub(crate) async fn accept(
         };
         let trouble = match accepted {
             Ok((stream, port)) => {
+                places.tell_strangers(listener.tls.is_on() || server.entrance.auth.checks_users());
                 let (server, handlers) = (Arc::clone(&server), handlers.clone());
                 if places.give(|guest| server.serve(stream, port, guest, handlers)) {
                     continue;

@@ -16,6 +16,7 @@ use tonic::Status;
 
 use super::{
     NodeTls, TlsMode,
+    auth::Gate,
     class::{Class, Kind},
     connection::{EtcdPort, Port},
     refusal::{Reason, Refusal, error::ApiError},
@@ -48,10 +49,19 @@ enum Fault<'a> {
 }
 
 impl Arrival {
-    pub(super) fn check(&self, class: Class, head: &mut Request<()>) -> Result<(), Refusal> {
+    pub(super) fn check(
+        &self,
+        gate: &Gate<'_>,
+        class: Class,
+        head: &mut Request<()>,
+    ) -> Result<(), Refusal> {
         let admitted = match class.kind {
             Kind::Node => self.admit_node().map_err(Reason::Grpc),
-            _ => self.admit_client(class).map_err(|fault| self.explain(fault)),
+            _ => {
+                let needs_certificate =
+                    self.tls.verifies_clients && !gate.takes_tokens(class, head);
+                self.admit_client(class, needs_certificate).map_err(|fault| self.explain(fault))
+            }
         };
         admitted.map_err(|reason| Refusal::new(reason).closing())?;
         if let Some(Presented::Valid(identity)) = &self.presented {
@@ -98,7 +108,7 @@ impl Arrival {
         Err(Status::failed_precondition(reason))
     }
 
-    fn admit_client(&self, class: Class) -> Result<(), Fault<'_>> {
+    fn admit_client(&self, class: Class, needs_certificate: bool) -> Result<(), Fault<'_>> {
         match &self.presented {
             _ if self.port == Port::Peers => Err(Fault::PeerPort),
             _ if self.etcd_port().is_some() && class.etcd.is_none() => Err(Fault::EtcdPort),
@@ -108,7 +118,7 @@ impl Arrival {
             None | Some(Presented::Valid(Identity::Client(_))) => Ok(()),
             Some(_) if class.kind == Kind::Probe => Ok(()),
             Some(Presented::Invalid(reason)) => Err(Fault::Certificate(reason)),
-            Some(_) if self.tls.requires_certificate => Err(Fault::Certificate(
+            Some(_) if needs_certificate => Err(Fault::Certificate(
                 "this node requires a client's certificate: give one with --cert and --key",
             )),
             Some(_) => Ok(()),

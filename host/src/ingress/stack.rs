@@ -22,7 +22,7 @@ use tower::Service;
 
 use super::{
     audit::Line,
-    auth::{self, Auth, GuardedRequest, Pass},
+    auth::{self, Auth, Gate, GuardedRequest, Pass},
     batch::Admitted,
     class::{Class, Kind},
     conform,
@@ -171,9 +171,11 @@ impl Visitor {
     {
         let (head, body) = request.into_parts();
         let mut head = Request::from_parts(head, ());
-        let mut line = Line::begin(self.entrance.auth.audit(), class, &head, self.address);
+        let (audit, gate) = (self.entrance.auth.audit(), self.entrance.auth.gate());
+        let mut line = Line::begin(audit, !gate.is_open(), class, &head, self.address);
         let mut keyspace = Selection::default();
-        let checked = self.check(class, &mut head, &mut keyspace);
+        let checked = self.check(&gate, class, &mut head, &mut keyspace);
+        drop(gate);
         if let Some(line) = &mut line {
             line.identify(head.extensions(), &keyspace);
         }
@@ -230,14 +232,15 @@ impl Visitor {
 
     fn check(
         &self,
+        gate: &Gate<'_>,
         class: Class,
         head: &mut Request<()>,
         keyspace: &mut Selection,
     ) -> Result<(Option<Pass>, Charge, Ticket, Option<Call>), Refusal> {
         let Entrance { stage, auth, hosts, room, .. } = &*self.entrance;
-        self.arrival.check(class, head)?;
+        self.arrival.check(gate, class, head)?;
         self.guest.check(class, head)?;
-        let end_user = web::check(auth, hosts, class, head)?;
+        let end_user = web::check(auth, gate, hosts, class, head)?;
         stage.member().map_or(Ok(()), |member| same_cluster::check(&member.routing, head))?;
         *keyspace = Selection::of(class, head)?;
         self.arrival.etcd_port().map_or(Ok(()), |port| keyspace.bind(class, &port.keyspace))?;
@@ -245,7 +248,7 @@ impl Visitor {
             // Its connection stays a stranger's, so end users cannot keep the operator's clients out.
             Some((visit, charge)) => (Some(Pass::EndUser(Box::new(visit))), charge),
             None => {
-                let pass = auth.check(class, head, keyspace)?;
+                let pass = gate.check(class, head, keyspace)?;
                 self.guest.note_admitted(class);
                 (pass, self.throttle.check(class, head)?)
             }

@@ -56,7 +56,7 @@ pub(super) fn load(config: &NodeConfig, advertised: &Address) -> Result<Arc<Node
         );
     }
     let has_client_ca = clients.as_ref().is_some_and(|files| files.ca.is_some());
-    let has_users = config.auth.file.is_some();
+    let has_users = config.auth.checks_users();
     let unusable =
         |whom: &str, error: TlsError| NodeError::Config(format!("TLS for {whom}: {error}"));
     let clients = clients.map(Certificates::for_clients).transpose();
@@ -71,7 +71,7 @@ pub(super) fn load(config: &NodeConfig, advertised: &Address) -> Result<Arc<Node
             advertised.host()
         );
     }
-    if (clients.is_some() || has_users) && peers.is_none() {
+    if (clients.is_some() || config.auth.file.is_some()) && peers.is_none() {
         tracing::warn!(
             "other nodes are not authenticated, so any caller can pose as one and read and change \
              all data: set ca, cert and key under [peers]"
@@ -83,7 +83,7 @@ pub(super) fn load(config: &NodeConfig, advertised: &Address) -> Result<Arc<Node
              --tls-client-ca, or --auth-file"
         );
     }
-    NodeTls::start(clients, peers, mode, has_client_ca && !has_users).map_err(NodeError::Config)
+    NodeTls::start(clients, peers, mode, has_client_ca).map_err(NodeError::Config)
 }
 
 /// How this node calls others. In the first step of a change to TLS they may know neither TLS nor the peer port.

@@ -20,7 +20,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{LocalNode, zone_store::ZoneStore};
+use super::{LocalNode, enforcement::Enforcement, zone_store::ZoneStore};
 use crate::{
     machine::Machine,
     meta::{History, META_GROUP, MetaState},
@@ -42,6 +42,7 @@ pub struct MetaWatch {
     machine: Arc<Machine>,
     pub(super) levels: Arc<Levels>,
     pub(super) zone_store: Arc<ZoneStore>,
+    pub(super) enforcement: Enforcement,
     /// The cluster's own state, as far as this node knows.
     copy: watch::Sender<Arc<MetaState>>,
     /// Changes when this node's replica of meta begins or ceases to lead, halts, comes or goes.
@@ -73,6 +74,7 @@ impl MetaWatch {
             copy: watch::Sender::new(Arc::new(copy)),
             standing,
             zone_store: Arc::new(ZoneStore::open(&node.info, zone)),
+            enforcement: Enforcement::default(),
             was_told: AtomicBool::new(false),
             history: Mutex::default(),
             wants_whole: AtomicBool::new(true),

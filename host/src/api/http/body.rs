@@ -68,6 +68,7 @@ fn broken_off(what: &str, error: BoxError) -> ApiError {
         Code::ResourceExhausted => (StatusCode::TOO_MANY_REQUESTS, "resource_exhausted"),
         Code::Unauthenticated => (StatusCode::UNAUTHORIZED, "unauthenticated"),
         Code::PermissionDenied => (StatusCode::FORBIDDEN, "permission_denied"),
+        Code::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "not_ready"),
         Code::DeadlineExceeded => (StatusCode::REQUEST_TIMEOUT, "request_timeout"),
         _ => return ApiError::bad_request(error.message()),
     };

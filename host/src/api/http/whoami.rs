@@ -10,7 +10,7 @@ use serde::Serialize;
 use utoipa::openapi::path::HttpMethod::Get;
 
 use super::{extract::call_of, routes::Routes};
-use crate::service::Caller;
+use crate::{ingress::Standing, service::Caller};
 
 #[derive(utoipa::OpenApi)]
 #[openapi(paths(whoami))]
@@ -25,6 +25,12 @@ pub(super) fn add_to(routes: Routes) -> Routes {
 pub(super) struct Whoami {
     /// Null on a node without users, where every caller is an admin.
     user: Option<&'static str>,
+    /// The node that answers.
+    node: String,
+    /// Where the user is defined: `cluster` or `file`.
+    source: Option<&'static str>,
+    /// When the caller's token expires; null for never.
+    expires_unix_ms: Option<u64>,
     /// The keyspace of requests that select none.
     home: String,
     monitor: bool,
@@ -48,6 +54,7 @@ struct KeyspaceRoles {
 #[utoipa::path(get, path = "/whoami", tag = "node", responses((status = 200, body = Whoami)))]
 pub(super) async fn whoami(head: Parts) -> Json<Whoami> {
     let caller = call_of(&head.extensions).caller;
+    let standing = head.extensions.get::<Standing>();
     let roles = caller.map(Caller::roles);
     let has = |role| roles.as_ref().is_none_or(|roles| roles.allow_everywhere(role));
     let in_keyspace = |(name, Grants { mut read, mut write, backup, admin }): (&str, _)| {
@@ -58,6 +65,9 @@ pub(super) async fn whoami(head: Parts) -> Json<Whoami> {
     };
     Json(Whoami {
         user: caller.map(Caller::name),
+        node: standing.map(|standing| standing.node.to_string()).unwrap_or_default(),
+        source: standing.and_then(|standing| Some(standing.source?.name())),
+        expires_unix_ms: standing.and_then(|standing| standing.expires_ms),
         home: caller.and_then(Caller::home).as_deref().unwrap_or(DEFAULT_KEYSPACE).to_owned(),
         monitor: has(Role::Monitor),
         backup: has(Role::Backup),

@@ -62,7 +62,7 @@ fn roles_warning(auth: &Auth, name: &str) -> Option<String> {
     }
     Some(format!(
         "these users already have roles in keyspace {name}: {}; if the roles were meant for an \
-         earlier keyspace of this name, remove them from the users file",
+         earlier keyspace of this name, revoke them",
         users.join(", ")
     ))
 }

@@ -64,8 +64,6 @@ struct Dated<'a> {
 /// A node's audit log. Dropping it waits for the lines that are queued.
 #[derive(Debug, Default)]
 pub(crate) struct AuditLog {
-    /// With users, the calls that change nothing are logged too.
-    pub(crate) has_users: bool,
     file: Option<(SyncSender<String>, JoinHandle<()>)>,
     /// By user: the beginning of the current window, and the refused calls in it.
     refused: Mutex<HashMap<Option<String>, (Instant, u32)>>,
@@ -73,7 +71,7 @@ pub(crate) struct AuditLog {
 }
 
 impl AuditLog {
-    pub(crate) fn open(path: Option<&Path>, has_users: bool) -> Result<Self, String> {
+    pub(crate) fn open(path: Option<&Path>) -> Result<Self, String> {
         LazyLock::force(&DROPPED);
         let start = |path: &Path| {
             open(path).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
@@ -84,11 +82,11 @@ impl AuditLog {
             Ok::<_, String>((lines, writer))
         };
         let file = path.map(start).transpose()?;
-        Ok(AuditLog { has_users, file, refused: Mutex::default(), blocks: Windows::default() })
+        Ok(AuditLog { file, refused: Mutex::default(), blocks: Windows::default() })
     }
 
-    pub(super) fn write(&self, record: &Record<'_>, is_refused: bool) {
-        let is_bounded = is_refused || (self.has_users && record.user.is_none());
+    /// `is_bounded` is for the calls that no limit per caller holds back.
+    pub(super) fn write(&self, record: &Record<'_>, is_bounded: bool) {
         if is_bounded && !self.admits_refused(record.user, Instant::now()) {
             return DROPPED.inc();
         }

@@ -8,16 +8,19 @@ use raft_kv_etcd::{Credentials, Method, Path, error};
 use raft_kv_tls::Identity;
 use raft_kv_users::Role;
 
-use super::{Auth, Credential, Pass, admit, count_refusal, warn_of_unchecked_credentials};
-use crate::ingress::{
-    class::{Class, Need},
-    keyspace::Selection,
-    refusal::{Reason, Refusal},
+use super::{Gate, Pass, count_refusal, credential::Credential};
+use crate::{
+    ingress::{
+        class::{Class, Need},
+        keyspace::Selection,
+        refusal::{Reason, Refusal},
+    },
+    service::ServiceError,
 };
 
 static TOKEN: HeaderName = HeaderName::from_static("token");
 
-impl Auth {
+impl Gate<'_> {
     pub(super) fn check_etcd(
         &self,
         class: Class,
@@ -33,19 +36,21 @@ impl Auth {
         };
         let mut shown = Credentials { token, certificate, keyspace: None };
         if class.etcd.and_then(Path::method) == Some(Method::Authenticate) {
+            self.check_doubt().inspect_err(count_refusal)?;
             // The front looks the name up, so that a stranger cannot tell whether the keyspace exists.
             shown.keyspace = self.keyspace_of_login(class, head, std::mem::take(keyspace));
         }
         if shown.token.is_some() || shown.certificate.is_some() || shown.keyspace.is_some() {
             head.extensions_mut().insert(shown);
         }
-        let Some(users) = &self.users else { return Ok(None) };
-        admit(users, class, head, keyspace).map_err(|refusal| {
+        self.admit(class, head, keyspace).map_err(|refusal| {
             count_refusal(&refusal);
-            match Credential::of(head.headers(), head.extensions()) {
-                Ok(_) => refusal.into(),
+            match (Credential::of(head.headers(), head.extensions()), refusal) {
                 // Clients of etcd take this error as the request to authenticate.
-                Err(_) => Refusal::new(Reason::Grpc(error::no_user())),
+                (Err(_), ServiceError::Unauthenticated { .. }) => {
+                    Refusal::new(Reason::Grpc(error::no_user()))
+                }
+                (_, refusal) => refusal.into(),
             }
         })
     }
@@ -55,11 +60,11 @@ impl Auth {
         let [first, second] = [&TOKEN, &AUTHORIZATION].map(|name| {
             let sent = String::from_utf8_lossy(headers.get(name)?.as_bytes());
             let token = sent.strip_prefix("Bearer ").unwrap_or(&sent);
-            match (Credentials::is_keyspace_token(token), &self.users) {
+            match (Credentials::is_keyspace_token(token), self.is_open()) {
                 _ if token.is_empty() => {}
                 (true, _) if !self.knows(token.as_bytes()) => {}
-                (_, None) => warn_of_unchecked_credentials(),
-                (_, Some(_)) => return None,
+                (_, true) => self.warn_of_unchecked_credentials(),
+                (_, false) => return None,
             }
             let token = (!token.is_empty()).then(|| Arc::<str>::from(token));
             headers.remove(name);
@@ -75,10 +80,8 @@ impl Auth {
         head: &mut Request<()>,
         mut keyspace: Selection,
     ) -> Option<Arc<str>> {
-        if let Some(users) = &self.users {
-            let class = Class { need: Need::RoleInKeyspace(Role::Read), ..class };
-            admit(users, class, head, &mut keyspace).ok()?;
-        }
+        let class = Class { need: Need::RoleInKeyspace(Role::Read), ..class };
+        self.admit(class, head, &mut keyspace).ok()?;
         Some(keyspace.name().into())
     }
 }

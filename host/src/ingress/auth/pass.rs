@@ -1,9 +1,11 @@
-//! Ends streams whose credential or role was revoked after they passed the gate.
+//! Ends requests whose credential or role was revoked after they passed the gate, and those that came in
+//! before the node began to check users.
 //!
 //! A request's body fails at its next piece, so nothing that arrives later is carried out. A response is
 //! cut only behind its first piece: the single answer to a write that took effect is always delivered.
 
 use std::{
+    future::pending,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -22,10 +24,20 @@ use tonic::Status;
 
 use super::{
     counters,
-    users::{Credential, Users, unauthenticated},
+    credential::{Credential, unauthenticated},
+    refusal_of,
+    users::Users,
 };
 use crate::{
-    ingress::{class::Need, is_grpc, keyspace::Selection, status::status_of, web::Visit},
+    ingress::{
+        class::{Class, Kind, Need},
+        is_grpc,
+        keyspace::Selection,
+        refusal::Refusal,
+        stack::Answering,
+        status::{self, node_unavailable},
+        web::Visit,
+    },
     service::{Caller, ServiceError},
 };
 
@@ -33,6 +45,7 @@ use crate::{
 #[derive(Clone)]
 pub(crate) enum Pass {
     User(UserPass),
+    Stranger(StrangerPass),
     EndUser(Box<Visit>),
 }
 
@@ -41,7 +54,89 @@ impl Pass {
     pub(crate) fn renew(&mut self) -> Result<(), ServiceError> {
         match self {
             Pass::User(pass) => pass.renew(),
+            Pass::Stranger(pass) => pass.renew(),
             Pass::EndUser(visit) => visit.renew(),
+        }
+    }
+
+    /// Resolves once a change of the node's users has ended the pass, for calls that may send nothing for long.
+    pub(crate) async fn revoked(&mut self) -> ServiceError {
+        let users = match self {
+            Pass::User(UserPass { users, .. }) | Pass::Stranger(StrangerPass { users, .. }) => {
+                Arc::clone(users)
+            }
+            Pass::EndUser(_) => return pending().await,
+        };
+        loop {
+            let replaced = users.replaced.notified();
+            if let Err(error) = self.renew() {
+                return error;
+            }
+            replaced.await;
+        }
+    }
+}
+
+/// Cuts an answer off when its pass is revoked.
+pub(in crate::ingress) fn guard(class: Class, pass: Option<Pass>, answer: Answering) -> Answering {
+    let Some(mut pass) = pass else { return answer };
+    match class.kind {
+        // A pipeline ends with its requests, once those under way are answered. A watch has the pass in
+        // its extensions, and ends between two messages.
+        Kind::Pipeline | Kind::Watch => answer,
+        Kind::Wait => Box::pin(async move {
+            let outcome = tokio::select! {
+                biased;
+                response = answer => Ok(response?),
+                error = pass.revoked() => Err(error),
+            };
+            let renewed = outcome.and_then(|response| pass.renew().map(|()| response));
+            Ok(renewed.unwrap_or_else(|error| match class.etcd {
+                Some(_) => Refusal::from(error).into_response(class),
+                None => refusal_of(error).into_response(class),
+            }))
+        }),
+        // A node without users spends no allocation on its most frequent calls.
+        _ if class.answers_once && matches!(pass, Pass::Stranger(_)) => answer,
+        _ => Box::pin(async move { Ok(GuardedResponse::wrap(answer.await?, pass)) }),
+    }
+}
+
+/// The end of a stream. As at the gate, a node that cannot decide is unavailable itself.
+fn status_of(error: ServiceError) -> Status {
+    match error {
+        ServiceError::ShardUnavailable { reason, .. } => node_unavailable(reason),
+        error => status::status_of(error),
+    }
+}
+
+/// The pass of a request to a node without users. It has no caller whose roles could be checked, so it ends
+/// with that state, whatever credential it has.
+#[derive(Clone)]
+pub(crate) struct StrangerPass {
+    pub(super) users: Arc<Users>,
+    pub(super) has_credential: bool,
+    /// The generation of `users` for which the decision holds.
+    pub(super) generation: u64,
+}
+
+impl StrangerPass {
+    fn renew(&mut self) -> Result<(), ServiceError> {
+        let generation = self.users.generation();
+        if generation != self.generation {
+            self.check().inspect_err(counters::count_refusal)?;
+            self.generation = generation;
+        }
+        Ok(())
+    }
+
+    fn check(&self) -> Result<(), ServiceError> {
+        match self.users.rules() {
+            rules if rules.is_open() => Ok(()),
+            rules if self.has_credential && rules.checks_users => {
+                Err(rules.unavailable("has begun to check users: call again"))
+            }
+            rules => Err(rules.refuse_stranger()),
         }
     }
 }
@@ -68,7 +163,7 @@ impl UserPass {
     }
 
     fn check(&self) -> Result<(), ServiceError> {
-        if self.users.authenticate(&self.credential)? != self.caller {
+        if self.users.rules().authenticate(&self.credential)?.caller != self.caller {
             return Err(unauthenticated("the credential now belongs to another user: call again"));
         }
         self.check_roles()
@@ -130,7 +225,7 @@ where
 }
 
 /// The body of a response to such a request.
-pub(super) struct GuardedResponse {
+struct GuardedResponse {
     body: Body,
     pass: Pass,
     is_grpc: bool,
@@ -138,7 +233,7 @@ pub(super) struct GuardedResponse {
 }
 
 impl GuardedResponse {
-    pub(super) fn wrap(response: Response, pass: Pass) -> Response {
+    fn wrap(response: Response, pass: Pass) -> Response {
         let is_grpc = is_grpc(response.headers());
         response.map(|body| Body::new(GuardedResponse { body, pass, is_grpc, has_begun: false }))
     }

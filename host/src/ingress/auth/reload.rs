@@ -11,25 +11,22 @@ use super::{counters, users::Users};
 use crate::ingress::follow::{Cause, Followed, Follower};
 
 /// Reads the file, and follows it until the users are dropped.
-pub(super) fn follow(path: &Path, limited: Vec<String>) -> Result<Arc<Users>, String> {
-    let (users, mut follower) = (Arc::new(Users::default()), Follower::new(vec![path.to_owned()]));
+pub(super) fn follow(path: &Path, users: &Arc<Users>) -> Result<(), String> {
+    let mut follower = Follower::new(vec![path.to_owned()]);
     follower.skip_current();
-    load(path, &users, &limited).map_err(|error| error.to_string())?;
-    follower.start("users", &users, Reload { path: path.to_owned(), limited })?;
-    Ok(users)
+    load(path, users).map_err(|error| error.to_string())?;
+    follower.start("users", users, Reload { path: path.to_owned() })
 }
 
 struct Reload {
     path: PathBuf,
-    /// The names under `[user-limits]`.
-    limited: Vec<String>,
 }
 
 impl Followed for Reload {
     type Target = Users;
 
     fn load(&mut self, users: &Users, cause: Cause) -> bool {
-        let loaded = load(&self.path, users, &self.limited);
+        let loaded = load(&self.path, users);
         match &loaded {
             Ok(()) => counters::count_reload("ok"),
             Err(_) if cause == Cause::Retry => {}
@@ -42,13 +39,11 @@ impl Followed for Reload {
     }
 }
 
-fn load(path: &Path, users: &Users, limited: &[String]) -> Result<(), UserFileError> {
+fn load(path: &Path, users: &Users) -> Result<(), UserFileError> {
     let file = UserFile::read(path).inspect_err(|_| counters::set_stale(true))?;
-    users.replace(&file);
+    let count = file.users.len();
+    users.set_file(file);
     counters::set_stale(false);
-    tracing::info!("loaded {} users from {}", file.users.len(), path.display());
-    for name in limited.iter().filter(|name| !file.users.contains_key(*name)) {
-        tracing::warn!("[user-limits.{name}] has no effect: {} has no such user", path.display());
-    }
+    tracing::info!("loaded {count} users from {}", path.display());
     Ok(())
 }

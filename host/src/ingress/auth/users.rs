@@ -1,7 +1,7 @@
-//! The users that are in force, found by their credentials.
+//! Replaces a node's [`Rules`] when its file or the cluster's users change, also for open requests.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap, HashSet},
     fmt,
     sync::{
         Arc,
@@ -9,138 +9,155 @@ use std::{
     },
 };
 
-use arc_swap::ArcSwap;
-use http::{Extensions, HeaderMap, header};
+use arc_swap::{ArcSwap, Guard};
 use parking_lot::Mutex;
-use raft_kv_tls::Identity;
-use raft_kv_users::{Roles, TokenHash, UserFile};
+use raft_kv_users::{Roles, UserFile};
+use tokio::sync::Notify;
 
-use crate::service::{Caller, ServiceError};
+use super::{
+    AuthSetup, counters,
+    rules::{Rules, Sources},
+};
+use crate::service::{Caller, UserDoubt, UsersInForce};
 
-/// The proof of identity that a request carries.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub(super) enum Credential {
-    Token(TokenHash),
-    /// The common name of a verified client certificate.
-    Certificate(Arc<str>),
-}
+/// A warning names at most this many users.
+const MOST_NAMES: usize = 10;
 
-impl Credential {
-    /// The request's token, or without one its connection's certificate. A node's certificate is not
-    /// a user's.
-    pub(super) fn of(headers: &HeaderMap, extensions: &Extensions) -> Result<Self, ServiceError> {
-        match (bearer(headers), extensions.get::<Identity>()) {
-            (Some(token), _) => Ok(Credential::Token(TokenHash::of(token))),
-            _ if headers.contains_key(header::AUTHORIZATION) => Err(unauthenticated(
-                "the header authorization has to come once, as \"Bearer TOKEN\"",
-            )),
-            (None, Some(Identity::Client(name))) => Ok(Credential::Certificate(Arc::clone(name))),
-            (None, _) => Err(unauthenticated(
-                "the request has no credentials: send a user's token (--token, or the header \
-                 \"authorization: Bearer TOKEN\") or client certificate",
-            )),
-        }
-    }
-}
-
-/// The token of a request that has exactly one.
-pub(in crate::ingress) fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
-    let mut values = headers.get_all(header::AUTHORIZATION).iter();
-    let (scheme, token) = values.next()?.as_bytes().split_at_checked(b"Bearer ".len())?;
-    (scheme.eq_ignore_ascii_case(b"Bearer ") && values.next().is_none()).then(|| token.trim_ascii())
-}
-
-pub(in crate::ingress) fn unauthenticated(message: impl Into<String>) -> ServiceError {
-    ServiceError::Unauthenticated { message: message.into() }
-}
-
-/// The content of the newest valid file.
 #[derive(Default)]
 pub(super) struct Users {
-    by_credential: ArcSwap<HashMap<Credential, Caller>>,
+    rules: ArcSwap<Rules>,
     /// Rises after each replacement.
     generation: AtomicU64,
-    /// Every name that the file has had: a caller is never freed, so it is made once.
-    by_name: Mutex<HashMap<&'static str, Caller>>,
+    /// Notified once a replacement is complete.
+    pub(super) replaced: Notify,
+    setup: AuthSetup,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    sources: Sources,
+    /// Every name that a user has had: a caller is never freed, so it is made once.
+    by_name: HashMap<&'static str, Caller>,
+    /// The users in force.
+    current: HashSet<Caller>,
+    /// The warnings that still apply. Each is logged when it arises.
+    warnings: BTreeSet<String>,
 }
 
 impl Users {
-    /// Puts a file's users in force. All others lose their roles.
-    pub(super) fn replace(&self, file: &UserFile) {
-        let mut by_name = self.by_name.lock();
-        let mut by_credential = HashMap::new();
-        for (name, user) in &file.users {
-            let caller = by_name.get(name.as_str()).copied().unwrap_or_else(|| Caller::new(name));
-            by_name.insert(caller.name(), caller);
-            let tokens = user.tokens.iter().copied().map(Credential::Token);
-            let names = user.certificates.iter();
-            let certificates = names.map(|name| Credential::Certificate(name.as_str().into()));
-            by_credential.extend(tokens.chain(certificates).map(|credential| (credential, caller)));
-        }
-        // Revoked credentials go first, so that they never meet roles that the same edit grants.
-        self.by_credential.store(Arc::new(by_credential));
-        self.generation.fetch_add(1, Ordering::Release);
-        for (name, caller) in by_name.iter() {
-            caller.set_roles(file.users.get(*name).map(Roles::of).unwrap_or_default());
-        }
-        self.generation.fetch_add(1, Ordering::Release);
+    pub(super) fn new(setup: AuthSetup) -> Self {
+        let users = Users { setup, ..Users::default() };
+        let AuthSetup { node, is_required, .. } = &users.setup;
+        users.change(|sources| {
+            (sources.node, sources.is_required) = (node.as_str().into(), *is_required);
+        });
+        users
     }
 
-    pub(super) fn of_keyspace(&self, keyspace: &str) -> Vec<String> {
-        let by_name = self.by_name.lock();
-        let users = by_name.values().filter(|user| user.is_user_of(keyspace));
-        let mut names: Vec<String> = users.map(|user| user.name().to_owned()).collect();
-        names.sort();
-        names
+    pub(super) fn rules(&self) -> Guard<Arc<Rules>> {
+        self.rules.load()
     }
 
     pub(super) fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
 
-    pub(super) fn authenticate(&self, credential: &Credential) -> Result<Caller, ServiceError> {
-        self.by_credential.load().get(credential).copied().ok_or_else(|| match credential {
-            Credential::Token(_) => unauthenticated(
-                "the token is not valid: it is mistyped, was revoked, or is missing from this \
-                 node's file of users",
-            ),
-            Credential::Certificate(name) => unauthenticated(format!(
-                "no user has the certificate name {name:?}: an operator can add it with \
-                 `raft-kv-client user grant USER --certificate`"
-            )),
-        })
+    pub(super) fn set_file(&self, file: UserFile) {
+        self.change(|sources| sources.file = Some(Arc::new(file)));
+    }
+
+    pub(super) fn set_cluster(&self, cluster: UsersInForce) {
+        self.change(|sources| {
+            if cluster.doubt != Some(UserDoubt::NoCopy) {
+                sources.is_required = cluster.users.settings().required;
+            }
+            sources.cluster = Some(cluster);
+        });
+    }
+
+    /// Whether the node checks users. If it does, it goes on to do so until it stops.
+    pub(super) fn insist(&self) -> bool {
+        let sources = &mut self.state.lock().sources;
+        sources.insists |= sources.file.is_some() || sources.is_required;
+        sources.insists
+    }
+
+    pub(super) fn of_keyspace(&self, keyspace: &str) -> Vec<String> {
+        let state = self.state.lock();
+        let users = state.current.iter().filter(|user| user.is_user_of(keyspace));
+        let mut names: Vec<String> = users.map(|user| user.name().to_owned()).collect();
+        names.sort();
+        names
+    }
+
+    fn change(&self, edit: impl FnOnce(&mut Sources)) {
+        let mut state = self.state.lock();
+        let State { sources, by_name, current, warnings } = &mut *state;
+        edit(sources);
+        let (rules, roles) = Rules::new(sources, |name| {
+            let caller = by_name.get(name).copied().unwrap_or_else(|| Caller::new(name));
+            by_name.insert(caller.name(), caller);
+            caller
+        });
+        let rules = Arc::new(rules);
+        let before = std::mem::replace(current, roles.keys().copied().collect());
+        let (kept, added): (Vec<_>, Vec<_>) =
+            roles.into_iter().partition(|(caller, _)| before.contains(caller));
+        // A new user has its roles before its first request.
+        added.into_iter().for_each(|(caller, roles)| caller.set_roles(roles));
+        // Revoked credentials go first, so that they never meet roles that the same edit grants.
+        self.rules.store(Arc::clone(&rules));
+        self.generation.fetch_add(1, Ordering::Release);
+        kept.into_iter().for_each(|(caller, roles)| caller.set_roles(roles));
+        before.difference(current).for_each(|gone| gone.set_roles(Roles::default()));
+        self.generation.fetch_add(1, Ordering::Release);
+        self.replaced.notify_waiters();
+        counters::describe(&rules);
+        if rules.is_member && rules.doubt != Some(UserDoubt::NoCopy) {
+            let now = self.warnings(&rules, current);
+            now.difference(warnings).for_each(|warning| tracing::warn!("{warning}"));
+            *warnings = now;
+        }
+    }
+
+    fn warnings(&self, rules: &Rules, current: &HashSet<Caller>) -> BTreeSet<String> {
+        let mut warnings = BTreeSet::new();
+        let names: HashSet<&str> = current.iter().map(|user| user.name()).collect();
+        for name in &self.setup.limited {
+            if !rules.checks_users {
+                let warning = "[user-limits] has no effect without a file of users (--auth-file), \
+                               unless the cluster requires authentication";
+                warnings.insert(warning.to_owned());
+            } else if !names.contains(name.as_str()) {
+                warnings
+                    .insert(format!("[user-limits.{name}] has no effect: there is no such user"));
+            }
+        }
+        if !rules.ignored.is_empty() {
+            let (named, others) = rules.ignored.split_at(rules.ignored.len().min(MOST_NAMES));
+            let more = if others.is_empty() { "" } else { " and others" };
+            warnings.insert(format!(
+                "the cluster has or has removed these users, so their entries in --auth-file are \
+                 ignored and can be deleted: {}{more}",
+                named.join(", ")
+            ));
+        }
+        if rules.is_required && !self.setup.authenticates_peers {
+            let warning = "the cluster requires authentication, but other nodes are not \
+                           authenticated, so any caller can pose as one and get past all roles: set \
+                           ca, cert and key under [peers]";
+            warnings.insert(warning.to_owned());
+        }
+        if let Some(doubt) = rules.doubt {
+            warnings.insert(format!("this node {}: it refuses them until it does", doubt.reason()));
+        }
+        warnings
     }
 }
 
 impl fmt::Debug for Users {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Users").finish_non_exhaustive()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn credential(values: &[&'static str], identity: Identity) -> Option<Credential> {
-        let (mut headers, mut extensions) = (HeaderMap::new(), Extensions::new());
-        for value in values {
-            headers.append(header::AUTHORIZATION, value.parse().unwrap());
-        }
-        extensions.insert(identity);
-        Credential::of(&headers, &extensions).ok()
-    }
-
-    #[test]
-    fn a_token_wins_over_a_certificate_and_a_malformed_one_is_not_ignored() {
-        let client = || Identity::Client("alice".into());
-        assert!(credential(&[], client()) == Some(Credential::Certificate("alice".into())));
-        assert!(
-            credential(&["bearer  t"], client()) == Some(Credential::Token(TokenHash::of(b"t")))
-        );
-        for values in [&["Basic dDp0"][..], &["t"], &["Bearer t", "Bearer u"]] {
-            assert!(credential(values, client()).is_none(), "{values:?}");
-        }
-        assert!(credential(&[], Identity::Node("alice".into())).is_none());
     }
 }

@@ -177,8 +177,8 @@ impl Places {
     }
 
     /// Lets new connections displace strangers, if the node can tell those from its clients.
-    pub(crate) fn with_strangers(self, can_tell: bool) -> Self {
-        Places { strangers: can_tell.then(VecDeque::new), ..self }
+    pub(crate) fn tell_strangers(&mut self, can_tell: bool) {
+        self.strangers = can_tell.then(|| self.strangers.take().unwrap_or_default());
     }
 
     /// Runs the connection that `connect` creates, if there is a place. Returns whether it got a
@@ -342,7 +342,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_strangers_are_displaced_even_if_they_got_their_places_later() {
-        let mut places = Places::new(3).with_strangers(true);
+        let mut places = Places::new(3);
+        places.tell_strangers(true);
         let come = |places: &mut Places| {
             let mut right = None;
             let is_for_anybody = places.give(|guest| {
@@ -364,7 +365,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_has_time_for_its_hello_when_clients_have_all_places_but_one() {
-        let mut places = Places::new(8).with_strangers(true);
+        let mut places = Places::new(8);
+        places.tell_strangers(true);
         let mut come = || {
             let mut right = None;
             places.give(|guest| {

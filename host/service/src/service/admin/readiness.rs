@@ -134,7 +134,11 @@ impl AdminFront {
         if !self.meta.copy().nodes.contains_key(&self.info.node_id) {
             return Err("the node is not on the cluster's list of members".to_owned());
         }
-        self.first_contact()
+        self.first_contact()?;
+        self.meta
+            .enforcement
+            .doubt()
+            .map_or(Ok(()), |doubt| Err(format!("the node {}", doubt.reason())))
     }
 
     /// Why a shard that could serve is closed, if it is; a sentence without its subject.

@@ -14,8 +14,8 @@ pub(super) struct JoinArguments {
     /// other users of the machine see a command line
     #[arg(long, value_name = "TOKEN", value_parser = JoinSecret::parse)]
     join_token: Option<JoinSecret>,
-    /// Let another node join through this one only with a token or a node's certificate
-    /// [default: on with a file of users]
+    /// Let another node join through this one only with a token or a node's certificate. It is always on
+    /// while the cluster requires authentication [default: on with a file of users]
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = <bool as Setting>::parse)]
     require_join_token: Option<bool>,
 }

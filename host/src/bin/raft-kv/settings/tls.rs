@@ -21,7 +21,7 @@ pub struct TlsArguments {
     /// The private key of --tls-cert (PEM)
     #[arg(long, value_name = "FILE")]
     tls_key: Option<PathBuf>,
-    /// The CAs of clients' certificates (PEM). Without a file of users, every client needs one
+    /// The CAs of clients' certificates (PEM). On a node without users, every client needs one
     #[arg(long, value_name = "FILE")]
     tls_client_ca: Option<PathBuf>,
     /// The step of a running cluster's change from plain text to TLS [default: require]

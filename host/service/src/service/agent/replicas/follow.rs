@@ -23,6 +23,8 @@ use crate::{
 
 /// Retry delay after a failed announcement.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Retry delay after a failed write of the copy.
+const STORE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// Timeout for a change that a shard's leader requests.
 const PATIENCE: Duration = Duration::from_secs(2);
 
@@ -32,7 +34,8 @@ impl NodeAgent {
         let (mut copies, mut records) = (self.meta.subscribe(), self.machine.changes());
         let (mut nodes, mut only_here) = (BTreeMap::new(), BTreeSet::new());
         let (mut level, mut removed) = (FeatureLevel::OLDEST, BTreeMap::<String, u64>::new());
-        let (mut keyspaces, mut grants) = (Table::default(), Grants::default());
+        let (mut keyspaces, mut grants, mut users) = (Table::default(), Grants::default(), 0);
+        let mut stored = Ok(());
         // A stored copy implies that the node was a member.
         let mut was_member = self.meta.copy().version > 0;
         loop {
@@ -58,20 +61,25 @@ impl NodeAgent {
             // Without a replica of meta, only the copy has the keyspaces' names after a restart.
             let lacks_names =
                 self.machine.shard(META_GROUP).is_none() && copy.keyspaces != keyspaces;
-            // A restart must not bring a revoked grant back.
-            let has_other_rules = copy.level != level || *copy.grants() != grants;
-            if is_news || lacks_names || alone != only_here || has_other_rules {
-                grants = copy.grants().clone();
+            // A restart must not bring a revoked grant or user back.
+            let has_other_rules =
+                copy.level != level || *copy.grants() != grants || copy.users().version() != users;
+            if is_news || lacks_names || alone != only_here || has_other_rules || stored.is_err() {
+                (grants, users) = (copy.grants().clone(), copy.users().version());
                 (only_here, level, keyspaces) = (alone, copy.level, copy.keyspaces.clone());
                 // A newly joined node may follow a node that does not know of it yet.
                 let is_member = copy.version > 0 && copy.nodes.contains_key(&self.info.node_id);
                 if is_member || was_member {
-                    self.store_copy(&copy).await;
+                    stored = self.store_copy(&copy, stored.is_ok()).await;
                 }
                 self.removed.send_replace(was_member && !is_member);
                 was_member |= is_member;
             }
+            if was_member {
+                self.meta.enforcement.note_stored(stored.clone().map(|()| copy.version));
+            }
             tokio::select! {
+                () = sleep(STORE_AGAIN_AFTER), if stored.is_err() => {}
                 changed = copies.changed() => if changed.is_err() { return },
                 changed = records.changed() => if changed.is_err() { return },
             }
@@ -80,13 +88,16 @@ impl NodeAgent {
 
     /// Persists the copy for the next start, when no peer may be reachable. The write can be slow,
     /// so it runs on a blocking thread.
-    async fn store_copy(&self, copy: &MetaState) {
+    async fn store_copy(&self, copy: &MetaState, logs_failure: bool) -> Result<(), String> {
         let (path, bytes) = (self.info.data_folder.join(COPY_FILE), copy.encode());
         let name = path.display().to_string();
         let stored = spawn_blocking(move || write_durably(&path, &bytes)).await;
-        if let Err(error) = stored.unwrap_or_else(|failed| Err(failed.into())) {
-            tracing::warn!("cannot write {name}: {error}");
-        }
+        stored.unwrap_or_else(|failed| Err(failed.into())).map_err(|error| {
+            if logs_failure {
+                tracing::warn!("cannot write {name}: {error}");
+            }
+            format!("cannot write {COPY_FILE}: {error}")
+        })
     }
 
     /// Reconciles this node's replicas on each change, and periodically while work is pending.
