@@ -12,6 +12,7 @@ mod error;
 mod format;
 mod founding;
 mod identity;
+mod inventory;
 mod joining;
 pub mod offline;
 mod options;
@@ -35,13 +36,14 @@ use tokio::{runtime::Handle, sync::oneshot, task::JoinSet};
 
 use crate::{
     api,
-    ingress::Listener,
+    ingress::{AuthSetup, Listener},
     machine::{Compiler, Machine, PluginStore, Threads, plugin_id},
     meta::{FeatureLevel, FolderId, META_GROUP, MetaState, Table},
     metrics::Metrics,
     network::{Dialer, Introduction, Levels, Network, NetworkConfig, PeerConfig},
     service::{
-        BalancerConfig, COPY_FILE, LocalNode, NodeInfo, RequestLimits, transfer_leaderships,
+        BalancerConfig, COPY_FILE, LocalNode, NodeInfo, RequestLimits, TenantLimits,
+        transfer_leaderships,
     },
     storage::{PluginId, ShardRecord, SnapshotFolders, Storage, StorageOptions, node_number},
 };
@@ -150,6 +152,10 @@ pub const DEFAULT_SHARDS: u32 = 4;
 /// Default number of slots of a new cluster.
 pub const DEFAULT_SLOTS: u32 = 256;
 
+/// The files in the data folder that a node follows if no others are named. They may be absent.
+const ENDPOINTS_FILE: &str = "endpoints.toml";
+const WEB_FILE: &str = "web.toml";
+
 /// Default limit on outgoing snapshot bytes per second.
 pub const DEFAULT_SNAPSHOT_RATE: u64 = 64 << 20;
 
@@ -199,14 +205,11 @@ impl Node {
     #[inline(never)]
     fn start_boxed(options: NodeOptions) -> BoxFuture<'static, Result<Node, NodeError>> {
         Box::pin(async move {
-            let endpoints =
-                options.endpoints_file.as_deref().map(EndpointsFile::read).transpose()?;
+            let endpoints = options.read_endpoints()?;
             options.check()?;
             let await_restore = options.await_restore;
             let node = Self::open(options).await?;
-            if let Some(file) = endpoints {
-                node.follow_endpoints(file)?;
-            }
+            node.follow_endpoints(endpoints)?;
             if await_restore {
                 node.await_restore();
             }
@@ -216,10 +219,8 @@ impl Node {
 
     async fn open(options: NodeOptions) -> Result<Node, NodeError> {
         let NodeOptions { mut config, zone, tenant_limits, workflow_cache_bytes, .. } = options;
-        config
-            .auth
-            .open(config.limits.callers.users.keys().cloned().collect())
-            .map_err(NodeError::Config)?;
+        let setup = auth_setup(&config, tenant_limits);
+        config.auth.open(setup).map_err(NodeError::Config)?;
         let plugin_path = config.initial.plugin.clone();
         let plugin = plugin_path.as_deref().map(PluginFile::read).transpose()?;
         // First of all, so that nothing is touched if the port is taken.
@@ -277,7 +278,9 @@ impl Node {
         let disk_watch = watched.start();
         let info = node_info(&config, &identity, default_plugin);
         let local = LocalNode { raft, network, machine, levels, metrics, info };
-        let parts = Arc::new(assembly::construct(&local, copy, &config, zone, tenant_limits));
+        let sources = inventory::Sources::new(&config, tenant_limits, &listener);
+        let parts =
+            Arc::new(assembly::construct(&local, copy, &config, zone, tenant_limits, sources));
         let mut following = assembly::start_following(&local, &parts);
         let LocalNode { raft, network, .. } = local;
         let introduction = founding::introduction(&folder, &identity);
@@ -448,8 +451,8 @@ fn open_machine(
         machine.create(own, keeps_meta.then(|| first.clone()))?;
     }
     let copy = stored_copy(&config.data_dir);
-    // A node that starts empty knows the members to contact, but no shards.
-    let known = if begins_empty {
+    // A node that starts empty, or has lost its copy, knows the members to contact, but no shards or users.
+    let known = if begins_empty || is_founded {
         MetaState { version: 0, shards: Table::default(), ..first }
     } else {
         first
@@ -461,6 +464,25 @@ fn open_machine(
 fn stored_copy(data_dir: &Path) -> Option<MetaState> {
     let stored = std::fs::read(data_dir.join(COPY_FILE)).ok()?;
     MetaState::decode(&stored).ok()
+}
+
+/// Whether the node will check users from its start: it has a file, or its stored copy requires that.
+fn has_users(config: &NodeConfig) -> bool {
+    config.auth.file.is_some() || stored_copy_requires_users(config)
+}
+
+fn stored_copy_requires_users(config: &NodeConfig) -> bool {
+    stored_copy(&config.data_dir).is_some_and(|copy| copy.users().settings().required)
+}
+
+fn auth_setup(config: &NodeConfig, tenant_limits: TenantLimits) -> AuthSetup {
+    AuthSetup {
+        node: config.node_id.clone(),
+        limited: config.limits.callers.users.keys().cloned().collect(),
+        is_required: stored_copy_requires_users(config),
+        has_tenant_limits: tenant_limits != TenantLimits::default(),
+        authenticates_peers: config.tls.peers.is_some(),
+    }
 }
 
 /// Every entry gets entropy: the leader cannot know which module will apply it.

@@ -414,6 +414,20 @@ tests:
           - exp_labels: { job: raftkv, instance: a, severity: warning }
             exp_annotations:
               summary: "a cannot use its endpoints file, and would not start with it. Its log has the fault."
+  - name: a difference that outlasts a change of leader, and one that is corrected
+    interval: 30s
+    input_series:
+      - { series: 'raftkv_differences{job="raftkv", instance="a", entry="users.shop", node_id="node3"}', values: 1x10 stale }
+      - { series: 'raftkv_differences{job="raftkv", instance="b", entry="users.shop", node_id="node3"}', values: _x11 1x30 }
+      - { series: 'raftkv_differences{job="raftkv", instance="a", entry="tls-mode", node_id="node2"}', values: 1x10 stale }
+    alert_rule_test:
+      - { alertname: RaftKVNodesDiffer, eval_time: 9m }
+      - alertname: RaftKVNodesDiffer
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: raftkv, entry: users.shop, node_id: node3, severity: warning }
+            exp_annotations:
+              summary: "users.shop differs on node3. Run `raft-kv-client status`, and see docs/operate/differences.md."
   - name: a web file or keys that cannot be used
     interval: 1m
     input_series:

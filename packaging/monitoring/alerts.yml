@@ -201,6 +201,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot use its web file or fetch the keys of an issuer. Its log has the fault."
+      - alert: RaftKVNodesDiffer
+        # Only the leader of meta has the series, and a new leader takes some seconds to report it.
+        expr: max by (job, node_id, entry) (max_over_time(raftkv_differences[1m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.entry }} differs on {{ $labels.node_id }}. Run `raft-kv-client status`, and see docs/operate/differences.md."
       - alert: RaftKVCertificateExpires
         expr: min by (job, instance) (raftkv_tls_expiry_timestamp_seconds) - time() < 14 * 86400
         for: 5m

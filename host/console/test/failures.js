@@ -1,9 +1,20 @@
 /** Nodes that are killed. */
 
+import { rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { test } from "node:test";
 import { button, cluster, go, region, row, screenshot, sees, until, visit } from "./support.js";
 
 export function failureTests() {
+  test("an endpoint that only one node has is named", async (t) => {
+    const health = region(await visit(t, "overview"), "Health");
+    const file = join(cluster.folder, "data/node2/endpoints.toml");
+    writeFileSync(file, "[endpoints.sandbox]\nurl = 'https://sandbox.invalid'");
+    await sees(health, "endpoints.sandbox is on node2, but not on node1 and node3");
+    rmSync(file);
+    await sees(health, "Healthy");
+  });
+
   test("killed nodes are named with their effect, on another node and on their own page", async (t) => {
     const page = await visit(t, "overview");
     const health = region(page, "Health");

@@ -16,9 +16,11 @@
 //! - Nodes tell each other of their disks and links ([`vitals`]).
 //! - A node that restarts at another address is followed there ([`moves`]).
 
+mod access;
 mod address;
 mod birth;
 mod coalesce;
+mod compare;
 mod dial;
 mod directory;
 mod fetch;

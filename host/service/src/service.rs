@@ -15,7 +15,7 @@
 //! 5. `Reads`: snapshots, queries and recorded outcomes. `MetaClient`: changes of the cluster's state.
 //! 6. `Writes`: callers' commands for one shard. [`Transactions`]. [`Couriers`]: messages and outside calls.
 //! 7. [`RequestRouter`]: commands and queries for any plugin. It constructs 4 to 6.
-//! 8. [`KvFront`], [`ObjectFront`], [`WatchFront`], [`WaitFront`], [`PluginKeeper`] and [`NodeAgent`], which do not know each other.
+//! 8. [`KvFront`], [`ObjectFront`], [`WatchFront`], [`WaitFront`], [`PluginKeeper`], [`UserFeed`] and [`NodeAgent`], which do not know each other.
 //! 9. [`AdminFront`]: operations and views. [`LiveFront`]: live queries.
 
 mod access;
@@ -25,9 +25,11 @@ mod agent;
 mod caller;
 mod courier;
 mod endpoints;
+mod enforcement;
 mod error;
 mod gate;
 mod handles;
+mod inventory;
 mod kv;
 mod live;
 mod meta_client;
@@ -42,6 +44,7 @@ mod retry;
 mod router;
 mod routing;
 mod transactions;
+mod user_feed;
 mod view;
 mod waiting;
 mod wakes;
@@ -79,7 +82,9 @@ pub use caller::{
 };
 pub use courier::{Backlog, Couriers, Trouble};
 pub use endpoints::{Endpoint, Endpoints};
+pub use enforcement::UserDoubt;
 pub use error::{FailureKind, ServiceError};
+pub use inventory::{Entries, Entry, Inventory};
 pub use kv::{
     AtomicReply, AtomicRequest, AtomicTransaction, Compare, Condition, Expected, KvFront, KvKind,
     Number, Operation, OperationReply, Pair, PutTerms, ScanRequest, Scanner, Versioned,
@@ -101,6 +106,7 @@ pub use router::timers::TimerAction;
 pub use router::{RequestRouter, ShardRequests, propose_together};
 pub use routing::{ClusterMember, KeyspaceRoute, LeaderRoute, Routing, RoutingTable, ShardRoute};
 pub use transactions::{TransactionCall, TransactionError, Transactions};
+pub use user_feed::{UserFeed, UsersInForce};
 pub use waiting::*;
 pub use wakes::*;
 pub use watch::{

@@ -21,6 +21,8 @@ use raft_kv_common::beat::pause_until_beat;
 use crate::supervisor::count_restart;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The same while an optional file is absent, as it is on most nodes.
+const LOOK_FOR_NEW_EVERY: Duration = Duration::from_secs(1);
 /// Polls between comparisons of the contents: five seconds.
 const LOOKS_PER_READ: u64 = 25;
 /// Polls between attempts to load rejected files: one second.
@@ -45,6 +47,11 @@ pub(crate) trait Followed: Send + 'static {
 
     /// Runs after each poll.
     fn tick(&mut self, _target: &Self::Target) {}
+
+    /// Whether the file is optional, and was absent at the last load.
+    fn is_absent(&self) -> bool {
+        false
+    }
 
     /// The files to follow from now on, if one file names others.
     fn paths(&self) -> Option<&[PathBuf]> {
@@ -102,7 +109,12 @@ impl Follower {
                     count_restart(name);
                 }
                 drop(target);
-                thread::sleep(pause_until_beat(LOOK_EVERY));
+                let waits = followed.is_absent() && self.seen == self.loaded;
+                thread::sleep(pause_until_beat(if waits {
+                    LOOK_FOR_NEW_EVERY
+                } else {
+                    LOOK_EVERY
+                }));
             }
         });
         started.map(drop).map_err(|error| format!("cannot start a thread: {error}"))

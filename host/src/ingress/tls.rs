@@ -41,8 +41,8 @@ pub struct NodeTls {
     pub(super) clients: Option<Arc<Certificates>>,
     pub(super) peers: Option<Arc<Certificates>>,
     pub(super) mode: TlsMode,
-    /// Whether a client without a certificate is refused.
-    pub(super) requires_certificate: bool,
+    /// Whether clients' certificates are verified. A node without users then refuses a client that has none.
+    pub(super) verifies_clients: bool,
     handshakes: Turns,
     refusals: RefusalLog,
 }
@@ -56,19 +56,23 @@ impl NodeTls {
         clients: Option<Certificates>,
         peers: Option<Certificates>,
         mode: TlsMode,
-        requires_certificate: bool,
+        verifies_clients: bool,
     ) -> Result<Arc<Self>, String> {
         counters::register();
         let (handshakes, refusals) = (Turns::new(MAX_HANDSHAKES), RefusalLog::default());
         let clients =
             clients.map(|certificates| reload::follow("clients", certificates)).transpose()?;
         let peers = peers.map(|certificates| reload::follow("peers", certificates)).transpose()?;
-        Ok(Arc::new(NodeTls { clients, peers, mode, requires_certificate, handshakes, refusals }))
+        Ok(Arc::new(NodeTls { clients, peers, mode, verifies_clients, handshakes, refusals }))
     }
 
     /// The certificates for other nodes.
     pub fn peers(&self) -> Option<Arc<Certificates>> {
         self.peers.clone()
+    }
+
+    pub(crate) fn clients(&self) -> Option<Arc<Certificates>> {
+        self.clients.clone()
     }
 
     pub(super) fn is_on(&self) -> bool {

@@ -9,6 +9,7 @@
 mod cors;
 mod crypto;
 mod file;
+mod inventory;
 mod keys;
 mod reload;
 mod token;
@@ -23,20 +24,20 @@ use std::{
     },
 };
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use raft_kv_proto::keyspace::{DEFAULT_KEYSPACE, KEYSPACE_METADATA};
 use raft_kv_users::Role;
 
 use super::{
-    Auth, Hosts, REFUSAL_DELAY,
-    auth::{bearer, count_refusal, unauthenticated},
+    Auth, Hosts, Quota, REFUSAL_DELAY,
+    auth::{Gate, bearer, count_refusal, unauthenticated},
     class::{Class, Kind, Need, split_keyspace},
     error::ApiError,
     limits::throttle::{Charge, EndUsers},
     refusal::{Reason, Refusal},
 };
-use crate::service::{Caller, EndUser, ServiceError};
+use crate::service::{Caller, EndUser, Entries, ServiceError};
 pub(super) use cors::Cors;
 pub use crypto::sign_token;
 pub(super) use reload::{WebFile, register_metrics};
@@ -53,6 +54,8 @@ pub(crate) struct BodyLimit(pub(crate) usize);
 #[derive(Default)]
 pub(super) struct Web {
     sites: ArcSwap<Sites>,
+    /// The same as nodes compare it; `None` while there is no file.
+    entries: ArcSwapOption<Entries>,
     /// Rises after each change of the file or of an issuer's keys.
     generation: Arc<AtomicU64>,
 }
@@ -66,10 +69,19 @@ struct Site {
     issuers: Vec<Issuer>,
     webhooks: HashMap<String, Arc<Webhook>>,
     body_bytes: usize,
+    quota: Quota,
     accounts: EndUsers,
 }
 
 impl Web {
+    pub(super) fn has_file(&self) -> bool {
+        self.entries.load().is_some()
+    }
+
+    pub(super) fn entries(&self) -> Option<Arc<Entries>> {
+        self.entries.load_full()
+    }
+
     /// Some if the request comes from an origin that its keyspace lists.
     pub(super) fn cors<B>(&self, request: &Request<B>) -> Option<Cors> {
         let origin = request.headers().get(header::ORIGIN)?;
@@ -137,6 +149,7 @@ impl Visit {
 /// Checks where a request comes from. Admits an end user, and leaves all others to the gate of users.
 pub(super) fn check(
     auth: &Auth,
+    gate: &Gate<'_>,
     hosts: &Hosts,
     class: Class,
     head: &mut Request<()>,
@@ -145,11 +158,11 @@ pub(super) fn check(
         return find_webhook(auth, hosts, class, head).map(|()| None);
     }
     let Some(web) = auth.web() else { return hosts.check(class, head).map(|()| None) };
-    if auth.file.is_none() && class.kind != Kind::Probe {
+    if gate.is_open() && class.kind != Kind::Probe {
         refuse_proxies(head.headers())?;
     }
     let (token, is_listed) = (bearer(head.headers()), web.cors(head).is_some());
-    let is_excepted = || class.need == Need::Nothing || token.is_some_and(|one| auth.knows(one));
+    let is_excepted = || class.need == Need::Nothing || token.is_some_and(|one| gate.knows(one));
     if is_listed {
         if is_excepted() && hosts.admits(head) {
             return Ok(None);
@@ -160,7 +173,7 @@ pub(super) fn check(
         let is_opaque = |token: &[u8]| {
             let has_issuers =
                 || web.site(keyspace_of(head)).is_some_and(|one| !one.issuers.is_empty());
-            auth.file.is_some() && class.takes_end_users && !is_like_users(token) && has_issuers()
+            !gate.is_open() && class.takes_end_users && !is_like_users(token) && has_issuers()
         };
         if !token.is_some_and(|one| token::is_jwt(one) || is_opaque(one)) || is_excepted() {
             return Ok(None);

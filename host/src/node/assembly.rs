@@ -5,15 +5,15 @@ use std::sync::Arc;
 use raft_kv_etcd::EtcdFront;
 use tokio::task::JoinSet;
 
-use super::{NodeConfig, Resources};
+use super::{NodeConfig, Resources, inventory::Sources};
 use crate::{
     api::{Outbox, Parts},
     ingress::Throttle,
     meta::MetaState,
     service::{
         AdminFront, Admission, Couriers, KvFront, LiveFront, LocalNode, MetaWatch, NodeAgent,
-        ObjectFront, PluginKeeper, RequestRouter, Routing, TenantLimits, Transactions, WaitFront,
-        WakeScheduler, WatchFront, keep_level,
+        ObjectFront, PluginKeeper, RequestRouter, Routing, TenantLimits, Transactions, UserFeed,
+        WaitFront, WakeScheduler, WatchFront, keep_level,
     },
     supervisor::supervise,
 };
@@ -25,6 +25,7 @@ pub(super) fn construct(
     config: &NodeConfig,
     zone: Option<String>,
     tenant_limits: TenantLimits,
+    sources: Sources,
 ) -> Parts {
     let meta = Arc::new(MetaWatch::in_zone(node, copy, zone));
     let routing = Arc::new(Routing::new(node, Arc::clone(&meta)));
@@ -50,6 +51,10 @@ pub(super) fn construct(
     let agent = Arc::new(NodeAgent::new(node, Arc::clone(&router), config.balancer));
     let admin =
         AdminFront::new(node, Arc::clone(&router), Arc::clone(&plugins), Arc::clone(&agent));
+    let endpoints = Arc::clone(router.endpoints());
+    let admin = admin.with_inventory(move || sources.inventory(&endpoints));
+    let auth = config.auth.clone();
+    let user_feed = Arc::new(UserFeed::new(node, &router, move |users| auth.enforce(users)));
     let requires_join_token = config.join.requires_token;
     let throttle = Throttle::new(&config.limits.callers);
     Parts {
@@ -69,6 +74,7 @@ pub(super) fn construct(
         admin: Arc::new(admin.with_tenant_limits(tenant_limits)),
         throttle,
         auth: config.auth.clone(),
+        user_feed,
         requires_join_token,
     }
 }
@@ -77,6 +83,8 @@ pub(super) fn construct(
 pub(super) fn start_following(node: &LocalNode, parts: &Parts) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     keep(&mut tasks, "meta", &parts.meta, MetaWatch::follow_meta);
+    keep(&mut tasks, "access", &parts.user_feed, UserFeed::follow);
+    keep(&mut tasks, "max-age", &parts.user_feed, UserFeed::keep_fresh);
     keep(&mut tasks, "routing", &parts.agent, NodeAgent::keep_table);
     keep(&mut tasks, "shards", &parts.agent, NodeAgent::keep_shards);
     keep(&mut tasks, "merges", &parts.agent, NodeAgent::end_merges);
@@ -86,6 +94,7 @@ pub(super) fn start_following(node: &LocalNode, parts: &Parts) -> JoinSet<()> {
     keep(&mut tasks, "zones", &parts.agent, NodeAgent::keep_zones);
     keep(&mut tasks, "controller", &parts.agent, NodeAgent::control);
     keep(&mut tasks, "health", &parts.agent, NodeAgent::keep_health);
+    keep(&mut tasks, "differences", &parts.admin, AdminFront::keep_comparing);
     keep(&mut tasks, "watches", &parts.watches, WatchFront::run);
     let wakes = WakeScheduler::new(node).with_quotas(Arc::clone(&parts.routing));
     keep(&mut tasks, "wakes", &Arc::new(wakes), WakeScheduler::run);

@@ -2,7 +2,7 @@
 
 use raft_kv_topology::MAX_KEYSPACE_SLOTS;
 
-use super::{DEFAULT_SHARDS, DEFAULT_SLOTS, NodeConfig, NodeError};
+use super::{DEFAULT_SHARDS, DEFAULT_SLOTS, NodeConfig, NodeError, has_users};
 use crate::network::{host_and_port, is_loopback};
 
 /// Runs the checks that have no side effects.
@@ -41,20 +41,27 @@ pub fn check(config: &NodeConfig) -> Result<(), NodeError> {
 
 /// Without users, a request without a token is an admin's. Such a node takes end users only for development.
 fn check_web(config: &NodeConfig) -> Result<(), NodeError> {
+    match web_exposure(config) {
+        Some(reason) if config.auth.web_file.is_some() && !has_users(config) => {
+            Err(NodeError::Config(reason.to_owned()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Why this node can take no web file without users, if so.
+pub(super) fn web_exposure(config: &NodeConfig) -> Option<&'static str> {
     let listed = config.cluster.as_ref().and_then(|cluster| cluster.get(&config.node_id));
     let is_local = is_loopback(&host_and_port(&config.host, 1))
         && config.advertise.as_ref().is_none_or(|address| address.is_loopback())
         && listed.is_none_or(|address| is_loopback(address))
         && config.allowed_hosts.is_empty();
-    if config.auth.web_file.is_none() || config.auth.file.is_some() || is_local {
-        return Ok(());
-    }
-    Err(NodeError::Config(
+    (!is_local).then_some(
         "--web-file requires --auth-file on a node that other machines can reach (--host, \
          --advertise, --allowed-hosts): without users, every visitor could leave its token out and \
-         be the cluster's admin (docs/operate/web.md)"
-            .to_owned(),
-    ))
+         be the cluster's admin (docs/operate/web.md); in a cluster that requires authentication, only a \
+         node with an empty data folder needs the file, and an empty table [users] will do",
+    )
 }
 
 fn check_node_id(option: &str, id: &str) -> Result<(), NodeError> {

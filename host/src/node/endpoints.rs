@@ -1,5 +1,5 @@
 //! Reloads the file of endpoints. An invalid or missing file changes nothing: the last valid one
-//! stays in force.
+//! stays in force. Only the file in the data folder may be absent, and then the node has no endpoints.
 
 mod parse;
 
@@ -27,9 +27,18 @@ impl EndpointsFile {
     /// # Errors
     /// If one cannot be read, or is not valid.
     pub fn read(path: &Path) -> Result<Self, NodeError> {
+        Self::open(path, false)
+    }
+
+    /// Like [`EndpointsFile::read`], but while the file is absent there are no endpoints.
+    pub(super) fn read_optional(path: &Path) -> Result<Self, NodeError> {
+        Self::open(path, true)
+    }
+
+    fn open(path: &Path, is_optional: bool) -> Result<Self, NodeError> {
         let mut follower = Follower::new(vec![path.to_owned()]);
         follower.skip_current();
-        let mut reload = Reload { paths: vec![path.to_owned()] };
+        let mut reload = Reload { paths: vec![path.to_owned()], is_optional, is_absent: false };
         let endpoints = reload.read().map_err(NodeError::Config)?;
         Ok(Self { endpoints, follower, reload })
     }
@@ -40,7 +49,9 @@ impl EndpointsFile {
     }
 
     pub(super) fn follow(self, target: &Arc<Endpoints>) -> Result<(), String> {
-        self.reload.install(target, self.endpoints);
+        if !self.reload.is_absent {
+            self.reload.install(target, self.endpoints);
+        }
         self.follower.start("endpoints", target, self.reload)
     }
 }
@@ -48,11 +59,18 @@ impl EndpointsFile {
 struct Reload {
     /// The file, and then its CAs.
     paths: Vec<PathBuf>,
+    is_optional: bool,
+    is_absent: bool,
 }
 
 impl Reload {
     fn read(&mut self) -> Result<Vec<Endpoint>, String> {
         let path = &self.paths[0];
+        self.is_absent = self.is_optional && !path.exists();
+        if self.is_absent {
+            self.paths.truncate(1);
+            return Ok(Vec::new());
+        }
         let file = parse::read(path)
             .map_err(|reason| format!("--endpoints-file {}: {reason}", path.display()))?;
         self.paths.splice(1.., file.cas.into_keys().flatten());
@@ -62,7 +80,11 @@ impl Reload {
     fn install(&self, target: &Endpoints, endpoints: Vec<Endpoint>) {
         let count = endpoints.len();
         target.replace(endpoints);
-        tracing::info!("loaded {count} endpoints from {}", self.paths[0].display());
+        let path = self.paths[0].display();
+        match self.is_absent {
+            true => tracing::info!("{path} is gone, so this node has no endpoints"),
+            false => tracing::info!("loaded {count} endpoints from {path}"),
+        }
     }
 }
 
@@ -76,6 +98,10 @@ impl Followed for Reload {
             target.mark_stale();
         }
         loaded.is_ok()
+    }
+
+    fn is_absent(&self) -> bool {
+        self.is_absent
     }
 
     fn paths(&self) -> Option<&[PathBuf]> {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use raft_kv_topology::check_zone;
 
-use super::{NodeConfig, NodeError, checks};
+use super::{ENDPOINTS_FILE, EndpointsFile, NodeConfig, NodeError, WEB_FILE, checks, has_users};
 use crate::service::TenantLimits;
 
 /// The settings of [`Node::start_with`](super::Node::start_with). Make them from a [`NodeConfig`],
@@ -18,17 +18,20 @@ pub struct NodeOptions {
     pub zone: Option<String>,
     /// Keeps clients out of `default`, unless or until a backup was restored into it.
     pub await_restore: bool,
-    /// The file of the HTTP services that plugins can call. It is reloaded when it changes.
+    /// The file of the HTTP services that plugins can call. It is reloaded when it changes. The default is
+    /// `endpoints.toml` in the data folder, if or once that exists.
     pub endpoints_file: Option<PathBuf>,
     /// Memory for the instances of workflow runs between their turns.
     pub workflow_cache_bytes: usize,
-    /// The caps on the plugin limits that the admins of keyspaces set. They require a file of
+    /// The caps on the plugin limits that the admins of keyspaces set. They require
     /// users, and default to those of [`NodeConfig::auth`].
     pub tenant_limits: TenantLimits,
 }
 
 impl From<NodeConfig> for NodeOptions {
-    fn from(config: NodeConfig) -> Self {
+    fn from(mut config: NodeConfig) -> Self {
+        let exposure = checks::web_exposure(&config);
+        config.auth.default_to_web_file(config.data_dir.join(WEB_FILE), exposure);
         let tenant_limits = config.auth.tenant_limits;
         let workflow_cache_bytes = super::Resources::detect().workflow_cache_bytes();
         Self {
@@ -43,14 +46,32 @@ impl From<NodeConfig> for NodeOptions {
 }
 
 impl NodeOptions {
+    /// Reads the web file and the endpoints, as a start would.
+    ///
+    /// # Errors
+    /// If a node would not start with them.
+    #[doc(hidden)]
+    pub fn check_files(&self) -> Result<EndpointsFile, NodeError> {
+        self.config.auth.check_web_file_with(has_users(&self.config)).map_err(NodeError::Config)?;
+        self.read_endpoints()
+    }
+
+    pub(super) fn read_endpoints(&self) -> Result<EndpointsFile, NodeError> {
+        match &self.endpoints_file {
+            Some(path) => EndpointsFile::read(path),
+            None => EndpointsFile::read_optional(&self.config.data_dir.join(ENDPOINTS_FILE)),
+        }
+    }
+
     /// Runs the checks that have no side effects.
     pub(super) fn check(&self) -> Result<(), NodeError> {
         self.zone.as_deref().map(check_zone).transpose().map_err(NodeError::Config)?;
         checks::check(&self.config)?;
-        if self.config.auth.file.is_none() && self.tenant_limits != TenantLimits::default() {
+        if self.tenant_limits != TenantLimits::default() && !has_users(&self.config) {
             return Err(NodeError::Config(
                 "[tenant-limits] requires a file of users (--auth-file): without one, every caller \
-                 is the cluster's admin"
+                 is the cluster's admin; in a cluster that requires authentication, only a node with an \
+                 empty data folder needs the file, and an empty table [users] will do"
                     .to_owned(),
             ));
         }

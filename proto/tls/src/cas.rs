@@ -3,7 +3,7 @@
 //! Invariant: the file is refused as a whole if one of its lists cannot be applied. A list whose CA is not in
 //! the file is verified in each handshake that brings that CA, and fails the handshake if it is forged.
 
-use std::{cmp::Reverse, env, fmt, path::PathBuf, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeSet, env, fmt, path::PathBuf, sync::Arc};
 
 use rustls::{
     RootCertStore,
@@ -11,6 +11,7 @@ use rustls::{
     pki_types::{CertificateDer, CertificateRevocationListDer, TrustAnchor},
     server::{WebPkiClientVerifier, danger::ClientCertVerifier},
 };
+use sha2::{Digest, Sha256};
 use webpki::{CertRevocationList, EndEntityCert, OwnedCertRevocationList};
 use x509_cert::{
     crl::{CertificateList, RevokedCert, TbsCertList},
@@ -39,6 +40,16 @@ pub(crate) struct Cas {
     pub(crate) roots: Arc<RootCertStore>,
     /// The newest comes first, because verification consults only the first list of each CA.
     pub(crate) lists: Vec<List>,
+}
+
+/// Hashes of a CA file's effect. The order of its blocks, and lists that newer ones replace, do not change them.
+#[doc(hidden)]
+#[derive(Clone, Copy)]
+pub struct Trusted {
+    /// Of the CAs that are trusted.
+    pub cas: [u8; 32],
+    /// Of the certificates that are revoked.
+    pub revoked: [u8; 32],
 }
 
 /// A revocation list that can be applied.
@@ -92,6 +103,19 @@ impl Cas {
         is_revoked(&self.lists, certificate)
     }
 
+    pub(crate) fn trusted(&self) -> Trusted {
+        let cas = self.roots.roots.iter().map(|ca| {
+            let constraints = ca.name_constraints.as_deref().unwrap_or_default();
+            [&*ca.subject, &*ca.subject_public_key_info, constraints]
+        });
+        let mut issuers = BTreeSet::new();
+        let newest = self.lists.iter().filter(|list| issuers.insert(list.lookup.issuer()));
+        let revoked = newest.flat_map(|list| {
+            list.entries().iter().map(|one| [list.lookup.issuer(), one.serial_number.as_bytes()])
+        });
+        Trusted { cas: hash_of_set(cas), revoked: hash_of_set(revoked) }
+    }
+
     /// Verifies the chains of callers.
     pub(crate) fn of_callers(&self) -> Arc<dyn ClientCertVerifier> {
         let roots = Arc::clone(&self.roots);
@@ -117,6 +141,15 @@ impl fmt::Display for Cas {
         let revoked: usize = self.lists.iter().map(|list| list.entries().len()).sum();
         write!(formatter, "CAs: {cas}, revocation lists: {lists}, their entries: {revoked}")
     }
+}
+
+fn hash_of_set<'a, const PARTS: usize>(items: impl Iterator<Item = [&'a [u8]; PARTS]>) -> [u8; 32] {
+    let mut hash = Sha256::new();
+    for part in BTreeSet::from_iter(items).into_iter().flatten() {
+        hash.update((part.len() as u64).to_le_bytes());
+        hash.update(part);
+    }
+    hash.finalize().into()
 }
 
 /// The CAs that are neither revoked nor below a revoked one. Each of them is trusted without a path to a root.

@@ -13,7 +13,7 @@ use rustls::{
 
 use crate::{
     accept::PEER_PROTOCOL,
-    cas::Cas,
+    cas::{Cas, Trusted},
     certificate::Certificate,
     error::{TlsError, defect_of_own, early, expired},
     pem::Pem,
@@ -79,6 +79,7 @@ pub(crate) struct Loaded {
     /// None if the set is for other nodes.
     served: Option<Served>,
     summary: Summary,
+    trusted: Option<Trusted>,
     pub(crate) server: Arc<ServerConfig>,
     /// Verifies the chains of callers.
     pub(crate) callers: Option<Arc<dyn ClientCertVerifier>>,
@@ -161,6 +162,12 @@ impl Certificates {
     /// Describes those in use, for the log.
     pub fn summary(&self) -> Summary {
         self.loaded.load().summary.clone()
+    }
+
+    /// The CAs and revocations in force, if there is a CA file.
+    #[doc(hidden)]
+    pub fn trusted(&self) -> Option<Trusted> {
+        self.loaded.load().trusted
     }
 
     /// Whether the CA's file revokes the node's certificate.
@@ -252,7 +259,7 @@ impl Loaded {
         let chain = texts.certificate.certificates()?;
         let expiry = texts.expiry(&chain, is_in_use)?;
         let cas = texts.ca.as_ref().map(Cas::of).transpose()?;
-        let callers = cas.as_ref().map(Cas::of_callers);
+        let (callers, trusted) = cas.as_ref().map(|cas| (cas.of_callers(), cas.trusted())).unzip();
         let mut summary = texts.summary(cas.as_ref())?;
         let in_handshake: Arc<dyn ClientCertVerifier> = match &callers {
             Some(callers) => Arc::new(KeyHolder(Arc::clone(callers))),
@@ -276,6 +283,7 @@ impl Loaded {
                 is_revoked,
                 served,
                 summary,
+                trusted,
                 server,
                 callers,
                 client,
@@ -300,7 +308,8 @@ impl Loaded {
         // A resumed session would skip the verification.
         client.resumption = Resumption::disabled();
         let (server, client) = (Arc::new(server), Some(Arc::new(client)));
-        Ok(Loaded { texts, expiry, is_revoked, served: None, summary, server, callers, client })
+        let served = None;
+        Ok(Loaded { texts, expiry, is_revoked, served, summary, trusted, server, callers, client })
     }
 
     /// Fails if clients that accept the `previous` certificate are likely to refuse this one.

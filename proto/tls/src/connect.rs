@@ -19,7 +19,7 @@ use tower::Service;
 
 use crate::{
     accept::PEER_PROTOCOL,
-    cas::Cas,
+    cas::{Cas, Trusted},
     certificate::Certificate,
     certificates::Certificates,
     dial::dial,
@@ -35,7 +35,7 @@ use crate::{
 ///
 /// It can also be made from a `rustls::ClientConfig`, for example one that renews its certificate.
 #[derive(Clone)]
-pub struct ClientTls(Arc<ClientConfig>);
+pub struct ClientTls(Arc<ClientConfig>, Option<Trusted>);
 
 impl ClientTls {
     /// Reads PEM files, once: the CAs, and the client's certificate and key. Without `ca` the system's CAs are
@@ -45,12 +45,18 @@ impl ClientTls {
     /// # Errors
     /// If a file cannot be read or parsed, or the key does not fit the certificate.
     pub fn from_files(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
-        let ca = ca.map_or_else(Cas::of_system, |path| Cas::of(&Pem::read(path)?))?;
+        let cas = ca.map_or_else(Cas::of_system, |path| Cas::of(&Pem::read(path)?))?;
         let own = match own {
             Some((certificate, key)) => Some((Pem::read(certificate)?, Pem::read(key)?)),
             None => None,
         };
-        Self::new(&ca, own)
+        Ok(ClientTls(Self::new(&cas, own)?.0, ca.map(|_| cas.trusted())))
+    }
+
+    /// The CAs and revocations of the file that [`ClientTls::from_files`] was given, if any.
+    #[doc(hidden)]
+    pub fn trusted(&self) -> Option<Trusted> {
+        self.1
     }
 
     /// Takes the CAs, and the client's certificate and key, as PEM.
@@ -83,7 +89,7 @@ impl ClientTls {
     pub fn for_http1(&self) -> Self {
         let mut config = ClientConfig::clone(&self.0);
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        ClientTls(Arc::new(config))
+        ClientTls(Arc::new(config), self.1)
     }
 }
 
@@ -92,7 +98,7 @@ impl From<ClientConfig> for ClientTls {
         if config.alpn_protocols.is_empty() {
             config.alpn_protocols = vec![b"h2".to_vec()];
         }
-        ClientTls(Arc::new(config))
+        ClientTls(Arc::new(config), None)
     }
 }
 

@@ -37,6 +37,8 @@ mod verify;
 
 pub use accept::{Accepted, HANDSHAKE_BYTE, PEER_PROTOCOL, Presented, accept};
 pub use authority::{Authority, Holder, Issued, Validity};
+#[doc(hidden)]
+pub use cas::Trusted;
 pub use certificate::Identity;
 pub use certificates::{Certificates, Expiry, Files, Summary};
 #[doc(hidden)]

@@ -4,6 +4,7 @@ mod backup;
 mod chains;
 mod clients;
 pub(crate) mod cluster;
+mod differences;
 mod files;
 mod pem;
 mod relay;

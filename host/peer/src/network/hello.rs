@@ -195,6 +195,7 @@ impl Network {
         }
         if hello.election_timeout_ms != mine.election_timeout_ms {
             let (found, mine) = (hello.election_timeout_ms, mine.election_timeout_ms);
+            self.note_mistimed(&from);
             return Err(Refused::ElectionTimeout { from, me, found, mine });
         }
         self.config.levels.check(hello).map_err(Refused::Level)?;

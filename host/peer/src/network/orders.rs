@@ -53,7 +53,7 @@ impl Peer {
 }
 
 impl Path {
-    fn client(&self) -> Result<RaftClient<Channel>, RequestError> {
+    pub(super) fn client(&self) -> Result<RaftClient<Channel>, RequestError> {
         self.client_on(&self.orders)
     }
 

@@ -45,6 +45,8 @@ pub(super) struct Peer {
     pub(super) advertised: Mutex<String>,
     /// Why the last connection attempt failed.
     pub(super) trouble: Mutex<String>,
+    /// When it was last refused for its election timeout.
+    pub(super) mistimed_at: Mutex<Option<Instant>>,
     pub(super) next_request: AtomicU64,
     /// The task that maintains the link.
     pub(super) dialer: OnceLock<AbortHandle>,
@@ -86,6 +88,7 @@ impl Peer {
             latest: Arc::default(),
             advertised: Mutex::default(),
             trouble: Mutex::new("the first DNS lookup or connection is under way".to_owned()),
+            mistimed_at: Mutex::default(),
             next_request: AtomicU64::new(0),
             dialer: OnceLock::new(),
             waiting: Mutex::default(),

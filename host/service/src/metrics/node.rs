@@ -1,6 +1,6 @@
 //! The metrics that describe the node's state at the time of a scrape.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use raft_kv_proto::FeatureLevel;
 use raft_lite::{Activity, ClockStatus, Fill, Footprint, GroupStatus, Role};
@@ -31,6 +31,8 @@ pub struct NodeFigures {
     pub under_replicated_shards: usize,
     /// The zones of the cluster.
     pub zones: Vec<ZoneFigures>,
+    /// The number of nodes that have a difference, by its entry and the first of them.
+    pub differences: BTreeMap<(String, String), usize>,
     /// Cluster operations under way.
     pub running_operations: usize,
     /// The replicas of shards on this node.
@@ -173,6 +175,12 @@ impl NodeFigures {
         }
         let help = "Shards with fewer reachable voters than they should have";
         page.gauge("raftkv_shards_under_replicated", help).set(self.under_replicated_shards);
+        let help = "Nodes on which an entry of a file or a setting differs, and the first of them; \
+                    only on the leader of meta";
+        let mut family = page.gauge("raftkv_differences", help);
+        for ((entry, node), count) in &self.differences {
+            family.sample(&[("entry", entry.as_str()), ("node_id", node.as_str())], count);
+        }
         let help = "Raft groups that would have no majority without a zone";
         let mut family = page.gauge("raftkv_zone_groups_at_risk", help);
         for ZoneFigures { name, shards_at_risk, is_meta_at_risk } in &self.zones {

@@ -26,7 +26,7 @@ use raft_kv_topology::mail::{Letter, Outcome};
 use tokio::time::sleep_until;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::KeyspaceId;
+use super::{Entries, KeyspaceId};
 pub(super) use answer::invalid_request;
 pub(super) use attempts::{Again, Attempts};
 pub use endpoint::Endpoint;
@@ -50,6 +50,7 @@ const RATE_CHECK: Duration = Duration::from_secs(1);
 /// A node's endpoints. By default it has none.
 pub struct Endpoints {
     by_name: Mutex<BTreeMap<String, Entry>>,
+    hashed: Mutex<Arc<Entries>>,
     places: Arc<Places>,
     closed: Arc<Room>,
 }
@@ -104,14 +105,16 @@ impl Default for Endpoints {
         let places = Arc::new(Places::new(MAX_CALLS, Reserve::ForKeyspaces(RESERVED_CALLS)));
         let closed = Arc::<Room>::default();
         closed.resize(CLOSED_CALLS);
-        Self { by_name: Mutex::default(), places, closed }
+        Self { by_name: Mutex::default(), hashed: Mutex::default(), places, closed }
     }
 }
 
 impl Endpoints {
     /// Puts these in force. Running attempts end under their old settings.
     pub fn replace(&self, endpoints: Vec<Endpoint>) {
+        let hashed = Arc::new(endpoints.iter().map(Endpoint::entry).collect());
         let mut by_name = self.by_name.lock();
+        *self.hashed.lock() = hashed;
         let mut old = std::mem::take(&mut *by_name);
         for endpoint in endpoints {
             let load = old.remove(&endpoint.name).map(|old| old.load).unwrap_or_default();
@@ -126,6 +129,12 @@ impl Endpoints {
     /// Reports that newer settings were refused, until the next [`replace`](Self::replace).
     pub fn mark_stale(&self) {
         counters::STALE.set(1);
+    }
+
+    /// Those in force, as nodes compare them.
+    #[doc(hidden)]
+    pub fn entries(&self) -> Arc<Entries> {
+        Arc::clone(&self.hashed.lock())
     }
 
     /// Whether this node has an endpoint of this name.

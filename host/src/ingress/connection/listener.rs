@@ -56,6 +56,10 @@ impl Listener {
         Listener { clients, peers, etcd, turn: AtomicUsize::new(0), tls }
     }
 
+    pub(crate) fn etcd_ports(&self) -> impl Iterator<Item = &EtcdPort> {
+        self.etcd.iter().map(|(_, port)| port)
+    }
+
     /// The next connection on any port. It is cancel safe.
     pub(crate) async fn accept(&self) -> io::Result<(TcpStream, Port)> {
         let main = if self.peers.is_some() { Port::Clients } else { Port::Shared };

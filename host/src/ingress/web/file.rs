@@ -143,13 +143,13 @@ impl Reader<'_> {
                 webhooks.insert(webhook.name.clone(), Arc::new(webhook));
             }
         }
-        let accounts = EndUsers::new(Quota {
+        let quota = Quota {
             requests_per_second: section.number("rate", 50, 1..=1_000_000_000)? as u64,
             streams: section.number("streams", 64, 1..=1_000_000)? as u64,
             ..Quota::default()
-        });
+        };
         let body_bytes = section.number("body-bytes", 64 << 10, BODY_BYTES)?;
-        Ok(Site { origins, issuers, webhooks, body_bytes, accounts })
+        Ok(Site { origins, issuers, webhooks, body_bytes, quota, accounts: EndUsers::new(quota) })
     }
 
     /// An origin as browsers write it.
@@ -209,11 +209,14 @@ impl Reader<'_> {
         let here = |rule: String| at(value, rule);
         let mut server =
             Endpoint::new("keys", &url.origin().ascii_serialization()).map_err(here)?;
+        let mut trusted = None;
         if server.uses_tls() {
             let path = ca.map(|ca| self.path(ca)).transpose()?;
-            server.set_tls(&cas(path.as_deref()).map_err(|rule| at(ca.unwrap_or(value), rule))?);
+            let tls = cas(path.as_deref()).map_err(|rule| at(ca.unwrap_or(value), rule))?;
+            server.set_tls(&tls);
+            trusted = tls.trusted();
         }
-        Ok(Keys::at(url, server.client().map_err(here)?))
+        Ok(Keys::at(url, server.client().map_err(here)?, trusted))
     }
 
     fn path(&mut self, value: &Value<'_>) -> Result<PathBuf, Fault> {

@@ -4,7 +4,7 @@
 //! A token with an unknown key is refused for good only by a fetch that began after the token first arrived.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     error::Error,
     iter,
     sync::{
@@ -17,8 +17,9 @@ use std::{
 use arc_swap::{ArcSwap, ArcSwapOption};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Header};
 use parking_lot::Mutex;
+use raft_kv_tls::Trusted;
 use reqwest::{Client, Url};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::{
     sync::Notify,
     time::{sleep, timeout},
@@ -26,6 +27,7 @@ use tokio::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::reload::FETCH_FAILURES;
+use crate::service::Entry;
 
 const MAX_KEYS: usize = 32;
 const MAX_FETCHED_BYTES: usize = 256 << 10;
@@ -80,6 +82,17 @@ impl Key {
         let readers =
             [DecodingKey::from_rsa_pem, DecodingKey::from_ec_pem, DecodingKey::from_ed_pem];
         readers.iter().find_map(|read| read(block.as_bytes()).ok()).map(Key::new)
+    }
+
+    /// A text that has all that selects the key, and its numbers.
+    fn description(&self) -> String {
+        let numbers = match self.key.kind() {
+            DecodingKeyKind::SecretOrDer(bytes) => json!(bytes),
+            DecodingKeyKind::RsaModulusExponent { n, e } => {
+                json!([n.strip_prefix(&[0]).unwrap_or(n), e])
+            }
+        };
+        json!([self.id, self.algorithm, self.key.family(), numbers]).to_string()
     }
 
     fn is_usable_and_public(&self) -> bool {
@@ -137,6 +150,8 @@ pub(super) struct KeySet {
 pub(super) struct Keys {
     current: ArcSwap<KeySet>,
     source: Option<(Url, Client)>,
+    /// The CAs of `source`, unless they are the system's.
+    trusted: Option<Trusted>,
     wanted: Notify,
     /// The first arrival of each token with an unknown key, by the token's hash.
     unknown: Mutex<HashMap<u64, Instant>>,
@@ -149,8 +164,23 @@ impl Keys {
         Keys { current: ArcSwap::from_pointee(KeySet { keys, as_of: None }), ..Keys::default() }
     }
 
-    pub(super) fn at(url: Url, client: Client) -> Self {
-        Keys { source: Some((url, client)), ..Keys::default() }
+    pub(super) fn at(url: Url, client: Client, trusted: Option<Trusted>) -> Self {
+        Keys { source: Some((url, client)), trusted, ..Keys::default() }
+    }
+
+    /// Adds the fields that nodes compare. Fetched keys are left out: each node fetches at its own time.
+    pub(super) fn add_to(&self, issuer: Entry) -> Entry {
+        let current = self.current();
+        let fixed = |is_secret: bool| {
+            let keys = current.keys.iter().filter(|_| self.source.is_none());
+            let keys = keys.filter(|one| (one.key.family() == AlgorithmFamily::Hmac) == is_secret);
+            BTreeSet::from_iter(keys.map(Key::description))
+        };
+        issuer
+            .with("secret", fixed(true))
+            .with("keys", fixed(false))
+            .with("keys-url", self.url().map(Url::as_str))
+            .with("ca", self.trusted.map(|trusted| [trusted.cas, trusted.revoked]))
     }
 
     pub(super) fn current(&self) -> Arc<KeySet> {

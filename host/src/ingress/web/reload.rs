@@ -1,4 +1,5 @@
 //! Reloads the web file. An invalid or missing file changes nothing: the last valid one stays in force.
+//! Only the file in the data folder may be absent, and then the node has none.
 
 use std::{
     path::{Path, PathBuf},
@@ -8,7 +9,7 @@ use std::{
 use prometheus::{IntCounter, IntGauge, register_int_counter, register_int_gauge};
 use tokio::{runtime::Handle, task::JoinSet};
 
-use super::{Sites, Web, crypto, file, token::Issuer};
+use super::{Sites, Web, crypto, file, inventory, token::Issuer};
 use crate::ingress::{Cause, Followed, Follower};
 
 static STALE: LazyLock<IntGauge> = LazyLock::new(|| {
@@ -29,12 +30,25 @@ pub(in crate::ingress) fn register_metrics() {
 pub(in crate::ingress) struct WebFile {
     /// The file, and then those that it names.
     paths: Vec<PathBuf>,
-    has_users: bool,
+    /// Asked before each load. After a yes, the node goes on to check users.
+    has_users: Box<dyn Fn() -> bool + Send>,
+    is_optional: bool,
+    /// Why the node takes no web file while it has no users, if so.
+    exposure: Option<&'static str>,
 }
 
 impl WebFile {
-    pub(in crate::ingress) fn new(path: &Path, has_users: bool) -> Self {
-        WebFile { paths: vec![path.to_owned()], has_users }
+    pub(in crate::ingress) fn new(
+        path: &Path,
+        has_users: impl Fn() -> bool + Send + 'static,
+    ) -> Self {
+        let has_users = Box::new(has_users);
+        WebFile { paths: vec![path.to_owned()], has_users, is_optional: false, exposure: None }
+    }
+
+    /// Lets the file be absent. `exposure` is the error for a file that appears while the node has no users.
+    pub(in crate::ingress) fn optional(self, exposure: Option<&'static str>) -> Self {
+        WebFile { is_optional: true, exposure, ..self }
     }
 
     pub(in crate::ingress) fn check(mut self) -> Result<(), String> {
@@ -43,21 +57,33 @@ impl WebFile {
 
     /// Reads the file, and follows it until the result is dropped.
     pub(in crate::ingress) fn follow(self) -> Result<Arc<Web>, String> {
-        crypto::install();
         let (web, mut follower) = (Arc::default(), Follower::new(self.paths.clone()));
         follower.skip_current();
-        let mut reload = Reload { file: self, runtime: Handle::current(), fetches: JoinSet::new() };
+        let mut reload = Reload {
+            file: self,
+            runtime: Handle::current(),
+            fetches: JoinSet::new(),
+            is_absent: true,
+        };
         reload.install(&web)?;
         follower.start("web", &web, reload)?;
         Ok(web)
     }
 
-    fn read(&mut self) -> Result<Sites, String> {
+    fn read(&mut self) -> Result<Option<Sites>, String> {
         let path = &self.paths[0];
-        let (sites, named) = file::read(path, self.has_users)
+        if self.is_optional && !path.exists() {
+            self.paths.truncate(1);
+            return Ok(None);
+        }
+        let has_users = (self.has_users)();
+        if let Some(reason) = self.exposure.filter(|_| !has_users) {
+            return Err(format!("{}: {reason}", path.display()));
+        }
+        let (sites, named) = file::read(path, has_users)
             .map_err(|reason| format!("--web-file {}: {reason}", path.display()))?;
         self.paths.splice(1.., named);
-        Ok(sites)
+        Ok(Some(sites))
     }
 }
 
@@ -65,11 +91,15 @@ struct Reload {
     file: WebFile,
     runtime: Handle,
     fetches: JoinSet<()>,
+    is_absent: bool,
 }
 
 impl Reload {
     fn install(&mut self, web: &Web) -> Result<(), String> {
         let (sites, earlier) = (self.file.read()?, web.sites.load_full());
+        let entries = sites.as_ref().map(inventory::entries).map(Arc::new);
+        let was_absent = std::mem::replace(&mut self.is_absent, sites.is_none());
+        let sites = sites.inspect(|_| crypto::install()).unwrap_or_default();
         self.fetches = JoinSet::new();
         for Issuer { name, keys, .. } in fetching(&sites) {
             if let Some(same) = fetching(&earlier).find(|one| one.keys.url() == keys.url()) {
@@ -80,9 +110,15 @@ impl Reload {
         }
         warn_of_shared_audiences(&sites);
         web.sites.store(Arc::new(sites));
+        web.entries.store(entries);
         web.generation.fetch_add(1, Ordering::Release);
         STALE.set(0);
-        tracing::info!("loaded the web file {}", self.file.paths[0].display());
+        let path = self.file.paths[0].display();
+        match (was_absent, self.is_absent) {
+            (_, false) => tracing::info!("loaded the web file {path}"),
+            (false, true) => tracing::info!("{path} is gone, so this node has no web file"),
+            (true, true) => {}
+        }
         Ok(())
     }
 }
@@ -113,6 +149,10 @@ impl Followed for Reload {
             STALE.set(1);
         }
         loaded.is_ok()
+    }
+
+    fn is_absent(&self) -> bool {
+        self.is_absent
     }
 
     fn paths(&self) -> Option<&[PathBuf]> {

@@ -6,8 +6,9 @@ use super::{code, prose, table};
 use crate::{ClusterOptions, Metrics, NodeOptions, wait_for};
 
 /// The labels of the metrics that have no series in a healthy, balanced cluster.
-const RARE: [(&str, &[&str]); 2] = [
+const RARE: [(&str, &[&str]); 3] = [
     ("raftkv_balancer_decisions_total", &["kind", "reason"]),
+    ("raftkv_differences", &["entry", "node_id"]),
     ("raftkv_replicas_fenced_total", &["shard"]),
 ];
 

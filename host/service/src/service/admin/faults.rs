@@ -14,11 +14,12 @@ const SLOW_SYNC_MS: u64 = 100;
 /// The nodes that one message names.
 const MAX_NAMED: usize = 3;
 
-/// A fault of a link, a disk or a clock, or an overload.
+/// A fault of a link, a disk or a clock, an overload, or a difference between nodes.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct Fault {
-    /// `unreachable`, `relayed`, `hung_disk`, `slow_disk`, `full_disk`, `wrong_clock` or `overloaded`.
+    /// `unreachable`, `relayed`, `hung_disk`, `slow_disk`, `full_disk`, `wrong_clock`, `differs`,
+    /// `stale_access` or `overloaded`.
     pub kind: &'static str,
     /// The node that has it, or that others cannot reach.
     pub node_id: String,
@@ -26,13 +27,31 @@ pub struct Fault {
     pub message: String,
     /// What follows from it, and what to do.
     pub advice: &'static str,
+    /// For `differs`: the entry of a file or the setting, such as `endpoints.payments`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub entry: String,
+    /// For `differs`: all nodes that have this difference. `node_id` is the first of them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<String>,
+}
+
+impl Fault {
+    pub(super) fn new(
+        kind: &'static str,
+        node_id: String,
+        message: String,
+        advice: &'static str,
+    ) -> Self {
+        Fault { kind, node_id, message, advice, entry: String::new(), nodes: Vec::new() }
+    }
 }
 
 impl From<Fault> for ClusterFault {
-    fn from(Fault { kind, node_id, message, advice }: Fault) -> Self {
+    fn from(Fault { kind, node_id, message, advice, entry, nodes }: Fault) -> Self {
         let mut fault = ClusterFault::default();
         (fault.kind, fault.node_id) = (kind.to_owned(), node_id);
         (fault.message, fault.advice) = (message, advice.to_owned());
+        (fault.entry, fault.nodes) = (entry, nodes);
         fault
     }
 }
@@ -45,6 +64,7 @@ impl AdminFront {
         nodes.insert(self.info.node_id.clone(), self.network.own_vitals());
         let own = nodes.iter().flat_map(|(node, vitals)| of_node(node, vitals));
         let mut faults: Vec<Fault> = own.chain(of_links(&nodes)).collect();
+        faults.extend(self.lagging_nodes());
         let copy = self.meta.copy();
         faults.retain(|fault| copy.nodes.contains_key(&fault.node_id));
         faults
@@ -54,8 +74,7 @@ impl AdminFront {
 fn of_node(node: &str, vitals: &Vitals) -> Vec<Fault> {
     let mut faults = Vec::new();
     let mut add = |kind, what: &str, advice| {
-        let (node_id, message) = (node.to_owned(), format!("{node} {what}"));
-        faults.push(Fault { kind, node_id, message, advice });
+        faults.push(Fault::new(kind, node.to_owned(), format!("{node} {what}"), advice));
     };
     let sync_ms = vitals.sync_micros / 1000;
     if vitals.is_hung {
@@ -104,11 +123,11 @@ fn of_links(nodes: &BTreeMap<String, Vitals>) -> impl Iterator<Item = Fault> {
             false => ("unreachable", "Start it, or check the network."),
         };
         let message = format!("{} cannot reach {target}", listed(&callers));
-        Fault { kind, node_id: target.to_owned(), message, advice }
+        Fault::new(kind, target.to_owned(), message, advice)
     })
 }
 
-fn listed(nodes: &[&str]) -> String {
+pub(super) fn listed(nodes: &[&str]) -> String {
     match nodes {
         _ if nodes.len() > MAX_NAMED => {
             format!("{} and {} more", nodes[..MAX_NAMED].join(", "), nodes.len() - MAX_NAMED)

@@ -57,6 +57,7 @@ impl AdminFront {
             unavailable_shards: STATES.into_iter().map(|state| (state, in_state(state))).collect(),
             under_replicated_shards: self.under_replicated(&copy, &peers),
             zones: zones.collect(),
+            differences: self.difference_figures(),
             running_operations: copy.operations.values().filter(|one| one.is_running()).count(),
             replicas: replicas.collect(),
             meta: self.raft.status(META_GROUP),

@@ -1,6 +1,6 @@
 //! One endpoint: its checked settings, its HTTP client, and the requests that it gets.
 
-use std::{error::Error, fmt, iter, sync::OnceLock, time::Duration};
+use std::{collections::BTreeSet, error::Error, fmt, iter, sync::OnceLock, time::Duration};
 
 use raft_kv_sdk::http::{Request, is_set_by_node};
 use raft_kv_tls::{ClientTls, Connector};
@@ -15,6 +15,7 @@ use rustls::{ClientConfig, RootCertStore, crypto::ring};
 use sha2::{Digest, Sha256};
 
 use super::MAX_CALLS;
+use crate::service::Entry;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_TIMEOUT: Duration = Duration::from_secs(300);
@@ -144,6 +145,19 @@ impl Endpoint {
         }
         self.retry_statuses.push(status as u16);
         Ok(())
+    }
+
+    /// Its settings that have to agree between nodes. The others size a node.
+    pub(super) fn entry(&self) -> Entry {
+        let headers = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
+        let trusted = self.tls.as_ref().and_then(ClientTls::trusted);
+        Entry::new(format!("endpoints.{}", self.name))
+            .with("url", self.url.as_str())
+            .with("headers", BTreeSet::from_iter(headers))
+            .with("ca", trusted.map(|trusted| [trusted.cas, trusted.revoked]))
+            .with("timeout", self.timeout)
+            .with("rate", self.interval)
+            .with("retry-statuses", BTreeSet::from_iter(&self.retry_statuses))
     }
 
     /// Whether the operator sets this header. Many servers read `_` as `-`.

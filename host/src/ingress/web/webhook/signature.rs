@@ -1,6 +1,9 @@
 //! A webhook's HMAC-SHA256: the header that holds it, and a template of the bytes that it covers.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::{
+    collections::BTreeSet,
+    time::{SystemTime, UNIX_EPOCH},
+};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::{HeaderMap, HeaderName};
@@ -56,6 +59,22 @@ impl Signature {
             );
         }
         Ok(Signature { header, signed, secrets })
+    }
+
+    /// The header and the template, for a comparison with other nodes.
+    pub(in crate::ingress::web) fn scheme(&self) -> Vec<(&str, &str)> {
+        let parts = self.signed.iter().map(|part| match part {
+            Part::Text(text) => ("text", text.as_str()),
+            Part::Body => ("body", ""),
+            Part::Time(name) => ("time", name.as_ref().map_or("", HeaderName::as_str)),
+            Part::Header(name) => ("header", name.as_str()),
+        });
+        parts.chain([("signature", self.header.as_str())]).collect()
+    }
+
+    /// Values that are equal if the secrets are. A key does not give its bytes back.
+    pub(in crate::ingress::web) fn secret_tags(&self) -> BTreeSet<Vec<u8>> {
+        self.secrets.iter().map(|secret| hmac::sign(secret, b"").as_ref().to_vec()).collect()
     }
 
     pub(super) fn verify(&self, headers: &HeaderMap, body: &[u8]) -> Result<(), String> {

@@ -73,7 +73,7 @@ views! {
         not_in_message {
             /// The shards that cannot serve, in the same order.
             pub unavailable_shards: Vec<UnavailableShard>,
-            /// The faults of links, disks and clocks; absent if there are none.
+            /// The faults of links, disks and clocks, and the differences between nodes; absent if there are none.
             #[serde(skip_serializing_if = "Vec::is_empty")]
             pub faults: Vec<Fault>,
         }
