@@ -249,7 +249,13 @@ impl Cluster {
     /// Starts a new node that joins through node `by`, and returns its index without waiting. It
     /// has the next id, and no proxies.
     pub fn join(&mut self, by: usize) -> usize {
+        self.join_with(by, |_| {})
+    }
+
+    /// Like [`Cluster::join`], with further settings for the new node.
+    pub fn join_with(&mut self, by: usize, prepare: impl FnOnce(&mut Node)) -> usize {
         let (place, mut node) = (self.nodes.len(), self.options.clone().create());
+        prepare(&mut node);
         node.add_argument("--node-id");
         node.add_argument(id(place));
         self.nodes.push(node);

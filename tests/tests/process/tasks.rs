@@ -5,13 +5,15 @@ use std::time::Duration;
 use raft_kv_tests::{ClusterOptions, NodeOptions, wait_for};
 
 /// The tasks of every node.
-const TASKS: [&str; 13] = [
+const TASKS: [&str; 15] = [
     "dial",
     "disk",
     "reclaim",
     "replay",
     "health",
     "meta",
+    "access",
+    "max-age",
     "routing",
     "shards",
     "merges",

@@ -3,13 +3,16 @@
 mod audit;
 mod audit_targets;
 mod backup;
+mod command_line;
 mod console;
 mod file;
 mod import;
 mod keys;
 mod keyspaces;
 mod limits;
+mod managed;
 mod programs;
+mod replicated;
 mod requests;
 mod revocation;
 pub(crate) mod routes;

@@ -1,6 +1,8 @@
 //! Clusters of this build and the previous release. `make upgrade-test` runs these tests; they take the
 //! folder of that release's programs from `RAFTKV_TEST_PREVIOUS`.
 
+mod users;
+
 use std::{env, fs, os::unix::fs::symlink, path::PathBuf, process::Command, sync::LazyLock};
 
 use raft_kv_client::{Change, Error, RaftKVClient};
@@ -337,6 +339,55 @@ fn http_sessions_are_offered_only_while_all_members_take_them() {
             (answer.header("raftkv-sessions").is_some() == is_offered).then_some(())
         });
     }
+}
+
+#[test]
+#[ignore = "needs the previous release: make upgrade-test"]
+fn a_node_that_cannot_compare_its_files_gives_no_difference() {
+    if PREVIOUS.level >= 5 {
+        return;
+    }
+    let installed = Installed::new(Release::Previous);
+    let node = NodeOptions::new().default_plugin().shards(1).program(installed.path());
+    let mut cluster = ClusterOptions::new().node(node).start();
+    installed.switch_to(Release::This);
+    let file = cluster.node(1).data_dir().join("endpoints.toml");
+    fs::write(file, "[endpoints.api]\nurl = 'https://api.invalid'").unwrap();
+    for place in [0, 1] {
+        cluster.kill(place);
+        restart(&mut cluster, place);
+    }
+    cluster.wait_for_connections();
+    wait_for("only the difference between the new nodes", WITHIN, || {
+        let view = cluster.request(0, "GET", "/admin/cluster", "").json();
+        let messages = view["faults"].as_array()?.iter().map(|fault| &fault["message"]);
+        messages.eq(&["endpoints.api is on node2, but not on node1"]).then_some(())
+    });
+}
+
+#[test]
+#[ignore = "needs the previous release: make upgrade-test"]
+fn nodes_that_cannot_confirm_a_revoked_grant_are_named_and_users_wait_for_their_level() {
+    if PREVIOUS.level != 4 {
+        return;
+    }
+    let installed = Installed::new(Release::Previous);
+    let node = NodeOptions::new().default_plugin().shards(1).program(installed.path());
+    let mut cluster = ClusterOptions::new().node(node).start();
+    installed.switch_to(Release::This);
+    cluster.kill(0);
+    restart(&mut cluster, 0);
+    cluster.wait_for_connections();
+    let grant = "/admin/keyspace/default/grants/endpoint/pay";
+    assert_eq!(cluster.request(0, "PUT", grant, "").status, 200);
+    let answer = cluster.request(0, "DELETE", grant, "").json();
+    assert_eq!(answer["confirmation"]["confirmed"][0], "node1", "{answer}");
+    for place in [0, 1] {
+        assert_eq!(answer["confirmation"]["unconfirmed"][place]["is_older_release"], true);
+    }
+    let refusal = cluster.request(0, "POST", "/admin/user/shop", "{}").error().1;
+    assert!(refusal.contains("requires feature level 5"), "{refusal}");
+    assert_eq!(cluster.request(0, "GET", "/admin/auth/users", "").json()["may_be_stale"], false);
 }
 
 #[test]

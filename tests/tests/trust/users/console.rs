@@ -18,7 +18,8 @@ fn the_console_is_open_and_a_user_learns_its_own_roles_and_reads_only_its_own_pl
     let roles = json!({"read": ["orders/", "prices/"], "write": ["orders/"], "backup": false, "admin": false});
     assert_eq!(
         send(&node, &shop, "GET /whoami", "").json(),
-        json!({"user": "shop", "home": "default", "monitor": false, "backup": false, "admin": false,
+        json!({"user": "shop", "node": "node1", "source": "file", "expires_unix_ms": null,
+               "home": "default", "monitor": false, "backup": false, "admin": false,
                "keyspaces": {"default": roles}})
     );
     let me = send(&node, &owner, "GET /whoami", "").json();

@@ -1,7 +1,7 @@
 //! Roles on prefixes, and the ways round them that must not work.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fmt::Debug,
     time::{SystemTime, UNIX_EPOCH},
 };
@@ -31,7 +31,8 @@ async fn grpc_codes(node: &Node, token: &str) -> Vec<(&'static str, Code)> {
     let mut kv = grpc::kv(node.channel().await);
     let mut machine = grpc::state_machine(node.channel().await);
     let mut objects = v1::objects_client::ObjectsClient::new(node.channel().await);
-    let call = v1::CallObjectRequest { key: "b".into(), ..Default::default() };
+    let call =
+        v1::CallObjectRequest { key: "b".into(), method: "method".into(), ..Default::default() };
     let show = v1::ShowObjectRequest { key: "b".into(), ..Default::default() };
     let (list, describe) = (v1::ListObjectsRequest::default(), v1::DescribeObjectsRequest {});
     let mut workflows = v1::workflows_client::WorkflowsClient::new(node.channel().await);
@@ -103,42 +104,48 @@ async fn grpc_codes(node: &Node, token: &str) -> Vec<(&'static str, Code)> {
     ]
 }
 
+/// Sends a request for the key `b` to each route of [`KEYS`], and returns the routes that deny it.
+/// `subscribes` is only for a user whose live query is denied, since an accepted one would never end.
+pub(super) async fn denied_routes(
+    node: &Node,
+    token: &str,
+    subscribes: bool,
+) -> BTreeSet<&'static str> {
+    let codes = grpc_codes(node, token).await.into_iter();
+    let mut tried =
+        BTreeMap::from_iter(codes.map(|(route, code)| (route, code == Code::PermissionDenied)));
+    for route in KEYS.into_iter().filter(|route| !route.starts_with('/')) {
+        let body = match route {
+            "POST /kv-atomic" => r#"{"operations":[{"get":{"key":"b"}}]}"#,
+            "POST /transact" => r#"{"calls":[{"key":"b","method":"method"}]}"#,
+            "POST /batch" => "GET /kv/b 0",
+            "POST /live" if subscribes => r#"{"queries":[{"id":"1","key":"b","method":"m"}]}"#,
+            _ => "",
+        };
+        // The body of a watch never ends.
+        let target = route
+            .replace("{key}", "b")
+            .replace(['{', '}'], "")
+            .replace("GET /watch", "HEAD /watch?key=b");
+        let answer = send(node, token, &target, body);
+        let status = if route == "POST /batch" {
+            crate::batches::statuses(&answer)[0]
+        } else {
+            answer.status
+        };
+        tried.insert(route, status == 403);
+    }
+    assert!(tried.keys().eq(&BTreeSet::from(KEYS)), "{tried:?}");
+    tried.into_iter().filter_map(|(route, is_denied)| is_denied.then_some(route)).collect()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_with_keys_refuses_a_key_outside_the_users_prefixes() {
     let users = Users::new();
     let alice = users.edit("add alice --write a/");
     let node = users.node().start();
-    let mut tried = BTreeSet::new();
-    for (token, is_denied) in [(&alice, true), (&users.root, false)] {
-        for (route, code) in grpc_codes(&node, token).await {
-            assert_eq!(code == Code::PermissionDenied, is_denied, "{route}: {code:?}");
-            tried.insert(route);
-        }
-        for route in KEYS.into_iter().filter(|route| !route.starts_with('/')) {
-            let body = match route {
-                "POST /kv-atomic" => r#"{"operations":[{"get":{"key":"b"}}]}"#,
-                "POST /transact" => r#"{"calls":[{"key":"b","method":"m"}]}"#,
-                "POST /batch" => "GET /kv/b 0",
-                // An accepted stream would never end.
-                "POST /live" if is_denied => r#"{"queries":[{"id":"1","key":"b","method":"m"}]}"#,
-                _ => "",
-            };
-            // The body of a watch never ends.
-            let target = route
-                .replace("{key}", "b")
-                .replace(['{', '}'], "")
-                .replace("GET /watch", "HEAD /watch?key=b");
-            let answer = send(&node, token, &target, body);
-            let status = if route == "POST /batch" {
-                crate::batches::statuses(&answer)[0]
-            } else {
-                answer.status
-            };
-            assert_eq!(status == 403, is_denied, "{route}: {}", answer.text());
-            tried.insert(route);
-        }
-    }
-    assert_eq!(tried, BTreeSet::from(KEYS));
+    assert_eq!(denied_routes(&node, &alice, true).await, BTreeSet::from(KEYS));
+    assert_eq!(denied_routes(&node, &users.root, false).await, BTreeSet::new());
     let denied = users.metric(&node, r#"raftkv_operation_errors_total{cause="permission_denied"}"#);
     assert_eq!(denied, KEYS.len() as f64);
 }

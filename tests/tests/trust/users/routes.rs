@@ -1,126 +1,30 @@
 //! Every HTTP route and gRPC method that a node describes, and the minimum role that each requires.
 
+mod expected;
+
 use std::{collections::BTreeSet, process::Command};
 
 use bytes::Bytes;
 use http_body_util::Full;
 use prost::Message;
-use prost_types::FileDescriptorSet;
+use prost_types::{FileDescriptorProto, FileDescriptorSet};
 use raft_kv_proto::v1::{self, error_detail::Detail};
-use raft_kv_tests::{ClusterOptions, Node, binary, grpc, wait_for};
+use raft_kv_tests::{ClusterOptions, Node, NodeOptions, binary, grpc, wait_for};
 use tonic::{Code, Status, body::Body, transport::Channel};
+use tonic_reflection::pb::v1::{
+    ServerReflectionRequest, server_reflection_client::ServerReflectionClient,
+    server_reflection_request::MessageRequest, server_reflection_response::MessageResponse,
+};
 use tower::ServiceExt;
 
-use super::{PATIENCE, Users, send};
-
-const OPEN: [&str; 6] = [
-    "GET /healthz",
-    "GET /readyz",
-    "GET /webhooks/{name}",
-    "POST /webhooks/{name}",
-    "/grpc.health.v1.Health/Check",
-    "/grpc.health.v1.Health/Watch",
-];
-const ANY_USER: [&str; 6] = [
-    "GET /slots",
-    "GET /whoami",
-    "GET /openapi.json",
-    "/raftkv.v1.StateMachine/Routing",
-    "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
-    "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
-];
-/// Their keys are checked one by one, so `keys` has to try each of them.
-pub(super) const KEYS: [&str; 48] = [
-    "GET /kv",
-    "GET /kv/{key}",
-    "PUT /kv/{key}",
-    "DELETE /kv/{key}",
-    "POST /kv/{key}/increment",
-    "POST /kv-atomic",
-    "POST /transact",
-    "POST /batch",
-    "POST /apply/{key}",
-    "POST /query/{key}",
-    "GET /watch",
-    "GET /objects",
-    "GET /objects/{object}",
-    "GET /objects/{object}/{method}",
-    "POST /objects/{object}/{method}",
-    "POST /live",
-    "GET /workflows",
-    "GET /objects/{object}/workflows/{run}",
-    "DELETE /objects/{object}/workflows/{run}",
-    "POST /objects/{object}/workflows/{run}/retry",
-    "POST /workflows/retry",
-    "/raftkv.v1.Transactions/Transact",
-    "/raftkv.v1.Transactions/TransactExact",
-    "/raftkv.v1.Live/Subscribe",
-    "/raftkv.v1.Workflows/List",
-    "/raftkv.v1.Workflows/Show",
-    "/raftkv.v1.Workflows/Wait",
-    "/raftkv.v1.Workflows/Cancel",
-    "/raftkv.v1.Workflows/ShowFrom",
-    "/raftkv.v1.Workflows/Retry",
-    "/raftkv.v1.Workflows/RetryHeld",
-    "/raftkv.v1.Objects/Call",
-    "/raftkv.v1.Objects/List",
-    "/raftkv.v1.Objects/Show",
-    "/raftkv.v1.Objects/Describe",
-    "/raftkv.v1.Kv/Put",
-    "/raftkv.v1.Kv/Get",
-    "/raftkv.v1.Kv/Delete",
-    "/raftkv.v1.Kv/Increment",
-    "/raftkv.v1.Kv/Atomic",
-    "/raftkv.v1.Kv/Scan",
-    "/raftkv.v1.Kv/Batch",
-    "/raftkv.v1.Kv/Watch",
-    "/raftkv.v1.StateMachine/Apply",
-    "/raftkv.v1.StateMachine/Query",
-    "/raftkv.v1.StateMachine/Pipeline",
-    "/raftkv.v1.StateMachine/Wait",
-    "/raftkv.v1.StateMachine/Watch",
-];
-const MONITOR: [&str; 31] = [
-    "GET /status",
-    "GET /metrics",
-    "GET /admin/cluster",
-    "GET /admin/activity",
-    "GET /admin/outbox",
-    "GET /admin/locks",
-    "GET /admin/balancer",
-    "GET /admin/level",
-    "GET /admin/shard",
-    "GET /admin/shard/{shard}",
-    "GET /admin/keyspace",
-    "GET /admin/keyspace/{name}",
-    "GET /admin/keyspace/{name}/leader-zone",
-    "GET /admin/keyspace/{name}/grants",
-    "GET /admin/node",
-    "GET /admin/node/{node}",
-    "GET /admin/node/{node}/history",
-    "GET /admin/operation",
-    "GET /admin/operation/{id}",
-    "GET /admin/plugin",
-    "GET /admin/plugin/{name}",
-    "/raftkv.v1.Admin/Status",
-    "/raftkv.v1.Admin/Cluster",
-    "/raftkv.v1.Admin/ListKeyspaces",
-    "/raftkv.v1.Admin/Faults",
-    "/raftkv.v1.Admin/GetLeaderZone",
-    "/raftkv.v1.Admin/ListGrants",
-    "/raftkv.v1.Admin/ListPlugins",
-    "/raftkv.v1.Admin/Operation",
-    "/raftkv.v1.Outbox/Backlogs",
-    "/raftkv.v1.SlotLocks/List",
-];
-const BACKUP: [&str; 6] = [
-    "/raftkv.v1.Cuts/TakeCut",
-    "/raftkv.v1.Cuts/ReadShard",
-    "/raftkv.v1.Cuts/Renew",
-    "/raftkv.v1.Cuts/Release",
-    "/raftkv.v1.Admin/ReadShard",
-    "/raftkv.v1.Admin/DownloadPlugin",
-];
+use super::{
+    PATIENCE, Users,
+    keys::denied_routes,
+    replicated::{require, run},
+    send, signed,
+};
+pub(super) use expected::KEYS;
+use expected::{ADMIN, ANY_USER, BACKUP, INSPECTIONS, MONITOR, OPEN, WRITES};
 
 /// The routes of the node's OpenAPI description, and the methods of its services for clients.
 pub(crate) fn all_routes(node: &Node, token: &str) -> BTreeSet<String> {
@@ -136,15 +40,41 @@ pub(crate) fn all_routes(node: &Node, token: &str) -> BTreeSet<String> {
         tonic_reflection::pb::v1::FILE_DESCRIPTOR_SET,
         tonic_reflection::pb::v1alpha::FILE_DESCRIPTOR_SET,
     ] {
-        for file in FileDescriptorSet::decode(encoded).unwrap().file {
-            for service in file.service.iter().filter(|service| service.name() != "Raft") {
-                let prefix = format!("/{}.{}", file.package(), service.name());
-                let methods = service.method.iter();
-                routes.extend(methods.map(|method| format!("{prefix}/{}", method.name())));
-            }
-        }
+        routes.extend(FileDescriptorSet::decode(encoded).unwrap().file.iter().flat_map(methods_of));
     }
     routes
+}
+
+/// The protocol between nodes is left out: it goes by certificates, and `tls::strangers` tests it.
+fn methods_of(file: &FileDescriptorProto) -> impl Iterator<Item = String> {
+    file.service.iter().filter(|service| service.name() != "Raft").flat_map(|service| {
+        let prefix = format!("/{}.{}", file.package(), service.name());
+        service.method.iter().map(move |method| format!("{prefix}/{}", method.name()))
+    })
+}
+
+/// The methods that the node's gRPC reflection describes.
+async fn reflected_methods(channel: &Channel, token: &str) -> BTreeSet<String> {
+    let reflect = async |request| {
+        let request =
+            ServerReflectionRequest { host: String::new(), message_request: Some(request) };
+        let mut client = ServerReflectionClient::new(channel.clone());
+        let answers = client.server_reflection_info(signed(token, tokio_stream::once(request)));
+        answers.await.unwrap().into_inner().message().await.unwrap().unwrap().message_response
+    };
+    let listed = reflect(MessageRequest::ListServices(String::new())).await;
+    let Some(MessageResponse::ListServicesResponse(listed)) = listed else { panic!("{listed:?}") };
+    let mut methods = BTreeSet::new();
+    for service in listed.service {
+        let files = reflect(MessageRequest::FileContainingSymbol(service.name)).await;
+        let Some(MessageResponse::FileDescriptorResponse(files)) = files else {
+            panic!("{files:?}")
+        };
+        for file in files.file_descriptor_proto {
+            methods.extend(methods_of(&FileDescriptorProto::decode(&file[..]).unwrap()));
+        }
+    }
+    methods
 }
 
 /// Sends an empty request. Returns 401 or 403 if it is refused as such, and otherwise 0.
@@ -201,6 +131,67 @@ async fn every_route_needs_the_admin_role_unless_it_is_listed_here() {
     }
     assert_eq!(send(&node, &users.root, "PUT /admin/balancer", r#"{"enabled":false}"#).status, 200);
     assert!(users.metric(&node, r#"raftkv_auth_refusals_total{reason="unauthenticated"}"#) > 100.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_route_decides_as_listed_on_no_token_an_expired_a_revoked_a_readers_and_a_tenants() {
+    let node = NodeOptions::new().default_plugin().shards(1).start();
+    let root = require(&node);
+    run(&node, &root, "keyspace create other");
+    let [expired, revoked, reader, tenant] = [
+        "expired --admin --expires 1ms",
+        "revoked --admin",
+        "reader --read=",
+        "tenant --keyspace other --admin",
+    ]
+    .map(|user| run(&node, &root, &format!("user add {user}")));
+    run(&node, &root, "user rotate revoked");
+    wait_for("the expiry", PATIENCE, || {
+        send(&node, &expired, "GET /whoami", "").text().find("has expired")
+    });
+
+    let channel = node.channel().await;
+    let mut routes = all_routes(&node, &root);
+    routes.extend(reflected_methods(&channel, &root).await);
+    let listed = [&OPEN[..], &ANY_USER, &KEYS, &MONITOR, &BACKUP, ADMIN].concat();
+    let unlisted = Vec::from_iter(routes.iter().filter(|route| !listed.contains(&route.as_str())));
+    assert!(unlisted.is_empty(), "routes/expected.rs lacks {unlisted:#?}");
+    assert_eq!(listed.len(), routes.len(), "a route is listed twice, or no longer exists");
+    for route in listed {
+        // All requests are for `default`. The tenant may see the cluster's status, but nothing in that keyspace.
+        let expected = match route {
+            _ if OPEN.contains(&route) => [0; 5],
+            _ if ANY_USER.contains(&route) => [401, 401, 401, 0, 0],
+            _ if KEYS.contains(&route) => [401, 401, 401, 0, 403],
+            _ if MONITOR.contains(&route) => [401, 401, 401, 403, 0],
+            _ => [401, 401, 401, 403, 403],
+        };
+        for (token, expected) in
+            ["", &expired, &revoked, &reader, &tenant].into_iter().zip(expected)
+        {
+            // The next test sends the reader complete writes.
+            if token != reader || !WRITES.contains(&route) {
+                assert_eq!(
+                    refusal(&node, &channel, token, route).await,
+                    expected,
+                    "{route} {token}"
+                );
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_is_denied_exactly_the_routes_that_write_or_inspect() {
+    let objects = include_str!("../../../fixtures/mirror.wat").replace("purge", "method");
+    let objects = NodeOptions::new().plugin_module(wat::parse_str(objects).unwrap());
+    let mut denied = BTreeSet::new();
+    for options in [NodeOptions::new().default_plugin(), objects] {
+        let node = options.shards(1).start();
+        let reader = run(&node, &require(&node), "user add reader --read=");
+        denied.extend(denied_routes(&node, &reader, false).await);
+    }
+    assert_eq!(denied, BTreeSet::from_iter([WRITES, INSPECTIONS].concat()));
 }
 
 #[test]
