@@ -2,7 +2,7 @@
 //!
 //! Meta knows only the hashes of tokens. Invariants:
 //! - no two users share a token or a certificate name;
-//! - while authentication is required, an admin has a credential that never expires;
+//! - while authentication is required, an admin has a token that never expires;
 //! - a removed user leaves a tombstone, so that the nodes go on ignoring its name in their files;
 //! - the limits refuse only changes that add something.
 
@@ -185,8 +185,8 @@ impl Users {
         }
         if self.settings.required && !self.iter().any(|(_, user)| user.is_lasting_admin()) {
             return conflict(
-                "a cluster that requires authentication needs an admin with a certificate name or \
-                 a token that never expires, and this change would leave none: add one first"
+                "a cluster that requires authentication needs an admin with a token that never \
+                 expires, and this change would leave none: add one first"
                     .to_owned(),
             );
         }

@@ -157,9 +157,9 @@ impl ClusterUser {
         }
     }
 
+    /// A certificate name does not count: meta cannot know whether a valid certificate has it.
     pub(super) fn is_lasting_admin(&self) -> bool {
-        let lasts = |token: &UserToken| token.expires_ms == 0;
-        self.admin && (!self.certificates.is_empty() || self.tokens.iter().any(lasts))
+        self.admin && self.tokens.iter().any(|token| token.expires_ms == 0)
     }
 
     pub(super) fn counted_bytes(&self) -> usize {

@@ -86,6 +86,7 @@ fn concurrent_changes_of_one_user_are_all_kept() {
 fn a_refusal_says_why_and_changes_nothing() {
     let node = start();
     ok(&node, "POST /admin/user/shop", json!({"token_hash": hash("shop"), "certificates": ["c"]}));
+    ok(&node, "POST /admin/user/root/grant", json!({"certificates": ["never-issued"]}));
     let before = ok(&node, "GET /admin/auth/users", "");
     let (new, admin) = (hash("new"), json!({"roles": {"admin": true}}));
     let last = (409, "needs an admin");

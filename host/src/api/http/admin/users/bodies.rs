@@ -169,7 +169,7 @@ pub(super) struct NewToken {
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct ConfigureAuth {
-    /// While it is true, the cluster needs an admin with a certificate name or a token that never expires.
+    /// While it is true, the cluster needs an admin with a token that never expires.
     required: Option<bool>,
     /// 0, or at least 1,000.
     #[serde(deserialize_with = "json::whole")]
