@@ -11,7 +11,7 @@ use crate::{
     attempts::LONGEST_TIMEOUT,
     batch,
     call::{Cluster, OnRetry, Privilege, mismatched},
-    channel::Pool,
+    channel::{OnWarning, Pool},
     endpoint::{Endpoint, IntoEndpoints},
     error::{Error, Result},
     handles::Handles,
@@ -54,6 +54,8 @@ pub struct ClientBuilder {
     token: Result<Token, &'static str>,
     tls: Option<ClientTls>,
     on_retry: OnRetry,
+    on_warning: OnWarning,
+    compare_timeout: Duration,
 }
 
 impl ClientBuilder {
@@ -125,6 +127,20 @@ impl ClientBuilder {
         self
     }
 
+    /// Sets a function that is told, once, if the endpoints lead to different clusters or to two copies
+    /// of one. Unless set, that is a `tracing` warning. It must neither block nor panic.
+    pub fn on_warning(mut self, on_warning: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        self.on_warning = OnWarning(Arc::new(on_warning));
+        self
+    }
+
+    /// Sets how long [`connect`](Self::connect) waits for all endpoints to name their cluster; not at
+    /// all unless set. The comparison goes on in the background, which a short-lived program may not see.
+    pub fn compare_timeout(mut self, timeout: Duration) -> Self {
+        self.compare_timeout = timeout.min(LONGEST_TIMEOUT);
+        self
+    }
+
     /// Connects to the endpoints and prefers the first of them that answers. A dead endpoint
     /// delays this by some tens of milliseconds. The client stays with the cluster it meets here.
     ///
@@ -153,7 +169,9 @@ impl ClientBuilder {
         let endpoints = endpoints.into_iter().map(Endpoint::without_scheme).collect();
         let mut pool = Pool::connect(endpoints, connector, self.direct, token).await?;
         pool.on_retry = self.on_retry;
+        pool.agreement.on_warning = self.on_warning;
         let cluster = Cluster::connect(pool, keyspace, self.request_timeout).await;
+        cluster.compare_endpoints(self.compare_timeout).await;
         Ok(RaftKVClient { cluster: Arc::new(cluster), handles: Arc::default() })
     }
 }
@@ -179,6 +197,8 @@ impl RaftKVClient {
             token: Ok(Token::default()),
             tls: None,
             on_retry: OnRetry::default(),
+            on_warning: OnWarning::default(),
+            compare_timeout: Duration::ZERO,
         }
     }
 

@@ -2,10 +2,11 @@ import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from time import monotonic
 
 import httpx
 import pytest
-from harness import PATIENCE, refusal, take
+from harness import PATIENCE, Cluster, refusal, take
 
 import raftkv
 
@@ -113,3 +114,17 @@ def test_foreign_answer_is_neither_a_value_nor_a_missing_key(connect, proxy, sta
     proxy.on_answer = lambda *_: refusal(status, None)
     with pytest.raises(raftkv.Error, match="RaftKV node"):
         connect(proxy.address).get("k")
+
+
+def test_endpoints_of_two_clusters_are_named_once(cluster, connect, caplog, tmp_path):
+    def warnings():
+        return [text for text in caplog.messages if "different clusters" in text]
+
+    with Cluster(tmp_path, 1) as other:
+        other.start()
+        connect(*other.endpoints).get("ready")
+        db, deadline = connect(*cluster.endpoints, *other.endpoints), monotonic() + PATIENCE
+        while not warnings() and monotonic() < deadline:
+            db.get("mixed")
+        (warning,) = warnings()
+        assert all(one.admin("status")["cluster_id"] in warning for one in (cluster, other))

@@ -12,6 +12,7 @@ import { randomUUID } from "node:crypto";
 import * as http from "node:http";
 import * as https from "node:https";
 import { setImmediate } from "node:timers";
+import { Agreement } from "./agreement.js";
 import { type Answer, BATCH_TYPE, callOf } from "./batch.js";
 import { Budget } from "./budget.js";
 import { checkFields, flag, parseEndpoints, prefixOf, whole } from "./checks.js";
@@ -117,6 +118,7 @@ export class Transport {
   readonly #endpoints: [URL, ...URL[]];
   readonly #timeoutMs: number;
   readonly #credentials: Credentials;
+  readonly #agreement: Agreement;
   readonly #budget = new Budget();
   readonly #pooled: http.Agent;
   readonly #dedicated: http.Agent;
@@ -133,6 +135,7 @@ export class Transport {
     if (typeof onRetry !== "function") throw invalid("onRetry must be a function");
     this.onRetry = (error) => void guarded(() => onRetry(error));
     this.#endpoints = parseEndpoints(endpoints, tls !== undefined);
+    this.#agreement = new Agreement(this.#endpoints, (endpoint, answer) => this.#askCluster(endpoint, answer));
     this.#timeoutMs = whole("timeoutMs", timeoutMs, 1, MAX_TIMEOUT_MS);
     this.#credentials = new Credentials(token, this.life);
     this.live = new Live((...request) => this.#stream(...request), this.life.signal, options);
@@ -254,8 +257,24 @@ export class Transport {
     });
   }
 
+  /** Asks an endpoint for its cluster's id. This neither fails nor keeps the process alive. */
+  #askCluster(endpoint: URL, answer: (cluster: string) => void): void {
+    const outgoing = (endpoint.protocol === "https:" ? https : http).get(endpoint, {
+      path: prefixOf(endpoint) + PROBE.path,
+      headers: { connection: "close" },
+      agent: this.#dedicated,
+      signal: AbortSignal.timeout(FIRST_PATIENCE_MS),
+    });
+    outgoing.on("socket", (socket) => socket.unref()).on("error", () => undefined);
+    outgoing.on("response", (response) => {
+      const cluster = response.resume().headers["raftkv-cluster"];
+      if (typeof cluster === "string") answer(cluster);
+    });
+  }
+
   /** Learns from the head of an answer what its node offers. */
   #note(endpoint: URL, { statusCode = 0, headers }: http.IncomingMessage, isProbe: boolean): void {
+    if (!isProbe && !this.life.aborted) this.#agreement.servedBy(endpoint);
     this.#coalescer?.note(endpoint, statusCode, headers["raftkv-batch"]);
     const isTelling = isProbe
       ? this.#hasSessions === undefined && statusCode < 500 && statusCode !== 429

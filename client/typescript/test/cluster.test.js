@@ -319,3 +319,19 @@ test("increments, a watch and a lock survive the kill of the leader", async (t) 
   await lock.release();
   ok((await waiter).token > lock.token);
 });
+
+test("endpoints of two clusters are named once", async (t) => {
+  const other = new Cluster();
+  await other.start();
+  t.after(() => other.stop());
+  await connect(t, other.endpoints).get("ready");
+  const warnings = [];
+  const warned = new Promise((resolve) => t.mock.method(console, "warn", (text) => resolve(warnings.push(text))));
+  await connect(t, [...cluster.endpoints, ...other.endpoints]).get("ready");
+  await warned;
+  for (const one of [cluster, other]) {
+    const { cluster_id } = JSON.parse(await one.cli("status --output json"));
+    ok(warnings[0].includes(cluster_id), warnings[0]);
+  }
+  equal(warnings.length, 1);
+});

@@ -130,7 +130,7 @@ pub(super) fn birth_router(introduction: Introduction) -> Router {
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_ready", introduction.waits_for())
     };
     Router::new()
-        .route("/healthz", get(healthz))
+        .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(not_ready))
         .route("/metrics", get(not_ready))
         .route("/kv/{*key}", any(not_ready))
@@ -215,8 +215,9 @@ async fn metrics(State(Fronts(parts)): State<Fronts>) -> Result<Response, ApiErr
     Ok((content_type, text).into_response())
 }
 
-/// Answers as long as the process serves.
+/// Answers as long as the process serves. The header `raftkv-cluster` has the id of its cluster.
 #[utoipa::path(get, path = "/healthz", tag = "node", responses((status = 200, body = String)))]
-async fn healthz() -> &'static str {
-    "ok\n"
+async fn healthz(State(Fronts(parts)): State<Fronts>) -> Response {
+    let cluster = [(raft_kv_proto::CLUSTER_METADATA, parts.routing.cluster_id())];
+    (cluster, "ok\n").into_response()
 }

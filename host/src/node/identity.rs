@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use raft_kv_common::files::{create_folder_durably, entries_of};
+use raft_kv_common::files::{create_folder_durably, create_private_folder, entries_of};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{aside::Doubted, format};
@@ -195,7 +195,8 @@ impl DataFolder {
     /// Locks the folder for this process. A new folder is assigned to `node_id` and gets a random
     /// id.
     pub(super) fn open(folder: &Path, node_id: &str) -> Result<Self, IdentityError> {
-        create_folder_durably(folder).map_err(|source| io_error(folder, source))?;
+        let created = create_private_folder(folder).and_then(|()| create_folder_durably(folder));
+        created.map_err(|source| io_error(folder, source))?;
         let lock = lock(folder)?;
         let content = match read::<Identity>(folder, IDENTITY_FILE)? {
             Some(identity) => Content::Born(identity),
@@ -360,8 +361,9 @@ fn refuse_foreign(folder: &Path) -> Result<(), IdentityError> {
         ["state", "raft", "snapshots", "plugins"].iter().any(|name| path.ends_with(name))
             && entries_of(path).is_ok_and(|entries| entries.is_empty())
     };
+    let from_operator = [super::ENDPOINTS_FILE, super::WEB_FILE].map(|name| folder.join(name));
     for path in entries_of(folder).map_err(io)? {
-        if !left_over.contains(&path) && !is_empty_volume(&path) {
+        if !left_over.contains(&path) && !from_operator.contains(&path) && !is_empty_volume(&path) {
             return Err(IdentityError::NotANode { folder: folder.to_owned() });
         }
     }

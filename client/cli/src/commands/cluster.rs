@@ -43,8 +43,8 @@ impl<W: Write> Session<'_, W> {
             self.faults(),
             applications
         );
-        if let Some(warning) = warning {
-            self.warn(&warning);
+        if let Some(warning) = &warning {
+            self.warn(warning);
         }
         let backlogs = backlogs.unwrap_or_else(|error| {
             self.warn(&format!("the outboxes are not shown: {error}"));
@@ -54,6 +54,9 @@ impl<W: Write> Session<'_, W> {
             text::cluster::overview(&cluster, &faults, now()) + &text::outbox::backlogs(&backlogs);
         text += &self.held_runs(&backlogs).await;
         let mut object = json::cluster::state(&cluster);
+        if let Some(warning) = warning {
+            object["mixed_endpoints"] = warning.into();
+        }
         if !faults.is_empty() {
             object["faults"] = json::of(&faults);
         }

@@ -1,45 +1,61 @@
-//! Finds endpoints that lead to different clusters, as after a recovery whose lost nodes came back.
-//! A command uses the cluster that answers first, so its results would depend on chance.
+//! For `status`: finds endpoints that lead to different clusters, or to two copies of one.
+//!
+//! The client library compares ids and addresses. Copies behind port forwards agree in both, but
+//! show as one node that runs twice.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::{Duration, Instant},
+};
 
 use futures::future::join_all;
-use raft_kv_client::{ClientBuilder, Error};
+use raft_kv_client::{ClientBuilder, StatusResponse};
 use tokio::time::timeout;
 
 /// How long an endpoint is waited for, by default.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// A warning if the endpoints that answer belong to several clusters. `builder` has no endpoints yet.
+/// A warning if the endpoints that answer do not belong together. `builder` has no endpoints yet.
 pub(super) async fn disagreement(
     builder: ClientBuilder,
     endpoints: &str,
     patience: Option<Duration>,
 ) -> Option<String> {
-    let endpoints: Vec<&str> = endpoints.trim_end_matches(',').split(',').map(str::trim).collect();
-    if endpoints.len() < 2 {
+    let each: Vec<&str> = endpoints.trim_end_matches(',').split(',').map(str::trim).collect();
+    if each.len() < 2 {
         return None;
     }
-    let asked = endpoints.iter().map(|endpoint| {
-        timeout(patience.unwrap_or(PATIENCE), cluster_at(builder.clone().endpoints(*endpoint)))
+    let (patience, began) = (patience.unwrap_or(PATIENCE), Instant::now());
+    let warning = Arc::new(OnceLock::new());
+    let noted = Arc::clone(&warning);
+    let comparing = builder.clone().endpoints(endpoints).compare_timeout(patience);
+    let comparing = comparing.on_warning(move |text| drop(noted.set(text.to_owned())));
+    let asked = each.iter().map(|endpoint| async {
+        let status = status_of(builder.clone().endpoints(*endpoint));
+        Some((*endpoint, timeout(patience, status).await.ok()??, began.elapsed()))
     });
-    let mut clusters: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    for (endpoint, answer) in endpoints.iter().zip(join_all(asked).await) {
-        if let Ok(Ok(cluster)) = answer {
-            clusters.entry(cluster).or_default().push(endpoint);
-        }
-    }
-    let each: Vec<String> =
-        clusters.iter().map(|(cluster, at)| format!("{cluster} at {}", at.join(", "))).collect();
-    (each.len() > 1).then(|| {
-        format!(
-            "the endpoints lead to different clusters ({}); a command uses the one that answers \
-             first, so remove the others' endpoints",
-            each.join("; ")
-        )
-    })
+    let (_, answers) = tokio::join!(comparing.connect(), join_all(asked));
+    warning.get().cloned().or_else(|| twins(&answers.into_iter().flatten().collect::<Vec<_>>()))
 }
 
-async fn cluster_at(node: ClientBuilder) -> Result<String, Error> {
-    Ok(node.direct(false).connect().await?.status().await?.cluster_id)
+async fn status_of(node: ClientBuilder) -> Option<StatusResponse> {
+    node.direct(false).connect().await.ok()?.status().await.ok()
+}
+
+/// Finds a node that runs twice. Each answer comes with its endpoint, and the time that it took.
+fn twins(answers: &[(&str, StatusResponse, Duration)]) -> Option<String> {
+    let mut pairs = answers.iter().flat_map(|one| answers.iter().map(move |other| (one, other)));
+    pairs.find_map(|((here, one, took), (there, other, _))| {
+        let StatusResponse { node_id, cluster_id, .. } = one;
+        // Uptimes are rounded down to seconds.
+        let is_older = one.uptime_seconds > other.uptime_seconds + took.as_secs() + 1;
+        let is_twin = (node_id, cluster_id) == (&other.node_id, &other.cluster_id)
+            && (is_older || one.address != other.address);
+        is_twin.then(|| {
+            format!(
+                "the endpoints lead to two copies of cluster {cluster_id} ({here} and {there} each \
+                 run a node {node_id}); chance decides which is used, so remove the endpoints of one"
+            )
+        })
+    })
 }

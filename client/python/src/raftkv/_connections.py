@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+from collections.abc import Coroutine
 
 from ._coalescing import Coalescer
 from ._errors import Closed
@@ -17,6 +18,7 @@ class Connections:
         self.open_calls = 0
         self.calls, self.streams = Pool(is_for_streams=False), Pool(is_for_streams=True)
         self.coalescers = [Coalescer(self.calls, endpoint) for endpoint in endpoints]
+        self._aside: set[asyncio.Task[None]] = set()
 
     @property
     def are_usable(self) -> bool:
@@ -28,6 +30,12 @@ class Connections:
         if not self.are_usable:
             raise Closed(f"{user} belongs to another event loop: make one in each", ELSEWHERE)
 
+    def run_aside(self, work: Coroutine[None, None, None]) -> None:
+        """Runs work that no call waits for, until it ends or the client closes."""
+        task = self.loop.create_task(work)
+        self._aside.add(task)
+        task.add_done_callback(self._aside.discard)
+
     def close_idle(self) -> None:
         """A NAT or balancer that has dropped one connection has usually dropped the others too."""
         self.calls.close_idle()
@@ -36,8 +44,9 @@ class Connections:
     async def close(self) -> None:
         self.calls.close()
         self.streams.close()
-        batches = [task for coalescer in self.coalescers for task in coalescer.tasks]
-        for task in batches:
+        tasks = [task for coalescer in self.coalescers for task in coalescer.tasks]
+        tasks += self._aside
+        for task in tasks:
             task.cancel()
         # The sockets close in the loop's next turn.
-        await asyncio.gather(asyncio.sleep(0), *batches, return_exceptions=True)
+        await asyncio.gather(asyncio.sleep(0), *tasks, return_exceptions=True)

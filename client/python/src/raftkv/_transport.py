@@ -21,6 +21,7 @@ from typing import Generic, TypeVar
 from urllib.parse import unquote_to_bytes
 
 from . import _errors as errors
+from ._agreement import Agreement
 from ._budget import Budget
 from ._coalescing import Coalescer, Member, to_record
 from ._config import Tls, authorization, endpoint_urls, tls_context
@@ -114,6 +115,7 @@ class Transport:
         self.has_sessions: bool | None = None
         headers, context = authorization(token), tls_context(Tls() if tls is None else tls)
         self.endpoints = [Endpoint(url, headers, context) for url in urls]
+        self.agreement = Agreement(self.endpoints)
         self._moving = threading.Lock()
 
     def __del__(self) -> None:
@@ -294,6 +296,10 @@ class Call(ABC, Generic[T]):
     def _note_sessions(self, response: Response) -> None:
         self._transport.has_sessions = "raftkv-sessions" in response.headers
 
+    def _note_answer(self) -> None:
+        if survey := self._transport.agreement.survey(self.node):
+            self._connections.run_aside(survey)
+
     async def _upload(self, endpoint: Endpoint) -> T:
         async def supervise(limit: asyncio.Timeout) -> None:
             with suppress(OSError, errors.Closed):
@@ -355,6 +361,7 @@ class UnaryCall(Call[T]):
             response = await self._alone(endpoint, target, wait + self._patience + sending)
             if self._transport.coalesces:
                 coalescer.note_offer(response)
+        self._note_answer()
         if response.status != 200:
             raise self._refusal(response)
         # A plugin's response may be any bytes, so its decoder would accept a captive portal's page.
@@ -414,6 +421,7 @@ class StreamCall(Call[T]):
                 if not response.headers["content-type"].startswith("text/event-stream"):
                     raise ValueError("not an event stream")
                 self._note_sessions(response)
+                self._note_answer()
                 return await self._begin(Events(connection, request.silence))
         except BaseException:
             connection.close()

@@ -6,6 +6,7 @@
 
 mod allocators;
 mod offline;
+mod privacy;
 mod settings;
 mod stopping;
 mod traces;
@@ -21,7 +22,7 @@ use clap::Parser;
 use raft_kv::{
     logging,
     machine::{COMPILE, compile_in_this_process},
-    node::{EndpointsFile, Node, NodeError, NodeOptions, check_config},
+    node::{Node, NodeError, NodeOptions, check_config},
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use settings::{Arguments, Settings};
@@ -78,6 +79,9 @@ fn run() -> ExitCode {
             Err(error) => complain(&format!("cannot print the settings: {error}"), FAILED),
         };
     }
+    if let Some(warning) = privacy::as_in(&settings.node.data_dir) {
+        tracing::warn!("{warning}");
+    }
     if let Err(error) = raft_kv::failpoint::set_up(logging::flush) {
         return complain(&error, USAGE);
     }
@@ -116,10 +120,10 @@ fn run() -> ExitCode {
 /// The output of `--print-config`.
 fn checked_report(settings: Settings) -> Result<String, NodeError> {
     check_config(&settings.node)?;
-    settings.node.auth.check_web_file().map_err(NodeError::Config)?;
-    let mut report = settings.report;
-    if let Some(path) = &settings.endpoints_file {
-        let file = EndpointsFile::read(path)?;
+    let mut options = NodeOptions::from(settings.node);
+    options.endpoints_file = settings.endpoints_file;
+    let (file, mut report) = (options.check_files()?, settings.report);
+    if !file.endpoints().is_empty() {
         report.push('\n');
         report.extend(file.endpoints().iter().map(|endpoint| format!("# endpoint {endpoint}\n")));
     }
