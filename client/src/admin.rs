@@ -15,6 +15,7 @@ mod once;
 mod plugin;
 mod preview;
 mod rollback;
+mod users;
 mod view;
 
 use std::{
@@ -46,6 +47,7 @@ pub use keyspace::{CreatedKeyspace, NewKeyspace, Quota};
 pub use plugin::{Activation, PluginDetails, Upload};
 pub use preview::{ActivationPreview, ShardCheck};
 pub use rollback::Rollback;
+pub use users::{NewToken, OldTokens, UserRights, Users};
 pub use view::{ClusterState, RebuildPreview, TimeChange};
 
 /// The default time to wait for an operation.

@@ -115,8 +115,8 @@ mod watch;
 
 pub use admin::{
     Activation, ActivationPreview, Admin, Change, ClusterState, CreatedKeyspace, Grantee, Grants,
-    JoinToken, NewKeyspace, PluginDetails, Quota, RebuildPreview, Rollback, ShardCheck,
-    ShardStream, TimeChange, Upload,
+    JoinToken, NewKeyspace, NewToken, OldTokens, PluginDetails, Quota, RebuildPreview, Rollback,
+    ShardCheck, ShardStream, TimeChange, Upload, UserRights, Users,
 };
 pub use atomic::{Atomic, AtomicOutcome};
 pub use client::{ClientBuilder, RaftKVClient};
@@ -135,6 +135,11 @@ pub use raft_kv_proto::v1::{
     ActiveShard, ClockStatus, FailedReplica, LevelStatus, LogLevelResponse, PluginInfo,
     PluginManifest, PluginView, RowSample, ShardReplica, ShardStatus, ShardTrial, SlotRange,
     StatusResponse, SwitchFinding, plugin_error::Kind as PluginErrorKind,
+};
+pub use raft_kv_proto::v1::{
+    AuthSettings, AuthStatus, ClusterUser, Confirmation, ImportUsersRequest, ImportUsersResponse,
+    ImportedToken, KeyspaceRoles, UnconfirmedNode, UserChange, UserList, UserRoles, UserToken,
+    WhoAmIResponse,
 };
 pub use raft_kv_proto::v1::{
     BacklogsResponse, CallLogLine, CallLogRequest, CallLogResponse, ClusterFault,

@@ -11,7 +11,8 @@ use raft_kv_proto::{
     v1::{
         RoutingRequest, admin_client::AdminClient, cuts_client::CutsClient, kv_client::KvClient,
         objects_client::ObjectsClient, state_machine_client::StateMachineClient,
-        transactions_client::TransactionsClient, workflows_client::WorkflowsClient,
+        transactions_client::TransactionsClient, users_client::UsersClient,
+        workflows_client::WorkflowsClient,
     },
 };
 use tonic::{
@@ -120,6 +121,11 @@ pub(crate) fn workflows(channel: Connection) -> WorkflowsClient<Connection> {
 /// The service for transactions over a connection.
 pub(crate) fn transactions(channel: Connection) -> TransactionsClient<Connection> {
     TransactionsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+/// The service for replicated users over a connection.
+pub(crate) fn users(channel: Connection) -> UsersClient<Connection> {
+    UsersClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 /// Marks a call as not to be forwarded.

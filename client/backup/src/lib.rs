@@ -18,7 +18,8 @@
 //! ```
 //!
 //! A backup holds one keyspace: the rows of any plugin as they are stored, all shards at
-//! one moment, and the plugins' modules. [`create_all`] writes a *set*, with a backup of each keyspace.
+//! one moment, and the plugins' modules. [`create_all`] writes a *set*, with a backup of each keyspace
+//! and the replicated users.
 //! [`Export`] and [`Import`] are for the key-value store alone, and use their client's keyspace.
 //!
 //! Every function that takes [`Options`] also takes `s3://BUCKET/PREFIX` as a folder, with the keys and
@@ -67,6 +68,9 @@ pub use options::{Options, Progress, Stage};
 pub use restore::{abort_restore, restore};
 pub use scope::keyspace_names;
 pub use series::{Added, Series};
-pub use set::{Restored, compare_all, create_all, is_set, restore_all, verify_all};
+pub use set::{
+    Restored, compare_all, create_all, is_set, read_users, restore_all, restore_auth,
+    restore_users, verify_all,
+};
 pub use verify::{compare, verify};
 pub use writer::{PartWriter, Writer};

@@ -39,6 +39,8 @@ pub struct Listed {
     pub until_unix_ms: u64,
     /// The length of its files.
     pub bytes: u64,
+    /// The number of replicated users in it. Only a set has any.
+    pub users: usize,
 }
 
 /// The state of a [`Listed`] backup.
@@ -80,6 +82,9 @@ impl Listed {
 
     fn fill_in(&mut self, folder: &Folder) -> Result<()> {
         let outlines = outlines_in(folder)?;
+        if self.is_set {
+            self.users = set::user_count(folder)?;
+        }
         self.created_unix_ms =
             outlines.iter().map(|(_, one)| one.created_unix_ms).min().unwrap_or(0);
         self.is_one_moment = outlines.iter().all(|(_, one)| one.one_moment);

@@ -1,11 +1,12 @@
 //! A backup set: one backup for each keyspace of a cluster, in sub-folders with their names.
 
 mod index;
+mod users;
 
 use std::path::Path;
 
 use raft_kv_client::RaftKVClient;
-use raft_kv_proto::keyspace::check_keyspace_name;
+use raft_kv_proto::{FeatureLevel, keyspace::check_keyspace_name};
 
 use crate::{
     create::Plan,
@@ -22,7 +23,9 @@ use crate::{
     verify::{compare, verify_in},
 };
 pub use index::is_set;
-pub(crate) use index::{FILE as INDEX, has_index};
+pub(crate) use index::{FILE as INDEX, has_index, user_count};
+use users::StoredUsers;
+pub use users::{read_users, restore_auth, restore_users};
 
 /// A keyspace after [`restore_all`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +39,7 @@ pub struct Restored {
 
 /// Backs up all keyspaces at one moment, each into a sub-folder as [`create`](crate::create()) does. A keyspace
 /// that is deleted meanwhile may be left out. `base` is a set, or the backup of one keyspace.
+/// The set also has the replicated users; see [`read_users`].
 ///
 /// # Errors
 /// [`Error::InKeyspace`] for the first keyspace that fails. The others are still backed up while the
@@ -51,7 +55,8 @@ pub async fn create_all(
         None => Vec::new(),
     };
     let admin = client.admin();
-    let shards = persist(options, || admin.cluster()).await?.shards.len();
+    let cluster = persist(options, || admin.cluster()).await?;
+    let shards = cluster.shards.len();
     // A refusal leaves no folder behind.
     confirmed_names(client, options).await?;
     let folder = Folder::at(folder, options)?;
@@ -69,7 +74,13 @@ pub async fn create_all(
             break outcome?;
         }
     };
-    blocking(move || index::write(&folder, &manifests).map(|()| manifests)).await
+    // Last, so that they have the most revocations.
+    let level = FeatureLevel::from_wire(cluster.level.map_or(0, |status| status.level));
+    let users = match level >= FeatureLevel::SAFETY {
+        true => StoredUsers::fetch(client, options).await?,
+        false => None,
+    };
+    blocking(move || index::write(&folder, &manifests, users).map(|()| manifests)).await
 }
 
 async fn write_each(

@@ -44,7 +44,7 @@ pub use object::{Method, ObjectCommand};
 pub use outbox::OutboxCommand;
 pub use plugin::{Activate, Call, Checks, Logs, PluginCommand, RollBack, Rows};
 pub use timer::TimerCommand;
-pub use user::{Rights, UserCommand, Users};
+pub use user::{AddUser, AuthCommand, ImportUsers, Revoke, Rights, Rotate, UserCommand, Users};
 pub use watch::Watch;
 pub use workflow::{Run, WorkflowCommand};
 
@@ -192,6 +192,7 @@ impl Command {
     /// The variable must not change which roles are granted or where a backup goes, nor conflict with a flag.
     fn ignores_keyspace_variable(&self) -> bool {
         self.is_offline()
+            || matches!(self, Self::User(_))
             || matches!(
                 self,
                 Self::Backup(
@@ -232,7 +233,8 @@ impl Command {
 
     /// Whether it uses neither endpoints nor credentials.
     pub fn is_offline(&self) -> bool {
-        matches!(self, Self::Certs(_) | Self::User(_) | Self::Completions { .. } | Self::Man(_))
+        matches!(self, Self::Certs(_) | Self::Completions { .. } | Self::Man(_))
+            || matches!(self, Self::User(users) if users.file().is_some())
     }
 }
 
@@ -380,8 +382,13 @@ pub enum Command {
     /// Show, hold or raise the feature level, during an upgrade.
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Edit the file of users: their tokens, certificate names and roles.
+    /// Manage users: their tokens, certificate names and roles.
     User(Users),
+    /// Require authentication, and check that revocations have reached every node.
+    #[command(subcommand)]
+    Auth(AuthCommand),
+    /// Show the user that a node takes you for, and its roles.
+    Whoami,
     /// Create, list, verify and compare backups.
     #[command(subcommand)]
     Backup(BackupCommand),
@@ -412,7 +419,7 @@ impl Command {
         match self {
             Command::Export(_) | Command::Node(NodeCommand::Token { .. }) => true,
             Command::User(users) => {
-                matches!(users.command, UserCommand::Add(_) | UserCommand::Rotate { .. })
+                matches!(users.command, UserCommand::Add(_) | UserCommand::Rotate(_))
             }
             _ => false,
         }

@@ -52,6 +52,9 @@ use crate::{
 /// How long to wait for a response by default, and for a connection at most.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a silent endpoint delays a command, since it might lead to another cluster.
+const COMPARE_TIMEOUT: Duration = Duration::from_millis(250);
+
 /// How often a scan updates its progress.
 const PAIRS_PER_REPORT: u64 = 100;
 
@@ -102,6 +105,10 @@ async fn dispatch(
     let mut builder = credentials.add_to(builder_of(&args));
     if args.output == Output::Text {
         builder = builder.on_retry(progress.retry_warner());
+        // `status` compares the endpoints more thoroughly.
+        if !matches!(args.command, Command::Status { node: false }) {
+            builder = builder.on_warning(progress.warner()).compare_timeout(COMPARE_TIMEOUT);
+        }
     }
     let (without_endpoints, builder) = (builder.clone(), builder.endpoints(&args.endpoints));
     let mut escaping = Escaping(out);
@@ -161,7 +168,9 @@ async fn dispatch(
         Command::Operation(command) => session.operation(command).await,
         Command::Cluster(command) => session.level(command).await,
         Command::Balancer(command) => session.balancer(command).await,
-        Command::User(users) => user::run(users, session.output, session.out),
+        Command::User(users) => session.user(users).await,
+        Command::Auth(command) => session.auth(command).await,
+        Command::Whoami => session.whoami().await,
         Command::Backup(command) => session.backup(command).await,
         Command::Restore(restore) => session.restore(restore).await,
         Command::Export(export) => session.export(export).await,

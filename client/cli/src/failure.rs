@@ -51,6 +51,11 @@ pub enum Failure {
     NoSuchPlugin(String),
     #[error("there is no user {0} in {path}", path = .1.display())]
     NoSuchUser(String, PathBuf),
+    #[error("the cluster has no user {0}: see `user list`, or name a file with --auth-file")]
+    NoSuchClusterUser(String),
+    /// A revocation is stored, but a node may not enforce it yet.
+    #[error("{0}")]
+    Unconfirmed(String),
     #[error("shard {0} would refuse the activation: {1}")]
     WouldBeRefused(String, String),
     #[error(
@@ -128,6 +133,7 @@ impl Failure {
             | Self::NoSuchRun(_)
             | Self::NoSuchShard(_)
             | Self::NoSuchPlugin(_)
+            | Self::NoSuchClusterUser(_)
             | Self::NoSuchUser(..) => (Exit::NotFound, "not_found"),
             Self::NoKeyspace(_) => (Exit::NotServed, "unknown_keyspace"),
             Self::NoKeyspaceToList(_) => (Exit::NotFound, "unknown_keyspace"),
@@ -145,6 +151,7 @@ impl Failure {
                 (Exit::NotServed, "still_running")
             }
             Self::Output(_) | Self::Cut(_) => (Exit::NotServed, "output_failed"),
+            Self::Unconfirmed(_) => (Exit::NotServed, "unconfirmed"),
             Self::OtherPlugin(_) => (Exit::NotServed, "other_plugin"),
             Self::NotStopped { was_lost: false, .. } => (Exit::NotServed, "still_running"),
             Self::LockLost(_) | Self::NotStopped { .. } => (Exit::NotServed, "lock_lost"),

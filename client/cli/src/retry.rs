@@ -14,9 +14,9 @@ use serde_json::Value;
 use crate::{
     Failure,
     args::{
-        BalancerCommand, ClusterCommand, Command, KeyspaceCommand, NodeCommand, ObjectCommand,
-        OperationCommand, OutboxCommand, PluginCommand, ShardChange, ShardCommand, TimerCommand,
-        WorkflowCommand,
+        AuthCommand, BalancerCommand, ClusterCommand, Command, KeyspaceCommand, NodeCommand,
+        ObjectCommand, OperationCommand, OutboxCommand, PluginCommand, Rotate, ShardChange,
+        ShardCommand, TimerCommand, UserCommand, WorkflowCommand,
     },
 };
 
@@ -88,6 +88,8 @@ impl Nature {
             Failure::RunGoesOn | Failure::RunHeld(_) | Failure::Source(_) => {
                 Nature { may_pass: true, is_unknown: false }
             }
+            // A second `user rotate` would replace the token that the first has printed.
+            Failure::Unconfirmed(_) => Nature { may_pass: true, is_unknown: true },
             Failure::StillRunning(_) | Failure::LockLost(_) | Failure::NotStopped { .. } => {
                 Nature { may_pass: false, is_unknown: true }
             }
@@ -137,7 +139,16 @@ fn effect_of(command: &Command) -> Effect {
         Command::Object(ObjectCommand::Call(_) | ObjectCommand::Delete { .. })
         | Command::Workflow(WorkflowCommand::Cancel { .. }) => Effect::Writes,
         Command::Workflow(WorkflowCommand::Retry { .. }) => Effect::Repeatable,
+        Command::User(users) => match users.command {
+            UserCommand::List => Effect::Reads,
+            UserCommand::Add(_) | UserCommand::Rotate(Rotate { finish: false, .. }) => {
+                Effect::Writes
+            }
+            _ => Effect::Repeatable,
+        },
         Command::Get { .. }
+        | Command::Whoami
+        | Command::Auth(AuthCommand::Status)
         | Command::GetMany(_)
         | Command::Scan { .. }
         | Command::Watch(_)
@@ -162,6 +173,7 @@ fn effect_of(command: &Command) -> Effect {
         | Command::Balancer(BalancerCommand::Status)
         | Command::Cluster(ClusterCommand::Level) => Effect::Reads,
         Command::Lock(_)
+        | Command::Auth(_)
         | Command::Restore(_)
         | Command::Import(_)
         | Command::LogLevel(_)

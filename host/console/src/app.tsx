@@ -19,6 +19,7 @@ import { Plugins } from "./pages/plugins/list";
 import { Shards } from "./pages/shards/list";
 import { ShardPage } from "./pages/shards/shard";
 import { SignIn } from "./pages/sign-in";
+import { Users } from "./pages/users";
 import { DialogHost, LateFailure } from "./ui/dialog";
 import { Badge, Button, Empty, Failure, Loading, NeedsRole, Notice, Page } from "./ui/parts";
 import { ProblemText } from "./ui/problem";
@@ -31,6 +32,7 @@ const SECTIONS = new Map<string, [string, string]>([
   ["keyspaces", ["Keyspaces", "M3.5 5c0-3 13-3 13 0s-13 3-13 0v10c0 3 13 3 13 0V5M3.5 10c0 3 13 3 13 0"]],
   ["plugins", ["Plugins", "M7 2v4M13 2v4M4.5 6h11v3a5.5 5.5 0 0 1-11 0zM10 14.5V18"]],
   ["operations", ["Operations", "M3 5l1.5 1.5L7 4M3 13l1.5 1.5L7 12M10.5 5.5H17M10.5 13.5H17"]],
+  ["users", ["Users", "M6.5 6.5a3.5 3.5 0 1 0 7 0 3.5 3.5 0 0 0-7 0M3.5 17.5c0-6.5 13-6.5 13 0"]],
 ]);
 /** A name goes into the paths of requests, where `.` and `..` would lead elsewhere. */
 const NAME = /^(?!\.+$)[\w.-]*$/;
@@ -160,6 +162,7 @@ function Content({ section, at, me, view, isLoading }: ContentProps) {
   const name = at.segments[1];
   if (crash) return <Failure error={new Error(`this page has failed: ${crash.message}`)} retry={recover} />;
   if (!title || !NAME.test(name ?? "")) return <Empty title="There is no such page">Choose one from the menu.</Empty>;
+  if (section === "users") return <Users />;
   if (me.monitor && isLoading) return <Loading />;
   if (section === "keyspaces")
     return name ? <KeyspacePage name={name} at={at} view={view} /> : <Keyspaces me={me} view={view} />;

@@ -43,6 +43,17 @@ export function accessTests() {
     assert.equal(await region(page, "Health").count(), 0);
   });
 
+  test("an admin sees the replicated users, with their prefixes as text", async (t) => {
+    await cluster.cli("user add listed --read <b>/ --auth-file listed.toml");
+    await cluster.cli("user import listed.toml");
+    const page = await visit(t, "users");
+    await sees(row(page, "listed"), 'read "<b>/" in default');
+    await sees(row(page, "listed"), "never expires");
+    await sees(page, "Authentication is not required");
+    await screenshot(page, "users");
+    await sees(await visit(t, "users", { user: "watcher" }), "This page requires the role admin");
+  });
+
   test("a monitor sees the cluster, but neither keys nor logs, and can change nothing", async (t) => {
     const page = await visit(t, "shards", { user: "watcher" });
     assert.ok(await button(page, "Split shard_0").isDisabled());

@@ -18,6 +18,7 @@ const CLUSTER_PAGES = {
   plugins: /^unavailable$/,
   "plugins/my-board": "Without the lines of node2, node3",
   operations: "Running and recent",
+  users: "Replicated users",
 };
 
 const nameOf = (route) => route.replaceAll(/\W+/g, "-");

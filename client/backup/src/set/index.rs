@@ -6,6 +6,7 @@ use raft_kv_proto::keyspace::check_keyspace_name;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::users::StoredUsers;
 use crate::{
     error::{Error, Result},
     folder::Folder,
@@ -24,6 +25,8 @@ struct Index {
     /// The checksum of `keyspaces`.
     checksum: Checksum,
     keyspaces: Backups,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    users: Option<StoredUsers>,
 }
 
 /// Whether [`create_all`](crate::create_all) wrote this local folder.
@@ -31,10 +34,15 @@ pub fn is_set(folder: &Path) -> bool {
     folder.join(FILE).exists()
 }
 
-pub(super) fn write(folder: &Folder, manifests: &[Manifest]) -> Result<()> {
+pub(super) fn write(
+    folder: &Folder,
+    manifests: &[Manifest],
+    users: Option<StoredUsers>,
+) -> Result<()> {
     let entry = |manifest: &Manifest| (manifest.keyspace.name.clone(), manifest.id);
     let keyspaces = manifests.iter().map(entry).collect();
-    let index = Index { format: KEYSPACE_FORMAT, checksum: checksum_of(&keyspaces), keyspaces };
+    let index =
+        Index { format: KEYSPACE_FORMAT, checksum: checksum_of(&keyspaces), keyspaces, users };
     let text = serde_json::to_vec_pretty(&index).expect("an index has only plain fields");
     folder.publish(FILE, &text)
 }
@@ -48,12 +56,31 @@ fn parse(folder: &Folder) -> Result<Index> {
     parse_json(&path, &folder.text(FILE)?.ok_or_else(|| Error::damaged(&path, "is missing"))?)
 }
 
+fn checked(folder: &Folder) -> Result<Index> {
+    let index = parse(folder)?;
+    let has_intact_users = index.users.as_ref().is_none_or(StoredUsers::is_intact);
+    match has_intact_users && index.checksum == checksum_of(&index.keyspaces) {
+        true => Ok(index),
+        false => Err(Error::damaged(&folder.path().join(FILE), "does not match its own checksum")),
+    }
+}
+
+/// The users of a set; none for a single backup.
+pub(super) fn users(folder: &Folder) -> Result<Option<StoredUsers>> {
+    match folder.existing_entries()?.files.contains_key(FILE) {
+        true => Ok(checked(folder)?.users),
+        false => Ok(None),
+    }
+}
+
+/// The number of users in a set.
+pub(crate) fn user_count(folder: &Folder) -> Result<usize> {
+    Ok(checked(folder)?.users.map_or(0, |users| users.count))
+}
+
 /// The keyspaces' backups, if each has the manifest that the index names.
 pub(super) fn read(folder: &Folder) -> Result<Vec<(Folder, Outline)>> {
-    let (path, index) = (folder.path().join(FILE), parse(folder)?);
-    if index.checksum != checksum_of(&index.keyspaces) {
-        return Err(Error::damaged(&path, "does not match its own checksum"));
-    }
+    let (path, index) = (folder.path().join(FILE), checked(folder)?);
     let find = |(name, id): (String, Checksum)| {
         check_keyspace_name(&name)
             .map_err(|rule| Error::damaged(&path, format!("names {rule}")))?;

@@ -100,6 +100,9 @@ pub struct Restore {
     /// Restore the newest backup below the folder from before this time: 2026-05-04T09:30:00Z, 2h (ago), or now.
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "abort")]
     pub before: Option<SystemTime>,
+    /// Also restore a set's users, and name the tokens that are valid again, revoked ones included.
+    #[arg(long, conflicts_with = "abort")]
+    pub users: bool,
     #[command(flatten)]
     pub access: Access,
     #[command(flatten)]

@@ -6,13 +6,14 @@ mod schedule;
 use std::{
     collections::BTreeSet,
     io::Write,
+    path::Path,
     time::{Duration, UNIX_EPOCH},
 };
 
 use raft_kv_backup::{
     self as backup, Identities, Listed, Manifest, Options, Recipients, Restored, Series, Totals,
 };
-use raft_kv_client::RaftKVClient;
+use raft_kv_client::{RaftKVClient, UserList};
 use serde_json::{Value, json};
 
 use self::schedule::until_signal;
@@ -178,7 +179,12 @@ impl<W: Write> Session<'_, W> {
         };
         let dir = found.path.clone();
         self.warn_of_variable(&found);
-        let summaries = if self.takes_all_in(&found) {
+        // Read first, so that a mistake shows before anything changes.
+        let users = match restore.users {
+            true => Some(self.users_to_restore(&dir, &options).await?),
+            false => None,
+        };
+        let mut summaries: Vec<Summary> = if self.takes_all_in(&found) {
             let of_set = |Restored { manifest, was_skipped, .. }| {
                 let outcome = match was_skipped {
                     true => "was restored earlier, and its keyspace is left as it is",
@@ -192,7 +198,38 @@ impl<W: Write> Session<'_, W> {
         } else {
             vec![self.placed(&backup::restore(&client, &dir, &options).await?, "is restored")]
         };
-        self.print_backups(summaries)
+        let Some(users) = users else {
+            if found.users > 0 {
+                // With JSON too: a new cluster serves the data to anyone.
+                self.progress.warn(&format!(
+                    "the backup's users ({}) and its settings for authentication were not restored: \
+                     to bring them back, run the command again with --users",
+                    found.users
+                ));
+            }
+            return self.print_backups(summaries);
+        };
+        summaries.push(self.restored_users(&backup::restore_users(&client, &users).await?));
+        let progress = self.progress;
+        self.print_backups(summaries)?;
+        let turned_on = backup::restore_auth(&client, &users.settings.unwrap_or_default()).await;
+        Ok(turned_on.inspect_err(|_| {
+            progress.warn(
+                "the users are restored, but not the settings for authentication: as a restored \
+                 admin, check `auth status`, and run `auth on` or `auth max-age`",
+            );
+        })?)
+    }
+
+    async fn users_to_restore(&self, dir: &Path, options: &Options) -> Result<UserList, Failure> {
+        let problem = match (&self.keyspace, backup::read_users(dir, options).await?) {
+            (None, Some(users)) => return Ok(users),
+            (Some(_), _) => "--users restores a whole cluster: leave out --keyspace",
+            (None, None) => {
+                "this backup has no users: only --all-keyspaces includes the replicated ones"
+            }
+        };
+        Err(Failure::BadUsage(problem.to_owned()))
     }
 
     async fn abort_restore(self, client: &RaftKVClient, options: &Options) -> Result<(), Failure> {
@@ -281,7 +318,7 @@ fn listed(names: &[String]) -> String {
     text::first_names(names, NAMES_SHOWN)
 }
 
-fn utc(unix_ms: u64) -> String {
+pub(super) fn utc(unix_ms: u64) -> String {
     let time = UNIX_EPOCH + Duration::from_millis(unix_ms.min(LAST_UNIX_MS));
     humantime::format_rfc3339_seconds(time).to_string()
 }

@@ -53,9 +53,11 @@ impl<W: Write> Session<'_, W> {
                 let admin = self.admin().await?;
                 let before = admin.grants(&grant.name).await?;
                 let grants = admin.revoke(&grant.name, grant.grantee()).await?;
-                if grants == before {
+                if (&grants.keyspaces, &grants.endpoints) == (&before.keyspaces, &before.endpoints)
+                {
                     self.warn(&format!("{} had no such grant, so nothing changed", grant.name));
                 }
+                self.warn_of_unconfirmed(&grants.confirmation.clone().unwrap_or_default());
                 self.print_grants(&grant.name, &grants)
             }
             KeyspaceCommand::Grants { name } => {
@@ -77,7 +79,11 @@ impl<W: Write> Session<'_, W> {
         if text.is_empty() {
             text = format!("{name} has no grants\n");
         }
-        self.print(&text, [serde_json::json!({"keyspaces": keyspaces, "endpoints": endpoints})])
+        let mut object = serde_json::json!({"keyspaces": keyspaces, "endpoints": endpoints});
+        if let Some(confirmation) = &grants.confirmation {
+            object["confirmation"] = json::cluster::confirmation(confirmation);
+        }
+        self.print(&text, [object])
     }
 
     /// Shows the configuration that is replaced, since no rollback brings it back.

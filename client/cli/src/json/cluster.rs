@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use raft_kv_client::{ClusterShard, ClusterState, RebuildPreview, TimeChange};
+use raft_kv_client::{ClusterShard, ClusterState, Confirmation, RebuildPreview, TimeChange};
 use serde_json::{Value, json};
 
 /// The whole cluster.
@@ -35,6 +35,14 @@ pub fn time_change(shard: &str, change: &TimeChange) -> Value {
         "from_unix_ms": unix_ms(change.from),
         "to_unix_ms": unix_ms(change.to),
     })
+}
+
+/// The nodes that enforce a change, and those that may not.
+pub fn confirmation(nodes: &Confirmation) -> Value {
+    let unconfirmed = nodes.unconfirmed.iter().map(|node| {
+        json!({"node_id": node.node_id, "reason": node.reason, "is_older_release": node.is_older_release})
+    });
+    json!({"confirmed": nodes.confirmed, "unconfirmed": Value::from_iter(unconfirmed), "open": nodes.open})
 }
 
 /// Whether the balancer is on.

@@ -57,7 +57,9 @@ fn a_prefix_that_looks_like_a_pattern_or_a_list_is_literal_and_gets_a_hint() {
         ("revoke shop --read *", None),
     ] {
         let ran = users.run(words);
-        let is_right = meant.map_or(ran.stderr.is_empty(), |meant| ran.stderr.contains(meant));
+        let (reminder, hints) = ran.stderr.split_once('\n').unwrap();
+        assert!(reminder.contains("copy it to every node"), "{reminder}");
+        let is_right = meant.map_or(hints.is_empty(), |meant| hints.contains(meant));
         assert!(ran.code == 0 && is_right, "{words}: {ran:?}");
     }
     let listed = users.edit("list");

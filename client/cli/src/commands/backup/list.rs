@@ -120,6 +120,9 @@ pub(super) fn object(one: &Listed) -> Value {
         "one_moment": one.is_one_moment,
         "bytes": one.bytes.to_string(),
     });
+    if one.users > 0 {
+        object["users"] = one.users.into();
+    }
     if let State::Unusable(problem) = &one.state {
         object["problem"] = problem.as_str().into();
     }

@@ -1,0 +1,117 @@
+//! `user` on a file. It contacts no node; nodes notice the change themselves.
+
+use std::{io::Write, path::Path};
+
+use raft_kv_users::{Editor, Grants, TokenHash, User, UserFile, generate_token};
+use serde_json::json;
+
+use super::{
+    rights::{check_revoked, grant, not_empty, revoke},
+    shown::{line, object},
+    usage,
+};
+use crate::{
+    Failure,
+    args::{AddUser, Output, Revoke, Rotate, UserCommand},
+    commands::{note, write_json},
+};
+
+pub(super) fn run(
+    path: &Path,
+    command: UserCommand,
+    output: Output,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    let Some((name, editor, token)) = edit(path, command)? else {
+        for (name, user) in &UserFile::read(path).map_err(usage)?.users {
+            match output {
+                Output::Text => writeln!(out, "{}", line(name, user))?,
+                Output::Json => write_json(out, &object(name, user))?,
+            }
+        }
+        return Ok(());
+    };
+    let user = editor.file.users.get(&name).cloned();
+    editor.save().map_err(usage)?;
+    if output == Output::Text {
+        note(&format!(
+            "only {} has changed: copy it to every node. Nodes ignore its entries for the \
+             cluster's own users: to change those, name no file",
+            path.display()
+        ));
+    }
+    match (output, user, token) {
+        (Output::Text, _, Some(token)) => writeln!(out, "{token}")?,
+        (Output::Text, Some(user), None) => writeln!(out, "{}", line(&name, &user))?,
+        (Output::Text, None, None) => writeln!(out, "removed {name}")?,
+        (Output::Json, None, _) => write_json(out, &json!({ "user": name, "removed": true }))?,
+        (Output::Json, Some(user), token) => {
+            let mut object = object(&name, &user);
+            if let Some(token) = token {
+                object["token"] = token.into();
+            }
+            write_json(out, &object)?;
+        }
+    }
+    Ok(())
+}
+
+/// The user's name, the changed file, and the new token if there is one.
+type Edited = (String, Editor, Option<String>);
+
+/// Makes a command's change in memory; none if the command changes nothing.
+fn edit(path: &Path, command: UserCommand) -> Result<Option<Edited>, Failure> {
+    let name = match &command {
+        UserCommand::List | UserCommand::Import(_) => return Ok(None),
+        UserCommand::Add(AddUser { expires: Some(_), .. })
+        | UserCommand::Rotate(Rotate { expires: Some(_), .. } | Rotate { overlap: Some(_), .. })
+        | UserCommand::Revoke(Revoke { token_id: Some(_), .. }) => {
+            return Err(usage(
+                "--expires, --overlap and --token-id require the cluster's own users: leave out \
+                 --auth-file and RAFT_KV_AUTH_FILE",
+            ));
+        }
+        UserCommand::Remove { name } | UserCommand::Rotate(Rotate { name, .. }) => name.clone(),
+        UserCommand::Add(AddUser { rights, .. })
+        | UserCommand::Grant(rights)
+        | UserCommand::Revoke(Revoke { rights, .. }) => rights.name.clone(),
+    };
+    let mut editor = Editor::open(path).map_err(usage)?;
+    let mut user = match (editor.file.users.remove(&name), &command) {
+        (None, UserCommand::Add(_)) => User::default(),
+        (Some(_), UserCommand::Add(_)) => {
+            return Err(usage(format!(
+                "the user {name} exists: use `user grant` or `user rotate`"
+            )));
+        }
+        (None, _) => return Err(Failure::NoSuchUser(name, path.to_owned())),
+        (Some(user), _) => user,
+    };
+    let mut token = None;
+    match command {
+        UserCommand::List | UserCommand::Import(_) | UserCommand::Remove { .. } => {
+            return Ok(Some((name, editor, None)));
+        }
+        UserCommand::Add(AddUser { rights, .. }) => {
+            token = rights.certificate.is_empty().then(generate_token);
+            grant(&mut user, rights);
+        }
+        UserCommand::Grant(rights) => grant(&mut user, not_empty(rights)?),
+        UserCommand::Revoke(Revoke { rights, .. }) => {
+            let rights = not_empty(rights)?;
+            revoke(&mut user, &rights).map_or(Ok(()), |missing| Err(usage(missing)))?;
+            check_revoked(&user, &rights)?;
+        }
+        UserCommand::Rotate(Rotate { finish: true, .. }) => {
+            user.tokens = user.tokens.pop().into_iter().collect();
+        }
+        UserCommand::Rotate(Rotate { keep_old, .. }) => {
+            user.tokens.retain(|_| keep_old);
+            token = Some(generate_token());
+        }
+    }
+    user.keyspaces.retain(|_, grants| *grants != Grants::default());
+    user.tokens.extend(token.iter().map(|token| TokenHash::of(token.as_bytes())));
+    editor.file.users.insert(name.clone(), user);
+    Ok(Some((name, editor, token)))
+}

@@ -1,0 +1,233 @@
+//! `user` on the cluster's replicated users.
+//!
+//! A command that takes access away fails unless every node has confirmed it. It can be repeated, so
+//! taking away something that is already gone is only worth a warning.
+
+use std::{io::Write, time::Duration};
+
+use raft_kv_client::{
+    ClusterUser, Error, ImportUsersRequest, ImportUsersResponse, NewToken, OldTokens, UserChange,
+    UserToken, Users, scripting::is_outcome_unknown,
+};
+use raft_kv_users::{DEFAULT_KEYSPACE, UserFile};
+use serde_json::{Value, json};
+
+use super::{
+    auth::Stakes,
+    rights::{as_in_file, check_revoked, not_empty, of_user, requested, revoke},
+    shown, usage,
+};
+use crate::{
+    Failure,
+    args::{AddUser, ImportUsers, Revoke, Rights, Rotate, UserCommand},
+    commands::Session,
+    json::cluster::confirmation,
+};
+
+impl<W: Write> Session<'_, W> {
+    pub(super) async fn replicated_user(self, command: UserCommand) -> Result<(), Failure> {
+        let users = self.users().await?;
+        let (name, change) = match command {
+            UserCommand::List => return self.list_users(&users).await,
+            UserCommand::Import(import) => return self.import_users(&users, import).await,
+            UserCommand::Add(add) => return self.add_user(&users, add).await,
+            UserCommand::Rotate(rotate) if !rotate.finish => {
+                return self.rotate(&users, rotate).await;
+            }
+            UserCommand::Grant(rights) => {
+                let name = rights.name.clone();
+                let change = users.grant(&name, requested(not_empty(rights)?)).await?;
+                return self.changed(&name, change, None, Stakes::Grant);
+            }
+            UserCommand::Revoke(Revoke { rights, token_id: None }) => {
+                return self.revoke_rights(&users, not_empty(rights)?).await;
+            }
+            UserCommand::Revoke(Revoke { rights, token_id: Some(id) }) => {
+                let change = users.revoke_token(&rights.name, id).await?;
+                (rights.name, change)
+            }
+            UserCommand::Rotate(Rotate { name, .. }) => {
+                let change = users.finish_rotation(&name).await?;
+                (name, change)
+            }
+            UserCommand::Remove { name } => {
+                let change = users.remove(&name).await?;
+                (name, change)
+            }
+        };
+        if !change.changed {
+            self.warn("there was nothing to revoke: see `user list`");
+        }
+        self.changed(&name, change, None, Stakes::Revocation)
+    }
+
+    pub(super) async fn users(&self) -> Result<Users, Error> {
+        Ok(self.admin().await?.users())
+    }
+
+    async fn list_users(self, users: &Users) -> Result<(), Failure> {
+        let list = users.list().await?;
+        if list.may_be_stale {
+            self.warn("this is one node's copy, which may lack changes: meta did not answer");
+        }
+        if list.users.is_empty() {
+            self.warn("the cluster has no replicated users; --auth-file lists those of a file");
+        }
+        let (lines, objects): (Vec<_>, Vec<_>) = list.users.iter().map(shown::replicated).unzip();
+        self.print(&String::from_iter(lines.into_iter().map(|line| line + "\n")), objects)
+    }
+
+    async fn add_user(self, users: &Users, add: AddUser) -> Result<(), Failure> {
+        let AddUser { rights, expires } = add;
+        let token = rights.certificate.is_empty().then(|| new_token(expires));
+        let name = rights.name.clone();
+        match users.add(&name, requested(rights), token.as_ref()).await {
+            Ok(change) => self.changed(&name, change, token, Stakes::Grant),
+            Err(error) => self.failed(&name, error, token),
+        }
+    }
+
+    async fn rotate(self, users: &Users, rotate: Rotate) -> Result<(), Failure> {
+        let (name, token) = (rotate.name, new_token(rotate.expires));
+        let (old, stakes) = match rotate.overlap {
+            Some(overlap) => (OldTokens::Overlap(overlap), Stakes::Revocation),
+            None if rotate.keep_old => (OldTokens::Keep, Stakes::Grant),
+            None => (OldTokens::Revoke, Stakes::Revocation),
+        };
+        let mut rotated = users.rotate(&name, &token, old).await;
+        if let Err(Error::Unauthenticated { .. }) = rotated {
+            // An attempt whose answer was lost may have revoked the caller's own token.
+            let client = self.builder.clone().token(token.secret()).connect().await;
+            if let Ok(client) = client {
+                rotated = client.admin().users().rotate(&name, &token, old).await.or(rotated);
+            }
+        }
+        match rotated {
+            Ok(change) => self.changed(&name, change, Some(token), stakes),
+            Err(error) => self.failed(&name, error, Some(token)),
+        }
+    }
+
+    async fn revoke_rights(self, users: &Users, rights: Rights) -> Result<(), Failure> {
+        let (name, list) = (rights.name.clone(), users.list().await?);
+        let user = list.users.iter().find(|user| user.name == name);
+        let mut user = as_in_file(user.ok_or_else(|| Failure::NoSuchClusterUser(name.clone()))?);
+        // The cluster keeps one set of prefixes for `default`, with or without --keyspace.
+        if rights.keyspace.as_deref() == Some(DEFAULT_KEYSPACE) {
+            let default = user.keyspaces.entry(DEFAULT_KEYSPACE.into()).or_default();
+            default.read.append(&mut user.read);
+            default.write.append(&mut user.write);
+        }
+        let missing = revoke(&mut user, &rights);
+        check_revoked(&user, &rights)?;
+        if let Some(missing) = missing {
+            // With JSON too: it may be a typing error.
+            self.progress.warn(&missing);
+        }
+        let change = users.revoke(&name, requested(rights)).await?;
+        self.changed(&name, change, None, Stakes::Revocation)
+    }
+
+    /// Prints the new token, or else the user as it is now.
+    fn changed(
+        self,
+        name: &str,
+        change: UserChange,
+        token: Option<NewToken>,
+        stakes: Stakes,
+    ) -> Result<(), Failure> {
+        let (mut line, mut object) = match &change.user {
+            Some(user) => shown::replicated(user),
+            None => (format!("removed {name}"), json!({ "user": name, "removed": true })),
+        };
+        if let Some(token) = token {
+            line = token.secret().to_owned();
+            object["token"] = token.secret().into();
+        }
+        object["changed"] = change.changed.into();
+        self.print_confirmed(
+            (line + "\n", object),
+            &change.confirmation.unwrap_or_default(),
+            stakes,
+        )
+    }
+
+    /// Prints a token that the cluster may have accepted, since it cannot be shown later.
+    fn failed(self, name: &str, error: Error, token: Option<NewToken>) -> Result<(), Failure> {
+        if let Some(token) = token.filter(|_| is_outcome_unknown(&error)) {
+            self.warn("the new token may be valid: keep it, and try it with `whoami`");
+            let object = json!({ "user": name, "token": token.secret() });
+            self.print(&format!("{}\n", token.secret()), [object])?;
+        }
+        Err(error.into())
+    }
+
+    async fn import_users(self, users: &Users, import: ImportUsers) -> Result<(), Failure> {
+        let mut request = ImportUsersRequest::default();
+        (request.replace, request.dry_run) = (import.replace, import.dry_run);
+        for (name, user) in UserFile::read(&import.file).map_err(usage)?.users {
+            let mut own = ClusterUser::default();
+            for hash in &user.tokens {
+                let mut token = UserToken::default();
+                token.hash = (*hash).into();
+                own.tokens.push(token);
+            }
+            let rights = of_user(user);
+            (own.name, own.roles, own.certificates) =
+                (name, Some(rights.roles), rights.certificates);
+            request.users.push(own);
+        }
+        let answer = users.import(request).await?;
+        let (text, object) = report(&answer, import.replace);
+        let Some(nodes) = &answer.confirmation else {
+            return self.print(&(text + "nothing was changed: this is a dry run\n"), [object]);
+        };
+        // From now on the cluster overrules these users' entries in files, which may allow more.
+        self.print_confirmed((text, object), nodes, Stakes::Revocation)
+    }
+
+    /// The report on the users of a restore, as text and as JSON.
+    pub(in crate::commands) fn restored_users(
+        &self,
+        answer: &ImportUsersResponse,
+    ) -> (String, Value) {
+        let (text, mut object) = report(answer, true);
+        let nodes = answer.confirmation.clone().unwrap_or_default();
+        self.warn_of_unconfirmed(&nodes);
+        if !answer.tokens.is_empty() {
+            self.warn("the restored tokens are valid, even if they were revoked after the backup");
+        }
+        object["confirmation"] = confirmation(&nodes);
+        (text, json!({ "users": object }))
+    }
+}
+
+fn new_token(expires: Option<Duration>) -> NewToken {
+    expires.into_iter().fold(NewToken::generate(), NewToken::valid_for)
+}
+
+/// An import's changes. The text names the tokens if they may have been revoked.
+fn report(answer: &ImportUsersResponse, names_tokens: bool) -> (String, Value) {
+    let (mut text, mut object) = (String::new(), json!({}));
+    for (outcome, names) in [
+        ("added", &answer.added),
+        ("replaced", &answer.replaced),
+        ("brought back", &answer.brought_back),
+        ("unchanged", &answer.unchanged),
+    ] {
+        text.extend(names.iter().map(|name| format!("{outcome} user {name}\n")));
+        object[outcome.replace(' ', "_")] = json!(names);
+    }
+    let mut tokens = Vec::new();
+    for imported in &answer.tokens {
+        let (user, token) = (&imported.user, imported.token.clone().unwrap_or_default());
+        if names_tokens {
+            text += &format!("restored {} of {user}\n", shown::token(&token));
+        }
+        let mut shown = shown::token_object(&token);
+        shown["user"] = user.as_str().into();
+        tokens.push(shown);
+    }
+    object["tokens"] = tokens.into();
+    (text, object)
+}
