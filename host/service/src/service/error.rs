@@ -17,6 +17,13 @@ pub use crate::wasm::FailureKind;
 /// The resource of a refusal for overload.
 const OVERLOAD: &str = "more requests come than can be served in time (queue-delay)";
 
+fn where_else(what: &str) -> &'static str {
+    match what {
+        "user" => " in the cluster: if the nodes' users files have it, edit or import those",
+        _ => "",
+    }
+}
+
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ServiceError {
@@ -82,7 +89,7 @@ pub enum ServiceError {
         message: String,
     },
     /// The named object does not exist.
-    #[error("there is no {what} {name}")]
+    #[error("there is no {what} {name}{}", where_else(.what))]
     NotFound {
         /// `shard`, `node` or `operation`.
         what: String,

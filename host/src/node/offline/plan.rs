@@ -227,12 +227,11 @@ impl<'a> Plan<'a> {
             && newest.is_none_or(|newest| self.lost_voters(newest).into_iter().any(is_majority))
     }
 
-    /// Whether they could also have revoked a user's access or a grant.
+    /// Whether they could also have revoked access. From level 5 they could even if no survivor knows of a
+    /// user: by an import, or by requiring authentication.
     pub(super) fn may_lack_revocations(&self) -> bool {
-        let has_rules =
-            self.before.users().version() > 0 || *self.before.grants() != Grants::default();
-        let is_unknown = self.before.version == 0 && self.after.level >= FeatureLevel::APPLICATIONS;
-        (has_rules || is_unknown) && self.may_lack_keyspaces()
+        let has_grants = *self.before.grants() != Grants::default();
+        (has_grants || self.after.level >= FeatureLevel::SAFETY) && self.may_lack_keyspaces()
     }
 
     /// Why acknowledged writes may be missing in a piece; `None` if none can be.

@@ -307,8 +307,8 @@ impl Display for RecoveryReport {
         if self.may_lack_revocations && has_plan {
             writeln!(
                 f,
-                "Revocations that no survivor has confirmed are lost, so removed users, tokens and \
-                 grants may work again. Check `user list` and `keyspace grants` before clients return."
+                "Revocations that no survivor has confirmed are lost, and so is such an `auth on`. \
+                 Check `auth status`, `user list` and `keyspace grants` before clients return."
             )?;
         }
         Ok(())

@@ -78,7 +78,7 @@ impl Users {
             }
             return conflict(format!(
                 "nothing was imported, because that would undo changes of the cluster's users \
-                 ({}): leave them out, or import with `replace`",
+                 ({}): leave them out, or import with --replace (in the API, `replace`)",
                 undone.join(", ")
             ));
         }

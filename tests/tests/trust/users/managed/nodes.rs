@@ -99,6 +99,14 @@ fn with_a_node_down_a_revoked_grant_names_it_and_requiring_users_takes_force() {
 }
 
 #[test]
+fn a_recovery_warns_also_if_the_survivor_has_never_heard_of_users() {
+    let mut cluster = ClusterOptions::new().node(options()).start();
+    cluster.node_mut(2).stop();
+    let report = cli::offline("recover", cluster.node(2).data_dir(), &[]).text();
+    assert!(report.contains("and so is such an `auth on`"), "{report}");
+}
+
+#[test]
 fn a_recovery_keeps_the_users_and_says_that_revocations_may_be_lost() {
     let mut cluster = ClusterOptions::new().node(options()).start();
     cluster.wait_for_connections();

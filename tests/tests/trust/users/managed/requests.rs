@@ -109,7 +109,7 @@ fn a_refusal_says_why_and_changes_nothing() {
         ("POST root/revoke", json!({}), (400, "names no role")),
         ("POST root/revoke", json!({"admin": true}), (400, "unknown field `admin`")),
         ("POST nobody/grant", admin, (404, "nobody")),
-        ("DELETE nobody", json!(null), (404, "nobody")),
+        ("DELETE nobody", json!(null), (404, "users files have it")),
         ("DELETE shop/token/2", json!(null), (404, "2 of user shop")),
         ("DELETE shop/token/0", json!(null), (400, "from 1")),
         ("POST a%20b", json!({}), (400, "1 to 64 letters")),
