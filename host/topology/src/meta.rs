@@ -47,7 +47,7 @@ pub use command::{
     PutNode, PutPlugin, Step,
 };
 pub use feed::{History, Watcher};
-pub use findings::{Note, Report};
+pub use findings::{Note, Rehearsed, Report};
 pub use grant::{Grantee, Grants, SetGrant};
 pub use join_token::{JoinToken, MAX_JOIN_TOKENS, PutJoinToken, SpendJoinToken};
 pub use keyspace::{KeyspaceEntry, KeyspaceState, NoteSizes, Quota, SetQuota};

@@ -199,6 +199,7 @@ impl Switching<'_> {
         let after = self.with(Activate { step: ActivateStep::Revert, ..self.activate.clone() });
         let message = format!("it is undone: {reason}");
         self.noting(changed(Operation { message, fault: Some(reason), ..after }), |note| {
+            note.report.rehearsed = None;
             let Some(shard) = retreating else { return };
             note.report.add_partly_undone(&shard.name);
             note.leftovers.push(Leftover::lasting(&shard.slots, &self.losses_of(shard)));
@@ -245,7 +246,7 @@ impl Switching<'_> {
             ));
         }
         match switched.is_empty() {
-            true => self.rehearse_next(Rehearsal::new(named, shard.group)),
+            true => self.begin_rehearsal(named, shard.group),
             false => look(shard.group, Purpose::Choose(named, None)),
         }
     }

@@ -70,6 +70,9 @@ pub(super) struct Group {
     pub(super) trial: SwitchTrial,
     /// The findings of a trial, by the plugin that is tried.
     pub(super) findings: BTreeMap<PluginId, Vec<Finding>>,
+    /// The calls after the first that the check before a switch takes, and all calls that it has had.
+    pub(super) further_checks: usize,
+    pub(super) checks: usize,
     /// The answer to a check of its stored data.
     pub(super) unreadable: Vec<String>,
     /// The state hashes that replicas report; 0 for the others.
@@ -90,6 +93,8 @@ impl Group {
             figures: ReplicaReport::default(),
             trial: SwitchTrial::default(),
             findings: BTreeMap::new(),
+            further_checks: 0,
+            checks: 0,
             unreadable: Vec::new(),
             hashes: BTreeMap::new(),
             switches: Vec::new(),
@@ -317,9 +322,14 @@ impl Cluster {
             Kind::Found(order) => self.found(ShardDescriptor::decode(&order.record).unwrap()),
             Kind::Transfer(order) => self.group_mut(GroupId(order.group)).preferred = order.to,
             Kind::TrySwitch(order) => {
-                let Group { trial, findings, unreadable, .. } = &self.groups[&GroupId(order.group)];
+                let Group { trial, findings, unreadable, further_checks, checks, .. } =
+                    self.group_mut(GroupId(order.group));
                 response.trial = Some(trial.clone());
-                if order.plugin.is_empty() {
+                *checks += usize::from(order.check.is_some());
+                if let Some(done) = order.check.filter(|done| done.len() < *further_checks) {
+                    let resume = vec![0; done.len() + 1].into();
+                    response.trial = Some(SwitchTrial { resume, ..Default::default() });
+                } else if order.plugin.is_empty() {
                     response.trial =
                         Some(SwitchTrial { breaks: unreadable.clone(), ..Default::default() });
                 } else if let Some(findings) = findings.get(&order.plugin[..]) {

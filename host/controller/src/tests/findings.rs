@@ -64,6 +64,34 @@ fn an_undo_reports_all_that_it_leaves_whatever_fault_any_call_meets() {
 }
 
 #[test]
+fn a_long_check_ends_with_all_findings_although_each_controller_makes_only_three_calls() {
+    let (mut harness, id) = begin(FeatureLevel::SAFETY, None);
+    let shards = ["shard_0", "shard_1"];
+    for name in shards {
+        let shard = harness.cluster().named_mut(name);
+        shard.further_checks = 5;
+        shard.findings.insert(NEW_PLUGIN, vec![Finding::new(FindingKind::Loss, name)]);
+    }
+    let checks =
+        |cluster: &Cluster| shards.map(|it| cluster.named(it).checks).iter().sum::<usize>();
+    let report = |cluster: &Cluster| cluster.meta.report_of(id).unwrap().clone();
+    let mut controllers = 0;
+    while report(harness.cluster()).breaks.is_empty() {
+        let before = checks(harness.cluster());
+        harness.run_until("three calls", |it| {
+            checks(it) > before + 2 || !report(it).breaks.is_empty()
+        });
+        harness.restart_controller();
+        controllers += 1;
+        assert!(controllers < 20, "the check makes no progress");
+    }
+    harness.end_as(id, Outcome::Done);
+    let report = report(harness.cluster());
+    assert_eq!((report.breaks, report.rehearsed), (shards.map(String::from).into(), None));
+    assert_eq!(report.losses.all().len(), 2);
+}
+
+#[test]
 fn leftovers_outlast_their_operation_and_a_split_until_they_are_mended() {
     let (mut harness, id) = begin_failing(NEW_PLUGIN, FindingKind::Loss);
     let mut copy = harness.cluster().meta.clone();

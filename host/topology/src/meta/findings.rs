@@ -42,6 +42,26 @@ pub struct Report {
     /// Starts and ends, in turn.
     #[prost(uint32, repeated, tag = "5")]
     unchecked: Vec<u32>,
+    /// Present while a long check before the first switch is under way.
+    #[prost(message, optional, tag = "6")]
+    pub rehearsed: Option<Rehearsed>,
+}
+
+/// The progress of the check before the first switch, from which any controller can go on.
+#[derive(Clone, PartialEq, Message)]
+#[non_exhaustive]
+pub struct Rehearsed {
+    /// The groups whose check is complete.
+    #[prost(uint64, repeated, tag = "1")]
+    pub groups: Vec<u64>,
+    /// Their findings, as JSON.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub findings: Bytes,
+    /// A group whose check has begun, and the state that its leader gave last.
+    #[prost(uint64, tag = "3")]
+    pub unfinished: u64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub resume: Bytes,
 }
 
 impl Report {
