@@ -4,7 +4,10 @@
 
 use std::ops::ControlFlow;
 
-use super::{QueryError, ShardReader};
+use super::{
+    QueryError, ShardReader,
+    activation::sdk_rows::{MARKER_KEY, Marker},
+};
 use crate::storage::{ScanBounds, Slot, data_key};
 
 /// The first bytes of the keys of summaries and of the index.
@@ -53,7 +56,9 @@ impl ShardReader {
 
     /// Reads the stored summary of a run. The result is empty if the run does not exist.
     pub fn run_summary(&self, slot: Slot, run: &[u8]) -> Result<Vec<u8>, QueryError> {
-        self.head_of_row(slot, &[&[SUMMARIES], run].concat(), usize::MAX)
+        let marker = self.head_of_row(slot, MARKER_KEY, usize::MAX)?;
+        let summary = self.head_of_row(slot, &[&[SUMMARIES], run].concat(), usize::MAX)?;
+        Ok(Marker::untagged(&marker, &summary).to_vec())
     }
 
     fn head_of_row(&self, slot: Slot, key: &[u8], bytes: usize) -> Result<Vec<u8>, QueryError> {

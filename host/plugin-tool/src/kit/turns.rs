@@ -16,8 +16,8 @@ use raft_kv_topology::mail::Outcome;
 
 use super::Result;
 
-/// The SDK's code for a fault of the plugin.
-const INTERNAL: u32 = 1_000_500;
+/// The code of an object's error with the status 500.
+const INTERNAL: u32 = raft_kv_sdk::codes::OBJECT + 500;
 
 #[derive(Clone)]
 pub(super) struct Turns {

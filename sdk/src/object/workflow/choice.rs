@@ -38,7 +38,7 @@ impl Settled {
 #[derive(Clone, Copy, PartialEq)]
 pub enum Listener {
     /// It takes no value and no cancellation, as the loser of a race.
-    Nobody,
+    Absent,
     /// It takes both.
     Awaiting,
     /// It takes only a value.
@@ -87,7 +87,7 @@ impl Waits {
         let Some(signal) = signal else { return };
         let steps = self.listening.entry(signal.clone()).or_default();
         match listener {
-            Listener::Nobody => steps.remove(&(*after, Reverse(step))),
+            Listener::Absent => steps.remove(&(*after, Reverse(step))),
             _ => steps.insert((*after, Reverse(step))),
         };
         if steps.is_empty() {
@@ -96,7 +96,7 @@ impl Waits {
     }
 
     fn remove(&mut self, step: usize) -> Option<Wait> {
-        self.listen(step, Listener::Nobody);
+        self.listen(step, Listener::Absent);
         let wait = self.all.remove(&step)??;
         wait.due_ms.inspect(|due_ms| _ = self.due.remove(&(*due_ms, step)));
         Some(wait)

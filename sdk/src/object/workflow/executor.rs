@@ -27,7 +27,7 @@ thread_local! {
 pub(super) struct Task {
     pub(super) settled: BTreeMap<usize, Settled>,
     pub(super) wakers: BTreeMap<usize, Waker>,
-    /// The steps whose outcomes nobody will take.
+    /// The pending steps whose futures were dropped.
     pub(super) dropped: BTreeSet<usize>,
     /// The last error that was made of a step's.
     pub(super) step_error: Option<Error>,

@@ -99,7 +99,7 @@ impl<T: Answer> Future for Step<T> {
 impl<T> Drop for Step<T> {
     fn drop(&mut self) {
         if !self.is_taken {
-            listen(self.number, Listener::Nobody);
+            listen(self.number, Listener::Absent);
             TASK.with_borrow_mut(|task| match task.settled.remove(&self.number) {
                 Some(settled) => settled.disregard(),
                 None => _ = task.dropped.insert(self.number),

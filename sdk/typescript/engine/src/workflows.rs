@@ -106,7 +106,7 @@ pub fn functions(ctx: Ctx<'_>) -> Result<Object<'_>> {
         "until" => |due_ms: Option<f64>| number(workflow::until(due_ms.map(|due_ms| due_ms as u64))),
         "release" => |step: i32| workflow::release(step as usize),
         "listen" => |step: i32, who: usize| {
-            workflow::listen(step as usize, [Listener::Nobody, Listener::Awaiting, Listener::Handler][who]);
+            workflow::listen(step as usize, [Listener::Absent, Listener::Awaiting, Listener::Handler][who]);
         },
         "shield" => |kind: usize, is_entered: bool| {
             workflow::shield([Shield::Catch, Shield::Finally, Shield::Explicit][kind], is_entered);

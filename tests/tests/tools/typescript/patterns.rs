@@ -86,12 +86,15 @@ impl Deployed {
     }
 
     fn result(&self, key: &str, class: &str) -> Value {
-        let path = format!("/ks/patterns/objects/{key}/workflows/run?type={class}&wait=20s");
-        wait_for(key, sized(2, 15) * ENDS_WITHIN, || {
-            let mut run = self.node.http().get(&path).unwrap().json();
+        let path = format!("/ks/patterns/objects/{key}/workflows/run?type={class}");
+        let mut awaited = wait_for(key, sized(2, 15) * ENDS_WITHIN, || {
+            let run = self.node.http().get(&format!("{path}&wait=20s")).unwrap().json();
             assert!(run["error"].is_null(), "{key}: {}", run["error"]);
-            (run["status"] == "done").then(|| run["result"].take())
-        })
+            (run["status"] == "done").then_some(run)
+        });
+        let shown = self.node.http().get(&path).unwrap().json();
+        assert!(awaited == shown, "{key}: the wait gave another run, or other steps");
+        awaited["result"].take()
     }
 
     fn run(&self, key: &str, method: &str, arguments: &Value) -> Value {

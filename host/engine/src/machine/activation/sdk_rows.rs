@@ -19,12 +19,12 @@ pub(super) const JOURNALS: &str = "raftkv:workflows";
 const STRING_END: [u8; 2] = [0, 1];
 
 /// The key of the marker of a slot's unfinished conversion.
-pub(super) const MARKER_KEY: &[u8] = b"";
+pub(in crate::machine) const MARKER_KEY: &[u8] = b"";
 const MAGIC: &[u8] = b"raftkv:gradual\x01";
 
 /// The state that a marker records.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Marker {
+pub(in crate::machine) enum Marker {
     Advancing,
     Retreating,
     Retreated,
@@ -40,7 +40,7 @@ impl Marker {
     }
 
     /// A value without the tag that it got if it was written under this marker.
-    pub(super) fn untagged<'v>(marker: &[u8], value: &'v [u8]) -> &'v [u8] {
+    pub(in crate::machine) fn untagged<'v>(marker: &[u8], value: &'v [u8]) -> &'v [u8] {
         let tag = marker.get(MAGIC.len() + size_of::<u32>()..).and_then(<[u8]>::first_chunk::<16>);
         tag.and_then(|tag| value.strip_prefix(tag)).unwrap_or(value)
     }

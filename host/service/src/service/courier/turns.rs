@@ -19,8 +19,8 @@ use crate::{
 /// A flight begins no further turn after this time, or this many bytes of decisions.
 const FLIGHT_TIME: Duration = Duration::from_millis(10);
 const DECISION_BYTES: usize = 1 << 20;
-/// The SDK's code for a fault of the plugin.
-const INTERNAL: u32 = 1_000_500;
+/// The code of an object's error with the status 500.
+const INTERNAL: u32 = raft_kv_sdk::codes::OBJECT + 500;
 
 #[derive(Default)]
 pub(super) struct Turns {

@@ -233,9 +233,6 @@ fn has_run_since(summary: &[u8], unix_ms: u64) -> bool {
         status: &'a str,
         started_ms: u64,
     }
-    // A row that is written during a gradual step begins with a tag.
-    let parse = |tag_bytes| serde_json::from_slice::<Summary<'_>>(summary.get(tag_bytes..)?).ok();
-    parse(0)
-        .or_else(|| parse(16))
-        .is_some_and(|it| it.status == "running" && it.started_ms <= unix_ms)
+    serde_json::from_slice::<Summary<'_>>(summary)
+        .is_ok_and(|it| it.status == "running" && it.started_ms <= unix_ms)
 }
