@@ -153,8 +153,10 @@ pub const DEFAULT_SHARDS: u32 = 4;
 pub const DEFAULT_SLOTS: u32 = 256;
 
 /// The files in the data folder that a node follows if no others are named. They may be absent.
-const ENDPOINTS_FILE: &str = "endpoints.toml";
-const WEB_FILE: &str = "web.toml";
+const ENDPOINTS_FILE: &str = "conf.d/endpoints.toml";
+const WEB_FILE: &str = "conf.d/web.toml";
+/// Their folder, which is the operator's.
+const FILES_FOLDER: &str = "conf.d";
 
 /// Default limit on outgoing snapshot bytes per second.
 pub const DEFAULT_SNAPSHOT_RATE: u64 = 64 << 20;

@@ -1,14 +1,15 @@
 /** Nodes that are killed. */
 
-import { rmSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { mkdirSync, rmSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
 import { test } from "node:test";
 import { button, cluster, go, region, row, screenshot, sees, until, visit } from "./support.js";
 
 export function failureTests() {
   test("an endpoint that only one node has is named", async (t) => {
     const health = region(await visit(t, "overview"), "Health");
-    const file = join(cluster.folder, "data/node2/endpoints.toml");
+    const file = join(cluster.folder, "data/node2/conf.d/endpoints.toml");
+    mkdirSync(dirname(file));
     writeFileSync(file, "[endpoints.sandbox]\nurl = 'https://sandbox.invalid'");
     await sees(health, "endpoints.sandbox is on node2, but not on node1 and node3");
     rmSync(file);

@@ -6,16 +6,18 @@
 //! file times can be too coarse to show a second edit.
 
 use std::{
+    collections::{BTreeSet, HashMap},
     fs,
     hash::{DefaultHasher, Hash, Hasher},
     os::unix::fs::MetadataExt,
     panic::{AssertUnwindSafe, catch_unwind},
     path::PathBuf,
-    sync::Arc,
-    thread,
+    sync::{Arc, LazyLock},
+    thread::{self, ThreadId},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use raft_kv_common::beat::pause_until_beat;
 
 use crate::supervisor::count_restart;
@@ -27,6 +29,22 @@ const LOOK_FOR_NEW_EVERY: Duration = Duration::from_secs(1);
 const LOOKS_PER_READ: u64 = 25;
 /// Polls between attempts to load rejected files: one second.
 const LOOKS_PER_RETRY: u64 = 5;
+
+/// The followers whose newest files are refused. Like their gauges, it belongs to the process.
+static REFUSING: LazyLock<Mutex<HashMap<ThreadId, &'static str>>> = LazyLock::new(Mutex::default);
+
+/// The names of the followers whose newest files are not in force, sorted.
+pub(crate) fn refused_files() -> Vec<String> {
+    BTreeSet::from_iter(REFUSING.lock().values().map(|name| name.to_string())).into_iter().collect()
+}
+
+fn note_refusal(name: Option<&'static str>) {
+    let (mut refusing, follower) = (REFUSING.lock(), thread::current().id());
+    match name {
+        Some(name) => refusing.insert(follower, name),
+        None => refusing.remove(&follower),
+    };
+}
 
 /// Why files are loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +126,7 @@ impl Follower {
                 if catch_unwind(step).is_err() {
                     count_restart(name);
                 }
+                note_refusal(self.is_refused.then_some(name));
                 drop(target);
                 let waits = followed.is_absent() && self.seen == self.loaded;
                 thread::sleep(pause_until_beat(if waits {
@@ -116,6 +135,7 @@ impl Follower {
                     LOOK_EVERY
                 }));
             }
+            note_refusal(None);
         });
         started.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
     }

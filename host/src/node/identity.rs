@@ -361,9 +361,9 @@ fn refuse_foreign(folder: &Path) -> Result<(), IdentityError> {
         ["state", "raft", "snapshots", "plugins"].iter().any(|name| path.ends_with(name))
             && entries_of(path).is_ok_and(|entries| entries.is_empty())
     };
-    let from_operator = [super::ENDPOINTS_FILE, super::WEB_FILE].map(|name| folder.join(name));
+    let from_operator = folder.join(super::FILES_FOLDER);
     for path in entries_of(folder).map_err(io)? {
-        if !left_over.contains(&path) && !from_operator.contains(&path) && !is_empty_volume(&path) {
+        if !left_over.contains(&path) && path != from_operator && !is_empty_volume(&path) {
             return Err(IdentityError::NotANode { folder: folder.to_owned() });
         }
     }

@@ -13,7 +13,7 @@ use raft_kv_users::{Role, Roles, User, UserFile};
 
 use super::{NodeConfig, Quota};
 use crate::{
-    ingress::{Auth, Listener, NodeTls},
+    ingress::{Auth, Listener, NodeTls, refused_files},
     service::{BalancerConfig, Endpoints, Entries, Entry, Inventory, TenantLimits},
 };
 
@@ -56,6 +56,7 @@ impl Sources {
             web: self.auth.web_entries().unwrap_or_default(),
             endpoints: endpoints.entries(),
             cas: Arc::new(cas.collect()),
+            refused: refused_files(),
             settings: Arc::clone(&self.settings[usize::from(self.auth.requires_users())]),
         }
     }

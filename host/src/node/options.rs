@@ -19,7 +19,7 @@ pub struct NodeOptions {
     /// Keeps clients out of `default`, unless or until a backup was restored into it.
     pub await_restore: bool,
     /// The file of the HTTP services that plugins can call. It is reloaded when it changes. The default is
-    /// `endpoints.toml` in the data folder, if or once that exists.
+    /// `conf.d/endpoints.toml` in the data folder, if or once that exists.
     pub endpoints_file: Option<PathBuf>,
     /// Memory for the instances of workflow runs between their turns.
     pub workflow_cache_bytes: usize,

@@ -22,6 +22,8 @@ pub struct Inventory {
     pub cas: Arc<Entries>,
     /// The settings.
     pub settings: Arc<Entries>,
+    /// The kinds of files whose newest version was refused, such as `users`.
+    pub refused: Vec<String>,
 }
 
 /// One table of a file, or one setting.

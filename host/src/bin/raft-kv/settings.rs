@@ -122,7 +122,7 @@ pub struct Arguments {
     etcd_ports: Option<String>,
     #[command(flatten)]
     auth: auth::AuthArguments,
-    /// File of the HTTP services that plugins can call, reloaded when it changes [default: endpoints.toml in
+    /// File of the HTTP services that plugins can call, reloaded when it changes [default: conf.d/endpoints.toml in
     /// the data folder, once it exists]
     #[arg(long, value_name = "FILE.toml")]
     endpoints_file: Option<PathBuf>,
@@ -269,7 +269,7 @@ impl Settings {
             sources.get("plugins.workflow-cache-bytes", resources.workflow_cache_bytes())?;
         let await_restore = sources.option("await-restore", arguments.await_restore, false)?;
         let endpoints_file =
-            sources.optional("endpoints-file", arguments.endpoints_file, "endpoints.toml in the data folder")?;
+            sources.optional("endpoints-file", arguments.endpoints_file, "conf.d/endpoints.toml in the data folder")?;
         let log = sources.option("log", arguments.log, LogFilter::default())?;
         for target in log.unknown_targets() {
             sources.warn(format!("log: no known target begins with {target:?}"));

@@ -351,7 +351,8 @@ fn a_node_that_cannot_compare_its_files_gives_no_difference() {
     let node = NodeOptions::new().default_plugin().shards(1).program(installed.path());
     let mut cluster = ClusterOptions::new().node(node).start();
     installed.switch_to(Release::This);
-    let file = cluster.node(1).data_dir().join("endpoints.toml");
+    let file = cluster.node(1).data_dir().join("conf.d/endpoints.toml");
+    fs::create_dir(file.parent().unwrap()).unwrap();
     fs::write(file, "[endpoints.api]\nurl = 'https://api.invalid'").unwrap();
     for place in [0, 1] {
         cluster.kill(place);

@@ -59,7 +59,9 @@ impl Trio {
     /// Puts a file into the data folders of these nodes.
     fn put(&self, places: &[usize], name: &str, text: &str) {
         for &place in places {
-            fs::write(self.cluster.node(place).data_dir().join(name), text).unwrap();
+            let folder = self.cluster.node(place).data_dir().join("conf.d");
+            fs::create_dir_all(&folder).unwrap();
+            fs::write(folder.join(name), text).unwrap();
         }
     }
 
@@ -249,7 +251,7 @@ async fn a_first_jwt_secret_needs_no_restart_and_one_that_differs_is_named() {
     let message = format!("{entry} on node1 differs from node2 and node3 in its secret");
     trio.expect_everywhere(&[&message]).await;
 
-    fs::remove_file(trio.cluster.node(0).data_dir().join("web.toml")).unwrap();
+    fs::remove_file(trio.cluster.node(0).data_dir().join("conf.d/web.toml")).unwrap();
     trio.expect_statuses(&new, COUNT, [401, 401, 401]).await;
     let missing = |entry: &str| format!("{entry} is missing on node1, but not on node2 and node3");
     trio.expect(&[&missing("keyspaces.default"), &missing(&entry)]).await;

@@ -94,7 +94,7 @@ impl AdminFront {
     pub async fn keep_comparing(self: Arc<Self>) {
         loop {
             next_beat(COMPARE_EVERY).await;
-            if self.routing.leads(META_GROUP) {
+            if self.routing.leads(META_GROUP) && self.meta.copy().nodes.len() > 1 {
                 self.differences().await;
             }
         }
@@ -105,7 +105,8 @@ impl AdminFront {
     pub(super) fn difference_figures(&self) -> BTreeMap<(String, String), usize> {
         let recent = self.comparisons.result_within(3 * COMPARE_EVERY);
         let faults = recent.filter(|_| self.routing.leads(META_GROUP)).unwrap_or_default();
-        faults.into_iter().map(|one| ((one.entry, one.node_id), one.nodes.len())).collect()
+        let faults = faults.into_iter().filter(|one| one.kind == "differs");
+        faults.map(|one| ((one.entry, one.node_id), one.nodes.len())).collect()
     }
 
     /// Answers another node's comparison.
@@ -133,9 +134,6 @@ async fn compare<F: Future<Output = Option<Fingerprints>>>(
     nodes: &[String],
     ask: impl Fn(String, Question) -> F,
 ) -> Vec<Fault> {
-    if nodes.len() < 2 {
-        return Vec::new();
-    }
     let question = Question::with_new_salt();
     let mut asked = Vec::new();
     for node in nodes {
@@ -143,7 +141,8 @@ async fn compare<F: Future<Output = Option<Fingerprints>>>(
     }
     let answers = nodes.iter().cloned().zip(join_all(asked).await);
     let answers = Vec::from_iter(answers.filter_map(|(node, answer)| Some((node, answer?))));
-    let mut faults = Vec::from_iter(findings::without_users(&answers));
+    let mut faults = findings::refusals(&answers);
+    faults.extend(findings::without_users(&answers));
     for part in Part::ALL {
         let mut versions = findings::versions(part, &answers);
         if versions.len() < 2 {

@@ -18,7 +18,7 @@ const MAX_NAMED: usize = 3;
 #[derive(Clone, Debug, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct Fault {
-    /// `unreachable`, `relayed`, `hung_disk`, `slow_disk`, `full_disk`, `wrong_clock`, `differs`,
+    /// `unreachable`, `relayed`, `hung_disk`, `slow_disk`, `full_disk`, `wrong_clock`, `differs`, `refused_file`,
     /// `stale_access` or `overloaded`.
     pub kind: &'static str,
     /// The node that has it, or that others cannot reach.
@@ -27,10 +27,10 @@ pub struct Fault {
     pub message: String,
     /// What follows from it, and what to do.
     pub advice: &'static str,
-    /// For `differs`: the entry of a file or the setting, such as `endpoints.payments`.
+    /// For `differs` and `refused_file`: the entry of a file or the setting, such as `endpoints.payments`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub entry: String,
-    /// For `differs`: all nodes that have this difference. `node_id` is the first of them.
+    /// For `differs` and `refused_file`: all nodes that have this difference. `node_id` is the first of them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
 }

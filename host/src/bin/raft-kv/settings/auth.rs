@@ -16,7 +16,7 @@ pub struct AuthArguments {
     /// Append the audit log to this file too, as JSON lines
     #[arg(long, value_name = "FILE")]
     audit_file: Option<PathBuf>,
-    /// File that opens keyspaces to browsers and webhooks, reloaded when it changes [default: web.toml in the
+    /// File that opens keyspaces to browsers and webhooks, reloaded when it changes [default: conf.d/web.toml in the
     /// data folder, once it exists]
     #[arg(long, value_name = "FILE.toml")]
     web_file: Option<PathBuf>,
@@ -27,7 +27,7 @@ impl AuthArguments {
         let file = sources.optional("auth.file", self.auth_file, "every request is allowed")?;
         let audit_file = sources.optional("audit.file", self.audit_file, "only the node's log")?;
         let mut auth = Auth::new(file, audit_file);
-        auth.web_file = sources.optional("web-file", self.web_file, "web.toml in the data folder")?;
+        auth.web_file = sources.optional("web-file", self.web_file, "conf.d/web.toml in the data folder")?;
         auth.tenant_limits.fuel = sources.get("tenant-limits.fuel", 0)?;
         auth.tenant_limits.memory_bytes = sources.get("tenant-limits.memory-bytes", 0)?;
         Ok(auth)

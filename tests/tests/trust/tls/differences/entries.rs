@@ -9,14 +9,14 @@ url = 'https://api.invalid/v1'
 headers = { Authorization = 's3cr3t', Accept = 'a' }
 retry-statuses = [404, 423]
 rate = '600/m'
-ca = '../ca.crt'";
+ca = '../../ca.crt'";
 
 const WEB: &str = "[keyspaces.shop]
 origins = ['https://a.invalid', 'https://b.invalid']
 [[keyspaces.shop.issuers]]
 issuer = 'i'
 audience = ['a', 'b']
-keys = '../keys.pem'
+keys = '../../keys.pem'
 [keyspaces.shop.webhooks.paid]
 method = 'paid'
 key = 'k'
@@ -49,7 +49,7 @@ fn respell(trio: &mut Trio, keys: &[String; 2]) {
                 "'https://B.invalid/', 'https://a.invalid']\nrate = 50",
             ),
             ("'a', 'b'", "'b', 'a'"),
-            ("../keys.pem", "other-keys.pem"),
+            ("../../keys.pem", "other-keys.pem"),
             ("'github'", "'hmac-sha256'\nsignature-header = 'X-Hub-Signature-256'"),
             ("'s3cr3t-1', 's3cr3t-2'", "'s3cr3t-2', 's3cr3t-1'"),
         ],
@@ -77,7 +77,6 @@ async fn only_what_is_in_force_is_compared_and_each_field_is_named() {
     trio.user(0, "add shop --write orders/");
     trio.copy_users(0);
     for place in [0, 1] {
-        fs::create_dir(trio.cluster.node(place).data_dir()).unwrap();
         fs::write(trio.file(place, "keys.pem"), keys.concat()).unwrap();
     }
     trio.put(&[0, 1], "endpoints.toml", ENDPOINTS);
@@ -158,10 +157,34 @@ async fn files_that_the_users_of_the_cluster_overrule_may_differ_or_be_missing()
     trio.expect(&[&format!("balancer.settle {ODD}")]).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_that_all_nodes_refuse_is_named() {
+    let trio = Trio::new(NodeOptions::new()).start().await;
+    let valid = fs::read(trio.file(0, "users.toml")).unwrap();
+    fs::write(trio.file(0, "users.toml"), "[user.root]").unwrap();
+    trio.copy_users(0);
+    trio.put(&ALL, "web.toml", "s3cr3t");
+    trio.put(&[1], "endpoints.toml", "s3cr3t");
+    let lines = [
+        "node1, node2 and node3 refused a new users file",
+        "node1, node2 and node3 refused a new web file",
+        "node2 refused a new endpoints file",
+    ];
+    wait_for("the refusals", SOON, || {
+        let status = trio.cli("status");
+        lines.iter().all(|line| status.contains(line)).then_some(())
+    });
+    fs::write(trio.file(0, "users.toml"), valid).unwrap();
+    trio.copy_users(0);
+    wait_for("the correction", SOON, || (!trio.cli("status").contains("users file")).then_some(()));
+}
+
 #[test]
 fn a_new_file_that_a_node_cannot_take_leaves_it_without_one() {
     let node = NodeOptions::new().shards(1).arg("--allowed-hosts").arg("db.example").start();
-    let files = ["endpoints.toml", "web.toml"].map(|name| node.data_dir().join(name));
+    let folder = node.data_dir().join("conf.d");
+    fs::create_dir(&folder).unwrap();
+    let files = ["endpoints.toml", "web.toml"].map(|name| folder.join(name));
     let wait_for_staleness = |expected: f64| {
         wait_for("the reloads", SOON, || {
             let metrics = raft_kv_tests::Metrics::of(&node);

@@ -71,6 +71,20 @@ pub(super) fn without_users(answers: &[(String, Fingerprints)]) -> Option<Fault>
     Some(fault("auth-file", &open, message, advice))
 }
 
+/// One fault for each kind of file that nodes have refused. If all did, nothing else would show it.
+pub(super) fn refusals(answers: &[(String, Fingerprints)]) -> Vec<Fault> {
+    let mut by_file = BTreeMap::<&str, Vec<&str>>::new();
+    for (node, answer) in answers {
+        answer.refused.iter().for_each(|file| by_file.entry(file).or_default().push(node));
+    }
+    let advice = "The previous one is in force, without newer revocations. The log has the fault.";
+    let refusal = |(file, nodes): (&str, Vec<&str>)| {
+        let message = format!("{} refused a new {file} file", listed(&nodes));
+        Fault { kind: "refused_file", ..fault(file, &nodes, message, advice) }
+    };
+    by_file.into_iter().map(refusal).collect()
+}
+
 /// The faults of a part that has several versions.
 pub(super) fn of_part(part: Part, versions: &[Version]) -> Vec<Fault> {
     let (whole, advice) = words(part);

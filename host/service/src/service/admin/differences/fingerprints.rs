@@ -56,6 +56,9 @@ pub(super) struct Fingerprints {
     /// Whether further entries follow these.
     #[prost(bool, tag = "3")]
     pub(super) is_cut: bool,
+    /// As [`Inventory::refused`].
+    #[prost(string, repeated, tag = "4")]
+    pub(super) refused: Vec<String>,
 }
 
 #[derive(Message)]
@@ -78,7 +81,8 @@ impl Question {
     }
 
     pub(super) fn answer(&self, inventory: &Inventory) -> Fingerprints {
-        let mut answer = Fingerprints::default();
+        let refused = inventory.refused.clone();
+        let mut answer = Fingerprints { refused, ..Fingerprints::default() };
         for part in Part::ALL {
             let Some(entries) = part.of(inventory) else { continue };
             answer.parts.insert(part as u32, entries.fingerprint(&self.salt));

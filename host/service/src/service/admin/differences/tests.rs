@@ -17,8 +17,8 @@ fn users(count: usize, token_of: impl Fn(usize) -> usize) -> Arc<Entries> {
 }
 
 fn inventory(users: Option<Arc<Entries>>) -> Inventory {
-    let (web, endpoints, cas, settings) = Default::default();
-    Inventory { users, web, endpoints, cas, settings }
+    let (web, endpoints, cas, settings, refused) = Default::default();
+    Inventory { users, web, endpoints, cas, settings, refused }
 }
 
 /// The messages, and the bytes of all answers. `node` gives a node's inventory by its number.
