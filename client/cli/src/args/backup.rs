@@ -103,6 +103,9 @@ pub struct Restore {
     /// Also restore a set's users, and name the tokens that are valid again, revoked ones included.
     #[arg(long, conflicts_with = "abort")]
     pub users: bool,
+    /// Restore the users as --users does, and no data.
+    #[arg(long, conflicts_with = "abort")]
+    pub only_users: bool,
     #[command(flatten)]
     pub access: Access,
     #[command(flatten)]

@@ -180,11 +180,13 @@ impl<W: Write> Session<'_, W> {
         let dir = found.path.clone();
         self.warn_of_variable(&found);
         // Read first, so that a mistake shows before anything changes.
-        let users = match restore.users {
+        let users = match restore.users || restore.only_users {
             true => Some(self.users_to_restore(&dir, &options).await?),
             false => None,
         };
-        let mut summaries: Vec<Summary> = if self.takes_all_in(&found) {
+        let mut summaries: Vec<Summary> = if restore.only_users {
+            Vec::new()
+        } else if self.takes_all_in(&found) {
             let of_set = |Restored { manifest, was_skipped, .. }| {
                 let outcome = match was_skipped {
                     true => "was restored earlier, and its keyspace is left as it is",
@@ -203,7 +205,7 @@ impl<W: Write> Session<'_, W> {
                 // With JSON too: a new cluster serves the data to anyone.
                 self.progress.warn(&format!(
                     "the backup's users ({}) and its settings for authentication were not restored: \
-                     to bring them back, run the command again with --users",
+                     to bring them back, run the command again with --only-users",
                     found.users
                 ));
             }

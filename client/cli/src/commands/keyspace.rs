@@ -52,7 +52,7 @@ impl<W: Write> Session<'_, W> {
             KeyspaceCommand::Revoke(grant) => {
                 let admin = self.admin().await?;
                 let before = admin.grants(&grant.name).await?;
-                let grants = admin.revoke(&grant.name, grant.grantee()).await?;
+                let grants = admin.revoke_confirmed(&grant.name, grant.grantee()).await?;
                 if (&grants.keyspaces, &grants.endpoints) == (&before.keyspaces, &before.endpoints)
                 {
                     self.warn(&format!("{} had no such grant, so nothing changed", grant.name));

@@ -1,9 +1,9 @@
 //! The command line on the cluster's replicated users, and those users in backups.
 
-use std::{fs, path::Path, thread};
+use std::{fs, path::Path, process::Command, thread};
 
 use raft_kv_tests::{
-    ClusterOptions, Node, NodeOptions, Signal,
+    ClusterOptions, Node, NodeOptions, Signal, binary,
     cli::{self, Ran},
     wait_for,
 };
@@ -92,7 +92,7 @@ fn roles_are_granted_and_revoked_and_a_mistake_does_not_pass_for_a_revocation() 
     root.with("").says("get key", 5, "no credentials");
 
     let shop = root.issue("user add shop --write orders/ --read prices/");
-    root.ok("user grant shop --keyspace missing --admin --read sold/");
+    root.says("user grant shop --keyspace missing --admin --read sold/", 0, "no keyspace missing");
     let roles = r#"read "prices/", write "orders/", read "sold/" in missing, admin in missing"#;
     assert_eq!(root.ok("user list"), format!("root: token 1, admin\nshop: token 1, {roles}"));
     let me = shop.json("whoami");
@@ -210,6 +210,7 @@ fn a_file_is_imported_and_a_new_name_in_it_is_the_way_back_in() {
     let root = Caller::stranger(&node).with(&users.root);
     let (shop, file) = (root.with(&token), users.file());
     let import = format!("user import {}", file.display());
+    assert!(users.run("list").stderr.contains("these are the users of"));
 
     assert!(root.ok(&format!("{import} --dry-run")).contains("added user shop"));
     assert_eq!(shop.json("whoami")["source"], "file");
@@ -218,6 +219,11 @@ fn a_file_is_imported_and_a_new_name_in_it_is_the_way_back_in() {
     assert_eq!(root.ok("user list"), users.edit("list").replace("1 token", "token 1"));
     assert_eq!(shop.json("whoami")["source"], "cluster");
     root.says("user import missing.toml", 2, "cannot read missing.toml");
+
+    let mut forgetful = Command::new(binary("raft-kv-client"));
+    forgetful.env("RAFT_KV_AUTH_FILE", &file).args("user grant root --monitor --json".split(' '));
+    let said = String::from_utf8(forgetful.output().unwrap().stderr).unwrap();
+    assert!(said.contains("unset RAFT_KV_AUTH_FILE"), "{said}");
 
     root.ok("user remove shop");
     root.says(&import, 3, "shop was removed");
@@ -250,7 +256,7 @@ fn a_restore_brings_users_back_only_when_asked_and_names_their_tokens() {
 
     let stranger = Caller::stranger(&target);
     stranger.says(&format!("restore {single} --users"), 2, "has no users");
-    stranger.says(&format!("restore {set}"), 0, "again with --users");
+    stranger.says(&format!("restore {set}"), 0, "again with --only-users");
     assert_eq!(stranger.ok("user list"), "");
     let ran = stranger.says(&format!("restore {set} --users"), 0, "revoked after the backup");
     assert!(ran.text().contains("restored token 2 of shop"), "{}", ran.text());
@@ -266,6 +272,12 @@ fn a_restore_brings_users_back_only_when_asked_and_names_their_tokens() {
     assert_eq!(restored["replaced"], json!(["shop"]));
     assert_eq!(restored["tokens"].as_array().unwrap().len(), 1);
     assert_eq!(shop.ok("get orders/1"), "tea");
+
+    let in_use = root.at(&source);
+    in_use.ok("put orders/2 coffee");
+    in_use.ok("user remove job");
+    assert!(in_use.ok(&format!("restore {set} --only-users")).contains("brought back user job"));
+    assert_eq!(in_use.ok("get orders/2"), "coffee");
 
     let index = Path::new(&set).join("keyspaces.json");
     let mut damaged: Value = fs::read_to_string(&index).unwrap().parse().unwrap();
@@ -295,4 +307,12 @@ fn the_users_of_an_encrypted_backup_are_encrypted() {
     stranger.says(&format!("restore {set} --users"), 2, "--identity");
     stranger.ok(&format!("restore {set} --users --identity {secret}"));
     assert_eq!(root.at(&target).ok("user list"), "root: token 1, admin");
+}
+
+#[tokio::test]
+async fn the_grants_after_a_revocation_equal_those_that_are_listed() {
+    let node = node();
+    let admin = node.client().await.admin();
+    let left = admin.revoke("default", raft_kv_client::Grantee::endpoint("pay")).await.unwrap();
+    assert_eq!(left, admin.grants("default").await.unwrap());
 }

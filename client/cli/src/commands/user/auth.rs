@@ -115,8 +115,8 @@ fn unconfirmed(nodes: &Confirmation) -> Option<String> {
     let each = first_names(&Vec::from_iter(each), NODES_SHOWN);
     (!each.is_empty()).then(|| {
         format!(
-            "the change is stored, but not confirmed by {each}. A node applies it when it has caught \
-             up: `auth status` asks again"
+            "the latest rules of access are not confirmed by {each}. A node applies them when it has \
+             caught up: `auth status` asks again"
         )
     })
 }

@@ -1,6 +1,6 @@
 //! `user` on a file. It contacts no node; nodes notice the change themselves.
 
-use std::{io::Write, path::Path};
+use std::{env, io::Write, path::Path};
 
 use raft_kv_users::{Editor, Grants, TokenHash, User, UserFile, generate_token};
 use serde_json::json;
@@ -29,17 +29,20 @@ pub(super) fn run(
                 Output::Json => write_json(out, &object(name, user))?,
             }
         }
+        if output == Output::Text {
+            let (shown, way) = (path.display(), way_to_cluster(path));
+            note(&format!("these are the users of {shown}: for the cluster's own, {way}"));
+        }
         return Ok(());
     };
     let user = editor.file.users.get(&name).cloned();
     editor.save().map_err(usage)?;
-    if output == Output::Text {
-        note(&format!(
-            "only {} has changed: copy it to every node. Nodes ignore its entries for the \
-             cluster's own users: to change those, name no file",
-            path.display()
-        ));
-    }
+    note(&format!(
+        "only {} has changed: copy it to every node. Nodes ignore its entries for the cluster's own \
+         users: to change those, {}",
+        path.display(),
+        way_to_cluster(path)
+    ));
     match (output, user, token) {
         (Output::Text, _, Some(token)) => writeln!(out, "{token}")?,
         (Output::Text, Some(user), None) => writeln!(out, "{}", line(&name, &user))?,
@@ -54,6 +57,13 @@ pub(super) fn run(
         }
     }
     Ok(())
+}
+
+fn way_to_cluster(path: &Path) -> &'static str {
+    match env::var_os("RAFT_KV_AUTH_FILE").is_some_and(|named| named == path) {
+        true => "unset RAFT_KV_AUTH_FILE",
+        false => "leave out --auth-file",
+    }
 }
 
 /// The user's name, the changed file, and the new token if there is one.

@@ -3,7 +3,7 @@
 //! A command that takes access away fails unless every node has confirmed it. It can be repeated, so
 //! taking away something that is already gone is only worth a warning.
 
-use std::{io::Write, time::Duration};
+use std::{collections::BTreeSet, io::Write, time::Duration};
 
 use raft_kv_client::{
     ClusterUser, Error, ImportUsersRequest, ImportUsersResponse, NewToken, OldTokens, UserChange,
@@ -27,6 +27,9 @@ use crate::{
 impl<W: Write> Session<'_, W> {
     pub(super) async fn replicated_user(self, command: UserCommand) -> Result<(), Failure> {
         let users = self.users().await?;
+        if let UserCommand::Add(AddUser { rights, .. }) | UserCommand::Grant(rights) = &command {
+            self.warn_of_unknown_keyspaces(rights).await;
+        }
         let (name, change) = match command {
             UserCommand::List => return self.list_users(&users).await,
             UserCommand::Import(import) => return self.import_users(&users, import).await,
@@ -65,6 +68,19 @@ impl<W: Write> Session<'_, W> {
         Ok(self.admin().await?.users())
     }
 
+    /// Roles may precede their keyspace, so a name that is unknown is not refused.
+    async fn warn_of_unknown_keyspaces(&self, rights: &Rights) {
+        let named = BTreeSet::from_iter(rights.keyspace.iter().chain(&rights.home));
+        if named.is_empty() {
+            return;
+        }
+        let Ok(known) = async { self.admin().await?.keyspaces().await }.await else { return };
+        for name in named.into_iter().filter(|name| !known.iter().any(|one| one.keyspace == **name))
+        {
+            self.warn(&format!("there is no keyspace {name} yet: see `keyspace list`"));
+        }
+    }
+
     async fn list_users(self, users: &Users) -> Result<(), Failure> {
         let list = users.list().await?;
         if list.may_be_stale {
@@ -94,6 +110,10 @@ impl<W: Write> Session<'_, W> {
             None if rotate.keep_old => (OldTokens::Keep, Stakes::Grant),
             None => (OldTokens::Revoke, Stakes::Revocation),
         };
+        let expires =
+            |user: &ClusterUser| user.tokens.last().is_some_and(|one| one.expires_unix_ms != 0);
+        let before = users.list().await?.users;
+        let did_expire = before.iter().any(|user| user.name == name && expires(user));
         let mut rotated = users.rotate(&name, &token, old).await;
         if let Err(Error::Unauthenticated { .. }) = rotated {
             // An attempt whose answer was lost may have revoked the caller's own token.
@@ -103,7 +123,12 @@ impl<W: Write> Session<'_, W> {
             }
         }
         match rotated {
-            Ok(change) => self.changed(&name, change, Some(token), stakes),
+            Ok(change) => {
+                if did_expire && !change.user.as_ref().is_some_and(expires) {
+                    self.warn("unlike the last one, the new token never expires: see --expires");
+                }
+                self.changed(&name, change, Some(token), stakes)
+            }
             Err(error) => self.failed(&name, error, Some(token)),
         }
     }
