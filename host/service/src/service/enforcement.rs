@@ -10,7 +10,7 @@ use tokio::{sync::watch, time::timeout};
 /// Why a node cannot rely on its copy of the cluster's users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UserDoubt {
-    /// Its data folder was empty, and no copy that lists this folder has arrived yet.
+    /// Its data folder was empty or has lost the copy, and no reliable one has arrived yet.
     NoCopy,
     /// Meta has not confirmed the copy within `max_age`.
     TooOld,

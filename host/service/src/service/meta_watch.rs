@@ -43,6 +43,8 @@ pub struct MetaWatch {
     pub(super) levels: Arc<Levels>,
     pub(super) zone_store: Arc<ZoneStore>,
     pub(super) enforcement: Enforcement,
+    /// The node has a replica of meta but no stored copy, and meta has not answered since startup.
+    pub(super) has_lost_copy: AtomicBool,
     /// The cluster's own state, as far as this node knows.
     copy: watch::Sender<Arc<MetaState>>,
     /// Changes when this node's replica of meta begins or ceases to lead, halts, comes or goes.
@@ -67,6 +69,7 @@ impl MetaWatch {
         let sender = standing.clone();
         node.raft.observe(META_GROUP, move || sender.send_replace(()));
         MetaWatch {
+            has_lost_copy: (copy.version == 0 && node.machine.shard(META_GROUP).is_some()).into(),
             raft: Arc::clone(&node.raft),
             network: Arc::clone(&node.network),
             machine: Arc::clone(&node.machine),
@@ -84,6 +87,12 @@ impl MetaWatch {
     /// The copy. It is locked until the reference is dropped.
     pub(super) fn copy(&self) -> watch::Ref<'_, Arc<MetaState>> {
         self.copy.borrow()
+    }
+
+    /// Whether a copy may lack changes of users that this node has confirmed: after a crash, its own replica
+    /// can be behind the stored copy that it has lost.
+    pub(super) fn may_predate_users(&self, copy: &MetaState) -> bool {
+        copy.level >= FeatureLevel::SAFETY && self.has_lost_copy.load(Ordering::Acquire)
     }
 
     /// The zones, as far as this node knows.

@@ -1,7 +1,10 @@
 //! Hands the cluster's users to the entrance: after each change, each expiry of a token, and when the
 //! node begins or ceases to doubt its copy. The entrance therefore needs no clock.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use tokio::{
@@ -100,10 +103,13 @@ impl UserFeed {
         loop {
             let limit = max_age(&copies.borrow_and_update());
             let mut next = None;
-            if limit.is_some() || (self.began_with_users && self.fresh_at.borrow().is_none()) {
+            let has_lost_copy = self.meta.has_lost_copy.load(Ordering::Acquire);
+            let is_first = self.began_with_users && self.fresh_at.borrow().is_none();
+            if limit.is_some() || is_first || has_lost_copy {
                 let (asked, lookup) = (Instant::now(), self.meta_client.ask_meta());
                 next = match timeout(limit.unwrap_or(Duration::MAX), lookup).await {
                     Ok(true) => {
+                        self.meta.has_lost_copy.store(false, Ordering::Release);
                         self.note_fresh(asked);
                         limit.map(|limit| asked + limit / LOOKUPS_PER_MAX_AGE)
                     }
@@ -128,7 +134,10 @@ impl UserFeed {
         let mut fed = self.fed.lock();
         // Read first: it says nothing about an earlier copy.
         let mut fresh_at = *self.fresh_at.borrow();
-        let copy = Arc::clone(&self.meta.copy());
+        let (copy, is_suspect) = {
+            let copy = self.meta.copy();
+            (Arc::clone(&copy), self.meta.may_predate_users(&copy))
+        };
         let (users, limit, now) = (copy.users(), max_age(&copy), Instant::now());
         if fed.as_ref().is_some_and(|fed| fed.doubt.is_none() && fed.max_age != limit) {
             // A new limit counts from its arrival, or every node would refuse until its first lookup.
@@ -139,7 +148,7 @@ impl UserFeed {
         let fresh_for = limit.map(|limit| limit.saturating_sub(age));
         let had_copy = fed.as_ref().is_some_and(|fed| fed.doubt != Some(UserDoubt::NoCopy));
         let doubt = match fresh_for {
-            _ if !had_copy && !self.is_listed_in(&copy) => Some(UserDoubt::NoCopy),
+            _ if is_suspect || (!had_copy && !self.is_listed_in(&copy)) => Some(UserDoubt::NoCopy),
             Some(Duration::ZERO) => Some(UserDoubt::TooOld),
             _ => None,
         };

@@ -64,6 +64,17 @@ impl Users {
     }
 
     pub(super) fn set_file(&self, file: UserFile) {
+        let rules = self.rules();
+        let was = |name: &&String| rules.file.as_ref().and_then(|old| old.users.get(*name));
+        let edited = rules.ignored.iter().filter(|name| file.users.get(*name) != was(name));
+        let edited = Vec::from_iter(edited.take(MOST_NAMES).map(String::as_str));
+        if !edited.is_empty() {
+            tracing::warn!(
+                "the cluster overrules these users, so this edit of --auth-file grants and revokes \
+                 nothing: {}",
+                edited.join(", ")
+            );
+        }
         self.change(|sources| sources.file = Some(Arc::new(file)));
     }
 

@@ -22,18 +22,27 @@ fn a_node_with_a_damaged_copy_serves_nobody_until_it_has_another() {
     cluster.stop_balancer();
     let root = require(cluster.node(0));
     (0..4).for_each(|place| cluster.kill(place));
-    fs::write(cluster.node(3).data_dir().join("cluster.state"), "damaged").unwrap();
-    cluster.restart(3);
-    wait_until_listening(cluster.node(3));
-    for token in ["", &root] {
-        let answer = send(cluster.node(3), token, "GET /status", "");
-        assert_eq!(answer.error().1, "node node4 has not learned the cluster's users yet");
-        assert_eq!(answer.status, 503);
+    for place in [3, 0] {
+        fs::write(cluster.node(place).data_dir().join("cluster.state"), "damaged").unwrap();
+    }
+    // A second start must not take the first one's state for a stored copy.
+    for place in [3, 0, 0] {
+        cluster.restart(place);
+        wait_until_listening(cluster.node(place));
+        let refusal = format!("node node{} has not learned the cluster's users yet", place + 1);
+        for token in ["", &root] {
+            let answer = send(cluster.node(place), token, "GET /status", "");
+            assert_eq!(answer.error().1, refusal);
+            assert_eq!(answer.status, 503);
+        }
+        cluster.kill(place);
     }
     cluster.launch_all();
     cluster.wait_until_ready();
-    assert_eq!(send(cluster.node(3), "", "GET /status", "").status, 401);
-    assert_eq!(send(cluster.node(3), &root, "GET /status", "").status, 200);
+    for place in [3, 0] {
+        assert_eq!(send(cluster.node(place), "", "GET /status", "").status, 401);
+        assert_eq!(send(cluster.node(place), &root, "GET /status", "").status, 200);
+    }
 }
 
 #[test]

@@ -89,6 +89,9 @@ impl NodeAgent {
     /// Persists the copy for the next start, when no peer may be reachable. The write can be slow,
     /// so it runs on a blocking thread.
     async fn store_copy(&self, copy: &MetaState, logs_failure: bool) -> Result<(), String> {
+        if self.meta.may_predate_users(copy) {
+            return Err(format!("it has lost {COPY_FILE}, and has not reached meta since"));
+        }
         let (path, bytes) = (self.info.data_folder.join(COPY_FILE), copy.encode());
         let name = path.display().to_string();
         let stored = spawn_blocking(move || write_durably(&path, &bytes)).await;
