@@ -219,7 +219,8 @@ impl Raft for RaftApi {
             _ => None,
         };
         let parts = self.parts()?;
-        let is_required = parts.requires_join_token || parts.auth.try_requires_users().map_err(status_of)?;
+        let is_required =
+            parts.requires_join_token || parts.auth.try_requires_users().map_err(status_of)?;
         let proof = JoinProof { certified_id, is_required };
         let joined = parts.admin.join(request, proof).await;
         joined.map(Response::new).map_err(status_of)

@@ -268,8 +268,11 @@ impl Settings {
         let workflow_cache_bytes =
             sources.get("plugins.workflow-cache-bytes", resources.workflow_cache_bytes())?;
         let await_restore = sources.option("await-restore", arguments.await_restore, false)?;
-        let endpoints_file =
-            sources.optional("endpoints-file", arguments.endpoints_file, "conf.d/endpoints.toml in the data folder")?;
+        let endpoints_file = sources.optional(
+            "endpoints-file",
+            arguments.endpoints_file,
+            "conf.d/endpoints.toml in the data folder",
+        )?;
         let log = sources.option("log", arguments.log, LogFilter::default())?;
         for target in log.unknown_targets() {
             sources.warn(format!("log: no known target begins with {target:?}"));

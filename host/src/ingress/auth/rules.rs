@@ -76,6 +76,7 @@ pub(super) struct Rules {
 
 impl Rules {
     /// Also returns the users' roles. `caller_of` finds or makes the caller of a name.
+    #[expect(clippy::mutable_key_type, reason = "a caller is hashed by its name alone")]
     pub(super) fn new(
         sources: &Sources,
         mut caller_of: impl FnMut(&str) -> Caller,

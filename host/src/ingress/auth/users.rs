@@ -102,6 +102,7 @@ impl Users {
         names
     }
 
+    #[expect(clippy::mutable_key_type, reason = "a caller is hashed by its name alone")]
     fn change(&self, edit: impl FnOnce(&mut Sources)) {
         let mut state = self.state.lock();
         let State { sources, by_name, current, warnings } = &mut *state;
@@ -132,6 +133,7 @@ impl Users {
         }
     }
 
+    #[expect(clippy::mutable_key_type, reason = "a caller is hashed by its name alone")]
     fn warnings(&self, rules: &Rules, current: &HashSet<Caller>) -> BTreeSet<String> {
         let mut warnings = BTreeSet::new();
         let names: HashSet<&str> = current.iter().map(|user| user.name()).collect();

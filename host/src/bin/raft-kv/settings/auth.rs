@@ -27,7 +27,8 @@ impl AuthArguments {
         let file = sources.optional("auth.file", self.auth_file, "every request is allowed")?;
         let audit_file = sources.optional("audit.file", self.audit_file, "only the node's log")?;
         let mut auth = Auth::new(file, audit_file);
-        auth.web_file = sources.optional("web-file", self.web_file, "conf.d/web.toml in the data folder")?;
+        auth.web_file =
+            sources.optional("web-file", self.web_file, "conf.d/web.toml in the data folder")?;
         auth.tenant_limits.fuel = sources.get("tenant-limits.fuel", 0)?;
         auth.tenant_limits.memory_bytes = sources.get("tenant-limits.memory-bytes", 0)?;
         Ok(auth)
