@@ -233,7 +233,7 @@ fn metrics_in(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn every_metric_of_the_dashboard_and_the_alerts_exists() {
-    // Some series need a certificate or a peer.
+    // Some series need a certificate, a peer, or a difference between nodes.
     let certs = tempfile::tempdir().unwrap();
     let folder = certs.path().to_str().unwrap();
     for command in [&["init"][..], &["node", "a"]] {
@@ -246,8 +246,14 @@ fn every_metric_of_the_dashboard_and_the_alerts_exists() {
         .arg(format!("--tls-key={folder}/a.key"));
     let cluster = ClusterOptions::new().nodes(2).node(options).start();
     assert_eq!(cluster.request(0, "PUT", "/kv/k", "v").status, 200);
-    let metrics = Metrics::of(cluster.node(0));
-    let samples = metrics.text().lines().filter_map(|line| line.split(['{', ' ']).next());
+    let files = cluster.node(1).data_dir().join("conf.d");
+    fs::create_dir_all(&files).unwrap();
+    fs::write(files.join("endpoints.toml"), "[endpoints.a]\nurl = \"http://127.0.0.1:1\"").unwrap();
+    let pages = wait_for("the leader of meta to compare the nodes", PATIENCE, || {
+        let pages = [0, 1].map(|place| Metrics::of(cluster.node(place)).text().to_owned());
+        Some(pages.join("\n")).filter(|pages| pages.contains("raftkv_differences{"))
+    });
+    let samples = pages.lines().filter_map(|line| line.split(['{', ' ']).next());
     let served: BTreeSet<&str> = samples.collect();
     for file in ["grafana-dashboard.json", "alerts.yml"] {
         let text = fs::read_to_string(workspace().join("packaging/monitoring").join(file)).unwrap();

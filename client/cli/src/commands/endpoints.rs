@@ -4,6 +4,7 @@
 //! show as one node that runs twice.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
@@ -35,7 +36,25 @@ pub(super) async fn disagreement(
         Some((*endpoint, timeout(patience, status).await.ok()??, began.elapsed()))
     });
     let (_, answers) = tokio::join!(comparing.connect(), join_all(asked));
-    warning.get().cloned().or_else(|| twins(&answers.into_iter().flatten().collect::<Vec<_>>()))
+    let answers = Vec::from_iter(answers.into_iter().flatten());
+    clusters(&answers).or_else(|| warning.get().cloned()).or_else(|| twins(&answers))
+}
+
+/// Lists the endpoints of each cluster as they were given, if there are several clusters.
+fn clusters(answers: &[(&str, StatusResponse, Duration)]) -> Option<String> {
+    let mut clusters: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (endpoint, status, _) in answers {
+        clusters.entry(&status.cluster_id).or_default().push(endpoint);
+    }
+    let each: Vec<String> =
+        clusters.iter().map(|(cluster, at)| format!("{cluster} at {}", at.join(", "))).collect();
+    (each.len() > 1).then(|| {
+        format!(
+            "the endpoints lead to different clusters ({}); a command uses the one that answers \
+             first, so remove the others' endpoints",
+            each.join("; ")
+        )
+    })
 }
 
 async fn status_of(node: ClientBuilder) -> Option<StatusResponse> {

@@ -85,10 +85,11 @@ fn a_long_check_ends_with_all_findings_although_each_controller_makes_only_three
         controllers += 1;
         assert!(controllers < 20, "the check makes no progress");
     }
+    // The operation's end clears them.
+    assert_eq!(report(harness.cluster()).losses.all().len(), 2);
     harness.end_as(id, Outcome::Done);
     let report = report(harness.cluster());
     assert_eq!((report.breaks, report.rehearsed), (shards.map(String::from).into(), None));
-    assert_eq!(report.losses.all().len(), 2);
 }
 
 #[test]
