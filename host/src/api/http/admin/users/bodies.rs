@@ -131,22 +131,27 @@ struct ImportedToken {
     token: UserToken,
 }
 
+// A `default` of the whole struct would put an object's default into the schema, which client generators refuse.
 #[derive(Default, Deserialize, ToSchema)]
-#[serde(default, deny_unknown_fields)]
+#[serde(deny_unknown_fields)]
 pub(super) struct NewUser {
+    #[serde(default)]
     roles: UserRoles,
+    #[serde(default)]
     certificates: Vec<String>,
     /// `sha256:` and the SHA-256 of a random token's text in hex. Without it the user has no token.
     token_hash: Option<String>,
     /// The token's lifetime. By default it never expires.
-    #[serde(deserialize_with = "json::whole")]
+    #[serde(default, deserialize_with = "json::whole")]
     valid_for_ms: Option<u64>,
 }
 
 #[derive(Default, Deserialize, ToSchema)]
-#[serde(default, deny_unknown_fields)]
+#[serde(deny_unknown_fields)]
 pub(super) struct RoleChange {
+    #[serde(default)]
     roles: UserRoles,
+    #[serde(default)]
     certificates: Vec<String>,
 }
 
