@@ -414,6 +414,20 @@ tests:
           - exp_labels: { job: raftkv, instance: a, severity: warning }
             exp_annotations:
               summary: "a cannot use its endpoints file, and would not start with it. Its log has the fault."
+  - name: a revocation that a node confirms late
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_auth_unconfirmed_nodes{job="raftkv", instance="a"}', values: 1x10 0x10 }
+      - { series: 'raftkv_auth_unconfirmed_nodes{job="raftkv", instance="b"}', values: 0x20 }
+    alert_rule_test:
+      - { alertname: RaftKVStaleAccess, eval_time: 4m }
+      - alertname: RaftKVStaleAccess
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: raftkv, severity: warning }
+            exp_annotations:
+              summary: "A node has not confirmed the last change of users or grants, and may allow what was revoked. `raft-kv-client status` names it."
+      - { alertname: RaftKVStaleAccess, eval_time: 12m }
   - name: a difference that outlasts a change of leader, and one that is corrected
     interval: 30s
     input_series:

@@ -201,6 +201,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot use its web file or fetch the keys of an issuer. Its log has the fault."
+      - alert: RaftKVStaleAccess
+        expr: max by (job) (raftkv_auth_unconfirmed_nodes) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A node has not confirmed the last change of users or grants, and may allow what was revoked. `raft-kv-client status` names it."
       - alert: RaftKVNodesDiffer
         # Only the leader of meta has the series, and a new leader takes some seconds to report it.
         expr: max by (job, node_id, entry) (max_over_time(raftkv_differences[1m])) > 0

@@ -33,6 +33,8 @@ pub struct NodeFigures {
     pub zones: Vec<ZoneFigures>,
     /// The number of nodes that have a difference, by its entry and the first of them.
     pub differences: BTreeMap<(String, String), usize>,
+    /// Nodes that have not confirmed the last change of users or grants.
+    pub unconfirmed_nodes: usize,
     /// Cluster operations under way.
     pub running_operations: usize,
     /// The replicas of shards on this node.
@@ -181,6 +183,8 @@ impl NodeFigures {
         for ((entry, node), count) in &self.differences {
             family.sample(&[("entry", entry.as_str()), ("node_id", node.as_str())], count);
         }
+        let help = "Nodes that have not confirmed the last change of users or grants to this node";
+        page.gauge("raftkv_auth_unconfirmed_nodes", help).set(self.unconfirmed_nodes);
         let help = "Raft groups that would have no majority without a zone";
         let mut family = page.gauge("raftkv_zone_groups_at_risk", help);
         for ZoneFigures { name, shards_at_risk, is_meta_at_risk } in &self.zones {

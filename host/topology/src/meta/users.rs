@@ -144,7 +144,7 @@ impl Users {
         Arc::make_mut(&mut self.rows).remove(name);
     }
 
-    /// The row of a name, which is added if there is none.
+    /// A user's row. Inserts an empty one for a new name.
     fn row_mut(&mut self, name: &str) -> &mut UserRow {
         Arc::make_mut(Arc::make_mut(&mut self.rows).entry(name.to_owned()).or_default())
     }

@@ -58,6 +58,7 @@ impl AdminFront {
             under_replicated_shards: self.under_replicated(&copy, &peers),
             zones: zones.collect(),
             differences: self.difference_figures(),
+            unconfirmed_nodes: self.lagging_nodes().len(),
             running_operations: copy.operations.values().filter(|one| one.is_running()).count(),
             replicas: replicas.collect(),
             meta: self.raft.status(META_GROUP),

@@ -20,7 +20,11 @@ fn lagging(node: &Node) -> Vec<Value> {
 }
 
 fn wait_for_lag(node: &Node, expected: &[&str]) {
-    wait_for("the nodes that lag", PATIENCE, || (lagging(node) == expected).then_some(()));
+    let gauge = format!("\nraftkv_auth_unconfirmed_nodes {}\n", expected.len());
+    wait_for("the nodes that lag", PATIENCE, || {
+        let is_counted = send(node, ROOT, "GET /metrics", "").text().contains(&gauge);
+        (is_counted && lagging(node) == expected).then_some(())
+    });
 }
 
 fn wait_until_confirmed(node: &Node) {

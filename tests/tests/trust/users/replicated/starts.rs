@@ -16,7 +16,7 @@ fn wait_until_listening(node: &Node) {
 }
 
 #[test]
-fn a_node_with_a_damaged_copy_serves_nobody_until_it_has_another() {
+fn a_node_with_a_damaged_copy_refuses_all_users_until_it_has_another() {
     // The fourth node has no replica of meta.
     let mut cluster = ClusterOptions::new().nodes(4).node(options()).start();
     cluster.stop_balancer();
