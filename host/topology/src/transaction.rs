@@ -15,7 +15,7 @@ use bytes::Bytes;
 use raft_lite::{Command, CommandFailure, Rejection};
 
 pub use cleanup::Cleanup;
-pub use coordinator::{Coordinator, Ending, Heard, Next};
+pub use coordinator::{Checked, Coordinator, Ending, Heard, Next};
 pub use orders::{
     Abort, Call, Decide, Fence, Finish, Forget, Order, Prepare, Receipt, Resolve,
     TRANSACTION_PROTOCOL,

@@ -9,5 +9,6 @@ mod exact;
 mod fixture;
 mod front;
 mod gate;
+mod hot_keys;
 mod reads;
 mod recovery;

@@ -113,8 +113,9 @@ impl Gate {
             }
             Some(order @ (Order::Prepare(_) | Order::Decide(_))) => {
                 let (slots, until) = (order.slots(), turn.now + longest_wait(&proposal));
+                let yields = matches!(order, Order::Prepare(prepare) if prepare.yields);
                 queue.arrive(
-                    Waiter { item: proposal, slots, locks, until, is_patient: false },
+                    Waiter { item: proposal, slots, locks, until, is_patient: false, yields },
                     turn,
                 );
             }
@@ -212,7 +213,7 @@ fn queue_commands(proposal: Proposal, queue: &mut Queue<Proposal>, turn: &mut Tu
         if has_one_slot { vec![(Some(slot), proposal)] } else { pieces::divide(proposal, is_held) };
     for (held, item) in pieces {
         let (slots, until) = (Vec::from_iter(held), turn.now + wait);
-        queue.arrive(Waiter { item, slots, locks: None, until, is_patient }, turn);
+        queue.arrive(Waiter { item, slots, locks: None, until, is_patient, yields: false }, turn);
     }
 }
 

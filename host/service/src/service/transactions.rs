@@ -5,6 +5,7 @@
 
 mod attempts;
 mod cleanup;
+mod compares;
 mod recovery;
 mod unlocked;
 
@@ -328,7 +329,13 @@ impl Transactions {
         let (session, unused_id) =
             if only_reads { (Command::default(), once.and(Some(id))) } else { (id, None) };
         let exact = (0..routed.len()).filter(|at| routed[*at].expect_exact.is_some()).collect();
-        let coordinator = Coordinator::new(options.keyspace, routed, session);
+        let mut coordinator = Coordinator::new(options.keyspace, routed, session);
+        if operation == OperationKind::Atomic
+            && self.meta.level() >= FeatureLevel::SAFETY
+            && compares::are_worth_a_check(coordinator.calls())
+        {
+            coordinator.allow_yields();
+        }
         let deadline = Some(self.admission.deadline(options));
         let makes_room = options.makes_room || only_removes;
         let options = CallOptions { direct: false, deadline, makes_room, ..options };

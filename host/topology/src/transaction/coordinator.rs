@@ -15,6 +15,8 @@ use crate::{KeyspaceId, Slot};
 const MAX_PREPARED_BYTES: usize = 16 << 20;
 /// The sandbox's number for that kind of failure.
 const MEMORY_LIMIT: u32 = 4;
+/// After this many refusals an attempt keeps its place in line, so it cannot starve.
+const MOST_YIELDS: u32 = 3;
 
 /// What became of a proposal.
 #[derive(Clone, Debug)]
@@ -23,6 +25,16 @@ pub enum Heard {
     Outcome(CommandOutcome),
     /// No copy of it has been applied, and none will be.
     NotProposed,
+    Unknown,
+}
+
+/// What linearizable reads have shown of a transaction's conditions.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Checked {
+    Hold,
+    /// The call at this index of [`Coordinator::calls`] would have given this unexpected answer.
+    Fails(usize, Bytes),
     Unknown,
 }
 
@@ -62,6 +74,7 @@ pub struct Coordinator {
     /// A failure that is not yet the answer: an earlier attempt, perhaps by another node, may have committed.
     abort: Option<Abort>,
     is_unsure: bool,
+    yields_left: u32,
     attempt: Attempt,
     /// Where each part that is still to be prepared ends, the last first.
     ends: Vec<usize>,
@@ -85,10 +98,34 @@ impl Coordinator {
             session: Command { slot: home, ..session },
             abort: None,
             is_unsure: false,
+            yields_left: 0,
             attempt: Attempt { home, ..Attempt::default() },
             ends: Vec::new(),
             results: Vec::new(),
             locks: Vec::new(),
+        }
+    }
+
+    /// Lets its first attempts [yield](Prepare::yields). The driver must be able to check the conditions by reads.
+    pub fn allow_yields(&mut self) {
+        self.yields_left = MOST_YIELDS;
+    }
+
+    /// Whether a refusal of the present command calls for a [check](Self::hear_check).
+    pub fn yields(&self) -> bool {
+        self.yields_left > 0 && !self.is_deciding()
+    }
+
+    /// Takes the check after an attempt that has yielded. It can fail a transaction, and never commits one.
+    pub fn hear_check(&mut self, checked: Checked) -> Ending {
+        self.yields_left = self.yields_left.saturating_sub(1);
+        match checked {
+            Checked::Hold => Ending::Again(None),
+            Checked::Fails(call, answer) => self.fail(Abort::of(&self.calls[call], Ok(answer))),
+            Checked::Unknown => {
+                self.yields_left = 0;
+                Ending::Later
+            }
         }
     }
 
@@ -147,7 +184,8 @@ impl Coordinator {
         let (attempt, calls) = (self.attempt, self.part().to_vec());
         if !self.is_deciding() {
             let slot = calls[0].slot();
-            return Order::Prepare(Prepare { attempt, calls }).into_command(self.keyspace, slot);
+            let prepare = Prepare { attempt, calls, yields: self.yields() };
+            return Order::Prepare(prepare).into_command(self.keyspace, slot);
         }
         let bytes: usize = self.results.iter().map(Bytes::len).sum();
         let is_kept = self.session.session != 0 && bytes <= MAX_KEPT_BYTES;
@@ -191,17 +229,20 @@ impl Coordinator {
     fn prepared(&mut self, mut receipt: Receipt) -> Next {
         self.results.append(&mut receipt.results);
         self.locks.append(&mut receipt.locks);
-        let ending = match receipt.abort.or_else(|| self.excess()) {
-            None => return Next::Propose(self.command()),
-            Some(abort) if self.session.session == 0 || planted("failure skips the session") => {
-                Ending::Aborted(abort)
-            }
-            abort => {
-                self.abort = abort;
-                Ending::Again(None)
-            }
+        let Some(abort) = receipt.abort.or_else(|| self.excess()) else {
+            return Next::Propose(self.command());
         };
+        let ending = self.fail(abort);
         self.abandon(ending, self.results.len())
+    }
+
+    /// With a session the home has to answer: the cause may be the commit of this very request.
+    fn fail(&mut self, abort: Abort) -> Ending {
+        if self.session.session == 0 || planted("failure skips the session") {
+            return Ending::Aborted(abort);
+        }
+        self.abort = Some(abort);
+        Ending::Again(None)
     }
 
     /// Fails the call at which the results become too long.

@@ -132,6 +132,9 @@ pub struct Prepare {
     pub attempt: Attempt,
     #[prost(message, repeated, tag = "2")]
     pub calls: Vec<Call>,
+    /// A hint for the leader, which may refuse it where it would wait among rivals. Apply never reads it. Level 5.
+    #[prost(bool, tag = "3")]
+    pub yields: bool,
 }
 
 /// Runs the last calls at the home, in the client's session. If they succeed, the transaction is committed.

@@ -1,8 +1,9 @@
 //! Clients that go through the log, and the loops around [`Coordinator`] and [`Cleanup`].
 
+use prost::Message;
 use raft_kv_topology::{
     KeyspaceId,
-    transaction::{Cleanup, Coordinator, Ending, Heard, Next},
+    transaction::{Call, Checked, Cleanup, Coordinator, Ending, Heard, Next},
 };
 use raft_lite::{Command, CommandOutcome, Rejection};
 use rand::{Rng, seq::SliceRandom};
@@ -79,8 +80,11 @@ impl World {
         let operation = self.history.begin(&mut actions, session);
         let Session { id: session, not_after_ms } = session;
         let session = Command { session, not_after_ms, ..Command::default() };
-        let coordinator =
+        let mut coordinator =
             Coordinator::new(KEYSPACE, actions.iter().map(Action::call).collect(), session);
+        if operation % 4 == 0 {
+            coordinator.allow_yields();
+        }
         self.attempt(Driver { coordinator, operation, attempts: 0, fence: 0, was_copied: false });
     }
 
@@ -108,9 +112,15 @@ impl World {
                 Heard::NotProposed if is_copied => Heard::Unknown,
                 heard => heard,
             };
+            let has_yielded = driver.coordinator.yields()
+                && matches!(heard, Heard::Outcome(CommandOutcome::Rejected(Rejection::Frozen)));
             match driver.coordinator.hear(heard) {
                 Next::Propose(command) => world.send(driver, command),
-                Next::End(ending, cleanup) => {
+                Next::End(mut ending, cleanup) => {
+                    if has_yielded {
+                        let checked = world.check_funds(driver.coordinator.calls());
+                        ending = driver.coordinator.hear_check(checked);
+                    }
                     let is_across = matches!(ending, Ending::Committed(_)) && !cleanup.is_done();
                     world.summary.commits_across_shards += u64::from(is_across);
                     world.clean_up(cleanup);
@@ -119,6 +129,16 @@ impl World {
                 other => panic!("no driver for {other:?}"),
             }
         });
+    }
+
+    /// Any debit may be found overdrawn, also by its own request's earlier commit.
+    fn check_funds(&mut self, calls: &[Call]) -> Checked {
+        let is_debit = |call: &Call| Action::decode(&call.command.payload[..]).unwrap().sum() < 0;
+        match (calls.iter().position(is_debit), self.rng.random_range(0..3)) {
+            (Some(call), 0) => Checked::Fails(call, "overdrawn".into()),
+            (_, 1) => Checked::Unknown,
+            _ => Checked::Hold,
+        }
     }
 
     fn end_attempt(&mut self, mut driver: Driver, ending: Ending) {

@@ -4,6 +4,8 @@
 //! - A waiter that takes no lock goes as soon as none of its slots is held.
 //! - Otherwise it passes the lines of its slots in ascending order, first come first served, and reserves each
 //!   against new locks. So it never keeps anyone from a higher slot than it waits for, and no cycle can form.
+//! - If several waiters that *yield* are in the line of a slot that opens, all are refused. Their conditions have
+//!   probably failed meanwhile, and each would hold the slot for a commit or two to learn that.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -33,6 +35,7 @@ pub(super) struct Waiter<T> {
     pub(super) until: Instant,
     /// It waits for a stuck lock too, since no work for other slots waits with it.
     pub(super) is_patient: bool,
+    pub(super) yields: bool,
 }
 
 /// One use of a [`Queue`]: what it needs to know, and what it decides.
@@ -128,10 +131,15 @@ impl<T> Queue<T> {
                 continue;
             }
             let Some(mut line) = self.lines.remove(&slot) else { continue };
+            let has_rivals =
+                self.is_open(slot, turn) && line.iter().filter(|waiter| waiter.yields).count() > 1;
             for waiter in mem::take(&mut line) {
                 if self.may_overtake(&waiter, turn) {
                     self.leave(&waiter, slot);
                     turn.passed.push((waiter.item, None));
+                } else if has_rivals && waiter.yields {
+                    self.leave(&waiter, slot);
+                    turn.refused.push(waiter.item);
                 } else {
                     line.push_back(waiter);
                 }

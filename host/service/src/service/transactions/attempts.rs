@@ -129,13 +129,20 @@ impl Running<'_> {
                 return Ok(Ending::Unknown);
             }
             let (heard, cause) = self.propose(&command, has_locks).await;
+            let has_yielded = self.admitted.coordinator.yields()
+                && matches!(cause, Some(ServiceError::Frozen { .. }));
             match self.admitted.coordinator.hear(heard) {
                 Next::Propose(next) => (command, has_locks) = (next, true),
-                Next::End(ending, cleanup) => {
+                Next::End(mut ending, cleanup) => {
                     if !self.stops_at("finish")
                         && let Some(permit) = self.permit.take()
                     {
                         self.transactions.clean_up_aside(cleanup, permit);
+                    }
+                    if has_yielded {
+                        let check = self.transactions.check_compares(self.admitted);
+                        let checked = Box::pin(check).await;
+                        ending = self.admitted.coordinator.hear_check(checked);
                     }
                     return match (ending, cause) {
                         (Ending::Later, Some(cause)) => Err(cause),

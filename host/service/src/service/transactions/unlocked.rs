@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, iter::zip};
 use bytes::Bytes;
 use futures::future::join_all;
 use raft_kv_plugin_kv::protocol::decode_get;
+use raft_kv_topology::transaction::Call;
 use raft_lite::Command;
 
 use super::{Admitted, Transactions};
@@ -19,11 +20,11 @@ const MAX_ROUND_BYTES: usize = 1 << 20;
 impl Transactions {
     /// None if the gets need the log, which also reports any error.
     pub(super) async fn get_without_locks(&self, admitted: &Admitted) -> Option<Vec<Bytes>> {
-        at_one_moment(|| self.get_each(admitted)).await
+        at_one_moment(|| self.get_each(admitted.coordinator.calls(), admitted)).await
     }
 
-    async fn get_each(&self, admitted: &Admitted) -> Option<Vec<Bytes>> {
-        let calls = admitted.coordinator.calls();
+    /// One round. The answers are in the order of the calls' places.
+    pub(super) async fn get_each(&self, calls: &[Call], admitted: &Admitted) -> Option<Vec<Bytes>> {
         let mut shards = BTreeMap::new();
         for call in calls {
             let route = self.owner_of(call.slot(), admitted).ok()?;

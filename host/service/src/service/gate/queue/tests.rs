@@ -3,6 +3,7 @@ use super::*;
 const WAIT: Duration = Duration::from_secs(1);
 /// The item of every `Finish`. That of a `Prepare` is its attempt.
 const FINISH: u64 = 0;
+const YIELDING: [u64; 3] = [9001, 9002, 9003];
 
 /// A shard that has applied nothing yet.
 struct Shard {
@@ -24,6 +25,7 @@ impl Shard {
             locks: locks.then_some((item, Slot(99))),
             until: self.turn.now + WAIT,
             is_patient: !locks && slots.len() == 1,
+            yields: YIELDING.contains(&item),
         };
         self.queue.arrive(waiter, &mut self.turn);
     }
@@ -82,6 +84,23 @@ fn a_prepare_that_failed_or_was_given_up_holds_nothing() {
     shard.queue.answered(shard.turn.passed[0].1.unwrap());
     shard.queue.move_lines(&mut shard.turn);
     assert_eq!((shard.passed(), shard.turn.refused), (vec![1, FINISH, 3], vec![2]));
+}
+
+#[test]
+fn rivals_yield_together_and_a_single_one_keeps_its_place() {
+    let (mut shard, [one, other, single]) = (Shard::new(), YIELDING);
+    shard.arrive(1, &[7], true);
+    shard.arrive(one, &[3, 7], true);
+    shard.arrive(2, &[7], true);
+    shard.arrive(other, &[7], true);
+    shard.arrive(3, &[3], true);
+    shard.sweep_after(Duration::ZERO);
+    assert!(shard.turn.refused.is_empty());
+    shard.finish(1, &[7]);
+    shard.arrive(single, &[7], true);
+    shard.finish(2, &[7]);
+    assert_eq!(shard.passed(), [1, FINISH, 2, 3, FINISH, single]);
+    assert_eq!(shard.turn.refused, [one, other]);
 }
 
 #[test]
