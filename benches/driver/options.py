@@ -79,7 +79,7 @@ class Options:
     """Durations are in seconds. A scenario may have defaults of its own."""
 
     programs: Path = option(REPOSITORY / "target/release", path, "folder with raft-kv and the other programs")
-    base: Path | None = option(None, path, "base, real-size, cold, objects: folder with an earlier build")
+    base: Path | None = option(None, path, "folder with an earlier build, for the scenarios that compare one")
     dir: Path | None = option(None, path, "existing folder for the temporary data (default: --programs)")
     results: Path = option(REPOSITORY / "target/results", path, "folder for each scenario's JSON")
     page: Path | None = option(None, path, "page whose sections are replaced; charts go into charts/ beside it")

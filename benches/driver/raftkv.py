@@ -43,6 +43,14 @@ def start(bench: Bench, setup: Setup = DEFAULTS) -> Cluster:
     return cluster
 
 
+def base(bench: Bench) -> Path | None:
+    """The folder of the earlier build, if there is one. The section then names that build."""
+    if folder := bench.options.base:
+        build = run([folder / "raft-kv", "--version"]).split()[1]
+        bench.note(f"**base** is an earlier build, of RaftKV {build}.")
+    return folder
+
+
 def _slots(shards: int) -> int:
     """The default of 256 if that is enough, or else four slots a shard as far as a cluster can have them."""
     return 256 if shards <= 256 else min(1 << (4 * shards - 1).bit_length(), 16384)

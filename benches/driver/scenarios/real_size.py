@@ -1,5 +1,6 @@
 """RaftKV beside etcd, and optionally an earlier build, on more data than their caches hold."""
 
+import time
 from functools import partial
 
 import etcd
@@ -67,9 +68,8 @@ def start(bench: Bench) -> dict[str, Cluster]:
             clusters["etcd"] = etcd.start(bench)
         except PeerMissing:
             raise RunError("etcd is not on the PATH: put it there, or leave it out with --systems raftkv") from None
-    if options.base:
-        clusters["base"] = raftkv.start(bench, raftkv.Setup(programs=options.base))
-        bench.note("**base** is an earlier build of RaftKV.")
+    if base := raftkv.base(bench):
+        clusters["base"] = raftkv.start(bench, raftkv.Setup(programs=base))
     return clusters
 
 
@@ -94,6 +94,22 @@ def from_page_cache(options: Options, cluster: Cluster, flags: Command, beside: 
     return load.measure_settled(options, cluster, flags, beside)
 
 
+def scan_until_indexed(bench: Bench, cluster: Cluster, flags: Command) -> None:
+    """Scans pay for the replicas' indexes of keys, which is a cost of the first ones only."""
+    began, scans, shards = time.monotonic(), 0.0, len(raftkv.shards(cluster))
+    gauge = f"\nraftkv_storage_key_indexes {shards}\n"
+
+    def are_indexed() -> bool:
+        nonlocal scans
+        scans += load.measure(cluster, 2, flags)["all_operations"] or 0
+        return all(gauge in cluster.get("/metrics", node.port) for node in cluster.nodes)
+
+    cluster.warm_page_cache()
+    cluster.wait_for(are_indexed, "the indexes of keys", 120 + bench.options.records / 2000)
+    seconds = time.monotonic() - began
+    bench.note(f"**RaftKV** first ran YCSB E until its keys were indexed: {scans:,.0f} operations in {seconds:.0f} s.")
+
+
 def measure(bench: Bench) -> None:
     options = bench.options
     # Three replicas with their logs and dead versions take about twice their records.
@@ -106,6 +122,8 @@ def measure(bench: Bench) -> None:
         if workload in options.workloads:
             measured = with_one_slot(bench, clusters) if workload == "e-one-slot" else clusters
             flags = [*flags, "--keys", keys(options, workload)]
+            if workload == "e" and "RaftKV" in clusters:
+                scan_until_indexed(bench, clusters["RaftKV"], [*flags, *load.CLIENT])
             beside = list(clusters.values())
             measure_one = load.measure_settled if workload == "large-values" else from_page_cache
             bench.interleave(

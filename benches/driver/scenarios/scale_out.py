@@ -10,6 +10,7 @@ from functools import partial
 import load
 import raftkv
 from bench import Bench
+from charts import Bar, Chart
 from cluster import Cluster
 from errors import UsageError
 from options import Options
@@ -29,9 +30,8 @@ def check(options: Options) -> None:
 
 
 def run(options: Options, cluster: Cluster, operation: str) -> Figures:
-    figures = load.measure_awake(
-        cluster, options.duration, [*load.small(options, operation, max(options.callers)), *load.CLIENT]
-    )
+    callers = max(options.callers) * len(cluster.nodes)
+    figures = load.measure_awake(cluster, options.duration, [*load.small(options, operation, callers), *load.CLIENT])
     return {**figures, "leaders": max(Counter(shard["leader"] for shard in raftkv.shards(cluster)).values())}
 
 
@@ -51,6 +51,22 @@ def measure(bench: Bench) -> None:
     )
 
 
+def chart(results: Results) -> Chart:
+    groups: dict[str, dict[str, Bar]] = {}
+    for operation in "put", "get":
+        # A chart has three colours.
+        cases = results.cases(operation)
+        for case in cases[:1] + cases[1:][-2:]:
+            if cpu := results.median(case, "busiest_cpu"):
+                rates = {
+                    "measured, all nodes on one machine": results.median(case, "rate") or 0,
+                    "projected, one core for each node": 1e6 / cpu,
+                }
+                for kind, rate in rates.items():
+                    groups.setdefault(f"{operation}: {kind}", {})[case[1]] = Bar(rate, f"{rate:,.0f}")
+    return Chart("scale-out.svg", "Throughput by the number of nodes", "Operations a second; more is better.", groups)
+
+
 def describe(results: Results) -> Section:
     options = results.options
     columns = {
@@ -65,12 +81,12 @@ def describe(results: Results) -> Section:
     }
     text = (
         f"Each cluster has {options.scale_shards} shards with three replicas, spread evenly, "
-        f"and {max(options.callers)} callers of the client library.\n"
+        f"and {max(options.callers)} callers of the client library for each node.\n"
         "All nodes share one machine, so the rate cannot grow with their number. With a machine for each node, the\n"
         "busiest node's CPU time per operation of the cluster would limit the "
-        f"rate.\n{method(results, latencies=False)}"
+        f"rate. The projection is its inverse.\n{method(results, latencies=False)}"
     )
-    return [text, grid(results, results.cases(), columns)]
+    return [text, chart(results), grid(results, results.cases(), columns)]
 
 
 SCENARIO = Scenario("scale-out", "Scaling out", measure, describe, WITH_CLIENT, check=check)

@@ -6,7 +6,9 @@ Two equal clusters differ for as long as they live, so the rounds are repeated i
 import math
 import os
 from contextlib import ExitStack
+from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from statistics import geometric_mean, mean, stdev
 
 import load
@@ -19,9 +21,11 @@ from results import Case, Results
 from scenario import WITH_CLIENT, Scenario, Section, method
 from tables import ERRORS, Column, figure, grid, system, work
 
+REPLICATED = "TLS and the cluster's users"
 
-def setups(bench: Bench) -> dict[str, Setup]:
-    folder, client = bench.folder("secrets"), bench.options.programs / "raft-kv-client"
+
+def setups(bench: Bench, folder: Path) -> dict[str, Setup]:
+    client = bench.options.programs / "raft-kv-client"
     certs, users = folder / "certs", folder / "users.toml"
     run([client, "certs", "init"], cwd=folder)
     token = run([client, "user", "add", "load", "--admin"], env={**os.environ, "RAFT_KV_AUTH_FILE": str(users)}).strip()
@@ -41,26 +45,34 @@ def setups(bench: Bench) -> dict[str, Setup]:
             folder / f"{name}.toml",
         ]
 
-    return {
+    credentials = Credentials(certs / "ca.crt", token)
+    with_file = Setup(flags=lambda name: [*tls(name), "--auth-file", users], credentials=credentials)
+    kinds = {
         "plain": Setup(),
         "TLS": Setup(flags=tls, credentials=Credentials(certs / "ca.crt")),
-        "TLS and users": Setup(
-            flags=lambda name: [*tls(name), "--auth-file", users], credentials=Credentials(certs / "ca.crt", token)
-        ),
+        "TLS and users": with_file,
+        REPLICATED: Setup(flags=tls, credentials=credentials),
     }
+    if base := raftkv.base(bench):
+        kinds["base, TLS and users"] = replace(with_file, programs=base)
+    return kinds
 
 
 def measure(bench: Bench) -> None:
-    options, kinds = bench.options, list(setups(bench).items())
+    options, folder = bench.options, bench.folder("secrets")
+    kinds = list(setups(bench, folder).items())
     flags = {
         operation: [*load.small(options, operation, max(options.callers)), *load.CLIENT] for operation in ("get", "put")
     }
     for trial in range(options.trials):
         say(f"trial {trial + 1} of {options.trials}")
         # Odd trials go backwards, so that a cluster's late flushes do not always disturb the same other one.
-        order = (kinds[trial % 3 :] + kinds[: trial % 3])[:: -1 if trial % 2 else 1]
+        first = trial % len(kinds)
+        order = (kinds[first:] + kinds[:first])[:: -1 if trial % 2 else 1]
         with ExitStack() as stack:
             clusters = {name: stack.enter_context(raftkv.start(bench, setup)) for name, setup in order}
+            run(raftkv.client(bench, clusters[REPLICATED], "user", "import", folder / "users.toml"))
+            run(raftkv.client(bench, clusters[REPLICATED], "auth", "on"))
             for cluster in clusters.values():
                 raftkv.balance(bench, cluster)
                 load.fill(cluster, flags["get"])

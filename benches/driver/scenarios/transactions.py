@@ -22,11 +22,14 @@ def measure(bench: Bench) -> None:
     systems: dict[str, tuple[Cluster, Command]] = {}
     if peer := bench.optional("etcd", etcd.start):
         systems["etcd"] = peer, [*size, "--workload", "txn-cas"]
-    for shards in options.shards:
-        ours = raftkv.start(bench, raftkv.Setup(shards=shards))
+    setups = [("RaftKV", raftkv.Setup(shards=shards)) for shards in options.shards]
+    if base := raftkv.base(bench):
+        setups.append(("base", raftkv.Setup(shards=max(options.shards), programs=base)))
+    for build, setup in setups:
+        ours = raftkv.start(bench, setup)
         raftkv.balance(bench, ours)
         for workload in "txn", "txn-cas":
-            systems[f"RaftKV, {workload}, shards: {shards}"] = ours, [*size, "--workload", workload, *load.CLIENT]
+            systems[f"{build}, {workload}, shards: {setup.shards}"] = ours, [*size, "--workload", workload, *load.CLIENT]
     bench.note("**RaftKV**: three nodes with evenly spread leaders, the key-value plugin and the client library.")
     for cluster, flags in systems.values():
         load.fill(cluster, flags)
