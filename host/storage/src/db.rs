@@ -22,11 +22,11 @@ use super::{
     garbage::Ledger,
     health::Failure,
     iterator::{RowIterator, bounded},
+    key_index::KeyIndexes,
     keys::{self, DATA_PREFIX_LEN, SessionKey},
     options::StorageOptions,
     overlay::ScanBounds,
     row_cache::{Reach, RowCache},
-    runs::Runs,
     tombstones::Litter,
     view::Found,
     write_buffer::WriteBuffer,
@@ -84,7 +84,7 @@ pub struct Storage {
     pub(super) settings: StorageOptions,
     pub(super) shares: Mutex<Shares>,
     pub(super) is_collecting: AtomicBool,
-    pub(super) runs: Runs,
+    pub(super) indexes: KeyIndexes,
     pub(super) litter: Litter,
     pub(super) disk_waits: DiskWaits,
     pub(super) failure: OnceLock<Failure>,
@@ -128,7 +128,7 @@ impl Storage {
             settings,
             shares: Mutex::default(),
             is_collecting: AtomicBool::new(false),
-            runs: Runs::default(),
+            indexes: KeyIndexes::default(),
             litter: Litter::default(),
             disk_waits: DiskWaits::default(),
             failure: OnceLock::new(),
@@ -155,10 +155,12 @@ impl Storage {
     /// Writes everything in `writes`, or nothing.
     pub fn write(&self, writes: WriteSet) -> Result<(), StorageError> {
         stop_counting();
-        let WriteSet { batch, keys, deletes, sizable, .. } = writes;
+        let WriteSet { batch, keys, data_keys, deletes, sizable, .. } = writes;
         let deleted = deletes.map(|deletes| self.measure(&deletes));
         let reach = keys.reach(batch.len());
-        self.watched(self.rows.change(reach, || self.buffer.write(&self.db, batch)))?;
+        let write =
+            || self.buffer.write(&self.db, batch, |batch| self.indexes.follow(&data_keys, batch));
+        self.watched(self.rows.change(reach, write))?;
         if let Some(deleted) = deleted {
             self.note_deleted(deleted);
         }

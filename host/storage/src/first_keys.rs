@@ -1,6 +1,6 @@
 //! Finds where a scan begins in each of many slots, with one iterator for all of them.
 
-use std::{mem, time::Instant};
+use std::mem;
 
 use raft_kv_topology::Slot;
 
@@ -32,7 +32,6 @@ impl OwnedSnapshot {
         let (Some(first), Some(last)) = (slots.first(), slots.last()) else {
             return Ok(Vec::new());
         };
-        let began = Instant::now();
         let mut bounds = ScanBounds::new(*first, from, None, false);
         bounds.end = keys::data_end(*last).to_vec();
         let mut options = bounded([&bounds.start, &bounds.end]);
@@ -62,7 +61,6 @@ impl OwnedSnapshot {
                 Err(error) => return Err(error),
             });
         }
-        self.storage().runs.note_seeks(began.elapsed());
         Ok(keys)
     }
 }

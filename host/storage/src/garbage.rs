@@ -237,6 +237,9 @@ impl Storage {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         self.db.compact_range_opt(Some(low), Some(high), &options);
+        if let Some([low, high]) = self.indexes.used_bounds() {
+            self.db.compact_range_opt(Some(low), Some(high), &options);
+        }
     }
 
     /// Ends a sweep that is under way, and all later flushes and compactions. For a node that stops.
@@ -246,7 +249,7 @@ impl Storage {
 }
 
 /// The slots that have stored keys with `low <= key < high`.
-fn slots_between(low: &[u8], high: &[u8]) -> SlotRange {
+pub(super) fn slots_between(low: &[u8], high: &[u8]) -> SlotRange {
     let end = keys::slot_in(high).0 + u32::from(high.len() > size_of::<u16>());
     SlotRange { start: Slot(keys::slot_in(low).0.min(MAX_SLOTS)), end: Slot(end.min(MAX_SLOTS)) }
 }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! slot (2 bytes, big endian, below 0xFE00) | space (1 byte) | the plugin's key
+//! 0xFE00 | 6 | a row of a key index, which is a cache (`key_index`)
 //! 0xFFFF | kind (1 byte) | group (8 bytes, big endian)
 //! 0xFFFF | 'm' | 0 (8 bytes) | the key of a row of the cluster's state
 //! ```

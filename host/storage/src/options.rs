@@ -16,7 +16,7 @@ const BURST_BYTES: usize = 96 << 20;
 /// The least size of the level below level 0, on a disk with room for it.
 const BASE_LEVEL_BYTES: u64 = 128 << 20;
 /// The files of level 0 that start a compaction.
-pub(super) const FILES_OF_LEVEL_0: u64 = 4;
+const FILES_OF_LEVEL_0: u64 = 4;
 /// Files that RocksDB keeps open at most.
 const MOST_OPEN_FILES: u64 = 1024;
 /// RocksDB's own log has this many files, each of this size.

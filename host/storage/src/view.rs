@@ -72,7 +72,7 @@ pub struct OwnedSnapshot {
     /// The rows that were buffered over `snapshot`.
     buffered: Arc<BufferedRows>,
     /// Noted before the snapshot was taken.
-    before: Moment,
+    pub(super) before: Moment,
     pin: Option<FilePin>,
     storage: Arc<Storage>,
 }

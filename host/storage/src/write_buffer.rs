@@ -189,13 +189,23 @@ impl WriteBuffer {
     }
 
     /// Writes all of a batch or nothing. A [`Batch::Direct`] bypasses the buffer, and so does one that is too large.
-    pub(super) fn write(&self, db: &DB, mut batch: Batch) -> Result<(), rocksdb::Error> {
+    /// No other write or spill comes between `complete` and this write.
+    pub(super) fn write(
+        &self,
+        db: &DB,
+        mut batch: Batch,
+        complete: impl FnOnce(&mut Batch),
+    ) -> Result<(), rocksdb::Error> {
+        let _writing = self.writing.lock();
+        complete(&mut batch);
         let fits = |bytes: usize, rows: usize| bytes.max(rows * BYTES_PER_ROW) <= self.most_bytes;
         let batch = match &batch {
             Batch::Small(small) if fits(small.bytes.len(), small.places.len()) => small,
-            _ => return self.write_directly(db, mem::take(batch.bypass())),
+            _ => {
+                self.spill_while_writing(db)?;
+                return db.write_opt(mem::take(batch.bypass()), &self.options);
+            }
         };
-        let _writing = self.writing.lock();
         // Rows that were read are spilled, so that each is copied and sorted at most once.
         let is_unread =
             |rows: &Arc<BufferedRows>| Arc::strong_count(rows) == 1 && rows.sorted.get().is_none();
@@ -207,12 +217,6 @@ impl WriteBuffer {
         }
         Arc::make_mut(&mut self.rows.write()).append(batch);
         Ok(())
-    }
-
-    fn write_directly(&self, db: &DB, batch: WriteBatch) -> Result<(), rocksdb::Error> {
-        let _writing = self.writing.lock();
-        self.spill_while_writing(db)?;
-        db.write_opt(batch, &self.options)
     }
 
     /// Moves all rows into the database. They stay here if that fails.

@@ -4,7 +4,8 @@ use raft_kv_topology::{ApplyState, ShardRecord, Slot, meta::ChangedRows};
 use raft_lite::{GroupId, ReplicaId};
 
 use super::{
-    garbage::Deletes,
+    garbage::{Deletes, slots_between},
+    key_index::DataKeys,
     keys::{self, SessionKey},
     options::LEAST_BLOB_BYTES,
     row_cache::WrittenKeys,
@@ -17,6 +18,7 @@ pub struct WriteSet {
     /// It bypasses the write buffer if it deletes a range or a plugin's key, or has a row that no command writes.
     pub(super) batch: Batch,
     pub(super) keys: WrittenKeys,
+    pub(super) data_keys: DataKeys,
     pub(super) deletes: Option<Box<Deletes>>,
     pub(super) sizable: Vec<SizableRow>,
     row_bytes: u64,
@@ -62,6 +64,7 @@ impl WriteSet {
 
     fn push(&mut self, key: &[u8], write: Write<'_>) {
         self.keys.note(key);
+        self.data_keys.note(key, write.is_some());
         self.row_bytes += (key.len() + write.map_or(0, <[u8]>::len)) as u64;
         if !keys::is_written_by_commands(key) {
             self.batch.bypass();
@@ -71,6 +74,7 @@ impl WriteSet {
 
     pub(super) fn delete_range(&mut self, low: &[u8], high: &[u8]) {
         self.batch.bypass().delete_range(low, high);
+        self.data_keys.note_cleared(slots_between(low, high));
         self.deletes.get_or_insert_default().add_range(low, high);
     }
 

@@ -19,6 +19,7 @@ mod points;
 mod refusals;
 mod replication;
 mod scan;
+mod short_scans;
 mod stuck;
 mod support;
 mod zones;

@@ -2,6 +2,7 @@
 
 mod locked;
 mod rows;
+mod scans;
 
 use std::{
     ops::ControlFlow,
@@ -22,8 +23,8 @@ use super::{
 };
 use crate::{
     storage::{
-        ApplyState, FirstKey, Overlay, OwnedSnapshot, ReadView, ScanBounds, ShardDescriptor, Slot,
-        Storage, StorageError,
+        ApplyState, Overlay, OwnedSnapshot, ReadView, ScanBounds, ShardDescriptor, Slot, Storage,
+        StorageError,
     },
     wasm::{Call, Executor, HostError, PluginResult, QueryResult, Seed},
 };
@@ -233,32 +234,6 @@ impl ShardReader {
         }
         self.check_present()?;
         Ok((applied, hash, keys))
-    }
-
-    /// For each of some ascending slots, the least key from `from` on that a scan of the key-value store could
-    /// give. It may be that of an expired value.
-    pub fn first_keys(&self, slots: &[Slot], from: &[u8]) -> Result<Vec<FirstKey>, QueryError> {
-        let record = &self.shard.record;
-        let is_known = is_shipped_kv(&record.plugin) && !record.is_restoring();
-        let (ReadView::Snapshot(snapshot), true) = (&self.view, is_known) else {
-            return Ok(vec![FirstKey::Unknown; slots.len()]);
-        };
-        let keys = snapshot.first_keys(slots, from)?;
-        self.check_present()?;
-        Ok(keys)
-    }
-
-    /// Those of some slots in which the key-value store may have a value with a deadline. A shipped one that
-    /// takes wakes has set one there, and reading that row costs far less than a query of its index.
-    pub fn slots_with_deadlines(&self, slots: &[Slot]) -> Result<Vec<Slot>, QueryError> {
-        if !is_shipped_kv(&self.shard.record.plugin) || !self.shard.takes_wakes() {
-            return Ok(slots.to_vec());
-        }
-        let (overlay, mut found) = (Overlay::new(self.view.clone()), Vec::new());
-        for slot in slots {
-            found.extend(overlay.wake_time(*slot)?.map(|_| *slot));
-        }
-        Ok(found)
     }
 
     /// Call after reading. When a replica is removed or loses slots, files are deleted from under

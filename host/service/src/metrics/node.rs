@@ -86,6 +86,8 @@ pub struct StorageFigures {
     pub is_stalled: bool,
     /// Estimated bytes of deleted rows whose space was not reclaimed yet.
     pub deleted_bytes: u64,
+    /// Replicas that have an index of keys.
+    pub key_indexes: usize,
     /// Sessions and their results in memory.
     pub session_cache_items: usize,
     /// Bytes of snapshots received since the start.
@@ -344,6 +346,8 @@ impl StorageFigures {
         page.gauge("raftkv_storage_write_stalled", help).set(u8::from(self.is_stalled));
         let help = "Estimated bytes of deleted rows whose space was not reclaimed yet";
         page.gauge("raftkv_storage_deleted_bytes", help).set(self.deleted_bytes);
+        let help = "Replicas on this node whose keys are indexed for short scans";
+        page.gauge("raftkv_storage_key_indexes", help).set(self.key_indexes);
         let help = "Sessions of clients, and results kept for their retries, in memory";
         page.gauge("raftkv_session_cache_items", help).set(self.session_cache_items);
         let help = "Bytes of snapshots received from other nodes";

@@ -93,7 +93,7 @@ impl Reclaimer {
             self.collector.step(&self.watched, is_full);
         }
         if let Err(error) = self.watched.storage.merge_runs(!is_full) {
-            tracing::warn!("cannot merge the newest files of the database: {error}");
+            tracing::warn!("cannot index the keys for short scans: {error}");
         }
         if is_full && self.trimmed.is_none_or(|at| at.elapsed() >= TRIM_EVERY) {
             self.trim_logs();

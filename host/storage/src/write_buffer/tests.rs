@@ -242,7 +242,7 @@ fn rows_stay_buffered_when_a_spill_fails() {
     let write = |key: &[u8]| {
         let mut batch = Batch::default();
         batch.push(key, Some(b"value"));
-        buffer.write(&storage.db, batch).is_ok()
+        buffer.write(&storage.db, batch, |_| {}).is_ok()
     };
     assert_eq!([b"a", b"b", b"c"].map(|key| write(key)), [true, true, false]);
     let has = |key: &[u8]| buffer.read(|rows| rows.get(key).is_some());

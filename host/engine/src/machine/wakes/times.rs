@@ -7,7 +7,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
 };
 
 use parking_lot::Mutex;
@@ -41,6 +41,8 @@ pub struct WakeTimes {
     cost: Mutex<WakeCost>,
     measures_growth: AtomicBool,
     measures_quota: AtomicBool,
+    /// The index after a state in which a scan has found no wake time in any slot.
+    pub(in crate::machine) none_before: AtomicU64,
 }
 
 #[derive(Default)]

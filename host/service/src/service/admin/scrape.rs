@@ -48,6 +48,10 @@ impl AdminFront {
             shards_at_risk: view.shards_at_risk.len(),
             is_meta_at_risk: view.meta_at_risk,
         });
+        let indexed = table
+            .shards()
+            .iter()
+            .filter(|route| self.machine.storage().has_key_index(&route.slots));
         let figures = NodeFigures {
             node_id: self.info.node_id.clone(),
             cluster_id: self.info.cluster_id.clone(),
@@ -85,6 +89,7 @@ impl AdminFront {
                 background_errors: self.machine.storage().background_errors(),
                 is_stalled: self.machine.storage().is_stalled(),
                 deleted_bytes: self.machine.storage().deleted_bytes(),
+                key_indexes: indexed.count(),
                 session_cache_items: session_cache_items(),
                 snapshot_received_bytes: self.network.received_bytes(),
             },

@@ -10,6 +10,7 @@
 
 mod chunks;
 mod expiring;
+mod indexed;
 mod local;
 
 use std::{
@@ -72,6 +73,14 @@ impl ScanRequest {
         let space = Arc::clone(routing.table().keyspace(self.keyspace)?);
         self.caller.map_or(Ok(()), |caller| caller.check_scan(&space.name, &self.prefix))?;
         Ok(space)
+    }
+
+    /// The least key that it may return.
+    fn start(&self) -> Vec<u8> {
+        match !self.after.is_empty() && self.after >= self.prefix {
+            true => [&self.after, &[0][..]].concat(),
+            false => self.prefix.to_vec(),
+        }
     }
 
     fn options(&self) -> CallOptions {
@@ -375,6 +384,7 @@ impl KvFront {
         let mut reader = open().await?;
         if request.consistency == Consistency::Linearizable
             && self.router.proposals.lags(reader.time_ms(), moved_on).await
+            && !reader.has_no_deadlines()
         {
             // Advance the time before the first pair, because a scan keeps its snapshot.
             let expiring;

@@ -4,6 +4,7 @@
 //! chunks, in key order, from one snapshot of its shard; the slots' chunks are merged, and
 //! only a chunk that ran empty is read on. A slot's first chunk waits until the merge reaches the slot's
 //! first key, so a short scan calls the plugin only for the slots that it has pairs of.
+//! It reads no chunk at all if the replicas' indexes of keys serve it (`indexed`).
 
 use std::{
     cmp::Reverse,
@@ -16,7 +17,7 @@ use bytes::Bytes;
 use raft_kv_plugin_kv::protocol;
 use raft_lite::Rejection;
 
-use super::{PAGE_BYTES, PAGE_PAIRS, Pair, ScanRequest, chunks::ChunkSize};
+use super::{PAGE_BYTES, PAGE_PAIRS, Pair, ScanRequest, chunks::ChunkSize, indexed};
 use crate::{
     machine::{Query, QueryError, QueryReply, ShardReader},
     service::{
@@ -43,8 +44,10 @@ pub(super) struct LocalScan {
     slots: Vec<SlotScan>,
     /// The first pair of each slot that has one, and the first key of each that waits; least key first.
     heads: BinaryHeap<Reverse<(Bytes, usize)>>,
-    /// Whether the slots' first keys were looked up.
-    has_begun: bool,
+    /// Each shard's slots, until the chunks begin.
+    unread: Vec<Vec<Slot>>,
+    /// The most pairs for which an index would pay. None after the first page.
+    short_pairs: Option<usize>,
     left: u64,
     chunk_size: ChunkSize,
     page_began: Instant,
@@ -90,29 +93,19 @@ impl LocalScan {
         parts: Vec<(ShardReader, Vec<Slot>)>,
         answers: &Answers,
     ) -> Self {
-        let mut slots = Vec::new();
-        let mut shards = Vec::new();
-        for (shard, (reader, owned)) in parts.into_iter().enumerate() {
-            shards.push(reader);
-            slots.extend(owned.into_iter().map(|slot| SlotScan {
-                slot,
-                shard,
-                chunk: VecDeque::new(),
-                after: request.after.clone(),
-                more: true,
-                waits: false,
-            }));
-        }
+        let short_pairs = indexed::most_pairs(&parts);
+        let (shards, unread): (Vec<_>, Vec<Vec<Slot>>) = parts.into_iter().unzip();
         let left = request.limit.unwrap_or(u64::MAX);
-        let chunk_size = ChunkSize::new(slots.len(), left);
+        let chunk_size = ChunkSize::new(unread.iter().map(Vec::len).sum(), left);
         let heads = BinaryHeap::new();
         let share = answers.share(0);
         LocalScan {
             request,
             shards,
-            slots,
+            slots: Vec::new(),
             heads,
-            has_begun: false,
+            unread,
+            short_pairs,
             left,
             chunk_size,
             page_began: Instant::now(),
@@ -129,7 +122,7 @@ impl LocalScan {
 
     /// Whether no pairs follow those returned.
     pub(super) fn is_exhausted(&self) -> bool {
-        self.slots.iter().all(|slot| slot.chunk.is_empty() && !slot.more)
+        self.unread.is_empty() && self.slots.iter().all(|slot| slot.chunk.is_empty() && !slot.more)
     }
 
     /// The key up to which all slots without a waiting pair were read. Later pairs have to wait.
@@ -147,11 +140,43 @@ impl LocalScan {
     /// values.
     pub(super) fn next_page(&mut self) -> Result<Vec<Pair>, ServiceError> {
         self.page_began = Instant::now();
-        if !mem::replace(&mut self.has_begun, true) && self.slots.len() > 1 {
-            self.find_first_keys()?;
+        let Some(most) = self.short_pairs.take() else { return self.merge_chunks(Vec::new()) };
+        let (mut page, rest) = indexed::read(&self.shards, &self.request, most)?;
+        self.left -= page.len() as u64;
+        if let Some(last) = page.last() {
+            self.request.after = last.key.clone();
         }
-        let mut page = Vec::new();
-        let mut bytes = 0;
+        match rest {
+            indexed::Rest::Nothing => self.unread.clear(),
+            indexed::Rest::BeyondLimit => {}
+            indexed::Rest::Unknown => page = self.merge_chunks(page)?,
+        }
+        if page.len() <= most && (self.left == 0 || self.is_exhausted()) {
+            self.shards.iter().for_each(ShardReader::note_short_scan);
+        }
+        Ok(page)
+    }
+
+    fn begin_chunks(&mut self) -> Result<(), ServiceError> {
+        for (shard, owned) in mem::take(&mut self.unread).into_iter().enumerate() {
+            self.slots.extend(owned.into_iter().map(|slot| SlotScan {
+                slot,
+                shard,
+                chunk: VecDeque::new(),
+                after: self.request.after.clone(),
+                more: true,
+                waits: false,
+            }));
+        }
+        if self.slots.len() > 1 { self.find_first_keys() } else { Ok(()) }
+    }
+
+    /// Fills a page from the slots' chunks.
+    fn merge_chunks(&mut self, mut page: Vec<Pair>) -> Result<Vec<Pair>, ServiceError> {
+        if !self.unread.is_empty() {
+            self.begin_chunks()?;
+        }
+        let mut bytes: usize = page.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
         let mut chunks = 0;
         while chunks < FRUITLESS_CHUNKS {
             let slots = 0..self.slots.len();
@@ -184,7 +209,7 @@ impl LocalScan {
                 }
                 continue;
             }
-            if page.len() == PAGE_PAIRS || self.left == 0 {
+            if page.len() >= PAGE_PAIRS || self.left == 0 {
                 break;
             }
             let Some(row) = self.slots[place].chunk.front() else {
@@ -208,11 +233,7 @@ impl LocalScan {
 
     /// Ends the slots that have no key with the prefix, and has the others wait for their first one.
     fn find_first_keys(&mut self) -> Result<(), ServiceError> {
-        let ScanRequest { prefix, after, .. } = &self.request;
-        let from = match !after.is_empty() && after >= prefix {
-            true => [after, &[0][..]].concat(),
-            false => prefix.to_vec(),
-        };
+        let (prefix, from) = (&self.request.prefix, self.request.start());
         let mut place = 0;
         for of_shard in self.slots.chunk_by_mut(|one, other| one.shard == other.shard) {
             let slots: Vec<Slot> = of_shard.iter().map(|slot| slot.slot).collect();
@@ -254,25 +275,11 @@ impl LocalScan {
     /// Reads a value that was too long to buffer, from the same snapshot.
     fn read_value(&self, place: usize, key: &[u8]) -> Result<Bytes, ServiceError> {
         let slot = &self.slots[place];
-        let request = protocol::Query::Get { key }.encode().into();
-        let queries = [Query { slot: slot.slot, request, key: None, caller: None }];
-        let response = self.answers(slot.shard, &queries)?.pop().unwrap_or_default();
+        let queries = [get_of(key, slot.slot)];
+        let response = responses(&self.shards[slot.shard], &queries)?.pop().unwrap_or_default();
         let found = protocol::decode_get(&response).map_err(ServiceError::foreign_response)?;
         let gone = || ServiceError::Internal("a snapshot lost a value".to_owned());
         Ok(response.slice(found.ok_or_else(gone)?.value))
-    }
-
-    /// The plugin's responses to queries of one shard: to all, or to the first ones if they are large.
-    fn answers(&self, shard: usize, queries: &[Query]) -> Result<Vec<Bytes>, ServiceError> {
-        let replies = self.shards[shard].query(queries, false).map_err(of_query)?;
-        let response = |reply| match reply {
-            QueryReply::Done(result) => Ok(result?),
-            QueryReply::SlotNotOwned | QueryReply::TooLong => {
-                let text = "a snapshot does not own its shard's slots";
-                Err(ServiceError::Internal(text.to_owned()))
-            }
-        };
-        replies.replies.into_iter().map(response).collect()
     }
 
     /// Reads the next chunk of slots whose chunk ran empty.
@@ -283,7 +290,7 @@ impl LocalScan {
             let mut left = &of_shard[..];
             while !left.is_empty() {
                 let queries: Vec<Query> = left.iter().map(|place| self.query(*place)).collect();
-                let responses = self.answers(shard, &queries)?;
+                let responses = responses(&self.shards[shard], &queries)?;
                 let (read, later) = left.split_at(responses.len());
                 for (place, response) in read.iter().zip(responses) {
                     self.take_chunk(*place, &response)?;
@@ -347,8 +354,28 @@ impl SlotScan {
     }
 }
 
+pub(super) fn get_of(key: &[u8], slot: Slot) -> Query {
+    Query { slot, request: protocol::Query::Get { key }.encode().into(), key: None, caller: None }
+}
+
+/// The plugin's responses to queries of one shard: to all, or to the first ones if they are large.
+pub(super) fn responses(
+    shard: &ShardReader,
+    queries: &[Query],
+) -> Result<Vec<Bytes>, ServiceError> {
+    let replies = shard.query(queries, false).map_err(of_query)?;
+    let response = |reply| match reply {
+        QueryReply::Done(result) => Ok(result?),
+        QueryReply::SlotNotOwned | QueryReply::TooLong => {
+            let text = "a snapshot does not own its shard's slots";
+            Err(ServiceError::Internal(text.to_owned()))
+        }
+    };
+    replies.replies.into_iter().map(response).collect()
+}
+
 /// The replica may have gone meanwhile, and with it files that the snapshot needs.
-fn of_query(error: QueryError) -> ServiceError {
+pub(super) fn of_query(error: QueryError) -> ServiceError {
     match error {
         QueryError::NoShard(_) => ServiceError::of_rejection(Rejection::SlotNotOwned, ""),
         QueryError::Frozen => ServiceError::of_rejection(Rejection::Frozen, ""),
