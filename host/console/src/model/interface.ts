@@ -35,7 +35,8 @@ interface Post {
   operationId: string;
   tags?: string[];
   description: string;
-  requestBody: { content: { "application/json": { schema: Schema } } };
+  /** Every method has one, and the routes that retry runs have none. */
+  requestBody?: { content: { "application/json": { schema: Schema } } };
 }
 
 export interface Argument {
@@ -67,7 +68,7 @@ export interface Method {
 /** `type` is empty for the main type. */
 export function methodsOf({ paths, components }: Description, type: string): Method[] {
   return Object.values(paths).flatMap(({ get, post }) => {
-    if (!post || (post.tags?.[0] ?? "") !== type) return [];
+    if (!post?.requestBody || (post.tags?.[0] ?? "") !== type) return [];
     const all = membersOf(post.requestBody.content["application/json"].schema, [], components.schemas);
     return { name: post.operationId, description: post.description, isQuery: Boolean(get), arguments: all };
   });
