@@ -60,7 +60,7 @@ impl Store {
 
     /// As in etcd, this needs no leader.
     pub async fn status(&self) -> Result<api::StatusResponse, Status> {
-        let reply = self.query(&Request::Status(()), Consistency::Stale).await?;
+        let reply = self.query_serializable(&Request::Status(())).await?;
         let routing = &self.front.routing;
         let (raft_term, index) = routing.term_and_index(&self.route).unwrap_or_default();
         let leader = routing.leader_of(&self.route).filter(|_| routing.has_leader(&self.route));

@@ -69,6 +69,8 @@ pub(crate) struct Tenant {
     pub generation: AtomicU64,
     /// When Kubernetes' compaction marker was last exempted from the quota.
     pub marked: Mutex<Option<Instant>>,
+    /// When a write through this node was last acknowledged, unless its replica is known to have it.
+    pub last_write: Mutex<Option<Instant>>,
     pub long_work: LongWork,
     pub turns: kv::Turns,
     pub exports: snapshot::Turns,

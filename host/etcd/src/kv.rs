@@ -114,6 +114,9 @@ impl Store {
         let request = Request::Txn(txn);
         let reply = match may_write {
             true => self.apply(&request, effect).await?,
+            false if consistency == Consistency::Stale => {
+                Box::pin(self.query_serializable(&request)).await?
+            }
             false => self.query(&request, consistency).await?,
         };
         let Request::Txn(txn) = request else { unreachable!("it was just made") };

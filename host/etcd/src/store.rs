@@ -5,6 +5,7 @@
 
 mod hold;
 mod jobs;
+mod serializable;
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -177,7 +178,10 @@ impl Store {
         loop {
             let options = WriteOptions { call, once: Some(write.once(not_after_ms)) };
             match self.front.router.apply(ROUTING_KEY, command.clone(), options).await {
-                Ok(reply) => return Ok(reply),
+                Ok(reply) => {
+                    *self.tenant.last_write.lock() = Some(Instant::now());
+                    return Ok(reply);
+                }
                 Err(ServiceError::OutcomeUnknown { .. }) => is_unknown = true,
                 Err(error @ (ServiceError::Plugin { .. } | ServiceError::AnswerNotKept)) => {
                     return Err(status_of(error));

@@ -10,7 +10,7 @@ mod watches;
 use std::net::SocketAddr;
 
 use etcd_client::{WatchFilterType, WatchOptions, WatchStream};
-use raft_kv_tests::{Etcd, generator, http::Connection};
+use raft_kv_tests::{Etcd, Node, generator, http::Connection};
 use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
 use serde_json::{Value, json};
 
@@ -246,8 +246,21 @@ async fn events_before(stream: &mut WatchStream, revision: i64) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs other tools: scripts/test-etcd.sh"]
 async fn random_requests_get_the_answers_and_events_of_etcd() {
-    let (etcd, node) = (Etcd::start(), node());
-    let addresses = [etcd.address(), etcd_address(&node)];
+    compare_random_requests(&node()).await;
+}
+
+/// A member of etcd applies a write before it answers, so even its serializable reads show that write.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs other tools: scripts/test-etcd.sh"]
+async fn a_follower_gives_the_answers_and_events_of_etcd() {
+    let cluster = cluster(|_| String::new());
+    let follower = (cluster.leader_of("one.0").await + 1) % cluster.size();
+    compare_random_requests(cluster.node(follower)).await;
+}
+
+async fn compare_random_requests(node: &Node) {
+    let etcd = Etcd::start();
+    let addresses = [etcd.address(), etcd_address(node)];
     let mut both = Both(addresses.map(|address| Connection::open(address).unwrap()));
     let mut requests = Requests { random: generator(), revision: 1, compacted: 0 };
     let (mut errors, mut events) = (0, 0);

@@ -8,6 +8,7 @@ mod auth;
 mod clients;
 mod differential;
 mod faults;
+mod followers;
 mod isolation;
 mod kubernetes;
 mod large_writes;
