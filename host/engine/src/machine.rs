@@ -128,7 +128,7 @@ use sessions::Sessions;
 pub use sessions::{MAX_KEPT_BYTES, MAX_OUTCOMES, row_after, session_cache_items};
 pub use shipped::{
     BASE_PLUGIN, DEFAULT_PLUGIN, PREVIOUS_DEFAULT_PLUGIN, SHIPPED_PLUGINS, embedded_plugins,
-    shipped_plugin,
+    is_shipped_kv, shipped_plugin,
 };
 use signal::Signal;
 use sizes::{Size, Sizes};

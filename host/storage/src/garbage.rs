@@ -193,23 +193,28 @@ impl Storage {
 
     /// Bytes of the rows that were deleted since the last sweep began, as estimated.
     pub fn deleted_bytes(&self) -> u64 {
-        self.ledger.lock().deleted.bytes
+        self.ledger.lock().deleted.bytes.saturating_add(self.indexes.dead_bytes())
     }
 
     /// The deleted rows that a sweep would free. This may read the indexes of some files.
     pub fn garbage(&self) -> Garbage {
         let deleted = self.ledger.lock().deleted;
-        let Some([low, high]) = deleted.bounds() else { return Garbage::default() };
-        let stored = self.live_bytes();
+        let (bounds, of_indexes) = (deleted.bounds(), self.indexes.dead_bytes());
+        if bounds.is_none() && of_indexes == 0 {
+            return Garbage::default();
+        }
+        let stored = self.live_bytes().saturating_sub(of_indexes);
         let mut live = stored.saturating_sub(deleted.bytes);
         if live < self.settings.compaction_bytes {
             // Deleted rows are counted uncompressed.
-            let share = deleted.bytes as f64 / self.uncompressed_bytes().max(stored).max(1) as f64;
+            let uncompressed = self.uncompressed_bytes().saturating_sub(of_indexes);
+            let share = deleted.bytes as f64 / uncompressed.max(stored).max(1) as f64;
             live = stored.saturating_sub((stored as f64 * share) as u64);
         }
         Garbage {
-            bytes: deleted.bytes,
-            among_bytes: self.bytes_between(&low, &high),
+            bytes: deleted.bytes.saturating_add(of_indexes),
+            among_bytes: bounds.map_or(0, |[low, high]| self.bytes_between(&low, &high))
+                + of_indexes,
             needs_bytes: live.min(self.settings.compaction_bytes),
         }
     }
@@ -233,11 +238,13 @@ impl Storage {
     /// An error shows in [`Storage::failure`].
     pub fn sweep(&self) {
         let deleted = mem::take(&mut self.ledger.lock().deleted);
-        let Some([low, high]) = deleted.bounds() else { return };
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
-        self.db.compact_range_opt(Some(low), Some(high), &options);
-        if let Some([low, high]) = self.indexes.used_bounds() {
+        let slots = deleted.bounds().map(|[low, high]| slots_between(&low, &high));
+        for [low, high] in self.indexes.begin_sweep(slots.as_slice()) {
+            self.db.compact_range_opt(Some(low), Some(high), &options);
+        }
+        if let Some([low, high]) = deleted.bounds() {
             self.db.compact_range_opt(Some(low), Some(high), &options);
         }
     }

@@ -17,7 +17,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
+        atomic::{AtomicI64, AtomicU64, Ordering::Relaxed},
     },
 };
 
@@ -25,10 +25,11 @@ use parking_lot::{Mutex, RwLock};
 use raft_kv_topology::{Slot, SlotRange, count, overlap};
 
 use super::{
-    OwnedSnapshot, Storage, StorageError,
+    OwnedSnapshot, ScanBounds, Storage, StorageError,
     iterator::{RowIterator, bounded},
     keys,
     row_cache::Moment,
+    tombstones::{Litter, counted},
     write_buffer::Batch,
 };
 
@@ -61,7 +62,8 @@ pub(super) struct KeyIndexes {
     bypassing: RwLock<()>,
     /// Held during upkeep. None until the rows of earlier processes are deleted.
     next_id: Mutex<Option<u64>>,
-    has_written: AtomicBool,
+    /// The size of the deleted indexes that no sweep has freed yet.
+    dead_bytes: AtomicU64,
 }
 
 /// The plugins' keys that one write changes. An index may begin after they were noted.
@@ -116,9 +118,22 @@ impl KeyIndexes {
         change()
     }
 
-    /// The bounds of all indexes' rows, if this process has written or deleted any.
-    pub(super) fn used_bounds(&self) -> Option<[[u8; 3]; 2]> {
-        self.has_written.load(Relaxed).then_some(rows::ALL)
+    pub(super) fn dead_bytes(&self) -> u64 {
+        self.dead_bytes.load(Relaxed)
+    }
+
+    /// The rows that a sweep of these slots compacts too: those of their indexes, and of the deleted ones.
+    pub(super) fn begin_sweep(&self, slots: &[SlotRange]) -> Vec<[impl AsRef<[u8]> + use<>; 2]> {
+        let (mut kept, has_dead) = (self.all(), self.dead_bytes.swap(0, Relaxed) > 0);
+        kept.sort_by_key(|index| index.id);
+        let (mut ids, mut next) = (Vec::new(), 0);
+        for index in kept {
+            ids.extend((has_dead && next < index.id).then_some([next, index.id]));
+            next = index.id + 1;
+            ids.extend(overlap(&index.slots, slots).then_some([index.id, next]));
+        }
+        ids.extend(has_dead.then_some([next, u64::MAX]));
+        ids.into_iter().map(|ids| ids.map(rows::head)).collect()
     }
 
     fn retire(&self, slots: &[SlotRange]) {
@@ -177,18 +192,32 @@ pub enum IndexedKey {
 }
 
 /// The keys of some slots in a snapshot, in order.
-pub struct KeyWalk<'a>(RowIterator<'a>);
+pub struct KeyWalk<'a> {
+    rows: RowIterator<'a>,
+    bounds: ScanBounds,
+    litter: &'a Litter,
+    steps: u64,
+    tombstones: u64,
+}
+
+impl Drop for KeyWalk<'_> {
+    fn drop(&mut self) {
+        let reached = self.rows.key().unwrap_or(&self.bounds.end);
+        self.litter.note([&self.bounds.start, reached], self.steps, self.tombstones);
+    }
+}
 
 impl KeyWalk<'_> {
     pub fn step(&mut self) -> Result<IndexedKey, StorageError> {
-        let key = match self.0.row() {
+        let key = match self.rows.row() {
             Ok(Some((row, _))) => rows::decode(row),
             Ok(None) => return Ok(IndexedKey::End),
             Err(error) if error.is_incomplete() => None,
             Err(error) => return Err(error),
         };
         let Some((key, slot)) = key else { return Ok(IndexedKey::Unknown) };
-        self.0.advance();
+        self.steps += 1;
+        self.tombstones += counted(|| self.rows.advance()).1;
         Ok(IndexedKey::At(key, slot))
     }
 }
@@ -207,7 +236,8 @@ impl OwnedSnapshot {
         let bounds = rows::bounds(index.id, prefix, from)?;
         let mut options = bounded([&bounds.start, &bounds.end]);
         options.set_max_skippable_internal_keys(MOST_SKIPPED);
-        Some(KeyWalk(self.iterate(&bounds, options)))
+        let (rows, tombstones) = counted(|| self.iterate(&bounds, options));
+        Some(KeyWalk { rows, bounds, litter: &self.storage().litter, steps: 0, tombstones })
     }
 }
 

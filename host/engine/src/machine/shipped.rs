@@ -50,7 +50,7 @@ pub fn shipped_plugin(id: &PluginId) -> Option<&'static [u8]> {
 
 /// Whether this is a shipped key-value store. Those keep each value in the row of its key; another plugin of
 /// that name may not.
-pub(super) fn is_shipped_kv(id: &PluginId) -> bool {
+pub fn is_shipped_kv(id: &PluginId) -> bool {
     static IDS: LazyLock<Vec<PluginId>> = LazyLock::new(|| {
         let stores = embedded_plugins().filter(|(name, _)| *name == "kv");
         stores.map(|(_, module)| ModuleHash::of(module).0).collect()

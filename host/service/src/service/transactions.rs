@@ -42,7 +42,11 @@ use super::{
     routing::ShardRoute,
 };
 use crate::{
-    bounds::Bound, machine::Machine, metrics::OperationKind, storage::Slot, wasm::without_visitor,
+    bounds::Bound,
+    machine::{Machine, is_shipped_kv},
+    metrics::OperationKind,
+    storage::Slot,
+    wasm::without_visitor,
 };
 
 /// The most attempts across shards that a node coordinates at once.
@@ -332,6 +336,7 @@ impl Transactions {
         let mut coordinator = Coordinator::new(options.keyspace, routed, session);
         if operation == OperationKind::Atomic
             && self.meta.level() >= FeatureLevel::SAFETY
+            && is_shipped_kv(&home.module)
             && compares::are_worth_a_check(coordinator.calls())
         {
             coordinator.allow_yields();

@@ -179,3 +179,36 @@ fn long_keys_and_many_tombstones_end_only_the_walks_that_meet_them() {
     }
     assert_eq!(listed(&storage, b"l"), Some(Vec::new()));
 }
+
+#[test]
+fn a_full_disk_gets_the_space_of_an_index_back() {
+    let folder = TempDir::new().unwrap();
+    let storage = open(&folder);
+    let compacted_bytes = || {
+        storage.flush().unwrap();
+        storage.db.compact_range(None::<&[u8]>, None::<&[u8]>);
+        storage.live_bytes()
+    };
+    storage.write(puts(0..50_000)).unwrap();
+    let data = compacted_bytes();
+    build(&storage, WHOLE);
+    let index = compacted_bytes() - data;
+    storage.merge_runs(false).unwrap();
+    let (garbage, margin) = (storage.garbage(), index / 4);
+    assert!(garbage.bytes.abs_diff(index) < margin, "{garbage:?} for {index}");
+    assert!(garbage.needs_bytes < data + margin, "{garbage:?} for {data}");
+    storage.sweep();
+    assert!(storage.live_bytes() < data + margin && storage.deleted_bytes() == 0);
+}
+
+#[test]
+fn walks_have_their_tombstones_purged() {
+    let folder = TempDir::new().unwrap();
+    let (storage, mut writes) = (open(&folder), puts([u32::MAX]));
+    build(&storage, WHOLE);
+    (0..2 * MOST_SKIPPED).for_each(|n| writes.delete(&data_key(Slot(2), &n.to_be_bytes())));
+    storage.write(writes).unwrap();
+    assert!((0..200).all(|_| listed(&storage, b"").is_none()) && storage.is_purge_due());
+    storage.purge().unwrap();
+    assert_eq!(listed(&storage, b"").unwrap().len(), 1);
+}

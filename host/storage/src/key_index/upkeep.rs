@@ -46,7 +46,7 @@ impl Storage {
     }
 
     /// Merges the slots' sorted runs of keys into indexes where scans pay for that, a part in each call, and deletes
-    /// the indexes that no longer pay. It builds only if the disk `has_room`, and may wait like a write.
+    /// the indexes that no longer pay. Unless the disk `has_room`, it deletes all. It may wait like a write.
     pub fn merge_runs(&self, has_room: bool) -> Result<(), StorageError> {
         let (indexes, until) = (&self.indexes, Instant::now() + BUILD_TIME);
         let mut next_id = indexes.next_id.lock();
@@ -61,7 +61,7 @@ impl Storage {
             while has_room && index.may_build() && Instant::now() < until {
                 self.build_part(&index).inspect_err(|_| indexes.retire(&index.slots))?;
             }
-            if index.credit.fetch_min(index.worth(), Relaxed) < -index.worth() {
+            if !has_room || index.credit.fetch_min(index.worth(), Relaxed) < -index.worth() {
                 indexes.retire(&index.slots);
             }
         }
@@ -136,14 +136,17 @@ impl Storage {
     }
 
     fn delete_index_rows(&self, [low, high]: [impl AsRef<[u8]>; 2]) -> Result<(), StorageError> {
+        let sizes =
+            self.db.get_approximate_sizes(&[rocksdb::Range::new(low.as_ref(), high.as_ref())]);
         let mut batch = Batch::default();
         batch.bypass().delete_range(low, high);
-        self.write_index_rows(batch)
+        self.write_index_rows(batch)?;
+        self.indexes.dead_bytes.fetch_add(sizes.iter().sum(), Relaxed);
+        Ok(())
     }
 
     /// It advances the clock that dates snapshots.
     fn write_index_rows(&self, batch: Batch) -> Result<(), StorageError> {
-        self.indexes.has_written.store(true, Relaxed);
         let write = || self.buffer.write(&self.db, batch, |_| {});
         Ok(self.watched(self.rows.change(Reach::Keys(&[]), write))?)
     }

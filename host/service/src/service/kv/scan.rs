@@ -33,6 +33,7 @@ use tonic::Streaming;
 use super::KvFront;
 use crate::{
     bounds::Bound,
+    machine::ShardReader,
     service::{
         CallOptions, Caller, Consistency, ServiceError,
         admission::{Admission, ScanCounting, Share, check_length, timed},
@@ -346,10 +347,15 @@ impl KvFront {
             elsewhere.iter().map(|(route, slots)| self.remote_part(route, slots, request));
         let mut parts = try_join_all(opening).await?;
         if !local.is_empty() {
-            let scan = Box::new(LocalScan::new(request.clone(), local, &self.admission.answers));
-            parts.push(Part::new(Source::Here(Some(scan)), &self.admission));
+            parts.push(self.part_here(request, local));
         }
         Ok(parts)
+    }
+
+    fn part_here(&self, request: &ScanRequest, shards: Vec<(ShardReader, Vec<Slot>)>) -> Part {
+        let level = self.router.meta.level();
+        let scan = LocalScan::new(request.clone(), shards, &self.admission.answers, level);
+        Part::new(Source::Here(Some(Box::new(scan))), &self.admission)
     }
 
     /// The shards that a scan runs over, each with the slots in question.
@@ -377,7 +383,7 @@ impl KvFront {
         route: &ShardRoute,
         slots: &[Slot],
         request: &ScanRequest,
-    ) -> Result<(crate::machine::ShardReader, Vec<Slot>), ServiceError> {
+    ) -> Result<(ShardReader, Vec<Slot>), ServiceError> {
         let options = request.options();
         let moved_on = MovedOn::load(route);
         let open = || self.router.reads.reader_of_slots(route, slots, request.consistency, options);
@@ -464,8 +470,7 @@ impl KvFront {
         let slots: Vec<Slot> = distinct.into_iter().map(Slot).collect();
         let local = self.local_part(route, &slots, &request).await?;
         let left = request.limit.unwrap_or(u64::MAX);
-        let scan = Box::new(LocalScan::new(request.clone(), vec![local], &self.admission.answers));
-        let parts = vec![Part::new(Source::Here(Some(scan)), &self.admission)];
+        let parts = vec![self.part_here(&request, vec![local])];
         // The node that asked counts the scan.
         Ok(Scanner { request, parts, left, counting: ScanCounting::default() })
     }

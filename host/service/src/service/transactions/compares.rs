@@ -8,6 +8,7 @@ use raft_kv_topology::transaction::{Call, Checked, MAX_CALLS};
 use raft_lite::Command;
 
 use super::{Admitted, Transactions};
+use crate::machine::is_shipped_kv;
 
 /// Whether a rival's write would fail these calls, and a few gets would show that.
 pub(super) fn are_worth_a_check(calls: &[Call]) -> bool {
@@ -29,6 +30,10 @@ impl Transactions {
     pub(super) async fn check_compares(&self, admitted: &Admitted) -> Checked {
         let (mut gets, mut conditions) = (Vec::new(), Vec::new());
         for (index, call) in admitted.coordinator.calls().iter().enumerate() {
+            // Another plugin's gets need not show what its compares see.
+            if !self.owner_of(call.slot(), admitted).is_ok_and(|it| is_shipped_kv(&it.module)) {
+                return Checked::Unknown;
+            }
             for (number, Compare { key, condition }) in (0..).zip(compares_of(call)) {
                 let payload = Query::Get { key }.encode().into();
                 let query = Command { payload, ..call.command.clone() };

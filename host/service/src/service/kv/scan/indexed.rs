@@ -57,7 +57,7 @@ pub(super) fn read(
 ) -> Result<(Vec<Pair>, Rest), ServiceError> {
     let limit = request.limit.map_or(usize::MAX, |limit| limit as usize);
     let (keys, are_all) = list(shards, request, limit.min(most) + SPARE_KEYS)?;
-    let (mut pairs, mut read_bytes) = (Vec::new(), 0);
+    let (mut pairs, mut read_bytes, mut page_bytes) = (Vec::new(), 0, 0);
     if !are_all && keys.len() <= limit {
         return Ok((pairs, Rest::Unknown));
     }
@@ -71,17 +71,30 @@ pub(super) fn read(
             waiting.extend(responses(&shards[*shard], &gets)?);
             read_bytes += waiting.iter().map(Bytes::len).sum::<usize>();
         }
-        let Some(answer) = waiting.pop_front() else { return Ok((pairs, Rest::Unknown)) };
+        let Some(answer) = waiting.pop_front() else { return Ok(unfinished(pairs)) };
         let Some(found) = decode_get(&answer).map_err(ServiceError::foreign_response)? else {
             continue;
         };
         if pairs.len() == limit {
             return Ok((pairs, Rest::BeyondLimit));
         }
-        let value = answer.slice(found.value);
+        page_bytes += key.len() + found.value.len();
+        if page_bytes > PAGE_BYTES && !pairs.is_empty() {
+            return Ok(unfinished(pairs));
+        }
+        // A slice would keep all answers of its batch.
+        let value = Bytes::copy_from_slice(&answer[found.value]);
         pairs.push(Pair { key: key.clone(), value, version: found.version });
     }
-    Ok((pairs, if are_all { Rest::Nothing } else { Rest::Unknown }))
+    Ok(if are_all { (pairs, Rest::Nothing) } else { unfinished(pairs) })
+}
+
+/// Ends the pairs at a key after which a scan can go on. Raw commands may have put the last key into further slots,
+/// or written the empty key.
+fn unfinished(mut pairs: Vec<Pair>) -> (Vec<Pair>, Rest) {
+    let last = pairs.pop().map(|pair| pair.key).unwrap_or_default();
+    while pairs.pop_if(|pair| pair.key == last || pair.key.is_empty()).is_some() {}
+    (pairs, Rest::Unknown)
 }
 
 /// Up to `most` of the scan's first keys, and whether those are all.

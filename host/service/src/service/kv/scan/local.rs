@@ -15,6 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use raft_kv_plugin_kv::protocol;
+use raft_kv_proto::FeatureLevel;
 use raft_lite::Rejection;
 
 use super::{PAGE_BYTES, PAGE_PAIRS, Pair, ScanRequest, chunks::ChunkSize, indexed};
@@ -92,8 +93,10 @@ impl LocalScan {
         request: ScanRequest,
         parts: Vec<(ShardReader, Vec<Slot>)>,
         answers: &Answers,
+        level: FeatureLevel,
     ) -> Self {
-        let short_pairs = indexed::most_pairs(&parts);
+        // After a rollback, the last release would never delete an index.
+        let short_pairs = indexed::most_pairs(&parts).filter(|_| level >= FeatureLevel::SAFETY);
         let (shards, unread): (Vec<_>, Vec<Vec<Slot>>) = parts.into_iter().unzip();
         let left = request.limit.unwrap_or(u64::MAX);
         let chunk_size = ChunkSize::new(unread.iter().map(Vec::len).sum(), left);
