@@ -102,7 +102,8 @@ def scan_until_indexed(bench: Bench, cluster: Cluster, flags: Command) -> None:
     def are_indexed() -> bool:
         nonlocal scans
         scans += load.measure(cluster, 2, flags)["all_operations"] or 0
-        return all(gauge in cluster.get("/metrics", node.port) for node in cluster.nodes)
+        # The client library sends its scans to one node.
+        return any(gauge in cluster.get("/metrics", node.port) for node in cluster.nodes)
 
     cluster.warm_page_cache()
     cluster.wait_for(are_indexed, "the indexes of keys", 120 + bench.options.records / 2000)
