@@ -61,6 +61,8 @@ impl ShardReader {
 
     /// The first letters of a window: `most`, or fewer once they have `most_bytes`, but at least one. Also gives
     /// the number at which the rest begins.
+    ///
+    /// They are of one stream, because an order names only one. A restore begins a new stream.
     pub fn letters(
         &self,
         (slot, channel): (Slot, &[u8]),
@@ -88,8 +90,12 @@ impl ShardReader {
             self.view.scan_mail(slot, &start, Some(&end), &mut take)?;
         }
         self.check_has(slot)?;
-        let letters: Vec<Letter> =
+        let mut letters: Vec<Letter> =
             rows.into_iter().map(|row| self.decode(row)).collect::<Result<_, _>>()?;
+        if let Some(other) = letters.iter().position(|letter| letter.stream != letters[0].stream) {
+            letters.truncate(other);
+            is_cut = true;
+        }
         let cut = letters.last().filter(|_| is_cut).map(|last| last.number + 1);
         Ok((letters, cut.unwrap_or(window.range.end)))
     }

@@ -4,7 +4,9 @@ use prost::Message;
 use raft_kv_golden::check_stored;
 use raft_kv_topology::{
     KeyspaceId,
-    mail::{Deliver, Letter, Mend, MendAction, Order, Outcome, Receipt, Settle},
+    mail::{
+        Channel, Deliver, Letter, Mend, MendAction, Order, Outcome, Receipt, Settle, letter_key,
+    },
     rows::push_row,
     slot_of,
 };
@@ -37,6 +39,21 @@ fn text(fixture: &Fixture, key: &'static str) -> QueryReply {
     let queries = [Query { slot, request: "?".into(), key: Some(key.into()), caller: None }];
     let reader = fixture.machine.reader(GROUP, Freshness::Latest).unwrap();
     reader.query(&queries, false).unwrap().replies.remove(0)
+}
+
+#[test]
+fn letters_from_before_and_after_a_restore_are_read_apart() {
+    let ((fixture, mut sent), slot) = (after_sending(&[">00+1"; 3]), slot_of(b"a", 10));
+    let (id, mut writes) = (sent[0].channel().to_vec(), WriteSet::new());
+    sent[2].stream = vec![7; 16].into();
+    writes.put_mail_row(slot, &letter_key(&id, sent[2].number), &sent[2].encode_to_vec());
+    fixture.machine.storage().write(writes).unwrap();
+    let reader = fixture.machine.reader(GROUP, Freshness::Latest).unwrap();
+    let read = |first| {
+        reader.letters((slot, &id), &Channel::found(first, 3).window(), (100, 1 << 20)).unwrap()
+    };
+    assert_eq!(read(1), (sent[..2].to_vec(), 3));
+    assert_eq!(read(3), (sent[2..].to_vec(), 4));
 }
 
 #[test]

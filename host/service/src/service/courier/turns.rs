@@ -59,7 +59,7 @@ fn take_all(
     let (until, mut bytes) = (Instant::now() + FLIGHT_TIME, 0);
     let (mut turns, mut runs) = (Turns::default(), HashSet::new());
     for (place, (slot, letters)) in parcels.iter().enumerate() {
-        let (letters, mut outcomes) = (of_first_stream(letters), Vec::new());
+        let mut outcomes = Vec::new();
         for letter in letters {
             if bytes >= DECISION_BYTES || (!runs.is_empty() && Instant::now() >= until) {
                 break;
@@ -87,24 +87,4 @@ fn take_all(
         }));
     }
     Ok(turns)
-}
-
-/// A `Settle` names one stream, and counts the letters of any other as gone. A restore begins a new one.
-fn of_first_stream(letters: &[Letter]) -> &[Letter] {
-    letters.chunk_by(|one, next| one.stream == next.stream).next().unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn letters_from_after_a_restore_wait_for_the_next_flight() {
-        let letters = ["restored", "restored", "new"].map(|stream| {
-            let mut letter = Letter::default();
-            letter.stream = stream.into();
-            letter
-        });
-        assert_eq!([0, 2, 3].map(|first| of_first_stream(&letters[first..]).len()), [2, 1, 0]);
-    }
 }
