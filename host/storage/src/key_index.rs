@@ -191,6 +191,11 @@ pub enum IndexedKey {
     Unknown,
 }
 
+impl IndexedKey {
+    /// A longer key ends a walk.
+    pub const MOST_BYTES: usize = rows::MOST_KEY_BYTES;
+}
+
 /// The keys of some slots in a snapshot, in order.
 pub struct KeyWalk<'a> {
     rows: RowIterator<'a>,

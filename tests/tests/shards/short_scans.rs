@@ -131,3 +131,23 @@ async fn they_agree_with_a_long_one_through_splits_merges_moves_crashes_and_a_re
     said(&copy, &format!("restore {}", backup.display()));
     store.index(&copy, 0, 1).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_that_are_too_long_for_an_index_get_none() {
+    let node = NodeOptions::new().default_plugin().shards(1);
+    let cluster = ClusterOptions::new().nodes(1).node(node).start();
+    said(&cluster, "keyspace create long --shards 1 --slots 256");
+    let short = client_of(&cluster, 0).await;
+    let long = short.keyspace("long");
+    long.put("k".repeat(600), "").await.unwrap();
+    let indexes = eventually("the index of the other keyspace", OVER_WITHIN, async || {
+        for _ in 0..4 {
+            assert_eq!(long.scan("").collect().await.unwrap().len(), 1);
+        }
+        assert!(short.scan("").collect().await.unwrap().is_empty());
+        let count = Metrics::of(cluster.node(0)).sum("raftkv_storage_key_indexes", &[]);
+        (count > 0.0).then_some(count)
+    })
+    .await;
+    assert_eq!(indexes, 1.0);
+}

@@ -25,7 +25,7 @@ use crate::{
         ServiceError,
         admission::{Answers, Share},
     },
-    storage::{FirstKey, Slot},
+    storage::{FirstKey, IndexedKey, Slot},
 };
 
 /// A page that has taken this long reads only small chunks: its pairs may lie among many tombstones.
@@ -144,6 +144,7 @@ impl LocalScan {
     pub(super) fn next_page(&mut self) -> Result<Vec<Pair>, ServiceError> {
         self.page_began = Instant::now();
         let Some(most) = self.short_pairs.take() else { return self.merge_chunks(Vec::new()) };
+        let start_bytes = self.request.prefix.len().max(self.request.after.len());
         let (mut page, rest) = indexed::read(&self.shards, &self.request, most)?;
         self.left -= page.len() as u64;
         if let Some(last) = page.last() {
@@ -154,7 +155,9 @@ impl LocalScan {
             indexed::Rest::BeyondLimit => {}
             indexed::Rest::Unknown => page = self.merge_chunks(page)?,
         }
-        if page.len() <= most && (self.left == 0 || self.is_exhausted()) {
+        let key_bytes = page.iter().map(|pair| pair.key.len()).fold(start_bytes, usize::max);
+        let suits_index = page.len() <= most && key_bytes <= IndexedKey::MOST_BYTES;
+        if suits_index && (self.left == 0 || self.is_exhausted()) {
             self.shards.iter().for_each(ShardReader::note_short_scan);
         }
         Ok(page)
