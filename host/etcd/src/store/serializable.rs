@@ -17,27 +17,29 @@ const LONGEST_WAIT: Duration = Duration::from_secs(2);
 
 impl Store {
     pub async fn query_serializable(&self, request: &Request) -> Result<Reply, Status> {
+        let now = Instant::now();
+        // The read keeps half of its time.
+        let until = now + LONGEST_WAIT.min(self.deadline().saturating_duration_since(now) / 2);
         let written = *self.tenant.last_write.lock();
         if let Some(at) = written
-            && let Some(left) = LONGEST_WAIT.checked_sub(at.elapsed())
-            && self.catch_up(left).await
+            && self.catch_up(until.min(at + LONGEST_WAIT)).await
         {
             self.tenant.last_write.lock().take_if(|last| *last == at);
         }
         let answer = self.query(request, Consistency::Stale).await;
         let is_ahead = |status: &Status| status.message() == Refusal::FutureRevision.status().1;
-        if answer.as_ref().is_err_and(is_ahead) && self.catch_up(LONGEST_WAIT).await {
+        if answer.as_ref().is_err_and(is_ahead) && self.catch_up(until).await {
             return self.query(request, Consistency::Stale).await;
         }
         answer
     }
 
-    /// Whether the replica has applied all acknowledged writes. It leaves the read half of its time.
-    async fn catch_up(&self, within: Duration) -> bool {
+    /// Whether the replica has applied all acknowledged writes.
+    async fn catch_up(&self, until: Instant) -> bool {
+        let Some(within) = until.checked_duration_since(Instant::now()) else { return false };
         let mut store = self.unchecked();
         store.options.is_exempt = true;
         let query = request_bytes(&Request::Status(()), UNCHECKED);
-        let within = within.min(self.deadline().saturating_duration_since(Instant::now()) / 2);
         let asking = Box::pin(store.ask(query, Consistency::Linearizable, false));
         matches!(timeout(within, asking).await, Ok(Ok(_)))
     }
