@@ -66,6 +66,7 @@ mod reply;
 mod rows;
 pub mod shipped;
 mod table;
+mod times;
 mod to;
 mod unconverted;
 mod unknown;
@@ -124,6 +125,7 @@ pub mod __private {
     pub use super::post::{Post, fail, post, post_http};
     pub use super::reply::{Callback, NoReply, Posted, Reply, Takes, typed_outcome};
     pub use super::table::LostEdit;
+    pub use super::times::read_time;
     pub use super::to::Own;
     pub use super::unknown::Type;
     pub use super::workflow::__private as workflow;

@@ -100,7 +100,7 @@ impl<K: Key, V: Data> Table<K, V> {
     #[must_use]
     pub fn len(&self) -> usize {
         let mut rows = self.iter();
-        std::iter::from_fn(|| rows.next_row(false)).count()
+        std::iter::from_fn(|| rows.next_row(false).map(drop)).count()
     }
 
     /// All keys and values, in the order of the keys.
@@ -241,7 +241,13 @@ impl<V: Data> Drop for Edit<'_, V> {
     }
 }
 
-type OwnedRow = (Vec<u8>, Vec<u8>);
+/// The rows of one read that were not taken yet.
+#[derive(Default)]
+struct Page {
+    bytes: Vec<u8>,
+    /// Where each row's key begins, and where its value begins and ends.
+    rows: VecDeque<[usize; 3]>,
+}
 
 /// The rows of a table, from either end. It reads them in pages, and holds no scan of the host.
 #[must_use = "an iterator does nothing until it is consumed"]
@@ -251,17 +257,22 @@ pub struct Iter<'t, K, V> {
     /// The stored keys that were not read yet.
     pub(super) unread: Option<(Buffer, Buffer)>,
     /// The rows that were read from the front and from the back, each in the order of reading.
-    pages: [VecDeque<OwnedRow>; 2],
+    pages: [Page; 2],
     page_rows: usize,
 }
 
 impl<K: Key, V: Data> Iter<'_, K, V> {
-    fn next_row(&mut self, from_back: bool) -> Option<OwnedRow> {
-        let end = usize::from(from_back);
-        if self.pages[end].is_empty() {
+    /// The stored key and value.
+    fn next_row(&mut self, from_back: bool) -> Option<(&[u8], &[u8])> {
+        let near = usize::from(from_back);
+        if self.pages[near].rows.is_empty() {
             call::with(|call| self.read_page(call, from_back));
         }
-        self.pages[end].pop_front().or_else(|| self.pages[1 - end].pop_back())
+        let (page, [key, value, end]) = match self.pages[near].rows.pop_front() {
+            Some(row) => (near, row),
+            None => (1 - near, self.pages[1 - near].rows.pop_back()?),
+        };
+        Some(self.pages[page].bytes[key..end].split_at(value - key))
     }
 
     fn read_page(&mut self, call: &call::Running<'_, '_>, from_back: bool) {
@@ -272,10 +283,15 @@ impl<K: Key, V: Data> Iter<'_, K, V> {
         let scan = call.reader.scan().start(&start).end(&end).expect_rows(self.page_rows);
         let mut rows = if from_back { scan.reverse() } else { scan }.rows();
         let (page, mut bytes) = (&mut self.pages[usize::from(from_back)], 0);
+        page.bytes.clear();
         while let Some(row) = rows.next_row() {
-            page.push_back((row.key[self.prefix_len..].to_vec(), row.value.to_vec()));
+            let key = page.bytes.len();
+            page.bytes.extend_from_slice(&row.key[self.prefix_len..]);
+            let value = page.bytes.len();
+            page.bytes.extend_from_slice(row.value);
+            page.rows.push_back([key, value, page.bytes.len()]);
             bytes += row.key.len() + row.value.len();
-            if page.len() == self.page_rows || bytes >= PAGE_BYTES {
+            if page.rows.len() == self.page_rows || bytes >= PAGE_BYTES {
                 self.unread = match from_back {
                     true => Some((start, row.key.into())),
                     false => crate::scan::successor(row.key).map(|start| (start, end)),
@@ -286,9 +302,10 @@ impl<K: Key, V: Data> Iter<'_, K, V> {
         self.page_rows = (2 * self.page_rows).min(PAGE_ROWS.1);
     }
 
-    fn decode(&self, (key, value): OwnedRow) -> Option<(K, V)> {
+    fn next_entry(&mut self, from_back: bool) -> Option<(K, V)> {
         let name = self.table.name;
-        let entry = read_key(name, &key).and_then(|key| Ok((key, read(name, &value)?)));
+        let (key, value) = self.next_row(from_back)?;
+        let entry = read_key(name, key).and_then(|key| Ok((key, read(name, value)?)));
         call::with(|call| call.check(entry))
     }
 }
@@ -297,13 +314,13 @@ impl<K: Key, V: Data> Iterator for Iter<'_, K, V> {
     type Item = (K, V);
 
     fn next(&mut self) -> Option<(K, V)> {
-        self.next_row(false).and_then(|row| self.decode(row))
+        self.next_entry(false)
     }
 }
 
 impl<K: Key, V: Data> DoubleEndedIterator for Iter<'_, K, V> {
     fn next_back(&mut self) -> Option<(K, V)> {
-        self.next_row(true).and_then(|row| self.decode(row))
+        self.next_entry(true)
     }
 }
 
