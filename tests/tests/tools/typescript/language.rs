@@ -9,7 +9,7 @@ use crate::stdout_of;
 const PROBE: &str = include_str!("probe.ts");
 
 /// Calls of the probe, each with a part of its outcome.
-const CALLS: [(&str, &str); 38] = [
+const CALLS: [(&str, &str); 40] = [
     ("bump", "answers [1,1]"),
     ("bump", r#"answers [2,1]; writes \x08key = {count:2,last:2023-11-14T22:13:22.000Z}"#),
     ("lastYear", "answers 2023"),
@@ -61,6 +61,8 @@ const CALLS: [(&str, &str); 38] = [
     ("hold", "answers {time:7,tags:[x,y]}"),
     ("patch", "answers [true,10,1]"),
     (r#"patch {"note":null,"limit":null,"other":null}"#, "answers [false,null,null]"),
+    (r#"wander {"reverse":false}"#, "answers [2 old,4 old,5 added,6 old,8 changed]"),
+    (r#"wander {"reverse":true}"#, "answers [-2 old,-4 old,-5 added,-6 old,-8 changed]"),
     ("bump", "answers [3,1]"),
     ("later", "asks for a wake in 2s"),
 ];

@@ -123,6 +123,20 @@ export default class Probe {
   patch(note?: string | null, limit: Int | null = 10, other: unknown = 1): unknown[] {
     return [note === undefined, limit, other];
   }
+
+  /** Inserts and changes rows ahead of its walk, and clears the table at the fifth. */
+  wander(cx: Cx, reverse: boolean): string[] {
+    const [step, seen] = [reverse ? -1 : 1, [] as string[]];
+    const set = (place: number, note: string) => this.rows.set(["w", place * step], { at: new Date(0), note });
+    this.rows.clear();
+    for (let place = 2; place < 40; place += 2) set(place, "old");
+    for (const [[, place], row] of this.rows.entries({ reverse })) {
+      if (seen.push(`${place} ${row.note ?? ""}`) === 5) this.rows.clear();
+      if (seen.length === 2) set(5, "added");
+      if (seen.length === 3) set(8, "changed");
+    }
+    return seen;
+  }
 }
 
 function validateConfig(config: string): boolean {
