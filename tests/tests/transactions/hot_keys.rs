@@ -1,9 +1,9 @@
 //! Many transactions across shards that compare the same keys.
 
-use std::{sync::Barrier, thread, time::Duration};
+use std::{cell::Cell, sync::Barrier, thread, time::Duration};
 
 use futures::future::join_all;
-use raft_kv_client::{AtomicOutcome, RaftKVClient, Version};
+use raft_kv_client::{AtomicOutcome, Error, RaftKVClient, Version};
 use raft_kv_tests::{Cluster, ClusterOptions, Metrics, NodeOptions};
 use serde_json::json;
 
@@ -85,4 +85,40 @@ async fn copies_of_a_request_do_not_take_its_own_write_for_a_conflict() {
         assert_eq!((answer.status, answer.text()), (200, answers[0].text()));
     }
     assert_eq!(client.get(&*home).await.unwrap().unwrap(), "mine");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_of_ten_keys_gets_its_turn_beside_transfers_and_increments() {
+    let (_cluster, client) = start().await;
+    // In two shards, and in one.
+    for (name, slots) in [("across", 3..13), ("within", 0..5)] {
+        let key = |(place, slot)| key_in(slot, &format!("{name}{place}"));
+        let keys = Vec::from_iter(slots.cycle().take(10).enumerate().map(key));
+        let (client, keys, is_over) = (&client, &keys, &Cell::new(false));
+        let rival = async |first: usize| {
+            let mut increments = 0;
+            while !is_over.get() {
+                let [from, to] = [0, 5].map(|step| &*keys[(first + step) % keys.len()]);
+                client.atomic().increment(from, -1).increment(to, 1).send().await.unwrap();
+                client.increment(to, 1).await.unwrap();
+                increments += 1;
+            }
+            increments
+        };
+        let update = async {
+            for _ in 0..3 {
+                let add = client.update(keys.clone(), |values| {
+                    let old = values[0].as_deref().map_or("0", |it| str::from_utf8(it).unwrap());
+                    values[0] = Some((old.parse::<i64>().unwrap() + 1000).to_string().into());
+                    Ok::<_, Error>(())
+                });
+                add.await.unwrap();
+            }
+            is_over.set(true);
+        };
+        let (increments, ()) = tokio::join!(join_all((0..16).map(rival)), update);
+        let values = join_all(keys.iter().map(|key| client.increment(&**key, 0))).await;
+        let sum: i64 = values.into_iter().map(Result::unwrap).sum();
+        assert_eq!(sum, 3000 + increments.iter().sum::<i64>());
+    }
 }

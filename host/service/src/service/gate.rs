@@ -31,7 +31,7 @@ use tokio::time::sleep;
 use super::LocalNode;
 use crate::{machine::Machine, network::Forwarded, storage::Slot};
 
-use queue::{Holder, Queue, Turn, Waiter};
+use queue::{Claim, Holder, Queue, Turn, Waiter};
 
 /// The outcome of a command that has waited in vain.
 pub(super) const LOCKED: CommandOutcome = CommandOutcome::Rejected(Rejection::Frozen);
@@ -103,7 +103,10 @@ impl Gate {
             Some(Order::Prepare(prepare)) => Some((prepare.attempt.id, Slot(prepare.attempt.home))),
             _ => None,
         };
-        let needs_queue = locks.is_some() || self.stripe(group).queues.lock().contains_key(&group);
+        let claim = order.as_ref().map_or(Claim::None, claim_of);
+        let needs_queue = locks.is_some()
+            || matches!(claim, Claim::Begins(_))
+            || self.stripe(group).queues.lock().contains_key(&group);
         if !needs_queue || !self.exit.leads(group) {
             return Some(proposal);
         }
@@ -115,7 +118,15 @@ impl Gate {
                 let (slots, until) = (order.slots(), turn.now + longest_wait(&proposal));
                 let yields = matches!(order, Order::Prepare(prepare) if prepare.yields);
                 queue.arrive(
-                    Waiter { item: proposal, slots, locks, until, is_patient: false, yields },
+                    Waiter {
+                        item: proposal,
+                        slots,
+                        locks,
+                        until,
+                        is_patient: false,
+                        yields,
+                        claim,
+                    },
                     turn,
                 );
             }
@@ -199,8 +210,21 @@ impl Gate {
     }
 }
 
+fn claim_of(order: &Order) -> Claim {
+    let update = match order {
+        Order::Prepare(prepare) => prepare.claim,
+        Order::Decide(decide) => decide.claim,
+        _ => 0,
+    };
+    match update {
+        0 => Claim::None,
+        _ if order.calls().first().is_some_and(|call| call.is_query) => Claim::Begins(update),
+        _ => Claim::Ends(update),
+    }
+}
+
 fn queue_commands(proposal: Proposal, queue: &mut Queue<Proposal>, turn: &mut Turn<'_, Proposal>) {
-    let is_held = |slot| queue.holder(slot, turn).is_some();
+    let is_held = |slot| !queue.is_free(slot, Claim::None, turn);
     let Some(held) = proposal.commands.iter().find(|command| is_held(Slot(command.slot))) else {
         return turn.passed.push((proposal, None));
     };
@@ -213,7 +237,8 @@ fn queue_commands(proposal: Proposal, queue: &mut Queue<Proposal>, turn: &mut Tu
         if has_one_slot { vec![(Some(slot), proposal)] } else { pieces::divide(proposal, is_held) };
     for (held, item) in pieces {
         let (slots, until) = (Vec::from_iter(held), turn.now + wait);
-        queue.arrive(Waiter { item, slots, locks: None, until, is_patient, yields: false }, turn);
+        let (locks, yields, claim) = (None, false, Claim::None);
+        queue.arrive(Waiter { item, slots, locks, until, is_patient, yields, claim }, turn);
     }
 }
 

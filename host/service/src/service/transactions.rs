@@ -6,6 +6,7 @@
 mod attempts;
 mod cleanup;
 mod compares;
+mod losers;
 mod recovery;
 mod unlocked;
 
@@ -151,6 +152,7 @@ pub struct Transactions {
     fences: Mutex<BTreeMap<Slot, u64>>,
     /// They wait to be proposed together.
     forgets: Mutex<Vec<(KeyspaceId, Command)>>,
+    losers: losers::Losers,
     counts: Counts,
 }
 
@@ -179,6 +181,7 @@ impl Transactions {
             attempts: Budget::new(MAX_ATTEMPTS),
             fences: Mutex::default(),
             forgets: Mutex::default(),
+            losers: losers::Losers::default(),
             counts: Counts::default(),
         }
     }
@@ -222,6 +225,8 @@ struct Admitted {
     operation: OperationKind,
     /// Its id, if it has one but only reads. Another version of the plugin may have run it as commands.
     unused_id: Option<Command>,
+    /// The hash of the keys of the update that it may belong to, or 0.
+    update: u64,
     options: CallOptions,
 }
 
@@ -334,26 +339,34 @@ impl Transactions {
             if only_reads { (Command::default(), once.and(Some(id))) } else { (id, None) };
         let exact = (0..routed.len()).filter(|at| routed[*at].expect_exact.is_some()).collect();
         let mut coordinator = Coordinator::new(options.keyspace, routed, session);
+        let mut update = 0;
         if operation == OperationKind::Atomic
             && self.meta.level() >= FeatureLevel::SAFETY
             && is_shipped_kv(&home.module)
-            && compares::are_worth_a_check(coordinator.calls())
         {
-            coordinator.allow_yields();
+            if compares::are_worth_a_check(coordinator.calls()) {
+                coordinator.allow_yields();
+            }
+            update = losers::update_of(options.keyspace, coordinator.calls());
         }
         let deadline = Some(self.admission.deadline(options));
         let makes_room = options.makes_room || only_removes;
         let options = CallOptions { direct: false, deadline, makes_room, ..options };
-        Ok(Admitted { exact, coordinator, space, home, operation, unused_id, options })
+        Ok(Admitted { exact, coordinator, space, home, operation, unused_id, update, options })
     }
 
     async fn run_transaction(self: &Arc<Self>, admitted: &mut Admitted) -> Answer {
-        if admitted.coordinator.only_reads()
-            && let Some(answer) = Box::pin(self.read_without_log(admitted)).await
-        {
+        let (only_reads, update) = (admitted.coordinator.only_reads(), admitted.update);
+        let has_claim = update != 0 && (!only_reads || self.losers.take_claim(update));
+        if has_claim {
+            admitted.coordinator.set_claim(update);
+        }
+        // Only an order passes the gates.
+        let needs_log = !only_reads || has_claim;
+        if !needs_log && let Some(answer) = Box::pin(self.read_without_log(admitted)).await {
             return answer;
         }
-        if admitted.coordinator.only_reads()
+        if !needs_log
             && admitted.operation == OperationKind::Atomic
             && let Some(answers) = Box::pin(self.get_without_locks(admitted)).await
         {
@@ -366,6 +379,9 @@ impl Transactions {
             }
             false => self.run_attempts(admitted).await,
         };
+        if has_claim && !only_reads {
+            self.losers.note(update, matches!(ended, Ok(Ending::Aborted(_))));
+        }
         let id = admitted.coordinator.session();
         match ended {
             Ok(ending) => self.answer_of(ending, admitted),

@@ -75,6 +75,7 @@ pub struct Coordinator {
     abort: Option<Abort>,
     is_unsure: bool,
     yields_left: u32,
+    claim: u64,
     attempt: Attempt,
     /// Where each part that is still to be prepared ends, the last first.
     ends: Vec<usize>,
@@ -99,6 +100,7 @@ impl Coordinator {
             abort: None,
             is_unsure: false,
             yields_left: 0,
+            claim: 0,
             attempt: Attempt { home, ..Attempt::default() },
             ends: Vec::new(),
             results: Vec::new(),
@@ -109,6 +111,11 @@ impl Coordinator {
     /// Lets its first attempts [yield](Prepare::yields). The driver must be able to check the conditions by reads.
     pub fn allow_yields(&mut self) {
         self.yields_left = MOST_YIELDS;
+    }
+
+    /// Sets the [`claim`](Prepare::claim) of its further orders.
+    pub fn set_claim(&mut self, claim: u64) {
+        self.claim = claim;
     }
 
     /// Whether a refusal of the present command calls for a [check](Self::hear_check).
@@ -181,10 +188,10 @@ impl Coordinator {
     }
 
     fn command(&self) -> Command {
-        let (attempt, calls) = (self.attempt, self.part().to_vec());
+        let (attempt, calls, claim) = (self.attempt, self.part().to_vec(), self.claim);
         if !self.is_deciding() {
             let slot = calls[0].slot();
-            let prepare = Prepare { attempt, calls, yields: self.yields() };
+            let prepare = Prepare { attempt, calls, yields: self.yields(), claim };
             return Order::Prepare(prepare).into_command(self.keyspace, slot);
         }
         let bytes: usize = self.results.iter().map(Bytes::len).sum();
@@ -192,7 +199,8 @@ impl Coordinator {
         let results = if is_kept { self.results.clone() } else { Vec::new() };
         let (locks, abort) = (self.locks.clone(), self.abort.clone());
         let only_reads = self.only_reads();
-        let order = Order::Decide(Decide { attempt, calls, locks, results, abort, only_reads });
+        let order =
+            Order::Decide(Decide { attempt, calls, locks, results, abort, only_reads, claim });
         let command = order.into_command(self.keyspace, self.home());
         if planted("decision has no session") {
             return command;

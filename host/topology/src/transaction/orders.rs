@@ -135,6 +135,10 @@ pub struct Prepare {
     /// A hint for the leader, which may refuse it where it would wait among rivals. Apply never reads it. Level 5.
     #[prost(bool, tag = "3")]
     pub yields: bool,
+    /// A hint for the leader: the hash of an update's keys, or 0. Queries with it claim their slots for the commands
+    /// with it. Apply never reads it. Level 5.
+    #[prost(fixed64, tag = "4")]
+    pub claim: u64,
 }
 
 /// Runs the last calls at the home, in the client's session. If they succeed, the transaction is committed.
@@ -156,6 +160,9 @@ pub struct Decide {
     /// The locks hold no changes, so the home need not remember the commit.
     #[prost(bool, tag = "6")]
     pub only_reads: bool,
+    /// As [`Prepare::claim`].
+    #[prost(fixed64, tag = "7")]
+    pub claim: u64,
 }
 
 /// Releases the lock of its command's slot.

@@ -6,6 +6,7 @@
 //!   against new locks. So it never keeps anyone from a higher slot than it waits for, and no cycle can form.
 //! - If several waiters that *yield* are in the line of a slot that opens, all are refused. Their conditions have
 //!   probably failed meanwhile, and each would hold the slot for a commit or two to learn that.
+//! - The read of an update that keeps losing *claims* its slots. They then admit only its write, for a short time.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -19,6 +20,16 @@ use crate::storage::Slot;
 const MOST_WAITERS: usize = 1024;
 /// An older lock probably waits for recovery.
 const STUCK_AFTER: Duration = Duration::from_millis(500);
+/// A claim ends this long after its read has passed or released the slot.
+const CLAIMED_FOR: Duration = Duration::from_millis(300);
+
+/// A waiter's part in an update, with the hash of its keys.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Claim {
+    None,
+    Begins(u64),
+    Ends(u64),
+}
 
 #[derive(Clone, Copy)]
 pub(super) struct Holder {
@@ -36,6 +47,7 @@ pub(super) struct Waiter<T> {
     /// It waits for a stuck lock too, since no work for other slots waits with it.
     pub(super) is_patient: bool,
     pub(super) yields: bool,
+    pub(super) claim: Claim,
 }
 
 /// One use of a [`Queue`]: what it needs to know, and what it decides.
@@ -55,31 +67,43 @@ pub(super) struct Queue<T> {
     /// None is empty. A waiter has reserved its slots below the line's.
     lines: BTreeMap<Slot, VecDeque<Waiter<T>>>,
     reserved: BTreeSet<Slot>,
+    /// The update that has claimed a slot, and until when.
+    claims: BTreeMap<Slot, (u64, Instant)>,
     /// The slots whose lines may be able to move.
     freed: BTreeSet<Slot>,
 }
 
 impl<T> Queue<T> {
     pub(super) fn new() -> Self {
-        let (expected, number, lines, reserved, freed) = Default::default();
-        Queue { expected, number, lines, reserved, freed }
+        let (expected, number, lines, reserved, claims, freed) = Default::default();
+        Queue { expected, number, lines, reserved, claims, freed }
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.expected.is_empty() && self.lines.is_empty()
+        self.expected.is_empty() && self.lines.is_empty() && self.claims.is_empty()
     }
 
     pub(super) fn waiting_at(&self, slot: Slot) -> usize {
         self.lines.get(&slot).map_or(0, VecDeque::len)
     }
 
-    pub(super) fn holder(&self, slot: Slot, turn: &Turn<'_, T>) -> Option<Holder> {
+    /// Whether the slot is neither held, nor claimed by another update.
+    pub(super) fn is_free(&self, slot: Slot, claim: Claim, turn: &Turn<'_, T>) -> bool {
+        self.holder(slot, turn).is_none()
+            && (!self.claims.contains_key(&slot) || self.is_claimed_for(slot, claim))
+    }
+
+    fn is_claimed_for(&self, slot: Slot, claim: Claim) -> bool {
+        self.claims.get(&slot).is_some_and(|(update, _)| claim == Claim::Ends(*update))
+    }
+
+    fn holder(&self, slot: Slot, turn: &Turn<'_, T>) -> Option<Holder> {
         self.expected.get(&slot).map_or_else(|| (turn.applied)(slot), |(holder, _)| *holder)
     }
 
     pub(super) fn arrive(&mut self, waiter: Waiter<T>, turn: &mut Turn<'_, T>) {
         if self.may_overtake(&waiter, turn) {
-            turn.passed.push((waiter.item, None));
+            self.pass(waiter, turn);
         } else if self.meets_stuck(&waiter, turn) {
             turn.refused.push(waiter.item);
         } else {
@@ -95,6 +119,7 @@ impl<T> Queue<T> {
         for &(slot, attempt) in locks {
             if self.holder(slot, turn).is_some_and(|holder| holder.attempt == attempt) {
                 self.expected.insert(slot, (None, self.number));
+                self.claims.entry(slot).and_modify(|(_, until)| *until = turn.now + CLAIMED_FOR);
                 self.freed.insert(slot);
             } else {
                 // Its coordinator has given up, so only recovery would release a lock that it took now.
@@ -117,7 +142,9 @@ impl<T> Queue<T> {
 
     /// Refuses the waiters that are late or unwanted, and notices locks that ended in other ways.
     pub(super) fn sweep(&mut self, unwanted: impl Fn(&Waiter<T>) -> bool, turn: &mut Turn<'_, T>) {
-        let now = turn.now;
+        let (now, mut claims) = (turn.now, mem::take(&mut self.claims));
+        claims.retain(|slot, (_, until)| *until > now || self.holder(*slot, turn).is_some());
+        self.claims = claims;
         for slot in Vec::from_iter(self.lines.keys().copied()) {
             self.refuse_in(slot, |waiter| waiter.until <= now || unwanted(waiter), turn);
             self.freed.insert(slot);
@@ -131,12 +158,12 @@ impl<T> Queue<T> {
                 continue;
             }
             let Some(mut line) = self.lines.remove(&slot) else { continue };
-            let has_rivals =
-                self.is_open(slot, turn) && line.iter().filter(|waiter| waiter.yields).count() > 1;
+            let has_rivals = self.is_open(slot, Claim::None, turn)
+                && line.iter().filter(|waiter| waiter.yields).count() > 1;
             for waiter in mem::take(&mut line) {
                 if self.may_overtake(&waiter, turn) {
                     self.leave(&waiter, slot);
-                    turn.passed.push((waiter.item, None));
+                    self.pass(waiter, turn);
                 } else if has_rivals && waiter.yields {
                     self.leave(&waiter, slot);
                     turn.refused.push(waiter.item);
@@ -144,9 +171,7 @@ impl<T> Queue<T> {
                     line.push_back(waiter);
                 }
             }
-            while self.is_open(slot, turn)
-                && let Some(waiter) = line.pop_front()
-            {
+            while let Some(waiter) = line.pop_front_if(|it| self.is_open(slot, it.claim, turn)) {
                 let next = waiter.slots.partition_point(|own| *own < slot);
                 self.advance(waiter, next, turn);
             }
@@ -157,18 +182,33 @@ impl<T> Queue<T> {
     /// Takes a waiter from its slot at this position to the next line, or out of the queue.
     fn advance(&mut self, waiter: Waiter<T>, next: usize, turn: &mut Turn<'_, T>) {
         for &slot in &waiter.slots[next..] {
-            let ahead = self.waiting_at(slot);
-            if ahead == 0 && self.is_open(slot, turn) {
+            let goes_first = self.is_claimed_for(slot, waiter.claim);
+            let ahead = if goes_first { 0 } else { self.waiting_at(slot) };
+            if ahead == 0 && self.is_open(slot, waiter.claim, turn) {
                 self.reserved.insert(slot);
             } else if ahead >= MOST_WAITERS || waiter.until <= turn.now {
                 self.leave(&waiter, slot);
                 return turn.refused.push(waiter.item);
             } else {
-                return self.lines.entry(slot).or_default().push_back(waiter);
+                return self.lines.entry(slot).or_default().insert(ahead, waiter);
             }
         }
         self.leave(&waiter, Slot(u32::MAX));
-        let number = waiter.locks.map(|(attempt, _)| {
+        self.pass(waiter, turn);
+    }
+
+    fn pass(&mut self, waiter: Waiter<T>, turn: &mut Turn<'_, T>) {
+        let mut attempt = waiter.locks.map(|(attempt, _)| attempt);
+        for &slot in &waiter.slots {
+            if let Claim::Begins(update) = waiter.claim {
+                self.claims.insert(slot, (update, turn.now + CLAIMED_FOR));
+            } else if self.is_claimed_for(slot, waiter.claim) {
+                self.claims.remove(&slot);
+                // It holds its slots until its answer: commands in the same entry would run before it.
+                attempt.get_or_insert(0);
+            }
+        }
+        let number = attempt.map(|attempt| {
             self.number += 1;
             let expected = (Some(Holder { attempt, since: turn.now }), self.number);
             self.expected.extend(waiter.slots.iter().map(|slot| (*slot, expected)));
@@ -196,12 +236,14 @@ impl<T> Queue<T> {
         }
     }
 
-    fn is_open(&self, slot: Slot, turn: &Turn<'_, T>) -> bool {
-        !self.reserved.contains(&slot) && self.holder(slot, turn).is_none()
+    fn is_open(&self, slot: Slot, claim: Claim, turn: &Turn<'_, T>) -> bool {
+        !self.reserved.contains(&slot) && self.is_free(slot, claim, turn)
     }
 
     fn may_overtake(&self, waiter: &Waiter<T>, turn: &Turn<'_, T>) -> bool {
-        waiter.locks.is_none() && waiter.slots.iter().all(|slot| self.holder(*slot, turn).is_none())
+        waiter.locks.is_none()
+            && !matches!(waiter.claim, Claim::Begins(_))
+            && waiter.slots.iter().all(|slot| self.is_free(*slot, waiter.claim, turn))
     }
 
     fn meets_stuck(&self, waiter: &Waiter<T>, turn: &Turn<'_, T>) -> bool {

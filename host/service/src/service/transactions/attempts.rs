@@ -68,6 +68,10 @@ impl Transactions {
                 Err(error) if may_pass(&error) => error,
                 Err(error) => return Err(error),
             };
+            if admitted.coordinator.only_reads() {
+                // Each attempt would renew its claim on the shards that are healthy.
+                admitted.coordinator.set_claim(0);
+            }
             if !pause_for_retry(&mut pauses, deadline).await {
                 return Err(match error {
                     // No other node would do better.

@@ -17,7 +17,7 @@ pub(super) fn are_worth_a_check(calls: &[Call]) -> bool {
         && all().count() <= MAX_CALLS
 }
 
-fn compares_of(call: &Call) -> impl Iterator<Item = Compare<'_>> {
+pub(super) fn compares_of(call: &Call) -> impl Iterator<Item = Compare<'_>> {
     let compares = match protocol::Command::decode(&call.command.payload) {
         Ok(protocol::Command::Atomic(atomic)) if !call.is_query => Some(atomic.compares()),
         _ => None,

@@ -4,6 +4,9 @@ const WAIT: Duration = Duration::from_secs(1);
 /// The item of every `Finish`. That of a `Prepare` is its attempt.
 const FINISH: u64 = 0;
 const YIELDING: [u64; 3] = [9001, 9002, 9003];
+/// The read and the write of one update.
+const READ: u64 = 9010;
+const WRITE: u64 = 9011;
 
 /// A shard that has applied nothing yet.
 struct Shard {
@@ -26,6 +29,11 @@ impl Shard {
             until: self.turn.now + WAIT,
             is_patient: !locks && slots.len() == 1,
             yields: YIELDING.contains(&item),
+            claim: match item {
+                READ => Claim::Begins(1),
+                WRITE => Claim::Ends(1),
+                _ => Claim::None,
+            },
         };
         self.queue.arrive(waiter, &mut self.turn);
     }
@@ -84,6 +92,45 @@ fn a_prepare_that_failed_or_was_given_up_holds_nothing() {
     shard.queue.answered(shard.turn.passed[0].1.unwrap());
     shard.queue.move_lines(&mut shard.turn);
     assert_eq!((shard.passed(), shard.turn.refused), (vec![1, FINISH, 3], vec![2]));
+}
+
+#[test]
+fn claimed_slots_admit_the_updates_write_first() {
+    // The write may arrive before the read's locks are released.
+    for (locks, is_early) in [(true, false), (true, true), (false, false)] {
+        let mut shard = Shard::new();
+        shard.arrive(READ, &[3, 7], locks);
+        shard.arrive(1, &[3], true);
+        shard.arrive(2, &[7], false);
+        shard.arrive(3, &[8], false);
+        if is_early {
+            shard.arrive(WRITE, &[3, 7], locks);
+        }
+        shard.finish(READ, &[3, 7]);
+        if !is_early {
+            shard.sweep_after(CLAIMED_FOR / 2);
+            shard.arrive(WRITE, &[3, 7], locks);
+        }
+        let number = shard.turn.passed.last().unwrap().1.unwrap();
+        assert_eq!(shard.passed(), [READ, 3, FINISH, WRITE]);
+        shard.queue.answered(number);
+        shard.queue.move_lines(&mut shard.turn);
+        assert_eq!(shard.passed(), [1, 2]);
+    }
+}
+
+#[test]
+fn a_claim_without_a_write_ends_soon_after_its_lock() {
+    let mut shard = Shard::new();
+    shard.arrive(READ, &[7], true);
+    shard.arrive(1, &[7], false);
+    shard.sweep_after(CLAIMED_FOR);
+    shard.finish(READ, &[7]);
+    shard.sweep_after(CLAIMED_FOR / 2);
+    assert_eq!(shard.passed(), [READ, FINISH]);
+    shard.sweep_after(CLAIMED_FOR / 2);
+    assert_eq!(shard.passed(), [1]);
+    assert!(shard.queue.claims.is_empty());
 }
 
 #[test]
