@@ -43,7 +43,7 @@ SIZES: dict[str, dict[str, Any]] = {
     "recovery": {"rounds": 1, "duration": 35.0},
     "tls": {"trials": 10, "rounds": 1, "duration": 0.5},
     "plugin-cost": {},
-    "large": {"replicas": 1, "duration": 4.0, "open_duration": 20.0, "move_window": 10.0, "rate": 3000},
+    "large": {"replicas": 1, "duration": 4.0, "open_duration": 180.0, "move_window": 10.0, "rate": 3000},
 }
 
 

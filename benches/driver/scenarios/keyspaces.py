@@ -23,6 +23,8 @@ from .figures import idle
 
 BURNERS, CREATORS, RATE = 8, 16, 1000
 VICTIMS = {"`default`": "default", "another `kv` keyspace": "cache"}
+# Nodes that share a machine each take its cores for their own.
+SIZES = {3: "three nodes", 1: "one node"}
 # A plugin that takes a command and loops for ever, section by section, so that no compiler is needed.
 ENDLESS = (
     b"\0asm\1\0\0\0"
@@ -69,7 +71,8 @@ def neighbours(bench: Bench, cluster: Cluster) -> None:
     for title, keyspace in VICTIMS.items():
         flags = [*load.small(bench.options, "put", 100), *load.CLIENT, "--rate", RATE, "--keyspace", keyspace]
         puts = partial(load.measure, cluster, bench.options.duration, flags)
-        bench.interleave({title: {"idle": puts, "busy": partial(beside_burners, cluster, puts)}})
+        measures: dict[str, Measure] = {"idle": puts, "busy": partial(beside_burners, cluster, puts)}
+        bench.interleave({f"{title}, {SIZES[len(cluster.nodes)]}": measures})
 
 
 def many(bench: Bench, cluster: Cluster) -> None:
@@ -84,9 +87,11 @@ def many(bench: Bench, cluster: Cluster) -> None:
 
 
 def measure(bench: Bench) -> None:
-    for part in neighbours, many:
-        with raftkv.start(bench) as cluster:
-            part(bench, cluster)
+    for nodes in SIZES:
+        with raftkv.start(bench, raftkv.Setup(nodes=nodes)) as cluster:
+            neighbours(bench, cluster)
+    with raftkv.start(bench) as cluster:
+        many(bench, cluster)
 
 
 def describe(results: Results) -> Section:
@@ -96,7 +101,8 @@ def describe(results: Results) -> Section:
         "idle CPU (% of a core)": figure("core_percent", 1),
         "largest node (MiB)": figure("resident"),
     }
-    puts = {"puts to": work, "neighbour": system, "p50": figure("p50", 1), "p99": figure("p99", 1), "errors": ERRORS}
+    latencies = {"p50": figure("p50", 1), "p99": figure("p99", 1), "longest": figure("max", 1, summary=max)}
+    puts = {"puts to": work, "neighbour": system, **latencies, "errors": ERRORS}
     return [
         f"Keyspaces are created on three nodes, {CREATORS} at a time.",
         grid(results, results.cases("many"), costs, text_columns=0),
@@ -105,7 +111,7 @@ def describe(results: Results) -> Section:
             f"Latencies are in milliseconds, at {RATE:,} puts a second for {results.options.duration:g} s; "
             f"rounds: {results.options.rounds}."
         ),
-        grid(results, results.cases(*VICTIMS), puts),
+        grid(results, results.cases(*(f"{title}, {size}" for size in SIZES.values() for title in VICTIMS)), puts),
     ]
 
 
