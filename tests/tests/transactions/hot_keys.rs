@@ -122,3 +122,24 @@ async fn an_update_of_ten_keys_gets_its_turn_beside_transfers_and_increments() {
         assert_eq!(sum, 3000 + increments.iter().sum::<i64>());
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rival_updates_of_the_same_keys_all_count() {
+    let (_cluster, client) = start().await;
+    let keys = [0, 8].map(|slot| key_in(slot, "key"));
+    let add = |values: &mut [Option<bytes::Bytes>]| {
+        for value in values {
+            *value = Some([value.as_deref().unwrap_or_default(), b"x"].concat().into());
+        }
+        Ok::<_, Error>(())
+    };
+    let rival = async |_| {
+        for _ in 0..5 {
+            client.update(keys.clone(), add).await.unwrap();
+        }
+    };
+    join_all((0..16).map(rival)).await;
+    for key in keys {
+        assert_eq!(client.get(key).await.unwrap().unwrap().len(), 80);
+    }
+}

@@ -103,7 +103,15 @@ impl Gate {
             Some(Order::Prepare(prepare)) => Some((prepare.attempt.id, Slot(prepare.attempt.home))),
             _ => None,
         };
-        let claim = order.as_ref().map_or(Claim::None, claim_of);
+        let claim = match order.as_ref().map_or(Claim::None, claim_of) {
+            // A drain waits for claims too.
+            Claim::Begins(_)
+                if self.is_banned(group, Slot(proposal.commands[0].slot), Instant::now()) =>
+            {
+                Claim::None
+            }
+            claim => claim,
+        };
         let needs_queue = locks.is_some()
             || matches!(claim, Claim::Begins(_))
             || self.stripe(group).queues.lock().contains_key(&group);

@@ -7,6 +7,7 @@
 //! - If several waiters that *yield* are in the line of a slot that opens, all are refused. Their conditions have
 //!   probably failed meanwhile, and each would hold the slot for a commit or two to learn that.
 //! - The read of an update that keeps losing *claims* its slots. They then admit only its write, for a short time.
+//!   A write that needs further slots can wait in a cycle, until the claim expires.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -29,6 +30,13 @@ pub(super) enum Claim {
     None,
     Begins(u64),
     Ends(u64),
+}
+
+struct Claimed {
+    update: u64,
+    /// The attempt of the read, if that locks the slot.
+    reader: Option<u64>,
+    until: Instant,
 }
 
 #[derive(Clone, Copy)]
@@ -67,8 +75,7 @@ pub(super) struct Queue<T> {
     /// None is empty. A waiter has reserved its slots below the line's.
     lines: BTreeMap<Slot, VecDeque<Waiter<T>>>,
     reserved: BTreeSet<Slot>,
-    /// The update that has claimed a slot, and until when.
-    claims: BTreeMap<Slot, (u64, Instant)>,
+    claims: BTreeMap<Slot, Claimed>,
     /// The slots whose lines may be able to move.
     freed: BTreeSet<Slot>,
 }
@@ -94,7 +101,8 @@ impl<T> Queue<T> {
     }
 
     fn is_claimed_for(&self, slot: Slot, claim: Claim) -> bool {
-        self.claims.get(&slot).is_some_and(|(update, _)| claim == Claim::Ends(*update))
+        let (Claim::Begins(update) | Claim::Ends(update)) = claim else { return false };
+        self.claims.get(&slot).is_some_and(|claimed| claimed.update == update)
     }
 
     fn holder(&self, slot: Slot, turn: &Turn<'_, T>) -> Option<Holder> {
@@ -119,7 +127,10 @@ impl<T> Queue<T> {
         for &(slot, attempt) in locks {
             if self.holder(slot, turn).is_some_and(|holder| holder.attempt == attempt) {
                 self.expected.insert(slot, (None, self.number));
-                self.claims.entry(slot).and_modify(|(_, until)| *until = turn.now + CLAIMED_FOR);
+                match self.claims.get_mut(&slot).filter(|it| it.reader == Some(attempt)) {
+                    Some(claimed) => claimed.until = turn.now + CLAIMED_FOR,
+                    None => _ = self.claims.remove(&slot),
+                }
                 self.freed.insert(slot);
             } else {
                 // Its coordinator has given up, so only recovery would release a lock that it took now.
@@ -143,7 +154,10 @@ impl<T> Queue<T> {
     /// Refuses the waiters that are late or unwanted, and notices locks that ended in other ways.
     pub(super) fn sweep(&mut self, unwanted: impl Fn(&Waiter<T>) -> bool, turn: &mut Turn<'_, T>) {
         let (now, mut claims) = (turn.now, mem::take(&mut self.claims));
-        claims.retain(|slot, (_, until)| *until > now || self.holder(*slot, turn).is_some());
+        claims.retain(|slot, claimed| {
+            let is_reader = |holder: Holder| claimed.reader == Some(holder.attempt);
+            claimed.until > now || self.holder(*slot, turn).is_some_and(is_reader)
+        });
         self.claims = claims;
         for slot in Vec::from_iter(self.lines.keys().copied()) {
             self.refuse_in(slot, |waiter| waiter.until <= now || unwanted(waiter), turn);
@@ -201,11 +215,13 @@ impl<T> Queue<T> {
         let mut attempt = waiter.locks.map(|(attempt, _)| attempt);
         for &slot in &waiter.slots {
             if let Claim::Begins(update) = waiter.claim {
-                self.claims.insert(slot, (update, turn.now + CLAIMED_FOR));
-            } else if self.is_claimed_for(slot, waiter.claim) {
+                let until = turn.now + CLAIMED_FOR;
+                self.claims.insert(slot, Claimed { update, reader: attempt, until });
+            } else if waiter.locks.is_none() && self.is_claimed_for(slot, waiter.claim) {
+                // A `Prepare` ends the claim with its `Finish`, so a stale one leaves it to a fresh one.
                 self.claims.remove(&slot);
                 // It holds its slots until its answer: commands in the same entry would run before it.
-                attempt.get_or_insert(0);
+                attempt = Some(0);
             }
         }
         let number = attempt.map(|attempt| {

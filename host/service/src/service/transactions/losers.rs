@@ -16,7 +16,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::compares::compares_of;
 use crate::service::KeyspaceId;
 
+/// An update starves after both. Rivals for the same keys lose often too, but one of them soon wins.
 const LOSSES_FOR_A_CLAIM: u32 = 4;
+const TIME_FOR_A_CLAIM: Duration = Duration::from_millis(200);
 /// An update that pauses this long has ended.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(5);
 const MOST_UPDATES: usize = 4096;
@@ -34,27 +36,43 @@ pub(super) fn update_of(keyspace: KeyspaceId, calls: &[Call]) -> u64 {
     if keys.len() < 2 { 0 } else { keys.iter().fold(keyspace.0, hash) }
 }
 
-/// The updates whose last writes through this node have failed: how many, and when the last one did.
+/// The updates whose last writes through this node have failed.
 #[derive(Default)]
-pub(super) struct Losers(Mutex<HashMap<u64, (u32, Instant)>>);
+pub(super) struct Losers(Mutex<HashMap<u64, Losses>>);
+
+struct Losses {
+    count: u32,
+    first: Instant,
+    last: Instant,
+}
+
+impl Losses {
+    fn are_recent(&self) -> bool {
+        self.last.elapsed() < FORGOTTEN_AFTER
+    }
+}
 
 impl Losers {
     pub(super) fn note(&self, update: u64, has_lost: bool) {
         let mut losers = self.0.lock();
-        let earlier = losers.remove(&update).filter(|(_, at)| at.elapsed() < FORGOTTEN_AFTER);
+        let earlier = losers.remove(&update).filter(Losses::are_recent);
         if has_lost {
             if losers.len() == MOST_UPDATES {
                 losers.clear();
             }
-            losers.insert(update, (earlier.map_or(1, |(losses, _)| losses + 1), Instant::now()));
+            let last = Instant::now();
+            let (count, first) = earlier.map_or((1, last), |it| (it.count + 1, it.first));
+            losers.insert(update, Losses { count, first, last });
         }
     }
 
-    /// Whether this read of the update claims its slots. Its losses are then counted anew.
+    /// Whether this read of the update claims its slots. Its losses are then counted from zero.
     pub(super) fn take_claim(&self, update: u64) -> bool {
         let mut losers = self.0.lock();
-        let is_due = losers.get(&update).is_some_and(|(losses, at)| {
-            *losses >= LOSSES_FOR_A_CLAIM && at.elapsed() < FORGOTTEN_AFTER
+        let is_due = losers.get(&update).is_some_and(|losses| {
+            losses.count >= LOSSES_FOR_A_CLAIM
+                && losses.first.elapsed() >= TIME_FOR_A_CLAIM
+                && losses.are_recent()
         });
         is_due && losers.remove(&update).is_some()
     }

@@ -113,10 +113,28 @@ fn claimed_slots_admit_the_updates_write_first() {
         }
         let number = shard.turn.passed.last().unwrap().1.unwrap();
         assert_eq!(shard.passed(), [READ, 3, FINISH, WRITE]);
-        shard.queue.answered(number);
-        shard.queue.move_lines(&mut shard.turn);
-        assert_eq!(shard.passed(), [1, 2]);
+        if locks {
+            shard.finish(WRITE, &[3, 7]);
+            assert_eq!(shard.passed(), [FINISH, 1, 2]);
+        } else {
+            shard.queue.answered(number);
+            shard.queue.move_lines(&mut shard.turn);
+            assert_eq!(shard.passed(), [1, 2]);
+        }
     }
+}
+
+#[test]
+fn a_stale_write_of_the_same_keys_leaves_the_claim_to_a_fresh_one() {
+    let mut shard = Shard::new();
+    shard.arrive(READ, &[7], true);
+    shard.finish(READ, &[7]);
+    shard.arrive(1, &[7], true);
+    shard.arrive(WRITE, &[7], true);
+    shard.queue.answered(shard.turn.passed.last().unwrap().1.unwrap());
+    shard.queue.move_lines(&mut shard.turn);
+    shard.arrive(WRITE, &[7], true);
+    assert_eq!(shard.passed(), [READ, FINISH, WRITE, WRITE]);
 }
 
 #[test]
