@@ -82,7 +82,7 @@ impl World {
         let session = Command { session, not_after_ms, ..Command::default() };
         let mut coordinator =
             Coordinator::new(KEYSPACE, actions.iter().map(Action::call).collect(), session);
-        if operation % 4 == 0 {
+        if operation.is_multiple_of(4) {
             coordinator.allow_yields();
         }
         self.attempt(Driver { coordinator, operation, attempts: 0, fence: 0, was_copied: false });
