@@ -234,13 +234,15 @@ async fn nodes_that_are_nearly_full_give_their_data_to_one_that_joins() {
     // A reserve larger than any disk.
     let settings = cluster.node(0).folder().join("full.toml");
     fs::write(&settings, "[storage]\ndisk-reserve-bytes = 4611686018427387904\n").unwrap();
+    // All fill up at once: a full node beside two roomy ones would count as down.
     for place in 0..3 {
         let node = cluster.node_mut(place);
         node.stop();
         node.add_argument("--config");
         node.add_argument(&settings);
-        node.restart();
     }
+    cluster.launch_all();
+    cluster.wait_until_ready();
     let fourth = cluster.join(0);
     cluster.wait_until_ready();
     let body = format!(r#"{{"from":"node1","to":"{}"}}"#, id(fourth));
