@@ -14,6 +14,7 @@ from dataclasses import replace
 from functools import partial
 from http.client import HTTPConnection
 from itertools import cycle
+from pathlib import Path
 
 import etcd
 import load
@@ -135,17 +136,25 @@ def measure_tenants(bench: Bench) -> None:
             bench.record((TENANTS, THEIRS), active(peer, [""], bench.options.idle_seconds))
 
 
+def start(bench: Bench, programs: Path) -> Cluster:
+    """Every build is called by today's load generator."""
+    ports = {f"node{place}": bench.port() for place in range(raftkv.REPLICAS)}
+    setup = raftkv.Setup(shards=1, programs=programs, flags=lambda name: ["--etcd-ports", f"etcd={ports[name]}"])
+    cluster = raftkv.start(bench, setup)
+    run(raftkv.client(bench, cluster, "keyspace", "create", "etcd", "--plugin", "etcd"))
+    for node in cluster.nodes:
+        node.port = ports[node.name]
+    return replace(cluster, generator=[bench.options.programs / "raft-kv-benchmark", "--target", "etcd"])
+
+
 def measure(bench: Bench) -> None:
     options = bench.options
     most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     measure_tenants(bench)
-    ports = {f"node{place}": bench.port() for place in range(raftkv.REPLICAS)}
-    ours = raftkv.start(bench, raftkv.Setup(shards=1, flags=lambda name: ["--etcd-ports", f"etcd={ports[name]}"]))
-    run(raftkv.client(bench, ours, "keyspace", "create", "etcd", "--plugin", "etcd"))
-    for node in ours.nodes:
-        node.port = ports[node.name]
-    clusters = {OURS: replace(ours, generator=[*ours.generator, "--target", "etcd"])}
+    clusters = {OURS: start(bench, options.programs)}
+    if base := raftkv.base(bench):
+        clusters["base"] = start(bench, base)
     if peer := bench.optional(THEIRS, etcd.start):
         clusters[THEIRS] = peer
     for cluster in clusters.values():

@@ -85,9 +85,12 @@ class Store:
 
 
 def measure(bench: Bench) -> None:
-    ours = raftkv.start(bench, raftkv.Setup(shards=1))
-    run(raftkv.client(bench, ours, "keyspace", "create", "etcd", "--plugin", "etcd"))
-    stores = {"RaftKV": Store(ours, "/ks/etcd")}
+    stores = {}
+    for name, programs in {"RaftKV": bench.options.programs, "base": raftkv.base(bench)}.items():
+        if programs:
+            cluster = raftkv.start(bench, raftkv.Setup(shards=1, programs=programs))
+            run(raftkv.client(bench, cluster, "keyspace", "create", "etcd", "--plugin", "etcd"))
+            stores[name] = Store(cluster, "/ks/etcd")
     if peer := bench.optional("etcd", partial(etcd.start, client="its JSON gateway")):
         stores["etcd"] = Store(peer, "")
     bench.interleave(
