@@ -26,6 +26,7 @@ mod guard;
 mod progress;
 mod record;
 mod recovery;
+mod removal;
 mod witness;
 
 #[cfg(test)]
