@@ -255,8 +255,7 @@ impl Store {
 
     async fn wait_for(&self, query: Bytes, mut index: u64) -> Result<(Bytes, u64), Status> {
         loop {
-            match self.front.waits.wait(ROUTING_KEY, query.clone(), index, None, self.options).await
-            {
+            match self.front.waits.follow(ROUTING_KEY, query.clone(), index, self.options).await {
                 Err(ServiceError::CallerLimit { .. } | ServiceError::ResourceExhausted { .. }) => {
                     sleep(RETRY_PAUSE).await;
                 }

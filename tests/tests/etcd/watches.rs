@@ -3,11 +3,13 @@
 use std::{
     io::{BufRead, BufReader, Write},
     net::{SocketAddr, TcpStream},
+    time::{Duration, Instant},
 };
 
 use etcd_client::{Client, DeleteOptions, PutOptions, Txn, TxnOp, WatchOptions, WatchStream};
 use raft_kv_tests::{Metrics, NodeOptions, wait_for};
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use crate::support::*;
 
@@ -150,6 +152,27 @@ async fn streams_that_are_not_read_share_one_copy_of_an_event() {
         Some(Metrics::of(&node)).filter(|all| all.sum("raftkv_watch_bytes", &[]) > 60e6)
     });
     assert!(metrics.sum("raftkv_answer_bytes", &[]) < 10e6);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quiet_watch_takes_no_query_for_each_write_and_still_gets_its_event() {
+    let node = node();
+    let mut client = connect(etcd_address(&node)).await;
+    let mut stream = watch_prefix(&client, "quiet/", WatchOptions::new()).await;
+    // After one second, the reader's pause has its full 10 ms.
+    sleep(Duration::from_secs(2)).await;
+    let queries = || Metrics::of(&node).sum("raftkv_plugin_queries_total", &[]);
+    let (began, before) = (Instant::now(), queries());
+    for number in 0..300 {
+        client.put(format!("busy/{number}"), "v", None).await.unwrap();
+    }
+    let (made, pauses) = (queries() - before, began.elapsed().as_secs_f64() / 0.010);
+    assert!(made <= pauses + 5.0, "{made} queries in the time of {pauses} pauses");
+
+    let put = client.put("quiet/k", "v", None).await.unwrap();
+    let response = next(&mut stream).await;
+    let revisions = response.events().iter().map(|event| event.kv().unwrap().mod_revision());
+    assert_eq!(Vec::from_iter(revisions), [put.header().unwrap().revision()]);
 }
 
 /// Deletes `count` keys at once, under watches of all of them, of ten, and of none.

@@ -1,7 +1,8 @@
 //! The reader of one keyspace's history on one node. It runs while a stream holds it.
 //!
 //! A watch that has seen everything is *parked* here, and its stream sleeps until its range changes. The newest
-//! batches are kept for a moment, so that it then needs no query of its own.
+//! batches are kept for a moment, so that it then needs no query of its own. While the writes concern no watch,
+//! the reader pauses, and so takes many of them with one query.
 //!
 //! Invariants:
 //! - the kept batches have whole revisions, and reach the end without a gap;
@@ -13,7 +14,7 @@ use std::{
     ops::Range,
     pin::pin,
     sync::{Arc, Weak},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures::{FutureExt, future::RemoteHandle};
@@ -22,7 +23,7 @@ use raft_kv_plugin_etcd::protocol::{Position, Reply, Request, changes::Interest}
 use raft_kv_service::service::Consistency;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc::UnboundedSender, watch},
-    time::timeout,
+    time::{sleep, timeout},
 };
 use tonic::Status;
 
@@ -34,6 +35,10 @@ const KEPT_FOR: Duration = Duration::from_secs(1);
 const KEPT_BYTES: usize = 1 << 20;
 /// The feed skips a longer revision, so that only its own watches wait for it.
 const REVISION_BYTES: usize = 4 << 20;
+/// A pause takes this part of the time for which all watches have been quiet. Timers cannot make a shorter one.
+const PAUSE_DIVISOR: u32 = 100;
+const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
+const LONGEST_PAUSE: Duration = Duration::from_millis(10);
 const TURNS: usize = 4;
 /// The memory for the searches of all watches.
 const SEARCH_BYTES: usize = 4 << 20;
@@ -75,6 +80,8 @@ struct Tail {
     bytes: usize,
     end: watch::Sender<Position>,
     parked: BTreeMap<u64, Parked>,
+    /// When a watch was last parked or woken.
+    last_active: Option<Instant>,
     /// The last batches that watches have read from a plugin which cannot select events.
     recalled: VecDeque<Arc<Batch>>,
 }
@@ -130,6 +137,7 @@ impl Feed {
     /// Parks a watch, or wakes it at once if the end has passed it.
     pub fn park(&self, watch: Parked) {
         let mut tail = self.tail.lock();
+        tail.last_active = Some(Instant::now());
         if watch.wake_up.next < *self.end.borrow() {
             let _ = watch.stream.send(watch.wake_up);
         } else {
@@ -206,6 +214,10 @@ impl Reader {
                 self.index = 0;
             } else {
                 events.shrink_to_fit();
+                let pause = self.tail.lock().pause();
+                if pause >= SHORTEST_PAUSE {
+                    sleep(pause).await;
+                }
             }
         }
     }
@@ -227,11 +239,12 @@ impl Reader {
 impl Tail {
     /// Moves the end. Without a batch the events in between are unknown, and concern every watch.
     fn advance(&mut self, batch: Option<Batch>, end: Position) {
-        let from = *self.end.borrow();
+        let (from, now) = (*self.end.borrow(), Instant::now());
         self.parked.retain(|_, Parked { interest, wake_up, stream }| {
             let is_due =
                 wake_up.next < end && batch.as_ref().is_none_or(|one| one.touches(interest));
             if is_due {
+                self.last_active = Some(now);
                 let _ = stream.send(WakeUp { next: wake_up.next.max(from), ..*wake_up });
             }
             !is_due
@@ -245,6 +258,11 @@ impl Tail {
             None => (self.batches, self.bytes) = (VecDeque::new(), 0),
         }
         self.end.send_replace(end);
+    }
+
+    fn pause(&self) -> Duration {
+        let quiet = self.last_active.map_or(Duration::ZERO, |at| at.elapsed());
+        LONGEST_PAUSE.min(quiet / PAUSE_DIVISOR)
     }
 
     fn trim(&mut self) {

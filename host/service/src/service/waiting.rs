@@ -13,7 +13,7 @@ use bytes::Bytes;
 use raft_kv_proto::FeatureLevel;
 use raft_kv_users::Role;
 use raft_lite::{Budget, Permit, RequestError, Tenant};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
     CallOptions, Consistency, RequestKind, RequestRouter, ServiceError, caller::ending_before,
@@ -24,6 +24,7 @@ use polls::Polls;
 
 pub(super) const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 const LONGEST_WAIT: Duration = Duration::from_secs(300);
+const SOON: Duration = Duration::from_millis(500);
 /// Waiting requests may hold this fraction of `node-request-bytes`, apart from those that run.
 const ROOM_DIVISOR: usize = 4;
 /// The memory of a waiting call besides its key and request, roughly.
@@ -65,6 +66,25 @@ impl WaitFront {
         let index = self.index_unless_stopped(key, after_index, until, options).await?;
         drop(room);
         Ok((self.query(key, request, options).await?, index))
+    }
+
+    /// As [`wait`](Self::wait), for a node's own reader of a busy slot. It saves a linearizable read by
+    /// checking `after_index` only if no change comes soon.
+    ///
+    /// # Errors
+    /// As [`wait`](Self::wait).
+    #[doc(hidden)]
+    pub async fn follow(
+        &self,
+        key: &[u8],
+        request: Bytes,
+        after_index: u64,
+        options: CallOptions,
+    ) -> Result<(Bytes, u64), ServiceError> {
+        match timeout(SOON, self.last_change(key, Some(after_index), options)).await {
+            Ok(Ok(index)) => Ok((self.query(key, request, options).await?, index)),
+            _ => self.wait(key, request, after_index, None, options).await,
+        }
     }
 
     /// As [`wait`](Self::wait), but goes on waiting until the response is `awaited`, if that is given.
