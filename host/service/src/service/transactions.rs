@@ -357,12 +357,14 @@ impl Transactions {
 
     async fn run_transaction(self: &Arc<Self>, admitted: &mut Admitted) -> Answer {
         let (only_reads, update) = (admitted.coordinator.only_reads(), admitted.update);
-        let has_claim = update != 0 && (!only_reads || self.losers.take_claim(update));
-        if has_claim {
+        let ends_update = update != 0 && !only_reads;
+        let claims = update != 0 && only_reads && self.losers.take_claim(update);
+        // The write names its update too, so that it passes the claim of its read.
+        if claims || ends_update {
             admitted.coordinator.set_claim(update);
         }
         // Only an order passes the gates.
-        let needs_log = !only_reads || has_claim;
+        let needs_log = !only_reads || claims;
         if !needs_log && let Some(answer) = Box::pin(self.read_without_log(admitted)).await {
             return answer;
         }
@@ -379,7 +381,7 @@ impl Transactions {
             }
             false => self.run_attempts(admitted).await,
         };
-        if has_claim && !only_reads {
+        if ends_update {
             self.losers.note(update, matches!(ended, Ok(Ending::Aborted(_))));
         }
         let id = admitted.coordinator.session();
