@@ -88,6 +88,13 @@ def shards(cluster: Cluster) -> list[dict[str, Any]]:
     return list(cluster.get_json("/admin/shard")["shards"])
 
 
+def create_etcd(bench: Bench, cluster: Cluster) -> None:
+    """Creates the keyspace `etcd`. The second node leads it, so calls to the first cost the same in every cluster."""
+    run(client(bench, cluster, "balancer", "off"))
+    run(client(bench, cluster, "keyspace", "create", "etcd", "--plugin", "etcd"))
+    run(client(bench, cluster, "--keyspace", "etcd", "shard", "transfer-leader", "etcd.0", cluster.nodes[1].name))
+
+
 def balance(bench: Bench, cluster: Cluster) -> None:
     """Deals replicas and leaders out to the nodes in turn, and turns the balancer off so that they stay there.
 

@@ -141,7 +141,7 @@ def start(bench: Bench, programs: Path) -> Cluster:
     ports = {f"node{place}": bench.port() for place in range(raftkv.REPLICAS)}
     setup = raftkv.Setup(shards=1, programs=programs, flags=lambda name: ["--etcd-ports", f"etcd={ports[name]}"])
     cluster = raftkv.start(bench, setup)
-    run(raftkv.client(bench, cluster, "keyspace", "create", "etcd", "--plugin", "etcd"))
+    raftkv.create_etcd(bench, cluster)
     for node in cluster.nodes:
         node.port = ports[node.name]
     return replace(cluster, generator=[bench.options.programs / "raft-kv-benchmark", "--target", "etcd"])

@@ -13,7 +13,6 @@ import raftkv
 from bench import Bench
 from cluster import Cluster
 from errors import RunError
-from processes import run
 from results import Figures, Results
 from scenario import WITH_CLIENT, Scenario, Section
 from tables import figure, grid, system, work
@@ -89,7 +88,7 @@ def measure(bench: Bench) -> None:
     for name, programs in {"RaftKV": bench.options.programs, "base": raftkv.base(bench)}.items():
         if programs:
             cluster = raftkv.start(bench, raftkv.Setup(shards=1, programs=programs))
-            run(raftkv.client(bench, cluster, "keyspace", "create", "etcd", "--plugin", "etcd"))
+            raftkv.create_etcd(bench, cluster)
             stores[name] = Store(cluster, "/ks/etcd")
     if peer := bench.optional("etcd", partial(etcd.start, client="its JSON gateway")):
         stores["etcd"] = Store(peer, "")
@@ -107,7 +106,8 @@ def describe(results: Results) -> Section:
         "all resume behind it": figure("resumed", 2),
     }
     text = (
-        f"{WATCHES} streams watch prefixes that the work does not write to. All calls use one node's JSON gateway.\n"
+        f"{WATCHES} streams watch prefixes that the work does not write to. All calls use one node's JSON gateway,\n"
+        "in RaftKV a follower's. "
         f"The figures are CPU seconds, summed over three nodes; rounds: {results.options.rounds}."
     )
     return [text, grid(results, results.cases(), columns)]
