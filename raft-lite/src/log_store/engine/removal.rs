@@ -8,30 +8,48 @@ use std::{
     fs::{self, File},
     io,
     os::unix::fs::MetadataExt,
-    path::Path,
-    thread::sleep,
+    path::{Path, PathBuf},
+    sync::{
+        LazyLock,
+        mpsc::{SyncSender, sync_channel},
+    },
+    thread::{self, sleep},
     time::{Duration, Instant},
 };
 
 use super::sync_folder;
 
 const STEP_BYTES: u64 = 2 << 20;
-/// The rest is then freed at once, so that deletions keep up with a busy disk's writes.
+/// The rest of a file is freed at once after this time, and so is a file that finds the queue full.
 const LONGEST: Duration = Duration::from_millis(250);
+const MOST_WAITING: usize = 16;
+
+/// Deleted files with their folders, for a thread that neither a purge nor a stop waits for.
+static DELETED: LazyLock<SyncSender<(File, PathBuf)>> = LazyLock::new(|| {
+    let (sender, deleted) = sync_channel::<(File, PathBuf)>(MOST_WAITING);
+    // After any failure, closing a file frees all that is left of it.
+    let _ = thread::Builder::new().name("free-log".to_owned()).spawn(move || {
+        for (file, folder) in deleted {
+            let _ = free_in_steps(&file, &folder);
+        }
+    });
+    sender
+});
 
 pub(super) fn remove(path: &Path) -> io::Result<()> {
     let file = File::options().write(true).open(path);
     fs::remove_file(path)?;
-    if let (Ok(file), Some(folder)) = (file, path.parent()) {
-        // Closing the file frees whatever is left.
-        let _ = free_in_steps(&file, folder);
+    if let (Ok(file), Some(folder)) = (file, path.parent())
+        && file.metadata().is_ok_and(|metadata| metadata.len() > STEP_BYTES)
+    {
+        let _ = DELETED.try_send((file, folder.to_owned()));
     }
     Ok(())
 }
 
 fn free_in_steps(file: &File, folder: &Path) -> io::Result<()> {
     let metadata = file.metadata()?;
-    if metadata.nlink() > 0 || metadata.len() <= STEP_BYTES {
+    if metadata.nlink() > 0 {
         return Ok(());
     }
     sync_folder(folder)?;
@@ -63,7 +81,7 @@ fn punch_hole(_: &File, _: u64) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
+    use std::os::unix::fs::{FileExt, symlink};
 
     use super::*;
 
@@ -77,13 +95,16 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log");
         fs::write(&path, content()).unwrap();
-        let mut held = File::open(&path).unwrap();
+        let held = File::open(&path).unwrap();
         remove(&path).unwrap();
         assert!(!path.exists());
-        let mut left = Vec::new();
-        io::copy(&mut held, &mut left).unwrap();
-        assert_eq!(left.len(), content().len());
-        assert!(left[..STEP_BYTES as usize].iter().all(|byte| *byte == 0));
+        let (began, mut first) = (Instant::now(), [7]);
+        while first != [0] {
+            assert!(began.elapsed() < Duration::from_secs(60), "its first block is still there");
+            sleep(Duration::from_millis(5));
+            held.read_exact_at(&mut first, 0).unwrap();
+        }
+        assert_eq!(held.metadata().unwrap().len(), 2 * STEP_BYTES);
     }
 
     #[test]
@@ -94,8 +115,10 @@ mod tests {
         fs::hard_link(&kept, &hard).unwrap();
         symlink(&kept, &soft).unwrap();
         for link in [hard, soft] {
-            remove(&link).unwrap();
-            assert!(!link.exists() && fs::read(&kept).unwrap() == content(), "{link:?}");
+            let file = File::options().write(true).open(&link).unwrap();
+            fs::remove_file(&link).unwrap();
+            free_in_steps(&file, folder.path()).unwrap();
+            assert!(fs::read(&kept).unwrap() == content(), "{link:?}");
         }
     }
 }
