@@ -143,6 +143,7 @@ impl<S: Sink> Watches<'_, S> {
                 self.cancel(request.watch_id, "", 0).await
             }
             Some(RequestUnion::ProgressRequest(_)) => {
+                self.feed.hurry();
                 let status = self.store.query_on(&Request::Status(()), Consistency::Linearizable);
                 let asked = Position::after(status.await?.revision);
                 self.asked_again = self.asked_progress.and(Some(asked));

@@ -22,8 +22,8 @@ use parking_lot::Mutex;
 use raft_kv_plugin_etcd::protocol::{Position, Reply, Request, changes::Interest};
 use raft_kv_service::service::Consistency;
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc::UnboundedSender, watch},
-    time::{sleep, timeout},
+    sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc::UnboundedSender, watch},
+    time::timeout,
 };
 use tonic::Status;
 
@@ -80,8 +80,9 @@ struct Tail {
     bytes: usize,
     end: watch::Sender<Position>,
     parked: BTreeMap<u64, Parked>,
-    /// When a watch was last parked or woken.
+    /// When a watch was last parked or woken, or progress was asked for.
     last_active: Option<Instant>,
+    pause_ends: Arc<Notify>,
     /// The last batches that watches have read from a plugin which cannot select events.
     recalled: VecDeque<Arc<Batch>>,
 }
@@ -137,12 +138,17 @@ impl Feed {
     /// Parks a watch, or wakes it at once if the end has passed it.
     pub fn park(&self, watch: Parked) {
         let mut tail = self.tail.lock();
-        tail.last_active = Some(Instant::now());
+        tail.end_pause();
         if watch.wake_up.next < *self.end.borrow() {
             let _ = watch.stream.send(watch.wake_up);
         } else {
             tail.parked.insert(watch.wake_up.serial, watch);
         }
+    }
+
+    /// Has the reader move the end without a pause.
+    pub fn hurry(&self) {
+        self.tail.lock().end_pause();
     }
 
     pub fn forget(&self, serial: u64) {
@@ -215,8 +221,8 @@ impl Reader {
             } else {
                 events.shrink_to_fit();
                 let pause = self.tail.lock().pause();
-                if pause >= SHORTEST_PAUSE {
-                    sleep(pause).await;
+                if let Some(pause) = pause {
+                    pause.await;
                 }
             }
         }
@@ -260,9 +266,16 @@ impl Tail {
         self.end.send_replace(end);
     }
 
-    fn pause(&self) -> Duration {
-        let quiet = self.last_active.map_or(Duration::ZERO, |at| at.elapsed());
-        LONGEST_PAUSE.min(quiet / PAUSE_DIVISOR)
+    /// The pause that is due. It listens for its end from this call on.
+    fn pause(&self) -> Option<impl Future<Output = ()> + use<>> {
+        let time = LONGEST_PAUSE.min(self.last_active?.elapsed() / PAUSE_DIVISOR);
+        let ended = || Arc::clone(&self.pause_ends).notified_owned();
+        (time >= SHORTEST_PAUSE).then(|| timeout(time, ended()).map(drop))
+    }
+
+    fn end_pause(&mut self) {
+        self.last_active = Some(Instant::now());
+        self.pause_ends.notify_waiters();
     }
 
     fn trim(&mut self) {
