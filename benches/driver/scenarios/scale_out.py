@@ -82,9 +82,9 @@ def describe(results: Results) -> Section:
     text = (
         f"Each cluster has {options.scale_shards} shards with three replicas, spread evenly, "
         f"and {max(options.callers)} callers of the client library for each node.\n"
-        "All nodes share one machine, so the rate cannot grow with their number. With a machine for each node, the\n"
+        "All nodes share one machine, so more nodes add no cores. With a machine for each node, the\n"
         "busiest node's CPU time per operation of the cluster would limit the "
-        f"rate. The projection is its inverse.\n{method(results, latencies=False)}"
+        f"rate. The projected rate is one core's second divided by that time.\n{method(results, latencies=False)}"
     )
     return [text, chart(results), grid(results, results.cases(), columns)]
 

@@ -48,7 +48,7 @@ def describe(results: Results) -> Section:
         "load's cores": figure("load_cores", 2),
     }
     text = f"Three nodes take puts of {options.value_size} bytes from {max(options.callers)} callers of the client library."
-    text += "\nWith callers in step, there are as many for each shard."
+    text += "\nIn the rows *callers in step*, each shard has that many callers."
     return [f"{text}\n{method(results, latencies=False)}", grid(results, results.cases(), columns)]
 
 
