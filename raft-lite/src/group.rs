@@ -259,6 +259,9 @@ impl Group {
         if self.time.is_awaited(&self.replica, &self.clocks, now) {
             return;
         }
+        if self.standstill.awaits_successor(&self.replica) {
+            self.proposals.refuse_commands();
+        }
         let takes_commands = !self.is_to_succeed_itself();
         let mut time_ms = |replica: &Replica| self.time.of_entry(replica, &self.clocks, now);
         if takes_commands {

@@ -70,6 +70,10 @@ fn merge(proposals: Vec<Proposal>, most: EntrySize) -> impl Iterator<Item = Vec<
     })
 }
 
+fn handed_over() -> RequestError {
+    RequestError::Unavailable("its leadership is being handed over".to_owned())
+}
+
 /// Proposals that share an entry, waiting for it to be applied.
 struct InFlight {
     position: LogPosition,
@@ -140,6 +144,13 @@ impl Proposals {
         }
     }
 
+    /// Refuses the commands that wait, so that their callers try the next leader.
+    pub(super) fn refuse_commands(&mut self) {
+        for proposal in self.commands.drain(..) {
+            proposal.reply.send(Err(handed_over()));
+        }
+    }
+
     /// Drops proposals whose caller has given up, to save a log entry on every replica.
     fn drop_abandoned(&mut self) {
         let is_abandoned = |proposal: &mut Proposal| !proposal.reply.is_awaited();
@@ -174,9 +185,8 @@ impl Proposals {
             }
         }
         if replica.node.raft.lead_transferee.is_some() {
-            let reason = "its leadership is being handed over".to_owned();
             for (reply, _) in replies {
-                reply.send(Err(RequestError::Unavailable(reason.clone())));
+                reply.send(Err(handed_over()));
             }
             return None;
         }

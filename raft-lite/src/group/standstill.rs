@@ -22,17 +22,27 @@ pub(super) struct Standstill {
     since: Option<BootTime>,
     /// The last transfer target, which may never manage to take over.
     asked: Option<ReplicaId>,
+    /// This stall has exceeded the patience, and there are other voters.
+    is_overdue: bool,
 }
 
 impl Standstill {
     pub(super) fn new(patience: Duration) -> Self {
-        Standstill { patience, is_parked: false, applied: Index(0), since: None, asked: None }
+        Standstill {
+            patience,
+            is_parked: false,
+            applied: Index(0),
+            since: None,
+            asked: None,
+            is_overdue: false,
+        }
     }
 
     /// Whether the stall has exceeded `patience`; true once per such period.
     fn is_too_long(&mut self, applied: Index, has_more: bool, now: BootTime) -> bool {
         if applied != self.applied || !has_more {
             (self.applied, self.since, self.asked) = (applied, None, None);
+            self.is_overdue = false;
         }
         let patience =
             if self.is_parked { self.patience.min(PARKED_PATIENCE) } else { self.patience };
@@ -53,17 +63,24 @@ impl Standstill {
         let applied = replica.shared.applied();
         let has_more = replica.is_leader() && applied.0 < replica.node.raft.raft_log.committed;
         self.is_parked = replica.shared.is_parked();
-        if !self.is_too_long(applied, has_more, now) {
+        if self.is_too_long(applied, has_more, now) {
+            self.is_overdue = replica.membership().voters.len() > 1;
+        } else if !self.is_overdue || self.asked.is_some() {
             return None;
         }
         let next = self.next_leader(replica, followers, now)?;
-        self.asked = Some(next);
+        (self.since, self.asked) = (Some(now), Some(next));
         tracing::warn!(
             group = replica.group().0,
             to = next.0,
             "nothing was applied here for long: another replica is asked to lead"
         );
         Some(next)
+    }
+
+    /// Whether the log has to stop growing, so that a voter catches up and can take over.
+    pub(super) fn awaits_successor(&self, replica: &Replica) -> bool {
+        self.is_overdue && replica.is_leader() && replica.shared.applied() == self.applied
     }
 
     /// The next caught-up voter after this one, or after the last target, so that each gets a turn

@@ -22,3 +22,26 @@ fn a_crashed_leader_is_replaced_in_one_election_right_after_the_timeout() {
         assert_eq!(sim.leader(group).unwrap().1.term.0, before.term.0 + 1, "seed {seed}");
     }
 }
+
+#[test]
+fn a_leader_that_applies_nothing_is_replaced_although_its_followers_lag() {
+    for seed in 0..20 {
+        let climate = Climate { max_message_bytes: 1, max_in_flight_bytes: 1, ..CALM };
+        let mut sim = Sim::new(seed, climate, 3, 1);
+        sim.settle();
+        let group = sim.groups[0];
+        let (stalled, _) = sim.leader(group).unwrap();
+        sim.nodes.get_mut(&stalled).unwrap().rest_applier_until(Duration::MAX);
+        // Its link is too slow for the writes that go on.
+        sim.network.lock().unwrap().lossy.insert(stalled);
+        let before = sim.clients.last_command();
+        let is_written = (0..1000).any(|_| {
+            if let Some((leader, _)) = sim.leader(group) {
+                sim.write_to(group, leader);
+            }
+            (0..5).for_each(|_| sim.step());
+            sim.clients.history.lock().last_written.get(&group) > Some(&before)
+        });
+        assert!(is_written, "seed {seed}:\n{}", sim.picture());
+    }
+}
