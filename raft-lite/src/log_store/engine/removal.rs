@@ -98,9 +98,9 @@ mod tests {
         let held = File::open(&path).unwrap();
         remove(&path).unwrap();
         assert!(!path.exists());
-        let (began, mut first) = (Instant::now(), [7]);
-        while first != [0] {
-            assert!(began.elapsed() < Duration::from_secs(60), "its first block is still there");
+        let (began, mut first) = (Instant::now(), vec![7; STEP_BYTES as usize]);
+        while first.iter().any(|byte| *byte != 0) {
+            assert!(began.elapsed() < Duration::from_secs(60), "its first step is not freed");
             sleep(Duration::from_millis(5));
             held.read_exact_at(&mut first, 0).unwrap();
         }
