@@ -118,13 +118,19 @@ fn runs_are_held_by_a_bug_and_go_on(has_new_rules: bool) {
     let (shown, waited) =
         (club.ran("workflow show b1 run"), club.ran("workflow wait b1 run --within 3s"));
     let (warning, failure) = waited.stderr.split_once("error: the run has not ended").unwrap();
-    let cancelled = club.run("workflow cancel b0 run");
     let (listed, status) = (club.run("workflow list b1"), club.run("status"));
     for said in [&listed, &status, &shown.stderr, warning, failure] {
         assert!(["held", "TypeError", "index.ts:6"].iter().all(|it| said.contains(it)), "{said}");
     }
     assert!(status.contains("club has 30 held runs") && waited.code == 3, "{status}");
-    assert!(cancelled.starts_with("cancelling"), "{cancelled}");
+    // The cancellation rejects the signal, so the next turn does not reach the bug.
+    club.run("workflow cancel b4 run");
+    club.wait_for_runs("b4 --status cancelled", 1);
+
+    // Without turns, only force ends a run.
+    club.restart_without(&["wakes", "runs", "messages"]);
+    let cancelled = club.run("workflow cancel b0 run");
+    assert!(cancelled.starts_with("cancelling") && cancelled.contains("held"), "{cancelled}");
     assert_eq!(club.run("workflow cancel b0 run --force"), "cancelled\n");
     assert_eq!(club.run("workflow cancel a0 run"), "the run has ended as done\n");
 
@@ -140,9 +146,9 @@ fn runs_are_held_by_a_bug_and_go_on(has_new_rules: bool) {
     club.wait_for_runs("b --status done", 23);
 
     club.restart_without(&["wakes"]);
-    club.wait_for_runs("b --status done", RUNS - 1);
+    club.wait_for_runs("b --status done", RUNS - 2);
     club.wait_for_gauge(0);
-    assert_eq!(club.json("object call main Book.total"), [500 * (2 * RUNS - 1)]);
+    assert_eq!(club.json("object call main Book.total"), [500 * (2 * RUNS - 2)]);
 }
 
 #[test]
