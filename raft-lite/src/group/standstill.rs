@@ -1,5 +1,6 @@
 //! Transfers leadership away from a leader that cannot apply committed entries, because its disk
-//! stalls or it lacks a plugin.
+//! stalls or it lacks a plugin, and from one that cannot commit, because a voter of the only
+//! majority that it reaches answers heartbeats but takes no entries.
 
 use std::time::Duration;
 
@@ -12,7 +13,17 @@ use crate::{
 /// The patience with a leader whose state machine has said that it lacks something.
 const PARKED_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Tracks how long the applied index has been stuck behind the commit index.
+/// How far a leader has to apply. Uncommitted entries count only if another leader could do
+/// better: among three voters, one that has caught up is enough to commit them.
+fn goal(replica: &Replica) -> Index {
+    let membership = replica.membership();
+    match membership.voters.len() > 3 || membership.is_joint() {
+        true => replica.last_index(),
+        false => Index(replica.node.raft.raft_log.committed),
+    }
+}
+
+/// Tracks how long the applied index has been stuck behind the log.
 #[derive(Debug)]
 pub(super) struct Standstill {
     patience: Duration,
@@ -61,7 +72,7 @@ impl Standstill {
         now: BootTime,
     ) -> Option<ReplicaId> {
         let applied = replica.shared.applied();
-        let has_more = replica.is_leader() && applied.0 < replica.node.raft.raft_log.committed;
+        let has_more = replica.is_leader() && applied < goal(replica);
         self.is_parked = replica.shared.is_parked();
         if self.is_too_long(applied, has_more, now) {
             self.is_overdue = replica.membership().voters.len() > 1;

@@ -1,4 +1,4 @@
-//! How soon a leader that crashed is replaced.
+//! How soon a leader that crashed or stalls is replaced.
 
 use super::*;
 
@@ -40,6 +40,35 @@ fn a_leader_that_applies_nothing_is_replaced_although_its_followers_lag() {
                 sim.write_to(group, leader);
             }
             (0..5).for_each(|_| sim.step());
+            sim.clients.history.lock().last_written.get(&group) > Some(&before)
+        });
+        assert!(is_written, "seed {seed}:\n{}", sim.picture());
+    }
+}
+
+#[test]
+fn a_leader_whose_majority_takes_no_entries_is_replaced() {
+    for seed in 0..20 {
+        let mut sim = Sim::new(seed, Climate { founders: 5, ..CALM }, 5, 1);
+        sim.settle();
+        let group = sim.groups[0];
+        let (first, _) = sim.leader(group).unwrap();
+        let mut others = sim.node_ids();
+        others.retain(|node| *node != first);
+        others.rotate_left(seed as usize % 4);
+        let write = |sim: &mut Sim| {
+            if let Some((leader, _)) = sim.leader(group) {
+                sim.write_to(group, leader);
+            }
+            (0..5).for_each(|_| sim.step());
+        };
+        // It answers heartbeats, but takes no entries once its backlog is full.
+        sim.nodes.get_mut(&others[0]).unwrap().rest_applier_until(Duration::MAX);
+        (0..300).for_each(|_| write(&mut sim));
+        sim.network.lock().unwrap().isolate(first, others[1..3].iter().copied());
+        let before = sim.clients.last_command();
+        let is_written = (0..200).any(|_| {
+            write(&mut sim);
             sim.clients.history.lock().last_written.get(&group) > Some(&before)
         });
         assert!(is_written, "seed {seed}:\n{}", sim.picture());
