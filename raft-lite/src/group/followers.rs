@@ -109,7 +109,7 @@ impl Followers {
     }
 
     /// Whether a member answered this leader lately.
-    fn is_heard(&self, member: ReplicaId, now: BootTime) -> bool {
+    pub(super) fn is_heard(&self, member: ReplicaId, now: BootTime) -> bool {
         let patience = self.election_timeout * SILENCE_TIMEOUTS;
         self.heard.get(&member).is_some_and(|last| now < *last + patience)
     }

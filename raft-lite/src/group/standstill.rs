@@ -2,7 +2,7 @@
 //! stalls or it lacks a plugin, and from one that cannot commit, because a voter of the only
 //! majority that it reaches answers heartbeats but takes no entries.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use super::{Followers, Replica};
 use crate::{
@@ -12,16 +12,6 @@ use crate::{
 
 /// The patience with a leader whose state machine has said that it lacks something.
 const PARKED_PATIENCE: Duration = Duration::from_secs(1);
-
-/// How far a leader has to apply. Uncommitted entries count only if another leader could do
-/// better: among three voters, one that has caught up is enough to commit them.
-fn goal(replica: &Replica) -> Index {
-    let membership = replica.membership();
-    match membership.voters.len() > 3 || membership.is_joint() {
-        true => replica.last_index(),
-        false => Index(replica.node.raft.raft_log.committed),
-    }
-}
 
 /// Tracks how long the applied index has been stuck behind the log.
 #[derive(Debug)]
@@ -35,6 +25,8 @@ pub(super) struct Standstill {
     asked: Option<ReplicaId>,
     /// This stall has exceeded the patience, and there are other voters.
     is_overdue: bool,
+    /// The applied index at which this replica last handed over.
+    gave_way_at: Option<Index>,
 }
 
 impl Standstill {
@@ -46,6 +38,7 @@ impl Standstill {
             since: None,
             asked: None,
             is_overdue: false,
+            gave_way_at: None,
         }
     }
 
@@ -72,7 +65,13 @@ impl Standstill {
         now: BootTime,
     ) -> Option<ReplicaId> {
         let applied = replica.shared.applied();
-        let has_more = replica.is_leader() && applied < goal(replica);
+        if self.asked.is_some() && !replica.is_leader() {
+            self.gave_way_at = Some(self.applied);
+        }
+        let has_more = replica.is_leader()
+            && (applied.0 < replica.node.raft.raft_log.committed
+                || applied < replica.last_index()
+                    && self.another_may_commit(replica, followers, now));
         self.is_parked = replica.shared.is_parked();
         if self.is_too_long(applied, has_more, now) {
             self.is_overdue = replica.membership().voters.len() > 1;
@@ -87,6 +86,21 @@ impl Standstill {
             "nothing was applied here for long: another replica is asked to lead"
         );
         Some(next)
+    }
+
+    /// Whether another leader might commit what this one cannot.
+    fn another_may_commit(&self, replica: &Replica, followers: &Followers, now: BootTime) -> bool {
+        let (membership, own) = (replica.membership(), replica.shared.replica);
+        let mut voters = membership.halves().flat_map(BTreeMap::keys);
+        // A new leader begins a snapshot anew, so one that takes long would never arrive.
+        let awaits_snapshot = || {
+            self.gave_way_at == Some(replica.shared.applied())
+                && followers.need_snapshot(replica, replica.node.store().start().index, now)
+        };
+        // Among three voters, one that could take over is enough to commit.
+        (membership.voters.len() > 3 || membership.is_joint())
+            && voters.any(|voter| *voter != own && !followers.is_heard(*voter, now))
+            && !awaits_snapshot()
     }
 
     /// Whether the log has to stop growing, so that a voter catches up and can take over.
@@ -106,6 +120,7 @@ impl Standstill {
         let voters = replica.membership().voters.keys().copied();
         let mut able: Vec<ReplicaId> = voters
             .filter(|voter| *voter != own && followers.is_caught_up(replica, *voter, now))
+            .filter(|voter| !followers.is_overfed(*voter))
             .collect();
         let last = self.asked.unwrap_or(own);
         let after_last = able.iter().position(|voter| *voter > last).unwrap_or(0);

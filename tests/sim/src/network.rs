@@ -54,6 +54,8 @@ pub(crate) struct Network {
     pub(crate) loss: f64,
     pub(crate) duplication: f64,
     pub(crate) most_delay: Duration,
+    /// The least time that the fetch of a snapshot takes.
+    pub(crate) fetch_time: Duration,
     /// How likely a message is to come much later, after other leaders were elected.
     pub(crate) late: f64,
 }
@@ -95,7 +97,7 @@ impl Network {
     /// Completes or fails the snapshot fetches that are due by `now`.
     pub(crate) fn end_fetches(&mut self, now: Duration, rng: &mut SmallRng) {
         for (from, to, data, reply) in std::mem::take(&mut self.asked) {
-            let arrives = now + 5 * self.most_delay.mul_f64(rng.random::<f64>());
+            let arrives = now + self.fetch_time + 5 * self.most_delay.mul_f64(rng.random::<f64>());
             self.fetches.push(Fetch { arrives, from, to, data, reply });
         }
         let (due, later): (Vec<Fetch>, _) =
