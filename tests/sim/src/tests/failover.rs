@@ -36,10 +36,7 @@ fn a_leader_that_applies_nothing_is_replaced_although_its_followers_lag() {
         sim.network.lock().unwrap().lossy.insert(stalled);
         let before = sim.clients.last_command();
         let is_written = (0..1000).any(|_| {
-            if let Some((leader, _)) = sim.leader(group) {
-                sim.write_to(group, leader);
-            }
-            (0..5).for_each(|_| sim.step());
+            write_for(&mut sim, 1);
             sim.clients.history.lock().last_written.get(&group) > Some(&before)
         });
         assert!(is_written, "seed {seed}:\n{}", sim.picture());
