@@ -51,7 +51,7 @@ async fn a_module_that_takes_too_long_to_compile_is_refused() {
     // Each function is within the limits, but together they take seconds to compile even on a fast
     // machine, because each square root gets a NaN check.
     let body = format!("(local.get 0) {} (local.set 0)", "f64.sqrt ".repeat(10_000));
-    let functions = format!("(func (param f64) {body})").repeat(40);
+    let functions = format!("(func (param f64) {body})").repeat(200);
     let module = wat::parse_str(format!(
         r#"(module (@custom "raftkv" "name=slow\nversion=1.0.0\nabi=1\n")
             (memory (export "memory") 1) (func (export "apply")) (func (export "query")) {functions})"#
