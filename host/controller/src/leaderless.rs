@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 use raft_kv_topology::{
     Phase, ShardChange, ShardDescriptor,
     meta::{
-        Change, Delete, EndShard, FeatureLevel, Note, OperationKind, Outcome, RebuildShardStep,
-        RebuildStep, Report,
+        Change, CreateStep, Delete, EndShard, FeatureLevel, Note, OperationKind, Outcome,
+        RebuildShardStep, RebuildStep, Report,
     },
 };
 use raft_lite::GroupId;
@@ -60,11 +60,27 @@ pub(crate) fn is_given_up(at: &Attempt<'_>) -> bool {
 
 pub(crate) fn begin(at: &Attempt<'_>, error: &ControlError) -> Plan {
     let (error, is_given_up) = (error.to_string(), is_given_up(at));
+    let is_stranded = |child| is_given_up && at.copy.shards.contains_key(&child);
+    let stays = |shard| {
+        format!(
+            "shard {shard} stays, but takes no writes yet; until it does, do not delete or move the \
+             shard that it was split off: {error}"
+        )
+    };
     match &at.operation.kind {
+        OperationKind::Split(split) if is_stranded(split.child) => {
+            Verdict::Over(Outcome::Done, format!("warning: {}", stays(&split.new_shard))).into()
+        }
+        OperationKind::Create(create)
+            if create.step == CreateStep::Make
+                && create.parent.is_some()
+                && is_stranded(create.child) =>
+        {
+            let reason = format!("{}; {}", at.operation.why_undone(), stays(&create.shard));
+            Verdict::Over(Outcome::RolledBack, reason).into()
+        }
         OperationKind::RebuildShard(rebuild)
-            if is_given_up
-                && rebuild.step == RebuildShardStep::Respread
-                && at.copy.shards.contains_key(&rebuild.child) =>
+            if rebuild.step == RebuildShardStep::Respread && is_stranded(rebuild.child) =>
         {
             let message = "the rebuilt shard has lost its leader again".to_owned();
             Verdict::Over(Outcome::Done, message).into()

@@ -33,14 +33,15 @@ pub(crate) fn begin(at: &Attempt<'_>, creation: &CreateKeyspace) -> Next {
 }
 
 fn split_next(at: &Attempt<'_>, creation: &CreateKeyspace) -> Next {
-    match creation.other_shards().find(|(group, ..)| !at.copy.shards.contains_key(group)) {
-        Some((child, name, slots)) => {
-            split::look(Cut { parent: creation.first, child, name, slots: vec![slots] })
-        }
-        None => create::created(
-            at,
-            &creation.first_shard(),
-            &format!("keyspace {}", creation.terms.name),
-        ),
+    let missing = creation.other_shards().find(|(group, ..)| !at.copy.shards.contains_key(group));
+    if let Some((child, name, slots)) = missing {
+        return split::look(Cut { parent: creation.first, child, name, slots: vec![slots] });
+    }
+    let subject = format!("keyspace {}", creation.terms.name);
+    let created = create::created(at, &creation.first_shard(), &subject);
+    // A node gets the last child only once its replica of the parent is past all splits.
+    match creation.other_shards().last() {
+        Some((child, ..)) => split::once_on_majority(child, created),
+        None => created,
     }
 }

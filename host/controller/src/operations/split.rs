@@ -1,4 +1,7 @@
 //! Splitting a shard: one entry in the parent's log gives slots to a child on the same nodes.
+//!
+//! A node has the child only once it has applied that entry, and may drop its replica of the parent before
+//! that if the parent is deleted or moved. So a split holds the parent until the child has committed an entry.
 
 use raft_kv_topology::{
     Refusal, ShardChange, ShardDescriptor, SlotRange,
@@ -42,12 +45,17 @@ pub(crate) enum Stage {
     Voiding,
 }
 
-/// Goes on with `afterwards` once meta knows the child.
+/// Goes on with `afterwards` once meta knows the child, and a majority has it.
 pub(crate) fn begin(at: &Attempt<'_>, cut: Cut, afterwards: Next) -> Next {
     if at.copy.shards.contains_key(&cut.child) {
-        return afterwards;
+        return once_on_majority(cut.child, afterwards);
     }
     look(cut)
+}
+
+/// Goes on with `afterwards` if a majority of a child's voters have their replica.
+pub(super) fn once_on_majority(child: GroupId, afterwards: Next) -> Next {
+    ask(Call::MoveTimeOn(child)).before(afterwards)
 }
 
 /// Begins an attempt of a split whose child meta does not know.

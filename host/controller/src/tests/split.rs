@@ -4,7 +4,7 @@ use std::mem;
 
 use raft_kv_topology::{
     count,
-    meta::{MergeRequest, OperationId, Outcome, Request, SplitRequest},
+    meta::{CreateRequest, MergeRequest, OperationId, Outcome, Request, SplitRequest},
 };
 
 use super::{
@@ -39,6 +39,31 @@ fn a_cancelled_split_does_not_take_effect_when_its_entry_arrives_late() {
     harness.cancel(id);
     harness.end_as(id, Outcome::RolledBack);
     assert_eq!(harness.cluster().shards(), ["shard_0"]);
+}
+
+#[test]
+fn a_split_waits_for_a_majority_of_its_child_until_it_is_cancelled() {
+    let split = SplitRequest { shard: "shard_0".into(), new_shard: "half".into() };
+    let nodes = ["node1", "node2", "node3"].map(str::to_owned).to_vec();
+    let create = CreateRequest { shard: "half".into(), nodes, ..Default::default() };
+    for (request, outcome) in
+        [(Request::Split(split), Outcome::Done), (Request::Create(create), Outcome::RolledBack)]
+    {
+        let mut harness = Harness::new(3, 1);
+        let id = harness.begin(request);
+        harness.run_until("the child", |cluster| cluster.meta.shard_named("half").is_ok());
+        let child = harness.cluster().named("half").record.group;
+        harness.cluster().groups.remove(&child);
+        harness.run_for(60);
+        let operation = &harness.cluster().meta.operations[&id];
+        assert!(operation.is_running() && operation.message.contains("no group"), "{operation:?}");
+
+        harness.cancel(id);
+        let operation = harness.finish(id);
+        assert_eq!(operation.outcome, outcome, "{operation:?}");
+        assert!(operation.message.contains("half stays, but"), "{operation:?}");
+        assert!(harness.cluster().meta.shard_named("half").is_ok());
+    }
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! As soon as an operation has given a shard its voters, any majority of them serves.
 
-use raft_kv_topology::meta::{CreateKeyspaceRequest, MoveRequest, Movement, Outcome, Request};
+use raft_kv_topology::meta::{
+    CreateKeyspaceRequest, DeleteRequest, MoveRequest, Movement, Outcome, Request, SplitRequest,
+};
 
 use super::*;
 
@@ -84,4 +86,46 @@ fn a_shard_does_not_need_the_node_that_a_replica_moved_from() {
 #[test]
 fn a_shard_does_not_need_a_removed_replica() {
     survives_a_loss_after(4, 5, &move_of(Movement::Remove { from: name_of(1) }));
+}
+
+/// Only the parent's leader applies the split for a while. The parent is deleted as soon as possible, and
+/// the others remove their replicas of it, which may not have come to the split.
+fn child_outlives_its_parent(request: &Request, shards_before: usize) {
+    for seed in 0..10 {
+        let mut sim = begin(seed, Climate { control: 1.0, ..CALM }, 3, request);
+        let newest = |sim: &Sim| sim.meta.user_shards().max_by_key(|it| it.group).unwrap().clone();
+        sim.await_steps("had a parent", |sim| {
+            let parent = newest(sim);
+            sim.meta.user_shards().count() == shards_before
+                && !parent.is_closed()
+                && sim.nodes.values().any(|node| node.leads_settled(parent.group))
+        });
+        let parent = newest(&sim);
+        let (leader, _) = sim.leader(parent.group).unwrap();
+        let until = sim.now + Duration::from_secs(2);
+        let followers = sim.nodes.values_mut().filter(|node| node.id != leader);
+        followers.for_each(|node| node.rest_applier_until(until));
+        await_three_voters(&mut sim);
+
+        let child = newest(&sim).group;
+        assert_ne!(child, parent.group);
+        sim.begin(Request::Delete(DeleteRequest { shard: parent.name, force: true }));
+        sim.await_steps("deleted the parent", |sim| sim.meta.has_ended(parent.group));
+        let copies = sim.nodes.values().filter_map(|node| node.machine.replica(child)).count();
+        assert!(copies >= 2, "seed {seed}: the parent is gone, and the child has {copies} replica");
+
+        sim.crash(leader);
+        sim.await_steps("elected a leader of the child", |sim| sim.leader(child).is_some());
+    }
+}
+
+#[test]
+fn a_shard_that_was_split_off_does_not_need_its_parent() {
+    let shard = crate::first_record(1, 1, 1, 1).name;
+    child_outlives_its_parent(&Request::Split(SplitRequest { shard, new_shard: "half".into() }), 1);
+}
+
+#[test]
+fn the_shards_of_a_new_keyspace_do_not_need_its_first() {
+    child_outlives_its_parent(&creation(2), 2);
 }
