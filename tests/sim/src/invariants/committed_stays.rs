@@ -6,9 +6,16 @@ use raft_lite::{GroupId, GroupStatus, Index, NodeId, ReplicaId, Term};
 
 use crate::log::SimLog;
 
+/// The terms of a committed entry.
+pub(super) struct Terms {
+    pub(super) written: Term,
+    /// The lowest in which a replica knew it as committed. A later leader may commit an old entry.
+    pub(super) committed: Term,
+}
+
 #[derive(Default)]
 pub(crate) struct CommittedStays {
-    pub(crate) terms: BTreeMap<(GroupId, Index), Term>,
+    pub(super) terms: BTreeMap<(GroupId, Index), Terms>,
     /// The last index checked on each replica.
     seen: BTreeMap<(NodeId, GroupId, ReplicaId), Index>,
 }
@@ -23,9 +30,11 @@ impl CommittedStays {
         for index in (seen.0 + 1..=status.commit.0).map(Index) {
             // Compacted entries were checked earlier, or are covered by a snapshot.
             let Some(term) = log.term_at(status.group, index) else { continue };
-            let first = *self.terms.entry((status.group, index)).or_insert(term);
+            let terms = Terms { written: term, committed: status.term };
+            let first = self.terms.entry((status.group, index)).or_insert(terms);
+            first.committed = first.committed.min(status.term);
             assert_eq!(
-                first, term,
+                first.written, term,
                 "node {node} committed another entry at index {index} of group {}",
                 status.group
             );

@@ -3,7 +3,7 @@
 
 use raft_lite::{GroupStatus, Index, NodeId};
 
-use super::CommittedStays;
+use super::{CommittedStays, committed_stays::Terms};
 use crate::log::SimLog;
 
 impl CommittedStays {
@@ -11,15 +11,16 @@ impl CommittedStays {
     pub(crate) fn check_leader(&self, node: NodeId, status: &GroupStatus, log: &SimLog) {
         let group = status.group;
         let all = (group, Index(0))..=(group, Index(u64::MAX));
-        let earlier = |(_, term): &(_, &_)| **term < status.term;
-        let Some(((_, index), term)) = self.terms.range(all).rev().find(earlier) else { return };
+        let earlier = |(_, terms): &(_, &Terms)| terms.committed < status.term;
+        let Some(((_, index), terms)) = self.terms.range(all).rev().find(earlier) else { return };
+        let Terms { written, committed } = terms;
         let held = log.term_at(group, *index);
         // Only applied entries may have been compacted.
         let is_truncated = held.is_none() && status.applied >= *index;
         assert!(
-            held == Some(*term) || is_truncated,
-            "node {node} leads group {group} in term {} without the entry committed at index \
-             {index} in term {term}; it has {held:?} there",
+            held == Some(*written) || is_truncated,
+            "node {node} leads group {group} in term {} without the entry of term {written} at index \
+             {index}, committed in term {committed}; it has {held:?} there",
             status.term
         );
     }
