@@ -81,6 +81,7 @@ export function shardTests() {
     await carryOut(page, "Merge");
     await sees(page, "There is no such shard");
     await go(page, "Operations");
+    await region(page, "Running and recent").waitFor();
     assert.equal(await row(page, /merge .*guest/).count(), 1);
     await screenshot(page, "operations");
   });
