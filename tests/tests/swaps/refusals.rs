@@ -7,6 +7,7 @@ use serde_json::json;
 use crate::{
     module::{Answer, Migrate, Version},
     support::{activate, active, send, three_nodes, upload},
+    uploads::slow,
 };
 
 #[tokio::test]
@@ -48,15 +49,8 @@ async fn a_module_that_takes_too_long_to_compile_is_refused() {
         .plugin_module(Version::new(1).module())
         .config("[plugins]\ncompile-cpu-seconds = 1\n");
     let node = options.start();
-    // Each function is within the limits, but together they take seconds to compile even on a fast
-    // machine, because each square root gets a NaN check.
-    let body = format!("(local.get 0) {} (local.set 0)", "f64.sqrt ".repeat(10_000));
-    let functions = format!("(func (param f64) {body})").repeat(200);
-    let module = wat::parse_str(format!(
-        r#"(module (@custom "raftkv" "name=slow\nversion=1.0.0\nabi=1\n")
-            (memory (export "memory") 1) (func (export "apply")) (func (export "query")) {functions})"#
-    ))
-    .unwrap();
+    // Each function is within the limits.
+    let module = slow(1, 200);
     let answer = node.http().request("POST", "/admin/plugin", &module).unwrap();
     assert_eq!(answer.status, 400, "{}", answer.text());
     assert!(answer.text().contains("more than 1 s of processor time"), "{}", answer.text());

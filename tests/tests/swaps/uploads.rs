@@ -26,8 +26,8 @@ fn post(module: &[u8]) -> Vec<u8> {
 }
 
 /// A module that compiles slowly, because each square root gets a NaN check. 40 functions take
-/// seconds.
-fn slow(version: usize, functions: usize) -> Vec<u8> {
+/// about a second of processor time on a fast machine.
+pub fn slow(version: usize, functions: usize) -> Vec<u8> {
     let body = format!("(local.get 0) {} (local.set 0)", "f64.sqrt ".repeat(10_000));
     let functions = format!("(func (param f64) {body})").repeat(functions);
     let manifest = format!(r#"(@custom "raftkv" "name=slow\nversion={version}.0.0\nabi=1\n")"#);
