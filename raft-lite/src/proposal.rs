@@ -110,6 +110,7 @@ pub(crate) struct PendingChange {
     pub(crate) reply: PendingReply,
 }
 
+#[derive(PartialEq)]
 pub(crate) enum Change {
     /// A membership change, valid only at `epoch`.
     Members { epoch: Epoch, change: MembershipChange },

@@ -294,7 +294,8 @@ impl MultiRaft {
 
     /// Proposes a structural change, which the state machine defines, at the group's
     /// leader. `epoch` is the epoch that gave reason to it: at any other it is refused,
-    /// and so it is while the members change or another such change is under way. The
+    /// and so it is while the members change. While another such change is under way, up
+    /// to eight different ones wait for their turn, and the rest are refused. The
     /// one outcome is [`CommandOutcome::Applied`](crate::CommandOutcome::Applied) if it
     /// took effect.
     pub fn change_group(&self, group: GroupId, epoch: Epoch, change: Bytes, reply: ProposalReply) {

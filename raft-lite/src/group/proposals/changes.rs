@@ -4,6 +4,9 @@
 //! The state machine defines its meaning. Each change raises the epoch, so two changes decided at
 //! the same epoch cannot both take effect. After a change is applied, the worker adopts the new
 //! epoch before it proposes anything.
+//!
+//! Structural changes take turns in the order of their arrival. One that the state machine refuses
+//! leaves the epoch as it is, and could otherwise be repeated so fast that no other is proposed.
 
 use std::mem;
 
@@ -17,6 +20,9 @@ use crate::{
     proposal::{Change, PendingChange, RequestError},
     types::{Epoch, Index, LogPosition, ReplicaId},
 };
+
+/// Structural changes that may wait for the one under way. Any more are refused.
+const MOST_WAITING: usize = 8;
 
 impl Proposals {
     pub(in crate::group) fn accept_change(&mut self, change: PendingChange) {
@@ -36,7 +42,12 @@ impl Proposals {
         now: BootTime,
         mut time_ms: impl FnMut(&Replica) -> u64,
     ) {
-        for PendingChange { change, reply, .. } in mem::take(&mut self.changes) {
+        for pending in mem::take(&mut self.changes) {
+            if self.waits_its_turn(replica, &pending.change) {
+                self.changes.push(pending);
+                continue;
+            }
+            let PendingChange { change, reply, .. } = pending;
             let proposed = match change {
                 Change::Members { epoch, change } => check_epoch(replica, epoch)
                     .and_then(|()| propose_change_of_members(replica, followers, &change, now)),
@@ -52,6 +63,19 @@ impl Proposals {
                 Err(error) => reply.send(Err(error)),
             }
         }
+    }
+
+    /// Whether a change stays for a later round. A repeat of one that waits does not.
+    fn waits_its_turn(&self, replica: &Replica, change: &Change) -> bool {
+        matches!(change, Change::Structural { epoch, .. } if *epoch == replica.epoch())
+            && self.is_changing(replica)
+            && self.changes.len() < MOST_WAITING
+            && self.changes.iter().all(|waiting| waiting.change != *change)
+    }
+
+    /// Whether this replica leads, and has proposed a structural change that is not applied yet.
+    fn is_changing(&self, replica: &Replica) -> bool {
+        replica.node.raft.raft_log.applied < self.proposed_structural.0
     }
 
     fn propose_structural(
@@ -94,7 +118,7 @@ impl Proposals {
         if replica.membership().is_joint() || replica.node.raft.has_pending_conf() {
             return refused("a change of its members is under way");
         }
-        if replica.node.raft.raft_log.applied < self.proposed_structural.0 {
+        if self.is_changing(replica) {
             return refused("another change of it is under way");
         }
         Ok(())

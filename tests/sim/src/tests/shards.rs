@@ -357,3 +357,52 @@ fn a_change_that_found_no_room_bars_no_later_one() {
     }
     assert!(found_no_room > 0);
 }
+
+/// Hands a change to the leader at once. Gives the answer, once there is one.
+fn propose(sim: &mut Sim, leader: NodeId, group: GroupId, change: &ShardChange) -> Answer {
+    let epoch = sim.nodes[&leader].machine.record(group).unwrap().epoch;
+    let answer = Answer::default();
+    let given = Arc::clone(&answer);
+    let reply = Box::new(move |result| *given.lock().unwrap() = Some(result));
+    sim.with_raft(leader, |raft| raft.change_group(group, epoch, change.encode(), reply));
+    answer
+}
+
+#[test]
+fn changes_that_are_repeated_in_vain_do_not_starve_an_unfreeze() {
+    for seed in 0..12 {
+        let (mut sim, _, _) = three(seed);
+        let target = sim.groups[0];
+        let (frozen, _) = ready_to_absorb(&mut sim);
+        let (leader, _) = sim.leader(frozen).unwrap();
+        let thawed = (0..200).any(|_| {
+            // A frozen shard answers these with `Busy`, and stays at its epoch.
+            for merge in (2..=2 + seed % 3).map(MergeId) {
+                propose(&mut sim, leader, frozen, &ShardChange::Cancel { merge, source: target });
+            }
+            propose(&mut sim, leader, frozen, &ShardChange::Unfreeze { merge: MergeId(1) });
+            sim.step();
+            !sim.nodes[&leader].machine.record(frozen).unwrap().is_frozen()
+        });
+        assert!(thawed, "seed {seed}:\n{}", sim.picture());
+    }
+}
+
+#[test]
+fn few_changes_wait_for_their_turn_and_only_while_their_leader_leads() {
+    let (mut sim, leader, _) = three(1);
+    let group = sim.groups[0];
+    let others = sim.node_ids().into_iter().filter(|node| *node != leader);
+    sim.network.lock().unwrap().isolate(leader, others);
+    let changes = (1..=12).map(|merge| ShardChange::Unfreeze { merge: MergeId(merge) });
+    let answers = Vec::from_iter(changes.map(|change| propose(&mut sim, leader, group, &change)));
+    sim.await_steps("answered all", |_| answers.iter().all(|it| it.lock().unwrap().is_some()));
+    for (place, answer) in answers.iter().enumerate() {
+        match (place, answer.lock().unwrap().take().unwrap()) {
+            (0, Err(RequestError::OutcomeUnknown(_)))
+            | (1..=8, Err(RequestError::NotLeader { .. }))
+            | (9.., Err(RequestError::Refused(_))) => {}
+            unexpected => panic!("{unexpected:?}"),
+        }
+    }
+}
