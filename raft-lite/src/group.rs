@@ -253,7 +253,8 @@ impl Group {
         self.reads.fail_waiting(reason);
     }
 
-    /// Proposes the commands and changes that wait, unless the group's time is not known yet.
+    /// Proposes the commands and changes that wait, unless the group's time is not known yet, or
+    /// its leader needs re-election.
     fn propose_waiting(&mut self, round: &mut Round) {
         let now = round.now;
         if self.time.is_awaited(&self.replica, &self.clocks, now) {
@@ -262,16 +263,16 @@ impl Group {
         if self.standstill.awaits_successor(&self.replica) {
             self.proposals.refuse_commands();
         }
-        let takes_commands = !self.is_to_succeed_itself();
-        let mut time_ms = |replica: &Replica| self.time.of_entry(replica, &self.clocks, now);
-        if takes_commands {
-            self.proposals.propose_commands(
-                &mut self.replica,
-                &self.flow,
-                &mut round.work,
-                &mut time_ms,
-            );
+        if self.is_to_succeed_itself() {
+            return;
         }
+        let mut time_ms = |replica: &Replica| self.time.of_entry(replica, &self.clocks, now);
+        self.proposals.propose_commands(
+            &mut self.replica,
+            &self.flow,
+            &mut round.work,
+            &mut time_ms,
+        );
         self.proposals.propose_changes(&mut self.replica, &self.followers, self.now, time_ms);
     }
 

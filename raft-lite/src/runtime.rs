@@ -295,7 +295,7 @@ impl MultiRaft {
     /// Proposes a structural change, which the state machine defines, at the group's
     /// leader. `epoch` is the epoch that gave reason to it: at any other it is refused,
     /// and so it is while the members change. While another such change is under way, up
-    /// to eight different ones wait for their turn, and the rest are refused. The
+    /// to eight different ones wait, in case it has no effect, and the rest are refused. The
     /// one outcome is [`CommandOutcome::Applied`](crate::CommandOutcome::Applied) if it
     /// took effect.
     pub fn change_group(&self, group: GroupId, epoch: Epoch, change: Bytes, reply: ProposalReply) {

@@ -100,7 +100,7 @@ impl Group {
         Ok(())
     }
 
-    /// Whether this leader needs re-election. Commands wait meanwhile, or it might never have
+    /// Whether this leader needs re-election. Proposals wait meanwhile, or it might never have
     /// applied all entries.
     pub(super) fn is_to_succeed_itself(&self) -> bool {
         let hands_over = self.replica.node.raft.lead_transferee.is_some()

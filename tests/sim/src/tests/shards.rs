@@ -9,7 +9,7 @@ use raft_kv_topology::{
     Allowance, MergeId, Phase, ShardChange, ShardRecord,
     meta::{Begin, Change, MergeRequest, Origin, Outcome, Request},
 };
-use raft_lite::{CommandOutcome, GroupId, MembershipChange, RequestError};
+use raft_lite::{CommandOutcome, GroupId, Index, MembershipChange, RequestError};
 
 use super::*;
 
@@ -404,5 +404,36 @@ fn few_changes_wait_for_their_turn_and_only_while_their_leader_leads() {
             | (9.., Err(RequestError::Refused(_))) => {}
             unexpected => panic!("{unexpected:?}"),
         }
+    }
+}
+
+/// Writes wait for that election, and it waits for the whole log to be applied.
+#[test]
+fn no_change_delays_the_election_after_a_failed_transfer() {
+    for seed in 0..12 {
+        let (mut sim, leader, other) = three(seed);
+        let group = sim.groups[0];
+        let (_, before) = sim.leader(group).unwrap();
+        let unprepared = |merge| {
+            let (merge, source, frozen_at) = (MergeId(merge), GroupId(9), Index(1));
+            ShardChange::Absorb { merge, source, frozen_at }
+        };
+        // The first change outlasts the transfer.
+        let until = sim.now + 2 * sim.config().election_timeout();
+        sim.nodes.get_mut(&leader).unwrap().rest_applier_until(until);
+        propose(&mut sim, leader, group, &unprepared(1));
+        (0..5).for_each(|_| sim.step());
+        sim.network.lock().unwrap().cut(leader, other);
+        let to = before.membership.replica_on(other).unwrap();
+        sim.with_raft(leader, |raft| raft.transfer_leader(group, to));
+        let last = sim.nodes[&leader].log_state(group).unwrap().last;
+        let is_elected = (0..400).any(|_| {
+            propose(&mut sim, leader, group, &unprepared(2));
+            sim.step();
+            let now = sim.nodes[&leader].log_state(group).unwrap().last;
+            assert!(now == last || now.term > last.term, "seed {seed}: {now:?} after {last:?}");
+            now.term > last.term
+        });
+        assert!(is_elected, "seed {seed}:\n{}", sim.picture());
     }
 }
