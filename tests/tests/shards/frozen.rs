@@ -97,6 +97,23 @@ async fn a_frozen_shard_thaws_though_the_clusters_own_group_has_no_leader() {
     assert!(took < Duration::from_secs(9), "the shard was frozen for {took:?}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_frozen_shard_thaws_though_the_rollback_of_another_merge_hangs() {
+    // Each point acts once: two on the first merge, and the last on the second.
+    let points = ["merge-frozen", "merge-overdue", "merge-absorb"];
+    let points = points.map(|point| format!("{point}=sleep(600000)")).join(";");
+    let node = NodeOptions::new().shards(4).env(POINTS, points);
+    let cluster = ClusterOptions::new().nodes(1).node(node).start();
+    cluster.stop_balancer();
+    let first = r#"{"sources":["shard_2"],"target":"shard_3"}"#;
+    begun(&cluster, 0, "POST", "/admin/shard/merge", first);
+    wait_for_point(&cluster, "merge-overdue").await;
+    begun(&cluster, 0, "POST", "/admin/shard/merge", MERGE);
+    wait_for_point(&cluster, "merge-absorb").await;
+    let key = (0..).map(|n| format!("frozen/{n}")).find(|key| slot_of(key) < SLOTS / 4).unwrap();
+    client_of(&cluster, 0).await.put(key, "thawed").await.unwrap();
+}
+
 /// The absorb would be refused, and a replica that applied it after the source had thawed would halt.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_source_whose_limits_change_after_the_prepare_is_neither_frozen_nor_absorbed() {

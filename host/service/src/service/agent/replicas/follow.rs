@@ -3,10 +3,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use futures::{StreamExt, stream::FuturesUnordered};
 use raft_kv_controller::{ChangeOutcome, MERGE_WITHIN};
 use raft_lite::GroupId;
 use tokio::{task::spawn_blocking, time::sleep};
@@ -222,20 +224,31 @@ impl NodeAgent {
     /// Ends merges that block shards led by this node: those that keep a shard frozen too long,
     /// since their initiator may be gone, and finished ones that left their target prepared. Also
     /// reopens shards that were left closed. It is a separate task because it must never wait for
-    /// meta.
+    /// meta. Nor does one shard wait for another.
     pub async fn end_merges(self: Arc<Self>) {
         let mut records = self.machine.changes();
         let mut since = BTreeMap::new();
+        let (agent, mut ending, mut in_hand) = (&*self, FuturesUnordered::new(), BTreeSet::new());
         loop {
             records.borrow_and_update();
             let copy = self.meta.copy().clone();
             let mut walk = Walk::default();
-            let late = self.held_up(&copy, &mut since, &mut walk);
-            let ending = late.iter().map(|record| self.end_merge(&copy, record));
-            futures::future::join_all(ending).await;
+            for record in self.held_up(&copy, &mut since, &mut walk) {
+                if in_hand.insert(record.group) {
+                    let copy = Arc::clone(&copy);
+                    ending.push(async move {
+                        agent.end_merge(&copy, &record).await;
+                        record.group
+                    });
+                }
+            }
             // The copy matters only to shards that are pending, so its changes need not wake this task.
-            if !walk.wait_for(&mut records).await {
-                return;
+            let mut next_walk = pin!(walk.wait_for(&mut records));
+            loop {
+                tokio::select! {
+                    Some(group) = ending.next() => { in_hand.remove(&group); }
+                    goes_on = &mut next_walk => if goes_on { break } else { return },
+                }
             }
         }
     }
@@ -302,6 +315,7 @@ impl NodeAgent {
                 group = group.0,
                 "the shard has been frozen for too long: its merge into group {target} is cancelled",
             );
+            crate::failpoint::hit("merge-overdue").await;
             match change_now(self, target, ShardChange::Cancel { merge, source: group }).await {
                 // `Busy` means that the target is in another change, so it has left this merge.
                 Some(ChangeOutcome::Applied(_) | ChangeOutcome::Refused(Refusal::Busy, _)) => {}
