@@ -39,7 +39,8 @@ pub struct Config {
     /// Bytes of a group's log cached in memory until they are applied and replicated; the rest is
     /// read from disk.
     pub log_cache_bytes: u64,
-    /// A leader with unapplied entries transfers leadership after this long without progress.
+    /// A leader with unapplied entries transfers leadership after this long without progress. So
+    /// does one whose commits lag by this much.
     pub apply_patience: Duration,
     /// Entries that must have become unnecessary before a log is truncated.
     pub compact_threshold_entries: u64,

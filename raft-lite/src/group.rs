@@ -22,6 +22,7 @@
 
 mod agreement;
 mod comparisons;
+mod crawl;
 mod elections;
 mod farewell;
 #[cfg(test)]

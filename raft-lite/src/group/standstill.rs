@@ -1,10 +1,13 @@
 //! Transfers leadership away from a leader that cannot apply committed entries, because its disk
 //! stalls or it lacks a plugin, and from one that cannot commit, because a voter of the only
-//! majority that it reaches answers heartbeats but takes no entries.
+//! majority that it reaches answers heartbeats but takes no entries. A leader that crawls
+//! hands over too, if the other voters can commit without it.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{Followers, Replica};
+use raft::ProgressState;
+
+use super::{Followers, Replica, crawl::Crawl};
 use crate::{
     clock::BootTime,
     types::{Index, ReplicaId},
@@ -27,6 +30,10 @@ pub(super) struct Standstill {
     is_overdue: bool,
     /// The applied index at which this replica last handed over.
     gave_way_at: Option<Index>,
+    crawl: Crawl,
+    /// The patience with a crawl while a member needs a snapshot. It doubles with each handover,
+    /// because a new leader begins the snapshot anew.
+    snapshot_patience: Duration,
 }
 
 impl Standstill {
@@ -39,6 +46,8 @@ impl Standstill {
             asked: None,
             is_overdue: false,
             gave_way_at: None,
+            crawl: Crawl::None,
+            snapshot_patience: patience,
         }
     }
 
@@ -57,8 +66,51 @@ impl Standstill {
         is_too_long
     }
 
-    /// The voter to hand the leadership to, if nothing was applied for long.
+    /// The voter to hand the leadership to, if this leader stands still or crawls.
     pub(super) fn successor(
+        &mut self,
+        replica: &Replica,
+        followers: &Followers,
+        now: BootTime,
+    ) -> Option<ReplicaId> {
+        self.after_standstill(replica, followers, now)
+            .or_else(|| self.after_crawl(replica, followers, now))
+    }
+
+    fn after_crawl(
+        &mut self,
+        replica: &Replica,
+        followers: &Followers,
+        now: BootTime,
+    ) -> Option<ReplicaId> {
+        let (committed, last) = (replica.node.raft.raft_log.committed, replica.last_index().0);
+        let is_at_rest = committed >= last && self.crawl == Crawl::None;
+        if is_at_rest || !is_dispensable(replica, followers, now) {
+            self.crawl = Crawl::None;
+            return None;
+        }
+        let patience =
+            match followers.need_snapshot(replica, replica.node.store().start().index, now) {
+                true => self.snapshot_patience,
+                false => self.patience,
+            };
+        self.crawl = self.crawl.after(committed, last, patience, now);
+        if self.crawl != Crawl::Drained {
+            return None;
+        }
+        // One attempt: commands must not stay refused if no transfer succeeds.
+        self.crawl = Crawl::None;
+        self.snapshot_patience = patience.saturating_mul(2);
+        let next = followers.heir(replica, now)?;
+        tracing::warn!(
+            group = replica.group().0,
+            to = next.0,
+            "entries take too long to commit here: another replica is asked to lead"
+        );
+        Some(next)
+    }
+
+    fn after_standstill(
         &mut self,
         replica: &Replica,
         followers: &Followers,
@@ -105,7 +157,8 @@ impl Standstill {
 
     /// Whether the log has to stop growing, so that a voter catches up and can take over.
     pub(super) fn awaits_successor(&self, replica: &Replica) -> bool {
-        self.is_overdue && replica.is_leader() && replica.shared.applied() == self.applied
+        let stands_still = self.is_overdue && replica.shared.applied() == self.applied;
+        (stands_still || self.crawl.is_overdue()) && replica.is_leader()
     }
 
     /// The next caught-up voter after this one, or after the last target, so that each gets a turn
@@ -127,6 +180,22 @@ impl Standstill {
         able.rotate_left(after_last);
         able.first().copied()
     }
+}
+
+/// Whether this replica leads and hands over to nobody, and the other voters that answer and take
+/// entries are a majority.
+fn is_dispensable(replica: &Replica, followers: &Followers, now: BootTime) -> bool {
+    let (raft, membership) = (&replica.node.raft, replica.membership());
+    let is_fit = |voter: &&ReplicaId| {
+        voter.0 != raft.id
+            && followers.is_heard(**voter, now)
+            && !followers.is_overfed(**voter)
+            && raft.prs().get(voter.0).is_some_and(|it| it.state != ProgressState::Snapshot)
+    };
+    replica.is_leader()
+        && raft.lead_transferee.is_none()
+        && !membership.is_joint()
+        && 2 * membership.voters.keys().filter(is_fit).count() > membership.voters.len()
 }
 
 #[cfg(test)]

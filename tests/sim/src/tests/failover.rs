@@ -110,3 +110,77 @@ fn leaders_stop_taking_turns_while_their_majority_awaits_a_snapshot() {
         assert!(keeps_its_leader(&mut sim), "seed {seed}:\n{}", sim.picture());
     }
 }
+
+/// A group with one entry in flight to each follower, and its leader.
+fn narrow_links(seed: u64, voters: u64) -> (Sim, NodeId) {
+    let climate =
+        Climate { founders: voters, max_message_bytes: 1, max_in_flight_bytes: 1, ..CALM };
+    let mut sim = Sim::new(seed, climate, voters, 1);
+    sim.settle();
+    let (leader, _) = sim.leader(sim.groups[0]).unwrap();
+    (sim, leader)
+}
+
+/// Writes in each step.
+fn flood(sim: &mut Sim, steps: usize) {
+    for _ in 0..steps {
+        if let Some((leader, _)) = sim.leader(sim.groups[0]) {
+            sim.write_to(sim.groups[0], leader);
+        }
+        sim.step();
+    }
+}
+
+#[test]
+fn a_leader_that_commits_too_slowly_is_replaced() {
+    for seed in 0..20 {
+        let (mut sim, slow) = narrow_links(seed, 3 + 2 * (seed % 2));
+        sim.network.lock().unwrap().lossy.insert(slow);
+        // Half of its requests to take over are lost too, and each follows a drain of its log.
+        let is_replaced = (0..2000).any(|_| {
+            write_for(&mut sim, 1);
+            sim.leader(sim.groups[0]).is_some_and(|(leader, _)| leader != slow)
+        });
+        assert!(is_replaced, "seed {seed}:\n{}", sim.picture());
+    }
+}
+
+#[test]
+fn a_slow_leader_stays_if_no_majority_can_do_without_it() {
+    for seed in 0..20 {
+        let (mut sim, leader) = narrow_links(seed, 3);
+        let group = sim.groups[0];
+        let (_, before) = sim.leader(group).unwrap();
+        sim.crash(sim.node_ids().into_iter().find(|node| *node != leader).unwrap());
+        (0..200).for_each(|_| sim.step());
+        sim.network.lock().unwrap().most_delay = Duration::from_millis(20);
+        flood(&mut sim, 1000);
+        let (_, after) = sim.leader(group).unwrap();
+        let last = sim.nodes[&leader].log_state(group).unwrap().last.index;
+        assert!(last.0 > after.commit.0 + 100, "seed {seed} has no backlog:\n{}", sim.picture());
+        assert_eq!(after.term, before.term, "seed {seed}");
+    }
+}
+
+#[test]
+fn slow_leaders_take_few_turns_while_a_member_awaits_a_snapshot() {
+    for seed in 0..2 {
+        let (mut sim, leader) = narrow_links(seed, 5);
+        let group = sim.groups[0];
+        let late = sim.node_ids().into_iter().find(|node| *node != leader).unwrap();
+        sim.crash(late);
+        write_for(&mut sim, 300);
+        sim.network.lock().unwrap().fetch_time = Duration::from_secs(3600);
+        sim.network.lock().unwrap().most_delay = Duration::from_millis(20);
+        sim.start(late);
+        write_for(&mut sim, 20);
+        // Only its snapshot takes that long.
+        sim.network.lock().unwrap().fetch_time = Duration::ZERO;
+        let before = sim.leader(group).unwrap().1.term.0;
+        flood(&mut sim, 60_000);
+        sim.await_steps("had a leader", |sim| sim.leader(group).is_some());
+        // Six doublings take the patience of each of four voters far beyond the lag.
+        let terms = sim.leader(group).unwrap().1.term.0 - before;
+        assert!(terms <= 4 * 6, "seed {seed}: {terms} terms");
+    }
+}
