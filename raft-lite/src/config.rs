@@ -40,7 +40,7 @@ pub struct Config {
     /// read from disk.
     pub log_cache_bytes: u64,
     /// A leader with unapplied entries transfers leadership after this long without progress. So
-    /// does one whose commits lag by this much.
+    /// does one whose commits lag by this much, if the other voters are a majority.
     pub apply_patience: Duration,
     /// Entries that must have become unnecessary before a log is truncated.
     pub compact_threshold_entries: u64,

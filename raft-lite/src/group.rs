@@ -263,6 +263,8 @@ impl Group {
         }
         if self.standstill.awaits_successor(&self.replica) {
             self.proposals.refuse_commands();
+        } else if self.standstill.drains(&self.replica) {
+            self.proposals.shed_commands();
         }
         if self.is_to_succeed_itself() {
             return;

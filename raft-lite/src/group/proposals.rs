@@ -151,6 +151,13 @@ impl Proposals {
         }
     }
 
+    /// Refuses the commands that wait, so that their callers back off.
+    pub(super) fn shed_commands(&mut self) {
+        for proposal in self.commands.drain(..) {
+            proposal.reply.send(Err(RequestError::Overloaded));
+        }
+    }
+
     /// Drops proposals whose caller has given up, to save a log entry on every replica.
     fn drop_abandoned(&mut self) {
         let is_abandoned = |proposal: &mut Proposal| !proposal.reply.is_awaited();

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use raft::ProgressState;
 
-use super::{Followers, Replica, crawl::Crawl};
+use super::{Followers, Replica, Retention, crawl::Crawl};
 use crate::{
     clock::BootTime,
     types::{Index, ReplicaId},
@@ -31,8 +31,8 @@ pub(super) struct Standstill {
     /// The applied index at which this replica last handed over.
     gave_way_at: Option<Index>,
     crawl: Crawl,
-    /// The patience with a crawl while a member needs a snapshot. It doubles with each handover,
-    /// because a new leader begins the snapshot anew.
+    /// The patience with a crawl while a member needs a snapshot, or the log that is kept after
+    /// one. It doubles with each such drain, because a new leader has neither.
     snapshot_patience: Duration,
 }
 
@@ -71,16 +71,18 @@ impl Standstill {
         &mut self,
         replica: &Replica,
         followers: &Followers,
+        retention: &Retention,
         now: BootTime,
     ) -> Option<ReplicaId> {
         self.after_standstill(replica, followers, now)
-            .or_else(|| self.after_crawl(replica, followers, now))
+            .or_else(|| self.after_crawl(replica, followers, retention, now))
     }
 
     fn after_crawl(
         &mut self,
         replica: &Replica,
         followers: &Followers,
+        retention: &Retention,
         now: BootTime,
     ) -> Option<ReplicaId> {
         let (committed, last) = (replica.node.raft.raft_log.committed, replica.last_index().0);
@@ -89,18 +91,20 @@ impl Standstill {
             self.crawl = Crawl::None;
             return None;
         }
-        let patience =
-            match followers.need_snapshot(replica, replica.node.store().start().index, now) {
-                true => self.snapshot_patience,
-                false => self.patience,
-            };
+        let is_awaited =
+            followers.need_snapshot(replica, retention.start_without_snapshot(replica), now);
+        let patience = if is_awaited { self.snapshot_patience } else { self.patience };
+        let was_overdue = self.crawl.is_overdue();
         self.crawl = self.crawl.after(committed, last, patience, now);
+        // By the end of the drain the member may have caught up, only to fall behind again.
+        if is_awaited && !was_overdue && self.crawl.is_overdue() {
+            self.snapshot_patience = patience.saturating_mul(2);
+        }
         if self.crawl != Crawl::Drained {
             return None;
         }
         // One attempt: commands must not stay refused if no transfer succeeds.
         self.crawl = Crawl::None;
-        self.snapshot_patience = patience.saturating_mul(2);
         let next = followers.heir(replica, now)?;
         tracing::warn!(
             group = replica.group().0,
@@ -157,8 +161,12 @@ impl Standstill {
 
     /// Whether the log has to stop growing, so that a voter catches up and can take over.
     pub(super) fn awaits_successor(&self, replica: &Replica) -> bool {
-        let stands_still = self.is_overdue && replica.shared.applied() == self.applied;
-        (stands_still || self.crawl.is_overdue()) && replica.is_leader()
+        self.is_overdue && replica.is_leader() && replica.shared.applied() == self.applied
+    }
+
+    /// Whether a leader that crawls has to commit its log before it hands over.
+    pub(super) fn drains(&self, replica: &Replica) -> bool {
+        self.crawl.is_overdue() && replica.is_leader()
     }
 
     /// The next caught-up voter after this one, or after the last target, so that each gets a turn
@@ -182,8 +190,8 @@ impl Standstill {
     }
 }
 
-/// Whether this replica leads and hands over to nobody, and the other voters that answer and take
-/// entries are a majority.
+/// Whether this replica leads and hands over to nobody, and the other voters that answer, and
+/// neither refuse entries nor fetch a snapshot, are a majority.
 fn is_dispensable(replica: &Replica, followers: &Followers, now: BootTime) -> bool {
     let (raft, membership) = (&replica.node.raft, replica.membership());
     let is_fit = |voter: &&ReplicaId| {

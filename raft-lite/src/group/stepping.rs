@@ -209,7 +209,8 @@ impl Group {
         self.leave_joint(now);
         self.followers.forget_silent_installers(&mut self.replica, now);
         self.farewell.inquire(&self.replica, self.elections.last_contact(), now);
-        if let Some(next) = self.standstill.successor(&self.replica, &self.followers, now) {
+        let next = self.standstill.successor(&self.replica, &self.followers, &self.retention, now);
+        if let Some(next) = next {
             // This replica leads, so the transfer fails only if the target has just gone.
             let _ = self.transfer(next);
         }

@@ -169,7 +169,10 @@ impl Sim {
                 }
                 Ok([CommandOutcome::Rejected(_)]) => history.rejected += 1,
                 Ok(other) => panic!("command {number} had the outcomes {other:?}"),
-                Err(_) => history.refused += 1,
+                Err(error) => {
+                    history.refused += 1;
+                    history.last_refusal = Some(error.clone());
+                }
             }
         });
         let command = Command {

@@ -80,6 +80,7 @@ pub(crate) struct Climate {
     pub(crate) node_bytes: u64,
     /// Ticks after which an idle group quiesces; 0 for never.
     pub(crate) quiesce_after_ticks: usize,
+    pub(crate) log_bytes_for_snapshots: usize,
     /// How likely a message is to come after several election timeouts.
     pub(crate) late: f64,
     /// An applier stalls for a while.
@@ -146,6 +147,7 @@ impl Climate {
             max_in_flight_bytes: *pick(rng, &[1, 200, 1000]),
             node_bytes: *pick(rng, &[500, 4000, 1 << 30]),
             quiesce_after_ticks: *pick(rng, &[0, 1, 3, 10]),
+            log_bytes_for_snapshots: 8192,
             founders: *pick(rng, &[1, 2, 3, 3, 3, 5]),
             late: *pick(rng, &[0.0, 0.0, 0.0, 0.0, 0.0, 0.02]),
             rest_applier: *pick(rng, &[0.0, 0.0, 0.0, 0.0, 0.0, 0.01]),

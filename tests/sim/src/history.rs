@@ -43,6 +43,7 @@ pub(crate) struct History {
     pub(crate) lease_reads: usize,
     pub(crate) follower_reads: usize,
     pub(crate) refused: usize,
+    pub(crate) last_refusal: Option<raft_lite::RequestError>,
     pub(crate) unanswered: usize,
     /// Commands rejected because their group did not own the slot or was frozen.
     pub(crate) rejected: usize,

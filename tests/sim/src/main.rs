@@ -278,7 +278,7 @@ impl Sim {
             compact_threshold_entries: 8,
             compact_interval_ticks: 8,
             log_bytes_for_laggards: 4096,
-            log_bytes_for_snapshots: 8192,
+            log_bytes_for_snapshots: self.climate.log_bytes_for_snapshots,
             apply_patience: Duration::from_millis(500),
             node_log_bytes: self.climate.node_bytes,
             node_cache_bytes: self.climate.node_bytes,

@@ -73,6 +73,7 @@ const CALM: Climate = Climate {
     max_in_flight_bytes: 1000,
     node_bytes: 1 << 30,
     quiesce_after_ticks: 3,
+    log_bytes_for_snapshots: 8192,
     late: 0.0,
     rest_applier: 0.0,
     slow_writes: 0.0,

@@ -113,8 +113,14 @@ fn leaders_stop_taking_turns_while_their_majority_awaits_a_snapshot() {
 
 /// A group with one entry in flight to each follower, and its leader.
 fn narrow_links(seed: u64, voters: u64) -> (Sim, NodeId) {
-    let climate =
-        Climate { founders: voters, max_message_bytes: 1, max_in_flight_bytes: 1, ..CALM };
+    let climate = Climate {
+        founders: voters,
+        max_message_bytes: 1,
+        max_in_flight_bytes: 1,
+        // As by default, 16 times what is kept for other replicas.
+        log_bytes_for_snapshots: 65536,
+        ..CALM
+    };
     let mut sim = Sim::new(seed, climate, voters, 1);
     sim.settle();
     let (leader, _) = sim.leader(sim.groups[0]).unwrap();
@@ -182,5 +188,40 @@ fn slow_leaders_take_few_turns_while_a_member_awaits_a_snapshot() {
         // Six doublings take the patience of each of four voters far beyond the lag.
         let terms = sim.leader(group).unwrap().1.term.0 - before;
         assert!(terms <= 4 * 6, "seed {seed}: {terms} terms");
+    }
+}
+
+#[test]
+fn a_leader_that_drains_its_log_refuses_commands_as_overloaded() {
+    for seed in 0..20 {
+        let (mut sim, _) = narrow_links(seed, 3);
+        sim.network.lock().unwrap().most_delay = Duration::from_millis(20);
+        // A backlog that takes several times the patience, and is far from full.
+        flood(&mut sim, 50);
+        assert_eq!(sim.clients.history.lock().last_refusal, None, "seed {seed}");
+        let refusal = (0..200).find_map(|_| {
+            write_for(&mut sim, 1);
+            sim.clients.history.lock().last_refusal.take()
+        });
+        // Callers repeat a command at once if the leader is only unavailable.
+        assert_eq!(refusal, Some(raft_lite::RequestError::Overloaded), "seed {seed}");
+    }
+}
+
+#[test]
+fn slow_leaders_do_not_send_a_member_snapshots_without_end() {
+    for seed in 0..3 {
+        let (mut sim, leader) = narrow_links(seed, 5);
+        let late = sim.node_ids().into_iter().find(|node| *node != leader).unwrap();
+        sim.crash(late);
+        write_for(&mut sim, 300);
+        sim.network.lock().unwrap().fetch_time = Duration::from_secs(2);
+        sim.network.lock().unwrap().most_delay = Duration::from_millis(20);
+        sim.start(late);
+        flood(&mut sim, 20_000);
+        let installed = sim.nodes[&late].machine.installed();
+        assert!(installed > 0, "seed {seed}");
+        flood(&mut sim, 10_000);
+        assert_eq!(sim.nodes[&late].machine.installed(), installed, "seed {seed}");
     }
 }
