@@ -62,11 +62,7 @@ impl Users {
 
     /// Edits the file, and waits until the node has loaded it.
     fn change(&self, node: &Node, words: &str) -> String {
-        let loads = || node.stderr().matches(" users from ").count();
-        let before = loads();
-        let output = self.edit(words);
-        wait_for("the reload", PATIENCE, || (loads() > before).then_some(()));
-        output
+        reloaded(node, || self.edit(words))
     }
 
     pub(crate) fn node(&self) -> NodeOptions {
@@ -79,6 +75,16 @@ impl Users {
         let value = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
         value.unwrap_or_else(|| panic!("no {series}")).parse().unwrap()
     }
+}
+
+/// Runs an edit of the file of users, and waits for the node's next reload. Earlier edits must have
+/// been loaded, or that reload may be theirs.
+fn reloaded<T>(node: &Node, edit: impl FnOnce() -> T) -> T {
+    let loads = || node.stderr().matches(" users from ").count();
+    let before = loads();
+    let output = edit();
+    wait_for("the reload", PATIENCE, || (loads() > before).then_some(()));
+    output
 }
 
 /// Sends `METHOD /path` over HTTP. An empty token stands for none.

@@ -43,7 +43,7 @@ fn a_backup_needs_only_its_own_role_and_refusals_name_the_role_of_the_command() 
     assert_eq!(run(&empty, &users.root, "restore ~/next").code, 0);
     assert_eq!(run(&empty, &reader, "get key").text(), "value\n");
 
-    assert_eq!(users.edit("grant job --monitor"), "job: 1 token, monitor, backup");
+    assert_eq!(users.change(&node, "grant job --monitor"), "job: 1 token, monitor, backup");
     assert!(users.run("revoke job --monitor").stderr.contains("includes monitor"));
     assert_eq!(users.change(&node, "revoke job --backup"), "job: 1 token, monitor");
     wait_for("the revocation", PATIENCE, || {

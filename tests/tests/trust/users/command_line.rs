@@ -9,7 +9,7 @@ use raft_kv_tests::{
 };
 use serde_json::{Value, json};
 
-use super::{PATIENCE, Users};
+use super::{PATIENCE, Users, reloaded};
 
 /// The command line with one token, at one node.
 struct Caller {
@@ -222,7 +222,7 @@ fn a_file_is_imported_and_a_new_name_in_it_is_the_way_back_in() {
 
     let mut forgetful = Command::new(binary("raft-kv-client"));
     forgetful.env("RAFT_KV_AUTH_FILE", &file).args("user grant root --monitor --json".split(' '));
-    let said = String::from_utf8(forgetful.output().unwrap().stderr).unwrap();
+    let said = String::from_utf8(reloaded(&node, || forgetful.output().unwrap()).stderr).unwrap();
     assert!(said.contains("unset RAFT_KV_AUTH_FILE"), "{said}");
 
     root.ok("user remove shop");
