@@ -262,9 +262,10 @@ impl Group {
             return;
         }
         if self.standstill.awaits_successor(&self.replica) {
-            self.proposals.refuse_commands();
+            self.proposals.refuse_commands(proposals::handed_over);
         } else if self.standstill.drains(&self.replica) {
-            self.proposals.shed_commands();
+            // Callers must back off: there is no next leader to try until the log is committed.
+            self.proposals.refuse_commands(|| RequestError::Overloaded);
         }
         if self.is_to_succeed_itself() {
             return;

@@ -70,7 +70,7 @@ fn merge(proposals: Vec<Proposal>, most: EntrySize) -> impl Iterator<Item = Vec<
     })
 }
 
-fn handed_over() -> RequestError {
+pub(super) fn handed_over() -> RequestError {
     RequestError::Unavailable("its leadership is being handed over".to_owned())
 }
 
@@ -144,17 +144,10 @@ impl Proposals {
         }
     }
 
-    /// Refuses the commands that wait, so that their callers try the next leader.
-    pub(super) fn refuse_commands(&mut self) {
+    /// Refuses the commands that wait.
+    pub(super) fn refuse_commands(&mut self, error: fn() -> RequestError) {
         for proposal in self.commands.drain(..) {
-            proposal.reply.send(Err(handed_over()));
-        }
-    }
-
-    /// Refuses the commands that wait, so that their callers back off.
-    pub(super) fn shed_commands(&mut self) {
-        for proposal in self.commands.drain(..) {
-            proposal.reply.send(Err(RequestError::Overloaded));
+            proposal.reply.send(Err(error()));
         }
     }
 

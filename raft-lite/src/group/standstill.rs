@@ -190,8 +190,8 @@ impl Standstill {
     }
 }
 
-/// Whether this replica leads and hands over to nobody, and the other voters that answer, and
-/// neither refuse entries nor fetch a snapshot, are a majority.
+/// Whether the group has a healthy quorum without this leader. A healthy voter responds, accepts
+/// entries and is not installing a snapshot. False during a leadership transfer or joint consensus.
 fn is_dispensable(replica: &Replica, followers: &Followers, now: BootTime) -> bool {
     let (raft, membership) = (&replica.node.raft, replica.membership());
     let is_fit = |voter: &&ReplicaId| {

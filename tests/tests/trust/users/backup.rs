@@ -46,7 +46,5 @@ fn a_backup_needs_only_its_own_role_and_refusals_name_the_role_of_the_command() 
     assert_eq!(users.change(&node, "grant job --monitor"), "job: 1 token, monitor, backup");
     assert!(users.run("revoke job --monitor").stderr.contains("includes monitor"));
     assert_eq!(users.change(&node, "revoke job --backup"), "job: 1 token, monitor");
-    wait_for("the revocation", PATIENCE, || {
-        (run(&node, &job, "backup compare ~/next").code == 5).then_some(())
-    });
+    assert_eq!(run(&node, &job, "backup compare ~/next").code, 5);
 }
