@@ -16,21 +16,18 @@ mod watch;
 use std::sync::Arc;
 
 use raft_kv_etcd::EtcdFront;
+use raft_kv_peer::{Introduction, Network};
+use raft_kv_service::{
+    AdminFront, Admission, KvFront, LiveFront, MetaWatch, NodeAgent, ObjectFront, PluginKeeper,
+    RequestRouter, Routing, UserFeed, WaitFront, WatchFront, metrics::WatchFigures,
+};
 use tonic_health::pb::health_server::{Health, HealthServer};
 
-use crate::{
-    ingress::{Auth, Paused, ServerLimits, Throttle, audit},
-    metrics::WatchFigures,
-    network::{Introduction, Network},
-    service::{
-        AdminFront, Admission, KvFront, LiveFront, MetaWatch, NodeAgent, ObjectFront, PluginKeeper,
-        RequestRouter, Routing, UserFeed, WaitFront, WatchFront,
-    },
-};
+use crate::ingress::{Auth, Paused, ServerLimits, Throttle, audit};
+use grpc::{Closing, Shortcut};
 
 pub use self::http::recode_scan_url;
 pub(crate) use grpc::set_health;
-use grpc::{Closing, Shortcut};
 pub(crate) use watch::Outbox;
 
 /// The parts of the service. The server gives each handler those that it needs.

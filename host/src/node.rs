@@ -31,37 +31,36 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
+use raft_kv_engine::{Compiler, Machine, PluginStore, Threads, plugin_id};
+use raft_kv_peer::{Dialer, Introduction, Levels, Network, NetworkConfig, PeerConfig};
+use raft_kv_service::{
+    BalancerConfig, COPY_FILE, LocalNode, NodeInfo, RequestLimits, TenantLimits, metrics::Metrics,
+    transfer_leaderships,
+};
+use raft_kv_storage::{
+    PluginId, ShardRecord, SnapshotFolders, Storage, StorageOptions, node_number,
+};
+use raft_kv_topology::meta::{FeatureLevel, FolderId, META_GROUP, MetaState, Table};
 use raft_lite::{EngineLogStore, EngineOptions, Entropy, GroupId, MultiRaft, Parts, SystemClock};
 use tokio::{runtime::Handle, sync::oneshot, task::JoinSet};
 
 use crate::{
     api,
     ingress::{AuthSetup, Listener},
-    machine::{Compiler, Machine, PluginStore, Threads, plugin_id},
-    meta::{FeatureLevel, FolderId, META_GROUP, MetaState, Table},
-    metrics::Metrics,
-    network::{Dialer, Introduction, Levels, Network, NetworkConfig, PeerConfig},
-    service::{
-        BalancerConfig, COPY_FILE, LocalNode, NodeInfo, RequestLimits, TenantLimits,
-        transfer_leaderships,
-    },
-    storage::{PluginId, ShardRecord, SnapshotFolders, Storage, StorageOptions, node_number},
 };
-
-pub use crate::{
-    ingress::{Auth, CallerLimits, Quota, ServerLimits, TRACKED_CALLERS, TlsMode},
-    network::{Address, InvalidAddress, UpgradeConfig, host_and_port},
-};
-pub use checks::check as check_config;
 use disk::{Disks, Watched};
+use founding::PluginFile;
+use identity::{DataFolder, Identity};
+
+pub use crate::ingress::{Auth, CallerLimits, Quota, ServerLimits, TRACKED_CALLERS, TlsMode};
+pub use checks::check as check_config;
 pub use disk::{usual_log_bytes, usual_storage};
 pub use endpoints::EndpointsFile;
 pub use error::NodeError;
-use founding::PluginFile;
 pub use identity::IdentityError;
-use identity::{DataFolder, Identity};
 pub use joining::{JoinSecret, Joining};
 pub use options::NodeOptions;
+pub use raft_kv_peer::{Address, InvalidAddress, UpgradeConfig, host_and_port};
 pub use resources::Resources;
 pub use tls::TlsSettings;
 
@@ -503,7 +502,7 @@ fn network_config(
     dialer: Dialer,
 ) -> NetworkConfig {
     let others = copy.nodes.iter().filter(|(id, _)| **id != identity.node_id);
-    let peer = |(id, node): (&String, &crate::meta::NodeEntry)| PeerConfig {
+    let peer = |(id, node): (&String, &raft_kv_topology::meta::NodeEntry)| PeerConfig {
         node_id: id.clone(),
         number: node_number(id),
         address: node.address.clone(),

@@ -8,9 +8,4 @@
 
 mod machine;
 
-use raft_kv_common::{bounds, failpoint};
-use raft_kv_sandbox as wasm;
-use raft_kv_storage as storage;
-use raft_kv_topology::meta;
-
 pub use machine::*;

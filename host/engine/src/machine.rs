@@ -80,17 +80,14 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
+use raft_kv_sandbox::{Environment, Limits, PluginModule};
+use raft_kv_storage::{
+    Allowance, ApplyState, MAX_SLOTS, PluginId, ShardDescriptor, ShardRecord, Slot, SlotRange,
+    SnapshotFolders, Storage, StorageError, WriteSet,
+};
+use raft_kv_topology::meta::{META_GROUP, MetaState};
 use raft_lite::{GroupDescriptor, GroupId, TENANT_THREADS, Tenant};
 use tokio::sync::watch;
-
-use crate::{
-    meta::{META_GROUP, MetaState},
-    storage::{
-        Allowance, ApplyState, MAX_SLOTS, PluginId, ShardDescriptor, ShardRecord, Slot, SlotRange,
-        SnapshotFolders, Storage, StorageError, WriteSet,
-    },
-    wasm::{Environment, Limits, PluginModule},
-};
 
 pub use activation::{CarriedOver, Check, NotCarriedOver, Retreat, RowSample, Trial};
 #[doc(hidden)]
@@ -336,7 +333,7 @@ pub struct Machine {
     extra_cores: usize,
     /// For queries that take long, on threads of their own.
     long_readers: ExecutorPool,
-    residents: crate::wasm::Residents,
+    residents: raft_kv_sandbox::Residents,
     /// Time in scans after which such a query may open no further one.
     scan_time: Duration,
 }
@@ -405,7 +402,7 @@ impl Machine {
             helpers: InlineReaders::new(plugins.engine().clone(), extra_cores),
             extra_cores,
             long_readers: if has_reserve { long_readers.with_reserve() } else { long_readers },
-            residents: crate::wasm::Residents::new(plugins.engine()),
+            residents: raft_kv_sandbox::Residents::new(plugins.engine()),
             scan_time: MAX_SCAN_TIME,
             plugins,
         };

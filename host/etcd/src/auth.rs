@@ -18,7 +18,7 @@ use raft_kv_plugin_etcd::protocol::{
         ROOT,
     },
 };
-use raft_kv_service::service::{CallOptions, Consistency};
+use raft_kv_service::{CallOptions, Consistency};
 use raft_kv_users::Role;
 use tonic::Status;
 
@@ -30,9 +30,10 @@ use crate::{
     front::decode,
     store::{Effect, Store},
 };
+use policy::Policy;
+
 pub(crate) use cache::Cache;
 pub(crate) use login::Access;
-use policy::Policy;
 
 const TOKEN_PREFIX: &str = "etcd_";
 

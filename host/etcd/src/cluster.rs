@@ -1,7 +1,7 @@
 //! Members, status and alarms. Every node is a member, since every node serves every keyspace.
 
 use raft_kv_plugin_etcd::protocol::{Alarm, Reply, Request};
-use raft_kv_service::service::{ClusterMember, Consistency};
+use raft_kv_service::{ClusterMember, Consistency};
 use raft_kv_users::Role;
 use tonic::Status;
 

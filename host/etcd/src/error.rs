@@ -1,7 +1,7 @@
 //! The service's errors as etcd's. Clients compare the texts that begin with `etcdserver:` letter by letter.
 
 use raft_kv_plugin_etcd::protocol::Refusal;
-use raft_kv_service::service::{FailureKind, ServiceError};
+use raft_kv_service::{FailureKind, ServiceError};
 use tonic::{Code, Status};
 
 /// The status for an error of the service. One that etcd does not have keeps its own text.

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use raft_kv_common::bounds::Bound;
 use raft_kv_plugin_etcd::protocol::Operation;
-use raft_kv_service::service::{CallOptions, KeyspaceId, RequestRouter, Routing, WaitFront};
+use raft_kv_service::{CallOptions, KeyspaceId, RequestRouter, Routing, WaitFront};
 use raft_lite::Budget;
 use tonic::Status;
 

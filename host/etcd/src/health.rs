@@ -9,7 +9,7 @@ use std::{
 };
 
 use raft_kv_plugin_etcd::protocol::{Reply, Request};
-use raft_kv_service::service::{CallOptions, Consistency};
+use raft_kv_service::{CallOptions, Consistency};
 use tokio::{sync::Mutex, time::timeout};
 use tonic::Status;
 

@@ -13,7 +13,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use raft_kv_plugin_etcd::protocol::{
     KeyValue, Operation, PutRequest, RangeRequest, Refusal, Reply, Request, Step, TxnRequest,
 };
-use raft_kv_service::service::Consistency;
+use raft_kv_service::Consistency;
 use raft_kv_users::Role;
 use tonic::{Code, Status};
 

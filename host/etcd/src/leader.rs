@@ -8,7 +8,7 @@ use futures::{
 };
 use parking_lot::Mutex;
 use raft_kv_plugin_etcd::protocol::ROUTING_KEY;
-use raft_kv_service::service::{KeyspaceId, Routing, ShardRoute};
+use raft_kv_service::{KeyspaceId, Routing, ShardRoute};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 

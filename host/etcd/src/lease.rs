@@ -6,7 +6,7 @@ use raft_kv_plugin_etcd::protocol::{
     Lease, LeaseIds, LeaseQuery, NO_END, Position, RangeRequest, Reply, Request,
     jobs::{LeaseKeys, LeaseList},
 };
-use raft_kv_service::service::Consistency;
+use raft_kv_service::Consistency;
 use raft_kv_users::Role;
 use tonic::Status;
 

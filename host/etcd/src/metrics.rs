@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use prometheus::{IntCounterVec, IntGauge, Opts, Registry, TextEncoder, proto::MetricFamily};
 use raft_kv_plugin_etcd::protocol::Reply;
-use raft_kv_service::service::{CallOptions, Consistency};
+use raft_kv_service::{CallOptions, Consistency};
 use tokio::task::spawn_blocking;
 use tonic::Status;
 

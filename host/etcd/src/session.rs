@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
-use raft_kv_service::service::Once;
+use raft_kv_service::Once;
 
 pub(crate) struct Session {
     id: u64,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 use raft_kv_etcd_file::{Contents, Writer};
 use raft_kv_plugin_etcd::protocol::export::{Grants, History, HistoryPage};
-use raft_kv_service::service::Consistency;
+use raft_kv_service::Consistency;
 use ring::digest::{Context, SHA256};
 use tokio::sync::Semaphore;
 use tonic::{Code, Status};

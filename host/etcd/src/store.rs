@@ -20,7 +20,7 @@ use raft_kv_plugin_etcd::protocol::{
     request_bytes,
 };
 use raft_kv_proto::encode_message;
-use raft_kv_service::service::{
+use raft_kv_service::{
     Admission, CallOptions, Caller, Consistency, KeyspaceRoute, ServiceError, ShardRoute,
     WriteOptions,
 };
@@ -35,6 +35,7 @@ use crate::{
     error::{self, status_of},
     front::Tenant,
 };
+
 pub(crate) use hold::Held;
 pub(crate) use jobs::LongWork;
 

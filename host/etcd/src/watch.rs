@@ -24,7 +24,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use raft_kv_common::bounds::Bound;
 use raft_kv_plugin_etcd::protocol::{MAX_KEY_BYTES, NO_END, Position, Refusal, Request};
-use raft_kv_service::service::Consistency;
+use raft_kv_service::Consistency;
 use raft_lite::Tenant;
 use tokio::{
     sync::mpsc::{UnboundedSender, unbounded_channel},
@@ -40,10 +40,11 @@ use crate::{
     front::decode,
     store::Store,
 };
-pub(crate) use feed::FeedSlot;
 use feed::{Feed, WakeUp};
 use sender::Sender;
 use watcher::Watcher;
+
+pub(crate) use feed::FeedSlot;
 
 /// The id in a response that concerns no single watch.
 const NO_WATCH: i64 = -1;

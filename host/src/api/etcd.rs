@@ -22,20 +22,23 @@ use futures::{FutureExt, Stream, StreamExt, stream};
 use http::{HeaderMap, StatusCode, header, request};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use raft_kv_etcd::{Door, MAX_REQUEST_BYTES, Method, Path, Terms, VERSION, error, json};
+use raft_kv_peer::{Address, host_and_port};
 use raft_kv_proto::keyspace::KEYSPACE_METADATA;
+use raft_kv_service::{CallOptions, ServiceError};
 use serde_json::json;
 use tokio::{task::spawn_blocking, time::sleep};
 use tonic::{Status, metadata::MetadataMap};
 
 use super::{
     Parts,
-    grpc::{framing, framing::Messages, options},
+    grpc::{
+        framing::{self, Messages},
+        options,
+    },
     watch::Outlet,
 };
-use crate::{
-    ingress::{self, Account, EtcdArrival, KeyspaceInPath, PREFIX_BYTES, Pass, etcd_refusal},
-    network::{Address, host_and_port},
-    service::{CallOptions, ServiceError},
+use crate::ingress::{
+    self, Account, EtcdArrival, KeyspaceInPath, PREFIX_BYTES, Pass, etcd_refusal,
 };
 use delivery::Delivery;
 

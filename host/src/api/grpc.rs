@@ -38,6 +38,8 @@ use axum::{
 use bytes::Bytes;
 use futures::FutureExt;
 use http_body::Frame;
+use raft_kv_common::bounds::Bound;
+use raft_kv_peer::{Introduction, MAX_FRAME_BYTES};
 use raft_kv_proto::{
     DIRECT_METADATA, has_too_many_items,
     v1::{
@@ -47,6 +49,7 @@ use raft_kv_proto::{
         transactions_server::TransactionsServer, workflows_server::WorkflowsServer,
     },
 };
+use raft_kv_service::{Answers, CallOptions};
 use tokio::time::timeout_at;
 use tonic::{Status, metadata::MetadataMap, service::Routes};
 use tonic_health::{
@@ -56,12 +59,8 @@ use tonic_health::{
 };
 
 use super::Doors;
-use crate::{
-    bounds::Bound,
-    ingress::{self, Paused, status},
-    network::{Introduction, MAX_FRAME_BYTES},
-    service::{Answers, CallOptions},
-};
+use crate::ingress::{self, Paused, status};
+
 pub(super) use shortcut::Shortcut;
 pub(super) use standard::Closing;
 

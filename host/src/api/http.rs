@@ -38,17 +38,16 @@ use axum::{
     routing::{any, get},
 };
 use http::{Method, StatusCode, header};
+use raft_kv_peer::Introduction;
+use raft_kv_service::{AdminFront, KvFront, NodeStatus, RequestRouter};
 use utoipa::openapi::path::HttpMethod::Get;
 
 use super::Parts;
-use crate::{
-    ingress::{
-        error, is_grpc,
-        status::{node_unavailable, unknown_method},
-    },
-    network::Introduction,
-    service::{AdminFront, KvFront, NodeStatus, RequestRouter},
+use crate::ingress::{
+    error, is_grpc,
+    status::{node_unavailable, unknown_method},
 };
+
 pub(super) use admin::{InPath, InQuery, Sent, Terms, carry_out};
 pub(super) use error::ApiError;
 pub(super) use routes::Routes;

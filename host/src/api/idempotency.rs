@@ -2,8 +2,7 @@
 
 use axum::extract::Request;
 use http::{HeaderMap, HeaderName};
-
-use crate::service::{Caller, ServiceError, request_id_of};
+use raft_kv_service::{Caller, ServiceError, request_id_of};
 
 const HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 const MAX_KEY_BYTES: usize = 255;

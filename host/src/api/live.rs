@@ -9,16 +9,14 @@ use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt};
 use http::Extensions;
 use raft_kv_proto::v1::LiveQuery;
+use raft_kv_service::{EndUser, LiveUpdate, MAX_LIVE_RESULT_BYTES, ServiceError, Subscription};
 use tokio::time::sleep;
 
 use super::{
     Parts,
     watch::{End, Outlet, PIECE_BYTES, Reservation},
 };
-use crate::{
-    ingress::{Pass, call_of},
-    service::{EndUser, LiveUpdate, MAX_LIVE_RESULT_BYTES, ServiceError, Subscription},
-};
+use crate::ingress::{Pass, call_of};
 
 /// The longest request.
 pub(super) const REQUEST_BYTES: usize = 256 << 10;

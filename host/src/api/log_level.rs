@@ -4,12 +4,10 @@ use std::time::Duration;
 
 use raft_kv_client::duration;
 use raft_kv_proto::v1::LogLevelResponse;
+use raft_kv_service::{AdminFront, ServiceError};
 
 use super::audit;
-use crate::{
-    logging::{self, Levels},
-    service::{AdminFront, ServiceError},
-};
+use crate::logging::{self, Levels};
 
 pub(super) fn show(admin: &AdminFront) -> LogLevelResponse {
     response(admin, logging::levels())

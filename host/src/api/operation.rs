@@ -8,12 +8,12 @@ pub(super) mod users;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-
-use super::audit;
-use crate::service::{
+use raft_kv_service::{
     AdminFront, OperationDetails, OperationId, OperationRequest, Plugin, ServiceError,
     SwitchOptions,
 };
+
+use super::audit;
 
 /// Default time to wait for an operation to finish.
 pub(super) const DEFAULT_WAIT: Duration = Duration::from_secs(30);

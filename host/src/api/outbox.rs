@@ -1,9 +1,9 @@
 //! The calls on a keyspace's outbox, for gRPC and HTTP.
 
 use raft_kv_proto::v1::{OutboxRequest, OutboxResponse};
+use raft_kv_service::{CallOptions, NodeAgent, OutboxAction, ServiceError};
 
 use super::audit;
-use crate::service::{CallOptions, NodeAgent, OutboxAction, ServiceError};
 
 /// Acts on one page. The audit line gets the selection, and the number of messages.
 pub(super) async fn run(

@@ -14,15 +14,14 @@ use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt};
+use raft_kv_service::{
+    CallOptions, DEFAULT_PROGRESS, ServiceError, WatchBatch, WatchEvent, WatchRequest, Watcher,
+};
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::Parts;
-use crate::{
-    ingress::Pass,
-    service::{
-        CallOptions, DEFAULT_PROGRESS, ServiceError, WatchBatch, WatchEvent, WatchRequest, Watcher,
-    },
-};
+use crate::ingress::Pass;
+
 pub(crate) use outbox::Outbox;
 pub(super) use outbox::Reservation;
 pub(super) use outlet::{Outlet, PIECE_BYTES};

@@ -14,6 +14,7 @@ use axum::{body::Body, response::Response};
 use http::{Extensions, HeaderMap, Request};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
+use raft_kv_service::Caller;
 use raft_kv_tls::Identity;
 use raft_kv_users::without_tokens;
 use tonic::Code;
@@ -23,11 +24,11 @@ use super::{
     keyspace::Selection,
     stack::Answering,
 };
-use crate::service::Caller;
 use blocks::Series;
-pub(super) use log::AuditLog;
 use log::Record;
 use target::Target;
+
+pub(super) use log::AuditLog;
 
 /// Callers and proxies name their requests in this header, or gRPC metadata.
 const REQUEST_ID: &str = "x-request-id";

@@ -23,6 +23,7 @@ mod users;
 use std::{path::PathBuf, sync::Arc};
 
 use http::StatusCode;
+use raft_kv_service::{Entries, ServiceError, TenantLimits, UserDoubt, UsersInForce};
 use raft_kv_users::UserFile;
 
 use super::{
@@ -32,14 +33,14 @@ use super::{
     status::node_unavailable,
     web::{self, Web, WebFile},
 };
-use crate::service::{Entries, ServiceError, TenantLimits, UserDoubt, UsersInForce};
+use users::Users;
+
 pub(super) use counters::count_refusal;
 pub(super) use credential::{bearer, unauthenticated};
 pub(super) use gate::Gate;
 pub(crate) use gate::Standing;
 pub(crate) use pass::Pass;
 pub(super) use pass::{GuardedRequest, guard};
-use users::Users;
 
 /// A node's users and its audit log. The default has no users, and lets every request in unless the
 /// cluster requires authentication.

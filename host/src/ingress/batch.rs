@@ -23,6 +23,11 @@ use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream};
 use http::{Extensions, HeaderValue, Request, header};
 use http_body_util::BodyExt;
+use raft_kv_common::{
+    bounds::Bound,
+    trace::{TRACEPARENT, TRACESTATE},
+};
+use raft_kv_service::{Answers, EndUser, ServiceError};
 use raft_lite::Tenant;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -40,11 +45,7 @@ use super::{
     stack::{Answering, Entrance, Handlers, Visitor},
     traced, web,
 };
-use crate::{
-    bounds::Bound,
-    service::{Answers, EndUser, ServiceError},
-    trace::{TRACEPARENT, TRACESTATE},
-};
+
 pub(crate) use wire::{Batch, MAX_BATCH_CALLS};
 
 /// From this length on a body is sent as it is, and keeps its share of `answer-bytes`.

@@ -26,6 +26,8 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use parking_lot::Mutex;
+use raft_kv_common::bounds::Bound;
+use raft_kv_peer::{ByteStream, Coalesced, LINK_PREFACE, RELAY_PREFACE, refuse_link};
 use rustix::process::{Resource, getrlimit};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
@@ -43,17 +45,14 @@ use super::{
     stack::{Entrance, Handlers, Stage, Visitor},
     status::node_unavailable,
 };
-use crate::{
-    bounds::Bound,
-    network::{ByteStream, Coalesced, LINK_PREFACE, RELAY_PREFACE, refuse_link},
-};
 use bare_errors::{Explained, Unanswered};
 use frames::{Framed, Streams};
-pub(crate) use listener::{EtcdPort, Listener, Port};
 use places::Places;
-pub(crate) use places::{Claim, Guest};
 use replay::Replayed;
 use untaken::Untaken;
+
+pub(crate) use listener::{EtcdPort, Listener, Port};
+pub(crate) use places::{Claim, Guest};
 
 /// HTTP/2 flow-control windows.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;

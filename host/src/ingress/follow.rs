@@ -19,8 +19,7 @@ use std::{
 
 use parking_lot::Mutex;
 use raft_kv_common::beat::pause_until_beat;
-
-use crate::supervisor::count_restart;
+use raft_kv_peer::supervisor::count_restart;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The same while an optional file is absent, as it is on most nodes.

@@ -12,6 +12,7 @@ use raft_kv_proto::keyspace::{
     DEFAULT_KEYSPACE, KEYSPACE_ID_METADATA, KEYSPACE_METADATA, MAKES_ROOM_METADATA,
     check_keyspace_name,
 };
+use raft_kv_service::{CallOptions, Caller, KeyspaceId, ServiceError, with_keyspace};
 use raft_lite::Tenant;
 
 use super::{
@@ -19,7 +20,6 @@ use super::{
     refusal::Refusal,
     stack::{Answering, Handlers, Member},
 };
-use crate::service::{CallOptions, Caller, KeyspaceId, ServiceError, with_keyspace};
 
 static NAME: HeaderName = HeaderName::from_static(KEYSPACE_METADATA);
 static ID: HeaderName = HeaderName::from_static(KEYSPACE_ID_METADATA);

@@ -14,6 +14,8 @@ use axum::{
 };
 use http::{HeaderValue, Request, StatusCode, Version, header};
 use http_body_util::BodyExt;
+use raft_kv_common::bounds::Bound;
+use raft_kv_service::ServiceError;
 use tokio::{
     sync::Semaphore,
     time::{sleep, timeout},
@@ -21,7 +23,6 @@ use tokio::{
 use tonic::Status;
 
 use super::class::{Class, Framing, Kind};
-use crate::{bounds::Bound, service::ServiceError};
 use error::ApiError;
 
 /// Time limit for draining the body of a refused request.

@@ -9,10 +9,10 @@ use raft_kv_proto::{
     CLUSTER_METADATA, status_with_detail,
     v1::{OtherCluster, error_detail::Detail},
 };
+use raft_kv_service::Routing;
 use tonic::Code;
 
 use super::refusal::{Reason, Refusal, error::ApiError};
-use crate::service::Routing;
 
 pub(super) fn check(routing: &Routing, head: &Request<()>) -> Result<(), Refusal> {
     let (cluster_id, node_id) = (routing.cluster_id(), routing.node_id());

@@ -17,6 +17,8 @@ use futures::{FutureExt, future::BoxFuture, task::AtomicWaker};
 use http::Request;
 use http_body::Frame;
 use http_body_util::BodyExt;
+use raft_kv_peer::{Introduction, Network};
+use raft_kv_service::{Admission, RequestRouter, Routing};
 use tokio::sync::Semaphore;
 use tower::Service;
 
@@ -42,10 +44,6 @@ use super::{
     same_site::Hosts,
     screen::Arrival,
     traced, web,
-};
-use crate::{
-    network::{Introduction, Network},
-    service::{Admission, RequestRouter, Routing},
 };
 
 pub(super) type Answer = Result<Response, Infallible>;

@@ -8,11 +8,12 @@ mod reload;
 
 use std::{fmt, net::IpAddr, sync::Arc};
 
+use raft_kv_common::bounds::Bound;
+use raft_kv_peer::RefusalLog;
 use raft_kv_tls::{Accepted, Certificates, HANDSHAKE_BYTE, Presented, Stream, TlsError, accept};
 use tokio::net::TcpStream;
 
 use super::limits::{turns::Turns, watches::Source};
-use crate::{bounds::Bound, network::RefusalLog};
 use counters::Outcome;
 
 /// Handshakes under way at once. Each can hold about 100 KiB.

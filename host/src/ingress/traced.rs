@@ -6,13 +6,13 @@
 use axum::extract::Request;
 use futures::{FutureExt, future::Either};
 use http::{HeaderMap, HeaderName, HeaderValue};
+use raft_kv_common::trace::{self, CallerTrace, Parent, Span, TRACEPARENT, TRACESTATE};
 use tonic::Code;
 
 use super::{
     class::{Class, Trace},
     stack::{Answer, Answering},
 };
-use crate::trace::{self, CallerTrace, Parent, Span, TRACEPARENT, TRACESTATE};
 
 static PARENT: HeaderName = HeaderName::from_static(TRACEPARENT);
 

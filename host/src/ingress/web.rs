@@ -27,6 +27,7 @@ use std::{
 use arc_swap::{ArcSwap, ArcSwapOption};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use raft_kv_proto::keyspace::{DEFAULT_KEYSPACE, KEYSPACE_METADATA};
+use raft_kv_service::{Caller, EndUser, Entries, ServiceError};
 use raft_kv_users::Role;
 
 use super::{
@@ -37,11 +38,11 @@ use super::{
     limits::throttle::{Charge, EndUsers},
     refusal::{Reason, Refusal},
 };
-use crate::service::{Caller, EndUser, Entries, ServiceError};
+use token::Issuer;
+
 pub(super) use cors::Cors;
 pub use crypto::sign_token;
 pub(super) use reload::{WebFile, register_metrics};
-use token::Issuer;
 pub(crate) use webhook::{Delivery, Webhook};
 
 static WITHOUT_ROLES: LazyLock<Caller> = LazyLock::new(|| Caller::new("(end user)"));

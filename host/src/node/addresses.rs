@@ -2,14 +2,12 @@
 
 use std::{io::ErrorKind, net::SocketAddr};
 
+use raft_kv_peer::{Address, host_and_port, is_loopback};
 use socket2::SockRef;
 use tokio::net::TcpListener;
 
 use super::{NodeConfig, NodeError, identity::DataFolder, stored_copy, tls};
-use crate::{
-    ingress::{EtcdPort, Listener},
-    network::{Address, host_and_port, is_loopback},
-};
+use crate::ingress::{EtcdPort, Listener};
 
 /// How to get an address that other machines can reach.
 const BEYOND_LOOPBACK: &str =

@@ -14,13 +14,13 @@ use std::{
 };
 
 use raft_kv_common::files::LOST_AND_FOUND;
+use raft_kv_topology::meta::FolderNoted;
 use serde::{Deserialize, Serialize};
 
 use super::{
     format,
     identity::{DataFolder, IDENTITY_FILE, Identity, IdentityError},
 };
-use crate::meta::FolderNoted;
 
 /// The subfolders that are set aside: the shards' state and logs.
 const MOVED: [&str; 2] = ["state", "raft"];

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use raft_kv_etcd::EtcdFront;
+use raft_kv_peer::supervisor::supervise;
+use raft_kv_service::{
+    AdminFront, Admission, Couriers, KvFront, LiveFront, LocalNode, MetaWatch, NodeAgent,
+    ObjectFront, PluginKeeper, RequestRouter, Routing, TenantLimits, Transactions, UserFeed,
+    WaitFront, WakeScheduler, WatchFront, keep_level,
+};
+use raft_kv_topology::meta::MetaState;
 use tokio::task::JoinSet;
 
 use super::{NodeConfig, Resources, inventory::Sources};
 use crate::{
     api::{Outbox, Parts},
     ingress::Throttle,
-    meta::MetaState,
-    service::{
-        AdminFront, Admission, Couriers, KvFront, LiveFront, LocalNode, MetaWatch, NodeAgent,
-        ObjectFront, PluginKeeper, RequestRouter, Routing, TenantLimits, Transactions, UserFeed,
-        WaitFront, WakeScheduler, WatchFront, keep_level,
-    },
-    supervisor::supervise,
 };
 
 /// `copy` is the node's initial copy of the cluster's state.

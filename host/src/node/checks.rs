@@ -1,9 +1,9 @@
 //! Checks of a node's settings, before anything is touched.
 
+use raft_kv_peer::{host_and_port, is_loopback};
 use raft_kv_topology::MAX_KEYSPACE_SLOTS;
 
 use super::{DEFAULT_SHARDS, DEFAULT_SLOTS, NodeConfig, NodeError, has_users};
-use crate::network::{host_and_port, is_loopback};
 
 /// Runs the checks that have no side effects.
 ///
@@ -65,6 +65,6 @@ pub(super) fn web_exposure(config: &NodeConfig) -> Option<&'static str> {
 }
 
 fn check_node_id(option: &str, id: &str) -> Result<(), NodeError> {
-    crate::meta::check_node_id(id)
+    raft_kv_topology::meta::check_node_id(id)
         .map_err(|message| NodeError::Config(format!("{option} {message}")))
 }

@@ -16,16 +16,14 @@ use std::{
 
 use parking_lot::Mutex;
 use raft_kv_common::beat::next_beat;
+use raft_kv_engine::Machine;
+use raft_kv_peer::supervisor::supervise;
+use raft_kv_service::metrics::{DiskFigures, Metrics};
+use raft_kv_storage::{SnapshotFolders, Storage, StorageOptions};
 use raft_lite::MultiRaft;
 use tokio::task::{JoinSet, spawn_blocking};
 
 use super::NodeError;
-use crate::{
-    machine::Machine,
-    metrics::{DiskFigures, Metrics},
-    storage::{SnapshotFolders, Storage, StorageOptions},
-    supervisor::supervise,
-};
 
 const STATE: &str = "state";
 const LOG: &str = "raft";
@@ -176,7 +174,8 @@ impl Disks {
         // A missing folder must not stop the monitoring of the others.
         let space = Space::of(&folder).or_else(|error| Space::to_come(&folder).ok_or(error))?;
         let reserve = self.reserve_bytes.unwrap_or_else(|| space.reserve_for(self.compactions));
-        let free = if crate::failpoint::holds("little-room") { reserve / 2 } else { space.free };
+        let free =
+            if raft_kv_common::failpoint::holds("little-room") { reserve / 2 } else { space.free };
         Ok(Look { folder, free, pending: 0, reserve })
     }
 }

@@ -2,22 +2,25 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
+use raft_kv_common::bounds::{self, Bound};
+use raft_kv_engine::{CompileLimits, DEFAULT_EVENT_BYTES, MAX_KEPT_BYTES, MAX_OUTCOMES};
+use raft_kv_sandbox::{
+    Limits, MAX_EMITTED_BYTES, MAX_ENTRY_COST, MAX_MODULE_BYTES, MAX_OUTPUT_BYTES,
+    MAX_RESPONSE_BYTES, MAX_WRITES, MAX_WRITTEN_BYTES,
+};
+use raft_kv_service::{
+    Admission, RequestLimits, heavy_cpu_percent,
+    metrics::{Metrics, NodeFigures},
+};
+use raft_kv_topology::meta::{
+    MAX_JOIN_TOKENS, MAX_RECEIPT_BYTES, MAX_REMOVED_NODES, MAX_USER_TOKENS, MAX_USERS,
+    MAX_USERS_BYTES,
+};
+
 use super::{Quota, ServerLimits, TRACKED_CALLERS};
 use crate::{
     api::Outbox,
-    bounds::{self, Bound},
     ingress::{MAX_HANDSHAKES, MAX_HEALTH_CALLS},
-    machine::{CompileLimits, DEFAULT_EVENT_BYTES, MAX_KEPT_BYTES, MAX_OUTCOMES},
-    meta::{
-        MAX_JOIN_TOKENS, MAX_RECEIPT_BYTES, MAX_REMOVED_NODES, MAX_USER_TOKENS, MAX_USERS,
-        MAX_USERS_BYTES,
-    },
-    metrics::{Metrics, NodeFigures},
-    service::{Admission, RequestLimits, heavy_cpu_percent},
-    wasm::{
-        Limits, MAX_EMITTED_BYTES, MAX_ENTRY_COST, MAX_MODULE_BYTES, MAX_OUTPUT_BYTES,
-        MAX_RESPONSE_BYTES, MAX_WRITES, MAX_WRITTEN_BYTES,
-    },
 };
 
 fn count(number: u64) -> String {
@@ -88,7 +91,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("session-results", count(MAX_OUTCOMES as u64)),
         ("kept-answer", bytes(MAX_KEPT_BYTES as u64)),
         ("module-bytes", bytes(MAX_MODULE_BYTES as u64)),
-        ("workflow-cache-bytes", bytes(crate::wasm::WORKFLOW_CACHE_BYTES as u64)),
+        ("workflow-cache-bytes", bytes(raft_kv_sandbox::WORKFLOW_CACHE_BYTES as u64)),
         ("compile-memory-bytes", bytes(compiler.memory_bytes)),
         ("compile-cpu-seconds", count(compiler.cpu_seconds)),
         ("uploads", count(limits.uploads as u64)),

@@ -8,11 +8,10 @@ use std::{
     sync::Arc,
 };
 
+use raft_kv_service::{Endpoint, Endpoints};
+
 use super::NodeError;
-use crate::{
-    ingress::{Cause, Followed, Follower},
-    service::{Endpoint, Endpoints},
-};
+use crate::ingress::{Cause, Followed, Follower};
 
 /// A checked file of the HTTP services that plugins can call.
 pub struct EndpointsFile {

@@ -2,14 +2,12 @@
 
 use std::{io, path::PathBuf};
 
+use raft_kv_engine::{OpenError, PluginFileError};
+use raft_kv_peer::BirthError;
+use raft_kv_storage::{Failure, StorageError};
 use raft_lite::{LogStoreError, StartError};
 
 use super::{IdentityError, disk};
-use crate::{
-    machine::{OpenError, PluginFileError},
-    network::BirthError,
-    storage::{Failure, StorageError},
-};
 
 /// Why a node does not start, or cannot go on.
 #[derive(Debug, thiserror::Error)]

@@ -8,15 +8,13 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use raft_kv_peer::{FolderFormat, Levels, UpgradeConfig};
+use raft_kv_storage::write_durably;
+use raft_kv_topology::meta::FeatureLevel;
 use serde::Serialize;
 use serde_json::Value;
 
 use super::identity::{DataFolder, IDENTITY_FILE, IdentityError};
-use crate::{
-    meta::FeatureLevel,
-    network::{FolderFormat, Levels, UpgradeConfig},
-    storage::write_durably,
-};
 
 /// Locked while a file is read and replaced: a raise may come while the node changes its identity.
 static WRITING: Mutex<()> = Mutex::new(());

@@ -3,6 +3,18 @@
 
 use std::{collections::BTreeMap, path::Path};
 
+use raft_kv_engine::{
+    BASE_PLUGIN, DEFAULT_PLUGIN, PluginFileError, PluginStore, Threads, embedded_plugins,
+    plugin_id, shipped_plugin,
+};
+use raft_kv_peer::{Born, Dialer, Founding, Introduction, Member, Route, find_cluster};
+use raft_kv_sandbox::{Executor, Limits, ModuleHash, ModuleInfo, Reuse, check_module};
+use raft_kv_service::{describe_plugin, level_of_plugin};
+use raft_kv_storage::{PluginId, ShardDescriptor, Slot, SlotRange, first_replica, node_number};
+use raft_kv_topology::meta::{
+    FeatureLevel, FolderId, FolderNoted, META_GROUP, META_NAME, META_REPLICAS, MetaState,
+    NodeEntry, OperationId, PluginEntry, REPLICAS,
+};
 use raft_lite::{Epoch, GroupId, Membership, NodeId, ReplicaId};
 
 use super::{
@@ -12,21 +24,7 @@ use super::{
     server::serve_birth,
     tls,
 };
-use crate::{
-    ingress::Listener,
-    machine::{
-        BASE_PLUGIN, DEFAULT_PLUGIN, PluginFileError, PluginStore, Threads, embedded_plugins,
-        plugin_id, shipped_plugin,
-    },
-    meta::{
-        FeatureLevel, FolderId, FolderNoted, META_GROUP, META_NAME, META_REPLICAS, MetaState,
-        NodeEntry, OperationId, PluginEntry, REPLICAS,
-    },
-    network::{Born, Dialer, Founding, Introduction, Member, Route, find_cluster},
-    service::{describe_plugin, level_of_plugin},
-    storage::{PluginId, ShardDescriptor, Slot, SlotRange, first_replica, node_number},
-    wasm::{Executor, Limits, ModuleHash, ModuleInfo, Reuse, check_module},
-};
+use crate::ingress::Listener;
 
 /// Ensures that the folder belongs to the configured cluster. With a new folder, the node
 /// bootstraps a single-node cluster or first contacts the other members.

@@ -8,13 +8,11 @@ use std::{
 };
 
 use raft_kv_common::files::{create_folder_durably, create_private_folder, entries_of};
+use raft_kv_storage::draft_of;
+use raft_kv_topology::meta::{FeatureLevel, FolderNoted};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{aside::Doubted, format};
-use crate::{
-    meta::{FeatureLevel, FolderNoted},
-    storage::draft_of,
-};
 
 /// The formats of a data folder that this program reads.
 const OLDEST_FORMAT: u32 = FeatureLevel::OLDEST.stored_format();

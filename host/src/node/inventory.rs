@@ -9,13 +9,11 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use raft_kv_service::{BalancerConfig, Endpoints, Entries, Entry, Inventory, TenantLimits};
 use raft_kv_users::{Role, Roles, User, UserFile};
 
 use super::{NodeConfig, Quota};
-use crate::{
-    ingress::{Auth, Listener, NodeTls, refused_files},
-    service::{BalancerConfig, Endpoints, Entries, Entry, Inventory, TenantLimits},
-};
+use crate::ingress::{Auth, Listener, NodeTls, refused_files};
 
 /// The sources of a node's [`Inventory`].
 pub(super) struct Sources {

@@ -2,12 +2,13 @@
 
 use std::{fmt, time::Duration};
 
+use raft_kv_peer::{Introduction, PROTOCOL, Route, describe_status, is_loopback, join_cluster};
 use raft_kv_proto::{
     Backoff, FeatureLevel,
     v1::{self, JoinRequest, JoinResponse},
 };
 use raft_kv_tls::TlsError;
-use raft_kv_topology::MAX_KEYSPACE_SLOTS;
+use raft_kv_topology::{MAX_KEYSPACE_SLOTS, meta::FolderNoted};
 use tonic::Code;
 
 use super::{
@@ -16,11 +17,7 @@ use super::{
     server::serve_birth,
     tls,
 };
-use crate::{
-    ingress::Listener,
-    meta::FolderNoted,
-    network::{Introduction, PROTOCOL, Route, describe_status, is_loopback, join_cluster},
-};
+use crate::ingress::Listener;
 
 /// Delay between retries.
 const PAUSE: Duration = Duration::from_millis(300);

@@ -18,20 +18,19 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use raft_kv_engine::{OpenError, read_log};
+use raft_kv_storage::{ShardDescriptor, ShardRecord, SlotRange, StorageError};
 use raft_lite::{
     EngineLogStore, Entry, GroupId, Index, LogPosition, LogStore, Startup, decide_startup,
 };
+
+use super::IdentityError;
 
 pub use self::{
     check::{Finding, Inspection, ReplicaSummary, Severity, check},
     migrate::{MigratedShard, Migration, migrate},
     recover::{Action, RecoverOptions, recover, recover_with_warnings},
     report::{LostSlots, Outcome, RecoveredKeyspace, RecoveredShard, Recovery, RecoveryReport},
-};
-use super::IdentityError;
-use crate::{
-    machine::{OpenError, read_log},
-    storage::{ShardDescriptor, ShardRecord, SlotRange, StorageError},
 };
 
 /// Why a tool cannot do its work.

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use raft_kv_service::TenantLimits;
 use raft_kv_topology::check_zone;
 
 use super::{ENDPOINTS_FILE, EndpointsFile, NodeConfig, NodeError, WEB_FILE, checks, has_users};
-use crate::service::TenantLimits;
 
 /// The settings of [`Node::start_with`](super::Node::start_with). Make them from a [`NodeConfig`],
 /// and then set the fields that you need.

@@ -17,12 +17,10 @@ use std::{
 };
 
 use raft_kv_common::beat::next_beat;
+use raft_kv_storage::{draft_of, node_number};
+use raft_kv_topology::meta::MetaState;
 
 use super::{NodeConfig, NodeError, identity::DataFolder, stored_copy};
-use crate::{
-    meta::MetaState,
-    storage::{draft_of, node_number},
-};
 
 const FILE: &str = "origin";
 /// The operator's statement that this copy is the newest. Unlike `--folder-moved`, it ends with one start.

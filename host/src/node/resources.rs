@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, thread};
 
-use crate::storage::StorageOptions;
+use raft_kv_storage::StorageOptions;
 
 const MIB: u64 = 1 << 20;
 /// The assumed memory if detection fails.
@@ -44,7 +44,7 @@ impl Resources {
 
     /// The default of the memory for workflow runs between their turns.
     pub fn workflow_cache_bytes(self) -> usize {
-        crate::wasm::WORKFLOW_CACHE_BYTES.min(self.part(8) as usize)
+        raft_kv_sandbox::WORKFLOW_CACHE_BYTES.min(self.part(8) as usize)
     }
 
     /// The defaults of the database, from those that its disk allows. The system's page cache has the rest of

@@ -12,10 +12,12 @@ use std::{
 };
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use raft_kv_peer::{Dialer, Introduction, PROTOCOL, describe_status, join_cluster};
 use raft_kv_proto::{
     Backoff, FeatureLevel,
     v1::{self, JoinRequest},
 };
+use raft_kv_topology::meta::FolderNoted;
 use tonic::Code;
 
 use super::{
@@ -25,11 +27,7 @@ use super::{
     server::serve_birth,
     stored_copy, tls,
 };
-use crate::{
-    ingress::Listener,
-    meta::FolderNoted,
-    network::{Dialer, Introduction, PROTOCOL, describe_status, join_cluster},
-};
+use crate::ingress::Listener;
 
 /// Delay between rounds of requests.
 const PAUSE: Duration = Duration::from_millis(200);

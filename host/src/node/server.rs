@@ -9,15 +9,14 @@ use std::{
 use futures::FutureExt;
 use raft_kv_client::duration;
 use raft_kv_common::beat::next_beat;
+use raft_kv_peer::{Introduction, supervisor::supervise};
+use raft_kv_service::AdminFront;
 use tokio::{sync::oneshot, time::timeout};
 use tonic_health::server::HealthReporter;
 
 use crate::{
     api::{self, Doors},
     ingress::{Auth, Entrance, Hosts, Listener, Member, ServerLimits, Stage, accept},
-    network::Introduction,
-    service::AdminFront,
-    supervisor::supervise,
     systemd,
 };
 

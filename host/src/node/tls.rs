@@ -2,13 +2,11 @@
 
 use std::{fs::File, net::SocketAddr, sync::Arc};
 
+use raft_kv_peer::{Address, Dialer};
 use raft_kv_tls::{Certificates, Files, TlsError};
 
 use super::{NodeConfig, NodeError};
-use crate::{
-    ingress::{Listener, NodeTls, TlsMode},
-    network::{Address, Dialer},
-};
+use crate::ingress::{Listener, NodeTls, TlsMode};
 
 /// How a node's connections are protected.
 #[derive(Clone, Debug, Default)]

@@ -1,6 +1,8 @@
 //! The decoders in crates that link RocksDB: stored keys, session rows, and scan cursors.
 
-use raft_kv::{machine::row_after, recode_scan_url, storage::group_of};
+use raft_kv::recode_scan_url;
+use raft_kv_engine::row_after;
+use raft_kv_storage::group_of;
 use raft_lite::{Command, CommandOutcome};
 
 use crate::{

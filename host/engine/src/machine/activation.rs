@@ -22,6 +22,13 @@ mod trial;
 use std::{any::Any, ops::ControlFlow, sync::Arc, time::Instant};
 
 use bytes::Bytes;
+use raft_kv_sandbox::{
+    Accounting, BatchOutcome, Call, FailureKind, ModuleHash, PluginFailure, PluginModule, Seed,
+};
+use raft_kv_storage::{
+    Allowance, ApplyState, Overlay, OwnedSnapshot, PluginId, ReadView, ScanBounds, ShardDescriptor,
+    Slot, StorageError, WriteSet,
+};
 use raft_lite::{Entry, GroupId, Tenant};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -29,19 +36,10 @@ use super::{
     Machine, OverlayStorage, Shard, ShardChange, ShardPlugin, environment_of,
     executors::ExecutorPool, limits_of, plugins::Readiness,
 };
-use crate::{
-    storage::{
-        Allowance, ApplyState, Overlay, OwnedSnapshot, PluginId, ReadView, ScanBounds,
-        ShardDescriptor, Slot, StorageError, WriteSet,
-    },
-    wasm::{
-        Accounting, BatchOutcome, Call, FailureKind, ModuleHash, PluginFailure, PluginModule, Seed,
-    },
-};
+use plan::{Migration, Plan};
 
 pub use check::Check;
 pub use local::{LocalPlugin, LocalRefusal, LocalSwitch};
-use plan::{Migration, Plan};
 pub use retreat::Retreat;
 pub use sample::RowSample;
 pub use trial::Trial;

@@ -4,6 +4,8 @@
 use std::cell::LazyCell;
 
 use bytes::Bytes;
+use raft_kv_sandbox::{Accounting, Call, PluginModule, Protocol, Seed};
+use raft_kv_storage::{ApplyState, ShardRecord, Slot};
 use raft_kv_topology::{
     KV_PLUGIN, Protocols, WAKE_PROTOCOL, caller_in, check_caller, check_key, check_protocol,
     mail::{self, MAIL_PROTOCOL},
@@ -21,10 +23,6 @@ use super::{
     environment_of,
     sessions::{Admission, BatchRows, MAX_ENTRY_BYTES},
     steps::{Step, StepKind},
-};
-use crate::{
-    storage::{ApplyState, ShardRecord, Slot},
-    wasm::{Accounting, Call, PluginModule, Protocol, Seed},
 };
 
 /// Entries between two periodic session sweeps, each of one slot.

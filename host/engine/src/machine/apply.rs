@@ -8,6 +8,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use raft_kv_common::failpoint;
+use raft_kv_sandbox::{BatchOutcome, Events, MAX_OUTPUT_BYTES, PluginFailure, PluginResult};
+use raft_kv_storage::{ApplyState, ShardRecord, Slot, SlotRange, StorageError, WriteSet};
+use raft_kv_topology::meta::{META_GROUP, MetaState};
 use raft_lite::{
     ApplyError, ChangeScope, CommandFailure, CommandOutcome, Effects, Entry, EntryKind, Epoch,
     GroupDescriptor, GroupEntries, GroupId, Index, MembershipChange, Rejection, ReplicaId,
@@ -27,12 +31,6 @@ use super::{
     sessions::BatchRows,
     steps::{Produced, Stepped},
     wakes::{BatchWakes, WakeChanges},
-};
-use crate::{
-    failpoint,
-    meta::{META_GROUP, MetaState},
-    storage::{ApplyState, ShardRecord, Slot, SlotRange, StorageError, WriteSet},
-    wasm::{BatchOutcome, Events, MAX_OUTPUT_BYTES, PluginFailure, PluginResult},
 };
 
 impl Machine {

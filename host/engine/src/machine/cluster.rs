@@ -5,6 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::MutexGuard;
 use prost::Message;
+use raft_kv_sandbox::FailureKind;
+use raft_kv_storage::{ApplyState, ReadView, ShardDescriptor, ShardRecord, WriteSet};
 use raft_kv_topology::{
     Changed, Refounded, Refusal, RestoreStep, ShardChange, Surroundings, bars_founding, refound,
     transaction::SWITCH_MEETS_LOCKS,
@@ -23,10 +25,6 @@ use super::{
     contents, limits_of,
     restore::remove_rows,
     wakes,
-};
-use crate::{
-    storage::{ApplyState, ReadView, ShardDescriptor, ShardRecord, WriteSet},
-    wasm::FailureKind,
 };
 
 type AnyError = Box<dyn std::error::Error>;
@@ -280,7 +278,7 @@ impl Machine {
         let was_removed = self.was_removed(record.group, record.local.replica);
         if let Some(reason) = taken.or(was_removed.then(|| "its replica was removed".to_owned())) {
             return Err(
-                crate::storage::StorageError::Damaged { group: record.group, reason }.into()
+                raft_kv_storage::StorageError::Damaged { group: record.group, reason }.into()
             );
         }
         self.storage.wipe(&record.slots)?;
@@ -323,7 +321,7 @@ impl Machine {
         let _alone = self.writing.write();
         let damaged = |reason: &str| {
             let reason = reason.to_owned();
-            OpenError::from(crate::storage::StorageError::Damaged { group: old, reason })
+            OpenError::from(raft_kv_storage::StorageError::Damaged { group: old, reason })
         };
         let source = self.shard(old).ok_or_else(|| damaged("it has no replica here"))?;
         let Refounded { record, state, old: left } =

@@ -14,13 +14,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raft_kv_common::bounds::Bound;
+use raft_kv_sandbox::{ModuleError, PluginEngine};
+use raft_kv_storage::{open_parent, write_durably};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
-
-use crate::{
-    bounds::Bound,
-    storage::{open_parent, write_durably},
-    wasm::{ModuleError, PluginEngine},
-};
 
 pub use tool::{compile_in_tool, compile_in_tool_with};
 

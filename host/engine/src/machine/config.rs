@@ -5,13 +5,11 @@
 use std::error::Error;
 
 use bytes::Bytes;
+use raft_kv_sandbox::PluginModule;
+use raft_kv_storage::{Allowance, PluginId};
 use raft_lite::GroupId;
 
 use super::{Machine, limits_of};
-use crate::{
-    storage::{Allowance, PluginId},
-    wasm::PluginModule,
-};
 
 impl Machine {
     /// Why a module refuses a configuration, if it does.

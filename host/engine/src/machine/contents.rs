@@ -5,13 +5,13 @@
 use std::ops::ControlFlow;
 
 use prost::Message;
+use raft_kv_storage::{ReadView, ShardDescriptor, Slot, StorageError};
 use raft_kv_topology::{
     mail::{DEAD_LETTERS, HEAD_KEY, OUTBOX},
     transaction::{HOME_KEY, Home, LOCK_KEY, Lock},
 };
 
 use super::{activation::slots_with_data, locks::damaged};
-use crate::storage::{ReadView, ShardDescriptor, Slot, StorageError};
 
 type Found = Result<bool, StorageError>;
 

@@ -12,14 +12,12 @@ mod tests;
 
 use std::{borrow::Cow, mem};
 
+use raft_kv_sandbox::{Events, Protocol};
+use raft_kv_storage::{Phase, ShardDescriptor, SlotRange};
 use raft_kv_topology::KeyspaceId;
 use raft_lite::{GroupId, Index};
 
 use super::{Machine, apply::Progress};
-use crate::{
-    storage::{Phase, ShardDescriptor, SlotRange},
-    wasm::{Events, Protocol},
-};
 
 pub use page::{EventFilter, EventPage, EventRead, Position};
 pub use store::{DEFAULT_EVENT_BYTES, EventStore};

@@ -7,9 +7,8 @@ use std::{
 };
 
 use parking_lot::{Condvar, Mutex};
+use raft_kv_sandbox::{Executor, HostError, PluginEngine, Reuse};
 use raft_lite::Tenant;
-
-use crate::wasm::{Executor, HostError, PluginEngine, Reuse};
 
 /// No keyspace gets all executors for this long after two have asked in turn. A scan asks many times, and
 /// would otherwise wait for another keyspace's query each time.

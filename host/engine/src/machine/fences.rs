@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use raft_kv_storage::{Fence, StorageError, WriteSet};
 use raft_lite::{GroupId, Index, ReplicaId};
 
 use super::Machine;
-use crate::storage::{Fence, StorageError, WriteSet};
 
 /// The index at which each fenced replica diverged. Reports read it here, because a replica halts
 /// before its fence is stored and every report of the halt must include the index.

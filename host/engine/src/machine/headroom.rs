@@ -16,6 +16,8 @@ use std::{
 };
 
 use bytes::Bytes;
+use raft_kv_sandbox::{Call, PluginResult, without_log};
+use raft_kv_storage::{ApplyState, Overlay, RowChanges, Slot};
 use raft_kv_topology::mail::{MAIL_PROTOCOL, Order, origin_of_message};
 use raft_lite::{Command, Rejection};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -25,10 +27,6 @@ use super::{
     OverlayStorage, QueryError, Shard, ShardPlugin, ShardReader,
     activation::sdk_rows::is_timer_row,
     admission::{Needs, call},
-};
-use crate::{
-    storage::{ApplyState, Overlay, RowChanges, Slot},
-    wasm::{Call, PluginResult, without_log},
 };
 
 /// A trial begins no further command after this long.

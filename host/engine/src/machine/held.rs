@@ -4,11 +4,12 @@
 
 use std::ops::ControlFlow;
 
+use raft_kv_storage::{ScanBounds, Slot, data_key};
+
 use super::{
     QueryError, ShardReader,
     activation::sdk_rows::{MARKER_KEY, Marker},
 };
-use crate::storage::{ScanBounds, Slot, data_key};
 
 /// The first bytes of the keys of summaries and of the index.
 const SUMMARIES: u8 = 11;

@@ -6,9 +6,9 @@
 use std::cell::Cell;
 
 use parking_lot::{Mutex, MutexGuard};
+use raft_kv_sandbox::{Executor, HostError, PluginEngine, Reuse};
 
 use super::latest_storage::LatestStorage;
-use crate::wasm::{Executor, HostError, PluginEngine, Reuse};
 
 thread_local! {
     /// The place that this thread used last. Only a hint: all machines of a process share it.

@@ -9,6 +9,7 @@
 
 use std::{any::Any, sync::Arc, time::Instant};
 
+use raft_kv_sandbox::{HostError, SingleOutcome};
 use raft_lite::GroupId;
 
 use super::{
@@ -16,7 +17,6 @@ use super::{
     latest_storage::{LatestStorage, Overwritten},
     query::{INLINE_FUEL, call_of, is_incomplete, reply_of},
 };
-use crate::wasm::{HostError, SingleOutcome};
 
 /// The reply to a single query.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,11 +5,10 @@
 
 use std::sync::Arc;
 
+use raft_kv_sandbox::{PluginStorage, RowFn, ScanId, ScanRange, StorageError};
+use raft_kv_storage::{LazySnapshot, Overlay, ReadView, Slot, Storage};
+
 use super::{query::INLINE_SCAN_TIMES, query_storage::QueryStorage};
-use crate::{
-    storage::{LazySnapshot, Overlay, ReadView, Slot, Storage},
-    wasm::{PluginStorage, RowFn, ScanId, ScanRange, StorageError},
-};
 
 #[derive(Debug, thiserror::Error)]
 #[error("the first key that the query read was written before its next read")]

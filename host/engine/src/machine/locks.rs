@@ -16,12 +16,12 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::{DecodeError, Message};
+use raft_kv_storage::{ReadView, ShardDescriptor, Slot, Storage, StorageError, WriteSet};
 use raft_kv_topology::transaction::{HOME_KEY, Home, LOCK_KEY, Lock, LockId};
 use raft_lite::{GroupId, Index};
 use tokio::sync::Notify;
 
 use super::{Machine, Shard};
-use crate::storage::{ReadView, ShardDescriptor, Slot, Storage, StorageError, WriteSet};
 
 /// A slot's lock.
 #[derive(Clone, Debug)]

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use raft_kv_storage::ShardRecord;
 use raft_kv_topology::{RestoreStep, ShardChange};
 use raft_lite::{
     ApplyError, Effects, Entry, EntryKind, GroupEntries, GroupId, Index, LogStore, ReplicaId,
@@ -15,7 +16,6 @@ use raft_lite::{
 };
 
 use super::Machine;
-use crate::storage::ShardRecord;
 
 /// Bytes of log entries that are read at once.
 const READ_BYTES: u64 = 4 << 20;

@@ -7,6 +7,8 @@ use std::{mem, slice};
 
 use bytes::Bytes;
 use prost::Message;
+use raft_kv_sandbox::{Call, FailureKind, Outgoing, StorageError};
+use raft_kv_storage::{Overlay, Slot};
 use raft_kv_topology::mail::{self, Failure, Host, Letter, Order, Rows, Run, Scope, Sender};
 use raft_lite::{Command, CommandOutcome};
 use sha2::{Digest, Sha256};
@@ -16,10 +18,6 @@ use super::{
     ShardPlugin,
     applying::scheduling_fuel,
     steps::{AnyError, Steps},
-};
-use crate::{
-    storage::{Overlay, Slot},
-    wasm::{Call, FailureKind, Outgoing, StorageError},
 };
 
 pub use mailbox::{Mailbox, Subscription};

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use crate::wasm::{FailureKind, PluginResult};
+use raft_kv_sandbox::{FailureKind, PluginResult};
 
 /// The number of failure kinds. Counters are indexed by discriminant.
 const FAILURES: usize = FailureKind::ALL.len();

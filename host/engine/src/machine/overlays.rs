@@ -5,9 +5,9 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raft_kv_storage::{Overlay, ReadView, Storage};
 
 use super::OverlayStorage;
-use crate::storage::{Overlay, ReadView, Storage};
 
 /// Overlays over the latest state; at most one for each thread that applies entries.
 pub(super) struct Overlays {

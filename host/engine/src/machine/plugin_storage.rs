@@ -1,9 +1,7 @@
 //! Adapts the overlay to the sandbox's storage trait.
 
-use crate::{
-    storage::{Overlay, Slot},
-    wasm::{Outgoing, PluginStorage, RowFn, ScanId, ScanRange, StorageError},
-};
+use raft_kv_sandbox::{Outgoing, PluginStorage, RowFn, ScanId, ScanRange, StorageError};
+use raft_kv_storage::{Overlay, Slot};
 
 /// An [`Overlay`] as the storage of a plugin.
 pub struct OverlayStorage(pub Overlay);

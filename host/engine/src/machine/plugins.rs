@@ -14,16 +14,16 @@ use std::{
 
 use parking_lot::{Mutex, MutexGuard};
 use raft_kv_common::files::create_folder_durably;
+use raft_kv_sandbox::{
+    HostError, ModuleError, ModuleHash, PluginEngine, PluginModule, check_wanted,
+};
+use raft_kv_storage::{PluginId, draft_of, write_durably};
 use tokio::sync::Notify;
 
 use super::{
     compiler::{CompileError, Compiler, Job},
     meter::PluginMeter,
     shipped_plugin,
-};
-use crate::{
-    storage::{PluginId, draft_of, write_durably},
-    wasm::{HostError, ModuleError, ModuleHash, PluginEngine, PluginModule, check_wanted},
 };
 
 /// Back-off after a failed load: the longer of this duration and this multiple of the load's time.
@@ -147,7 +147,7 @@ impl PluginStore {
     }
 
     /// The latest log lines of all modules.
-    pub fn recent_lines(&self) -> &crate::wasm::RecentLines {
+    pub fn recent_lines(&self) -> &raft_kv_sandbox::RecentLines {
         &self.engine.recent_lines
     }
 

@@ -11,6 +11,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use raft_kv_sandbox::{Call, Executor, HostError, PluginResult, QueryResult, Seed};
+use raft_kv_storage::{
+    ApplyState, Overlay, OwnedSnapshot, ReadView, ScanBounds, ShardDescriptor, Slot, Storage,
+    StorageError,
+};
 use raft_lite::{Command, CommandOutcome, GroupId, Index};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -20,13 +25,6 @@ use super::{
     query_storage::{QueryStorage, ScanTimeOver, ScanTimes},
     sessions,
     shipped::is_shipped_kv,
-};
-use crate::{
-    storage::{
-        ApplyState, Overlay, OwnedSnapshot, ReadView, ScanBounds, ShardDescriptor, Slot, Storage,
-        StorageError,
-    },
-    wasm::{Call, Executor, HostError, PluginResult, QueryResult, Seed},
 };
 
 pub use rows::{RowBlock, ShardRows};

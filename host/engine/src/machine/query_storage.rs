@@ -5,11 +5,10 @@
 
 use std::time::Duration;
 
+use raft_kv_sandbox::{PluginStorage, RowFn, ScanId, ScanRange, StorageError};
+use raft_kv_storage::Overlay;
+
 use super::OverlayStorage;
-use crate::{
-    storage::Overlay,
-    wasm::{PluginStorage, RowFn, ScanId, ScanRange, StorageError},
-};
 
 /// Default time in scans after which a query may open no further one.
 pub const MAX_SCAN_TIME: Duration = Duration::from_secs(5);

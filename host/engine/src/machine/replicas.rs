@@ -11,12 +11,12 @@ use std::{
 };
 
 use parking_lot::{RwLock, RwLockWriteGuard};
+use raft_kv_storage::{ShardDescriptor, ShardRecord, SlotRange, Storage, StorageError};
 use raft_kv_topology::{Installed, gets_back, install, unowned};
 use raft_lite::{GroupId, ReplicaId};
 use tokio::sync::watch;
 
 use super::Shard;
-use crate::storage::{ShardDescriptor, ShardRecord, SlotRange, Storage, StorageError};
 
 type ShardMap = BTreeMap<GroupId, Arc<Shard>>;
 

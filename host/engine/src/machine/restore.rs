@@ -4,6 +4,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raft_kv_sandbox::MAX_OUTPUT_BYTES;
+use raft_kv_storage::{ReadView, ShardDescriptor, Storage, StorageError, WriteSet};
 use raft_kv_topology::rows::{rows_of, split_mail_mark};
 use raft_lite::{ApplyError, Command, CommandOutcome, Epoch, GroupEntries, Rejection};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -15,10 +17,6 @@ use super::{
     apply::{Part, Progress, change_members, in_service},
     cluster::advanced,
     contents::has_mail_rows,
-};
-use crate::{
-    storage::{ReadView, ShardDescriptor, Storage, StorageError, WriteSet},
-    wasm::MAX_OUTPUT_BYTES,
 };
 
 /// Applies a group's entries, and adds their rows to `writes`; only the first ones if they are large.

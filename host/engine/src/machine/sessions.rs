@@ -25,11 +25,12 @@ use std::{
 };
 
 use prost::Message;
+use raft_kv_storage::{SessionKey, Slot, Storage, StorageError, WriteSet};
 use raft_lite::{Command, CommandOutcome, Rejection};
 
-use crate::storage::{SessionKey, Slot, Storage, StorageError, WriteSet};
-pub(super) use row::answer_again;
 use row::{Admitted, REPEATED_BYTES, Row, decode, decode_outcome, outcome_bytes};
+
+pub(super) use row::answer_again;
 pub use row::{MAX_KEPT_BYTES, MAX_OUTCOMES, row_after};
 
 /// Cache limits, in rows plus outcomes: per shard, and per node.

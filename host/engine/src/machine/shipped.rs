@@ -2,7 +2,8 @@
 
 use std::sync::LazyLock;
 
-use crate::{storage::PluginId, wasm::ModuleHash};
+use raft_kv_sandbox::ModuleHash;
+use raft_kv_storage::PluginId;
 
 /// The key-value store, the plugin of every cluster that names no other.
 pub static DEFAULT_PLUGIN: &[u8] = include_bytes!("../../../../plugins/dist/kv.wasm");

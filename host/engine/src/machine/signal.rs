@@ -7,10 +7,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
+use raft_kv_storage::{ApplyState, ShardRecord, Slot};
 use tokio::sync::Notify;
 
 use super::{QueryError, Shard};
-use crate::storage::{ApplyState, ShardRecord, Slot};
 
 pub(super) struct Signal {
     first: Slot,

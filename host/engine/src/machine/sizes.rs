@@ -14,14 +14,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_topology::KeyspaceId;
+use raft_kv_storage::{ByteCount, OwnedSnapshot, Storage};
+use raft_kv_topology::{KeyspaceId, meta::META_GROUP};
 use raft_lite::Index;
 
 use super::{Machine, Replicas, Shard};
-use crate::{
-    meta::META_GROUP,
-    storage::{ByteCount, OwnedSnapshot, Storage},
-};
 
 /// The changed shards share this time equally in each round, so a large one does not delay a small one.
 const ROUND: Duration = Duration::from_millis(50);

@@ -17,18 +17,18 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
-use raft_kv_topology::Installed;
+use raft_kv_storage::{
+    ApplyState, Arrival, ExportedFile, OwnedSnapshot, PluginId, ShardDescriptor, ShardRecord,
+    SlotRange, SnapshotData, SnapshotFile, SnapshotFolders, SnapshotRefusal, Storage, StorageError,
+    WriteSet, folder_of,
+};
+use raft_kv_topology::{
+    Installed,
+    meta::{META_GROUP, MetaState},
+};
 use raft_lite::{GroupDescriptor, GroupId, ReplicaId, SnapshotMeta, SnapshotReply};
 
 use super::{Machine, PluginStore, Replicas, apply::host_failure, counters, plugins::Readiness};
-use crate::{
-    meta::{META_GROUP, MetaState},
-    storage::{
-        ApplyState, Arrival, ExportedFile, OwnedSnapshot, PluginId, ShardDescriptor, ShardRecord,
-        SlotRange, SnapshotData, SnapshotFile, SnapshotFolders, SnapshotRefusal, Storage,
-        StorageError, WriteSet, folder_of,
-    },
-};
 
 /// A snapshot includes the plugin's module, because the receiver may lack it.
 const PLUGIN_FILE: &str = "plugin.wasm";

@@ -7,6 +7,10 @@
 
 use std::{any::Any, error::Error, mem, slice, time::Instant};
 
+use raft_kv_sandbox::{
+    BatchOutcome, Call, Events, Executor, HostError, MAX_ENTRY_COST, MAX_OUTPUT_BYTES, PluginResult,
+};
+use raft_kv_storage::{Overlay, Slot};
 use raft_kv_topology::{mail, transaction};
 use raft_lite::{Command, CommandOutcome, Entry, Rejection};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -21,13 +25,6 @@ use super::{
     outcomes::fold,
     sessions::{Admission, answer_again},
     wakes::{BatchWakes, Woken},
-};
-use crate::{
-    storage::{Overlay, Slot},
-    wasm::{
-        BatchOutcome, Call, Events, Executor, HostError, MAX_ENTRY_COST, MAX_OUTPUT_BYTES,
-        PluginResult,
-    },
 };
 
 pub(super) type AnyError = Box<dyn Error>;

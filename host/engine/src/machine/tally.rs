@@ -10,8 +10,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
-
-use crate::wasm::{FailureKind, PluginFailure, PluginResult, QueryResult};
+use raft_kv_sandbox::{FailureKind, PluginFailure, PluginResult, QueryResult};
 
 /// The SDK's code for stored data that the plugin cannot read (`codes::UNREADABLE`).
 pub const UNREADABLE: u32 = 1_000_002;

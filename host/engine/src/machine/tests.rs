@@ -19,6 +19,10 @@ use std::{path::Path, sync::Arc};
 
 use bytes::Bytes;
 use raft_kv_plugin_kv::protocol::{self, Command as KvCommand, Put, Query as KvQuery};
+use raft_kv_storage::{
+    MergeId, Phase, ReplicaState, ShardDescriptor, Slot, SlotRange, SnapshotData, SnapshotFolders,
+    StorageOptions, fetched, first_replica, node_number,
+};
 use raft_lite::{
     Command, CommandOutcome, Effects, Entry, EntryKind, Epoch, GroupEntries, GroupId, Index,
     LogPosition, Membership, MembershipChange, NewReplica, Rejection, ReplicaId, SnapshotMeta,
@@ -26,10 +30,6 @@ use raft_lite::{
 };
 
 use super::*;
-use crate::storage::{
-    MergeId, Phase, ReplicaState, ShardDescriptor, Slot, SlotRange, SnapshotData, SnapshotFolders,
-    StorageOptions, fetched, first_replica, node_number,
-};
 
 const GROUP: GroupId = GroupId(1);
 const THREADS: Threads = Threads { appliers: 1, servers: 1 };

@@ -5,6 +5,10 @@ use std::{mem, slice};
 
 use bytes::Bytes;
 use prost::Message;
+use raft_kv_sandbox::{
+    Events, FailureKind, MAX_ENTRY_COST, MAX_OUTPUT_BYTES, QueryResult, Seed, WRITE_OVERHEAD_BYTES,
+};
+use raft_kv_storage::Slot;
 use raft_kv_topology::transaction::{Call, Host, Moment, Order};
 use raft_lite::{Command, CommandFailure, CommandOutcome, Rejection};
 
@@ -16,13 +20,6 @@ use super::{
     shipped::is_shipped_kv,
     steps::{AnyError, Steps},
     tally::PROBE,
-};
-use crate::{
-    storage::Slot,
-    wasm::{
-        Events, FailureKind, MAX_ENTRY_COST, MAX_OUTPUT_BYTES, QueryResult, Seed,
-        WRITE_OVERHEAD_BYTES,
-    },
 };
 
 /// The effects of prepared calls on one slot, as its lock stores them.

@@ -7,13 +7,11 @@ use std::{
 
 use bytes::Bytes;
 use prometheus::IntCounter;
+use raft_kv_sandbox::{Residents, Taken, Turn};
+use raft_kv_storage::{Overlay, Slot};
 use raft_kv_topology::mail::Letter;
 
 use super::{Machine, OverlayStorage, Query, QueryError, ShardPlugin, ShardReader, query::call_of};
-use crate::{
-    storage::{Overlay, Slot},
-    wasm::{Residents, Taken, Turn},
-};
 
 /// After this time a turn lets other keyspaces have its executor.
 const SLICE: Duration = Duration::from_millis(10);

@@ -9,14 +9,12 @@ use std::{collections::BTreeMap, slice, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use raft_kv_common::clock::thread_cpu_time;
+use raft_kv_sandbox::{Call, FailureKind, PluginModule, PluginResult};
+use raft_kv_storage::{Overlay, ReadView, ShardDescriptor, Slot, StorageError, WriteSet};
 use raft_kv_topology::{RestoreStep, ShardChange};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Machine, Shard, Tally, activation::slots_with_data, apply::Progress};
-use crate::{
-    storage::{Overlay, ReadView, ShardDescriptor, Slot, StorageError, WriteSet},
-    wasm::{Call, FailureKind, PluginModule, PluginResult},
-};
 
 pub use times::{Wake, WakeTimes};
 

@@ -8,7 +8,7 @@ use std::{
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use raft_kv_plugin_etcd::protocol::auth::{LoadAccounts, LoadedAccounts};
-use raft_kv_service::service::Consistency;
+use raft_kv_service::Consistency;
 use tokio::{
     sync::Mutex,
     time::{sleep, timeout_at},

@@ -21,7 +21,7 @@ use raft_kv_plugin_etcd::protocol::{
     UNCHECKED,
     auth::{ROOT, STALE},
 };
-use raft_kv_service::service::Consistency;
+use raft_kv_service::Consistency;
 use raft_kv_users::Role;
 use tonic::{Code, Status};
 

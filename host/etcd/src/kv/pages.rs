@@ -4,7 +4,7 @@ use std::{sync::Arc, thread};
 
 use bytes::Bytes;
 use raft_kv_plugin_etcd::protocol::{Call, Position, lists::Fetch};
-use raft_kv_service::service::Consistency;
+use raft_kv_service::Consistency;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     task::spawn_blocking,

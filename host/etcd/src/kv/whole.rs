@@ -11,7 +11,7 @@ use raft_kv_common::bounds::Bound;
 use raft_kv_plugin_etcd::protocol::{
     KeyValue, Operation, Page, RangeRequest, Read, Request, SortOrder, SortTarget, Step, TxnRequest,
 };
-use raft_kv_service::service::{Consistency, ServiceError, Share};
+use raft_kv_service::{Consistency, ServiceError, Share};
 use tonic::{Code, Status};
 
 use super::{Outcome, consistency, limit_of, passes};

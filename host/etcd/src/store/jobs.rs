@@ -7,7 +7,7 @@ use raft_kv_plugin_etcd::protocol::{
     Answered, Refusal, Reply, Request, UNCHECKED, call_bytes,
     jobs::{BUSY, Continue, LongQuery, Outcome},
 };
-use raft_kv_service::service::Consistency;
+use raft_kv_service::Consistency;
 use tokio::{
     sync::{Mutex, Semaphore},
     time::{sleep, timeout_at},

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use raft_kv_plugin_etcd::protocol::{Refusal, Reply, Request, UNCHECKED, request_bytes};
-use raft_kv_service::service::Consistency;
+use raft_kv_service::Consistency;
 use tokio::time::timeout;
 use tonic::Status;
 

@@ -10,7 +10,7 @@ use raft_kv_plugin_etcd::protocol::{
     Position, Request,
     changes::{Interest, Locate, Select, Selected},
 };
-use raft_kv_service::service::Consistency::Linearizable;
+use raft_kv_service::Consistency::Linearizable;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 

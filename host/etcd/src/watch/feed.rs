@@ -20,7 +20,7 @@ use std::{
 use futures::{FutureExt, future::RemoteHandle};
 use parking_lot::Mutex;
 use raft_kv_plugin_etcd::protocol::{Position, Reply, Request, changes::Interest};
-use raft_kv_service::service::Consistency;
+use raft_kv_service::Consistency;
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc::UnboundedSender, watch},
     time::timeout,

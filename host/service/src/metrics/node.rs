@@ -44,7 +44,7 @@ pub struct NodeFigures {
     /// The other nodes.
     pub peers: Vec<PeerFigures>,
     /// The health of its disks.
-    pub vitals: crate::network::Vitals,
+    pub vitals: raft_kv_peer::Vitals,
     /// The keyspaces that serve.
     pub keyspaces: Vec<KeyspaceFigures>,
     /// The plugins that ran here.

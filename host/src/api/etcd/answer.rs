@@ -8,15 +8,13 @@ use axum::{
 };
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
+use raft_kv_common::bounds::Bound;
 use raft_kv_etcd::{Answer, LongAnswer, Pieces};
 use tokio::time::timeout;
 use tonic::Status;
 
 use super::{EtcdApi, JSON_TYPE, Wire};
-use crate::{
-    api::{grpc::framing, watch::Outlet},
-    bounds::Bound,
-};
+use crate::api::{grpc::framing, watch::Outlet};
 
 /// The connection gets copies of this length, since it keeps the last one of a response that is cut.
 const CHUNK_BYTES: usize = 64 << 10;

@@ -2,16 +2,16 @@
 
 use bytes::{BufMut, Bytes};
 use prost::Message;
+use raft_kv_common::bounds::Bound;
 use raft_kv_etcd::{Method, Part, Sink, error, json};
+use raft_kv_service::KeyspaceId;
 use tokio::{task::spawn_blocking, time::timeout};
 use tonic::Status;
 
 use super::{EtcdApi, JSON_GROWTH, Wire};
 use crate::{
     api::watch::{Outlet, PIECE_BYTES},
-    bounds::Bound,
     ingress::{PREFIX_BYTES, Pass},
-    service::KeyspaceId,
 };
 
 /// A longer message is converted to JSON on a blocking thread.

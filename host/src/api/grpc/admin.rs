@@ -16,6 +16,11 @@ use raft_kv_proto::v1::{
     cuts_server::CutsServer,
     users_server::UsersServer,
 };
+use raft_kv_service::{
+    AdminFront, BackupFront, Caller, MAX_MODULE_BYTES, NewJoinToken, OperationId, OperationRequest,
+    PluginLogLine, TimeChange, current_keyspace, with_caller, with_deadline, with_request_id,
+};
+use raft_kv_topology::meta::RebuildShardRequest;
 use tonic::{Request, Response, Status, metadata::MetadataMap, service::Routes};
 
 use super::{
@@ -27,15 +32,7 @@ use super::{
     status::{name_oversized, oversized_message, oversized_module, status_of},
     until,
 };
-use crate::{
-    ingress::Auth,
-    meta::RebuildShardRequest,
-    service::{
-        AdminFront, BackupFront, Caller, MAX_MODULE_BYTES, NewJoinToken, OperationId,
-        OperationRequest, PluginLogLine, TimeChange, current_keyspace, with_caller, with_deadline,
-        with_request_id,
-    },
-};
+use crate::ingress::Auth;
 
 /// Bytes of a request: a module, and room for the other fields.
 const MESSAGE_BYTES: usize = MAX_MODULE_BYTES + (1 << 20);

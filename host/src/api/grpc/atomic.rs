@@ -1,9 +1,9 @@
 //! Converts atomic requests of `raftkv.v1.Kv` to and from the service's types.
 
 use raft_kv_proto::v1::{self, compare::Condition as Proto};
+use raft_kv_service::{AtomicReply, AtomicRequest, Compare, Condition, Once, ServiceError};
 
 use super::kv::{once, operation, success};
-use crate::service::{AtomicReply, AtomicRequest, Compare, Condition, Once, ServiceError};
 
 /// Returns the request and its deduplication id.
 pub(super) fn request(

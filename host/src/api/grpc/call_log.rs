@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use raft_kv_proto::v1::{CallLogLine, CallLogRequest, CallLogResponse, call_log_server::CallLog};
+use raft_kv_service::{AdminFront, PluginLogLine};
 use tonic::{Request, Response, Status};
 
 use super::call_of;
-use crate::service::{AdminFront, PluginLogLine};
 
 pub(super) struct CallLogApi(pub(super) Arc<AdminFront>);
 

@@ -12,6 +12,10 @@ use futures::{
 use raft_kv_proto::v1::{
     self, kv_server::Kv, operation::Operation as ProtoOperation, operation_result::Result as Proto,
 };
+use raft_kv_service::{
+    CallOptions, Consistency, Expected, KvFront, Number, Once, Operation, OperationReply, Pair,
+    PutTerms, ScanRequest, Scanner, ServiceError, Share, Versioned, WriteOptions,
+};
 use tokio::sync::mpsc::{self, error::SendTimeoutError};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -22,10 +26,6 @@ use super::{
     until,
 };
 use crate::ingress::Account;
-use crate::service::{
-    CallOptions, Consistency, Expected, KvFront, Number, Once, Operation, OperationReply, Pair,
-    PutTerms, ScanRequest, Scanner, ServiceError, Share, Versioned, WriteOptions,
-};
 
 pub(super) struct KvApi {
     pub(super) kv: Arc<KvFront>,

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use raft_kv_proto::v1::{SlotLocksRequest, SlotLocksResponse, slot_locks_server::SlotLocks};
+use raft_kv_service::NodeAgent;
 use tonic::{Request, Response, Status};
 
 use super::status::status_of;
-use crate::service::NodeAgent;
 
 pub(super) struct LocksApi(pub(super) Arc<NodeAgent>);
 

@@ -7,6 +7,9 @@ use raft_kv_proto::{
     object::TYPE_METADATA,
     v1::{self, objects_server::Objects},
 };
+use raft_kv_service::{
+    ListRequest, MethodCall, ObjectFront, ServiceError, ShowRequest, WriteOptions,
+};
 use tonic::{
     Code, Request, Response, Status,
     metadata::{AsciiMetadataValue, MetadataMap},
@@ -18,9 +21,6 @@ use super::{
     status::status_of,
 };
 use crate::api::audit;
-use crate::service::{
-    ListRequest, MethodCall, ObjectFront, ServiceError, ShowRequest, WriteOptions,
-};
 
 pub(super) struct ObjectsApi(pub(super) Arc<ObjectFront>);
 

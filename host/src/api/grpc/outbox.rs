@@ -5,13 +5,11 @@ use std::sync::Arc;
 use raft_kv_proto::v1::{
     BacklogsRequest, BacklogsResponse, OutboxRequest, OutboxResponse, outbox_server::Outbox,
 };
+use raft_kv_service::{NodeAgent, OutboxAction};
 use tonic::{Request, Response, Status};
 
 use super::{call_of, status::status_of};
-use crate::{
-    api::outbox,
-    service::{NodeAgent, OutboxAction},
-};
+use crate::api::outbox;
 
 type Answer<T = OutboxResponse> = Result<Response<T>, Status>;
 

@@ -23,8 +23,13 @@ use axum::{
 };
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use raft_kv_common::{bounds::Bound, trace::Parent};
 use raft_kv_proto::v1::{
     self, pipeline_request::Request as ProtoRequest, pipeline_response::Result as ProtoResult,
+};
+use raft_kv_service::{
+    AtomicReply, AtomicTransaction, CallOptions, KvFront, KvKind, Operation, OperationReply,
+    PutTerms, RequestKind, ServiceError, ShardRequests, propose_together,
 };
 use tokio::{
     sync::mpsc,
@@ -40,17 +45,9 @@ use super::{
     status::{node_unavailable, operation_error},
     until,
 };
-use crate::{
-    bounds::Bound,
-    ingress::{Paused, caller_trace, parent_of},
-    service::{
-        self, AtomicReply, AtomicTransaction, CallOptions, KvFront, KvKind, Operation,
-        OperationReply, PutTerms, RequestKind, ServiceError, ShardRequests, propose_together,
-    },
-    trace::Parent,
-};
-
+use crate::ingress::{Paused, caller_trace, parent_of};
 use charges::Charges;
+
 pub(super) use counters::register_counters;
 
 /// Maximum requests per chunk.
@@ -137,7 +134,7 @@ impl Drop for Excess {
 /// Sends a pipeline's responses to its client.
 struct Outlet {
     frames: FrameSender,
-    held: service::Answers,
+    held: raft_kv_service::Answers,
     paused: Arc<Paused>,
     silence: Duration,
 }
@@ -146,7 +143,7 @@ struct Outlet {
 #[derive(Default)]
 struct Chunk {
     tags: Vec<(u64, Kind)>,
-    requests: Vec<Result<service::Request, ServiceError>>,
+    requests: Vec<Result<raft_kv_service::Request, ServiceError>>,
     /// Atomic requests over several slots, with their tags.
     transactions: Vec<(u64, AtomicTransaction)>,
     /// The longest of their timeouts; `None` if any has no timeout.
@@ -401,11 +398,11 @@ fn parse(
     Pipeline { front, options, .. }: &Pipeline,
     request: Option<ProtoRequest>,
     set_aside: impl FnOnce(AtomicTransaction),
-) -> Option<(Kind, Result<service::Request, ServiceError>)> {
+) -> Option<(Kind, Result<raft_kv_service::Request, ServiceError>)> {
     let kv = |operation: Operation| (Kind::Kv(operation.kind()), front.request_of(&operation));
     let any_plugin = |key: Bytes, payload: Bytes, kind, once| {
         let terms = front.router().plugin_terms(&key, &payload, kind, once);
-        terms.map(|terms| service::Request { key, payload, terms })
+        terms.map(|terms| raft_kv_service::Request { key, payload, terms })
     };
     Some(match request {
         Some(ProtoRequest::Put(request)) => {
@@ -484,7 +481,7 @@ mod tests {
     #[tokio::test]
     async fn requests_end_while_their_client_does_not_read_and_then_the_stream_does() {
         let (frames, _unread) = mpsc::channel(1);
-        let (held, paused) = (service::Answers::new(1 << 20), Arc::new(Paused::new(1)));
+        let (held, paused) = (raft_kv_service::Answers::new(1 << 20), Arc::new(Paused::new(1)));
         let outlet = Outlet { frames, held, paused, silence: Duration::from_millis(50) };
         let mut under_way = UnderWay::new();
         let done = vec![v1::PipelineResponse::default()];

@@ -3,22 +3,19 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream};
+use raft_kv_peer::{
+    Chunks, Introduction, MetaCopies, Network, PROTOCOL, ScannedPages, check_certificate,
+    error_to_wire, expelled,
+};
 use raft_kv_proto::v1::{self, raft_server::Raft};
+use raft_kv_service::{JoinProof, KvFront, Pair, Scanner};
 use raft_kv_tls::Identity;
+use raft_kv_topology::meta::Watcher;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::status::{node_unavailable, status_of};
-use crate::{
-    api::Parts,
-    ingress::Claim,
-    meta::Watcher,
-    network::{
-        Chunks, Introduction, MetaCopies, Network, PROTOCOL, ScannedPages, check_certificate,
-        error_to_wire, expelled,
-    },
-    service::{JoinProof, KvFront, Pair, Scanner},
-};
+use crate::{api::Parts, ingress::Claim};
 
 /// Keepalive interval for nodes that follow the cluster's state.
 const SIGN_EVERY: Duration = Duration::from_secs(3);

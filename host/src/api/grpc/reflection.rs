@@ -11,6 +11,7 @@ use axum::{
 use futures::{StreamExt, stream};
 use prost_reflect::{DescriptorPool, FileDescriptor};
 use raft_kv_interface::generate::protobuf::{self, keyspace_of, service_names};
+use raft_kv_service::{CallOptions, ServiceError};
 use raft_kv_users::Role;
 use tonic::Status;
 use tonic_reflection::pb::{
@@ -26,11 +27,7 @@ use super::{
     standard::NAME_BYTES,
     status::status_of,
 };
-use crate::{
-    api::Parts,
-    ingress,
-    service::{CallOptions, ServiceError},
-};
+use crate::{api::Parts, ingress};
 
 /// A plugin's file is `raftkv/ks/KEYSPACE.proto`.
 const FOLDER: &str = "raftkv/ks/";

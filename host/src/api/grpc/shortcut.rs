@@ -26,6 +26,7 @@ use futures::{
 use http::{Method, Request};
 use prost::Message;
 use raft_kv_proto::{decode_message, v1::kv_server::Kv};
+use raft_kv_service::{Answers, KvFront};
 use tonic::Status;
 use tower::Service;
 
@@ -33,7 +34,6 @@ use super::{framing, kv::KvApi, typed};
 use crate::{
     api::{Parts, etcd::EtcdApi, http::UsualCalls},
     ingress::{Handlers, PREFIX_BYTES, etcd_path, is_plugin_service, message_length},
-    service::{Answers, KvFront},
 };
 
 /// The longest message that takes the shortcut: HTTP/2's default size of a frame.

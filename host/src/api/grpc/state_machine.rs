@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::stream::Empty;
 use raft_kv_proto::v1::{self, state_machine_server::StateMachine};
+use raft_kv_service::{LeaderRoute, RequestRouter, Routing, SlotRange, WaitFront, WriteOptions};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
@@ -13,7 +14,6 @@ use super::{
     status::{node_unavailable, status_of},
     watch::interval,
 };
-use crate::service::{LeaderRoute, RequestRouter, Routing, SlotRange, WaitFront, WriteOptions};
 
 pub(super) struct StateMachineApi {
     pub(super) router: Arc<RequestRouter>,

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use raft_kv_proto::v1::{FailingTimersRequest, FailingTimersResponse, timers_server::Timers};
+use raft_kv_service::{RequestRouter, TimerAction};
 use tonic::{Request, Response, Status};
 
 use super::{call_of, status::status_of};
-use crate::service::{RequestRouter, TimerAction};
 
 type Answer = Result<Response<FailingTimersResponse>, Status>;
 

@@ -6,10 +6,10 @@ use raft_kv_proto::{
     CALL_METADATA,
     v1::{self, transaction_call::Action as Proto, transactions_server},
 };
+use raft_kv_service::{Action, NamedCall, ObjectFront, ServiceError, Transactions, WriteOptions};
 use tonic::{Request, Response, Status};
 
 use super::{call_of, kv::once, objects, status::status_of};
-use crate::service::{Action, NamedCall, ObjectFront, ServiceError, Transactions, WriteOptions};
 
 type Answer = Result<Response<v1::TransactResponse>, Status>;
 

@@ -5,11 +5,13 @@ use std::{future::poll_fn, sync::Arc};
 use axum::{extract::Request, response::Response};
 use bytes::Bytes;
 use prost::Message;
+use raft_kv_common::bounds::Bound;
 use raft_kv_interface::generate::protobuf::{BadRequest, keyspace_of};
 use raft_kv_proto::{
     MAX_MESSAGE_ITEMS, status_with_detail,
     v1::{self, error_detail::Detail},
 };
+use raft_kv_service::{Answers, CallOptions, MethodCall, ServiceError, WriteOptions};
 use tonic::{Code, Status, metadata::MetadataMap};
 
 use super::{
@@ -22,9 +24,7 @@ use super::{
 };
 use crate::{
     api::{Parts, idempotency},
-    bounds::Bound,
     ingress::PREFIX_BYTES,
-    service::{Answers, CallOptions, MethodCall, ServiceError, WriteOptions},
 };
 
 /// A longer message is translated on a helper thread.

@@ -19,6 +19,7 @@ use raft_kv_proto::{
     object::TYPE_METADATA,
     v1::{self, key_event::Kind},
 };
+use raft_kv_service::{EventKind, ServiceError, WatchBatch, WatchEvent, WatchRequest};
 use tokio::time::sleep_until;
 use tonic::{Status, metadata::MetadataMap};
 
@@ -29,12 +30,9 @@ use super::{
     status::{complete, node_unavailable, status_of},
     until,
 };
-use crate::{
-    api::{
-        Parts,
-        watch::{End, Format, Opening, STOPPING, Subject},
-    },
-    service::{EventKind, ServiceError, WatchBatch, WatchEvent, WatchRequest},
+use crate::api::{
+    Parts,
+    watch::{End, Format, Opening, STOPPING, Subject},
 };
 
 /// Room for the longest topic, routing key and token.

@@ -7,13 +7,11 @@ use raft_kv_proto::v1::{
     RetryHeldRunsResponse, RetryRunResponse, RunId, ShowRunFromRequest, WaitForRunRequest,
     WorkflowRun, workflows_server::Workflows,
 };
+use raft_kv_service::{CallOptions, ServiceError, WriteOptions};
 use tonic::{Request, Response, Status};
 
 use super::{call_of, kv::once, objects::status, watch::interval};
-use crate::{
-    api::Parts,
-    service::{CallOptions, ServiceError, WriteOptions},
-};
+use crate::api::Parts;
 
 type Answer<T> = Result<Response<T>, Status>;
 

@@ -20,6 +20,11 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use http::{StatusCode, request::Parts};
+use raft_kv_service::{
+    AdminFront, ClusterActivity, ClusterDetails, NodeDetails, NodeHistory, OperationDetails,
+    OperationId, OperationRequest, ServiceError, ShardView, TimeChange,
+};
+use raft_kv_topology::meta::RebuildShardRequest;
 use serde::Serialize;
 use tokio::{sync::Semaphore, time::timeout};
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
@@ -31,15 +36,9 @@ use super::{
     extract::call_of,
     routes::Routes,
 };
-use crate::{
-    meta::RebuildShardRequest,
-    service::{
-        AdminFront, ClusterActivity, ClusterDetails, NodeDetails, NodeHistory, OperationDetails,
-        OperationId, OperationRequest, ServiceError, ShardView, TimeChange,
-    },
-};
 use answer::{NodeList, OperationList, RebuildAnswer, ShardList, Transferred, Transferring};
 use request::{Balancer, JoinNode, Rebuild, SetTime, Transfer, Wait};
+
 pub(in crate::api) use request::{InPath, InQuery, Sent, Terms};
 
 /// Bounds the leader transfers that go on after their requests were answered. Beyond it a request

@@ -7,6 +7,11 @@ use axum::{body::Body, extract::State, response::IntoResponse};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use http::header;
+use raft_kv_common::bounds::Bound;
+use raft_kv_service::{
+    AtomicReply, AtomicRequest, Compare, Condition, Consistency, Expected, Operation,
+    OperationReply, PutTerms, Versioned,
+};
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::HttpMethod::Post;
 
@@ -18,13 +23,6 @@ use super::{
     once::WriteId,
     routes::Routes,
     scan::{Text, text_or_base64},
-};
-use crate::{
-    bounds::Bound,
-    service::{
-        AtomicReply, AtomicRequest, Compare, Condition, Consistency, Expected, Operation,
-        OperationReply, PutTerms, Versioned,
-    },
 };
 
 /// An operation or a condition has fewer JSON values than this.

@@ -8,10 +8,10 @@ use axum::{
 use bytes::{Bytes, BytesMut};
 use http::StatusCode;
 use http_body_util::BodyExt;
+use raft_kv_common::bounds::Bound;
 use tonic::{Code, Status};
 
 use super::error::ApiError;
-use crate::bounds::Bound;
 
 /// The factor by which the buffer of a body grows. Pages that are not written take no memory.
 const GROWTH: usize = 8;

@@ -4,6 +4,7 @@
 
 use axum::extract::FromRequestParts;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header, request::Parts};
+use raft_kv_service::Condition;
 use serde::Deserialize;
 use utoipa::openapi::path::{Parameter, ParameterIn};
 
@@ -11,7 +12,6 @@ use super::{
     error::ApiError,
     extract::{parameters, single_header, text_parameter},
 };
-use crate::service::Condition;
 
 #[derive(Deserialize, utoipa::IntoParams)]
 #[into_params(parameter_in = Query)]

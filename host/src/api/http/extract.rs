@@ -6,6 +6,7 @@ use axum::extract::{FromRequestParts, Query};
 use bytes::Bytes;
 use http::{Extensions, HeaderMap, HeaderName, Uri, request::Parts};
 use percent_encoding::percent_decode_str;
+use raft_kv_service::{CallOptions, Consistency, RequestRouter, WriteOptions};
 use serde::{Deserialize, de::DeserializeOwned};
 use utoipa::openapi::{
     Required,
@@ -14,12 +15,9 @@ use utoipa::openapi::{
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::error::ApiError;
+use crate::{api::idempotency, ingress::BodyLimit};
+
 pub(super) use crate::ingress::call_of;
-use crate::{
-    api::idempotency,
-    ingress::BodyLimit,
-    service::{CallOptions, Consistency, RequestRouter, WriteOptions},
-};
 
 /// Carries a percent-encoded key that a path cannot: one beyond a URL's 64 KiB, `.` or `..`.
 pub(super) const KEY_HEADER: HeaderName = HeaderName::from_static("raftkv-key");
@@ -209,9 +207,9 @@ impl utoipa::IntoParams for IdempotencyKey {
 #[cfg(test)]
 mod tests {
     use http::HeaderValue;
+    use raft_kv_service::Caller;
 
     use super::*;
-    use crate::service::Caller;
 
     fn key(path: &str, headers: &HeaderMap) -> Option<Vec<u8>> {
         Key::at(path, headers).ok().map(|Key(key)| key.to_vec())

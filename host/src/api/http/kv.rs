@@ -9,6 +9,11 @@ use axum::{
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use raft_kv_client::duration;
+use raft_kv_common::bounds::Bound;
+use raft_kv_service::{
+    AtomicReply, AtomicRequest, Compare, Condition, Expected, KvFront, Operation, OperationReply,
+    PutTerms, ServiceError, WriteOptions,
+};
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
 
@@ -20,13 +25,6 @@ use super::{
     extract::{Freshness, KEY_HEADER, Key, call_of, parameters},
     once::WriteId,
     routes::Routes,
-};
-use crate::{
-    bounds::Bound,
-    service::{
-        AtomicReply, AtomicRequest, Compare, Condition, Expected, KvFront, Operation,
-        OperationReply, PutTerms, ServiceError, WriteOptions,
-    },
 };
 
 /// Carries the version of the value in the body.

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use http::{StatusCode, header, request::Parts};
 use raft_kv_proto::v1;
+use raft_kv_service::ServiceError;
 use serde::Deserialize;
 use serde_json::{json, value::RawValue};
 use utoipa::openapi::path::HttpMethod::Post;
@@ -17,12 +18,9 @@ use super::{
     routes::Routes,
     watch::BUFFERING,
 };
-use crate::{
-    api::{
-        live::{Message, REQUEST_BYTES, STOPPING, open},
-        watch::End,
-    },
-    service::ServiceError,
+use crate::api::{
+    live::{Message, REQUEST_BYTES, STOPPING, open},
+    watch::End,
 };
 
 #[derive(utoipa::OpenApi)]

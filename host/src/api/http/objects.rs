@@ -3,7 +3,12 @@
 use axum::{body::Body, extract::State, response::IntoResponse};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, header, request::Parts};
+use raft_kv_common::bounds::Bound;
 use raft_kv_interface::Kind;
+use raft_kv_service::{
+    CallOptions, Consistency, Described, ListRequest, MethodCall, ShowRequest, Visitor,
+    WriteOptions,
+};
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::{
     HttpMethod::{Delete, Get, Post},
@@ -21,14 +26,7 @@ use super::{
     routes::Routes,
     scan::{CURSOR_HEADER, KeyRange, bytes_parameter, cursor_of},
 };
-use crate::{
-    api::audit,
-    bounds::Bound,
-    service::{
-        CallOptions, Consistency, Described, ListRequest, MethodCall, ShowRequest, Visitor,
-        WriteOptions,
-    },
-};
+use crate::api::audit;
 
 /// The path whose `GET` takes a method's arguments as its query.
 pub(super) const METHOD_PATH: &str = "/objects/{object}/{method}";

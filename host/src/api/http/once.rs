@@ -6,13 +6,13 @@
 use axum::extract::FromRequestParts;
 use bytes::Bytes;
 use http::{HeaderName, request::Parts};
+use raft_kv_service::{CallOptions, Once, RequestRouter, WriteOptions};
 use utoipa::openapi::path::{Parameter, ParameterIn};
 
 use super::{
     error::ApiError,
     extract::{IdempotencyKey, call_of, query_pairs, shortened, text_parameter},
 };
-use crate::service::{CallOptions, Once, RequestRouter, WriteOptions};
 
 /// In answers, it tells a client that all nodes take the parameter `once`, so a retry can fail over.
 pub(super) const SESSIONS_HEADER: HeaderName = HeaderName::from_static("raftkv-sessions");

@@ -4,13 +4,14 @@ use axum::{Json, extract::State, response::IntoResponse};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::request::Parts;
 use raft_kv_proto::v1::{self, OutboxRequest};
+use raft_kv_service::OutboxAction;
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post};
 
 use super::{
     Answer, Fronts, InPath, InQuery, Sent, error::ApiError, extract::call_of, routes::Routes,
 };
-use crate::{api::outbox, service::OutboxAction};
+use crate::api::outbox;
 
 #[derive(utoipa::OpenApi)]
 #[openapi(paths(

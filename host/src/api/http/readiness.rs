@@ -8,11 +8,11 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use http::{StatusCode, Uri, header};
+use raft_kv_service::{AdminFront, UnavailableShard};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{ApiError, extract::query_pairs};
-use crate::service::{AdminFront, UnavailableShard};
 
 const NOT_READY: &str = "not_ready";
 

@@ -14,6 +14,7 @@ use axum::{
 };
 use futures::{FutureExt, future::BoxFuture};
 use http::{HeaderValue, Uri, header};
+use raft_kv_service::{Caller, with_caller, with_request_id};
 use utoipa::openapi::{
     OpenApi,
     path::{HttpMethod, Operation, ParameterIn},
@@ -25,10 +26,7 @@ use super::{
     extract::{query_pairs, shortened},
     once::SESSIONS_HEADER,
 };
-use crate::{
-    api::idempotency,
-    service::{Caller, with_caller, with_request_id},
-};
+use crate::api::idempotency;
 
 type AnyHandler = Arc<dyn Fn(Request, Fronts) -> BoxFuture<'static, Response> + Send + Sync>;
 

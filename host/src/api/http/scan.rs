@@ -12,6 +12,8 @@ use base64::{
 };
 use bytes::Bytes;
 use http::{HeaderName, header, request::Parts};
+use raft_kv_common::bounds::Bound;
+use raft_kv_service::{CallOptions, KeyspaceId, KvFront, Pair, ScanRequest};
 use serde::{Deserialize, Serialize, Serializer, ser::Error as _};
 use utoipa::openapi::path::{HttpMethod::Get, Parameter, ParameterIn};
 
@@ -20,10 +22,6 @@ use super::{
     error::ApiError,
     extract::{Freshness, call_of, decode, parameters, query_bytes, single_header, text_parameter},
     routes::Routes,
-};
-use crate::{
-    bounds::Bound,
-    service::{CallOptions, KeyspaceId, KvFront, Pair, ScanRequest},
 };
 
 pub(super) const PREFIX_HEADER: HeaderName = HeaderName::from_static("raftkv-prefix");

@@ -6,6 +6,8 @@ use axum::{
     response::IntoResponse,
 };
 use http::HeaderName;
+use raft_kv_common::bounds::Bound;
+use raft_kv_service::Consistency;
 use serde::Deserialize;
 use utoipa::openapi::path::HttpMethod::Post;
 
@@ -17,7 +19,6 @@ use super::{
     once::WriteId,
     routes::Routes,
 };
-use crate::{bounds::Bound, service::Consistency};
 
 const AWAIT_HEADER: HeaderName = HeaderName::from_static("raftkv-await");
 const INDEX_HEADER: HeaderName = HeaderName::from_static("raftkv-index");

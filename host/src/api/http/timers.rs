@@ -4,6 +4,7 @@ use axum::{Json, extract::State, response::IntoResponse};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::request::Parts;
 use raft_kv_proto::v1::{self, FailingTimersRequest};
+use raft_kv_service::TimerAction;
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::HttpMethod::{Get, Post};
 
@@ -14,7 +15,6 @@ use super::{
     routes::Routes,
     scan::{CURSOR_HEADER, bytes_parameter},
 };
-use crate::service::TimerAction;
 
 #[derive(utoipa::OpenApi)]
 #[openapi(paths(list_timers, retry_timers, drop_timers))]

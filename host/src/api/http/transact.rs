@@ -2,6 +2,7 @@
 
 use axum::{body::Body, extract::State};
 use bytes::Bytes;
+use raft_kv_service::{Action, NamedCall, Transactions};
 use raft_kv_topology::transaction::MAX_REQUEST_BYTES;
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 use serde_json::value::RawValue;
@@ -18,7 +19,6 @@ use super::{
     routes::Routes,
     scan::{Text, text_or_base64},
 };
-use crate::service::{Action, NamedCall, Transactions};
 
 #[derive(utoipa::OpenApi)]
 #[openapi(paths(transact))]

@@ -11,6 +11,7 @@ use axum::{
 use bytes::Bytes;
 use futures::StreamExt;
 use http::{HeaderName, StatusCode, header, request::Parts};
+use raft_kv_service::{EventKind, ServiceError, WatchBatch, WatchEvent, WatchRequest};
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::{HttpMethod::Get, Parameter, ParameterIn};
 
@@ -24,10 +25,7 @@ use super::{
     routes::Routes,
     scan::{PREFIX_HEADER, Text, text_or_base64},
 };
-use crate::{
-    api::watch::{End, Format, Opening, STOPPING, Subject},
-    service::{EventKind, ServiceError, WatchBatch, WatchEvent, WatchRequest},
-};
+use crate::api::watch::{End, Format, Opening, STOPPING, Subject};
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// Tells nginx to pass each message on at once.

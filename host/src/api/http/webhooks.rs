@@ -8,6 +8,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use http::{StatusCode, header, request::Parts};
+use raft_kv_service::{Consistency, MethodCall, ServiceError, WriteOptions};
 use utoipa::openapi::path::HttpMethod::{Get, Post};
 
 use super::{
@@ -18,10 +19,7 @@ use super::{
     objects::json,
     routes::Routes,
 };
-use crate::{
-    ingress::{Delivery, Turns, Webhook},
-    service::{Consistency, MethodCall, ServiceError, WriteOptions},
-};
+use crate::ingress::{Delivery, Turns, Webhook};
 
 pub(super) const PATH: &str = "/webhooks/{name}";
 

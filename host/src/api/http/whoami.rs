@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use http::request::Parts;
 use raft_kv_proto::keyspace::DEFAULT_KEYSPACE;
+use raft_kv_service::Caller;
 use raft_kv_users::{Grants, Role};
 use serde::Serialize;
 use utoipa::openapi::path::HttpMethod::Get;
 
 use super::{extract::call_of, routes::Routes};
-use crate::{ingress::Standing, service::Caller};
+use crate::ingress::Standing;
 
 #[derive(utoipa::OpenApi)]
 #[openapi(paths(whoami))]

@@ -1,13 +1,11 @@
 //! The parts of the calls for keyspaces that gRPC and HTTP share.
 
 use raft_kv_proto::{keyspace::EventMode, v1};
+use raft_kv_service::{AdminFront, ServiceError};
+use raft_kv_storage::Allowance;
+use raft_kv_topology::meta::{CreateKeyspaceRequest, Quota, Request};
 
-use crate::{
-    ingress::{Auth, audit},
-    meta::{CreateKeyspaceRequest, Quota, Request},
-    service::{AdminFront, ServiceError},
-    storage::Allowance,
-};
+use crate::ingress::{Auth, audit};
 
 /// A warning names at most this many users.
 const MOST_USERS: usize = 20;

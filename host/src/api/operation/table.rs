@@ -3,16 +3,14 @@
 //!
 //! Calls that do more, such as a dry run, have handlers of their own in `http::admin` and `grpc::admin`.
 
+use raft_kv_service::{OperationDetails, current_keyspace, split_request};
+use raft_kv_topology::meta::{
+    CreateRequest, DeleteKeyspaceRequest, DeleteRequest, MergeRequest, MoveRequest, Movement,
+    RemoveNodeRequest, Request,
+};
 use serde::Deserialize;
 
 use super::row::operations;
-use crate::{
-    meta::{
-        CreateRequest, DeleteKeyspaceRequest, DeleteRequest, MergeRequest, MoveRequest, Movement,
-        RemoveNodeRequest, Request,
-    },
-    service::{OperationDetails, current_keyspace, split_request},
-};
 
 operations! {
     /// Creates a shard in the request's keyspace.

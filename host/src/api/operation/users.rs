@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 
 use raft_kv_proto::v1;
+use raft_kv_service::{AdminFront, ServiceError, UserFront};
 
-use crate::{
-    ingress::audit,
-    service::{AdminFront, ServiceError, UserFront},
-};
+use crate::ingress::audit;
 
 type Result<T> = std::result::Result<T, ServiceError>;
 

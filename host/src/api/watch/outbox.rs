@@ -4,9 +4,9 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use raft_kv_common::bounds::Bound;
+use raft_kv_service::KeyspaceId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-
-use crate::{bounds::Bound, service::KeyspaceId};
 
 /// The outbox's size is `answer-bytes` divided by this.
 const SHARE_OF_ANSWERS: usize = 4;

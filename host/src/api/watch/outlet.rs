@@ -7,10 +7,11 @@ use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
 use futures::channel::{mpsc, oneshot};
+use raft_kv_common::bounds::Bound;
+use raft_kv_service::ServiceError;
 use tokio::time::{Instant, timeout_at};
 
 use super::Outbox;
-use crate::{bounds::Bound, service::ServiceError};
 
 /// HTTP/2's default size of a frame.
 pub(in crate::api) const PIECE_BYTES: usize = 16 << 10;

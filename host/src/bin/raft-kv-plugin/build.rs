@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use raft_kv::author::{
+use raft_kv_plugin_tool::{
     describe, pitfalls,
     toolchain::{self, BuildError, Profile},
 };
@@ -26,7 +26,7 @@ pub(super) fn compile(dir: &Path, profile: Profile) -> Result<PathBuf, Failure> 
         BuildError::Failed => explain(error.into()),
         other => other.into(),
     })?;
-    if describe::lacks_interface(&bytes) || !raft_kv::wasm::interface_faults(&bytes).is_empty() {
+    if describe::lacks_interface(&bytes) || !raft_kv_sandbox::interface_faults(&bytes).is_empty() {
         let engine = engine()?;
         let module = accept(&path, &bytes, &engine).map_err(explain)?;
         bytes = describe::with_interface(&engine, &module, &bytes)?.map_err(Failure::Plugin)?;

@@ -2,14 +2,12 @@
 
 use std::path::Path;
 
-use raft_kv::{
-    author::{describe, determinism, pitfalls},
-    meta::FeatureLevel,
-    service::level_of_plugin,
-    wasm::{Executor, Limits, ModuleHash, PluginModule, Reuse},
-};
 use raft_kv_interface::Interface;
+use raft_kv_plugin_tool::{describe, determinism, pitfalls};
+use raft_kv_sandbox::{Executor, Limits, ModuleHash, PluginModule, Reuse};
+use raft_kv_service::level_of_plugin;
 use raft_kv_text::escape;
+use raft_kv_topology::meta::FeatureLevel;
 use serde_json::{Value, json};
 
 use super::{Failure, engine, load, output::warn, say, waiting::Waiting};

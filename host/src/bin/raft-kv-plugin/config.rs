@@ -8,12 +8,12 @@ use std::{
 
 use bytes::Bytes;
 use clap::Args;
-use raft_kv::author::{
+use raft_kv_plugin_tool::{
     assertions::Assertions,
     commands::{self, Script},
 };
-use raft_kv::wasm::{Executor, Limits, PluginEngine, PluginModule, Reuse};
 use raft_kv_proto::keyspace::MAX_CONFIG_BYTES;
+use raft_kv_sandbox::{Executor, Limits, PluginEngine, PluginModule, Reuse};
 use raft_kv_text::{bounded_config, read_config, to_stderr};
 
 use super::Failure;

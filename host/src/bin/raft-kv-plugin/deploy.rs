@@ -6,16 +6,14 @@ mod findings;
 use std::{convert::Infallible, path::PathBuf, time::Duration};
 
 use clap::Args;
-use raft_kv::{
-    author::describe,
-    client::{
-        Activation, Change, ClusterOperation, ClusterShard, ClusterState, CredentialFlags, Error,
-        NewKeyspace, OperationState, PluginInfo, RaftKVClient, duration,
-        scripting::is_switch,
-        variables::{self, unless_empty},
-    },
+use raft_kv_client::{
+    Activation, Change, ClusterOperation, ClusterShard, ClusterState, CredentialFlags, Error,
+    NewKeyspace, OperationState, PluginInfo, RaftKVClient, duration,
+    scripting::is_switch,
+    variables::{self, unless_empty},
 };
 use raft_kv_interface::Interface;
+use raft_kv_plugin_tool::describe;
 use raft_kv_proto::{FeatureLevel, keyspace::check_keyspace_name, slot_of};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -155,7 +153,7 @@ pub(super) async fn create_if_missing(
 }
 
 pub(super) fn run(deploy: &Deploy) -> Result<Value, Failure> {
-    let unusable = |error: raft_kv::client::CredentialError| Failure::Usage(error.to_string());
+    let unusable = |error: raft_kv_client::CredentialError| Failure::Usage(error.to_string());
     let endpoints: Vec<_> = deploy.endpoints.split(',').filter_map(|at| at.parse().ok()).collect();
     let builder =
         deploy.credentials.load(&endpoints).map_err(unusable)?.add_to(RaftKVClient::builder());

@@ -11,14 +11,12 @@ use std::{
 };
 
 use clap::Args;
-use raft_kv::{
-    author::{
-        pitfalls,
-        toolchain::{self, Profile},
-    },
-    client::{Activation, Change, Error, Grantee, RaftKVClient},
-    wasm::{check_module, with_version},
+use raft_kv_client::{Activation, Change, Error, Grantee, RaftKVClient};
+use raft_kv_plugin_tool::{
+    pitfalls,
+    toolchain::{self, Profile},
 };
+use raft_kv_sandbox::{check_module, with_version};
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
 use super::{

@@ -2,14 +2,12 @@
 
 use std::process::ExitCode;
 
-use raft_kv::{
-    author::{project::ProjectError, toolchain::BuildError},
-    wasm::HostError,
-};
 use raft_kv_client::{
     Error,
     scripting::{code_of, is_outcome_unknown, is_transient},
 };
+use raft_kv_plugin_tool::{project::ProjectError, toolchain::BuildError};
+use raft_kv_sandbox::HostError;
 use raft_kv_text::{escape_json, to_stderr};
 use serde_json::{Value, json};
 

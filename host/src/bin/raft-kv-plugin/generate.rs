@@ -3,12 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use raft_kv::{
-    author::{describe, toolchain::Profile},
-    wasm::check_module,
-};
 use raft_kv_interface::generate;
+use raft_kv_plugin_tool::{describe, toolchain::Profile};
 use raft_kv_proto::keyspace::check_keyspace_name;
+use raft_kv_sandbox::check_module;
 
 use super::{Failure, build, say};
 

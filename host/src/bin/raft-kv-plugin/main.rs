@@ -31,17 +31,15 @@ use clap::{
     Args, CommandFactory, FromArgMatches, Parser, Subcommand,
     builder::{ArgPredicate, PossibleValuesParser},
 };
-use raft_kv::{
-    author::{
-        application::Application,
-        compare, kit,
-        project::{self, Template},
-        toolchain,
-    },
-    wasm::{ModuleError, PluginEngine, PluginModule, interface_faults},
-};
 use raft_kv_client::scripting::{asks_for_json, usage_message, with_json_flags};
 use raft_kv_engine::compile_in_tool;
+use raft_kv_plugin_tool::{
+    application::Application,
+    compare, kit,
+    project::{self, Template},
+    toolchain,
+};
+use raft_kv_sandbox::{ModuleError, PluginEngine, PluginModule, interface_faults};
 use raft_kv_text::to_stderr;
 
 use check::check;
@@ -213,7 +211,7 @@ fn read_arguments() -> Result<Action, clap::Error> {
     let mut action = Arguments::from_arg_matches(&matches)?.command;
     if let (Action::Deploy(deploy), Some((_, matches))) = (&mut action, matches.subcommand()) {
         deploy.credentials.prefer_flags(matches);
-        raft_kv::client::variables::check_client(matches)
+        raft_kv_client::variables::check_client(matches)
             .map_err(|typo| clap::Error::raw(clap::error::ErrorKind::InvalidValue, typo + "\n"))?;
     }
     Ok(action)

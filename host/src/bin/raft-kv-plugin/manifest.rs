@@ -3,10 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use raft_kv::{
-    author::toolchain,
-    wasm::{Declared, ModuleError, check_module, custom_section, with_custom_section},
-};
+use raft_kv_plugin_tool::toolchain;
+use raft_kv_sandbox::{Declared, ModuleError, check_module, custom_section, with_custom_section};
 
 use super::{Failure, build, say};
 

@@ -6,10 +6,7 @@ use std::{
 };
 
 use clap::Args;
-use raft_kv::{
-    client::duration::parse_or_seconds,
-    wasm::{PluginEngine, PluginModule},
-};
+use raft_kv_client::duration::parse_or_seconds;
 use raft_kv_plugin_tool::{
     bench::{
         self, Plan,
@@ -18,6 +15,7 @@ use raft_kv_plugin_tool::{
     commands::Command,
     toolchain::{self, BuildError, Profile},
 };
+use raft_kv_sandbox::{PluginEngine, PluginModule};
 use raft_kv_text::to_stderr;
 
 use super::{Configuration, Failure, Output, build, engine, load, report, say, trial};

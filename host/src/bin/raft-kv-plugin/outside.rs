@@ -7,8 +7,10 @@ use std::{
 };
 
 use clap::Args;
-use raft_kv::{client::RaftKVClient, node::EndpointsFile, service::Endpoint};
+use raft_kv::node::EndpointsFile;
+use raft_kv_client::RaftKVClient;
 use raft_kv_interface::Interface;
+use raft_kv_service::Endpoint;
 use raft_kv_text::escape;
 use toml::{Table, Value};
 
@@ -85,7 +87,7 @@ pub(super) async fn warn_of_missing_grants(
     module: &[u8],
     of_dev: Option<&[String]>,
 ) -> Result<(), Failure> {
-    let section = raft_kv::wasm::custom_section(module, raft_kv_interface::SECTION);
+    let section = raft_kv_sandbox::custom_section(module, raft_kv_interface::SECTION);
     let Some(Ok(used)) = section.map(Interface::parse) else { return Ok(()) };
     if used.endpoints().chain(used.keyspaces()).next().is_none() {
         return Ok(());

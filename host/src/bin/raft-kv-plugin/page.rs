@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use raft_kv::author::{describe, page, toolchain::Profile};
 use raft_kv_interface::generate;
+use raft_kv_plugin_tool::{describe, page, toolchain::Profile};
 
 use super::{Failure, build, say};
 

@@ -1,10 +1,10 @@
 //! Formats the results of `bench` as text or JSON.
 
-use raft_kv::{
-    author::bench::{Report, Speed},
-    wasm::Manifest,
+use raft_kv_plugin_tool::bench::{
+    Report, Speed,
+    native::{Comparison, Cost},
 };
-use raft_kv_plugin_tool::bench::native::{Comparison, Cost};
+use raft_kv_sandbox::Manifest;
 use raft_kv_text::build::{VERSION, in_development};
 use serde::Serialize;
 use serde_json::{Value, json};

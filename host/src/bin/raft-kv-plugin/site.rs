@@ -12,7 +12,7 @@ use std::{
     time::SystemTime,
 };
 
-use raft_kv::author::page;
+use raft_kv_plugin_tool::page;
 use tempfile::NamedTempFile;
 
 use super::{Failure, page::stub_of, say};

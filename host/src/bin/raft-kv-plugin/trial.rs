@@ -3,18 +3,16 @@
 
 use std::{env, io, path::Path};
 
-use raft_kv::{
-    author::{
-        assertions::Assertions,
-        commands::{Command, Script},
-        determinism,
-        outcome::shown_bytes,
-        playback::{Playback, PlaybackError},
-        toolchain,
-    },
-    logging::EscapedFields,
-    wasm::{ModuleInfo, PluginEngine, PluginModule, Reuse},
+use raft_kv::logging::EscapedFields;
+use raft_kv_plugin_tool::{
+    assertions::Assertions,
+    commands::{Command, Script},
+    determinism,
+    outcome::shown_bytes,
+    playback::{Playback, PlaybackError},
+    toolchain,
 };
+use raft_kv_sandbox::{ModuleInfo, PluginEngine, PluginModule, Reuse};
 use raft_kv_text::to_stderr;
 
 use super::{Configuration, Failure, counted, engine, load, say};

@@ -21,13 +21,14 @@ use std::{
 use clap::Parser;
 use raft_kv::{
     logging,
-    machine::{COMPILE, compile_in_this_process},
     node::{Node, NodeError, NodeOptions, check_config},
 };
+use raft_kv_engine::{COMPILE, compile_in_this_process};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::runtime::{Builder, Runtime};
+
 use settings::{Arguments, Settings};
 use stopping::Stop;
-use tokio::runtime::{Builder, Runtime};
 use traces::Export;
 
 /// Stack size of a request thread. Short queries run on it, but plugin code has its own stack.
@@ -82,7 +83,7 @@ fn run() -> ExitCode {
     if let Some(warning) = privacy::as_in(&settings.node.data_dir) {
         tracing::warn!("{warning}");
     }
-    if let Err(error) = raft_kv::failpoint::set_up(logging::flush) {
+    if let Err(error) = raft_kv_common::failpoint::set_up(logging::flush) {
         return complain(&error, USAGE);
     }
     let stop = match Stop::listen() {

@@ -101,7 +101,7 @@ pub fn run() -> ExitCode {
         }
         Err(error) => error.exit(),
     };
-    if let Err(error) = raft_kv::failpoint::set_up(|| ()) {
+    if let Err(error) = raft_kv_common::failpoint::set_up(|| ()) {
         return complain(&error, USAGE);
     }
     // RocksDB and the Raft log keep their files open, as in a node.

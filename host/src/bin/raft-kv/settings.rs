@@ -23,24 +23,24 @@ use std::{
     time::Duration,
 };
 
-use addresses::{Addresses, addresses, allowed_hosts};
 use clap::Parser;
 use raft_kv::{
     logging::{LogFilter, LogFormat},
-    machine::{CompileLimits, Compiler, DEFAULT_EVENT_BYTES},
     node::{
         DEFAULT_SHARDS, DEFAULT_SLOTS, DEFAULT_SNAPSHOT_RATE, InitialShards, NodeConfig,
         NodeLimits, PeerSettings, Resources, ServerLimits, usual_log_bytes, usual_storage,
     },
-    service::{BalancerConfig, RequestLimits},
-    storage::{LEAST_BLOB_BYTES, StorageOptions},
 };
+use raft_kv_engine::{CompileLimits, Compiler, DEFAULT_EVENT_BYTES};
+use raft_kv_service::{BalancerConfig, RequestLimits};
+use raft_kv_storage::{LEAST_BLOB_BYTES, StorageOptions};
 use raft_kv_topology::check_zone;
 use rustix::process::{Resource, getrlimit};
-use sources::{REPLACE_AFTER, Sources, Summary};
-use value::{OrSeconds, Setting};
 
 use crate::traces::TraceSettings;
+use addresses::{Addresses, addresses, allowed_hosts};
+use sources::{REPLACE_AFTER, Sources, Summary};
+use value::{OrSeconds, Setting};
 
 /// The logs have to hold a few of the largest requests.
 const LEAST_LOG_BYTES: u64 = 16 << 20;

@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::{
     resource::v1::Resource,
     trace::v1::{self as otlp, ResourceSpans, ScopeSpans, status::StatusCode},
 };
-use raft_kv::trace::{self, SpanData, SpanKind, Value};
+use raft_kv_common::trace::{self, SpanData, SpanKind, Value};
 use raft_kv_tls::{ClientTls, Connector};
 use tokio::{
     sync::{mpsc, oneshot},

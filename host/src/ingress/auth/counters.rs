@@ -3,9 +3,9 @@
 use std::sync::LazyLock;
 
 use prometheus::{IntCounterVec, IntGauge, register_int_counter_vec, register_int_gauge};
+use raft_kv_service::ServiceError;
 
 use super::rules::Rules;
-use crate::service::ServiceError;
 
 const UNAUTHENTICATED: &str = "unauthenticated";
 const PERMISSION_DENIED: &str = "permission_denied";

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use http::{Extensions, HeaderMap, Request, header};
+use raft_kv_service::ServiceError;
 use raft_kv_tls::Identity;
 use raft_kv_users::TokenHash;
-
-use crate::service::ServiceError;
 
 /// The proof of identity that a request carries.
 #[derive(Clone, PartialEq, Eq, Hash)]

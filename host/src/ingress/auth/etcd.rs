@@ -5,17 +5,15 @@ use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, header::AUTHORIZATION};
 use raft_kv_etcd::{Credentials, Method, Path, error};
+use raft_kv_service::ServiceError;
 use raft_kv_tls::Identity;
 use raft_kv_users::Role;
 
 use super::{Gate, Pass, count_refusal, credential::Credential};
-use crate::{
-    ingress::{
-        class::{Class, Need},
-        keyspace::Selection,
-        refusal::{Reason, Refusal},
-    },
-    service::ServiceError,
+use crate::ingress::{
+    class::{Class, Need},
+    keyspace::Selection,
+    refusal::{Reason, Refusal},
 };
 
 static TOKEN: HeaderName = HeaderName::from_static("token");

@@ -4,6 +4,7 @@ use std::sync::{Arc, Once};
 
 use arc_swap::Guard;
 use http::{Request, header};
+use raft_kv_service::{ServiceError, UserDoubt};
 use raft_kv_users::TokenHash;
 
 use super::{
@@ -14,14 +15,11 @@ use super::{
     rules::{Holder, Rules, Source},
     users::Users,
 };
-use crate::{
-    ingress::{
-        class::{Class, Kind, Need},
-        keyspace::Selection,
-        refusal::Refusal,
-        web::Web,
-    },
-    service::{ServiceError, UserDoubt},
+use crate::ingress::{
+    class::{Class, Kind, Need},
+    keyspace::Selection,
+    refusal::Refusal,
+    web::Web,
 };
 
 /// How a node knows a caller. The requests that any user may send have it in their extensions.

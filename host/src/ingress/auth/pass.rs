@@ -19,6 +19,7 @@ use axum::{
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Frame, SizeHint};
+use raft_kv_service::{Caller, ServiceError};
 use raft_kv_users::Role;
 use tonic::Status;
 
@@ -28,17 +29,14 @@ use super::{
     refusal_of,
     users::Users,
 };
-use crate::{
-    ingress::{
-        class::{Class, Kind, Need},
-        is_grpc,
-        keyspace::Selection,
-        refusal::Refusal,
-        stack::Answering,
-        status::{self, node_unavailable},
-        web::Visit,
-    },
-    service::{Caller, ServiceError},
+use crate::ingress::{
+    class::{Class, Kind, Need},
+    is_grpc,
+    keyspace::Selection,
+    refusal::Refusal,
+    stack::Answering,
+    status::{self, node_unavailable},
+    web::Visit,
 };
 
 /// The gate's decision about a request, and what it was based on.

@@ -7,13 +7,11 @@
 
 use std::{collections::HashMap, sync::Arc};
 
+use raft_kv_service::{Caller, ServiceError, UserDoubt, UsersInForce};
+use raft_kv_topology::meta::META_NAME;
 use raft_kv_users::{Roles, UserFile};
 
 use super::credential::{Credential, no_credentials, unauthenticated};
-use crate::{
-    meta::META_NAME,
-    service::{Caller, ServiceError, UserDoubt, UsersInForce},
-};
 
 /// Where a user is defined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

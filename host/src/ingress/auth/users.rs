@@ -11,6 +11,7 @@ use std::{
 
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::Mutex;
+use raft_kv_service::{Caller, UserDoubt, UsersInForce};
 use raft_kv_users::{Roles, UserFile};
 use tokio::sync::Notify;
 
@@ -18,7 +19,6 @@ use super::{
     AuthSetup, counters,
     rules::{Rules, Sources},
 };
-use crate::service::{Caller, UserDoubt, UsersInForce};
 
 /// A warning names at most this many users.
 const MOST_NAMES: usize = 10;

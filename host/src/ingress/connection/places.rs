@@ -26,14 +26,12 @@ use std::{
 
 use http::{Extensions, Request, Version};
 use parking_lot::Mutex;
+use raft_kv_common::bounds::Bound;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-use crate::{
-    bounds::Bound,
-    ingress::{
-        class::{Class, Kind, Need},
-        refusal::Refusal,
-    },
+use crate::ingress::{
+    class::{Class, Kind, Need},
+    refusal::Refusal,
 };
 
 /// 1/N of the places are reserved for nodes.

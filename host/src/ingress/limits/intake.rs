@@ -22,6 +22,8 @@ use axum::{
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
 use http::{Method, Request, Version, header};
+use raft_kv_common::bounds::Bound;
+use raft_kv_service::{Pacer, ServiceError};
 use raft_lite::{Budget, Tenant};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -34,14 +36,10 @@ use super::{
     turns::{Paused, Turns},
     watches::{Source, Watch, Watches},
 };
-use crate::{
-    bounds::Bound,
-    ingress::{
-        class::{Class, Framing, Kind},
-        refusal::{Refusal, drain, status::status_of},
-        stack::{Answer, Answering, holding},
-    },
-    service::{Pacer, ServiceError},
+use crate::ingress::{
+    class::{Class, Framing, Kind},
+    refusal::{Refusal, drain, status::status_of},
+    stack::{Answer, Answering, holding},
 };
 use unread::{Declared, Progress, Unread};
 

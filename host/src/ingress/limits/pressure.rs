@@ -24,10 +24,10 @@ use std::{
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use prometheus::{IntGauge, register_int_gauge};
+use raft_kv_service::ServiceError;
 use tokio::{runtime::Handle, task::JoinHandle, time::sleep};
 
 use super::intake::Room;
-use crate::service::ServiceError;
 use policy::{Policy, Sample};
 use turnstile::{Turnstile, has_backlog};
 

@@ -25,22 +25,20 @@ use std::{
 
 use axum::body::{Body, HttpBody};
 use http::Request;
+use raft_kv_service::{Caller, ServiceError};
 
-use crate::{
-    ingress::{
-        class::{Class, Kind},
-        refusal::Refusal,
-        stack::Answering,
-    },
-    service::{Caller, ServiceError},
+use crate::ingress::{
+    class::{Class, Kind},
+    refusal::Refusal,
+    stack::Answering,
 };
-
-pub(crate) use account::Account;
 use account::Place;
 use connection::Connection;
-pub(crate) use connection::Watched;
 use metered::Metered;
 use table::Accounts;
+
+pub(crate) use account::Account;
+pub(crate) use connection::Watched;
 pub(in crate::ingress) use table::EndUsers;
 pub use table::TRACKED_CALLERS;
 

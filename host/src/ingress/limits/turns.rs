@@ -6,10 +6,9 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use raft_kv_common::bounds::Bound;
 use tokio::sync::oneshot;
 use tonic::Status;
-
-use crate::bounds::Bound;
 
 #[derive(Debug)]
 pub(crate) struct Turns {

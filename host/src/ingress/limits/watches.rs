@@ -17,9 +17,11 @@ use futures::FutureExt;
 use http::HeaderMap;
 use http_body::Frame;
 use parking_lot::Mutex;
+use raft_kv_common::bounds::Bound;
+use raft_kv_service::ServiceError;
 use tokio::sync::oneshot;
 
-use crate::{bounds::Bound, ingress::status::status_of, service::ServiceError};
+use crate::ingress::status::status_of;
 
 /// A caller's IPv4 address or IPv6 network: one machine can use all addresses of a /64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

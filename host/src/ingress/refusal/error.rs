@@ -7,9 +7,8 @@ use axum::{
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use raft_kv_plugin_kv::protocol::failure;
+use raft_kv_service::{FailureKind, ServiceError};
 use serde::Serialize;
-
-use crate::service::{FailureKind, ServiceError};
 
 /// Seconds after which a request that met a busy or unavailable shard is worth repeating.
 const RETRY_AFTER: u32 = 1;

@@ -4,16 +4,13 @@ use std::sync::OnceLock;
 
 use axum::response::Response;
 use http::HeaderMap;
+use raft_kv_common::bounds::Bound;
 use raft_kv_proto::{
     status_with_detail,
     v1::{self, ErrorDetail, OperationError, error_detail::Detail, plugin_error::Kind},
 };
+use raft_kv_service::{FailureKind, MAX_MODULE_BYTES, ServiceError};
 use tonic::{Code, Status};
-
-use crate::{
-    bounds::Bound,
-    service::{FailureKind, MAX_MODULE_BYTES, ServiceError},
-};
 
 /// Less than the work that an overloaded line holds, so that it does not run empty meanwhile.
 const OVERLOAD_RETRY_MS: u64 = 100;

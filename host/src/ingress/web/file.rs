@@ -11,7 +11,9 @@ use std::{
 };
 
 use jsonwebtoken::DecodingKey;
+use raft_kv_peer::is_loopback;
 use raft_kv_proto::keyspace::check_keyspace_name;
+use raft_kv_service::Endpoint;
 use reqwest::Url;
 use toml::de::DeTable;
 
@@ -20,14 +22,10 @@ use super::{
     keys::{self, Key, Keys},
     token::Issuer,
 };
-use crate::{
-    ingress::{
-        Quota,
-        limits::throttle::EndUsers,
-        toml_file::{self, Fault, Value, at, cas, number, string, table},
-    },
-    network::is_loopback,
-    service::Endpoint,
+use crate::ingress::{
+    Quota,
+    limits::throttle::EndUsers,
+    toml_file::{self, Fault, Value, at, cas, number, string, table},
 };
 
 const SHAPE: &str = "write each keyspace as a table [keyspaces.NAME]";

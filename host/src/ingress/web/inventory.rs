@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use http::HeaderName;
+use raft_kv_service::{Entries, Entry};
 use serde_json::json;
 
 use super::{
@@ -10,7 +11,6 @@ use super::{
     token::Issuer,
     webhook::{Challenge, IdSource, KeySource, Signature},
 };
-use crate::service::{Entries, Entry};
 
 pub(super) fn entries(sites: &Sites) -> Entries {
     let mut entries = Vec::new();

@@ -17,6 +17,7 @@ use std::{
 use arc_swap::{ArcSwap, ArcSwapOption};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Header};
 use parking_lot::Mutex;
+use raft_kv_service::Entry;
 use raft_kv_tls::Trusted;
 use reqwest::{Client, Url};
 use serde_json::{Value, json};
@@ -27,7 +28,6 @@ use tokio::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::reload::FETCH_FAILURES;
-use crate::service::Entry;
 
 const MAX_KEYS: usize = 32;
 const MAX_FETCHED_BYTES: usize = 256 << 10;

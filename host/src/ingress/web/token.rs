@@ -5,14 +5,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use jsonwebtoken::{
     AlgorithmFamily, Header, Validation, dangerous::insecure_decode, decode, errors::ErrorKind,
 };
+use raft_kv_service::{EndUser, ServiceError};
 use serde::Deserialize;
 use serde_json::{Map, Value, value::RawValue};
 
 use super::keys::Keys;
-use crate::{
-    ingress::auth::unauthenticated,
-    service::{EndUser, ServiceError},
-};
+use crate::ingress::auth::unauthenticated;
 
 /// Has room for some hundred ids of groups.
 const MAX_TOKEN_BYTES: usize = 32 << 10;

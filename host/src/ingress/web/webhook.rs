@@ -9,15 +9,14 @@ use std::{cell::LazyCell, collections::BTreeMap};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, StatusCode, header};
+use raft_kv_service::Visitor;
 use ring::digest::{SHA256, digest};
 
-use crate::{
-    ingress::{
-        auth::{count_refusal, unauthenticated},
-        error::ApiError,
-    },
-    service::Visitor,
+use crate::ingress::{
+    auth::{count_refusal, unauthenticated},
+    error::ApiError,
 };
+
 pub(super) use signature::Signature;
 
 /// Of all the headers that a method gets from the sender.

@@ -7,8 +7,9 @@
 
 use std::time::{Duration, Instant};
 
+use raft_kv_storage::{BlobFiles, Census, Garbage, StorageError};
+
 use super::{Watched, reclaim};
-use crate::storage::{BlobFiles, Census, Garbage, StorageError};
 
 /// Time budgets per step, for the size census and for a collection.
 const CENSUS_TIME: Duration = Duration::from_millis(50);

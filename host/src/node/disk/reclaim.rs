@@ -8,10 +8,10 @@
 use std::time::{Duration, Instant};
 
 use raft_kv_common::beat::next_beat;
+use raft_kv_storage::{Garbage, folder_bytes};
 use tokio::task::spawn_blocking;
 
 use super::{LOG, STATE, Space, Watched, collect::Collector};
-use crate::storage::{Garbage, folder_bytes};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum garbage for a routine sweep.

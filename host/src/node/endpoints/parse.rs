@@ -7,13 +7,11 @@ use std::{
 };
 
 use raft_kv_client::duration;
+use raft_kv_service::Endpoint;
 use raft_kv_tls::ClientTls;
 use toml::de::DeTable;
 
-use crate::{
-    ingress::toml_file::{self, Fault, Value, at, cas, number, string, table},
-    service::Endpoint,
-};
+use crate::ingress::toml_file::{self, Fault, Value, at, cas, number, string, table};
 
 const MAX_ENDPOINTS: usize = 256;
 const SHAPE: &str = "write each endpoint as a table [endpoints.NAME] with a line url = \"…\"";

@@ -12,22 +12,22 @@ use std::{
 };
 
 use raft_kv_common::files::entries_of;
-use raft_kv_topology::KeyspaceId;
+use raft_kv_engine::embedded_plugins;
+use raft_kv_sandbox::ModuleHash;
+use raft_kv_service::COPY_FILE;
+use raft_kv_storage::{ShardRecord, Storage, node_number, overlap, without};
+use raft_kv_topology::{
+    KeyspaceId,
+    meta::{META_GROUP, MetaState},
+};
 use raft_lite::{LogPosition, LogState, LogStore, Startup};
 use serde::Serialize;
 
 use super::{Logs, OfflineError, own_slots_text, slots_text};
-use crate::{
-    machine::embedded_plugins,
-    meta::{META_GROUP, MetaState},
-    node::{
-        IdentityError,
-        identity::{self, IDENTITY_FILE, Identity},
-        origin,
-    },
-    service::COPY_FILE,
-    storage::{ShardRecord, Storage, node_number, overlap, without},
-    wasm::ModuleHash,
+use crate::node::{
+    IdentityError,
+    identity::{self, IDENTITY_FILE, Identity},
+    origin,
 };
 
 const REPLACE: &str = "if the other nodes have a majority, move the folder away and start the node \

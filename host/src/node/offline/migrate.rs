@@ -14,14 +14,12 @@ use std::{
 
 use raft_kv_backup::Writer;
 use raft_kv_proto::v1::{self, PluginInfo, ShardPosition};
+use raft_kv_storage::{Allowance, SlotRange};
+use raft_kv_topology::meta::{FeatureLevel, MAX_FUEL_PER_COMMAND, MAX_INSTANCE_BYTES};
 use serde::Serialize;
 
 use self::{folder::Folder, shards::Replica};
 use super::{OfflineError, slots_text};
-use crate::{
-    meta::{FeatureLevel, MAX_FUEL_PER_COMMAND, MAX_INSTANCE_BYTES},
-    storage::{Allowance, SlotRange},
-};
 
 /// The report of a migration.
 #[derive(Clone, Debug, Serialize)]

@@ -17,22 +17,22 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use raft_kv_topology::{INDEXES_SKIPPED, KeyspaceId, LastKnown, MAX_SLOTS};
+use raft_kv_storage::{
+    Phase, PluginId, ShardDescriptor, Slot, SlotRange, first_replica, node_number, normalized,
+    overlap,
+};
+use raft_kv_topology::{
+    INDEXES_SKIPPED, KeyspaceId, LastKnown, MAX_SLOTS,
+    meta::{
+        EPOCHS_SKIPPED, FeatureLevel, FolderId, Grants, META_GROUP, META_NAME, MetaState,
+        NodeEntry, OperationId, PluginEntry, Table,
+    },
+};
 use raft_lite::{Epoch, GroupId, Membership, ReplicaId};
 use xxhash_rust::xxh3::xxh3_128;
 
 use self::keyspaces::Keyspaces;
 use super::survivor::{Claim, Position, Replica, Survivor};
-use crate::{
-    meta::{
-        EPOCHS_SKIPPED, FeatureLevel, FolderId, Grants, META_GROUP, META_NAME, MetaState,
-        NodeEntry, OperationId, PluginEntry, Table,
-    },
-    storage::{
-        Phase, PluginId, ShardDescriptor, Slot, SlotRange, first_replica, node_number, normalized,
-        overlap,
-    },
-};
 
 /// The lost nodes may have made keyspaces and shards, and begun operations that no survivor heard of.
 const IDS_SKIPPED: u64 = 1 << 20;

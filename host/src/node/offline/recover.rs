@@ -11,7 +11,14 @@ use std::{
     thread,
 };
 
-use raft_kv_topology::refound;
+use raft_kv_common::failpoint;
+use raft_kv_storage::{
+    ApplyState, ShardDescriptor, Storage, StorageError, WriteSet, node_number, write_durably,
+};
+use raft_kv_topology::{
+    meta::{FolderNoted, META_GROUP, MetaState},
+    refound,
+};
 
 use super::{
     OfflineError, Outcome, Recovery, RecoveryReport,
@@ -20,14 +27,7 @@ use super::{
     survivor::Survivor,
     switch::Scratch,
 };
-use crate::{
-    failpoint,
-    meta::{FolderNoted, META_GROUP, MetaState},
-    node::identity::{self, DataFolder, Identity, MemberRecord},
-    storage::{
-        ApplyState, ShardDescriptor, Storage, StorageError, WriteSet, node_number, write_durably,
-    },
-};
+use crate::node::identity::{self, DataFolder, Identity, MemberRecord};
 
 /// Plugins run on this stack, as on that of a node's appliers.
 const STACK_BYTES: usize = 8 << 20;

@@ -5,6 +5,11 @@
 
 use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
 
+use raft_kv_engine::{Compiler, Machine, OpenError, PluginStore, Shard, Threads};
+use raft_kv_sandbox::{ModuleHash, check_module};
+use raft_kv_service::describe_module;
+use raft_kv_storage::{PluginId, SnapshotFolders, Storage, StorageOptions, copy_database};
+use raft_kv_topology::meta::{META_GROUP, MetaState, PluginDescription};
 use raft_lite::{Clock, Effects, GroupEntries, GroupId, Index, Startup, StateMachine, SystemClock};
 
 use super::{
@@ -12,17 +17,10 @@ use super::{
     survivor::{Encoded, Replica, Survivor},
     switch::Scratch,
 };
-use crate::{
-    machine::{Compiler, Machine, OpenError, PluginStore, Shard, Threads},
-    meta::{META_GROUP, MetaState, PluginDescription},
-    node::{
-        format,
-        identity::{DataFolder, Identity},
-        origin, stored_copy,
-    },
-    service::describe_module,
-    storage::{PluginId, SnapshotFolders, Storage, StorageOptions, copy_database},
-    wasm::{ModuleHash, check_module},
+use crate::node::{
+    format,
+    identity::{DataFolder, Identity},
+    origin, stored_copy,
 };
 
 const THREADS: Threads = Threads { appliers: 1, servers: 1 };

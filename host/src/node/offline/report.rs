@@ -5,17 +5,14 @@ use std::{
     path::PathBuf,
 };
 
-use raft_kv_topology::{Keyspace, KeyspaceId};
+use raft_kv_storage::{SlotRange, normalized, without};
+use raft_kv_topology::{Keyspace, KeyspaceId, meta::KeyspaceState};
 use serde::Serialize;
 
 use super::{
     own_slots_text,
     plan::{Piece, Plan},
     slots_text,
-};
-use crate::{
-    meta::KeyspaceState,
-    storage::{SlotRange, normalized, without},
 };
 
 /// The plan of a recovery, and how far it was carried out.

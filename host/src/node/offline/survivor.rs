@@ -5,15 +5,15 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use prost::Message;
-use raft_kv_topology::MAX_KEYSPACE_SLOTS;
+use raft_kv_storage::{ShardDescriptor, ShardRecord};
+use raft_kv_topology::{
+    MAX_KEYSPACE_SLOTS,
+    meta::{MetaState, PluginDescription},
+};
 use raft_lite::{GroupId, LogPosition};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
 use super::OfflineError;
-use crate::{
-    meta::{MetaState, PluginDescription},
-    storage::{ShardDescriptor, ShardRecord},
-};
 
 /// A data folder after all its logs were applied.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

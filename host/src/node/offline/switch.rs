@@ -11,17 +11,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{
-    failpoint,
-    meta::MetaState,
-    node::{
-        aside::PREFIX,
-        format,
-        identity::{DataFolder, IDENTITY_FILE, Identity, IdentityError},
-        origin,
-    },
-    service::COPY_FILE,
-    storage::write_durably,
+use raft_kv_common::failpoint;
+use raft_kv_service::COPY_FILE;
+use raft_kv_storage::write_durably;
+use raft_kv_topology::meta::MetaState;
+
+use crate::node::{
+    aside::PREFIX,
+    format,
+    identity::{DataFolder, IDENTITY_FILE, Identity, IdentityError},
+    origin,
 };
 
 const SCRATCH: &str = "recovering";

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use prost::Message;
 use raft_kv_interface::{Finding, FindingKind, Interface, Numbers, SECTION, generate::protobuf};
+use raft_kv_sandbox::{PluginModule, custom_section};
+use raft_kv_storage::{Allowance, PluginId, ReadView, ShardDescriptor};
 use raft_lite::GroupId;
 
 use super::{
@@ -20,11 +22,7 @@ use super::{
     runs::RunChecker,
     slots_with_data,
 };
-use crate::{
-    machine::contents::has_sent,
-    storage::{Allowance, PluginId, ReadView, ShardDescriptor},
-    wasm::{PluginModule, custom_section},
-};
+use crate::machine::contents::has_sent;
 
 const TIME_PER_CALL: Duration = Duration::from_secs(2);
 const UNCONVERTED_MESSAGES: &str = "the steps of a byte-level plugin convert no messages, tokens or \

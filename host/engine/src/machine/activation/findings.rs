@@ -2,9 +2,8 @@
 
 use prost::Message;
 use raft_kv_interface::{Finding, FindingKind};
+use raft_kv_storage::Slot;
 use raft_kv_topology::LOSS;
-
-use crate::storage::Slot;
 
 const MAX_FINDINGS: usize = 64;
 const MAX_WAITING: usize = 256;

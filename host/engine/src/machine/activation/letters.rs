@@ -4,13 +4,13 @@ use std::{ops::ControlFlow, time::Instant};
 
 use prost::Message;
 use raft_kv_interface::{FindingKind, Holder, Interface};
+use raft_kv_storage::ReadView;
 use raft_kv_topology::mail::{DEAD_LETTERS, DeadLetter, HEAD_KEY, Letter, OUTBOX, Scope};
 
 use super::{
     AnyError, ExecutorPool, Switch, findings::Findings, page::Converter, plan::layout,
     sample::excerpt, sdk_rows::is_same_call,
 };
-use crate::storage::ReadView;
 
 pub(super) struct LetterChecker<'a> {
     pub(super) switch: &'a Switch<'a>,

@@ -5,17 +5,15 @@ use std::{path::Path, sync::Arc};
 
 use bytes::Bytes;
 use raft_kv_interface::Interface;
+use raft_kv_sandbox::{MemoryStorage, PluginEngine, PluginModule, PluginStorage, without_log};
+use raft_kv_storage::{
+    Allowance, ApplyState, Overlay, ReadView, ShardDescriptor, Slot, Storage, StorageOptions,
+    WriteSet,
+};
+use raft_kv_topology::meta::Activation;
 use raft_lite::Index;
 
 use super::{AnyError, Check, ExecutorPool, Switch, limits_of, try_limits};
-use crate::{
-    meta::Activation,
-    storage::{
-        Allowance, ApplyState, Overlay, ReadView, ShardDescriptor, Slot, Storage, StorageOptions,
-        WriteSet,
-    },
-    wasm::{MemoryStorage, PluginEngine, PluginModule, PluginStorage, without_log},
-};
 
 const SLOT: Slot = Slot(0);
 

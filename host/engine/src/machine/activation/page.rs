@@ -5,16 +5,14 @@
 use std::{collections::BTreeMap, ops::ControlFlow};
 
 use bytes::Bytes;
+use raft_kv_sandbox::{Call, Limits, MemoryStorage, PluginFailure, PluginModule, without_log};
+use raft_kv_storage::{ReadView, ScanBounds, Slot, StorageError, data_key};
 use raft_lite::Tenant;
 
 use super::{
     AnyError, ExecutorPool, MAX_FUEL, Switch, limits_of,
     plan::Migration,
     sdk_rows::{MARKER_KEY, Marker, call_key, is_index_state},
-};
-use crate::{
-    storage::{ReadView, ScanBounds, Slot, StorageError, data_key},
-    wasm::{Call, Limits, MemoryStorage, PluginFailure, PluginModule, without_log},
 };
 
 /// One wake of a gradual step converts a page of this size.

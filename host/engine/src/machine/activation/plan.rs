@@ -3,10 +3,10 @@
 //! Replicas apply by these rules, so they never change for modules that a release has accepted.
 
 use bytes::Bytes;
+use raft_kv_sandbox::{Manifest, PluginModule};
 use semver::Version;
 
 use super::NotCarriedOver;
-use crate::wasm::{Manifest, PluginModule};
 
 /// The handling of a shard's data in a switch.
 #[derive(Default)]

@@ -1,6 +1,8 @@
 //! A retreat: the running module converts its rows back in many entries, before a switch to a lower layout.
 
 use bytes::Bytes;
+use raft_kv_sandbox::{FailureKind, PluginModule};
+use raft_kv_storage::{PluginId, Slot};
 use raft_kv_topology::wake_command;
 use raft_lite::{Command, GroupId};
 
@@ -10,10 +12,6 @@ use super::{
     plan::{layout, manifest},
     sdk_rows::Marker,
     slots_with_data,
-};
-use crate::{
-    storage::{PluginId, Slot},
-    wasm::{FailureKind, PluginModule},
 };
 
 /// The state of a shard's retreat.

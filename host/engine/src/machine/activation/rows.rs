@@ -6,6 +6,8 @@ use raft_kv_interface::{
     FindingKind::{Loss, Message, Other, RemovedType, Row, Timer},
     Holder, Interface, holds_all_of, keeps_numbers, lost_fields,
 };
+use raft_kv_sandbox::{FailureKind, PluginFailure, without_log};
+use raft_kv_storage::{Overlay, ReadView, Slot};
 use raft_kv_topology::LOSS;
 
 use super::{
@@ -19,10 +21,6 @@ use super::{
     sample::{excerpt, sample},
     sdk_rows::{JOURNALS, MARKER_KEY, Marker, ObjectRow, is_same_call, prefixes},
     slots_with_data,
-};
-use crate::{
-    storage::{Overlay, ReadView, Slot},
-    wasm::{FailureKind, PluginFailure, without_log},
 };
 
 /// Two versions of a step are compared on this many rows of tables, and as many of fields.

@@ -6,6 +6,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use raft_kv_interface::{FindingKind, Interface, Numbers};
+use raft_kv_sandbox::{Call, Executor, MemoryStorage, QueryResult, Taken, Turn, without_log};
+use raft_kv_storage::{ReadView, Slot};
 use raft_lite::Tenant;
 
 use super::{
@@ -16,10 +18,6 @@ use super::{
     plan::Plan,
     sdk_rows::{MARKER_KEY, Marker, ObjectRow, RUNS, RunningRun},
     slots_with_data,
-};
-use crate::{
-    storage::{ReadView, Slot},
-    wasm::{Call, Executor, MemoryStorage, QueryResult, Taken, Turn, without_log},
 };
 
 pub(super) struct RunChecker<'a> {

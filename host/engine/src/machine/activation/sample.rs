@@ -1,6 +1,6 @@
 //! Rows before and after a migration, as text for a dry run.
 
-use crate::storage::{Overlay, ReadView, ShardDescriptor, StorageError};
+use raft_kv_storage::{Overlay, ReadView, ShardDescriptor, StorageError};
 
 /// Changed rows that are shown of one shard.
 const MAX_SAMPLES: usize = 3;

@@ -3,13 +3,14 @@
 //! Trials are not part of applying, so they can refuse switches that older logs hold and must still
 //! replay: the mistakes of modules without a layout number.
 
+use raft_kv_storage::{Overlay, ReadView, Slot};
+
 use super::{
     AnyError, CarriedOver, ExecutorPool, MAX_FUEL, NotCarriedOver, Switch,
     plan::{Migration, Plan, manifest, migrates_by_version, version},
     sample::{RowSample, samples},
     slots_with_data,
 };
-use crate::storage::{Overlay, ReadView, Slot};
 
 /// The result of a switch that was only tried.
 #[derive(Clone, Debug)]

@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::wasm::{ModuleError, ModuleHash, PluginEngine, PluginModule, Prepared};
+use raft_kv_sandbox::{ModuleError, ModuleHash, PluginEngine, PluginModule, Prepared};
 
 const VARIABLE: &str = "RAFTKV_SHARED_ARTIFACTS";
 

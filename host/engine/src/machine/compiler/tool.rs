@@ -4,9 +4,9 @@
 use std::{env, fs::File, io::Read};
 
 use parking_lot::Mutex;
+use raft_kv_sandbox::{ModuleError, PluginEngine, PluginModule};
 
 use super::{CompileLimits, shared};
-use crate::wasm::{ModuleError, PluginEngine, PluginModule};
 
 static LATEST_ARTIFACT: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 

@@ -5,11 +5,10 @@ use std::{
     sync::Arc,
 };
 
+use raft_kv_sandbox::Events;
+use raft_kv_storage::{Slot, SlotRange};
+
 use super::{EventPage, EventRead, Position, Stretch};
-use crate::{
-    storage::{Slot, SlotRange},
-    wasm::Events,
-};
 
 /// The memory of a chunk besides its events, with the spare room of its queues.
 const CHUNK_OVERHEAD: usize = 96;

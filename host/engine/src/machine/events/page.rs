@@ -3,12 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raft_kv_sandbox::{Event, Events};
+use raft_kv_storage::{Slot, SlotRange};
 use raft_kv_topology::KeyspaceId;
-
-use crate::{
-    storage::{Slot, SlotRange},
-    wasm::{Event, Events},
-};
 
 /// The place before a command in a slot's history. It is the same on every replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -8,12 +8,12 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
+use raft_kv_sandbox::Events;
 use raft_kv_topology::{EventMode, KeyspaceId};
 use raft_lite::GroupId;
 use tokio::sync::watch;
 
 use super::{EventPage, EventRead, Stretch, history::History, page::without_data};
-use crate::wasm::Events;
 
 /// The default of `event-bytes`.
 pub const DEFAULT_EVENT_BYTES: usize = 64 << 20;

@@ -1,12 +1,10 @@
 use std::ops::Range;
 
+use raft_kv_sandbox::Event;
+use raft_kv_storage::{Frozen, MergeId, Slot};
 use raft_kv_topology::EventMode;
 
 use super::*;
-use crate::{
-    storage::{Frozen, MergeId, Slot},
-    wasm::Event,
-};
 
 const SLOTS: SlotRange = SlotRange { start: Slot(0), end: Slot(4) };
 

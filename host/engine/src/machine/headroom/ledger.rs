@@ -5,8 +5,9 @@
 
 use std::time::Instant;
 
+use raft_kv_storage::RowChanges;
+
 use super::Shortage;
-use crate::storage::RowChanges;
 
 /// A step's growth for each row that it replaces or removes.
 const STEP_BYTES_PER_ROW: i64 = 512;

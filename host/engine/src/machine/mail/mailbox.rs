@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, mem, sync::Arc};
 
 use parking_lot::Mutex;
+use raft_kv_storage::Slot;
 use raft_kv_topology::mail::split_letter_key;
 use tokio::sync::Notify;
 
-use crate::{machine::Shard, storage::Slot};
+use crate::machine::Shard;
 
 /// A subscription ends if it falls this many letters behind.
 const MOST_UNREAD: usize = 100_000;

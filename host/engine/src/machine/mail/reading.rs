@@ -4,14 +4,12 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use prost::Message;
+use raft_kv_storage::{RowSink, Slot, StorageError};
 use raft_kv_topology::mail::{
     Channel, HEAD_KEY, Head, Letter, OUTBOX, Window, letter_key, split_letter_key,
 };
 
-use crate::{
-    machine::{QueryError, ShardReader},
-    storage::{RowSink, Slot, StorageError},
-};
+use crate::machine::{QueryError, ShardReader};
 
 impl ShardReader {
     /// The counters of a slot's outbox.

@@ -3,12 +3,11 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use raft_kv_sandbox::{Executor, ModuleHash, PluginModule};
+use raft_kv_storage::PluginId;
+
 use super::{Attempt, Loaded, PluginFileError, PluginStore, remove_with_draft};
-use crate::{
-    machine::Machine,
-    storage::PluginId,
-    wasm::{Executor, ModuleHash, PluginModule},
-};
+use crate::machine::Machine;
 
 /// A module stays this long after it was last asked for, which bridges the steps of a dry run or a replay.
 const KEPT_FOR: Duration = Duration::from_secs(10);

@@ -2,14 +2,12 @@
 
 use std::{ops::ControlFlow, sync::Arc};
 
+use raft_kv_sandbox::PluginModule;
+use raft_kv_storage::{ApplyState, OwnedSnapshot, ReadView, ShardDescriptor, Slot};
 use raft_kv_topology::rows::{Digest, ROW_OVERHEAD, push_row};
 
 use super::{QueryError, ShardReader};
-use crate::{
-    machine::contents,
-    storage::{ApplyState, OwnedSnapshot, ReadView, ShardDescriptor, Slot},
-    wasm::PluginModule,
-};
+use crate::machine::contents;
 
 /// The rows of a shard at one position of its log, block by block.
 pub struct ShardRows {

@@ -2,8 +2,9 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use raft_kv_storage::{FirstKey, KeyWalk, Overlay, OwnedSnapshot, ReadView, Slot, count};
+
 use super::{QueryError, ShardReader, is_shipped_kv};
-use crate::storage::{FirstKey, KeyWalk, Overlay, OwnedSnapshot, ReadView, Slot, count};
 
 impl ShardReader {
     /// The snapshot, if its plugin keeps each value in the row of its key.

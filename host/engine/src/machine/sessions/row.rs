@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use prost::Message;
+use raft_kv_storage::StorageError;
 use raft_lite::{Command, CommandFailure, CommandOutcome, Rejection};
 
 use super::Admission;
-use crate::storage::StorageError;
 
 /// Outcomes that a client may leave unacknowledged in one slot.
 pub const MAX_OUTCOMES: usize = 1 << 17;

@@ -8,11 +8,12 @@
 
 use std::{cmp::Reverse, collections::btree_map::Entry, mem, ops::ControlFlow};
 
+use raft_kv_storage::{Slot, Storage, StorageError};
+
 use super::{
     BatchRow, BatchRows, Sessions,
     row::{Row, decode},
 };
-use crate::storage::{Slot, Storage, StorageError};
 
 /// The session whose row is the slot's cursor.
 const CURSOR: u64 = 0;

@@ -3,10 +3,10 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use raft_kv_storage::StorageOptions;
 use raft_lite::CommandFailure;
 
 use super::*;
-use crate::storage::StorageOptions;
 
 const SLOT: u32 = 3;
 

@@ -1,7 +1,8 @@
 //! Entries that exceed a batch's memory bounds.
 
+use raft_kv_sandbox::MAX_OUTPUT_BYTES;
+
 use super::*;
-use crate::wasm::MAX_OUTPUT_BYTES;
 
 const MIB: usize = 1 << 20;
 

@@ -129,7 +129,7 @@ fn commands_and_queries_see_the_slots_of_their_keyspace() {
     let space = Space::create(&fixture, 1, &tells(1, ""));
     for key in ["a", "b", "c"] {
         for slot in 0..4 {
-            let is_inside = crate::storage::slot_of(key.as_bytes(), 4) == Slot(slot);
+            let is_inside = raft_kv_storage::slot_of(key.as_bytes(), 4) == Slot(slot);
             let expected = [slot as u8, 0, is_inside.into(), b'o', b'n', b'e'];
             assert_eq!(space.send(slot, key), expected[..]);
             assert_eq!(ask(&space.reader(), slot, key), expected[..]);

@@ -1,12 +1,10 @@
 //! Single queries, which read the latest state and verify their shard afterwards.
 
+use raft_kv_sandbox::{PluginStorage, ScanId, ScanRange};
 use raft_kv_topology::Allowance;
 
 use super::*;
-use crate::{
-    machine::latest_storage::{LatestStorage, Overwritten},
-    wasm::{PluginStorage, ScanId, ScanRange},
-};
+use crate::machine::latest_storage::{LatestStorage, Overwritten};
 
 const CHILD: GroupId = GroupId(2);
 const OTHER_PLUGIN: &str = r#"(module (@custom "raftkv" "name=other\nversion=1.0.0\nabi=1\n")

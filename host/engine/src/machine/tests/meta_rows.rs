@@ -1,7 +1,8 @@
 //! The rows of the cluster's state: after a batch, a restart, a snapshot and a removal.
 
+use raft_kv_topology::meta::{Change, EndShard, FeatureLevel, RaiseLevel};
+
 use super::*;
-use crate::meta::{Change, EndShard, FeatureLevel, RaiseLevel};
 
 /// A meta replica whose state has `shards` shards.
 fn replica_of_meta(shards: u64) -> Fixture {

@@ -1,12 +1,12 @@
 //! Quarantined replicas, and the groups rebuilt from them.
 
+use raft_kv_storage::Fence;
 use raft_lite::{
     Durability, HardState, INITIAL_POSITION, LogChange, LogEntry, LogStore, LogWrite,
     MemoryLogStore,
 };
 
 use super::*;
-use crate::storage::Fence;
 
 const NEW: GroupId = GroupId(7);
 const OWN: ReplicaId = ReplicaId(9);

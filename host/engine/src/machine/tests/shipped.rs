@@ -2,8 +2,9 @@
 
 use std::process;
 
+use raft_kv_sandbox::{ModuleHash, check_module};
+
 use super::*;
-use crate::wasm::{ModuleHash, check_module};
 
 const ADVICE: &str = "run `make plugins` and commit plugins/dist";
 

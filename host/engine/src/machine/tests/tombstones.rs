@@ -2,12 +2,11 @@
 
 use std::{ops::ControlFlow, thread};
 
+use raft_kv_sandbox::{PluginStorage, ScanId, ScanRange};
+use raft_kv_storage::{Overlay, ReadView};
+
 use super::*;
-use crate::{
-    machine::query_storage::{QueryStorage, ScanTimeOver, ScanTimes},
-    storage::{Overlay, ReadView},
-    wasm::{PluginStorage, ScanId, ScanRange},
-};
+use crate::machine::query_storage::{QueryStorage, ScanTimeOver, ScanTimes};
 
 #[test]
 fn a_query_over_many_tombstones_is_given_up_inline_and_answered_as_a_long_read() {

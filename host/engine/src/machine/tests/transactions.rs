@@ -7,6 +7,8 @@ use std::{
 
 use prost::Message;
 use raft_kv_golden::check_stored;
+use raft_kv_sandbox::FailureKind;
+use raft_kv_storage::ReadView;
 use raft_kv_topology::{
     KeyspaceId, Surroundings,
     mail::{self, Deliver},
@@ -22,7 +24,6 @@ use super::{
     wakes::{SETS_WAKES, queued, set},
     *,
 };
-use crate::{storage::ReadView, wasm::FailureKind};
 
 const FROZEN: CommandOutcome = CommandOutcome::Rejected(Rejection::Frozen);
 const FULL: CommandOutcome = CommandOutcome::Rejected(Rejection::EntryFull);

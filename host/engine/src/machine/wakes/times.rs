@@ -11,10 +11,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use raft_kv_storage::{Slot, SlotRange, Storage, StorageError};
 use tokio::sync::Notify;
 
 use super::{WakeChanges, WakeCost, Woken};
-use crate::storage::{Slot, SlotRange, Storage, StorageError};
 
 /// A failed wake is retried at once, so that the plugin can set that work aside. The pause after further
 /// failures doubles from the first of these to the second.

@@ -4,15 +4,13 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, future, stream::BoxStream};
 use raft_kv_proto::{keyspace::KEYSPACE_METADATA, v1};
+use raft_kv_service::{ServiceError, ShardStream, current_keyspace};
 use raft_kv_topology::KeyspaceId;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status};
 
-use crate::{
-    api::grpc::status::{node_unavailable, status_of},
-    service::{ServiceError, ShardStream, current_keyspace},
-};
+use crate::api::grpc::status::{node_unavailable, status_of};
 
 /// A snapshot keeps the database from dropping old data, so a client that stops reading loses it.
 const LONGEST_SILENCE: Duration = Duration::from_secs(60);

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use raft_kv_proto::v1::{self, cuts_server::Cuts};
+use raft_kv_service::{AdminFront, BackupFront};
 use tonic::{Request, Response};
 
 use super::{Answer, audit, backup, status_of};
-use crate::service::{AdminFront, BackupFront};
 
 pub(super) struct CutsApi(pub(super) Arc<AdminFront>);
 

@@ -1,10 +1,10 @@
 //! The calls that activate a plugin or roll it back.
 
 use raft_kv_proto::v1;
+use raft_kv_service::{DryRun, OperationRequest, SwitchOptions, with_request_id};
 use tonic::{Request, Response, Status};
 
 use super::{AdminApi, Answer, answer, audit, operation, own_ids, status_of, wait, wire};
-use crate::service::{DryRun, OperationRequest, SwitchOptions, with_request_id};
 
 impl AdminApi {
     pub(super) async fn activate(

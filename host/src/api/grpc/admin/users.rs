@@ -3,16 +3,12 @@
 use std::sync::Arc;
 
 use raft_kv_proto::v1::{self, users_server::Users};
-use raft_kv_service::message;
+use raft_kv_service::{AdminFront, Caller, ServiceError, UserFront, message};
 use raft_kv_users::{Grants, Role};
 use tonic::{Request, Response};
 
 use super::{Answer, status_of};
-use crate::{
-    api::operation::users,
-    ingress::Standing,
-    service::{AdminFront, Caller, ServiceError, UserFront},
-};
+use crate::{api::operation::users, ingress::Standing};
 
 pub(super) struct UsersApi(pub(super) Arc<AdminFront>);
 

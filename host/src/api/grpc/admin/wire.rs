@@ -1,13 +1,10 @@
 //! The admin messages whose shape differs from the service's. All other views convert with `From`.
 
 use raft_kv_proto::v1;
-
-use crate::{
-    meta::RollBackRequest,
-    service::{
-        Activation, CheckedTrial, DryRun, PluginView, RebuildPreview, canary_of, current_keyspace,
-    },
+use raft_kv_service::{
+    Activation, CheckedTrial, DryRun, PluginView, RebuildPreview, canary_of, current_keyspace,
 };
+use raft_kv_topology::meta::RollBackRequest;
 
 pub(super) fn preview(preview: RebuildPreview) -> v1::RebuildShardResponse {
     v1::RebuildShardResponse {

@@ -5,12 +5,10 @@ use std::{sync::Arc, time::Instant};
 use http::Extensions;
 use prost::Message;
 use raft_kv_proto::v1::{PipelineRequest, PipelineResponse};
+use raft_kv_service::{Request, ServiceError};
 use tokio::time::sleep_until;
 
-use crate::{
-    ingress::{Account, REFUSAL_DELAY},
-    service::{Request, ServiceError},
-};
+use crate::ingress::{Account, REFUSAL_DELAY};
 
 /// The caller's account; none if no limit is set.
 #[derive(Clone)]

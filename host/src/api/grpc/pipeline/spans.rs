@@ -3,13 +3,11 @@
 //! A stream lives for hours, so it has no span itself. Its `traceparent` is the parent of all its groups.
 
 use futures::{FutureExt, future::BoxFuture};
+use raft_kv_common::trace::{Parent, Span};
+use raft_kv_service::ShardRequests;
 use tokio::task::unconstrained;
 
 use super::{Answers, ProtoResult};
-use crate::{
-    service::ShardRequests,
-    trace::{Parent, Span},
-};
 
 /// The span of a group, if it is sampled.
 #[inline]

@@ -1,10 +1,9 @@
 //! The bodies of answers under `/admin` that are not the service's own views.
 
-use serde::Serialize;
-
-use crate::service::{
+use raft_kv_service::{
     DryRun, NodeDetails, OperationDetails, Plugin, PluginView, RebuildPreview, ShardDetails,
 };
+use serde::Serialize;
 
 #[derive(Serialize, utoipa::ToSchema)]
 pub(super) struct ShardList {

@@ -2,14 +2,12 @@
 
 use axum::{Json, extract::State, response::IntoResponse};
 use raft_kv_client::duration;
+use raft_kv_service::NewJoinToken;
 use serde::Deserialize;
 use utoipa::openapi::path::HttpMethod::Post;
 
 use super::request::{InPath, InQuery};
-use crate::{
-    api::http::{Answer, ApiError, AtAdmin, Routes},
-    service::NewJoinToken,
-};
+use crate::api::http::{Answer, ApiError, AtAdmin, Routes};
 
 #[derive(utoipa::OpenApi)]
 #[openapi(paths(create_join_token))]

@@ -2,6 +2,7 @@
 
 use axum::{Json, extract::State, response::IntoResponse};
 use raft_kv_proto::v1;
+use raft_kv_service::{KeyspaceDetails, OperationDetails};
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
 
@@ -9,12 +10,9 @@ use super::{
     awaited,
     request::{InPath, Sent, Terms, Wait},
 };
-use crate::{
-    api::{
-        http::{Answer, AtAdmin, Fronts, Routes, json},
-        operation::keyspace::{creation, prefer_zone, set_quota, warnings},
-    },
-    service::{KeyspaceDetails, OperationDetails},
+use crate::api::{
+    http::{Answer, AtAdmin, Fronts, Routes, json},
+    operation::keyspace::{creation, prefer_zone, set_quota, warnings},
 };
 
 #[derive(utoipa::OpenApi)]

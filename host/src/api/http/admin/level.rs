@@ -1,10 +1,10 @@
 //! `/admin/level`: the cluster's feature level.
 
 use axum::{Json, extract::State, response::IntoResponse};
+use raft_kv_service::LevelView;
 use utoipa::openapi::path::HttpMethod::{Get, Post};
 
 use super::super::{Answer, AtAdmin, routes::Routes};
-use crate::service::LevelView;
 
 #[derive(utoipa::OpenApi)]
 #[openapi(paths(level, hold_level, raise_level))]

@@ -3,6 +3,12 @@
 use axum::{Json, body::Body, extract::State, response::IntoResponse};
 use http::Uri;
 use raft_kv_client::duration;
+use raft_kv_common::bounds::Bound;
+use raft_kv_service::{
+    Activation, AdminFront, MAX_LOG_LINES, MAX_MODULE_BYTES, OperationDetails, OperationRequest,
+    PluginLog, ServiceError, SwitchOptions, canary_of, current_keyspace,
+};
+use raft_kv_topology::meta::RollBackRequest;
 use serde::Deserialize;
 use serde_json::Value;
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post};
@@ -12,24 +18,16 @@ use super::{
     request::{InPath, Sent, Terms, Wait},
     standing,
 };
-use crate::{
-    api::{
-        http::{
-            Answer, AtAdmin,
-            body::{self, RawBytes},
-            error::ApiError,
-            extract::{parameters, query_bytes},
-            json,
-            routes::Routes,
-        },
-        operation,
+use crate::api::{
+    http::{
+        Answer, AtAdmin,
+        body::{self, RawBytes},
+        error::ApiError,
+        extract::{parameters, query_bytes},
+        json,
+        routes::Routes,
     },
-    bounds::Bound,
-    meta::RollBackRequest,
-    service::{
-        Activation, AdminFront, MAX_LOG_LINES, MAX_MODULE_BYTES, OperationDetails,
-        OperationRequest, PluginLog, ServiceError, SwitchOptions, canary_of, current_keyspace,
-    },
+    operation,
 };
 
 #[derive(utoipa::OpenApi)]

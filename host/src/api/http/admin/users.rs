@@ -8,22 +8,20 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use raft_kv_proto::v1;
-use raft_kv_service::message;
+use raft_kv_service::{UserFront, message};
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
 
 use super::request::{InPath, Sent};
-use crate::{
-    api::{
-        http::{Answer, AtAdmin, Routes, body, json},
-        operation::users,
-    },
-    service::UserFront,
+use crate::api::{
+    http::{Answer, AtAdmin, Routes, body, json},
+    operation::users,
 };
-pub(super) use bodies::Confirmation;
 use bodies::{
     AuthStatus, ConfigureAuth, ImportUsers, ImportedUsers, NewToken, NewUser, RoleChange,
     UserChange, UserList,
 };
+
+pub(super) use bodies::Confirmation;
 
 /// An export of the most users fits.
 const MAX_IMPORT_BYTES: usize = 16 << 20;

@@ -3,14 +3,12 @@
 
 use std::path::Path;
 
-use raft_kv::{
-    author::describe,
-    client::{ClusterShard, Error, PluginInfo, RaftKVClient},
-    meta::FeatureLevel,
-    service::level_of_plugin,
-    wasm::ModuleInfo,
-};
+use raft_kv_client::{ClusterShard, Error, PluginInfo, RaftKVClient};
 use raft_kv_interface::{Finding, FindingKind, Interface, generate::protobuf};
+use raft_kv_plugin_tool::describe;
+use raft_kv_sandbox::ModuleInfo;
+use raft_kv_service::level_of_plugin;
+use raft_kv_topology::meta::FeatureLevel;
 
 use super::{
     Action, Deploy, Report, exists,

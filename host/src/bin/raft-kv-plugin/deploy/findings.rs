@@ -1,6 +1,6 @@
 //! Decides from the findings of a dry run whether a deployment goes on.
 
-use raft_kv::client::{ActivationPreview, ClusterShard};
+use raft_kv_client::{ActivationPreview, ClusterShard};
 use raft_kv_controller::finding_of_release;
 use raft_kv_interface::{Finding, FindingKind};
 use serde_json::json;

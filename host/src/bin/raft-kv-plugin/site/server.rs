@@ -18,7 +18,7 @@ use axum::{
 };
 use http::{HeaderMap, StatusCode, Uri, header};
 use parking_lot::Mutex;
-use raft_kv::author::page::Files;
+use raft_kv_plugin_tool::page::Files;
 use serde_json::json;
 
 use crate::{Failure, deploy};

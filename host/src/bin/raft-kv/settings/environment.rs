@@ -5,7 +5,7 @@ use std::{
     ffi::{OsStr, OsString},
 };
 
-use raft_kv::client::variables::{self, OF_CLIENTS, Unknown};
+use raft_kv_client::variables::{self, OF_CLIENTS, Unknown};
 
 /// Variables that other programs read, and the node's own for the same purpose.
 const CUSTOMARY: [(&str, &str); 3] = [

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_kv::client::variables::closest;
+use raft_kv_client::variables::closest;
 use toml::{Table, Value};
 
 use super::{

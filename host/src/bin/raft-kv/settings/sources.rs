@@ -12,7 +12,7 @@ use std::{
     path::Path,
 };
 
-use raft_kv::client::variables::{self, PREFIX};
+use raft_kv_client::variables::{self, PREFIX};
 
 use super::{
     environment, file,

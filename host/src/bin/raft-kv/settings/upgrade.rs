@@ -1,6 +1,7 @@
 //! The table `[upgrade]`.
 
-use raft_kv::{meta::FeatureLevel, node::UpgradeConfig};
+use raft_kv::node::UpgradeConfig;
+use raft_kv_topology::meta::FeatureLevel;
 
 use super::sources::Sources;
 

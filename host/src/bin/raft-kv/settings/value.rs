@@ -3,10 +3,10 @@
 use std::{path::PathBuf, time::Duration};
 
 use raft_kv::{
-    client::{duration, size},
     logging::{InvalidFilter, LogFilter, LogFormat},
     node::{Address, InvalidAddress},
 };
+use raft_kv_client::{duration, size};
 use toml::Value;
 
 /// The type of a setting.

@@ -14,13 +14,11 @@ use std::{
 };
 
 use futures::{FutureExt, task::AtomicWaker};
+use raft_kv_common::bounds::Bound;
 use tokio::task::JoinHandle;
 
 use super::{DATA, END_STREAM, HEADERS, Head, RESET};
-use crate::{
-    bounds::Bound,
-    ingress::{connection::MAX_LOCAL_RESETS, limits::pressure::Share},
-};
+use crate::ingress::{connection::MAX_LOCAL_RESETS, limits::pressure::Share};
 
 /// A smaller change of the limit is not announced, unless it is a quarter of the share.
 const STEP: usize = 32;

@@ -10,10 +10,11 @@ use std::{
 
 use parking_lot::Mutex;
 use prometheus::{IntCounterVec, register_int_counter_vec};
+use raft_kv_common::bounds::Bound;
 use raft_kv_proto::TokenBucket;
+use raft_kv_service::ServiceError;
 
 use super::Quota;
-use crate::{bounds::Bound, service::ServiceError};
 
 /// The metric's label for all addresses, and for all users with the default limits.
 pub(super) const ANY_ADDRESS: &str = "(address)";

@@ -15,6 +15,7 @@ use std::{
 
 use axum::response::Response;
 use parking_lot::Mutex;
+use raft_kv_service::ServiceError;
 use tokio::time::sleep;
 
 use super::{
@@ -22,7 +23,6 @@ use super::{
     account::{Account, Place},
     table::Accounts,
 };
-use crate::service::ServiceError;
 
 /// Time for a connection to identify its caller. A health probe finishes sooner.
 const GRACE: Duration = Duration::from_secs(3);

@@ -9,12 +9,13 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use raft_kv_common::bounds::Bound;
+use raft_kv_service::ServiceError;
 
 use super::{
     CallerLimits, Charge, Quota,
     account::{ANY_ADDRESS, ANY_USER, Account},
 };
-use crate::{bounds::Bound, service::ServiceError};
 
 /// Addresses that have an account of their own at once, and as many users: four times the default of
 /// `max-connections`.

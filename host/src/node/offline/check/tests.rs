@@ -1,15 +1,13 @@
 //! Damage that takes a write to the database; the tests of the program make all other kinds.
 
+use raft_kv_storage::{ApplyState, ShardDescriptor, Slot, SlotRange, StorageOptions, WriteSet};
 use raft_lite::{
     Durability, EngineLogStore, EngineOptions, GroupId, HardState, INITIAL_POSITION, Index,
     LogChange, LogEntry, LogWrite, Membership, ReplicaId, Term,
 };
 
 use super::*;
-use crate::{
-    node::identity::DataFolder,
-    storage::{ApplyState, ShardDescriptor, Slot, SlotRange, StorageOptions, WriteSet},
-};
+use crate::node::identity::DataFolder;
 
 fn record(group: u64, start: u32, end: u32) -> ShardRecord {
     let shard = ShardDescriptor {

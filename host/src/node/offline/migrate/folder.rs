@@ -8,16 +8,13 @@ use std::{
 };
 
 use raft_kv_backup::PartWriter;
-use raft_kv_topology::MAX_KEYSPACE_SLOTS;
+use raft_kv_storage::{SlotRange, Storage};
+use raft_kv_topology::{MAX_KEYSPACE_SLOTS, meta::FeatureLevel};
 use serde::Deserialize;
 use tempfile::TempDir;
 
 use super::{super::Logs, OfflineError, refuse};
-use crate::{
-    meta::FeatureLevel,
-    node::identity::{self, IDENTITY_FILE, IdentityError, MIGRATED_FORMAT},
-    storage::{SlotRange, Storage},
-};
+use crate::node::identity::{self, IDENTITY_FILE, IdentityError, MIGRATED_FORMAT};
 
 #[derive(Deserialize)]
 pub(super) struct Identity {

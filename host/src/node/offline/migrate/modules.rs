@@ -7,12 +7,10 @@ use std::{
 };
 
 use raft_kv_proto::v1::PluginInfo;
+use raft_kv_sandbox::{ModuleHash, check_module};
+use raft_kv_storage::PluginId;
 
 use super::{OfflineError, folder::Folder, refuse, shards::Replica};
-use crate::{
-    storage::PluginId,
-    wasm::{ModuleHash, check_module},
-};
 
 /// Returns each module's name and file: all that shards run, and the others that a node accepts.
 pub(super) fn find(

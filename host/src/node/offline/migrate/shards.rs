@@ -6,16 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
+use raft_kv_storage::{
+    ApplyState, Phase, ShardDescriptor, ShardRecord, Slot, SlotRange, overlap, without,
+};
+use raft_kv_topology::meta::META_GROUP;
 use raft_lite::{EntryKind, GroupId, LogPosition, LogStore};
 
 use super::{
     OfflineError,
     folder::{Folder, damage_in},
     refuse, slots_text,
-};
-use crate::{
-    meta::META_GROUP,
-    storage::{ApplyState, Phase, ShardDescriptor, ShardRecord, Slot, SlotRange, overlap, without},
 };
 
 const SETTLE: &str = "start the cluster with its own release and without clients, wait until all shards \

@@ -11,14 +11,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_kv_topology::{Keyspace, KeyspaceId};
+use raft_kv_storage::{Allowance, ShardDescriptor, overlap};
+use raft_kv_topology::{
+    Keyspace, KeyspaceId,
+    meta::{FeatureLevel, KeyspaceEntry, KeyspaceState, MetaState},
+};
 
 use super::{IDS_SKIPPED, Plan};
-use crate::{
-    meta::{FeatureLevel, KeyspaceEntry, KeyspaceState, MetaState},
-    node::offline::survivor::Survivor,
-    storage::{Allowance, ShardDescriptor, overlap},
-};
+use crate::node::offline::survivor::Survivor;
 
 pub(super) type Keyspaces = BTreeMap<KeyspaceId, Keyspace>;
 

@@ -2,13 +2,11 @@
 
 mod keyspaces;
 
+use raft_kv_storage::{BackupId, Frozen, MergeId};
 use raft_lite::Index;
 
 use super::*;
-use crate::{
-    node::offline::{Recovery, survivor::Encoded},
-    storage::{BackupId, Frozen, MergeId},
-};
+use crate::node::offline::{Recovery, survivor::Encoded};
 
 const SLOTS: u32 = 8;
 

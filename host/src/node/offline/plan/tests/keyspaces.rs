@@ -1,13 +1,15 @@
 //! Plans for survivors that disagree on the keyspaces.
 
-use raft_kv_topology::Keyspace;
+use raft_kv_topology::{
+    Keyspace,
+    meta::{
+        KeyspaceEntry,
+        KeyspaceState::{self, Creating, Deleting, Serving},
+        Quota,
+    },
+};
 
 use super::*;
-use crate::meta::{
-    KeyspaceEntry,
-    KeyspaceState::{self, Creating, Deleting, Serving},
-    Quota,
-};
 
 /// The shard of a keyspace of four slots. Its group has the keyspace's id.
 fn tenant(id: u64, name: &str, first: u32) -> ShardDescriptor {

@@ -1,0 +1,336 @@
+//! Keyspaces: the defaults and checks of a new one, quotas, and views.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use prost::Message;
+use raft_kv_engine::limits_of;
+use raft_kv_proto::{
+    FeatureLevel,
+    keyspace::{RestoreMark, check_keyspace_name},
+    v1::ReplicaReport,
+};
+use raft_kv_storage::{ShardDescriptor, node_number, normalized, without};
+use raft_kv_topology::{
+    EventMode, KeyspaceId,
+    meta::{Change, CreateKeyspaceRequest, KeyspaceEntry, MetaState, Request, SetQuota},
+};
+use raft_lite::{GroupId, NodeId};
+use tokio::time::timeout;
+
+use super::{
+    AdminFront, KeyspaceDetails, KeyspaceView, ShardDetails, cluster::PluginConfig, lacking,
+    leftovers, status::Slots,
+};
+use crate::{ServiceError, meta_client::AdminCall, plugins::Shipped};
+
+const DEFAULT_PLUGIN_NAME: &str = "kv";
+/// Leaves a keyspace room to split, and the cluster room for about 4,000 keyspaces.
+const DEFAULT_SLOTS: u32 = 16;
+pub(super) const CATCH_UP_WITHIN: Duration = Duration::from_secs(2);
+/// A parked timer fails once a day, so an older fault is over.
+const WAKE_FAULT_MS: u64 = 25 * 3_600_000;
+
+/// The reports of each shard's replicas.
+type Reports = BTreeMap<GroupId, Vec<(NodeId, ReplicaReport)>>;
+
+/// A merge freezes a shard for a moment, and requests wait for it.
+fn cannot_serve(shard: &ShardDetails) -> bool {
+    shard.state == "no_leader" || (shard.state == "frozen" && shard.operation.is_none())
+}
+
+/// Whether a keyspace's `bytes` and its metric are the size of its files, which is current however large it is.
+pub(super) fn is_sized_by_files(keyspace: KeyspaceId, max_bytes: u64) -> bool {
+    keyspace == KeyspaceId::DEFAULT && max_bytes == 0
+}
+
+pub(super) fn check_name(name: &str) -> Result<(), ServiceError> {
+    check_keyspace_name(name)
+        .map_err(|message| ServiceError::invalid("keyspace", "a keyspace's name", &message))
+}
+
+impl AdminFront {
+    /// Fills in a creation's defaults and nodes, and makes sure that its plugin is known, starts, and
+    /// accepts the configuration.
+    pub(super) async fn prepare_keyspace(
+        &self,
+        call: &AdminCall<'_>,
+        creation: &mut CreateKeyspaceRequest,
+    ) -> Result<(), ServiceError> {
+        check_name(&creation.name)?;
+        if self.routing.keyspace_named(&creation.name).is_none() {
+            self.wait_for_nodes().await;
+        }
+        let asked = creation.clone();
+        let shipped = match self.complete(creation).await {
+            Ok(shipped) => shipped,
+            // The refusal may be due to a stale copy of meta.
+            Err(_) => {
+                self.catch_up_briefly().await;
+                *creation = asked;
+                self.complete(creation).await?
+            }
+        };
+        let CreateKeyspaceRequest { plugin, version, allowance, config, .. } = &*creation;
+        let config = Some(config.clone());
+        match shipped {
+            Some(shipped) => self.upload_once(call, shipped, Some(*allowance), config).await,
+            None => self.plugins.check_limits(plugin, version, *allowance, config).await,
+        }
+    }
+
+    /// The warning for a creation that gets a later patch of its plugin than it names.
+    pub fn version_warning(&self, plugin: &str, version: &str) -> Option<String> {
+        let plugin = if plugin.is_empty() { DEFAULT_PLUGIN_NAME } else { plugin };
+        let later = self.plugins.later_patch(plugin, version)?;
+        Some(format!(
+            "{plugin} {version} is not uploaded, so the keyspace runs the later patch {later}"
+        ))
+    }
+
+    /// The warning for a creation that names no version, and gets one that no other keyspace runs. An upload
+    /// stays the highest version after its activation was refused or rolled back.
+    pub fn unused_version_warning(&self, keyspace: &str, plugin: &str) -> Option<String> {
+        let plugin = if plugin.is_empty() { DEFAULT_PLUGIN_NAME } else { plugin };
+        let copy = self.meta.copy().clone();
+        // A retry finds the keyspace, with the version that was the highest then.
+        let own = copy.keyspace_named(keyspace).ok();
+        let highest = match &own {
+            Some(own) => copy.plugins.get(&own.plugin)?.description.version.clone(),
+            None => self.plugins.resolve_version(plugin, "").ok()?,
+        };
+        copy.plugin_named(plugin, &highest).ok()?;
+        let own = own.map(|own| own.keyspace.id);
+        let others = copy.user_shards().filter(|shard| Some(shard.keyspace.id) != own);
+        let running = others.filter_map(|shard| copy.plugins.get(&shard.plugin));
+        let running = running.map(|entry| &entry.description).filter(|one| one.name == plugin);
+        let versions: BTreeSet<&str> = running.map(|one| one.version.as_str()).collect();
+        (!versions.is_empty() && !versions.contains(highest.as_str())).then(|| {
+            format!(
+                "the keyspace gets {plugin} {highest}, the highest version, while the others run {}: \
+                 if {highest} was refused or rolled back, activate another version here and name \
+                 one for new keyspaces",
+                Vec::from_iter(versions).join(", ")
+            )
+        })
+    }
+
+    /// Completes and checks a creation. Returns its plugin if that has yet to be uploaded.
+    async fn complete(
+        &self,
+        creation: &mut CreateKeyspaceRequest,
+    ) -> Result<Option<&'static Shipped>, ServiceError> {
+        if creation.plugin.is_empty() {
+            DEFAULT_PLUGIN_NAME.clone_into(&mut creation.plugin);
+        }
+        creation.version = self.plugins.resolve_version(&creation.plugin, &creation.version)?;
+        creation.shards = creation.shards.max(1);
+        if creation.slots == 0 {
+            let declared = self.plugins.declared(&creation.plugin, &creation.version).await?;
+            creation.slots = declared.slots.unwrap_or(DEFAULT_SLOTS).max(creation.shards);
+        }
+        creation.nodes = self
+            .with_absent_voter(self.nodes_of_keyspace(&creation.plugin, &creation.version).await?);
+        let shipped = self.plugins.shipped_only(&creation.plugin, &creation.version);
+        self.rehearse(Request::CreateKeyspace(creation.clone()), shipped)?;
+        Ok(shipped)
+    }
+
+    /// Brings the copy of meta up to date if meta answers. Views have to work without it.
+    pub(super) async fn catch_up_briefly(&self) {
+        if self.meta.level() >= FeatureLevel::PLATFORM {
+            let _ = timeout(CATCH_UP_WITHIN, self.meta_client.catch_up_with_meta()).await;
+        }
+    }
+
+    /// Brings the copy of meta up to date, so that later views have every keyspace that exists now.
+    ///
+    /// # Errors
+    /// If meta does not answer.
+    pub async fn confirm_keyspaces(&self) -> Result<(), ServiceError> {
+        match self.meta.level() >= FeatureLevel::PLATFORM {
+            true => self.meta_client.catch_up_with_meta().await,
+            false => Ok(()),
+        }
+    }
+
+    /// Changes the settings that are given; 0 lifts a quota.
+    ///
+    /// # Errors
+    /// If there is no such keyspace, nothing is given, or the feature level is below 3.
+    pub async fn set_quota(
+        &self,
+        name: &str,
+        max_rate: Option<u64>,
+        max_bytes: Option<u64>,
+        events: Option<EventMode>,
+    ) -> Result<(), ServiceError> {
+        let events = events.map(|mode| mode as u32);
+        let quota = SetQuota { keyspace: 0, max_rate, max_bytes, events };
+        let call =
+            AdminCall::new(&self.meta_client, "quota", &[name.as_bytes(), &quota.encode_to_vec()]);
+        let checked = async {
+            check_name(name)?;
+            if quota == SetQuota::default() {
+                let message = "nothing is given: set max_rate, max_bytes (0 is no limit) or events";
+                return Err(ServiceError::invalid("max_rate", "at least one setting", message));
+            }
+            self.meta_client.catch_up_with_meta().await?;
+            let feature = events.map_or("a quota", |_| "the setting events");
+            self.meta.level().require(FeatureLevel::PLATFORM, feature)?;
+            let entry = self.meta.copy().keyspace_named(name)?;
+            let max_rate = max_rate.map(|asked| match RestoreMark::split(asked) {
+                (Some(RestoreMark::Lifted), rate) => rate,
+                (None, rate) if RestoreMark::closes(entry.quota.max_rate) => {
+                    RestoreMark::Closed.on(rate)
+                }
+                _ => asked,
+            });
+            Ok(Change::SetQuota(SetQuota { keyspace: entry.keyspace.id.0, max_rate, ..quota }))
+        };
+        call.apply(checked.await).await?;
+        Ok(())
+    }
+
+    /// All keyspaces, in the order of their ids. Asks all nodes: not for a hot path.
+    pub async fn all_keyspace_details(&self) -> Vec<KeyspaceDetails> {
+        let (reports, ()) = tokio::join!(self.reported_shards(), self.catch_up_briefly());
+        let copy = self.meta.copy().clone();
+        let mut shards: BTreeMap<KeyspaceId, Vec<&ShardDescriptor>> = BTreeMap::new();
+        for shard in copy.user_shards() {
+            shards.entry(shard.keyspace.id).or_default().push(shard);
+        }
+        let view = |entry: KeyspaceEntry| {
+            let own = shards.remove(&entry.keyspace.id).unwrap_or_default();
+            self.view_of(&copy, entry, &own, &reports)
+        };
+        copy.all_keyspaces().map(view).collect()
+    }
+
+    /// One of [`Self::all_keyspace_details`].
+    ///
+    /// # Errors
+    /// If there is no such keyspace.
+    pub async fn keyspace_details(&self, name: &str) -> Result<KeyspaceDetails, ServiceError> {
+        check_name(name)?;
+        let (reports, ()) = tokio::join!(self.reported_shards(), self.catch_up_briefly());
+        let copy = self.meta.copy().clone();
+        let entry = copy.keyspace_named(name)?;
+        let shards: Vec<&ShardDescriptor> = copy.shards_of(entry.keyspace.id).collect();
+        Ok(self.view_of(&copy, entry, &shards, &reports))
+    }
+
+    /// [`Self::all_keyspace_details`] with fewer fields.
+    pub async fn keyspace_views(&self) -> Vec<KeyspaceView> {
+        self.all_keyspace_details().await.into_iter().map(Into::into).collect()
+    }
+
+    /// [`Self::keyspace_details`] with fewer fields.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn keyspace_view(&self, name: &str) -> Result<KeyspaceView, ServiceError> {
+        self.keyspace_details(name).await.map(Into::into)
+    }
+
+    async fn reported_shards(&self) -> Reports {
+        let mut shards = Reports::new();
+        for (node, report) in self.agent.reports().await {
+            for replica in report.replicas {
+                let Ok(shard) = ShardDescriptor::decode(&replica.record) else { continue };
+                shards.entry(shard.group).or_default().push((node_number(&node), replica));
+            }
+        }
+        shards
+    }
+
+    fn view_of(
+        &self,
+        copy: &MetaState,
+        mut entry: KeyspaceEntry,
+        shards: &[&ShardDescriptor],
+        reports: &Reports,
+    ) -> KeyspaceDetails {
+        let running: BTreeSet<_> = shards.iter().map(|shard| shard.plugin).collect();
+        // The row follows an activation only if that succeeds.
+        if let Some(shard) = shards.first().filter(|_| !running.contains(&entry.plugin)) {
+            (entry.plugin, entry.allowance) = (shard.plugin, shard.allowance);
+            entry.config = shard.config.clone();
+        }
+        let replicas = |group: GroupId| reports.get(&group).map(Vec::as_slice).unwrap_or_default();
+        let views = Vec::from_iter(
+            shards.iter().map(|shard| self.shard_view(copy, shard, replicas(shard.group))),
+        );
+        let data_bytes: u64 =
+            views.iter().map(|shard| shard.data_bytes.unwrap_or(shard.bytes)).sum();
+        let unavailable = views.iter().filter(|shard| cannot_serve(shard));
+        let wake_faults = shards.iter().filter_map(|shard| {
+            let ages = replicas(shard.group).iter().filter_map(|(_, one)| one.wake_fault_age_ms);
+            Some((shard.name.as_str(), ages.min()?))
+        });
+        let closed =
+            RestoreMark::closes(entry.quota.max_rate).then(|| RestoreMark::WARNING.to_owned());
+        let (keyspace, limits) = (entry.keyspace, limits_of(entry.allowance));
+        let owned = normalized(shards.iter().flat_map(|shard| shard.slots.iter().copied()));
+        KeyspaceDetails {
+            keyspace: entry.name,
+            id: keyspace.id.0,
+            state: entry.state.name(),
+            slots: keyspace.slots,
+            unowned_slots: Slots::within(keyspace, &without(&[keyspace.range()], &owned)),
+            shards: shards.iter().map(|shard| shard.name.clone()).collect(),
+            plugin: self.plugin_of(copy, &entry.plugin),
+            config: PluginConfig(entry.config),
+            fuel: limits.fuel_per_command,
+            memory_bytes: limits.memory_bytes as u64,
+            bytes: match is_sized_by_files(keyspace.id, entry.quota.max_bytes) {
+                true => views.iter().map(|shard| shard.bytes).sum(),
+                false => data_bytes,
+            },
+            data_bytes: Some(data_bytes),
+            max_rate: RestoreMark::split(entry.quota.max_rate).1,
+            max_bytes: entry.quota.max_bytes,
+            full: entry.is_full,
+            events: entry.events.name(),
+            running: running.iter().map(|id| self.plugin_of(copy, id)).collect(),
+            warnings: closed
+                .into_iter()
+                .chain(wake_warning(wake_faults))
+                .chain(lacking::warnings(copy, shards.iter().map(|it| (*it, replicas(it.group)))))
+                .chain(leftovers::warnings(copy, keyspace.id))
+                .collect(),
+            unavailable_shards: unavailable.map(|shard| shard.shard_id.clone()).collect(),
+        }
+    }
+}
+
+/// `faults` has the shards whose wakes have failed, each with the age of its last fault.
+fn wake_warning<'a>(faults: impl IntoIterator<Item = (&'a str, u64)>) -> Option<String> {
+    let recent = faults.into_iter().filter(|(_, age_ms)| *age_ms < WAKE_FAULT_MS);
+    let (shards, ages_ms): (Vec<_>, Vec<_>) = recent.unzip();
+    let when = match ages_ms.iter().min()? / 60_000 {
+        0 => "within the last minute".to_owned(),
+        minutes @ 1..120 => format!("{minutes} min ago"),
+        minutes => format!("{} h ago", minutes / 60),
+    };
+    Some(format!(
+        "a timer or a gradual step has failed on {}, most recently {when}, and may be stuck: see \
+         `raft-kv-client plugin logs` and `timer list`",
+        shards.join(", ")
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_warning_of_a_failed_timer_is_dated_and_outlasts_the_pause_of_a_parked_one() {
+        const HOUR_MS: u64 = 3_600_000;
+        let warning = wake_warning([("a", 24 * HOUR_MS), ("b", 26 * HOUR_MS), ("c", 180_000)]);
+        assert!(warning.unwrap().contains("on a, c, most recently 3 min ago"));
+        assert_eq!(wake_warning([("b", 26 * HOUR_MS)]), None);
+    }
+}

@@ -1,0 +1,263 @@
+//! Accounts for the memory of unsent responses.
+//!
+//! A response can be a thousand times larger than its request, and is held until the client reads
+//! it. The accounting is tied to the buffer: dropping the last reference releases its budget.
+
+use std::{
+    cell::RefCell,
+    mem,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Instant,
+};
+
+use bytes::Bytes;
+use raft_kv_common::bounds::Bound;
+use tokio::{sync::Notify, time::timeout_at};
+
+use crate::ServiceError;
+
+/// Shorter answers are not counted: requests under way are bounded otherwise.
+pub(crate) const COUNTED_BYTES: usize = 4 << 10;
+/// A read is large once its answers come to this. Its short answers are counted too.
+pub(crate) const LARGE_READ_BYTES: usize = 256 << 10;
+/// This far beyond the limit, smaller reads are still answered: twice the largest reservation.
+const SMALL_READS_BEYOND_BYTES: usize = 32 << 20;
+/// This far beyond the limit, commands are refused even if their answers are usually short.
+const CLOSED_BEYOND_BYTES: usize = 128 << 20;
+/// This far beyond the limit, long answers of applied commands are dropped. The distance between the
+/// two is for commands that are in a log already.
+const CEILING_BEYOND_BYTES: usize = 384 << 20;
+
+thread_local! {
+    /// The shares that were dropped within [`Answers::keep_room_during`]; none outside it.
+    static KEPT: RefCell<Option<Vec<Share>>> = const { RefCell::new(None) };
+}
+
+/// The answers that a node holds.
+#[derive(Clone)]
+pub struct Answers(Arc<Inner>);
+
+struct Inner {
+    held: AtomicUsize,
+    limit: usize,
+    freed: Notify,
+}
+
+/// Bytes that are counted until this is dropped.
+pub struct Share {
+    bytes: usize,
+    answers: Answers,
+}
+
+/// An answer, or a part of one, and its share.
+struct Held {
+    bytes: Bytes,
+    _share: Share,
+}
+
+impl Answers {
+    /// `limit` is the budget in bytes.
+    pub fn new(limit: usize) -> Self {
+        Answers(Arc::new(Inner { held: AtomicUsize::new(0), limit, freed: Notify::new() }))
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.held.load(Relaxed)
+    }
+
+    /// Whether the budget rejects a response of this size.
+    fn lack_room(&self, bytes: usize) -> bool {
+        bytes >= COUNTED_BYTES && self.bytes() >= self.0.limit
+    }
+
+    /// Whether there is room for the answers of a read, of which this many bytes count.
+    pub(crate) fn admit_read(&self, bytes: usize) -> bool {
+        !self.lack_room(bytes)
+            || (bytes < LARGE_READ_BYTES && self.excess_bytes() < SMALL_READS_BEYOND_BYTES)
+    }
+
+    /// Whether to admit a command with a variable-length response that is usually `usual_bytes`
+    /// long.
+    pub(crate) fn admit(&self, usual_bytes: usize) -> bool {
+        !self.lack_room(usual_bytes) && self.excess_bytes() < CLOSED_BEYOND_BYTES
+    }
+
+    /// Whether an answer of this length has to be dropped, though its command was applied.
+    pub(crate) fn overflow(&self, bytes: usize) -> bool {
+        bytes >= COUNTED_BYTES && self.excess_bytes() >= CEILING_BEYOND_BYTES
+    }
+
+    fn excess_bytes(&self) -> usize {
+        self.bytes().saturating_sub(self.0.limit)
+    }
+
+    /// Reserves room for answers that are not made yet, unless they are short.
+    pub(crate) fn reserve(&self, bytes: usize) -> Option<Share> {
+        (bytes >= COUNTED_BYTES).then(|| self.share(bytes))
+    }
+
+    /// Whether they take up half of the room or more.
+    pub fn are_many(&self) -> bool {
+        self.bytes() >= self.0.limit / 2
+    }
+
+    /// Counts an answer for as long as any part of it is held, whether there is room or not.
+    pub fn hold(&self, bytes: Bytes) -> Bytes {
+        if bytes.len() < COUNTED_BYTES {
+            return bytes;
+        }
+        self.hold_any(bytes)
+    }
+
+    /// [`Answers::hold`] for one of many answers, which is counted however short it is.
+    pub(crate) fn hold_any(&self, bytes: Bytes) -> Bytes {
+        let share = self.share(bytes.len());
+        Bytes::from_owner(Held { bytes, _share: share })
+    }
+
+    /// Counts `bytes` against the budget until the share is dropped.
+    pub fn share(&self, bytes: usize) -> Share {
+        self.0.held.fetch_add(bytes, Relaxed);
+        Share { bytes, answers: self.clone() }
+    }
+
+    /// Runs `copy`, which drops answers before it can count their copies. Their room is given back only at
+    /// its end, so that no waiting read takes it in between.
+    pub fn keep_room_during<T>(copy: impl FnOnce() -> T) -> T {
+        struct Restore(Option<Vec<Share>>);
+        impl Drop for Restore {
+            fn drop(&mut self) {
+                drop(KEPT.replace(self.0.take()));
+            }
+        }
+        let _restore = Restore(KEPT.replace(Some(Vec::new())));
+        copy()
+    }
+
+    /// Waits for free budget. The caller must hold no responses, because others may wait for those.
+    pub(crate) async fn room(&self, deadline: Instant) -> Result<(), ServiceError> {
+        let room = async {
+            loop {
+                let freed = self.0.freed.notified();
+                if self.bytes() < self.0.limit {
+                    return;
+                }
+                freed.await;
+            }
+        };
+        let late = |_| ServiceError::of_bound(Bound::AnswerBytes);
+        timeout_at(deadline.into(), room).await.map_err(late)
+    }
+}
+
+impl Share {
+    /// Resizes the share.
+    pub fn set(&mut self, bytes: usize) {
+        // Take the new share before releasing the old, so that no budget appears free in between.
+        *self = self.answers.share(bytes);
+    }
+}
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        // The thread-local is destroyed only at thread exit, outside any copy.
+        let _ = KEPT.try_with(|kept| {
+            if let Some(kept) = &mut *kept.borrow_mut() {
+                kept.push(Share {
+                    bytes: mem::take(&mut self.bytes),
+                    answers: self.answers.clone(),
+                });
+            }
+        });
+        let Answers(inner) = &self.answers;
+        let before = inner.held.fetch_sub(self.bytes, Relaxed);
+        if before >= inner.limit && before - self.bytes < inner.limit {
+            inner.freed.notify_waiters();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_answer_is_counted_until_its_last_part_is_dropped() {
+        let answers = Answers::new(10_000);
+        let large = Bytes::from(vec![1; 10_000]);
+        let held = answers.hold(large.clone());
+        let part = held.slice(5_000..5_001);
+        drop(held);
+        assert_eq!(answers.bytes(), 10_000);
+        assert!(answers.lack_room(large.len()));
+        assert!(!answers.lack_room(part.len()), "short ones need none");
+        let room = answers.room(Instant::now() + Duration::from_secs(60));
+        tokio::pin!(room);
+        assert!(room.as_mut().now_or_never().is_none());
+        drop(part);
+        assert!(room.now_or_never().is_some());
+        assert_eq!(answers.bytes(), 0);
+    }
+
+    #[test]
+    fn no_room_opens_between_an_answer_and_its_copy() {
+        let answers = Answers::new(10_000);
+        let answer = answers.hold(vec![1; 10_000].into());
+        let copy = Answers::keep_room_during(|| {
+            let copy = Bytes::copy_from_slice(&answer);
+            drop(answer);
+            assert_eq!(answers.bytes(), 10_000);
+            answers.hold(copy)
+        });
+        assert_eq!(answers.bytes(), 10_000);
+        drop(copy);
+        assert_eq!(answers.bytes(), 0);
+    }
+
+    #[test]
+    fn short_answers_stay_as_they_are() {
+        let answers = Answers::new(1);
+        let short = Bytes::from_static(b"short");
+        assert_eq!(answers.hold(short.clone()).as_ptr(), short.as_ptr());
+        assert_eq!(answers.bytes(), 0);
+    }
+
+    #[test]
+    fn commands_are_refused_long_before_their_answers_are_dropped() {
+        let long = 1 << 20;
+        let answers = Answers::new(long);
+        let state = || (answers.admit(long), answers.admit(8), answers.overflow(long));
+        assert_eq!(state(), (true, true, false));
+        let _reserved = answers.reserve(long);
+        assert_eq!(state(), (false, true, false));
+        let mut excess = answers.share(CLOSED_BEYOND_BYTES);
+        assert_eq!(state(), (false, false, false));
+        excess.set(CEILING_BEYOND_BYTES);
+        assert_eq!(state(), (false, false, true));
+        assert!(!answers.overflow(8));
+    }
+
+    #[test]
+    fn small_reads_go_on_while_reservations_take_up_the_room() {
+        let answers = Answers::new(1 << 20);
+        let admitted = || [8, 100_000, LARGE_READ_BYTES].map(|bytes| answers.admit_read(bytes));
+        assert_eq!(admitted(), [true, true, true]);
+        let _reserved = answers.reserve(16 << 20);
+        assert_eq!(admitted(), [true, true, false]);
+        let _unread = answers.share(SMALL_READS_BEYOND_BYTES);
+        assert_eq!(admitted(), [true, false, false]);
+    }
+}

@@ -1,0 +1,57 @@
+//! Cancels a workflow run. With force its waiting requests end too, so that none is attempted afterwards.
+
+use raft_kv_proto::{
+    FeatureLevel,
+    v1::{OutboxRequest, RunId},
+};
+use serde::Deserialize;
+
+use super::{NodeAgent, OutboxAction, WAITING, filter::OfRun, request::search_of, search::Place};
+use crate::{CallOptions, ObjectFront, ServiceError, WriteOptions};
+
+#[derive(Deserialize)]
+struct Times {
+    started_ms: u64,
+    ended_ms: Option<u64>,
+}
+
+impl NodeAgent {
+    /// [`ObjectFront::cancel_run`], and with `force` the end of the run's waiting requests.
+    ///
+    /// # Errors
+    /// The run may have ended all the same. A repeat ends its requests.
+    pub async fn cancel_run(
+        &self,
+        objects: &ObjectFront,
+        (id, force): (&RunId, bool),
+        options: WriteOptions,
+    ) -> Result<(), ServiceError> {
+        let object_type = objects.cancel_run_of(id, force, options).await?;
+        if !force || self.meta.level() < FeatureLevel::SAFETY {
+            return Ok(());
+        }
+        let options = CallOptions { caller: None, is_exempt: true, ..options.call };
+        let run = objects.run(id, options).await.ok();
+        let times = run.and_then(|run| serde_json::from_str::<Times>(&run.json).ok());
+        let before_ms = times.map_or(u64::MAX, |it| it.ended_ms.map_or(it.started_ms, |ms| ms + 1));
+        let keyspace = self.routing.table().keyspace(options.keyspace)?.keyspace;
+        let slot = keyspace.relative(keyspace.slot_of(id.key.as_bytes()));
+        let mut asked = OutboxRequest::default();
+        (asked.state, asked.all) = (WAITING.to_owned(), true);
+        loop {
+            let mut search = search_of(OutboxAction::Drop, &asked, keyspace.slots)?;
+            if asked.cursor.is_empty() {
+                search.from = Place::at(slot);
+            }
+            search.end_slot = slot + 1;
+            search.filter.sender = id.key.clone().into();
+            let (object_type, name) = (object_type.clone(), id.name.clone());
+            search.filter.run =
+                Some(OfRun { object_type, name, requests_before_ms: Some(before_ms) });
+            asked.cursor = self.act_on(OutboxAction::Drop, search, &asked, options).await?.cursor;
+            if asked.cursor.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+}

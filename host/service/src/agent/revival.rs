@@ -1,0 +1,58 @@
+//! Has a shard's nodes compile an idle plugin version before its trial, so that no replica stalls at the switch.
+
+use std::time::Duration;
+
+use raft_kv_controller::{ANSWER_WITHIN, Call};
+use raft_kv_proto::v1::{MoveAnswer, OrderResponse, TrySwitchOrder, order::Kind};
+use raft_kv_storage::{PluginId, node_number};
+use raft_lite::{GroupId, RequestError};
+
+use super::{NodeAgent, control::order_all};
+use crate::plugins::kept_compiled;
+
+/// A trial for this group only has the plugin compiled, and `move` answers whether that is done. A node of release
+/// 0.2.0 refuses it, and has all versions compiled.
+const NO_GROUP: u64 = u64::MAX;
+/// A node holds a trial up for no longer, since its disk may hang.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// The caller repeats a trial at once.
+const PAUSE: Duration = Duration::from_millis(100);
+
+impl NodeAgent {
+    /// Carries out a trial, unless a node is still compiling its plugin.
+    pub(super) async fn revive_and_try(
+        &self,
+        order: TrySwitchOrder,
+    ) -> Result<OrderResponse, RequestError> {
+        if let Ok(plugin) = PluginId::try_from(order.plugin.as_ref()) {
+            if order.group == NO_GROUP {
+                let done = self.machine.plugins().revive(&plugin).is_none_or(|it| it >= PATIENCE);
+                let answer = MoveAnswer { done, message: String::new() };
+                return Ok(OrderResponse { r#move: Some(answer), ..OrderResponse::default() });
+            }
+            let nodes = self.nodes_compiling(GroupId(order.group), plugin).await.join(", ");
+            if !nodes.is_empty() {
+                tokio::time::sleep(PAUSE).await;
+                let reason =
+                    format!("this version was idle, and is still being compiled on {nodes}");
+                return Err(RequestError::Unavailable(reason));
+            }
+        }
+        self.try_switch_here(order).await
+    }
+
+    async fn nodes_compiling(&self, group: GroupId, plugin: PluginId) -> Vec<String> {
+        let copy = self.meta.copy().clone();
+        let is_idle = kept_compiled(&copy).all(|kept| kept != plugin);
+        let Some(shard) = copy.shards.get(&group).filter(|_| is_idle) else { return Vec::new() };
+        let mut nodes = Vec::from_iter(shard.nodes.values().cloned());
+        nodes.retain(|node| copy.has_plugin(node, &plugin) && self.routing.is_reachable(node));
+        let plugin = plugin.to_vec().into();
+        let kind =
+            Kind::TrySwitch(TrySwitchOrder { group: NO_GROUP, plugin, ..Default::default() });
+        let call = |node: &String| Call::Order { node: node_number(node), kind: kind.clone() };
+        let calls = nodes.iter().map(call).collect();
+        let answers = nodes.into_iter().zip(order_all(self, calls, ANSWER_WITHIN).await);
+        answers.filter_map(|(node, answer)| (!answer.ok()?.r#move?.done).then_some(node)).collect()
+    }
+}

@@ -1,0 +1,156 @@
+//! Lists of objects: each slot gives its first keys, and a page ends where a slot may have more.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raft_kv_common::bounds::Bound;
+use raft_kv_storage::Slot;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::{ObjectFront, text, types};
+use crate::{CallOptions, Consistency, Reply, ServiceError, admission::check_length};
+
+/// The slots that are asked together, which bounds their answers.
+const SLOTS_AT_ONCE: usize = 64;
+/// The bytes of keys in a page, unless a single one has more.
+const PAGE_BYTES: usize = 1 << 20;
+
+/// The keys to list.
+pub struct ListRequest<'a> {
+    /// Only keys that begin with this.
+    pub prefix: &'a [u8],
+    /// Only keys after this one.
+    pub after: &'a [u8],
+    /// The most keys.
+    pub limit: Option<u64>,
+    /// How fresh the list must be.
+    pub consistency: Consistency,
+}
+
+/// Keys in order. It is also the form of a slot's answer.
+#[derive(Default, Deserialize)]
+pub struct KeyPage {
+    pub keys: BTreeSet<String>,
+    /// Whether there may be keys after the last.
+    pub more: bool,
+}
+
+impl KeyPage {
+    /// Merges another page, and keeps only the leading keys that are known to have no gaps.
+    fn merge(&mut self, mut other: KeyPage, limit: usize) {
+        if other.keys.is_empty() {
+            return;
+        }
+        let ends = [&*self, &other].map(|page| page.keys.last().filter(|_| page.more));
+        let end = ends.into_iter().flatten().min().cloned();
+        self.keys.append(&mut other.keys);
+        let (all, mut count, mut bytes) = (self.keys.len(), 0, 0);
+        self.keys.retain(|key| {
+            let fits = count < limit && bytes < PAGE_BYTES;
+            (count, bytes) = (count + 1, bytes + key.len());
+            fits && end.as_ref().is_none_or(|end| key <= end)
+        });
+        self.more = end.is_some() || self.keys.len() < all;
+    }
+}
+
+impl ObjectFront {
+    /// A page of the main type's objects. It is no snapshot: a key that exists throughout is listed once.
+    pub async fn list(
+        &self,
+        request: ListRequest<'_>,
+        options: CallOptions,
+    ) -> Result<KeyPage, ServiceError> {
+        self.list_of(None, request, options).await
+    }
+
+    /// The same for any type. A shard whose module lacks the type lists nothing.
+    pub async fn list_of(
+        &self,
+        object_type: Option<&str>,
+        request: ListRequest<'_>,
+        options: CallOptions,
+    ) -> Result<KeyPage, ServiceError> {
+        let admission = &self.router.admission;
+        for (field, key) in [("prefix", request.prefix), ("cursor", request.after)] {
+            check_length(field, key.len(), admission.limits.key_bytes, Bound::KeyBytes)?;
+        }
+        let (prefix, after) = (text("prefix", request.prefix)?, text("cursor", request.after)?);
+        let limit = self.page_limit(request.limit)?;
+        let options = CallOptions { deadline: Some(admission.deadline(options)), ..options };
+        let (space, table) = (self.locate(None, options)?.0, self.router.routing.table());
+        let (mut shards, mut takes_caller) = (BTreeMap::new(), false);
+        for slot in space.keyspace.range().slots() {
+            let route = table.owner(options.keyspace, slot)?;
+            shards.entry(route.group).or_insert((route, Vec::<Slot>::new())).1.push(slot);
+        }
+        for (route, _) in shards.values() {
+            takes_caller |= self.interfaces.of(route).await?.takes_caller;
+        }
+        self.admit_inspection(&space, takes_caller, options)?;
+        let added = self.added_type(object_type, options).await?;
+        let ask = async |slots, limit: usize| {
+            let query = json!({ "prefix": prefix, "after": after, "limit": limit });
+            let query = types::query("$list", added, &query);
+            let replies =
+                self.router.query_slots(slots, query, request.consistency, options).await?;
+            replies
+                .into_iter()
+                .map(|reply| read(reply, added.is_some()))
+                .collect::<Result<Vec<_>, _>>()
+        };
+        // Twice a slot's share, since keys are not spread evenly.
+        let share = (2 * limit / space.keyspace.slots as usize + 4).min(limit);
+        let (mut page, mut fuller) = (KeyPage::default(), Vec::new());
+        for (route, slots) in shards.values() {
+            for slots in slots.chunks(SLOTS_AT_ONCE) {
+                for (at, first) in ask((route, slots), share).await?.into_iter().enumerate() {
+                    let last = first.keys.last().filter(|_| first.more && share < limit);
+                    fuller.extend(last.map(|last| (route, &slots[at..=at], last.clone())));
+                    page.merge(KeyPage { more: first.more && share == limit, ..first }, limit);
+                }
+                // A slot whose keys reach beyond the page has given enough.
+                fuller.retain(|(.., last)| !page.more || page.keys.last() > Some(last));
+            }
+        }
+        for (route, slot, last) in fuller {
+            if !page.more || page.keys.last() > Some(&last) {
+                ask((route, slot), limit).await?.into_iter().for_each(|all| page.merge(all, limit));
+            }
+        }
+        Ok(page)
+    }
+}
+
+fn read(reply: Reply, is_added: bool) -> Result<KeyPage, ServiceError> {
+    // The module says whether it has the type, since the routing table may lag behind an activation.
+    let refusal = reply.as_ref().err().and_then(ServiceError::object_error);
+    if is_added && refusal.is_some_and(|refusal| matches!(refusal.status, 400 | 404)) {
+        return Ok(KeyPage::default());
+    }
+    let wrong = |_| ServiceError::Internal("the plugin's answer to $list is malformed".to_owned());
+    serde_json::from_slice(&reply?).map_err(wrong)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn merged(pages: &[(&str, bool)], limit: usize) -> (String, bool) {
+        let mut all = KeyPage::default();
+        for (keys, more) in pages {
+            all.merge(
+                KeyPage { keys: keys.chars().map(String::from).collect(), more: *more },
+                limit,
+            );
+        }
+        (all.keys.into_iter().collect(), all.more)
+    }
+
+    #[test]
+    fn a_page_ends_at_its_limit_or_where_a_slot_may_have_more() {
+        assert_eq!(merged(&[("ad", false), ("", false), ("bz", false)], 4), ("abdz".into(), false));
+        assert_eq!(merged(&[("ad", false), ("bz", false)], 3), ("abd".into(), true));
+        assert_eq!(merged(&[("ac", true), ("bz", false), ("e", true)], 9), ("abc".into(), true));
+    }
+}

@@ -1,0 +1,110 @@
+//! The parts of a command that depend on the shard's plugin: routing key, caller, trace and protocol.
+//!
+//! A key or a caller enters the log only if the plugin asks for it. Every replica checks that a command fits
+//! the plugin at its log index (`raft-kv-topology`), so a stale routing table costs only a retry.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use raft_kv_common::trace::CallerTrace;
+use raft_kv_proto::FeatureLevel;
+use raft_kv_topology::{DECLARED_KV_PROTOCOL, KV_PROTOCOL, add_trace};
+use raft_lite::Command;
+
+use crate::{CallOptions, MetaWatch, metrics::OperationKind, routing::ShardRoute};
+
+/// The caller's name as the plugin sees it; empty without a user.
+pub(crate) fn caller_of(options: CallOptions) -> Bytes {
+    options.caller.map_or_else(Bytes::new, |caller| Bytes::from_static(caller.name().as_bytes()))
+}
+
+/// Attaches the caller to all queries: unlike commands, they take no log space.
+pub(crate) fn name_caller(queries: &mut [Command], options: CallOptions) {
+    if options.caller.is_some() {
+        queries.iter_mut().for_each(|query| query.caller = Some(caller_of(options)));
+    }
+}
+
+/// Marks the commands that this node encoded for the key-value store, so that no other plugin gets them. A
+/// node of level 1 would ignore the mark and run them.
+pub(crate) fn name_protocol(
+    commands: &mut [Command],
+    operations: &[OperationKind],
+    level: FeatureLevel,
+) {
+    if level < FeatureLevel::TRUST {
+        return;
+    }
+    let protocol =
+        if level < FeatureLevel::APPLICATIONS { KV_PROTOCOL } else { DECLARED_KV_PROTOCOL };
+    for (command, operation) in commands.iter_mut().zip(operations) {
+        if *operation != OperationKind::Apply {
+            command.protocol = protocol;
+        }
+    }
+}
+
+/// The trace context that this task's commands for a shard take along, if any.
+pub(crate) fn trace_for(route: &ShardRoute, meta: &MetaWatch) -> Option<Bytes> {
+    let trace = route.may_send.then(CallerTrace::encode_current).flatten();
+    trace.filter(|_| meta.level() >= FeatureLevel::SAFETY)
+}
+
+/// Commands as they enter the log of this shard.
+pub(crate) fn for_log_of<'a>(
+    route: &ShardRoute,
+    commands: &'a [Command],
+    options: CallOptions,
+    meta: &MetaWatch,
+) -> Cow<'a, [Command]> {
+    let caller = route.takes_caller().then(|| caller_of(options));
+    let mut commands = for_log(commands, route.takes_key(), caller);
+    if let Some(trace) = trace_for(route, meta) {
+        let of_client = commands.to_mut().iter_mut().filter(|command| command.protocol == 0);
+        of_client.for_each(|command| add_trace(command, &trace));
+    }
+    commands
+}
+
+/// Commands with their routing keys only if the plugin takes them, and with `caller`.
+pub(super) fn for_log(
+    commands: &[Command],
+    takes_key: bool,
+    caller: Option<Bytes>,
+) -> Cow<'_, [Command]> {
+    if caller.is_none() && (takes_key || commands.iter().all(|command| command.key.is_none())) {
+        return Cow::Borrowed(commands);
+    }
+    let logged = |command: &Command| Command {
+        key: command.key.as_ref().filter(|_| takes_key).cloned(),
+        caller: caller.clone(),
+        payload: command.payload.clone(),
+        ..*command
+    };
+    Cow::Owned(commands.iter().map(logged).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_caller_enters_the_log_only_for_a_plugin_that_asks() {
+        let commands = [Command::default()];
+        assert!(matches!(for_log(&commands, false, None), Cow::Borrowed(_)));
+        assert_eq!(for_log(&commands, false, Some("alice".into()))[0].caller, Some("alice".into()));
+    }
+
+    #[test]
+    fn only_commands_of_the_store_name_their_protocol_and_only_from_level_2_on() {
+        let protocols = |level| {
+            let mut commands = [Command::default(), Command::default()];
+            name_protocol(&mut commands, &[OperationKind::Put, OperationKind::Apply], level);
+            commands.map(|command| command.protocol)
+        };
+        assert_eq!(protocols(FeatureLevel::from_wire(1)), [0, 0]);
+        assert_eq!(protocols(FeatureLevel::TRUST), [KV_PROTOCOL, 0]);
+        assert_eq!(protocols(FeatureLevel::PLATFORM), [KV_PROTOCOL, 0]);
+        assert_eq!(protocols(FeatureLevel::APPLICATIONS), [DECLARED_KV_PROTOCOL, 0]);
+    }
+}

@@ -1,0 +1,131 @@
+//! Resume tokens: a cursor, its cluster and its keyspace, with a checksum, in URL-safe base64.
+
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use prost::Message;
+use raft_kv_engine::Position;
+use raft_kv_storage::{Slot, SlotRange};
+use raft_kv_topology::MAX_KEYSPACE_SLOTS;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::cursor::{Cursor, overlap};
+use crate::{KeyspaceId, ServiceError};
+
+/// Large enough for a distinct position in every slot.
+const MAX_TOKEN_BYTES: usize = 24 * MAX_KEYSPACE_SLOTS as usize;
+
+#[derive(Message)]
+struct Token {
+    #[prost(fixed64, tag = 1)]
+    cluster: u64,
+    #[prost(uint64, tag = 2)]
+    keyspace: u64,
+    #[prost(uint32, tag = 3)]
+    first_slot: u32,
+    /// For each range of slots in turn: its length, index and place.
+    #[prost(uint64, repeated, tag = 4)]
+    parts: Vec<u64>,
+}
+
+impl Token {
+    fn parse(text: &str) -> Option<Self> {
+        let bytes = URL_SAFE_NO_PAD
+            .decode(Some(text).filter(|text| text.len() <= MAX_TOKEN_BYTES)?)
+            .ok()?;
+        let (body, sum) = bytes.split_last_chunk()?;
+        Token::decode(body).ok().filter(|_| checksum(body) == *sum)
+    }
+
+    fn cursor(&self, wanted: SlotRange) -> Option<Cursor> {
+        let (mut cursor, mut start) = (Cursor::default(), Slot(self.first_slot));
+        for &[length, index, place] in self.parts.as_chunks().0 {
+            let end = Slot(start.0.checked_add(length.try_into().ok()?)?);
+            if let Some(slots) = overlap(SlotRange { start, end }, wanted) {
+                cursor.raise(slots, Position { index, place: place.try_into().ok()? });
+            }
+            start = end;
+        }
+        cursor.first_gap(wanted).is_none().then_some(cursor)
+    }
+}
+
+fn checksum(body: &[u8]) -> [u8; 4] {
+    (xxh3_64(body) as u32).to_le_bytes()
+}
+
+/// Writes and reads the tokens of one cluster.
+pub(super) struct Issuer(u64);
+
+impl Issuer {
+    pub(super) fn new(cluster_id: &str) -> Self {
+        Issuer(xxh3_64(cluster_id.as_bytes()))
+    }
+
+    /// The token of a cursor whose slots are contiguous.
+    pub(super) fn write(&self, cursor: &Cursor, keyspace: KeyspaceId) -> String {
+        let first_slot = cursor.parts().next().map_or(0, |(slots, _)| slots.start.0);
+        let numbers = |(slots, at): (SlotRange, Position)| {
+            [(slots.end.0 - slots.start.0).into(), at.index, at.place.into()]
+        };
+        let parts = cursor.parts().flat_map(numbers).collect();
+        let mut bytes =
+            Token { cluster: self.0, keyspace: keyspace.0, first_slot, parts }.encode_to_vec();
+        bytes.extend(checksum(&bytes));
+        URL_SAFE_NO_PAD.encode(bytes)
+    }
+
+    /// A token's positions in the slots of a watch.
+    pub(super) fn read(
+        &self,
+        text: &str,
+        keyspace: KeyspaceId,
+        slots: SlotRange,
+    ) -> Result<Cursor, ServiceError> {
+        let problem = match Token::parse(text) {
+            None => "is damaged, or is not a watch's",
+            Some(token) if token.cluster != self.0 => "is from another cluster",
+            Some(token) if token.keyspace != keyspace.0 => {
+                "is from another keyspace, or a deleted one"
+            }
+            Some(token) => match token.cursor(slots) {
+                Some(cursor) => return Ok(cursor),
+                None => "is from a watch of other keys",
+            },
+        };
+        let message = format!(
+            "the resume token {problem}: pass this watch's last token unchanged, or watch without one"
+        );
+        Err(ServiceError::invalid("token", "a token of this watch", &message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::cursor::tests::{cursor, slots},
+        *,
+    };
+
+    #[test]
+    fn a_token_is_accepted_only_whole_and_where_it_belongs() {
+        let (issuer, id, all) = (Issuer::new("a"), KeyspaceId(3), slots(4, 12));
+        let mut written = cursor(&[(4, 8, 1 << 40), (8, 12, 7)]);
+        written.raise(slots(9, 10), Position { index: 7, place: 2 });
+        let token = issuer.write(&written, id);
+        assert_eq!(issuer.read(&token, id, all), Ok(written));
+        assert_eq!(issuer.read(&token, id, slots(8, 9)), Ok(cursor(&[(8, 9, 7)])));
+        let mut refused = vec![
+            (Issuer::new("b").read(&token, id, all), "another cluster"),
+            (issuer.read(&token, KeyspaceId(4), all), "another keyspace"),
+            (issuer.read(&token, id, slots(4, 13)), "other keys"),
+        ];
+        for at in 0..token.len() {
+            let mut changed = token.clone();
+            changed.replace_range(at..=at, if &token[at..=at] == "A" { "B" } else { "A" });
+            refused.push((issuer.read(&changed, id, all), "damaged"));
+            refused.push((issuer.read(&token[..at], id, all), "damaged"));
+        }
+        for (result, problem) in refused {
+            assert!(result.unwrap_err().to_string().contains(problem), "{problem}");
+        }
+    }
+}
