@@ -8,7 +8,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-crates=(raft-kv-sdk-macros raft-kv-sdk raft-kv-formats raft-kv-proto raft-kv-text raft-kv-tls raft-kv-client)
+crates=(raft-kv-sdk-macros raft-kv-sdk raft-kv-formats raft-kv-pacing raft-kv-proto raft-kv-text raft-kv-tls raft-kv-client)
 target=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")/packages
 
 # The archives depend on each other through a temporary registry, whose name has no host before the hyphen.

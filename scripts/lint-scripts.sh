@@ -21,7 +21,7 @@ while IFS= read -r -d '' file; do
         shell+=("$file")
     elif [[ $file == client/python/* ]]; then
         continue # `make test-clients` lints it, with its dependencies.
-    elif [[ $file == proto/interface/tests/stubs/*.py ]]; then
+    elif [[ $file == libs/interface/tests/stubs/*.py ]]; then
         untyped+=("$file") # `make test-clients` checks its types, against the installed client.
     elif [[ $file == tests/*.py ]]; then
         untyped+=("$file") # Tests need no annotations.

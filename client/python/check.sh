@@ -42,7 +42,7 @@ else
     }
     board=$(../tests/board/build.sh "$work" "$programs")
     mkdir -p "$work/stubs"
-    cp ../../proto/interface/tests/stubs/{awkward.py,samples.json} tests/typed.py "$work/stubs"
+    cp ../../libs/interface/tests/stubs/{awkward.py,samples.json} tests/typed.py "$work/stubs"
     "$programs/raft-kv-plugin" generate "$seats" --lang python --out "$work/stubs/seats.py"
     "$tools/mypy" --strict --cache-dir "$work/mypy" --python-executable "$work/env/bin/python" "$work/stubs"
     PYTHONPATH=$work/stubs RAFTKV_SEATS=$seats RAFTKV_BOARD=$board RAFTKV_PROGRAMS=$programs \

@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_proto::Backoff;
+use raft_kv_pacing::Backoff;
 use tokio::time::sleep;
 
 use crate::{

@@ -17,9 +17,9 @@ use std::{
 };
 
 use futures::FutureExt;
-use raft_kv_proto::{
-    Backoff,
-    v1::{self, BatchRequest, OperationResult, operation::Operation as Wire, operation_result},
+use raft_kv_pacing::Backoff;
+use raft_kv_proto::v1::{
+    self, BatchRequest, OperationResult, operation::Operation as Wire, operation_result,
 };
 use tokio::time::sleep;
 

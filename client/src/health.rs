@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_proto::Backoff;
+use raft_kv_pacing::Backoff;
 
 /// The backoff after a failed connection, which doubles with each failure, and that of a silent
 /// node.

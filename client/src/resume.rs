@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raft_kv_proto::Backoff;
+use raft_kv_pacing::Backoff;
 use tokio::time::timeout;
 use tonic::Status;
 

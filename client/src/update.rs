@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use raft_kv_proto::Backoff;
+use raft_kv_pacing::Backoff;
 use tokio::time::sleep;
 
 use crate::{

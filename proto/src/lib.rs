@@ -1,5 +1,5 @@
-//! RaftKV's gRPC services and messages (package `raftkv.v1`), machine-readable error details, retry
-//! back-off and rate limiting. Peer messages and the slot hash come from `raft-kv-formats`.
+//! RaftKV's gRPC services and messages (package `raftkv.v1`), and machine-readable error details.
+//! Peer messages and the slot hash come from `raft-kv-formats`.
 //!
 //! # The table of operations
 //!
@@ -19,7 +19,6 @@
 
 #![warn(missing_docs)]
 
-mod backoff;
 mod cluster;
 mod codec;
 mod detail;
@@ -27,7 +26,6 @@ pub mod object;
 #[cfg(test)]
 mod tests;
 mod token;
-mod token_bucket;
 mod views;
 
 /// Generated from `proto/raftkv/v1/*.proto`; see there for what each means.
@@ -44,13 +42,11 @@ pub mod v1 {
 
 include!(concat!(env!("OUT_DIR"), "/operation_calls.rs"));
 
-pub use backoff::Backoff;
 pub use cluster::{CLUSTER_METADATA, ClusterId};
 pub use codec::{MAX_MESSAGE_ITEMS, decode_message, encode_message, has_too_many_items};
 pub use detail::{detail_of, never_connected, status_with_detail};
 pub use raft_kv_formats::{FeatureLevel, LevelTooLow, keyspace, routing_key, rows, slot_of};
 pub use token::Token;
-pub use token_bucket::TokenBucket;
 
 /// Metadata of a call that is not to be forwarded to the shard's leader: a node
 /// that does not lead answers with `NotLeader`. The value is `1` or `true`; any other

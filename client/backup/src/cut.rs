@@ -10,8 +10,9 @@ use std::{
 
 use bytes::Bytes;
 use raft_kv_client::{Admin, Error as ClientError, RaftKVClient, ShardStream};
+use raft_kv_pacing::Backoff;
 use raft_kv_proto::{
-    Backoff, FeatureLevel,
+    FeatureLevel,
     v1::{ReadShardRequest, ShardPosition},
 };
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@ use std::{mem, time::Instant};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use raft_kv_client::{Operation, Outcome, RaftKVClient, ScanStream, Versioned};
-use raft_kv_proto::TokenBucket;
+use raft_kv_pacing::TokenBucket;
 use serde::Serialize;
 
 use crate::{

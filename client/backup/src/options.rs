@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_proto::TokenBucket;
+use raft_kv_pacing::TokenBucket;
 
 use crate::{
     cut::MAX_PAUSE,

@@ -4,7 +4,8 @@
 
 use std::{fmt, sync::Arc};
 
-use raft_kv_proto::{Backoff, v1::plugin_error::Kind};
+use raft_kv_pacing::Backoff;
+use raft_kv_proto::v1::plugin_error::Kind;
 use tokio::time::sleep;
 
 use super::Cluster;

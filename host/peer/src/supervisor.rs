@@ -13,7 +13,7 @@ use std::{
 use futures::FutureExt;
 use prometheus::{IntCounterVec, register_int_counter_vec};
 use raft_kv_common::failpoint;
-use raft_kv_proto::Backoff;
+use raft_kv_pacing::Backoff;
 
 /// Bounds of the restart back-off.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use raft_kv_proto::Backoff;
+use raft_kv_pacing::Backoff;
 use raft_kv_topology::meta::{Change, META_GROUP, MetaReply};
 use tokio::{sync::Mutex, time::timeout_at};
 

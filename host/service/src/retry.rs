@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use raft_kv_proto::Backoff;
+use raft_kv_pacing::Backoff;
 
 /// Backoff bounds while there is no leader.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);

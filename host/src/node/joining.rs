@@ -2,9 +2,10 @@
 
 use std::{fmt, time::Duration};
 
+use raft_kv_pacing::Backoff;
 use raft_kv_peer::{Introduction, PROTOCOL, Route, describe_status, is_loopback, join_cluster};
 use raft_kv_proto::{
-    Backoff, FeatureLevel,
+    FeatureLevel,
     v1::{self, JoinRequest, JoinResponse},
 };
 use raft_kv_tls::TlsError;

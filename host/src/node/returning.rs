@@ -12,9 +12,10 @@ use std::{
 };
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use raft_kv_pacing::Backoff;
 use raft_kv_peer::{Dialer, Introduction, PROTOCOL, describe_status, join_cluster};
 use raft_kv_proto::{
-    Backoff, FeatureLevel,
+    FeatureLevel,
     v1::{self, JoinRequest},
 };
 use raft_kv_topology::meta::FolderNoted;

@@ -52,13 +52,13 @@ fn write_project(root: &Path) {
         fs::create_dir_all(root.join(path).parent().unwrap()).unwrap();
         fs::write(root.join(path), text).unwrap();
     };
-    for path in [".gitattributes", "proto/version/src/lib.rs"] {
+    for path in [".gitattributes", "libs/version/src/lib.rs"] {
         write(path, &fs::read_to_string(workspace().join(path)).unwrap());
     }
     let package = |name| format!("package = {{name='{name}', version='1.2.3', edition='2024'}}\n");
-    write("proto/version/Cargo.toml", &(package("version") + "lib.proc-macro = true"));
-    write("proto/version/archived-commit", "$Format:%H$\n");
-    let needs = "dependencies.version.path = 'proto/version'\n[workspace]";
+    write("libs/version/Cargo.toml", &(package("version") + "lib.proc-macro = true"));
+    write("libs/version/archived-commit", "$Format:%H$\n");
+    let needs = "dependencies.version.path = 'libs/version'\n[workspace]";
     write("Cargo.toml", &(package("program") + needs));
     write("src/lib.rs", "");
     write("src/main.rs", r#"fn main() { println!("{}", version::version!()); }"#);

@@ -3,7 +3,7 @@
 mod author;
 mod messages;
 mod serving;
-#[path = "../../../proto/interface/tests/stubs/seats.rs"]
+#[path = "../../../libs/interface/tests/stubs/seats.rs"]
 pub mod stub;
 mod transactions;
 mod types;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use raft_kv_client::{Error as ClientError, Operation, PutOptions, RaftKVClient};
-use raft_kv_proto::TokenBucket;
+use raft_kv_pacing::TokenBucket;
 
 use super::{
     record::Record,

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 use raft_kv_client::{Error, PluginErrorKind, RaftKVClient};
+use raft_kv_pacing::TokenBucket;
 use raft_kv_plugin_etcd::protocol::{
     Answered, Call, ROUTING_KEY, call_bytes,
     import::{Abort, Append, Finish},
 };
-use raft_kv_proto::TokenBucket;
 use tokio::time::sleep_until;
 
 use super::Snapshot;

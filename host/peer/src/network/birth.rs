@@ -18,8 +18,9 @@ use std::{
 
 use futures::future::join_all;
 use parking_lot::Mutex;
+use raft_kv_pacing::Backoff;
 use raft_kv_proto::{
-    Backoff, FeatureLevel,
+    FeatureLevel,
     v1::{self, MeetRequest, MeetResponse},
 };
 use raft_kv_tls::TlsError;

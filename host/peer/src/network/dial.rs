@@ -6,10 +6,8 @@ use std::{
 };
 
 use futures::{StreamExt, stream::FuturesUnordered};
-use raft_kv_proto::{
-    Backoff,
-    v1::{Hello, PeerFrame, raft_client::RaftClient},
-};
+use raft_kv_pacing::Backoff;
+use raft_kv_proto::v1::{Hello, PeerFrame, raft_client::RaftClient};
 use tokio::time::sleep;
 use tonic::{
     Code, Status,

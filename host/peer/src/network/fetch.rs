@@ -18,9 +18,9 @@ use raft_kv_common::{
     refusals::Refusal,
 };
 use raft_kv_formats::stored::{SnapshotData, SnapshotFile};
-use raft_kv_proto::{
-    Backoff,
-    v1::{FetchPluginRequest, FetchSnapshotRequest, Hello, SnapshotChunk, raft_client::RaftClient},
+use raft_kv_pacing::Backoff;
+use raft_kv_proto::v1::{
+    FetchPluginRequest, FetchSnapshotRequest, Hello, SnapshotChunk, raft_client::RaftClient,
 };
 use raft_kv_topology::ShardDescriptor;
 use raft_lite::{GroupId, NodeId, ReplicaId};

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use raft_kv_common::bounds::Bound;
 use raft_kv_engine::{QueryError, RowBlock, ShardReader, ShardRows, plugin_id};
+use raft_kv_pacing::TokenBucket;
 use raft_kv_proto::{
-    TokenBucket,
     rows::{BLOCK_BYTES, Digest, MAIL_MARK, split_mail_mark},
     v1,
 };

@@ -13,7 +13,7 @@ use std::{
 use parking_lot::Mutex;
 use raft_kv_common::{bounds::Bound, clock::thread_cpu_time};
 use raft_kv_engine::HEAVY_BYTES;
-use raft_kv_proto::TokenBucket;
+use raft_kv_pacing::TokenBucket;
 use tokio::time::sleep;
 
 use super::idle::idle_cores;

@@ -8,16 +8,14 @@ use std::{
 use futures::future::BoxFuture;
 use raft_kv_controller::{ChangeOutcome, Look};
 use raft_kv_engine::{Refusal, Shard, ShardChange};
+use raft_kv_pacing::Backoff;
 use raft_kv_peer::{Call, outcome_from_wire, outcome_to_wire, reply_to};
-use raft_kv_proto::{
-    Backoff,
-    v1::{
-        ActivityOrder, BacklogOrder, CatchUpOrder, ChangeOrder, Checkpoint, CutOrder, FenceOrder,
-        FlushOrder, FoundOrder, HistoryOrder, LevelOrder, LocksOrder, LookOrder, MemberReport,
-        MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse, OutboxOrder, PluginLogOrder,
-        QueryOrder, RecallOrder, RefusedSnapshot, ReplicaReport, ReportOrder, RoomOrder,
-        TransferOrder, WaitOrder, ZoneTable, order::Kind,
-    },
+use raft_kv_proto::v1::{
+    ActivityOrder, BacklogOrder, CatchUpOrder, ChangeOrder, Checkpoint, CutOrder, FenceOrder,
+    FlushOrder, FoundOrder, HistoryOrder, LevelOrder, LocksOrder, LookOrder, MemberReport,
+    MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse, OutboxOrder, PluginLogOrder,
+    QueryOrder, RecallOrder, RefusedSnapshot, ReplicaReport, ReportOrder, RoomOrder, TransferOrder,
+    WaitOrder, ZoneTable, order::Kind,
 };
 use raft_kv_storage::{Fence, ShardDescriptor, SnapshotRefusal, folder_bytes};
 use raft_kv_topology::transaction::SWITCH_MEETS_LOCKS;

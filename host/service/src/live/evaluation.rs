@@ -8,7 +8,7 @@ use std::{
 
 use futures::future::OptionFuture;
 use parking_lot::Mutex;
-use raft_kv_proto::Backoff;
+use raft_kv_pacing::Backoff;
 use raft_lite::Permit;
 use serde::de::IgnoredAny;
 use tokio::{

@@ -7,10 +7,8 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use raft_kv_proto::{
-    TokenBucket,
-    keyspace::{DEFAULT_KEYSPACE, RestoreMark},
-};
+use raft_kv_pacing::TokenBucket;
+use raft_kv_proto::keyspace::{DEFAULT_KEYSPACE, RestoreMark};
 use raft_kv_topology::{
     EventMode, Keyspace, KeyspaceId,
     meta::{KeyspaceEntry, KeyspaceState, MetaState, Quota, Table},

@@ -7,11 +7,9 @@ use std::{
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use raft_kv_engine::{EventFilter, EventHead, EventPage, EventRead, EventStore, Machine, Position};
+use raft_kv_pacing::Backoff;
 use raft_kv_peer::Network;
-use raft_kv_proto::{
-    Backoff,
-    v1::{self, EventPosition, ReadEventsRequest, ReadEventsResponse},
-};
+use raft_kv_proto::v1::{self, EventPosition, ReadEventsRequest, ReadEventsResponse};
 use raft_kv_sandbox::Events;
 use raft_kv_storage::{MAX_SLOTS, Slot, SlotRange};
 use raft_lite::{GroupId, NodeId};

@@ -103,7 +103,7 @@ async fn the_rust_stub_is_the_modules_and_a_hold_times_out_after_its_leader_is_k
     let mut cluster = Cluster::start();
     deploy_seats(language, &cluster.node(0).endpoint());
     let generated = stdout_of(&mut with_seats(language, "generate --lang rust"));
-    let mut expected = include_str!("../../../../proto/interface/tests/stubs/seats.rs").to_owned();
+    let mut expected = include_str!("../../../../libs/interface/tests/stubs/seats.rs").to_owned();
     if matches!(language, Language::TypeScript) {
         // A method in Rust lists all errors of its enum, and one in TypeScript those that it throws.
         for own in ["`taken`", "`not_held`, `wrong_token`"] {

@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use raft_kv_pacing::Backoff;
 use raft_kv_peer::Call;
-use raft_kv_proto::{Backoff, v1::CatchUpOrder};
+use raft_kv_proto::v1::CatchUpOrder;
 use raft_kv_storage::{ShardDescriptor, node_number};
 use raft_lite::{GroupId, RequestError};
 use tokio::time::timeout;

@@ -11,7 +11,7 @@ use std::{
 use parking_lot::Mutex;
 use prometheus::{IntCounterVec, register_int_counter_vec};
 use raft_kv_common::bounds::Bound;
-use raft_kv_proto::TokenBucket;
+use raft_kv_pacing::TokenBucket;
 use raft_kv_service::ServiceError;
 
 use super::Quota;

@@ -12,7 +12,7 @@ use std::{
 use proc_macro::TokenStream;
 
 /// `git archive` writes the commit into this file. It also marks the root of RaftKV's sources.
-const ARCHIVED: &str = "proto/version/archived-commit";
+const ARCHIVED: &str = "libs/version/archived-commit";
 const SHOWN_DIGITS: usize = 8;
 
 /// Expands to a `&str` such as `0.2.0 (1a2b3c4d)`, or to the version alone if the commit is unknown.
