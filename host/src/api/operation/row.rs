@@ -57,7 +57,7 @@ macro_rules! operations {
 
             $(pub(in crate::api) fn $name(
                 v1::$message { $($fields)*, timeout_ms, request_id }: v1::$message,
-            ) -> Result<(Request, u64, u64), $raft_kv_service::ServiceError> {
+            ) -> Result<(Request, u64, u64), raft_kv_service::ServiceError> {
                 Ok(($request, timeout_ms, request_id))
             })*
         }
