@@ -1,58 +1,19 @@
 #!/bin/sh
 # Records small data folders, backups and modules of a release, which later builds have to replay,
-# restore and run (tests/tests/cluster/upgrade/level_4.rs). Requires age-keygen.
+# restore and run (tests/tests/cluster/upgrade/level_5.rs). Requires age-keygen.
 #
-# Usage: scripts/record-data-folder.sh PROGRAMS ARCHIVE [PORT]
+# Usage: scripts/record-data-folder.sh PROGRAMS ARCHIVE
 #
 # PROGRAMS is the folder with that release's raft-kv and raft-kv-client, and with the modules of
 # scripts/record-modules.sh. ARCHIVE is tests/fixtures/level-N.tar.xz.
 # The node is killed at the end, so its last writes are only in the Raft log. All timers but one key's
-# are due in an hour, as are the sleeping runs. Compiled plugins are left out: they fit only one processor.
+# are due in an hour, as are the sleeping runs.
 set -eu
 
-if [ $# -lt 2 ] || [ $# -gt 3 ] || [ ! -x "$1/raft-kv" ] || [ ! -f "$1/seats.wasm" ] || [ ! -f "$1/seats-ts.wasm" ]; then
-    echo "usage: scripts/record-data-folder.sh PROGRAMS ARCHIVE [PORT]; PROGRAMS has to hold raft-kv and the modules" >&2
-    exit 2
-fi
-programs=$1 archive=$2 port=${3:-5001}
-work=$(mktemp -d)
-node=
-trap '[ -z "$node" ] || kill -KILL "$node"; rm -rf -- "$work"' EXIT
+# shellcheck source=scripts/record-helpers.sh
+. "$(dirname "$0")/record-helpers.sh"
 
-fail() { echo "record-data-folder: $1" >&2; exit 1; }
-client() { "$programs/raft-kv-client" --endpoints "http://127.0.0.1:$port" --timeout 5m "$@"; }
-post() { curl -sSf -w '\n' "http://127.0.0.1:$port/ks/$1" -d "$2"; } # post PATH BODY
-
-start() { # start FOLDER
-    "$programs/raft-kv" --data-dir "$work/$1" --port "$port" --shards 2 --log warn &
-    node=$!
-    until curl -sf -o /dev/null "http://127.0.0.1:$port/readyz"; do
-        kill -0 "$node"
-        sleep 0.1
-    done
-}
-
-stop() {
-    kill -TERM "$node"
-    wait "$node"
-    node=
-}
-
-crash() {
-    kill -KILL "$node"
-    wait "$node" 2>/dev/null || true
-    node=
-}
-
-wait_for() { # wait_for TEXT WORD...
-    text=$1
-    shift
-    for _ in $(seq 300); do
-        case $(client "$@") in *"$text"*) return ;; esac
-        sleep 0.2
-    done
-    fail "'$*' does not print '$text'"
-}
+objects="seats seats-ts seats-2 seats-ts-2"
 
 write() { # write PREFIX
     for n in $(seq 20); do client put "$1/$n" "value $n"; done
@@ -79,13 +40,13 @@ call_plugins() { # call_plugins KEY LEASE
     encoded=$(printf %s "$1" | base64)
     post etcd/v3/kv/put '{"key":"'"$encoded"'","value":"YmFy","lease":'"$2"'}'
     post etcd/v3/kv/put '{"key":"Zm9v","value":"'"$encoded"'"}'
-    for plugin in seats seats-ts; do
+    for plugin in $objects; do
         token=$(post "$plugin/objects/$1/hold" '{"seat":"A1","who":"ada"}')
         post "$plugin/objects/$1/confirm" '{"seat":"A1","token":'"$token"'}'
         post "$plugin/objects/$1/hold" '{"seat":"A2","who":"bob","seconds":3600}'
         post "$plugin/objects/$1/Order.place" '{}'
-        wait_for sleep --keyspace $plugin workflow show "$1" checkout
-        wait_for "$1" --keyspace $plugin outbox list --dead
+        wait_for sleep --keyspace "$plugin" workflow show "$1" checkout
+        wait_for "$1" --keyspace "$plugin" outbox list --dead
     done
 } >/dev/null
 
@@ -102,7 +63,7 @@ ask_plugins() {
         ask lock call $key '{"op":"holder","lock":"'$key'"}' --query
         ask ledger call bank '{"op":"balance","account":"'$key'"}' --query
         ask ledger call bank '{"op":"transfer","id":"'$key'"}' --query
-        for plugin in seats seats-ts; do ask $plugin object show $key --output json; done
+        for plugin in $objects; do ask "$plugin" object show $key --output json; done
     done
 }
 
@@ -121,25 +82,24 @@ note_hashes() { # note_hashes FOLDER WORD...
     folder=$work/$1
     shift
     cp -R -- "$folder" "$work/copy"
-    start copy
+    start copy --shards 2
     client "$@" >/dev/null
     client status --node --output json >"$folder-status.json"
     crash
-    find "$folder/plugins" -type f ! -name '*.wasm' -delete
-    rm -rf -- "$work/copy" "$folder"/state/LOG*
+    rm -rf -- "$work/copy"
 }
 
 age-keygen -o "$work/identity.txt"
 age-keygen -y "$work/identity.txt" >"$work/recipients.txt"
-cp -- "$programs/example.wasm" "$programs/seats.wasm" "$programs/seats-ts.wasm" "$work"
+for module in example $objects; do cp -- "$programs/$module.wasm" "$work"; done
 
-start data
-for plugin in seats seats-ts; do client plugin upload "$work/$plugin.wasm" >/dev/null; done
-for plugin in lock queue ledger seats seats-ts; do
-    client keyspace create $plugin --plugin $plugin --slots 4 --shards 1 --max-bytes 1GiB >/dev/null
+start data --shards 2
+for plugin in $objects; do client plugin upload "$work/$plugin.wasm" >/dev/null; done
+for plugin in lock queue ledger $objects; do
+    client keyspace create "$plugin" --plugin "$plugin" --slots 4 --shards 1 --max-bytes 1GiB >/dev/null
 done
 # Calls wait since the node lacks the endpoint, and messages to `default` since they have no grant.
-for plugin in seats seats-ts; do client keyspace grant $plugin --endpoint payments >/dev/null; done
+for plugin in $objects; do client keyspace grant "$plugin" --endpoint payments >/dev/null; done
 client keyspace create etcd --plugin etcd --config keep-revisions=1000 >/dev/null
 post ledger/apply/bank '{"op":"open","account":"ann","deposit":100}' >/dev/null
 write flushed
@@ -147,9 +107,11 @@ call_plugins flushed 1
 client shard split shard_0 --into shard_0,shard_2 >/dev/null
 stop
 
-start data
+start data --shards 2
 write replayed
 call_plugins replayed 2
+# A turn of a run leaves a timer of 10 s, which would make the folder differ from its backup.
+sleep 12
 client scan "" --output json >"$work/pairs.json"
 ask_plugins >"$work/answers.txt"
 post etcd/v3/kv/range '{"key":"AA==","range_end":"AA=="}' >"$work/etcd.json"
@@ -158,17 +120,33 @@ client --keyspace default backup create "$work/encrypted-backup" --recipients "$
 crash
 note_hashes data backup compare "$work/data-backup"
 
+# Users get a folder of their own, since it requires tokens.
+start users --shards 1
+client user add root --admin >"$work/root.token"
+client auth on >/dev/null
+export RAFT_KV_TOKEN_FILE="$work/root.token"
+client user add flushed --write flushed/ >"$work/rotated.token"
+client user add leaver --admin >"$work/removed.token"
+stop
+start users
+client user add replayed --write replayed/ --expires 36500d >"$work/replayed.token"
+client user rotate flushed >"$work/flushed.token"
+client user remove leaver >/dev/null
+for key in flushed replayed; do client put $key/key "of $key" >/dev/null; done
+client user list >"$work/users.txt"
+client backup create "$work/users-backup" --all-keyspaces >/dev/null
+crash
+unset RAFT_KV_TOKEN_FILE
+
 # A lock prevents backups, so the transactions get a folder of their own.
 export RAFTKV_FAILPOINTS="decide=refuse(undecided);finish=refuse(committed);recover=hold($work)"
-start locked
+start locked --shards 2
 hold_transactions flushed
 stop
-start locked
+start locked --shards 2
 hold_transactions replayed
 client shard locks >"$work/locks.txt"
 crash
 note_hashes locked shard locks
 
-date +%s >"$work/time"
-# Unlike gzip, xz stores the copies of a module once.
-tar -C "$work" --sort=name --owner=0 --group=0 --numeric-owner -cf - . | xz -8 >"$archive"
+pack
