@@ -54,23 +54,27 @@ ROCKSDB ?= auto
 .DEFAULT_GOAL := help
 .PHONY: help deps programs run cluster build check lint sim balancer-scale hostile fuzz fmt bench benchmarks bench-plugin bench-keyspaces compare measure profile plugins console dist clean-data
 .PHONY: test test-unit test-integration test-doc test-sim test-long test-tools test-clients test-console test-etcd upgrade-test check-api check-packages lint-scripts lint-typescript
-.PHONY: node-deps measurable testable test-programs sim-commit quick test-suites test-large test-release test-dist manual reference lint-chart left-out
+.PHONY: node-deps test-deps all-programs measurable testable test-programs sim-commit quick test-suites test-large test-release test-dist manual reference lint-chart left-out
 # Cargo uses all cores, and some tests measure.
 .NOTPARALLEL:
 
 help: ## List these commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
+# It may compile for minutes, so missing packages are installed before it.
+FIND_ROCKSDB = $(PROFILE_ENV) scripts/rocksdb.sh '$(ROCKSDB)'
+
 node-deps:
 	@scripts/install-deps.sh run
-	@$(PROFILE_ENV) scripts/rocksdb.sh '$(ROCKSDB)'
+	@$(FIND_ROCKSDB)
 ifeq ($(QUICK),yes)
 	@# Scripts may look for these programs in quick/release.
 	@mkdir -p '$(TARGET_DIR)/quick' && rm -rf '$(TARGET_DIR)/quick/release' && ln -s ../debug '$(TARGET_DIR)/quick/release'
 endif
 
-deps: node-deps ## Install what a build needs, and find, fetch or compile RocksDB; takes ROCKSDB=prebuilt or source
+deps: ## Install what plain cargo commands need, and find, fetch or compile RocksDB; takes ROCKSDB=prebuilt or source
 	@scripts/install-deps.sh build
+	@$(FIND_ROCKSDB)
 
 programs: node-deps ## Build the node and the command lines into target/debug; takes PROFILE=release
 	$(CARGO) build $(OPTIONS) --bin raft-kv --bin raft-kv-client --bin raft-kv-plugin --bin raft-kv-benchmark
@@ -82,7 +86,7 @@ run: programs ## Build the node and the command line, and start one node on port
 cluster: programs ## Build and start three nodes on ports 5001 to 5003, their data in ./data/cluster; takes CLUSTER_PORT, CLUSTER_DIR and PROFILE=release
 	exec scripts/run-cluster.sh '$(PROGRAMS)/raft-kv'
 
-build: deps ## Build all libraries and programs, optimised, into target/release
+build: node-deps ## Build all libraries and programs, optimised, into target/release
 	$(CARGO) build $(OPTIMISED)
 
 check: deps ## Check without starting nodes: format, lints, unit tests, 100 seeds of the simulator
@@ -92,16 +96,20 @@ check: deps ## Check without starting nodes: format, lints, unit tests, 100 seed
 	$(CARGO) test $(OPTIONS) --lib --bins
 	@$(MAKE) --no-print-directory sim SIM_SEEDS=100
 
-testable: deps
-	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh test
+all-programs: node-deps
 	$(CARGO) build $(OPTIONS) --bins
 	@mkdir -p '$(ARTIFACTS)'
+
+test-deps:
+	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh test
+
+testable: test-deps all-programs
 
 quick: ## Build the programs for development, and run TESTS='SUITE [FILTER...]' on them, such as TESTS='functional scan::'
 	@$(MAKE) --no-print-directory $(if $(filter release,$(CHOSEN)),,QUICK=yes) $(if $(TESTS),test-suites,programs)
 	@$(if $(TESTS),,echo "No test ran. To run some: make quick TESTS='functional scan::'")
 
-test: ## Run the next four stages, also after one has failed; or only TESTS='SUITE [FILTER...]'
+test: test-deps ## Run the next four stages, also after one has failed; or only TESTS='SUITE [FILTER...]'
 	@$(MAKE) --no-print-directory --keep-going test-suites $(if $(TESTS),,test-doc test-sim)
 
 test-programs: testable
@@ -119,7 +127,7 @@ test-integration: testable ## Run the crates' test suites, which includes all te
 test-doc: testable ## Run the examples in rustdoc
 	@$(RUN_TESTS) doc
 
-test-sim: deps ## Run the simulator's own tests
+test-sim: node-deps ## Run the simulator's own tests
 	RAFTKV_TEST_SEED=$${RAFTKV_TEST_SEED:-$(COMMIT_SEED)} $(CARGO) test $(SIMULATOR) --no-fail-fast
 
 test-long: testable ## Run the long forms of the random tests, or those in TESTS: chaos, keyspaces, watch, hostile, majority, faults
@@ -144,7 +152,7 @@ test-tools: testable ## Run the tests that need other tools: Python, Node.js, Pr
 	PATH='$(TOOLS)/bin:$(TOOLS)/venv/bin:$(TOOLS)/node_modules/.bin':"$$PATH":/usr/sbin \
 		CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' NODE_PATH='$(TOOLS)/node_modules' $(RUN_TESTS) ignored tools $(TESTS)
 
-test-clients: testable ## Lint and pack the Python and TypeScript clients, and test the packages against three nodes
+test-clients: all-programs ## Lint and pack the Python and TypeScript clients, and test the packages against three nodes
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	@scripts/install-deps.sh browser
 	export CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' $(TEST_ENV); for language in python typescript; do \
@@ -152,7 +160,7 @@ test-clients: testable ## Lint and pack the Python and TypeScript clients, and t
 		client/$$language/check.sh test '$(TOOLS)'/client-$$language '$(PROGRAMS)' || exit; \
 	done
 
-test-console: testable ## Drive the web console with Chromium against three nodes
+test-console: all-programs ## Drive the web console with Chromium against three nodes
 	@scripts/install-deps.sh plugins
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' host/console/check.sh test '$(TOOLS)' '$(PROGRAMS)'
@@ -165,7 +173,7 @@ upgrade-test: testable ## Roll three nodes from the last release, or the commit 
 	$(PROFILE_ENV) scripts/build-base.sh '$(FROM)' '$(abspath $(TARGET_DIR))' dev
 	RAFTKV_TEST_PREVIOUS='$(abspath $(TARGET_DIR))/base/bin' $(RUN_TESTS) ignored cluster --test-threads 1 upgrade::rolling::
 
-test-release: testable ## Run the last release's clients against this node, and build its plugins with these SDKs
+test-release: all-programs ## Run the last release's clients against this node, and build its plugins with these SDKs
 	@scripts/install-deps.sh plugins
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	$(TEST_ENV) scripts/test-release.sh '$(FROM)' clients
@@ -215,7 +223,7 @@ sim-commit:
 SCALE_NODES ?= 100
 SCALE_SHARDS ?= 100000
 balancer-scale: ## Run the controller on SCALE_NODES simulated nodes with SCALE_SHARDS shards, lose a node, and print figures
-	@scripts/install-deps.sh build
+	@scripts/install-deps.sh run
 	RAFTKV_TEST_NODES=$(SCALE_NODES) RAFTKV_TEST_SHARDS=$(SCALE_SHARDS) \
 		$(CARGO) test --release -p raft-kv-controller $(CARGO_FLAGS) --lib -- --ignored --nocapture tests::scale
 
@@ -227,7 +235,7 @@ hostile: deps ## Run a hostile client beside honest ones on three nodes, for MIN
 TARGET ?= all
 SECONDS ?= 60
 FEATURES ?=
-fuzz: deps ## Fuzz the decoder TARGET, or all, for SECONDS seconds each; FEATURES=wasmtime or node adds targets
+fuzz: node-deps ## Fuzz the decoder TARGET, or all, for SECONDS seconds each; FEATURES=wasmtime or node adds targets
 	CARGO='$(CARGO)' scripts/fuzz.sh '$(abspath $(TARGET_DIR))/fuzz' '$(TARGET)' '$(SECONDS)' '$(FEATURES)'
 
 fmt: ## Format the code
@@ -270,7 +278,7 @@ test-dist: ## Use the npm packages and wheels in ./dist as a new user would
 	PATH='$(TOOLS)/venv/bin':"$$PATH" NODE_PATH='$(TOOLS)/node_modules' RAFTKV_TEST_DIST='$(CURDIR)/dist' \
 		RAFTKV_TEST_BINARIES='$(CURDIR)/dist/image/bin' pytest -p no:cacheprovider -p no:schemathesis tests/packaging/test_newcomer.py
 
-bench: deps ## Run the microbenchmarks
+bench: node-deps ## Run the microbenchmarks
 	@scripts/install-deps.sh plugins
 	@scripts/install-deps.sh node
 	$(PROFILE_CARGO) bench $(WORKSPACE) --bench '*'
@@ -278,11 +286,11 @@ bench: deps ## Run the microbenchmarks
 bench-plugin: node-deps ## Compare the plugin kv with the same code compiled natively, optimised
 	$(CARGO) bench -p raft-kv-benches --no-default-features --bench plugin_cost $(CARGO_FLAGS)
 
-bench-keyspaces: deps ## Measure the creation and idle cost of 1,000 keyspaces, and puts beside a keyspace that burns its fuel
+bench-keyspaces: node-deps ## Measure the creation and idle cost of 1,000 keyspaces, and puts beside a keyspace that burns its fuel
 	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-client --bin raft-kv-benchmark
 	$(DRIVER) keyspaces
 
-measurable: deps
+measurable: node-deps
 	@scripts/install-deps.sh compare
 	@$(if $(WITH_PGO),scripts/pgo.sh --check)
 	@scripts/install-deps.sh plugins
@@ -290,7 +298,7 @@ measurable: deps
 # The load generator for NATS is built alone, or its features would rebuild wasmtime. It is copied
 # to its own name, and the next build puts the ordinary one back from cargo's cache.
 	if command -v nats-server >/dev/null; then \
-		$(PROFILE_CARGO) build -p raft-kv-load --no-default-features --features nats $(CARGO_FLAGS) && \
+		$(PROFILE_CARGO) build -p raft-kv-load --features nats $(CARGO_FLAGS) && \
 		cp -f '$(MEASURED)/raft-kv-benchmark' '$(MEASURED)/raft-kv-benchmark-nats'; \
 	fi
 	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv-benchmark --bin raft-kv-client --bin raft-kv-plugin $(if $(WITH_PGO),,--bin raft-kv)
@@ -299,6 +307,7 @@ measurable: deps
 benchmarks: measurable ## Measure all of docs/benchmarks.md and the README's table on this commit, or resume that; SKIP=large saves time and disk
 	$(DRIVER) page $(if $(SKIP),--skip '$(SKIP)')
 
+# The load generator of the commit BASE may need protoc.
 compare: $(if $(BASE),deps,measurable) ## Measure a cluster of three nodes beside etcd, NATS, Redis and PostgreSQL; with FIGURES=all only the single figures; with BASE=COMMIT beside that commit's build
 ifdef BASE
 	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-benchmark
@@ -309,7 +318,7 @@ else
 endif
 
 SCENARIOS ?= real-size
-measure: measurable ## Run the benchmark driver's SCENARIOS, such as real-size, objects and scale-out; with BASE=COMMIT beside that commit's build
+measure: $(if $(BASE),deps) measurable ## Run the benchmark driver's SCENARIOS, such as real-size, objects and scale-out; with BASE=COMMIT beside that commit's build
 	$(if $(BASE),$(PROFILE_ENV) scripts/build-base.sh '$(BASE)' '$(abspath $(TARGET_DIR))' '$(PROFILE)')
 	$(DRIVER) $(SCENARIOS) $(if $(BASE),--base '$(TARGET_DIR)/base/bin')
 
@@ -318,7 +327,7 @@ OP ?= put
 VIA ?= client
 CALLERS ?= 100
 profile: SECONDS = 10
-profile: deps ## Profile three nodes under load into target/profile; takes SHARDS, OP, VIA, CALLERS and SECONDS
+profile: node-deps ## Profile three nodes under load into target/profile; takes SHARDS, OP, VIA, CALLERS and SECONDS
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh profile
 	$(CARGO) build --release $(WORKSPACE) --bin raft-kv --bin raft-kv-benchmark
 	PATH="$$PATH":'$(TOOLS)/bin' PROFILE_SHARDS='$(SHARDS)' PROFILE_OP='$(OP)' PROFILE_VIA='$(VIA)' \

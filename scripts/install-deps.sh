@@ -3,18 +3,19 @@
 #
 # Usage: scripts/install-deps.sh [run|build|test|lint|plugins|node|browser|compare|profile|dist|helm|manual|tools|api|shell-lint|python-lint]     (default build)
 #
-#   run      what `make run` needs: a C++ compiler and make for RocksDB, libclang for the bindings to it
-#   build    that, and protoc for etcd's client, which the load generator and the tests have
-#   test     that, cargo-nextest, git, xz, and curl for the documentation's examples
-#   lint     what building needs, and cargo-deny
+#   run      what the programs need: a C++ compiler and make for RocksDB, libclang for the bindings to it, git in
+#            a clone, and curl for the README's examples
+#   build    what any cargo command needs: that, and protoc for the tests' client of etcd
+#   test     that, cargo-nextest, git and xz
+#   lint     what `build` installs, and cargo-deny
 #   plugins  a compiler for wasm32-unknown-unknown; `has-plugins` only tells by its exit code whether there is one
 #   node     Node.js and npm
 #   browser  Chromium, unless CHROMIUM names one
-#   compare  what building needs, etcd's server, wrk and Python
-#   profile  what building needs, perf, Python and Perl; and flamegraph.pl, in the same folder as the tools below
-#   dist     what building needs, Python, git, Debian's tools for packages, and Node.js unless DIST_CLIENTS=no
+#   compare  what `run` installs, etcd's server, wrk and Python
+#   profile  what `run` installs, perf, Python and Perl; and flamegraph.pl, in the same folder as the tools below
+#   dist     what `run` installs, Python, git, Debian's tools for packages, and Node.js unless DIST_CLIENTS=no
 #   helm, manual    Helm; mdBook and Python. Helm and mdBook go into the same folder as the tools below
-#   tools    what `make test-tools` needs: Python, Node.js, curl, ip and systemd's programs; and, in the
+#   tools    what `make test-tools` needs: Python, Node.js, curl, xz, ip and systemd's programs; and, in the
 #            folder tools/ of cargo's target directory, Prometheus, etcd, nginx, HAProxy, age, SeaweedFS, grpcurl
 #            and the packages pinned in scripts/tools/
 #   api      what building needs, and cargo-semver-checks in that folder
@@ -84,27 +85,30 @@ has_libclang() {
     return 1
 }
 
-has_protoc() {
-    has protoc &&
-        [ -f "$(dirname "$(command -v protoc)")/../include/google/protobuf/descriptor.proto" ]
-}
+# The compiler's own messages, which it finds beside itself, are in a package of their own.
+has_protoc() { "${PROTOC:-protoc}" --descriptor_set_out=/dev/null google/protobuf/descriptor.proto 2>/dev/null; }
 
 check_run() {
     has c++ && has cc && has make || need "RocksDB is C++" build-essential
     has_libclang || need "the bindings to RocksDB are made by bindgen, with libclang" clang libclang-dev
+    has git || [ ! -e .git ] || need "the programs' version names the commit" git
+    has curl || need "the documentation's examples use curl" curl
 }
 
 check_build() {
     check_run
-    # The compiler's own messages, which it finds beside itself, are in a package of their own.
-    has_protoc || need "the load generator's client of etcd is made by protoc" \
-        protobuf-compiler libprotobuf-dev
+    has_protoc || need "the tests' client of etcd is made by protoc" protobuf-compiler libprotobuf-dev
+}
+
+# Before the long build. A protoc that comes first on the PATH hides the one that was installed.
+check_protoc_works() {
+    has_protoc || give_up "${PROTOC:-$(command -v protoc || echo protoc)} is missing, or does not find \
+google/protobuf/descriptor.proto: install protoc with its include files, or set PROTOC to such a one"
 }
 
 check_test() {
     has xz || need "recorded data folders are compressed" xz-utils
     has git || need "some tests make repositories" git
-    has curl || need "the documentation's examples, which the tests run, use curl" curl
 }
 
 check_compare() {
@@ -149,6 +153,7 @@ check_tools() {
     python3 -c 'import ensurepip, venv' 2>/dev/null || need "some test clients are in Python" python3-venv
     check_node
     has curl || need "the documentation's examples use it" curl
+    has xz || need "recorded modules are compressed" xz-utils
     has openssl || need "tests make certificates with it" openssl
     has ip || [ -x /usr/sbin/ip ] || need "tests create network namespaces" iproute2
 }
@@ -379,9 +384,9 @@ case $purpose in
     plugins) check_plugins ;;
     node) check_node ;;
     browser) has "${CHROMIUM:-/usr/bin/chromium}" || need "pages are tested in a browser" chromium fonts-dejavu-core ;;
-    compare) check_cargo; check_build; check_compare ;;
-    profile) check_cargo; check_build; check_profile ;;
-    dist) check_cargo; check_build; check_dist; check_clients ;;
+    compare) check_cargo; check_run; check_compare ;;
+    profile) check_cargo; check_run; check_profile ;;
+    dist) check_cargo; check_run; check_dist; check_clients ;;
     helm) install_helm ;;
     manual) has python3 || need "the manual's links are checked in Python" python3 ;;
     tools) check_tools ;;
@@ -390,6 +395,7 @@ case $purpose in
     *) echo "usage: scripts/install-deps.sh [run|build|test|lint|plugins|node|browser|compare|profile|dist|helm|manual|tools|api|shell-lint|python-lint]" >&2; exit 2 ;;
 esac
 [ -z "$packages" ] || install_packages
+case $purpose in build | test | lint) check_protoc_works ;; esac
 [ "$purpose" != test ] || install_nextest
 [ "$purpose" != lint ] || install_cargo_deny
 [ "$purpose" != profile ] || install_flamegraph

@@ -235,11 +235,6 @@ impl Args {
             self.check_nats()?;
         }
         let etcd = self.target == Target::Etcd;
-        if etcd && cfg!(not(feature = "etcd")) {
-            return Err(
-                "--target etcd: this program was built without its feature `etcd`".to_owned()
-            );
-        }
         if etcd && self.via == Via::Client {
             return Err("--via client is RaftKV's client library: leave it out for etcd".to_owned());
         }

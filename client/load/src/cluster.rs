@@ -1,14 +1,10 @@
 //! Connections and calls to the system under test: RaftKV, etcd or NATS.
 //!
 //! `unary` sends plain gRPC calls to any RaftKV node and `leaders` to the leader of the key's
-//! shard, both over connections from `channels`. `library` uses RaftKV's client library, and `etcd`
-//! and `nats` use those systems' clients. Each returns a call's outcome as an [`Answer`].
+//! shard, and `etcd` to etcd, all over connections from `channels`. `library` and `nats` use the client
+//! libraries of RaftKV and NATS. Each returns a call's outcome as an [`Answer`].
 
 mod channels;
-#[cfg(feature = "etcd")]
-mod etcd;
-#[cfg(not(feature = "etcd"))]
-#[path = "cluster/no_etcd.rs"]
 mod etcd;
 mod leaders;
 mod library;
@@ -323,6 +319,12 @@ async fn within(
     let late =
         || Err(Broken::new("Timeout", format!("no answer within {}", duration::format(limit))));
     answer_of(operations, in_time.unwrap_or_else(|_| late()))
+}
+
+/// A failed gRPC call's message and kind.
+fn reason(status: tonic::Status) -> String {
+    let Broken { kind, message } = status.into();
+    format!("{message} ({kind})")
 }
 
 /// The message of an error's root cause.

@@ -1,4 +1,4 @@
-//! HTTP/2 connections to RaftKV's nodes.
+//! HTTP/2 connections to the nodes of RaftKV or etcd.
 
 use futures::future::join_all;
 use raft_kv_client::Endpoint;

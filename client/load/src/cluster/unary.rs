@@ -20,7 +20,7 @@ use tonic::{
     transport::Channel,
 };
 
-use super::{Answer, Broken, PLUGIN_ERROR, Watch, root, within};
+use super::{Answer, Broken, PLUGIN_ERROR, Watch, reason, root, within};
 use crate::{args::Args, keys::RECORD_PREFIX, watchers::Stamp, workload::Operation};
 
 /// The metadata of each call: the cluster and keyspace that it is meant for, and the user's token.
@@ -116,13 +116,9 @@ impl Unary {
 
     /// Watches a prefix.
     pub async fn watch(&self, prefix: Bytes) -> Result<Watch, String> {
-        let reason = |status: Status| {
-            let Broken { kind, message } = status.into();
-            format!("{message} ({kind})")
-        };
         let request = v1::WatchRequest { key: prefix, prefix: true, ..Default::default() };
         let responses = self.client.clone().watch(request).await.map_err(reason)?.into_inner();
-        let stamps = responses.map(move |response| {
+        let stamps = responses.map(|response| {
             let events = response.map_err(reason)?.events;
             Ok(events.iter().filter_map(|event| Stamp::read(&event.value)).collect())
         });
