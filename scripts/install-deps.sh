@@ -214,21 +214,26 @@ install_packages() {
 }
 
 # Unoptimised: a tool's own profile would take far longer to compile than it saves in a run.
-install_crate() { # install_crate NAME VERSION
-    say "installing $1 $2 into $tools/bin, some minutes"
+install_crate() { # install_crate NAME VERSION [OPTION...]
+    crate=$1 version=$2
+    shift 2
+    say "installing $crate $version into $tools/bin, some minutes"
     env -u CARGO_TARGET_DIR CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off \
         CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_DEBUG=false \
-        cargo install --quiet --locked --version "$2" --root "$tools" "$1" >&2 || give_up "cargo could not install $1 $2"
+        cargo install --quiet --locked --version "$version" --root "$tools" "$@" "$crate" >&2 ||
+        give_up "cargo could not install $crate $version"
 }
 
-install_cargo_tool() { # install_cargo_tool NAME CONDA-VERSIONS CRATE-VERSION
+install_cargo_tool() { # install_cargo_tool NAME CONDA-VERSIONS CRATE-VERSION [OPTION...]
     mkdir -p "$tools/bin"
     rm -f "$tools/bin/$1"
     if has micromamba && say "fetching $1 from conda-forge" &&
         micromamba create --yes --quiet --prefix "$(realpath "$tools")/$1" --override-channels --channel conda-forge "$1$2" >&2; then
         ln -s "../$1/bin/$1" "$tools/bin/"
     else
-        install_crate "$1" "$3"
+        crate=$1
+        shift 2
+        install_crate "$crate" "$@"
     fi
 }
 
@@ -239,7 +244,9 @@ install_cargo_deny() {
 
 install_nextest() {
     found=$(PATH=$tools/bin:$PATH cargo-nextest --version 2>/dev/null | sed -n '1s/^[^ ]* \([^ ]*\).*/\1/p')
-    is_at_least "$nextest_version" "$found" || install_cargo_tool cargo-nextest ">=$nextest_version" "$nextest_version"
+    # Its command to update itself would compile a TLS library in C.
+    is_at_least "$nextest_version" "$found" || install_cargo_tool cargo-nextest ">=$nextest_version" "$nextest_version" \
+        --no-default-features --features default-no-update
 }
 
 give_up() { say "$*"; exit 3; }
