@@ -14,18 +14,11 @@ TOOLS := $(abspath $(TARGET_DIR))/tools
 LAST_RELEASE ?= 667976ef
 
 # The commands that run and test use the profile dev, or with PROFILE=release the optimised one.
-# QUICK=yes stands for the first, and QUICK=no for the second.
-ifneq ($(filter-out yes no,$(QUICK)),)
-$(error QUICK has to be yes or no)
-endif
 # Other tools have an environment variable of this name.
 ifneq ($(and $(filter command line,$(origin PROFILE)),$(filter-out dev release dist,$(PROFILE))),)
 $(error PROFILE has to be dev, release or dist)
 endif
-CHOSEN := $(sort $(filter dev release,$(PROFILE:dist=release) $(QUICK:yes=dev) $(QUICK:no=release)))
-ifneq ($(word 2,$(CHOSEN)),)
-$(error PROFILE=$(PROFILE) and QUICK=$(QUICK) exclude each other)
-endif
+CHOSEN := $(filter dev release,$(PROFILE:dist=release))
 EVERYDAY := $(or $(CHOSEN),dev)
 PROGRAMS := $(abspath $(TARGET_DIR))/$(EVERYDAY:dev=debug)
 WORKSPACE := --workspace --exclude raft-lite-sim $(CARGO_FLAGS)
@@ -67,10 +60,6 @@ FIND_ROCKSDB = $(PROFILE_ENV) scripts/rocksdb.sh '$(ROCKSDB)'
 node-deps:
 	@scripts/install-deps.sh run
 	@$(FIND_ROCKSDB)
-ifeq ($(QUICK),yes)
-	@# Scripts may look for these programs in quick/release.
-	@mkdir -p '$(TARGET_DIR)/quick' && rm -rf '$(TARGET_DIR)/quick/release' && ln -s ../debug '$(TARGET_DIR)/quick/release'
-endif
 
 deps: ## Install what plain cargo commands need, and find, fetch or compile RocksDB; takes ROCKSDB=prebuilt or source
 	@scripts/install-deps.sh build
@@ -105,8 +94,7 @@ test-deps:
 
 testable: test-deps all-programs
 
-quick: ## Build the programs for development, and run TESTS='SUITE [FILTER...]' on them, such as TESTS='functional scan::'
-	@$(MAKE) --no-print-directory $(if $(filter release,$(CHOSEN)),,QUICK=yes) $(if $(TESTS),test-suites,programs)
+quick: $(if $(TESTS),test-suites,programs) ## Build the programs for development, and run TESTS='SUITE [FILTER...]' on them, such as TESTS='functional scan::'
 	@$(if $(TESTS),,echo "No test ran. To run some: make quick TESTS='functional scan::'")
 
 test: test-deps ## Run the next four stages, also after one has failed; or only TESTS='SUITE [FILTER...]'

@@ -4,7 +4,7 @@
 # Usage: scripts/build-base.sh COMMIT TARGET_DIR [PROFILE]
 #
 # PROFILE is release (the default) or dist. The commit gets today's definition of dist, also if it has none.
-# With dev or quick, its node and client are built with today's profile dev, which spares the dependencies.
+# With dev, its node and client are built with today's profile dev, which spares the dependencies.
 #
 # The commit is checked out to TARGET_DIR/base/source, its programs go to TARGET_DIR/base/bin. It is built in a
 # copy of the target folder: dependencies with unchanged versions and features are reused, and cargo can not take
@@ -26,8 +26,8 @@ stamp=$commit
 [ "$profile" != dist ] || stamp="$commit $dist"
 names='raft-kv raft-kv-benchmark'
 output=$profile
-if [ "$profile" = dev ] || [ "$profile" = quick ]; then
-    stamp="$commit dev" profile=dev output=debug names='raft-kv raft-kv-client'
+if [ "$profile" = dev ]; then
+    stamp="$commit dev" output=debug names='raft-kv raft-kv-client'
     export CARGO_INCREMENTAL=0
 fi
 if [ "$(cat "$programs/COMMIT" 2>/dev/null)" = "$stamp" ]; then exit 0; fi

@@ -47,8 +47,8 @@ fn dry_run(words: &str) -> Result<String, String> {
 
 #[test]
 fn everyday_commands_share_one_profile_and_the_others_are_optimised() {
-    let everyday = "run,cluster,test,quick,lint,test-clients,build QUICK=yes";
-    let optimised = "build,profile,run PROFILE=release,cluster PROFILE=release,test QUICK=no";
+    let everyday = "run,cluster,test,quick,lint,test-clients,build PROFILE=dev";
+    let optimised = "build,profile,run PROFILE=release,cluster PROFILE=release,test PROFILE=release";
     for (commands, is_optimised) in [(everyday, false), (optimised, true)] {
         for words in commands.split(',') {
             let plan = dry_run(words).unwrap();
@@ -56,7 +56,5 @@ fn everyday_commands_share_one_profile_and_the_others_are_optimised() {
         }
     }
     assert!(dry_run("run PROFILE=release").unwrap().contains("/release/raft-kv' --node-id"));
-    for words in ["run PROFILE=fast", "run PROFILE=release QUICK=yes"] {
-        assert!(dry_run(words).unwrap_err().contains("PROFILE"), "{words}");
-    }
+    assert!(dry_run("run PROFILE=fast").unwrap_err().contains("PROFILE"));
 }
