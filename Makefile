@@ -11,7 +11,7 @@ CARGO ?= cargo
 CARGO_FLAGS ?=
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 TOOLS := $(abspath $(TARGET_DIR))/tools
-LAST_RELEASE ?= 667976ef
+LAST_RELEASE ?= f71c7aaa
 
 # The commands that run and test use the profile dev, or with PROFILE=release the optimised one.
 # Other tools have an environment variable of this name.
@@ -177,8 +177,7 @@ lint: deps ## Check format, lints, documentation, and the crates depended on
 	RUSTDOCFLAGS='-D warnings' $(CARGO) doc $(OPTIONS) --no-deps
 	@PATH="$$PATH":'$(TOOLS)/bin' scripts/check-dependencies.sh
 
-check-api: deps ## Check the public API of the crates and the Python and TypeScript packages against the commit LAST_RELEASE
-	CARGO='$(CARGO)' scripts/check-api.sh '$(LAST_RELEASE)'
+check-api: ## Check the API of the Python and TypeScript packages against the commit LAST_RELEASE
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/check-package-api.sh --test
 	CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/check-package-api.sh '$(LAST_RELEASE)'

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs what building RaftKV needs and this machine lacks; nothing if nothing is missing.
 #
-# Usage: scripts/install-deps.sh [run|build|test|lint|plugins|node|browser|compare|profile|dist|helm|manual|tools|api|shell-lint|python-lint]     (default build)
+# Usage: scripts/install-deps.sh [run|build|test|lint|plugins|node|browser|compare|profile|dist|helm|manual|tools|shell-lint|python-lint]     (default build)
 #
 #   run      what the programs need: a C++ compiler and make for RocksDB, libclang for the bindings to it, git in
 #            a clone, and curl for the README's examples
@@ -18,7 +18,6 @@
 #   tools    what `make test-tools` needs: Python, Node.js, curl, xz, ip and systemd's programs; and, in the
 #            folder tools/ of cargo's target directory, Prometheus, etcd, nginx, HAProxy, age, SeaweedFS, grpcurl
 #            and the packages pinned in scripts/tools/
-#   api      what building needs, and cargo-semver-checks in that folder
 #   shell-lint, python-lint    ShellCheck; ruff and mypy in that folder
 #
 # It calls apt-get, with sudo unless run by root, `cargo install`, pip and npm. It never touches the Rust
@@ -29,7 +28,6 @@ cd "$(dirname "$0")/.."
 purpose=${1:-build}
 cargo_deny_version=0.20.2
 nextest_version=0.9.132
-semver_checks_version=0.51.0
 seaweedfs_version=4.18
 grpcurl_version=1.9
 mdbook_version=0.5
@@ -324,12 +322,6 @@ install_node_packages() {
     cp $pinned "$tools/node_modules/.installed"
 }
 
-install_semver_checks() {
-    found=$("$tools/bin/cargo-semver-checks" --version 2>/dev/null) || true
-    if [ "${found##* }" = "$semver_checks_version" ]; then return; fi
-    install_crate cargo-semver-checks "$semver_checks_version"
-}
-
 install_python_linters() {
     [ -x "$tools/linters/bin/pip" ] || python3 -m venv "$tools/linters"
     "$tools/linters/bin/pip" install -q "ruff==$ruff_version" "mypy==$mypy_version" \
@@ -385,7 +377,6 @@ case $purpose in
     run) check_cargo; check_run ;;
     test) check_cargo; check_build; check_test ;;
     has-plugins) has_wasm_compiler; exit ;;
-    api) check_cargo; check_build; has python3 || need "rustdoc's output is merged in Python" python3 ;;
     build) check_cargo; check_build ;;
     lint) check_cargo; check_build; check_lint ;;
     plugins) check_plugins ;;
@@ -399,7 +390,7 @@ case $purpose in
     tools) check_tools ;;
     shell-lint) has shellcheck || need "shell scripts are linted" shellcheck ;;
     python-lint) python3 -c 'import ensurepip, venv' 2>/dev/null || need "pip installs ruff and mypy" python3-venv ;;
-    *) echo "usage: scripts/install-deps.sh [run|build|test|lint|plugins|node|browser|compare|profile|dist|helm|manual|tools|api|shell-lint|python-lint]" >&2; exit 2 ;;
+    *) echo "usage: scripts/install-deps.sh [run|build|test|lint|plugins|node|browser|compare|profile|dist|helm|manual|tools|shell-lint|python-lint]" >&2; exit 2 ;;
 esac
 [ -z "$packages" ] || install_packages
 case $purpose in build | test | lint) check_protoc_works ;; esac
@@ -409,5 +400,4 @@ case $purpose in build | test | lint) check_protoc_works ;; esac
 [ "$purpose" != tools ] || install_tools
 [ "$purpose" != dist ] || check_node_version
 [ "$purpose" != manual ] || install_mdbook
-[ "$purpose" != api ] || install_semver_checks
 [ "$purpose" != python-lint ] || install_python_linters

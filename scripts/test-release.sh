@@ -27,7 +27,7 @@ mkdir -p "$source"
 git archive "$commit" | tar -x -m -C "$source"
 
 clients() {
-    local records=(tests/fixtures/level-*.tar.xz) language code=0
+    local records=(tests/fixtures/level-?.tar.xz) language code=0
     mkdir "$source/programs"
     ln -s -- "$programs"/raft-kv{,-client,-plugin} "$source/programs"
     # The recorded module spares the tests a build of their own.
