@@ -48,7 +48,8 @@ fn dry_run(words: &str) -> Result<String, String> {
 #[test]
 fn everyday_commands_share_one_profile_and_the_others_are_optimised() {
     let everyday = "run,cluster,test,quick,lint,test-clients,build PROFILE=dev";
-    let optimised = "build,profile,run PROFILE=release,cluster PROFILE=release,test PROFILE=release";
+    let optimised =
+        "build,profile,run PROFILE=release,cluster PROFILE=release,test PROFILE=release";
     for (commands, is_optimised) in [(everyday, false), (optimised, true)] {
         for words in commands.split(',') {
             let plan = dry_run(words).unwrap();

@@ -8,17 +8,23 @@ use tempfile::TempDir;
 
 /// The slots of every run.
 const REGULAR: [&str; 2] = ["upgrade", "languages"];
+const MAKE: &str = r#"case $* in
+$BROKEN) exit 7 ;;
+*left-out) echo "$FORGOTTEN" ;;
+run*) echo 'the console is at' && exec sleep 600 ;;
+esac"#;
 
 struct Repository(TempDir);
 
 impl Repository {
     fn new() -> Self {
         let repository = Repository(TempDir::new().unwrap());
-        for file in [".ci/run", ".ci/slots", "scripts/helpers.sh"] {
+        for file in [".ci/run", ".ci/slots", ".ci/start-node", "scripts/helpers.sh"] {
             repository.write(file, &fs::read_to_string(workspace().join(file)).unwrap());
         }
         for (file, code) in [
-            ("bin/make", r#"case $* in *left-out) echo "$FORGOTTEN" ;; $BROKEN) exit 7 ;; esac"#),
+            ("bin/make", MAKE),
+            (".ci/bare", r#"exec "$@""#),
             ("bin/micromamba", ""),
             ("scripts/install-deps.sh", ""),
             ("scripts/build-plugins.sh", r#"mkdir -p "$2" && touch "$2/counter.wasm""#),
@@ -112,6 +118,7 @@ fn a_failed_step_fails_the_run_and_only_a_failed_build_ends_it() {
     let repository = Repository::new();
     assert!(repository.run("BROKEN=test .ci/run", 7).contains("make test-clients"));
     assert!(repository.run("BROKEN='* lint *' .ci/run", 7).contains("FAILED"));
+    assert!(!repository.run("BROKEN='run *' .ci/run", 1).contains("== tests"));
     assert!(!repository.run("BROKEN=test-programs .ci/run", 7).contains("== tests"));
 }
 
@@ -146,7 +153,7 @@ fn the_upgrade_the_clients_and_typescript_come_first_whatever_has_changed() {
 fn a_slow_machine_expects_slow_slots() {
     let repository = Repository::new();
     // `make test` takes 65 minutes on the script's clock.
-    let clock = r#"set -T; trap '[[ $BASH_COMMAND != step*"make test" ]] || SECONDS=3900' DEBUG"#;
+    let clock = r#"set -T; trap '[[ $BASH_COMMAND != step*"make test"? ]] || SECONDS=3900' DEBUG"#;
     repository.write("clock", clock);
     let said = repository.run("BASH_ENV=clock .ci/run", 0);
     assert!(said.contains("make test-clients"), "{said}");
