@@ -137,7 +137,7 @@ def test_outcome_is_unknown_only_if_the_batch_may_have_run(run, proxy, first, er
 @pytest.mark.parametrize(
     "instead",
     [refusal(404, "not_found"), *(refusal(status, None) for status in (302, 401, 502)), None],
-    ids=["older node", "redirect", "login", "gateway", "closed"],
+    ids=["no route", "redirect", "login", "gateway", "closed"],
 )
 def test_endpoint_without_the_route_gets_plain_calls(run, proxy, sent, instead):
     async def work(db):

@@ -163,7 +163,7 @@ export class Coalescer {
     const isRefused = status >= 400 && status < 500;
     if (!hasCode(error, ...REFUSALS_OF_ANY_CALL)) {
       this.#failures.set(endpoint, failures);
-      // Such as by a proxy that lacks the path, or an older node behind a balancer.
+      // Such as by a proxy that lacks the path.
       if (isRefused || failures >= MAX_FAILURES) this.#refusedUntil.set(endpoint, performance.now() + REFUSED_MS);
     }
     for (const member of members) {

@@ -154,9 +154,7 @@ function find(name: string, programs: string | undefined): string {
     throw new NodeError("RaftKV's node requires Linux: use a container or a virtual machine");
   }
   const modules = createRequire(import.meta.url).resolve.paths("raft-kv") ?? [];
-  // The second is the package's name in 0.2.0.
-  const packages = [`raft-kv-linux-${process.arch}`, "raft-kv"];
-  const installed = modules.flatMap((folder) => packages.map((one) => `${folder}/${one}/bin`));
+  const installed = modules.map((folder) => `${folder}/raft-kv-linux-${process.arch}/bin`);
   const usual = installed.concat(process.env.PATH?.split(delimiter) ?? []);
   const paths = (programs ? [programs] : usual).map((folder) => resolve(folder, name));
   const found = paths.find((path) => existsSync(path) && statSync(path).isFile());

@@ -1,14 +1,12 @@
 /**
  * Connections, failover and retries.
  *
- * All attempts of a write that may be applied carry one id: its place in a session, or for nodes without
- * sessions its Idempotency-Key.
+ * All attempts of a write that may be applied carry one id: its place in a session.
  *
  * Invariant: once an attempt of a write may have been applied, the call ends with the state machine's
  * answer or with `OutcomeUnknownError`. The refusal of a later attempt says nothing about the first.
  */
 
-import { randomUUID } from "node:crypto";
 import * as http from "node:http";
 import * as https from "node:https";
 import { setImmediate } from "node:timers";
@@ -17,15 +15,7 @@ import { type Answer, BATCH_TYPE, callOf } from "./batch.js";
 import { Budget } from "./budget.js";
 import { checkFields, flag, parseEndpoints, prefixOf, whole } from "./checks.js";
 import { type Attempt, type Batch, Coalescer } from "./coalescer.js";
-import {
-  badResponse,
-  errorOf,
-  hasCode,
-  invalid,
-  InvalidArgumentError,
-  RaftKVError,
-  UnavailableError,
-} from "./errors.js";
+import { badResponse, errorOf, hasCode, invalid, RaftKVError, UnavailableError } from "./errors.js";
 import type { Link } from "./handle.js";
 import { checkStream, Live, type LiveOptions, type Stream } from "./live.js";
 import { type OnRetry, retryWarner } from "./outage.js";
@@ -53,7 +43,6 @@ import { Credentials, type Token } from "./token.js";
 
 /** Buffers hide the progress of an upload. A larger body gets time for the slowest rate, while the node answers probes. */
 const UPLOAD_BYTES = 64 << 10;
-const NO_SESSIONS = 'the query parameter "once" is unknown';
 const PROBE: Request<unknown> = { method: "GET", path: "/healthz", read: readBody };
 const BATCHED_PATHS = /^\/(kv\/|kv-atomic$|apply\/|query\/|transact$|objects\/-\/[^/]+$)/;
 const POOLED_CONNECTIONS = 64;
@@ -126,8 +115,6 @@ export class Transport {
   /** The attempts on pooled connections. */
   #exchanges = 0;
   readonly #sessions = new Sessions();
-  /** Whether the node that answered last offers sessions. */
-  #hasSessions: boolean | undefined;
 
   constructor(endpoints: string | readonly string[], options: ClientOptions<Token>) {
     checkFields("options", options, OPTIONS);
@@ -157,8 +144,7 @@ export class Transport {
   /** `root` is the keyspace's part of the path. */
   async send<T>(request: Request<T>, { signal, timeoutMs = this.#timeoutMs }: CallOptions, root = ""): Promise<T> {
     let patienceMs = Math.min(FIRST_PATIENCE_MS, whole("timeoutMs", timeoutMs, 1, MAX_TIMEOUT_MS) / 3);
-    const { method, body, isDedicated, read } = request;
-    const headers = request.isWrite ? { "idempotency-key": randomUUID(), ...request.headers } : request.headers;
+    const { method, headers, body, isDedicated, read } = request;
     const waitEnd = performance.now() + (request.waitMs ?? 0);
     let untrusted: Set<URL> | undefined;
     let last = { code: "timeout", message: "no answer" };
@@ -171,8 +157,7 @@ export class Transport {
     // At once, because the caller may begin its next write before this one rejects.
     if (ticket) call.onAbort(() => ticket.end(false));
     try {
-      const place = ticket && (await call.race(ticket.once));
-      let once: string | undefined;
+      const once = ticket && (await call.race(ticket.once));
       for (let failures = 0; ; failures++) {
         call.throwIfAborted();
         const credentials = this.#credentials.current ?? (await this.#credentials.ask(call));
@@ -182,8 +167,7 @@ export class Transport {
         const attempt: Attempt = { endpoint, root, credentials, patienceMs, phase: "connecting", retryAfterMs: 0 };
         try {
           const isUpload = (body?.length ?? 0) > UPLOAD_BYTES;
-          if (isUpload || (ticket && this.#hasSessions === undefined)) await this.#probe(attempt, call, isDedicated);
-          if (!mayBeApplied) once = this.#hasSessions ? place : undefined;
+          if (isUpload) await this.#probe(attempt, call, isDedicated);
           const prepared = { method, path: targetOf(request, waitMs, once), headers, body, isDedicated, waitMs, read };
           if (failures === 0 && "decode" in read && fitsBatch(request)) {
             const answer = await this.#coalescer?.send(
@@ -203,8 +187,7 @@ export class Transport {
             isRenewed = true;
             continue;
           }
-          if (error instanceof InvalidArgumentError && error.message.includes(NO_SESSIONS)) this.#hasSessions = false;
-          else if (!(error instanceof UnavailableError)) throw error;
+          if (!(error instanceof UnavailableError)) throw error;
           last = { code: error.code, message: `${endpoint.host}: ${error.message}` };
         }
         if (last.code === "tls_failed" && (untrusted ??= new Set()).add(endpoint).size === this.#endpoints.length) {
@@ -276,10 +259,6 @@ export class Transport {
   #note(endpoint: URL, { statusCode = 0, headers }: http.IncomingMessage, isProbe: boolean): void {
     if (!isProbe && !this.life.aborted) this.#agreement.servedBy(endpoint);
     this.#coalescer?.note(endpoint, statusCode, headers["raftkv-batch"]);
-    const isTelling = isProbe
-      ? this.#hasSessions === undefined && statusCode < 500 && statusCode !== 429
-      : statusCode === 200;
-    if (isTelling) this.#hasSessions = headers["raftkv-sessions"] !== undefined;
   }
 
   async #upload<T>(request: Prepared<T>, attempt: Attempt, call: Scope): Promise<T> {

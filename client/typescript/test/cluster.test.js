@@ -253,7 +253,7 @@ test("open watches starve no call, and end when closed or aborted", async (t) =>
 test("a lock is renewed, and is lost once renewals stop", async (t) => {
   const [commands, renewed] = [new Set(), new AbortController()];
   const failing = await front(t, ({ request, pass }) => {
-    if (request.url.includes("apply")) commands.add(request.headers["idempotency-key"]);
+    if (request.url.includes("apply")) commands.add(request.url);
     if (commands.size > 1) renewed.abort();
     return lock && commands.size > 2 ? undefined : pass();
   });

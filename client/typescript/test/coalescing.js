@@ -42,7 +42,7 @@ export function testCoalescing(cluster, entry, visit) {
   test("concurrent calls share a request, and each gets its own result, error and rights", async (t) => {
     const board = await behind(t, async ({ ask, response }) => {
       const answer = await ask();
-      response.writeHead(answer.statusCode, { "raftkv-sessions": answer.headers["raftkv-sessions"] });
+      response.writeHead(answer.statusCode);
       // Each byte is a chunk.
       for await (const chunk of answer) for (const byte of chunk) response.write(Buffer.of(byte));
       response.end();
@@ -112,15 +112,15 @@ export function testCoalescing(cluster, entry, visit) {
     }
   });
 
-  test("calls go alone after a refusal, to an older node, and on request", async (t) => {
-    const older = async ({ ask, pass }) => {
+  test("calls go alone after a refusal, without an offer, and on request", async (t) => {
+    const withoutOffer = async ({ ask, pass }) => {
       const answer = await ask();
       delete answer.headers["raftkv-batch"];
       await pass(answer);
     };
     for (const [options, batches] of [
       [{}, 1],
-      [{ onCall: older }, 0],
+      [{ onCall: withoutOffer }, 0],
       [{ coalesce: false }, 0],
     ]) {
       const board = await behind(t, ({ refuse }) => refuse(404, "not_found"), options);

@@ -99,7 +99,7 @@ async def timed_out_write(stage: Stage) -> None:
     await stays_new(stage)
 
 
-async def lost_answer(then: Callable[[Relay], None], expected: object, stage: Stage) -> None:
+async def lost_answer(then: Callable[[Relay], None], stage: Stage) -> None:
     stage.relay.lose_answer(stage.key.encode())
 
     async def after_apply() -> None:
@@ -107,23 +107,8 @@ async def lost_answer(then: Callable[[Relay], None], expected: object, stage: St
             await asyncio.sleep(0.05)
         then(stage.relay)
 
-    await asyncio.gather(stage.do("increment KEY", expected), after_apply())
+    await asyncio.gather(stage.do("increment KEY", 1), after_apply())
     await stage.do("increment KEY", 2)
-
-
-def downgrade(relay: Relay) -> None:
-    """Makes the node answer like a release that has no sessions over HTTP."""
-    before = relay.on_request
-    relay.on_request = lambda link, data: before(link, data).replace(b"once=", b"ONCE=")
-    relay.on_answer = lambda _, data: data.replace(b"ONCE", b"once").replace(b"-sessions", b"-x")
-
-
-async def older_node(stage: Stage) -> None:
-    await stage.do("put KEY.first 1")
-    downgrade(stage.relay)
-    await stage.do("increment KEY.second", 1)
-    await stage.connect()
-    await lost_answer(downgrade, 1, stage)
 
 
 async def bad_certificate(stage: Stage) -> None:
@@ -175,8 +160,7 @@ async def second_loop(stage: Stage) -> None:
 
 
 PYTHON = ["blocking", "async"]
-HTTP = [*PYTHON, "typescript"]
-ALL = ["rust", *HTTP]
+ALL = ["rust", *PYTHON, "typescript"]
 
 # The longest rows come first.
 TABLE: list[tuple[str, Scenario, list[str]]] = [
@@ -186,7 +170,6 @@ TABLE: list[tuple[str, Scenario, list[str]]] = [
     ("slow-scan", partial(slow_transfer, "scan KEY", LARGE), ALL),
     ("slow-batch", partial(slow_transfer, f"batch KEY {LARGE}", "ok"), ["rust"]),
     ("slow-pipeline", partial(slow_transfer, "put KEY 250000", "ok"), ["rust"]),
-    ("retry-at-older-node", partial(lost_answer, downgrade, "unknown: .*"), HTTP),
     ("timed-out-write", timed_out_write, ALL),
     ("cancelled-behind-another", cancelled_behind_another, ["rust", "async", "typescript"]),
     ("cancelled-beside-another", cancelled_beside_another, ["rust", "async", "typescript"]),
@@ -194,9 +177,8 @@ TABLE: list[tuple[str, Scenario, list[str]]] = [
     ("silent-calls", partial(silent_calls, 1), ALL),
     ("silent-upload", partial(silent_calls, LARGE), ALL),
     ("cancelled-write", cancelled_write, ALL),
-    ("lost-answer", partial(lost_answer, lambda _: None, 1), ALL),
-    ("cut-answer", partial(lost_answer, Relay.cut, 1), ALL),
-    ("older-node", older_node, HTTP),
+    ("lost-answer", partial(lost_answer, lambda _: None), ALL),
+    ("cut-answer", partial(lost_answer, Relay.cut), ALL),
     ("bad-certificate", bad_certificate, ALL),
     ("exit", partial(exit_with_watch, False), ALL),
     ("exit-by-error", partial(exit_with_watch, True), ALL),

@@ -68,7 +68,7 @@ class Coalescer:
             self._most_calls = int(offer) if offer.isdecimal() else 0
 
     def note_refusal(self) -> None:
-        """The endpoint may be a proxy without the route, or a balancer with an older node."""
+        """The endpoint may be a proxy without the route."""
         self._most_calls, self._refused_until = 0, monotonic() + REFUSED_FOR_S
 
     async def send(self, root: str, member: Member, patience: float) -> Response | None:
@@ -164,7 +164,7 @@ class _Batch:
         """Hands out the complete records, and removes them from the body."""
         if outer.headers["content-type"] != _CONTENT_TYPE:
             raise ValueError("not the answer to a batch")
-        body, sessions = outer.body, outer.headers.get("raftkv-sessions")
+        body = outer.body
         while start := body.find(b"\n") + 1:
             numbers, *fields = body[: start - 1].decode("latin-1").split("\t")
             index, status, size = map(int, numbers.split(" "))
@@ -178,7 +178,5 @@ class _Batch:
             for field in fields:
                 name, _, value = field.partition(":")
                 response.headers[name] = value
-            if sessions:
-                response.headers["raftkv-sessions"] = sessions
             if not (answer := self._unanswered.pop(index).answer).done():
                 answer.set_result(response)

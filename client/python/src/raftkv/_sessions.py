@@ -29,7 +29,7 @@ class Ticket:
     """The place of one write in its session."""
 
     def __init__(self) -> None:
-        self.once = self.idempotency_key = ""
+        self.once = ""
         self.has_outcome = False
         self.ended = asyncio.Event()
         task = asyncio.current_task()
@@ -78,7 +78,6 @@ class Sessions:
             while (first := next(iter(window.outstanding))) <= abandoned:
                 await window.outstanding[first].ended.wait()
             ticket.once = f"{session}.{number}.{first}"
-            ticket.idempotency_key = f"{digest[8:24].hex()}-{number}"
             yield ticket
         finally:
             del window.outstanding[number]

@@ -1,8 +1,7 @@
 """Connections, failover and retries.
 
 Invariants:
-- All attempts of a write that may be applied carry one id: its place in a session, or for nodes
-  without sessions its Idempotency-Key.
+- All attempts of a write that may be applied carry one id: its place in a session.
 - Once an attempt may have been applied, only the state machine's own answer settles the write.
   Any other end is OutcomeUnknown.
 """
@@ -54,7 +53,6 @@ _SETTLED = (
     errors.AnswerNotKept,
 )
 _AMBIGUOUS = ("bad_response", "internal", "outcome_unknown")
-_NO_SESSIONS = 'the query parameter "once" is unknown'
 # The connections, watches and locks from before a fork. Their finalizers would act on the parent's.
 _inherited: list[object] = []
 # Whether a transaction's function is running. A blocking call takes this to the loop's thread.
@@ -111,8 +109,6 @@ class Transport:
         self.closers: set[Callable[[], Awaitable[None]]] = set()
         self.sessions = Sessions()
         self.budget = Budget()
-        # Whether the node that answered last offers sessions.
-        self.has_sessions: bool | None = None
         headers, context = authorization(token), tls_context(Tls() if tls is None else tls)
         self.endpoints = [Endpoint(url, headers, context) for url in urls]
         self.agreement = Agreement(self.endpoints)
@@ -171,8 +167,7 @@ class Call(ABC, Generic[T]):
         self.node = transport.preferred
         self._is_stream = request.wait is not None or request.silence is not None
         self._connections = transport.connections()
-        self._once, self._uses_session = "", False
-        self._headers = request.headers
+        self._once = ""
         self._timeout = min(transport.timeout, request.urgency or transport.timeout)
         self._patience = min(FIRST_PATIENCE_S, self._timeout / 3)
         self._wait_ends = monotonic() + (request.wait or 0)
@@ -212,7 +207,6 @@ class Call(ABC, Generic[T]):
         key = self._request.key or unquote_to_bytes(self._request.headers.get("raftkv-key", ""))
         async with self._transport.sessions.ticket(key, self._request.lane) as ticket:
             self._once = ticket.once
-            self._headers = self._headers | {"idempotency-key": ticket.idempotency_key}
             try:
                 result = await self._retry()
             except BaseException as error:
@@ -262,10 +256,8 @@ class Call(ABC, Generic[T]):
         endpoint = self._transport.endpoints[self.node]
         is_upload = len(self._request.body) > UPLOAD_BYTES
         try:
-            if is_upload or (self._once and self._transport.has_sessions is None):
+            if is_upload:
                 await self._probe(endpoint)
-            if self._once and not self._unsettled_attempts:
-                self._uses_session = bool(self._transport.has_sessions)
             return await (self._upload(endpoint) if is_upload else self._exchange(endpoint, 0))
         except errors.Error:
             raise
@@ -289,12 +281,6 @@ class Call(ABC, Generic[T]):
                 await connection.receive(self._patience)
         finally:
             self._connections.calls.give_back(endpoint, connection)
-        is_busy = response.status >= 500 or response.status == 429
-        if self._transport.has_sessions is None and not is_busy:
-            self._note_sessions(response)
-
-    def _note_sessions(self, response: Response) -> None:
-        self._transport.has_sessions = "raftkv-sessions" in response.headers
 
     def _note_answer(self) -> None:
         if survey := self._transport.agreement.survey(self.node):
@@ -324,7 +310,7 @@ class Call(ABC, Generic[T]):
         fields = [f"{name}={value}" for name, value in request.query.items()]
         if request.wait is not None:
             fields.append(f"wait={duration(wait)}")
-        if self._uses_session:
+        if self._once:
             fields.append(f"once={self._once}")
         target = f"{request.path}?{'&'.join(fields)}" if fields else request.path
         if len(target) > MAX_URL_BYTES:
@@ -335,9 +321,6 @@ class Call(ABC, Generic[T]):
         error = errors.parse_error(response.content, response.status)
         if error.code not in _AMBIGUOUS:
             self._unsettled_attempts -= 1
-        if isinstance(error, errors.InvalidArgument) and _NO_SESSIONS in str(error):
-            self._transport.has_sessions = False
-            return errors.Unavailable("the node's release has no sessions over HTTP")
         if response.status == 429:
             after = response.headers.get("retry-after", "")
             self._retry_after = int(after) if after.isdecimal() else 0
@@ -367,12 +350,12 @@ class UnaryCall(Call[T]):
         # A plugin's response may be any bytes, so its decoder would accept a captive portal's page.
         if response.headers.get("content-type", "").startswith("text/html"):
             raise ValueError("a web page")
-        self._note_sessions(response)
         self._transport.budget.earn()
         return self._decode(response)
 
     async def _together(self, coalescer: Coalescer, target: str) -> Response | None:
-        encoded = to_record(self._request.method, target, self._headers, self._request.body)
+        request = self._request
+        encoded = to_record(request.method, target, request.headers, request.body)
         if encoded is None:
             return None
         root, record = encoded
@@ -383,7 +366,8 @@ class UnaryCall(Call[T]):
             self._unsettled_attempts += member.may_have_run
 
     async def _alone(self, endpoint: Endpoint, target: str, silence: float) -> Response:
-        data = endpoint.encode(self._request.method, target, self._headers, self._request.body)
+        request = self._request
+        data = endpoint.encode(request.method, target, request.headers, request.body)
         pool = self._connections.streams if self._is_stream else self._connections.calls
         connection = await pool.take(endpoint, self._patience)
         try:
@@ -408,7 +392,7 @@ class StreamCall(Call[T]):
     async def _exchange(self, endpoint: Endpoint, sending: float) -> T:
         request = self._request
         assert request.silence, "a stream has a limit on silence"
-        data = endpoint.encode(request.method, self._target(0), self._headers, request.body)
+        data = endpoint.encode(request.method, self._target(0), request.headers, request.body)
         connection = await self._connections.streams.take(endpoint, self._patience)
         try:
             # The limit on silence is too slow for failover.
@@ -420,7 +404,6 @@ class StreamCall(Call[T]):
                     raise self._refusal(response)
                 if not response.headers["content-type"].startswith("text/event-stream"):
                     raise ValueError("not an event stream")
-                self._note_sessions(response)
                 self._note_answer()
                 return await self._begin(Events(connection, request.silence))
         except BaseException:
