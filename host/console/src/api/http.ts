@@ -15,6 +15,8 @@ export class ApiError extends Error {
     readonly code: string,
     message: string,
     readonly status = 0,
+    /** The code with which a plugin has refused the request. */
+    readonly pluginCode?: number,
   ) {
     super(message);
   }
@@ -66,11 +68,19 @@ export async function request(path: string, { timeoutMs = TIMEOUT_MS, ...call }:
   throw error;
 }
 
+interface Refusal {
+  code: string;
+  name?: string;
+  message: string;
+  plugin_code?: number;
+}
+
 export function errorIn(body: string, status: number): ApiError {
   try {
-    const { error } = JSON.parse(body) as { error: string | { code: string; name?: string; message: string } };
+    const { error } = JSON.parse(body) as { error: string | Refusal };
     if (typeof error === "string") return new ApiError("etcd", error, status);
-    return new ApiError(error.code, error.name ? `${error.name}: ${error.message}` : error.message, status);
+    const message = error.name ? `${error.name}: ${error.message}` : error.message;
+    return new ApiError(error.code, message, status, error.plugin_code);
   } catch {
     return new ApiError("unreachable", `a proxy in front of the node answered with status ${status}`, status);
   }

@@ -60,7 +60,7 @@ export function deployments({ at, cluster, activity, plugins }: Reading, rates?:
       calls: worst?.calls ?? 0,
       faults: worst?.faults ?? 0,
       firstFault: worst?.first_fault,
-      lastFaultAt: rates?.faulting.has(name) ? at : dated || undefined,
+      lastFaultAt: dated || undefined,
     });
   }
   const deploymentOf = (runs: ShardRun[]): Deployment => {

@@ -18,7 +18,7 @@ const ZONES_NEEDED = 3;
 const LATE_MS = 300_000;
 /** A plugin's fault is mentioned for this long. */
 const RECENT_MS = 600_000;
-/** The faults that a node also gives as warnings, as nodes of release 0.2.0 do. */
+/** The faults that a node also gives as warnings. */
 const AMONG_WARNINGS = ["full_disk", "wrong_clock"];
 const WORST_FIRST = ["bad", "warn", "plain"] as const;
 

@@ -107,21 +107,11 @@ export async function keepMonitoring(signal: AbortSignal): Promise<void> {
   }, signal);
 }
 
-async function readBacklogs(): Promise<Backlog[]> {
-  try {
-    return (await json<{ keyspaces: Backlog[] }>("admin/outbox", CALL)).keyspaces;
-  } catch (error) {
-    // A proxy may have chosen a node of an older release.
-    if (hasCode(error, "unknown_path", "permission_denied")) return [];
-    throw error;
-  }
-}
-
 async function read(last?: Reading): Promise<Reading> {
-  const [cluster, activity, backlogs] = await Promise.all([
+  const [cluster, activity, { keyspaces: backlogs }] = await Promise.all([
     json<Cluster>("admin/cluster", CALL),
     json<Activity>("admin/activity", CALL),
-    readBacklogs(),
+    json<{ keyspaces: Backlog[] }>("admin/outbox", CALL),
   ]);
   const isKnown =
     last?.cluster.version === cluster.version &&

@@ -57,8 +57,6 @@ export interface Rates {
   nodes: Map<string, Load>;
   /** Only shards with operations. */
   shards: Map<string, number>;
-  /** The shards whose plugin has had new faults on a node of an older release, which does not date them. */
-  faulting: Set<string>;
   /** By node, the shards whose replica has not yet applied what was committed at the earlier reading. */
   behind: Map<string, string[]>;
 }
@@ -75,13 +73,7 @@ function rateBetween(before: NodeActivity, after: NodeActivity): (earlier: numbe
 
 /** Leaves out the nodes that have restarted, or are missing from one reading. */
 export function ratesBetween(earlier: Activity, later: Activity): Rates {
-  const rates: Rates = {
-    cluster: new Load(),
-    nodes: new Map(),
-    shards: new Map(),
-    faulting: new Set(),
-    behind: new Map(),
-  };
+  const rates: Rates = { cluster: new Load(), nodes: new Map(), shards: new Map(), behind: new Map() };
   const committed = commitIndexes(earlier);
   for (const [node, after] of Object.entries(later.nodes)) {
     const before = member(earlier.nodes, node);
@@ -98,7 +90,6 @@ export function ratesBetween(earlier: Activity, later: Activity): Rates {
     const behind = [];
     for (const [shard, replica] of Object.entries(after.replicas)) {
       const was = member(before.replicas, shard);
-      if (was && replica.last_fault_age_ms === undefined && replica.faults > was.faults) rates.faulting.add(shard);
       if (was && replica.applied_index < (committed.get(shard) ?? 0)) behind.push(shard);
     }
     rates.behind.set(node, behind);

@@ -33,11 +33,7 @@ type Contents =
 
 async function contentsOf(keyspace: string, plugin: string | undefined, signal: AbortSignal): Promise<Contents> {
   if (plugin === "kv") return { kind: "keys" };
-  const slots = await slotsOf(keyspace, signal).catch((error: unknown): Slots => {
-    // A proxy may have chosen a node of an older release.
-    if (!hasCode(error, "unknown_path", "permission_denied")) throw error;
-    return { plugin: "", etcd: plugin === "etcd", keys: [] };
-  });
+  const slots = await slotsOf(keyspace, signal);
   if (slots.etcd) return { kind: "etcd" };
   // All other plugins need a role on all keys.
   if (slots.plugin === "kv" || !prefixes(keyspace, "read").includes("")) return { kind: "keys" };

@@ -1,6 +1,7 @@
 /** The queues of the plugin `queue`, and the messages of one. Looking at a message does not receive it. */
 
 import { useState } from "preact/hooks";
+import { ApiError } from "../../api/http";
 import { type Slots, listSlots, query } from "../../api/slots";
 import { type Bytes, escaped, toBytes, unescaped } from "../../lib/bytes";
 import { DASH, count, moment, plural } from "../../lib/format";
@@ -64,10 +65,13 @@ const QUEUES: Column<Listed>[] = [
   { title: "Next message", kind: "wide", cell: nextOf },
 ];
 
+/** The code with which a plugin refuses a request that it cannot parse. */
+const UNKNOWN_REQUEST = 1_000_001;
+
 const explained =
   (keyspace: string) =>
   (error: Error): never => {
-    if (!error.message.includes("unknown variant")) throw error;
+    if (!(error instanceof ApiError) || error.pluginCode !== UNKNOWN_REQUEST) throw error;
     const command = `raft-kv-client plugin activate queue 0.1.3 --keyspace ${keyspace}`;
     throw new Error(`this version of the plugin lists no queues or messages: upgrade it with \`${command}\``);
   };
