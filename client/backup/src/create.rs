@@ -94,7 +94,7 @@ impl Plan {
             ..empty_manifest(cluster.cluster_id.clone(), *slots)
         };
         let (folder, base) = (self.folder.clone(), self.base.clone());
-        let walk = Walk::of(source, *slots).with_mail(self.scope.may_have_mail());
+        let walk = Walk::of(source, *slots).with_mail(true);
         let mut backup = Backup { admin, source, folder, base, options, walk, manifest };
         let mut patience = Patience::new(options);
         while let Some(slot) = backup.walk.next_slot() {

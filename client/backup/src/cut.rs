@@ -11,10 +11,7 @@ use std::{
 use bytes::Bytes;
 use raft_kv_client::{Admin, Error as ClientError, RaftKVClient, ShardStream};
 use raft_kv_pacing::Backoff;
-use raft_kv_proto::{
-    FeatureLevel,
-    v1::{ReadShardRequest, ShardPosition},
-};
+use raft_kv_proto::v1::{ReadShardRequest, ShardPosition};
 use serde::{Deserialize, Serialize};
 use tokio::{
     task::JoinSet,
@@ -27,7 +24,7 @@ use crate::{
     manifest::Manifest,
     options::Options,
     patience::{is_retryable, persist},
-    scope::{confirmed_names, level_of},
+    scope::confirmed_names,
 };
 
 /// The longest pause that nodes allow, and the default.
@@ -180,10 +177,7 @@ impl<'a> Source<'a> {
         let State::Cut(cut) = &self.state else { return Ok(admin.read_shard(request).await?) };
         admin.read_cut(cut.id, request).await.map_err(|error| match error {
             ClientError::NotLeader { .. } => self.lose(OUT_OF_REACH.to_owned()),
-            // The last two may come from an older node that was down during the cut.
-            ClientError::Conflict { .. }
-            | ClientError::Unsupported { .. }
-            | ClientError::PermissionDenied { .. } => self.lose(error.to_string()),
+            ClientError::Conflict { .. } => self.lose(error.to_string()),
             error => error.into(),
         })
     }
@@ -242,9 +236,6 @@ impl<'a> Source<'a> {
         let max_pause = self.options.max_pause.clamp(Duration::from_millis(1), MAX_PAUSE);
         let taken = match admin.take_cut(&self.names, max_pause).await {
             Ok(taken) => taken,
-            Err(error) if is_unknown_call(&admin, &error).await => {
-                return Ok(Err(("a node runs an older release".to_owned(), is_retryable(&error))));
-            }
             Err(error @ ClientError::PermissionDenied { .. }) if self.keyspace.is_some() => {
                 return Err(error.into());
             }
@@ -304,14 +295,4 @@ async fn renew(admin: Admin, cut: u64) {
         // The next read reports a cut that is gone.
         drop(admin.renew_cut(cut).await);
     }
-}
-
-/// A node without cuts asks for the role `admin`, as for any call that it does not know.
-async fn is_unknown_call(admin: &Admin, error: &ClientError) -> bool {
-    if !matches!(error, ClientError::PermissionDenied { .. }) {
-        return matches!(error, ClientError::Unsupported { .. });
-    }
-    let has_cuts =
-        admin.cluster().await.is_ok_and(|all| level_of(&all) >= FeatureLevel::APPLICATIONS);
-    !has_cuts && error.to_string().contains("role admin")
 }

@@ -1,8 +1,7 @@
 //! The keyspace that a backup is taken of, restored into or compared with.
 //!
 //! *Invariant:* a scope's calls carry the keyspace's id. They fail once it is deleted, whichever keyspace
-//! gets its name or its slots. Below feature level 3 a cluster is the keyspace `default`, and is not asked
-//! for others: its nodes may not know those calls.
+//! gets its name or its slots.
 
 mod mark;
 
@@ -12,7 +11,7 @@ use raft_kv_client::{
 };
 use raft_kv_proto::{
     FeatureLevel,
-    keyspace::{DEFAULT_KEYSPACE, RestoreMark},
+    keyspace::DEFAULT_KEYSPACE,
     v1::{ReadShardRequest, SlotRange},
 };
 
@@ -34,10 +33,6 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
-    pub(crate) fn may_have_mail(&self) -> bool {
-        level_of(&self.cluster) >= FeatureLevel::APPLICATIONS
-    }
-
     /// The keyspace of a client's requests.
     pub(crate) async fn of(client: &RaftKVClient, options: &Options) -> Result<Self> {
         let name = match client.keyspace_name() {
@@ -84,15 +79,7 @@ impl Scope {
 
     async fn look_up(client: &RaftKVClient, name: &str) -> Result<Self> {
         let admin = client.admin();
-        let cluster = admin.cluster().await?;
-        if let Err(refusal) = level_of(&cluster).require(FeatureLevel::PLATFORM, "a keyspace") {
-            if name != DEFAULT_KEYSPACE {
-                return Err(Error::Refused(refusal.to_string()));
-            }
-            check_owned(&cluster, name, &cluster.unowned_slots)?;
-            let (keyspace, slots) = (KeyspaceSettings::default(), cluster.slots);
-            return Ok(Scope { admin, cluster, keyspace, slots, events: None });
-        }
+        let cluster = supported(admin.cluster().await?)?;
         let found = admin.keyspace(name).await?;
         // Ids rise, so a lower one comes from a node that is behind.
         if found.state != "serving" || found.id < client.current_keyspace().await?.id {
@@ -108,7 +95,7 @@ impl Scope {
             )));
         }
         check_owned(&cluster, name, &found.unowned_slots)?;
-        let (max_rate, max_bytes) = (RestoreMark::split(found.max_rate).1, found.max_bytes);
+        let (max_rate, max_bytes) = (found.max_rate, found.max_bytes);
         let keyspace = KeyspaceSettings { name: name.to_owned(), max_rate, max_bytes };
         let events = Some(found.events)
             .filter(|mode| mode.parse().is_ok_and(|mode: EventMode| mode != EventMode::default()));
@@ -121,19 +108,17 @@ impl Scope {
 
     /// Its shards, as of the look-up.
     pub(crate) fn shards(&self) -> impl Iterator<Item = &ClusterShard> {
-        let shards = self.cluster.shards.iter();
-        shards.filter(|shard| shard.keyspace.is_empty() || shard.keyspace == self.keyspace.name)
+        self.cluster.shards.iter().filter(|shard| shard.keyspace == self.keyspace.name)
     }
 }
 
-/// The names of the keyspaces that serve, in order, as far as the node asked knows. A cluster below
-/// feature level 3 has only `default`.
+/// The names of the keyspaces that serve, in order, as far as the node asked knows.
 ///
 /// # Errors
 /// [`Error::Cluster`].
 pub async fn keyspace_names(client: &RaftKVClient, options: &Options) -> Result<Vec<String>> {
     let admin = client.admin();
-    names_from(&admin, options, || admin.keyspaces()).await
+    persist(options, || admin.keyspaces()).await.map(serving_names)
 }
 
 /// [`keyspace_names`], confirmed by the meta group.
@@ -142,25 +127,27 @@ pub(crate) async fn confirmed_names(
     options: &Options,
 ) -> Result<Vec<String>> {
     let admin = client.admin();
-    names_from(&admin, options, || admin.keyspaces_linearizable()).await
+    persist(options, || admin.keyspaces_linearizable()).await.map(serving_names)
 }
 
-async fn names_from<F>(
-    admin: &Admin,
-    options: &Options,
-    list: impl FnMut() -> F,
-) -> Result<Vec<String>>
-where
-    F: Future<Output = Result<Vec<ClusterKeyspace>, ClientError>>,
-{
-    if level_of(&persist(options, || admin.cluster()).await?) < FeatureLevel::PLATFORM {
-        return Ok(vec![DEFAULT_KEYSPACE.to_owned()]);
-    }
-    let all = persist(options, list).await?;
+fn serving_names(all: Vec<ClusterKeyspace>) -> Vec<String> {
     let serving = all.into_iter().filter(|keyspace| keyspace.state == "serving");
     let mut names: Vec<String> = serving.map(|keyspace| keyspace.keyspace).collect();
     names.sort_unstable();
-    Ok(names)
+    names
+}
+
+/// Refuses a cluster whose nodes may ignore parts of a request, so that a backup would lack data.
+pub(crate) fn supported(cluster: ClusterState) -> Result<ClusterState> {
+    let (level, least) = (level_of(&cluster), FeatureLevel::SAFETY);
+    if level < least {
+        return Err(Error::Refused(format!(
+            "the cluster is at feature level {level}, and this program requires level {least}: upgrade \
+             all nodes to 0.3.0 or later and run `raft-kv-client cluster raise-level`, or use the \
+             program of the cluster's release"
+        )));
+    }
+    Ok(cluster)
 }
 
 pub(crate) fn level_of(cluster: &ClusterState) -> FeatureLevel {

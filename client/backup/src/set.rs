@@ -6,7 +6,7 @@ mod users;
 use std::path::Path;
 
 use raft_kv_client::RaftKVClient;
-use raft_kv_proto::{FeatureLevel, keyspace::check_keyspace_name};
+use raft_kv_proto::keyspace::check_keyspace_name;
 
 use crate::{
     create::Plan,
@@ -19,7 +19,7 @@ use crate::{
     outline::Outline,
     patience::persist,
     restore::{close_existing, is_pending, restore_verified},
-    scope::{Scope, confirmed_names},
+    scope::{Scope, confirmed_names, supported},
     verify::{compare, verify_in},
 };
 pub use index::is_set;
@@ -55,8 +55,7 @@ pub async fn create_all(
         None => Vec::new(),
     };
     let admin = client.admin();
-    let cluster = persist(options, || admin.cluster()).await?;
-    let shards = cluster.shards.len();
+    let shards = supported(persist(options, || admin.cluster()).await?)?.shards.len();
     // A refusal leaves no folder behind.
     confirmed_names(client, options).await?;
     let folder = Folder::at(folder, options)?;
@@ -75,11 +74,7 @@ pub async fn create_all(
         }
     };
     // Last, so that they have the most revocations.
-    let level = FeatureLevel::from_wire(cluster.level.map_or(0, |status| status.level));
-    let users = match level >= FeatureLevel::SAFETY {
-        true => StoredUsers::fetch(client, options).await?,
-        false => None,
-    };
+    let users = StoredUsers::fetch(client, options).await?;
     blocking(move || index::write(&folder, &manifests, users).map(|()| manifests)).await
 }
 

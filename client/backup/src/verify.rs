@@ -52,7 +52,7 @@ pub async fn compare(client: &RaftKVClient, folder: &Path, options: &Options) ->
     let (_, manifest) = blocking(move || Manifest::load(&folder)).await?;
     let scope = Scope::named(client, manifest.destination(client), options).await?;
     check_slots(&manifest, &scope)?;
-    let with_mail = scope.may_have_mail() && !manifest.may_lack_mail();
+    let with_mail = !manifest.may_lack_mail();
     let found = digests(&scope.admin, manifest.slots, with_mail, options).await?;
     check_same(&manifest, &found)?;
     Ok(manifest)

@@ -22,7 +22,7 @@ pub(crate) struct Walk<'a> {
     done: Vec<bool>,
     /// Without one, the shards are read as they are now.
     source: Option<&'a Source<'a>>,
-    /// Whether it asks for mail rows too, which requires feature level 4.
+    /// Whether it asks for mail rows too.
     with_mail: bool,
 }
 

@@ -40,8 +40,7 @@ fn shortage(scope: &Scope, sizes: &[u64]) -> Option<String> {
             shards.filter(|shard| shard.replicas.contains(id) || shard.learners.contains(id));
         let slots = held.flat_map(|shard| &shard.slots).flat_map(|range| range.start..range.end);
         let needed: u64 = slots.filter_map(|slot| sizes.get(slot as usize)).sum();
-        // An older release reports only its free space.
-        let room = node.disk_room_bytes.unwrap_or(node.disk_free_bytes);
+        let room = node.disk_room_bytes?;
         (needed > room).then(|| {
             format!(
                 "the backup does not fit: node {id} would get about {} MiB of it, and has room for \

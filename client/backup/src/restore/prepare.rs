@@ -16,7 +16,7 @@ use crate::{
     error::{Error, Result},
     manifest::{Checksum, Manifest, Module, Part},
     patience::{Patience, persist},
-    scope::{level_of, program_for},
+    scope::program_for,
     walk::{slots_of, survey},
 };
 
@@ -60,7 +60,7 @@ impl<'a> Setup<'a> {
 }
 
 pub(super) fn check_level(manifest: &Manifest, level: FeatureLevel) -> Result<()> {
-    let needed = FeatureLevel::from_wire(manifest.feature_level).max(FeatureLevel::TRUST);
+    let needed = FeatureLevel::from_wire(manifest.feature_level);
     level
         .require(needed, "a restore of this backup")
         .map_err(|refusal| Error::Refused(refusal.to_string()))
@@ -192,13 +192,11 @@ impl Restore<'_> {
     async fn activate(&self, setup: Setup<'_>, names: Vec<String>) -> Result<()> {
         let module = setup.module_in(self.manifest);
         // The shards are empty, and get their limits back even if no command fits into those.
-        let mut activation = Activation::new(&module.name, &module.version)
+        let activation = Activation::new(&module.name, &module.version)
             .shards(names)
             .limits(setup.fuel, setup.memory_bytes)
+            .config(setup.config.to_vec())
             .force(true);
-        if level_of(&self.scope.cluster) >= FeatureLevel::PLATFORM || !setup.config.is_empty() {
-            activation = activation.config(setup.config.to_vec());
-        }
         self.scope.admin.change(Change::ActivatePlugin(activation)).await?;
         Ok(())
     }
