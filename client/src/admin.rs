@@ -146,27 +146,21 @@ impl Admin {
     /// Begins an operation, and does not wait for its end.
     pub async fn begin(&self, change: Change) -> Result<ClusterOperation> {
         // The node checks all rows before it answers such a request.
-        let checks = change.refuses_breaks();
-        let (probe, time) = match checks {
+        let (probe, time) = match change.refuses_breaks() {
             true => (Probe::Patient, self.timeout),
             false => (Probe::Prompt, self.timeout.min(self.cluster.request_timeout)),
         };
         let time = time.min(once::RETRIED_WITHIN);
         let time = match &change {
-            Change::ActivatePlugin(activation) => self.prepare(activation, time).await?,
-            Change::CreateShard { .. } | Change::RollBackPlugin { .. } | Change::RollBack(_) => {
-                self.cluster.bind(time).await?
-            }
+            Change::ActivatePlugin(_)
+            | Change::CreateShard { .. }
+            | Change::RollBackPlugin { .. }
+            | Change::RollBack(_) => self.cluster.bind(time).await?,
             _ => time,
         };
         let request_id = crate::identity::unique();
         let begin = change::Begin { change, timeout_ms: poll_ms(time), request_id };
-        match self.cluster.call_probing(probe, time, begin, change::send).await {
-            Err(Error::Unsupported { .. }) if checks => Err(Error::Unsupported {
-                message: "its release cannot refuse breaking changes".to_owned(),
-            }),
-            answered => operation_in(answered?.answer),
-        }
+        operation_in(self.cluster.call_probing(probe, time, begin, change::send).await?.answer)
     }
 
     /// Waits until an operation is done.

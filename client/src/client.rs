@@ -223,8 +223,7 @@ impl RaftKVClient {
     /// The keyspace that this client is bound to. The cluster is asked only until it is found.
     ///
     /// # Errors
-    /// [`Error::NotFound`] if it does not exist yet, and [`Error::Unsupported`] if it is not
-    /// `default` and the node's release has no keyspaces.
+    /// [`Error::NotFound`] if it does not exist yet.
     pub async fn current_keyspace(&self) -> Result<KeyspaceInfo> {
         self.cluster.find_keyspace(self.cluster.request_timeout).await.cloned()
     }
@@ -348,7 +347,7 @@ impl RaftKVClient {
     }
 
     /// Begins a request whose operations all take effect or none, if all its
-    /// conditions hold. Keys that do not share a `{tag}` require feature level 4.
+    /// conditions hold.
     pub fn atomic(&self) -> Atomic {
         Atomic::new(self.cluster.clone())
     }

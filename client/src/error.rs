@@ -12,7 +12,7 @@ use raft_kv_proto::{
 use raft_kv_tls::TlsError;
 use tonic::{Code, Status};
 
-use crate::{duration, proxy, views::ClusterOperation};
+use crate::{duration, views::ClusterOperation};
 
 /// The key-value plugin's own code for a put or delete that found another version
 /// (`PutRequest` in `kv.proto`).
@@ -187,11 +187,11 @@ pub enum Error {
     },
     /// The node does not know the call; nothing was done.
     #[error(
-        "the node does not support the request ({message}): is it a RaftKV node of the client's \
-         version?"
+        "the node does not support the request ({message}): check the endpoint, and upgrade the \
+         node if its release is before 0.3.0"
     )]
     Unsupported {
-        /// The node's explanation; may be empty.
+        /// The node's explanation.
         message: String,
     },
     /// The node failed internally; its log has the cause.
@@ -270,7 +270,6 @@ impl Error {
             return Self::Unavailable { message };
         }
         // Without a source, the status came from a node or a proxy.
-        let status = proxy::explain(status);
         match detail_of(&status) {
             Some(Detail::OtherCluster(_)) => Self::OtherCluster {
                 endpoint: endpoint.to_string(),
@@ -314,6 +313,9 @@ impl Error {
             (_, Code::PermissionDenied) => Self::PermissionDenied { message },
             (_, Code::FailedPrecondition) => Self::OtherPlugin { message },
             (_, Code::DataLoss) => Self::AnswerNotKept { message },
+            (_, Code::Unimplemented) if message.is_empty() => {
+                Self::unsupported("it does not know the call")
+            }
             (_, Code::Unimplemented) => Self::Unsupported { message },
             (_, Code::Internal) => Self::Internal { message },
             _ => Self::Other(Box::new(status)),
@@ -336,14 +338,8 @@ impl Error {
         Self::InvalidArgument { field: field.to_owned(), message: message.into() }
     }
 
-    /// Names `feature` in the error for a call that older releases lack.
-    pub(crate) fn of_feature(self, feature: &str) -> Self {
-        match self {
-            Self::Unsupported { .. } => {
-                Self::Unsupported { message: format!("{feature} require a newer release") }
-            }
-            other => other,
-        }
+    pub(crate) fn unsupported(message: impl Into<String>) -> Self {
+        Self::Unsupported { message: message.into() }
     }
 
     /// For a conditional write, maps the plugin's version refusal to `VersionMismatch`.

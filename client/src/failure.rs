@@ -11,7 +11,6 @@ use tonic::{Code, Status};
 use crate::{
     endpoint::Endpoint,
     error::{Error, KEYSPACE_BYTES},
-    proxy,
 };
 
 /// A failed attempt.
@@ -51,7 +50,6 @@ pub(crate) enum Kind {
 impl Failure {
     /// Classifies the status of a call to `endpoint`.
     pub fn from_call(status: Status, endpoint: &Endpoint) -> Self {
-        let status = proxy::explain(status);
         let code = status.code();
         let detail = detail_of(&status);
         let from_node = status.source().is_none();

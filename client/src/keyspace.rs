@@ -2,7 +2,7 @@
 //!
 //! Names are reused, and ids are not. The first routing table of the selected keyspace *binds* a
 //! handle to its id, which every later request carries. No request for a keyspace is sent before
-//! that: a node of an older release would ignore the name and serve `default`.
+//! that, so none reaches a node that ignores the name.
 
 use std::sync::{
     OnceLock,
@@ -10,7 +10,7 @@ use std::sync::{
 };
 
 use raft_kv_proto::{
-    keyspace::{DEFAULT_KEYSPACE, KEYSPACE_ID_METADATA, KEYSPACE_METADATA, check_keyspace_name},
+    keyspace::{KEYSPACE_ID_METADATA, KEYSPACE_METADATA, check_keyspace_name},
     v1::RoutingResponse,
 };
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
@@ -39,8 +39,6 @@ pub(crate) struct Selection {
     name_value: Option<AsciiMetadataValue>,
     binding: OnceLock<Binding>,
     is_deleted: AtomicBool,
-    /// Whether a node does not offer `Routing`, so that there is no id to learn.
-    lacks_routing: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -68,20 +66,19 @@ impl Selection {
     /// Whether requests for the keyspace may be sent.
     pub fn is_ready(&self) -> bool {
         self.bound().is_some()
-            || (self.name.is_none() && self.lacks_routing.load(Ordering::Relaxed))
     }
 
     /// Whether a routing table is that of this keyspace. The first one binds the handle.
     pub fn meet(&self, table: &RoutingResponse) -> bool {
-        let name = if table.keyspace.is_empty() { DEFAULT_KEYSPACE } else { &table.keyspace };
-        if self.name().is_some_and(|selected| selected != name) {
+        let name = &table.keyspace;
+        if name.is_empty() || self.name().is_some_and(|selected| selected != name) {
             return false;
         }
         let (id, slots) = (table.keyspace_id, table.slots);
         let binding = self.binding.get_or_init(|| Binding {
-            keyspace: KeyspaceInfo { name: name.to_owned(), id, slots },
+            keyspace: KeyspaceInfo { name: name.clone(), id, slots },
             id_value: id.into(),
-            name_value: name_value(&table.keyspace),
+            name_value: name_value(name),
         });
         binding.keyspace.id == id
     }
@@ -95,10 +92,6 @@ impl Selection {
 
     pub fn is_deleted(&self) -> bool {
         self.is_deleted.load(Ordering::Relaxed)
-    }
-
-    pub fn note_lack_of_routing(&self) {
-        self.lacks_routing.store(true, Ordering::Relaxed);
     }
 
     /// Adds the name and the id to a call, as far as they are known.
@@ -146,7 +139,6 @@ mod tests {
     fn the_table_of_default_binds_no_other_name() {
         for name in ["jobs", "", "Not valid\n"] {
             let named = Selection::named(name);
-            named.note_lack_of_routing();
             assert!(!named.meet(&table("", 0)) && !named.meet(&table("default", 0)), "{name:?}");
             assert!(!named.is_ready(), "{name:?}");
         }

@@ -1,4 +1,6 @@
-//! The object type of a request. It travels as metadata, which a node that knows types repeats.
+//! The object type of a request. It travels as metadata, which the node repeats.
+//!
+//! No answer tells a node's release. One that ignores the type would answer for the main type, so it is refused.
 
 use raft_kv_proto::{detail_of, object::TYPE_METADATA, v1::error_detail::Detail};
 use tonic::{Request, Response, Status};
@@ -50,5 +52,5 @@ impl ObjectType {
 }
 
 fn unsupported() -> Status {
-    Status::unimplemented("object types require a newer release")
+    Status::unimplemented("it ignores object types")
 }

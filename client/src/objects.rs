@@ -32,8 +32,7 @@ impl RaftKVClient {
 }
 
 impl Objects {
-    /// The objects of one of the plugin's added types. Their keys and states require a node that knows types:
-    /// an older one gives [`Error::Unsupported`].
+    /// The objects of one of the plugin's added types.
     #[must_use]
     pub fn of_type(&self, name: impl Into<String>) -> Self {
         Self { client: self.client.clone(), object_type: ObjectType(Some(name.into())) }
@@ -111,7 +110,7 @@ impl Objects {
                 Err(error) if error.object_error().is_some_and(|it| it.name == "not_found") => {
                     return Ok(existed);
                 }
-                Err(error) => return Err(error.of_feature("deletions of objects")),
+                Err(error) => return Err(error),
             }
         }
     }

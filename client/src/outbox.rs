@@ -19,10 +19,9 @@ macro_rules! calls {
                 let left = self.cluster.bind(self.cluster.request_timeout).await?;
                 let ask =
                     |channel, request| async move { OutboxClient::new(channel).$method(request).await };
-                let page = self.cluster.call_within(left, request, ask).await.map_err(explain)?.answer;
+                let page = self.cluster.call_within(left, request, ask).await?.answer;
                 if is_filtered && !page.is_filtered {
-                    let message = "its release cannot select by sender, path or error".to_owned();
-                    return Err(Error::Unsupported { message });
+                    return Err(Error::unsupported("it cannot select by sender, path or error"));
                 }
                 Ok(page)
             }
@@ -44,15 +43,6 @@ impl RaftKVClient {
     pub async fn backlogs(&self) -> Result<BacklogsResponse> {
         let ask =
             |channel, request| async move { OutboxClient::new(channel).backlogs(request).await };
-        Ok(self.cluster.call(BacklogsRequest::default(), ask).await.map_err(explain)?.answer)
-    }
-}
-
-fn explain(error: Error) -> Error {
-    match error {
-        Error::Unsupported { .. } => {
-            Error::Unsupported { message: "its release has no messages".to_owned() }
-        }
-        other => other,
+        Ok(self.cluster.call(BacklogsRequest::default(), ask).await?.answer)
     }
 }

@@ -24,7 +24,7 @@ use raft_kv_proto::{
     v1::{NotLeader, RoutingRequest, RoutingResponse, error_detail::Detail},
 };
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::{
     channel::{Node, Pool},
@@ -346,12 +346,7 @@ async fn ask(pool: &Pool, node: Arc<Node>, heading: &Heading) -> Result<Answer, 
             heading.keyspace.note_missing();
             None
         }
-        Err(status) => {
-            if status.code() == Code::Unimplemented {
-                heading.keyspace.note_lack_of_routing();
-            }
-            return Err(status);
-        }
+        Err(status) => return Err(status),
     };
     node.health.reached();
     Ok((node, answer))

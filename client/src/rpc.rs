@@ -17,12 +17,14 @@ use raft_kv_proto::{
 };
 use tonic::{
     Code, Request, Status,
+    body::Body,
     metadata::{AsciiMetadataKey, AsciiMetadataValue, MetadataMap},
     service::{Interceptor, interceptor::InterceptedService},
     transport::Channel,
 };
+use tower::util::MapResponse;
 
-use crate::{channel::Link, keyspace::Selection};
+use crate::{channel::Link, keyspace::Selection, proxy};
 
 /// Above the largest message that a server sends or takes: several of the
 /// largest values, or a page of a scan, and their overhead.
@@ -31,8 +33,9 @@ const MAX_MESSAGE_BYTES: usize = 72 << 20;
 /// Added to the deadline that is sent to the node, so that the caller times out first.
 const LEEWAY: Duration = Duration::from_millis(100);
 
-/// A connection that adds its [`Heading`] to each request.
-pub(crate) type Connection = InterceptedService<Channel, Heading>;
+/// A connection that adds its [`Heading`] to each request, and turns a proxy's pages into errors.
+pub(crate) type Connection = InterceptedService<MapResponse<Channel, Explain>, Heading>;
+type Explain = fn(http::Response<Body>) -> http::Response<Body>;
 
 /// The metadata of each request: its cluster, keyspace, user and deadline.
 #[derive(Clone, Debug, Default)]
@@ -49,7 +52,8 @@ pub(crate) struct Heading {
 impl Heading {
     /// A connection whose requests carry this.
     pub fn over(self, transport: &Channel) -> Connection {
-        InterceptedService::new(transport.clone(), Self { upload: None, ..self })
+        let transport = MapResponse::new(transport.clone(), proxy::explain as Explain);
+        InterceptedService::new(transport, Self { upload: None, ..self })
     }
 }
 

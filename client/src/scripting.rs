@@ -54,10 +54,7 @@ pub fn is_outcome_unknown(error: &Error) -> bool {
         // Its result is unknown, and a second run would be a second write.
         Error::AnswerNotKept { .. } => true,
         Error::RolledBack { operation } => {
-            // Below feature level 5, an operation has only its message.
-            !is_switch(operation)
-                && (!operation.partly_undone.is_empty()
-                    || operation.message.starts_with("outcome unknown"))
+            !is_switch(operation) && !operation.partly_undone.is_empty()
         }
         _ => error.may_have_taken_effect(),
     }

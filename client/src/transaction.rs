@@ -70,7 +70,6 @@ impl<T> Call<T> {
     }
 
     /// Aborts the transaction with [`Error::Conflict`] unless the answer equals `answer`, which may be empty.
-    /// It requires a cluster at feature level 5.
     pub fn expecting_exactly(mut self, answer: impl IntoBytes) -> Self {
         self.wire.expect_exact = Some(answer.into_bytes());
         self

@@ -51,7 +51,7 @@ impl RaftKVClient {
         }
     }
 
-    /// As [`wait`](Self::wait), but waits in turn for the response `awaited`. Older nodes ignore that.
+    /// As [`wait`](Self::wait), but waits in turn for the response `awaited`.
     pub(crate) async fn wait_for(
         &self,
         key: Bytes,
@@ -85,8 +85,7 @@ impl RaftKVClient {
                 }
             }
         };
-        let called = self.cluster.call_nodes(probe, wait + time, send).await;
-        let answer = called.map_err(|error| error.of_feature("waiting queries"))?.answer;
+        let answer = self.cluster.call_nodes(probe, wait + time, send).await?.answer;
         Ok((answer.response, answer.index))
     }
 }

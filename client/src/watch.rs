@@ -50,8 +50,8 @@ impl RaftKVClient {
     /// call has returned.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for a bad option or token, [`Error::Conflict`] if the keyspace
-    /// has no events, and [`Error::Unsupported`] if the node's release has no watches.
+    /// [`Error::InvalidArgument`] for a bad option or token, and [`Error::Conflict`] if the
+    /// keyspace has no events.
     pub async fn watch_with(&self, options: WatchOptions) -> Result<Watch> {
         options.check()?;
         let (token, batches) = feed::open(self.cluster.clone(), options).await?;

@@ -77,9 +77,6 @@ impl Admin {
     }
 
     /// Makes one attempt at a consistent cut of some keyspaces, whose writes wait meanwhile.
-    ///
-    /// # Errors
-    /// An older node gives [`Error::Unsupported`], or [`Error::PermissionDenied`] to all but admins.
     pub async fn take_cut(
         &self,
         keyspaces: &[String],

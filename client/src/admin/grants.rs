@@ -3,10 +3,7 @@
 use raft_kv_proto::v1;
 
 use super::Admin;
-use crate::{
-    error::{Error, Result},
-    rpc::admin,
-};
+use crate::{error::Result, rpc::admin};
 
 pub use raft_kv_proto::v1::GrantsResponse as Grants;
 
@@ -40,10 +37,11 @@ impl Admin {
     /// Lets a keyspace send messages to another keyspace, or call an endpoint. Returns all its grants.
     ///
     /// # Errors
-    /// [`Error::NotFound`] for an unknown keyspace; [`Error::Conflict`] at a limit, or below feature level 4.
+    /// [`Error::NotFound`](crate::Error::NotFound) for an unknown keyspace, and
+    /// [`Error::Conflict`](crate::Error::Conflict) at a limit.
     pub async fn grant(&self, keyspace: &str, to: Grantee) -> Result<Grants> {
         let grant = |channel, request| async move { admin(channel).grant(request).await };
-        self.once(to.request(keyspace), grant).await.map_err(explain)
+        self.once(to.request(keyspace), grant).await
     }
 
     /// Removes a grant, if it exists, and returns the others. Messages that need it wait in their outbox.
@@ -57,7 +55,7 @@ impl Admin {
     /// [`Admin::revoke`], whose result has a `confirmation` that names the nodes which were not reached.
     pub async fn revoke_confirmed(&self, keyspace: &str, to: Grantee) -> Result<Grants> {
         let revoke = |channel, request| async move { admin(channel).revoke(request).await };
-        self.once(to.request(keyspace), revoke).await.map_err(explain)
+        self.once(to.request(keyspace), revoke).await
     }
 
     /// The destinations that a keyspace may reach.
@@ -65,15 +63,6 @@ impl Admin {
         let mut request = v1::ListGrantsRequest::default();
         keyspace.clone_into(&mut request.keyspace);
         let list = |channel, request| async move { admin(channel).list_grants(request).await };
-        Ok(self.cluster.call(request, list).await.map_err(explain)?.answer)
-    }
-}
-
-fn explain(error: Error) -> Error {
-    match error {
-        Error::Unsupported { .. } => Error::Unsupported {
-            message: "a grant requires feature level 4, which its release lacks".to_owned(),
-        },
-        other => other,
+        Ok(self.cluster.call(request, list).await?.answer)
     }
 }

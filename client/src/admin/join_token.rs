@@ -38,8 +38,7 @@ impl Admin {
     /// 7 days. It replaces the id's earlier token.
     ///
     /// # Errors
-    /// [`Error::Conflict`] if the cluster is below feature level 2, or has
-    /// too many tokens.
+    /// [`Error::Conflict`] if the cluster has too many tokens.
     pub async fn create_join_token(&self, node: &str, valid_for: Duration) -> Result<JoinToken> {
         // 0 would select the node's default.
         let valid_for_ms = u64::try_from(valid_for.as_millis()).unwrap_or(u64::MAX).max(1);

@@ -157,7 +157,7 @@ impl Admin {
         // A plugin that ships with the node may have to be compiled first.
         let time = self.timeout.min(super::once::RETRIED_WITHIN);
         let called = self.cluster.call_probing(Probe::Patient, time, request, create).await;
-        let v1::CreateKeyspaceResponse { operation, warnings } = called.map_err(explain)?.answer;
+        let v1::CreateKeyspaceResponse { operation, warnings } = called?.answer;
         self.handles.forget(&name);
         let operation = Self::success(self.until_ended(operation_in(operation)?, deadline).await?)?;
         Ok(CreatedKeyspace { operation, warnings })
@@ -171,7 +171,7 @@ impl Admin {
         check_name(name)?;
         let ended = self.change(Change::DeleteKeyspace { keyspace: name.to_owned(), force }).await;
         self.handles.forget(name);
-        ended.map_err(explain)
+        ended
     }
 
     /// All keyspaces, including `default`.
@@ -189,7 +189,7 @@ impl Admin {
     async fn list_keyspaces(&self, name: &str) -> Result<Vec<ClusterKeyspace>> {
         let request = v1::ListKeyspacesRequest { keyspace: name.to_owned(), linearizable: false };
         let list = |channel, request| async move { admin(channel).list_keyspaces(request).await };
-        let answer = self.cluster.call(request, list).await.map_err(explain)?.answer;
+        let answer = self.cluster.call(request, list).await?.answer;
         Ok(answer.keyspaces.into_iter().map(ClusterKeyspace::from).collect())
     }
 
@@ -201,7 +201,7 @@ impl Admin {
         let request = v1::SetKeyspaceQuotaRequest { keyspace, max_rate, max_bytes, events };
         let set =
             |channel, request| async move { admin(channel).set_keyspace_quota(request).await };
-        self.once(request, set).await.map(drop).map_err(explain)
+        self.once(request, set).await.map(drop)
     }
 
     /// The zone that a keyspace prefers for its leaders.
@@ -210,7 +210,7 @@ impl Admin {
         let mut request = v1::GetLeaderZoneRequest::default();
         request.keyspace = name.to_owned();
         let get = |channel, request| async move { admin(channel).get_leader_zone(request).await };
-        let answer = self.cluster.call(request, get).await.map_err(explain_zones)?.answer;
+        let answer = self.cluster.call(request, get).await?.answer;
         Ok(Some(answer.zone).filter(|zone| !zone.is_empty()))
     }
 
@@ -221,7 +221,7 @@ impl Admin {
         let mut request = v1::SetLeaderZoneRequest::default();
         (request.keyspace, request.zone) = (name.to_owned(), zone);
         let set = |channel, request| async move { admin(channel).set_leader_zone(request).await };
-        self.once(request, set).await.map(drop).map_err(explain_zones)
+        self.once(request, set).await.map(drop)
     }
 
     /// Replaces the configuration of a keyspace's plugin. It reads which plugin, version and limits
@@ -263,23 +263,4 @@ fn running_in(keyspace: &ClusterKeyspace, plugins: &[v1::PluginView]) -> Result<
         },
     };
     Err(Error::Conflict { message })
-}
-
-fn explain_zones(error: Error) -> Error {
-    match error {
-        Error::Unsupported { .. } => {
-            Error::Unsupported { message: "its release has no zones".to_owned() }
-        }
-        other => other,
-    }
-}
-
-/// Adds a reason to `Unsupported`, since a node gives none for an unknown call.
-fn explain(error: Error) -> Error {
-    match error {
-        Error::Unsupported { .. } => {
-            Error::Unsupported { message: "its release has no keyspaces".to_owned() }
-        }
-        other => other,
-    }
 }

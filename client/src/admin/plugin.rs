@@ -3,10 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raft_kv_proto::{
-    FeatureLevel,
-    v1::{self, call_log_client::CallLogClient},
-};
+use raft_kv_proto::v1::{self, call_log_client::CallLogClient};
 
 use super::{Admin, operation_in, poll_ms};
 use crate::{
@@ -114,7 +111,6 @@ impl Activation {
     }
 
     /// Begins only after a complete dry run without a breaking change; else the error is a conflict.
-    /// A node of an older release refuses this as unsupported.
     #[must_use]
     pub fn refuse_breaks(mut self, refuse: bool) -> Self {
         self.refuse_breaks = refuse;
@@ -246,25 +242,6 @@ impl Admin {
         let details =
             |view: v1::PluginView| PluginDetails { manifest: manifests.remove(&view.sha256), view };
         Ok(plugins.into_iter().map(details).collect())
-    }
-
-    /// Precedes an activation, and gives what is left of `time`. A node of an older release would
-    /// ignore a configuration, so the feature level has to show that there is no such node.
-    pub(super) async fn prepare(
-        &self,
-        activation: &Activation,
-        time: Duration,
-    ) -> Result<Duration> {
-        let start = Instant::now();
-        let left = self.cluster.bind(time).await?;
-        if activation.config.as_ref().is_some_and(|config| !config.is_empty()) {
-            let ask = |channel, request| async move { admin(channel).status(request).await };
-            let status = self.cluster.call_within(left, v1::StatusRequest {}, ask).await?.answer;
-            FeatureLevel::from_wire(status.feature_level)
-                .require(FeatureLevel::PLATFORM, "a plugin's configuration")
-                .map_err(|refusal| Error::Conflict { message: refusal.to_string() })?;
-        }
-        Ok(time.saturating_sub(start.elapsed()))
     }
 
     /// Deletes a plugin from the cluster.

@@ -37,7 +37,6 @@ impl Rollback {
     }
 
     /// Begins only after a complete dry run without a breaking change; else the error is a conflict.
-    /// A node of an older release refuses this as unsupported.
     #[must_use]
     pub fn refuse_breaks(mut self, refuse: bool) -> Self {
         self.refuse_breaks = refuse;

@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 use super::Admin;
 use crate::{
     client::RaftKVClient,
-    error::{Error, Result},
+    error::Result,
     rpc::{Connection, users},
 };
 
@@ -37,7 +37,8 @@ use crate::{
 /// ```
 ///
 /// # Errors
-/// [`Error::NotFound`] for an unknown user. [`Error::Conflict`] below feature level 5, at a limit, or if
+/// [`Error::NotFound`](crate::Error::NotFound) for an unknown user.
+/// [`Error::Conflict`](crate::Error::Conflict) at a limit, or if
 /// the cluster requires authentication and would be left without an admin.
 #[derive(Clone, Debug)]
 #[must_use = "it does nothing until it is asked to"]
@@ -249,13 +250,7 @@ impl Users {
         S: Fn(UsersClient<Connection>, Request<Q>) -> F,
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let answer = self.0.once(request, |channel, request| send(users(channel), request)).await;
-        answer.map_err(|error| match error {
-            Error::Unsupported { .. } => Error::Unsupported {
-                message: "its release has neither replicated users nor this call".to_owned(),
-            },
-            other => other,
-        })
+        self.0.once(request, |channel, request| send(users(channel), request)).await
     }
 }
 

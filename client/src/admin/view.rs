@@ -27,7 +27,7 @@ pub struct ClusterState {
     pub unowned_slots: Vec<SlotRange>,
     /// Whether it rebalances replicas and leaders automatically.
     pub balancer: bool,
-    /// Its feature level; `None` if the node that answered runs a release that has only level 1.
+    /// Its feature level.
     pub level: Option<LevelStatus>,
     /// Its nodes.
     pub nodes: Vec<ClusterNode>,

@@ -23,10 +23,8 @@ impl Cluster {
             return Ok(time);
         }
         let start = Instant::now();
-        match self.find_keyspace(time).await {
-            Err(error) if !self.keyspace.is_ready() => Err(error),
-            _ => Ok(time.saturating_sub(start.elapsed())),
-        }
+        self.find_keyspace(time).await?;
+        Ok(time.saturating_sub(start.elapsed()))
     }
 
     /// The handle's keyspace. Asks the cluster unless it is known.
@@ -40,12 +38,7 @@ impl Cluster {
         if self.keyspace.bound().is_none() {
             self.fetch_table(time.saturating_sub(start.elapsed())).await?;
         }
-        self.keyspace.bound().ok_or_else(|| Error::Unsupported {
-            message: format!(
-                "it ignores the keyspace {}, as releases without keyspaces do",
-                self.keyspace.name().unwrap_or_default()
-            ),
-        })
+        self.keyspace.bound().ok_or_else(|| Error::unsupported("it has no keyspaces"))
     }
 
     /// Unlike a refresh, this retries, and reports why there is no table.

@@ -73,11 +73,7 @@ impl Cluster {
         result.map_err(|error| TransactionError {
             // An earlier attempt's unknown outcome may have replaced the last one's refusal.
             call: call.filter(|_| !error.may_have_taken_effect()),
-            error: error.of_feature(if is_exact(&request) {
-                "exact conditions"
-            } else {
-                "transactions"
-            }),
+            error,
         })
     }
 

@@ -169,8 +169,7 @@ async fn connect(cluster: Arc<Cluster>, query: LiveQuery) -> Result<(Arc<Node>, 
         let call = Call::open(seat.clone(), heading.clone(), query.clone()).boxed();
         async move { seat.unless_silent(&heading, call).await }.boxed()
     };
-    let called = cluster.call_nodes(Probe::Prompt, time, send).await;
-    let called = called.map_err(|error| error.of_feature("live queries"))?;
+    let called = cluster.call_nodes(Probe::Prompt, time, send).await?;
     Ok((called.node, called.answer))
 }
 

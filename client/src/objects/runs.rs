@@ -12,14 +12,13 @@ use super::Objects;
 use crate::{
     Error, Result,
     attempts::patient_backoff,
-    call::{Called, Probe},
+    call::Probe,
     channel::Node,
     rpc::{Heading, workflows},
 };
 
 /// A longer wait takes several calls, since proxies end silent ones.
 const LONGEST_POLL: Duration = Duration::from_secs(30);
-const RETRIES: &str = "retries of runs";
 
 impl Objects {
     /// A page of workflow runs: of the request's type, else that of [`of_type`](Self::of_type), else of all types.
@@ -28,7 +27,7 @@ impl Objects {
             request.object_type = self.object_type.0.clone().unwrap_or_default();
         }
         let ask = |channel, request| async move { workflows(channel).list(request).await };
-        answer(self.client.cluster.call_within(self.bind().await?, request, ask).await)
+        Ok(self.client.cluster.call_within(self.bind().await?, request, ask).await?.answer)
     }
 
     /// A run with its last 200 steps. Without [`of_type`](Self::of_type), the object has the only type with workflows,
@@ -38,9 +37,8 @@ impl Objects {
     /// The [object error](crate::Error::object_error) `unknown_run` if the object has no such run.
     pub async fn run(&self, key: &str, name: &str) -> Result<WorkflowRun> {
         let ask = |channel, request| async move { workflows(channel).show(request).await };
-        answer(
-            self.client.cluster.call_within(self.bind().await?, self.run_id(key, name), ask).await,
-        )
+        let (time, id) = (self.bind().await?, self.run_id(key, name));
+        Ok(self.client.cluster.call_within(time, id, ask).await?.answer)
     }
 
     /// A run with up to 200 steps that follow its first `from`.
@@ -51,8 +49,7 @@ impl Objects {
         let mut request = ShowRunFromRequest::default();
         (request.run, request.first_step) = (Some(self.run_id(key, name)), from);
         let ask = |channel, request| async move { workflows(channel).show_from(request).await };
-        let called = self.client.cluster.call_within(self.bind().await?, request, ask).await;
-        Ok(called.map_err(|error| error.of_feature("pages of steps"))?.answer)
+        Ok(self.client.cluster.call_within(self.bind().await?, request, ask).await?.answer)
     }
 
     /// A run once it has ended. If `wait` is over first, its status is `running`, and if it is held, its JSON
@@ -80,7 +77,7 @@ impl Objects {
             };
             let called = self.client.cluster.call_nodes(Probe::Never, poll + time, send).await;
             let is_over = start.elapsed() >= wait;
-            match answer(called) {
+            match called.map(|called| called.answer) {
                 Ok(run) if run.status != "running" || is_over => return Ok(run),
                 Ok(_) => pauses.reset(),
                 Err(error @ Error::Unsupported { .. }) if is_first => return Err(error),
@@ -100,7 +97,7 @@ impl Objects {
         request.run = Some(self.run_id(key, name));
         (request.force, request.once) = (force, Some(ticket.once()));
         let ask = |channel, request| async move { workflows(channel).cancel(request).await };
-        let result = answer(cluster.call_within(time, request, ask).await);
+        let result = cluster.call_within(time, request, ask).await;
         ticket.end(&result);
         result.map(drop)
     }
@@ -112,8 +109,7 @@ impl Objects {
     pub async fn retry_run(&self, key: &str, name: &str) -> Result<bool> {
         let (time, id) = (self.bind().await?, self.run_id(key, name));
         let ask = |channel, request| async move { workflows(channel).retry(request).await };
-        let called = self.client.cluster.call_within(time, id, ask).await;
-        Ok(called.map_err(|error| error.of_feature(RETRIES))?.answer.retried)
+        Ok(self.client.cluster.call_within(time, id, ask).await?.answer.retried)
     }
 
     /// Retries the held runs of the objects whose keys begin with `prefix`, and counts them: those of
@@ -126,7 +122,7 @@ impl Objects {
             let ask =
                 |channel, request| async move { workflows(channel).retry_held(request).await };
             let called = self.client.cluster.call_within(self.bind().await?, request.clone(), ask);
-            let page = called.await.map_err(|error| error.of_feature(RETRIES))?.answer;
+            let page = called.await?.answer;
             retried += u64::from(page.retried);
             if page.cursor.is_empty() {
                 return Ok(retried);
@@ -141,8 +137,4 @@ impl Objects {
         (id.key, id.name) = (key.to_owned(), name.to_owned());
         id
     }
-}
-
-fn answer<T>(called: Result<Called<T>>) -> Result<T> {
-    Ok(called.map_err(|error| error.of_feature("workflows"))?.answer)
 }

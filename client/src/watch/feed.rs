@@ -57,9 +57,7 @@ async fn connect(cluster: Arc<Cluster>, options: WatchOptions) -> Result<(Arc<No
         let call = Call::open(seat.clone(), heading.clone(), options.clone()).boxed();
         async move { seat.unless_silent(&heading, call).await }.boxed()
     };
-    let called = cluster.call_nodes(Probe::Prompt, time, send).await;
-    let feature = if options.object_type.0.is_some() { "object types" } else { "watches" };
-    let called = called.map_err(|error| error.of_feature(feature))?;
+    let called = cluster.call_nodes(Probe::Prompt, time, send).await?;
     Ok((called.node, called.answer))
 }
 

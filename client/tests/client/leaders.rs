@@ -74,7 +74,7 @@ async fn each_key_goes_straight_to_the_leader_of_its_shard() {
 }
 
 #[tokio::test]
-async fn a_node_without_routing_is_asked_to_forward() {
+async fn a_node_that_names_no_shards_is_asked_to_forward() {
     let nodes = cluster(1).await;
     let client = RaftKVClient::new(nodes[0].endpoint()).await.unwrap();
     client.put("k", "v").await.unwrap();
@@ -369,7 +369,7 @@ async fn a_dry_run_is_begun_once_and_answered_though_the_probe_is_not() {
     running.node.hold(DRY_RUN_KEY);
     running.node.hold(ROUTING_KEY);
     let admin = client.admin();
-    let mut trial = Box::pin(admin.try_activation(Activation::new("counter", "0.2.0")));
+    let mut trial = Box::pin(admin.preview_activation(Activation::new("counter", "0.2.0")));
     // Twice the time after which a call that is cheap to retry is abandoned.
     assert!(timeout(Duration::from_secs(3), &mut trial).await.is_err());
     assert!(running.node.requests() <= 1);

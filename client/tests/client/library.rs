@@ -214,8 +214,6 @@ async fn a_write_waits_for_a_node_that_is_restarting() {
 #[tokio::test]
 async fn a_hint_to_the_leader_is_followed() {
     let (follower, leader) = (Running::start().await, Running::start().await);
-    // A hint may lead to another cluster, so the client follows it only once it knows its own.
-    follower.node.route(Vec::new());
     let client = RaftKVClient::new(follower.endpoint()).await.unwrap();
     follower.node.fail_next([not_leader(&leader.endpoint())]);
     client.put("k", "v").await.unwrap();

@@ -124,20 +124,20 @@ async fn many_unread_watches_block_neither_requests_nor_another_watch() {
 }
 
 #[tokio::test]
-async fn bad_options_and_older_nodes_get_clear_errors() {
+async fn bad_options_and_unknown_calls_get_clear_errors() {
     let (_running, client) = start().await;
     let watch = async |options| client.watch_with(options).await.unwrap_err();
     let lock = async |name: &str, options| client.lock_with(name, options).await.unwrap_err();
     let (key, topic) = (|| WatchOptions::key("k"), || WatchOptions::topic("t"));
     let errors: Vec<(Error, &str)> = vec![
-        (watch(topic()).await, "watches require a newer release"),
+        (watch(topic()).await, "it does not know the call"),
         (watch(topic().kinds([EventKind::Put])).await, "invalid kinds"),
         (watch(key().kinds([EventKind::Topic])).await, "invalid kinds"),
         (watch(key().routing_key("r")).await, "invalid routing_key"),
         (watch(key().progress(Duration::ZERO)).await, "must be 100ms to 1m"),
         (client.list_and_watch_with(key().resume("t")).await.unwrap_err(), "no resume token"),
         (client.wait("k", "q", 1, Duration::MAX).await.unwrap_err(), "must be 0s to 5m"),
-        (lock("l", LockOptions::default()).await, "waiting queries require a newer release"),
+        (lock("l", LockOptions::default()).await, "it does not know the call"),
         (lock("", LockOptions::default()).await, "invalid name"),
         (lock("l", LockOptions::default().owner("")).await, "invalid owner"),
         (lock("l", LockOptions::default().ttl(Duration::MAX)).await, "must be 1s to 1d"),

@@ -217,15 +217,18 @@ impl Admin for Node {
         &self,
         request: Request<v1::ActivatePluginRequest>,
     ) -> Answer<v1::PluginResponse> {
-        let v1::ActivatePluginRequest { name, version, request_id, dry_run, .. } =
-            request.into_inner();
-        if dry_run {
-            self.begin()?;
-            self.until_released(&DRY_RUN_KEY.into()).await;
-            return Ok(Response::new(v1::PluginResponse::default()));
-        }
+        let v1::ActivatePluginRequest { name, version, request_id, .. } = request.into_inner();
         let description = format!("activate {name} {version}");
         self.operate("plugins", description, request_id).map(plugin)
+    }
+
+    async fn preview_activation(
+        &self,
+        _: Request<v1::ActivatePluginRequest>,
+    ) -> Answer<v1::SwitchPreview> {
+        self.begin()?;
+        self.until_released(&DRY_RUN_KEY.into()).await;
+        Ok(Response::new(v1::SwitchPreview::default()))
     }
 
     async fn try_roll_back_plugin(

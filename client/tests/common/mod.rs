@@ -69,8 +69,8 @@ pub struct Node {
     /// The errors to return for the next batch operations, one each; `None` lets one run.
     operation_faults: Mutex<VecDeque<Option<Status>>>,
     requests: AtomicUsize,
-    /// The node's routing table; `None` if it does not implement the call.
-    routing: Mutex<Option<v1::RoutingResponse>>,
+    /// The node's routing table. It has no slots unless it is set, so clients ask the node to forward.
+    routing: Mutex<v1::RoutingResponse>,
     routings: AtomicUsize,
     routings_at_once: AtomicUsize,
     most_routings_at_once: AtomicUsize,
@@ -85,8 +85,8 @@ pub struct Node {
     /// Changes when the streams are to end.
     stops: watch::Sender<u32>,
     stands_still: AtomicBool,
-    /// Whether each number is a keyspace with that id. Otherwise names are ignored.
-    pub has_keyspaces: AtomicBool,
+    /// Whether it ignores the names of keyspaces. Otherwise each number is a keyspace with that id.
+    pub ignores_keyspaces: AtomicBool,
     pub watches: watches::Watches,
 }
 
@@ -161,20 +161,18 @@ impl Node {
     /// Advertises these shards.
     pub fn route(&self, shards: Vec<v1::ShardRoute>) {
         let mut routing = self.routing.lock().unwrap();
-        let version = routing.as_ref().map_or(1, |routing| routing.version + 1);
-        *routing = Some(v1::RoutingResponse {
-            cluster_id: "cluster".into(),
-            version,
+        *routing = v1::RoutingResponse {
+            version: routing.version + 1,
             slots: SLOTS,
             shards,
             unix_ms: CLUSTER_TIME_MS,
             ..Default::default()
-        });
+        };
     }
 
     /// Advertises these node addresses. Call it after [`Node::route`].
     pub fn list_nodes(&self, addresses: &[String]) {
-        self.routing.lock().unwrap().as_mut().unwrap().nodes = addresses.to_vec();
+        self.routing.lock().unwrap().nodes = addresses.to_vec();
     }
 
     /// From now on the leader is at `address`; at `None` this node leads.

@@ -170,24 +170,22 @@ impl StateMachine for Machine {
         if node.stands_still.load(SeqCst) {
             return Err(Status::unavailable("it stands still"));
         }
-        let mut routing = node.routing.lock().unwrap().clone();
-        if let (Some(table), Some(name)) = (&mut routing, request.metadata().get("raftkv-keyspace"))
-            && node.has_keyspaces.load(SeqCst)
-        {
-            table.keyspace = name.to_str().unwrap().to_owned();
-            table.keyspace_id = table.keyspace.parse().unwrap();
+        let mut table = node.routing.lock().unwrap().clone();
+        table.cluster_id = "cluster".into();
+        if !node.ignores_keyspaces.load(SeqCst) {
+            let name = request.metadata().get("raftkv-keyspace");
+            table.keyspace = name.map_or("default", |name| name.to_str().unwrap()).to_owned();
+            table.keyspace_id = table.keyspace.parse().unwrap_or(0);
         }
-        routing.map(Response::new).ok_or_else(|| Status::unimplemented("no routing"))
+        Ok(Response::new(table))
     }
 
-    /// As a release without waiting queries.
     async fn wait(&self, _: Request<v1::WaitRequest>) -> Answer<v1::WaitResponse> {
         Err(Status::unimplemented(""))
     }
 
     type WatchStream = ReceiverStream<Result<v1::WatchTopicResponse, Status>>;
 
-    /// As a release without watches.
     async fn watch(&self, _: Request<v1::WatchTopicRequest>) -> Answer<Self::WatchStream> {
         Err(Status::unimplemented(""))
     }
