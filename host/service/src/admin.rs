@@ -23,7 +23,6 @@ mod leftovers;
 mod placement;
 mod plugin_log;
 mod readiness;
-mod released;
 mod replication;
 mod restore;
 mod scrape;
@@ -62,15 +61,14 @@ pub use activity::{
 pub use backup::{BackupFront, ShardStream};
 pub use checksum::Checksum;
 pub use cluster::{
-    ClusterView as ClusterDetails, FailedReplica, KeyspaceView as KeyspaceDetails,
-    NodeView as NodeDetails, OperationDetails, ShardView as ShardDetails, ZoneView, split_request,
+    ClusterView, FailedReplica, KeyspaceView, NodeView, OperationView, ShardView, ZoneView,
+    split_request,
 };
-pub use dry_run::{CheckedTrial, DryRun};
+pub use dry_run::{DryRun, ShardTrial};
 pub use join_token::{JoinProof, NewJoinToken};
 pub(super) use plugin_log::NodeLog;
 pub use plugin_log::{MAX_LOG_LINES, PluginLog, PluginLogLine};
 pub use readiness::UnavailableShard;
-pub use released::{ClusterView, KeyspaceView, NodeView, OperationView, ShardTrial, ShardView};
 pub use set_time::TimeChange;
 pub use status::{MemberStatus, NodeStatus, ShardStatus, Slots};
 pub use survey::{RebuildPreview, ReplicaView};

@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_kv_service::{
-    AdminFront, OperationDetails, OperationId, OperationRequest, Plugin, ServiceError,
-    SwitchOptions,
+    AdminFront, OperationId, OperationRequest, OperationView, Plugin, ServiceError, SwitchOptions,
 };
 
 use super::audit;
@@ -27,7 +26,7 @@ pub(super) async fn carry_out(
     request: OperationRequest,
     request_id: u64,
     within: Duration,
-) -> Result<OperationDetails, ServiceError> {
+) -> Result<OperationView, ServiceError> {
     carry_out_with(admin, request, request_id, SwitchOptions::new(false, within)).await
 }
 
@@ -37,11 +36,11 @@ pub(super) async fn carry_out_with(
     request: OperationRequest,
     request_id: u64,
     options: SwitchOptions,
-) -> Result<OperationDetails, ServiceError> {
+) -> Result<OperationView, ServiceError> {
     // A rejected request gets no operation, so audit the request itself first.
     audit::describe(&request.to_string());
     let began = Instant::now();
-    let begun = admin.begin_unless_fulfilled(request.clone(), known_by(request_id), options);
+    let begun = admin.begin(request.clone(), known_by(request_id), options);
     let Some(id) = begun.await? else { return Ok(AdminFront::fulfilled(&request)) };
     let checked_for = if options.refuse_breaks { began.elapsed() } else { Duration::ZERO };
     ended(admin, id, options.within.saturating_sub(checked_for)).await
@@ -52,9 +51,9 @@ pub(super) async fn add_node(
     admin: &AdminFront,
     node: String,
     address: String,
-) -> Result<OperationDetails, ServiceError> {
+) -> Result<OperationView, ServiceError> {
     audit::describe(&format!("node {node} at {address}"));
-    admin.add_node(node, address).await.map(Into::into)
+    admin.add_node(node, address).await
 }
 
 /// Uploads a plugin to all nodes. Returns the operation, the plugin and its breaking changes.
@@ -63,7 +62,7 @@ pub(super) async fn upload(
     module: Bytes,
     request_id: u64,
     within: Duration,
-) -> Result<(OperationDetails, Plugin, Vec<String>), ServiceError> {
+) -> Result<(OperationView, Plugin, Vec<String>), ServiceError> {
     let (id, plugin) = admin.plugins().upload_plugin(module.clone(), known_by(request_id)).await?;
     let breaks = admin.plugins().breaks(&plugin, module).await;
     Ok((ended(admin, id, within).await?, plugin, breaks))
@@ -81,9 +80,9 @@ async fn ended(
     admin: &AdminFront,
     id: OperationId,
     within: Duration,
-) -> Result<OperationDetails, ServiceError> {
+) -> Result<OperationView, ServiceError> {
     audit::describe(&format!("operation {id}"));
-    let operation = admin.await_details(id, within).await.inspect(describe);
+    let operation = admin.await_operation(id, within).await.inspect(describe);
     // The caller must learn that the operation has started.
     operation.map_err(|error| ServiceError::OutcomeUnknown {
         reason: format!("operation {id} has begun, and what it does now can not be told: {error}"),
@@ -95,13 +94,13 @@ pub(super) async fn cancel(
     admin: &AdminFront,
     id: OperationId,
     within: Duration,
-) -> Result<OperationDetails, ServiceError> {
+) -> Result<OperationView, ServiceError> {
     audit::describe(&format!("operation {id}"));
     admin.cancel(id).await?;
-    admin.await_details(id, within).await.inspect(describe)
+    admin.await_operation(id, within).await.inspect(describe)
 }
 
-fn describe(operation: &OperationDetails) {
-    let OperationDetails { id, description, state, .. } = operation;
+fn describe(operation: &OperationView) {
+    let OperationView { id, description, state, .. } = operation;
     audit::describe(&format!("operation {id}, {state}: {description}"));
 }

@@ -24,7 +24,7 @@ use raft_kv_topology::{
 use raft_lite::{GroupId, NodeId};
 
 use super::{
-    AdminFront, OperationView, SwitchOptions,
+    AdminFront, SwitchOptions,
     keyspace::check_name,
     placement::no_room,
     readiness::{UnavailableShard, why_unavailable},
@@ -36,10 +36,10 @@ use crate::{
 };
 use operation::{done_at_once, operation_view, receipt_view, with_user};
 
-pub(super) use operation::{WITHHELD, may_read, not_restored};
+pub(super) use operation::{WITHHELD, may_read};
 pub use view::{
-    ClusterView, FailedReplica, KeyspaceView, NodeView, OperationView as OperationDetails,
-    PluginConfig, ShardView, ZoneView,
+    ClusterView, FailedReplica, KeyspaceView, NodeView, OperationView, PluginConfig, ShardView,
+    ZoneView,
 };
 pub(super) use zones::zone_views;
 
@@ -49,13 +49,8 @@ const KNOWN_WITHIN: Duration = Duration::from_secs(2);
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(8);
 
 impl AdminFront {
-    /// [`Self::cluster_details`] without the zones.
-    pub async fn cluster_view(&self) -> Result<super::ClusterView, ServiceError> {
-        Ok(self.cluster_details().await?.into())
-    }
-
     /// The cluster as it is now. Asks all nodes: not for a hot path.
-    pub async fn cluster_details(&self) -> Result<ClusterView, ServiceError> {
+    pub async fn cluster_view(&self) -> ClusterView {
         let keeper = self.level();
         let (reports, level) = tokio::join!(self.agent.reports(), keeper.view());
         let copy = self.meta.copy().clone();
@@ -107,10 +102,9 @@ impl AdminFront {
             self.shard_view(&copy, shard, replicas.get(&shard.group).unwrap_or(&none))
         };
         let shards: Vec<ShardView> = copy.user_shards().map(shard).collect();
-        Ok(ClusterView {
+        ClusterView {
             cluster_id: self.info.cluster_id.clone(),
             version: copy.version,
-            // Clients that predate keyspaces use these two fields to back up `default`.
             slots: self.info.slots,
             unowned_slots: Slots::within(
                 Keyspace::default(),
@@ -128,7 +122,7 @@ impl AdminFront {
                 .values()
                 .map(|one| with_user(&copy, operation_view(&copy, one)))
                 .collect(),
-        })
+        }
     }
 
     pub(super) fn shard_view(
@@ -190,33 +184,6 @@ impl AdminFront {
         known.or_else(own).unwrap_or_default()
     }
 
-    /// Starts an operation and returns its id. A retry with the same non-zero `request_id` returns
-    /// the same id.
-    ///
-    /// # Errors
-    /// If a named object does not exist, or a precondition fails. Nothing has changed then.
-    pub async fn begin(
-        &self,
-        request: Request,
-        request_id: u64,
-    ) -> Result<OperationId, ServiceError> {
-        self.begin_with(request, request_id, SwitchOptions::default()).await
-    }
-
-    /// [`Self::begin`] with options for an activation or a rollback.
-    ///
-    /// # Errors
-    /// The same.
-    pub async fn begin_with(
-        &self,
-        request: Request,
-        request_id: u64,
-        options: SwitchOptions,
-    ) -> Result<OperationId, ServiceError> {
-        let call = self.call_to_begin(&request, options);
-        call.apply(check_begin(self, &call, request, request_id, options).await).await
-    }
-
     fn call_to_begin(&self, request: &Request, options: SwitchOptions) -> AdminCall<'_> {
         let name = if options.refuse_breaks { "begin compatible" } else { "begin" };
         // The request as it came: its defaults may resolve differently for a retry.
@@ -248,16 +215,6 @@ impl AdminFront {
         id: OperationId,
         within: Duration,
     ) -> Result<OperationView, ServiceError> {
-        self.await_details(id, within).await.map(Into::into)
-    }
-
-    /// The same with its findings.
-    #[doc(hidden)]
-    pub async fn await_details(
-        &self,
-        id: OperationId,
-        within: Duration,
-    ) -> Result<OperationDetails, ServiceError> {
         wait_for_operation(self, id).await;
         let mut copy = self.meta.subscribe();
         let is_over = |copy: &std::sync::Arc<MetaState>| {
@@ -274,7 +231,8 @@ impl AdminFront {
     }
 
     /// [`Self::await_operation`] for a number that a caller gave: an unknown one is not found as
-    /// soon as this node should have heard of it, whatever `within` is.
+    /// soon as this node should have heard of it, whatever `within` is. The view names the operation's user,
+    /// if the caller may know it.
     pub async fn find_operation(
         &self,
         id: OperationId,
@@ -284,14 +242,8 @@ impl AdminFront {
         if !self.meta.copy().operations.contains_key(&id) {
             return Err(no_operation(id));
         }
-        self.await_operation(id, within).await
-    }
-
-    /// An operation with its findings and the name of its user, if the caller may know them.
-    pub fn operation_details(&self, view: OperationView) -> OperationDetails {
-        let copy = self.meta.copy().clone();
-        let listed = copy.operations.get(&OperationId(view.id));
-        with_user(&copy, listed.map_or_else(|| view.into(), |listed| operation_view(&copy, listed)))
+        let view = self.await_operation(id, within).await?;
+        Ok(with_user(&self.meta.copy(), view))
     }
 
     /// Cancels an operation where that is safe: it rolls back.
@@ -370,7 +322,6 @@ async fn check_begin(
         let message = format!("{META_NAME} keeps the cluster itself, and is looked after by it");
         return Err(ServiceError::invalid("shard_id", "a shard", &message));
     }
-    request.check_level(admin.meta.level())?;
     let is_repeated = admin.has_begun(request_id);
     if !is_repeated {
         admin.check_target_disk(&request).await?;

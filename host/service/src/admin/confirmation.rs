@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use raft_kv_proto::v1::{self, ConfirmAccessResponse};
 use raft_kv_storage::node_number;
-use raft_kv_topology::meta::{FeatureLevel, META_NAME};
+use raft_kv_topology::meta::META_NAME;
 use tokio::time::timeout;
 
 use super::{AdminFront, faults::Fault};
@@ -39,7 +39,6 @@ impl AdminFront {
         let answers = join_all(nodes.keys().map(ask)).await;
         let mut all = message!(v1::Confirmation { version });
         for ((node_id, node), answer) in nodes.into_iter().zip(answers) {
-            let is_older_release = matches!(answer, Ok(None));
             let reason = match answer {
                 Ok(Some(answer)) if answer.hindrance.is_empty() => {
                     all.open.extend((!answer.checks_users).then(|| node_id.clone()));
@@ -49,14 +48,10 @@ impl AdminFront {
                 // It has never joined, and learns everything before it serves.
                 _ if node.folder.is_none() => continue,
                 Ok(Some(answer)) => answer.hindrance,
-                Ok(None) => "it runs an older release, which cannot confirm".to_owned(),
+                Ok(None) => "it cannot confirm".to_owned(),
                 Err(reason) => reason,
             };
-            all.unconfirmed.push(message!(v1::UnconfirmedNode {
-                node_id,
-                reason,
-                is_older_release
-            }));
+            all.unconfirmed.push(message!(v1::UnconfirmedNode { node_id, reason }));
         }
         all
     }
@@ -76,7 +71,7 @@ impl AdminFront {
     pub(super) fn lagging_nodes(&self) -> Vec<Fault> {
         let copy = self.meta.copy().clone();
         let change = copy.last_access_change();
-        if copy.level < FeatureLevel::SAFETY || change.version == 0 {
+        if change.version == 0 {
             return Vec::new();
         }
         let is_due = self.routing.unix_ms() > change.at_ms.saturating_add(GRACE_MS);

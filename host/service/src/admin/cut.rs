@@ -98,7 +98,7 @@ impl BackupFront<'_> {
                     return Err(routing
                         .request_error(RequestError::NotLeader { leader: Some(node) }, &route));
                 }
-                Ok(_) | Err(RequestError::Refused(_)) => answered += 1,
+                Ok(_) => answered += 1,
                 Err(_) => {}
             }
         }
@@ -206,9 +206,6 @@ impl Attempt {
 
     async fn take(&mut self) -> Result<Shards, String> {
         let prepared = self.step(Step::Prepare).await;
-        if !self.response.retryable {
-            return Err(self.refusal.take().unwrap_or_default());
-        }
         if prepared.iter().all(|report| !report.pin_refusal.is_empty()) {
             return Err("no node can keep a snapshot".to_owned());
         }
@@ -253,7 +250,7 @@ impl Attempt {
             match answer {
                 Ok(report) => {
                     for refusal in [&report.pin_refusal, &report.pause_refusal] {
-                        if !refusal.is_empty() && self.response.retryable {
+                        if !refusal.is_empty() {
                             self.refusal = Some(format!("node {id}: {refusal}"));
                         }
                     }
@@ -261,13 +258,7 @@ impl Attempt {
                         self.response.paused_micros.max(report.paused_micros);
                     reports.push(report);
                 }
-                Err(error) => {
-                    if let RequestError::Refused(_) = error {
-                        self.refusal = Some(format!("node {id} runs an older release"));
-                        self.response.retryable = false;
-                    }
-                    self.nodes.remove(&node);
-                }
+                Err(_) => drop(self.nodes.remove(&node)),
             }
         }
         reports

@@ -1,8 +1,8 @@
 //! Compares the nodes' files and settings, and reports the differences as faults.
 //!
 //! The comparing node makes a new salt, and asks each node that is up for one fingerprint of each file. If
-//! they disagree, it asks one node of each version for the file's entries. A node that does not answer, as
-//! one of an older release, is left out.
+//! they disagree, it asks one node of each version for the file's entries. A node that does not answer is
+//! left out.
 //!
 //! A node runs one comparison at a time, and at most one a second.
 

@@ -13,11 +13,9 @@ use raft_kv_storage::{Allowance, PluginId, ShardDescriptor};
 use raft_kv_topology::meta::{Activation, Request, RollBackRequest};
 use serde::Serialize;
 
-use super::{AdminFront, ShardTrial, SwitchOptions};
+use super::{AdminFront, SwitchOptions};
 use crate::{ServiceError, caller};
 
-/// A leader of this version answers as if there were nothing to check.
-const VERSION_WITHOUT_CHECKS: &str = "0.1.0";
 /// Bytes of breaks in a refusal, which has to fit into gRPC's trailers.
 const QUOTED_BYTES: usize = 1500;
 /// A trial that fails sooner may have lost its leader, and is repeated once. It changes nothing.
@@ -29,7 +27,7 @@ const REPEAT_WITHIN: Duration = Duration::from_secs(20);
 #[non_exhaustive]
 pub struct DryRun {
     /// The result on each shard.
-    pub trials: Vec<CheckedTrial>,
+    pub trials: Vec<ShardTrial>,
     /// The distinct breaking changes of all shards.
     pub breaks: Vec<String>,
     /// The same with their kinds, and the warnings.
@@ -55,9 +53,8 @@ impl SwitchFinding {
 
 /// The dry-run result of an activation or a rollback on one shard.
 #[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
-#[schema(as = ShardTrial)]
 #[non_exhaustive]
-pub struct CheckedTrial {
+pub struct ShardTrial {
     /// The shard.
     pub shard_id: String,
     /// Why it would be refused; empty if it would not.
@@ -79,8 +76,7 @@ pub struct CheckedTrial {
     pub breaks: Vec<String>,
     /// Rows that were checked for them.
     pub checked_rows: u64,
-    /// False if rows may be unchecked: the time was up, the shard refused, or its leader may run an
-    /// older release.
+    /// False if rows may be unchecked: the time was up, or the shard refused.
     pub complete: bool,
 }
 
@@ -123,18 +119,6 @@ impl AdminFront {
         self.plugins.await_plugin(name, version, &Vec::from_iter(nodes)).await
     }
 
-    /// [`Self::preview_activation`] without time for more than the first rows of each shard.
-    ///
-    /// # Errors
-    /// The same.
-    pub async fn try_activation(
-        &self,
-        activation: Activation,
-    ) -> Result<Vec<ShardTrial>, ServiceError> {
-        let tried = self.preview_activation(activation, SwitchOptions::default()).await?;
-        Ok(tried.trials.into_iter().map(Into::into).collect())
-    }
-
     /// Dry-runs an activation on each shard's current state.
     ///
     /// # Errors
@@ -147,7 +131,6 @@ impl AdminFront {
         self.keep_limits(&mut activation, options).await;
         self.check_caps(activation.keyspace, activation.allowance()).await?;
         let Activation { keyspace, plugin, version, shards, canary, config, .. } = &activation;
-        Request::ActivatePlugin(activation.clone()).check_level(self.meta.level())?;
         let copy = self.meta.copy().clone();
         let canary = canary.iter().map(|canary| &canary.shard);
         for name in shards.iter().chain(canary.filter(|name| copy.shard_named(name).is_ok())) {
@@ -222,8 +205,7 @@ impl AdminFront {
             )
         } else if let Some(trial) = trials.iter().find(|trial| !trial.complete) {
             format!(
-                "only {} rows of shard {} were checked for breaking changes: raise the timeout, and \
-                 upgrade any node of an older release",
+                "only {} rows of shard {} were checked for breaking changes: raise the timeout",
                 trial.checked_rows, trial.shard_id
             )
         } else {
@@ -239,8 +221,6 @@ impl AdminFront {
         within: Duration,
     ) -> Result<DryRun, ServiceError> {
         let (began, within) = (Instant::now(), caller::in_time(within));
-        let mut older = self.agent.reports().await;
-        older.retain(|_, report| report.version == VERSION_WITHOUT_CHECKS);
         let (mut answers, mut longest) = (Vec::new(), Duration::ZERO);
         for switch in switches {
             answers.push(self.try_part(switch, Bytes::new(), &mut longest).await?);
@@ -255,9 +235,7 @@ impl AdminFront {
             }
             found.retain(|one| known.insert(one.text.clone()));
             findings.extend(found.into_iter().map(SwitchFinding::of));
-            let may_be_older = switch.shard.nodes.values().any(|node| older.contains_key(node));
-            let has_checked = tried.checked_rows > 0 || !may_be_older;
-            trials.push(trial_of(switch.shard, tried, has_checked));
+            trials.push(trial_of(switch.shard, tried));
         }
         let mut seen = BTreeSet::new();
         let lines = trials.iter().flat_map(|trial| &trial.breaks);
@@ -283,11 +261,11 @@ impl AdminFront {
     }
 }
 
-fn trial_of(shard: &ShardDescriptor, tried: SwitchTrial, has_checked: bool) -> CheckedTrial {
+fn trial_of(shard: &ShardDescriptor, tried: SwitchTrial) -> ShardTrial {
     let row = |ChangedRow { slot, key, before, after }| RowSample { slot, key, before, after };
-    CheckedTrial {
+    ShardTrial {
         shard_id: shard.name.clone(),
-        complete: has_checked && tried.refusal.is_empty() && tried.resume.is_empty(),
+        complete: tried.refusal.is_empty() && tried.resume.is_empty(),
         refusal: tried.refusal,
         slots: tried.slots,
         rows: tried.rows,

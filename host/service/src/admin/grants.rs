@@ -1,10 +1,7 @@
 //! Grants, by the names of their keyspaces and endpoints.
 
 use prost::Message;
-use raft_kv_proto::{
-    FeatureLevel,
-    v1::{GrantRequest, GrantsResponse},
-};
+use raft_kv_proto::v1::{GrantRequest, GrantsResponse};
 use raft_kv_topology::meta::{Grantee, MetaState, SetGrant};
 
 use super::{AdminFront, keyspace::check_name};
@@ -14,7 +11,7 @@ impl AdminFront {
     /// Adds or removes a grant, and returns those that the keyspace has now. A removal waits for the nodes.
     ///
     /// # Errors
-    /// If a keyspace does not serve, a name is invalid, a limit is reached, or the feature level is below 4.
+    /// If a keyspace does not serve, a name is invalid, or a limit is reached.
     pub async fn set_grant(
         &self,
         request: &GrantRequest,
@@ -25,7 +22,6 @@ impl AdminFront {
         let checked = async {
             check_name(&request.keyspace)?;
             self.confirm_keyspaces().await?;
-            self.meta.level().require(FeatureLevel::APPLICATIONS, "a grant")?;
             let copy = self.meta.copy().clone();
             let source = copy.keyspace_named(&request.keyspace)?.keyspace.id;
             Ok(SetGrant::new(source, grantee_of(&copy, request)?, is_granted).to_bytes())

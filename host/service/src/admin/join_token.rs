@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_kv_topology::meta::{
-    Change, FeatureLevel, META_NAME, PutJoinToken, PutNode, SpendJoinToken, check_node_id,
+    Change, META_NAME, PutJoinToken, PutNode, SpendJoinToken, check_node_id,
 };
 use rand::RngCore;
 use serde::Serialize;
@@ -48,7 +48,7 @@ impl AdminFront {
     /// Makes a token with which a node of this id can join once, by default within an hour.
     ///
     /// # Errors
-    /// If the id or the time is invalid, the cluster is below feature level 2, or it has too many tokens.
+    /// If the id or the time is invalid, or the cluster has too many tokens.
     /// A retry leaves the first token valid, and gets [`ServiceError::AnswerNotKept`].
     pub async fn create_join_token(
         &self,
@@ -63,7 +63,6 @@ impl AdminFront {
             let message = "a join token has to be valid for at least 1ms and at most 7d";
             return Err(ServiceError::invalid("valid_for", "1ms to 7d", message));
         }
-        self.meta.level().require(FeatureLevel::TRUST, "a join token")?;
         let mut secret = [0; 32];
         // The thread's generator is cryptographic, and seeded by the system.
         rand::rng().fill_bytes(&mut secret);

@@ -8,7 +8,6 @@ use std::{
 use prost::Message;
 use raft_kv_engine::limits_of;
 use raft_kv_proto::{
-    FeatureLevel,
     keyspace::{RestoreMark, check_keyspace_name},
     v1::ReplicaReport,
 };
@@ -21,8 +20,7 @@ use raft_lite::{GroupId, NodeId};
 use tokio::time::timeout;
 
 use super::{
-    AdminFront, KeyspaceDetails, KeyspaceView, ShardDetails, cluster::PluginConfig, lacking,
-    leftovers, status::Slots,
+    AdminFront, KeyspaceView, ShardView, cluster::PluginConfig, lacking, leftovers, status::Slots,
 };
 use crate::{ServiceError, meta_client::AdminCall, plugins::Shipped};
 
@@ -37,7 +35,7 @@ const WAKE_FAULT_MS: u64 = 25 * 3_600_000;
 type Reports = BTreeMap<GroupId, Vec<(NodeId, ReplicaReport)>>;
 
 /// A merge freezes a shard for a moment, and requests wait for it.
-fn cannot_serve(shard: &ShardDetails) -> bool {
+fn cannot_serve(shard: &ShardView) -> bool {
     shard.state == "no_leader" || (shard.state == "frozen" && shard.operation.is_none())
 }
 
@@ -140,9 +138,7 @@ impl AdminFront {
 
     /// Brings the copy of meta up to date if meta answers. Views have to work without it.
     pub(super) async fn catch_up_briefly(&self) {
-        if self.meta.level() >= FeatureLevel::PLATFORM {
-            let _ = timeout(CATCH_UP_WITHIN, self.meta_client.catch_up_with_meta()).await;
-        }
+        let _ = timeout(CATCH_UP_WITHIN, self.meta_client.catch_up_with_meta()).await;
     }
 
     /// Brings the copy of meta up to date, so that later views have every keyspace that exists now.
@@ -150,16 +146,13 @@ impl AdminFront {
     /// # Errors
     /// If meta does not answer.
     pub async fn confirm_keyspaces(&self) -> Result<(), ServiceError> {
-        match self.meta.level() >= FeatureLevel::PLATFORM {
-            true => self.meta_client.catch_up_with_meta().await,
-            false => Ok(()),
-        }
+        self.meta_client.catch_up_with_meta().await
     }
 
     /// Changes the settings that are given; 0 lifts a quota.
     ///
     /// # Errors
-    /// If there is no such keyspace, nothing is given, or the feature level is below 3.
+    /// If there is no such keyspace, or nothing is given.
     pub async fn set_quota(
         &self,
         name: &str,
@@ -178,8 +171,6 @@ impl AdminFront {
                 return Err(ServiceError::invalid("max_rate", "at least one setting", message));
             }
             self.meta_client.catch_up_with_meta().await?;
-            let feature = events.map_or("a quota", |_| "the setting events");
-            self.meta.level().require(FeatureLevel::PLATFORM, feature)?;
             let entry = self.meta.copy().keyspace_named(name)?;
             let max_rate = max_rate.map(|asked| match RestoreMark::split(asked) {
                 (Some(RestoreMark::Lifted), rate) => rate,
@@ -195,7 +186,7 @@ impl AdminFront {
     }
 
     /// All keyspaces, in the order of their ids. Asks all nodes: not for a hot path.
-    pub async fn all_keyspace_details(&self) -> Vec<KeyspaceDetails> {
+    pub async fn keyspace_views(&self) -> Vec<KeyspaceView> {
         let (reports, ()) = tokio::join!(self.reported_shards(), self.catch_up_briefly());
         let copy = self.meta.copy().clone();
         let mut shards: BTreeMap<KeyspaceId, Vec<&ShardDescriptor>> = BTreeMap::new();
@@ -209,30 +200,17 @@ impl AdminFront {
         copy.all_keyspaces().map(view).collect()
     }
 
-    /// One of [`Self::all_keyspace_details`].
+    /// One of [`Self::keyspace_views`].
     ///
     /// # Errors
     /// If there is no such keyspace.
-    pub async fn keyspace_details(&self, name: &str) -> Result<KeyspaceDetails, ServiceError> {
+    pub async fn keyspace_view(&self, name: &str) -> Result<KeyspaceView, ServiceError> {
         check_name(name)?;
         let (reports, ()) = tokio::join!(self.reported_shards(), self.catch_up_briefly());
         let copy = self.meta.copy().clone();
         let entry = copy.keyspace_named(name)?;
         let shards: Vec<&ShardDescriptor> = copy.shards_of(entry.keyspace.id).collect();
         Ok(self.view_of(&copy, entry, &shards, &reports))
-    }
-
-    /// [`Self::all_keyspace_details`] with fewer fields.
-    pub async fn keyspace_views(&self) -> Vec<KeyspaceView> {
-        self.all_keyspace_details().await.into_iter().map(Into::into).collect()
-    }
-
-    /// [`Self::keyspace_details`] with fewer fields.
-    ///
-    /// # Errors
-    /// The same.
-    pub async fn keyspace_view(&self, name: &str) -> Result<KeyspaceView, ServiceError> {
-        self.keyspace_details(name).await.map(Into::into)
     }
 
     async fn reported_shards(&self) -> Reports {
@@ -252,7 +230,7 @@ impl AdminFront {
         mut entry: KeyspaceEntry,
         shards: &[&ShardDescriptor],
         reports: &Reports,
-    ) -> KeyspaceDetails {
+    ) -> KeyspaceView {
         let running: BTreeSet<_> = shards.iter().map(|shard| shard.plugin).collect();
         // The row follows an activation only if that succeeds.
         if let Some(shard) = shards.first().filter(|_| !running.contains(&entry.plugin)) {
@@ -274,7 +252,7 @@ impl AdminFront {
             RestoreMark::closes(entry.quota.max_rate).then(|| RestoreMark::WARNING.to_owned());
         let (keyspace, limits) = (entry.keyspace, limits_of(entry.allowance));
         let owned = normalized(shards.iter().flat_map(|shard| shard.slots.iter().copied()));
-        KeyspaceDetails {
+        KeyspaceView {
             keyspace: entry.name,
             id: keyspace.id.0,
             state: entry.state.name(),

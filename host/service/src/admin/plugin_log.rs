@@ -93,7 +93,7 @@ pub struct PluginLogLine {
 pub(crate) struct NodeLog {
     #[prost(message, repeated, tag = "1")]
     lines: Vec<PluginLogLine>,
-    /// False from an older node, which knows no keys or methods.
+    /// Always true. A node of release 0.3.0 selects no lines from a log without it.
     #[prost(bool, tag = "2")]
     has_subjects: bool,
 }
@@ -164,30 +164,17 @@ impl From<LogLine> for PluginLogLine {
 }
 
 impl AdminFront {
-    /// Asks all nodes for their last `lines` lines, and keeps that many.
-    pub async fn plugin_log(&self, keyspace: KeyspaceId, lines: u32) -> PluginLog {
-        self.plugin_log_of(keyspace, lines, Bytes::new(), false).await
-    }
-
-    /// The same for one key, unless that is empty, or only for failures.
-    pub async fn plugin_log_of(
+    /// Asks all nodes for their last `lines` lines, and keeps that many. An empty `key` selects all keys.
+    pub async fn plugin_log(
         &self,
         keyspace: KeyspaceId,
         lines: u32,
         key: Bytes,
         only_failures: bool,
     ) -> PluginLog {
-        let selects = only_failures || !key.is_empty();
         let order = PluginLogOrder { keyspace: keyspace.0, lines, key, only_failures };
-        let (logs, mut missing) = ask_all::<NodeLog>(&self.agent, order).await;
-        let (mut logs, older): (Vec<_>, Vec<_>) =
-            logs.into_iter().partition(|(_, log)| log.has_subjects);
-        let reason = "its release cannot select lines: upgrade it";
-        match selects {
-            true => missing.extend(older.into_iter().map(|(node, _)| (node, reason.to_owned()))),
-            false => logs.extend(older),
-        }
-        PluginLog { lines: merge(logs.into_iter().map(|(_, log)| log), lines as usize), missing }
+        let (logs, missing) = ask_all::<NodeLog>(&self.agent, order).await;
+        PluginLog { lines: merge(logs.into_values(), lines as usize), missing }
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raft_kv_controller::creation_warning;
-use raft_kv_topology::meta::{FeatureLevel, OperationId, OperationKind, Outcome, REPLICAS};
+use raft_kv_topology::meta::{OperationId, OperationKind, Outcome, REPLICAS};
 use tokio::time::{sleep, timeout};
 
 use super::AdminFront;
@@ -43,7 +43,7 @@ impl AdminFront {
     /// when it returns, and can then stand in for either of the others.
     pub(super) fn with_absent_voter(&self, mut nodes: Vec<String>) -> Vec<String> {
         let (copy, zones) = (self.meta.copy().clone(), self.meta.zones());
-        if nodes.len() + 1 == REPLICAS && copy.level >= FeatureLevel::SAFETY {
+        if nodes.len() + 1 == REPLICAS {
             let members = copy.nodes.iter().filter(|(_, it)| !it.draining && it.folder.is_some());
             let others = members.map(|(node, _)| node).filter(|node| !nodes.contains(node));
             let absent = others.filter(|node| !self.routing.is_reachable(node));

@@ -7,7 +7,6 @@ use raft_kv_controller::ChangeOutcome;
 use raft_kv_engine::{ShardChange, plugin_id};
 use raft_kv_peer::Forward;
 use raft_kv_proto::{
-    FeatureLevel,
     keyspace::RestoreMark,
     rows::{MAX_BLOCK_BYTES, rows_of, split_mail_mark},
     v1::{self, restore_shard_request::Step},
@@ -31,13 +30,11 @@ impl BackupFront<'_> {
     /// waits for the other nodes, which admit clients by their own routing tables.
     ///
     /// # Errors
-    /// [`ServiceError::Conflict`] if the shard refuses the step or is being deleted, or the feature level is
-    /// too low.
+    /// [`ServiceError::Conflict`] if the shard refuses the step or is being deleted.
     pub async fn restore_shard(
         &self,
         request: v1::RestoreShardRequest,
     ) -> Result<(), ServiceError> {
-        self.admin.meta.level().require(FeatureLevel::TRUST, "a restore")?;
         let (backup, step) = (BackupId(request.backup), step_of(&request)?);
         let table = self.admin.routing.table();
         let keyspace = table.keyspace(current_keyspace())?.keyspace.id;
@@ -126,9 +123,6 @@ impl BackupFront<'_> {
         let now_ms = self.admin.routing.unix_ms();
         let known = LastKnown { index: terms.shown_index, time_ms: terms.time_ms };
         let terms = RestoreTerms { shown_index: known.index_base_of_new_cluster(now_ms), ..terms };
-        if self.admin.meta.level() < FeatureLevel::PLATFORM {
-            return terms;
-        }
         // The shards of one restore share a generation, so that merging them does not change it.
         let (own, all) = (shard.lineage.generation, self.shards());
         let phase = Phase::Restoring { backup, is_sealed: false };
@@ -172,7 +166,6 @@ impl BackupFront<'_> {
     /// # Errors
     /// [`ServiceError::Conflict`] if the shard takes no rows of this backup.
     pub async fn restore_rows(&self, request: v1::RestoreRowsRequest) -> Result<(), ServiceError> {
-        self.admin.meta.level().require(FeatureLevel::TRUST, "a restore")?;
         let v1::RestoreRowsRequest { backup, slot, rows } = request;
         if rows.len() > MAX_BLOCK_BYTES || rows_of(&rows).is_none() {
             let limit = format!("whole rows of at most {MAX_BLOCK_BYTES} bytes");
@@ -185,7 +178,6 @@ impl BackupFront<'_> {
         let (slot, is_mail) = split_mail_mark(slot);
         let (keyspace, absolute, route) = self.locate(slot)?;
         let command = if is_mail {
-            self.admin.meta.level().require(FeatureLevel::APPLICATIONS, "a restore of messages")?;
             check_mail(&rows, keyspace.slots)?;
             BackupId(backup).mail_command(absolute, rows)
         } else {

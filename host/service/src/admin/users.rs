@@ -7,7 +7,7 @@ mod import;
 mod wire;
 
 use prost::Message;
-use raft_kv_proto::{FeatureLevel, v1};
+use raft_kv_proto::v1;
 use raft_kv_topology::meta::{
     AddUser, Configure, EditUser, MAX_USERS_BYTES, RevokeToken, Rotate, UserCommand, Users,
 };
@@ -43,9 +43,8 @@ impl<'a> UserFront<'a> {
 
     /// All users. It works without meta, and says so.
     pub async fn list(self, with_hashes: bool) -> v1::UserList {
-        let has_users = self.0.meta.level() >= FeatureLevel::SAFETY;
         let asked = timeout(CATCH_UP_WITHIN, self.0.meta_client.ask_meta());
-        let may_be_stale = has_users && asked.await != Ok(true);
+        let may_be_stale = asked.await != Ok(true);
         let users = self.known();
         message!(v1::UserList {
             users: users.iter().map(|(name, user)| wire::user(name, user, with_hashes)).collect(),
@@ -194,7 +193,6 @@ impl<'a> UserFront<'a> {
             return Err(ServiceError::invalid("request", &limit, &message));
         }
         self.0.current_version().await?;
-        self.0.meta.level().require(FeatureLevel::SAFETY, "a change of the cluster's users")?;
         let (before, now_ms) = (self.known(), self.0.routing.unix_ms());
         Ok(Trial { after: before.after(&command, now_ms)?, command, before, now_ms })
     }

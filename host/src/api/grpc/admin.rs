@@ -178,8 +178,7 @@ impl Admin for AdminApi {
     }
 
     async fn cluster(&self, _request: Request<v1::ClusterRequest>) -> Answer<v1::ClusterResponse> {
-        let view = self.admin.cluster_details().await.map_err(status_of)?;
-        Ok(Response::new(view.into()))
+        Ok(Response::new(self.admin.cluster_view().await.into()))
     }
 
     async fn faults(&self, _: Request<v1::FaultsRequest>) -> Answer<v1::FaultsResponse> {
@@ -265,8 +264,8 @@ impl Admin for AdminApi {
             self.admin.confirm_keyspaces().await.map_err(status_of)?;
         }
         let views = match request.get_ref().keyspace.as_str() {
-            "" => self.admin.all_keyspace_details().await,
-            name => vec![self.admin.keyspace_details(name).await.map_err(status_of)?],
+            "" => self.admin.keyspace_views().await,
+            name => vec![self.admin.keyspace_view(name).await.map_err(status_of)?],
         };
         let keyspaces = views.into_iter().map(Into::into).collect();
         Ok(Response::new(v1::ListKeyspacesResponse { keyspaces }))
@@ -413,10 +412,7 @@ impl Admin for AdminApi {
         let v1::OperationRequest { id, timeout_ms } = request.into_inner();
         let within = Duration::from_millis(timeout_ms).min(LONGEST_WAIT);
         let operation = self.admin.find_operation(OperationId(id), within).await;
-        operation
-            .map(|view| self.admin.operation_details(view).into())
-            .map(answer)
-            .map_err(status_of)
+        operation.map(Into::into).map(answer).map_err(status_of)
     }
 
     async fn cancel_operation(

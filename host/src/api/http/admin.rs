@@ -21,8 +21,8 @@ use axum::{
 };
 use http::{StatusCode, request::Parts};
 use raft_kv_service::{
-    AdminFront, ClusterActivity, ClusterDetails, NodeDetails, NodeHistory, OperationDetails,
-    OperationId, OperationRequest, ServiceError, ShardView, TimeChange,
+    AdminFront, ClusterActivity, ClusterView, NodeHistory, NodeView, OperationId, OperationRequest,
+    OperationView, ServiceError, ShardView, TimeChange,
 };
 use raft_kv_topology::meta::RebuildShardRequest;
 use serde::Serialize;
@@ -91,11 +91,10 @@ pub(super) fn add_to(routes: Routes) -> Routes {
 /// The cluster: its nodes, shards and operations.
 #[utoipa::path(
     get, path = "/admin/cluster", tag = "admin",
-    responses((status = 200, body = ClusterDetails))
+    responses((status = 200, body = ClusterView))
 )]
 async fn cluster(State(admin): AtAdmin) -> Answer {
-    let (view, differences) = tokio::join!(admin.cluster_details(), admin.differences());
-    let mut view = view?;
+    let (mut view, differences) = tokio::join!(admin.cluster_view(), admin.differences());
     view.faults.extend(differences);
     Ok(Json(view).into_response())
 }
@@ -116,7 +115,7 @@ async fn activity(State(admin): AtAdmin, head: Parts) -> Answer {
     responses((status = 200, body = ShardList))
 )]
 async fn shards(State(admin): AtAdmin) -> Answer {
-    Ok(Json(ShardList { shards: admin.cluster_details().await?.shards }).into_response())
+    Ok(Json(ShardList { shards: admin.cluster_view().await.shards }).into_response())
 }
 
 /// Shows a shard.
@@ -126,7 +125,7 @@ async fn shards(State(admin): AtAdmin) -> Answer {
     responses((status = 200, body = ShardView))
 )]
 async fn shard(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
-    let shards = admin.cluster_details().await?.shards;
+    let shards = admin.cluster_view().await.shards;
     one("shard", shards.into_iter().find(|shard| shard.shard_id == name), name)
 }
 
@@ -136,17 +135,17 @@ async fn shard(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
     responses((status = 200, body = NodeList))
 )]
 async fn nodes(State(admin): AtAdmin) -> Answer {
-    Ok(Json(NodeList { nodes: admin.cluster_details().await?.nodes }).into_response())
+    Ok(Json(NodeList { nodes: admin.cluster_view().await.nodes }).into_response())
 }
 
 /// Shows a node.
 #[utoipa::path(
     get, path = "/admin/node/{node}", tag = "admin",
     params(("node" = String, Path)),
-    responses((status = 200, body = NodeDetails))
+    responses((status = 200, body = NodeView))
 )]
 async fn node(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
-    let nodes = admin.cluster_details().await?.nodes;
+    let nodes = admin.cluster_view().await.nodes;
     one("node", nodes.into_iter().find(|node| node.node_id == name), name)
 }
 
@@ -171,7 +170,7 @@ fn one<T: Serialize>(what: &str, found: Option<T>, name: String) -> Answer {
     post, path = "/admin/shard/{shard}/rebuild", tag = "admin",
     params(("shard" = String, Path), Terms),
     request_body = Rebuild,
-    responses((status = 200, body = RebuildAnswer), (status = 202, body = OperationDetails))
+    responses((status = 200, body = RebuildAnswer), (status = 202, body = OperationView))
 )]
 async fn rebuild_shard(
     State(admin): AtAdmin,
@@ -248,7 +247,7 @@ async fn set_time(
     post, path = "/admin/node", tag = "admin",
     params(Terms),
     request_body = JoinNode,
-    responses((status = 200, body = OperationDetails))
+    responses((status = 200, body = OperationView))
 )]
 async fn add_node(State(admin): AtAdmin, _: Terms, Sent(body): Sent<JoinNode>) -> Answer {
     let JoinNode { node_id, address } = body;
@@ -261,7 +260,7 @@ async fn add_node(State(admin): AtAdmin, _: Terms, Sent(body): Sent<JoinNode>) -
     responses((status = 200, body = OperationList))
 )]
 async fn operations(State(admin): AtAdmin) -> Answer {
-    let operations = admin.cluster_details().await?.operations;
+    let operations = admin.cluster_view().await.operations;
     Ok(Json(OperationList { operations }).into_response())
 }
 
@@ -269,18 +268,18 @@ async fn operations(State(admin): AtAdmin) -> Answer {
 #[utoipa::path(
     get, path = "/admin/operation/{id}", tag = "admin",
     params(("id" = u64, Path), Wait),
-    responses((status = 200, body = OperationDetails))
+    responses((status = 200, body = OperationView))
 )]
 async fn operation(State(admin): AtAdmin, InPath(id): InPath<u64>, Wait(within): Wait) -> Answer {
     let operation = admin.find_operation(OperationId(id), within.unwrap_or(Duration::ZERO)).await?;
-    Ok(Json(admin.operation_details(operation)).into_response())
+    Ok(Json(operation).into_response())
 }
 
 /// Rolls an operation back, where that is safe.
 #[utoipa::path(
     delete, path = "/admin/operation/{id}", tag = "admin",
     params(("id" = u64, Path), Wait),
-    responses((status = 200, body = OperationDetails), (status = 202, body = OperationDetails))
+    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
 )]
 async fn cancel_operation(
     State(admin): AtAdmin,
@@ -332,24 +331,24 @@ async fn awaited(
     admin: &AdminFront,
     request: OperationRequest,
     Terms { within, token }: Terms,
-) -> Result<(StatusCode, OperationDetails), ApiError> {
-    // Below feature level 3, meta knows a request by this id alone: a reused token must not hide it.
+) -> Result<(StatusCode, OperationView), ApiError> {
+    // Meta finds a listed operation by this id alone, so a reused token must not give another request's.
     let request_id = token.request_id(&request.encode());
     standing(operation::carry_out(admin, request, request_id, within).await?)
 }
 
 /// Pairs a finished or running operation with its HTTP status. A rolled-back one is an error.
-fn standing(operation: OperationDetails) -> Result<(StatusCode, OperationDetails), ApiError> {
+fn standing(operation: OperationView) -> Result<(StatusCode, OperationView), ApiError> {
     if operation.state == "rolled_back" {
         let extent = if operation.partly_undone.is_empty() { "" } else { "only partly " };
-        let OperationDetails { id, description, message, .. } = operation;
+        let OperationView { id, description, message, .. } = operation;
         let message = format!("operation {id} ({description}) was {extent}rolled back: {message}");
         return Err(ApiError::new(StatusCode::CONFLICT, "rolled_back", message));
     }
     Ok((status_of(&operation), operation))
 }
 
-fn status_of(operation: &OperationDetails) -> StatusCode {
+fn status_of(operation: &OperationView) -> StatusCode {
     match operation.state.as_str() {
         "running" => StatusCode::ACCEPTED,
         _ => StatusCode::OK,
@@ -357,6 +356,6 @@ fn status_of(operation: &OperationDetails) -> StatusCode {
 }
 
 /// The response for a finished or running operation.
-fn with_status(operation: OperationDetails) -> Response {
+fn with_status(operation: OperationView) -> Response {
     (status_of(&operation), Json(operation)).into_response()
 }

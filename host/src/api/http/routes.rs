@@ -128,7 +128,6 @@ impl Endpoint {
     ) -> impl Future<Output = Response> + use<> {
         let (is_admin, is_admin_change) = (self.is_admin, self.is_admin && !self.is_read);
         let caller = is_admin.then(|| request.extensions().get::<Caller>().copied()).flatten();
-        let has_sessions = fronts.0.agent.is_cluster_upgraded();
         let answer = self.accepted.check(&request).and_then(|()| {
             let request_id = if is_admin_change { idempotency::request_id(&request)? } else { 0 };
             Ok((request_id, (self.handler)(request, fronts)))
@@ -144,9 +143,7 @@ impl Endpoint {
             let no_store = HeaderValue::from_static("no-store");
             response.headers_mut().insert(header::CACHE_CONTROL, no_store);
             batch::offer(response.headers_mut());
-            if has_sessions {
-                response.headers_mut().insert(SESSIONS_HEADER, HeaderValue::from_static("1"));
-            }
+            response.headers_mut().insert(SESSIONS_HEADER, HeaderValue::from_static("1"));
             response
         }
     }

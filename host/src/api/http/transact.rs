@@ -60,7 +60,7 @@ struct TransactionCall {
     /// The call fails unless its answer begins with this.
     expect: Option<String>,
     expect_base64: Option<String>,
-    /// The call fails unless its answer equals this, which may be empty. It requires feature level 5.
+    /// The call fails unless its answer equals this, which may be empty.
     #[serde(default, deserialize_with = "not_null")]
     #[schema(nullable = false)]
     expect_exact: Option<String>,

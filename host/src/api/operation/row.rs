@@ -36,7 +36,7 @@ macro_rules! operations {
                 $method, path = $route, tag = "admin",
                 params($($path,)? $($query,)? rest::Terms),
                 $(request_body = $body,)?
-                responses((status = 200, body = OperationDetails), (status = 202, body = OperationDetails))
+                responses((status = 200, body = OperationView), (status = 202, body = OperationView))
             )]
             async fn $name(
                 admin: rest::AtAdmin,

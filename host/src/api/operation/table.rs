@@ -3,7 +3,7 @@
 //!
 //! Calls that do more, such as a dry run, have handlers of their own in `http::admin` and `grpc::admin`.
 
-use raft_kv_service::{OperationDetails, current_keyspace, split_request};
+use raft_kv_service::{OperationView, current_keyspace, split_request};
 use raft_kv_topology::meta::{
     CreateRequest, DeleteKeyspaceRequest, DeleteRequest, MergeRequest, MoveRequest, Movement,
     RemoveNodeRequest, Request,

@@ -5,13 +5,16 @@ use raft_kv_topology::{
     meta::{Change, CreateRequest, MetaState, Observe, OperationId, Request},
 };
 
-use super::{AdminFront, OperationDetails, SwitchOptions, check_begin, done_at_once};
+use super::{AdminFront, OperationView, SwitchOptions, check_begin, done_at_once};
 use crate::ServiceError;
 
 impl AdminFront {
-    /// [`Self::begin_with`], which gives no id if the request is fulfilled already.
-    #[doc(hidden)]
-    pub async fn begin_unless_fulfilled(
+    /// Starts an operation and returns its id, or none if the request is fulfilled already. A retry with the
+    /// same non-zero `request_id` returns the same id.
+    ///
+    /// # Errors
+    /// If a named object does not exist, or a precondition fails. Nothing has changed then.
+    pub async fn begin(
         &self,
         request: Request,
         request_id: u64,
@@ -30,11 +33,10 @@ impl AdminFront {
         Ok(Some(call.apply(checked).await?).filter(|id| id.0 != 0))
     }
 
-    /// The answer to such a request.
-    #[doc(hidden)]
-    pub fn fulfilled(request: &Request) -> OperationDetails {
+    /// The answer to a request that is fulfilled already.
+    pub fn fulfilled(request: &Request) -> OperationView {
         let done = done_at_once(request.name(), request.to_string());
-        OperationDetails { message: "it exists already".to_owned(), ..done.into() }
+        OperationView { message: "it exists already".to_owned(), ..done }
     }
 
     async fn has_shard(&self, create: &CreateRequest) -> Result<bool, ServiceError> {

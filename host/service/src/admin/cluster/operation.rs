@@ -13,17 +13,14 @@ use raft_kv_topology::{
 };
 use raft_kv_users::Role;
 
-use super::{OperationDetails, OperationView};
+use super::OperationView;
 use crate::caller;
 
 pub(crate) const WITHHELD: &str = "the details require permission to read the whole keyspace";
 /// In the message of an activation that is done, only the part after this can quote data.
 const WARNING: &str = "; warning: ";
 
-/// The message of a partial undo begins with the shards between these two.
-const PARTLY_UNDONE: (&str, &str) = ("partly undone: ", " could not be restored: ");
-
-pub(super) fn operation_view(copy: &MetaState, operation: &Operation) -> OperationDetails {
+pub(super) fn operation_view(copy: &MetaState, operation: &Operation) -> OperationView {
     let mut view = summary_view(operation.id, operation.into());
     view.description = copy.describe(operation);
     let report = copy.report_of(operation.id);
@@ -46,7 +43,7 @@ pub(super) fn operation_view(copy: &MetaState, operation: &Operation) -> Operati
 }
 
 /// An operation that began below feature level 5 has its findings only in its texts.
-fn add_findings(view: &mut OperationDetails, report: Option<&Report>, fault: &str) {
+fn add_findings(view: &mut OperationView, report: Option<&Report>, fault: &str) {
     view.partly_undone =
         report.map_or_else(|| partly_undone_in(fault), |report| report.partly_undone.clone());
     if view.state == Outcome::Done.name() {
@@ -56,17 +53,17 @@ fn add_findings(view: &mut OperationDetails, report: Option<&Report>, fault: &st
 }
 
 /// Every tenant can list operations, and is not to learn the other tenants' users.
-pub(super) fn with_user(copy: &MetaState, view: OperationDetails) -> OperationDetails {
+pub(super) fn with_user(copy: &MetaState, view: OperationView) -> OperationView {
     let user = copy.user_of(OperationId(view.id)).filter(|name| {
         caller::user().is_none_or(|asking| {
             asking.name() == *name || asking.roles().allow_everywhere(Role::Admin)
         })
     });
-    OperationDetails { user: user.map(str::to_owned), ..view }
+    OperationView { user: user.map(str::to_owned), ..view }
 }
 
 /// An operation that is no longer listed. Only a retry of its request, by the same user, gets it.
-pub(super) fn receipt_view(id: OperationId, receipt: &Receipt) -> Option<OperationDetails> {
+pub(super) fn receipt_view(id: OperationId, receipt: &Receipt) -> Option<OperationView> {
     let summary = receipt.ended.as_ref()?;
     let mut view = summary_view(id, summary.clone());
     add_findings(&mut view, receipt.report().as_ref(), &summary.message);
@@ -74,20 +71,13 @@ pub(super) fn receipt_view(id: OperationId, receipt: &Receipt) -> Option<Operati
     Some(if is_switch { with_partial_undo(view) } else { view })
 }
 
-fn with_partial_undo(mut view: OperationDetails) -> OperationDetails {
+fn with_partial_undo(mut view: OperationView) -> OperationView {
     let shards = &view.partly_undone;
     if !shards.is_empty() {
-        let (before, after) = PARTLY_UNDONE;
-        view.message = format!("{before}{}{after}{}", shards.join(", "), view.message);
+        view.message =
+            format!("partly undone: {} could not be restored: {}", shards.join(", "), view.message);
     }
     view
-}
-
-/// The shards that were not restored, for the released view, which has only the message.
-pub(crate) fn not_restored(message: &str) -> Vec<String> {
-    let (before, after) = PARTLY_UNDONE;
-    let list = message.strip_prefix(before).and_then(|rest| rest.split_once(after));
-    list.into_iter().flat_map(|(names, _)| names.split(", ")).map(str::to_owned).collect()
 }
 
 /// Roles go by name, and a name can be reused. So a deleted keyspace requires a role on the cluster.
@@ -101,8 +91,8 @@ pub(crate) fn may_read(copy: &MetaState, keyspace: KeyspaceId) -> bool {
     }
 }
 
-fn summary_view(id: OperationId, summary: OperationSummary) -> OperationDetails {
-    OperationDetails {
+fn summary_view(id: OperationId, summary: OperationSummary) -> OperationView {
+    OperationView {
         id: id.0,
         kind: summary.kind,
         description: summary.description,
@@ -130,5 +120,8 @@ pub(super) fn done_at_once(kind: &str, description: String) -> OperationView {
         reason: "user".to_owned(),
         started_unix_ms: 0,
         ended_unix_ms: None,
+        breaks: Vec::new(),
+        partly_undone: Vec::new(),
+        user: None,
     }
 }

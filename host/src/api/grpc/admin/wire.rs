@@ -2,7 +2,7 @@
 
 use raft_kv_proto::v1;
 use raft_kv_service::{
-    Activation, CheckedTrial, DryRun, PluginView, RebuildPreview, canary_of, current_keyspace,
+    Activation, DryRun, PluginView, RebuildPreview, ShardTrial, canary_of, current_keyspace,
 };
 use raft_kv_topology::meta::RollBackRequest;
 
@@ -51,8 +51,8 @@ pub(super) fn rollback(request: v1::RollBackPluginRequest) -> RollBackRequest {
 pub(super) fn dry_run(DryRun { trials, breaks, .. }: DryRun) -> v1::PluginResponse {
     let mut response = v1::PluginResponse { breaks, ..Default::default() };
     for trial in trials {
-        let CheckedTrial { shard_id: shard, refusal, slots, rows, bytes, fuel, micros, .. } = trial;
-        let CheckedTrial { samples, breaks, checked_rows, complete, .. } = trial;
+        let ShardTrial { shard_id: shard, refusal, slots, rows, bytes, fuel, micros, .. } = trial;
+        let ShardTrial { samples, breaks, checked_rows, complete, .. } = trial;
         response.checks.push(v1::ShardCheck {
             shard: shard.clone(),
             breaks,

@@ -1,30 +1,30 @@
 //! The bodies of answers under `/admin` that are not the service's own views.
 
 use raft_kv_service::{
-    DryRun, NodeDetails, OperationDetails, Plugin, PluginView, RebuildPreview, ShardDetails,
+    DryRun, NodeView, OperationView, Plugin, PluginView, RebuildPreview, ShardView,
 };
 use serde::Serialize;
 
 #[derive(Serialize, utoipa::ToSchema)]
 pub(super) struct ShardList {
-    pub(super) shards: Vec<ShardDetails>,
+    pub(super) shards: Vec<ShardView>,
 }
 
 #[derive(Serialize, utoipa::ToSchema)]
 pub(super) struct NodeList {
-    pub(super) nodes: Vec<NodeDetails>,
+    pub(super) nodes: Vec<NodeView>,
 }
 
 #[derive(Serialize, utoipa::ToSchema)]
 pub(super) struct OperationList {
-    pub(super) operations: Vec<OperationDetails>,
+    pub(super) operations: Vec<OperationView>,
 }
 
 /// The operation, or the preview of a dry run.
 #[derive(Serialize, utoipa::ToSchema)]
 #[serde(untagged)]
 pub(super) enum RebuildAnswer {
-    Operation(OperationDetails),
+    Operation(OperationView),
     Preview(RebuildPreview),
 }
 
@@ -57,7 +57,7 @@ pub(super) struct PluginVersions {
 #[derive(Serialize, utoipa::ToSchema)]
 pub(super) struct Uploaded {
     pub(super) plugin: Plugin,
-    pub(super) operation: OperationDetails,
+    pub(super) operation: OperationView,
     /// Breaking changes for the callers and data of the running versions; omitted if there are
     /// none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -69,7 +69,7 @@ pub(super) struct Uploaded {
 #[derive(Serialize, utoipa::ToSchema)]
 #[serde(untagged)]
 pub(super) enum ActivateAnswer {
-    Operation(OperationDetails),
+    Operation(OperationView),
     DryRun(DryRun),
 }
 

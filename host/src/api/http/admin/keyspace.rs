@@ -2,7 +2,7 @@
 
 use axum::{Json, extract::State, response::IntoResponse};
 use raft_kv_proto::v1;
-use raft_kv_service::{KeyspaceDetails, OperationDetails};
+use raft_kv_service::{KeyspaceView, OperationView};
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
 
@@ -92,7 +92,7 @@ struct QuotaChange {
 
 #[derive(Serialize, utoipa::ToSchema)]
 struct KeyspaceList {
-    keyspaces: Vec<KeyspaceDetails>,
+    keyspaces: Vec<KeyspaceView>,
 }
 
 #[derive(Debug, Deserialize, utoipa::ToSchema)]
@@ -113,7 +113,7 @@ struct LeaderZone {
 #[derive(Serialize, utoipa::ToSchema)]
 struct KeyspaceCreation {
     #[serde(flatten)]
-    operation: OperationDetails,
+    operation: OperationView,
     /// For people, such as the users who already have roles under this name.
     warnings: Vec<String>,
 }
@@ -124,17 +124,17 @@ struct KeyspaceCreation {
     responses((status = 200, body = KeyspaceList))
 )]
 async fn keyspaces(State(admin): AtAdmin) -> Answer {
-    Ok(Json(KeyspaceList { keyspaces: admin.all_keyspace_details().await }).into_response())
+    Ok(Json(KeyspaceList { keyspaces: admin.keyspace_views().await }).into_response())
 }
 
 /// Shows a keyspace.
 #[utoipa::path(
     get, path = "/admin/keyspace/{name}", tag = "admin",
     params(("name" = String, Path)),
-    responses((status = 200, body = KeyspaceDetails))
+    responses((status = 200, body = KeyspaceView))
 )]
 async fn keyspace(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
-    Ok(Json(admin.keyspace_details(&name).await?).into_response())
+    Ok(Json(admin.keyspace_view(&name).await?).into_response())
 }
 
 /// Creates a keyspace and its shards.

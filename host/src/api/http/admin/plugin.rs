@@ -5,7 +5,7 @@ use http::Uri;
 use raft_kv_client::duration;
 use raft_kv_common::bounds::Bound;
 use raft_kv_service::{
-    Activation, AdminFront, MAX_LOG_LINES, MAX_MODULE_BYTES, OperationDetails, OperationRequest,
+    Activation, AdminFront, MAX_LOG_LINES, MAX_MODULE_BYTES, OperationRequest, OperationView,
     PluginLog, ServiceError, SwitchOptions, canary_of, current_keyspace,
 };
 use raft_kv_topology::meta::RollBackRequest;
@@ -187,7 +187,7 @@ async fn plugin_log(State(admin): AtAdmin, uri: Uri) -> Answer {
     let Tail { limit, failures } = parameters(&uri)?;
     let lines = limit.unwrap_or(100).min(MAX_LOG_LINES.into()) as u32;
     let key = query_bytes(&uri, "key")?.unwrap_or_default();
-    let log = admin.plugin_log_of(current_keyspace(), lines, key, failures.unwrap_or(false));
+    let log = admin.plugin_log(current_keyspace(), lines, key, failures.unwrap_or(false));
     Ok(Json(log.await).into_response())
 }
 
@@ -215,7 +215,7 @@ async fn upload(State(admin): AtAdmin, terms: Terms, module: Body) -> Answer {
     post, path = "/admin/plugin/{name}/activate", tag = "admin",
     params(("name" = String, Path), Terms),
     request_body = Activate,
-    responses((status = 200, body = ActivateAnswer), (status = 202, body = OperationDetails))
+    responses((status = 200, body = ActivateAnswer), (status = 202, body = OperationView))
 )]
 async fn activate(
     State(admin): AtAdmin,
@@ -250,7 +250,7 @@ async fn activate(
     post, path = "/admin/plugin/{name}/rollback", tag = "admin",
     params(("name" = String, Path), Terms),
     request_body = RollBack,
-    responses((status = 200, body = ActivateAnswer), (status = 202, body = OperationDetails))
+    responses((status = 200, body = ActivateAnswer), (status = 202, body = OperationView))
 )]
 async fn roll_back(
     State(admin): AtAdmin,

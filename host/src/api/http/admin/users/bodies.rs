@@ -82,7 +82,7 @@ pub(in crate::api::http::admin) struct Confirmation {
 struct UnconfirmedNode {
     node_id: String,
     reason: String,
-    /// It runs release 0.2.0, which applies revoked grants but cannot confirm that.
+    /// Always false.
     is_older_release: bool,
 }
 
