@@ -7,7 +7,7 @@ use raft_kv_sdk::{Buffer, Failure, MAX_KEY_LEN, QueryContext, Response};
 use serde::Serialize;
 
 use crate::machine::status;
-use crate::protocol::full::{Name, Status};
+use crate::protocol::{Name, Status};
 use crate::rows::{Row, Rows, prefix_of, unreadable};
 use crate::stored::Stored;
 

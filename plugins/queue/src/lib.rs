@@ -12,6 +12,6 @@ pub mod protocol;
 mod rows;
 mod stored;
 
-pub use machine::{Messages, Queues};
+pub use machine::Queues;
 
 raft_kv_sdk::plugin!(Queues, wake, name: "queue");

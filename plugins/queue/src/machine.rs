@@ -1,4 +1,4 @@
-//! Executes the commands and queries of [`protocol`].
+//! Executes the commands and queries of [`protocol`](crate::protocol).
 //!
 //! The heap orders all messages by the time they become visible. So its first entry is the next
 //! message to deliver or redeliver.
@@ -8,20 +8,19 @@
 
 use raft_kv_sdk::storage::Counter;
 use raft_kv_sdk::{
-    Buffer, Context, Decode, Failure, Json, QueryContext, Response, StateMachine, Timers,
-    TypedMachine, codes,
+    Buffer, Context, Decode, Failure, Json, QueryContext, Response, StateMachine, Timers, codes,
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::protocol::full::{Command, Name, Query, Reply, Status};
 use crate::protocol::{
-    self, Change, MAX_BODY_LEN, MAX_RECEIVED, MAX_REMOVED, MAX_VISIBILITY_MS, failure,
+    Change, Command, MAX_BODY_LEN, MAX_RECEIVED, MAX_REMOVED, MAX_VISIBILITY_MS, Name, Query,
+    Reply, Status, failure,
 };
 use crate::rows::{Row, Rows};
 use crate::stored::{Header, Stored, write_json};
 use crate::{browse, dead, heap};
 
-/// A [`Message`](protocol::full::Message) without its body.
+/// A [`Message`](crate::protocol::Message) without its body.
 #[derive(Serialize)]
 struct Delivery {
     id: u64,
@@ -81,31 +80,6 @@ impl Timers for Queues {
 
     fn on_timer(context: &Context<'_>, _: &str) -> Result<(), Failure> {
         Queue::open(context)?.announce(None)
-    }
-}
-
-/// [`Queues`] with the basic types of [`protocol`].
-pub struct Messages;
-
-impl Timers for Messages {
-    fn on_timer(context: &Context<'_>, name: &str) -> Result<(), Failure> {
-        Queues::on_timer(context, name)
-    }
-}
-
-impl TypedMachine for Messages {
-    type Format = Json;
-    type Command = protocol::Command;
-    type Reply = protocol::Reply;
-    type Query = protocol::Query;
-    type Answer = protocol::Status;
-
-    fn apply(context: &Context<'_>, command: Self::Command) -> Result<Self::Reply, Failure> {
-        parse(Queues::apply(context, respond(&command).as_bytes())?.as_bytes())
-    }
-
-    fn query(context: &QueryContext<'_>, query: Self::Query) -> Result<Self::Answer, Failure> {
-        parse(Queues::query(context, respond(&query).as_bytes())?.as_bytes())
     }
 }
 

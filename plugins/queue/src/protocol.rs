@@ -1,15 +1,12 @@
 //! Commands, queries and their responses, as JSON. All times are in milliseconds; points in time
 //! count from 1970-01-01 UTC.
-//!
-//! These types are exhaustive, and so cannot grow: [`full`] has the whole protocol.
-
-pub mod full;
 
 use serde::{Deserialize, Serialize};
 
 /// A change to the queue. In JSON, `{"op": "send", …}` and so on.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
+#[non_exhaustive]
 pub enum Command {
     /// Puts a message into the queue.
     Send {
@@ -43,14 +40,48 @@ pub enum Command {
         /// How long to hide it from now on.
         visibility_ms: u64,
     },
+    /// Sets the queue's limit on deliveries.
+    Configure {
+        /// A message becomes a dead letter after this many deliveries; 0 for no limit.
+        max_deliveries: u32,
+    },
+    /// Removes up to [`MAX_REMOVED`] messages, hidden ones included, but no dead letters.
+    // With braces, unknown fields are refused.
+    Purge {},
+    /// Sends dead letters again, with new ids.
+    Redrive {
+        /// The dead letter; up to [`MAX_REMOVED`] of them unless given.
+        #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+        id: Option<u64>,
+    },
+    /// Removes dead letters.
+    DropDead {
+        /// The dead letter; up to [`MAX_REMOVED`] of them unless given.
+        #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+        id: Option<u64>,
+    },
+}
+
+/// Refuses `null`, so that a caller's unset variable does not select all dead letters.
+fn given<'de, D: serde::Deserializer<'de>>(id: D) -> Result<Option<u64>, D::Error> {
+    u64::deserialize(id).map(Some)
 }
 
 fn one() -> usize {
     1
 }
 
+fn full_page() -> usize {
+    MAX_RECEIVED
+}
+
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
+}
+
 /// A message that was received.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Message {
     /// Its number; no other message of the queue has it.
     pub id: u64,
@@ -59,6 +90,9 @@ pub struct Message {
     pub delivery: u32,
     /// When it becomes visible again.
     pub deadline_ms: u64,
+    /// Whether it becomes a dead letter unless this delivery is acknowledged.
+    #[serde(default)]
+    pub last: bool,
     /// Its content.
     pub body: String,
 }
@@ -66,6 +100,7 @@ pub struct Message {
 /// The reply to a command.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(untagged)]
+#[non_exhaustive]
 pub enum Reply {
     /// To `receive`: the messages, none if none is visible.
     Received {
@@ -77,6 +112,25 @@ pub enum Reply {
         /// When the message becomes visible again.
         deadline_ms: u64,
     },
+    /// To `configure`.
+    Configured {
+        /// The limit; 0 for none.
+        max_deliveries: u32,
+    },
+    /// To `purge`, and to `drop_dead`.
+    Removed {
+        /// The number that this command removed.
+        removed: usize,
+        /// The number of messages, or of dead letters, that are left.
+        remaining: u64,
+    },
+    /// To `redrive`.
+    Redriven {
+        /// The number that this command sent again.
+        redriven: usize,
+        /// The number of dead letters that are left.
+        remaining: u64,
+    },
     /// To `send`, and to `ack`.
     Done {
         /// The message.
@@ -87,13 +141,56 @@ pub enum Reply {
 /// A read of the queue. In JSON, `{"op": "status"}`.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
+#[non_exhaustive]
 pub enum Query {
     /// How full the queue is.
     Status,
+    /// A page of the dead letters, in the order of their ids.
+    Dead {
+        /// The cursor from the previous page; none for the first page.
+        after: Option<u64>,
+        /// The maximum number of dead letters; [`MAX_RECEIVED`] by default.
+        #[serde(default = "full_page")]
+        max: usize,
+    },
+    /// The next messages, hidden ones included, in the order in which they become visible.
+    Peek {
+        /// The maximum number of messages; [`MAX_RECEIVED`] by default.
+        #[serde(default = "full_page")]
+        max: usize,
+    },
+    /// A page of all queues in the slot of the routing key, from the last name down.
+    Queues {
+        /// Only names that begin with this.
+        prefix: Option<Name>,
+        /// The cursor from the previous page; none for the first page.
+        after: Option<Name>,
+    },
+}
+
+/// A queue's name. In JSON, a string, or a list of bytes if it is not UTF-8.
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[serde(untagged)]
+#[non_exhaustive]
+pub enum Name {
+    /// UTF-8.
+    Text(String),
+    /// Any bytes.
+    Bytes(Vec<u8>),
+}
+
+impl Name {
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        match self {
+            Self::Text(text) => text.as_bytes(),
+            Self::Bytes(bytes) => bytes,
+        }
+    }
 }
 
 /// How full the queue is.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Status {
     /// All messages, hidden ones included.
     pub messages: u64,
@@ -101,6 +198,12 @@ pub struct Status {
     pub next_ms: Option<u64>,
     /// Replicated time.
     pub now_ms: u64,
+    /// The dead letters, which `messages` does not count.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub dead: u64,
+    /// The limit on deliveries; 0 for none.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub max_deliveries: u32,
 }
 
 /// An event, whose topic is the queue's name. In JSON, `{"event": "ready"}`.

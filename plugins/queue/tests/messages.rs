@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use raft_kv_plugin_queue::Queues;
 use raft_kv_plugin_queue::protocol::{
-    Command, MAX_BODY_LEN, MAX_RECEIVED, MAX_VISIBILITY_MS, Message, Query, Reply, Status, failure,
-    full,
+    Command, MAX_BODY_LEN, MAX_RECEIVED, MAX_VISIBILITY_MS, Message, Reply, Status, failure,
 };
-use raft_kv_plugin_queue::{Messages, Queues};
 use raft_kv_sdk::testing::TestHost;
-use raft_kv_sdk::{Decode, Failure, Json, Random, Typed, codes};
+use raft_kv_sdk::{Decode, Encode, Failure, Json, Random, codes};
 
-type Host = TestHost<Typed<Messages>>;
+type Host = TestHost<Queues>;
 
 #[test]
 fn queues_of_one_slot_stay_apart() {
@@ -21,8 +20,14 @@ fn queues_of_one_slot_stay_apart() {
     }
 }
 
+fn apply(host: &mut Host, command: &Command) -> Result<Reply, Failure> {
+    let mut json = Vec::new();
+    <Json>::encode(command, &mut json).expect("it can be written");
+    host.apply(&json).map(|reply| <Json>::decode(&reply).expect("it is a reply"))
+}
+
 fn send_later(host: &mut Host, body: &str, delay_ms: u64) -> u64 {
-    match host.send(&Command::Send { body: body.to_owned(), delay_ms }) {
+    match apply(host, &Command::Send { body: body.to_owned(), delay_ms }) {
         Ok(Reply::Done { id }) => id,
         other => panic!("{other:?}"),
     }
@@ -33,7 +38,7 @@ fn send(host: &mut Host, body: &str) -> u64 {
 }
 
 fn receive(host: &mut Host, visibility_ms: u64, max: usize) -> Vec<Message> {
-    match host.send(&Command::Receive { visibility_ms, max }) {
+    match apply(host, &Command::Receive { visibility_ms, max }) {
         Ok(Reply::Received { messages }) => messages,
         other => panic!("{other:?}"),
     }
@@ -44,20 +49,32 @@ fn ids(messages: &[Message]) -> Vec<u64> {
 }
 
 fn ack(host: &mut Host, id: u64, delivery: u32) -> Result<(), Failure> {
-    let reply = host.send(&Command::Ack { id, delivery })?;
+    let reply = apply(host, &Command::Ack { id, delivery })?;
     assert_eq!(reply, Reply::Done { id });
     Ok(())
 }
 
 fn extend(host: &mut Host, id: u64, delivery: u32, visibility_ms: u64) -> Result<u64, Failure> {
-    match host.send(&Command::Extend { id, delivery, visibility_ms })? {
+    match apply(host, &Command::Extend { id, delivery, visibility_ms })? {
         Reply::Extended { deadline_ms } => Ok(deadline_ms),
         other => panic!("{other:?}"),
     }
 }
 
 fn status(host: &mut Host) -> Status {
-    host.ask(&Query::Status).expect("one can ask")
+    let answer = host.query(br#"{"op": "status"}"#).expect("one can ask");
+    <Json>::decode(&answer).expect("it is a status")
+}
+
+/// The number of messages, the time of the next one, and the present time.
+fn figures(host: &mut Host) -> (u64, Option<u64>, u64) {
+    let Status { messages, next_ms, now_ms, .. } = status(host);
+    (messages, next_ms, now_ms)
+}
+
+/// The id, delivery, deadline and body of each message.
+fn fields(messages: &[Message]) -> Vec<(u64, u32, u64, &str)> {
+    messages.iter().map(|one| (one.id, one.delivery, one.deadline_ms, &*one.body)).collect()
 }
 
 fn code<T: std::fmt::Debug>(result: Result<T, Failure>) -> u32 {
@@ -70,8 +87,7 @@ fn messages_come_in_the_order_they_were_sent_in() {
     let sent: Vec<u64> = ["a", "b", "c"].map(|body| send(&mut host, body)).into();
     assert_eq!(sent, [1, 2, 3]);
     let first = receive(&mut host, 10, 1);
-    let expected = Message { id: 1, delivery: 1, deadline_ms: 10, body: "a".to_owned() };
-    assert_eq!(first, [expected]);
+    assert_eq!(fields(&first), [(1, 1, 10, "a")]);
     assert_eq!(ids(&receive(&mut host, 10, 5)), [2, 3]);
     assert_eq!(receive(&mut host, 10, 5), []);
 }
@@ -85,8 +101,7 @@ fn a_message_is_hidden_until_its_deadline_and_then_comes_again() {
     assert_eq!(receive(&mut host, 100, 1), []);
     host.advance_ms(1);
     let again = receive(&mut host, 100, 1);
-    let expected = Message { id: 1, delivery: 2, deadline_ms: 200, body: "a".to_owned() };
-    assert_eq!(again, [expected]);
+    assert_eq!(fields(&again), [(1, 2, 200, "a")]);
 }
 
 #[test]
@@ -99,7 +114,7 @@ fn an_acknowledged_message_never_comes_again_and_leaves_nothing_behind() {
     assert_eq!(receive(&mut host, 100, 1), []);
     assert_eq!(code(ack(&mut host, 1, 1)), failure::NO_MESSAGE);
     assert_eq!(host.stored().len(), 3, "the two counters, and the slot's row for timers");
-    assert_eq!(status(&mut host), Status { messages: 0, next_ms: None, now_ms: 1_000 });
+    assert_eq!(figures(&mut host), (0, None, 1_000));
 }
 
 #[test]
@@ -114,7 +129,7 @@ fn the_status_of_hidden_messages_walks_no_tombstones() {
     for (key, value) in before {
         host.stored().entry(key).or_insert(value);
     }
-    assert_eq!(status(&mut host), Status { messages: 1, next_ms: Some(500), now_ms: 0 });
+    assert_eq!(figures(&mut host), (1, Some(500), 0));
 }
 
 #[test]
@@ -168,8 +183,8 @@ fn a_delayed_message_comes_after_its_delay() {
     send_later(&mut host, "later", 50);
     send(&mut host, "now");
     assert_eq!(ids(&receive(&mut host, 1_000, 5)), [2]);
-    let expected = Status { messages: 2, next_ms: Some(50), now_ms: 0 };
-    assert_eq!(status(&mut host), expected);
+    let expected = (2, Some(50), 0);
+    assert_eq!(figures(&mut host), expected);
     host.advance_ms(50);
     assert_eq!(ids(&receive(&mut host, 1_000, 5)), [1]);
 }
@@ -203,7 +218,7 @@ fn what_is_out_of_range_is_refused() {
         Command::Receive { visibility_ms: 1, max: MAX_RECEIVED + 1 },
         Command::Extend { id: 1, delivery: 1, visibility_ms },
     ] {
-        assert_eq!(code(host.send(&command)), failure::OUT_OF_RANGE);
+        assert_eq!(code(apply(&mut host, &command)), failure::OUT_OF_RANGE);
     }
     assert_eq!(*host.stored(), before);
 }
@@ -250,8 +265,8 @@ fn no_message_is_lost_and_none_is_received_by_two_at_a_time() {
                 }
             }
             let next_ms = model.values().map(|message| message.visible_ms).min();
-            let expected = Status { messages: model.len() as u64, next_ms, now_ms: now };
-            assert_eq!(status(&mut host), expected);
+            let expected = (model.len() as u64, next_ms, now);
+            assert_eq!(figures(&mut host), expected);
         }
     }
 }
@@ -296,7 +311,8 @@ fn deliveries_and_extensions_add_no_rows() {
     let rows = host.stored().len();
     for delivery in 1..100 {
         receive(&mut host, MAX_VISIBILITY_MS, 1);
-        host.send(&Command::Extend { id, delivery, visibility_ms: 10 }).expect("it is the latest");
+        apply(&mut host, &Command::Extend { id, delivery, visibility_ms: 10 })
+            .expect("it is the latest");
         host.run_for_ms(10).expect("wakes succeed");
     }
     assert_eq!(host.stored().len(), rows + 1, "the slot's timers remember their beginning");
@@ -331,14 +347,10 @@ fn a_queue_emits_whenever_it_becomes_ready_and_an_empty_receive_writes_nothing()
 
 #[test]
 fn a_receive_that_only_moves_dead_letters_tells_watchers_of_the_rest() {
-    fn receive(host: &mut TestHost<Queues>) -> Vec<(u64, bool)> {
-        let reply = host.apply(br#"{"op": "receive", "visibility_ms": 10}"#).expect("it is valid");
-        let Ok(full::Reply::Received { messages }) = <Json>::decode(&reply) else {
-            panic!("{reply:?}");
-        };
-        messages.iter().map(|message| (message.id, message.last)).collect()
-    }
-    let mut host = TestHost::<Queues>::new();
+    let receive = |host: &mut Host| {
+        Vec::from_iter(receive(host, 10, 1).iter().map(|message| (message.id, message.last)))
+    };
+    let mut host = Host::new();
     host.apply(br#"{"op": "configure", "max_deliveries": 1}"#).unwrap();
     host.apply(br#"{"op": "send", "body": "bad"}"#).unwrap();
     assert_eq!(receive(&mut host), [(1, true)]);
@@ -347,14 +359,12 @@ fn a_receive_that_only_moves_dead_letters_tells_watchers_of_the_rest() {
     host.take_events();
     host.set_fuel_limit(10_000);
     assert_eq!(receive(&mut host), []);
-    let status = host.query(br#"{"op": "status"}"#).unwrap();
-    let status: full::Status = <Json>::decode(&status).unwrap();
-    assert_eq!((host.take_events().len(), status.dead), (1, 1));
+    assert_eq!((host.take_events().len(), status(&mut host).dead), (1, 1));
     assert_eq!(receive(&mut host), [(2, true)]);
 }
 
 #[test]
 fn plain_text_is_refused_with_the_expected_format() {
-    let failure = TestHost::<Queues>::new().apply(b"send hello").unwrap_err();
+    let failure = Host::new().apply(b"send hello").unwrap_err();
     assert!(failure.message.contains("JSON with an `op`"), "{failure:?}");
 }

@@ -10,7 +10,7 @@ const ADVICE: &str = "run `make plugins` and commit plugins/dist";
 
 /// The SHA-256 of each version's module. A cluster refuses a second module under a version that it has,
 /// so the line of a released version never changes.
-const MODULES: [(&str, &str); 18] = [
+const MODULES: [(&str, &str); 19] = [
     // Released with commit fc02a1d.
     ("kv 0.3.0", "8accf5b66043e4abcd8bc7ee50109705958ff3372a5544e750f2b316b5476d2b"),
     // Released with commit 0d2f02e8.
@@ -34,6 +34,8 @@ const MODULES: [(&str, &str); 18] = [
     ("queue 0.1.4", "030a3264dc2855dc89d1125a9b05fdb08bdf941bb869baf8b963eb605ea7a978"),
     ("ledger 0.1.3", "aecedb2e9515e52bc5befe1081aac1360e4a2119d127b032384fc9c23a1cb40c"),
     ("etcd 0.1.2", "6f9d462e076b62de62b1239eb72f3bafdccf3ec228bdf39e313a01fcc99f9c4c"),
+    // Not released yet.
+    ("queue 0.1.5", "e5f2a79f5e2b899554dac1fcfb02529c11b8dbc622d049e95b13971a0c59e8a1"),
 ];
 
 #[test]
