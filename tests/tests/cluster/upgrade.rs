@@ -1,39 +1,44 @@
 //! Upgrades: the feature level, data folders of older releases, and stops that no client notices.
 
+mod clusters;
 mod contents;
 mod format_2;
 mod keyspaces;
 mod level_2;
 mod level_3;
 mod level_4;
+mod level_5;
 mod levels;
 mod messages;
+mod orders;
 mod recorded;
+mod retreats;
 mod rolling;
 mod superseded;
 
 use std::{fs, process::Command, time::Duration};
 
-use raft_kv_tests::{
-    Cluster, Load, LoadOptions, Metrics, Node, NodeOptions, cli, wait_for, workspace,
-};
+use raft_kv_tests::{Cluster, Load, LoadOptions, Node, cli, workspace};
 use serde_json::Value;
 use tempfile::TempDir;
 
 /// The deadline of each wait, on a busy machine.
 const WITHIN: Duration = Duration::from_secs(60);
 const HOLD: &str = "RAFT_KV_UPGRADE_HOLD_LEVEL";
-const SETTLE: &str = "RAFT_KV_UPGRADE_SETTLE";
 
-/// A node that holds level 1, and would else agree to a raise at once.
-fn holding() -> NodeOptions {
-    NodeOptions::new().default_plugin().env(HOLD, "1").env(SETTLE, "0s")
+fn identity_of(node: &Node) -> Value {
+    serde_json::from_slice(&fs::read(node.data_dir().join("identity.json")).unwrap()).unwrap()
 }
 
 /// The format number of a node's data folder.
 fn format_of(node: &Node) -> u64 {
-    let identity = fs::read(node.data_dir().join("identity.json")).unwrap();
-    serde_json::from_slice::<Value>(&identity).unwrap()["format"].as_u64().unwrap()
+    identity_of(node)["format"].as_u64().unwrap()
+}
+
+#[track_caller]
+fn assert_at_level_5(node: &Node) {
+    assert_eq!(cluster_command(node, "level").text(), "feature level 5\n");
+    assert_eq!(format_of(node), 13);
 }
 
 /// Unpacks an archive of `tests/fixtures`.
@@ -48,21 +53,6 @@ fn unpack(name: &str) -> TempDir {
 /// Runs `raft-kv-client cluster COMMAND`.
 fn cluster_command(node: &Node, command: &str) -> cli::Ran {
     cli::run(&node.endpoint(), ["cluster", command])
-}
-
-#[track_caller]
-fn wait_for_level(node: &Node, level: u32) {
-    wait_for(format!("level {level}"), WITHIN, || {
-        (Metrics::of(node).sum("raftkv_feature_level", &[]) == f64::from(level)).then_some(())
-    });
-}
-
-/// Waits until `cluster level` prints this text, among other things.
-#[track_caller]
-fn wait_for_reason(node: &Node, reason: &str) {
-    wait_for(reason, WITHIN, || {
-        cluster_command(node, "level").text().contains(reason).then_some(())
-    });
 }
 
 /// Writers for which any error is a failure.

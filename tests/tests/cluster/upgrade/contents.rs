@@ -14,7 +14,6 @@ use super::{
 
 /// The first was written to RocksDB's files, and the second only to the Raft log.
 pub(super) const KEYS: [&str; 2] = ["flushed", "replayed"];
-pub(super) const OBJECTS: [&str; 2] = ["seats", "seats-ts"];
 
 fn etcd_pairs(node: &Node) -> Value {
     post(node, "etcd/v3/kv/range", json!({"key": "AA==", "range_end": "AA=="}))["kvs"].take()
@@ -52,13 +51,10 @@ pub(super) async fn assert_timers_fire(record: &Record, node: &Node) {
     let mut watches = Vec::new();
     for key in KEYS {
         let expiry = WatchOptions::key(format!("{key}/brief")).kinds([EventKind::Expire]);
-        for (keyspace, options, data) in [
-            ("default", expiry, ""),
-            ("lock", WatchOptions::topic(key), "expired"),
-            ("queue", WatchOptions::topic(key), "ready"),
-            ("seats", WatchOptions::topic(key), "released"),
-            ("seats-ts", WatchOptions::topic(key), "released"),
-        ] {
+        let topic = |keyspace, data| (keyspace, WatchOptions::topic(key), data);
+        let shipped = [("default", expiry, ""), topic("lock", "expired"), topic("queue", "ready")];
+        let objects = record.objects.iter().map(|plugin| topic(plugin, "released"));
+        for (keyspace, options, data) in shipped.into_iter().chain(objects) {
             let watch = client.keyspace(keyspace).watch_with(options).await.unwrap();
             watches.push((format!("{key} in {keyspace}"), watch, data));
         }
@@ -73,7 +69,7 @@ pub(super) async fn assert_timers_fire(record: &Record, node: &Node) {
         assert_eq!(run(node, &format!("get {key}/expiring")), "in a century\n");
         assert_eq!(receive(node, key), json!([["received", 2], ["delayed", 1]]));
         assert_eq!(receive(node, &format!("{key}-ready")), json!([["ready", 1]]));
-        for plugin in OBJECTS {
+        for plugin in record.objects {
             assert_eq!(
                 post(node, &format!("{plugin}/objects/{key}/taken"), json!({})),
                 json!(["A1"])

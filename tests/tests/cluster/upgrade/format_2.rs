@@ -1,8 +1,7 @@
 //! Upgrading from commit cd76c8d: `raft-kv migrate`, and an older name.
 //!
-//! `format-2.tar.gz` is a folder that it wrote. The clusters here stand in for larger ones:
-//! they run its module of the store at level 1, which has the same rows, records and log files, and their
-//! folders are then labelled as format 2.
+//! `format-2.tar.gz` is a folder that it wrote. The clusters of `format-2-clusters.tar.xz` stand in for larger ones:
+//! see `scripts/record-format-2.sh`.
 
 use std::{
     fs,
@@ -13,11 +12,15 @@ use raft_kv_tests::{
     ClusterOptions, Metrics, Node, NodeOptions,
     cli::{self, Ran},
     files::{self, fingerprint},
-    wait_for, workspace,
+    wait_for,
 };
 use serde_json::Value;
 
-use super::{WITHIN, holding, recorded::run, unpack};
+use super::{
+    WITHIN,
+    recorded::{Record, run},
+    unpack,
+};
 
 fn migrate(folders: &[&Path], to: &Path) -> Ran {
     let mut arguments: Vec<&str> = folders[1..].iter().map(|path| path.to_str().unwrap()).collect();
@@ -80,82 +83,41 @@ async fn a_recorded_folder_is_migrated_as_its_refusal_says_and_switched_to_today
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_majority_of_folders_gives_all_plugins_data_with_versions_and_ttls() {
-    let (old, release) = (unpack("format-2.tar.gz"), unpack("level-2.tar.gz"));
-    let options = holding().plugin(module_in(&old.path().join("node1"))).shards(4);
-    let mut cluster = ClusterOptions::new().node(options).start();
-    cluster.stop_balancer();
-    for module in
-        [release.path().join("queue.wasm"), workspace().join("tests/fixtures/kv-0.1.0.wasm")]
-    {
-        run(cluster.node(0), &format!("plugin upload {}", module.display()));
-    }
-    run(cluster.node(0), "plugin activate queue 0.1.0 --shards shard_2");
-    run(cluster.node(0), "shard delete shard_3");
-    let keys_of = |shard| {
-        (0..80)
-            .map(|n| format!("k{n}"))
-            .filter(move |key| raft_kv_proto::slot_of(key.as_bytes(), 256) / 64 == shard)
-    };
-    let queue = keys_of(2).next().unwrap();
-    // The folder of node3 misses all writes, and keeps a shard that is merged away.
-    cluster.node_mut(2).stop();
-    let stale = old.path().join("stale");
-    files::copy_folder(cluster.node(2).data_dir(), &stale);
-    super::restart(&mut cluster, 2);
-    let client = cluster.client().await;
-    client.apply(queue.as_str(), r#"{"op": "send", "body": "hello"}"#).await.unwrap();
-    let mut written = Vec::new();
-    for key in keys_of(0).chain(keys_of(1)) {
-        client.put_with_ttl(key.as_str(), key.as_str(), 100 * WITHIN).await.unwrap();
-        written.push((client.get_with_version(key.as_str()).await.unwrap(), key));
-    }
-    // One slot takes several blocks.
-    let large = [1, 2, 3].map(|n| format!("{{{}}}{n}", written[0].1));
-    for key in large {
-        client.put(key.as_str(), "v".repeat(600_000)).await.unwrap();
-        written.push((client.get_with_version(key.as_str()).await.unwrap(), key));
-    }
-    run(cluster.node(0), "shard merge --sources shard_0,shard_1 --target shard_0");
-    cluster.assert_replicas_identical().await;
-    (0..3).for_each(|place| cluster.node_mut(place).stop());
-    let folders = [cluster.node(0).data_dir(), cluster.node(1).data_dir(), &stale];
-    folders.into_iter().for_each(label_as_format_2);
-
+    let record = Record::new("format-2-clusters.tar.xz");
+    let folders = ["node1", "node2", "stale"].map(|name| record.path(&format!("merged/{name}")));
+    let folders = folders.each_ref().map(Path::new);
     assert_refused(&folders[2..], 2, "those on node1, node2 are missing");
     for folders in [&folders[..], &folders[..2]] {
         let node = migrated(folders);
-        let client = node.client().await;
-        for (found, key) in &written {
-            let (old, new) = (
-                found.as_ref().unwrap(),
-                client.get_with_version(key.as_str()).await.unwrap().unwrap(),
-            );
-            assert!(new.value == old.value && new.version == old.version, "{key}");
+        for line in record.text("pairs.json").lines() {
+            let mut old: Value = serde_json::from_str(line).unwrap();
+            let get = format!("get {} --output json", old["key"].as_str().unwrap());
+            let mut new: Value = serde_json::from_str(&run(&node, &get)).unwrap();
+            let [old_ttl, new_ttl] =
+                [&mut old, &mut new].map(|pair| pair["ttl_ms"].take().as_u64());
+            assert!(new == old, "{get}");
             assert!(
-                (old.ttl.map(|ttl| ttl / 2)..=old.ttl).contains(&new.ttl),
-                "{key}: {:?}",
-                new.ttl
+                (old_ttl.map(|ttl| ttl / 2)..=old_ttl).contains(&new_ttl),
+                "{get}: {new_ttl:?}"
             );
         }
-        let received =
-            client.apply(queue.as_str(), r#"{"op": "receive", "visibility_ms": 1}"#).await;
-        assert!(String::from_utf8_lossy(&received.unwrap()).contains("hello"));
-        assert_eq!(client.admin().plugins().await.unwrap().len(), 4);
+        let received = run(&node, r#"call k0 {"op":"receive","visibility_ms":1}"#);
+        assert!(received.contains("hello"), "{received}");
+        assert_eq!(node.client().await.admin().plugins().await.unwrap().len(), 4);
     }
 }
 
 #[test]
 fn a_shard_that_is_in_none_of_the_folders_is_missed() {
-    let mut cluster = ClusterOptions::new().node(holding().shards(1)).start();
-    cluster.stop_balancer();
-    run(cluster.node(0), "shard create far --nodes node3");
-    cluster.agreed_view();
-    (0..3).for_each(|place| cluster.node_mut(place).stop());
-    let folders = [0, 1].map(|place| cluster.node(place).data_dir());
-    folders.into_iter().for_each(label_as_format_2);
-    assert_refused(&folders, 2, "give --data-dir the folders of all nodes");
+    let record = Record::new("format-2-clusters.tar.xz");
+    let folders = ["far/node1", "far/node2"].map(|name| record.path(name));
+    assert_refused(
+        &folders.each_ref().map(Path::new),
+        2,
+        "give --data-dir the folders of all nodes",
+    );
 }
 
 #[test]

@@ -1,17 +1,9 @@
 //! Keyspaces in a cluster that an older release bootstrapped.
 
-use raft_kv_tests::{Node, cli};
+use raft_kv_tests::Node;
 use serde_json::{Value, json};
 
 use super::recorded::run;
-
-/// Checks that a cluster below level 3 refuses a keyspace, and uploads no plugin for it.
-pub(super) fn assert_refused(node: &Node) {
-    let refused = cli::run(&node.endpoint(), ["keyspace", "create", "jobs", "--plugin", "queue"]);
-    assert!(refused.code != 0 && refused.stderr.contains("feature level 3"), "{refused:?}");
-    assert!(!run(node, "keyspace list").contains("jobs"));
-    assert!(!run(node, "plugin list").contains("queue"));
-}
 
 /// Creates a queue, and a second store with its own value for a key of `default`.
 pub(super) fn create(node: &Node, key: &str) {

@@ -6,7 +6,7 @@ use raft_kv_tests::{Node, NodeOptions, cli, wait_for};
 use serde_json::Value;
 
 use super::{
-    WITHIN, cluster_command, format_of, keyspaces,
+    WITHIN, keyspaces, messages,
     recorded::{Record, run},
 };
 
@@ -32,15 +32,13 @@ fn a_data_folder_is_replayed_with_its_sessions_raised_and_given_keyspaces() {
         assert_eq!(run(node, "scan  --output json"), record.text("pairs.json"));
     };
     assert_whole(&node);
-    keyspaces::assert_refused(&node);
-    assert_eq!(format_of(&node), 10);
-    assert_eq!(cluster_command(&node, "raise-level").text(), "feature level 5\n");
     run(&node, "shard merge --sources shard_0,shard_2 --target shard_0");
     keyspaces::create(&node, "once");
     node.kill();
     node.restart();
     keyspaces::check(&node, "once");
     assert_whole(&node);
+    messages::assert_delivered(&node, "jobs");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{
     WITHIN,
-    contents::{OBJECTS, assert_timers_fire, assert_values},
+    contents::{assert_timers_fire, assert_values},
     keyspaces::post,
     recorded::{Record, run},
 };
@@ -37,7 +37,7 @@ async fn a_backup_of_all_keyspaces_is_restored_with_its_values_and_timers() {
 #[test]
 fn modules_in_rust_and_typescript_run_in_a_new_cluster() {
     let (record, node) = (record(), NodeOptions::new().shards(1).start());
-    for plugin in OBJECTS {
+    for plugin in record.objects {
         run(&node, &format!("plugin upload {}.wasm", record.path(plugin)));
         run(&node, &format!("keyspace create {plugin} --plugin {plugin}"));
         let call = |method, body| post(&node, &format!("{plugin}/objects/hamlet/{method}"), body);

@@ -6,11 +6,11 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use raft_kv_tests::{Node, NodeOptions, WallClock, cli, wait_for, workspace};
+use raft_kv_tests::{Node, NodeOptions, WallClock, cli, wait_for};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{WITHIN, cluster_command, format_of, holding, unpack};
+use super::{WITHIN, assert_at_level_5, unpack};
 
 /// The name and state hash of each shard.
 fn hashes(status: &Value) -> Vec<[Value; 2]> {
@@ -25,16 +25,32 @@ pub(super) fn run(node: &Node, command: &str) -> String {
     ran.text()
 }
 
+/// Waits until a node's shards have the state hashes of a recorded status.
+fn wait_for_hashes(node: &Node, status: &str) {
+    let expected = hashes(&serde_json::from_str(status).unwrap());
+    wait_for(format!("{expected:?}"), WITHIN, || {
+        (hashes(&node.status()) == expected).then_some(())
+    });
+}
+
 /// An unpacked record of level 2 or later.
-pub(super) struct Record(TempDir);
+pub(super) struct Record {
+    folder: TempDir,
+    /// Its plugins of objects, from level 3 on.
+    pub(super) objects: &'static [&'static str],
+}
 
 impl Record {
     pub(super) fn new(archive: &str) -> Self {
-        Record(unpack(archive))
+        Record { folder: unpack(archive), objects: &["seats", "seats-ts"] }
+    }
+
+    pub(super) fn with_objects(self, objects: &'static [&'static str]) -> Self {
+        Record { objects, ..self }
     }
 
     pub(super) fn path(&self, name: &str) -> String {
-        self.0.path().join(name).display().to_string()
+        self.folder.path().join(name).display().to_string()
     }
 
     pub(super) fn text(&self, name: &str) -> String {
@@ -56,11 +72,16 @@ impl Record {
         }
     }
 
-    /// Starts a node whose clock shows a time this long after the recording.
-    pub(super) fn start(&self, options: NodeOptions, after: Duration) -> Node {
+    /// Gives a node a clock that shows a time this long after the recording.
+    pub(super) fn set_clock(&self, node: &mut Node, after: Duration) {
         let then = (self.time() + after).duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
+        WallClock::of(node).set_ahead(then - UNIX_EPOCH.elapsed().unwrap().as_millis() as i64);
+    }
+
+    /// Starts a node with such a clock.
+    pub(super) fn start(&self, options: NodeOptions, after: Duration) -> Node {
         let mut node = options.default_plugin().create();
-        WallClock::of(&mut node).set_ahead(then - UNIX_EPOCH.elapsed().unwrap().as_millis() as i64);
+        self.set_clock(&mut node, after);
         node.launch();
         node.wait_until_ready();
         node
@@ -79,11 +100,8 @@ impl Record {
         let mut replicas = found[0]["replicas"].as_array().unwrap().iter();
         assert!(replicas.any(|replica| replica["applied"].as_u64() < replica["last"].as_u64()));
         let node = self.start(options.data_dir(self.path(folder)), Duration::ZERO);
-        let status = self.text(&format!("{folder}-status.json"));
-        let expected = hashes(&serde_json::from_str(&status).unwrap());
-        wait_for(format!("{expected:?}"), WITHIN, || {
-            (hashes(&node.status()) == expected).then_some(())
-        });
+        assert_at_level_5(&node);
+        wait_for_hashes(&node, &self.text(&format!("{folder}-status.json")));
         node
     }
 
@@ -97,7 +115,7 @@ impl Record {
 /// The record of level 1, and a node that runs on its data folder.
 fn start_level_1() -> (TempDir, Node) {
     let folder = unpack("level-1.tar.gz");
-    let node = holding().default_plugin().data_dir(folder.path().join("data")).start();
+    let node = NodeOptions::new().default_plugin().data_dir(folder.path().join("data")).start();
     (folder, node)
 }
 
@@ -109,21 +127,17 @@ fn plugin_versions(node: &Node) -> BTreeSet<String> {
 }
 
 #[test]
-fn a_data_folder_of_level_1_is_replayed_served_and_raised() {
+fn a_data_folder_of_level_1_is_replayed_raised_and_served() {
     let (folder, mut node) = start_level_1();
     let recorded = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
 
     // The end of the log was never flushed: this build has to apply it as the older one did.
-    let expected = hashes(&serde_json::from_str(&recorded("status.json")).unwrap());
-    wait_for(format!("{expected:?}"), WITHIN, || {
-        (hashes(&node.status()) == expected).then_some(())
-    });
+    wait_for_hashes(&node, &recorded("status.json"));
     assert_eq!(run(&node, "scan  --output json"), recorded("pairs.json"));
     assert!(run(&node, "operation list").contains("split"));
-    assert_eq!(format_of(&node), 9);
+    assert_at_level_5(&node);
 
     run(&node, "shard merge --sources shard_0,shard_2 --target shard_0");
-    assert_eq!(cluster_command(&node, "raise-level").text(), "feature level 5\n");
     run(&node, "increment counter");
     node.kill();
     node.restart();
@@ -149,16 +163,8 @@ fn a_backup_with_the_module_of_level_1_is_restored_and_switched_to_the_embedded_
     assert_eq!(plugin_versions(&new), BTreeSet::from(["0.3.0".to_owned()]));
     assert_eq!(run(&new, "scan  --output json"), pairs);
 
-    let module = workspace().join("plugins/dist/kv-0.4.0.wasm");
-    succeed(&old, &["plugin", "upload", module.to_str().unwrap()]);
-    succeed(&old, &["plugin", "activate", "kv", "0.4.0"]);
-    assert_eq!(plugin_versions(&old), BTreeSet::from(["0.4.0".to_owned()]));
-    assert_eq!(run(&old, "scan  --output json"), pairs);
-    assert!(cluster_command(&old, "level").text().starts_with("feature level 1 "));
-
     // The upgraded cluster lacks the embedded module, and the restored one was bootstrapped with
     // it.
-    succeed(&old, &["cluster", "raise-level"]);
     for node in [&old, &new] {
         succeed(node, &["plugin", "activate", "kv", embedded.first().unwrap().as_str()]);
         assert_eq!(plugin_versions(node), embedded);

@@ -7,16 +7,16 @@ use std::{env, fs, os::unix::fs::symlink, path::PathBuf, process::Command, sync:
 
 use raft_kv_client::{Change, Error, RaftKVClient};
 use raft_kv_tests::{
-    Cluster, ClusterOptions, Load, Metrics, NodeOptions, binary, eventually, wait_for, workspace,
+    Cluster, ClusterOptions, Load, Metrics, NodeOptions, binary, eventually, wait_for,
 };
 use tempfile::TempDir;
 
 use super::{
-    HOLD, SETTLE, WITHIN, cluster_command, format_of,
+    HOLD, WITHIN, assert_at_level_5, format_of,
     keyspaces::{self, Shipped},
     messages,
     recorded::run,
-    restart, strict_load, wait_for_level, wait_for_reason,
+    restart, strict_load,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -51,40 +51,20 @@ impl Installed {
     }
 }
 
-/// A release's version, its feature level, and the format that it gives a new data folder.
-struct Facts {
-    version: String,
-    level: u32,
-    format: u64,
+/// The version that a release's node reports.
+fn version_of(release: Release) -> String {
+    let installed = Installed::new(release);
+    let printed = Command::new(installed.path()).arg("--version").output().unwrap().stdout;
+    let node = NodeOptions::new().default_plugin().program(installed.path()).start();
+    let version = node.status()["version"].as_str().unwrap().to_owned();
+    // A node adds build metadata, such as `+dev`.
+    let printed = String::from_utf8(printed).unwrap();
+    assert!(version.starts_with(printed.split_whitespace().nth(1).unwrap()), "{printed}");
+    version
 }
 
-impl Facts {
-    fn of(release: Release) -> Self {
-        let installed = Installed::new(release);
-        let printed = Command::new(installed.path()).arg("--version").output().unwrap().stdout;
-        let node = NodeOptions::new().default_plugin().program(installed.path()).start();
-        let version = node.status()["version"].as_str().unwrap().to_owned();
-        // A node adds build metadata, such as `+dev`.
-        let printed = String::from_utf8(printed).unwrap();
-        assert!(version.starts_with(printed.split_whitespace().nth(1).unwrap()), "{printed}");
-        Facts {
-            version,
-            level: node.status()["feature_level"].as_u64().unwrap_or(1) as u32,
-            format: format_of(&node),
-        }
-    }
-}
-
-static PREVIOUS: LazyLock<Facts> = LazyLock::new(|| Facts::of(Release::Previous));
-static THIS: LazyLock<Facts> = LazyLock::new(|| Facts::of(Release::This));
-
-fn adds_a_level() -> bool {
-    PREVIOUS.level < THIS.level
-}
-
-fn previous_has_keyspaces() -> bool {
-    PREVIOUS.level >= 3
-}
+static PREVIOUS: LazyLock<String> = LazyLock::new(|| version_of(Release::Previous));
+static THIS: LazyLock<String> = LazyLock::new(|| version_of(Release::This));
 
 /// Waits until `node list` on every node shows these releases' versions.
 fn wait_for_versions(cluster: &Cluster, releases: &[Release]) {
@@ -92,9 +72,9 @@ fn wait_for_versions(cluster: &Cluster, releases: &[Release]) {
         wait_for(format!("{} to list {releases:?}", id(asked)), WITHIN, || {
             let list = run(cluster.node(asked), "--no-direct node list");
             let is_listed = |(place, release): (usize, &Release)| {
-                let facts = if *release == Release::This { &THIS } else { &PREVIOUS };
+                let version = if *release == Release::This { &THIS } else { &PREVIOUS };
                 let row = list.lines().find(|row| row.starts_with(&id(place)));
-                row.is_some_and(|row| row.split_whitespace().any(|cell| cell == facts.version))
+                row.is_some_and(|row| row.split_whitespace().any(|cell| cell == version.as_str()))
             };
             releases.iter().enumerate().all(is_listed).then_some(())
         });
@@ -171,77 +151,28 @@ async fn roll(
         exercise(cluster, &client, shipped, (place + 1) % 3).await;
         load.wait_for_acknowledged(300).await;
         assert_guard_is_quiet(cluster);
-        assert_eq!(format_of(cluster.node(place)), PREVIOUS.format);
+        assert_at_level_5(cluster.node(place));
         println!("{} runs {to:?}; {:?}", id(place), load.tally());
-        if adds_a_level() && (to, place) == (Release::This, 0) {
-            wait_for_reason(cluster.node(0), "node node2 runs an older release");
-            let refused = cluster_command(cluster.node(0), "raise-level");
-            assert!(refused.stderr.contains("node node3 runs an older release"), "{refused:?}");
-        }
-        match to {
-            _ if PREVIOUS.level >= 4 => messages::assert_relayed(cluster.node(place)),
-            Release::This => messages::assert_refused(cluster.node(place)),
-            Release::Previous => messages::assert_no_grant(cluster.node(place)),
-        }
-        if to == Release::This && !previous_has_keyspaces() {
-            keyspaces::assert_refused(cluster.node(place));
-        }
+        messages::assert_relayed(cluster.node(place));
     }
-}
-
-/// Checks that the previous release can neither open a folder of the raised cluster nor join it.
-fn assert_no_way_back(cluster: &mut Cluster, installed: &Installed) {
-    installed.switch_to(Release::Previous);
-    cluster.node_mut(2).stop();
-    cluster.restart(2);
-    assert_eq!(cluster.node_mut(2).wait_until_ended(WITHIN).code(), Some(2));
-    let refusal = format!("has format {}, this program knows 9", THIS.format);
-    assert!(cluster.node(2).stderr().contains(&refusal));
-    let at = cluster.node(0).address().to_string();
-    let options = NodeOptions::new().program(installed.path());
-    let mut old = options.arg("--node-id").arg("node4").arg("--join").arg(at).create();
-    old.launch();
-    assert_eq!(old.wait_until_ended(WITHIN).code(), Some(2));
-    let refusal = format!("node4 supports feature level {} at most", PREVIOUS.level);
-    assert!(old.stderr().contains(&refusal), "{}", old.stderr());
-    installed.switch_to(Release::This);
-    restart(cluster, 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the previous release: make upgrade-test"]
-async fn a_cluster_rolls_forward_back_and_forward_under_load_and_is_raised() {
+async fn a_cluster_rolls_forward_back_and_forward_under_load() {
     let installed = Installed::new(Release::Previous);
-    let level = PREVIOUS.level;
-    let held = NodeOptions::new().default_plugin().env(HOLD, level.to_string()).env(SETTLE, "0s");
-    let mut cluster = ClusterOptions::new().node(held.program(installed.path())).start();
+    let node = NodeOptions::new().default_plugin().program(installed.path());
+    let mut cluster = ClusterOptions::new().node(node).start();
     cluster.stop_balancer();
-    let mut shipped = Vec::new();
-    if previous_has_keyspaces() {
-        shipped.push(Shipped::create(cluster.node(0), "old"));
-        shipped[0].write_and_check(cluster.node(0));
-    }
-    if level >= 4 {
-        messages::create_mail(cluster.node(0));
-    }
+    let mut shipped = vec![Shipped::create(cluster.node(0), "old")];
+    shipped[0].write_and_check(cluster.node(0));
+    messages::create_mail(cluster.node(0));
     let mut load = strict_load(&cluster).await;
     load.wait_for_acknowledged(300).await;
     for release in [Release::This, Release::Previous, Release::This] {
         roll(&mut cluster, &load, &installed, &mut shipped, release).await;
     }
-    // The variable holds a level until the cluster has left it.
-    let held = if adds_a_level() { "" } else { ", held" };
-    assert_eq!(
-        cluster_command(cluster.node(1), "raise-level").text(),
-        format!("feature level {}{held}\n", THIS.level)
-    );
-    (0..3).for_each(|place| wait_for_level(cluster.node(place), THIS.level));
     let client = cluster.client().await;
-    exercise(&cluster, &client, &mut shipped, 0).await;
-
-    if adds_a_level() {
-        assert_no_way_back(&mut cluster, &installed);
-    }
     // A new node has to fetch the previous release's module of the key-value store.
     let node = id(cluster.join(0));
     cluster.wait_until_ready();
@@ -250,8 +181,7 @@ async fn a_cluster_rolls_forward_back_and_forward_under_load_and_is_raised() {
     keyspaces::create(cluster.node(0), "load/counter");
     load.wait_for_acknowledged(300).await;
     keyspaces::check(cluster.node(2), "load/counter");
-    let target = if previous_has_keyspaces() { "old-ledger" } else { "jobs" };
-    messages::assert_delivered(cluster.node(1), target);
+    messages::assert_delivered(cluster.node(1), "old-ledger");
     load.stop().await;
     println!("{:?}", load.tally());
     load.check(&client).await;
@@ -261,15 +191,11 @@ async fn a_cluster_rolls_forward_back_and_forward_under_load_and_is_raised() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the previous release: make upgrade-test"]
-async fn founders_of_both_releases_make_a_cluster_of_the_older_level_that_both_can_join() {
+async fn founders_of_both_releases_make_a_cluster_that_both_can_join() {
     // The first node bootstraps the cluster.
     for old in [0, 2] {
         let installed = Installed::new(Release::This);
-        let mut options = NodeOptions::new().default_plugin().program(installed.path());
-        if !previous_has_keyspaces() {
-            // This build does not embed the default module of such a release.
-            options = options.plugin(workspace().join("plugins/dist/kv-0.4.0.wasm"));
-        }
+        let options = NodeOptions::new().default_plugin().program(installed.path());
         let mut cluster = ClusterOptions::new().node(options).create();
         for place in 0..3 {
             installed.switch_to(if place == old { Release::Previous } else { Release::This });
@@ -281,14 +207,11 @@ async fn founders_of_both_releases_make_a_cluster_of_the_older_level_that_both_c
             installed.switch_to(release);
             let place = cluster.join(by);
             cluster.wait_until_ready();
-            assert_eq!(format_of(cluster.node(place)), PREVIOUS.format);
+            assert_at_level_5(cluster.node(place));
         }
         let mut releases = [Release::This; 5];
         (releases[old], releases[3]) = (Release::Previous, Release::Previous);
         wait_for_versions(&cluster, &releases);
-        if adds_a_level() {
-            wait_for_reason(cluster.node(4), "node node4 runs an older release");
-        }
         let mut load = strict_load(&cluster).await;
         load.wait_for_acknowledged(300).await;
         load.stop().await;
@@ -299,103 +222,48 @@ async fn founders_of_both_releases_make_a_cluster_of_the_older_level_that_both_c
 
 #[test]
 #[ignore = "needs the previous release: make upgrade-test"]
-fn no_cluster_is_founded_on_a_declaration_that_one_founder_ignores() {
-    if PREVIOUS.level >= 4 {
-        return;
-    }
-    let installed = Installed::new(Release::This);
-    let options = NodeOptions::new().plugin_module(messages::declaring());
-    let mut cluster =
-        ClusterOptions::new().nodes(2).node(options.program(installed.path())).create();
-    cluster.launch(0);
-    wait_for("the node", WITHIN, || cluster.node(0).is_listening().then_some(()));
+fn a_node_that_is_upgraded_before_the_raise_is_refused_and_can_go_back() {
+    let installed = Installed::new(Release::Previous);
+    let node = NodeOptions::new().default_plugin().env(HOLD, "4").program(installed.path());
+    let mut cluster = ClusterOptions::new().node(node).start();
+    run(cluster.node(0), "put key value");
+    cluster.node_mut(2).stop();
+    installed.switch_to(Release::This);
+    cluster.restart(2);
+    wait_for("the refusal", WITHIN, || cluster.node(2).stderr().find("cluster raise-level"));
+    assert!(!cluster.node(2).is_ready());
+    run(cluster.node(0), "put key changed");
+
+    cluster.node_mut(2).stop();
     installed.switch_to(Release::Previous);
-    cluster.launch(1);
-    assert_eq!(cluster.node_mut(0).wait_until_ended(WITHIN).code(), Some(2));
-    assert!(cluster.node(0).stderr().contains("run this release on all initial nodes"));
+    restart(&mut cluster, 2);
+    assert_eq!(run(cluster.node(2), "--no-direct get key"), "changed\n");
+    (0..3).for_each(|place| assert_eq!(format_of(cluster.node(place)), 12, "{}", id(place)));
 }
 
 #[test]
 #[ignore = "needs the previous release: make upgrade-test"]
-fn http_sessions_are_offered_only_while_all_members_take_them() {
+fn both_releases_offer_http_sessions_in_a_mixed_cluster() {
     let installed = Installed::new(Release::Previous);
-    let level = PREVIOUS.level.to_string();
-    let node = NodeOptions::new().default_plugin().env(HOLD, level).program(installed.path());
+    let node = NodeOptions::new().default_plugin().program(installed.path());
     let mut cluster = ClusterOptions::new().node(node).start();
-    let write = |cluster: &Cluster| cluster.request(0, "PUT", "/kv/a?once=1.1.1", "a").status;
-    let previous_takes_them = write(&cluster) != 400;
-    for (place, release, is_offered) in [
-        (0, Release::This, previous_takes_them),
-        (1, Release::This, previous_takes_them),
-        (2, Release::This, true),
-        (1, Release::Previous, previous_takes_them),
-    ] {
-        installed.switch_to(release);
-        cluster.kill(place);
-        restart(&mut cluster, place);
-        wait_for("a write in a session", WITHIN, || (write(&cluster) == 200).then_some(()));
-        wait_for(format!("the offer to be {is_offered}"), WITHIN, || {
-            let answer = cluster.request(0, "GET", "/healthz", "");
-            (answer.header("raftkv-sessions").is_some() == is_offered).then_some(())
+    installed.switch_to(Release::This);
+    cluster.kill(0);
+    restart(&mut cluster, 0);
+    for place in 0..3 {
+        wait_for(format!("a write in a session at {}", id(place)), WITHIN, || {
+            let answer = cluster.request(place, "PUT", "/kv/a?once=1.1.1", "a");
+            let offer = cluster.request(place, "GET", "/healthz", "");
+            (answer.status == 200 && offer.header("raftkv-sessions").is_some()).then_some(())
         });
     }
 }
 
 #[test]
 #[ignore = "needs the previous release: make upgrade-test"]
-fn a_node_that_cannot_compare_its_files_gives_no_difference() {
-    if PREVIOUS.level >= 5 {
-        return;
-    }
-    let installed = Installed::new(Release::Previous);
-    let node = NodeOptions::new().default_plugin().shards(1).program(installed.path());
-    let mut cluster = ClusterOptions::new().node(node).start();
-    installed.switch_to(Release::This);
-    let file = cluster.node(1).data_dir().join("conf.d/endpoints.toml");
-    fs::create_dir(file.parent().unwrap()).unwrap();
-    fs::write(file, "[endpoints.api]\nurl = 'https://api.invalid'").unwrap();
-    for place in [0, 1] {
-        cluster.kill(place);
-        restart(&mut cluster, place);
-    }
-    cluster.wait_for_connections();
-    wait_for("only the difference between the new nodes", WITHIN, || {
-        let view = cluster.request(0, "GET", "/admin/cluster", "").json();
-        let messages = view["faults"].as_array()?.iter().map(|fault| &fault["message"]);
-        messages.eq(&["endpoints.api is on node2, but not on node1"]).then_some(())
-    });
-}
-
-#[test]
-#[ignore = "needs the previous release: make upgrade-test"]
-fn nodes_that_cannot_confirm_a_revoked_grant_are_named_and_users_wait_for_their_level() {
-    if PREVIOUS.level != 4 {
-        return;
-    }
-    let installed = Installed::new(Release::Previous);
-    let node = NodeOptions::new().default_plugin().shards(1).program(installed.path());
-    let mut cluster = ClusterOptions::new().node(node).start();
-    installed.switch_to(Release::This);
-    cluster.kill(0);
-    restart(&mut cluster, 0);
-    cluster.wait_for_connections();
-    let grant = "/admin/keyspace/default/grants/endpoint/pay";
-    assert_eq!(cluster.request(0, "PUT", grant, "").status, 200);
-    let answer = cluster.request(0, "DELETE", grant, "").json();
-    assert_eq!(answer["confirmation"]["confirmed"][0], "node1", "{answer}");
-    for place in [0, 1] {
-        assert_eq!(answer["confirmation"]["unconfirmed"][place]["is_older_release"], true);
-    }
-    let refusal = cluster.request(0, "POST", "/admin/user/shop", "{}").error().1;
-    assert!(refusal.contains("requires feature level 5"), "{refusal}");
-    assert_eq!(cluster.request(0, "GET", "/admin/auth/users", "").json()["may_be_stale"], false);
-}
-
-#[test]
-#[ignore = "needs the previous release: make upgrade-test"]
 fn zones_outlive_a_rollback_and_reach_a_node_after_its_upgrade() {
     let installed = Installed::new(Release::This);
-    let node = NodeOptions::new().default_plugin().env(HOLD, PREVIOUS.level.to_string());
+    let node = NodeOptions::new().default_plugin();
     let mut cluster = ClusterOptions::new().node(node.program(installed.path())).create();
     // The bootstrap lists these members against the order of their ids.
     for (place, zone) in ["c", "b", "a"].into_iter().enumerate() {
@@ -424,7 +292,7 @@ fn zones_outlive_a_rollback_and_reach_a_node_after_its_upgrade() {
 
 #[test]
 #[ignore = "needs the previous release: make upgrade-test"]
-fn a_backup_says_whether_it_is_one_moment_while_the_nodes_are_upgraded() {
+fn a_backup_is_one_moment_while_the_nodes_are_upgraded() {
     let (installed, folder) = (Installed::new(Release::Previous), tempfile::tempdir().unwrap());
     let node = NodeOptions::new().default_plugin().shards(4).program(installed.path());
     let mut cluster = ClusterOptions::new().node(node).start();
@@ -433,11 +301,9 @@ fn a_backup_says_whether_it_is_one_moment_while_the_nodes_are_upgraded() {
     let back_up = |cluster: &Cluster, number| {
         run(cluster.node(0), &format!("backup create {}", path(number).display()))
     };
-    let while_mixed =
-        if PREVIOUS.level >= 4 { "one for all shards" } else { "runs an older release" };
     for place in 0..3 {
         let text = back_up(&cluster, place);
-        assert!(text.contains(while_mixed), "{text}");
+        assert!(text.contains("one for all shards"), "{text}");
         cluster.node_mut(place).stop();
         restart(&mut cluster, place);
     }

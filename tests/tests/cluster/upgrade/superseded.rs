@@ -1,11 +1,12 @@
-//! Shipped plugins of earlier releases, which later versions have replaced.
+//! Shipped plugins of earlier releases, which later versions have replaced. Their modules are those of the records.
 
 use std::{fs, path::PathBuf};
 
-use raft_kv_tests::{ClusterOptions, Node, NodeOptions, shipped_version, workspace};
+use raft_kv_tests::{Node, NodeOptions, files::files_with_suffix, shipped_version, workspace};
 use serde_json::Value;
+use tempfile::TempDir;
 
-use super::{HOLD, recorded::run, restart};
+use super::{recorded::run, unpack};
 
 /// Each plugin's versions in the releases 089484e1 and 667976ef.
 const RELEASED: [(&str, [&str; 2]); 5] = [
@@ -16,16 +17,25 @@ const RELEASED: [(&str, [&str; 2]); 5] = [
     ("etcd", ["0.1.0", "0.1.1"]),
 ];
 
-fn released_modules() -> impl Iterator<Item = (&'static str, &'static str)> {
-    RELEASED.into_iter().flat_map(|(name, versions)| versions.map(|version| (name, version)))
+fn records() -> [TempDir; 2] {
+    ["level-3.tar.xz", "level-4.tar.xz"].map(unpack)
+}
+
+/// The name, version and file of each module.
+fn released_modules(records: &[TempDir; 2]) -> Vec<(&'static str, &'static str, PathBuf)> {
+    let mut modules = Vec::new();
+    for (name, versions) in RELEASED {
+        let keyspace = if name == "kv" { "default" } else { name };
+        for (record, version) in records.iter().zip(versions) {
+            let backup = record.path().join("data-backup").join(keyspace);
+            modules.push((name, version, files_with_suffix(&backup, "wasm").remove(0)));
+        }
+    }
+    modules
 }
 
 fn options() -> NodeOptions {
     NodeOptions::new().default_plugin().shards(1)
-}
-
-fn released_kv(version: &str) -> PathBuf {
-    workspace().join(format!("plugins/dist/kv-{version}.wasm"))
 }
 
 fn version_of(node: &Node, keyspace: &str) -> Value {
@@ -36,7 +46,8 @@ fn version_of(node: &Node, keyspace: &str) -> Value {
 #[test]
 fn a_keyspace_is_created_with_a_released_version_upgraded_and_rolled_back() {
     let node = options().start();
-    for (name, released) in released_modules() {
+    for (name, released, file) in released_modules(&records()) {
+        run(&node, &format!("plugin upload {}", file.display()));
         let keyspace = format!("{name}-{}", released.replace('.', "-"));
         run(&node, &format!("keyspace create {keyspace} --plugin {name} --version {released}"));
         assert_eq!(version_of(&node, &keyspace), released);
@@ -49,7 +60,7 @@ fn a_keyspace_is_created_with_a_released_version_upgraded_and_rolled_back() {
 }
 
 #[test]
-fn a_released_version_is_activated_on_new_data_without_an_upload() {
+fn a_released_version_is_activated_on_new_data() {
     let node = options().start();
     for (name, _) in RELEASED {
         run(&node, &format!("keyspace create {name} --plugin {name}"));
@@ -62,7 +73,8 @@ fn a_released_version_is_activated_on_new_data_without_an_upload() {
     );
     run(&node, r#"--keyspace queue call k {"op":"send","body":"a"}"#);
     run(&node, r#"--keyspace ledger call k {"op":"open","account":"a","deposit":1}"#);
-    for (name, released) in released_modules() {
+    for (name, released, file) in released_modules(&records()) {
+        run(&node, &format!("plugin upload {}", file.display()));
         run(&node, &format!("plugin activate {name} {released} --keyspace {name}"));
         assert_eq!(version_of(&node, name), released);
     }
@@ -72,33 +84,13 @@ fn a_released_version_is_activated_on_new_data_without_an_upload() {
 #[test]
 fn a_node_restarts_after_a_package_has_replaced_the_module_that_it_names() {
     let dist = workspace().join("plugins/dist");
-    for (name, released) in released_modules() {
+    for (name, released, file) in released_modules(&records()) {
         let module = tempfile::NamedTempFile::new().unwrap();
-        fs::copy(dist.join(format!("{name}-{released}.wasm")), &module).unwrap();
+        fs::copy(file, &module).unwrap();
         let mut node = options().plugin(module.path()).start();
         node.stop();
         fs::copy(dist.join(format!("{name}.wasm")), &module).unwrap();
         node.restart();
         assert_eq!(version_of(&node, "default"), released);
-    }
-}
-
-#[test]
-fn initial_members_agree_on_the_released_default_if_one_proposes_it() {
-    for (proposer, proposed, level, expected) in [
-        (0, "0.5.1", "4", "0.5.1"),
-        (0, "0.5.0", "3", "0.5.0"),
-        (2, "0.5.0", "3", "0.5.0"),
-        (2, "0.5.0", "2", "0.4.0"),
-    ] {
-        let mut cluster = ClusterOptions::new().node(options()).create();
-        cluster.node_mut(proposer).add_argument("--plugin");
-        cluster.node_mut(proposer).add_argument(released_kv(proposed));
-        cluster.node_mut(1).add_env(HOLD, level);
-        cluster.launch_all();
-        cluster.wait_until_ready();
-        cluster.kill(proposer);
-        restart(&mut cluster, proposer);
-        (0..3).for_each(|place| assert_eq!(version_of(cluster.node(place), "default"), expected));
     }
 }

@@ -123,18 +123,15 @@ async fn files_of_users_become_replicated_users_under_load_without_a_wrong_decis
     let (installed, folder) = (Installed::new(Release::Previous), TempDir::new().unwrap());
     let file = folder.path().join("users.toml").display().to_string();
     let tokens = Tokens::write_to(&file);
-    let node = NodeOptions::new().default_plugin().env(HOLD, PREVIOUS.level.to_string());
-    let node = node.env(SETTLE, "0s").env("RAFT_KV_AUTH_FILE", &file).program(installed.path());
+    let node = NodeOptions::new().default_plugin();
+    let node = node.env("RAFT_KV_AUTH_FILE", &file).program(installed.path());
     let mut cluster = ClusterOptions::new().node(node).create();
     cluster.launch_all();
     cluster.wait_until_ready();
     let endpoints = cluster.endpoints().join(",");
-    let operate = |line: &str| {
-        let options = ["--timeout", "60s", "--token", &tokens.root];
-        cli::run(&endpoints, options.into_iter().chain(line.split(' ')))
-    };
     let succeed = |line: &str| {
-        let ran = operate(line);
+        let options = ["--timeout", "60s", "--token", &tokens.root];
+        let ran = cli::run(&endpoints, options.into_iter().chain(line.split(' ')));
         assert_eq!(ran.code, 0, "{line}: {ran:?}");
     };
 
@@ -150,11 +147,6 @@ async fn files_of_users_become_replicated_users_under_load_without_a_wrong_decis
     installed.switch_to(Release::This);
     restart_all(&mut cluster, &load, true).await;
     let import = format!("user import {file}");
-    if PREVIOUS.level < 5 {
-        let early = operate(&import);
-        assert!(early.code != 0 && early.stderr.contains("level 5"), "{early:?}");
-    }
-    wait_for("the raise", WITHIN, || (operate("cluster raise-level").code == 0).then_some(()));
     for line in [&*import, "auth on", "auth max-age 1h", "auth max-age off"] {
         succeed(line);
         load.wait_for_acknowledged(50).await;
