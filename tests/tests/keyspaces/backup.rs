@@ -204,18 +204,14 @@ async fn unfinished_backups_and_restores_stay_in_their_keyspace_even_if_its_slot
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_activates_a_plugin_below_feature_level_3_and_creates_no_keyspace() {
-    let (shell, node) = (
-        Shell::new(),
-        small_node().default_plugin().env("RAFT_KV_UPGRADE_HOLD_LEVEL", "2").start(),
-    );
+async fn a_restore_goes_to_a_keyspace_whose_plugin_has_other_limits() {
+    let (shell, node) = (Shell::new(), small_node().default_plugin().start());
     for words in ["put key value", "backup create ~/all --all-keyspaces", "delete key"] {
         shell.ok(&node, words);
     }
     let kv = shell.manifest("all/default").plugins.remove(0);
     let other = Activation::new(kv.name, kv.version).limits(70_000_000, 0);
     node.client().await.admin().change(Change::ActivatePlugin(other)).await.unwrap();
-    shell.fails(&node, "--keyspace copy restore ~/all/default", 3, "requires feature level 3");
     shell.ok(&node, "restore ~/all");
     assert_eq!(shell.ok(&node, "get key").text(), "value\n");
 }

@@ -40,8 +40,8 @@ async fn a_renamed_fork_has_the_api_and_the_slots_that_it_declares() {
 }
 
 #[test]
-fn only_a_fork_requires_level_4() {
-    let node = options().env("RAFT_KV_UPGRADE_HOLD_LEVEL", "3").start();
+fn the_originals_have_the_api_and_the_slots_of_their_forks() {
+    let node = options().start();
     for (plugin, slots) in [("kv", 16), ("etcd", 1)] {
         ok(
             &node,
@@ -49,8 +49,6 @@ fn only_a_fork_requires_level_4() {
             &json!({"keyspace": plugin, "plugin": plugin}).to_string(),
         );
         assert_eq!(ok(&node, &format!("GET /admin/keyspace/{plugin}"), "").json()["slots"], slots);
-        let refused = upload_fork(&node, plugin, "fork", &[]);
-        assert!(refused.stderr.contains("feature level 4"), "{refused:?}");
     }
     ok(&node, "PUT /ks/kv/kv/k", "v");
 }

@@ -69,11 +69,3 @@ async fn replicas_and_replays_draw_the_same_seed() {
     assert_eq!(cluster.client().await.query("k", "").await.unwrap(), drawn);
     cluster.assert_replicas_identical().await;
 }
-
-#[tokio::test]
-async fn below_level_3_seeds_are_those_that_an_older_node_computes() {
-    let module = DICE.replace("abi=1.1", "abi=1");
-    let [one, other] =
-        [(); 2].map(|()| with(&module).env("RAFT_KV_UPGRADE_HOLD_LEVEL", "2").start());
-    assert!(!seeds(&one.client().await).await.is_disjoint(&seeds(&other.client().await).await));
-}

@@ -136,23 +136,3 @@ async fn a_command_proposed_without_its_caller_is_rejected_and_proposed_again_wi
     assert_eq!(post(cluster.node(2), "/query/k", "bob", &[]), "bob");
     assert_replicas_identical(&mut cluster, 2).await;
 }
-
-#[test]
-fn a_module_that_asks_for_callers_is_refused_below_feature_level_2() {
-    let held =
-        || NodeOptions::new().shards(1).default_plugin().config("[upgrade]\nhold-level = 1\n");
-    let reason = "a plugin that imports `caller` requires feature level 2";
-    let node = held().start();
-    let upload = || node.http().request("POST", "/admin/plugin", &module()).unwrap();
-    let refused = upload();
-    assert_eq!(refused.status, 409, "{}", refused.text());
-    assert!(refused.error().1.contains(reason), "{}", refused.text());
-    let raised = node.http().request("POST", "/admin/level/raise", b"").unwrap();
-    assert_eq!(raised.status, 200, "{}", raised.text());
-    assert_eq!(upload().status, 200);
-
-    let mut unborn = held().plugin_module(module()).create();
-    unborn.launch();
-    assert_eq!(unborn.wait_until_ended(WITHIN).code(), Some(2));
-    assert!(unborn.stderr().contains(reason), "{}", unborn.stderr());
-}

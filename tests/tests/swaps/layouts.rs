@@ -166,15 +166,6 @@ fn the_data_of_another_plugin_is_taken_over_only_if_that_is_declared_or_forced()
 }
 
 #[test]
-fn a_layout_number_waits_for_its_feature_level() {
-    let node =
-        NodeOptions::new().shards(1).default_plugin().config("[upgrade]\nhold-level = 2\n").start();
-    let answer = node.http().request("POST", "/admin/plugin", &prices("0.1.0", LAYOUT_1, false));
-    let text = answer.unwrap().text();
-    assert!(text.contains("a layout number requires feature level 3"), "{text}");
-}
-
-#[test]
 fn a_failed_canary_does_not_hand_converted_rows_back_to_the_former_plugin() {
     let shop = Shop(NodeOptions::new().shards(1).start());
     shop.run("put a 1");

@@ -5,7 +5,7 @@ use raft_kv_proto::v1::{self, transaction_call::Action, transactions_client::Tra
 use raft_kv_tests::{NodeOptions, cli};
 use serde_json::json;
 
-use crate::fixture::{SLOTS, key_in, post};
+use crate::fixture::{SLOTS, key_in};
 
 fn registers() -> NodeOptions {
     let module = wat::parse_str(include_str!("../../fixtures/register.wat")).unwrap();
@@ -67,12 +67,4 @@ async fn no_exact_condition_passes_as_none() {
     request.calls.push(call);
     let refused = TransactionsClient::new(node.channel().await).transact(request).await;
     assert!(refused.unwrap_err().message().contains("TransactExact"));
-}
-
-#[test]
-fn an_exact_condition_is_refused_below_level_5() {
-    let node = registers().config("[upgrade]\nhold-level = 4\n").start();
-    let calls = json!({"calls": [{"key": "k", "command": "x", "expect_exact": ""}]});
-    let answer = post(&node, "/transact", &calls).text();
-    assert!(answer.contains("requires feature level 5"), "{answer}");
 }

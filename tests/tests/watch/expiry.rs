@@ -69,14 +69,11 @@ async fn an_idle_shard_expires_the_longest_keys_and_values_with_one_event_each()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_of_kv_0_4_expire_after_an_activation_with_little_fuel_and_again_after_a_rollback() {
-    let node = NodeOptions::new().default_plugin().shards(1);
-    let node = node.env("RAFT_KV_UPGRADE_HOLD_LEVEL", "2").start();
+    let module = raft_kv_tests::workspace().join("tests/fixtures/kv-0.4.0.wasm");
+    let node = NodeOptions::new().plugin(module).shards(1).start();
     let client = node.client().await;
     client.put_with_ttl("{t}stays", "v", HOUR).await.unwrap();
     let newest = raft_kv_tests::shipped_version("kv");
-    let refused = cli::run(&node.endpoint(), ["plugin", "activate", "kv", &newest]);
-    assert!(refused.stderr.contains("requires feature level 3"), "{refused:?}");
-    run(&node, "cluster raise-level");
     for _ in 0..2 {
         assert_eq!(node.status()["shards"][0]["plugin"]["version"], "0.4.0");
         put_many(&client, 100, BRIEF).await;

@@ -72,12 +72,10 @@ fn run(node: &Node, line: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wait_ends_with_a_write_to_its_slot_or_before_its_deadline() {
-    let mut node = options().env("RAFT_KV_UPGRADE_HOLD_LEVEL", "2").start();
+    let mut node = options().start();
     let (client, channel, keys) = (node.client().await, node.channel().await, keys());
     let (key, other) = (keys[0].as_str(), keys[1].as_str());
     let wait = |request| wait(channel.clone(), request);
-    assert_refused(wait(request(key, 0)).await, Code::FailedPrecondition, "feature level 3");
-    assert_eq!(node.http().request("POST", "/admin/level/raise", b"").unwrap().status, 200);
     client.put(key, "first").await.unwrap();
     let (_, index) = wait(request(key, 0)).await.unwrap();
 

@@ -34,14 +34,11 @@ fn caches_that_exceed_the_memory_get_a_warning() {
 }
 
 #[test]
-fn the_log_tells_of_a_bootstrap_and_of_a_hold_that_it_inherits() {
+fn the_log_tells_of_a_bootstrap_once() {
     let options = NodeOptions::new().default_plugin().arg("--log").arg("raft_lite=error");
-    let mut node = options.shards(1).env("RAFT_KV_UPGRADE_HOLD_LEVEL", "1").start();
-    for line in ["bootstrapped the new cluster", "keeps the new cluster at feature level 1"] {
-        wait_for(line, PATIENCE, || node.stderr().contains(line).then_some(()));
-    }
-    let refused = raft_kv_tests::cli::run(&node.endpoint(), ["node", "token", "node2"]);
-    assert!(refused.stderr.contains("`cluster raise-level` ends a hold"), "{refused:?}");
+    let mut node = options.shards(1).start();
+    let line = "bootstrapped the new cluster";
+    wait_for(line, PATIENCE, || node.stderr().contains(line).then_some(()));
     node.stop();
     node.restart();
     node.stop();

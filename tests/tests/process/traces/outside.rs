@@ -103,7 +103,7 @@ async fn a_trace_reaches_an_endpoint_from_each_api_without_a_collector() {
 }
 
 #[test]
-fn a_trace_changes_no_retry_or_size_survives_a_backup_and_needs_level_5() {
+fn a_trace_changes_no_retry_or_size_and_survives_a_backup() {
     let api = api();
     let node = with_endpoint(NodeOptions::new().shards(1), &api).start();
     create_shop(&node);
@@ -123,14 +123,6 @@ fn a_trace_changes_no_retry_or_size_survives_a_backup_and_needs_level_5() {
     run(&node, &format!("restore {backup}"));
     run(&node, GRANT);
     assert_eq!(trace_at(&api, "/first"), [traceparent(1, 1)]);
-
-    let older =
-        with_endpoint(NodeOptions::new().shards(1).config("[upgrade]\nhold-level = 4\n"), &api)
-            .start();
-    create_shop(&older);
-    run(&older, GRANT);
-    post(&older, "apply/k", &[("traceparent", &traceparent(3, 1))], &calling("/older"));
-    assert_eq!(trace_at(&api, "/older"), [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -47,19 +47,6 @@ async fn each_restore_in_a_chain_has_higher_versions_and_its_own_generation() {
     assert_eq!(generation(&first), 0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_restore_at_feature_level_2_skips_versions_and_sets_no_generation() {
-    let held =
-        || NodeOptions::new().default_plugin().env("RAFT_KV_UPGRADE_HOLD_LEVEL", "2").start();
-    let (old, new, folder) = (held(), held(), tempfile::tempdir().unwrap());
-    let (from, to) = (old.client().await, new.client().await);
-    backup(&from, folder.path(), None).await;
-    let lost = write(&from).await;
-    restore(&to, folder.path()).await.unwrap();
-    assert!(write(&to).await[0].0 > lost[19].0);
-    assert_eq!(generation(&new), 0);
-}
-
 /// Answers each command and query with the generation in its context.
 const GENERATION: &str = r#"(module (@custom "raftkv" "name=generation\nversion=1.0.0\nabi=1\n")
     (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))

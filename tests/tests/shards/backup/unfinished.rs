@@ -137,23 +137,6 @@ async fn time_goes_on_from_the_backup_and_ttls_keep_their_end() {
     client.put("new", "written by a client whose clock is behind").await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_at_feature_level_1_is_backed_up_and_takes_no_restore() {
-    let held =
-        || NodeOptions::new().default_plugin().env("RAFT_KV_UPGRADE_HOLD_LEVEL", "1").start();
-    let (old, empty, new, folder) = (held(), held(), Node::start(), tempfile::tempdir().unwrap());
-    let (from, refusing, to) = (old.client().await, empty.client().await, new.client().await);
-    from.put("key", "value").await.unwrap();
-    assert_eq!(backup(&from, folder.path(), None).await.feature_level, 1);
-    let refused = restore(&refusing, folder.path()).await.unwrap_err();
-    assert!(refused.contains("requires feature level 2"), "{refused}");
-    let begin = RestoreShardRequest { group: 1, step: Step::Begin.into(), ..Default::default() };
-    let refused = refusing.admin().restore_shard(begin).await.unwrap_err();
-    assert!(refused.to_string().contains("requires feature level 2"), "{refused}");
-    restore(&to, folder.path()).await.unwrap();
-    assert_eq!(to.get("key").await.unwrap().unwrap(), "value");
-}
-
 /// Takes a step of the restore of an empty backup into a cluster of one shard.
 async fn take(client: &RaftKVClient, step: Step) -> Result<(), Error> {
     let admin = client.admin();
