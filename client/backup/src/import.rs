@@ -33,7 +33,7 @@ pub use report::{Cause, ImportFormat, Imported, Place, Span, Stopped};
 const BATCH_KEYS: usize = 1000;
 const BATCH_BYTES: usize = 1 << 20;
 
-/// How to read the input of an import: UTF-8 or UTF-16, in one of the [formats](ImportFormat).
+/// How to read the input of an import: UTF-8, or UTF-16 with a byte-order mark, in one of the [formats](ImportFormat).
 ///
 /// The input may be larger than memory. One record may have 64 MiB of text.
 #[derive(Clone, Copy, Debug, Default)]

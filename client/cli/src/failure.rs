@@ -99,8 +99,9 @@ pub enum Failure {
     Client(#[from] Error),
     #[error(transparent)]
     Backup(raft_kv_backup::Error),
-    #[error(transparent)]
-    Import(#[from] Box<Stopped>),
+    /// `file` is named if its content is at fault.
+    #[error("{}{stopped}", .file.as_ref().map(|file| format!("{file}: ")).unwrap_or_default())]
+    Import { stopped: Box<Stopped>, file: Option<String> },
     #[error("cannot write to stdout")]
     Output(#[from] io::Error),
     #[error("cannot write to stdout, so the output is incomplete")]
@@ -161,7 +162,7 @@ impl Failure {
             Self::CannotRun(..) | Self::CommandExited(_) => (Exit::CannotRun, "command_failed"),
             Self::Client(error) | Self::Unfinished(error) => class_of(error),
             Self::Backup(error) => class_of_backup(error),
-            Self::Import(stopped) => match &stopped.cause {
+            Self::Import { stopped, .. } => match &stopped.cause {
                 Cause::Cluster(Error::Plugin { .. }) => (Exit::BadUsage, "invalid_argument"),
                 Cause::Cluster(error) => class_of(error),
                 _ => (Exit::BadUsage, "invalid_argument"),
@@ -222,7 +223,7 @@ impl Failure {
                 error["message"] = refusal.message.into();
             }
         }
-        if let Self::Import(stopped) = self {
+        if let Self::Import { stopped, .. } = self {
             let spans = |spans: &[Span]| spans.iter().map(Span::to_string).collect::<Value>();
             error["keys"] = stopped.keys.to_string().into();
             error["imported"] = spans(&stopped.written);

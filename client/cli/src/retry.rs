@@ -81,7 +81,7 @@ impl Nature {
             Failure::Client(error) | Failure::Unfinished(error) => Self::of_request(error),
             Failure::InCall { cause, .. } => Self::of(cause),
             Failure::Backup(error) => Self::of_backup(error),
-            Failure::Import(stopped) => Nature {
+            Failure::Import { stopped, .. } => Nature {
                 may_pass: matches!(&stopped.cause, Cause::Cluster(error) if is_transient(error)),
                 is_unknown: !stopped.unknown.is_empty(),
             },

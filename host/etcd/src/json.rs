@@ -29,12 +29,12 @@ pub fn requests(method: Method, body: &[u8]) -> Result<Vec<Bytes>, Status> {
     if body.iter().filter(|byte| matches!(byte, b'{' | b',')).count() > MAX_ITEMS {
         return Err(error::too_large());
     }
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let body = raft_kv_text::to_utf8(body).map_err(error::malformed)?;
     let kind = descriptor(method.row().messages[0]);
-    for request in Deserializer::from_slice(body).into_iter::<Value>().map_while(Result::ok) {
+    for request in Deserializer::from_str(&body).into_iter::<Value>().map_while(Result::ok) {
         check_names(&kind, &request)?;
     }
-    let (mut reader, mut requests) = (Deserializer::from_slice(body), Vec::new());
+    let (mut reader, mut requests) = (Deserializer::from_str(&body), Vec::new());
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     while reader.end().is_err() {
         let request = DynamicMessage::deserialize_with_options(kind.clone(), &mut reader, &options);

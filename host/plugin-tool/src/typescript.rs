@@ -107,10 +107,11 @@ pub(crate) fn compile(
 /// The project's `package.json`, if Node.js can read it.
 fn package(project: &Path) -> Result<Value, BuildError> {
     let fault = |problem: String| BuildError::Script(format!("package.json: {problem}"));
-    let text = fs::read(project.join("package.json")).map_err(|error| fault(error.to_string()))?;
-    serde_json::from_str(String::from_utf8_lossy(&text).trim_start_matches('\u{feff}'))
+    let bytes = fs::read(project.join("package.json")).map_err(|error| fault(error.to_string()))?;
+    let text = raft_kv_text::as_utf8(&bytes).map_err(|error| fault(error.to_string()))?;
+    serde_json::from_str(text)
         .map(Value::Object)
-        .map_err(|error| fault(format!("{error}: write a JSON object in UTF-8, without comments")))
+        .map_err(|error| fault(format!("{error}: write a JSON object, without comments")))
 }
 
 /// The manifest's line for `"raftkv": {"slots": N}` in `package.json`.

@@ -1,19 +1,25 @@
-//! Turns UTF-8 and UTF-16, with or without a byte-order mark, into plain UTF-8.
+//! Turns bytes into text. A byte-order mark selects UTF-8 or UTF-16; without a mark, the bytes are UTF-8.
 //!
-//! Damaged text is an error of the kind `InvalidData`. No character is ever replaced.
+//! Invalid text is an error of the kind `InvalidData`, and no character is ever replaced. Text has no NUL:
+//! this rule refuses UTF-32 and UTF-16 without a mark, which could otherwise pass as valid.
 
 use std::{
     borrow::Cow,
     fs::File,
-    io::{self, BufRead, BufReader, Chain, Cursor, Read},
+    io::{self, BufRead, Read},
     path::Path,
 };
+
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
 /// The largest file that [`read`] takes.
 pub const MAX_FILE_BYTES: u64 = 64 << 20;
 
-/// Joins the bytes of a UTF-16 code unit.
-type ByteOrder = fn([u8; 2]) -> u16;
+/// A [`Reader`] decodes this much text at a time.
+const PIECE_BYTES: usize = 8 << 10;
+
+const HAS_NUL: &str = "the text has a NUL byte, so it is binary data, UTF-32, or UTF-16 without a \
+                       byte-order mark: convert it to UTF-8";
 
 /// Reads a whole file as [`decode`] does. The error does not name the file.
 pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
@@ -43,120 +49,94 @@ pub fn fault_at(text: &str, offset: usize, fault: &str) -> String {
 
 /// The text of these bytes, with each line end (CRLF, CR or LF) as a line feed.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
-    let utf8 = to_utf8(bytes)?;
-    let unify = |text: &str| text.replace("\r\n", "\n").replace('\r', "\n");
-    match str::from_utf8(&utf8) {
-        Ok(text) => Ok(unify(text)),
-        Err(error) => {
-            let before = unify(&String::from_utf8_lossy(&utf8[..error.valid_up_to()]));
-            let line = before.split('\n').count();
-            Err(invalid(format!("line {line} is neither UTF-8 nor UTF-16; save it as UTF-8")))
-        }
+    Ok(with_line_feeds(&to_utf8(bytes)?))
+}
+
+/// The text of these bytes, with its line ends as they are. UTF-8 is not copied.
+pub fn to_utf8(bytes: &[u8]) -> io::Result<Cow<'_, str>> {
+    let (encoding, mark_bytes) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
+    let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes[mark_bytes..]);
+    text.filter(|text| !text.contains('\0')).ok_or_else(|| first_fault(bytes))
+}
+
+/// [`to_utf8`] for bytes that another program reads too, and only as UTF-8.
+pub fn as_utf8(bytes: &[u8]) -> io::Result<&str> {
+    match to_utf8(bytes)? {
+        Cow::Borrowed(text) => Ok(text),
+        Cow::Owned(_) => Err(invalid("the text is UTF-16: convert it to UTF-8".to_owned())),
     }
 }
 
-/// Converts bytes as a [`Reader`] does. UTF-8 is not copied.
-pub fn to_utf8(bytes: &[u8]) -> io::Result<Cow<'_, [u8]>> {
-    if let (mark_bytes, None) = encoding(bytes)? {
-        return Ok(Cow::Borrowed(&bytes[mark_bytes..]));
-    }
-    let mut utf8 = Vec::with_capacity(bytes.len() / 2);
-    Reader::new(bytes)?.read_to_end(&mut utf8)?;
-    Ok(Cow::Owned(utf8))
+fn with_line_feeds(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
 }
 
-/// The length of the byte-order mark, and the byte order if the text is UTF-16.
-fn encoding(start: &[u8]) -> io::Result<(usize, Option<ByteOrder>)> {
-    let (little, big): (ByteOrder, ByteOrder) = (u16::from_le_bytes, u16::from_be_bytes);
-    Ok(match start {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
-            return Err(invalid("it is UTF-32; save it as UTF-8".into()));
-        }
-        [0xef, 0xbb, 0xbf, ..] => (3, None),
-        [0xff, 0xfe, ..] => (2, Some(little)),
-        [0xfe, 0xff, ..] => (2, Some(big)),
-        // Text has no NUL, so these are two ASCII characters of UTF-16 without a mark.
-        [1..=0x7f, 0, 1..=0x7f, 0, ..] => (0, Some(little)),
-        [0, 1..=0x7f, 0, 1..=0x7f, ..] => (0, Some(big)),
-        _ => (0, None),
-    })
+/// The line and the cause of the first fault in invalid text.
+fn first_fault(bytes: &[u8]) -> io::Error {
+    let mut before = String::new();
+    let cause = Reader::new(bytes).read_to_string(&mut before).expect_err("the text is invalid");
+    invalid(format!("line {}: {cause}", with_line_feeds(&before).split('\n').count()))
 }
 
-/// A stream of text as UTF-8, for input that may be larger than memory.
+/// [`to_utf8`] for input that may be larger than memory.
 ///
-/// Line ends stay as they are, because a quoted CSV field may contain them. Input that is not
-/// UTF-16 passes unchecked, so that the caller can say which record is not UTF-8.
+/// It gives all text before a fault and then the error, so the caller knows the fault's place.
 pub struct Reader<R> {
-    input: BufReader<Chain<Cursor<Vec<u8>>, R>>,
-    utf16: Option<ByteOrder>,
-    /// Decoded text that is not yet read.
-    pending: Cursor<Vec<u8>>,
+    input: R,
+    decoder: Decoder,
+    piece: String,
+    /// The bytes of `piece` that were read.
+    position: usize,
+    /// Set when `piece` is the last one: the end of the input, or a fault.
+    end: Option<Result<(), String>>,
 }
 
-impl<R: Read> Reader<R> {
-    /// Reads the first bytes to find the encoding.
-    pub fn new(mut input: R) -> io::Result<Self> {
-        let mut start = Vec::new();
-        input.by_ref().take(4).read_to_end(&mut start)?;
-        let (mark_bytes, utf16) = encoding(&start)?;
-        let input = BufReader::new(Cursor::new(start.split_off(mark_bytes)).chain(input));
-        Ok(Self { input, utf16, pending: Cursor::default() })
+impl<R: BufRead> Reader<R> {
+    /// Reads nothing yet.
+    pub fn new(input: R) -> Self {
+        let piece = String::with_capacity(PIECE_BYTES);
+        Self { input, decoder: UTF_8.new_decoder(), piece, position: 0, end: None }
     }
 
-    /// Fills `pending` with the buffered characters, up to one that is damaged or not whole.
-    fn decode_more(&mut self, join: ByteOrder) -> io::Result<()> {
-        self.pending.set_position(0);
-        self.pending.get_mut().clear();
-        let units = self.input.fill_buf()?.as_chunks::<2>().0.iter().copied().map(join);
-        let mut used_bytes = 0;
-        for character in char::decode_utf16(units).map_while(Result::ok) {
-            self.pending.get_mut().extend(character.encode_utf8(&mut [0; 4]).bytes());
-            used_bytes += 2 * character.len_utf16();
-        }
+    fn decode_piece(&mut self) -> io::Result<()> {
+        let bytes = self.input.fill_buf()?;
+        let is_last = bytes.is_empty();
+        self.piece.clear();
+        self.position = 0;
+        let (result, used_bytes) =
+            self.decoder.decode_to_string_without_replacement(bytes, &mut self.piece, is_last);
         self.input.consume(used_bytes);
-        if used_bytes == 0 { self.decode_character(join) } else { Ok(()) }
-    }
-
-    /// Decodes one character into `pending`, or none at the end of the input.
-    fn decode_character(&mut self, join: ByteOrder) -> io::Result<()> {
-        let damaged = || invalid("its UTF-16 is damaged or cut short; save it as UTF-8".into());
-        let Some(first) = self.next_unit()?.map(join) else { return Ok(()) };
-        let is_pair = (0xd800..0xdc00).contains(&first);
-        let second = if is_pair { self.next_unit()?.map(join) } else { None };
-        let character = char::decode_utf16([first].into_iter().chain(second)).next();
-        let character = character.and_then(Result::ok).ok_or_else(damaged)?;
-        self.pending.get_mut().extend(character.encode_utf8(&mut [0; 4]).bytes());
+        if let Some(nul) = self.piece.find('\0') {
+            self.piece.truncate(nul);
+            self.end = Some(Err(HAS_NUL.to_owned()));
+        } else if let DecoderResult::Malformed(..) = result {
+            let name = self.decoder.encoding().name();
+            self.end = Some(Err(format!("the text is not valid {name}: convert it to UTF-8")));
+        } else if is_last {
+            self.end = Some(Ok(()));
+        }
         Ok(())
     }
-
-    fn next_unit(&mut self) -> io::Result<Option<[u8; 2]>> {
-        let mut bytes = self.input.by_ref().bytes();
-        match (bytes.next().transpose()?, bytes.next().transpose()?) {
-            (Some(first), Some(second)) => Ok(Some([first, second])),
-            (None, _) => Ok(None),
-            (Some(_), None) => Err(invalid("its UTF-16 ends within a character".into())),
-        }
-    }
 }
 
-impl<R: Read> BufRead for Reader<R> {
+impl<R: BufRead> BufRead for Reader<R> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        let Some(join) = self.utf16 else { return self.input.fill_buf() };
-        if self.pending.fill_buf()?.is_empty() {
-            self.decode_more(join)?;
+        while self.position == self.piece.len() {
+            match &self.end {
+                None => self.decode_piece()?,
+                Some(Ok(())) => break,
+                Some(Err(cause)) => return Err(invalid(cause.clone())),
+            }
         }
-        self.pending.fill_buf()
+        Ok(&self.piece.as_bytes()[self.position..])
     }
 
     fn consume(&mut self, count: usize) {
-        match self.utf16 {
-            Some(_) => self.pending.consume(count),
-            None => self.input.consume(count),
-        }
+        self.position += count;
     }
 }
 
-impl<R: Read> Read for Reader<R> {
+impl<R: BufRead> Read for Reader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.fill_buf()?.read(buffer)?;
         self.consume(count);
@@ -170,59 +150,68 @@ fn invalid(reason: String) -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use std::io::BufReader;
+
     use super::*;
 
     fn utf16(text: &str, split: fn(u16) -> [u8; 2]) -> Vec<u8> {
         text.encode_utf16().flat_map(split).collect()
     }
 
+    fn encodings(text: &str) -> [Vec<u8>; 4] {
+        let marked = format!("\u{feff}{text}");
+        let [little, big] = [u16::to_le_bytes, u16::to_be_bytes].map(|split| utf16(&marked, split));
+        [text.into(), marked.into(), little, big]
+    }
+
     #[test]
     fn every_encoding_and_line_end_gives_the_same_text() {
-        for text in ["a = \"é𝄞\"\nb\n", ""] {
-            for mark in ["", "\u{feff}"] {
-                for end in ["\n", "\r\n", "\r"] {
-                    let saved = format!("{mark}{}", text.replace('\n', end));
-                    let (little, big) =
-                        (utf16(&saved, u16::to_le_bytes), utf16(&saved, u16::to_be_bytes));
-                    for bytes in [saved.as_bytes(), &little, &big] {
-                        assert_eq!(decode(bytes).unwrap(), text, "{bytes:?}");
-                    }
+        for text in ["a = \"é𝄞\u{fffd}\"\nb\n", "a", ""] {
+            for end in ["\n", "\r\n", "\r"] {
+                for bytes in encodings(&text.replace('\n', end)) {
+                    assert_eq!(decode(&bytes).unwrap(), text, "{bytes:?}");
                 }
             }
         }
     }
 
     #[test]
-    fn damaged_text_is_refused_with_its_cause() {
+    fn invalid_text_is_refused_with_its_line_and_cause() {
         for (bytes, cause) in [
-            (&b"a\r\nb\rcaf\xe9"[..], "line 3 is neither UTF-8 nor UTF-16"),
-            (b"\xff\xfea\0b", "ends within a character"),
-            (b"\xff\xfea\0\x34\xd8", "damaged or cut short"),
-            (b"\xff\xfe\x34\xd8a\0", "damaged or cut short"),
-            (b"\xff\xfe\x1e\xdd", "damaged or cut short"),
+            (&b"a\r\nb\rcaf\xe9"[..], "line 3: the text is not valid UTF-8"),
+            (b"\xef\xbb", "line 1: the text is not valid UTF-8"),
+            (b"\xff\xfea\0\n\0b", "line 2: the text is not valid UTF-16LE"),
+            (b"\xff\xfea\0\x34\xd8", "not valid UTF-16LE"),
+            (b"\xff\xfe\x34\xd8a\0", "not valid UTF-16LE"),
+            (b"\xfe\xff\xdd\x1e", "not valid UTF-16BE"),
             (b"\xff\xfe\0\0a\0\0\0", "UTF-32"),
+            (b"\0\0\xfe\xff\0\0\0a", "UTF-32"),
+            (b"d\x002\0", "UTF-16 without a byte-order mark"),
+            (b"\0d\0\xe9", "UTF-16 without a byte-order mark"),
+            (b"a\nb\0\n\0", "line 2: the text has a NUL"),
         ] {
             let error = decode(bytes).unwrap_err().to_string();
-            assert!(error.contains(cause), "{bytes:?}: {error}");
+            assert!(error.contains(cause) && error.ends_with("to UTF-8"), "{bytes:?}: {error}");
         }
     }
 
     #[test]
-    fn a_stream_keeps_its_line_ends_however_it_is_read() {
-        let bytes = utf16("\u{feff}é\r\n𝄞", u16::to_le_bytes);
-        let mut reader = Reader::new(&bytes[..]).unwrap();
-        let (mut text, mut byte) = (Vec::new(), [0]);
-        while reader.read(&mut byte).unwrap() == 1 {
-            text.extend(byte);
+    fn text_that_has_to_be_utf8_may_have_a_mark() {
+        let [plain, marked, little, big] = encodings("é");
+        assert_eq!((as_utf8(&plain).unwrap(), as_utf8(&marked).unwrap()), ("é", "é"));
+        for bytes in [little, big] {
+            assert!(as_utf8(&bytes).unwrap_err().to_string().contains("is UTF-16"));
         }
-        assert_eq!(text, "é\r\n𝄞".as_bytes());
     }
 
     #[test]
-    fn a_character_may_lie_across_two_buffers() {
-        for start in ["ab", "abc"] {
-            let text = start.to_owned() + &"𝄞".repeat(5000);
-            assert_eq!(decode(&utf16(&text, u16::to_be_bytes)).unwrap(), text);
+    fn a_stream_keeps_its_characters_and_line_ends_however_it_is_cut() {
+        let text = "é\r\n𝄞".repeat(PIECE_BYTES);
+        for bytes in encodings(&text) {
+            for capacity in [1, 3, bytes.len()] {
+                let input = BufReader::with_capacity(capacity, &bytes[..]);
+                assert!(io::read_to_string(Reader::new(input)).unwrap() == text, "{capacity}");
+            }
         }
     }
 

@@ -12,6 +12,6 @@ mod number;
 mod output;
 
 pub use config::{bounded_config, read_config};
-pub use input::{MAX_FILE_BYTES, Reader, decode, fault_at, read, read_from, to_utf8};
+pub use input::{MAX_FILE_BYTES, Reader, as_utf8, decode, fault_at, read, read_from, to_utf8};
 pub use number::whole_number;
 pub use output::{Escaping, escape, escape_bytes, escape_json, escape_lines, to_stderr};

@@ -46,4 +46,6 @@ pub use connect::Tunnel;
 pub use connect::{ClientTls, Connector};
 pub use error::TlsError;
 pub use halves::{Decryptor, Encryptor};
+#[doc(hidden)]
+pub use pem::read_certificates;
 pub use stream::Stream;

@@ -25,6 +25,14 @@ const LIST: &str = "X509 CRL";
 /// The endings of the labels of blocks that say nothing about whom to trust.
 const UNRELATED: [&str; 3] = [" KEY", " PARAMETERS", " REQUEST"];
 
+/// The certificates of a PEM file, for a client that has a TLS of its own. There is at least one.
+///
+/// # Errors
+/// If the file cannot be read, or any part of it is damaged.
+pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    Pem::read(path)?.certificates()
+}
+
 /// The text of a PEM file. It may hold a key, so it is not `Debug`.
 #[derive(PartialEq, Eq)]
 pub(crate) struct Pem {

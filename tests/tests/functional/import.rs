@@ -205,7 +205,7 @@ async fn wrong_or_ambiguous_input_is_refused_with_one_place_and_its_cause() {
         (br#"{"key":"a","value":"",}"#, "line 1: remove the comma before `}`"),
         (b"{\"key\":\"a\",\"value\":\"\n\"}", "line 1: value has no closing quote"),
         (b"{\"key\":\"a\",\"value\":\"\"\n{\"key\"", "line 1: expected `,` or `}`"),
-        (b"{\"key\":\"a\",\"value\":\"caf\xe9\"}", "line 1: it is neither UTF-8 nor UTF-16"),
+        (b"{\"key\":\"a\",\"value\":\"caf\xe9\"}", "line 1: the text is not valid UTF-8"),
         (b"// keys\n{\"key\":\"\",\"value\":\"\"}", "line 1: it is not JSON: remove comments"),
         (b"a,1\nb,2\n", "line 1: the input is neither JSON nor a table with a header"),
         (b"\x1f\x8b\x08\0", "line 1: the input is compressed"),
@@ -213,7 +213,11 @@ async fn wrong_or_ambiguous_input_is_refused_with_one_place_and_its_cause() {
         (b"key,value\na,\"1\"2", "line 2: text follows a closing quote"),
         (b"key,value\na,1,5", "line 2: it has 3 fields, and the header has 2"),
         (b"key,value\na", "line 2: it ends before the column \"value\""),
-        (b"key,value\na,caf\xe9", "line 2: it is neither UTF-8 nor UTF-16"),
+        (b"key,value\na,caf\xe9", "line 2: the text is not valid UTF-8"),
+        (b"key,value\na,1\n\xe9,2", "line 3: the text is not valid UTF-8"),
+        (b"key,value\ra,1\r\xe9,2", "line 3: the text is not valid UTF-8"),
+        (b"k\0e\0y\0,\0v\0a\0l\0u\0e\0\n\0", "line 1: the text has a NUL byte"),
+        (b"\xff\xfe\0\0{\0\0\0", "line 1: the text has a NUL byte"),
         (b"key;value;ttl_ms\na;1;5.000", "line 2: ttl_ms is \"5.000\""),
         (b"key,value,TTL\na,1,60", "line 1: the column \"TTL\" would be ignored"),
         (b"key,flags,value\na,0,MQ==", "line 1: the column \"flags\" comes from etcd or Consul"),
@@ -225,6 +229,16 @@ async fn wrong_or_ambiguous_input_is_refused_with_one_place_and_its_cause() {
         assert!(message.starts_with(said), "{said}: {message}");
         assert!(message.ends_with("; nothing was imported") && !message.contains(" at line "));
     }
+}
+
+#[test]
+fn invalid_text_is_refused_with_its_file_and_line() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, b"key,value\na,caf\xe9").unwrap();
+    let path = file.path().to_str().unwrap();
+    let ran = cli::run(&raft_kv_tests::shared_node().endpoint(), ["import", "--dry-run", path]);
+    let said = format!("error: {path}: line 2: the text is not valid UTF-8: convert it to UTF-8");
+    assert!(ran.code == 2 && ran.stderr.starts_with(&said), "{ran:?}");
 }
 
 #[tokio::test]

@@ -8,14 +8,11 @@ use std::{
 
 use raft_kv_tests::{Node, binary, cli, shared_node};
 
-/// A text in UTF-8 and both kinds of UTF-16, each with and without a byte-order mark.
+/// A text in UTF-8, and with a byte-order mark in UTF-8 and both kinds of UTF-16.
 pub(crate) fn encodings(text: &str) -> Vec<Vec<u8>> {
-    let all = |text: String| {
-        let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-        [text.into_bytes(), little, big]
-    };
-    [text.to_owned(), format!("\u{feff}{text}")].into_iter().flat_map(all).collect()
+    let marked = format!("\u{feff}{text}");
+    let utf16 = |split: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(split).collect();
+    vec![text.into(), marked.clone().into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)]
 }
 
 #[test]
@@ -29,6 +26,9 @@ fn bodies_and_atomic_batches_are_read_in_every_encoding_and_values_stay_raw() {
         let key = format!("saved-{n}");
         send("PUT", &format!("/kv/{key}"), &body);
         assert_eq!(stored(&key), body);
+        let value = [&body[..], b"\0"].concat();
+        assert_eq!(cli::run_with_stdin(&node.endpoint(), ["put", &key, "-"], &value).code, 0);
+        assert_eq!(stored(&key), value);
 
         let put = format!(r#"{{"operations":[{{"put":{{"key":"{key}","value":"é𝄞"}}}}]}}"#);
         assert_eq!(send("POST", "/kv-atomic", &encodings(&put)[n]).status, 200);
@@ -57,12 +57,13 @@ fn a_number_in_a_body_is_read_however_it_is_written_or_its_field_is_named() {
         assert_eq!(post(activate, body.as_bytes()).status, 404, "{fuel}");
     }
     let [fraction, rounded] = ["1.5", "9007199254740993.0"].map(increment);
-    let cases: [(&str, &[u8], &str); 7] = [
+    let cases: [(&str, &[u8], &str); 8] = [
         ("/kv-atomic", fraction.as_bytes(), "operations[0].increment.by: invalid value"),
         ("/kv-atomic", rounded.as_bytes(), "expected a whole number"),
         ("/kv-atomic", br#"{"operations":[{"put":{"key":"k"}}]}"#, "it needs either `value` or"),
-        ("/kv-atomic", b"{\"operations\":[{\"get\":{\"key\":\"\xe9\"}}]}", "neither UTF-8 nor"),
-        ("/kv-atomic", b"\xff\xfe{\0}", "UTF-16 ends within a character"),
+        ("/kv-atomic", b"{\"operations\":[{\"get\":{\"key\":\"\xe9\"}}]}", "not valid UTF-8"),
+        ("/kv-atomic", b"\xff\xfe{\0}", "not valid UTF-16LE"),
+        ("/kv-atomic", b"{\0}\0", "UTF-16 without a byte-order mark"),
         (activate, br#"{"version":"1.0.0","fuel":-1}"#, "fuel: -1 is out of range"),
         (activate, br#"{"version":"1.0.0","force":"yes"}"#, "force: invalid type"),
     ];

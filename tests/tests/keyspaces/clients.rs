@@ -154,7 +154,7 @@ fn check_selection(node: &Node) {
 
 fn check_configuration(node: &Node) {
     let (before, file) = (json_of(node, "keyspace show a"), node.folder().join("config"));
-    fs::write(&file, b"\xff\xfex\0\r\0\n\0").unwrap();
+    fs::write(&file, b"x\r\n").unwrap();
     ok(node, &format!("keyspace configure a --config-file {}", file.display()));
     let after = json_of(node, "keyspace show a");
     assert_eq!((&after["config"], &after["fuel"]), (&json!("x\r\n"), &json!(7_000_000)));

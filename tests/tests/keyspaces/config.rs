@@ -89,6 +89,7 @@ fn a_refused_configuration_is_set_only_by_force_or_by_a_restore() {
     for (name, bytes) in [
         ("m.wasm", &module(2, WANTS_Y)[..]),
         ("commands.txt", b"hello\n"),
+        ("plain", b"y"),
         ("utf-8", b"\xef\xbb\xbfy"),
         ("utf-16", b"\xff\xfey\0"),
     ] {
@@ -99,10 +100,33 @@ fn a_refused_configuration_is_set_only_by_force_or_by_a_restore() {
         "raft-kv-plugin",
         &[
             ("test m.wasm --config no", 1, refusal),
-            ("test m.wasm --config-file utf-8", 0, ""),
-            ("test m.wasm --config-file utf-16", 0, ""),
+            ("test m.wasm --config-file plain", 0, ""),
+            ("test m.wasm --config-file utf-8", 1, "mark of UTF-8"),
+            ("test m.wasm --config-file utf-16", 1, refusal),
         ],
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_configuration_file_is_stored_byte_for_byte() {
+    let node = options().start();
+    let (client, module) = (node.client().await, module(1, ""));
+    assert_eq!(send(&node, "POST /admin/plugin", &[], &module).status, 200);
+    fs::write(node.folder().join("m.wasm"), module).unwrap();
+    let deploy = format!("deploy m.wasm --endpoints {} --keyspace a", node.endpoint());
+    // Each is two little-endian numbers or more, and would pass for text.
+    let marks = [&b""[..], b"\xff\xfe", b"\xfe\xff", b"\xef\xbb\xbf"];
+    for (mark, (program, words)) in marks.into_iter().zip([
+        ("raft-kv-client", "keyspace create a --plugin picky"),
+        ("raft-kv-client", "keyspace configure a"),
+        ("raft-kv-client", "--keyspace a plugin activate picky 1.0.0"),
+        ("raft-kv-plugin", &deploy),
+    ]) {
+        let config = [mark, b"\x64\0\x32\0"].concat();
+        fs::write(node.folder().join("file"), &config).unwrap();
+        assert_runs(&node, program, &[(&format!("{words} --config-file file"), 0, "")]);
+        assert_eq!(client.admin().keyspace("a").await.unwrap().config, config, "{words}");
+    }
 }
 
 #[test]
@@ -128,4 +152,8 @@ fn etcd_takes_a_file_as_people_save_it_and_names_a_wrong_line() {
             &[("keyspace configure e --config-file file", code, part)],
         );
     }
+    let utf16 = "\u{feff}keep-revisions=5".encode_utf16().flat_map(u16::to_le_bytes);
+    fs::write(node.folder().join("file"), utf16.collect::<Vec<_>>()).unwrap();
+    let cause = "the byte-order mark of UTF-16LE";
+    assert_runs(&node, "raft-kv-client", &[("keyspace configure e --config-file file", 3, cause)]);
 }

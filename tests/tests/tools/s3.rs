@@ -229,11 +229,15 @@ fn stores_other_than_amazons_work_or_the_error_names_the_setting(user: &User<'_>
         })
     });
     user.write("notes", b"no certificate");
+    let other = MockEndpoint::start_tls(|_| None);
+    let marked = |ca| format!("\u{feff}{}", fs::read_to_string(ca).unwrap());
+    user.write("joined", (marked(other.ca()) + &marked(private.ca())).as_bytes());
     for (bundle, code, problem) in [
         (private.ca().to_str().unwrap(), 3, "set AWS_CHECKSUM_ALGORITHM"),
         ("", 3, "name a private CA in AWS_CA_BUNDLE"),
-        ("absent", 2, "AWS_CA_BUNDLE names absent"),
-        ("notes", 2, "must hold certificates"),
+        ("absent", 2, "AWS_CA_BUNDLE: absent: cannot read it"),
+        ("notes", 2, "notes: it holds no certificate"),
+        ("joined", 3, "set AWS_CHECKSUM_ALGORITHM"),
     ] {
         let variables = [("AWS_ENDPOINT_URL", &*private.url()), ("AWS_CA_BUNDLE", bundle)];
         expect(&format!("backup create {place} --timeout 3s"), &variables, code, problem);

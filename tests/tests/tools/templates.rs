@@ -152,7 +152,7 @@ fn a_malformed_package_file_is_refused_with_the_place_of_its_fault() {
     for (text, fault) in [
         (&b"{\n\"name\": \"mine\",\n}"[..], "trailing comma at line 3"),
         (b"// mine\n{}", "at line 1 column 1"),
-        (b"\xff\xfe{\0}\0", "in UTF-8"),
+        (b"\xff\xfe{\0}\0", "is UTF-16: convert it to UTF-8"),
         (b"null", "a JSON object"),
     ] {
         fs::write(parent.path().join("mine/package.json"), text).unwrap();

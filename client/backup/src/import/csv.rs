@@ -13,7 +13,7 @@ use super::{
         Cell, Emit, FLAGS, Fields, KEY, KEY_BASE64, Name, TTL_MS, VALUE, VALUE_BASE64, letters,
     },
     report::{Fault, ImportFormat, Imported, Place},
-    source::{NOT_TEXT, Source, is_line_end, quoted},
+    source::{Source, is_line_end, quoted, text_of},
 };
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
@@ -113,15 +113,8 @@ fn find_header(source: &mut Source<impl BufRead>, mut line: Vec<u8>) -> Result<T
                 rows.note("skipped_row", place, &line, remark);
             }
         }
-        match line.trim_ascii_start() {
-            [b'P', b'K', 3, 4, ..] | [0x1f, 0x8b, ..] if skipped_lines == 0 => {
-                return Err(start
-                    .fault("the input is compressed or a workbook: unpack it, or save it as CSV"));
-            }
-            [b'{' | b'[', ..] if skipped_lines > 0 => {
-                problem = "it is not JSON: remove comments and other text above the first record";
-            }
-            _ => {}
+        if skipped_lines > 0 && matches!(line.trim_ascii_start(), [b'{' | b'[', ..]) {
+            problem = "it is not JSON: remove comments and other text above the first record";
         }
         let is_filler = |byte: &u8| byte.is_ascii_whitespace() || SEPARATORS.contains(byte);
         skipped_lines += u64::from(!line.iter().all(is_filler));
@@ -196,8 +189,7 @@ impl Table {
             column.has_content |= !is_blank;
             match column.name {
                 Some(name) if !field.is_empty() && (name != TTL_MS || !is_blank) => {
-                    fields
-                        .add(name, Cell::Text(String::from_utf8(field).map_err(|_| NOT_TEXT)?))?;
+                    fields.add(name, Cell::Text(text_of(field)))?;
                 }
                 _ => {}
             }

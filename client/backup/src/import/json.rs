@@ -11,7 +11,7 @@ use super::{
     detect::{Detector, Within},
     record::{Cell, Emit, Fields, Name},
     report::{Fault, ImportFormat, Imported, Place},
-    source::{NOT_TEXT, Source, is_line_end, quoted},
+    source::{Source, is_line_end, quoted, text_of},
 };
 
 const EXAMPLE: &str = r#"{"key":"a","value":"b","ttl_ms":5000}"#;
@@ -141,7 +141,7 @@ impl<R: BufRead> Parser<'_, R> {
             true
         })?;
         self.source.peek()?.ok_or(CUT)?;
-        let text = String::from_utf8(text).map_err(|_| NOT_TEXT)?;
+        let text = text_of(text);
         match serde_json::from_str::<IgnoredAny>(&text) {
             Ok(_) if text == "null" => Ok(Cell::Null),
             Ok(_) => Ok(Cell::Literal(text)),
@@ -163,7 +163,7 @@ impl<R: BufRead> Parser<'_, R> {
                 "{name} has no closing quote on its line: write a line end as \\n"
             ));
         }
-        serde_json::from_str(str::from_utf8(&text).map_err(|_| NOT_TEXT)?).map_err(|error| {
+        serde_json::from_str(&text_of(text)).map_err(|error| {
             // Its position counts from the string's start.
             let error = error.to_string();
             let reason =

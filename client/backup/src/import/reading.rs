@@ -4,7 +4,7 @@
 //! was still pending after a failure would keep the program from ending.
 
 use std::{
-    io::{self, Cursor, Read},
+    io::{self, BufRead, BufReader, Cursor, Read},
     mem, panic,
 };
 
@@ -133,7 +133,14 @@ fn parse_in_batches(
 /// Tells JSON from CSV by the first character.
 fn parse(feed: Feed, format: Option<ImportFormat>, emit: Emit<'_>) -> Result<Imported, Fault> {
     let at = |problem: String| Place::of_line(1).fault(problem);
-    let mut source = Source::new(raft_kv_text::Reader::new(feed).map_err(unreadable).map_err(at)?);
+    let mut input = BufReader::new(feed);
+    let start = input.fill_buf().map_err(unreadable).map_err(at)?;
+    if let [b'P', b'K', 3, 4, ..] | [0x1f, 0x8b, ..] = start {
+        return Err(at(
+            "the input is compressed or a workbook: unpack it, or save it as CSV".into()
+        ));
+    }
+    let mut source = Source::new(raft_kv_text::Reader::new(input));
     let mut space = Vec::new();
     source.take_while(&mut space, |byte| byte.is_ascii_whitespace()).map_err(at)?;
     match (format, source.peek().map_err(at)?) {

@@ -5,47 +5,61 @@ use std::io::{self, BufRead, ErrorKind};
 /// Above the longest key and value with every byte escaped.
 const MAX_RECORD_BYTES: usize = 64 << 20;
 
-pub(super) const NOT_TEXT: &str = "it is neither UTF-8 nor UTF-16: save the file as UTF-8";
-
 /// Its errors have no position; the caller adds that.
 pub(super) struct Source<R> {
     input: R,
+    position: Position,
+}
+
+struct Position {
     line: u64,
     is_after_return: bool,
     /// The bytes that were read of the current record.
     record_bytes: usize,
 }
 
+impl Position {
+    fn pass(&mut self, byte: u8) {
+        self.line += u64::from(byte == b'\r' || byte == b'\n' && !self.is_after_return);
+        self.is_after_return = byte == b'\r';
+        self.record_bytes += 1;
+    }
+}
+
 impl<R: BufRead> Source<R> {
     pub(super) fn new(input: R) -> Self {
-        Source { input, line: 1, is_after_return: false, record_bytes: 0 }
+        Source { input, position: Position { line: 1, is_after_return: false, record_bytes: 0 } }
     }
 
     /// The line of the next byte. CRLF, CR and LF each end a line.
     pub(super) fn line(&self) -> u64 {
-        self.line
+        self.position.line
     }
 
     pub(super) fn begin_record(&mut self) {
-        self.record_bytes = 0;
+        self.position.record_bytes = 0;
     }
 
     pub(super) fn peek(&mut self) -> Result<Option<u8>, String> {
         Ok(self.input.fill_buf().map_err(unreadable)?.first().copied())
     }
 
-    /// Skips the next byte if it is this one.
+    /// Skips the next byte if it is this one. It looks no further, where a fault may belong to the next record.
     pub(super) fn skip(&mut self, wanted: u8) -> Result<bool, String> {
         let is_next = self.peek()? == Some(wanted);
         if is_next {
-            let mut is_first = true;
-            self.skip_while(|_| std::mem::take(&mut is_first))?;
+            self.position.pass(wanted);
+            self.input.consume(1);
         }
         Ok(is_next)
     }
 
     pub(super) fn skip_line_end(&mut self) -> Result<(), String> {
-        self.skip(b'\r')?;
+        let is_invalid = |error: io::Error| error.kind() == ErrorKind::InvalidData;
+        // Invalid text after a lone CR is a fault of the next line.
+        if self.skip(b'\r')? && self.input.fill_buf().is_err_and(is_invalid) {
+            return Ok(());
+        }
         self.skip(b'\n').map(drop)
     }
 
@@ -74,12 +88,10 @@ impl<R: BufRead> Source<R> {
                 if !goes_on(byte) {
                     break;
                 }
-                self.line += u64::from(byte == b'\r' || byte == b'\n' && !self.is_after_return);
-                self.is_after_return = byte == b'\r';
+                self.position.pass(byte);
                 count += 1;
             }
-            self.record_bytes += count;
-            if self.record_bytes > MAX_RECORD_BYTES {
+            if self.position.record_bytes > MAX_RECORD_BYTES {
                 let limit = MAX_RECORD_BYTES >> 20;
                 return Err(format!("it is longer than {limit} MiB: is a closing quote missing?"));
             }
@@ -95,6 +107,11 @@ impl<R: BufRead> Source<R> {
 
 pub(super) fn is_line_end(byte: u8) -> bool {
     matches!(byte, b'\r' | b'\n')
+}
+
+/// A part of the input as text.
+pub(super) fn text_of(part: Vec<u8>) -> String {
+    String::from_utf8(part).expect("the input is UTF-8, and is split at ASCII bytes")
 }
 
 pub(super) fn unreadable(error: io::Error) -> String {

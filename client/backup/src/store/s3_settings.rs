@@ -4,7 +4,6 @@ use std::{
     collections::BTreeMap,
     env,
     error::Error as _,
-    fs,
     io::{self, ErrorKind},
     iter::successors,
 };
@@ -96,11 +95,10 @@ fn endpoint(builder: &AmazonS3Builder) -> Option<Url> {
 }
 
 fn certificates(file: &str) -> Result<Vec<Certificate>, String> {
-    let pem = fs::read(file).map_err(|error| format!("AWS_CA_BUNDLE names {file}: {error}"))?;
-    let text = raft_kv_text::decode(&pem).ok();
-    let all = text.and_then(|text| Certificate::from_pem_bundle(text.as_bytes()).ok());
-    all.filter(|all| !all.is_empty())
-        .ok_or_else(|| format!("AWS_CA_BUNDLE names {file}, which must hold certificates in PEM"))
+    let all = raft_kv_tls::read_certificates(file.as_ref());
+    let all = all.map_err(|error| format!("AWS_CA_BUNDLE: {error}"))?;
+    let all: Result<_, _> = all.iter().map(|der| Certificate::from_der(der)).collect();
+    all.map_err(|error| format!("AWS_CA_BUNDLE: {file}: {error}"))
 }
 
 /// A store lists even an unused prefix, so one that finds nothing has taken the bucket's name for a key.

@@ -2,7 +2,7 @@
 
 use std::{io::Write, os::unix::ffi::OsStringExt};
 
-use raft_kv_backup::{self as backup, Cause, ImportFormat, Imported};
+use raft_kv_backup::{self as backup, Cause, ImportFormat, Imported, Stopped};
 use serde_json::json;
 use tokio::{
     fs::File,
@@ -19,6 +19,8 @@ use crate::{
     etcd,
 };
 
+const STDIN: &str = "stdin";
+
 impl<W: Write> Session<'_, W> {
     pub(super) async fn export(self, export: Export) -> Result<(), Failure> {
         let (client, options) = (self.builder.clone().connect().await?, self.bulk(&export.rate));
@@ -33,7 +35,7 @@ impl<W: Write> Session<'_, W> {
 
     pub(super) async fn import(self, asked: Import) -> Result<(), Failure> {
         let path = asked.file.as_ref().filter(|path| path.as_os_str() != "-");
-        let name = path.map_or("stdin".into(), |path| path.to_string_lossy());
+        let name = path.map_or(STDIN.into(), |path| path.to_string_lossy());
         let scheme = name.split_once("://").map(|(scheme, _)| scheme.to_lowercase());
         if asked.abort {
             return self.abort_import().await;
@@ -74,9 +76,13 @@ impl<W: Write> Session<'_, W> {
         if let Some(ttl) = asked.lease_ttl {
             import = import.lease_ttl(ttl);
         }
+        let failure = |stopped: Box<Stopped>| {
+            let is_at_fault = name != STDIN && matches!(stopped.cause, Cause::Input(_));
+            Failure::Import { stopped, file: is_at_fault.then(|| name.to_owned()) }
+        };
         let imported = if asked.dry_run {
             self.progress.say("checking the input".to_owned());
-            import.check(input).await?
+            import.check(input).await.map_err(failure)?
         } else {
             let client = self.builder.clone().connect().await?;
             let outcome = import.run(&client, input, &self.bulk(&asked.rate)).await;
@@ -87,7 +93,7 @@ impl<W: Write> Session<'_, W> {
             if has_no_keys && asked.format.is_none() {
                 refuse_text(&client, name).await?;
             }
-            outcome?
+            outcome.map_err(failure)?
         };
         let mut ambiguities = Vec::new();
         for found in &imported.ambiguities {

@@ -54,7 +54,7 @@ impl Need {
 fn refusal_in(failure: &mut Failure) -> Option<&mut String> {
     let error = match failure {
         Failure::Client(error) => error,
-        Failure::Import(stopped) => match &mut stopped.cause {
+        Failure::Import { stopped, .. } => match &mut stopped.cause {
             Cause::Cluster(error) => error,
             _ => return None,
         },

@@ -150,7 +150,7 @@ async fn atomic(State(kv): AtKv, token: WriteId, body: Body) -> Answer {
     let body = body::read(body, "request", limit, Some(Bound::ValueBytes)).await?;
     let body = json::utf8(&body)?;
     let most = limits.batch_operations;
-    if count_values(&body) / VALUES_PER_OPERATION > most {
+    if count_values(body.as_bytes()) / VALUES_PER_OPERATION > most {
         let message = format!(
             "the request has too many operations and conditions, the limit is {most} together"
         );

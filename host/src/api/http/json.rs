@@ -1,4 +1,4 @@
-//! The JSON object in a request's body, in any encoding that editors and shells save.
+//! The JSON object in a request's body, in UTF-8, or in UTF-16 with a byte-order mark.
 
 use std::{borrow::Cow, fmt};
 
@@ -11,28 +11,25 @@ use serde::{
 use super::error::ApiError;
 
 /// A body as UTF-8.
-pub(super) fn utf8(body: &[u8]) -> Result<Cow<'_, [u8]>, ApiError> {
+pub(super) fn utf8(body: &[u8]) -> Result<Cow<'_, str>, ApiError> {
     raft_kv_text::to_utf8(body)
         .map_err(|error| ApiError::bad_request(format!("the body cannot be read: {error}")))
 }
 
 /// Parses the result of [`utf8`].
-pub(super) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, ApiError> {
-    match text.trim_ascii_start().first() {
+pub(super) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, ApiError> {
+    match text.trim_ascii_start().bytes().next() {
         // Serde would accept an array of the struct's fields in order.
         Some(b'[') => Err(ApiError::bad_request("the body is a JSON list: send an object")),
-        Some(_) => serde_json::from_slice(text).map_err(|error| refusal::<T>(text, &error)),
+        Some(_) => serde_json::from_str(text).map_err(|error| refusal::<T>(text, &error)),
         None => Err(ApiError::bad_request("the body is empty: send a JSON object")),
     }
 }
 
 /// Parses an invalid body again to name the field, so that valid bodies avoid that cost.
-fn refusal<T: DeserializeOwned>(text: &[u8], error: &serde_json::Error) -> ApiError {
-    if str::from_utf8(text).is_err() {
-        return ApiError::bad_request("the body is neither UTF-8 nor UTF-16: send it as UTF-8");
-    }
+fn refusal<T: DeserializeOwned>(text: &str, error: &serde_json::Error) -> ApiError {
     let again = || {
-        let mut parser = serde_json::Deserializer::from_slice(text);
+        let mut parser = serde_json::Deserializer::from_str(text);
         serde_path_to_error::deserialize::<_, T>(&mut parser).err()
     };
     let field = match error.is_data().then(again).flatten() {

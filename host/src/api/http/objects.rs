@@ -209,7 +209,7 @@ async fn call(
     let call = MethodCall {
         key: &key,
         method: &method,
-        arguments: &arguments,
+        arguments: arguments.as_bytes(),
         consistency,
         only_reads: false,
     };

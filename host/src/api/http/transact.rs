@@ -125,7 +125,7 @@ async fn transact(State(Fronts(parts)): State<Fronts>, token: WriteId, body: Bod
     objects::json(parts.admission.answers().hold(text.into()))
 }
 
-fn calls_in(body: &[u8], keyspace: &str) -> Result<Vec<NamedCall>, ApiError> {
+fn calls_in(body: &str, keyspace: &str) -> Result<Vec<NamedCall>, ApiError> {
     let count = json::parse::<Outline>(body)?.calls.len();
     if count > 0 {
         Transactions::check_size(count, 0)?;

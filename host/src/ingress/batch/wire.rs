@@ -23,7 +23,7 @@ pub(crate) struct Batch {
 
 impl Batch {
     pub(crate) fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut rest = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).trim_ascii_start();
+        let mut rest = body.trim_ascii_start();
         let mut calls = Vec::new();
         while !rest.is_empty() && calls.len() < MAX_BATCH_CALLS {
             let (call, after) = first_call(rest)
@@ -44,7 +44,8 @@ fn first_call(bytes: &[u8]) -> Result<(Request<Bytes>, &[u8]), String> {
                         DELETE, a percent-encoded target, and the length of the body in bytes; \
                         or the length of the call before it is wrong";
     let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
-    let line = parts.next().and_then(|line| str::from_utf8(line).ok()).ok_or(FORM)?;
+    let line = raft_kv_text::as_utf8(parts.next().unwrap_or_default())
+        .map_err(|error| format!("its head cannot be read: {error}; {FORM}"))?;
     let mut fields = line.trim_ascii_end().split('\t');
     let mut words = fields.next().unwrap_or_default().splitn(3, ' ');
     let method = words.next().filter(|word| matches!(*word, "GET" | "PUT" | "POST" | "DELETE"));

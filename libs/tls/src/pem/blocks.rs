@@ -3,14 +3,19 @@
 //! Invariant: nothing that may be a certificate or a revocation list is passed over. Text between the blocks
 //! is a comment, unless it looks like the remains of one.
 
-use std::{io::Read, ops::Range};
+use std::{borrow::Cow, ops::Range};
 
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
 /// The shortest line that is taken for the base64 of a block. Writers break it at 64 or 76.
 const BASE64_LINE: usize = 60;
-/// The last Latin letter. Other encodings that are read as UTF-16 give characters beyond it.
+/// The last Latin letter. A part in UTF-8 that is appended to UTF-16 decodes to valid characters beyond it,
+/// and would pass for a comment.
 const LAST_LATIN: char = '\u{24f}';
+/// Each of several joined files may begin with a byte-order mark, and Windows' `copy` ends each with Ctrl-Z.
+const JOINTS: [char; 2] = ['\u{feff}', '\u{1a}'];
+const FOREIGN: &str = "it has binary data, or text in a second encoding: convert DER with `openssl \
+                       x509`, `crl` or `pkey` and `-inform der`, and save all parts as UTF-8";
 
 /// One block. It may be a key, so it is not `Debug`.
 #[derive(PartialEq, Eq)]
@@ -22,25 +27,17 @@ pub(crate) struct Block {
     pub(super) span: Range<usize>,
 }
 
-/// The text of a file, with line feeds and without byte-order marks. Comments may be in any 8-bit encoding.
+/// The text of a file, with line feeds, and without the characters at the joints of its parts.
 pub(super) fn text_of(bytes: &[u8]) -> Result<String, String> {
-    let mut utf8 = Vec::new();
-    let read = raft_kv_text::Reader::new(bytes).and_then(|mut text| text.read_to_end(&mut utf8));
-    read.map_err(|error| error.to_string())?;
-    let is_utf16 = !bytes.ends_with(&utf8);
-    // Windows' `copy` ends each file that it joins with Ctrl-Z.
-    let text = String::from_utf8_lossy(&utf8).replace(['\u{feff}', '\u{1a}'], "");
-    let text = text.trim_end_matches('\0').replace("\r\n", "\n").replace('\r', "\n");
+    let text = raft_kv_text::to_utf8(bytes).map_err(|error| format!("{error}. If {FOREIGN}"))?;
+    let is_utf16 = matches!(text, Cow::Owned(_));
+    let text = text.replace(JOINTS, "").replace("\r\n", "\n").replace('\r', "\n");
     let is_foreign = |letter: char| {
         (letter.is_ascii_control() && !letter.is_whitespace()) || (is_utf16 && letter > LAST_LATIN)
     };
     match text.find(is_foreign) {
         None => Ok(text.replace('\u{a0}', " ")),
-        Some(at) => Err(format!(
-            "line {}: it has binary data, or text in a second encoding: convert DER with `openssl \
-             x509`, `crl` or `pkey` and `-inform der`, and save all parts as UTF-8",
-            line_at(&text, at)
-        )),
+        Some(at) => Err(format!("line {}: {FOREIGN}", line_at(&text, at))),
     }
 }
 

@@ -41,7 +41,7 @@ fn joined(first: &str, second: &str) -> Vec<(&'static str, Vec<u8>)> {
         ("carriage returns", both.replace('\n', "\r").into()),
         ("one line", both.replace('\n', " ").into()),
         ("Ctrl-Z", format!("{first}\u{1a}{second}\u{1a}").into()),
-        ("Latin-1", [first.as_bytes(), b"--- caf\xe9 ---\n", second.as_bytes()].concat()),
+        ("a comment", format!("{first}--- café 中 ---\n{second}").into()),
     ]
 }
 
@@ -62,6 +62,7 @@ fn broken(ca: &str, list: &str) -> Vec<(&'static str, Vec<u8>)> {
         ("second encoding", after_ca(&utf16(list))),
         ("has no END marker", after_ca(without(lines.len() - 1).as_bytes())),
         ("second encoding", [&utf16(ca), list.repeat(2).as_bytes()].concat()),
+        ("not valid UTF-8", after_ca(&[b"caf\xe9\n", list.as_bytes()].concat())),
         ("list is damaged", after_ca(without(2).as_bytes())),
         ("no BEGIN marker", after_ca(list.replace("-----", "—–").as_bytes())),
         ("is not base64", after_ca(list.replacen("-\n", "-\n> ", 1).as_bytes())),

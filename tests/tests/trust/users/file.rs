@@ -35,7 +35,7 @@ fn a_character_that_cannot_be_seen_is_named_and_the_file_stays() {
         ("\u{feff}[users.b]".as_bytes(), "line 2: column 1 has a byte-order mark"),
         ("read = [“a”]".as_bytes(), "line 2: column 9 has a typographic quote"),
         ("reed = [\"a\u{a0}b\"]".as_bytes(), "line 2: unknown field `reed`"),
-        (b"read = [\"caf\xe9\"]", "line 2 is neither UTF-8 nor UTF-16"),
+        (b"read = [\"caf\xe9\"]", "line 2: the text is not valid UTF-8"),
     ] {
         let bytes = [b"[users.a]\n", line, b"\n"].concat();
         fs::write(users.file(), &bytes).unwrap();

@@ -50,7 +50,9 @@ impl Table {
                 }
                 continue;
             };
-            is_header &= Name::find(text.trim_start_matches('\u{feff}')) == Some(name);
+            // The header of an appended file may follow that file's byte-order mark.
+            is_header &=
+                raft_kv_text::as_utf8(&field.bytes).ok().and_then(Name::find) == Some(name);
             if let Some((kind, remark)) = of_field(name, field, &text, self.dialect.separator) {
                 note(kind, &field.bytes, remark);
             }

@@ -23,7 +23,7 @@ pub struct Configuration {
     /// The configuration that the plugin reads, at most 4 KiB
     #[arg(long, value_name = "TEXT")]
     config: Option<String>,
-    /// A file with that configuration. Text is passed as UTF-8 without a byte-order mark
+    /// A file with that configuration, which is passed byte for byte
     #[arg(long, value_name = "FILE", conflicts_with = "config")]
     config_file: Option<PathBuf>,
 }

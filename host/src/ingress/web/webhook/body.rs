@@ -12,7 +12,7 @@ use serde_json::{Map, Value, map::Entry, value::RawValue};
 
 /// None if the body is not JSON.
 pub(super) fn json(body: &[u8]) -> Option<&RawValue> {
-    serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)).ok()
+    serde_json::from_str(raft_kv_text::as_utf8(body).ok()?).ok()
 }
 
 /// The string or integer at a JSON pointer.

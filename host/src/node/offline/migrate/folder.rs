@@ -103,9 +103,9 @@ fn read_identity(folder: &Path) -> Result<Identity, OfflineError> {
         _ => OfflineError::at(&file)(error),
     })?;
     let damaged = |reason: String| IdentityError::Damaged { file: file.clone(), reason };
-    let json = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
-    let identity: Identity = serde_json::from_slice(json)
-        .map_err(|error| damaged(format!("it is not a node's JSON in UTF-8: {error}")))?;
+    let json = raft_kv_text::as_utf8(&bytes).map_err(|error| damaged(error.to_string()))?;
+    let identity: Identity = serde_json::from_str(json)
+        .map_err(|error| damaged(format!("it is not a node's JSON: {error}")))?;
     match identity.format {
         MIGRATED_FORMAT if (1..=MAX_KEYSPACE_SLOTS).contains(&identity.slots) => Ok(identity),
         MIGRATED_FORMAT => {
