@@ -1,4 +1,5 @@
-//! Runs the commands and writes their results.
+//! Runs the commands. Each is a function that takes only what it uses: the [`Remote`] cluster, the
+//! [`Printer`] of results, or both.
 
 mod atomic;
 mod backup;
@@ -10,6 +11,7 @@ mod etcd;
 mod inspect;
 mod keys;
 mod keyspace;
+mod kv;
 mod level;
 mod lock;
 mod log_level;
@@ -19,6 +21,7 @@ mod outbox;
 mod plugin;
 mod roles;
 mod slot_locks;
+mod status;
 mod switch;
 mod timer;
 mod top;
@@ -29,7 +32,7 @@ mod workflow;
 
 use std::{
     ffi::OsString,
-    io::{self, Read, Write},
+    io::{self, Read},
     os::unix::ffi::OsStringExt,
     time::Duration,
 };
@@ -37,16 +40,11 @@ use std::{
 use raft_kv_client::{
     ClientBuilder, CredentialError, Credentials, Error, PutOptions, RaftKVClient,
 };
-use raft_kv_text::{Escaping, escape_bytes, escape_json};
-use serde_json::Value;
+use raft_kv_text::escape_bytes;
 
 use crate::{
-    Failure,
-    args::{Args, Command, Output, Prefix},
-    json,
-    progress::Progress,
-    retry::Retry,
-    text,
+    Failure, Printer, Remote, Result, Retry,
+    args::{Args, Command, Output},
 };
 
 /// How long to wait for a response by default, and for a connection at most.
@@ -55,21 +53,13 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a silent endpoint delays a command, since it might lead to another cluster.
 const COMPARE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// How often a scan updates its progress.
-const PAIRS_PER_REPORT: u64 = 100;
-
-/// Runs a command and writes its result to `out`.
-pub async fn run(
-    args: Args,
-    progress: &Progress,
-    retry: &Retry,
-    out: &mut impl Write,
-) -> Result<(), Failure> {
+/// Runs a command and prints its result.
+pub async fn run(args: Args, retry: &Retry, printer: &mut Printer) -> Result {
     let need = roles::Need::of(&args.command);
     let (is_on_keys, is_list) = (args.command.is_on_keys(), args.command.lists_objects());
     let (credentials, output) = (credentials_of(&args)?, args.output);
     let builder = credentials.add_to(builder_of(&args)).endpoints(&args.endpoints);
-    let ended = dispatch(args, credentials, (progress, retry), out).await;
+    let ended = dispatch(args, credentials, retry, printer).await;
     if output == Output::Json && matches!(ended, Err(Failure::Client(Error::Conflict { .. }))) {
         retry.look_for_rival(builder).await;
     }
@@ -82,7 +72,7 @@ pub async fn run(
     })
 }
 
-fn credentials_of(args: &Args) -> Result<Credentials, Failure> {
+fn credentials_of(args: &Args) -> Result<Credentials> {
     // `certs` makes the files that the environment may name already.
     if args.command.is_offline() {
         return Ok(Credentials::default());
@@ -99,85 +89,74 @@ fn unusable(error: CredentialError) -> Failure {
 async fn dispatch(
     args: Args,
     credentials: Credentials,
-    (progress, retry): (&Progress, &Retry),
-    out: &mut impl Write,
-) -> Result<(), Failure> {
-    let mut builder = credentials.add_to(builder_of(&args));
+    retry: &Retry,
+    printer: &mut Printer,
+) -> Result {
+    let progress = printer.progress.clone();
+    let mut options = credentials.add_to(builder_of(&args));
     if args.output == Output::Text {
-        builder = builder.on_retry(progress.retry_warner());
+        options = options.on_retry(progress.retry_warner());
         // `status` compares the endpoints more thoroughly.
         if !matches!(args.command, Command::Status { node: false }) {
-            builder = builder.on_warning(progress.warner()).compare_timeout(COMPARE_TIMEOUT);
+            options = options.on_warning(progress.warner()).compare_timeout(COMPARE_TIMEOUT);
         }
     }
-    let (without_endpoints, builder) = (builder.clone(), builder.endpoints(&args.endpoints));
-    let mut escaping = Escaping(out);
-    let mut out: &mut dyn Write = match is_verbatim(&args.command) {
-        true => &mut escaping.0,
-        false => &mut escaping,
-    };
-    let Args { keyspace, timeout, output, .. } = args;
-    let session = Session { builder, keyspace, timeout, output, progress, retry, out: &mut out };
+    let Args { endpoints, keyspace, timeout, no_direct, .. } = args;
+    let remote = &Remote { options, endpoints, no_direct, keyspace, timeout, progress };
     match args.command {
         Command::Put { key, value, literal, ttl, if_version, if_absent } => {
-            let mut options = PutOptions::new();
-            if let Some(ttl) = ttl {
-                options = options.ttl(ttl);
-            }
-            if let Some(version) = if_version.or(if_absent.then_some(0)) {
-                options = options.if_version(version);
-            }
-            session.put(key.bytes()?, payload(value, literal)?, options).await
+            let options = ttl.into_iter().fold(PutOptions::new(), PutOptions::ttl);
+            let version = if_version.or(if_absent.then_some(0));
+            let options = version.into_iter().fold(options, PutOptions::if_version);
+            kv::put(remote, printer, key.bytes()?, payload(value, literal)?, options).await
         }
-        Command::Get { key, stale } => session.get(key.bytes()?, stale).await,
-        Command::Delete { key, if_version } => session.delete(key.bytes()?, if_version).await,
-        Command::Increment { key, by } => session.increment(key.bytes()?, by).await,
-        Command::GetMany(keys) => session.get_many(keys).await,
-        Command::Transact { calls } => session.transact(calls).await,
-        Command::Atomic { lines } => session.atomic(lines).await,
-        Command::Scan { prefix, limit, stale } => session.scan(prefix, limit, stale).await,
+        Command::Get { key, stale } => kv::get(remote, printer, key.bytes()?, stale).await,
+        Command::Delete { key, if_version } => {
+            kv::delete(remote, printer, key.bytes()?, if_version).await
+        }
+        Command::Increment { key, by } => kv::increment(remote, printer, key.bytes()?, by).await,
+        Command::GetMany(keys) => atomic::get_many(remote, printer, keys).await,
+        Command::Transact { calls } => transact::transact(remote, printer, calls).await,
+        Command::Atomic { lines } => atomic::atomic(remote, printer, lines).await,
+        Command::Scan { prefix, limit, stale } => {
+            kv::scan(remote, printer, prefix, limit, stale).await
+        }
         Command::Watch(watch) => {
             if args.credentials.token.is_some_and(|token| !token.trim().starts_with("rkv_")) {
-                session.warn("--token is a user's credential: to continue a watch, use --resume");
+                printer.warn("--token is a user's credential: to continue a watch, use --resume");
             }
-            session.watch(watch).await
+            watch::watch(remote, printer, watch).await
         }
-        Command::Lock(lock) => session.lock(lock).await,
-        Command::Status { node: true } => session.node_status().await,
-        Command::Status { node: false } => {
-            session.cluster_status(without_endpoints, &args.endpoints).await
-        }
+        Command::Lock(lock) => lock::lock(remote, printer, lock).await,
+        Command::Status { node: true } => status::node_status(remote, printer).await,
+        Command::Status { node: false } => status::cluster_status(remote, printer).await,
         Command::Top(top) => {
             let token = credentials.token().map_err(unusable)?;
-            session.top(top, &args.endpoints, !args.no_direct, token, credentials.tls()).await
+            top::top(remote, printer, top, token, credentials.tls()).await
         }
-        Command::LogLevel(asked) => {
-            session.log_level(asked, without_endpoints, &args.endpoints).await
-        }
-        Command::Keyspace(command) => session.keyspace(command).await,
-        Command::Shard(command) => session.shard(command).await,
-        Command::Plugin(command) => {
-            session.plugin(command, without_endpoints, (&args.endpoints, !args.no_direct)).await
-        }
-        Command::Timer(command) => session.timer(command).await,
-        Command::Outbox(command) => session.outbox(command).await,
-        Command::Workflow(command) => session.workflow(command).await,
-        Command::Object(command) => session.object(command).await,
-        Command::Call(call) => session.call(call).await,
-        Command::Node(command) => session.node(command).await,
-        Command::Operation(command) => session.operation(command).await,
-        Command::Cluster(command) => session.level(command).await,
-        Command::Balancer(command) => session.balancer(command).await,
-        Command::User(users) => session.user(users).await,
-        Command::Auth(command) => session.auth(command).await,
-        Command::Whoami => session.whoami().await,
-        Command::Backup(command) => session.backup(command).await,
-        Command::Restore(restore) => session.restore(restore).await,
-        Command::Export(export) => session.export(export).await,
-        Command::Import(import) => session.import(import).await,
-        Command::Certs(certs) => session.certs(certs),
-        Command::Completions { shell } => manual::completions(shell, session.out),
-        Command::Man(man) => manual::man(man, session.out),
+        Command::LogLevel(asked) => log_level::log_level(remote, printer, asked).await,
+        Command::Keyspace(command) => keyspace::keyspace(remote, printer, command).await,
+        Command::Shard(command) => cluster::shard(remote, printer, command).await,
+        Command::Plugin(command) => plugin::plugin(remote, printer, command).await,
+        Command::Timer(command) => timer::timer(remote, printer, command).await,
+        Command::Outbox(command) => outbox::outbox(remote, printer, command).await,
+        Command::Workflow(command) => workflow::workflow(remote, printer, command).await,
+        Command::Object(command) => object::object(remote, printer, retry, command).await,
+        Command::Call(call) => plugin::call(remote, printer, call).await,
+        Command::Node(command) => cluster::node(remote, printer, command).await,
+        Command::Operation(command) => cluster::operation(remote, printer, command).await,
+        Command::Cluster(command) => level::level(remote, printer, command).await,
+        Command::Balancer(command) => cluster::balancer(remote, printer, command).await,
+        Command::User(users) => user::user(remote, printer, users).await,
+        Command::Auth(command) => user::auth(remote, printer, command).await,
+        Command::Whoami => user::whoami(remote, printer).await,
+        Command::Backup(command) => backup::backup(remote, printer, retry, command).await,
+        Command::Restore(restore) => backup::restore(remote, printer, restore).await,
+        Command::Export(export) => keys::export(remote, printer, export).await,
+        Command::Import(import) => keys::import(remote, printer, import).await,
+        Command::Certs(certs) => certs::certs(printer, certs),
+        Command::Completions { shell } => manual::completions(shell, &mut printer.out),
+        Command::Man(man) => manual::man(man, &mut printer.out),
     }
 }
 
@@ -198,7 +177,7 @@ fn builder_of(args: &Args) -> ClientBuilder {
 }
 
 /// Whether a command writes raw data, or lays out and escapes its output itself.
-fn is_verbatim(command: &Command) -> bool {
+pub fn is_verbatim(command: &Command) -> bool {
     matches!(
         command,
         Command::Get { .. }
@@ -214,150 +193,20 @@ fn is_verbatim(command: &Command) -> bool {
     )
 }
 
-/// One run of the program, once its arguments are known.
-struct Session<'a, W> {
-    builder: ClientBuilder,
-    /// The value of `--keyspace`, which the builder has too.
-    keyspace: Option<String>,
-    /// The value of `--timeout`.
-    timeout: Option<Duration>,
-    output: Output,
-    progress: &'a Progress,
-    retry: &'a Retry,
-    out: &'a mut W,
-}
-
-impl<W: Write> Session<'_, W> {
-    /// Warns people. With JSON output, stderr has nothing but the error.
-    fn warn(&self, message: &str) {
-        if self.output == Output::Text {
-            self.progress.warn(message);
-        }
-    }
-
-    async fn put(self, key: Vec<u8>, value: Vec<u8>, options: PutOptions) -> Result<(), Failure> {
-        let client = self.builder.connect().await?;
-        let version = client.put_with(&key, value, options).await?;
-        match self.output {
-            Output::Text => writeln!(self.out, "version {version}")?,
-            Output::Json => write_json(self.out, &json::written(&key, version))?,
-        }
-        Ok(())
-    }
-
-    async fn get(self, key: Vec<u8>, stale: bool) -> Result<(), Failure> {
-        let client = self.builder.connect().await?;
-        let found = match stale {
-            true => client.get_stale(&key).await?,
-            false => client.get_with_version(&key).await?,
-        };
-        let Some(found) = found else {
-            return Err(no_such(&key));
-        };
-        match self.output {
-            Output::Text => {
-                self.out.write_all(&found.value)?;
-                self.out.write_all(b"\n")?;
-            }
-            Output::Json => {
-                write_json(self.out, &json::found(&key, &found))?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn increment(self, key: Vec<u8>, by: i64) -> Result<(), Failure> {
-        let client = self.builder.connect().await?;
-        let number = client.increment(&key, by).await?;
-        match self.output {
-            Output::Text => writeln!(self.out, "{number}")?,
-            Output::Json => write_json(self.out, &json::number(&key, number))?,
-        }
-        Ok(())
-    }
-
-    async fn delete(self, key: Vec<u8>, if_version: Option<u64>) -> Result<(), Failure> {
-        let client = self.builder.connect().await?;
-        let existed = match if_version {
-            Some(version) => {
-                client.compare_and_delete(&key, version).await?;
-                // Version 0 requires the key to be absent.
-                version != 0
-            }
-            None => client.delete(&key).await?,
-        };
-        match self.output {
-            Output::Text if existed => writeln!(self.out, "deleted")?,
-            Output::Text => {}
-            Output::Json => write_json(self.out, &json::deleted(&key, existed))?,
-        }
-        match existed {
-            true => Ok(()),
-            false => Err(no_such(&key)),
-        }
-    }
-
-    async fn scan(self, prefix: Prefix, limit: Option<u64>, stale: bool) -> Result<(), Failure> {
-        let keys_in_hex = prefix.hex;
-        let (prefix, after) = prefix.bytes()?;
-        let client = self.builder.connect().await?;
-        let mut scan = client.scan(prefix).after(after);
-        if let Some(limit) = limit {
-            scan = scan.limit(limit);
-        }
-        if stale {
-            scan = scan.stale();
-        }
-        let mut pairs = scan.stream();
-        let mut count = 0_u64;
-        while let Some(pair) = pairs.next().await.transpose()? {
-            if count.is_multiple_of(PAIRS_PER_REPORT) {
-                self.progress.say(format!("scanning: {count} pairs so far"));
-            }
-            count += 1;
-            if self.output == Output::Json {
-                write_json(self.out, &json::pair(&pair.key, &pair.value, pair.version))?;
-                continue;
-            }
-            let key = match keys_in_hex {
-                true => hex::encode(&pair.key),
-                false => escape_bytes(&pair.key),
-            };
-            writeln!(self.out, "{key}\t{}", escape_bytes(&pair.value))?;
-        }
-        Ok(())
-    }
-
-    async fn node_status(self) -> Result<(), Failure> {
-        let client = self.builder.connect().await?;
-        let status = client.status().await?;
-        match self.output {
-            Output::Text => self.out.write_all(text::status(&status).as_bytes())?,
-            Output::Json => write_json(self.out, &json::status(&status))?,
-        }
-        Ok(())
-    }
-}
-
-/// Writes a value on a line of its own.
-fn write_json(out: &mut impl Write, value: &Value) -> io::Result<()> {
-    writeln!(out, "{}", escape_json(&value.to_string()))
-}
-
 /// Tells the user of something that did not stop the command.
 fn note(text: &str) {
     raft_kv_text::to_stderr(&format_args!("note: {text}"));
 }
 
 /// The bytes of a value or command: the argument itself, or stdin for `-`.
-fn payload(argument: OsString, literal: bool) -> Result<Vec<u8>, Failure> {
+fn payload(argument: OsString, literal: bool) -> Result<Vec<u8>> {
     match argument == "-" && !literal {
         true => read_stdin(),
         false => Ok(argument.into_vec()),
     }
 }
 
-fn read_stdin() -> Result<Vec<u8>, Failure> {
+fn read_stdin() -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     match io::stdin().lock().read_to_end(&mut bytes) {
         Ok(_) => Ok(bytes),

@@ -9,6 +9,8 @@ use serde_json::{Value, json};
 
 use crate::text;
 
+pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
+
 /// Why a command did not succeed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {

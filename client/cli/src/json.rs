@@ -8,7 +8,7 @@ pub mod top;
 use std::time::Duration;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use raft_kv_client::{AtomicOutcome, ClusterKeyspace, Outcome, StatusResponse, Version, Versioned};
+use raft_kv_client::{AtomicOutcome, ClusterKeyspace, Outcome, Version, Versioned};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -81,14 +81,6 @@ pub fn deleted(key: &[u8], existed: bool) -> Value {
 /// A shard, the node that now leads it, and the number of that node's replica.
 pub fn leader(shard: &str, node: &str, replica: u64) -> Value {
     json!({ "shard_id": shard, "leader": node, "replica": replica })
-}
-
-/// A node's own status.
-pub fn status(status: &StatusResponse) -> Value {
-    let mut object = json!(status);
-    // A release without levels sends 0.
-    object["feature_level"] = status.feature_level.max(1).into();
-    object
 }
 
 /// A keyspace; a configuration that is not UTF-8 is also given exactly.

@@ -1,8 +1,8 @@
 //! `raft-kv-client`: the command line of a cluster.
 //!
-//! `args` defines the commands, `commands` runs them, `json` and `text` format the results. Results
-//! go to stdout; errors and progress go to stderr. The program ends quietly if the reader closes
-//! stdout early, unless the output is of no use in part.
+//! `args` defines the commands, and `commands` runs them with a `remote` and a `printer`; `json` and `text`
+//! format the results. Results go to stdout; errors and progress go to stderr.
+//! The program ends quietly if the reader closes stdout early, unless the output is of no use in part.
 
 mod args;
 mod commands;
@@ -10,7 +10,9 @@ mod etcd;
 mod failure;
 mod job;
 mod json;
+mod printer;
 mod progress;
+mod remote;
 mod retry;
 mod text;
 mod top;
@@ -23,11 +25,13 @@ use std::{
 };
 
 use raft_kv_client::scripting::{asks_for_json, usage_message};
-use raft_kv_text::{escape_json, to_stderr};
+use raft_kv_text::{Escaping, escape_json, to_stderr};
 
 use args::{Args, Output};
-use failure::{Exit, Failure};
+use failure::{Exit, Failure, Result};
+use printer::Printer;
 use progress::Progress;
+use remote::Remote;
 use retry::Retry;
 
 #[tokio::main(flavor = "current_thread")]
@@ -55,18 +59,23 @@ async fn main() -> ExitCode {
     };
     let (output, needs_whole_output) = (args.output, args.command.needs_whole_output());
     let (progress, retry) = (Progress::hidden(), Retry::of(&args.command));
-    let mut out = BufWriter::new(progress.stdout());
+    let out = BufWriter::new(progress.stdout());
+    let out: Box<dyn Write> = match commands::is_verbatim(&args.command) {
+        true => Box::new(out),
+        false => Box::new(Escaping(out)),
+    };
+    let mut printer = Printer { output, progress: progress.clone(), out };
     let result = tokio::select! {
         // The command goes first, so that the spinner's delay starts after stdin has been read.
         biased;
-        result = commands::run(args, &progress, &retry, &mut out) => result,
+        result = commands::run(args, &retry, &mut printer) => result,
         never = progress.animate() => match never {},
     };
     progress.clear();
     // Output written before a failure is still delivered.
-    let mut delivered = out.flush();
+    let mut delivered = printer.out.flush();
     if needs_whole_output {
-        delivered = delivered.and_then(|()| out.get_ref().sync());
+        delivered = delivered.and_then(|()| progress::sync_stdout());
     }
     match result.and(delivered.map_err(Failure::from)) {
         Ok(()) => ExitCode::SUCCESS,

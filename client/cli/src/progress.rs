@@ -98,10 +98,7 @@ impl Progress {
 
     /// Stdout, which removes the spinner when their output could mix.
     pub fn stdout(&self) -> Stdout {
-        let out = io::stdout().lock();
-        let file = out.as_fd().try_clone_to_owned().map(File::from).ok();
-        let file = file.filter(|file| file.metadata().is_ok_and(|metadata| metadata.is_file()));
-        Stdout { out, to_clear: file.is_none().then(|| self.clone()), file }
+        Stdout { out: io::stdout().lock(), to_clear: stdout_file().is_none().then(|| self.clone()) }
     }
 }
 
@@ -109,18 +106,20 @@ impl Progress {
 pub struct Stdout {
     out: io::StdoutLock<'static>,
     to_clear: Option<Progress>,
-    /// The regular file that it goes to.
-    file: Option<File>,
 }
 
-impl Stdout {
-    /// Waits until a file has the output on its disk. Network file systems report a full disk only then.
-    pub fn sync(&self) -> io::Result<()> {
-        match self.file.as_ref().map_or(Ok(()), File::sync_data) {
-            // The file system cannot sync.
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
-            synced => synced,
-        }
+/// The regular file that stdout goes to.
+fn stdout_file() -> Option<File> {
+    let file = io::stdout().as_fd().try_clone_to_owned().map(File::from).ok();
+    file.filter(|file| file.metadata().is_ok_and(|metadata| metadata.is_file()))
+}
+
+/// Waits until a file has the output on its disk. Network file systems report a full disk only then.
+pub fn sync_stdout() -> io::Result<()> {
+    match stdout_file().as_ref().map_or(Ok(()), File::sync_data) {
+        // The file system cannot sync.
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+        synced => synced,
     }
 }
 

@@ -59,14 +59,12 @@ pub fn builds<'a>(nodes: impl IntoIterator<Item = (&'a str, &'a str)>) -> String
 
 /// A node's own status: a few fields and a table of its shards.
 pub fn status(status: &StatusResponse) -> String {
-    // A release without levels sends 0.
-    let level = Some(status.feature_level).filter(|level| *level > 0);
     let mut rows = vec![
         ["node", &status.node_id].map(str::to_owned),
         ["cluster", &status.cluster_id].map(str::to_owned),
         ["address", &status.address].map(str::to_owned),
         ["version", &status.version].map(str::to_owned),
-        ["feature level".to_owned(), level.map(|level| level.to_string()).unwrap_or_default()],
+        ["feature level".to_owned(), status.feature_level.to_string()],
         ["uptime".to_owned(), time(status.uptime_seconds)],
         ["slots".to_owned(), status.slots.to_string()],
         ["disk".to_owned(), size(status.disk_usage_bytes)],

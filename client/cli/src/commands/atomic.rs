@@ -1,13 +1,12 @@
 //! Atomic requests: batches from lines of text, and reads of many keys.
 
-use std::io::{self, Write};
+use std::io;
 
 use raft_kv_client::{Atomic, AtomicOutcome, Operation, Outcome, PutOptions, Version};
 use raft_kv_text::escape_bytes;
 
-use super::{Session, write_json};
 use crate::{
-    Failure,
+    Failure, Printer, Remote, Result,
     args::{self, Keys, Output},
     json, text,
 };
@@ -21,64 +20,62 @@ enum Line {
     Do(Operation),
 }
 
-impl<W: Write> Session<'_, W> {
-    pub(super) async fn atomic(self, lines: Vec<String>) -> Result<(), Failure> {
-        let lines = or_stdin(lines)?;
-        let mut conditions = Vec::new();
-        let mut parsed = Vec::new();
-        for (number, line) in (1..).zip(&lines) {
-            let read = parse(line)
-                .map_err(|why| Failure::BadUsage(format!("line {number}, {line:?}: {why}")))?;
-            if let Some(Line::IfVersion(..) | Line::IfExists(_) | Line::IfAbsent(_)) = read {
-                conditions.push(line.trim());
-            }
-            parsed.extend(read);
+pub async fn atomic(remote: &Remote, printer: &mut Printer, lines: Vec<String>) -> Result {
+    let lines = or_stdin(lines)?;
+    let mut conditions = Vec::new();
+    let mut parsed = Vec::new();
+    for (number, line) in (1..).zip(&lines) {
+        let read = parse(line)
+            .map_err(|why| Failure::BadUsage(format!("line {number}, {line:?}: {why}")))?;
+        if let Some(Line::IfVersion(..) | Line::IfExists(_) | Line::IfAbsent(_)) = read {
+            conditions.push(line.trim());
         }
-        let client = self.builder.connect().await?;
-        let request = parsed.into_iter().fold(client.atomic(), add);
-        let outcome = request.send().await?;
-        if self.output == Output::Json {
-            write_json(self.out, &json::atomic(&outcome))?;
-        }
-        match &outcome {
-            AtomicOutcome::Held(outcomes) if self.output == Output::Text => {
-                outcomes
-                    .iter()
-                    .try_for_each(|outcome| writeln!(self.out, "{}", in_words(outcome)))?;
-            }
-            AtomicOutcome::Held(_) => {}
-            AtomicOutcome::Failed { compare, version } => {
-                let condition = conditions.get(*compare).copied().unwrap_or("a condition");
-                let found = match *version {
-                    Version::ABSENT => "the key does not exist".to_owned(),
-                    version => format!("the key has version {version}"),
-                };
-                let condition = condition.to_owned();
-                return Err(Failure::ConditionFailed { condition, found });
-            }
-        }
-        Ok(())
+        parsed.extend(read);
     }
+    let client = remote.connect().await?;
+    let request = parsed.into_iter().fold(client.atomic(), add);
+    let outcome = request.send().await?;
+    if printer.output == Output::Json {
+        printer.json(&json::atomic(&outcome))?;
+    }
+    match &outcome {
+        AtomicOutcome::Held(outcomes) if printer.output == Output::Text => {
+            outcomes
+                .iter()
+                .try_for_each(|outcome| writeln!(printer.out, "{}", in_words(outcome)))?;
+        }
+        AtomicOutcome::Held(_) => {}
+        AtomicOutcome::Failed { compare, version } => {
+            let condition = conditions.get(*compare).copied().unwrap_or("a condition");
+            let found = match *version {
+                Version::ABSENT => "the key does not exist".to_owned(),
+                version => format!("the key has version {version}"),
+            };
+            let condition = condition.to_owned();
+            return Err(Failure::ConditionFailed { condition, found });
+        }
+    }
+    Ok(())
+}
 
-    pub(super) async fn get_many(self, keys: Keys) -> Result<(), Failure> {
-        let (in_hex, keys) = (keys.hex, keys.bytes()?);
-        let values = self.builder.connect().await?.read_many(&keys).await?;
-        for (key, found) in keys.iter().zip(values) {
-            let shown = if in_hex { hex::encode(key) } else { escape_bytes(key) };
-            match (self.output, found) {
-                (Output::Json, found) => write_json(self.out, &json::looked_up(key, found))?,
-                (Output::Text, Some(found)) => {
-                    writeln!(self.out, "{shown}\t{}", escape_bytes(&found.value))?;
-                }
-                (Output::Text, None) => writeln!(self.out, "{shown}")?,
+pub async fn get_many(remote: &Remote, printer: &mut Printer, keys: Keys) -> Result {
+    let (in_hex, keys) = (keys.hex, keys.bytes()?);
+    let values = remote.connect().await?.read_many(&keys).await?;
+    for (key, found) in keys.iter().zip(values) {
+        let shown = if in_hex { hex::encode(key) } else { escape_bytes(key) };
+        match (printer.output, found) {
+            (Output::Json, found) => printer.json(&json::looked_up(key, found))?,
+            (Output::Text, Some(found)) => {
+                writeln!(printer.out, "{shown}\t{}", escape_bytes(&found.value))?;
             }
+            (Output::Text, None) => writeln!(printer.out, "{shown}")?,
         }
-        Ok(())
     }
+    Ok(())
 }
 
 /// The lines of stdin, if none were given as arguments.
-pub(super) fn or_stdin(lines: Vec<String>) -> Result<Vec<String>, Failure> {
+pub fn or_stdin(lines: Vec<String>) -> Result<Vec<String>> {
     if !lines.is_empty() {
         return Ok(lines);
     }
@@ -144,7 +141,7 @@ fn parse(line: &str) -> Result<Option<Line>, String> {
 }
 
 /// The bytes that a word stands for.
-pub(super) fn bytes(word: &str) -> Result<Vec<u8>, String> {
+pub fn bytes(word: &str) -> Result<Vec<u8>, String> {
     let none = "\"\"";
     let escaped = if word == none { "" } else { word };
     text::unescape(escaped).ok_or_else(|| {

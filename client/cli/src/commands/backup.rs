@@ -5,7 +5,6 @@ mod schedule;
 
 use std::{
     collections::BTreeSet,
-    io::Write,
     path::Path,
     time::{Duration, UNIX_EPOCH},
 };
@@ -16,10 +15,13 @@ use raft_kv_backup::{
 use raft_kv_client::{RaftKVClient, UserList};
 use serde_json::{Value, json};
 
-use self::schedule::until_signal;
-use super::Session;
+use self::{
+    list::{list_backups, newest_before},
+    schedule::{back_up_every, until_signal},
+};
+use super::user::restored_users;
 use crate::{
-    Failure,
+    Failure, Printer, Remote, Result, Retry,
     args::{Access, BackupCommand, CreateBackup, Rate, Restore},
     text,
 };
@@ -34,282 +36,270 @@ const NO_LIMIT: Rate = Rate { bytes_per_second: None };
 /// One backup, as text and as JSON.
 type Summary = (String, Value);
 
-impl<W: Write> Session<'_, W> {
-    pub(super) async fn backup(self, command: BackupCommand) -> Result<(), Failure> {
-        let summaries = match command {
-            BackupCommand::Create(create) => {
-                let options = self.creating(&create)?;
-                match create.every {
-                    Some(interval) => {
-                        return until_signal(self.back_up_every(interval, &create, &options)).await;
-                    }
-                    None if create.keep.is_some() || is_in_bucket(&create) => {
-                        until_signal(self.back_up(&create, &options)).await?
-                    }
-                    None => self.back_up(&create, &options).await?,
+pub async fn backup(
+    remote: &Remote,
+    printer: &mut Printer,
+    retry: &Retry,
+    command: BackupCommand,
+) -> Result {
+    let summaries = match command {
+        BackupCommand::Create(create) => {
+            let options = creating(remote, printer, &create)?;
+            match create.every {
+                Some(interval) => {
+                    return until_signal(back_up_every(
+                        remote, printer, retry, interval, &create, &options,
+                    ))
+                    .await;
                 }
-            }
-            BackupCommand::List { dir, max_age, access } => {
-                let options = self.accessing(&access, &NO_LIMIT)?;
-                return self.list_backups(&dir, max_age, &options).await;
-            }
-            BackupCommand::Verify { dir, access } => {
-                let options = self.accessing(&access, &NO_LIMIT)?;
-                let found = backup::describe(&dir, &options).await?;
-                if found.is_encrypted && access.identity.is_none() {
-                    backup::verify_stored(&dir, &options).await?;
-                    let text = "the encrypted files are intact; --identity also checks that they decrypt\n";
-                    return self.print(text, [list::object(&found)]);
+                None if create.keep.is_some() || is_in_bucket(&create) => {
+                    until_signal(back_up(remote, printer, &create, &options)).await?
                 }
-                let all = backup::verify_all(&dir, &options).await?;
-                all.iter().map(|manifest| summary(manifest, "is intact")).collect()
+                None => back_up(remote, printer, &create, &options).await?,
             }
-            BackupCommand::Compare { dir, access, rate } => {
-                let (client, options) =
-                    (self.builder.clone().connect().await?, self.accessing(&access, &rate)?);
-                let found = backup::describe(&dir, &options).await?;
-                self.warn_of_variable(&found);
-                let all = match self.takes_all_in(&found) {
-                    true => backup::compare_all(&client, &dir, &options).await?,
-                    false => vec![backup::compare(&client, &dir, &options).await?],
-                };
-                all.iter().map(|manifest| self.placed(manifest, "matches the cluster")).collect()
+        }
+        BackupCommand::List { dir, max_age, access } => {
+            let options = accessing(remote, &access, &NO_LIMIT)?;
+            return list_backups(printer, &dir, max_age, &options).await;
+        }
+        BackupCommand::Verify { dir, access } => {
+            let options = accessing(remote, &access, &NO_LIMIT)?;
+            let found = backup::describe(&dir, &options).await?;
+            if found.is_encrypted && access.identity.is_none() {
+                backup::verify_stored(&dir, &options).await?;
+                let text =
+                    "the encrypted files are intact; --identity also checks that they decrypt\n";
+                return printer.print(text, [list::object(&found)]);
             }
-        };
-        self.print_backups(summaries)
-    }
-
-    /// The options of a command that reads backups.
-    fn accessing(&self, access: &Access, rate: &Rate) -> Result<Options, Failure> {
-        let options = self.bulk(rate).machine_credentials(access.machine_credentials);
-        Ok(match &access.identity {
-            Some(file) => options.identities(Identities::read(file)?),
-            None => options,
-        })
-    }
-
-    /// The options of `backup create`.
-    fn creating(&self, create: &CreateBackup) -> Result<Options, Failure> {
-        if let Some(name) = self.keyspace.as_ref().filter(|_| create.all_keyspaces) {
-            return Err(Failure::BadUsage(format!(
-                "--all-keyspaces cannot be used with --keyspace {name}: leave one out"
-            )));
+            let all = backup::verify_all(&dir, &options).await?;
+            all.iter().map(|manifest| summary(manifest, "is intact")).collect()
         }
-        let dir = create.dir.to_string_lossy();
-        if dir.contains(":/") && !is_in_bucket(create) {
-            self.progress
-                .warn(&format!("{dir} is a local folder: only s3://BUCKET/PREFIX names a bucket"));
-        }
-        let options = self.accessing(&create.access, &create.rate)?;
-        let default = if create.no_pause { Duration::ZERO } else { backup::MAX_PAUSE };
-        let options = options
-            .max_pause(create.max_pause.unwrap_or(default))
-            .require_one_moment(create.require_one_moment);
-        match &create.recipients {
-            Some(file) => Ok(options.recipients(Recipients::read(file)?)),
-            None if create.access.identity.is_some() => Err(Failure::BadUsage(
-                "--identity only decrypts the base: add --recipients to encrypt the backup"
-                    .to_owned(),
-            )),
-            None => Ok(options),
-        }
-    }
-
-    async fn back_up(
-        &self,
-        create: &CreateBackup,
-        options: &Options,
-    ) -> Result<Vec<Summary>, Failure> {
-        let client = self.builder.clone().connect().await?;
-        let (dir, base) = (&create.dir, create.base.as_deref());
-        let others = match self.keyspace.is_some() || create.all_keyspaces {
-            true => Vec::new(),
-            false => backup::keyspace_names(&client, options).await?,
-        };
-        let summaries = |all: &[Manifest]| {
-            let one = |one| self.leaving_out(others.clone(), one, created(one, base.is_some()));
-            Vec::from_iter(all.iter().map(one))
-        };
-        Ok(match create.keep {
-            Some(keep) => {
-                let series = Series::new(dir, keep).all_keyspaces(create.all_keyspaces).base(base);
-                let added = series.add(&client, options).await?;
-                schedule::with_place(summaries(&added.manifests), &added)
-            }
-            None if create.all_keyspaces => {
-                summaries(&backup::create_all(&client, dir, base, options).await?)
-            }
-            None => summaries(&[backup::create(&client, dir, base, options).await?]),
-        })
-    }
-
-    /// Warns of the keyspaces that a backup lacks.
-    fn leaving_out(
-        &self,
-        mut left_out: Vec<String>,
-        manifest: &Manifest,
-        (text, mut object): Summary,
-    ) -> Summary {
-        let own = &manifest.keyspace.name;
-        left_out.retain(|name| name != own);
-        if !left_out.is_empty() {
-            // With JSON too: a script that is older than keyspaces does not read the field.
-            self.progress.warn(&format!(
-                "this backup holds only keyspace {own}, and leaves out {}: add --all-keyspaces, or \
-                 --keyspace {own} if that is intended",
-                listed(&left_out)
-            ));
-            object["keyspaces_left_out"] = left_out.into();
-        }
-        (text, object)
-    }
-
-    pub(super) async fn restore(self, restore: Restore) -> Result<(), Failure> {
-        let (client, options) = (
-            self.builder.clone().connect().await?,
-            self.accessing(&restore.access, &restore.rate)?,
-        );
-        let Some(dir) = restore.dir.filter(|_| !restore.abort) else {
-            return self.abort_restore(&client, &options).await;
-        };
-        super::etcd::refuse_snapshot(&dir)?;
-        let found = match restore.before {
-            Some(time) => self.newest_before(time, &dir, &options).await?,
-            None => backup::describe(&dir, &options).await?,
-        };
-        let dir = found.path.clone();
-        self.warn_of_variable(&found);
-        // Read first, so that a mistake shows before anything changes.
-        let users = match restore.users || restore.only_users {
-            true => Some(self.users_to_restore(&dir, &options).await?),
-            false => None,
-        };
-        let mut summaries: Vec<Summary> = if restore.only_users {
-            Vec::new()
-        } else if self.takes_all_in(&found) {
-            let of_set = |Restored { manifest, was_skipped, .. }| {
-                let outcome = match was_skipped {
-                    true => "was restored earlier, and its keyspace is left as it is",
-                    false => "is restored",
-                };
-                let (text, mut object) = self.placed(&manifest, outcome);
-                object["skipped"] = was_skipped.into();
-                (text, object)
+        BackupCommand::Compare { dir, access, rate } => {
+            let (client, options) = (remote.connect().await?, accessing(remote, &access, &rate)?);
+            let found = backup::describe(&dir, &options).await?;
+            warn_of_variable(remote, printer, &found);
+            let all = match takes_all_in(remote, &found) {
+                true => backup::compare_all(&client, &dir, &options).await?,
+                false => vec![backup::compare(&client, &dir, &options).await?],
             };
-            backup::restore_all(&client, &dir, &options).await?.into_iter().map(of_set).collect()
-        } else {
-            vec![self.placed(&backup::restore(&client, &dir, &options).await?, "is restored")]
-        };
-        let Some(users) = users else {
-            if found.users > 0 {
-                // With JSON too: a new cluster serves the data to anyone.
-                self.progress.warn(&format!(
-                    "the backup's users ({}) and its settings for authentication were not restored: \
-                     to bring them back, run the command again with --only-users",
-                    found.users
-                ));
-            }
-            return self.print_backups(summaries);
-        };
-        summaries.push(self.restored_users(&backup::restore_users(&client, &users).await?));
-        let progress = self.progress;
-        self.print_backups(summaries)?;
-        let turned_on = backup::restore_auth(&client, &users.settings.unwrap_or_default()).await;
-        Ok(turned_on.inspect_err(|_| {
-            progress.warn(
-                "the users are restored, but not the settings for authentication: as a restored \
-                 admin, check `auth status`, and run `auth on` or `auth max-age`",
-            );
-        })?)
-    }
-
-    async fn users_to_restore(&self, dir: &Path, options: &Options) -> Result<UserList, Failure> {
-        let problem = match (&self.keyspace, backup::read_users(dir, options).await?) {
-            (None, Some(users)) => return Ok(users),
-            (Some(_), _) => "--users restores a whole cluster: leave out --keyspace",
-            (None, None) => {
-                "this backup has no users: only --all-keyspaces includes the replicated ones"
-            }
-        };
-        Err(Failure::BadUsage(problem.to_owned()))
-    }
-
-    async fn abort_restore(self, client: &RaftKVClient, options: &Options) -> Result<(), Failure> {
-        let shards = backup::abort_restore(client, options).await?;
-        let mut elsewhere = BTreeSet::new();
-        // `restore DIR` takes its keyspace from the backup, which an abort does not have.
-        if shards == 0 && self.keyspace.is_none() {
-            let own = client.current_keyspace().await?.name;
-            let all = client.admin().cluster().await?.shards.into_iter();
-            let frozen = all.filter(|shard| shard.state == "frozen").map(|shard| shard.keyspace);
-            elsewhere.extend(frozen.filter(|name| !name.is_empty() && *name != own));
+            all.iter().map(|manifest| placed(remote, manifest, "matches the cluster")).collect()
         }
-        let text = match shards {
-            0 if elsewhere.is_empty() => "no restore is under way\n".to_owned(),
-            0 => format!(
-                "no restore is under way in this keyspace; shards are frozen in {}: add --keyspace \
-                 to abort a restore there\n",
-                listed(&Vec::from_iter(elsewhere))
-            ),
-            _ => "the restore is aborted, and its data is removed\n".to_owned(),
-        };
-        self.print(&text, [json!({ "aborted_shards": shards })])
-    }
+    };
+    print_backups(printer, summaries)
+}
 
-    /// The variable does not choose where a backup goes.
-    fn warn_of_variable(&self, found: &Listed) {
-        if self.keyspace.is_none()
-            && let Ok(named) = std::env::var("RAFT_KV_KEYSPACE")
-            && let (false, [keyspace]) = (found.is_set, &found.keyspaces[..])
-            && !named.is_empty()
-            && named != *keyspace
-        {
-            self.warn(&format!(
-                "this uses the backup's keyspace {keyspace}, not RAFT_KV_KEYSPACE: for {named}, add --keyspace"
+/// The options of a command that reads backups.
+fn accessing(remote: &Remote, access: &Access, rate: &Rate) -> Result<Options> {
+    let options = remote.transfer(rate).machine_credentials(access.machine_credentials);
+    Ok(match &access.identity {
+        Some(file) => options.identities(Identities::read(file)?),
+        None => options,
+    })
+}
+
+/// The options of `backup create`.
+fn creating(remote: &Remote, printer: &Printer, create: &CreateBackup) -> Result<Options> {
+    if let Some(name) = remote.keyspace.as_ref().filter(|_| create.all_keyspaces) {
+        return Err(Failure::BadUsage(format!(
+            "--all-keyspaces cannot be used with --keyspace {name}: leave one out"
+        )));
+    }
+    let dir = create.dir.to_string_lossy();
+    if dir.contains(":/") && !is_in_bucket(create) {
+        printer
+            .progress
+            .warn(&format!("{dir} is a local folder: only s3://BUCKET/PREFIX names a bucket"));
+    }
+    let options = accessing(remote, &create.access, &create.rate)?;
+    let default = if create.no_pause { Duration::ZERO } else { backup::MAX_PAUSE };
+    let options = options
+        .max_pause(create.max_pause.unwrap_or(default))
+        .require_one_moment(create.require_one_moment);
+    match &create.recipients {
+        Some(file) => Ok(options.recipients(Recipients::read(file)?)),
+        None if create.access.identity.is_some() => Err(Failure::BadUsage(
+            "--identity only decrypts the base: add --recipients to encrypt the backup".to_owned(),
+        )),
+        None => Ok(options),
+    }
+}
+
+async fn back_up(
+    remote: &Remote,
+    printer: &Printer,
+    create: &CreateBackup,
+    options: &Options,
+) -> Result<Vec<Summary>> {
+    let client = remote.connect().await?;
+    let (dir, base) = (&create.dir, create.base.as_deref());
+    let others = match remote.keyspace.is_some() || create.all_keyspaces {
+        true => Vec::new(),
+        false => backup::keyspace_names(&client, options).await?,
+    };
+    let summaries = |all: &[Manifest]| {
+        let one = |one| leaving_out(printer, others.clone(), one, created(one, base.is_some()));
+        Vec::from_iter(all.iter().map(one))
+    };
+    Ok(match create.keep {
+        Some(keep) => {
+            let series = Series::new(dir, keep).all_keyspaces(create.all_keyspaces).base(base);
+            let added = series.add(&client, options).await?;
+            schedule::with_place(summaries(&added.manifests), &added)
+        }
+        None if create.all_keyspaces => {
+            summaries(&backup::create_all(&client, dir, base, options).await?)
+        }
+        None => summaries(&[backup::create(&client, dir, base, options).await?]),
+    })
+}
+
+/// Warns of the keyspaces that a backup lacks.
+fn leaving_out(
+    printer: &Printer,
+    mut left_out: Vec<String>,
+    manifest: &Manifest,
+    (text, mut object): Summary,
+) -> Summary {
+    let own = &manifest.keyspace.name;
+    left_out.retain(|name| name != own);
+    if !left_out.is_empty() {
+        // With JSON too: a script that is older than keyspaces does not read the field.
+        printer.progress.warn(&format!(
+            "this backup holds only keyspace {own}, and leaves out {}: add --all-keyspaces, or \
+             --keyspace {own} if that is intended",
+            listed(&left_out)
+        ));
+        object["keyspaces_left_out"] = left_out.into();
+    }
+    (text, object)
+}
+
+pub async fn restore(remote: &Remote, printer: &mut Printer, restore: Restore) -> Result {
+    let (client, options) =
+        (remote.connect().await?, accessing(remote, &restore.access, &restore.rate)?);
+    let Some(dir) = restore.dir.filter(|_| !restore.abort) else {
+        return abort_restore(remote, printer, &client, &options).await;
+    };
+    super::etcd::refuse_snapshot(&dir)?;
+    let found = match restore.before {
+        Some(time) => newest_before(printer, time, &dir, &options).await?,
+        None => backup::describe(&dir, &options).await?,
+    };
+    let dir = found.path.clone();
+    warn_of_variable(remote, printer, &found);
+    // Read first, so that a mistake shows before anything changes.
+    let users = match restore.users || restore.only_users {
+        true => Some(users_to_restore(remote, &dir, &options).await?),
+        false => None,
+    };
+    let mut summaries: Vec<Summary> = if restore.only_users {
+        Vec::new()
+    } else if takes_all_in(remote, &found) {
+        let of_set = |Restored { manifest, was_skipped, .. }| {
+            let outcome = match was_skipped {
+                true => "was restored earlier, and its keyspace is left as it is",
+                false => "is restored",
+            };
+            let (text, mut object) = placed(remote, &manifest, outcome);
+            object["skipped"] = was_skipped.into();
+            (text, object)
+        };
+        backup::restore_all(&client, &dir, &options).await?.into_iter().map(of_set).collect()
+    } else {
+        vec![placed(remote, &backup::restore(&client, &dir, &options).await?, "is restored")]
+    };
+    let Some(users) = users else {
+        if found.users > 0 {
+            // With JSON too: a new cluster serves the data to anyone.
+            printer.progress.warn(&format!(
+                "the backup's users ({}) and its settings for authentication were not restored: \
+                 to bring them back, run the command again with --only-users",
+                found.users
             ));
         }
-    }
+        return print_backups(printer, summaries);
+    };
+    summaries.push(restored_users(printer, &backup::restore_users(&client, &users).await?));
+    print_backups(printer, summaries)?;
+    let turned_on = backup::restore_auth(&client, &users.settings.unwrap_or_default()).await;
+    Ok(turned_on.inspect_err(|_| {
+        printer.progress.warn(
+            "the users are restored, but not the settings for authentication: as a restored \
+             admin, check `auth status`, and run `auth on` or `auth max-age`",
+        );
+    })?)
+}
 
-    fn takes_all_in(&self, found: &Listed) -> bool {
-        self.keyspace.is_none() && found.is_set
-    }
-
-    /// The options of a transfer, whose progress goes to the spinner.
-    pub(super) fn bulk(&self, rate: &Rate) -> Options {
-        let spinner = self.progress.clone();
-        let options = Options::new().rate(rate.bytes_per_second.unwrap_or(0));
-        // With JSON too: a script must not miss lowered replication.
-        let stderr = self.progress.clone();
-        let options = options.on_warning(move |warning| stderr.warn(warning));
-        let options = options.on_progress(move |progress| {
-            let (stage, size) = (progress.stage, text::size(progress.bytes));
-            spinner.say(match progress.percent {
-                Some(percent) => format!("{stage}: {percent} %, {size}"),
-                None if progress.bytes > 0 => format!("{stage}: {size}"),
-                None => stage.to_string(),
-            });
-        });
-        match self.timeout {
-            Some(timeout) => options.patience(timeout),
-            None => options,
+async fn users_to_restore(remote: &Remote, dir: &Path, options: &Options) -> Result<UserList> {
+    let problem = match (&remote.keyspace, backup::read_users(dir, options).await?) {
+        (None, Some(users)) => return Ok(users),
+        (Some(_), _) => "--users restores a whole cluster: leave out --keyspace",
+        (None, None) => {
+            "this backup has no users: only --all-keyspaces includes the replicated ones"
         }
-    }
+    };
+    Err(Failure::BadUsage(problem.to_owned()))
+}
 
-    /// The summary of a backup that was restored into a keyspace or compared with it.
-    fn placed(&self, manifest: &Manifest, outcome: &str) -> Summary {
-        let name = self.keyspace.as_ref().unwrap_or(&manifest.keyspace.name);
-        let (text, mut object) = match *name == manifest.keyspace.name {
-            true => summary(manifest, outcome),
-            false => summary(manifest, &format!("{outcome}, as keyspace {name}")),
-        };
-        object["target_keyspace"] = name.as_str().into();
-        (text, object)
+async fn abort_restore(
+    remote: &Remote,
+    printer: &mut Printer,
+    client: &RaftKVClient,
+    options: &Options,
+) -> Result {
+    let shards = backup::abort_restore(client, options).await?;
+    let mut elsewhere = BTreeSet::new();
+    // `restore DIR` takes its keyspace from the backup, which an abort does not have.
+    if shards == 0 && remote.keyspace.is_none() {
+        let own = client.current_keyspace().await?.name;
+        let all = client.admin().cluster().await?.shards.into_iter();
+        let frozen = all.filter(|shard| shard.state == "frozen").map(|shard| shard.keyspace);
+        elsewhere.extend(frozen.filter(|name| *name != own));
     }
+    let text = match shards {
+        0 if elsewhere.is_empty() => "no restore is under way\n".to_owned(),
+        0 => format!(
+            "no restore is under way in this keyspace; shards are frozen in {}: add --keyspace \
+             to abort a restore there\n",
+            listed(&Vec::from_iter(elsewhere))
+        ),
+        _ => "the restore is aborted, and its data is removed\n".to_owned(),
+    };
+    printer.print(&text, [json!({ "aborted_shards": shards })])
+}
 
-    fn print_backups(self, summaries: Vec<Summary>) -> Result<(), Failure> {
-        let (texts, objects): (Vec<_>, Vec<_>) = summaries.into_iter().unzip();
-        self.print(&texts.join("\n"), objects)
+/// The variable does not choose where a backup goes.
+fn warn_of_variable(remote: &Remote, printer: &Printer, found: &Listed) {
+    if remote.keyspace.is_none()
+        && let Ok(named) = std::env::var("RAFT_KV_KEYSPACE")
+        && let (false, [keyspace]) = (found.is_set, &found.keyspaces[..])
+        && !named.is_empty()
+        && named != *keyspace
+    {
+        printer.warn(&format!(
+            "this uses the backup's keyspace {keyspace}, not RAFT_KV_KEYSPACE: for {named}, add --keyspace"
+        ));
     }
+}
+
+fn takes_all_in(remote: &Remote, found: &Listed) -> bool {
+    remote.keyspace.is_none() && found.is_set
+}
+
+/// The summary of a backup that was restored into a keyspace or compared with it.
+fn placed(remote: &Remote, manifest: &Manifest, outcome: &str) -> Summary {
+    let name = remote.keyspace.as_ref().unwrap_or(&manifest.keyspace.name);
+    let (text, mut object) = match *name == manifest.keyspace.name {
+        true => summary(manifest, outcome),
+        false => summary(manifest, &format!("{outcome}, as keyspace {name}")),
+    };
+    object["target_keyspace"] = name.as_str().into();
+    (text, object)
+}
+
+fn print_backups(printer: &mut Printer, summaries: Vec<Summary>) -> Result {
+    let (texts, objects): (Vec<_>, Vec<_>) = summaries.into_iter().unzip();
+    printer.print(&texts.join("\n"), objects)
 }
 
 fn is_in_bucket(create: &CreateBackup) -> bool {
@@ -320,7 +310,7 @@ fn listed(names: &[String]) -> String {
     text::first_names(names, NAMES_SHOWN)
 }
 
-pub(super) fn utc(unix_ms: u64) -> String {
+pub fn utc(unix_ms: u64) -> String {
     let time = UNIX_EPOCH + Duration::from_millis(unix_ms.min(LAST_UNIX_MS));
     humantime::format_rfc3339_seconds(time).to_string()
 }

@@ -11,10 +11,10 @@ use raft_kv_tls::{Authority, Holder, Issued, TlsError, Validity};
 use serde_json::json;
 use tempfile::{Builder, NamedTempFile};
 
-use super::{Session, note, write_json};
+use super::note;
 use crate::{
-    Failure,
-    args::{Certs, CertsCommand, Lifetime, Output},
+    Failure, Printer, Result,
+    args::{Certs, CertsCommand, Lifetime},
 };
 
 const CA: &str = "ca";
@@ -25,60 +25,45 @@ struct Pair {
     key: PathBuf,
 }
 
-impl<W: Write> Session<'_, W> {
-    pub(super) fn certs(self, Certs { dir, command }: Certs) -> Result<(), Failure> {
-        let (pair, validity) = match command {
-            CertsCommand::Init { valid_for } => init(&dir, Validity::lasting(valid_for))?,
-            CertsCommand::Node { id, hosts, drop, lifetime } => {
-                let kept = kept_hosts(&Pair::new(&dir, &id), &lifetime, &hosts, &drop)?;
-                let hosts = [hosts, kept.clone()].concat();
-                let issued =
-                    issue(&dir, &id, &lifetime, |ca, validity| ca.node(&id, &hosts, validity))?;
-                if !kept.is_empty() {
-                    note(&format!("kept the hosts {}; --drop removes one", kept.join(", ")));
-                }
-                issued
+pub fn certs(printer: &mut Printer, Certs { dir, command }: Certs) -> Result {
+    let (pair, validity) = match command {
+        CertsCommand::Init { valid_for } => init(&dir, Validity::lasting(valid_for))?,
+        CertsCommand::Node { id, hosts, drop, lifetime } => {
+            let kept = kept_hosts(&Pair::new(&dir, &id), &lifetime, &hosts, &drop)?;
+            let hosts = [hosts, kept.clone()].concat();
+            let issued =
+                issue(&dir, &id, &lifetime, |ca, validity| ca.node(&id, &hosts, validity))?;
+            if !kept.is_empty() {
+                note(&format!("kept the hosts {}; --drop removes one", kept.join(", ")));
             }
-            CertsCommand::Client { name, lifetime } => {
-                let pair = Pair::new(&dir, &name);
-                if let Some(Holder::Node(_)) = pair.renewed(&lifetime)? {
-                    return Err(pair.taken_by("node"));
-                }
-                issue(&dir, &name, &lifetime, |ca, validity| ca.client(&name, validity))?
-            }
-            CertsCommand::Revoke { file } => return self.revoke(&dir, &file),
-        };
-        let (certificate, key) = (pair.certificate.display(), pair.key.display());
-        let until = humantime::format_rfc3339_seconds(validity.until).to_string();
-        match self.output {
-            Output::Text => {
-                writeln!(self.out, "wrote {certificate} and {key}, valid until {until}")?
-            }
-            Output::Json => {
-                let (certificate, key) = (certificate.to_string(), key.to_string());
-                let written =
-                    json!({ "certificate": certificate, "key": key, "valid_until": until });
-                write_json(self.out, &written)?;
-            }
+            issued
         }
-        Ok(())
-    }
-
-    fn revoke(self, folder: &Path, file: &Path) -> Result<(), Failure> {
-        let ca = Pair::new(folder, CA).certificate;
-        let text = open(folder)?.revoke(&ca, file).map_err(unusable)?;
-        let replaced = draft(&ca, &text, 0o644).and_then(|draft| publish(draft, &ca));
-        replaced.map_err(|error| unwritable(&ca, &error))?;
-        let (file, ca) = (file.display().to_string(), ca.display().to_string());
-        match self.output {
-            Output::Text => writeln!(self.out, "revoked {file}; copy {ca} to every node")?,
-            Output::Json => write_json(self.out, &json!({ "revoked": file, "ca": ca }))?,
+        CertsCommand::Client { name, lifetime } => {
+            let pair = Pair::new(&dir, &name);
+            if let Some(Holder::Node(_)) = pair.renewed(&lifetime)? {
+                return Err(pair.taken_by("node"));
+            }
+            issue(&dir, &name, &lifetime, |ca, validity| ca.client(&name, validity))?
         }
-        Ok(())
-    }
+        CertsCommand::Revoke { file } => return revoke(printer, &dir, &file),
+    };
+    let (certificate, key) = (pair.certificate.to_string_lossy(), pair.key.to_string_lossy());
+    let until = humantime::format_rfc3339_seconds(validity.until).to_string();
+    let text = format!("wrote {certificate} and {key}, valid until {until}\n");
+    printer.print(&text, [json!({ "certificate": certificate, "key": key, "valid_until": until })])
 }
 
-fn open(folder: &Path) -> Result<Authority, Failure> {
+fn revoke(printer: &mut Printer, folder: &Path, file: &Path) -> Result {
+    let ca = Pair::new(folder, CA).certificate;
+    let text = open(folder)?.revoke(&ca, file).map_err(unusable)?;
+    let replaced = draft(&ca, &text, 0o644).and_then(|draft| publish(draft, &ca));
+    replaced.map_err(|error| unwritable(&ca, &error))?;
+    let (file, ca) = (file.display().to_string(), ca.display().to_string());
+    let text = format!("revoked {file}; copy {ca} to every node\n");
+    printer.print(&text, [json!({ "revoked": file, "ca": ca })])
+}
+
+fn open(folder: &Path) -> Result<Authority> {
     let ca = Pair::new(folder, CA);
     if !ca.certificate.exists() {
         let folder = folder.display();
@@ -89,7 +74,7 @@ fn open(folder: &Path) -> Result<Authority, Failure> {
     Authority::open(&ca.certificate, &ca.key).map_err(unusable)
 }
 
-fn init(folder: &Path, validity: Validity) -> Result<(Pair, Validity), Failure> {
+fn init(folder: &Path, validity: Validity) -> Result<(Pair, Validity)> {
     let pair = Pair::new(folder, CA);
     pair.check_absent("a CA is never replaced; choose another --dir")?;
     let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
@@ -104,7 +89,7 @@ fn kept_hosts(
     lifetime: &Lifetime,
     listed: &[String],
     dropped: &[String],
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>> {
     let mut hosts = match pair.renewed(lifetime)? {
         Some(Holder::Node(hosts)) => hosts,
         Some(Holder::Client) => return Err(pair.taken_by("client")),
@@ -127,7 +112,7 @@ fn issue(
     name: &str,
     lifetime: &Lifetime,
     sign: impl FnOnce(&Authority, Validity) -> Result<Issued, TlsError>,
-) -> Result<(Pair, Validity), Failure> {
+) -> Result<(Pair, Validity)> {
     let (authority, pair) = (open(folder)?, Pair::new(folder, name));
     if !lifetime.renew {
         pair.check_absent("add --renew to replace it")?;
@@ -162,7 +147,7 @@ impl Pair {
     }
 
     /// The holder of the certificate being renewed, if there is one.
-    fn renewed(&self, lifetime: &Lifetime) -> Result<Option<Holder>, Failure> {
+    fn renewed(&self, lifetime: &Lifetime) -> Result<Option<Holder>> {
         let is_renewal = lifetime.renew && self.certificate.exists();
         is_renewal.then(|| Holder::of(&self.certificate)).transpose().map_err(|error| {
             Failure::BadUsage(format!("{error}; to issue one without its names, delete the file"))
@@ -176,7 +161,7 @@ impl Pair {
         ))
     }
 
-    fn check_absent(&self, advice: &str) -> Result<(), Failure> {
+    fn check_absent(&self, advice: &str) -> Result {
         match [&self.certificate, &self.key].into_iter().find(|file| file.exists()) {
             Some(file) => Err(Failure::BadUsage(format!("{} exists: {advice}", file.display()))),
             None => Ok(()),
@@ -184,7 +169,7 @@ impl Pair {
     }
 
     /// Both files are complete before either gets its name, since a node may read them at any time.
-    fn write(&self, issued: &Issued) -> Result<(), Failure> {
+    fn write(&self, issued: &Issued) -> Result {
         let files =
             [(&self.key, &issued.key, 0o600), (&self.certificate, &issued.certificate, 0o644)];
         let mut drafts = Vec::new();

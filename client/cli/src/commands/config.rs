@@ -2,7 +2,7 @@
 
 use std::{
     fs::File,
-    io::{self, Read, Write},
+    io::{self, Read},
     os::unix::ffi::OsStringExt,
     path::Path,
 };
@@ -10,30 +10,27 @@ use std::{
 use raft_kv_proto::keyspace::MAX_CONFIG_BYTES;
 use raft_kv_text::{bounded_config, escape, read_config};
 
-use super::Session;
-use crate::{Failure, args::Config};
+use crate::{Failure, Printer, Result, args::Config};
 
-impl<W: Write> Session<'_, W> {
-    /// The bytes of `--config` or `--config-file`, if one is given.
-    pub(super) fn config(&self, given: Config) -> Result<Option<Vec<u8>>, Failure> {
-        let (source, bytes) = match (given.config, given.config_file) {
-            (Some(text), _) => {
-                ("--config".to_owned(), bounded_config(text.into_vec(), MAX_CONFIG_BYTES))
-            }
-            (None, Some(path)) => {
-                let source = format!("--config-file {}", escape(&path.to_string_lossy()));
-                (source, self.config_file(&path))
-            }
-            (None, None) => return Ok(None),
-        };
-        bytes.map(Some).map_err(|error| Failure::BadUsage(format!("{source}: {error}")))
-    }
+/// The bytes of `--config` or `--config-file`, if one is given.
+pub fn config_bytes(printer: &Printer, given: Config) -> Result<Option<Vec<u8>>> {
+    let (source, bytes) = match (given.config, given.config_file) {
+        (Some(text), _) => {
+            ("--config".to_owned(), bounded_config(text.into_vec(), MAX_CONFIG_BYTES))
+        }
+        (None, Some(path)) => {
+            let source = format!("--config-file {}", escape(&path.to_string_lossy()));
+            (source, config_file(printer, &path))
+        }
+        (None, None) => return Ok(None),
+    };
+    bytes.map(Some).map_err(|error| Failure::BadUsage(format!("{source}: {error}")))
+}
 
-    fn config_file(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let input: Box<dyn Read> = match path.as_os_str() == "-" {
-            true => Box::new(io::stdin()),
-            false => Box::new(File::open(path)?),
-        };
-        read_config(input, MAX_CONFIG_BYTES, |warning| self.warn(warning))
-    }
+fn config_file(printer: &Printer, path: &Path) -> io::Result<Vec<u8>> {
+    let input: Box<dyn Read> = match path.as_os_str() == "-" {
+        true => Box::new(io::stdin()),
+        false => Box::new(File::open(path)?),
+    };
+    read_config(input, MAX_CONFIG_BYTES, |warning| printer.warn(warning))
 }

@@ -2,25 +2,23 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::{self, IsTerminal, Write},
+    io::{self, IsTerminal},
     time::{Duration, UNIX_EPOCH},
 };
 
 use futures::future::join_all;
 use raft_kv_client::{Admin, ClientBuilder, Error};
 use raft_kv_proto::{
-    FeatureLevel,
     rows::{MAIL_MARK, rows_of},
     slot_of,
-    v1::{CallLogLine, CallLogRequest, PluginLogLine, ReadShardRequest, ShardContent},
+    v1::{CallLogLine, CallLogRequest, PluginLogLine, ReadShardRequest},
 };
 use raft_kv_text::{escape, escape_bytes};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{Session, write_json};
 use crate::{
-    Failure,
+    Printer, Remote, Result,
     args::{Logs, Output, Rows},
     json::with_bytes,
 };
@@ -81,24 +79,9 @@ impl Sources {
         let mut request = CallLogRequest::default();
         (request.after, request.only_failures) = (after, logs.failures);
         request.key = logs.object.clone().unwrap_or_default().into();
-        match admin.call_log(request).await {
-            Ok(answer) => {
-                let lines = answer.lines.into_iter();
-                let lines = lines.filter_map(|mut call| Some((call.line.take()?, call)));
-                Ok((admin, answer.node_id, lines.collect()))
-            }
-            // An older node lacks the service, and refuses it in one of these ways.
-            Err(Error::Unsupported { .. } | Error::PermissionDenied { .. }) => {
-                let answer = admin.plugin_logs(after).await?;
-                if logs.failures || logs.object.is_some() {
-                    let message = "--object and --failures require a newer node".to_owned();
-                    return Err(Error::Unsupported { message });
-                }
-                let lines = answer.lines.into_iter().map(|line| (line, CallLogLine::default()));
-                Ok((admin, answer.node_id, lines.collect()))
-            }
-            Err(error) => Err(error),
-        }
+        let answer = admin.call_log(request).await?;
+        let lines = answer.lines.into_iter().filter_map(|mut call| Some((call.line.take()?, call)));
+        Ok((admin, answer.node_id, lines.collect()))
     }
 }
 
@@ -126,164 +109,143 @@ fn is_refusal(error: &Error) -> bool {
     )
 }
 
-impl<W: Write> Session<'_, W> {
-    /// `builder` has no endpoints. Only `endpoints` are queried unless `direct` is set.
-    pub(super) async fn plugin_logs(
-        mut self,
-        logs: Logs,
-        builder: ClientBuilder,
-        (endpoints, direct): (&str, bool),
-    ) -> Result<(), Failure> {
-        let timeout = self.timeout.unwrap_or(NODE_TIMEOUT);
-        let builder = builder.request_timeout(timeout).connect_timeout(timeout);
-        let mut sources = Sources { builder, connected: BTreeMap::new(), after: BTreeMap::new() };
-        let admin = self.admin().await?;
-        let given = endpoints.split(',').map(str::trim).filter(|one| !one.is_empty());
-        let mut addresses: Vec<String> = given.map(str::to_owned).collect();
-        let scheme = if endpoints.contains("https://") { "https://" } else { "" };
-        let (mut copies, mut silent, mut tail) =
-            (Copies::default(), BTreeSet::new(), Some(logs.tail));
-        // Scripts read the lines without their calls.
-        let names_calls = logs.failures || logs.object.is_some() || io::stdout().is_terminal();
-        for round in 0_u64.. {
-            let nodes = async { tokio::time::timeout(timeout, admin.cluster()).await.ok()?.ok() };
-            if let Some(cluster) =
-                if direct && round.is_multiple_of(10) { nodes.await } else { None }
-            {
-                addresses =
-                    cluster.nodes.iter().map(|node| format!("{scheme}{}", node.address)).collect();
-            }
-            let answers =
-                join_all(addresses.iter().map(|address| sources.read(address, &logs))).await;
-            let has_any = answers.iter().any(Result::is_ok);
-            let mut lines = Vec::new();
-            for (address, answer) in addresses.iter().zip(answers) {
-                match answer {
-                    Ok((admin, node, new)) => {
-                        silent.remove(address);
-                        sources.connected.insert(address.clone(), admin);
-                        sources
-                            .after
-                            .extend(new.last().map(|last| (address.clone(), last.0.sequence)));
-                        lines.extend(new.into_iter().filter(|line| copies.is_new(&node, &line.0)));
-                    }
-                    Err(error) if !has_any && (round == 0 || is_refusal(&error)) => {
-                        return Err(error.into());
-                    }
-                    Err(error) if silent.insert(address.clone()) => {
-                        self.warn(&format!("no lines from {address}: {error}"));
-                    }
-                    Err(_) => {}
-                }
-            }
-            lines.sort_by_key(|(line, _)| (line.unix_ms, line.index, line.position));
-            if round == 0 && lines.is_empty() && self.keyspace.is_none() {
-                self.warn("no lines in your default keyspace; --keyspace NAME chooses another");
-            }
-            let skipped = tail.take().map_or(0, |tail| lines.len().saturating_sub(tail));
-            lines[skipped..].iter().try_for_each(|line| self.print_line(line, names_calls))?;
-            self.out.flush()?;
-            if !logs.follow {
-                break;
-            }
-            sleep(POLL_INTERVAL).await;
+/// Asks every node; with `--no-direct`, only the endpoints.
+pub async fn plugin_logs(remote: &Remote, printer: &mut Printer, logs: Logs) -> Result {
+    let (endpoints, direct) = (&remote.endpoints, !remote.no_direct);
+    let timeout = remote.timeout.unwrap_or(NODE_TIMEOUT);
+    let builder = remote.options.clone().request_timeout(timeout).connect_timeout(timeout);
+    let mut sources = Sources { builder, connected: BTreeMap::new(), after: BTreeMap::new() };
+    let admin = remote.admin().await?;
+    let given = endpoints.split(',').map(str::trim).filter(|one| !one.is_empty());
+    let mut addresses: Vec<String> = given.map(str::to_owned).collect();
+    let scheme = if endpoints.contains("https://") { "https://" } else { "" };
+    let (mut copies, mut silent, mut tail) = (Copies::default(), BTreeSet::new(), Some(logs.tail));
+    // Scripts read the lines without their calls.
+    let names_calls = logs.failures || logs.object.is_some() || io::stdout().is_terminal();
+    for round in 0_u64.. {
+        let nodes = async { tokio::time::timeout(timeout, admin.cluster()).await.ok()?.ok() };
+        if let Some(cluster) = if direct && round.is_multiple_of(10) { nodes.await } else { None } {
+            addresses =
+                cluster.nodes.iter().map(|node| format!("{scheme}{}", node.address)).collect();
         }
-        Ok(())
+        let answers = join_all(addresses.iter().map(|address| sources.read(address, &logs))).await;
+        let has_any = answers.iter().any(Result::is_ok);
+        let mut lines = Vec::new();
+        for (address, answer) in addresses.iter().zip(answers) {
+            match answer {
+                Ok((admin, node, new)) => {
+                    silent.remove(address);
+                    sources.connected.insert(address.clone(), admin);
+                    sources.after.extend(new.last().map(|last| (address.clone(), last.0.sequence)));
+                    lines.extend(new.into_iter().filter(|line| copies.is_new(&node, &line.0)));
+                }
+                Err(error) if !has_any && (round == 0 || is_refusal(&error)) => {
+                    return Err(error.into());
+                }
+                Err(error) if silent.insert(address.clone()) => {
+                    printer.warn(&format!("no lines from {address}: {error}"));
+                }
+                Err(_) => {}
+            }
+        }
+        lines.sort_by_key(|(line, _)| (line.unix_ms, line.index, line.position));
+        if round == 0 && lines.is_empty() && remote.keyspace.is_none() {
+            printer.warn("no lines in your default keyspace; --keyspace NAME chooses another");
+        }
+        let skipped = tail.take().map_or(0, |tail| lines.len().saturating_sub(tail));
+        lines[skipped..].iter().try_for_each(|line| print_line(printer, line, names_calls))?;
+        printer.out.flush()?;
+        if !logs.follow {
+            break;
+        }
+        sleep(POLL_INTERVAL).await;
     }
+    Ok(())
+}
 
-    fn print_line(&mut self, (line, call): &Line, names_call: bool) -> Result<(), Failure> {
-        let PluginLogLine { level, plugin, slot, text, .. } = line;
-        // The formatter ends with the year 9999.
-        let time = UNIX_EPOCH + Duration::from_millis(line.unix_ms.min(253_402_300_799_999));
-        let time = humantime::format_rfc3339_millis(time).to_string();
-        match self.output {
-            Output::Text => {
-                write!(self.out, "{time} {level:<5} {plugin}: ")?;
-                if names_call && !(call.method.is_empty() && call.sender.is_empty()) {
-                    write!(self.out, "[{}] ", label_of(call))?;
-                }
-                writeln!(self.out, "{}", escape(text))?;
+fn print_line(printer: &mut Printer, (line, call): &Line, names_call: bool) -> Result {
+    let PluginLogLine { level, plugin, slot, text, .. } = line;
+    // The formatter ends with the year 9999.
+    let time = UNIX_EPOCH + Duration::from_millis(line.unix_ms.min(253_402_300_799_999));
+    let time = humantime::format_rfc3339_millis(time).to_string();
+    match printer.output {
+        Output::Text => {
+            write!(printer.out, "{time} {level:<5} {plugin}: ")?;
+            if names_call && !(call.method.is_empty() && call.sender.is_empty()) {
+                write!(printer.out, "[{}] ", label_of(call))?;
             }
-            Output::Json => {
-                let mut line = json!({ "time": time, "level": level, "plugin": plugin, "slot": slot, "text": text });
-                line["failure"] = json!(call.failure);
-                let parts = [
-                    ("key", &call.key[..]),
-                    ("method", call.method.as_bytes()),
-                    ("run", call.run.as_bytes()),
-                    ("sender", &call.sender[..]),
-                    ("sender_keyspace", call.sender_keyspace.as_bytes()),
-                    ("sender_run", call.sender_run.as_bytes()),
-                ];
-                for (name, part) in parts.into_iter().filter(|(_, part)| !part.is_empty()) {
-                    line = with_bytes(line, name, part);
-                }
-                write_json(self.out, &line)?;
-            }
+            writeln!(printer.out, "{}", escape(text))?;
         }
-        Ok(())
-    }
-
-    /// Prints the stored rows, shard by shard, each from one snapshot.
-    pub(super) async fn plugin_rows(self, rows: Rows) -> Result<(), Failure> {
-        let client = self.builder.clone().connect().await?;
-        let slots = client.current_keyspace().await?.slots;
-        let only = rows.slot.or(rows.slot_of.map(|key| slot_of(key.as_bytes(), slots)));
-        let mut left: BTreeSet<u32> =
-            only.map_or_else(|| (0..slots).collect(), |slot| [slot].into());
-        // A shard that sends messages gives its rows only together with theirs.
-        let content = ShardContent::Position.into();
-        let look = ReadShardRequest { slot: only.unwrap_or(0), content, ..Default::default() };
-        let (position, mut stream) = client.admin().read_shard(look).await?;
-        while stream.next().await?.is_some() {}
-        let has_mail =
-            FeatureLevel::from_wire(position.feature_level) >= FeatureLevel::APPLICATIONS;
-        let mark = if has_mail { MAIL_MARK } else { 0 };
-        let mut room = rows.limit.unwrap_or(u64::MAX);
-        while let Some(&slot) = left.first().filter(|_| room > 0) {
-            let mut skipped = vec![0; slots.div_ceil(8) as usize];
-            for other in (0..slots).filter(|other| !left.contains(other)) {
-                skipped[other as usize / 8] |= 1 << (other % 8);
+        Output::Json => {
+            let mut line = json!({ "time": time, "level": level, "plugin": plugin, "slot": slot, "text": text });
+            line["failure"] = json!(call.failure);
+            let parts = [
+                ("key", &call.key[..]),
+                ("method", call.method.as_bytes()),
+                ("run", call.run.as_bytes()),
+                ("sender", &call.sender[..]),
+                ("sender_keyspace", call.sender_keyspace.as_bytes()),
+                ("sender_run", call.sender_run.as_bytes()),
+            ];
+            for (name, part) in parts.into_iter().filter(|(_, part)| !part.is_empty()) {
+                line = with_bytes(line, name, part);
             }
-            let request = ReadShardRequest {
-                slot: slot | mark,
-                skipped_slots: skipped.into(),
-                ..Default::default()
-            };
-            let (position, mut stream) = client.admin().read_shard(request).await?;
-            while room > 0
-                && let Some(block) = stream.next().await?
+            printer.json(&line)?;
+        }
+    }
+    Ok(())
+}
+
+/// Prints the stored rows, shard by shard, each from one snapshot.
+pub async fn plugin_rows(remote: &Remote, printer: &mut Printer, rows: Rows) -> Result {
+    let client = remote.connect().await?;
+    let slots = client.current_keyspace().await?.slots;
+    let only = rows.slot.or(rows.slot_of.map(|key| slot_of(key.as_bytes(), slots)));
+    let mut left: BTreeSet<u32> = only.map_or_else(|| (0..slots).collect(), |slot| [slot].into());
+    let mut room = rows.limit.unwrap_or(u64::MAX);
+    while let Some(&slot) = left.first().filter(|_| room > 0) {
+        let mut skipped = vec![0; slots.div_ceil(8) as usize];
+        for other in (0..slots).filter(|other| !left.contains(other)) {
+            skipped[other as usize / 8] |= 1 << (other % 8);
+        }
+        let request = ReadShardRequest {
+            // A shard that sends messages gives its rows only together with theirs.
+            slot: slot | MAIL_MARK,
+            skipped_slots: skipped.into(),
+            ..Default::default()
+        };
+        let (position, mut stream) = client.admin().read_shard(request).await?;
+        while room > 0
+            && let Some(block) = stream.next().await?
+        {
+            if block.slot & MAIL_MARK != 0 {
+                continue;
+            }
+            let malformed = || Error::BadResponse { message: "with malformed rows".to_owned() };
+            for (key, value) in
+                rows_of(&block.rows).ok_or_else(malformed)?.into_iter().take(room as usize)
             {
-                if block.slot & MAIL_MARK != 0 {
-                    continue;
-                }
-                let malformed = || Error::BadResponse { message: "with malformed rows".to_owned() };
-                for (key, value) in
-                    rows_of(&block.rows).ok_or_else(malformed)?.into_iter().take(room as usize)
-                {
-                    room -= 1;
-                    let slot = block.slot;
-                    match self.output {
-                        Output::Text => writeln!(
-                            self.out,
-                            "{slot}\t{}\t{}",
-                            escape_bytes(key),
-                            escape_bytes(value)
-                        )?,
-                        Output::Json => {
-                            let row = with_bytes(json!({ "slot": slot }), "key", key);
-                            write_json(self.out, &with_bytes(row, "value", value))?;
-                        }
+                room -= 1;
+                let slot = block.slot;
+                match printer.output {
+                    Output::Text => writeln!(
+                        printer.out,
+                        "{slot}\t{}\t{}",
+                        escape_bytes(key),
+                        escape_bytes(value)
+                    )?,
+                    Output::Json => {
+                        let row = with_bytes(json!({ "slot": slot }), "key", key);
+                        printer.json(&with_bytes(row, "value", value))?;
                     }
                 }
             }
-            let is_read = |one: &u32| {
-                position.slots.iter().any(|range| (range.start..range.end).contains(one))
-            };
-            left.retain(|one| *one != slot && !is_read(one));
         }
-        Ok(())
+        let is_read =
+            |one: &u32| position.slots.iter().any(|range| (range.start..range.end).contains(one));
+        left.retain(|one| *one != slot && !is_read(one));
     }
+    Ok(())
 }
 
 #[cfg(test)]

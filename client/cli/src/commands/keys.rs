@@ -1,6 +1,6 @@
 //! Commands that export and import keys.
 
-use std::{io::Write, os::unix::ffi::OsStringExt};
+use std::os::unix::ffi::OsStringExt;
 
 use raft_kv_backup::{self as backup, Cause, ImportFormat, Imported, Stopped};
 use serde_json::json;
@@ -9,115 +9,113 @@ use tokio::{
     io::{AsyncRead, AsyncReadExt},
 };
 
-use super::{
-    Session,
-    etcd::{HEAD_BYTES, refuse_near_miss, refuse_text},
+use super::etcd::{
+    HEAD_BYTES, abort_import, import_server, import_snapshot, refuse_near_miss, refuse_text,
 };
 use crate::{
-    Failure,
+    Failure, Printer, Remote, Result,
     args::{Export, Import},
     etcd,
 };
 
 const STDIN: &str = "stdin";
 
-impl<W: Write> Session<'_, W> {
-    pub(super) async fn export(self, export: Export) -> Result<(), Failure> {
-        let (client, options) = (self.builder.clone().connect().await?, self.bulk(&export.rate));
-        let prefix = export.prefix.unwrap_or_default().into_vec();
-        let mut export = backup::Export::new(&client, prefix.into(), &options);
-        while let Some(lines) = export.next_lines().await? {
-            let lines = String::from_utf8_lossy(&lines);
-            self.out.write_all(raft_kv_text::escape_json(&lines).as_bytes())?;
-        }
-        Ok(())
+pub async fn export(remote: &Remote, printer: &mut Printer, export: Export) -> Result {
+    let (client, options) = (remote.connect().await?, remote.transfer(&export.rate));
+    let prefix = export.prefix.unwrap_or_default().into_vec();
+    let mut export = backup::Export::new(&client, prefix.into(), &options);
+    while let Some(lines) = export.next_lines().await? {
+        let lines = String::from_utf8_lossy(&lines);
+        printer.out.write_all(raft_kv_text::escape_json(&lines).as_bytes())?;
     }
+    Ok(())
+}
 
-    pub(super) async fn import(self, asked: Import) -> Result<(), Failure> {
-        let path = asked.file.as_ref().filter(|path| path.as_os_str() != "-");
-        let name = path.map_or(STDIN.into(), |path| path.to_string_lossy());
-        let scheme = name.split_once("://").map(|(scheme, _)| scheme.to_lowercase());
-        if asked.abort {
-            return self.abort_import().await;
-        } else if matches!(scheme.as_deref(), Some("http" | "https")) {
-            return self.import_server(&name, &asked).await;
-        } else if let Some(path) = path {
-            refuse_near_miss(path)?;
-        }
-        let unreadable = |error| Failure::BadUsage(format!("cannot read {name}: {error}"));
-        let mut input: Box<dyn AsyncRead + Unpin> = match path {
-            None => Box::new(tokio::io::stdin()),
-            Some(path) => Box::new(File::open(path).await.map_err(unreadable)?),
-        };
-        let mut head = Vec::new();
-        // The next read reports an error.
-        drop((&mut input).take(HEAD_BYTES).read_to_end(&mut head).await);
-        let input = head.as_slice().chain(input);
-        if !raft_kv_etcd_file::is_database(&head) {
-            return self.import_keys(input, &name, &asked).await;
-        }
-        let file = match path.filter(|path| path.is_file()) {
-            Some(path) => std::fs::File::open(path).map_err(unreadable)?,
-            None => etcd::spool(input).await?,
-        };
-        self.import_snapshot(file, &name, &asked).await
+pub async fn import(remote: &Remote, printer: &mut Printer, asked: Import) -> Result {
+    let path = asked.file.as_ref().filter(|path| path.as_os_str() != "-");
+    let name = path.map_or(STDIN.into(), |path| path.to_string_lossy());
+    let scheme = name.split_once("://").map(|(scheme, _)| scheme.to_lowercase());
+    if asked.abort {
+        return abort_import(remote, printer).await;
+    } else if matches!(scheme.as_deref(), Some("http" | "https")) {
+        return import_server(remote, printer, &name, &asked).await;
+    } else if let Some(path) = path {
+        refuse_near_miss(path)?;
     }
+    let unreadable = |error| Failure::BadUsage(format!("cannot read {name}: {error}"));
+    let mut input: Box<dyn AsyncRead + Unpin> = match path {
+        None => Box::new(tokio::io::stdin()),
+        Some(path) => Box::new(File::open(path).await.map_err(unreadable)?),
+    };
+    let mut head = Vec::new();
+    // The next read reports an error.
+    drop((&mut input).take(HEAD_BYTES).read_to_end(&mut head).await);
+    let input = head.as_slice().chain(input);
+    if !raft_kv_etcd_file::is_database(&head) {
+        return import_keys(remote, printer, input, &name, &asked).await;
+    }
+    let file = match path.filter(|path| path.is_file()) {
+        Some(path) => std::fs::File::open(path).map_err(unreadable)?,
+        None => etcd::spool(input).await?,
+    };
+    import_snapshot(remote, printer, file, &name, &asked).await
+}
 
-    async fn import_keys(
-        self,
-        input: impl AsyncRead + Unpin,
-        name: &str,
-        asked: &Import,
-    ) -> Result<(), Failure> {
-        let mut import = backup::Import::new();
-        if let Some(format) = asked.format {
-            import = import.format(format.into());
-        }
-        if let Some(ttl) = asked.lease_ttl {
-            import = import.lease_ttl(ttl);
-        }
-        let failure = |stopped: Box<Stopped>| {
-            let is_at_fault = name != STDIN && matches!(stopped.cause, Cause::Input(_));
-            Failure::Import { stopped, file: is_at_fault.then(|| name.to_owned()) }
-        };
-        let imported = if asked.dry_run {
-            self.progress.say("checking the input".to_owned());
-            import.check(input).await.map_err(failure)?
-        } else {
-            let client = self.builder.clone().connect().await?;
-            let outcome = import.run(&client, input, &self.bulk(&asked.rate)).await;
-            let has_no_keys = match &outcome {
-                Ok(imported) => imported.keys == 0,
-                Err(stopped) => stopped.keys == 0 && matches!(stopped.cause, Cause::Input(_)),
-            };
-            if has_no_keys && asked.format.is_none() {
-                refuse_text(&client, name).await?;
-            }
-            outcome.map_err(failure)?
-        };
-        let mut ambiguities = Vec::new();
-        for found in &imported.ambiguities {
-            self.warn(&found.to_string());
-            ambiguities.push(json!({
-                "kind": found.kind,
-                "place": found.place.to_string(),
-                "count": found.count,
-                "message": found.message,
-            }));
-        }
-        let object = json!({
-            "keys": imported.keys.to_string(),
-            "dry_run": asked.dry_run,
-            "format": imported.format.to_string(),
-            "leased_keys": imported.leased_keys.to_string(),
-            "flagged_keys": imported.flagged_keys.to_string(),
-            "partial_export": imported.is_partial,
-            "skipped_lines": imported.skipped_lines,
-            "ignored_columns": imported.ignored_columns,
-            "ambiguities": ambiguities,
-        });
-        self.print(&summary(&imported, asked), [object])
+async fn import_keys(
+    remote: &Remote,
+    printer: &mut Printer,
+    input: impl AsyncRead + Unpin,
+    name: &str,
+    asked: &Import,
+) -> Result {
+    let mut import = backup::Import::new();
+    if let Some(format) = asked.format {
+        import = import.format(format.into());
     }
+    if let Some(ttl) = asked.lease_ttl {
+        import = import.lease_ttl(ttl);
+    }
+    let failure = |stopped: Box<Stopped>| {
+        let is_at_fault = name != STDIN && matches!(stopped.cause, Cause::Input(_));
+        Failure::Import { stopped, file: is_at_fault.then(|| name.to_owned()) }
+    };
+    let imported = if asked.dry_run {
+        printer.progress.say("checking the input".to_owned());
+        import.check(input).await.map_err(failure)?
+    } else {
+        let client = remote.connect().await?;
+        let outcome = import.run(&client, input, &remote.transfer(&asked.rate)).await;
+        let has_no_keys = match &outcome {
+            Ok(imported) => imported.keys == 0,
+            Err(stopped) => stopped.keys == 0 && matches!(stopped.cause, Cause::Input(_)),
+        };
+        if has_no_keys && asked.format.is_none() {
+            refuse_text(&client, name).await?;
+        }
+        outcome.map_err(failure)?
+    };
+    let mut ambiguities = Vec::new();
+    for found in &imported.ambiguities {
+        printer.warn(&found.to_string());
+        ambiguities.push(json!({
+            "kind": found.kind,
+            "place": found.place.to_string(),
+            "count": found.count,
+            "message": found.message,
+        }));
+    }
+    let object = json!({
+        "keys": imported.keys.to_string(),
+        "dry_run": asked.dry_run,
+        "format": imported.format.to_string(),
+        "leased_keys": imported.leased_keys.to_string(),
+        "flagged_keys": imported.flagged_keys.to_string(),
+        "partial_export": imported.is_partial,
+        "skipped_lines": imported.skipped_lines,
+        "ignored_columns": imported.ignored_columns,
+        "ambiguities": ambiguities,
+    });
+    printer.print(&summary(&imported, asked), [object])
 }
 
 /// The number of keys, and a line for each kind of content that is not stored.

@@ -1,35 +1,26 @@
 //! `log-level`: levels belong to a node, so each endpoint is asked by itself.
 
-use std::{io::Write, time::Duration};
+use std::time::Duration;
 
 use raft_kv_client::{ClientBuilder, Error, LogLevelResponse, duration};
 use serde_json::{Value, json};
 
-use super::{Session, write_json};
 use crate::{
-    Failure,
+    Printer, Remote, Result,
     args::{LogLevel, Output},
 };
 
-impl<W: Write> Session<'_, W> {
-    /// `builder` has no endpoints yet. A node that fails does not keep the others from being asked;
-    /// the first failure is the command's.
-    pub(super) async fn log_level(
-        self,
-        command: LogLevel,
-        builder: ClientBuilder,
-        endpoints: &str,
-    ) -> Result<(), Failure> {
-        let mut failure = None;
-        for endpoint in endpoints.trim_end_matches(',').split(',') {
-            match (ask(builder.clone().endpoints(endpoint), &command).await, self.output) {
-                (Ok(levels), Output::Text) => writeln!(self.out, "{}", as_text(&levels))?,
-                (Ok(levels), Output::Json) => write_json(self.out, &as_json(&levels))?,
-                (Err(error), _) => failure = failure.or(Some(error)),
-            }
+/// A node that fails does not keep the others from being asked; the first failure is the command's.
+pub async fn log_level(remote: &Remote, printer: &mut Printer, command: LogLevel) -> Result {
+    let mut failure = None;
+    for endpoint in remote.endpoints.trim_end_matches(',').split(',') {
+        match (ask(remote.options.clone().endpoints(endpoint), &command).await, printer.output) {
+            (Ok(levels), Output::Text) => writeln!(printer.out, "{}", as_text(&levels))?,
+            (Ok(levels), Output::Json) => printer.json(&as_json(&levels))?,
+            (Err(error), _) => failure = failure.or(Some(error)),
         }
-        failure.map_or(Ok(()), |error| Err(error.into()))
     }
+    failure.map_or(Ok(()), |error| Err(error.into()))
 }
 
 async fn ask(node: ClientBuilder, command: &LogLevel) -> Result<LogLevelResponse, Error> {

@@ -1,7 +1,7 @@
 //! `plugin activate` and `plugin rollback`: their dry runs, and the question about breaking changes.
 
 use std::{
-    io::{self, IsTerminal, Write},
+    io::{self, IsTerminal},
     time::Duration,
 };
 
@@ -9,9 +9,9 @@ use raft_kv_client::{
     Activation, ActivationPreview, Admin, Change, Error, PluginInfo, RaftKVClient, Rollback,
 };
 
-use super::Session;
+use super::{cluster::print_end_after, config::config_bytes, plugin::warn_of_little_fuel};
 use crate::{
-    Failure,
+    Failure, Printer, Remote, Result,
     args::{Activate, Checks, Output, RollBack},
     json, text,
 };
@@ -26,139 +26,135 @@ enum Switch {
     Back(Rollback),
 }
 
-impl<W: Write> Session<'_, W> {
-    pub(super) async fn activate(mut self, activate: Activate) -> Result<(), Failure> {
-        self.warn_of_little_fuel(activate.fuel.unwrap_or_default());
-        let mut activation = Activation::new(activate.name, activate.version)
-            .shards(activate.shards)
-            .force(activate.force);
-        activation = activate.fuel.into_iter().fold(activation, Activation::fuel);
-        activation = activate.memory_bytes.into_iter().fold(activation, Activation::memory_bytes);
-        activation.config = self.config(activate.config)?;
-        if let Some(shard) = activate.canary {
-            activation = activation.canary(shard, activate.canary_time);
-            self.timeout = self.timeout.or(Some(activate.canary_time + WAIT_AFTER_CANARY));
-        }
-        self.switch(Switch::Forward(activation), activate.checks).await
+pub async fn activate(remote: &Remote, printer: &mut Printer, activate: Activate) -> Result {
+    warn_of_little_fuel(printer, activate.fuel.unwrap_or_default());
+    let mut activation = Activation::new(activate.name, activate.version)
+        .shards(activate.shards)
+        .force(activate.force);
+    activation = activate.fuel.into_iter().fold(activation, Activation::fuel);
+    activation = activate.memory_bytes.into_iter().fold(activation, Activation::memory_bytes);
+    activation.config = config_bytes(printer, activate.config)?;
+    let mut remote = remote.clone();
+    if let Some(shard) = activate.canary {
+        activation = activation.canary(shard, activate.canary_time);
+        remote.timeout = remote.timeout.or(Some(activate.canary_time + WAIT_AFTER_CANARY));
     }
+    switch(&remote, printer, Switch::Forward(activation), activate.checks).await
+}
 
-    pub(super) async fn roll_back(self, rollback: RollBack) -> Result<(), Failure> {
-        let RollBack { name, shards, checks, force } = rollback;
-        self.switch(Switch::Back(Rollback::new(name).shards(shards).force(force)), checks).await
+pub async fn roll_back(remote: &Remote, printer: &mut Printer, rollback: RollBack) -> Result {
+    let RollBack { name, shards, checks, force } = rollback;
+    switch(remote, printer, Switch::Back(Rollback::new(name).shards(shards).force(force)), checks)
+        .await
+}
+
+async fn switch(remote: &Remote, printer: &mut Printer, switch: Switch, checks: Checks) -> Result {
+    let client = remote.connect().await?;
+    let mut in_default = None;
+    match &switch {
+        Switch::Forward(to) if is_byte_level_upgrade(&client, to).await => {
+            printer.warn(NOT_COMPARED)
+        }
+        Switch::Back(from) if remote.keyspace.is_none() && from.shards.is_empty() => {
+            in_default = Some(from.name.clone())
+        }
+        _ => {}
     }
-
-    async fn switch(self, switch: Switch, checks: Checks) -> Result<(), Failure> {
-        let client = self.builder.clone().connect().await?;
-        let mut in_default = None;
-        match &switch {
-            Switch::Forward(to) if is_byte_level_upgrade(&client, to).await => {
-                self.warn(NOT_COMPARED)
-            }
-            Switch::Back(from) if self.keyspace.is_none() && from.shards.is_empty() => {
-                in_default = Some(from.name.clone())
-            }
-            _ => {}
-        }
-        let mut ended = self.carry_out(&client, switch, checks).await;
-        if let (Err(Failure::Client(Error::Conflict { message })), Some(name)) =
-            (&mut ended, in_default)
-            && running(&client).await.is_ok_and(|all| all.iter().all(|one| one.name != name))
-        {
-            message.push_str(": add --keyspace NAME for another keyspace");
-        }
-        ended
+    let mut ended = carry_out(remote, printer, &client, switch, checks).await;
+    if let (Err(Failure::Client(Error::Conflict { message })), Some(name)) =
+        (&mut ended, in_default)
+        && running(&client).await.is_ok_and(|all| all.iter().all(|one| one.name != name))
+    {
+        message.push_str(": add --keyspace NAME for another keyspace");
     }
+    ended
+}
 
-    async fn carry_out(
-        self,
-        client: &RaftKVClient,
-        switch: Switch,
-        checks: Checks,
-    ) -> Result<(), Failure> {
-        let admin = self.admin_of(client);
-        if checks.dry_run {
-            let preview = self.preview(&admin, &switch).await?;
-            return self.print_preview(&preview, checks.refuse_breaks);
-        }
-        // A shell makes a typed command the leader of a process group, but not one in a script.
-        let is_typed = rustix::process::getpgrp() == rustix::process::getpid();
-        let can_ask = is_typed
-            && self.output == Output::Text
-            && io::stdin().is_terminal()
-            && io::stderr().is_terminal();
-        let refuse = checks.refuse_breaks;
-        let mut accepted = Vec::new();
-        if can_ask && !checks.allow_breaking && !refuse {
-            accepted = self.ask_about_breaks(&admin, &switch).await?;
-        }
-        let change = match switch {
-            Switch::Forward(activation) => Change::ActivatePlugin(activation.refuse_breaks(refuse)),
-            Switch::Back(rollback) => Change::RollBack(rollback.refuse_breaks(refuse)),
-        };
-        let ended = admin.change(change).await;
-        self.ended_after(ended, &accepted)
+async fn carry_out(
+    remote: &Remote,
+    printer: &mut Printer,
+    client: &RaftKVClient,
+    switch: Switch,
+    checks: Checks,
+) -> Result {
+    let admin = remote.admin_of(client);
+    if checks.dry_run {
+        let preview = preview(printer, &admin, &switch).await?;
+        return print_preview(printer, &preview, checks.refuse_breaks);
     }
-
-    /// Asks if a dry run finds breaking changes, or cannot rule them out. A no is an error, and a yes
-    /// gives them.
-    async fn ask_about_breaks(
-        &self,
-        admin: &Admin,
-        switch: &Switch,
-    ) -> Result<Vec<String>, Failure> {
-        let preview = match self.preview(admin, switch).await {
-            Err(error @ Error::Unsupported { .. }) => {
-                self.warn(&format!("breaking changes were not checked: {error}"));
-                return Ok(Vec::new());
-            }
-            preview => preview?,
-        };
-        // The operation reports a refusal.
-        if is_refused(&preview) || is_harmless(&preview) {
-            return Ok(Vec::new());
-        }
-        let question = format!("{}Switch anyway? [y/N] ", text::plugin::breaks(&preview.breaks));
-        self.progress.confirm(&question).then_some(preview.breaks).ok_or(Failure::WouldBreak)
+    // A shell makes a typed command the leader of a process group, but not one in a script.
+    let is_typed = rustix::process::getpgrp() == rustix::process::getpid();
+    let can_ask = is_typed
+        && printer.output == Output::Text
+        && io::stdin().is_terminal()
+        && io::stderr().is_terminal();
+    let refuse = checks.refuse_breaks;
+    let mut accepted = Vec::new();
+    if can_ask && !checks.allow_breaking && !refuse {
+        accepted = ask_about_breaks(printer, &admin, &switch).await?;
     }
+    let change = match switch {
+        Switch::Forward(activation) => Change::ActivatePlugin(activation.refuse_breaks(refuse)),
+        Switch::Back(rollback) => Change::RollBack(rollback.refuse_breaks(refuse)),
+    };
+    let ended = admin.change(change).await;
+    print_end_after(printer, ended, &accepted)
+}
 
-    async fn preview(&self, admin: &Admin, switch: &Switch) -> Result<ActivationPreview, Error> {
-        self.progress.say("testing the switch on each shard".to_owned());
-        let preview = match switch {
-            Switch::Forward(activation) => admin.preview_activation(activation.clone()).await?,
-            Switch::Back(rollback) => admin.preview_rollback(rollback.clone()).await?,
-        };
-        if !preview.is_complete() && !is_refused(&preview) {
-            self.warn(
-                "the dry run may have left rows unchecked: it needs a longer --timeout, or a node \
-                 runs an older release",
-            );
-        }
-        preview.warnings().for_each(|warning| self.warn(warning));
-        Ok(preview)
+/// Asks if a dry run finds breaking changes, or cannot rule them out. A no is an error, and a yes
+/// gives them.
+async fn ask_about_breaks(
+    printer: &Printer,
+    admin: &Admin,
+    switch: &Switch,
+) -> Result<Vec<String>> {
+    let preview = preview(printer, admin, switch).await?;
+    // The operation reports a refusal.
+    if is_refused(&preview) || is_harmless(&preview) {
+        return Ok(Vec::new());
     }
+    let question = format!("{}Switch anyway? [y/N] ", text::plugin::breaks(&preview.breaks));
+    printer.progress.confirm(&question).then_some(preview.breaks).ok_or(Failure::WouldBreak)
+}
 
-    fn print_preview(
-        self,
-        preview: &ActivationPreview,
-        refuse_breaks: bool,
-    ) -> Result<(), Failure> {
-        let ActivationPreview { trials, samples, breaks, checks, .. } = preview;
-        let text = text::plugin::trials(trials, checks)
-            + &text::plugin::samples(samples)
-            + &text::plugin::breaks(breaks);
-        let object = |(trial, check)| {
-            let mut object = json::plugin::trial(trial, check, samples);
-            if preview.warnings().next().is_some() {
-                object["warnings"] = preview.warnings().collect();
-            }
-            object
-        };
-        self.print(&text, trials.iter().zip(checks).map(object))?;
-        match trials.iter().find(|trial| !trial.refusal.is_empty()) {
-            Some(trial) => Err(Failure::WouldBeRefused(trial.shard.clone(), trial.refusal.clone())),
-            None if refuse_breaks && !is_harmless(preview) => Err(Failure::WouldBreak),
-            None => Ok(()),
+async fn preview(
+    printer: &Printer,
+    admin: &Admin,
+    switch: &Switch,
+) -> Result<ActivationPreview, Error> {
+    printer.progress.say("testing the switch on each shard".to_owned());
+    let preview = match switch {
+        Switch::Forward(activation) => admin.preview_activation(activation.clone()).await?,
+        Switch::Back(rollback) => admin.preview_rollback(rollback.clone()).await?,
+    };
+    if !preview.is_complete() && !is_refused(&preview) {
+        printer.warn("the dry run may have left rows unchecked: it needs a longer --timeout");
+    }
+    preview.warnings().for_each(|warning| printer.warn(warning));
+    Ok(preview)
+}
+
+fn print_preview(
+    printer: &mut Printer,
+    preview: &ActivationPreview,
+    refuse_breaks: bool,
+) -> Result {
+    let ActivationPreview { trials, samples, breaks, checks, .. } = preview;
+    let text = text::plugin::trials(trials, checks)
+        + &text::plugin::samples(samples)
+        + &text::plugin::breaks(breaks);
+    let object = |(trial, check)| {
+        let mut object = json::plugin::trial(trial, check, samples);
+        if preview.warnings().next().is_some() {
+            object["warnings"] = preview.warnings().collect();
         }
+        object
+    };
+    printer.print(&text, trials.iter().zip(checks).map(object))?;
+    match trials.iter().find(|trial| !trial.refusal.is_empty()) {
+        Some(trial) => Err(Failure::WouldBeRefused(trial.shard.clone(), trial.refusal.clone())),
+        None if refuse_breaks && !is_harmless(preview) => Err(Failure::WouldBreak),
+        None => Ok(()),
     }
 }
 

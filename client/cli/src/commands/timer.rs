@@ -1,72 +1,57 @@
 //! Lists, retries and drops failing timers.
 
-use std::{
-    io::Write,
-    time::{Duration, UNIX_EPOCH},
-};
-
 use raft_kv_client::{FailingTimer, FailingTimersRequest};
 use raft_kv_text::escape_bytes;
 use serde_json::{Value, json};
 
-use super::{Session, write_json};
+use super::backup::utc;
 use crate::{
-    Failure,
+    Printer, Remote, Result,
     args::{Output, TimerCommand},
     json::with_bytes,
     text::table,
 };
 
-/// The last second of the year 9999.
-const LATEST_SHOWN_MS: u64 = 253_402_300_799_000;
-
-impl<W: Write> Session<'_, W> {
-    pub(super) async fn timer(self, command: TimerCommand) -> Result<(), Failure> {
-        let client = self.builder.clone().connect().await?;
-        let (selection, all, result) = match &command {
-            TimerCommand::List(selection) => (selection, true, ""),
-            TimerCommand::Retry(change) => (&change.selection, change.all, " made due"),
-            TimerCommand::Drop(change) => (&change.selection, change.all, " dropped"),
+pub async fn timer(remote: &Remote, printer: &mut Printer, command: TimerCommand) -> Result {
+    let client = remote.connect().await?;
+    let (selection, all, result) = match &command {
+        TimerCommand::List(selection) => (selection, true, ""),
+        TimerCommand::Retry(change) => (&change.selection, change.all, " made due"),
+        TimerCommand::Drop(change) => (&change.selection, change.all, " dropped"),
+    };
+    let (mut request, mut count) = (FailingTimersRequest::default(), 0);
+    request.key = selection.key.clone().unwrap_or_default().into();
+    request.object_type = selection.object_type.clone().unwrap_or_default();
+    request.name = selection.name.clone().unwrap_or_default();
+    (request.parked, request.all) = (selection.parked, all);
+    loop {
+        let page = match command {
+            TimerCommand::List(_) => client.failing_timers(request.clone()).await?,
+            TimerCommand::Retry(_) => client.retry_timers(request.clone()).await?,
+            TimerCommand::Drop(_) => client.drop_timers(request.clone()).await?,
         };
-        let (mut request, mut count) = (FailingTimersRequest::default(), 0);
-        request.key = selection.key.clone().unwrap_or_default().into();
-        request.object_type = selection.object_type.clone().unwrap_or_default();
-        request.name = selection.name.clone().unwrap_or_default();
-        (request.parked, request.all) = (selection.parked, all);
-        loop {
-            let page = match command {
-                TimerCommand::List(_) => client.failing_timers(request.clone()).await?,
-                TimerCommand::Retry(_) => client.retry_timers(request.clone()).await?,
-                TimerCommand::Drop(_) => client.drop_timers(request.clone()).await?,
-            };
-            if self.output == Output::Json {
-                page.timers.iter().try_for_each(|timer| write_json(self.out, &as_json(timer)))?;
-            } else if matches!(command, TimerCommand::List(_)) && !page.timers.is_empty() {
-                let header = ["KEY", "NAME", "STATE", "FAILURES", "NEXT ATTEMPT", "ERROR"];
-                let mut rows = vec![header.map(String::from)];
-                rows.extend(page.timers.iter().map(as_row));
-                self.out.write_all(table(&rows).as_bytes())?;
-            }
-            count += page.timers.len();
-            if page.cursor.is_empty() {
-                break;
-            }
-            request.cursor = page.cursor;
+        if printer.output == Output::Json {
+            page.timers.iter().try_for_each(|timer| printer.json(&as_json(timer)))?;
+        } else if matches!(command, TimerCommand::List(_)) && !page.timers.is_empty() {
+            let header = ["KEY", "NAME", "STATE", "FAILURES", "NEXT ATTEMPT", "ERROR"];
+            let mut rows = vec![header.map(String::from)];
+            rows.extend(page.timers.iter().map(as_row));
+            printer.out.write_all(table(&rows).as_bytes())?;
         }
-        if self.output == Output::Text {
-            let plural = if count == 1 { "" } else { "s" };
-            writeln!(self.out, "{count} failing timer{plural}{result}")?;
+        count += page.timers.len();
+        if page.cursor.is_empty() {
+            break;
         }
-        if count == 0 && !all {
-            self.warn("nothing matches: `timer list` shows the keys and names of failing timers");
-        }
-        Ok(())
+        request.cursor = page.cursor;
     }
-}
-
-pub(super) fn time_of(unix_ms: u64) -> String {
-    let time = UNIX_EPOCH + Duration::from_millis(unix_ms.min(LATEST_SHOWN_MS));
-    humantime::format_rfc3339_seconds(time).to_string()
+    if printer.output == Output::Text {
+        let plural = if count == 1 { "" } else { "s" };
+        writeln!(printer.out, "{count} failing timer{plural}{result}")?;
+    }
+    if count == 0 && !all {
+        printer.warn("nothing matches: `timer list` shows the keys and names of failing timers");
+    }
+    Ok(())
 }
 
 fn as_row(timer: &FailingTimer) -> [String; 6] {
@@ -83,7 +68,7 @@ fn as_row(timer: &FailingTimer) -> [String; 6] {
         timer.name.clone(),
         state.to_owned(),
         timer.attempts.to_string(),
-        time_of(timer.next_attempt_unix_ms),
+        utc(timer.next_attempt_unix_ms),
         timer.error.clone(),
     ]
 }

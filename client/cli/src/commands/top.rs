@@ -11,9 +11,8 @@ use raft_kv_proto::Token;
 use raft_kv_tls::Connector;
 use tokio::time::{sleep, timeout};
 
-use super::{Session, write_json};
 use crate::{
-    Failure,
+    Printer, Remote, Result,
     args::{Output, Top},
     json,
     text::{self, Layout},
@@ -28,52 +27,51 @@ const CURSOR_HOME: &str = "\x1b[H";
 const CLEAR_LINE: &str = "\x1b[2K";
 const CLEAR_BELOW: &str = "\x1b[J";
 
-impl<W: Write> Session<'_, W> {
-    pub(super) async fn top(
-        self,
-        top: Top,
-        endpoints: &str,
-        direct: bool,
-        token: Token,
-        tls: Option<ClientTls>,
-    ) -> Result<(), Failure> {
-        let admin = self.admin().await?;
-        let mut cluster = admin.cluster().await?;
-        // The client has already refused invalid endpoints.
-        let endpoints =
-            endpoints.split(',').filter_map(|endpoint| endpoint.parse::<Endpoint>().ok()).collect();
-        let timeout = self.timeout.unwrap_or(NODE_TIMEOUT);
-        let connector = Connector::new(tls.as_ref().map(ClientTls::for_http1), timeout);
-        let scraper = Scraper { endpoints, direct, timeout, token, connector };
-        let is_live =
-            self.output == Output::Text && Term::stdout().is_term() && !console::is_dumb();
-        let frames = top.frames.unwrap_or(if is_live { u64::MAX } else { 1 });
-        let limit = top.limit.unwrap_or(usize::MAX);
+pub async fn top(
+    remote: &Remote,
+    printer: &mut Printer,
+    top: Top,
+    token: Token,
+    tls: Option<ClientTls>,
+) -> Result {
+    let admin = remote.admin().await?;
+    let mut cluster = admin.cluster().await?;
+    // The client has already refused invalid endpoints.
+    let endpoints = remote
+        .endpoints
+        .split(',')
+        .filter_map(|endpoint| endpoint.parse::<Endpoint>().ok())
+        .collect();
+    let timeout = remote.timeout.unwrap_or(NODE_TIMEOUT);
+    let connector = Connector::new(tls.as_ref().map(ClientTls::for_http1), timeout);
+    let scraper = Scraper { endpoints, direct: !remote.no_direct, timeout, token, connector };
+    let is_live = printer.output == Output::Text && Term::stdout().is_term() && !console::is_dumb();
+    let frames = top.frames.unwrap_or(if is_live { u64::MAX } else { 1 });
+    let limit = top.limit.unwrap_or(usize::MAX);
 
-        let mut before = scraper.round(&cluster).await;
-        if is_live {
-            self.out.write_all(CLEAR_SCREEN.as_bytes())?;
-            draw(self.out, &Frame::between(&cluster, &Round::default(), &before), limit)?;
-        }
-        for number in 0..frames {
-            sleep(top.interval).await;
-            let warning = refresh(&admin, &mut cluster, scraper.timeout).await;
-            let after = scraper.round(&cluster).await;
-            let mut frame = Frame::between(&cluster, &before, &after);
-            frame.warnings.extend(warning);
-            match self.output {
-                Output::Json => write_json(self.out, &json::top::frame(&frame, limit))?,
-                Output::Text if is_live => draw(self.out, &frame, limit)?,
-                Output::Text => {
-                    let gap = if number == 0 { "" } else { "\n" };
-                    write!(self.out, "{gap}{}", text::top::frame(&frame, limit, Layout::Piped))?;
-                }
-            }
-            self.out.flush()?;
-            before = after;
-        }
-        Ok(())
+    let mut before = scraper.round(&cluster).await;
+    if is_live {
+        printer.out.write_all(CLEAR_SCREEN.as_bytes())?;
+        draw(&mut printer.out, &Frame::between(&cluster, &Round::default(), &before), limit)?;
     }
+    for number in 0..frames {
+        sleep(top.interval).await;
+        let warning = refresh(&admin, &mut cluster, scraper.timeout).await;
+        let after = scraper.round(&cluster).await;
+        let mut frame = Frame::between(&cluster, &before, &after);
+        frame.warnings.extend(warning);
+        match printer.output {
+            Output::Json => printer.json(&json::top::frame(&frame, limit))?,
+            Output::Text if is_live => draw(&mut printer.out, &frame, limit)?,
+            Output::Text => {
+                let gap = if number == 0 { "" } else { "\n" };
+                write!(printer.out, "{gap}{}", text::top::frame(&frame, limit, Layout::Piped))?;
+            }
+        }
+        printer.out.flush()?;
+        before = after;
+    }
+    Ok(())
 }
 
 /// Updates nodes and shards. On failure it keeps the old ones and returns a warning, because `top`
@@ -92,7 +90,7 @@ async fn refresh(admin: &Admin, cluster: &mut ClusterState, limit: Duration) -> 
 
 /// Overwrites the screen with as much of the frame as fits. It changes no terminal mode, so Ctrl-C
 /// leaves nothing to restore.
-fn draw(out: &mut impl Write, frame: &Frame<'_>, limit: usize) -> io::Result<()> {
+fn draw(out: &mut dyn Write, frame: &Frame<'_>, limit: usize) -> io::Result<()> {
     let (height, width) = Term::stdout().size();
     // The last line is left to the cursor, so that the screen does not scroll.
     let height = usize::from(height).saturating_sub(1);

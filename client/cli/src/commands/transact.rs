@@ -1,7 +1,5 @@
 //! Transactions, from lines of text.
 
-use std::io::Write;
-
 use raft_kv_client::{Call, Error, Objects, TransactionError};
 use raft_kv_interface::Interface;
 use raft_kv_text::{escape_bytes, escape_json};
@@ -9,11 +7,10 @@ use serde::de::IgnoredAny;
 use serde_json::{Deserializer, json};
 
 use super::{
-    Session,
     atomic::{bytes, or_stdin},
     object::interface_of,
 };
-use crate::{Failure, args::Output, json};
+use crate::{Failure, Printer, Remote, Result, args::Output, json};
 
 /// The most characters of a line that an error quotes.
 const QUOTED_CHARS: usize = 60;
@@ -43,49 +40,42 @@ enum Arguments<'a> {
     Pairs(Vec<(&'a str, String)>),
 }
 
-impl<W: Write> Session<'_, W> {
-    pub(super) async fn transact(self, texts: Vec<String>) -> Result<(), Failure> {
-        let (texts, mut lines) = (or_stdin(texts)?, Vec::new());
-        for (number, text) in (1..).zip(&texts) {
-            let invalid = |why| format!("line {number}, {:?}: {why}", beginning(text));
-            lines.extend(parse(text).map_err(invalid).map_err(Failure::BadUsage)?);
-        }
-        let client = self.builder.connect().await?;
-        let (objects, mut interface, mut calls) = (client.objects(), None, Vec::new());
-        for line in &lines {
-            let call = line.action.call(&objects, &mut interface).await?;
-            calls.push(match &line.expect {
-                Some(Expect::Prefix(prefix)) => call.expecting(prefix),
-                Some(Expect::Exact(answer)) => call.expecting_exactly(answer),
-                None => call,
-            });
-        }
-        let results = client.transact(calls).await.map_err(|failed| failure(failed, &lines))?;
-        // A method's JSON is passed on as text, so that no number is rounded.
-        let results = lines.iter().zip(results).map(|(line, result)| match line.action {
-            Action::Method { .. } => escape_json(&String::from_utf8_lossy(&result)).to_string(),
-            Action::Bytes(_) if self.output == Output::Text => escape_bytes(&result),
-            Action::Bytes(_) => {
-                escape_json(&json::with_bytes(json!({}), "response", &result).to_string())
-                    .to_string()
-            }
-        });
-        let results = Vec::from_iter(results);
-        match self.output {
-            Output::Text => writeln!(self.out, "{}", results.join("\n"))?,
-            Output::Json => writeln!(self.out, "{{\"results\":[{}]}}", results.join(","))?,
-        }
-        Ok(())
+pub async fn transact(remote: &Remote, printer: &mut Printer, texts: Vec<String>) -> Result {
+    let (texts, mut lines) = (or_stdin(texts)?, Vec::new());
+    for (number, text) in (1..).zip(&texts) {
+        let invalid = |why| format!("line {number}, {:?}: {why}", beginning(text));
+        lines.extend(parse(text).map_err(invalid).map_err(Failure::BadUsage)?);
     }
+    let client = remote.connect().await?;
+    let (objects, mut interface, mut calls) = (client.objects(), None, Vec::new());
+    for line in &lines {
+        let call = line.action.call(&objects, &mut interface).await?;
+        calls.push(match &line.expect {
+            Some(Expect::Prefix(prefix)) => call.expecting(prefix),
+            Some(Expect::Exact(answer)) => call.expecting_exactly(answer),
+            None => call,
+        });
+    }
+    let results = client.transact(calls).await.map_err(|failed| failure(failed, &lines))?;
+    // A method's JSON is passed on as text, so that no number is rounded.
+    let results = lines.iter().zip(results).map(|(line, result)| match line.action {
+        Action::Method { .. } => escape_json(&String::from_utf8_lossy(&result)).to_string(),
+        Action::Bytes(_) if printer.output == Output::Text => escape_bytes(&result),
+        Action::Bytes(_) => {
+            escape_json(&json::with_bytes(json!({}), "response", &result).to_string()).to_string()
+        }
+    });
+    let results = Vec::from_iter(results);
+    match printer.output {
+        Output::Text => writeln!(printer.out, "{}", results.join("\n"))?,
+        Output::Json => writeln!(printer.out, "{{\"results\":[{}]}}", results.join(","))?,
+    }
+    Ok(())
 }
 
 impl Action<'_> {
     /// The first method fetches the interface.
-    async fn call(
-        &self,
-        objects: &Objects,
-        known: &mut Option<Interface>,
-    ) -> Result<Call, Failure> {
+    async fn call(&self, objects: &Objects, known: &mut Option<Interface>) -> Result<Call> {
         let (key, name, arguments) = match self {
             Self::Bytes(call) => return Ok(Call::clone(call)),
             Self::Method { key, name, arguments } => (key, name, arguments),

@@ -6,31 +6,30 @@ mod replicated;
 mod rights;
 mod shown;
 
-use std::io::Write;
-
-use super::{Session, note};
+pub(super) use self::auth::{auth, warn_of_unconfirmed, whoami};
+use self::replicated::replicated_user;
+pub(super) use self::replicated::restored_users;
+use super::note;
 use crate::{
-    Failure,
+    Failure, Printer, Remote, Result,
     args::{AddUser, UserCommand, Users},
 };
 
-impl<W: Write> Session<'_, W> {
-    pub(super) async fn user(self, users: Users) -> Result<(), Failure> {
-        let hints = match &users.command {
-            UserCommand::Add(AddUser { rights, .. }) | UserCommand::Grant(rights) => {
-                rights::hints(rights)
-            }
-            _ => Vec::new(),
-        };
-        match users.file().map(ToOwned::to_owned) {
-            Some(path) => file::run(&path, users.command, self.output, self.out)?,
-            None => self.replicated_user(users.command).await?,
+pub async fn user(remote: &Remote, printer: &mut Printer, users: Users) -> Result {
+    let hints = match &users.command {
+        UserCommand::Add(AddUser { rights, .. }) | UserCommand::Grant(rights) => {
+            rights::hints(rights)
         }
-        for hint in hints {
-            note(&hint);
-        }
-        Ok(())
+        _ => Vec::new(),
+    };
+    match users.file().map(ToOwned::to_owned) {
+        Some(path) => file::run(&path, users.command, printer)?,
+        None => replicated_user(remote, printer, users.command).await?,
     }
+    for hint in hints {
+        note(&hint);
+    }
+    Ok(())
 }
 
 fn usage(message: impl ToString) -> Failure {

@@ -1,6 +1,6 @@
 //! Lists, shows, awaits, cancels and retries workflow runs.
 
-use std::{convert::Infallible, io::Write, time::Duration};
+use std::{convert::Infallible, time::Duration};
 
 use futures::future::join_all;
 use raft_kv_client::{KeyspaceBacklog, ListRunsRequest, Objects, RaftKVClient, WorkflowRun};
@@ -8,9 +8,12 @@ use raft_kv_text::{escape, escape_json};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{Session, object::suggest_keyspace, timer::time_of};
+use super::{
+    backup::utc,
+    object::{print_json, suggest_keyspace},
+};
 use crate::{
-    Failure,
+    Failure, Printer, Remote, Result,
     args::{Output, Run, WorkflowCommand},
     text::{outbox::held_runs, table},
 };
@@ -22,174 +25,169 @@ const KEYSPACES_SHOWN: usize = 10;
 /// How often a wait looks whether its run is held.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-impl<W: Write> Session<'_, W> {
-    pub(super) async fn workflow(self, command: WorkflowCommand) -> Result<(), Failure> {
-        let client = self.builder.clone().connect().await?;
-        self.on_runs(&client, command).await.map_err(|failure| {
-            if let Failure::Client(error) = &failure
-                && let Some(refusal) = error.object_error().filter(|it| it.name == "unknown_run")
-            {
-                return Failure::NoSuchRun(refusal.message.to_owned());
-            }
-            suggest_keyspace(failure)
-        })
-    }
-
-    async fn on_runs(self, client: &RaftKVClient, command: WorkflowCommand) -> Result<(), Failure> {
-        let objects = &client.objects();
-        let owner = |run: &Run| {
-            run.object_type.as_ref().map_or_else(|| objects.clone(), |name| objects.of_type(name))
-        };
-        match command {
-            WorkflowCommand::List { prefix, object_type, status, limit } => {
-                let mut request = ListRunsRequest::default();
-                request.object_type = object_type.unwrap_or_default();
-                (request.prefix, request.status) = (prefix, status.unwrap_or_default());
-                self.list_runs(objects, request, limit.unwrap_or(u64::MAX)).await
-            }
-            WorkflowCommand::Show { run, from } => {
-                let run = match from {
-                    Some(from) => owner(&run).run_from(&run.key, &run.name, from).await?,
-                    None => owner(&run).run(&run.key, &run.name).await?,
-                };
-                warnings(&run).iter().for_each(|warning| self.warn(warning));
-                self.print_json(&run.json)
-            }
-            WorkflowCommand::Wait { run, within } => {
-                self.await_run(&owner(&run), &run, within.unwrap_or(Duration::MAX)).await
-            }
-            WorkflowCommand::Cancel { run, force } => {
-                self.cancel_run(&owner(&run), &run, force).await
-            }
-            WorkflowCommand::Retry { key: Some(key), name: Some(name), object_type, .. } => {
-                let run = Run { key, name, object_type };
-                let retried = owner(&run).retry_run(&run.key, &run.name).await?;
-                let text = match retried {
-                    true => "retried: `workflow show` tells whether it goes on\n",
-                    false => "not retried: the run has ended\n",
-                };
-                self.print(text, [json!({ "key": run.key, "name": run.name, "retried": retried })])
-            }
-            WorkflowCommand::Retry { prefix, object_type, .. } => {
-                let objects =
-                    object_type.map_or_else(|| objects.clone(), |name| objects.of_type(&name));
-                let retried = objects.retry_held_runs(&prefix.unwrap_or_default()).await?;
-                self.print(
-                    &format!("{} retried\n", held_runs(retried)),
-                    [json!({ "retried": retried })],
-                )
-            }
+pub async fn workflow(remote: &Remote, printer: &mut Printer, command: WorkflowCommand) -> Result {
+    let client = remote.connect().await?;
+    on_runs(printer, &client, command).await.map_err(|failure| {
+        if let Failure::Client(error) = &failure
+            && let Some(refusal) = error.object_error().filter(|it| it.name == "unknown_run")
+        {
+            return Failure::NoSuchRun(refusal.message.to_owned());
         }
-    }
+        suggest_keyspace(failure)
+    })
+}
 
-    async fn await_run(self, objects: &Objects, id: &Run, wait: Duration) -> Result<(), Failure> {
-        let run = tokio::select! {
-            run = objects.await_run(&id.key, &id.name, wait) => run?,
-            never = self.report_holds(objects, id), if self.output == Output::Text => match never {},
-        };
-        self.print_json(&run.json)?;
-        match &*run.status {
-            "done" => Ok(()),
-            "running" => Err(cause_of_hold(&run).map_or(Failure::RunGoesOn, Failure::RunHeld)),
-            _ => Err(Failure::RunNotDone(run.status)),
-        }
-    }
-
-    /// Warns of each new cause. The wait itself reports a run that cannot be read.
-    async fn report_holds(&self, objects: &Objects, id: &Run) -> Infallible {
-        let mut reported = None;
-        loop {
-            if let Ok(run) = objects.run(&id.key, &id.name).await {
-                let cause = cause_of_hold(&run);
-                if let Some(cause) = cause.as_ref().filter(|_| cause != reported) {
-                    self.warn(&held_warning(cause));
-                }
-                reported = cause;
-            }
-            sleep(LOOK_EVERY).await;
-        }
-    }
-
-    async fn cancel_run(self, objects: &Objects, id: &Run, force: bool) -> Result<(), Failure> {
-        objects.cancel_run(&id.key, &id.name, force).await?;
-        let mut object = json!({ "key": id.key, "name": id.name });
-        // A user who may cancel a run may lack the role to read it.
-        let Ok(run) = objects.run(&id.key, &id.name).await else {
-            return self.print(
-                "the cancellation is accepted; the run's status cannot be read\n",
-                [object],
-            );
-        };
-        object["status"] = json!(run.status);
-        let text = match (&*run.status, cause_of_hold(&run)) {
-            ("cancelled", _) => "cancelled".to_owned(),
-            ("running", None) => "cancelling: `workflow wait` awaits its end".to_owned(),
-            ("running", Some(cause)) => {
-                format!("cancelling, but held until it is fixed or cancelled with --force: {cause}")
-            }
-            (status, _) => format!("the run has ended as {status}"),
-        };
-        self.print(&format!("{}\n", escape(&text)), [object])
-    }
-
-    /// The part of `status` on held runs. A cause may quote data, so it is read with the user's own roles.
-    pub(super) async fn held_runs(&self, backlogs: &[KeyspaceBacklog]) -> String {
-        let held = Vec::from_iter(backlogs.iter().filter(|backlog| backlog.held_runs > 0));
-        if held.is_empty() || self.output == Output::Json {
-            return String::new();
-        }
-        let client = self.builder.clone().connect().await.ok();
-        let line = async |backlog: &&KeyspaceBacklog| {
-            let (keyspace, count) = (&backlog.keyspace, held_runs(backlog.held_runs));
+async fn on_runs(printer: &mut Printer, client: &RaftKVClient, command: WorkflowCommand) -> Result {
+    let objects = &client.objects();
+    let owner = |run: &Run| {
+        run.object_type.as_ref().map_or_else(|| objects.clone(), |name| objects.of_type(name))
+    };
+    match command {
+        WorkflowCommand::List { prefix, object_type, status, limit } => {
             let mut request = ListRunsRequest::default();
-            request.status = "held".to_owned();
-            let page = match &client {
-                Some(client) => client.keyspace(keyspace).objects().runs(request).await.ok(),
-                None => None,
-            };
-            let cause = page.and_then(|page| cause_of_hold(page.runs.first()?));
-            let cause = cause.map(|cause| format!("  {}\n", escape(&cause))).unwrap_or_default();
-            format!("{keyspace} has {count}: see `workflow list --status held`\n{cause}")
-        };
-        let mut text =
-            format!("\n{}", join_all(held.iter().take(KEYSPACES_SHOWN).map(line)).await.concat());
-        if let more @ 1.. = held.len().saturating_sub(KEYSPACES_SHOWN) {
-            text +=
-                &format!("and {more} more: --output json shows the held runs of all keyspaces\n");
+            request.object_type = object_type.unwrap_or_default();
+            (request.prefix, request.status) = (prefix, status.unwrap_or_default());
+            list_runs(printer, objects, request, limit.unwrap_or(u64::MAX)).await
         }
-        text
+        WorkflowCommand::Show { run, from } => {
+            let run = match from {
+                Some(from) => owner(&run).run_from(&run.key, &run.name, from).await?,
+                None => owner(&run).run(&run.key, &run.name).await?,
+            };
+            warnings(&run).iter().for_each(|warning| printer.warn(warning));
+            print_json(printer, &run.json)
+        }
+        WorkflowCommand::Wait { run, within } => {
+            await_run(printer, &owner(&run), &run, within.unwrap_or(Duration::MAX)).await
+        }
+        WorkflowCommand::Cancel { run, force } => {
+            cancel_run(printer, &owner(&run), &run, force).await
+        }
+        WorkflowCommand::Retry { key: Some(key), name: Some(name), object_type, .. } => {
+            let run = Run { key, name, object_type };
+            let retried = owner(&run).retry_run(&run.key, &run.name).await?;
+            let text = match retried {
+                true => "retried: `workflow show` tells whether it goes on\n",
+                false => "not retried: the run has ended\n",
+            };
+            printer.print(text, [json!({ "key": run.key, "name": run.name, "retried": retried })])
+        }
+        WorkflowCommand::Retry { prefix, object_type, .. } => {
+            let objects =
+                object_type.map_or_else(|| objects.clone(), |name| objects.of_type(&name));
+            let retried = objects.retry_held_runs(&prefix.unwrap_or_default()).await?;
+            printer.print(
+                &format!("{} retried\n", held_runs(retried)),
+                [json!({ "retried": retried })],
+            )
+        }
     }
+}
 
-    async fn list_runs(
-        self,
-        objects: &Objects,
-        mut request: ListRunsRequest,
-        mut left: u64,
-    ) -> Result<(), Failure> {
-        let header = ["TYPE", "KEY", "NAME", "WORKFLOW", "STATUS", "STARTED", "ERROR"];
-        let mut rows = vec![header.map(String::from)];
-        while left > 0 {
-            request.limit = left.min(PAGE_RUNS as u64) as u32;
-            let page = objects.runs(request.clone()).await?;
-            left = if page.cursor.is_empty() {
-                0
-            } else {
-                left.saturating_sub(page.runs.len() as u64)
-            };
-            request.cursor = page.cursor;
-            for run in page.runs {
-                match self.output {
-                    Output::Text => rows.push(as_row(run)),
-                    Output::Json => writeln!(self.out, "{}", escape_json(&run.json))?,
-                }
+async fn await_run(printer: &mut Printer, objects: &Objects, id: &Run, wait: Duration) -> Result {
+    let run = tokio::select! {
+        run = objects.await_run(&id.key, &id.name, wait) => run?,
+        never = report_holds(printer, objects, id), if printer.output == Output::Text => match never {},
+    };
+    print_json(printer, &run.json)?;
+    match &*run.status {
+        "done" => Ok(()),
+        "running" => Err(cause_of_hold(&run).map_or(Failure::RunGoesOn, Failure::RunHeld)),
+        _ => Err(Failure::RunNotDone(run.status)),
+    }
+}
+
+/// Warns of each new cause. The wait itself reports a run that cannot be read.
+async fn report_holds(printer: &Printer, objects: &Objects, id: &Run) -> Infallible {
+    let mut reported = None;
+    loop {
+        if let Ok(run) = objects.run(&id.key, &id.name).await {
+            let cause = cause_of_hold(&run);
+            if let Some(cause) = cause.as_ref().filter(|_| cause != reported) {
+                printer.warn(&held_warning(cause));
             }
-            if self.output == Output::Text && (left == 0 || rows.len() > PAGE_RUNS) {
-                self.out.write_all(table(&rows).as_bytes())?;
-                rows.truncate(1);
+            reported = cause;
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+async fn cancel_run(printer: &mut Printer, objects: &Objects, id: &Run, force: bool) -> Result {
+    objects.cancel_run(&id.key, &id.name, force).await?;
+    let mut object = json!({ "key": id.key, "name": id.name });
+    // A user who may cancel a run may lack the role to read it.
+    let Ok(run) = objects.run(&id.key, &id.name).await else {
+        return printer
+            .print("the cancellation is accepted; the run's status cannot be read\n", [object]);
+    };
+    object["status"] = json!(run.status);
+    let text = match (&*run.status, cause_of_hold(&run)) {
+        ("cancelled", _) => "cancelled".to_owned(),
+        ("running", None) => "cancelling: `workflow wait` awaits its end".to_owned(),
+        ("running", Some(cause)) => {
+            format!("cancelling, but held until it is fixed or cancelled with --force: {cause}")
+        }
+        (status, _) => format!("the run has ended as {status}"),
+    };
+    printer.print(&format!("{}\n", escape(&text)), [object])
+}
+
+/// The part of `status` on held runs. A cause may quote data, so it is read with the user's own roles.
+pub async fn describe_held_runs(
+    remote: &Remote,
+    printer: &Printer,
+    backlogs: &[KeyspaceBacklog],
+) -> String {
+    let held = Vec::from_iter(backlogs.iter().filter(|backlog| backlog.held_runs > 0));
+    if held.is_empty() || printer.output == Output::Json {
+        return String::new();
+    }
+    let client = remote.connect().await.ok();
+    let line = async |backlog: &&KeyspaceBacklog| {
+        let (keyspace, count) = (&backlog.keyspace, held_runs(backlog.held_runs));
+        let mut request = ListRunsRequest::default();
+        request.status = "held".to_owned();
+        let page = match &client {
+            Some(client) => client.keyspace(keyspace).objects().runs(request).await.ok(),
+            None => None,
+        };
+        let cause = page.and_then(|page| cause_of_hold(page.runs.first()?));
+        let cause = cause.map(|cause| format!("  {}\n", escape(&cause))).unwrap_or_default();
+        format!("{keyspace} has {count}: see `workflow list --status held`\n{cause}")
+    };
+    let mut text =
+        format!("\n{}", join_all(held.iter().take(KEYSPACES_SHOWN).map(line)).await.concat());
+    if let more @ 1.. = held.len().saturating_sub(KEYSPACES_SHOWN) {
+        text += &format!("and {more} more: --output json shows the held runs of all keyspaces\n");
+    }
+    text
+}
+
+async fn list_runs(
+    printer: &mut Printer,
+    objects: &Objects,
+    mut request: ListRunsRequest,
+    mut left: u64,
+) -> Result {
+    let header = ["TYPE", "KEY", "NAME", "WORKFLOW", "STATUS", "STARTED", "ERROR"];
+    let mut rows = vec![header.map(String::from)];
+    while left > 0 {
+        request.limit = left.min(PAGE_RUNS as u64) as u32;
+        let page = objects.runs(request.clone()).await?;
+        left = if page.cursor.is_empty() { 0 } else { left.saturating_sub(page.runs.len() as u64) };
+        request.cursor = page.cursor;
+        for run in page.runs {
+            match printer.output {
+                Output::Text => rows.push(as_row(run)),
+                Output::Json => writeln!(printer.out, "{}", escape_json(&run.json))?,
             }
         }
-        Ok(())
+        if printer.output == Output::Text && (left == 0 || rows.len() > PAGE_RUNS) {
+            printer.out.write_all(table(&rows).as_bytes())?;
+            rows.truncate(1);
+        }
     }
+    Ok(())
 }
 
 fn cause_of_hold(run: &WorkflowRun) -> Option<String> {
@@ -234,7 +232,7 @@ fn as_row(run: WorkflowRun) -> [String; 7] {
         (false, true) if run.status == "running" => "cancelling".to_owned(),
         (false, _) => run.status,
     };
-    let started = all["started_ms"].as_u64().map(time_of).unwrap_or_default();
+    let started = all["started_ms"].as_u64().map(utc).unwrap_or_default();
     let error = all["error"]["message"].as_str().unwrap_or_default().to_owned();
     [run.object_type, run.key, run.name, run.workflow, status, started, error]
 }

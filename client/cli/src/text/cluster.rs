@@ -31,7 +31,7 @@ pub fn overview(cluster: &ClusterState, faults: &[ClusterFault], now: Duration) 
     let ClusterState { cluster_id, version, slots: count, .. } = cluster;
     let balancer = on_or_off(cluster.balancer);
     let (extent, of_default) = if keyspace::are_shown(&cluster.shards) {
-        let names = cluster.shards.iter().map(keyspace::of).chain([DEFAULT_KEYSPACE]);
+        let names = cluster.shards.iter().map(|shard| &*shard.keyspace).chain([DEFAULT_KEYSPACE]);
         (format!("{} keyspaces", names.collect::<BTreeSet<_>>().len()), " of default")
     } else {
         (format!("{count} slots"), "")
@@ -141,7 +141,7 @@ pub fn shards(shards: &[ClusterShard]) -> String {
     rows.extend(shards.iter().map(|shard| {
         [
             shard.shard_id.clone(),
-            keyspace::of(shard).to_owned(),
+            shard.keyspace.clone(),
             or_dash(slots(&shard.slots)),
             or_dash(shard.leader.clone().unwrap_or_default()),
             or_dash(replicas(shard)),

@@ -87,14 +87,9 @@ fn state(keyspace: &ClusterKeyspace) -> String {
     format!("{state}{}", if keyspace.full { ", full" } else { "" })
 }
 
-/// The name of a shard's keyspace. A release without keyspaces gives none.
-pub fn of(shard: &ClusterShard) -> &str {
-    if shard.keyspace.is_empty() { DEFAULT_KEYSPACE } else { &shard.keyspace }
-}
-
 /// Whether output about these shards names keyspaces: it does unless all are in `default`.
 pub(super) fn are_shown(shards: &[ClusterShard]) -> bool {
-    shards.iter().any(|shard| of(shard) != DEFAULT_KEYSPACE)
+    shards.iter().any(|shard| shard.keyspace != DEFAULT_KEYSPACE)
 }
 
 /// The rows of a table about shards, without the second column unless keyspaces [`are_shown`].

@@ -107,7 +107,7 @@ pub fn status(plugins: &[PluginDetails], shards: &[ClusterShard], now: Duration)
 fn keyspaces(plugin: &PluginView, shards: &[ClusterShard]) -> String {
     let active: BTreeSet<&String> = plugin.active.iter().map(|active| &active.shard).collect();
     let running = shards.iter().filter(|shard| active.contains(&shard.shard_id));
-    let names: BTreeSet<&str> = running.map(keyspace::of).collect();
+    let names: BTreeSet<&str> = running.map(|shard| &*shard.keyspace).collect();
     Vec::from_iter(names).join(", ")
 }
 

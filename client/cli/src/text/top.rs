@@ -68,7 +68,7 @@ fn shards(frame: &Frame<'_>, limit: usize) -> Vec<Vec<String>> {
     rows.extend(frame.shards.iter().take(limit).map(|(shard, load)| {
         let [operations, errors, _, _] = figures(frame.total.is_some().then_some(load));
         let leader = or_dash(shard.leader.clone().unwrap_or_default());
-        let (name, keyspace) = (shard.shard_id.clone(), keyspace::of(shard).to_owned());
+        let (name, keyspace) = (shard.shard_id.clone(), shard.keyspace.clone());
         [name, keyspace, leader, shard_size(shard), operations, errors, shard_state(shard)]
     }));
     keyspace::optional_column(rows, &frame.cluster.shards)

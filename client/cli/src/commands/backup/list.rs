@@ -1,7 +1,6 @@
 //! `backup list`, and the choice of `restore --before`.
 
 use std::{
-    io::Write,
     path::Path,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -10,64 +9,62 @@ use raft_kv_backup::{self as backup, Listed, Options, State};
 use raft_kv_client::duration;
 use serde_json::{Value, json};
 
-use super::{Session, listed, utc};
-use crate::{Failure, text};
+use super::{listed, utc};
+use crate::{Failure, Printer, Result, text};
 
 /// A backup from further in the future had a wrong clock, and must not silence the alarm.
 const CLOCK_SKEW_MS: u64 = 5 * 60_000;
 
-impl<W: Write> Session<'_, W> {
-    pub(super) async fn list_backups(
-        self,
-        dir: &Path,
-        max_age: Option<Duration>,
-        options: &Options,
-    ) -> Result<(), Failure> {
-        let all = backup::list(dir, options).await?;
-        self.warn_of_unusable(&all);
-        let header = ["BACKUP", "TAKEN", "STATE", "SIZE", "ENCRYPTED", "ONE MOMENT", "KEYSPACES"];
-        let mut rows = vec![header.map(str::to_owned)];
-        rows.extend(all.iter().map(row));
-        let printed = self.print(&text::table(&rows), all.iter().map(object));
-        max_age.map_or(Ok(()), |limit| check_age(&all, dir, limit)).and(printed)
-    }
+pub async fn list_backups(
+    printer: &mut Printer,
+    dir: &Path,
+    max_age: Option<Duration>,
+    options: &Options,
+) -> Result {
+    let all = backup::list(dir, options).await?;
+    warn_of_unusable(printer, &all);
+    let header = ["BACKUP", "TAKEN", "STATE", "SIZE", "ENCRYPTED", "ONE MOMENT", "KEYSPACES"];
+    let mut rows = vec![header.map(str::to_owned)];
+    rows.extend(all.iter().map(row));
+    let printed = printer.print(&text::table(&rows), all.iter().map(object));
+    max_age.map_or(Ok(()), |limit| check_age(&all, dir, limit)).and(printed)
+}
 
-    pub(super) async fn newest_before(
-        &self,
-        time: SystemTime,
-        dir: &Path,
-        options: &Options,
-    ) -> Result<Listed, Failure> {
-        let (mut all, time) = (backup::list(dir, options).await?, unix_ms(time));
-        self.warn_of_unusable(&all);
-        all.retain(|one| one.state == State::Complete && one.until_unix_ms <= time);
-        let Some(newest) = all.pop() else {
-            return Err(Failure::NoSuchBackup(format!(
-                "{} has no complete backup from before {}: see `raft-kv-client backup list`",
-                dir.display(),
-                utc(time)
-            )));
-        };
-        if let Some(other) = all.iter().rfind(|other| !other.has_source_of(&newest)) {
-            return Err(Failure::BadUsage(format!(
-                "{} and the older {} are of different clusters or keyspaces: name one, without --before",
-                newest.path.display(),
-                other.path.display()
-            )));
-        }
-        Ok(newest)
+pub async fn newest_before(
+    printer: &Printer,
+    time: SystemTime,
+    dir: &Path,
+    options: &Options,
+) -> Result<Listed> {
+    let (mut all, time) = (backup::list(dir, options).await?, unix_ms(time));
+    warn_of_unusable(printer, &all);
+    all.retain(|one| one.state == State::Complete && one.until_unix_ms <= time);
+    let Some(newest) = all.pop() else {
+        return Err(Failure::NoSuchBackup(format!(
+            "{} has no complete backup from before {}: see `raft-kv-client backup list`",
+            dir.display(),
+            utc(time)
+        )));
+    };
+    if let Some(other) = all.iter().rfind(|other| !other.has_source_of(&newest)) {
+        return Err(Failure::BadUsage(format!(
+            "{} and the older {} are of different clusters or keyspaces: name one, without --before",
+            newest.path.display(),
+            other.path.display()
+        )));
     }
+    Ok(newest)
+}
 
-    fn warn_of_unusable(&self, all: &[Listed]) {
-        for one in all {
-            if let State::Unusable(problem) = &one.state {
-                self.progress.warn(problem);
-            }
+fn warn_of_unusable(printer: &Printer, all: &[Listed]) {
+    for one in all {
+        if let State::Unusable(problem) = &one.state {
+            printer.progress.warn(problem);
         }
     }
 }
 
-fn check_age(all: &[Listed], dir: &Path, limit: Duration) -> Result<(), Failure> {
+fn check_age(all: &[Listed], dir: &Path, limit: Duration) -> Result {
     let now = unix_ms(SystemTime::now());
     let times =
         all.iter().filter(|one| one.state == State::Complete).map(|one| one.created_unix_ms);
@@ -108,7 +105,7 @@ fn row(one: &Listed) -> [String; 7] {
     ]
 }
 
-pub(super) fn object(one: &Listed) -> Value {
+pub fn object(one: &Listed) -> Value {
     let mut object = json!({
         "path": one.path.display().to_string(),
         "state": state(one),

@@ -1,6 +1,6 @@
 //! `backup create` with `--keep` and `--every`.
 
-use std::{io::Write, process, thread, time::Duration};
+use std::{process, thread, time::Duration};
 
 use raft_kv_backup::{Added, Options};
 use serde_json::json;
@@ -9,47 +9,44 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{Session, Summary};
+use super::{Summary, back_up};
 use crate::{
-    Failure,
+    Failure, Printer, Remote, Result, Retry,
     args::{CreateBackup, Output},
-    commands::write_json,
 };
 
 /// The longest time from a signal to the exit.
 const CLEANUP: Duration = Duration::from_secs(5);
 
-impl<W: Write> Session<'_, W> {
-    /// Only the first backup's failure ends the schedule, since a wrong setting is its likely cause.
-    pub(super) async fn back_up_every(
-        self,
-        interval: Duration,
-        create: &CreateBackup,
-        options: &Options,
-    ) -> Result<(), Failure> {
-        self.progress.clear();
-        let mut began = Instant::now();
-        let mut summaries = self.back_up(create, options).await?;
-        loop {
-            let printed = summaries.iter().try_for_each(|(text, object)| match self.output {
-                Output::Text => writeln!(self.out, "{text}"),
-                Output::Json => write_json(self.out, object),
-            });
-            printed.and_then(|()| self.out.flush()).map_err(Failure::Cut)?;
-            sleep(interval.saturating_sub(began.elapsed())).await;
-            began = Instant::now();
-            summaries = self.back_up(create, options).await.unwrap_or_else(|failure| {
-                crate::report(&failure, self.output, self.retry);
-                Vec::new()
-            });
-        }
+/// Only the first backup's failure ends the schedule, since a wrong setting is its likely cause.
+pub async fn back_up_every(
+    remote: &Remote,
+    printer: &mut Printer,
+    retry: &Retry,
+    interval: Duration,
+    create: &CreateBackup,
+    options: &Options,
+) -> Result {
+    printer.progress.clear();
+    let mut began = Instant::now();
+    let mut summaries = back_up(remote, printer, create, options).await?;
+    loop {
+        let printed = summaries.iter().try_for_each(|(text, object)| match printer.output {
+            Output::Text => writeln!(printer.out, "{text}"),
+            Output::Json => printer.json(object),
+        });
+        printed.and_then(|()| printer.out.flush()).map_err(Failure::Cut)?;
+        sleep(interval.saturating_sub(began.elapsed())).await;
+        began = Instant::now();
+        summaries = back_up(remote, printer, create, options).await.unwrap_or_else(|failure| {
+            crate::report(&failure, printer.output, retry);
+            Vec::new()
+        });
     }
 }
 
 /// Drops a job on SIGINT or SIGTERM, which aborts its upload.
-pub(super) async fn until_signal<T>(
-    job: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
+pub async fn until_signal<T>(job: impl Future<Output = Result<T>>) -> Result<T> {
     let (mut interrupt, mut terminate) =
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let code = tokio::select! {
@@ -66,7 +63,7 @@ pub(super) async fn until_signal<T>(
 }
 
 /// Adds where the backup is, and which ones were deleted.
-pub(super) fn with_place(mut summaries: Vec<Summary>, added: &Added) -> Vec<Summary> {
+pub fn with_place(mut summaries: Vec<Summary>, added: &Added) -> Vec<Summary> {
     let path = added.path.display().to_string();
     let deleted = Vec::from_iter(added.deleted.iter().map(|old| old.display().to_string()));
     for (_, object) in &mut summaries {

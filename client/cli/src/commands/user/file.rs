@@ -1,6 +1,6 @@
 //! `user` on a file. It contacts no node; nodes notice the change themselves.
 
-use std::{env, io::Write, path::Path};
+use std::{env, path::Path};
 
 use raft_kv_users::{Editor, Grants, TokenHash, User, UserFile, generate_token};
 use serde_json::json;
@@ -11,25 +11,20 @@ use super::{
     usage,
 };
 use crate::{
-    Failure,
+    Failure, Printer, Result,
     args::{AddUser, Output, Revoke, Rotate, UserCommand},
-    commands::{note, write_json},
+    commands::note,
 };
 
-pub(super) fn run(
-    path: &Path,
-    command: UserCommand,
-    output: Output,
-    out: &mut impl Write,
-) -> Result<(), Failure> {
+pub fn run(path: &Path, command: UserCommand, printer: &mut Printer) -> Result {
     let Some((name, editor, token)) = edit(path, command)? else {
         for (name, user) in &UserFile::read(path).map_err(usage)?.users {
-            match output {
-                Output::Text => writeln!(out, "{}", line(name, user))?,
-                Output::Json => write_json(out, &object(name, user))?,
+            match printer.output {
+                Output::Text => writeln!(printer.out, "{}", line(name, user))?,
+                Output::Json => printer.json(&object(name, user))?,
             }
         }
-        if output == Output::Text {
+        if printer.output == Output::Text {
             let (shown, way) = (path.display(), way_to_cluster(path));
             note(&format!("these are the users of {shown}: for the cluster's own, {way}"));
         }
@@ -43,17 +38,17 @@ pub(super) fn run(
         path.display(),
         way_to_cluster(path)
     ));
-    match (output, user, token) {
-        (Output::Text, _, Some(token)) => writeln!(out, "{token}")?,
-        (Output::Text, Some(user), None) => writeln!(out, "{}", line(&name, &user))?,
-        (Output::Text, None, None) => writeln!(out, "removed {name}")?,
-        (Output::Json, None, _) => write_json(out, &json!({ "user": name, "removed": true }))?,
+    match (printer.output, user, token) {
+        (Output::Text, _, Some(token)) => writeln!(printer.out, "{token}")?,
+        (Output::Text, Some(user), None) => writeln!(printer.out, "{}", line(&name, &user))?,
+        (Output::Text, None, None) => writeln!(printer.out, "removed {name}")?,
+        (Output::Json, None, _) => printer.json(&json!({ "user": name, "removed": true }))?,
         (Output::Json, Some(user), token) => {
             let mut object = object(&name, &user);
             if let Some(token) = token {
                 object["token"] = token.into();
             }
-            write_json(out, &object)?;
+            printer.json(&object)?;
         }
     }
     Ok(())
@@ -70,7 +65,7 @@ fn way_to_cluster(path: &Path) -> &'static str {
 type Edited = (String, Editor, Option<String>);
 
 /// Makes a command's change in memory; none if the command changes nothing.
-fn edit(path: &Path, command: UserCommand) -> Result<Option<Edited>, Failure> {
+fn edit(path: &Path, command: UserCommand) -> Result<Option<Edited>> {
     let name = match &command {
         UserCommand::List | UserCommand::Import(_) => return Ok(None),
         UserCommand::Add(AddUser { expires: Some(_), .. })

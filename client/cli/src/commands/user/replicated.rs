@@ -3,7 +3,7 @@
 //! A command that takes access away fails unless every node has confirmed it. It can be repeated, so
 //! taking away something that is already gone is only worth a warning.
 
-use std::{collections::BTreeSet, io::Write, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use raft_kv_client::{
     ClusterUser, Error, ImportUsersRequest, ImportUsersResponse, NewToken, OldTokens, UserChange,
@@ -13,218 +13,220 @@ use raft_kv_users::{DEFAULT_KEYSPACE, UserFile};
 use serde_json::{Value, json};
 
 use super::{
-    auth::Stakes,
+    auth::{Stakes, print_confirmed, warn_of_unconfirmed},
     rights::{as_in_file, check_revoked, not_empty, of_user, requested, revoke},
     shown, usage,
 };
 use crate::{
-    Failure,
+    Failure, Printer, Remote, Result,
     args::{AddUser, ImportUsers, Revoke, Rights, Rotate, UserCommand},
-    commands::Session,
     json::cluster::confirmation,
 };
 
-impl<W: Write> Session<'_, W> {
-    pub(super) async fn replicated_user(self, command: UserCommand) -> Result<(), Failure> {
-        let users = self.users().await?;
-        if let UserCommand::Add(AddUser { rights, .. }) | UserCommand::Grant(rights) = &command {
-            self.warn_of_unknown_keyspaces(rights).await;
+pub async fn replicated_user(
+    remote: &Remote,
+    printer: &mut Printer,
+    command: UserCommand,
+) -> Result {
+    let users = users(remote).await?;
+    if let UserCommand::Add(AddUser { rights, .. }) | UserCommand::Grant(rights) = &command {
+        warn_of_unknown_keyspaces(remote, printer, rights).await;
+    }
+    let (name, change) = match command {
+        UserCommand::List => return list_users(printer, &users).await,
+        UserCommand::Import(import) => return import_users(printer, &users, import).await,
+        UserCommand::Add(add) => return add_user(printer, &users, add).await,
+        UserCommand::Rotate(rotate) if !rotate.finish => {
+            return rotate_token(remote, printer, &users, rotate).await;
         }
-        let (name, change) = match command {
-            UserCommand::List => return self.list_users(&users).await,
-            UserCommand::Import(import) => return self.import_users(&users, import).await,
-            UserCommand::Add(add) => return self.add_user(&users, add).await,
-            UserCommand::Rotate(rotate) if !rotate.finish => {
-                return self.rotate(&users, rotate).await;
+        UserCommand::Grant(rights) => {
+            let name = rights.name.clone();
+            let change = users.grant(&name, requested(not_empty(rights)?)).await?;
+            return changed(printer, &name, change, None, Stakes::Grant);
+        }
+        UserCommand::Revoke(Revoke { rights, token_id: None }) => {
+            return revoke_rights(printer, &users, not_empty(rights)?).await;
+        }
+        UserCommand::Revoke(Revoke { rights, token_id: Some(id) }) => {
+            let change = users.revoke_token(&rights.name, id).await?;
+            (rights.name, change)
+        }
+        UserCommand::Rotate(Rotate { name, .. }) => {
+            let change = users.finish_rotation(&name).await?;
+            (name, change)
+        }
+        UserCommand::Remove { name } => {
+            let change = users.remove(&name).await?;
+            (name, change)
+        }
+    };
+    if !change.changed {
+        printer.warn("there was nothing to revoke: see `user list`");
+    }
+    changed(printer, &name, change, None, Stakes::Revocation)
+}
+
+pub async fn users(remote: &Remote) -> Result<Users, Error> {
+    Ok(remote.admin().await?.users())
+}
+
+/// Roles may precede their keyspace, so a name that is unknown is not refused.
+async fn warn_of_unknown_keyspaces(remote: &Remote, printer: &Printer, rights: &Rights) {
+    let named = BTreeSet::from_iter(rights.keyspace.iter().chain(&rights.home));
+    if named.is_empty() {
+        return;
+    }
+    let Ok(known) = async { remote.admin().await?.keyspaces().await }.await else { return };
+    for name in named.into_iter().filter(|name| !known.iter().any(|one| one.keyspace == **name)) {
+        printer.warn(&format!("there is no keyspace {name} yet: see `keyspace list`"));
+    }
+}
+
+async fn list_users(printer: &mut Printer, users: &Users) -> Result {
+    let list = users.list().await?;
+    if list.may_be_stale {
+        printer.warn("this is one node's copy, which may lack changes: meta did not answer");
+    }
+    if list.users.is_empty() {
+        printer.warn("the cluster has no replicated users; --auth-file lists those of a file");
+    }
+    let (lines, objects): (Vec<_>, Vec<_>) = list.users.iter().map(shown::replicated).unzip();
+    printer.print(&String::from_iter(lines.into_iter().map(|line| line + "\n")), objects)
+}
+
+async fn add_user(printer: &mut Printer, users: &Users, add: AddUser) -> Result {
+    let AddUser { rights, expires } = add;
+    let token = rights.certificate.is_empty().then(|| new_token(expires));
+    let name = rights.name.clone();
+    match users.add(&name, requested(rights), token.as_ref()).await {
+        Ok(change) => changed(printer, &name, change, token, Stakes::Grant),
+        Err(error) => failed(printer, &name, error, token),
+    }
+}
+
+async fn rotate_token(
+    remote: &Remote,
+    printer: &mut Printer,
+    users: &Users,
+    rotate: Rotate,
+) -> Result {
+    let (name, token) = (rotate.name, new_token(rotate.expires));
+    let (old, stakes) = match rotate.overlap {
+        Some(overlap) => (OldTokens::Overlap(overlap), Stakes::Revocation),
+        None if rotate.keep_old => (OldTokens::Keep, Stakes::Grant),
+        None => (OldTokens::Revoke, Stakes::Revocation),
+    };
+    let expires =
+        |user: &ClusterUser| user.tokens.last().is_some_and(|one| one.expires_unix_ms != 0);
+    let before = users.list().await?.users;
+    let did_expire = before.iter().any(|user| user.name == name && expires(user));
+    let mut rotated = users.rotate(&name, &token, old).await;
+    if let Err(Error::Unauthenticated { .. }) = rotated {
+        // An attempt whose answer was lost may have revoked the caller's own token.
+        let client = remote.builder().token(token.secret()).connect().await;
+        if let Ok(client) = client {
+            rotated = client.admin().users().rotate(&name, &token, old).await.or(rotated);
+        }
+    }
+    match rotated {
+        Ok(change) => {
+            if did_expire && !change.user.as_ref().is_some_and(expires) {
+                printer.warn("unlike the last one, the new token never expires: see --expires");
             }
-            UserCommand::Grant(rights) => {
-                let name = rights.name.clone();
-                let change = users.grant(&name, requested(not_empty(rights)?)).await?;
-                return self.changed(&name, change, None, Stakes::Grant);
-            }
-            UserCommand::Revoke(Revoke { rights, token_id: None }) => {
-                return self.revoke_rights(&users, not_empty(rights)?).await;
-            }
-            UserCommand::Revoke(Revoke { rights, token_id: Some(id) }) => {
-                let change = users.revoke_token(&rights.name, id).await?;
-                (rights.name, change)
-            }
-            UserCommand::Rotate(Rotate { name, .. }) => {
-                let change = users.finish_rotation(&name).await?;
-                (name, change)
-            }
-            UserCommand::Remove { name } => {
-                let change = users.remove(&name).await?;
-                (name, change)
-            }
-        };
-        if !change.changed {
-            self.warn("there was nothing to revoke: see `user list`");
+            changed(printer, &name, change, Some(token), stakes)
         }
-        self.changed(&name, change, None, Stakes::Revocation)
+        Err(error) => failed(printer, &name, error, Some(token)),
     }
+}
 
-    pub(super) async fn users(&self) -> Result<Users, Error> {
-        Ok(self.admin().await?.users())
+async fn revoke_rights(printer: &mut Printer, users: &Users, rights: Rights) -> Result {
+    let (name, list) = (rights.name.clone(), users.list().await?);
+    let user = list.users.iter().find(|user| user.name == name);
+    let mut user = as_in_file(user.ok_or_else(|| Failure::NoSuchClusterUser(name.clone()))?);
+    // The cluster keeps one set of prefixes for `default`, with or without --keyspace.
+    if rights.keyspace.as_deref() == Some(DEFAULT_KEYSPACE) {
+        let default = user.keyspaces.entry(DEFAULT_KEYSPACE.into()).or_default();
+        default.read.append(&mut user.read);
+        default.write.append(&mut user.write);
     }
+    let missing = revoke(&mut user, &rights);
+    check_revoked(&user, &rights)?;
+    if let Some(missing) = missing {
+        // With JSON too: it may be a typing error.
+        printer.progress.warn(&missing);
+    }
+    let change = users.revoke(&name, requested(rights)).await?;
+    changed(printer, &name, change, None, Stakes::Revocation)
+}
 
-    /// Roles may precede their keyspace, so a name that is unknown is not refused.
-    async fn warn_of_unknown_keyspaces(&self, rights: &Rights) {
-        let named = BTreeSet::from_iter(rights.keyspace.iter().chain(&rights.home));
-        if named.is_empty() {
-            return;
-        }
-        let Ok(known) = async { self.admin().await?.keyspaces().await }.await else { return };
-        for name in named.into_iter().filter(|name| !known.iter().any(|one| one.keyspace == **name))
-        {
-            self.warn(&format!("there is no keyspace {name} yet: see `keyspace list`"));
-        }
+/// Prints the new token, or else the user as it is now.
+fn changed(
+    printer: &mut Printer,
+    name: &str,
+    change: UserChange,
+    token: Option<NewToken>,
+    stakes: Stakes,
+) -> Result {
+    let (mut line, mut object) = match &change.user {
+        Some(user) => shown::replicated(user),
+        None => (format!("removed {name}"), json!({ "user": name, "removed": true })),
+    };
+    if let Some(token) = token {
+        line = token.secret().to_owned();
+        object["token"] = token.secret().into();
     }
+    object["changed"] = change.changed.into();
+    print_confirmed(
+        printer,
+        (line + "\n", object),
+        &change.confirmation.unwrap_or_default(),
+        stakes,
+    )
+}
 
-    async fn list_users(self, users: &Users) -> Result<(), Failure> {
-        let list = users.list().await?;
-        if list.may_be_stale {
-            self.warn("this is one node's copy, which may lack changes: meta did not answer");
-        }
-        if list.users.is_empty() {
-            self.warn("the cluster has no replicated users; --auth-file lists those of a file");
-        }
-        let (lines, objects): (Vec<_>, Vec<_>) = list.users.iter().map(shown::replicated).unzip();
-        self.print(&String::from_iter(lines.into_iter().map(|line| line + "\n")), objects)
+/// Prints a token that the cluster may have accepted, since it cannot be shown later.
+fn failed(printer: &mut Printer, name: &str, error: Error, token: Option<NewToken>) -> Result {
+    if let Some(token) = token.filter(|_| is_outcome_unknown(&error)) {
+        printer.warn("the new token may be valid: keep it, and try it with `whoami`");
+        let object = json!({ "user": name, "token": token.secret() });
+        printer.print(&format!("{}\n", token.secret()), [object])?;
     }
+    Err(error.into())
+}
 
-    async fn add_user(self, users: &Users, add: AddUser) -> Result<(), Failure> {
-        let AddUser { rights, expires } = add;
-        let token = rights.certificate.is_empty().then(|| new_token(expires));
-        let name = rights.name.clone();
-        match users.add(&name, requested(rights), token.as_ref()).await {
-            Ok(change) => self.changed(&name, change, token, Stakes::Grant),
-            Err(error) => self.failed(&name, error, token),
+async fn import_users(printer: &mut Printer, users: &Users, import: ImportUsers) -> Result {
+    let mut request = ImportUsersRequest::default();
+    (request.replace, request.dry_run) = (import.replace, import.dry_run);
+    for (name, user) in UserFile::read(&import.file).map_err(usage)?.users {
+        let mut own = ClusterUser::default();
+        for hash in &user.tokens {
+            let mut token = UserToken::default();
+            token.hash = (*hash).into();
+            own.tokens.push(token);
         }
+        let rights = of_user(user);
+        (own.name, own.roles, own.certificates) = (name, Some(rights.roles), rights.certificates);
+        request.users.push(own);
     }
+    let answer = users.import(request).await?;
+    let (text, object) = report(&answer, import.replace);
+    let Some(nodes) = &answer.confirmation else {
+        return printer.print(&(text + "nothing was changed: this is a dry run\n"), [object]);
+    };
+    // From now on the cluster overrules these users' entries in files, which may allow more.
+    print_confirmed(printer, (text, object), nodes, Stakes::Revocation)
+}
 
-    async fn rotate(self, users: &Users, rotate: Rotate) -> Result<(), Failure> {
-        let (name, token) = (rotate.name, new_token(rotate.expires));
-        let (old, stakes) = match rotate.overlap {
-            Some(overlap) => (OldTokens::Overlap(overlap), Stakes::Revocation),
-            None if rotate.keep_old => (OldTokens::Keep, Stakes::Grant),
-            None => (OldTokens::Revoke, Stakes::Revocation),
-        };
-        let expires =
-            |user: &ClusterUser| user.tokens.last().is_some_and(|one| one.expires_unix_ms != 0);
-        let before = users.list().await?.users;
-        let did_expire = before.iter().any(|user| user.name == name && expires(user));
-        let mut rotated = users.rotate(&name, &token, old).await;
-        if let Err(Error::Unauthenticated { .. }) = rotated {
-            // An attempt whose answer was lost may have revoked the caller's own token.
-            let client = self.builder.clone().token(token.secret()).connect().await;
-            if let Ok(client) = client {
-                rotated = client.admin().users().rotate(&name, &token, old).await.or(rotated);
-            }
-        }
-        match rotated {
-            Ok(change) => {
-                if did_expire && !change.user.as_ref().is_some_and(expires) {
-                    self.warn("unlike the last one, the new token never expires: see --expires");
-                }
-                self.changed(&name, change, Some(token), stakes)
-            }
-            Err(error) => self.failed(&name, error, Some(token)),
-        }
+/// The report on the users of a restore, as text and as JSON.
+pub fn restored_users(printer: &Printer, answer: &ImportUsersResponse) -> (String, Value) {
+    let (text, mut object) = report(answer, true);
+    let nodes = answer.confirmation.clone().unwrap_or_default();
+    warn_of_unconfirmed(printer, &nodes);
+    if !answer.tokens.is_empty() {
+        printer.warn("the restored tokens are valid, even if they were revoked after the backup");
     }
-
-    async fn revoke_rights(self, users: &Users, rights: Rights) -> Result<(), Failure> {
-        let (name, list) = (rights.name.clone(), users.list().await?);
-        let user = list.users.iter().find(|user| user.name == name);
-        let mut user = as_in_file(user.ok_or_else(|| Failure::NoSuchClusterUser(name.clone()))?);
-        // The cluster keeps one set of prefixes for `default`, with or without --keyspace.
-        if rights.keyspace.as_deref() == Some(DEFAULT_KEYSPACE) {
-            let default = user.keyspaces.entry(DEFAULT_KEYSPACE.into()).or_default();
-            default.read.append(&mut user.read);
-            default.write.append(&mut user.write);
-        }
-        let missing = revoke(&mut user, &rights);
-        check_revoked(&user, &rights)?;
-        if let Some(missing) = missing {
-            // With JSON too: it may be a typing error.
-            self.progress.warn(&missing);
-        }
-        let change = users.revoke(&name, requested(rights)).await?;
-        self.changed(&name, change, None, Stakes::Revocation)
-    }
-
-    /// Prints the new token, or else the user as it is now.
-    fn changed(
-        self,
-        name: &str,
-        change: UserChange,
-        token: Option<NewToken>,
-        stakes: Stakes,
-    ) -> Result<(), Failure> {
-        let (mut line, mut object) = match &change.user {
-            Some(user) => shown::replicated(user),
-            None => (format!("removed {name}"), json!({ "user": name, "removed": true })),
-        };
-        if let Some(token) = token {
-            line = token.secret().to_owned();
-            object["token"] = token.secret().into();
-        }
-        object["changed"] = change.changed.into();
-        self.print_confirmed(
-            (line + "\n", object),
-            &change.confirmation.unwrap_or_default(),
-            stakes,
-        )
-    }
-
-    /// Prints a token that the cluster may have accepted, since it cannot be shown later.
-    fn failed(self, name: &str, error: Error, token: Option<NewToken>) -> Result<(), Failure> {
-        if let Some(token) = token.filter(|_| is_outcome_unknown(&error)) {
-            self.warn("the new token may be valid: keep it, and try it with `whoami`");
-            let object = json!({ "user": name, "token": token.secret() });
-            self.print(&format!("{}\n", token.secret()), [object])?;
-        }
-        Err(error.into())
-    }
-
-    async fn import_users(self, users: &Users, import: ImportUsers) -> Result<(), Failure> {
-        let mut request = ImportUsersRequest::default();
-        (request.replace, request.dry_run) = (import.replace, import.dry_run);
-        for (name, user) in UserFile::read(&import.file).map_err(usage)?.users {
-            let mut own = ClusterUser::default();
-            for hash in &user.tokens {
-                let mut token = UserToken::default();
-                token.hash = (*hash).into();
-                own.tokens.push(token);
-            }
-            let rights = of_user(user);
-            (own.name, own.roles, own.certificates) =
-                (name, Some(rights.roles), rights.certificates);
-            request.users.push(own);
-        }
-        let answer = users.import(request).await?;
-        let (text, object) = report(&answer, import.replace);
-        let Some(nodes) = &answer.confirmation else {
-            return self.print(&(text + "nothing was changed: this is a dry run\n"), [object]);
-        };
-        // From now on the cluster overrules these users' entries in files, which may allow more.
-        self.print_confirmed((text, object), nodes, Stakes::Revocation)
-    }
-
-    /// The report on the users of a restore, as text and as JSON.
-    pub(in crate::commands) fn restored_users(
-        &self,
-        answer: &ImportUsersResponse,
-    ) -> (String, Value) {
-        let (text, mut object) = report(answer, true);
-        let nodes = answer.confirmation.clone().unwrap_or_default();
-        self.warn_of_unconfirmed(&nodes);
-        if !answer.tokens.is_empty() {
-            self.warn("the restored tokens are valid, even if they were revoked after the backup");
-        }
-        object["confirmation"] = confirmation(&nodes);
-        (text, json!({ "users": object }))
-    }
+    object["confirmation"] = confirmation(&nodes);
+    (text, json!({ "users": object }))
 }
 
 fn new_token(expires: Option<Duration>) -> NewToken {

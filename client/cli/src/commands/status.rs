@@ -1,0 +1,84 @@
+//! `status`: the cluster's state, with every fault and backlog that the nodes report.
+
+use raft_kv_client::{ClusterFault, ClusterState, Error, KeyspaceBacklog};
+
+use super::{
+    cluster::now, endpoints::disagreement, keyspace::warn_of_keyspaces, slot_locks::old_lock,
+    workflow::describe_held_runs,
+};
+use crate::{Printer, Remote, Result, args::Output, json, text};
+
+pub async fn node_status(remote: &Remote, printer: &mut Printer) -> Result {
+    let status = remote.connect().await?.status().await?;
+    printer.print(&text::status(&status), [json::of(&status)])
+}
+
+pub async fn cluster_status(remote: &Remote, printer: &mut Printer) -> Result {
+    let cluster = remote.cluster().await?;
+    let (warning, faults, backlogs, lock, ()) = tokio::join!(
+        disagreement(remote.options.clone(), &remote.endpoints, remote.timeout),
+        faults(remote, printer,),
+        backlogs(remote, printer, &cluster),
+        old_lock(remote, printer,),
+        check_keyspaces(remote, printer,)
+    );
+    if let Some(warning) = &warning {
+        printer.warn(warning);
+    }
+    let backlogs = backlogs.unwrap_or_else(|error| {
+        printer.warn(&format!("the outboxes are not shown: {error}"));
+        Vec::new()
+    });
+    let mut text =
+        text::cluster::overview(&cluster, &faults, now()) + &text::outbox::backlogs(&backlogs);
+    text += &describe_held_runs(remote, printer, &backlogs).await;
+    let mut object = json::cluster::state(&cluster);
+    if let Some(warning) = warning {
+        object["mixed_endpoints"] = warning.into();
+    }
+    if !faults.is_empty() {
+        object["faults"] = json::of(&faults);
+    }
+    if !backlogs.is_empty() {
+        object["outboxes"] = json::of(&backlogs);
+    }
+    if let Some(lock) = lock {
+        text += &text::slot_locks::oldest(&lock);
+        object["oldest_lock"] = json::of(&lock);
+    }
+    printer.print(&text, [object])
+}
+
+async fn faults(remote: &Remote, printer: &Printer) -> Vec<ClusterFault> {
+    async { remote.admin().await?.faults().await }.await.unwrap_or_else(|error| {
+        printer.warn(&format!("the faults of links and disks are not shown: {error}"));
+        Vec::new()
+    })
+}
+
+async fn check_keyspaces(remote: &Remote, printer: &Printer) {
+    if printer.output == Output::Json {
+        return;
+    }
+    match async { remote.admin().await?.keyspaces().await }.await {
+        Ok(keyspaces) => warn_of_keyspaces(printer, &keyspaces),
+        Err(error) => printer.warn(&format!("the keyspaces' warnings are not shown: {error}")),
+    }
+}
+
+async fn backlogs(
+    remote: &Remote,
+    printer: &Printer,
+    cluster: &ClusterState,
+) -> Result<Vec<KeyspaceBacklog>, Error> {
+    let totals = remote.connect().await?.backlogs().await?;
+    let mut silent = totals.missing_nodes;
+    silent.retain(|node| cluster.shards.iter().any(|shard| shard.leader.as_ref() == Some(node)));
+    if !silent.is_empty() {
+        printer.warn(&format!(
+            "the outboxes of the shards led by {} are not shown",
+            silent.join(", ")
+        ));
+    }
+    Ok(totals.keyspaces)
+}
