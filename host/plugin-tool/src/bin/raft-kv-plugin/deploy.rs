@@ -15,6 +15,7 @@ use raft_kv_client::{
 use raft_kv_interface::Interface;
 use raft_kv_plugin_tool::describe;
 use raft_kv_proto::{FeatureLevel, keyspace::check_keyspace_name, slot_of};
+use raft_kv_sandbox::{ModuleInfo, check_module};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::{
@@ -187,14 +188,21 @@ pub(super) fn run(deploy: &Deploy) -> Result<Value, Failure> {
     })
 }
 
-fn refused_upload(error: Error) -> Failure {
-    match &error {
-        Error::Conflict { message } if message.contains("version") => {
-            let message = format!("{message} (the version is in Cargo.toml or package.json)");
-            Failure::of_request(&error, message)
-        }
-        _ => error.into(),
+/// A conflict gets advice if the cluster has a module of this name and version.
+async fn refused_upload(client: &RaftKVClient, module: &[u8], error: Error) -> Failure {
+    if let Error::Conflict { message } = &error
+        && let Ok(ModuleInfo { manifest, .. }) = check_module(module)
+        && let Ok(all) = client.admin().plugins().await
+        && all.iter().any(|one| one.name == manifest.name && one.version == manifest.version)
+    {
+        return version_taken(message);
     }
+    error.into()
+}
+
+fn version_taken(message: &str) -> Failure {
+    let advised = format!("{message} (the version is in Cargo.toml or package.json)");
+    Failure::of_request(&Error::Conflict { message: message.to_owned() }, advised)
 }
 
 fn is_running_switch(operation: &ClusterOperation) -> bool {
@@ -232,8 +240,10 @@ impl Deploy {
         let has_objects = describe::interface_of(&module).is_ok_and(|found| found.is_some());
         say("uploading it for the nodes to compile")?;
         let waiting = Waiting::on("the nodes to compile the module");
-        let upload =
-            waiting.following(client.admin()).upload(module).await.map_err(refused_upload)?;
+        let upload = match waiting.following(client.admin()).upload(module.clone()).await {
+            Ok(upload) => upload,
+            Err(error) => return Err(refused_upload(client, &module, error).await),
+        };
         drop(waiting);
         let plugin = upload.plugin;
         let keyspace = keyspace_name(self.keyspace.as_deref(), &plugin.name)?;

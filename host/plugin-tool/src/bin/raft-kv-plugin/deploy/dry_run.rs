@@ -13,7 +13,7 @@ use raft_kv_topology::meta::FeatureLevel;
 use super::{
     Action, Deploy, Report, exists,
     findings::{refused, without_warnings},
-    keyspace_name, refused_upload,
+    keyspace_name, version_taken,
 };
 use crate::{Failure, config::validate_bytes, engine, load, output::warn, say, waiting::Waiting};
 
@@ -83,7 +83,7 @@ async fn is_uploaded(client: &RaftKVClient, plugin: &PluginInfo) -> Result<bool,
             let message = format!(
                 "another module calls itself {name} {version}: give this one a version of its own"
             );
-            Err(refused_upload(Error::Conflict { message }))
+            Err(version_taken(&message))
         }
         known => Ok(known.is_some_and(|known| !known.nodes.is_empty())),
     }
