@@ -56,7 +56,7 @@ seats=$programs/seats.wasm
 }
 cp "$seats" seats.wasm
 cp "$("$here/../tests/board/build.sh" "$(dirname "$work")" "$programs")" board.wasm
-cp "$here/../../plugins/dist/queue-0.1.2.wasm" .
+cp "$here/../../tests/fixtures/queue-0.1.2.wasm" .
 cp "$here"/../../libs/interface/tests/stubs/{awkward.ts,samples.json} test/{typed,page}.ts "$load" .
 "$programs/raft-kv-plugin" generate seats.wasm --lang typescript --out seats.ts
 ../package/node_modules/.bin/tsc --strict --noUnusedLocals --skipLibCheck --module nodenext --lib es2023 \

@@ -14,6 +14,7 @@ mod connection;
 mod event_source;
 mod follow;
 mod keyspace;
+mod level;
 mod limits;
 mod probe;
 mod refusal;

@@ -31,16 +31,11 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use raft_kv_engine::{Compiler, Machine, PluginStore, Threads, plugin_id};
+use raft_kv_engine::{Machine, PluginStore, Threads, plugin_id};
 use raft_kv_peer::{Dialer, Introduction, Levels, Network, NetworkConfig, PeerConfig};
-use raft_kv_service::{
-    BalancerConfig, COPY_FILE, LocalNode, NodeInfo, RequestLimits, TenantLimits, metrics::Metrics,
-    transfer_leaderships,
-};
-use raft_kv_storage::{
-    PluginId, ShardRecord, SnapshotFolders, Storage, StorageOptions, node_number,
-};
-use raft_kv_topology::meta::{FeatureLevel, FolderId, META_GROUP, MetaState, Table};
+use raft_kv_service::{COPY_FILE, LocalNode, NodeInfo, metrics::Metrics, transfer_leaderships};
+use raft_kv_storage::{PluginId, ShardRecord, SnapshotFolders, Storage, node_number};
+use raft_kv_topology::meta::{FolderId, META_GROUP, MetaState, Table};
 use raft_lite::{EngineLogStore, EngineOptions, Entropy, GroupId, MultiRaft, Parts, SystemClock};
 use tokio::{runtime::Handle, sync::oneshot, task::JoinSet};
 
@@ -60,7 +55,11 @@ pub use error::NodeError;
 pub use identity::IdentityError;
 pub use joining::{JoinSecret, Joining};
 pub use options::NodeOptions;
+pub use raft_kv_engine::Compiler;
 pub use raft_kv_peer::{Address, InvalidAddress, UpgradeConfig, host_and_port};
+pub use raft_kv_service::{BalancerConfig, RequestLimits, TenantLimits};
+pub use raft_kv_storage::StorageOptions;
+pub use raft_lite::Config as RaftConfig;
 pub use resources::Resources;
 pub use tls::TlsSettings;
 
@@ -110,7 +109,7 @@ pub struct NodeConfig {
     /// Where modules of plugins are compiled.
     pub compiler: Compiler,
     /// Settings of the Raft runtime.
-    pub raft: raft_lite::Config,
+    pub raft: RaftConfig,
 }
 
 /// A node's limits.
@@ -188,14 +187,6 @@ impl Node {
         Self::start_with(config.into()).await
     }
 
-    /// Like [`Node::start`], with [`NodeOptions::zone`].
-    pub async fn start_in_zone(
-        config: NodeConfig,
-        zone: Option<String>,
-    ) -> Result<Node, NodeError> {
-        Self::start_with(NodeOptions { zone, ..config.into() }).await
-    }
-
     /// Like [`Node::start`], with all settings.
     pub async fn start_with(options: NodeOptions) -> Result<Node, NodeError> {
         Self::start_boxed(options).await
@@ -210,9 +201,9 @@ impl Node {
             options.check()?;
             let await_restore = options.await_restore;
             let node = Self::open(options).await?;
-            node.follow_endpoints(endpoints)?;
+            endpoints.follow(node.parts.router.endpoints()).map_err(NodeError::Server)?;
             if await_restore {
-                node.await_restore();
+                node.parts.routing.await_restore();
             }
             Ok(node)
         })
@@ -257,8 +248,9 @@ impl Node {
             transport: Arc::clone(&network) as _,
             clock: Arc::new(SystemClock),
         };
-        let raft =
-            raft_lite::Config { entropy: entropy(Arc::clone(&levels)), ..config.raft.clone() };
+        // Every entry gets entropy: the leader cannot know which module will apply it.
+        let entropy = Entropy::new(|| Some(rand::random::<u128>().to_le_bytes()));
+        let raft = RaftConfig { entropy, ..config.raft.clone() };
         let raft = Arc::new(MultiRaft::start(raft, parts, machine.descriptors()?)?);
         raft.set_apply_cores(machine.apply_cores());
         machine.note_started()?;
@@ -302,17 +294,6 @@ impl Node {
             limits: config.limits.server,
             allowed_hosts: config.allowed_hosts,
         })
-    }
-
-    /// Does what [`NodeOptions::await_restore`] does. Call it before [`Node::serve`].
-    pub fn await_restore(&self) {
-        self.parts.routing.await_restore();
-    }
-
-    /// Does what [`NodeOptions::endpoints_file`] does, for a node that started without one. Call it
-    /// once, before [`Node::serve`].
-    pub fn follow_endpoints(&self, file: EndpointsFile) -> Result<(), NodeError> {
-        file.follow(self.parts.router.endpoints()).map_err(NodeError::Server)
     }
 
     /// Where the node listens.
@@ -484,13 +465,6 @@ fn auth_setup(config: &NodeConfig, tenant_limits: TenantLimits) -> AuthSetup {
         has_tenant_limits: tenant_limits != TenantLimits::default(),
         authenticates_peers: config.tls.peers.is_some(),
     }
-}
-
-/// Every entry gets entropy: the leader cannot know which module will apply it.
-fn entropy(levels: Arc<Levels>) -> Entropy {
-    Entropy::new(move || {
-        (levels.cluster() >= FeatureLevel::PLATFORM).then(|| rand::random::<u128>().to_le_bytes())
-    })
 }
 
 fn network_config(

@@ -32,7 +32,7 @@ def cluster(tmp_path_factory):
         await_nodes(cluster)
         cluster.admin("keyspace create locks --plugin lock")
         cluster.admin("keyspace create jobs --plugin queue")
-        shutil.copy(Path(__file__).parents[3] / "plugins/dist/queue-0.1.2.wasm", cluster.folder)
+        shutil.copy(Path(__file__).parents[3] / "tests/fixtures/queue-0.1.2.wasm", cluster.folder)
         cluster.admin("plugin upload queue-0.1.2.wasm")
         cluster.admin("keyspace create released-jobs --plugin queue --version 0.1.2")
         shutil.copy(os.environ["RAFTKV_SEATS"], cluster.folder / "seats.wasm")

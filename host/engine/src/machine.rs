@@ -124,8 +124,7 @@ use replicas::Replicas;
 use sessions::Sessions;
 pub use sessions::{MAX_KEPT_BYTES, MAX_OUTCOMES, row_after, session_cache_items};
 pub use shipped::{
-    BASE_PLUGIN, DEFAULT_PLUGIN, PREVIOUS_DEFAULT_PLUGIN, SHIPPED_PLUGINS, embedded_plugins,
-    is_shipped_kv, shipped_plugin,
+    DEFAULT_PLUGIN, SHIPPED_PLUGINS, SHIPPED_VERSIONS, is_shipped_kv, shipped_name, shipped_plugin,
 };
 use signal::Signal;
 use sizes::{Size, Sizes};

@@ -352,7 +352,7 @@ impl Network {
 
 impl Transport for Network {
     fn carries_state_hashes(&self) -> bool {
-        self.config.levels.cluster() >= FeatureLevel::PLATFORM
+        true
     }
 
     fn send(&self, to: NodeId, mut messages: Vec<RaftMessage>) {
@@ -407,6 +407,7 @@ impl Network {
             since: self.config.folder_since,
             level: self.config.levels.cluster().to_wire(),
             newest_level: FeatureLevel::NEWEST.to_wire(),
+            oldest_level: FeatureLevel::OLDEST.to_wire(),
             ..v1::Hello::default()
         }
     }

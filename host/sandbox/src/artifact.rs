@@ -14,7 +14,7 @@
 use std::{hash::Hash, io::Read};
 
 use wasmtime::{Engine, Module};
-use xxhash_rust::xxh3::{Xxh3, xxh3_128};
+use xxhash_rust::xxh3::Xxh3;
 
 use super::check::check;
 use super::engine::PluginEngine;
@@ -24,9 +24,6 @@ use super::module::{ModuleHash, PluginModule};
 
 /// An artifact's first bytes. The last one versions the instrumentation and this layout.
 const MAGIC: [u8; 16] = *b"raftkv-compiled\x04";
-/// That of release 0.2.0, which an upgraded node loads so that it starts without compiling. Its instrumentation is
-/// the same. The module's hash is followed by a checksum and the whole module's code.
-const RELEASED_MAGIC: [u8; 16] = *b"raftkv-compiled\x03";
 
 /// Why an artifact can not be used.
 #[derive(Debug, thiserror::Error)]
@@ -74,16 +71,6 @@ impl PluginModule {
         mut artifact: &[u8],
     ) -> Result<PluginModule, ArtifactError> {
         let hash = ModuleHash::of(bytes);
-        if let Some(mut rest) = artifact.strip_prefix(&origin(RELEASED_MAGIC, engine, hash)[..]) {
-            if field(&mut rest) != Some(xxh3_128(rest).to_le_bytes()) {
-                return Err(ArtifactError::Damaged);
-            }
-            let code = deserialize(engine.engine(), rest)?;
-            let linked = Linked::new(engine, code, None).map_err(ModuleError::Compile)?;
-            // No code has this hash, so no other module takes it.
-            let code = (linked, ModuleHash([0; 32]));
-            return Ok(PluginModule::of(engine, (bytes, hash), check(bytes)?, code));
-        }
         let header = Header::read(engine, &mut artifact).filter(|header| header.module == hash);
         let header = header.ok_or(ArtifactError::Other)?;
         let mut part = || header.read_part(&mut artifact).ok_or(ArtifactError::Damaged);
@@ -96,14 +83,8 @@ impl PluginModule {
 
     /// Whether an artifact's header names this module and this engine. The code is not read.
     pub fn artifact_fits(engine: &PluginEngine, hash: ModuleHash, mut artifact: impl Read) -> bool {
-        let known = [MAGIC, RELEASED_MAGIC].map(|magic| origin(magic, engine, hash));
-        field::<64>(&mut artifact).is_some_and(|found| known.iter().any(|one| *one == found))
+        Header::read(engine, &mut artifact).is_some_and(|header| header.module == hash)
     }
-}
-
-/// The beginning of a module's artifact.
-fn origin(magic: [u8; 16], engine: &PluginEngine, hash: ModuleHash) -> Vec<u8> {
-    [&magic[..], &settings(engine.engine()), &hash.0].concat()
 }
 
 /// An artifact's code, if that has this hash and is undamaged. Its memory is not read.

@@ -42,8 +42,6 @@ pub struct Declared {
     pub protocol: Option<Protocol>,
     /// The number of slots of a new keyspace whose creation names none.
     pub slots: Option<u32>,
-    /// Whether the protocol differs from the one that its name implies, which requires feature level 4.
-    pub is_beyond_name: bool,
     /// Why a key is ignored.
     pub fault: Option<&'static str>,
 }
@@ -62,7 +60,7 @@ impl Declared {
     pub fn of_name(name: &str) -> Self {
         let protocol = Protocol::named(name);
         let slots = protocol.and_then(Protocol::slots);
-        Declared { protocol, slots, is_beyond_name: false, fault: None }
+        Declared { protocol, slots, fault: None }
     }
 
     fn parse(manifest: &str) -> Self {
@@ -83,8 +81,7 @@ impl Declared {
             None
         };
         let slots = slots.or(protocol.and_then(Protocol::slots));
-        let is_beyond_name = protocol != by_name.protocol;
-        Declared { protocol, slots, is_beyond_name, fault }
+        Declared { protocol, slots, fault }
     }
 }
 
@@ -94,21 +91,21 @@ mod tests {
 
     #[test]
     fn names_keep_their_meaning_and_invalid_values_are_ignored() {
-        // The protocol, the slots, whether it requires level 4, and whether a key is ignored.
+        // The protocol, the slots, and whether a key is ignored.
         for (lines, expected) in [
-            ("name=a", (None, None, false, false)),
-            ("name=kv", (Some(Kv), None, false, false)),
-            ("name=etcd", (Some(Etcd), Some(1), false, false)),
-            ("name=etcd\nprotocol=etcd\nslots=1", (Some(Etcd), Some(1), false, false)),
-            ("name=kv\nprotocol=etcd", (Some(Kv), None, false, true)),
-            ("name=kv\nslots=4", (Some(Kv), Some(4), false, false)),
-            ("name=a\nprotocol=etcd", (Some(Etcd), Some(1), true, false)),
-            ("name=a\nprotocol=mqtt", (None, None, false, true)),
-            ("name=a\nslots=0", (None, None, false, true)),
-            ("name=a\nslots=16385", (None, None, false, true)),
+            ("name=a", (None, None, false)),
+            ("name=kv", (Some(Kv), None, false)),
+            ("name=etcd", (Some(Etcd), Some(1), false)),
+            ("name=etcd\nprotocol=etcd\nslots=1", (Some(Etcd), Some(1), false)),
+            ("name=kv\nprotocol=etcd", (Some(Kv), None, true)),
+            ("name=kv\nslots=4", (Some(Kv), Some(4), false)),
+            ("name=a\nprotocol=etcd", (Some(Etcd), Some(1), false)),
+            ("name=a\nprotocol=mqtt", (None, None, true)),
+            ("name=a\nslots=0", (None, None, true)),
+            ("name=a\nslots=16385", (None, None, true)),
         ] {
-            let Declared { protocol, slots, is_beyond_name, fault } = Declared::parse(lines);
-            assert_eq!((protocol, slots, is_beyond_name, fault.is_some()), expected, "{lines}");
+            let Declared { protocol, slots, fault } = Declared::parse(lines);
+            assert_eq!((protocol, slots, fault.is_some()), expected, "{lines}");
         }
     }
 }

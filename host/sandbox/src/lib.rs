@@ -139,7 +139,7 @@ pub use recent::{LogLine, RecentLines};
 #[doc(hidden)]
 pub use residents::{Residents, WORKFLOW_CACHE_BYTES};
 pub use sections::{
-    custom_section, gives_causes, has_named_timers, manifest_of, takes_caller, uses_messages,
+    custom_section, has_named_timers, manifest_of, takes_caller, uses_messages,
     with_custom_section, with_version,
 };
 pub use seed::Seed;

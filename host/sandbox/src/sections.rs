@@ -32,11 +32,6 @@ pub fn uses_messages(module: &[u8]) -> bool {
     imports_any(module, &[abi::SEND, abi::SEND_FOR, abi::ORIGIN])
 }
 
-/// Whether a module imports `send_for`.
-pub fn gives_causes(module: &[u8]) -> bool {
-    imports_any(module, &[abi::SEND_FOR])
-}
-
 fn imports_any(module: &[u8], names: &[&str]) -> bool {
     let outline = super::outline::Outline::read(module);
     outline.is_ok_and(|outline| outline.imports.iter().any(|(_, name, _)| names.contains(name)))

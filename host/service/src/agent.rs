@@ -17,10 +17,7 @@ mod plugins;
 mod replicas;
 mod revival;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::AtomicBool},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use raft_kv_controller::BalancerConfig;
 use raft_kv_engine::Machine;
@@ -67,7 +64,6 @@ pub struct NodeAgent {
     founding: Arc<tokio::sync::Mutex<()>>,
     /// Whether the node was removed from the cluster.
     removed: watch::Sender<bool>,
-    is_upgraded: AtomicBool,
     zones_heard: members::Heard,
     cuts: cut::Cuts,
     /// The number of held workflow runs in each shard that this node leads.
@@ -92,7 +88,6 @@ impl NodeAgent {
             held_runs: Default::default(),
             history: Default::default(),
             removed: watch::Sender::new(false),
-            is_upgraded: AtomicBool::new(false),
             zones_heard: members::Heard::default(),
             gate: Arc::clone(&router.gate),
             proposals: Arc::clone(&router.proposals),

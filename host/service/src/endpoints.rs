@@ -27,7 +27,7 @@ use tokio::time::sleep_until;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Entries, KeyspaceId};
-pub(super) use answer::invalid_request;
+use answer::invalid_request;
 pub(super) use attempts::{Again, Attempts};
 pub use endpoint::Endpoint;
 use pace::Pace;

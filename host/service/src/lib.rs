@@ -97,7 +97,6 @@ pub use objects::{
 };
 pub use plugins::{
     ActiveShard, Plugin, PluginKeeper, PluginView, describe_module, describe_plugin,
-    level_of_module, level_of_plugin,
 };
 pub use raft_kv_controller::BalancerConfig;
 pub use raft_kv_sandbox::MAX_MODULE_BYTES;

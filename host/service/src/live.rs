@@ -15,7 +15,6 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use raft_kv_common::bounds::Bound;
 use raft_kv_proto::{
-    FeatureLevel,
     keyspace::RestoreMark,
     v1::{LiveQuery, RunId, WorkflowRun},
 };
@@ -141,7 +140,6 @@ impl LiveFront {
             let table = self.router.routing.table();
             caller.check_opaque(&table.keyspace(options.keyspace)?.name, Role::Read)?;
         }
-        self.router.meta.level().require(FeatureLevel::APPLICATIONS, "a live query")?;
         if !(1..=MAX_QUERIES).contains(&queries.len()) {
             let limit = format!("1 to {MAX_QUERIES}");
             let message = format!("there are {} queries: a stream takes {limit}", queries.len());

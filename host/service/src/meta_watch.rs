@@ -49,6 +49,8 @@ pub struct MetaWatch {
     copy: watch::Sender<Arc<MetaState>>,
     /// Changes when this node's replica of meta begins or ceases to lead, halts, comes or goes.
     standing: watch::Sender<()>,
+    /// Whether the copy has a level that this build serves at. Each request reads it.
+    has_served_level: AtomicBool,
     /// Whether another node has sent an update since startup.
     was_told: AtomicBool,
     /// Recent copies, for deltas to other nodes. The initial copy is excluded, because it may have
@@ -59,17 +61,13 @@ pub struct MetaWatch {
 }
 
 impl MetaWatch {
-    pub fn new(node: &LocalNode, copy: MetaState) -> Self {
-        Self::in_zone(node, copy, None)
-    }
-
-    /// Like [`MetaWatch::new`], for a node that may have a zone.
-    pub fn in_zone(node: &LocalNode, copy: MetaState, zone: Option<String>) -> Self {
+    pub fn new(node: &LocalNode, copy: MetaState, zone: Option<String>) -> Self {
         let standing = watch::Sender::new(());
         let sender = standing.clone();
         node.raft.observe(META_GROUP, move || sender.send_replace(()));
         MetaWatch {
             has_lost_copy: (copy.version == 0 && node.machine.shard(META_GROUP).is_some()).into(),
+            has_served_level: (copy.level >= FeatureLevel::OLDEST).into(),
             raft: Arc::clone(&node.raft),
             network: Arc::clone(&node.network),
             machine: Arc::clone(&node.machine),
@@ -89,10 +87,10 @@ impl MetaWatch {
         self.copy.borrow()
     }
 
-    /// Whether a copy may lack changes of users that this node has confirmed: after a crash, its own replica
+    /// Whether the copy may lack changes of users that this node has confirmed: after a crash, its own replica
     /// can be behind the stored copy that it has lost.
-    pub(super) fn may_predate_users(&self, copy: &MetaState) -> bool {
-        copy.level >= FeatureLevel::SAFETY && self.has_lost_copy.load(Ordering::Acquire)
+    pub(super) fn may_predate_users(&self) -> bool {
+        self.has_lost_copy.load(Ordering::Acquire)
     }
 
     /// The zones, as far as this node knows.
@@ -104,6 +102,17 @@ impl MetaWatch {
     /// costs one atomic load.
     pub fn level(&self) -> FeatureLevel {
         self.levels.cluster()
+    }
+
+    pub(super) fn has_served_level(&self) -> bool {
+        self.has_served_level.load(Ordering::Acquire)
+    }
+
+    /// Resolves once the copy has a level that this build serves at.
+    pub async fn served_level_reached(&self) {
+        let mut copies = self.copy.subscribe();
+        // The sender is a field of `self`, so this cannot fail.
+        _ = copies.wait_for(|copy| copy.level >= FeatureLevel::OLDEST).await;
     }
 
     /// The last copies.
@@ -119,6 +128,7 @@ impl MetaWatch {
                 self.history.lock().push(Arc::clone(&state));
                 self.wants_whole.store(false, Ordering::Relaxed);
                 self.levels.note_cluster(state.level);
+                self.has_served_level.store(state.level >= FeatureLevel::OLDEST, Ordering::Release);
                 *copy = state;
             }
             is_newer

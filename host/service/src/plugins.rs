@@ -4,7 +4,6 @@
 mod breaks;
 mod fetch;
 mod idle;
-mod level;
 mod limits;
 mod missing;
 mod shipped;
@@ -37,7 +36,6 @@ use view::{PluginManifest, view_of};
 
 pub(super) use fetch::fetch_module;
 pub(super) use idle::kept_compiled;
-pub use level::{level_of_module, level_of_plugin};
 pub(super) use shipped::Shipped;
 pub use view::{ActiveShard, Plugin, PluginView};
 
@@ -81,20 +79,12 @@ impl PluginKeeper {
         }
     }
 
-    /// Registers a locally compiled module with meta. Only a registered module can
-    /// be activated, and the level never falls, so this is the one place that checks a module's
-    /// level.
+    /// Registers a locally compiled module with meta. Only a registered module can be activated.
     async fn make_plugin_known(
         &self,
         module: &PluginModule,
         bytes: &[u8],
     ) -> Result<(), ServiceError> {
-        let (needed, feature) = level_of_plugin(bytes, module.info());
-        // An earlier release took modules whose manifest has keys that it ignored.
-        let is_known = self.meta.copy().plugins.contains_key(&module.hash().0);
-        if !is_known {
-            self.meta.level().require(needed, feature)?;
-        }
         let (node, folder) = (self.info.node_id.clone(), self.network.folder().0);
         let put = PutPlugin { description: describe_plugin(module, bytes.len()), node, folder };
         self.meta_client.tell_meta(Change::PutPlugin(put)).await?;

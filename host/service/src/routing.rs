@@ -8,6 +8,7 @@ mod closed;
 mod fronts;
 mod keyspaces;
 mod leaders;
+mod level;
 mod lines;
 mod time;
 
@@ -22,7 +23,6 @@ use std::{
 use parking_lot::{Mutex, RwLock};
 use raft_kv_engine::Machine;
 use raft_kv_peer::Network;
-use raft_kv_proto::FeatureLevel;
 use raft_kv_sandbox::Protocol;
 use raft_kv_storage::{PluginId, ShardDescriptor, Slot, SlotRange};
 use raft_kv_topology::{
@@ -132,8 +132,6 @@ struct Sources {
     loaded: BTreeMap<PluginId, bool>,
     /// `default` is closed on this node until a restore has filled one of its shards.
     awaits_restore: bool,
-    /// Whether the feature level lets a plugin declare its protocol.
-    may_declare: bool,
 }
 
 impl Routing {
@@ -234,9 +232,7 @@ impl Routing {
         let is_as_it_was =
             |(id, was_loaded): (&PluginId, &bool)| self.machine.plugin(id).is_some() == *was_loaded;
         let keyspaces = before.keyspaces.after(&copy);
-        let may_declare = copy.level >= FeatureLevel::APPLICATIONS;
         if keyspaces.is_none()
-            && may_declare == sources.may_declare
             && records == sources.records
             && sources.loaded.iter().all(is_as_it_was)
         {
@@ -255,7 +251,7 @@ impl Routing {
             let known = before.group(record.group);
             let module = &modules[&record.plugin];
             if let Some(known) = known
-                && (known.is_restoring, sources.may_declare) == (is_restoring, may_declare)
+                && known.is_restoring == is_restoring
                 && records.shares_row(&sources.records, &record.group)
                 && sources.loaded.get(&record.plugin) == Some(&module.is_some())
             {
@@ -292,7 +288,7 @@ impl Routing {
                 name: name.into(),
                 module: record.plugin,
                 may_send: module.as_ref().is_none_or(|module| module.sends()),
-                protocol: if may_declare { declared } else { Protocol::named(&plugin) },
+                protocol: declared,
                 plugin,
             })
         };
@@ -304,7 +300,7 @@ impl Routing {
         let table = RoutingTable::new(copy.version, keyspaces, shards, meta);
         *self.table.write() = Arc::new(table);
         let loaded = modules.iter().map(|(id, module)| (*id, module.is_some())).collect();
-        *sources = Sources { records, loaded, awaits_restore, may_declare };
+        *sources = Sources { records, loaded, awaits_restore };
     }
 }
 

@@ -24,7 +24,6 @@ use parking_lot::Mutex;
 use prost::Message;
 use raft_kv_common::bounds::Bound;
 use raft_kv_engine::{Machine, is_shipped_kv};
-use raft_kv_proto::FeatureLevel;
 use raft_kv_sandbox::without_visitor;
 use raft_kv_storage::Slot;
 use raft_kv_topology::{
@@ -35,8 +34,8 @@ use raft_lite::{Budget, Command, MultiRaft, NodeId, Tenant};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    Admission, CallOptions, KeyspaceId, KeyspaceRoute, LocalNode, MetaWatch, RequestKind,
-    RequestTerms, Routing, ServiceError, WriteOptions,
+    Admission, CallOptions, KeyspaceId, KeyspaceRoute, LocalNode, RequestKind, RequestTerms,
+    Routing, ServiceError, WriteOptions,
     admission::Counting,
     gate::Gate,
     handles::Handles,
@@ -138,7 +137,6 @@ pub struct Transactions {
     raft: Arc<MultiRaft>,
     machine: Arc<Machine>,
     here: NodeId,
-    meta: Arc<MetaWatch>,
     routing: Arc<Routing>,
     admission: Arc<Admission>,
     gate: Arc<Gate>,
@@ -169,7 +167,6 @@ impl Transactions {
             raft: Arc::clone(&node.raft),
             machine: Arc::clone(&node.machine),
             here: node.info.number,
-            meta: Arc::clone(&handles.meta),
             routing: Arc::clone(&handles.routing),
             admission: Arc::clone(&handles.admission),
             gate: Arc::clone(&handles.gate),
@@ -277,8 +274,6 @@ impl Transactions {
         calls: Vec<TransactionCall>,
         WriteOptions { call: options, once }: WriteOptions,
     ) -> Result<Admitted, TransactionError> {
-        let level = self.meta.level().require(FeatureLevel::APPLICATIONS, "a transaction");
-        level.map_err(ServiceError::from)?;
         Transactions::check_size(calls.len(), calls.iter().map(TransactionCall::bytes).sum())?;
         let table = self.routing.table();
         let space = Arc::clone(table.keyspace(options.keyspace)?);
@@ -309,8 +304,6 @@ impl Transactions {
                 digest = xxh3_64_with_seed(bytes, digest);
             }
             if let Some(exact) = &expect_exact {
-                let level = self.meta.level().require(FeatureLevel::SAFETY, "an exact `expect`");
-                level.map_err(ServiceError::from)?;
                 // The other seed keeps it from passing as the next call's key.
                 digest = xxh3_64_with_seed(exact, !digest);
             }
@@ -320,7 +313,7 @@ impl Transactions {
             if protocol == 0
                 && kind == RequestKind::Apply
                 && let Ok(route) = table.owner(options.keyspace, Slot(slot))
-                && let Some(trace) = trace_for(route, &self.meta)
+                && let Some(trace) = trace_for(route)
             {
                 add_trace(&mut command, &trace);
             }
@@ -338,10 +331,7 @@ impl Transactions {
         let exact = (0..routed.len()).filter(|at| routed[*at].expect_exact.is_some()).collect();
         let mut coordinator = Coordinator::new(options.keyspace, routed, session);
         let mut update = 0;
-        if operation == OperationKind::Atomic
-            && self.meta.level() >= FeatureLevel::SAFETY
-            && is_shipped_kv(&home.module)
-        {
+        if operation == OperationKind::Atomic && is_shipped_kv(&home.module) {
             if compares::are_worth_a_check(coordinator.calls()) {
                 coordinator.allow_yields();
             }

@@ -136,7 +136,7 @@ impl UserFeed {
         let mut fresh_at = *self.fresh_at.borrow();
         let (copy, is_suspect) = {
             let copy = self.meta.copy();
-            (Arc::clone(&copy), self.meta.may_predate_users(&copy))
+            (Arc::clone(&copy), self.meta.may_predate_users())
         };
         let (users, limit, now) = (copy.users(), max_age(&copy), Instant::now());
         if fed.as_ref().is_some_and(|fed| fed.doubt.is_none() && fed.max_age != limit) {

@@ -11,7 +11,6 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use raft_kv_common::bounds::Bound;
-use raft_kv_proto::FeatureLevel;
 use raft_kv_storage::Slot;
 use raft_kv_users::Role;
 use raft_lite::{Budget, Permit, RequestError, Tenant};
@@ -198,7 +197,6 @@ impl WaitFront {
                 format!("wait is {wait:?}, and must be {limit}: call again to wait longer");
             return Err(ServiceError::invalid("wait", &limit, &message));
         }
-        self.router.meta.level().require(FeatureLevel::PLATFORM, "a waiting query")?;
         let bytes = key.len() + request.len() + line_bytes + OVERHEAD_BYTES;
         let room = self.room.take_for(Tenant(options.keyspace.0), bytes);
         room.ok_or_else(|| ServiceError::of_bound(Bound::NodeRequestBytes))

@@ -28,7 +28,6 @@ use parking_lot::Mutex;
 use raft_kv_common::bounds::Bound;
 use raft_kv_engine::EventFilter;
 use raft_kv_proto::{
-    FeatureLevel,
     object::{TYPE_MARK, typed_key},
     routing_key,
     v1::{ReadEventsRequest, ReadEventsResponse},
@@ -253,10 +252,6 @@ impl WatchFront {
             for range in shard_ranges(&table, options.keyspace, selection.slots) {
                 table.holder(options.keyspace, range.start)?.check_is_kv()?;
             }
-        }
-        if self.meta.level() < FeatureLevel::PLATFORM {
-            let message = "a watch requires feature level 3: upgrade all nodes, and see `raft-kv-client cluster level`";
-            return Err(ServiceError::NoEvents(message.to_owned()));
         }
         space.admit(Instant::now)?;
         Ok(selection)

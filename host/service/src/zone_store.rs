@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::NodeInfo;
 
-/// Absent in a cluster without zones. Older releases ignore it.
+/// Absent in a cluster without zones.
 const FILE: &str = "zones.state";
 
 pub(super) struct ZoneStore {

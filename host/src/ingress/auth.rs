@@ -23,7 +23,7 @@ mod users;
 use std::{path::PathBuf, sync::Arc};
 
 use http::StatusCode;
-use raft_kv_service::{Entries, ServiceError, TenantLimits, UserDoubt, UsersInForce};
+use raft_kv_service::{Entries, ServiceError, UserDoubt, UsersInForce};
 use raft_kv_users::UserFile;
 
 use super::{
@@ -50,8 +50,6 @@ pub struct Auth {
     pub file: Option<PathBuf>,
     /// A file that gets the audit log, besides the node's log.
     pub audit_file: Option<PathBuf>,
-    /// The default of [`NodeOptions::tenant_limits`](crate::node::NodeOptions::tenant_limits).
-    pub tenant_limits: TenantLimits,
     /// The file that opens keyspaces to end users and webhooks.
     pub web_file: Option<PathBuf>,
     /// The optional file that stands in for `web_file`, and why it needs users, if it does.

@@ -31,6 +31,7 @@ use super::{
     connection::Guest,
     event_source::EventSource,
     keyspace::Selection,
+    level,
     limits::{
         ServerLimits,
         intake::{Room, Ticket},
@@ -239,7 +240,10 @@ impl Visitor {
         self.arrival.check(gate, class, head)?;
         self.guest.check(class, head)?;
         let end_user = web::check(auth, gate, hosts, class, head)?;
-        stage.member().map_or(Ok(()), |member| same_cluster::check(&member.routing, head))?;
+        if let Some(Member { routing, .. }) = stage.member() {
+            same_cluster::check(routing, head)?;
+            level::check(routing, class)?;
+        }
         *keyspace = Selection::of(class, head)?;
         self.arrival.etcd_port().map_or(Ok(()), |port| keyspace.bind(class, &port.keyspace))?;
         let (pass, charge) = match end_user {

@@ -27,7 +27,7 @@ pub(super) fn construct(
     tenant_limits: TenantLimits,
     sources: Sources,
 ) -> Parts {
-    let meta = Arc::new(MetaWatch::in_zone(node, copy, zone));
+    let meta = Arc::new(MetaWatch::new(node, copy, zone));
     let routing = Arc::new(Routing::new(node, Arc::clone(&meta)));
     let admission = Arc::new(Admission::new(node, config.limits.requests));
     let router =
@@ -81,41 +81,60 @@ pub(super) fn construct(
 
 /// Starts the node's background tasks. Dropping the set stops them.
 pub(super) fn start_following(node: &LocalNode, parts: &Parts) -> JoinSet<()> {
-    let mut tasks = JoinSet::new();
-    keep(&mut tasks, "meta", &parts.meta, MetaWatch::follow_meta);
-    keep(&mut tasks, "access", &parts.user_feed, UserFeed::follow);
-    keep(&mut tasks, "max-age", &parts.user_feed, UserFeed::keep_fresh);
-    keep(&mut tasks, "routing", &parts.agent, NodeAgent::keep_table);
-    keep(&mut tasks, "shards", &parts.agent, NodeAgent::keep_shards);
-    keep(&mut tasks, "merges", &parts.agent, NodeAgent::end_merges);
-    keep(&mut tasks, "plugins", &parts.plugins, PluginKeeper::keep_plugins);
-    keep(&mut tasks, "level", &parts.agent, keep_level);
-    keep(&mut tasks, "releases", &parts.agent, NodeAgent::follow_releases);
-    keep(&mut tasks, "zones", &parts.agent, NodeAgent::keep_zones);
-    keep(&mut tasks, "controller", &parts.agent, NodeAgent::control);
-    keep(&mut tasks, "health", &parts.agent, NodeAgent::keep_health);
-    keep(&mut tasks, "differences", &parts.admin, AdminFront::keep_comparing);
-    keep(&mut tasks, "watches", &parts.watches, WatchFront::run);
+    let mut tasks = Tasks { set: JoinSet::new(), meta: Arc::clone(&parts.meta) };
+    tasks.keep_at_any_level("meta", &parts.meta, MetaWatch::follow_meta);
+    tasks.keep_at_any_level("access", &parts.user_feed, UserFeed::follow);
+    tasks.keep_at_any_level("routing", &parts.agent, NodeAgent::keep_table);
+    tasks.keep_at_any_level("health", &parts.agent, NodeAgent::keep_health);
+    tasks.keep_at_any_level("level", &parts.agent, keep_level);
+    tasks.keep("max-age", &parts.user_feed, UserFeed::keep_fresh);
+    tasks.keep("shards", &parts.agent, NodeAgent::keep_shards);
+    tasks.keep("merges", &parts.agent, NodeAgent::end_merges);
+    tasks.keep("plugins", &parts.plugins, PluginKeeper::keep_plugins);
+    tasks.keep("zones", &parts.agent, NodeAgent::keep_zones);
+    tasks.keep("controller", &parts.agent, NodeAgent::control);
+    tasks.keep("differences", &parts.admin, AdminFront::keep_comparing);
+    tasks.keep("watches", &parts.watches, WatchFront::run);
     let wakes = WakeScheduler::new(node).with_quotas(Arc::clone(&parts.routing));
-    keep(&mut tasks, "wakes", &Arc::new(wakes), WakeScheduler::run);
-    keep(&mut tasks, "messages", &parts.router, Couriers::run);
+    tasks.keep("wakes", &Arc::new(wakes), WakeScheduler::run);
+    tasks.keep("messages", &parts.router, Couriers::run);
     let objects = Arc::clone(&parts.objects);
-    keep(&mut tasks, "runs", &parts.agent, move |agent| agent.keep_held_runs(Arc::clone(&objects)));
-    keep(&mut tasks, "transactions", &parts.router, Transactions::recover);
+    tasks.keep("runs", &parts.agent, move |agent| agent.keep_held_runs(Arc::clone(&objects)));
+    tasks.keep("transactions", &parts.router, Transactions::recover);
     let Resources { cores, memory_bytes } = Resources::detect();
-    keep(&mut tasks, "history", &parts.agent, move |agent| agent.keep_history(cores, memory_bytes));
-    tasks
+    tasks.keep("history", &parts.agent, move |agent| agent.keep_history(cores, memory_bytes));
+    tasks.set
 }
 
-fn keep<P, F>(
-    tasks: &mut JoinSet<()>,
-    name: &'static str,
-    part: &Arc<P>,
-    task: impl Fn(Arc<P>) -> F + Send + 'static,
-) where
-    P: Send + Sync + 'static,
-    F: Future<Output = ()> + Send + 'static,
-{
-    let part = Arc::clone(part);
-    tasks.spawn(supervise(name, move || task(Arc::clone(&part))));
+struct Tasks {
+    set: JoinSet<()>,
+    meta: Arc<MetaWatch>,
+}
+
+impl Tasks {
+    /// Runs a task once the cluster has a level that this build serves at, since it may propose.
+    fn keep<P, F>(
+        &mut self,
+        name: &'static str,
+        part: &Arc<P>,
+        task: impl Fn(Arc<P>) -> F + Send + 'static,
+    ) where
+        P: Send + Sync + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (part, meta) = (Arc::clone(part), Arc::clone(&self.meta));
+        self.set.spawn(async move {
+            meta.served_level_reached().await;
+            supervise(name, move || task(Arc::clone(&part))).await
+        });
+    }
+
+    fn keep_at_any_level<P, F>(&mut self, name: &'static str, part: &Arc<P>, task: fn(Arc<P>) -> F)
+    where
+        P: Send + Sync + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let part = Arc::clone(part);
+        self.set.spawn(supervise(name, move || task(Arc::clone(&part))));
+    }
 }

@@ -4,12 +4,11 @@
 use std::{collections::BTreeMap, path::Path};
 
 use raft_kv_engine::{
-    BASE_PLUGIN, DEFAULT_PLUGIN, PluginFileError, PluginStore, Threads, embedded_plugins,
-    plugin_id, shipped_plugin,
+    DEFAULT_PLUGIN, PluginFileError, PluginStore, Threads, plugin_id, shipped_name, shipped_plugin,
 };
 use raft_kv_peer::{Born, Dialer, Founding, Introduction, Member, Route, find_cluster};
 use raft_kv_sandbox::{Executor, Limits, ModuleHash, ModuleInfo, Reuse, check_module};
-use raft_kv_service::{describe_plugin, level_of_plugin};
+use raft_kv_service::describe_plugin;
 use raft_kv_storage::{PluginId, ShardDescriptor, Slot, SlotRange, first_replica, node_number};
 use raft_kv_topology::meta::{
     FeatureLevel, FolderId, FolderNoted, META_GROUP, META_NAME, META_REPLICAS, MetaState,
@@ -38,13 +37,11 @@ pub(super) async fn settle(
     let shown = config.data_dir.display();
     if let Some(identity) = folder.identity() {
         refuse_change(config, identity)?;
-        let level = FeatureLevel::from_wire(identity.first_level);
-        let differs = |hash: ModuleHash| {
-            let named = plugin_at_level(&hash.to_string(), level);
-            // An upgrade replaces the shipped modules that `--plugin` may name.
-            named != identity.plugin
-                && shipped_name(&named)
-                    .is_none_or(|name| shipped_name(&identity.plugin) != Some(name))
+        let first = plugin_id(&identity.plugin);
+        // An upgrade replaces the shipped modules that `--plugin` may name.
+        let differs = |ModuleHash(named)| {
+            named != first
+                && shipped_name(&named).is_none_or(|name| shipped_name(&first) != Some(name))
         };
         if let Some(named) = plugin.filter(|plugin| differs(plugin.hash())) {
             return Err(NodeError::Config(format!(
@@ -64,7 +61,6 @@ pub(super) async fn settle(
     }
     if let Some(plugin) = plugin {
         plugin.check_memory()?;
-        plugin.check_level(config.upgrade.hold_level.unwrap_or(FeatureLevel::NEWEST))?;
         plugin.check_initialisers(config)?;
     }
     let slots = config.initial.slots.unwrap_or(DEFAULT_SLOTS);
@@ -76,25 +72,11 @@ pub(super) async fn settle(
         plugin: hash.to_string(),
     };
     let me = me(config, folder.number());
-    let mut introduction =
+    let introduction =
         Introduction::unborn(me.clone(), founding).in_zone(zone).holding(config.upgrade.hold_level);
-    if hash == ModuleHash::of(DEFAULT_PLUGIN) {
-        for older in default_plugins().skip(1) {
-            introduction = introduction.with_fallback_plugin(Some(older));
-        }
-    }
     let others = others(config, &me, &tls::dialer(config, listener));
     // Answer the other members while searching for them.
-    let searching = find_cluster(&introduction, &others, |born| {
-        // An older release ignores what a manifest declares, so it agrees to such a module.
-        if let Some(plugin) = plugin
-            && !is_default(&hash.to_string())
-            && !born.knew_another_folder(&me)
-        {
-            plugin.check_level(born.level)?;
-        }
-        join(folder, &me, born)
-    });
+    let searching = find_cluster(&introduction, &others, |born| join(folder, &me, born));
     let born =
         serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, searching).await;
     let born = born.map_err(|error| NodeError::Server(error.to_string()))?;
@@ -179,7 +161,7 @@ fn join(folder: &mut DataFolder, me: &Member, born: &Born) -> Result<(), NodeErr
         cluster_id: born.cluster_id.clone(),
         slots: born.founding.slots,
         shards: born.founding.shards,
-        plugin: plugin_at_level(&born.founding.plugin, born.level),
+        plugin: born.founding.plugin.clone(),
         members: born.founding.members.iter().map(member).map(own).collect(),
         first_level: born.level.to_wire(),
         came_back,
@@ -193,31 +175,6 @@ fn join(folder: &mut DataFolder, me: &Member, born: &Born) -> Result<(), NodeErr
         arriving: None,
     })?;
     Ok(())
-}
-
-/// The hash of a new cluster's plugin. One member's hold lowers the level for all, so they agree on the
-/// default plugin first, and each replaces it once the level is known.
-fn plugin_at_level(agreed: &str, level: FeatureLevel) -> String {
-    if is_default(agreed) && level < FeatureLevel::PLATFORM {
-        return ModuleHash::of(BASE_PLUGIN).to_string();
-    }
-    agreed.to_owned()
-}
-
-/// The hashes of the default plugins of the releases since feature level 3, the newest first.
-fn default_plugins() -> impl Iterator<Item = String> {
-    embedded_plugins()
-        .filter(|(name, module)| *name == "kv" && *module != BASE_PLUGIN)
-        .map(|(_, module)| ModuleHash::of(module).to_string())
-}
-
-fn is_default(hash: &str) -> bool {
-    default_plugins().any(|default| default == hash)
-}
-
-fn shipped_name(hash: &str) -> Option<&'static str> {
-    let found = embedded_plugins().find(|(_, module)| ModuleHash::of(module).to_string() == hash);
-    found.map(|(name, _)| name)
 }
 
 /// How this node introduces itself once it belongs to a cluster.
@@ -291,19 +248,6 @@ impl<'a> PluginFile<'a> {
         let refused = |source| PluginFileError::Module { path: path.to_owned(), source };
         let info = check_module(&bytes).map_err(refused)?;
         Ok(PluginFile { path, bytes, info })
-    }
-
-    /// Checks that a cluster that starts at `level` may run the module.
-    fn check_level(&self, level: FeatureLevel) -> Result<(), NodeError> {
-        let (needed, feature) = level_of_plugin(&self.bytes, &self.info);
-        if level >= needed {
-            return Ok(());
-        }
-        Err(NodeError::Config(format!(
-            "--plugin {}: {feature} requires feature level {needed}; leave upgrade.hold-level out, \
-             and run this release on all initial nodes",
-            self.path.display()
-        )))
     }
 
     /// The first shards have the default limits: with more memory every command would fail.

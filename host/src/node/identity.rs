@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::{aside::Doubted, format};
 
 /// The formats of a data folder that this program reads.
-const OLDEST_FORMAT: u32 = FeatureLevel::OLDEST.stored_format();
+const OLDEST_FORMAT: u32 = FeatureLevel::BASE.stored_format();
 const NEWEST_FORMAT: u32 = FeatureLevel::NEWEST.stored_format();
 /// The format that `raft-kv migrate` converts.
 pub(super) const MIGRATED_FORMAT: u32 = 2;
@@ -293,7 +293,7 @@ pub(super) fn write<T: Serialize>(
     name: &str,
     content: &T,
 ) -> Result<(), IdentityError> {
-    format::write(&folder.join(name), content, FeatureLevel::OLDEST)
+    format::write(&folder.join(name), content, FeatureLevel::BASE)
         .map_err(|source| io_error(folder, source))
 }
 

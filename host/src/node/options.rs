@@ -1,4 +1,4 @@
-//! The settings that a node starts with. New ones go here, because [`NodeConfig`] cannot grow.
+//! The settings that a node starts with.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,6 @@ use super::{ENDPOINTS_FILE, EndpointsFile, NodeConfig, NodeError, WEB_FILE, chec
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct NodeOptions {
-    /// Private, since a later change of its tenant limits would be ignored.
     pub(super) config: NodeConfig,
     /// The node's zone: a set of nodes that can fail together.
     pub zone: Option<String>,
@@ -24,7 +23,7 @@ pub struct NodeOptions {
     /// Memory for the instances of workflow runs between their turns.
     pub workflow_cache_bytes: usize,
     /// The caps on the plugin limits that the admins of keyspaces set. They require
-    /// users, and default to those of [`NodeConfig::auth`].
+    /// users.
     pub tenant_limits: TenantLimits,
 }
 
@@ -32,7 +31,6 @@ impl From<NodeConfig> for NodeOptions {
     fn from(mut config: NodeConfig) -> Self {
         let exposure = checks::web_exposure(&config);
         config.auth.default_to_web_file(config.data_dir.join(WEB_FILE), exposure);
-        let tenant_limits = config.auth.tenant_limits;
         let workflow_cache_bytes = super::Resources::detect().workflow_cache_bytes();
         Self {
             config,
@@ -40,7 +38,7 @@ impl From<NodeConfig> for NodeOptions {
             await_restore: false,
             endpoints_file: None,
             workflow_cache_bytes,
-            tenant_limits,
+            tenant_limits: TenantLimits::default(),
         }
     }
 }

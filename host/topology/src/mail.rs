@@ -31,6 +31,8 @@ pub use outbox::{ALLOWANCE, NotSent, Sender, send};
 pub use restored::is_restorable;
 pub use rows::{DeadLetter, Destination, Head, Lane, Letter, Outcome, OutcomeKind, Scope};
 
+/// The name of the error of a call that needs an index before it is complete.
+pub const INDEX_BUILDING: &str = "index_building";
 /// The most messages in one [`Deliver`], and the most outcomes that its target keeps.
 pub const WINDOW: usize = 256;
 /// The longest answer of a handler that reaches a callback.
@@ -111,13 +113,13 @@ impl Failure {
 
     /// The plugin called `fail`. The codes and names are the SDK's.
     pub fn refusal(code: u32, message: String) -> Self {
-        let name = message.split_once(": ").map(|(name, _)| name);
+        let name = error_name(&message);
         let is_misfit = match code {
             1_000_001..=1_000_007 => true,
             1_000_400..=1_000_599 => {
                 matches!(
                     name,
-                    Some("unknown_method" | "unknown_type" | "invalid_argument" | "index_building")
+                    Some("unknown_method" | "unknown_type" | "invalid_argument" | INDEX_BUILDING)
                 )
             }
             _ => false,
@@ -129,4 +131,9 @@ impl Failure {
     pub fn fault(cause: &str) -> Self {
         Failure { code: 1_000_500, message: format!("internal: {cause}"), is_misfit: true }
     }
+}
+
+/// The name of an object's error. The plugin ABI puts it before the error's text, with `: `.
+pub fn error_name(failure: &str) -> Option<&str> {
+    failure.split_once(": ").map(|(name, _)| name)
 }

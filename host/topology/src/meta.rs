@@ -31,6 +31,7 @@ mod node;
 mod operation;
 mod plugin;
 mod receipt;
+mod replay;
 mod request;
 mod state;
 mod stored;

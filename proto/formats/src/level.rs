@@ -24,8 +24,8 @@ impl FeatureLevel {
     /// Typed findings of activations, and exact expectations in transactions.
     pub const SAFETY: Self = FeatureLevel(5);
 
-    /// The lowest level that this build runs at.
-    pub const OLDEST: Self = Self::BASE;
+    /// The lowest level that this build serves at. A cluster below it only replays its logs, and rises.
+    pub const OLDEST: Self = Self::SAFETY;
     /// The highest level that this build runs at.
     pub const NEWEST: Self = Self::SAFETY;
 
@@ -54,24 +54,31 @@ impl FeatureLevel {
         STORED_FORMAT.saturating_add(self.0 - Self::BASE.0)
     }
 
-    /// The inverse of [`FeatureLevel::stored_format`], for the levels that this build runs at.
+    /// The inverse of [`FeatureLevel::stored_format`], for the levels whose folders this build opens.
     pub fn of_stored_format(format: u32) -> Option<Self> {
-        let mut levels = (Self::OLDEST.0..=Self::NEWEST.0).map(FeatureLevel);
+        let mut levels = (Self::BASE.0..=Self::NEWEST.0).map(FeatureLevel);
         levels.find(|level| level.stored_format() == format)
     }
 
-    /// Checks that a cluster at this level may have a node whose program supports levels up to `newest`.
+    /// Checks that this build, in a cluster at this level, can work with a node whose program supports levels
+    /// up to `newest`.
     ///
     /// # Errors
-    /// The refusal, which names the node and both levels.
+    /// The refusal, which names the node and the step to take.
     pub fn admit(self, node: &str, newest: Self) -> Result<(), String> {
-        if newest >= self {
-            return Ok(());
+        if newest < Self::OLDEST {
+            return Err(format!(
+                "node {node} runs a release before 0.3.0, with feature level {newest} at most: stop \
+                 all nodes that do, and start them with this release and their data folders"
+            ));
         }
-        Err(format!(
-            "node {node} supports feature level {newest} at most, and the cluster is at level \
-             {self}: run a newer release of RaftKV on {node}"
-        ))
+        if newest < self {
+            return Err(format!(
+                "node {node} supports feature level {newest} at most, and the cluster is at level \
+                 {self}: run a newer release of RaftKV on {node}"
+            ));
+        }
+        Ok(())
     }
 
     /// Checks that a cluster at this level may use a feature, such as `"a join token"`.

@@ -441,6 +441,7 @@ fn what_nodes_say_to_each_other_stays_as_it_is() {
         since: 6,
         level: 0,
         newest_level: 0,
+        oldest_level: 0,
         address: "host:1".to_owned(),
         others: vec![peer::Member { node_id: "node3".to_owned(), ..peer::Member::default() }],
     };

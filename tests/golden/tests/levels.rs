@@ -17,19 +17,19 @@ use raft_kv_formats::{
 };
 use raft_kv_topology::{
     ApplyState, KeyspaceId, ShardChange, ShardRecord, Slot, mail,
-    meta::{MetaCommand, MetaReply, MetaState, SetGrant},
+    meta::{MetaCommand, MetaReply, MetaState},
     transaction,
 };
 use raft_lite::{Command, Entry, Index, LogPosition, Term};
 
 /// The level of the last release.
-const RELEASED: FeatureLevel = FeatureLevel::APPLICATIONS;
+const RELEASED: FeatureLevel = FeatureLevel::SAFETY;
 
 /// The named samples of one kind, of all levels that this build has to upgrade from.
 fn recorded(kind: &str) -> Vec<(u32, String, Vec<u8>)> {
     let mut samples = Vec::new();
     for level in
-        FeatureLevel::OLDEST.number()..=RELEASED.number().max(FeatureLevel::NEWEST.number() - 1)
+        FeatureLevel::BASE.number()..=RELEASED.number().max(FeatureLevel::NEWEST.number() - 1)
     {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("levels/{level}/{kind}"));
         for line in fs::read_to_string(path).unwrap().lines().skip(1) {
@@ -99,10 +99,6 @@ fn entries_and_records_of_older_levels_are_read_without_loss() {
             "change:" => ShardChange::decode(&bytes).unwrap().encode().to_vec(),
             "entry:" => Entry::decode(position, Bytes::from(bytes.clone())).unwrap().encode(),
             "meta" | "meta with a removed node" => MetaState::decode(&bytes).unwrap().encode(),
-            "meta:" if name.starts_with("meta: grant") || name == "meta: revoke" => {
-                // The command is one field, whose tag takes two bytes.
-                SetGrant::decode_length_delimited(&bytes[2..]).unwrap().to_bytes().to_vec()
-            }
             "meta:" => recoded::<MetaCommand>(&bytes),
             "reply of meta" => recoded::<MetaReply>(&bytes),
             "record" | "record:" => ShardRecord::decode(&bytes).unwrap().encode(),

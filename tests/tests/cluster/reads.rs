@@ -61,7 +61,7 @@ async fn a_query_is_given_the_time_of_the_rows_that_it_reads() {
     const TTL: Duration = Duration::from_millis(1);
     // This version has no wakes, which would advance the time.
     let cluster =
-        start(1, NodeOptions::new().plugin(workspace().join("plugins/dist/kv-0.4.0.wasm")));
+        start(1, NodeOptions::new().plugin(workspace().join("tests/fixtures/kv-0.4.0.wasm")));
     let client = cluster.client().await;
     client.put_with_ttl("lease", "held", TTL).await.unwrap();
     let granted = std::time::Instant::now();

@@ -233,8 +233,10 @@ fn thousands_of_puts_with_a_ttl_have_fuel_while_others_expire() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scan_passes_what_is_over_however_much_there_is() {
     // More keys than one query has fuel to skip. This version has no wakes that would remove them.
-    let node =
-        NodeOptions::new().plugin(workspace().join("plugins/dist/kv-0.4.0.wasm")).shards(1).start();
+    let node = NodeOptions::new()
+        .plugin(workspace().join("tests/fixtures/kv-0.4.0.wasm"))
+        .shards(1)
+        .start();
     let mut connection = node.http();
     for part in 0..40 {
         let put = |n: usize| {

@@ -21,7 +21,7 @@ fn idle_node() -> Node {
 
 /// With this plugin version, expired rows stay stored and only reads advance an idle shard's time.
 fn without_wakes() -> NodeOptions {
-    NodeOptions::new().shards(1).plugin(workspace().join("plugins/dist/kv-0.4.0.wasm"))
+    NodeOptions::new().shards(1).plugin(workspace().join("tests/fixtures/kv-0.4.0.wasm"))
 }
 
 async fn applied(client: &RaftKVClient) -> u64 {

@@ -67,7 +67,7 @@ fn create(node: &Node, keyspace: &str, (plugin, version): (&str, &str)) {
 
 /// Puts data into `default`, into `rows`, and into keyspaces with these versions of the queue.
 fn fill(node: &Node, queues: &[(&str, &str)]) {
-    let released = fs::read(workspace().join("plugins/dist/queue-0.1.2.wasm")).unwrap();
+    let released = fs::read(workspace().join("tests/fixtures/queue-0.1.2.wasm")).unwrap();
     let rows = |version| wat::parse_str(ROWS.replace("1.0.0", version)).unwrap();
     for module in [rows("1.0.0"), rows("1.0.1"), released] {
         let upload = send(node, "POST /admin/plugin", &[], module);

@@ -31,6 +31,9 @@ use raft_lite::{
 
 use super::*;
 
+/// The key-value store 0.4.0, which stored keyspaces may still run.
+static KV_WITHOUT_TIMERS: &[u8] = include_bytes!("../../../../tests/fixtures/kv-0.4.0.wasm");
+
 const GROUP: GroupId = GroupId(1);
 const THREADS: Threads = Threads { appliers: 1, servers: 1 };
 

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use raft_kv_proto::v1::{ConfirmAccessRequest, ConfirmAccessResponse};
 use raft_lite::NodeId;
-use tonic::Code;
 
 use super::{Network, dial};
 
@@ -27,7 +26,6 @@ impl Network {
         request.wait_ms = wait.as_millis().try_into().unwrap_or(u32::MAX);
         match peer.answer_to(within, client.confirm_access(request)).await {
             Some(Ok(answer)) => Ok(Some(answer.into_inner())),
-            Some(Err(status)) if status.code() == Code::Unimplemented => Ok(None),
             Some(Err(status)) => Err(dial::describe(&status)),
             None => Err("it did not answer in time".to_owned()),
         }

@@ -97,6 +97,12 @@ pub enum BirthError {
     /// A different node answers at a member's address.
     #[error("at {address} there is node {found}, not {expected}: is --cluster right?")]
     OtherNode { address: String, found: String, expected: String },
+    /// Another initial member would start the cluster at a level that this build does not serve at.
+    #[error(
+        "node {other} would start the cluster at feature level {level}: it runs a release before \
+         0.3.0, or holds the level; run this release on all initial nodes"
+    )]
+    Level { other: String, level: FeatureLevel },
     /// The protocol versions differ.
     #[error(
         "node {other} speaks version {found} of the protocol between nodes, this node version \
@@ -164,8 +170,6 @@ struct State {
     /// Empty for none.
     zone: String,
     founding: Founding,
-    /// See [`Introduction::with_fallback_plugin`].
-    fallback_plugins: Vec<String>,
     cluster_id: Option<String>,
     /// The cluster's initial level; before bootstrap, the highest that this node accepts.
     level: FeatureLevel,
@@ -177,23 +181,6 @@ struct State {
     refusal: Option<String>,
 }
 
-impl State {
-    /// Switches to a fallback plugin if another initial member proposes it.
-    fn consider_fallback(&mut self, proposed: Option<&v1::Founding>) {
-        let (None, Some(proposed)) = (&self.cluster_id, proposed) else { return };
-        let Some(place) = self.fallback_plugins.iter().position(|one| *one == proposed.plugin)
-        else {
-            return;
-        };
-        let fallback = Founding { plugin: proposed.plugin.clone(), ..self.founding.clone() };
-        if fallback.agrees_with(&Founding::from_wire(proposed.clone())) {
-            self.founding = fallback;
-            // Members that only ever switch to an older plugin come to agree.
-            self.fallback_plugins.drain(..=place);
-        }
-    }
-}
-
 impl Introduction {
     /// A node that belongs to no cluster yet.
     pub fn unborn(me: Member, founding: Founding) -> Self {
@@ -203,7 +190,6 @@ impl Introduction {
             me,
             founding,
             zone: String::new(),
-            fallback_plugins: Vec::new(),
             cluster_id: None,
             level,
             hindrance,
@@ -213,18 +199,10 @@ impl Introduction {
         Introduction { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Caps a new cluster's feature level at `hold`.
+    /// Caps a new cluster's feature level at `hold`, but not below the oldest that this build serves at.
     #[must_use]
     pub fn holding(self, hold: Option<FeatureLevel>) -> Self {
         self.state.lock().level = hold.unwrap_or(FeatureLevel::NEWEST).max(FeatureLevel::OLDEST);
-        self
-    }
-
-    /// Adds the hash of a plugin that replaces this node's own if another initial member proposes it.
-    /// Nodes of two releases can thus bootstrap a cluster with the older default plugin. Add the newest first.
-    #[must_use]
-    pub fn with_fallback_plugin(self, plugin: Option<String>) -> Self {
-        self.state.lock().fallback_plugins.extend(plugin);
         self
     }
 
@@ -265,16 +243,14 @@ impl Introduction {
             let error = BirthError::Protocol { other, found: request.protocol };
             return Err(Status::failed_precondition(error.to_string()));
         }
-        let mut state = self.state.lock();
-        state.consider_fallback(request.founding.as_ref());
+        let state = self.state.lock();
         if state.founding.members.is_empty() {
             return Err(Status::unavailable("the node is about to join a cluster"));
         }
-        if state.cluster_id.is_some() {
-            let other = request.from.as_ref().map_or("", |from| from.node_id.as_str());
-            let newest = FeatureLevel::from_wire(request.newest_level);
-            state.level.admit(other, newest).map_err(Status::failed_precondition)?;
-        }
+        let other = request.from.as_ref().map_or("", |from| from.node_id.as_str());
+        let level = state.cluster_id.as_ref().map_or(FeatureLevel::OLDEST, |_| state.level);
+        let newest = FeatureLevel::from_wire(request.newest_level);
+        level.admit(other, newest).map_err(Status::failed_precondition)?;
         Ok(MeetResponse {
             zone: state.zone.clone(),
             level: state.level.to_wire(),
@@ -352,7 +328,7 @@ pub async fn find_cluster<E: From<BirthError>>(
     others: &[(Member, Route)],
     mut found: impl FnMut(&Born) -> Result<(), E>,
 ) -> Result<Born, E> {
-    let (me, mut founding, accepted) = {
+    let (me, founding, accepted) = {
         let state = introduction.state.lock();
         (state.me.clone(), state.founding.clone(), state.level)
     };
@@ -362,17 +338,6 @@ pub async fn find_cluster<E: From<BirthError>>(
         let request = introduction.request();
         let asked = others.iter().map(|(member, dial)| ask(member, dial, request.clone()));
         let answers = join_all(asked).await;
-        {
-            let mut state = introduction.state.lock();
-            for answer in answers.iter().flatten() {
-                state.consider_fallback(answer.founding.as_ref());
-            }
-            if state.founding.plugin != founding.plugin {
-                // Some answers may predate the switch. The next request makes those members switch too.
-                founding = state.founding.clone();
-                continue;
-            }
-        }
         let zone_of = |met: &MeetResponse| Some((met.from.clone()?.node_id, met.zone.clone()));
         let mut zones: BTreeMap<_, _> = answers.iter().flatten().filter_map(zone_of).collect();
         zones.insert(me.node_id.clone(), introduction.state.lock().zone.clone());
@@ -450,11 +415,15 @@ fn check(
         let (address, found) = (expected.address.clone(), from.node_id);
         return Err(BirthError::OtherNode { address, found, expected: other });
     }
+    let level = FeatureLevel::from_wire(answer.level);
+    if answer.cluster_id.is_empty() && level < FeatureLevel::OLDEST {
+        return Err(BirthError::Level { other, level });
+    }
     let mut theirs = Founding::from_wire(answer.founding.unwrap_or_default());
     let is_me = |known: &Member| (&known.node_id, &known.address) == (&me.node_id, &me.address);
     if !answer.cluster_id.is_empty() && theirs.members.iter().any(is_me) {
         // A node that joined later knows the cluster as of its join, not its bootstrap. The
-        // comparison ignores the plugin, because the default one depends on the level.
+        // comparison ignores the plugin, because each release has its own default one.
         if !theirs.agrees_with(&Founding { plugin: theirs.plugin.clone(), ..founding.clone() }) {
             let Founding { slots, plugin, .. } = theirs;
             theirs = Founding { slots, plugin, ..founding.clone() };
@@ -463,7 +432,6 @@ fn check(
         let (mine, theirs) = (founding.describe(), theirs.describe());
         return Err(BirthError::Contradiction { other, mine, theirs });
     }
-    let level = FeatureLevel::from_wire(answer.level);
     if answer.cluster_id.is_empty() {
         return Ok(Met::Unborn(Member { folder: from.folder, ..expected.clone() }, level));
     }
@@ -505,8 +473,7 @@ mod tests {
                 Born { cluster_id: id.into(), founding, level: FeatureLevel::BASE },
             ),
         };
-        let request = MeetRequest { protocol: PROTOCOL, ..Default::default() };
-        introduction.meet(&request).unwrap()
+        introduction.meet(&introduction.request()).unwrap()
     }
 
     fn check_as(answer: MeetResponse) -> Result<Met, BirthError> {
@@ -543,15 +510,12 @@ mod tests {
     }
 
     #[test]
-    fn a_member_keeps_the_oldest_fallback_that_was_proposed() {
-        let me = Introduction::unborn(member(1, 71), founding([0; 3]))
-            .with_fallback_plugin(Some("old".into()))
-            .with_fallback_plugin(Some("older".into()));
-        for (proposed, kept) in [("x", "p"), ("old", "old"), ("older", "older"), ("old", "older")] {
-            let theirs = Founding { plugin: proposed.into(), ..founding([0; 3]) };
-            let answer = me.meet(&Introduction::unborn(member(2, 72), theirs).request()).unwrap();
-            assert_eq!(answer.founding.unwrap().plugin, kept);
-        }
+    fn no_cluster_is_bootstrapped_with_a_release_before_level_5() {
+        let me = Introduction::unborn(member(1, 71), founding([0; 3]));
+        let refusal = me.meet(&MeetRequest { newest_level: 4, ..me.request() }).unwrap_err();
+        assert!(refusal.message().contains("a release before 0.3.0"), "{refusal}");
+        let held = MeetResponse { level: 4, ..answer(2, founding([0; 3]), None) };
+        assert!(matches!(check_as(held), Err(BirthError::Level { .. })));
     }
 
     #[test]

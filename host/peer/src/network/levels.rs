@@ -4,6 +4,9 @@
 //! refuse it from then on. A raise first prepares all folders, so no folder holds anything that its
 //! format number does not announce. A folder that missed this is prepared at the first hello of a member
 //! that names the folder's number.
+//!
+//! A folder below [`FeatureLevel::OLDEST`] is prepared for that level when its node first leads meta or accepts
+//! a hello. A node that was started beside older ones by mistake does neither, and can go back to its program.
 
 use std::{
     fmt, fs, io,
@@ -54,6 +57,7 @@ pub struct Levels {
     prepared: AtomicU32,
     /// The content of the hold file. Locked during each write to the folder.
     hold: Mutex<Option<FeatureLevel>>,
+    last_refusal: Mutex<Option<String>>,
 }
 
 impl fmt::Debug for Levels {
@@ -88,6 +92,7 @@ impl Levels {
             cluster: AtomicU32::new(0),
             prepared: AtomicU32::new(prepared.number()),
             hold: Mutex::new(hold),
+            last_refusal: Mutex::default(),
         })
     }
 
@@ -107,25 +112,53 @@ impl Levels {
 
     /// Checks that this node and the sender of a hello have a level in common.
     pub(super) fn check(&self, hello: &Hello) -> Result<(), String> {
-        self.cluster().admit(&hello.from, FeatureLevel::from_wire(hello.newest_level))?;
+        self.check_sender(hello)
+            .inspect_err(|why| *self.last_refusal.lock() = Some(why.clone()))?;
         FeatureLevel::from_wire(hello.level).admit(&hello.to, FeatureLevel::NEWEST)
     }
 
-    /// Whether the folder is not prepared for the level in a hello.
-    pub(super) fn is_unprepared_for(&self, hello: &Hello) -> bool {
-        FeatureLevel::from_wire(hello.level) > self.prepared()
+    fn check_sender(&self, hello: &Hello) -> Result<(), String> {
+        let Hello { from, level, .. } = hello;
+        self.cluster().admit(from, FeatureLevel::from_wire(hello.newest_level))?;
+        let served = FeatureLevel::from_wire(hello.oldest_level.max(*level));
+        if served.max(self.cluster()) >= FeatureLevel::OLDEST {
+            return Ok(());
+        }
+        Err(format!(
+            "node {from} runs release 0.3.0 at feature level {served}: run 0.3.0 on all nodes and \
+             `raft-kv-client cluster raise-level` first, or stop all nodes and start them with this \
+             release"
+        ))
+    }
+
+    /// Why this node last refused another node's release or level, if it did.
+    pub fn last_refusal(&self) -> Option<String> {
+        self.last_refusal.lock().clone()
+    }
+
+    /// Whether a hello names a level that takes a raise by all nodes, and that the folder has missed.
+    pub(super) fn has_missed_raise(&self, hello: &Hello) -> bool {
+        FeatureLevel::from_wire(hello.level) > self.prepared().max(FeatureLevel::OLDEST)
     }
 
     /// Takes over the level in a member's checked hello, before anything else of that member is read.
-    /// It waits for the disk only if the folder missed the raise, and then once.
     pub(super) fn follow(&self, hello: &Hello) -> Result<(), String> {
         let level = FeatureLevel::from_wire(hello.level);
-        if self.is_unprepared_for(hello) {
-            let _writing = self.hold.lock();
-            self.prepare(level)?;
-        }
+        self.prepare_for(level.max(FeatureLevel::OLDEST))?;
         self.note_cluster(level);
         Ok(())
+    }
+
+    /// Prepares the folder for a level. It waits for the disk only if the folder is not prepared yet.
+    ///
+    /// # Errors
+    /// If the folder cannot be written.
+    pub fn prepare_for(&self, level: FeatureLevel) -> Result<(), String> {
+        if level <= self.prepared() {
+            return Ok(());
+        }
+        let _writing = self.hold.lock();
+        self.prepare(level)
     }
 
     /// The caller has locked `hold`.
@@ -220,12 +253,45 @@ pub(super) mod tests {
         assert!(levels.carry_out(beyond).is_err(), "there is no level after the newest");
     }
 
+    fn hello(level: u32, newest_level: u32, oldest_level: u32) -> Hello {
+        Hello { from: "node2".into(), level, newest_level, oldest_level, ..Hello::default() }
+    }
+
+    #[test]
+    fn an_old_folder_is_prepared_only_beside_a_node_that_has_level_5_or_is_raising_to_it() {
+        for (hello, refusal) in [
+            (hello(0, 0, 0), Some("node2 runs a release before 0.3.0")),
+            (hello(4, 4, 0), Some("node2 runs a release before 0.3.0")),
+            (hello(4, 5, 0), Some("cluster raise-level")),
+            (hello(4, 5, 5), None),
+            (hello(5, 5, 0), None),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            let levels = levels(folder.path(), true);
+            let accepted = levels.check(&hello).and_then(|()| levels.follow(&hello));
+            assert_eq!(accepted.err(), levels.last_refusal());
+            assert_eq!(levels.prepared().number(), if refusal.is_some() { 1 } else { 5 });
+            match refusal {
+                Some(text) => assert!(levels.last_refusal().unwrap().contains(text), "{hello:?}"),
+                None => assert_eq!(levels.cluster().number(), hello.level),
+            }
+        }
+    }
+
+    #[test]
+    fn a_node_of_the_last_release_that_missed_the_raise_to_level_5_is_accepted() {
+        let folder = tempfile::tempdir().unwrap();
+        let levels = levels(folder.path(), true);
+        levels.note_cluster(FeatureLevel::OLDEST);
+        assert_eq!(levels.check(&hello(4, 5, 0)), Ok(()));
+        assert!(levels.check(&hello(4, 4, 0)).is_err());
+    }
+
     #[test]
     fn a_hello_of_a_higher_level_is_refused_while_the_folder_cannot_be_prepared() {
         let folder = tempfile::tempdir().unwrap();
         let levels = levels(folder.path(), false);
-        let hello = Hello { level: 2, newest_level: 2, ..Hello::default() };
-        assert!(levels.follow(&hello).unwrap_err().contains("no room"));
+        assert!(levels.follow(&hello(5, 5, 0)).unwrap_err().contains("no room"));
         assert_eq!((levels.cluster(), levels.prepared()), (FeatureLevel::BASE, FeatureLevel::BASE));
     }
 }

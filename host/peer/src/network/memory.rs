@@ -144,7 +144,7 @@ impl Memory {
     /// which names this folder's number: the level rises only after all folders are on record.
     pub(super) fn follow_level(&self, hello: &Hello) -> Result<(), String> {
         let named = hello.remembered.and_then(|remembered| FolderId::from_wire(remembered.folder));
-        if self.levels.is_unprepared_for(hello) && named != Some(self.folder.0) {
+        if self.levels.has_missed_raise(hello) && named != Some(self.folder.0) {
             return Err(format!(
                 "node {} says that the cluster has feature level {}, but does not know the data folder \
                  of node {}: the folder keeps its level",
@@ -252,6 +252,7 @@ impl Memory {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use raft_kv_proto::FeatureLevel;
 
     /// The memory of node1, whose folder 7 is known from version 5 on.
     fn memory(data_folder: &tempfile::TempDir) -> Memory {
@@ -296,17 +297,18 @@ mod tests {
     }
 
     #[test]
-    fn only_a_hello_that_names_the_folder_prepares_it_for_a_level() {
+    fn only_a_hello_that_names_the_folder_prepares_it_for_a_level_above_the_oldest() {
         let data_folder = tempfile::tempdir().unwrap();
         let memory = memory(&data_folder);
+        let level = FeatureLevel::OLDEST.next().number();
         for folder in [0, 8] {
-            let forged = hello("node2", 0, folder);
+            let forged = Hello { level, ..hello("node2", 0, folder) };
             assert!(memory.follow_level(&forged).unwrap_err().contains("keeps its level"));
-            assert!(memory.levels.is_unprepared_for(&forged));
         }
-        memory.follow_level(&hello("node2", 0, 7)).unwrap();
-        assert_eq!(memory.levels.cluster().number(), 2);
+        let named = memory.follow_level(&Hello { level, ..hello("node2", 0, 7) });
+        assert!(named.unwrap_err().contains("does not support"));
         memory.follow_level(&hello("node2", 0, 0)).unwrap();
+        assert_eq!(memory.levels.cluster().number(), 2);
     }
 
     #[test]

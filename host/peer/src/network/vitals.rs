@@ -120,7 +120,7 @@ impl Network {
         Vitals { broken_links: self.broken_links(), ..self.own.get().unwrap_or_default() }
     }
 
-    /// The vitals of the connected nodes, by their ids. Release 0.2.0 sends none.
+    /// The vitals of the connected nodes, by their ids.
     pub fn vitals(&self) -> BTreeMap<String, Vitals> {
         let peers = self.peers.read();
         let known =

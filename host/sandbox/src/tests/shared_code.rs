@@ -97,15 +97,10 @@ fn a_split_module_has_the_results_and_the_fuel_of_a_whole_one() {
 }
 
 #[test]
-fn an_artifact_of_the_last_release_is_loaded_and_not_passed_on() {
+fn an_artifact_of_another_layout_is_not_loaded() {
     let source = bytes(1, ("1", "one"), SHOW);
     let module = PluginModule::compile(engine(), &source).unwrap();
-    let (present, code) = (module.artifact().unwrap(), module.linked().code().serialize().unwrap());
-    let checksum = xxhash_rust::xxh3::xxh3_128(&code).to_le_bytes();
-    let old = [b"raftkv-compiled\x03", &present[16..64], &checksum, &code].concat();
-    assert!(PluginModule::artifact_fits(engine(), module.hash(), &old[..]));
-    let loaded = PluginModule::load(engine(), &source, &old).unwrap();
-    assert_eq!(apply(&loaded, &[b""]).0, [ok(b"one\x01")]);
-    assert!(!beside(&source, &old).1);
-    assert!(PluginModule::load(engine(), &source, &old[..old.len() - 1]).is_err());
+    let old = [b"raftkv-compiled\x03", &module.artifact().unwrap()[16..]].concat();
+    assert!(!PluginModule::artifact_fits(engine(), module.hash(), &old[..]));
+    assert!(PluginModule::load(engine(), &source, &old).is_err());
 }

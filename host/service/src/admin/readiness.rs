@@ -129,6 +129,7 @@ impl AdminFront {
         if self.routing.table().group(META_GROUP).is_none() {
             return Err("the node has no routing table yet".to_owned());
         }
+        self.routing.check_level()?;
         if !self.meta.copy().nodes.contains_key(&self.info.node_id) {
             return Err("the node is not on the cluster's list of members".to_owned());
         }

@@ -1,7 +1,6 @@
-//! The facts that the cluster's members exchange about themselves: feature levels, releases and zones.
+//! The facts that the cluster's members exchange about themselves: feature levels and zones.
 
 mod level;
-mod releases;
 mod zones;
 
 pub(super) use level::level_here;

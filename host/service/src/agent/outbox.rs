@@ -18,10 +18,7 @@ use std::{
 
 use prost::Message;
 use raft_kv_common::bounds::Bound;
-use raft_kv_proto::{
-    FeatureLevel,
-    v1::{OutboxOrder, OutboxRequest, OutboxResponse},
-};
+use raft_kv_proto::v1::{OutboxOrder, OutboxRequest, OutboxResponse};
 use raft_kv_storage::Slot;
 use raft_kv_topology::{
     fuel_advice,
@@ -86,11 +83,6 @@ impl NodeAgent {
         let slots = self.routing.table().keyspace(options.keyspace)?.keyspace.slots;
         let search = search_of(action, asked, slots)?;
         let is_filtered = !search.filter.is_empty();
-        if is_filtered {
-            self.meta
-                .level()
-                .require(FeatureLevel::SAFETY, "a selection by sender, path or error")?;
-        }
         let mut page = self.act_on(action, search, asked, options).await?;
         page.is_filtered = is_filtered;
         Ok(page)
@@ -107,9 +99,8 @@ impl NodeAgent {
         let space = Arc::clone(self.routing.table().keyspace(options.keyspace)?);
         let keyspace = space.keyspace;
         let unowned = self.meta.copy().unowned_in(keyspace.id);
-        let has_messages = self.meta.level() >= FeatureLevel::APPLICATIONS;
         let (mut page, mut room) = (OutboxResponse::default(), search.limit);
-        while has_messages && search.from.slot < search.end_slot {
+        while search.from.slot < search.end_slot {
             let slot = Slot(keyspace.first.0 + search.from.slot);
             if unowned.iter().any(|range| range.contains(slot)) {
                 search.from = Place::at(search.from.slot + 1);

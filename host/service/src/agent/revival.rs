@@ -10,8 +10,7 @@ use raft_lite::{GroupId, RequestError};
 use super::{NodeAgent, control::order_all};
 use crate::plugins::kept_compiled;
 
-/// A trial for this group only has the plugin compiled, and `move` answers whether that is done. A node of release
-/// 0.2.0 refuses it, and has all versions compiled.
+/// A trial for this group only has the plugin compiled, and `move` answers whether that is done.
 const NO_GROUP: u64 = u64::MAX;
 /// A node holds a trial up for no longer, since its disk may hang.
 const PATIENCE: Duration = Duration::from_secs(20);

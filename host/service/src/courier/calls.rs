@@ -8,7 +8,6 @@ use std::{
 };
 
 use raft_kv_engine::ShardReader;
-use raft_kv_proto::FeatureLevel;
 use raft_kv_sdk::http::Response;
 use raft_kv_topology::{
     mail::{Letter, MAX_ANSWER_BYTES, Order, Outcome, OutcomeKind, Settle, letter_key},
@@ -25,7 +24,7 @@ use super::{
     proposing::{Holds, Passage, Stage},
     shard::Courier,
 };
-use crate::endpoints::{Again, Attempts, Party, Room, Seat, Turn, invalid_request};
+use crate::endpoints::{Again, Attempts, Party, Room, Seat, Turn};
 
 /// The short answers that a keyspace's calls may keep for their callbacks. Beyond them no request begins.
 pub(super) const UNSETTLED_BYTES: usize = 32 << 20;
@@ -231,14 +230,8 @@ impl Courier {
         };
         let (attempts, clock) = (&mut call.attempts, || self.node.raft.unix_ms());
         attempts.is_inherited |= self.is_inherited(&call.id, call.number);
-        // A leader of an earlier release refuses terms, also after another's attempt.
-        let level =
-            self.node.meta.level().require(FeatureLevel::SAFETY, "a request's own key or limit");
-        let mut outcome = match (turn, level) {
-            (_, Err(error)) if attempts.has_terms && !letter.takes_response => {
-                invalid_request(&error.to_string())
-            }
-            (Some(turn), _) if attempts.time_left(clock()) != Some(Duration::ZERO) => {
+        let mut outcome = match turn {
+            Some(turn) if attempts.time_left(clock()) != Some(Duration::ZERO) => {
                 self.check_open(&call.endpoint).map_err(Setback::Closed)?;
                 turn.call(&letter, attempts, clock).await.map_err(Setback::Failed)?
             }

@@ -13,7 +13,7 @@ use prost::Message;
 use raft_kv_peer::Forward;
 use raft_kv_storage::Slot;
 use raft_kv_topology::{
-    mail::{FREE_HOPS, Final, Hold, Order, Receipt, Terms},
+    mail::{FREE_HOPS, Final, Hold, INDEX_BUILDING, Order, Receipt, Terms, error_name},
     meta::{Grantee, OperationKind},
 };
 use raft_lite::CommandOutcome;
@@ -100,16 +100,12 @@ impl Couriers {
         let mut options = CallOptions { keyspace: route.keyspace, ..CallOptions::default() };
         options.deadline = Some(self.admission.deadline(options));
         let asked = Asked { commands: &commands, operations: &vec![Apply; commands.len()] };
-        let answer = |reply| match reply {
-            // A leader of 0.2.0 tries no orders, and rejects them so.
-            Err(ServiceError::Frozen { .. }) => Err(shortage.clone()),
-            reply => reply.and_then(read_receipt),
-        };
+        let answer = |reply: Result<_, _>| reply.and_then(read_receipt);
         Ok(self.writes.propose(route, asked, options).await.into_iter().map(answer).collect())
     }
 
     /// Proposes orders for slots of one shard together. With `makes_room` they pass a nearly full disk, and are
-    /// measured. Only a letter may lead to an order: it shows that the cluster has level 4.
+    /// measured.
     async fn order_mail(
         &self,
         route: &ShardRoute,
@@ -211,7 +207,7 @@ impl Stage {
         let Some(mut hold) = receipt.hold.take() else { return (receipt, None) };
         held.inc();
         let what = ["a handler", "a callback"][self as usize];
-        let awaits_index = hold.error.starts_with("index_building: ");
+        let awaits_index = error_name(&hold.error) == Some(INDEX_BUILDING);
         let until = if awaits_index { "an index is built" } else { "an activation ends" };
         let error = format!("held until {until}, because {what} fails: {:.512}", hold.error);
         // The hash would keep the memory of the whole answer.

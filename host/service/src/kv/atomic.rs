@@ -7,7 +7,7 @@ mod spread;
 use bytes::Bytes;
 use raft_kv_common::bounds::Bound;
 use raft_kv_plugin_kv::protocol;
-use raft_kv_proto::{FeatureLevel, routing_key, slot_of};
+use raft_kv_proto::slot_of;
 
 use super::{
     Expected, KvFront, PutTerms,
@@ -20,9 +20,6 @@ use crate::{
 };
 
 pub use spread::AtomicTransaction;
-
-/// Maximum bytes of a key that an error message quotes.
-const SHOWN_BYTES: usize = 64;
 
 /// Conditions, and operations that all take effect if all conditions hold.
 #[derive(Clone, Debug, Default)]
@@ -187,8 +184,8 @@ impl KvFront {
         let table = self.routing.table();
         let slots = table.keyspace(keyspace)?.keyspace.slots;
         let key = match request.keys().next() {
-            Some(key) if self.has_transactions() && request.has_one_slot(slots) => key.clone(),
-            _ => check_together(request, slots)?,
+            Some(key) if request.has_one_slot(slots) => key.clone(),
+            _ => return Err(ServiceError::Internal("the keys are not in one slot".to_owned())),
         };
         let payload = encode(request.compares.iter(), request.operations.iter());
         if payload.is_err() {
@@ -196,10 +193,6 @@ impl KvFront {
             table.route(keyspace, &key)?.1.check_is_kv()?;
         }
         Ok((key, payload?))
-    }
-
-    fn has_transactions(&self) -> bool {
-        self.router.meta.level() >= FeatureLevel::APPLICATIONS
     }
 
     /// Checks a request against the limits. Gives the bytes of its keys and values.
@@ -235,31 +228,6 @@ impl KvFront {
     }
 }
 
-/// Checks that all keys always share a slot, and returns one of them.
-fn check_together(request: &AtomicRequest, slots: u32) -> Result<Bytes, ServiceError> {
-    let mut keys = request.keys();
-    let Some(first) = keys.next() else {
-        return Err(ServiceError::Internal("an atomic request without a key".to_owned()));
-    };
-    match keys.find(|key| slots > 1 && routing_key(key) != routing_key(first)) {
-        None => Ok(first.clone()),
-        Some(other) => {
-            let (first, other) = (shown(first), shown(other));
-            let message = format!(
-                "the keys \"{first}\" and \"{other}\" need not live together: an atomic request \
-                 is for keys that share a {{tag}}, such as \"{{x}}a\" and \"{{x}}b\", for one key, \
-                 or for any keys of a keyspace with one slot; other keys require feature level 4"
-            );
-            Err(ServiceError::invalid("operations", "keys of one routing key", &message))
-        }
-    }
-}
-
-fn shown(key: &[u8]) -> String {
-    let shown = key[..key.len().min(SHOWN_BYTES)].escape_ascii().to_string();
-    if key.len() > SHOWN_BYTES { shown + "…" } else { shown }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -267,30 +235,6 @@ mod tests {
     fn put(key: &'static str) -> Operation {
         let (key, value) = (key.into(), Bytes::new());
         Operation::Put { key, value, terms: PutTerms::default(), once: None }
-    }
-
-    fn exists(key: &'static str) -> Compare {
-        Compare { key: key.into(), condition: Condition::Exists }
-    }
-
-    #[test]
-    fn keys_live_together_if_their_routing_key_is_the_same() {
-        let check = |compares: Vec<Compare>, operations| {
-            check_together(&AtomicRequest { compares, operations }, 2)
-        };
-        assert!(check(vec![], vec![put("a"), put("a")]).is_ok());
-        assert!(check(vec![exists("b{x}")], vec![put("{x}a"), put("x")]).is_ok());
-        for (compares, operations) in [
-            (vec![], vec![put("{x}a"), put("{y}a")]),
-            (vec![exists("{y}a")], vec![put("{x}a")]),
-            (vec![], vec![put("a"), put("b")]),
-        ] {
-            let error = check(compares, operations).unwrap_err().to_string();
-            assert!(error.contains("{tag}"), "{error}");
-        }
-        let long = "k".repeat(1000).leak();
-        let error = check(vec![], vec![put("a"), put(long)]).unwrap_err().to_string();
-        assert!(error.len() < 400, "{error}");
     }
 
     #[test]

@@ -350,8 +350,7 @@ impl KvFront {
     }
 
     fn part_here(&self, request: &ScanRequest, shards: Vec<(ShardReader, Vec<Slot>)>) -> Part {
-        let level = self.router.meta.level();
-        let scan = LocalScan::new(request.clone(), shards, &self.admission.answers, level);
+        let scan = LocalScan::new(request.clone(), shards, &self.admission.answers);
         Part::new(Source::Here(Some(Box::new(scan))), &self.admission)
     }
 

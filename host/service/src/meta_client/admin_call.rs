@@ -2,12 +2,12 @@
 //!
 //! A call whose effect is a command of meta is applied together with its receipt: [`AdminCall::commit`].
 //! Any other first claims its id, then acts, and then records its outcome: [`AdminCall::perform`].
-//! Without an id, or below feature level 3, both only carry the call out.
+//! Without an id, both only carry the call out.
 
 use bytes::Bytes;
 use prost::Message;
 use raft_kv_common::{bounds::Bound, failpoint};
-use raft_kv_topology::meta::{Attempt, Change, FeatureLevel, KeptRefusal, OperationId, Receipt};
+use raft_kv_topology::meta::{Attempt, Change, KeptRefusal, OperationId, Receipt};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::MetaClient;
@@ -34,8 +34,7 @@ pub(crate) enum Claim<P, T> {
 impl<'a> AdminCall<'a> {
     /// The name and the encoding of the arguments must not change between versions.
     pub fn new(client: &'a MetaClient, name: &str, arguments: &[&[u8]]) -> Self {
-        let has_receipts = client.meta.level() >= FeatureLevel::PLATFORM;
-        let id = Some(caller::request_id()).filter(|id| *id != 0 && has_receipts);
+        let id = Some(caller::request_id()).filter(|id| *id != 0);
         let add = |hash, argument: &&[u8]| xxh3_64_with_seed(argument, hash);
         let fingerprint = arguments.iter().fold(xxh3_64(name.as_bytes()), add);
         AdminCall { client, id, fingerprint }

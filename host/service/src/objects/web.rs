@@ -12,7 +12,6 @@ use std::{
 
 use bytes::Bytes;
 use raft_kv_interface::Kind;
-use raft_kv_proto::FeatureLevel;
 use raft_kv_topology::fuel_advice;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
@@ -153,8 +152,6 @@ impl ObjectFront {
     async fn visit(&self, visitor: &Visitor, call: MethodCall<'_>, options: WriteOptions) -> Reply {
         let MethodCall { key, method, arguments, .. } = call;
         check_method_name(method)?;
-        let level = self.router.meta.level();
-        level.require(FeatureLevel::APPLICATIONS, "a call by an end user or a webhook")?;
         let mut options = WriteOptions { call: Visitor::options(options.call), ..options };
         // Session 0 stays, and is refused later.
         if let (Visitor::User(user), Some(once)) = (visitor, &mut options.once)

@@ -2,19 +2,15 @@
 //!
 //! A module that the cluster knows always wins over a shipped one of the same name and version.
 
-use std::{
-    collections::BTreeSet,
-    sync::{LazyLock, OnceLock},
-};
+use std::{collections::BTreeSet, sync::OnceLock};
 
 use bytes::Bytes;
-use raft_kv_engine::embedded_plugins;
-use raft_kv_proto::FeatureLevel;
+use raft_kv_engine::{SHIPPED_PLUGINS, SHIPPED_VERSIONS, shipped_name};
 use raft_kv_sandbox::{ModuleHash, check_module};
 use raft_kv_topology::meta::PluginDescription;
 use semver::Version;
 
-use super::{PluginKeeper, describe_module, level_of_plugin};
+use super::{PluginKeeper, describe_module};
 use crate::ServiceError;
 
 /// An error lists at most this many names or versions.
@@ -22,21 +18,17 @@ const MOST_LISTED: usize = 32;
 /// An error repeats at most this many characters of a name or version.
 const MOST_SHOWN: usize = 80;
 
-/// The shipped versions of a plugin, the newest first. A module is checked when it is first reached.
-fn versions_of(name: &str) -> impl Iterator<Item = &'static Shipped> {
-    static CHECKED: LazyLock<Vec<OnceLock<Shipped>>> =
-        LazyLock::new(|| embedded_plugins().map(|_| OnceLock::new()).collect());
-    let named = embedded_plugins().zip(CHECKED.iter()).filter(move |((one, _), _)| *one == name);
-    named.map(|((_, module), checked)| {
-        checked.get_or_init(|| tokio::task::block_in_place(|| Shipped::of(module)))
-    })
+/// The shipped plugin of this name. Its module is checked when it is first reached.
+fn shipped(name: &str) -> Option<&'static Shipped> {
+    static CHECKED: [OnceLock<Shipped>; SHIPPED_PLUGINS.len()] = [const { OnceLock::new() }; _];
+    let mut all = SHIPPED_PLUGINS.iter().zip(&CHECKED);
+    let ((_, module), checked) = all.find(|((one, _), _)| *one == name)?;
+    Some(checked.get_or_init(|| tokio::task::block_in_place(|| Shipped::of(module))))
 }
 
 /// A module in the node's program.
 pub(crate) struct Shipped {
     pub description: PluginDescription,
-    /// See [`level_of_plugin`].
-    pub(super) level: (FeatureLevel, &'static str),
     pub(super) module: Bytes,
 }
 
@@ -45,7 +37,6 @@ impl Shipped {
         let info = check_module(module).expect("a shipped module is valid");
         Shipped {
             description: describe_module(ModuleHash::of(module), &info, module.len()),
-            level: level_of_plugin(module, &info),
             module: Bytes::from_static(module),
         }
     }
@@ -57,18 +48,17 @@ impl PluginKeeper {
         if self.meta.copy().plugin_named(name, version).is_ok() {
             return None;
         }
-        versions_of(name).find(|one| one.description.version == version)
+        shipped(name).filter(|one| one.description.version == version)
     }
 
     /// The shipped version that a new keyspace gets instead of an earlier patch that is not uploaded.
     /// Requests that were written for an earlier release thus keep working.
     pub(crate) fn later_patch(&self, name: &str, version: &str) -> Option<&'static str> {
         let asked = Version::parse(version).ok().filter(|asked| asked.pre.is_empty())?;
-        let shipped = &versions_of(name).next()?.description.version;
+        let shipped = &shipped(name)?.description.version;
         let Version { major, minor, patch, .. } = Version::parse(shipped).ok()?;
         let is_later = (major, minor) == (asked.major, asked.minor) && patch > asked.patch;
-        let exists = self.shipped_only(name, version).is_some()
-            || self.meta.copy().plugin_named(name, version).is_ok();
+        let exists = self.meta.copy().plugin_named(name, version).is_ok();
         (is_later && !exists).then_some(shipped)
     }
 
@@ -81,13 +71,13 @@ impl PluginKeeper {
     ) -> Result<String, ServiceError> {
         let copy = self.meta.copy().clone();
         let uploaded = copy.plugins.values().map(|entry| &entry.description);
-        let shipped = versions_of(name).map(|shipped| &shipped.description);
+        let shipped = shipped(name).map(|shipped| &shipped.description);
         let is_offered =
             |one: &&_| !version.is_empty() || !uploaded.clone().any(|own| replaces(own, one));
         let all = uploaded.clone().chain(shipped.filter(is_offered));
         let mut known: Vec<(&str, &str)> = all.map(|one| (&*one.name, &*one.version)).collect();
         // An error lists only the names of the others.
-        for (other, _) in embedded_plugins().filter(|(other, _)| *other != name) {
+        for (other, _) in SHIPPED_PLUGINS.into_iter().filter(|(other, _)| *other != name) {
             known.push((other, ""));
         }
         resolve(&known, name, self.later_patch(name, version).unwrap_or(version)).map(str::to_owned)
@@ -100,12 +90,11 @@ fn replaces(upload: &PluginDescription, shipped: &PluginDescription) -> bool {
     let series = |one: &PluginDescription| {
         Version::parse(&one.version).ok().map(|version| (version.major, version.minor))
     };
-    let is_replaced = |Shipped { description: one, .. }: &Shipped| {
-        one.version == upload.version && one.plugin != upload.plugin
-    };
+    let mut versions = SHIPPED_VERSIONS.iter();
     upload.name == shipped.name
         && series(upload) == series(shipped)
-        && versions_of(&upload.name).any(is_replaced)
+        && versions.any(|(name, version, _)| (*name, *version) == (&upload.name, &upload.version))
+        && upload.plugin[..].try_into().ok().and_then(shipped_name).is_none()
 }
 
 fn resolve<'a>(

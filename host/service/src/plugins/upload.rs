@@ -123,8 +123,6 @@ impl PluginKeeper {
         limits: Option<Allowance>,
         config: Option<Bytes>,
     ) -> Result<(), ServiceError> {
-        let (needed, feature) = shipped.level;
-        self.meta.level().require(needed, feature)?;
         let PluginDescription { name, version, .. } = &shipped.description;
         let turn = self.uploads.turn.lock().await;
         if self.shipped_only(name, version).is_some() {

@@ -170,8 +170,6 @@ impl Reads {
                     .map(|one| outcome_from_wire(one.outcome?))
                     .collect());
             }
-            // That node is of an earlier release.
-            Ok(Err(RequestError::Refused(_))) => return Ok(vec![None; writes.len()]),
             Ok(Ok(_)) => "another node's answer makes no sense".to_owned(),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "no answer in time".to_owned(),

@@ -7,11 +7,10 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use raft_kv_common::trace::CallerTrace;
-use raft_kv_proto::FeatureLevel;
-use raft_kv_topology::{DECLARED_KV_PROTOCOL, KV_PROTOCOL, add_trace};
+use raft_kv_topology::{DECLARED_KV_PROTOCOL, add_trace};
 use raft_lite::Command;
 
-use crate::{CallOptions, MetaWatch, metrics::OperationKind, routing::ShardRoute};
+use crate::{CallOptions, metrics::OperationKind, routing::ShardRoute};
 
 /// The caller's name as the plugin sees it; empty without a user.
 pub(crate) fn caller_of(options: CallOptions) -> Bytes {
@@ -25,29 +24,18 @@ pub(crate) fn name_caller(queries: &mut [Command], options: CallOptions) {
     }
 }
 
-/// Marks the commands that this node encoded for the key-value store, so that no other plugin gets them. A
-/// node of level 1 would ignore the mark and run them.
-pub(crate) fn name_protocol(
-    commands: &mut [Command],
-    operations: &[OperationKind],
-    level: FeatureLevel,
-) {
-    if level < FeatureLevel::TRUST {
-        return;
-    }
-    let protocol =
-        if level < FeatureLevel::APPLICATIONS { KV_PROTOCOL } else { DECLARED_KV_PROTOCOL };
+/// Marks the commands that this node encoded for the key-value store, so that no other plugin gets them.
+pub(crate) fn name_protocol(commands: &mut [Command], operations: &[OperationKind]) {
     for (command, operation) in commands.iter_mut().zip(operations) {
         if *operation != OperationKind::Apply {
-            command.protocol = protocol;
+            command.protocol = DECLARED_KV_PROTOCOL;
         }
     }
 }
 
 /// The trace context that this task's commands for a shard take along, if any.
-pub(crate) fn trace_for(route: &ShardRoute, meta: &MetaWatch) -> Option<Bytes> {
-    let trace = route.may_send.then(CallerTrace::encode_current).flatten();
-    trace.filter(|_| meta.level() >= FeatureLevel::SAFETY)
+pub(crate) fn trace_for(route: &ShardRoute) -> Option<Bytes> {
+    route.may_send.then(CallerTrace::encode_current).flatten()
 }
 
 /// Commands as they enter the log of this shard.
@@ -55,11 +43,10 @@ pub(crate) fn for_log_of<'a>(
     route: &ShardRoute,
     commands: &'a [Command],
     options: CallOptions,
-    meta: &MetaWatch,
 ) -> Cow<'a, [Command]> {
     let caller = route.takes_caller().then(|| caller_of(options));
     let mut commands = for_log(commands, route.takes_key(), caller);
-    if let Some(trace) = trace_for(route, meta) {
+    if let Some(trace) = trace_for(route) {
         let of_client = commands.to_mut().iter_mut().filter(|command| command.protocol == 0);
         of_client.for_each(|command| add_trace(command, &trace));
     }
@@ -96,15 +83,9 @@ mod tests {
     }
 
     #[test]
-    fn only_commands_of_the_store_name_their_protocol_and_only_from_level_2_on() {
-        let protocols = |level| {
-            let mut commands = [Command::default(), Command::default()];
-            name_protocol(&mut commands, &[OperationKind::Put, OperationKind::Apply], level);
-            commands.map(|command| command.protocol)
-        };
-        assert_eq!(protocols(FeatureLevel::from_wire(1)), [0, 0]);
-        assert_eq!(protocols(FeatureLevel::TRUST), [KV_PROTOCOL, 0]);
-        assert_eq!(protocols(FeatureLevel::PLATFORM), [KV_PROTOCOL, 0]);
-        assert_eq!(protocols(FeatureLevel::APPLICATIONS), [DECLARED_KV_PROTOCOL, 0]);
+    fn only_commands_of_the_store_name_their_protocol() {
+        let mut commands = [Command::default(), Command::default()];
+        name_protocol(&mut commands, &[OperationKind::Put, OperationKind::Apply]);
+        assert_eq!(commands.map(|command| command.protocol), [DECLARED_KV_PROTOCOL, 0]);
     }
 }

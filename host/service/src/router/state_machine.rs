@@ -127,7 +127,7 @@ impl RequestRouter {
         let mut commands = [Command { key: kept, ..command(slot, key, payload, terms) }];
         let operations = [operation];
         match kind {
-            RequestKind::Apply => name_protocol(&mut commands, &operations, self.meta.level()),
+            RequestKind::Apply => name_protocol(&mut commands, &operations),
             RequestKind::Query(_) => name_caller(&mut commands, options),
         }
         let asked = Asked { commands: &commands, operations: &operations };
@@ -240,7 +240,7 @@ impl RequestRouter {
             return places.into_iter().zip(replies);
         }
         match kind {
-            RequestKind::Apply => name_protocol(&mut commands, &operations, self.meta.level()),
+            RequestKind::Apply => name_protocol(&mut commands, &operations),
             RequestKind::Query(_) => name_caller(&mut commands, options),
         }
         let runs = operations.chunk_by(|one, next| one == next);

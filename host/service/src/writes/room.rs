@@ -57,8 +57,6 @@ impl Writes {
         match self.network.call(node, order).await {
             Ok(answers) if answers.len() > forward.commands.len() => Err(strange()),
             Ok(answers) => answers.into_iter().map(read).collect(),
-            // That node is of an earlier release.
-            Err(RequestError::Refused(_)) => Ok(vec![None; forward.commands.len()]),
             Err(error) => Err(error),
         }
     }
@@ -69,7 +67,7 @@ impl Writes {
         order: RoomOrder,
     ) -> Result<Vec<QueryAnswer>, RequestError> {
         if order.commands.is_empty() {
-            // The sender only asks whether this release knows the order.
+            // Release 0.3.0 sends this to all nodes, and offers sessions over HTTP only while they answer.
             return Ok(Vec::new());
         }
         let route = self.routing.table().group(GroupId(order.group)).cloned();

@@ -123,6 +123,7 @@ fn checked_report(settings: Settings) -> Result<String, NodeError> {
     check_config(&settings.node)?;
     let mut options = NodeOptions::from(settings.node);
     options.endpoints_file = settings.endpoints_file;
+    options.tenant_limits = settings.tenant_limits;
     let (file, mut report) = (options.check_files()?, settings.report);
     if !file.endpoints().is_empty() {
         report.push('\n');
@@ -181,6 +182,7 @@ async fn serve(settings: Settings, stop: Stop) -> Result<(), NodeError> {
     options.zone = settings.zone;
     options.await_restore = settings.await_restore;
     options.endpoints_file = settings.endpoints_file;
+    options.tenant_limits = settings.tenant_limits;
     options.workflow_cache_bytes = settings.workflow_cache_bytes;
     let node = tokio::select! {
         node = Node::start_with(options) => node?,

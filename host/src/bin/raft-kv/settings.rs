@@ -28,7 +28,8 @@ use raft_kv::{
     logging::{LogFilter, LogFormat},
     node::{
         DEFAULT_SHARDS, DEFAULT_SLOTS, DEFAULT_SNAPSHOT_RATE, InitialShards, NodeConfig,
-        NodeLimits, PeerSettings, Resources, ServerLimits, usual_log_bytes, usual_storage,
+        NodeLimits, PeerSettings, Resources, ServerLimits, TenantLimits, usual_log_bytes,
+        usual_storage,
     },
 };
 use raft_kv_engine::{CompileLimits, Compiler, DEFAULT_EVENT_BYTES};
@@ -180,6 +181,7 @@ pub struct Settings {
     pub await_restore: bool,
     pub endpoints_file: Option<PathBuf>,
     pub workflow_cache_bytes: usize,
+    pub tenant_limits: TenantLimits,
     pub log: LogFilter,
     pub log_format: LogFormat,
     /// Threads for connections and requests.
@@ -214,6 +216,7 @@ impl Settings {
         let Addresses { host, port, advertise, cluster, join, peers } =
             addresses(&arguments, &node_id, &mut sources)?;
         let auth = arguments.auth.settings(&mut sources)?;
+        let tenant_limits = auth::tenant_limits(&mut sources)?;
         let usual_folder = PathBuf::from("./data").join(&node_id);
         let data_dir = sources.option("data-dir", arguments.data_dir, usual_folder)?;
         let usual_reserve = "a twentieth of the disk, from 256 MiB to 1 GiB (more with more background jobs), but at most a quarter";
@@ -289,6 +292,7 @@ impl Settings {
             await_restore,
             endpoints_file,
             workflow_cache_bytes,
+            tenant_limits,
             log,
             log_format,
             server_threads,

@@ -12,7 +12,7 @@ use std::{
 };
 
 use raft_kv_common::files::entries_of;
-use raft_kv_engine::embedded_plugins;
+use raft_kv_engine::SHIPPED_PLUGINS;
 use raft_kv_sandbox::ModuleHash;
 use raft_kv_service::COPY_FILE;
 use raft_kv_storage::{ShardRecord, Storage, node_number, overlap, without};
@@ -273,8 +273,7 @@ impl Inspection {
         for record in records.iter().filter(|record| record.group != META_GROUP) {
             modules.insert(ModuleHash(record.plugin).to_string(), Some(&record.name));
         }
-        let embedded: Vec<String> =
-            embedded_plugins().map(|(_, module)| ModuleHash::of(module).to_string()).collect();
+        let embedded = SHIPPED_PLUGINS.map(|(_, module)| ModuleHash::of(module).to_string());
         for (hash, shard) in modules {
             let fault = match fs::read(folder.join(format!("{hash}.wasm"))) {
                 Ok(bytes) if ModuleHash::of(&bytes).to_string() == hash => continue,

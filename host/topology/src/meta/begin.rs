@@ -2,8 +2,8 @@
 //! here are shared by several kinds.
 
 use super::{
-    Begin, FeatureLevel, META_GROUP, META_NAME, MetaError, MetaState, Operation, OperationId,
-    OperationKind, keyspace,
+    Begin, META_GROUP, META_NAME, MetaError, MetaState, Operation, OperationId, OperationKind,
+    keyspace, replay,
 };
 use crate::{ShardDescriptor, SlotRange, count, split_at};
 
@@ -53,13 +53,11 @@ pub(super) fn begin(
     begin: Begin,
     now_ms: u64,
 ) -> Result<OperationId, MetaError> {
-    // The reply is that of a release which does not know the request.
-    let request = begin.request.read().filter(|request| request.check_level(state.level).is_ok());
+    let request = begin.request.read().filter(|request| replay::knows(state, request));
     let Some(request) = request else {
         return invalid("request", "it asks for nothing".to_owned());
     };
-    let user =
-        if state.level >= FeatureLevel::APPLICATIONS { begin.origin.user() } else { String::new() };
+    let user = if replay::records_users(state) { begin.origin.user() } else { String::new() };
     let Some(origin) = begin.origin.read() else {
         return invalid("request", "its origin is unknown".to_owned());
     };
@@ -87,7 +85,7 @@ pub(super) fn begin(
         OperationKind::Activate(_)
         | OperationKind::Create(_)
         | OperationKind::CreateKeyspace(_)
-            if state.level >= FeatureLevel::SAFETY =>
+            if !replay::is_before_safety(state) =>
         {
             state.findings_mut().reports.insert(id.0, Default::default());
         }

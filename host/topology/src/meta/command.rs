@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use prost::Message;
-use raft_kv_formats::LevelTooLow;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -43,30 +42,21 @@ pub enum MetaError {
     },
 }
 
-impl From<LevelTooLow> for MetaError {
-    fn from(refusal: LevelTooLow) -> Self {
-        MetaError::Conflict(refusal.to_string())
-    }
+/// The refusal of a command that a release cannot decode.
+pub(super) fn unknown_command() -> MetaError {
+    MetaError::Conflict("this version does not know the command".to_owned())
 }
 
-/// A command.
+/// A command. At most one field is set, and none if this release does not know the command.
 #[derive(Clone, PartialEq, Message)]
 pub struct MetaCommand {
-    /// `None` for a command of level 4 or later, or if this release does not know the command.
-    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 40, 41, 42")]
+    #[prost(
+        oneof = "Change",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 40, 41, 42, 60, 61"
+    )]
     pub change: Option<Change>,
-}
-
-/// The commands from level 4 on. They continue the tags of [`MetaCommand`], because programs match
-/// [`Change`] exhaustively.
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct LaterCommand {
-    #[prost(message, optional, tag = "60")]
-    pub(super) set_grant: Option<SetGrant>,
-    #[prost(message, optional, tag = "61")]
-    pub(super) note: Option<Note>,
     #[prost(oneof = "UserCommand", tags = "70, 71, 72, 73, 74, 75, 76, 77")]
-    pub(super) users: Option<UserCommand>,
+    pub users: Option<UserCommand>,
 }
 
 /// The kinds of command.
@@ -109,21 +99,27 @@ pub enum Change {
     /// The feature level rises, if the data folders of all nodes are prepared for it.
     #[prost(message, tag = "12")]
     RaiseLevel(RaiseLevel),
-    /// A node id gets a join token. Level 2.
+    /// A node id gets a join token.
     #[prost(message, tag = "20")]
     PutJoinToken(PutJoinToken),
-    /// A [`Change::PutNode`] that spends a join token. Level 2.
+    /// A [`Change::PutNode`] that spends a join token.
     #[prost(message, tag = "21")]
     SpendJoinToken(SpendJoinToken),
-    /// An attempt of an admin request, which takes effect unless an earlier one did. Level 3.
+    /// An attempt of an admin request, which takes effect unless an earlier one did.
     #[prost(message, tag = "40")]
     Attempt(Attempt),
-    /// A keyspace gets other quotas, or another event mode. Level 3.
+    /// A keyspace gets other quotas, or another event mode.
     #[prost(message, tag = "41")]
     SetQuota(SetQuota),
-    /// Keyspaces have these sizes, which decide whether they are full. Level 3.
+    /// Keyspaces have these sizes, which decide whether they are full.
     #[prost(message, tag = "42")]
     NoteSizes(NoteSizes),
+    /// A keyspace gains or loses a grant.
+    #[prost(message, tag = "60")]
+    SetGrant(SetGrant),
+    /// An operation or a shard gets findings.
+    #[prost(message, tag = "61")]
+    Note(Note),
 }
 
 /// See [`Change::PutPlugin`].
@@ -297,7 +293,7 @@ pub struct MetaReply {
 impl Change {
     /// Encodes the command for the log.
     pub fn to_bytes(self) -> Bytes {
-        MetaCommand { change: Some(self) }.encode_to_vec().into()
+        MetaCommand { change: Some(self), users: None }.encode_to_vec().into()
     }
 }
 

@@ -1,6 +1,6 @@
 //! The description of an operation with its keyspace, whose name only the state knows.
 
-use super::{FeatureLevel, MetaState, Operation, OperationKind};
+use super::{MetaState, Operation, OperationKind, replay};
 use crate::KeyspaceId;
 
 impl MetaState {
@@ -17,7 +17,7 @@ impl MetaState {
 
     /// The same for a receipt. That is replicated state, so below level 5 it has the words of release 0.2.0.
     pub(super) fn describe_on_record(&self, operation: &Operation) -> String {
-        match whole_keyspace(operation).filter(|_| self.level < FeatureLevel::SAFETY) {
+        match whole_keyspace(operation).filter(|_| replay::is_before_safety(self)) {
             Some(id) => format!("{} of the keyspace with id {id}", operation.description()),
             None => self.describe(operation),
         }
@@ -35,7 +35,8 @@ fn whole_keyspace(operation: &Operation) -> Option<KeyspaceId> {
 mod tests {
     use super::*;
     use crate::meta::{
-        Activate, ActivateStep, Activation, Direction, KeyspaceEntry, OperationId, Origin,
+        Activate, ActivateStep, Activation, Direction, FeatureLevel, KeyspaceEntry, OperationId,
+        Origin,
     };
 
     #[test]

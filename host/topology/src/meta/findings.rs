@@ -8,12 +8,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use prost::Message;
-use raft_kv_formats::FeatureLevel;
 use raft_lite::GroupId;
 
 use super::{
     Leftover, Leftovers, MetaError, MetaState, Operation, OperationId, OperationKind, Step,
-    begin::conflict, command::LaterCommand, level::unknown_command, stored::ranges,
+    begin::conflict, command::Change, stored::ranges,
 };
 use crate::{KeyspaceId, ShardDescriptor, SlotRange, flattened, normalized, without};
 
@@ -120,7 +119,7 @@ impl Note {
 
     /// Encodes the command for the log.
     pub fn into_bytes(self) -> Bytes {
-        LaterCommand { note: Some(self), ..LaterCommand::default() }.encode_to_vec().into()
+        Change::Note(self).to_bytes()
     }
 
     /// The keyspace of its operation or shard, unless the note is stale.
@@ -136,9 +135,6 @@ impl Note {
     }
 
     pub(super) fn apply(self, state: &mut MetaState, now_ms: u64) -> Result<bool, MetaError> {
-        if state.level < FeatureLevel::SAFETY {
-            return Err(unknown_command());
-        }
         let Some(keyspace) = self.keyspace(state) else {
             return conflict("the operation or the shard has changed meanwhile".to_owned());
         };

@@ -8,13 +8,12 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use prost::Message;
-use raft_kv_formats::FeatureLevel;
 
 use super::{
     KeyspaceState, MetaError, MetaState,
     begin::{conflict, invalid},
-    command::LaterCommand,
-    level::unknown_command,
+    command::Change,
+    replay,
 };
 use crate::KeyspaceId;
 
@@ -137,15 +136,10 @@ impl SetGrant {
 
     /// Encodes the command for the log.
     pub fn to_bytes(&self) -> Bytes {
-        LaterCommand { set_grant: Some(self.clone()), ..LaterCommand::default() }
-            .encode_to_vec()
-            .into()
+        Change::SetGrant(self.clone()).to_bytes()
     }
 
     pub(super) fn apply(self, state: &mut MetaState, now_ms: u64) -> Result<bool, MetaError> {
-        if state.level < FeatureLevel::APPLICATIONS {
-            return Err(unknown_command());
-        }
         let (source, to) = self.grant.read();
         let name = state.serving_keyspace(source)?.name;
         match &to {
@@ -169,7 +163,7 @@ impl SetGrant {
             return full("the cluster", MAX_GRANTS);
         }
         grants.set((source, to), self.is_granted);
-        if !self.is_granted && state.level >= FeatureLevel::SAFETY {
+        if !self.is_granted && !replay::is_before_safety(state) {
             state.note_access_change(now_ms);
         }
         Ok(true)

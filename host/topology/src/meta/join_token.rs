@@ -7,7 +7,6 @@
 
 use bytes::Bytes;
 use prost::Message;
-use raft_kv_formats::FeatureLevel;
 
 use super::{
     command::{MetaError, PutNode},
@@ -62,7 +61,6 @@ pub struct SpendJoinToken {
 
 impl PutJoinToken {
     pub(super) fn apply(self, state: &mut MetaState, now_ms: u64) -> Result<bool, MetaError> {
-        state.level.require(FeatureLevel::TRUST, "a join token")?;
         let PutJoinToken { node, hash, valid_for_ms } = self;
         if state.join_tokens.get(&node).is_some_and(|known| known.hash == hash) {
             // A repeated command must not make a spent token new.
@@ -87,7 +85,6 @@ impl SpendJoinToken {
     /// # Errors
     /// If it is not the token of this node id, has expired, or was spent on another join.
     pub fn check(&self, state: &MetaState, now_ms: u64) -> Result<(), MetaError> {
-        state.level.require(FeatureLevel::TRUST, "a join token")?;
         let PutNode { node, address, folder, .. } = &self.put;
         let is_on_record = state.nodes.get(node).is_some_and(|known| {
             known.folder == FolderId::from_wire(*folder) && known.address == *address

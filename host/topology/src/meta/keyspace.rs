@@ -9,17 +9,14 @@ mod lifecycle;
 
 use bytes::Bytes;
 use prost::Message;
-use raft_kv_formats::{
-    FeatureLevel,
-    keyspace::{DEFAULT_KEYSPACE, check_keyspace_name},
-};
+use raft_kv_formats::keyspace::{DEFAULT_KEYSPACE, check_keyspace_name};
 
 pub(super) use lifecycle::{check_not_held, note_begin, note_step};
 
 use super::{
     MetaError, MetaState,
     begin::{conflict, invalid, user_shard},
-    level::unknown_command,
+    command::unknown_command,
 };
 use crate::{
     Allowance, EventMode, Keyspace, KeyspaceId, PluginId, ShardDescriptor, SlotRange, normalized,
@@ -112,9 +109,6 @@ impl Quota {
 
 impl SetQuota {
     pub(super) fn apply(self, state: &mut MetaState) -> Result<bool, MetaError> {
-        if state.level < FeatureLevel::PLATFORM {
-            return Err(unknown_command());
-        }
         let id = KeyspaceId(self.keyspace);
         let before = state.keyspace(id).ok_or_else(|| not_found(id))?.quota;
         let quota = Quota {
@@ -137,9 +131,6 @@ impl SetQuota {
 
 impl NoteSizes {
     pub(super) fn apply(self, state: &mut MetaState) -> Result<bool, MetaError> {
-        if state.level < FeatureLevel::PLATFORM {
-            return Err(unknown_command());
-        }
         let mut has_changed = false;
         for (id, bytes) in self.bytes {
             if let Some(row) = state.keyspaces.get_mut(&KeyspaceId(id)) {

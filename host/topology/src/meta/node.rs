@@ -1,6 +1,5 @@
 //! The nodes on record, with their addresses and data folders.
 
-use raft_kv_formats::FeatureLevel;
 use raft_lite::GroupId;
 
 use super::{
@@ -49,7 +48,7 @@ impl NodeEntry {
 
 impl MetaState {
     pub(super) fn put_node(&mut self, node: PutNode) -> Result<bool, MetaError> {
-        super::level::check_node(self, &node)?;
+        super::replay::check_program(self, &node)?;
         let taken = self
             .nodes
             .iter()
@@ -106,7 +105,7 @@ impl MetaState {
         }
         self.plugins.values_mut().for_each(|plugin| plugin.forget_node(node));
         let was_member = self.nodes.remove(node).is_some();
-        if was_member && self.level >= FeatureLevel::TRUST {
+        if was_member && super::replay::records_removals(self) {
             if self.removed_nodes.len() >= MAX_REMOVED_NODES {
                 let oldest = self.removed_nodes.values().copied().min();
                 self.removed_nodes.retain(|_, version| Some(*version) != oldest);

@@ -7,12 +7,10 @@
 
 use bytes::Bytes;
 use prost::Message;
-use raft_kv_formats::FeatureLevel;
 
 use super::{
     command::{Change, MetaCommand, MetaReply},
     findings::Report,
-    level::unknown_command,
     operation::{Operation, OperationId},
     state::MetaState,
 };
@@ -134,9 +132,6 @@ impl Attempt {
             receipt,
             ..MetaReply::default()
         };
-        if state.level < FeatureLevel::PLATFORM {
-            return reply(state, None).refused(&unknown_command());
-        }
         let Attempt { mut receipt, command } = self;
         let known = state.receipts.get(&receipt.id).filter(|known| is_kept(known, state, now_ms));
         receipt.expires_ms = match known {
@@ -171,12 +166,11 @@ impl Receipt {
     }
 
     fn carry_out(&mut self, command: &Bytes, state: &mut MetaState, now_ms: u64) {
-        let change = MetaCommand::decode(command.clone()).ok().and_then(|command| command.change);
-        let outcome = match change {
-            Some(change @ Change::Begin(_)) => state.carry_out(change, now_ms).map(Some),
-            Some(change @ Change::Cancel(id)) => state.carry_out(change, now_ms).map(|_| Some(id)),
-            Some(change) => state.carry_out(change, now_ms).map(|_| None),
-            None => state.carry_out_later(command, now_ms).map(|()| None),
+        let command = MetaCommand::decode(command.clone()).unwrap_or_default();
+        let outcome = match command.change {
+            Some(Change::Begin(_)) => state.carry_out(command, now_ms).map(Some),
+            Some(Change::Cancel(id)) => state.carry_out(command, now_ms).map(|_| Some(id)),
+            _ => state.carry_out(command, now_ms).map(|_| None),
         };
         match outcome {
             Ok(operation) => self.operation = operation,

@@ -10,7 +10,9 @@ use raft_lite::{Epoch, GroupId, NodeId, planted};
 use super::{
     META_GROUP,
     begin::{begin, invalid},
-    command::{Change, EndShard, LaterCommand, MetaCommand, MetaError, MetaReply, Observe, Step},
+    command::{
+        Change, EndShard, MetaCommand, MetaError, MetaReply, Observe, Step, unknown_command,
+    },
     join_token::{JoinToken, remove_expired},
     keyspace::{self, KeyspaceEntry},
     kinds::{Create, MoveReplica, OperationKind, RebuildShard, RebuildShardStep},
@@ -19,6 +21,7 @@ use super::{
     operation::{Operation, OperationId, Outcome},
     plugin::PluginEntry,
     receipt::{self, Receipt},
+    replay,
     table::Table,
 };
 use crate::{
@@ -39,8 +42,7 @@ pub const EPOCHS_SKIPPED: u64 = 1 << 16;
 pub struct MetaState {
     /// Grows with each change.
     pub version: u64,
-    /// The cluster's feature level. A command of a later level begins with
-    /// `self.level.require(..)?`, so that it changes nothing here, as on a node that does not know it.
+    /// The cluster's feature level.
     pub level: FeatureLevel,
     /// Number of slots of the keyspace `default`.
     pub slots: u32,
@@ -69,12 +71,12 @@ pub struct MetaState {
     pub split_off: BTreeMap<GroupId, GroupId>,
     /// By the node ids that they admit. Expired ones go with the next change of the state.
     pub join_tokens: BTreeMap<String, JoinToken>,
-    /// The ids that were removed last and are no members now, each with the version before its removal. Level 2.
+    /// The ids that were removed last and are no members now, each with the version before its removal.
     pub removed_nodes: BTreeMap<String, u64>,
-    /// The outcomes of recent admin requests, by their ids. Level 3.
+    /// The outcomes of recent admin requests, by their ids.
     pub receipts: Table<u64, Receipt>,
     /// `default` has a row only while it has a quota, and nothing else in it: [`MetaState::keyspace`]
-    /// completes it. Level 3. The table also carries [`MetaState::grants`] and [`MetaState::users`].
+    /// completes it. The table also carries [`MetaState::grants`] and [`MetaState::users`].
     pub keyspaces: Table<KeyspaceId, KeyspaceEntry>,
     /// No keyspace ever had a higher id.
     pub last_keyspace: KeyspaceId,
@@ -83,19 +85,18 @@ pub struct MetaState {
 impl MetaState {
     /// Applies a command at replicated time `now_ms`.
     pub fn apply(&mut self, command: &Bytes, now_ms: u64) -> MetaReply {
-        let change = MetaCommand::decode(command.clone()).ok().and_then(|command| command.change);
-        if let Some(Change::Attempt(attempt)) = change {
-            return attempt.apply(self, now_ms);
+        let command = MetaCommand::decode(command.clone()).unwrap_or_default();
+        if let Some(change @ Change::Attempt(attempt)) = &command.change
+            && replay::check(self, change).is_ok()
+        {
+            return attempt.clone().apply(self, now_ms);
         }
-        let node = match &change {
+        let node = match &command.change {
             Some(Change::PutNode(put)) => put.node.clone(),
             Some(Change::SpendJoinToken(spend)) => spend.put.node.clone(),
             _ => String::new(),
         };
-        let carried_out = match change {
-            Some(change) => self.carry_out(change, now_ms),
-            None => self.carry_out_later(command, now_ms).map(|()| 0),
-        };
+        let carried_out = self.carry_out(command, now_ms);
         let reply = MetaReply {
             version: self.version,
             level: self.level.to_wire(),
@@ -108,7 +109,25 @@ impl MetaState {
         }
     }
 
-    pub(super) fn carry_out(&mut self, change: Change, now_ms: u64) -> Result<u64, MetaError> {
+    /// Returns the operation that the command began, or 0.
+    pub(super) fn carry_out(
+        &mut self,
+        command: MetaCommand,
+        now_ms: u64,
+    ) -> Result<u64, MetaError> {
+        match command {
+            MetaCommand { change: Some(change), .. } => self.change(change, now_ms),
+            MetaCommand { users: Some(change), .. } if !replay::is_before_safety(self) => {
+                let has_changed = change.apply(self, now_ms)?;
+                self.conclude(has_changed, now_ms);
+                Ok(0)
+            }
+            _ => Err(unknown_command()),
+        }
+    }
+
+    fn change(&mut self, change: Change, now_ms: u64) -> Result<u64, MetaError> {
+        replay::check(self, &change)?;
         let mut operation = 0;
         let has_changed = match change {
             Change::Observe(Observe { records }) => {
@@ -134,13 +153,15 @@ impl MetaState {
                 }
             }
             // Attempts do not nest.
-            Change::Attempt(_) => return Err(level::unknown_command()),
+            Change::Attempt(_) => return Err(unknown_command()),
             Change::Step(step) => self.step(step, now_ms)?,
             Change::PutNode(node) => self.put_node(node)?,
             Change::PutJoinToken(token) => token.apply(self, now_ms)?,
             Change::SpendJoinToken(spend) => spend.apply(self, now_ms)?,
             Change::SetQuota(quota) => quota.apply(self)?,
             Change::NoteSizes(sizes) => sizes.apply(self)?,
+            Change::SetGrant(grant) => grant.apply(self, now_ms)?,
+            Change::Note(note) => note.apply(self, now_ms)?,
             Change::RaiseLevel(raise) => level::raise(self, &raise)?,
             Change::DropNode(node) => self.drop_node(&node)?,
             Change::Balancer(on) => std::mem::replace(&mut self.balancer, on) != on,
@@ -168,18 +189,6 @@ impl MetaState {
         Ok(operation)
     }
 
-    /// Carries out a command that is no [`Change`].
-    pub(super) fn carry_out_later(&mut self, command: &[u8], now_ms: u64) -> Result<(), MetaError> {
-        let has_changed = match LaterCommand::decode(command) {
-            Ok(LaterCommand { set_grant: Some(grant), .. }) => grant.apply(self, now_ms)?,
-            Ok(LaterCommand { note: Some(note), .. }) => note.apply(self, now_ms)?,
-            Ok(LaterCommand { users: Some(change), .. }) => change.apply(self, now_ms)?,
-            _ => return Err(level::unknown_command()),
-        };
-        self.conclude(has_changed, now_ms);
-        Ok(())
-    }
-
     fn conclude(&mut self, has_changed: bool, now_ms: u64) {
         if has_changed {
             remove_expired(self, now_ms);
@@ -197,7 +206,7 @@ impl MetaState {
         }
         let is_news = match self.shards.get(&group) {
             // All voters are founded from the first record, so a second controller must not replace it.
-            Some(_) if record.is_closed() && self.level >= FeatureLevel::SAFETY => false,
+            Some(_) if record.is_closed() && !replay::is_before_safety(self) => false,
             Some(known) => known.epoch < record.epoch,
             None => self.unborn.contains(&group) || planted("ended group comes back"),
         };

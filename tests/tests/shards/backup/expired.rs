@@ -33,8 +33,10 @@ async fn a_cluster_whose_refreshed_key_was_deleted_is_empty_and_takes_a_restore(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delete_of_kv_0_4_reclaims_expired_values_on_a_nearly_full_disk() {
-    let mut node =
-        NodeOptions::new().plugin(workspace().join("plugins/dist/kv-0.4.0.wasm")).shards(1).start();
+    let mut node = NodeOptions::new()
+        .plugin(workspace().join("tests/fixtures/kv-0.4.0.wasm"))
+        .shards(1)
+        .start();
     let put = |n| format!(r#"{{"put":{{"key":"{{t}}{n}","value":"v","ttl":"1ms"}}}}"#);
     let body = format!(r#"{{"operations":[{}]}}"#, (0..20).map(put).collect::<Vec<_>>().join(","));
     assert_eq!(node.http().request("POST", "/kv-atomic", body.as_bytes()).unwrap().status, 200);

@@ -10,7 +10,7 @@ fn a_tenant_keeps_its_limits_but_cannot_raise_them_above_the_caps() {
     let (root, owner) = (&users.root, &users.edit("add owner --keyspace default --admin"));
     let node = users.node().env("RAFT_KV_TENANT_LIMITS_FUEL", "200000000");
     let node = node.env("RAFT_KV_TENANT_LIMITS_MEMORY_BYTES", "128MiB").start();
-    let module = raft_kv_tests::workspace().join("plugins/dist/kv-0.5.0.wasm");
+    let module = raft_kv_tests::workspace().join("tests/fixtures/kv-0.5.0.wasm");
     let version = shipped_version("kv");
     for (token, words, cap) in [
         (owner, "activate kv NEW --fuel 200000001", "fuel"),

@@ -1,10 +1,9 @@
 //! The findings of an activation that began below feature level 5. It has no report, so they are part of
 //! its texts, as release 0.2.0 writes and reads them.
 
-use raft_kv_topology::{Slot, SlotRange, meta::Switch, normalized, overlap};
+use raft_kv_topology::{LOSS, Slot, SlotRange, meta::Switch, normalized, overlap};
 
 use super::remarks::{BREAKS, DIFFERS, SEPARATOR, SHARD, STAYS};
-use crate::findings::LOSS;
 
 /// It ends a switch's warning, before the slots in which the activation loses values. The list of breaks
 /// may be cut, and shards may be split after their check.

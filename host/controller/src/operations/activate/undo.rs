@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raft_kv_topology::{
-    Refusal, ShardDescriptor,
+    LOSS, Refusal, ShardDescriptor,
     meta::{Activate, Leftover, MetaState, Operation, Report, Switch},
     overlap,
 };
@@ -18,7 +18,7 @@ use crate::{
     attempt::{Next, ask, ask_each, changed, flush, stop_changes, wait},
     call::{Call, ChangeOutcome},
     exchange::Reply,
-    findings::{LOSS, losses, trial_in},
+    findings::{losses, trial_in},
 };
 
 /// The undoing of one shard's switch.

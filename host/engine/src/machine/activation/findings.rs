@@ -3,7 +3,6 @@
 use prost::Message;
 use raft_kv_interface::{Finding, FindingKind};
 use raft_kv_storage::Slot;
-use raft_kv_topology::LOSS;
 
 const MAX_FINDINGS: usize = 64;
 const MAX_WAITING: usize = 256;
@@ -37,7 +36,7 @@ pub(super) struct Findings {
     /// The labels of the types in whose rows the steps change numbers.
     #[prost(string, repeated, tag = "9")]
     pub(super) changes_numbers: Vec<String>,
-    /// The place in `Carrier::ALL` of the one that is being checked. Release 0.2.0 knows the first two.
+    /// The place in `Carrier::ALL` of the one that is being checked.
     #[prost(uint32, tag = "10")]
     pub(super) carrier: u32,
     /// The methods that timers and callbacks will pass numbers to, and the running workflows, after their labels.
@@ -54,18 +53,17 @@ struct Counted {
     /// The first row with the problem; empty if it concerns no row.
     #[prost(string, tag = "3")]
     example: String,
-    /// That of its kind. None from a leader of release 0.2.0.
+    /// That of its kind.
     #[prost(uint32, optional, tag = "4")]
     place: Option<u32>,
 }
 
 impl Counted {
     fn kind(&self) -> FindingKind {
-        match self.place.and_then(|place| KINDS.get(place as usize)) {
-            Some(kind) => *kind,
-            None if self.problem.starts_with(LOSS) => FindingKind::Loss,
-            None => FindingKind::Other,
-        }
+        self.place
+            .and_then(|place| KINDS.get(place as usize))
+            .copied()
+            .unwrap_or(FindingKind::Other)
     }
 }
 

@@ -18,7 +18,7 @@ fn puts(index: u64, count: usize, value_bytes: usize) -> Entry {
 
 #[test]
 fn what_an_entry_comes_to_is_bounded_however_entries_are_batched() {
-    assert_entries_are_bounded(BASE_PLUGIN, MIB);
+    assert_entries_are_bounded(KV_WITHOUT_TIMERS, MIB);
     // A value is written and emitted, so it counts twice.
     assert_entries_are_bounded(DEFAULT_PLUGIN, MIB / 2);
 }

@@ -65,7 +65,7 @@ fn a_query_that_has_spent_its_scan_time_opens_no_further_scan() {
 #[test]
 fn a_shard_whose_commands_walk_many_tombstones_is_expensive() {
     // In this version a put with a TTL scans the index.
-    let fixture = fixture_running(BASE_PLUGIN);
+    let fixture = fixture_running(KV_WITHOUT_TIMERS);
     let storage = fixture.machine.storage();
     // This snapshot keeps compaction from dropping the tombstones.
     let _before = fixture.machine.reader(GROUP, Freshness::Latest).unwrap();

@@ -97,7 +97,7 @@ fn only_a_module_that_takes_wakes_gets_them_and_its_activation_arms_the_slots_wi
         assert!(matches!(outcomes[..], [CommandOutcome::Applied(_)]), "{outcomes:?}");
     };
     fixture.apply(vec![entry(6, 1, vec![put(3, "a", "1"), put(7, "b", "2")])]);
-    activate(7, 1, BASE_PLUGIN);
+    activate(7, 1, KV_WITHOUT_TIMERS);
     assert_eq!(queued(&fixture), []);
     let outcomes = fixture.apply(vec![entry(8, 1, vec![wake_command(Slot(3), false)])]);
     assert_eq!(outcomes, [CommandOutcome::Rejected(Rejection::OtherProtocol)]);

@@ -5,9 +5,7 @@ use std::path::Path;
 use raft_kv_interface::Interface;
 use raft_kv_plugin_tool::{describe, determinism, pitfalls};
 use raft_kv_sandbox::{Executor, Limits, ModuleHash, PluginModule, Reuse};
-use raft_kv_service::level_of_plugin;
 use raft_kv_text::escape;
-use raft_kv_topology::meta::FeatureLevel;
 use serde_json::{Value, json};
 
 use super::{Failure, engine, load, output::warn, say, waiting::Waiting};
@@ -79,10 +77,6 @@ impl Checked {
             [] => "nothing".to_owned(),
             names => names.join(", "),
         };
-        let level = match level_of_plugin(bytes, info) {
-            (FeatureLevel::BASE, _) => "any feature level".to_owned(),
-            (level, feature) => format!("{feature} requires feature level {level}"),
-        };
         let initialisers = match info.startup.has_initialisers() {
             true => info.startup.names().collect::<Vec<_>>().join(", "),
             false => "none".to_owned(),
@@ -103,7 +97,6 @@ impl Checked {
             ("timers", used(info.takes_wakes)),
             ("events", used(info.emits)),
             ("WASI", used(info.uses_wasi)),
-            ("cluster", level),
             ("source hash", sources),
             ("module hash", module.hash().to_string()),
         ] {
@@ -147,7 +140,6 @@ impl Checked {
                 "events": info.emits,
                 "wasi": info.uses_wasi,
             },
-            "feature_level": level_of_plugin(bytes, info).0.number(),
             "protocol": module.declared().protocol.map(|protocol| protocol.name()),
             "slots": module.declared().slots,
             "types": Vec::from_iter(types),

@@ -14,7 +14,7 @@ use raft_kv_client::{
 };
 use raft_kv_interface::Interface;
 use raft_kv_plugin_tool::describe;
-use raft_kv_proto::{FeatureLevel, keyspace::check_keyspace_name, slot_of};
+use raft_kv_proto::{keyspace::check_keyspace_name, slot_of};
 use raft_kv_sandbox::{ModuleInfo, check_module};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -36,8 +36,6 @@ pub(super) const CHECK: &str = "$check";
 const SWITCH_TIME: Duration = Duration::from_secs(20);
 const SWITCH_INTERVAL: Duration = Duration::from_millis(200);
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
-/// Nodes of this version check no rows. A node that is down has no version, and may be one of them.
-const VERSION_WITHOUT_CHECKS: &str = "0.1.0";
 const NOT_COMPARED: &str = "a byte-level plugin declares no types, so none were compared: \
                             if it stores its values differently, it needs a new layout with a step";
 
@@ -114,7 +112,6 @@ struct Switch {
     /// The shards that run another module.
     shards: Vec<ClusterShard>,
     has_objects: bool,
-    may_meet_older_node: bool,
 }
 
 pub(super) fn runtime() -> Result<runtime::Runtime, Failure> {
@@ -259,7 +256,7 @@ impl Deploy {
         let client = client.keyspace(&keyspace);
         self.await_earlier_switches(&client, &report).await?;
         if let Some(switch) = self.plan(&client, has_objects, &mut report).await? {
-            self.rehearse(&client, &switch, upload.breaks, &mut report).await?;
+            self.rehearse(&client, &switch, &mut report).await?;
             report.operation = Some(self.activate(&client, switch).await?);
             say(&report.runs())?;
         }
@@ -304,7 +301,7 @@ impl Deploy {
         report: &mut Report,
     ) -> Result<Option<Switch>, Failure> {
         let Report { keyspace, plugin, .. } = &*report;
-        let ClusterState { mut shards, nodes, level, .. } = client.admin().cluster().await?;
+        let ClusterState { mut shards, .. } = client.admin().cluster().await?;
         shards.retain(|shard| shard.keyspace == *keyspace && shard.plugin.as_ref() != Some(plugin));
         let mut activation = Activation::new(&plugin.name, &plugin.version);
         if self.config.is_given() {
@@ -312,16 +309,6 @@ impl Deploy {
         }
         if shards.is_empty() && activation.config.is_none() {
             return say(&format!("{} already", report.runs())).map(|()| None);
-        }
-        let may_meet_older_node = level
-            .is_none_or(|status| status.level < FeatureLevel::APPLICATIONS.number())
-            && nodes
-                .iter()
-                .any(|node| ["", VERSION_WITHOUT_CHECKS].contains(&node.version.as_str()));
-        if may_meet_older_node {
-            // It resets limits that are not named.
-            let settings = client.admin().keyspace(keyspace).await?;
-            activation = activation.limits(settings.fuel, settings.memory_bytes);
         }
         let mut running = shards.iter().filter_map(|shard| shard.plugin.as_ref());
         if let Some(other) = running.find(|one| one.name != plugin.name) {
@@ -334,24 +321,19 @@ impl Deploy {
             warn(NOT_COMPARED)?;
         }
         report.action = Action::Activate;
-        Ok(Some(Switch { activation, shards, has_objects, may_meet_older_node }))
+        Ok(Some(Switch { activation, shards, has_objects }))
     }
 
-    /// Has the shards try the switch. An older node finds breaks only in an upload.
+    /// Has the shards try the switch.
     async fn rehearse(
         &self,
         client: &RaftKVClient,
         switch: &Switch,
-        breaks_of_upload: Vec<String>,
         report: &mut Report,
     ) -> Result<(), Failure> {
-        let known = match switch.may_meet_older_node {
-            true => findings::breaks_on(&switch.shards, breaks_of_upload),
-            false => Vec::new(),
-        };
         let _waiting = Waiting::on("the shards to check their data");
         let admin = client.admin().timeout(self.timeout);
-        self.judge(admin.preview_activation(switch.activation.clone()).await?, known, report)
+        self.judge(admin.preview_activation(switch.activation.clone()).await?, report)
     }
 
     async fn activate(
@@ -359,7 +341,7 @@ impl Deploy {
         client: &RaftKVClient,
         switch: Switch,
     ) -> Result<ClusterOperation, Failure> {
-        let Switch { mut activation, shards, has_objects, .. } = switch;
+        let Switch { mut activation, shards, has_objects } = switch;
         let (mut keys, mut timeout) = (Vec::new(), self.timeout);
         let waiting = Waiting::on("the shards to switch");
         if let Some(shard) =
@@ -414,11 +396,8 @@ pub(super) async fn sample_keys(
     let mut keys = Vec::new();
     for one in interface.map_err(|message| Error::BadResponse { message })?.types() {
         let objects = one.added_name().map_or_else(|| main.clone(), |name| main.of_type(name));
-        match objects.keys("", "", limit).await {
-            // An older node lists only the main type. The dry run has warned of it.
-            Err(Error::Unsupported { .. }) => {}
-            page => keys.extend(page?.keys.into_iter().filter(&is_wanted).enumerate()),
-        }
+        let page = objects.keys("", "", limit).await?;
+        keys.extend(page.keys.into_iter().filter(&is_wanted).enumerate());
     }
     keys.sort();
     Ok(keys.into_iter().map(|(_, key)| key).collect())

@@ -46,7 +46,7 @@ pub struct NodeHistory {
     /// One for each 10 seconds, the oldest first; at most 360.
     #[prost(message, repeated, tag = "3")]
     pub samples: Vec<NodeSample>,
-    /// Why the node gave no figures, as when it is down or runs an older release.
+    /// Why the node gave no figures, as when it is down.
     #[prost(string, tag = "4")]
     #[serde(skip_serializing_if = "String::is_empty")]
     pub missing: String,

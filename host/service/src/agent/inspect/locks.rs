@@ -5,10 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use bytes::Bytes;
 use prost::Message;
 use raft_kv_engine::Mark;
-use raft_kv_proto::{
-    FeatureLevel,
-    v1::{LocksOrder, SlotLock, SlotLocksResponse},
-};
+use raft_kv_proto::v1::{LocksOrder, SlotLock, SlotLocksResponse};
 use raft_kv_storage::Slot;
 
 use super::{NodeAgent, ask_all};
@@ -27,9 +24,6 @@ impl NodeAgent {
             && self.routing.table().keyspaces().all(|space| *space.name != *keyspace)
         {
             return Err(ServiceError::NotFound { what: "keyspace".to_owned(), name: keyspace });
-        }
-        if self.meta.level() < FeatureLevel::APPLICATIONS {
-            return Ok(SlotLocksResponse::default());
         }
         let (nodes, missing) = ask_all::<SlotLocksResponse>(self, LocksOrder { keyspace }).await;
         let omitted: u64 = nodes.values().map(|node| node.omitted).sum();

@@ -3,6 +3,9 @@
 //! A raise has three steps. All nodes on record report that they support the next level. Then each
 //! prepares its data folder. Then one entry of meta raises the level, if exactly those folders are still
 //! on record. Nothing enters meta's log before that, so nodes of the older release may lead it meanwhile.
+//!
+//! The rise to [`FeatureLevel::OLDEST`] has only the last step, and so needs only a majority: no older node gets a
+//! link, and each folder is prepared before its first link carries anything.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +17,7 @@ use raft_kv_proto::{
     v1::{LevelOrder, LevelReport, Order, level_order::Action, order::Kind},
 };
 use raft_kv_storage::node_number;
-use raft_kv_topology::meta::{Change, RaiseLevel};
+use raft_kv_topology::meta::{Change, FolderId, RaiseLevel};
 use raft_lite::RequestError;
 use tokio::{
     task::spawn_blocking,
@@ -25,6 +28,8 @@ use crate::{ServiceError, agent::NodeAgent, meta_client::AdminCall, view::views}
 
 /// Interval between checks of whether the level can rise.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The same while the cluster serves nothing for lack of its level.
+const RISE_EVERY: Duration = Duration::from_millis(20);
 /// Time for an order that writes to the disk.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(5);
 
@@ -59,7 +64,7 @@ impl Answers {
     fn obstacles(&self, level: FeatureLevel) -> Vec<String> {
         let obstacle = |(node, answer): &(String, Result<LevelReport, String>)| match answer {
             Ok(report) if report.newest_level > level.number() => None,
-            Ok(_) => Some(format!("node {node} {OLDER}")),
+            Ok(_) => Some(format!("node {node} runs an older release: upgrade it")),
             Err(reason) => Some(format!("node {node} {reason}")),
         };
         self.0.iter().filter_map(obstacle).collect()
@@ -98,13 +103,20 @@ impl Answers {
     }
 }
 
-const OLDER: &str = "runs an older release: upgrade it";
 const RAISE: &str = "`raft-kv-client cluster raise-level` raises it";
 
 /// Raises the level once nothing stands in the way, while this node leads meta.
 pub async fn keep_level(agent: Arc<NodeAgent>) {
     let keeper = LevelKeeper::of(&agent);
     let mut last_error = String::new();
+    while !agent.meta.has_served_level() {
+        if !agent.is_in_control() {
+            sleep(RISE_EVERY).await;
+        } else if let Err(error) = keeper.rise().await {
+            tracing::warn!("cannot raise the feature level: {error}");
+            sleep(CHECK_EVERY).await;
+        }
+    }
     while agent.meta.level() < FeatureLevel::NEWEST {
         sleep(CHECK_EVERY).await;
         if !agent.is_in_control() {
@@ -188,6 +200,22 @@ impl<'a> LevelKeeper<'a> {
         Ok(self.ask_all(self.listed_nodes(), Action::Release, level).await.view(level))
     }
 
+    /// Raises the level by one towards [`FeatureLevel::OLDEST`], with the entry that release 0.3.0 would propose.
+    async fn rise(&self) -> Result<(), ServiceError> {
+        let levels = Arc::clone(&self.agent.meta.levels);
+        let prepared = spawn_blocking(move || levels.prepare_for(FeatureLevel::OLDEST)).await;
+        prepared.unwrap_or_else(|error| Err(error.to_string())).map_err(ServiceError::Internal)?;
+        let copy = self.agent.meta.copy().clone();
+        let level = copy.level.next().min(FeatureLevel::OLDEST);
+        let nodes = copy.nodes.iter();
+        let folders =
+            nodes.map(|(id, node)| (id.clone(), FolderId::to_wire(node.folder))).collect();
+        let raise = RaiseLevel { level: level.number(), folders };
+        self.agent.meta_client.tell_meta(Change::RaiseLevel(raise)).await?;
+        tracing::info!("the cluster has feature level {level}");
+        Ok(())
+    }
+
     /// The last two steps of a raise.
     async fn raise_from(&self, level: FeatureLevel, prepare: Action) -> Result<(), ServiceError> {
         let answers = self.ask_all(self.listed_nodes(), prepare, level).await;
@@ -232,15 +260,13 @@ impl<'a> LevelKeeper<'a> {
         let asked = self.agent.order(node_number(node), Order { kind: Some(Kind::Level(order)) });
         let answer = timeout(within, asked).await.map_err(|_| "does not answer".to_owned())?;
         answer.and_then(reply_to::<LevelOrder>).map_err(|error| match error {
-            // Only a release that does not know the order refuses it: see `level_here`.
-            RequestError::Refused(_) => OLDER.to_owned(),
             RequestError::Unavailable(reason) => format!("is not ready: {reason}"),
             error => format!("does not answer: {error}"),
         })
     }
 }
 
-/// Carries out an order. It never fails with `Refused`.
+/// Carries out an order.
 pub(in crate::agent) async fn level_here(
     agent: &NodeAgent,
     order: LevelOrder,

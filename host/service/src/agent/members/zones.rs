@@ -35,7 +35,7 @@ impl NodeAgent {
             loop {
                 let answers = join_all(left.iter().map(|node| self.exchange_zones(node))).await;
                 let mut answers = answers.iter();
-                left.retain(|_| !answers.next().is_some_and(is_final));
+                left.retain(|_| !answers.next().is_some_and(Result::is_ok));
                 sleep(SHORTEST_PAUSE).await;
                 let other_nodes =
                     async { copy.wait_for(|copy| !copy.nodes.keys().eq(&nodes)).await.map(drop) };
@@ -97,7 +97,7 @@ impl NodeAgent {
             return silent();
         }
         let answer = timeout(ANSWER_WITHIN, exchange).await.unwrap_or_else(|_| silent());
-        if is_final(&answer) {
+        if answer.is_ok() {
             self.zones_heard.0.lock().insert(node.to_owned());
         }
         answer
@@ -106,9 +106,4 @@ impl NodeAgent {
     fn node_ids(&self) -> Vec<String> {
         self.meta.copy().nodes.keys().cloned().collect()
     }
-}
-
-/// An older release refuses the order. After its upgrade, the node asks by itself.
-fn is_final(answer: &Result<(), RequestError>) -> bool {
-    matches!(answer, Ok(()) | Err(RequestError::Refused(_)))
 }

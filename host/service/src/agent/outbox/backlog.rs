@@ -6,10 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message;
-use raft_kv_proto::{
-    FeatureLevel,
-    v1::{BacklogOrder, BacklogsResponse, KeyspaceBacklog},
-};
+use raft_kv_proto::v1::{BacklogOrder, BacklogsResponse, KeyspaceBacklog};
 use raft_kv_topology::{KeyspaceId, meta::Grantee};
 
 use crate::agent::{NodeAgent, ask_all};
@@ -48,9 +45,6 @@ impl NodeAgent {
     /// The keyspaces that have messages, held runs or warnings. Asks all nodes: not for a hot path.
     pub async fn backlogs(&self) -> BacklogsResponse {
         let mut response = BacklogsResponse::default();
-        if self.meta.level() < FeatureLevel::APPLICATIONS {
-            return response;
-        }
         let (nodes, missing) = ask_all::<NodeBacklog>(self, BacklogOrder {}).await;
         response.missing_nodes = missing.into_keys().collect();
         // An old and a new leader may both report a shard.

@@ -1,9 +1,6 @@
 //! Cancels a workflow run. With force its waiting requests end too, so that none is attempted afterwards.
 
-use raft_kv_proto::{
-    FeatureLevel,
-    v1::{OutboxRequest, RunId},
-};
+use raft_kv_proto::v1::{OutboxRequest, RunId};
 use serde::Deserialize;
 
 use super::{NodeAgent, OutboxAction, WAITING, filter::OfRun, request::search_of, search::Place};
@@ -19,7 +16,7 @@ impl NodeAgent {
     /// [`ObjectFront::cancel_run`], and with `force` the end of the run's waiting requests.
     ///
     /// # Errors
-    /// The run may have ended all the same. A repeat ends its requests.
+    /// After an error the run may already be cancelled. Calling again ends its remaining requests.
     pub async fn cancel_run(
         &self,
         objects: &ObjectFront,
@@ -27,7 +24,7 @@ impl NodeAgent {
         options: WriteOptions,
     ) -> Result<(), ServiceError> {
         let object_type = objects.cancel_run_of(id, force, options).await?;
-        if !force || self.meta.level() < FeatureLevel::SAFETY {
+        if !force {
             return Ok(());
         }
         let options = CallOptions { caller: None, is_exempt: true, ..options.call };

@@ -82,7 +82,6 @@ fn check(action: OutboxAction, asked: &OutboxRequest) -> Result<(), ServiceError
     } else if *limit > PAGE_MESSAGES {
         Err(invalid("limit", &format!("at most {PAGE_MESSAGES}")))
     } else if action != OutboxAction::List && *all == is_narrowed {
-        // An earlier release ignores a filter, and then refuses the change for want of `all`.
         Err(invalid(
             "all",
             "true, unless an id, sender, path or error selects the messages; then false",

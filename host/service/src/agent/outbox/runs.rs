@@ -5,12 +5,9 @@ use std::collections::BTreeMap;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
-use raft_kv_proto::{
-    FeatureLevel,
-    v1::{
-        ListRunsRequest, ListRunsResponse, OutboxMessage, OutboxResponse, RetryHeldRunsRequest,
-        RetryHeldRunsResponse, RunId, WorkflowRun,
-    },
+use raft_kv_proto::v1::{
+    ListRunsRequest, ListRunsResponse, OutboxMessage, OutboxResponse, RetryHeldRunsRequest,
+    RetryHeldRunsResponse, RunId, WorkflowRun,
 };
 use raft_kv_storage::Slot;
 use raft_kv_topology::{Keyspace, mail::MendAction};
@@ -215,7 +212,7 @@ impl NodeAgent {
         Ok(response)
     }
 
-    /// The letters of steps that have an error. A leader of an earlier release gives letters without tokens.
+    /// The letters of steps that have an error.
     async fn failed_steps(
         &self,
         keyspace: Keyspace,
@@ -224,8 +221,7 @@ impl NodeAgent {
     ) -> Result<Vec<Item>, ServiceError> {
         let (deadline, mut items) = (self.admission.deadline(options), Vec::new());
         let (mut full, mut bytes) = (0, 0);
-        let has_messages = self.meta.level() >= FeatureLevel::APPLICATIONS;
-        while has_messages && search.from.slot < search.end_slot {
+        while search.from.slot < search.end_slot {
             let slot = Slot(keyspace.first.0 + search.from.slot);
             let found = self.search_outbox((keyspace.id, slot), &search, deadline).await?;
             full += usize::from(found.next.is_within_slot());

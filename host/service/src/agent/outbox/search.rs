@@ -67,7 +67,6 @@ pub(super) struct Search {
     /// Whether back-offs end: those of the calls that are found, and the channels' once in a pass over all slots.
     #[prost(bool, tag = "8")]
     pub(super) hurries: bool,
-    /// An earlier release would ignore it. Level 5.
     #[prost(message, required, tag = "9")]
     pub(super) filter: Filter,
 }

@@ -184,7 +184,7 @@ fn try_and_check(
         }
         let trial = machine.try_switch(group, plugin, allowance, config.clone(), force)?;
         let must_retreat = trial.is_too_large() && machine.retreat(group, plugin)?.is_some();
-        // A node of the level 3 release asks for no check, and knows no retreat.
+        // No retreat follows a trial without a check.
         let refusal = trial
             .outcome
             .as_ref()

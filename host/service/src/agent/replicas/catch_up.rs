@@ -22,7 +22,7 @@ pub(crate) async fn catch_up_everywhere(agent: &NodeAgent, shard: &ShardDescript
     let order = CatchUpOrder { group: shard.group.0, epoch: shard.epoch.0 };
     let nodes: Vec<_> = agent.meta.copy().nodes.keys().map(|node| node_number(node)).collect();
     let ask = |node| timeout(CATCH_UP_WITHIN, agent.order(node, order.into_order()));
-    // The others learn of the change later. Nodes of feature level 2 refuse the order.
+    // The others learn of the change later.
     join_all(nodes.into_iter().map(ask)).await;
 }
 

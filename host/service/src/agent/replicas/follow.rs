@@ -33,7 +33,7 @@ impl NodeAgent {
     pub async fn keep_table(self: Arc<Self>) {
         let (mut copies, mut records) = (self.meta.subscribe(), self.machine.changes());
         let (mut nodes, mut only_here) = (BTreeMap::new(), BTreeSet::new());
-        let (mut level, mut removed) = (FeatureLevel::OLDEST, BTreeMap::<String, u64>::new());
+        let (mut level, mut removed) = (FeatureLevel::default(), BTreeMap::<String, u64>::new());
         let (mut keyspaces, mut grants, mut users) = (Table::default(), Grants::default(), 0);
         let mut stored = Ok(());
         // A stored copy implies that the node was a member.
@@ -89,7 +89,7 @@ impl NodeAgent {
     /// Persists the copy for the next start, when no peer may be reachable. The write can be slow,
     /// so it runs on a blocking thread.
     async fn store_copy(&self, copy: &MetaState, logs_failure: bool) -> Result<(), String> {
-        if self.meta.may_predate_users(copy) {
+        if self.meta.may_predate_users() {
             return Err(format!("it has lost {COPY_FILE}, and has not reached meta since"));
         }
         let (path, bytes) = (self.info.data_folder.join(COPY_FILE), copy.encode());

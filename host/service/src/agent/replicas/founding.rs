@@ -5,7 +5,7 @@ use std::{io, panic::resume_unwind, sync::Arc, thread, time::Instant};
 
 use raft_kv_common::failpoint;
 use raft_kv_engine::{Machine, apply_log_tail};
-use raft_kv_proto::{FeatureLevel, v1::FoundOrder};
+use raft_kv_proto::v1::FoundOrder;
 use raft_kv_storage::ShardDescriptor;
 use raft_kv_topology::meta::FolderId;
 use raft_lite::{GroupId, MultiRaft, RequestError};
@@ -74,9 +74,7 @@ pub(in crate::agent) fn begin_generation(
     shard: &mut ShardDescriptor,
 ) -> Result<u64, RequestError> {
     let time_ms = founding_ms(agent, shard.group)?;
-    if agent.meta.level() >= FeatureLevel::PLATFORM {
-        shard.lineage.generation = shard.lineage.generation.next(time_ms, rand::random());
-    }
+    shard.lineage.generation = shard.lineage.generation.next(time_ms, rand::random());
     Ok(time_ms)
 }
 

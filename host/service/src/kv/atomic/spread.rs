@@ -41,7 +41,7 @@ struct Share {
 
 impl KvFront {
     /// Encodes an atomic request as a transaction. None if it is for [`KvFront::atomic_request`]: its keys
-    /// share a slot, or the feature level has no transactions.
+    /// share a slot.
     pub fn atomic_transaction(
         &self,
         keyspace: KeyspaceId,
@@ -50,7 +50,7 @@ impl KvFront {
     ) -> Result<Option<AtomicTransaction>, ServiceError> {
         let table = self.routing.table();
         let space = &table.keyspace(keyspace)?.keyspace;
-        if request.has_one_slot(space.slots) || !self.has_transactions() {
+        if request.has_one_slot(space.slots) {
             return Ok(None);
         }
         let bytes = self.check_atomic(request)? + 32 * request.keys().count();

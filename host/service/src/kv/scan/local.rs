@@ -16,7 +16,6 @@ use std::{
 use bytes::Bytes;
 use raft_kv_engine::{Query, QueryError, QueryReply, ShardReader};
 use raft_kv_plugin_kv::protocol;
-use raft_kv_proto::FeatureLevel;
 use raft_kv_storage::{FirstKey, IndexedKey, Slot};
 use raft_lite::Rejection;
 
@@ -91,10 +90,8 @@ impl LocalScan {
         request: ScanRequest,
         parts: Vec<(ShardReader, Vec<Slot>)>,
         answers: &Answers,
-        level: FeatureLevel,
     ) -> Self {
-        // After a rollback, the last release would never delete an index.
-        let short_pairs = indexed::most_pairs(&parts).filter(|_| level >= FeatureLevel::SAFETY);
+        let short_pairs = indexed::most_pairs(&parts);
         let (shards, unread): (Vec<_>, Vec<Vec<Slot>>) = parts.into_iter().unzip();
         let left = request.limit.unwrap_or(u64::MAX);
         let chunk_size = ChunkSize::new(unread.iter().map(Vec::len).sum(), left);

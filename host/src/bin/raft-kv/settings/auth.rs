@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use raft_kv::node::Auth;
+use raft_kv::node::{Auth, TenantLimits};
 
 use super::sources::Sources;
 
@@ -29,8 +29,13 @@ impl AuthArguments {
         let mut auth = Auth::new(file, audit_file);
         auth.web_file =
             sources.optional("web-file", self.web_file, "conf.d/web.toml in the data folder")?;
-        auth.tenant_limits.fuel = sources.get("tenant-limits.fuel", 0)?;
-        auth.tenant_limits.memory_bytes = sources.get("tenant-limits.memory-bytes", 0)?;
         Ok(auth)
     }
+}
+
+pub fn tenant_limits(sources: &mut Sources) -> Result<TenantLimits, String> {
+    let mut limits = TenantLimits::default();
+    limits.fuel = sources.get("tenant-limits.fuel", 0)?;
+    limits.memory_bytes = sources.get("tenant-limits.memory-bytes", 0)?;
+    Ok(limits)
 }

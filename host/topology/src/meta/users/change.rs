@@ -5,12 +5,9 @@
 
 use bytes::Bytes;
 use prost::Message;
-use raft_kv_formats::FeatureLevel;
 
 use super::{ClusterUser, ImportUsers, UserToken, Users};
-use crate::meta::{
-    MetaError, MetaState, begin::conflict, command::LaterCommand, level::unknown_command,
-};
+use crate::meta::{MetaCommand, MetaError, MetaState, begin::conflict};
 
 /// A change of the users.
 #[derive(Clone, PartialEq, prost::Oneof)]
@@ -94,7 +91,7 @@ pub struct Configure {
 impl UserCommand {
     /// Encodes the command for the log.
     pub fn to_bytes(&self) -> Bytes {
-        LaterCommand { users: Some(self.clone()), ..LaterCommand::default() }.encode_to_vec().into()
+        MetaCommand { change: None, users: Some(self.clone()) }.encode_to_vec().into()
     }
 
     pub(in crate::meta) fn apply(
@@ -102,9 +99,6 @@ impl UserCommand {
         state: &mut MetaState,
         now_ms: u64,
     ) -> Result<bool, MetaError> {
-        if state.level < FeatureLevel::SAFETY {
-            return Err(unknown_command());
-        }
         let mut users = state.users().after(self, now_ms)?;
         if users == *state.users() {
             return Ok(false);

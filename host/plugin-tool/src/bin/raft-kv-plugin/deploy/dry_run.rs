@@ -7,8 +7,6 @@ use raft_kv_client::{ClusterShard, Error, PluginInfo, RaftKVClient};
 use raft_kv_interface::{Finding, FindingKind, Interface, generate::protobuf};
 use raft_kv_plugin_tool::describe;
 use raft_kv_sandbox::ModuleInfo;
-use raft_kv_service::level_of_plugin;
-use raft_kv_topology::meta::FeatureLevel;
 
 use super::{
     Action, Deploy, Report, exists,
@@ -35,11 +33,6 @@ impl Deploy {
         let keyspace = keyspace_name(self.keyspace.as_deref(), &plugin.name)?;
         let label = format!("{} {}", plugin.name, plugin.version);
         let is_uploaded = is_uploaded(client, &plugin).await?;
-        let level = client.admin().cluster().await?.level.map_or(0, |status| status.level);
-        let (needed, feature) = level_of_plugin(&bytes, module.info());
-        FeatureLevel::from_wire(level)
-            .require(needed, feature)
-            .map_err(|error| Error::Conflict { message: error.to_string() })?;
         let is_new = !exists(client, &keyspace).await?;
         if is_new || (self.config.is_given() && !is_uploaded) {
             validate_bytes(&engine, &module, self.config.bytes()?)?;
@@ -58,7 +51,7 @@ impl Deploy {
             return Ok(report);
         };
         if is_uploaded {
-            self.rehearse(&client, &switch, Vec::new(), &mut report).await?;
+            self.rehearse(&client, &switch, &mut report).await?;
         } else {
             let findings = compare(&client, &switch.shards, module.info(), interface).await?;
             self.check_breaks(&without_warnings(findings)?, &mut report)?;

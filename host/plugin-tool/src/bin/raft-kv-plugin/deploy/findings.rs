@@ -1,7 +1,6 @@
 //! Decides from the findings of a dry run whether a deployment goes on.
 
-use raft_kv_client::{ActivationPreview, ClusterShard};
-use raft_kv_controller::finding_of_release;
+use raft_kv_client::ActivationPreview;
 use raft_kv_interface::{Finding, FindingKind};
 use serde_json::json;
 
@@ -11,14 +10,13 @@ use crate::{Failure, counted, output::warn, say};
 const OUT_OF_TIME: &str = "nothing was activated: give a longer --timeout, or --allow-breaking";
 
 impl Deploy {
-    /// Stops at a dry run's refusal, and at its breaking changes or those that are known already.
+    /// Stops at a dry run's refusal, and at its breaking changes.
     pub(super) fn judge(
         &self,
         preview: ActivationPreview,
-        known: Vec<String>,
         report: &mut Report,
     ) -> Result<(), Failure> {
-        let breaks = without_warnings(findings_of(&preview, known))?;
+        let breaks = without_warnings(findings_of(&preview))?;
         if let Some(trial) = preview.trials.iter().find(|trial| !trial.refusal.is_empty()) {
             let (shard, refusal, lines) = (&trial.shard, &trial.refusal, listed(&breaks));
             let message =
@@ -27,7 +25,7 @@ impl Deploy {
         }
         self.check_breaks(&breaks, report)?;
         if !preview.is_complete() {
-            warn("the dry run may have left rows unchecked, for lack of time or on an older node")?;
+            warn("the dry run may have left rows unchecked, for lack of time")?;
         }
         let is_cut = preview.checks.iter().any(|check| !check.complete && check.checked_rows > 0);
         if is_cut && !self.allow_breaking {
@@ -75,17 +73,9 @@ pub(super) fn without_warnings(mut breaks: Vec<Finding>) -> Result<Vec<Finding>,
     Ok(breaks)
 }
 
-/// The findings of a dry run, and the breaks that an older node gave as mere texts.
-fn findings_of(preview: &ActivationPreview, known: Vec<String>) -> Vec<Finding> {
+fn findings_of(preview: &ActivationPreview) -> Vec<Finding> {
     let kind = |name: &str| serde_json::from_value(name.into()).unwrap_or(FindingKind::Other);
-    let mut findings =
-        Vec::from_iter(preview.findings.iter().map(|one| Finding::new(kind(&one.kind), &one.text)));
-    for line in known.iter().chain(&preview.breaks) {
-        if findings.iter().all(|one| one.text != *line) {
-            findings.push(finding_of_release(line));
-        }
-    }
-    findings
+    preview.findings.iter().map(|one| Finding::new(kind(&one.kind), &one.text)).collect()
 }
 
 /// Advice for breaking changes, a line for each kind.
@@ -118,13 +108,6 @@ fn remedies(breaks: &[Finding]) -> String {
         needed.push(OTHERS);
     }
     needed.join("\n")
-}
-
-/// Those of an upload's breaks that concern these shards: it has the versions of all keyspaces.
-pub(super) fn breaks_on(shards: &[ClusterShard], mut breaks: Vec<String>) -> Vec<String> {
-    let running = || shards.iter().filter_map(|shard| shard.plugin.as_ref());
-    breaks.retain(|line| running().any(|old| line.starts_with(&format!("from {}:", old.version))));
-    breaks
 }
 
 /// The lines can quote stored data, so they are escaped.
