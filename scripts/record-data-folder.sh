@@ -82,7 +82,11 @@ note_hashes() { # note_hashes FOLDER WORD...
     folder=$work/$1
     shift
     cp -R -- "$folder" "$work/copy"
-    start copy --shards 2
+    # A wake that races with the replay would add an entry to the hash.
+    failpoints=${RAFTKV_FAILPOINTS:-}
+    export RAFTKV_FAILPOINTS="$failpoints;task-wakes=sleep(3600000)"
+    start copy
+    RAFTKV_FAILPOINTS=$failpoints
     client "$@" >/dev/null
     client status --node --output json >"$folder-status.json"
     crash

@@ -82,7 +82,7 @@ async fn assert_orders_finish(record: &Record, node: &Node, keys: &[&str]) {
 }
 
 pub(super) async fn assert_folder_is_replayed(record: &Record) {
-    let node = record.replay_with(without_endpoints(record), "data");
+    let node = record.replay_with(without_endpoints(record), "", "data");
     run(&node, &format!("backup compare {}", record.path("data-backup")));
     record.assert_retries_are_answered(&node);
     assert_values(record, &node);
@@ -117,7 +117,7 @@ pub(super) fn assert_encrypted_backup_is_restored(record: &Record) {
 pub(super) fn assert_held_transactions_end(record: &Record) {
     let hold = tempfile::NamedTempFile::new().unwrap();
     let failpoint = format!("recover=hold({})", hold.path().display());
-    let node = record.replay_with(NodeOptions::new().env("RAFTKV_FAILPOINTS", failpoint), "locked");
+    let node = record.replay_with(NodeOptions::new(), &failpoint, "locked");
     let locks = record.text("locks.txt").lines().count();
     wait_for("the recorded locks", WITHIN, || {
         (run(&node, "shard locks").lines().count() == locks).then_some(())

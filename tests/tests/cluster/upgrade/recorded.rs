@@ -12,6 +12,8 @@ use tempfile::TempDir;
 
 use super::{WITHIN, assert_at_level_5, unpack};
 
+const FAILPOINTS: &str = "RAFTKV_FAILPOINTS";
+
 /// The name and state hash of each shard.
 fn hashes(status: &Value) -> Vec<[Value; 2]> {
     let shards = status["shards"].as_array().unwrap().iter();
@@ -89,19 +91,26 @@ impl Record {
 
     /// Replays a folder, and compares it with its backup.
     pub(super) fn replay(&self, folder: &str) -> Node {
-        let node = self.replay_with(NodeOptions::new(), folder);
+        let node = self.replay_with(NodeOptions::new(), "", folder);
         run(&node, &format!("backup compare {}-backup", self.path(folder)));
         node
     }
 
     /// Starts a node on a folder, and checks that it replays the log to the release's state hashes.
-    pub(super) fn replay_with(&self, options: NodeOptions, folder: &str) -> Node {
+    pub(super) fn replay_with(&self, options: NodeOptions, failpoints: &str, folder: &str) -> Node {
         let found = cli::offline("check", self.path(folder).as_ref(), &["--output", "json"]).json();
         let mut replicas = found[0]["replicas"].as_array().unwrap().iter();
         assert!(replicas.any(|replica| replica["applied"].as_u64() < replica["last"].as_u64()));
-        let node = self.start(options.data_dir(self.path(folder)), Duration::ZERO);
+        // A wake that races with the replay would add an entry to the hash.
+        let without_wakes = format!("{failpoints};task-wakes=sleep(3600000)");
+        let options = options.data_dir(self.path(folder)).env(FAILPOINTS, without_wakes);
+        let mut node = self.start(options, Duration::ZERO);
         assert_at_level_5(&node);
         wait_for_hashes(&node, &self.text(&format!("{folder}-status.json")));
+        node.kill();
+        node.remove_env(FAILPOINTS);
+        node.add_env(FAILPOINTS, failpoints);
+        node.restart();
         node
     }
 
