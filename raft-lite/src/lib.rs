@@ -34,6 +34,7 @@ mod membership;
 mod message;
 mod planted;
 mod proposal;
+mod reclaimer;
 mod registry;
 mod round;
 mod runtime;

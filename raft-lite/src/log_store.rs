@@ -221,4 +221,10 @@ pub trait LogStore: Send + Sync {
     fn shrink(&self) -> Result<Vec<GroupId>, LogStoreError> {
         self.reclaim()
     }
+
+    /// Gives back the space of removed entries that an earlier call had copied, if they outweigh the
+    /// `kept_bytes` that all logs hold, as estimated. It may copy those once more.
+    fn repack(&self, _kept_bytes: u64) -> Result<(), LogStoreError> {
+        Ok(())
+    }
 }

@@ -55,6 +55,7 @@ use crate::{
     proposal::{
         Change, PendingChange, PendingRead, PendingReply, ProposalReply, ReadReply, RequestError,
     },
+    reclaimer::Reclaimer,
     registry::Registry,
     shared::{GroupShared, GroupStatus},
     state_machine::StateMachine,
@@ -111,6 +112,7 @@ pub struct MultiRaft {
     /// Appliers drop what is left in their queues.
     stopping: Arc<AtomicBool>,
     upkeep: Arc<Upkeep>,
+    reclaimer: Arc<Reclaimer>,
     /// The usage of each worker's groups.
     usages: Vec<Arc<Usage>>,
     work: Arc<Mutex<Work>>,
@@ -132,10 +134,19 @@ impl MultiRaft {
         let (inboxes, receivers): (Vec<_>, Vec<_>) =
             (0..config.workers).map(|_| bounded(config.inbox_capacity)).unzip();
         let budget = Budget::new(config.proposal_budget_bytes);
+        let registry = Arc::<Registry>::default();
+        let upkeep =
+            Arc::new(Upkeep::new(Arc::clone(&parts.log), Arc::clone(&parts.state_machine)));
+        let reclaimer = Reclaimer::new(
+            Arc::clone(&parts.log),
+            Arc::clone(&registry),
+            Arc::clone(&upkeep),
+            config.node_log_bytes,
+        );
         let mut runtime = MultiRaft {
             log: Arc::clone(&parts.log),
             inboxes,
-            registry: Arc::default(),
+            registry,
             budget,
             gate: OnceLock::new(),
             holds: Arc::default(),
@@ -144,7 +155,8 @@ impl MultiRaft {
             liveness: Arc::new(Liveness::new(config.seed, config.election_ticks)),
             time: Arc::new(ClusterTime::new(Arc::clone(&parts.clock), &config)),
             stopping: Arc::default(),
-            upkeep: Arc::new(Upkeep::new(Arc::clone(&parts.log), Arc::clone(&parts.state_machine))),
+            upkeep,
+            reclaimer: Arc::new(reclaimer),
             usages: Vec::new(),
             work: Arc::default(),
             cores: Arc::default(),
@@ -194,11 +206,11 @@ impl MultiRaft {
     fn start_upkeep(&mut self, parts: &WorkerParts) -> Result<(), StartError> {
         let upkeep = Arc::clone(&self.upkeep);
         self.threads.get_mut().push(spawn("upkeep".to_owned(), None, move || upkeep.run())?);
-        let (log, registry) = (Arc::clone(&parts.log), Arc::clone(&parts.registry));
+        let reclaimer = Arc::clone(&self.reclaimer);
         let (upkeep, config) = (Arc::clone(&self.upkeep), parts.config.clone());
         let usages = self.usages.clone();
         let log_bytes = move || Usage::sum(&usages).log_bytes;
-        let run = move || run_reclaimer(&*log, &registry, &upkeep, &config, log_bytes);
+        let run = move || run_reclaimer(&reclaimer, &upkeep, &config, log_bytes);
         self.threads.get_mut().push(spawn("reclaim".to_owned(), None, run)?);
         Ok(())
     }
@@ -366,10 +378,10 @@ impl MultiRaft {
         self.liveness.set_disk_full(disk_full);
     }
 
-    /// Frees the part of the logs that no replica needs, however far they are below their bound. It
-    /// flushes the state machine, and goes on in the background for up to a minute.
+    /// Frees the entries that are applied, however far the logs are below their bound. It flushes the
+    /// state machine, and goes on in the background until no replica needs those entries.
     pub fn trim_logs(&self) {
-        self.upkeep.trim_logs(&self.registry);
+        self.reclaimer.begin_trim();
     }
 
     /// The cluster's time, milliseconds since 1970: the median of all nodes' wall clocks.

@@ -18,8 +18,7 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
 use crate::{
-    log_store::{LogStore, LogStoreError},
-    registry::Registry,
+    log_store::LogStore,
     shared::GroupShared,
     snapshot::SnapshotMeta,
     state_machine::StateMachine,
@@ -28,9 +27,6 @@ use crate::{
 
 /// Entries sampled to estimate a log's size.
 const MOST_SAMPLES: u64 = 8;
-/// Rounds of reclaiming that follow a wish to trim the logs: enough to flush, truncate, and delete
-/// files, of which the log store takes the older ones in each round.
-const TRIM_ROUNDS: u32 = 12;
 
 /// The upkeep of the state machine. See the module.
 pub(crate) struct Upkeep {
@@ -45,7 +41,6 @@ pub(crate) struct Upkeep {
 #[derive(Default)]
 struct State {
     wanted: Wanted,
-    trim_rounds: u32,
     is_stopping: bool,
 }
 
@@ -105,21 +100,6 @@ impl Upkeep {
 
     pub(crate) fn request_flush(&self) {
         self.want(|wanted| wanted.flush = true);
-    }
-
-    /// Requests that all logs be truncated as far as possible, and their old files deleted.
-    pub(crate) fn trim_logs(&self, registry: &Registry) {
-        registry.all().iter().for_each(|shared| shared.ask_for_room());
-        self.state.lock().trim_rounds = TRIM_ROUNDS;
-        self.request_flush();
-    }
-
-    /// Counts a round of reclaiming; gives whether it is one that trims.
-    fn take_trim_round(&self) -> bool {
-        let mut state = self.state.lock();
-        let rounds = state.trim_rounds;
-        state.trim_rounds = rounds.saturating_sub(1);
-        rounds > 0
     }
 
     /// Requests the removal of a snapshot that was made here.
@@ -193,27 +173,4 @@ impl Upkeep {
         self.news.notify_all();
         self.stops.notify_all();
     }
-}
-
-/// Gives space of truncated logs back. Groups whose old entries stand in the way are
-/// told to truncate their logs as far as they can.
-///
-/// Trimming waits until the logs are short, because the store may copy them and the disk may be nearly full.
-pub(crate) fn reclaim(
-    log: &dyn LogStore,
-    registry: &Registry,
-    upkeep: &Upkeep,
-    are_short: bool,
-) -> Result<(), LogStoreError> {
-    let in_the_way = match upkeep.take_trim_round() && are_short {
-        true => log.shrink()?,
-        false => log.reclaim()?,
-    };
-    for group in &in_the_way {
-        registry.with(*group, GroupShared::ask_for_room);
-    }
-    if !in_the_way.is_empty() {
-        upkeep.request_flush();
-    }
-    Ok(())
 }

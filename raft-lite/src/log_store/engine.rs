@@ -24,6 +24,7 @@ mod copy;
 mod files;
 mod guard;
 mod progress;
+mod purge;
 mod record;
 mod recovery;
 mod removal;
@@ -50,6 +51,7 @@ use self::{
     commit_queue::{CommitQueue, Outcome, Request},
     files::LogFiles,
     guard::{with_own_cache, without_panic},
+    purge::COPIES_SHARE,
     witness::{Nonce, Witness},
 };
 pub use self::{record::recode_record, witness::recode_witness};
@@ -125,9 +127,10 @@ pub struct EngineLogStore {
     /// Tells the stores of this process apart.
     id: u64,
     engine: Engine,
-    /// `reclaim` leaves the files alone up to this size. Raft-engine counts each as full, and has one
-    /// for rewritten entries from the start.
-    usual_bytes: u64,
+    options: EngineOptions,
+    /// The bytes that survived the last `repack` beyond its estimate. Without them a low estimate would
+    /// have the same entries copied at each call.
+    uncounted_bytes: AtomicU64,
     nonce: Nonce,
     progress: Arc<LogProgress>,
     /// Locked while space is reclaimed.
@@ -191,7 +194,8 @@ impl EngineLogStore {
         let store = EngineLogStore {
             id: LAST_ID.fetch_add(1, Ordering::Relaxed) + 1,
             engine,
-            usual_bytes: options.purge_threshold_bytes.saturating_add(options.target_file_bytes),
+            options,
+            uncounted_bytes: AtomicU64::new(0),
             nonce: witness.nonce(),
             progress: Arc::new(LogProgress::new(witness.nonce(), &options, last_write)),
             witness: Mutex::new(witness),
@@ -281,30 +285,6 @@ impl EngineLogStore {
         Ok(())
     }
 
-    /// Deletes old files if all together have more than `bytes`; see [`LogStore::reclaim`].
-    fn purge_beyond(&self, bytes: u64) -> Result<Vec<GroupId>, LogStoreError> {
-        let Some(mut witness) = self.witness.try_lock() else {
-            return Ok(Vec::new());
-        };
-        self.checkpoint()?;
-        if self.engine.get_used_size() as u64 <= bytes {
-            return Ok(Vec::new());
-        }
-        let purge = || without_panic(|| self.engine.purge_expired_files());
-        let reclaimed = with_own_cache(self.id, purge).and_then(|in_the_way| {
-            let noted = witness.note_rewritten();
-            noted.map_err(|error| error.to_string())?;
-            Ok(in_the_way)
-        });
-        let in_the_way = reclaimed.map_err(|message| {
-            self.tail.lock().has_failed = true;
-            LogStoreError::Write(format!("cannot reclaim space: {message}"))
-        })?;
-        let mut groups: Vec<GroupId> = in_the_way.into_iter().map(GroupId).collect();
-        groups.sort_unstable();
-        Ok(groups)
-    }
-
     /// Makes the states of written groups known.
     fn publish(&self, states: States) {
         let mut slots = self.slots.write();
@@ -392,11 +372,15 @@ impl LogStore for EngineLogStore {
     }
 
     fn reclaim(&self) -> Result<Vec<GroupId>, LogStoreError> {
-        self.purge_beyond(self.usual_bytes)
+        self.purge_beyond(self.options.purge_threshold_bytes)
     }
 
     fn shrink(&self) -> Result<Vec<GroupId>, LogStoreError> {
         self.purge_beyond(0)
+    }
+
+    fn repack(&self, kept_bytes: u64) -> Result<(), LogStoreError> {
+        self.purge_copies(kept_bytes)
     }
 }
 
@@ -443,7 +427,7 @@ fn engine_config(folder: &str, options: EngineOptions) -> Config {
         // Raft-engine purges whenever it is asked to: `purge_beyond` has the threshold.
         purge_threshold: ReadableSize(options.target_file_bytes),
         purge_rewrite_threshold: Some(ReadableSize(
-            options.target_file_bytes.max(options.purge_threshold_bytes / 10),
+            options.target_file_bytes.max(options.purge_threshold_bytes / COPIES_SHARE),
         )),
         // An idle node keeps a small folder.
         enable_log_recycle: false,

@@ -18,9 +18,9 @@ use crate::{
     aside::Aside,
     config::Config,
     fatal,
-    log_store::{LogStore, LogStoreError},
-    registry::Registry,
-    upkeep::{Upkeep, reclaim},
+    log_store::LogStoreError,
+    reclaimer::Reclaimer,
+    upkeep::Upkeep,
     work::Work,
     worker::{Input, Pause, Worker},
 };
@@ -37,8 +37,6 @@ pub(super) const BYTES_PER_BATCH: usize = 1 << 20;
 const IDLE_AFTER: Duration = Duration::from_millis(5);
 /// The retry interval of parked tasks.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
-/// Logs are short if together they have at most this part of their bound.
-const SHORT_LOGS_SHARE: u64 = 16;
 
 /// Starts a thread whose panic ends the process: a node must not go on with
 /// some of its threads gone.
@@ -127,8 +125,7 @@ fn give_up(error: &LogStoreError) -> ! {
 
 /// Gives the space of truncated logs back now and then, until the node stops.
 pub(super) fn run_reclaimer(
-    log: &dyn LogStore,
-    registry: &Registry,
+    reclaimer: &Reclaimer,
     upkeep: &Upkeep,
     config: &Config,
     log_bytes: impl Fn() -> u64,
@@ -136,9 +133,8 @@ pub(super) fn run_reclaimer(
     // The workers know the size of the recovered logs after their second compaction check.
     let measured = Instant::now() + 3 * config.tick_interval * config.compact_interval_ticks as u32;
     while upkeep.pause(config.reclaim_interval) {
-        let are_short =
-            Instant::now() >= measured && log_bytes() <= config.node_log_bytes / SHORT_LOGS_SHARE;
-        if let Err(error) = reclaim(log, registry, upkeep, are_short) {
+        let kept_bytes = (Instant::now() >= measured).then(&log_bytes);
+        if let Err(error) = reclaimer.round(kept_bytes) {
             give_up(&error);
         }
     }

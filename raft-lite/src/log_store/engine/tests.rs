@@ -388,6 +388,53 @@ fn lost_end_of_rewritten_entries_keeps_the_log_from_opening() {
     }
 }
 
+fn append_large(subject: &EngineSubject, group: GroupId, indexes: std::ops::Range<u64>) {
+    for index in indexes {
+        let entry = LogEntry::new(Index(index), Term(6), Bytes::from(vec![1; 200_000]));
+        write(subject.store(), [(group, LogChange::Append(vec![entry]))]);
+    }
+}
+
+fn bytes_in(files: &[PathBuf]) -> u64 {
+    files.iter().map(|file| file.metadata().unwrap().len()).sum()
+}
+
+#[test]
+fn a_few_files_that_exceed_the_threshold_are_purged() {
+    let (subject, group) = (EngineSubject::new(TINY), GroupId(1));
+    write(subject.store(), [(group, create(INITIAL_POSITION))]);
+    append_large(&subject, group, 6..9);
+    write(subject.store(), [(group, LogChange::Compact(at(8, 6)))]);
+    subject.store().reclaim().unwrap();
+    assert!(bytes_in(&log_files(&subject.folder())) <= TINY.purge_threshold_bytes);
+}
+
+#[test]
+fn copies_of_a_few_large_entries_are_freed_among_many_idle_groups() {
+    let (mut subject, busy) = (EngineSubject::new(TINY), GroupId(1));
+    for group in (1..=50).map(GroupId) {
+        write(subject.store(), [(group, create(INITIAL_POSITION))]);
+    }
+    append_large(&subject, busy, 6..16);
+    subject.store().reclaim().unwrap();
+    let files = |subject: &EngineSubject| log_files(&subject.folder());
+    let copied = files(&subject);
+    subject.store().repack(2_000_000).unwrap();
+    assert_eq!(files(&subject), copied, "entries that are kept are copied again");
+
+    write(subject.store(), [(busy, LogChange::Compact(at(15, 6)))]);
+    subject.store().shrink().unwrap();
+    assert!(bytes_in(&files(&subject)) > 1_000_000, "raft-engine frees the copies by itself");
+    let before = Model::read_from(subject.store());
+    subject.store().repack(0).unwrap();
+    let repacked = files(&subject);
+    assert!(bytes_in(&repacked) < 40_000, "{repacked:?}");
+    subject.store().repack(0).unwrap();
+    assert_eq!(files(&subject), repacked, "the groups' records are copied again");
+    subject.reopen();
+    assert_eq!(Model::read_from(subject.store()), before);
+}
+
 #[test]
 fn compacted_entries_stay_gone_after_their_files_were_purged() {
     let mut subject = EngineSubject::new(TINY);
