@@ -12,7 +12,10 @@ use std::{
 use raft_kv_topology::{MAX_SLOTS, Slot, SlotRange};
 use rocksdb::CompactOptions;
 
-use super::{db::Storage, keys};
+use super::{
+    db::{Storage, StorageError},
+    keys,
+};
 
 /// This many deleted rows are looked up in each window. The others are sampled.
 const MEASURED_ROWS: u64 = 1024;
@@ -238,6 +241,8 @@ impl Storage {
     /// An error shows in [`Storage::failure`].
     pub fn sweep(&self) {
         let deleted = mem::take(&mut self.ledger.lock().deleted);
+        // Deletes of mail rows may still be in the write buffer.
+        _ = self.spill();
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         let slots = deleted.bounds().map(|[low, high]| slots_between(&low, &high));
@@ -247,6 +252,23 @@ impl Storage {
         if let Some([low, high]) = deleted.bounds() {
             self.db.compact_range_opt(Some(low), Some(high), &options);
         }
+    }
+
+    /// Whether files that a compaction has replaced wait for [`delete_replaced_files`](Self::delete_replaced_files).
+    ///
+    /// RocksDB deletes them when a flush or a compaction ends, unless a read uses them at that moment. The end
+    /// of a get deletes nothing, so without further writes they would stay.
+    pub fn has_replaced_files(&self) -> bool {
+        let jobs = ["rocksdb.num-running-flushes", "rocksdb.num-running-compactions"];
+        self.property("rocksdb.obsolete-sst-files-size") > 0
+            && jobs.into_iter().all(|running| self.property(running) == 0)
+    }
+
+    /// Deletes the tables and blob files that nothing uses.
+    pub fn delete_replaced_files(&self) -> Result<(), StorageError> {
+        // RocksDB has no call for it, but looks for such files when deletions resume.
+        self.db.disable_file_deletions()?;
+        Ok(self.db.enable_file_deletions()?)
     }
 
     /// Ends a sweep that is under way, and all later flushes and compactions. For a node that stops.
@@ -316,6 +338,25 @@ mod tests {
             assert_about(storage.approximate_bytes(&[ALL]), 4_000_000 - deleted_bytes, case);
             assert_eq!(storage.garbage(), Garbage::default(), "{case}");
         }
+    }
+
+    #[test]
+    fn a_sweep_frees_rows_whose_deletes_are_in_the_write_buffer() {
+        let folder = tempfile::tempdir().unwrap();
+        let storage = Storage::open(folder.path(), StorageOptions::default()).unwrap();
+        let (mut puts, mut deletes) = (WriteSet::new(), WriteSet::new());
+        for number in 0..40 {
+            let (key, mut value) = (keys::mail_key(Slot(0), &[number]), vec![0; 100_000]);
+            rand::fill(&mut value[..]);
+            puts.put(&key, &value);
+            deletes.delete(&key);
+        }
+        storage.write(puts).unwrap();
+        storage.flush().unwrap();
+        assert_about(storage.live_bytes(), 4_000_000, "before the deletes");
+        storage.write(deletes).unwrap();
+        storage.sweep();
+        assert_about(storage.live_bytes(), 0, "after the sweep");
     }
 
     #[test]

@@ -39,10 +39,7 @@ pub(super) async fn run(watched: Watched) {
     loop {
         next_beat(INTERVAL).await;
         let is_full = reclaimer.watched.metrics.disks().is_nearly_full;
-        let has_garbage = reclaimer.watched.storage.deleted_bytes() >= LEAST_GARBAGE_BYTES;
-        let has_runs = reclaimer.watched.storage.has_costly_runs();
-        let has_litter = reclaimer.is_purge_due();
-        if is_full || has_garbage || has_runs || has_litter || reclaimer.needs_collector() {
+        if is_full || reclaimer.has_work() {
             let stepped = spawn_blocking(move || reclaimer.step(is_full)).await;
             reclaimer = match stepped.map_err(tokio::task::JoinError::try_into_panic) {
                 Ok(reclaimer) => reclaimer,
@@ -63,6 +60,8 @@ struct Reclaimer {
     garbage_bytes: u64,
     paused_until: Instant,
     next_purge: Instant,
+    /// The logs may hold swept values. That is so at a start too: a restart ends a trim.
+    is_trim_due: bool,
     trimmed: Option<Instant>,
     /// The last due sweep lacked working space. Suppresses repeated warnings.
     is_cramped: bool,
@@ -78,9 +77,21 @@ impl Reclaimer {
             garbage_bytes: 0,
             paused_until,
             next_purge: paused_until,
+            is_trim_due: true,
             trimmed: None,
             is_cramped: false,
         }
+    }
+
+    /// Whether a step may have something to do on a roomy disk. This never waits for the disk.
+    fn has_work(&self) -> bool {
+        let storage = &self.watched.storage;
+        storage.deleted_bytes() >= LEAST_GARBAGE_BYTES
+            || storage.has_replaced_files()
+            || storage.has_costly_runs()
+            || self.is_trim_due
+            || self.is_purge_due()
+            || self.needs_collector()
     }
 
     fn needs_collector(&self) -> bool {
@@ -89,13 +100,19 @@ impl Reclaimer {
 
     /// Does what is due, which may take long.
     fn step(mut self, is_full: bool) -> Self {
+        if self.watched.storage.has_replaced_files()
+            && let Err(error) = self.watched.storage.delete_replaced_files()
+        {
+            tracing::warn!("cannot delete the files that compactions have replaced: {error}");
+        }
         if self.needs_collector() {
             self.collector.step(&self.watched, is_full);
         }
         if let Err(error) = self.watched.storage.merge_runs(!is_full) {
             tracing::warn!("cannot index the keys for short scans: {error}");
         }
-        if is_full && self.trimmed.is_none_or(|at| at.elapsed() >= TRIM_EVERY) {
+        if self.is_trim_due || (is_full && self.trimmed.is_none_or(|at| at.elapsed() >= TRIM_EVERY))
+        {
             self.trim_logs();
         }
         let (garbage, now) = (self.watched.storage.garbage(), Instant::now());
@@ -157,8 +174,10 @@ impl Reclaimer {
 
     fn trim_logs(&mut self) {
         let Watched { disks, raft, log_bytes, .. } = &self.watched;
-        if folder_bytes(&disks.data_dir.join(LOG)) > log_bytes / LOG_FILES && self.has_space_for(0)
-        {
+        let is_large = folder_bytes(&disks.data_dir.join(LOG)) > log_bytes / LOG_FILES;
+        // A trim flushes, and so waits for space.
+        self.is_trim_due = is_large && !self.has_space_for(0);
+        if is_large && !self.is_trim_due {
             raft.trim_logs();
             self.trimmed = Some(Instant::now());
         }

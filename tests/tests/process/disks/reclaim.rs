@@ -1,6 +1,6 @@
 //! Deleted data gives its space back while the node runs.
 
-use std::path::Path;
+use std::{env, path::Path, process::Command, time::Instant};
 
 use raft_kv_tests::{ClusterOptions, ClusterView, NodeOptions, files::files_below};
 
@@ -12,6 +12,98 @@ fn bytes_of(data_dir: &Path, name: &str) -> u64 {
     let folder = data_dir.join(name);
     let bytes = |file| folder.join(file).metadata().map_or(0, |found| found.len());
     files_below(&folder).into_iter().map(bytes).sum()
+}
+
+/// A node on a roomy disk whose log has the bound of a disk of 128 MiB, and files of 1 MiB.
+fn with_small_log() -> NodeOptions {
+    NodeOptions::new().config("[raft]\nnode-log-bytes = 16777216\n")
+}
+
+/// Writes and deletes 6 MiB, which the log keeps even for a stopped replica, and waits for the sweep.
+fn put_and_sweep(node: &Node) {
+    put_all(node, 0..6 * VALUES_PER_MIB);
+    delete_all(node, 0..6 * VALUES_PER_MIB);
+    wait_for("a sweep", WITHIN, || {
+        let is_begun = metric(node, "raftkv_storage_deleted_bytes") < MIB;
+        (is_begun && bytes_of(node.data_dir(), "state") < 2 * MIB).then_some(())
+    });
+}
+
+/// The manual lets a quarter of the bound stay.
+fn wait_for_a_trimmed_log(node: &Node) {
+    wait_for("the log to shrink", WITHIN, || {
+        (bytes_of(node.data_dir(), "raft") <= 4 * MIB).then_some(())
+    });
+}
+
+#[test]
+fn the_log_is_trimmed_although_small_entries_follow_the_last_sweep() {
+    let node = with_small_log().shards(8).start();
+    put_and_sweep(&node);
+    // These delete nothing, and so cause no other sweep.
+    delete_all(&node, 0..300);
+    wait_for_a_trimmed_log(&node);
+}
+
+#[test]
+fn the_log_is_trimmed_once_a_replica_that_missed_the_sweep_has_caught_up() {
+    let mut cluster = ClusterOptions::new().node(with_small_log()).start();
+    cluster.node_mut(2).stop();
+    put_and_sweep(cluster.node(0));
+    cluster.launch(2);
+    (0..3).for_each(|place| wait_for_a_trimmed_log(cluster.node(place)));
+}
+
+#[test]
+fn the_log_is_trimmed_after_a_restart_that_follows_the_last_sweep() {
+    let mut node = with_small_log().start();
+    put_and_sweep(&node);
+    node.kill();
+    node.restart();
+    wait_for_a_trimmed_log(&node);
+}
+
+#[test]
+fn the_log_of_one_key_with_large_values_returns_to_its_bound_among_idle_shards() {
+    let node = with_small_log().shards(128).start();
+    let large: Vec<u8> = (0..3).flat_map(value).collect();
+    for _ in 0..4 {
+        // Raft-engine copies entries instead of waiting for their truncation if they are fewer than 32.
+        (0..30).for_each(|_| assert_eq!(send(&node, "PUT", 0, &large), 200));
+        wait_for("the log to return to its bound", WITHIN, || {
+            (bytes_of(node.data_dir(), "raft") <= 18 * MIB).then_some(())
+        });
+    }
+}
+
+/// Slows the reads of large values down, from the node's next start on.
+fn slow_reads_down(node: &mut Node) {
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/process/disks/slow_reads.c");
+    let library = node.folder().join("slow_reads.so");
+    let mut compiler = Command::new(env::var_os("CC").unwrap_or_else(|| "cc".into()));
+    let compiled = compiler.args(["-shared", "-fPIC", source, "-o"]).arg(&library).status();
+    assert!(compiled.unwrap().success());
+    node.add_env("LD_PRELOAD", library.display().to_string());
+}
+
+#[test]
+fn files_that_a_sweep_replaces_during_a_get_are_deleted() {
+    let settings = "[storage]\nblock-cache-bytes = 0\nmemtable-bytes = 2097152\n";
+    let mut node = NodeOptions::new().default_plugin().config(settings).start();
+    let (kept, large) = (1000, Vec::from_iter((0..3).flat_map(value)));
+    assert_eq!(send(&node, "PUT", kept, &large), 200);
+    // The restart gives that value a file of its own, which needs no collection.
+    node.stop();
+    slow_reads_down(&mut node);
+    node.restart();
+    put_all(&node, 0..8 * VALUES_PER_MIB);
+    delete_all(&node, 0..8 * VALUES_PER_MIB);
+    // One get follows the other without a pause.
+    let deadline = Instant::now() + WITHIN;
+    while bytes_of(node.data_dir(), "state") >= 3 * MIB {
+        assert!(Instant::now() < deadline, "the state does not shrink");
+        assert_eq!(send(&node, "GET", kept, b""), 200);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
