@@ -35,13 +35,12 @@ fn assert_says<T: std::fmt::Debug>(answer: Result<T, Status>, words: &[&str]) {
     assert!(words.iter().all(|word| status.message().contains(word)), "{words:?}: {status:?}");
 }
 
-/// Checks that node1 refuses the programs below 0.3.0, and 0.3.0 at a lower level.
+/// Checks that node1 refuses the programs below 0.3.0.
 async fn assert_older_nodes_are_refused(node1: &Node) {
     // The release of level 1 sends no levels.
     for level in [0, 2, 3, 4] {
         assert_says(greet(node1, level, level).await, &["node2", "0.3.0"]);
     }
-    assert_says(greet(node1, 4, 5).await, &["node2", "cluster raise-level"]);
 }
 
 /// Checks that a started node answers its probes, and refuses clients and operators with the reason.
@@ -82,6 +81,7 @@ async fn a_new_cluster_has_level_5_and_refuses_older_programs_by_name() {
     (0..=joined).for_each(|place| assert_at_level_5(cluster.node(place)));
     let node1 = cluster.node(0);
     assert_older_nodes_are_refused(node1).await;
+    greet(node1, 4, 5).await.expect("0.3.0 may have missed the raise");
     greet(node1, 5, 5).await.expect("0.3.0 is talked to");
     greet(node1, 5, 6).await.expect("the next release is talked to");
     assert_says(greet(node1, 6, 6).await, &["node1 supports feature level 5 at most"]);
@@ -117,6 +117,7 @@ async fn one_node_of_an_older_cluster_says_why_it_waits_and_keeps_its_format_unt
         crashed.cluster.launch(0);
         assert_waits_for_the_level(crashed.cluster.node(0)).await;
         assert_older_nodes_are_refused(crashed.cluster.node(0)).await;
+        assert_says(greet(crashed.cluster.node(0), 4, 5).await, &["node2", "cluster raise-level"]);
         crashed.cluster.kill(0);
         assert_eq!(format_of(crashed.cluster.node(0)), 12);
     }
