@@ -44,7 +44,7 @@ pub struct Parts {
     pub etcd: Arc<EtcdFront>,
     pub outbox: Outbox,
     pub plugins: Arc<PluginKeeper>,
-    pub agent: Arc<NodeAgent>,
+    pub agent: NodeAgent,
     pub admin: Arc<AdminFront>,
     pub throttle: Throttle,
     pub auth: Auth,

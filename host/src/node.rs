@@ -33,7 +33,7 @@ use std::{
 use futures::{FutureExt, future::BoxFuture};
 use raft_kv_engine::{Machine, PluginStore, Threads, plugin_id};
 use raft_kv_peer::{Dialer, Introduction, Levels, Network, NetworkConfig, PeerConfig};
-use raft_kv_service::{COPY_FILE, LocalNode, NodeInfo, metrics::Metrics, transfer_leaderships};
+use raft_kv_service::{COPY_FILE, LocalNode, NodeInfo, metrics::Metrics};
 use raft_kv_storage::{PluginId, ShardRecord, SnapshotFolders, Storage, node_number};
 use raft_kv_topology::meta::{FolderId, META_GROUP, MetaState, Table};
 use raft_lite::{EngineLogStore, EngineOptions, Entropy, GroupId, MultiRaft, Parts, SystemClock};
@@ -201,7 +201,7 @@ impl Node {
             options.check()?;
             let await_restore = options.await_restore;
             let node = Self::open(options).await?;
-            endpoints.follow(node.parts.router.endpoints()).map_err(NodeError::Server)?;
+            endpoints.follow(&node.parts.router.endpoints).map_err(NodeError::Server)?;
             if await_restore {
                 node.parts.routing.await_restore();
             }
@@ -331,17 +331,17 @@ impl Node {
         let _background_work = StopsBackgroundWork(Arc::clone(&storage));
         let failed = disk::database_failure(&storage, folder.path().to_owned());
         let (peers, streams) = (Arc::clone(&network), Arc::clone(&parts.admission));
-        let (known_here, told) = (parts.agent.removed(), network.removed());
+        let (known_here, told) = (parts.agent.table.removed(), network.removed());
         let removed = async move {
             tokio::select! {
                 () = known_here => {}
                 () = told => {}
             }
         };
-        let agent = Arc::clone(&parts.agent);
+        let leaderships = Arc::clone(&parts.agent.leaderships);
         let stop = async move {
             tokio::select! {
-                () = stop => transfer_leaderships(&agent).await,
+                () = stop => leaderships.transfer_leaderships().await,
                 () = removed => {
                     let advice = "to bring it back, delete its data folder and have it join";
                     tracing::info!("this node was removed from the cluster and ends; {advice}");

@@ -3,159 +3,135 @@
 //! It validates and begins operations, lets nodes join, and builds the views, readiness and metrics.
 //! It has no durable state of its own.
 
-mod activation;
-mod activity;
 mod backup;
-mod checksum;
 mod cluster;
 mod confirmation;
-mod cut;
 mod differences;
-mod dry_run;
 mod faults;
-mod grants;
+mod inspection;
 mod join;
-mod join_token;
 mod keyspace;
 mod lacking;
-mod leader_zone;
-mod leftovers;
+mod operation;
 mod placement;
-mod plugin_log;
 mod readiness;
-mod replication;
-mod restore;
 mod scrape;
-mod set_time;
+mod shard;
 mod shipped;
 mod status;
-mod survey;
-mod target_disk;
-mod tenant_limits;
+mod switch;
 mod users;
 
-use std::sync::{Arc, atomic::AtomicBool};
-
-use raft_kv_engine::Machine;
-use raft_kv_peer::Network;
-use raft_lite::MultiRaft;
+use std::sync::Arc;
 
 use super::{
-    LocalNode, NodeInfo, ServiceError, Transactions,
-    admission::Admission,
-    agent::{LevelKeeper, NodeAgent},
+    Inventory, LevelKeeper, LocalNode, NodeAgent, PluginKeeper, RequestRouter, ServiceError,
     meta_client::{AdminCall, MetaClient},
-    meta_watch::MetaWatch,
-    plugins::PluginKeeper,
-    proposals::Proposals,
-    reads::Reads,
-    router::RequestRouter,
-    routing::Routing,
 };
-use crate::metrics::Metrics;
 
-pub use activation::{SwitchOptions, canary_of};
-pub use activity::{
-    ClusterActivity, NodeActivity, OperationActivity, PluginActivity, ReplicaActivity,
-};
 pub use backup::{BackupFront, ShardStream};
-pub use checksum::Checksum;
 pub use cluster::{
-    ClusterView, FailedReplica, KeyspaceView, NodeView, OperationView, ShardView, ZoneView,
-    split_request,
+    ClusterFront, ClusterView, FailedReplica, KeyspaceView, NodeView, OperationView, ShardView,
+    ZoneView,
 };
-pub use dry_run::{DryRun, ShardTrial};
-pub use join_token::{JoinProof, NewJoinToken};
-pub(super) use plugin_log::NodeLog;
-pub use plugin_log::{MAX_LOG_LINES, PluginLog, PluginLogLine};
-pub use readiness::UnavailableShard;
-pub use set_time::TimeChange;
-pub use status::{MemberStatus, NodeStatus, ShardStatus, Slots};
-pub use survey::{RebuildPreview, ReplicaView};
-pub use tenant_limits::TenantLimits;
+pub use confirmation::Confirmations;
+pub use differences::Differences;
+pub use faults::Faults;
+pub(super) use inspection::NodeLog;
+pub use inspection::{
+    ClusterActivity, Inspection, MAX_LOG_LINES, NodeActivity, OperationActivity, PluginActivity,
+    PluginLog, PluginLogLine, ReplicaActivity,
+};
+pub use join::{JoinFront, JoinProof, NewJoinToken};
+pub use keyspace::KeyspaceFront;
+pub use operation::{OperationFront, split_request};
+pub use placement::Placement;
+pub use readiness::{Readiness, UnavailableShard};
+pub use scrape::Scraper;
+pub use shard::{Checksum, RebuildPreview, ReplicaView, ShardFront, TimeChange};
+pub use status::{MemberStatus, NodeStatus, ShardStatus, Slots, StatusFront};
+pub use switch::{DryRun, ShardTrial, SwitchFront, SwitchOptions, TenantLimits, canary_of};
 pub use users::UserFront;
 
-/// A node's admin front. See the module.
+/// The parts of a node's admin front, one for each subject. None of them knows this type.
 pub struct AdminFront {
-    raft: Arc<MultiRaft>,
-    network: Arc<Network>,
-    machine: Arc<Machine>,
-    metrics: Arc<Metrics>,
-    info: NodeInfo,
-    meta: Arc<MetaWatch>,
-    routing: Arc<Routing>,
-    admission: Arc<Admission>,
-    proposals: Arc<Proposals>,
-    reads: Arc<Reads>,
+    pub cluster: Arc<ClusterFront>,
+    pub operations: Arc<OperationFront>,
+    pub keyspaces: Arc<KeyspaceFront>,
+    pub placement: Arc<Placement>,
+    pub shards: Arc<ShardFront>,
+    pub switches: Arc<SwitchFront>,
+    pub plugins: Arc<PluginKeeper>,
+    pub joins: Arc<JoinFront>,
+    pub level: Arc<LevelKeeper>,
+    pub users: Arc<UserFront>,
+    pub confirmations: Arc<Confirmations>,
+    pub backups: Arc<BackupFront>,
+    pub status: Arc<StatusFront>,
+    pub readiness: Arc<Readiness>,
+    pub faults: Arc<Faults>,
+    pub differences: Arc<Differences>,
+    pub inspection: Arc<Inspection>,
+    pub scraper: Arc<Scraper>,
+    node_id: String,
     meta_client: Arc<MetaClient>,
-    transactions: Arc<Transactions>,
-    plugins: Arc<PluginKeeper>,
-    agent: Arc<NodeAgent>,
-    /// Whether this node has reached another since its start, or needed none.
-    has_had_contact: AtomicBool,
-    full_nodes: placement::FullNodes,
-    outage: replication::Outage,
-    comparisons: differences::Comparisons,
-    tenant_limits: TenantLimits,
 }
 
 impl AdminFront {
+    /// `inventory` gives the files and settings that are in force on this node.
     pub fn new(
         node: &LocalNode,
-        router: Arc<RequestRouter>,
-        plugins: Arc<PluginKeeper>,
-        agent: Arc<NodeAgent>,
+        router: &RequestRouter,
+        plugins: &Arc<PluginKeeper>,
+        agent: &NodeAgent,
+        tenant_limits: TenantLimits,
+        inventory: impl Fn() -> Inventory + Send + Sync + 'static,
     ) -> Self {
+        let layers = (node, router);
+        let NodeAgent { orders, zones, level, cuts, locks, backlogs, .. } = agent;
+        let confirmations = Confirmations::new(layers);
+        let placement = Placement::new(layers, orders, zones);
+        let keyspaces =
+            KeyspaceFront::new(layers, orders, zones, plugins, &placement, &confirmations);
+        let shards = ShardFront::new(layers, orders);
+        let switches = SwitchFront::new(layers, orders, plugins, &tenant_limits);
+        let readiness = Readiness::new(layers);
+        let faults = Faults::new(layers, &confirmations);
+        let differences = Differences::new(layers, &(Arc::new(inventory) as _));
         AdminFront {
-            raft: Arc::clone(&node.raft),
-            network: Arc::clone(&node.network),
-            machine: Arc::clone(&node.machine),
-            metrics: Arc::clone(&node.metrics),
-            info: node.info.clone(),
-            meta: Arc::clone(&router.meta),
-            routing: Arc::clone(&router.routing),
-            admission: Arc::clone(&router.admission),
-            proposals: Arc::clone(&router.proposals),
-            reads: Arc::clone(&router.reads),
+            cluster: ClusterFront::new(layers, orders, level, &faults),
+            operations: OperationFront::new(layers, &placement, &keyspaces, &shards, &switches),
+            plugins: Arc::clone(plugins),
+            joins: JoinFront::new(layers),
+            level: Arc::clone(level),
+            users: UserFront::new(layers, &confirmations),
+            backups: BackupFront::new(layers, orders, cuts),
+            status: StatusFront::new(layers),
+            inspection: Inspection::new(layers, orders),
+            scraper: Scraper::new(
+                layers,
+                &readiness,
+                &differences,
+                &confirmations,
+                locks,
+                backlogs,
+            ),
+            node_id: node.info.node_id.clone(),
             meta_client: Arc::clone(&router.meta_client),
-            transactions: Arc::clone(&router.transactions),
-            plugins,
-            agent,
-            has_had_contact: AtomicBool::new(false),
-            full_nodes: placement::FullNodes::default(),
-            outage: replication::Outage::default(),
-            comparisons: differences::Comparisons::default(),
-            tenant_limits: TenantLimits::default(),
+            keyspaces,
+            placement,
+            shards,
+            switches,
+            confirmations,
+            readiness,
+            faults,
+            differences,
         }
     }
 
     /// This node's id.
     pub fn node_id(&self) -> &str {
-        &self.info.node_id
-    }
-
-    /// The keeper of this node's modules, which takes uploads and lists plugins.
-    pub fn plugins(&self) -> &PluginKeeper {
-        &self.plugins
-    }
-
-    /// The keeper of the cluster's feature level.
-    pub fn level(&self) -> LevelKeeper<'_> {
-        LevelKeeper::of(&self.agent)
-    }
-
-    /// Deletes a plugin from the cluster.
-    ///
-    /// # Errors
-    /// If there is no such plugin, or a shard or a replica may still need it.
-    pub async fn delete_plugin(&self, name: &str, version: &str) -> Result<(), ServiceError> {
-        let call = AdminCall::new(
-            &self.meta_client,
-            "delete plugin",
-            &[name.as_bytes(), version.as_bytes()],
-        );
-        call.apply(self.agent.check_plugin_deletion(name, version).await).await?;
-        Ok(())
+        &self.node_id
     }
 
     /// Runs an idempotent `action` unless an earlier attempt of this call has recorded its outcome.

@@ -1,13 +1,12 @@
-//! The node agent: owns this node's part in the control plane.
+//! The node agent: this node's part in the control plane.
 //!
-//! It carries out orders, sends orders to other nodes, keeps the node's replicas in line with the cluster's
-//! state, and runs the controller.
-//!
-//! `orders` dispatches each order to its subject: `replicas`, `members`, `plugins`, `outbox`, `cut` or
-//! `inspect`. `control` runs the controller, and `health` judges the disks.
+//! The [`Dispatcher`] hands each order to the part for its subject, in `replicas`, `members`, `plugins`,
+//! `outbox`, `cut` or `inspect`. `Orders` sends orders to any node, including this one, so the parts that send
+//! orders are constructed after those that carry them out.
 
 mod control;
 mod cut;
+mod dispatch;
 mod health;
 mod inspect;
 mod members;
@@ -15,99 +14,102 @@ mod orders;
 mod outbox;
 mod plugins;
 mod replicas;
-mod revival;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use raft_kv_controller::BalancerConfig;
-use raft_kv_engine::Machine;
-use raft_kv_peer::Network;
-use raft_lite::{GroupId, MultiRaft};
-use tokio::sync::watch;
 
-use super::{
-    Couriers, Endpoints, LocalNode, NodeInfo, admission::Admission, gate::Gate,
-    meta_client::MetaClient, meta_watch::MetaWatch, out_of_fuel::FuelAdviser, proposals::Proposals,
-    reads::Reads, router::RequestRouter, routing::Routing, writes::Writes,
-};
-use crate::metrics::Metrics;
+use super::{LocalNode, ObjectFront, RequestRouter};
+use inspect::Inspector;
+use outbox::OutboxSearch;
+use plugins::Trials;
+use replicas::{Founder, Replicas};
 
-pub(super) use control::{reports_within, survey};
-pub(super) use cut::LONGEST_PAUSE;
-pub(super) use inspect::ask_all;
-pub use inspect::{NodeHistory, NodeSample};
-pub use members::{LevelKeeper, LevelView, keep_level};
-pub use outbox::OutboxAction;
+pub use control::Control;
+pub(super) use cut::{Cuts, LONGEST_PAUSE};
+pub use dispatch::Dispatcher;
+pub use health::Health;
+pub use inspect::{History, NodeHistory, NodeSample};
+pub(super) use inspect::{Locks, oldest_locks};
+pub use members::{LevelKeeper, LevelView, ZoneKeeper};
+pub(super) use orders::Orders;
+pub(super) use outbox::Backlogs;
+pub use outbox::{HeldRuns, OutboxAction, OutboxFront, RunFront};
+pub(super) use plugins::check_plugin_deletion;
 pub(super) use replicas::catch_up_everywhere;
-pub use replicas::{COPY_FILE, transfer_leaderships};
+pub use replicas::{COPY_FILE, Leaderships, MergeEnder, Reconciler, TableKeeper};
 
-/// A node's agent. See the module.
+/// The parts of a node's agent. None of them knows this type.
 pub struct NodeAgent {
-    raft: Arc<MultiRaft>,
-    network: Arc<Network>,
-    machine: Arc<Machine>,
-    metrics: Arc<Metrics>,
-    info: NodeInfo,
-    meta: Arc<MetaWatch>,
-    routing: Arc<Routing>,
-    admission: Arc<Admission>,
-    gate: Arc<Gate>,
-    proposals: Arc<Proposals>,
-    reads: Arc<Reads>,
-    writes: Arc<Writes>,
-    meta_client: Arc<MetaClient>,
-    fuel: Arc<FuelAdviser>,
-    endpoints: Arc<Endpoints>,
-    couriers: Arc<Couriers>,
-    balancer: BalancerConfig,
-    /// Held while a group is created: an order may be retried before its first run has ended.
-    founding: Arc<tokio::sync::Mutex<()>>,
-    /// Whether the node was removed from the cluster.
-    removed: watch::Sender<bool>,
-    zones_heard: members::Heard,
-    cuts: cut::Cuts,
-    /// The number of held workflow runs in each shard that this node leads.
-    held_runs: parking_lot::Mutex<BTreeMap<GroupId, u64>>,
-    history: parking_lot::Mutex<inspect::Recorded>,
+    pub dispatcher: Arc<Dispatcher>,
+    pub control: Arc<Control>,
+    pub table: Arc<TableKeeper>,
+    pub reconciler: Arc<Reconciler>,
+    pub merges: Arc<MergeEnder>,
+    pub leaderships: Arc<Leaderships>,
+    pub health: Arc<Health>,
+    pub history: Arc<History>,
+    pub level: Arc<LevelKeeper>,
+    pub zones: Arc<ZoneKeeper>,
+    pub outbox: Arc<OutboxFront>,
+    pub runs: Arc<RunFront>,
+    pub held_runs: Arc<HeldRuns>,
+    pub(super) orders: Arc<Orders>,
+    pub(super) cuts: Arc<Cuts>,
+    pub(super) locks: Arc<Locks>,
+    pub(super) backlogs: Arc<Backlogs>,
 }
 
 impl NodeAgent {
     /// An agent that reaches meta and the shards through this router.
-    pub fn new(node: &LocalNode, router: Arc<RequestRouter>, balancer: BalancerConfig) -> Self {
+    pub fn new(
+        node: &LocalNode,
+        router: &RequestRouter,
+        objects: &Arc<ObjectFront>,
+        balancer: BalancerConfig,
+    ) -> Self {
+        let layers = (node, router);
+        let leaderships = Leaderships::new(layers);
+        let zones = ZoneKeeper::new(layers);
+        let cuts = Cuts::new(layers);
+        let history = History::new(layers);
+        let locks = Locks::new(layers);
+        let held_runs = HeldRuns::new(layers, objects);
+        let backlogs = Backlogs::new(layers, &held_runs);
+        let dispatcher = Dispatcher::new(
+            layers,
+            &Replicas::new(layers),
+            &Founder::new(layers),
+            &leaderships,
+            &Trials::new(layers, &leaderships),
+            &zones,
+            &cuts,
+            &Inspector::new(layers),
+            &history,
+            &locks,
+            &OutboxSearch::new(layers),
+            &backlogs,
+        );
+        let orders = Orders::new(layers, &dispatcher);
+        let outbox = OutboxFront::new(layers, &orders);
         NodeAgent {
-            raft: Arc::clone(&node.raft),
-            network: Arc::clone(&node.network),
-            machine: Arc::clone(&node.machine),
-            metrics: Arc::clone(&node.metrics),
-            info: node.info.clone(),
-            meta: Arc::clone(&router.meta),
-            routing: Arc::clone(&router.routing),
-            admission: Arc::clone(&router.admission),
-            founding: Arc::default(),
-            cuts: cut::Cuts::default(),
-            held_runs: Default::default(),
-            history: Default::default(),
-            removed: watch::Sender::new(false),
-            zones_heard: members::Heard::default(),
-            gate: Arc::clone(&router.gate),
-            proposals: Arc::clone(&router.proposals),
-            reads: Arc::clone(&router.reads),
-            writes: Arc::clone(&router.writes),
-            meta_client: Arc::clone(&router.meta_client),
-            fuel: Arc::clone(&router.fuel),
-            endpoints: Arc::clone(&router.endpoints),
-            couriers: Arc::clone(&router.couriers),
-            balancer,
-        }
-    }
-
-    /// Resolves when the node was removed from the cluster.
-    pub fn removed(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut removed = self.removed.subscribe();
-        async move {
-            if removed.wait_for(|removed| *removed).await.is_err() {
-                std::future::pending().await
-            }
+            control: Control::new(layers, &orders, &balancer),
+            table: TableKeeper::new(layers),
+            reconciler: Reconciler::new(layers),
+            merges: MergeEnder::new(layers, &orders),
+            health: Health::new(layers, &leaderships),
+            level: LevelKeeper::new(layers, &orders),
+            runs: RunFront::new(layers, objects, &outbox),
+            dispatcher,
+            leaderships,
+            history,
+            zones,
+            outbox,
+            held_runs,
+            orders,
+            cuts,
+            locks,
+            backlogs,
         }
     }
 }

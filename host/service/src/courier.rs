@@ -137,7 +137,7 @@ impl Couriers {
     }
 
     /// Carries the messages of the shards that this node leads, until it is dropped.
-    pub(super) async fn keep_carrying(self: Arc<Self>) {
+    pub async fn keep_carrying(self: Arc<Self>) {
         LazyLock::force(&proposing::COUNTERS);
         let Couriers { machine, desks, .. } = &*self;
         let (mut changes, mut tasks) = (machine.changes(), JoinSet::new());

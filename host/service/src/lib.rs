@@ -13,13 +13,16 @@
 //! 1. [`MetaWatch`]: the copy of the cluster's state.
 //! 2. [`Routing`]: the routing table and the leaders.
 //! 3. [`Admission`]: limits and budgets.
-//! 4. `Gate`: the queues at locked slots. `Proposals`: the way to a shard's leader. [`Endpoints`]: outside
+//! 4. `Gate`: the queues at locked slots. [`Proposals`]: the way to a shard's leader. [`Endpoints`]: outside
 //!    services. `FuelAdviser`: the remedy for a call that ran out of fuel.
 //! 5. `Reads`: snapshots, queries and recorded outcomes. `MetaClient`: changes of the cluster's state.
 //! 6. `Writes`: callers' commands for one shard. [`Transactions`]. [`Couriers`]: messages and outside calls.
 //! 7. [`RequestRouter`]: commands and queries for any plugin. It constructs 4 to 6.
-//! 8. [`KvFront`], [`ObjectFront`], [`WatchFront`], [`WaitFront`], [`PluginKeeper`], [`UserFeed`] and [`NodeAgent`], which do not know each other.
-//! 9. [`AdminFront`]: operations and views. [`LiveFront`]: live queries.
+//! 8. [`KvFront`], [`ObjectFront`], [`WatchFront`], [`WaitFront`], [`PluginKeeper`] and [`UserFeed`], which do not know
+//!    each other.
+//! 9. [`LiveFront`]: live queries. The parts in [`NodeAgent`]: orders between nodes, the controller, this node's
+//!    replicas and health, and the outbox.
+//! 10. The parts in [`AdminFront`]: operations and views, one part for each subject.
 
 #![forbid(unsafe_code)]
 
@@ -43,6 +46,7 @@ mod meta_watch;
 pub mod metrics;
 mod objects;
 mod out_of_fuel;
+mod part;
 mod plugins;
 mod proposals;
 mod reads;
@@ -74,8 +78,9 @@ pub use access::Caller;
 pub use admin::*;
 pub use admission::{Admission, Answers, Pacer, RequestLimits, Share, heavy_cpu_percent};
 pub use agent::{
-    COPY_FILE, LevelKeeper, LevelView, NodeAgent, NodeHistory, NodeSample, OutboxAction,
-    keep_level, transfer_leaderships,
+    COPY_FILE, Control, Dispatcher, Health, HeldRuns, History, Leaderships, LevelKeeper, LevelView,
+    MergeEnder, NodeAgent, NodeHistory, NodeSample, OutboxAction, OutboxFront, Reconciler,
+    RunFront, TableKeeper, ZoneKeeper,
 };
 pub use caller::{
     current_keyspace, request_id_of, with_caller, with_deadline, with_keyspace, with_request_id,
@@ -98,6 +103,7 @@ pub use objects::{
 pub use plugins::{
     ActiveShard, Plugin, PluginKeeper, PluginView, describe_module, describe_plugin,
 };
+pub use proposals::Proposals;
 pub use raft_kv_controller::BalancerConfig;
 pub use raft_kv_sandbox::MAX_MODULE_BYTES;
 pub use raft_kv_storage::SlotRange;
@@ -106,7 +112,7 @@ pub use raft_kv_topology::{
     meta::{Activation, OperationId, Request as OperationRequest},
 };
 pub use request::{Request, RequestKind, RequestTerms};
-pub use router::{RequestRouter, ShardRequests, propose_together, timers::TimerAction};
+pub use router::{RequestRouter, ShardRequests, timers::TimerAction};
 pub use routing::{ClusterMember, KeyspaceRoute, LeaderRoute, Routing, RoutingTable, ShardRoute};
 pub use transactions::{TransactionCall, TransactionError, Transactions};
 pub use user_feed::{UserFeed, UsersInForce};

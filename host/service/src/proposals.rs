@@ -42,7 +42,7 @@ pub(super) use turns::Turn;
 const WITHDRAWN_WITHIN: Duration = Duration::from_secs(5);
 
 /// Delivers a node's proposals. See the module.
-pub(super) struct Proposals {
+pub struct Proposals {
     raft: Arc<MultiRaft>,
     network: Arc<Network>,
     here: NodeId,

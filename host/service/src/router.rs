@@ -7,7 +7,6 @@
 mod idempotency;
 mod keyspace;
 mod older_plugin;
-mod released;
 mod retries;
 mod slots;
 mod state_machine;
@@ -23,7 +22,6 @@ use super::{
     reads::Reads, writes::Writes,
 };
 
-pub use released::propose_together;
 pub use state_machine::ShardRequests;
 
 /// A node's request router. See the module.
@@ -33,14 +31,14 @@ pub struct RequestRouter {
     pub(super) routing: Arc<Routing>,
     pub(super) admission: Arc<Admission>,
     pub(super) gate: Arc<Gate>,
-    pub(super) proposals: Arc<Proposals>,
+    pub proposals: Arc<Proposals>,
     pub(super) reads: Arc<Reads>,
     pub(super) meta_client: Arc<MetaClient>,
     pub(super) fuel: Arc<FuelAdviser>,
     pub(super) writes: Arc<Writes>,
-    pub(super) transactions: Arc<Transactions>,
-    pub(super) endpoints: Arc<Endpoints>,
-    pub(super) couriers: Arc<Couriers>,
+    pub transactions: Arc<Transactions>,
+    pub endpoints: Arc<Endpoints>,
+    pub couriers: Arc<Couriers>,
 }
 
 impl RequestRouter {

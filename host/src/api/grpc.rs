@@ -110,9 +110,9 @@ pub(super) fn router(
         .add_service(transactions)
         .add_service(timers)
         .add_service(CallLogServer::new(call_log::CallLogApi(Arc::clone(&parts.admin))))
-        .add_service(SlotLocksServer::new(locks::LocksApi(Arc::clone(&parts.agent))))
+        .add_service(SlotLocksServer::new(locks::LocksApi(Arc::clone(&parts.admin.inspection))))
         .add_service(WorkflowsServer::new(workflows::WorkflowsApi(Arc::clone(&parts))))
-        .add_service(OutboxServer::new(outbox::OutboxApi(Arc::clone(&parts.agent))))
+        .add_service(OutboxServer::new(outbox::OutboxApi(Arc::clone(&parts.agent.outbox))))
         .add_service(raft);
     let finish = move |mut response: Response| {
         if let Some(status) = response.extensions().get::<Status>() {

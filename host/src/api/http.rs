@@ -202,14 +202,15 @@ async fn blocking<P: Send + Sync + 'static, T: Send + 'static>(
 /// The state of this node and its replicas.
 #[utoipa::path(get, path = "/status", tag = "node", responses((status = 200, body = NodeStatus)))]
 async fn status(State(admin): AtAdmin) -> Result<Response, ApiError> {
-    let status: NodeStatus = blocking(admin, AdminFront::status).await?;
+    let status: NodeStatus = blocking(admin, |admin| admin.status.status()).await?;
     Ok(Json(status).into_response())
 }
 
 /// This node's metrics, in Prometheus's text format.
 #[utoipa::path(get, path = "/metrics", tag = "node", responses((status = 200, body = String)))]
 async fn metrics(State(Fronts(parts)): State<Fronts>) -> Result<Response, ApiError> {
-    let text = blocking(parts, |parts| parts.admin.metrics_text(parts.watch_figures())).await?;
+    let text =
+        blocking(parts, |parts| parts.admin.scraper.metrics_text(parts.watch_figures())).await?;
     let content_type = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
     Ok((content_type, text).into_response())
 }

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_kv_service::{
-    AdminFront, OperationId, OperationRequest, OperationView, Plugin, ServiceError, SwitchOptions,
+    AdminFront, OperationFront, OperationId, OperationRequest, OperationView, Plugin, ServiceError,
+    SwitchOptions,
 };
 
 use super::audit;
@@ -40,8 +41,8 @@ pub(super) async fn carry_out_with(
     // A rejected request gets no operation, so audit the request itself first.
     audit::describe(&request.to_string());
     let began = Instant::now();
-    let begun = admin.begin(request.clone(), known_by(request_id), options);
-    let Some(id) = begun.await? else { return Ok(AdminFront::fulfilled(&request)) };
+    let begun = admin.operations.begin(request.clone(), known_by(request_id), options);
+    let Some(id) = begun.await? else { return Ok(OperationFront::fulfilled(&request)) };
     let checked_for = if options.refuse_breaks { began.elapsed() } else { Duration::ZERO };
     ended(admin, id, options.within.saturating_sub(checked_for)).await
 }
@@ -53,7 +54,7 @@ pub(super) async fn add_node(
     address: String,
 ) -> Result<OperationView, ServiceError> {
     audit::describe(&format!("node {node} at {address}"));
-    admin.add_node(node, address).await
+    admin.joins.add_node(node, address).await
 }
 
 /// Uploads a plugin to all nodes. Returns the operation, the plugin and its breaking changes.
@@ -63,8 +64,8 @@ pub(super) async fn upload(
     request_id: u64,
     within: Duration,
 ) -> Result<(OperationView, Plugin, Vec<String>), ServiceError> {
-    let (id, plugin) = admin.plugins().upload_plugin(module.clone(), known_by(request_id)).await?;
-    let breaks = admin.plugins().breaks(&plugin, module).await;
+    let (id, plugin) = admin.plugins.upload_plugin(module.clone(), known_by(request_id)).await?;
+    let breaks = admin.plugins.breaks(&plugin, module).await;
     Ok((ended(admin, id, within).await?, plugin, breaks))
 }
 
@@ -82,7 +83,7 @@ async fn ended(
     within: Duration,
 ) -> Result<OperationView, ServiceError> {
     audit::describe(&format!("operation {id}"));
-    let operation = admin.await_operation(id, within).await.inspect(describe);
+    let operation = admin.operations.await_operation(id, within).await.inspect(describe);
     // The caller must learn that the operation has started.
     operation.map_err(|error| ServiceError::OutcomeUnknown {
         reason: format!("operation {id} has begun, and what it does now can not be told: {error}"),
@@ -96,8 +97,8 @@ pub(super) async fn cancel(
     within: Duration,
 ) -> Result<OperationView, ServiceError> {
     audit::describe(&format!("operation {id}"));
-    admin.cancel(id).await?;
-    admin.await_operation(id, within).await.inspect(describe)
+    admin.operations.cancel(id).await?;
+    admin.operations.await_operation(id, within).await.inspect(describe)
 }
 
 fn describe(operation: &OperationView) {

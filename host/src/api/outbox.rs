@@ -1,13 +1,13 @@
 //! The calls on a keyspace's outbox, for gRPC and HTTP.
 
 use raft_kv_proto::v1::{OutboxRequest, OutboxResponse};
-use raft_kv_service::{CallOptions, NodeAgent, OutboxAction, ServiceError};
+use raft_kv_service::{CallOptions, OutboxAction, OutboxFront, ServiceError};
 
 use super::audit;
 
 /// Acts on one page. The audit line gets the selection, and the number of messages.
 pub(super) async fn run(
-    agent: &NodeAgent,
+    outbox: &OutboxFront,
     action: OutboxAction,
     request: &OutboxRequest,
     options: CallOptions,
@@ -30,7 +30,7 @@ pub(super) async fn run(
         selection += ", forced";
     }
     audit::describe(&selection);
-    let page = agent.outbox(action, request, options).await?;
+    let page = outbox.act(action, request, options).await?;
     audit::describe(&format!("{selection}; count {}", page.messages.len()));
     Ok(page)
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use raft_kv_etcd::EtcdFront;
 use raft_kv_peer::supervisor::supervise;
 use raft_kv_service::{
-    AdminFront, Admission, Couriers, KvFront, LiveFront, LocalNode, MetaWatch, NodeAgent,
-    ObjectFront, PluginKeeper, RequestRouter, Routing, TenantLimits, Transactions, UserFeed,
-    WaitFront, WakeScheduler, WatchFront, keep_level,
+    AdminFront, Admission, Control, Couriers, Differences, Health, HeldRuns, KvFront, LevelKeeper,
+    LiveFront, LocalNode, MergeEnder, MetaWatch, NodeAgent, ObjectFront, PluginKeeper, Reconciler,
+    RequestRouter, Routing, TableKeeper, TenantLimits, Transactions, UserFeed, WaitFront,
+    WakeScheduler, WatchFront, ZoneKeeper,
 };
 use raft_kv_topology::meta::MetaState;
 use tokio::task::JoinSet;
@@ -48,11 +49,10 @@ pub(super) fn construct(
     let etcd =
         EtcdFront::new(Arc::clone(&router), Arc::clone(&routing), Arc::clone(&waits), max_watches);
     let plugins = Arc::new(PluginKeeper::new(node, Arc::clone(&router)));
-    let agent = Arc::new(NodeAgent::new(node, Arc::clone(&router), config.balancer));
-    let admin =
-        AdminFront::new(node, Arc::clone(&router), Arc::clone(&plugins), Arc::clone(&agent));
-    let endpoints = Arc::clone(router.endpoints());
-    let admin = admin.with_inventory(move || sources.inventory(&endpoints));
+    let agent = NodeAgent::new(node, &router, &objects, config.balancer);
+    let endpoints = Arc::clone(&router.endpoints);
+    let inventory = move || sources.inventory(&endpoints);
+    let admin = AdminFront::new(node, &router, &plugins, &agent, tenant_limits, inventory);
     let auth = config.auth.clone();
     let user_feed = Arc::new(UserFeed::new(node, &router, move |users| auth.enforce(users)));
     let requires_join_token = config.join.requires_token;
@@ -71,7 +71,7 @@ pub(super) fn construct(
         outbox: Outbox::new(config.limits.requests.answer_bytes, config.limits.server.silence),
         plugins,
         agent,
-        admin: Arc::new(admin.with_tenant_limits(tenant_limits)),
+        admin: Arc::new(admin),
         throttle,
         auth: config.auth.clone(),
         user_feed,
@@ -81,28 +81,28 @@ pub(super) fn construct(
 
 /// Starts the node's background tasks. Dropping the set stops them.
 pub(super) fn start_following(node: &LocalNode, parts: &Parts) -> JoinSet<()> {
+    let agent = &parts.agent;
     let mut tasks = Tasks { set: JoinSet::new(), meta: Arc::clone(&parts.meta) };
     tasks.keep_at_any_level("meta", &parts.meta, MetaWatch::follow_meta);
     tasks.keep_at_any_level("access", &parts.user_feed, UserFeed::follow);
-    tasks.keep_at_any_level("routing", &parts.agent, NodeAgent::keep_table);
-    tasks.keep_at_any_level("health", &parts.agent, NodeAgent::keep_health);
-    tasks.keep_at_any_level("level", &parts.agent, keep_level);
+    tasks.keep_at_any_level("routing", &agent.table, TableKeeper::keep_table);
+    tasks.keep_at_any_level("health", &agent.health, Health::keep_health);
+    tasks.keep_at_any_level("level", &agent.level, LevelKeeper::keep_level);
     tasks.keep("max-age", &parts.user_feed, UserFeed::keep_fresh);
-    tasks.keep("shards", &parts.agent, NodeAgent::keep_shards);
-    tasks.keep("merges", &parts.agent, NodeAgent::end_merges);
+    tasks.keep("shards", &agent.reconciler, Reconciler::keep_shards);
+    tasks.keep("merges", &agent.merges, MergeEnder::end_merges);
     tasks.keep("plugins", &parts.plugins, PluginKeeper::keep_plugins);
-    tasks.keep("zones", &parts.agent, NodeAgent::keep_zones);
-    tasks.keep("controller", &parts.agent, NodeAgent::control);
-    tasks.keep("differences", &parts.admin, AdminFront::keep_comparing);
+    tasks.keep("zones", &agent.zones, ZoneKeeper::keep_zones);
+    tasks.keep("controller", &agent.control, Control::run);
+    tasks.keep("differences", &parts.admin.differences, Differences::keep_comparing);
     tasks.keep("watches", &parts.watches, WatchFront::run);
     let wakes = WakeScheduler::new(node).with_quotas(Arc::clone(&parts.routing));
     tasks.keep("wakes", &Arc::new(wakes), WakeScheduler::run);
-    tasks.keep("messages", &parts.router, Couriers::run);
-    let objects = Arc::clone(&parts.objects);
-    tasks.keep("runs", &parts.agent, move |agent| agent.keep_held_runs(Arc::clone(&objects)));
-    tasks.keep("transactions", &parts.router, Transactions::recover);
+    tasks.keep("messages", &parts.router.couriers, Couriers::keep_carrying);
+    tasks.keep("runs", &agent.held_runs, HeldRuns::keep_held_runs);
+    tasks.keep("transactions", &parts.router.transactions, Transactions::keep_recovering);
     let Resources { cores, memory_bytes } = Resources::detect();
-    tasks.keep("history", &parts.agent, move |agent| agent.keep_history(cores, memory_bytes));
+    tasks.keep("history", &agent.history, move |it| it.keep_history(cores, memory_bytes));
     tasks.set
 }
 

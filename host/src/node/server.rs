@@ -10,7 +10,7 @@ use futures::FutureExt;
 use raft_kv_client::duration;
 use raft_kv_common::beat::next_beat;
 use raft_kv_peer::{Introduction, supervisor::supervise};
-use raft_kv_service::AdminFront;
+use raft_kv_service::Readiness;
 use tokio::{sync::oneshot, time::timeout};
 use tonic_health::server::HealthReporter;
 
@@ -42,9 +42,9 @@ pub(super) async fn serve(
     let auth = parts.auth.clone();
     let (health, health_service) = tonic_health::server::health_reporter();
     // Register the service names before the first health check can arrive.
-    let ready = parts.admin.readiness().is_ok();
+    let ready = parts.admin.readiness.check().is_ok();
     api::set_health(&health, ready).await;
-    let (reported, reporter) = (Arc::clone(&parts.admin), health.clone());
+    let (reported, reporter) = (Arc::clone(&parts.admin.readiness), health.clone());
     let report = move || report_health(Arc::clone(&reported), reporter.clone());
     let health_task = tokio::spawn(supervise("health", report));
     let member = Member {
@@ -103,10 +103,10 @@ fn is_on_loopback(listener: &Listener) -> io::Result<bool> {
 }
 
 /// Keeps `grpc.health.v1` and systemd's status in sync with `/readyz`.
-async fn report_health(admin: Arc<AdminFront>, health: HealthReporter) {
+async fn report_health(node: Arc<Readiness>, health: HealthReporter) {
     let (mut was_ready, mut reported) = (None, Instant::now());
     loop {
-        let readiness = admin.readiness();
+        let readiness = node.check();
         let ready = readiness.is_ok();
         if was_ready != Some(ready) || reported.elapsed() >= REASON_INTERVAL {
             systemd::started(&readiness);
@@ -118,7 +118,7 @@ async fn report_health(admin: Arc<AdminFront>, health: HealthReporter) {
         }
         tokio::select! {
             () = next_beat(if ready { READY_INTERVAL } else { HEALTH_INTERVAL }) => {}
-            () = admin.stopped(), if ready => {}
+            () = node.stopped(), if ready => {}
         }
     }
 }

@@ -3,6 +3,9 @@
 //! Slots in requests and responses are relative to the call's keyspace. A group never changes its keyspace,
 //! so one look-up of the group keeps a call inside it, even if the slots are reused meanwhile.
 
+mod cut;
+mod restore;
+
 use std::{
     sync::{Arc, Weak},
     time::{Duration, Instant},
@@ -27,9 +30,12 @@ use tokio::{
     time::{sleep_until, timeout},
 };
 
-use super::AdminFront;
 use crate::{
-    Admission, Caller, Consistency, ServiceError, caller, current_keyspace, routing::ShardRoute,
+    Admission, Caller, Consistency, ServiceError,
+    agent::{Cuts, Orders},
+    caller, current_keyspace,
+    part::part,
+    routing::ShardRoute,
 };
 
 /// A node without a replica searches this long for the leader.
@@ -63,22 +69,18 @@ pub struct ShardStream {
     _place: Permit,
 }
 
-/// The calls of an admin front that backups and restores are made of.
-pub struct BackupFront<'a> {
-    pub(super) admin: &'a AdminFront,
+part! {
+    /// The calls that backups and restores are made of.
+    pub struct BackupFront {
+        uses raft, network, machine, info, meta, routing, admission, proposals, reads, meta_client;
+        takes orders: Arc<Orders>, cuts: Arc<Cuts>;
+    }
 }
 
-impl<'a> BackupFront<'a> {
-    pub fn of(admin: &'a AdminFront) -> Self {
-        BackupFront { admin }
-    }
-
+impl BackupFront {
     /// The call's keyspace, one of its slots as the node numbers it, and the shard that owns that slot.
-    pub(super) fn locate(
-        &self,
-        slot: u32,
-    ) -> Result<(Keyspace, Slot, Arc<ShardRoute>), ServiceError> {
-        let table = self.admin.routing.table();
+    fn locate(&self, slot: u32) -> Result<(Keyspace, Slot, Arc<ShardRoute>), ServiceError> {
+        let table = self.routing.table();
         let found = table.keyspace(current_keyspace())?;
         let keyspace = found.keyspace;
         let absolute = keyspace.absolute(slot).ok_or_else(|| {
@@ -99,7 +101,7 @@ impl<'a> BackupFront<'a> {
         request: v1::ReadShardRequest,
     ) -> Result<ShardStream, ServiceError> {
         let (_, slot, route) = self.locate(split_mail_mark(request.slot).0)?;
-        if self.admin.routing.is_elsewhere(&route) {
+        if self.routing.is_elsewhere(&route) {
             return Err(self.refusal_without_replica(&route).await);
         }
         let place = self.long_read()?;
@@ -109,11 +111,11 @@ impl<'a> BackupFront<'a> {
         };
         let failed = |error| ServiceError::of_query(error, &route.name);
         // The call has no deadline, so its client would time out in a wait, and not learn why.
-        let marks = self.admin.machine.shard(route.group).map(|shard| shard.locks().all());
+        let marks = self.machine.shard(route.group).map(|shard| shard.locks().all());
         if !slots.is_empty() && marks.iter().flatten().any(|it| it.since.elapsed() > OLD_LOCK) {
             return Err(failed(QueryError::Frozen));
         }
-        let (reads, options) = (&self.admin.reads, caller::options());
+        let (reads, options) = (&self.reads, caller::options());
         let reader =
             reads.reader_of_slots(&route, &slots, Consistency::Linearizable, options).await?;
         if !reader.owns(slot) {
@@ -128,13 +130,13 @@ impl<'a> BackupFront<'a> {
         self.stream(reader, request, place, None).await
     }
 
-    pub(super) fn long_read(&self) -> Result<Permit, ServiceError> {
-        let place = self.admin.admission.long_reads.take_for(Tenant(current_keyspace().0), 1);
+    fn long_read(&self) -> Result<Permit, ServiceError> {
+        let place = self.admission.long_reads.take_for(Tenant(current_keyspace().0), 1);
         place.ok_or_else(|| ServiceError::of_bound(Bound::LongReads))
     }
 
     /// Streams one state of a shard.
-    pub(super) async fn stream(
+    async fn stream(
         &self,
         reader: ShardReader,
         request: v1::ReadShardRequest,
@@ -149,7 +151,7 @@ impl<'a> BackupFront<'a> {
             let bits = skipped_slots.get(slot as usize / 8).copied().unwrap_or(0);
             content != v1::ShardContent::Position && (bits >> (slot % 8)) & 1 == 0
         };
-        let feature_level = self.admin.meta.level().number();
+        let feature_level = self.meta.level().number();
         let (rows, position, loses_mail) = off_thread(&shard, move || {
             let rows = ShardRows::new(reader, is_wanted)?.with_mail(with_mail);
             let position = v1::ShardPosition { feature_level, ..position_of(&rows, keyspace)? };
@@ -173,7 +175,7 @@ impl<'a> BackupFront<'a> {
             with_rows: content == v1::ShardContent::Rows,
             bytes_per_second,
             pace: TokenBucket::full(bytes_per_second, Duration::ZERO, Instant::now()),
-            admission: Arc::clone(&self.admin.admission),
+            admission: Arc::clone(&self.admission),
             lease,
             _place: place,
         })
@@ -181,7 +183,7 @@ impl<'a> BackupFront<'a> {
 
     /// Names the shard's leader, or says why there is none.
     async fn refusal_without_replica(&self, route: &ShardRoute) -> ServiceError {
-        let AdminFront { network, raft, routing, info, .. } = self.admin;
+        let (network, raft, routing, info) = (&self.network, &self.raft, &self.routing, &self.info);
         let ask = |node| {
             let look = network.call(node, v1::LookOrder { group: route.group.0, anywhere: true });
             timeout(LEADER_FOUND_WITHIN, look).map(move |report| (node, report))
@@ -222,21 +224,17 @@ impl<'a> BackupFront<'a> {
             let message = "sha256 has to be the 64 hexadecimal digits that ListPlugins gives";
             return Err(ServiceError::invalid("sha256", "64 hexadecimal digits", message));
         }
-        let (id, plugins) = (plugin_id(sha256), Arc::clone(self.admin.machine.plugins()));
+        let (id, plugins) = (plugin_id(sha256), Arc::clone(self.machine.plugins()));
         if let Some(Err(refusal)) = caller.map(|caller| caller.check_role(Role::Backup))
             && !self.is_used_by_keyspace(id)
         {
             return Err(refusal);
         }
         let tenant = Tenant(current_keyspace().0);
-        let module = self.admin.admission.run_long_for(tenant, move || plugins.bytes(&id)).await?;
+        let module = self.admission.run_long_for(tenant, move || plugins.bytes(&id)).await?;
         module.map(Bytes::from).map_err(|error| ServiceError::ShardUnavailable {
             shard: String::new(),
-            reason: format!(
-                "node {} lacks module {}: {error}",
-                self.admin.info.node_id,
-                ModuleHash(id)
-            ),
+            reason: format!("node {} lacks module {}: {error}", self.info.node_id, ModuleHash(id)),
         })
     }
 
@@ -249,9 +247,9 @@ impl<'a> BackupFront<'a> {
     }
 
     /// All shards. This node's replicas may be ahead of its copy of meta.
-    pub(super) fn shards(&self) -> Table<GroupId, ShardDescriptor> {
-        let replicas = self.admin.machine.replicas();
-        self.admin.meta.copy().shards_seen_with(replicas.iter().map(|here| here.record()))
+    fn shards(&self) -> Table<GroupId, ShardDescriptor> {
+        let replicas = self.machine.replicas();
+        self.meta.copy().shards_seen_with(replicas.iter().map(|here| here.record()))
     }
 }
 

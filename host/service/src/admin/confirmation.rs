@@ -8,15 +8,22 @@ use raft_kv_storage::node_number;
 use raft_kv_topology::meta::META_NAME;
 use tokio::time::timeout;
 
-use super::{AdminFront, faults::Fault};
-use crate::{ServiceError, caller, message};
+use super::faults::Fault;
+use crate::{ServiceError, caller, message, part::part};
 
 /// A node that takes longer is named as not reached.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(4);
 /// A connected node has this long to confirm a change before it counts as lagging.
 const GRACE_MS: u64 = 3_000;
 
-impl AdminFront {
+part! {
+    /// Finds the nodes that enforce a change of users or grants.
+    pub struct Confirmations {
+        uses network, info, meta, routing, admission, meta_client;
+    }
+}
+
+impl Confirmations {
     /// Brings this node's copy of meta up to date, and returns its version.
     pub(super) async fn current_version(&self) -> Result<u64, ServiceError> {
         if timeout(self.admission.limits.timeout, self.meta_client.ask_meta()).await == Ok(true) {
@@ -57,7 +64,6 @@ impl AdminFront {
     }
 
     /// Waits until this node enforces a version of meta.
-    #[doc(hidden)]
     pub async fn confirm_access_here(&self, version: u64, wait: Duration) -> ConfirmAccessResponse {
         let enforcement = &self.meta.enforcement;
         let confirmed = enforcement.confirm(version, wait.min(CONFIRM_WITHIN)).await;

@@ -27,8 +27,8 @@ use raft_kv_storage::node_number;
 use raft_kv_topology::meta::META_GROUP;
 use tokio::{task::block_in_place, time::timeout};
 
-use super::{AdminFront, faults::Fault};
-use crate::{Inventory, ServiceError};
+use super::faults::Fault;
+use crate::{Inventory, ServiceError, part::part};
 use findings::Version;
 use fingerprints::{Fingerprints, Part, Question};
 
@@ -39,43 +39,23 @@ const COMPARE_EVERY: Duration = Duration::from_secs(5);
 /// The most versions of a file whose entries are fetched.
 const MAX_VERSIONS: usize = 5;
 
-/// A node's own inventory, and its last comparison.
-#[derive(Default)]
-pub(super) struct Comparisons {
-    inventory: Option<Box<dyn Fn() -> Inventory + Send + Sync>>,
-    turn: tokio::sync::Mutex<()>,
-    /// With the time of its end.
-    last: Mutex<Option<(Instant, Vec<Fault>)>>,
-}
-
-impl Comparisons {
-    fn result_within(&self, age: Duration) -> Option<Vec<Fault>> {
-        let last = self.last.lock();
-        last.as_ref().filter(|(at, _)| at.elapsed() < age).map(|(_, faults)| faults.clone())
-    }
-
-    fn answer(&self, question: &Question) -> Option<Fingerprints> {
-        let inventory = self.inventory.as_ref()?;
-        Some(block_in_place(|| question.answer(&inventory())))
+part! {
+    /// Compares the nodes' inventories.
+    pub struct Differences {
+        uses network, info, meta, routing;
+        takes inventory: Arc<dyn Fn() -> Inventory + Send + Sync>;
+        owns
+            turn: tokio::sync::Mutex<()>,
+            /// The last result, with the time of its end.
+            last: Mutex<Option<(Instant, Vec<Fault>)>>;
     }
 }
 
-impl AdminFront {
-    /// Lets this node take part in comparisons. `inventory` gives what is in force now.
-    #[doc(hidden)]
-    pub fn with_inventory(
-        mut self,
-        inventory: impl Fn() -> Inventory + Send + Sync + 'static,
-    ) -> Self {
-        self.comparisons.inventory = Some(Box::new(inventory));
-        self
-    }
-
+impl Differences {
     /// The files and settings that differ between nodes. Asks all nodes: not for a hot path.
-    #[doc(hidden)]
     pub async fn differences(&self) -> Vec<Fault> {
-        let _turn = self.comparisons.turn.lock().await;
-        if let Some(faults) = self.comparisons.result_within(REUSED_FOR) {
+        let _turn = self.turn.lock().await;
+        if let Some(faults) = self.result_within(REUSED_FOR) {
             return faults;
         }
         let mut nodes = Vec::from_iter(self.meta.copy().nodes.keys().cloned());
@@ -83,12 +63,11 @@ impl AdminFront {
             *node == self.info.node_id || self.network.can_compare(node_number(node))
         });
         let faults = compare(&nodes, |node, question| self.ask(node, question)).await;
-        *self.comparisons.last.lock() = Some((Instant::now(), faults.clone()));
+        *self.last.lock() = Some((Instant::now(), faults.clone()));
         faults
     }
 
     /// Keeps the metric of differences current whenever this node leads meta.
-    #[doc(hidden)]
     pub async fn keep_comparing(self: Arc<Self>) {
         loop {
             next_beat(COMPARE_EVERY).await;
@@ -101,7 +80,7 @@ impl AdminFront {
     /// The number of nodes that have each difference, by its entry and its first node. Only the leader of meta
     /// reports any, so that a cluster has each series once.
     pub(super) fn difference_figures(&self) -> BTreeMap<(String, String), usize> {
-        let recent = self.comparisons.result_within(3 * COMPARE_EVERY);
+        let recent = self.result_within(3 * COMPARE_EVERY);
         let faults = recent.filter(|_| self.routing.leads(META_GROUP)).unwrap_or_default();
         let faults = faults.into_iter().filter(|one| one.kind == "differs");
         faults.map(|one| ((one.entry, one.node_id), one.nodes.len())).collect()
@@ -110,20 +89,28 @@ impl AdminFront {
     /// Answers another node's comparison.
     ///
     /// # Errors
-    /// If the question is malformed, or this node has no inventory.
-    #[doc(hidden)]
+    /// If the question is malformed.
     pub fn fingerprints(&self, question: Bytes) -> Result<Bytes, ServiceError> {
-        let answer = Question::decode(question).ok().and_then(|it| self.comparisons.answer(&it));
+        let answer = Question::decode(question).ok().map(|it| self.answer(&it));
         let message = "this node cannot answer the comparison".to_owned();
         Ok(answer.ok_or(ServiceError::Conflict { message })?.encode_to_vec().into())
     }
 
     async fn ask(&self, node: String, question: Question) -> Option<Fingerprints> {
         if node == self.info.node_id {
-            return self.comparisons.answer(&question);
+            return Some(self.answer(&question));
         }
         let answer = self.network.compare(node_number(&node), question.encode_to_vec().into());
         Fingerprints::decode(timeout(ANSWER_WITHIN, answer).await.ok()?.ok()?).ok()
+    }
+
+    fn result_within(&self, age: Duration) -> Option<Vec<Fault>> {
+        let last = self.last.lock();
+        last.as_ref().filter(|(at, _)| at.elapsed() < age).map(|(_, faults)| faults.clone())
+    }
+
+    fn answer(&self, question: &Question) -> Fingerprints {
+        block_in_place(|| question.answer(&(self.inventory)()))
     }
 }
 

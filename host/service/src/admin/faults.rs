@@ -1,13 +1,14 @@
 //! Names the causes of trouble, from the vitals that all nodes tell each other.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use raft_kv_peer::Vitals;
 use raft_kv_proto::v1::ClusterFault;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::AdminFront;
+use super::Confirmations;
+use crate::part::part;
 
 /// A sync that takes this long is named even if all disks are as slow, as in the alert rules.
 const SLOW_SYNC_MS: u64 = 100;
@@ -56,15 +57,22 @@ impl From<Fault> for ClusterFault {
     }
 }
 
-impl AdminFront {
+part! {
+    /// Lists the cluster's faults.
+    pub struct Faults {
+        uses network, info, meta;
+        takes confirmations: Arc<Confirmations>;
+    }
+}
+
+impl Faults {
     /// The cluster's faults. Nodes that reach each other list the same, within a second.
-    #[doc(hidden)]
     pub fn faults(&self) -> Vec<Fault> {
         let mut nodes = self.network.vitals();
         nodes.insert(self.info.node_id.clone(), self.network.own_vitals());
         let own = nodes.iter().flat_map(|(node, vitals)| of_node(node, vitals));
         let mut faults: Vec<Fault> = own.chain(of_links(&nodes)).collect();
-        faults.extend(self.lagging_nodes());
+        faults.extend(self.confirmations.lagging_nodes());
         let copy = self.meta.copy();
         faults.retain(|fault| copy.nodes.contains_key(&fault.node_id));
         faults

@@ -1,22 +1,35 @@
 //! Handles join requests, which any node accepts.
 
+mod token;
+
 use std::time::Duration;
 
 use raft_kv_peer::{Address, PROTOCOL, is_loopback};
 use raft_kv_proto::v1::{self, JoinRequest, JoinResponse};
 use raft_kv_sandbox::ModuleHash;
-use raft_kv_topology::meta::{FolderId, META_GROUP, META_NAME, MetaReply, PutNode, check_node_id};
+use raft_kv_topology::meta::{
+    Change, FolderId, META_GROUP, META_NAME, MetaReply, PutNode, check_node_id,
+};
 use tokio::time::timeout;
 
-use super::{AdminFront, JoinProof};
-use crate::{NodeInfo, ServiceError};
+use super::{OperationView, operation::done_at_once};
+use crate::{NodeInfo, ServiceError, meta_client::AdminCall, part::part};
+
+pub use token::{JoinProof, NewJoinToken};
 
 /// Timeout for meta's reply.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-impl AdminFront {
+part! {
+    /// Lets nodes join the cluster.
+    pub struct JoinFront {
+        uses network, info, meta, routing, meta_client;
+    }
+}
+
+impl JoinFront {
     /// Checks that the other nodes can dial a node at an address, as far as its text shows.
-    pub(super) fn check_address(&self, node: &str, address: &str) -> Result<(), ServiceError> {
+    fn check_address(&self, node: &str, address: &str) -> Result<(), ServiceError> {
         let invalid = |message: String| ServiceError::invalid("address", "host:port", &message);
         let address = address.parse::<Address>().map_err(|error| invalid(error.to_string()))?;
         let NodeInfo { node_id: me, address: mine, .. } = &self.info;
@@ -129,5 +142,32 @@ impl AdminFront {
             shards: copy.user_shards().count().max(1) as u32,
             members: copy.nodes.iter().map(member).collect(),
         }
+    }
+
+    /// Registers a node that is to join. This is one step and leaves no record, so the view has no id.
+    pub async fn add_node(
+        &self,
+        node: String,
+        address: String,
+    ) -> Result<OperationView, ServiceError> {
+        let call =
+            AdminCall::new(&self.meta_client, "add node", &[node.as_bytes(), address.as_bytes()]);
+        let done = done_at_once("add_node", format!("add {node}"));
+        call.apply(self.check_new_node(node, address)).await?;
+        Ok(done)
+    }
+
+    fn check_new_node(&self, node: String, address: String) -> Result<Change, ServiceError> {
+        check_node_id(&node).map_err(|message| {
+            ServiceError::invalid("node_id", "an id", &format!("node_id {message}"))
+        })?;
+        self.check_address(&node, &address)?;
+        let known = self.meta.copy().nodes.get(&node).cloned();
+        if known.is_some_and(|known| known.address != address || known.folder.is_some()) {
+            return Err(ServiceError::Conflict {
+                message: format!("there is a node {node} already"),
+            });
+        }
+        Ok(Change::PutNode(PutNode { node, address, joins: true, ..PutNode::default() }))
     }
 }

@@ -1,8 +1,12 @@
 //! Keyspaces: the defaults and checks of a new one, quotas, and views.
 
+mod grants;
+mod leader_zone;
+mod leftovers;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::Duration,
+    sync::Arc,
 };
 
 use prost::Message;
@@ -17,17 +21,22 @@ use raft_kv_topology::{
     meta::{Change, CreateKeyspaceRequest, KeyspaceEntry, MetaState, Request, SetQuota},
 };
 use raft_lite::{GroupId, NodeId};
-use tokio::time::timeout;
 
 use super::{
-    AdminFront, KeyspaceView, ShardView, cluster::PluginConfig, lacking, leftovers, status::Slots,
+    Confirmations, KeyspaceView, Placement, ShardView,
+    cluster::{PluginConfig, plugin_of, shard_view},
+    lacking,
+    shipped::{rehearse, upload_once},
+    status::Slots,
 };
-use crate::{ServiceError, meta_client::AdminCall, plugins::Shipped};
+use crate::{
+    PluginKeeper, ServiceError, ZoneKeeper, agent::Orders, meta_client::AdminCall, part::part,
+    plugins::Shipped,
+};
 
 const DEFAULT_PLUGIN_NAME: &str = "kv";
 /// Leaves a keyspace room to split, and the cluster room for about 4,000 keyspaces.
 const DEFAULT_SLOTS: u32 = 16;
-pub(super) const CATCH_UP_WITHIN: Duration = Duration::from_secs(2);
 /// A parked timer fails once a day, so an older fault is over.
 const WAKE_FAULT_MS: u64 = 25 * 3_600_000;
 
@@ -49,7 +58,20 @@ pub(super) fn check_name(name: &str) -> Result<(), ServiceError> {
         .map_err(|message| ServiceError::invalid("keyspace", "a keyspace's name", &message))
 }
 
-impl AdminFront {
+part! {
+    /// Handles operators' requests about keyspaces.
+    pub struct KeyspaceFront {
+        uses machine, meta, routing, meta_client;
+        takes
+            orders: Arc<Orders>,
+            zones: Arc<ZoneKeeper>,
+            plugins: Arc<PluginKeeper>,
+            placement: Arc<Placement>,
+            confirmations: Arc<Confirmations>;
+    }
+}
+
+impl KeyspaceFront {
     /// Fills in a creation's defaults and nodes, and makes sure that its plugin is known, starts, and
     /// accepts the configuration.
     pub(super) async fn prepare_keyspace(
@@ -59,14 +81,14 @@ impl AdminFront {
     ) -> Result<(), ServiceError> {
         check_name(&creation.name)?;
         if self.routing.keyspace_named(&creation.name).is_none() {
-            self.wait_for_nodes().await;
+            self.placement.wait_for_nodes().await;
         }
         let asked = creation.clone();
         let shipped = match self.complete(creation).await {
             Ok(shipped) => shipped,
             // The refusal may be due to a stale copy of meta.
             Err(_) => {
-                self.catch_up_briefly().await;
+                self.meta_client.catch_up_briefly().await;
                 *creation = asked;
                 self.complete(creation).await?
             }
@@ -74,7 +96,9 @@ impl AdminFront {
         let CreateKeyspaceRequest { plugin, version, allowance, config, .. } = &*creation;
         let config = Some(config.clone());
         match shipped {
-            Some(shipped) => self.upload_once(call, shipped, Some(*allowance), config).await,
+            Some(shipped) => {
+                upload_once(&self.plugins, call, shipped, Some(*allowance), config).await
+            }
             None => self.plugins.check_limits(plugin, version, *allowance, config).await,
         }
     }
@@ -129,16 +153,12 @@ impl AdminFront {
             let declared = self.plugins.declared(&creation.plugin, &creation.version).await?;
             creation.slots = declared.slots.unwrap_or(DEFAULT_SLOTS).max(creation.shards);
         }
-        creation.nodes = self
-            .with_absent_voter(self.nodes_of_keyspace(&creation.plugin, &creation.version).await?);
+        creation.nodes = self.placement.with_absent_voter(
+            self.placement.nodes_of_keyspace(&creation.plugin, &creation.version).await?,
+        );
         let shipped = self.plugins.shipped_only(&creation.plugin, &creation.version);
-        self.rehearse(Request::CreateKeyspace(creation.clone()), shipped)?;
+        rehearse(&self.meta, &self.routing, Request::CreateKeyspace(creation.clone()), shipped)?;
         Ok(shipped)
-    }
-
-    /// Brings the copy of meta up to date if meta answers. Views have to work without it.
-    pub(super) async fn catch_up_briefly(&self) {
-        let _ = timeout(CATCH_UP_WITHIN, self.meta_client.catch_up_with_meta()).await;
     }
 
     /// Brings the copy of meta up to date, so that later views have every keyspace that exists now.
@@ -187,7 +207,8 @@ impl AdminFront {
 
     /// All keyspaces, in the order of their ids. Asks all nodes: not for a hot path.
     pub async fn keyspace_views(&self) -> Vec<KeyspaceView> {
-        let (reports, ()) = tokio::join!(self.reported_shards(), self.catch_up_briefly());
+        let (reports, _) =
+            tokio::join!(self.reported_shards(), self.meta_client.catch_up_briefly());
         let copy = self.meta.copy().clone();
         let mut shards: BTreeMap<KeyspaceId, Vec<&ShardDescriptor>> = BTreeMap::new();
         for shard in copy.user_shards() {
@@ -206,7 +227,8 @@ impl AdminFront {
     /// If there is no such keyspace.
     pub async fn keyspace_view(&self, name: &str) -> Result<KeyspaceView, ServiceError> {
         check_name(name)?;
-        let (reports, ()) = tokio::join!(self.reported_shards(), self.catch_up_briefly());
+        let (reports, _) =
+            tokio::join!(self.reported_shards(), self.meta_client.catch_up_briefly());
         let copy = self.meta.copy().clone();
         let entry = copy.keyspace_named(name)?;
         let shards: Vec<&ShardDescriptor> = copy.shards_of(entry.keyspace.id).collect();
@@ -215,7 +237,7 @@ impl AdminFront {
 
     async fn reported_shards(&self) -> Reports {
         let mut shards = Reports::new();
-        for (node, report) in self.agent.reports().await {
+        for (node, report) in self.orders.reports().await {
             for replica in report.replicas {
                 let Ok(shard) = ShardDescriptor::decode(&replica.record) else { continue };
                 shards.entry(shard.group).or_default().push((node_number(&node), replica));
@@ -238,9 +260,9 @@ impl AdminFront {
             entry.config = shard.config.clone();
         }
         let replicas = |group: GroupId| reports.get(&group).map(Vec::as_slice).unwrap_or_default();
-        let views = Vec::from_iter(
-            shards.iter().map(|shard| self.shard_view(copy, shard, replicas(shard.group))),
-        );
+        let views = Vec::from_iter(shards.iter().map(|shard| {
+            shard_view(&self.routing, &self.machine, copy, shard, replicas(shard.group))
+        }));
         let data_bytes: u64 =
             views.iter().map(|shard| shard.data_bytes.unwrap_or(shard.bytes)).sum();
         let unavailable = views.iter().filter(|shard| cannot_serve(shard));
@@ -259,7 +281,7 @@ impl AdminFront {
             slots: keyspace.slots,
             unowned_slots: Slots::within(keyspace, &without(&[keyspace.range()], &owned)),
             shards: shards.iter().map(|shard| shard.name.clone()).collect(),
-            plugin: self.plugin_of(copy, &entry.plugin),
+            plugin: plugin_of(&self.machine, copy, &entry.plugin),
             config: PluginConfig(entry.config),
             fuel: limits.fuel_per_command,
             memory_bytes: limits.memory_bytes as u64,
@@ -272,7 +294,7 @@ impl AdminFront {
             max_bytes: entry.quota.max_bytes,
             full: entry.is_full,
             events: entry.events.name(),
-            running: running.iter().map(|id| self.plugin_of(copy, id)).collect(),
+            running: running.iter().map(|id| plugin_of(&self.machine, copy, id)).collect(),
             warnings: closed
                 .into_iter()
                 .chain(wake_warning(wake_faults))

@@ -1,26 +1,41 @@
-//! The nodes for a new keyspace's shards.
+//! The nodes for new keyspaces and shards.
 //!
 //! A survey of the cluster costs time for each replica, so creations that follow each other share one.
 
+mod replication;
+mod target_disk;
+
 use std::{
     collections::BTreeSet,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
+use raft_kv_controller::Observed;
 use raft_kv_topology::meta::REPLICAS;
 use tokio::sync::Mutex;
 
-use super::{AdminFront, target_disk::REPORT_WITHIN};
-use crate::{ServiceError, agent::reports_within};
+use crate::{ServiceError, ZoneKeeper, agent::Orders, part::part};
 
+/// Time for the nodes to report on their disks and shards.
+const REPORT_WITHIN: Duration = Duration::from_millis(500);
 /// A survey is repeated after this time.
 const SURVEY_LASTS: Duration = Duration::from_secs(5);
 
-/// The nodes that reported a nearly full disk in the last survey, and its time.
-#[derive(Default)]
-pub(super) struct FullNodes(Mutex<Option<(BTreeSet<String>, Instant)>>);
+part! {
+    /// Chooses and checks the nodes for new replicas.
+    pub struct Placement {
+        uses meta, routing;
+        takes orders: Arc<Orders>, zones: Arc<ZoneKeeper>;
+        owns
+            /// The nodes that reported a nearly full disk in the last survey, and its time.
+            full_nodes: Mutex<Option<(BTreeSet<String>, Instant)>>,
+            /// The start of the waits for missing nodes, while they are in vain.
+            outage: parking_lot::Mutex<Option<Instant>>;
+    }
+}
 
-impl AdminFront {
+impl Placement {
     /// The reachable nodes with room that have the fewest replicas, in different zones. Those that have
     /// failed to get the plugin are left out, unless all have.
     pub(super) async fn nodes_of_keyspace(
@@ -28,11 +43,11 @@ impl AdminFront {
         plugin: &str,
         version: &str,
     ) -> Result<Vec<String>, ServiceError> {
-        let mut last = self.full_nodes.0.lock().await;
+        let mut last = self.full_nodes.lock().await;
         let (full, at) = match last.take().filter(|(_, at)| at.elapsed() < SURVEY_LASTS) {
             Some(recent) => recent,
             None => {
-                let mut reports = reports_within(&self.agent, REPORT_WITHIN).await;
+                let mut reports = self.orders.reports_within(REPORT_WITHIN).await;
                 reports.retain(|_, report| report.disk_full);
                 (reports.into_keys().collect(), Instant::now())
             }
@@ -59,11 +74,24 @@ impl AdminFront {
             (replicas.get(node.as_str()).copied().unwrap_or(0), rand::random::<u32>())
         });
         drop(last);
-        Ok(self.agent.learn_zones().await.choose(nodes, REPLICAS))
+        Ok(self.zones.learn_zones().await.choose(nodes, REPLICAS))
+    }
+
+    /// Chooses reachable nodes for a new shard.
+    pub(super) async fn nodes_of_new(&self) -> Result<Vec<String>, ServiceError> {
+        let now = Instant::now();
+        let mut observed = Observed::new(now);
+        observed.note_reports(&self.orders.reports().await, now);
+        observed.note_zones(&self.zones.learn_zones().await);
+        let nodes = observed.nodes_of_new(&self.meta.copy(), REPLICAS, now);
+        match nodes.is_empty() {
+            true => Err(no_room()),
+            false => Ok(nodes),
+        }
     }
 }
 
-pub(super) fn no_room() -> ServiceError {
+fn no_room() -> ServiceError {
     let message = "no node has room for another shard: make room, or add a node".to_owned();
     ServiceError::Conflict { message }
 }

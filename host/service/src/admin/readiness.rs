@@ -3,7 +3,7 @@
 //! The two are kept apart. Most shards are on all nodes of a small cluster, so if one leaderless shard
 //! made its nodes unready, a load balancer would cut clients off from all healthy shards.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use raft_kv_proto::{keyspace::DEFAULT_KEYSPACE, v1::ReplicaReport};
 use raft_kv_storage::{Phase, ShardDescriptor};
@@ -12,8 +12,8 @@ use raft_lite::{GroupId, NodeId, Role};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{AdminFront, cluster::ShardView, lacking::lacking};
-use crate::view::name_unless_default;
+use super::{cluster::ShardView, lacking::lacking};
+use crate::{Routing, part::part, view::name_unless_default};
 
 const NOT_STARTED: &str = "not_started";
 const QUARANTINED: &str = "quarantined";
@@ -102,12 +102,30 @@ fn why_frozen(record: &ShardDescriptor) -> Option<&'static str> {
     }
 }
 
-impl AdminFront {
+/// Why a shard that could serve is closed, if it is; a sentence without its subject.
+pub(super) fn why_closed(routing: &Routing, group: GroupId) -> Option<&'static str> {
+    routing.table().group(group)?.is_restoring.then_some(
+        "is frozen until a backup is restored into it: run `restore`; to serve without one, run \
+             `restore --abort`, and start no node with --await-restore",
+    )
+}
+
+part! {
+    /// Judges whether this node and its shards can serve.
+    pub struct Readiness {
+        uses raft, network, machine, info, meta, routing, admission;
+        owns
+            /// Whether this node has reached another since its start, or needed none.
+            has_had_contact: AtomicBool;
+    }
+}
+
+impl Readiness {
     /// Whether this node should get requests. The state of single shards plays no part.
     ///
     /// # Errors
     /// The reason why it should not.
-    pub fn readiness(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), String> {
         if self.admission.is_stopping() {
             return Err("the node is stopping".to_owned());
         }
@@ -138,14 +156,6 @@ impl AdminFront {
             .enforcement
             .doubt()
             .map_or(Ok(()), |doubt| Err(format!("the node {}", doubt.reason())))
-    }
-
-    /// Why a shard that could serve is closed, if it is; a sentence without its subject.
-    pub(super) fn why_closed(&self, group: GroupId) -> Option<&'static str> {
-        self.routing.table().group(group)?.is_restoring.then_some(
-            "is frozen until a backup is restored into it: run `restore`; to serve without one, run \
-             `restore --abort`, and start no node with --await-restore",
-        )
     }
 
     /// Fails until another node was reached once. A later loss of contact may be the others' fault.
@@ -209,7 +219,7 @@ impl AdminFront {
             return Some((APPLYING, "is applying its log".to_owned()));
         }
         why_frozen(shard.record())
-            .or_else(|| self.why_closed(group))
+            .or_else(|| why_closed(&self.routing, group))
             .map(|reason| (FROZEN, reason.to_owned()))
     }
 }

@@ -10,16 +10,34 @@ use raft_kv_storage::{ShardDescriptor, folder_bytes, node_number};
 use raft_kv_topology::meta::{META_GROUP, MetaState, REPLICAS};
 use raft_lite::{Fill, NodeId};
 
-use super::{AdminFront, cluster::zone_views, keyspace::is_sized_by_files, readiness::STATES};
+use super::{
+    Confirmations, Differences, Readiness, cluster::zone_views, keyspace::is_sized_by_files,
+    readiness::STATES,
+};
 use crate::{
     PluginKeeper, RoutingTable,
+    agent::{Backlogs, Locks},
     metrics::{
         KeyspaceFigures, NodeFigures, PeerFigures, ReplicaFigures, StorageFigures, WatchFigures,
         ZoneFigures,
     },
+    part::part,
 };
 
-impl AdminFront {
+part! {
+    /// Builds the page of metrics.
+    pub struct Scraper {
+        uses raft, network, machine, metrics, info, meta, routing, admission, transactions;
+        takes
+            readiness: Arc<Readiness>,
+            differences: Arc<Differences>,
+            confirmations: Arc<Confirmations>,
+            locks: Arc<Locks>,
+            backlogs: Arc<Backlogs>;
+    }
+}
+
+impl Scraper {
     /// All metrics as Prometheus text. Reads the data folder: not for a hot path.
     pub fn metrics_text(&self, watches: WatchFigures) -> String {
         let copy = self.meta.copy().clone();
@@ -41,7 +59,7 @@ impl AdminFront {
             sent_items: peer.sent.items,
         });
         let peers: Vec<PeerFigures> = peers.collect();
-        let unavailable = self.unavailable_shards();
+        let unavailable = self.readiness.unavailable_shards();
         let in_state = |state: &str| unavailable.iter().filter(|one| one.state == state).count();
         let zones = zone_views(&copy, &self.meta.zones()).into_iter().map(|view| ZoneFigures {
             name: view.zone,
@@ -56,13 +74,13 @@ impl AdminFront {
             node_id: self.info.node_id.clone(),
             cluster_id: self.info.cluster_id.clone(),
             feature_level: self.meta.level(),
-            is_ready: self.readiness().is_ok(),
+            is_ready: self.readiness.check().is_ok(),
             shards: table.shards().len(),
             unavailable_shards: STATES.into_iter().map(|state| (state, in_state(state))).collect(),
             under_replicated_shards: self.under_replicated(&copy, &peers),
             zones: zones.collect(),
-            differences: self.difference_figures(),
-            unconfirmed_nodes: self.lagging_nodes().len(),
+            differences: self.differences.difference_figures(),
+            unconfirmed_nodes: self.confirmations.lagging_nodes().len(),
             running_operations: copy.operations.values().filter(|one| one.is_running()).count(),
             replicas: replicas.collect(),
             meta: self.raft.status(META_GROUP),
@@ -98,7 +116,7 @@ impl AdminFront {
     }
 
     fn keyspace_figures(&self, table: &RoutingTable) -> Vec<KeyspaceFigures> {
-        let mut backlogs = self.agent.own_backlogs();
+        let mut backlogs = self.backlogs.own_backlogs();
         let figures = table.keyspaces().map(|space| {
             let figures = KeyspaceFigures {
                 name: Arc::clone(&space.name),
@@ -114,7 +132,7 @@ impl AdminFront {
         for route in table.shards() {
             let Some(keyspace) = figures.get_mut(&route.keyspace) else { continue };
             keyspace.shards.push(Arc::clone(&route.name));
-            for (_, age_ms) in self.agent.own_locks(route) {
+            for (_, age_ms) in self.locks.own_locks(route) {
                 keyspace.locks += 1;
                 keyspace.oldest_lock_ms = keyspace.oldest_lock_ms.max(age_ms);
             }

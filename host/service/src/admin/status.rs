@@ -5,9 +5,9 @@ use raft_kv_storage::{SlotRange, folder_bytes};
 use raft_kv_topology::Keyspace;
 use raft_lite::{ClockStatus, Role};
 
-use super::AdminFront;
 use crate::{
     NodeInfo,
+    part::part,
     plugins::Plugin,
     view::{name_unless_default, views},
 };
@@ -131,7 +131,14 @@ impl Slots {
 /// A shard's time offset is reported only above this.
 const USUAL_LEAD_MS: u64 = 500;
 
-impl AdminFront {
+part! {
+    /// Reports the state of this node and its replicas.
+    pub struct StatusFront {
+        uses raft, network, machine, info, meta, routing;
+    }
+}
+
+impl StatusFront {
     /// The node's state now. Reads the data folder: not for a hot path.
     pub fn status(&self) -> NodeStatus {
         NodeStatus {

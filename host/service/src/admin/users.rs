@@ -6,15 +6,16 @@
 mod import;
 mod wire;
 
+use std::sync::Arc;
+
 use prost::Message;
 use raft_kv_proto::v1;
 use raft_kv_topology::meta::{
     AddUser, Configure, EditUser, MAX_USERS_BYTES, RevokeToken, Rotate, UserCommand, Users,
 };
-use tokio::time::timeout;
 
-use super::{AdminFront, keyspace::CATCH_UP_WITHIN};
-use crate::{ServiceError, message, meta_client::AdminCall};
+use super::Confirmations;
+use crate::{ServiceError, message, meta_client::AdminCall, part::part};
 
 type Result<T> = std::result::Result<T, ServiceError>;
 
@@ -22,10 +23,6 @@ type Result<T> = std::result::Result<T, ServiceError>;
 const LEAST_MAX_AGE_MS: u64 = 1_000;
 /// Room for all users and all tombstones.
 const MAX_COMMAND_BYTES: usize = 2 * MAX_USERS_BYTES;
-
-/// A node's calls for the cluster's users.
-#[derive(Clone, Copy)]
-pub struct UserFront<'a>(&'a AdminFront);
 
 /// The users before and after a command.
 struct Trial {
@@ -35,16 +32,18 @@ struct Trial {
     now_ms: u64,
 }
 
-impl<'a> UserFront<'a> {
-    /// The calls of this node.
-    pub fn of(admin: &'a AdminFront) -> Self {
-        UserFront(admin)
+part! {
+    /// A node's calls for the cluster's users.
+    pub struct UserFront {
+        uses meta, routing, meta_client;
+        takes confirmations: Arc<Confirmations>;
     }
+}
 
+impl UserFront {
     /// All users. It works without meta, and says so.
-    pub async fn list(self, with_hashes: bool) -> v1::UserList {
-        let asked = timeout(CATCH_UP_WITHIN, self.0.meta_client.ask_meta());
-        let may_be_stale = asked.await != Ok(true);
+    pub async fn list(&self, with_hashes: bool) -> v1::UserList {
+        let may_be_stale = !self.meta_client.catch_up_briefly().await;
         let users = self.known();
         message!(v1::UserList {
             users: users.iter().map(|(name, user)| wire::user(name, user, with_hashes)).collect(),
@@ -58,7 +57,7 @@ impl<'a> UserFront<'a> {
     ///
     /// # Errors
     /// If the request is invalid, the name or a credential is taken, or a limit is reached.
-    pub async fn add(self, request: v1::AddUserRequest) -> Result<v1::UserChange> {
+    pub async fn add(&self, request: v1::AddUserRequest) -> Result<v1::UserChange> {
         let v1::AddUserRequest { name, roles, certificates, token_hash, valid_for_ms, .. } =
             request;
         let hash = match (token_hash.is_empty(), valid_for_ms) {
@@ -74,7 +73,7 @@ impl<'a> UserFront<'a> {
     /// # Errors
     /// If the request is invalid, there is no such user, a limit is reached, or the last admin would go.
     pub async fn set_roles(
-        self,
+        &self,
         request: v1::ChangeUserRequest,
         is_granted: bool,
     ) -> Result<v1::UserChange> {
@@ -92,7 +91,7 @@ impl<'a> UserFront<'a> {
     ///
     /// # Errors
     /// As [`UserFront::set_roles`].
-    pub async fn rotate(self, request: v1::RotateTokenRequest) -> Result<v1::UserChange> {
+    pub async fn rotate(&self, request: v1::RotateTokenRequest) -> Result<v1::UserChange> {
         let v1::RotateTokenRequest { name, valid_for_ms, overlap_ms, keep_old, .. } = request;
         if keep_old && overlap_ms != 0 {
             let message = "the old tokens either stay (`keep_old`) or expire (`overlap_ms`)";
@@ -108,7 +107,7 @@ impl<'a> UserFront<'a> {
     ///
     /// # Errors
     /// If the user never had such a token, or the last admin would go.
-    pub async fn revoke_token(self, request: v1::RevokeTokenRequest) -> Result<v1::UserChange> {
+    pub async fn revoke_token(&self, request: v1::RevokeTokenRequest) -> Result<v1::UserChange> {
         let v1::RevokeTokenRequest { name, id, all_but_newest, .. } = request;
         if (id == 0) != all_but_newest {
             let message = "name either one token by its id, from 1, or `all_but_newest`";
@@ -122,7 +121,7 @@ impl<'a> UserFront<'a> {
     ///
     /// # Errors
     /// If the cluster never had it, or it is the last admin.
-    pub async fn remove(self, name: &str) -> Result<v1::UserChange> {
+    pub async fn remove(&self, name: &str) -> Result<v1::UserChange> {
         self.change(name, UserCommand::Remove(name.to_owned())).await
     }
 
@@ -130,14 +129,14 @@ impl<'a> UserFront<'a> {
     ///
     /// # Errors
     /// If authentication would be required without an admin, or unforced while a node cannot be reached.
-    pub async fn configure(self, request: v1::ConfigureAuthRequest) -> Result<v1::AuthStatus> {
+    pub async fn configure(&self, request: v1::ConfigureAuthRequest) -> Result<v1::AuthStatus> {
         let v1::ConfigureAuthRequest { required, max_age_ms, force, .. } = request;
         if max_age_ms.is_some_and(|age| (1..LEAST_MAX_AGE_MS).contains(&age)) {
             let limit = format!("0, or at least {LEAST_MAX_AGE_MS}");
             let message = format!("max_age_ms has to be {limit}");
             return Err(ServiceError::invalid("max_age_ms", &limit, &message));
         }
-        let call = AdminCall::new(&self.0.meta_client, "auth", &[&request.encode_to_vec()]);
+        let call = AdminCall::new(&self.meta_client, "auth", &[&request.encode_to_vec()]);
         let checked = async {
             let trial = self.try_out(UserCommand::Configure(Configure { required, max_age_ms }));
             let Trial { command, before, after, .. } = trial.await?;
@@ -154,20 +153,20 @@ impl<'a> UserFront<'a> {
     ///
     /// # Errors
     /// If meta does not answer.
-    pub async fn confirm(self) -> Result<v1::AuthStatus> {
-        let version = self.0.current_version().await?;
+    pub async fn confirm(&self) -> Result<v1::AuthStatus> {
+        let version = self.confirmations.current_version().await?;
         Ok(self.status_at(version).await)
     }
 
-    async fn status_at(self, version: u64) -> v1::AuthStatus {
-        let confirmation = Some(self.0.confirm_access(version).await);
+    async fn status_at(&self, version: u64) -> v1::AuthStatus {
+        let confirmation = Some(self.confirmations.confirm_access(version).await);
         let settings = Some(wire::settings(self.known().settings()));
         message!(v1::AuthStatus { settings, confirmation })
     }
 
-    async fn check_all_nodes_answer(self) -> Result<()> {
-        let version = self.0.meta.copy().version;
-        let unconfirmed = self.0.confirm_access(version).await.unconfirmed;
+    async fn check_all_nodes_answer(&self) -> Result<()> {
+        let version = self.meta.copy().version;
+        let unconfirmed = self.confirmations.confirm_access(version).await.unconfirmed;
         let Some(v1::UnconfirmedNode { node_id, reason, .. }) = unconfirmed.first() else {
             return Ok(());
         };
@@ -182,29 +181,29 @@ impl<'a> UserFront<'a> {
         Err(ServiceError::Conflict { message })
     }
 
-    fn known(self) -> Users {
-        self.0.meta.copy().users().clone()
+    fn known(&self) -> Users {
+        self.meta.copy().users().clone()
     }
 
-    async fn try_out(self, command: UserCommand) -> Result<Trial> {
+    async fn try_out(&self, command: UserCommand) -> Result<Trial> {
         if command.encoded_len() > MAX_COMMAND_BYTES {
             let limit = format!("at most {} MiB of users", MAX_USERS_BYTES >> 20);
             let message = format!("the request is too long: a cluster has {limit}");
             return Err(ServiceError::invalid("request", &limit, &message));
         }
-        self.0.current_version().await?;
-        let (before, now_ms) = (self.known(), self.0.routing.unix_ms());
+        self.confirmations.current_version().await?;
+        let (before, now_ms) = (self.known(), self.routing.unix_ms());
         Ok(Trial { after: before.after(&command, now_ms)?, command, before, now_ms })
     }
 
-    async fn change(self, name: &str, command: UserCommand) -> Result<v1::UserChange> {
+    async fn change(&self, name: &str, command: UserCommand) -> Result<v1::UserChange> {
         wire::check_name(name)?;
-        let call = AdminCall::new(&self.0.meta_client, "user", &[&command.to_bytes()]);
+        let call = AdminCall::new(&self.meta_client, "user", &[&command.to_bytes()]);
         let is_revocation = !matches!(command, UserCommand::Add(_) | UserCommand::Grant(_));
         let tried = self.try_out(command).await;
         let checked = tried.map(|trial| (trial.command.to_bytes(), trial.before != trial.after));
         let (version, changed) = call.commit_encoded(checked, is_revocation).await?;
-        let confirmation = Some(self.0.confirm_access(version).await);
+        let confirmation = Some(self.confirmations.confirm_access(version).await);
         let user = self.known().get(name).map(|user| wire::user(name, user, false));
         Ok(message!(v1::UserChange { user, changed, confirmation }))
     }

@@ -1,8 +1,6 @@
 //! Runs the controller (`raft-kv-controller`) while this node leads meta: feeds it events, and performs
 //! each of its calls in a task of its own.
 
-mod port;
-
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -11,21 +9,21 @@ use std::{
 
 use futures::future::BoxFuture;
 use raft_kv_controller::{
-    Action, Answer, Call, CallId, ControlError, Controller, Event, Metric, Now, Observation,
+    Action, Answer, BalancerConfig, Call, CallId, ControlError, Controller, Event, Metric, Now,
+    Observation,
 };
 use raft_kv_peer::supervisor::{count_restart, supervise};
 use raft_kv_storage::node_number;
 use raft_kv_topology::meta::META_GROUP;
+use raft_lite::MultiRaft;
 use tokio::{
     sync::oneshot,
     task::{AbortHandle, JoinSet},
     time::{sleep, sleep_until},
 };
 
-use super::NodeAgent;
-
-pub(super) use port::{change_now, order_all};
-pub(crate) use port::{reports_within, survey};
+use super::{Orders, health::is_fit_to_lead};
+use crate::{Routing, part::part};
 
 /// Polling interval while a new leader of meta applies its log.
 const CHECK_EVERY: Duration = Duration::from_millis(10);
@@ -33,17 +31,21 @@ const CHECK_EVERY: Duration = Duration::from_millis(10);
 /// A call, and its answer unless it panicked.
 type Ended = (CallId, Option<Result<Answer, ControlError>>);
 
-impl NodeAgent {
-    pub(super) fn is_in_control(&self) -> bool {
-        self.raft.leads_settled(META_GROUP) && self.routing.leads(META_GROUP)
+part! {
+    /// Runs the controller whenever this node leads meta.
+    pub struct Control {
+        uses raft, network, metrics, info, meta, routing;
+        takes orders: Arc<Orders>, balancer: BalancerConfig;
     }
+}
 
+impl Control {
     /// Drives operations whenever this node leads meta. Dropping the future cancels all calls.
-    pub fn control(self: Arc<Self>) -> BoxFuture<'static, ()> {
+    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut standing = self.meta.subscribe_to_standing();
             loop {
-                if self.is_in_control() {
+                if is_in_control(&self.raft, &self.routing) {
                     tracing::info!("this node drives the cluster's operations");
                     Driver::new(Arc::clone(&self)).run().await;
                     self.metrics.set_stuck_operations(0);
@@ -59,9 +61,14 @@ impl NodeAgent {
     }
 }
 
+/// Whether this node leads meta, and has applied its log.
+pub(super) fn is_in_control(raft: &MultiRaft, routing: &Routing) -> bool {
+    raft.leads_settled(META_GROUP) && routing.leads(META_GROUP)
+}
+
 /// The controller of one term, and its open calls.
 struct Driver {
-    agent: Arc<NodeAgent>,
+    control: Arc<Control>,
     controller: Controller,
     /// The last observation that the controller was given.
     observed: Observation,
@@ -70,16 +77,17 @@ struct Driver {
 }
 
 impl Driver {
-    fn new(agent: Arc<NodeAgent>) -> Self {
-        let controller = Controller::new(agent.balancer, agent.info.default_plugin, now(&agent));
+    fn new(control: Arc<Control>) -> Self {
+        let controller =
+            Controller::new(control.balancer, control.info.default_plugin, now(&control));
         let (calls, open) = (JoinSet::new(), BTreeMap::new());
-        Driver { agent, controller, observed: Observation::default(), calls, open }
+        Driver { control, controller, observed: Observation::default(), calls, open }
     }
 
     /// Returns once the node does not lead any more.
     async fn run(mut self) {
-        let mut changes = self.agent.meta.subscribe();
-        let mut standing = self.agent.meta.subscribe_to_standing();
+        let mut changes = self.control.meta.subscribe();
+        let mut standing = self.control.meta.subscribe_to_standing();
         // The leadership may have ended before the subscription.
         standing.mark_changed();
         self.observe();
@@ -94,7 +102,7 @@ impl Driver {
                 Ok(()) = changes.changed() => (None, true),
             };
             let woken = Instant::now();
-            if !self.agent.is_in_control() {
+            if !is_in_control(&self.control.raft, &self.control.routing) {
                 return;
             }
             let event = match ended {
@@ -115,11 +123,12 @@ impl Driver {
 
     /// Tells the controller if meta's state, the zones or the reachable nodes have changed.
     fn observe(&mut self) {
-        let state = self.agent.meta.copy().clone();
-        let unfit = state.nodes.keys().filter(|it| !self.agent.is_fit_to_lead(node_number(it)));
+        let state = self.control.meta.copy().clone();
+        let unfit =
+            state.nodes.keys().filter(|it| !is_fit_to_lead(&self.control.network, node_number(it)));
         self.controller.give_no_leaders_to(unfit.cloned().collect());
-        let nodes = state.nodes.keys().filter(|node| self.agent.routing.is_reachable(node));
-        let zones = self.agent.meta.zones();
+        let nodes = state.nodes.keys().filter(|node| self.control.routing.is_reachable(node));
+        let zones = self.control.meta.zones();
         if Arc::ptr_eq(&zones, &self.observed.zones)
             && Arc::ptr_eq(&state, &self.observed.state)
             && nodes.clone().eq(&self.observed.reachable)
@@ -132,11 +141,12 @@ impl Driver {
     }
 
     fn feed(&mut self, event: Event) {
-        let metrics = &self.agent.metrics;
-        for action in self.controller.next(event, now(&self.agent)) {
+        let metrics = &self.control.metrics;
+        for action in self.controller.next(event, now(&self.control)) {
             match action {
                 Action::Call(id, call) => {
-                    let task = self.calls.spawn(supervised(Arc::clone(&self.agent), id, call));
+                    let task =
+                        self.calls.spawn(supervised(Arc::clone(&self.control.orders), id, call));
                     self.open.insert(id, task);
                 }
                 Action::Abandon(id) => {
@@ -157,20 +167,20 @@ impl Driver {
     }
 }
 
-fn now(agent: &NodeAgent) -> Now {
-    Now { instant: Instant::now(), unix_ms: agent.routing.unix_ms() }
+fn now(control: &Control) -> Now {
+    Now { instant: Instant::now(), unix_ms: control.routing.unix_ms() }
 }
 
 /// Performs a call at most once. After a panic it counts as lost, and the controller repeats the step.
-async fn supervised(agent: Arc<NodeAgent>, id: CallId, call: Box<Call>) -> Ended {
+async fn supervised(orders: Arc<Orders>, id: CallId, call: Box<Call>) -> Ended {
     let (sender, receiver) = oneshot::channel();
-    let mut once = Some((agent, call, sender));
+    let mut once = Some((orders, call, sender));
     let begin = move || -> BoxFuture<'static, ()> {
         let once = once.take();
         Box::pin(async move {
-            if let Some((agent, call, sender)) = once {
+            if let Some((orders, call, sender)) = once {
                 // The receiver lives as long as this task.
-                let _ = sender.send(agent.perform(*call).await);
+                let _ = sender.send(orders.perform(*call).await);
             }
         })
     };

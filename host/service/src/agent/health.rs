@@ -16,15 +16,17 @@ use std::{
 };
 
 use raft_kv_common::{beat::next_beat, bounds::OVERLOAD_REFUSALS};
-use raft_kv_peer::Vitals;
+use raft_kv_peer::{Network, Vitals};
 use raft_kv_storage::node_number;
 use raft_kv_topology::meta::META_GROUP;
 use raft_lite::{GroupId, Membership, NodeId};
 use tokio::time::sleep;
 
-use super::{NodeAgent, replicas::hand_over_all};
 use probe::Probe;
 use slowness::Slowness;
+
+use super::Leaderships;
+use crate::part::part;
 
 /// Times are counted in beats, so that a node that was paused does not blame its disk.
 const BEAT: Duration = Duration::from_millis(500);
@@ -58,9 +60,16 @@ struct Checks {
     overload_beats: u32,
 }
 
-impl NodeAgent {
+part! {
+    /// Judges this node's disks and load.
+    pub struct Health {
+        uses raft, network, machine, metrics, info, meta;
+        takes leaderships: Arc<Leaderships>;
+    }
+}
+
+impl Health {
     /// Keeps this node's vitals current, until the future is dropped.
-    #[doc(hidden)]
     pub async fn keep_health(self: Arc<Self>) {
         tokio::join!(self.publish_vitals(), self.lead_nothing_while_slow());
     }
@@ -82,7 +91,7 @@ impl NodeAgent {
             let vitals = self.examine(&mut checks, before.is_down);
             log_change(&before, &vitals);
             if vitals.is_down && !before.is_down && !vitals.is_hung {
-                hand_over_all(self, |node| !self.network.is_slow(node)).await;
+                self.leaderships.hand_over_all(|node| !self.network.is_slow(node)).await;
             }
             let is_down = vitals.is_down;
             self.network.set_vitals(vitals, if is_down { self.leaving() } else { BTreeSet::new() });
@@ -177,15 +186,15 @@ impl NodeAgent {
         loop {
             next_beat(BEAT).await;
             if self.network.is_slow(self.info.number) && !self.network.is_down() {
-                hand_over_all(self, |node| self.is_fit_to_lead(node)).await;
+                self.leaderships.hand_over_all(|node| is_fit_to_lead(&self.network, node)).await;
                 sleep(HAND_OVER_EVERY).await;
             }
         }
     }
+}
 
-    pub(super) fn is_fit_to_lead(&self, node: NodeId) -> bool {
-        !self.network.is_slow(node) && !self.network.is_flapping(node)
-    }
+pub(super) fn is_fit_to_lead(network: &Network, node: NodeId) -> bool {
+    !network.is_slow(node) && !network.is_flapping(node)
 }
 
 fn votes(members: &Membership, node: NodeId) -> bool {

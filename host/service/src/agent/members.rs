@@ -4,5 +4,5 @@ mod level;
 mod zones;
 
 pub(super) use level::level_here;
-pub use level::{LevelKeeper, LevelView, keep_level};
-pub(super) use zones::Heard;
+pub use level::{LevelKeeper, LevelView};
+pub use zones::ZoneKeeper;

@@ -4,7 +4,6 @@
 mod backlog;
 mod filter;
 mod held;
-mod recall;
 mod request;
 mod runs;
 mod search;
@@ -27,10 +26,15 @@ use raft_kv_topology::{
 use raft_lite::RequestError;
 use tokio::time::timeout_at;
 
-use super::NodeAgent;
-use crate::{CallOptions, KeyspaceId, ServiceError, retry::backoff};
+use super::Orders;
+use crate::{CallOptions, KeyspaceId, ServiceError, part::part, retry::backoff};
 use request::{cursor_of, search_of};
 use search::{Found, Item, Place, Search};
+
+pub(crate) use backlog::Backlogs;
+pub use held::HeldRuns;
+pub use runs::RunFront;
+pub(super) use search::OutboxSearch;
 
 /// A page ends once it has this many messages or bytes, or has taken this long.
 const PAGE_MESSAGES: u32 = 1000;
@@ -68,13 +72,21 @@ impl OutboxAction {
     }
 }
 
-impl NodeAgent {
+part! {
+    /// Handles operators' requests about messages.
+    pub struct OutboxFront {
+        uses meta, routing, admission, fuel, couriers;
+        takes orders: Arc<Orders>;
+    }
+}
+
+impl OutboxFront {
     /// Acts on one message or one page of them, and gives them. The ingress has checked the caller's role.
     ///
     /// # Errors
     /// If the selection is invalid, a shard is unavailable, or the one message is unknown or cannot be
     /// changed. A part of a page may have been changed.
-    pub async fn outbox(
+    pub async fn act(
         &self,
         action: OutboxAction,
         asked: &OutboxRequest,
@@ -164,7 +176,7 @@ impl NodeAgent {
                 });
             }
             let order = OutboxOrder { group: route.group.0, search: search.encode_to_vec().into() };
-            let asking = self.call_leader(route.group, order, FIND_WITHIN);
+            let asking = self.orders.call_leader(route.group, order, FIND_WITHIN);
             let Ok(answer) = timeout_at(deadline.into(), asking).await else {
                 route.forget_leader();
                 continue;

@@ -3,13 +3,17 @@
 mod catch_up;
 mod follow;
 mod founding;
-mod moves;
-mod stop;
+mod leaderships;
+mod local;
+mod merges;
+mod table;
 mod walk;
 
 pub(crate) use catch_up::catch_up_everywhere;
 pub(super) use catch_up::catch_up_here;
-pub use follow::COPY_FILE;
-pub(super) use founding::{begin_generation, found_here};
-pub(super) use stop::hand_over_all;
-pub use stop::transfer_leaderships;
+pub use follow::Reconciler;
+pub(super) use founding::{Founder, begin_generation};
+pub use leaderships::Leaderships;
+pub(super) use local::Replicas;
+pub use merges::MergeEnder;
+pub use table::{COPY_FILE, TableKeeper};

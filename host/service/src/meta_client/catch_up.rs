@@ -10,6 +10,8 @@ use crate::ServiceError;
 
 /// Minimum interval between lookups in meta. Each costs an entry in its log.
 const INTERVAL: Duration = Duration::from_millis(50);
+/// The longest wait of a view for meta.
+const BRIEFLY: Duration = Duration::from_secs(2);
 
 /// The last lookup in meta. It serves all requests that arrived before it began.
 #[derive(Default)]
@@ -26,6 +28,11 @@ impl MetaClient {
         }
         let reason = "this node cannot learn which keyspaces exist: try another node".to_owned();
         Err(ServiceError::ShardUnavailable { shard: META_NAME.to_owned(), reason })
+    }
+
+    /// The same if meta answers soon, for views, which have to work without it. Tells whether it has answered.
+    pub(crate) async fn catch_up_briefly(&self) -> bool {
+        timeout(BRIEFLY.min(self.admission.limits.timeout), self.ask_meta()).await == Ok(true)
     }
 
     /// The same without a timeout. Tells whether the copy has caught up.

@@ -101,7 +101,7 @@ impl ObjectFront {
     }
 
     /// Cancels a run. With `force` it ends at once, and none of its code runs. The APIs use
-    /// [`NodeAgent::cancel_run`](crate::NodeAgent::cancel_run), which also ends its requests.
+    /// [`RunFront::cancel_run`](crate::RunFront::cancel_run), which also ends its requests.
     pub async fn cancel_run(
         &self,
         id: &RunId,

@@ -14,8 +14,9 @@ tokio::task_local! {
 }
 
 impl Proposals {
-    /// Runs `poll`, and then makes the proposals of the futures that it polled, in their order.
-    pub(crate) fn together<T>(&self, poll: impl FnOnce() -> T) -> T {
+    /// Runs `poll`, and then makes the proposals of the futures that it polled, in their order. They wait
+    /// for it, so it must not run queries.
+    pub fn together<T>(&self, poll: impl FnOnce() -> T) -> T {
         let (result, proposals) = gather(poll);
         self.raft.propose_all(proposals);
         result

@@ -37,7 +37,7 @@ struct Recovery {
 
 impl Transactions {
     /// Recovers transactions until it is dropped.
-    pub(crate) async fn keep_recovering(self: Arc<Self>) {
+    pub async fn keep_recovering(self: Arc<Self>) {
         let (tasks, running, seen) = Default::default();
         let mut recovery = Recovery { transactions: Arc::clone(&self), tasks, running, seen };
         for round in 0..u64::MAX {

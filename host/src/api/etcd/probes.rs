@@ -53,7 +53,7 @@ pub(super) async fn serve(
 }
 
 fn readiness(parts: &Parts) -> Result<(), String> {
-    parts.admin.readiness().map_err(|_| NOT_READY.to_owned())
+    parts.admin.readiness.check().map_err(|_| NOT_READY.to_owned())
 }
 
 fn health_response(health: Result<(), String>) -> Response {

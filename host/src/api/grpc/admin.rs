@@ -17,7 +17,7 @@ use raft_kv_proto::v1::{
     users_server::UsersServer,
 };
 use raft_kv_service::{
-    AdminFront, BackupFront, Caller, MAX_MODULE_BYTES, NewJoinToken, OperationId, OperationRequest,
+    AdminFront, Caller, MAX_MODULE_BYTES, NewJoinToken, OperationId, OperationRequest,
     PluginLogLine, TimeChange, current_keyspace, with_caller, with_deadline, with_request_id,
 };
 use raft_kv_topology::meta::RebuildShardRequest;
@@ -42,7 +42,7 @@ pub(super) fn routes(parts: &Parts) -> Routes {
     let server =
         AdminServer::new(AdminApi { admin: Arc::clone(&parts.admin), auth: parts.auth.clone() });
     let server = server.max_decoding_message_size(MESSAGE_BYTES);
-    let cuts = CutsServer::new(cuts::CutsApi(Arc::clone(&parts.admin)))
+    let cuts = CutsServer::new(cuts::CutsApi(Arc::clone(&parts.admin.backups)))
         .max_decoding_message_size(MESSAGE_BYTES);
     let users = UsersServer::new(users::UsersApi(Arc::clone(&parts.admin)))
         .max_decoding_message_size(MESSAGE_BYTES);
@@ -160,7 +160,7 @@ impl Admin for AdminApi {
     async fn status(&self, _request: Request<v1::StatusRequest>) -> Answer<v1::StatusResponse> {
         // This reads the data folder, so it runs on a blocking thread.
         let admin = Arc::clone(&self.admin);
-        let status = tokio::task::spawn_blocking(move || admin.status()).await;
+        let status = tokio::task::spawn_blocking(move || admin.status.status()).await;
         let status = status.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(status.into()))
     }
@@ -169,7 +169,8 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::ChecksumRequest>,
     ) -> Answer<v1::ChecksumResponse> {
-        let taken = self.admin.checksum(&request.get_ref().shard).await.map_err(status_of)?;
+        let taken =
+            self.admin.shards.checksum(&request.get_ref().shard).await.map_err(status_of)?;
         Ok(Response::new(v1::ChecksumResponse {
             applied_index: taken.applied_index,
             checksum: format!("{:016x}", taken.checksum),
@@ -178,14 +179,14 @@ impl Admin for AdminApi {
     }
 
     async fn cluster(&self, _request: Request<v1::ClusterRequest>) -> Answer<v1::ClusterResponse> {
-        Ok(Response::new(self.admin.cluster_view().await.into()))
+        Ok(Response::new(self.admin.cluster.cluster_view().await.into()))
     }
 
     async fn faults(&self, _: Request<v1::FaultsRequest>) -> Answer<v1::FaultsResponse> {
         let mut response = v1::FaultsResponse::default();
-        let differences = self.admin.differences().await;
+        let differences = self.admin.differences.differences().await;
         response.faults =
-            self.admin.faults().into_iter().chain(differences).map(Into::into).collect();
+            self.admin.faults.faults().into_iter().chain(differences).map(Into::into).collect();
         Ok(Response::new(response))
     }
 
@@ -211,7 +212,7 @@ impl Admin for AdminApi {
             request.into_inner();
         if dry_run {
             audit::describe(&format!("dry run: rebuild {shard} from {from}"));
-            let preview = self.admin.try_rebuild(&shard, &from, force).await;
+            let preview = self.admin.shards.try_rebuild(&shard, &from, force).await;
             return Ok(Response::new(wire::preview(preview.map_err(status_of)?)));
         }
         let request = OperationRequest::RebuildShard(RebuildShardRequest { shard, from, force });
@@ -237,7 +238,8 @@ impl Admin for AdminApi {
         let v1::CreateJoinTokenRequest { node_id, valid_for_ms } = request.into_inner();
         audit::describe(&format!("node {node_id}"));
         let valid_for = (valid_for_ms != 0).then(|| Duration::from_millis(valid_for_ms));
-        let made = self.admin.create_join_token(node_id, valid_for).await.map_err(status_of)?;
+        let made =
+            self.admin.joins.create_join_token(node_id, valid_for).await.map_err(status_of)?;
         let NewJoinToken { token, valid_for_ms, replaces_member } = made;
         Ok(Response::new(v1::CreateJoinTokenResponse { token, valid_for_ms, replaces_member }))
     }
@@ -252,7 +254,7 @@ impl Admin for AdminApi {
         let mut warnings = keyspace::warnings(&self.admin, &self.auth, &request);
         let creation = keyspace::creation(request).map_err(status_of)?;
         let operation = self.carry_out(creation, timeout_ms, request_id).await?;
-        warnings.extend(self.admin.replication_warning(operation.id));
+        warnings.extend(self.admin.placement.replication_warning(operation.id));
         Ok(Response::new(v1::CreateKeyspaceResponse { operation: Some(operation), warnings }))
     }
 
@@ -261,11 +263,11 @@ impl Admin for AdminApi {
         request: Request<v1::ListKeyspacesRequest>,
     ) -> Answer<v1::ListKeyspacesResponse> {
         if request.get_ref().linearizable {
-            self.admin.confirm_keyspaces().await.map_err(status_of)?;
+            self.admin.keyspaces.confirm_keyspaces().await.map_err(status_of)?;
         }
         let views = match request.get_ref().keyspace.as_str() {
-            "" => self.admin.keyspace_views().await,
-            name => vec![self.admin.keyspace_view(name).await.map_err(status_of)?],
+            "" => self.admin.keyspaces.keyspace_views().await,
+            name => vec![self.admin.keyspaces.keyspace_view(name).await.map_err(status_of)?],
         };
         let keyspaces = views.into_iter().map(Into::into).collect();
         Ok(Response::new(v1::ListKeyspacesResponse { keyspaces }))
@@ -275,8 +277,12 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::GetLeaderZoneRequest>,
     ) -> Answer<v1::LeaderZoneResponse> {
-        let zone =
-            self.admin.leader_zone(&request.into_inner().keyspace).await.map_err(status_of)?;
+        let zone = self
+            .admin
+            .keyspaces
+            .leader_zone(&request.into_inner().keyspace)
+            .await
+            .map_err(status_of)?;
         Ok(leader_zone_response(zone.unwrap_or_default()))
     }
 
@@ -304,7 +310,12 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::ListGrantsRequest>,
     ) -> Answer<v1::GrantsResponse> {
-        self.admin.grants(&request.get_ref().keyspace).await.map(Response::new).map_err(status_of)
+        self.admin
+            .keyspaces
+            .grants(&request.get_ref().keyspace)
+            .await
+            .map(Response::new)
+            .map_err(status_of)
     }
 
     async fn set_keyspace_quota(
@@ -333,7 +344,7 @@ impl Admin for AdminApi {
         request: Request<v1::PluginLogsRequest>,
     ) -> Answer<v1::PluginLogsResponse> {
         let (keyspace, after) = (super::call_of(&request).keyspace, request.get_ref().after);
-        let lines = self.admin.plugins().log_lines(keyspace, after);
+        let lines = self.admin.plugins.log_lines(keyspace, after);
         let lines = lines.into_iter().map(PluginLogLine::message_of);
         let node_id = self.admin.node_id().to_owned();
         Ok(Response::new(v1::PluginLogsResponse { node_id, lines: lines.collect() }))
@@ -343,7 +354,7 @@ impl Admin for AdminApi {
         &self,
         _request: Request<v1::ListPluginsRequest>,
     ) -> Answer<v1::ListPluginsResponse> {
-        Ok(Response::new(wire::plugin_list(self.admin.plugins().plugin_views())))
+        Ok(Response::new(wire::plugin_list(self.admin.plugins.plugin_views())))
     }
 
     async fn activate_plugin(
@@ -401,7 +412,7 @@ impl Admin for AdminApi {
     ) -> Answer<v1::DeletePluginResponse> {
         let v1::DeletePluginRequest { name, version } = request.into_inner();
         audit::describe(&format!("plugin {name} {version}"));
-        self.admin.delete_plugin(&name, &version).await.map_err(status_of)?;
+        self.admin.switches.delete_plugin(&name, &version).await.map_err(status_of)?;
         Ok(Response::new(v1::DeletePluginResponse {}))
     }
 
@@ -411,7 +422,7 @@ impl Admin for AdminApi {
     ) -> Answer<v1::OperationResponse> {
         let v1::OperationRequest { id, timeout_ms } = request.into_inner();
         let within = Duration::from_millis(timeout_ms).min(LONGEST_WAIT);
-        let operation = self.admin.find_operation(OperationId(id), within).await;
+        let operation = self.admin.operations.find_operation(OperationId(id), within).await;
         operation.map(Into::into).map(answer).map_err(status_of)
     }
 
@@ -431,7 +442,7 @@ impl Admin for AdminApi {
         let own = own_ids(&request);
         let v1::ReplicaRequest { shard, node, request_id, .. } = request.into_inner();
         audit::describe(&format!("shard {shard} to {node}"));
-        let transfer = self.admin.transfer_leader(&shard, &node);
+        let transfer = self.admin.shards.transfer_leader(&shard, &node);
         let replica = with_request_id(own(request_id), transfer).await.map_err(status_of)?;
         Ok(Response::new(v1::ReplicaResponse { replica, operation: None }))
     }
@@ -443,18 +454,19 @@ impl Admin for AdminApi {
         let v1::SetShardTimeRequest { shard, to_unix_ms, dry_run } = request.into_inner();
         audit::describe(&format!("shard {shard} to {to_unix_ms}, dry run: {dry_run}"));
         let to_unix_ms = Some(to_unix_ms).filter(|time| *time != 0);
-        let set = self.admin.set_time(&shard, to_unix_ms, dry_run).await.map_err(status_of)?;
+        let set =
+            self.admin.shards.set_time(&shard, to_unix_ms, dry_run).await.map_err(status_of)?;
         let TimeChange { from_unix_ms, to_unix_ms } = set;
         Ok(Response::new(v1::SetShardTimeResponse { from_unix_ms, to_unix_ms }))
     }
 
     async fn hold_level(&self, _: Request<v1::HoldLevelRequest>) -> Answer<v1::LevelResponse> {
-        let level = self.admin.level().hold().await.map_err(status_of)?;
+        let level = self.admin.level.hold().await.map_err(status_of)?;
         Ok(Response::new(v1::LevelResponse { status: Some(level.into()) }))
     }
 
     async fn raise_level(&self, _: Request<v1::RaiseLevelRequest>) -> Answer<v1::LevelResponse> {
-        let level = self.admin.level().raise().await.map_err(status_of)?;
+        let level = self.admin.level.raise().await.map_err(status_of)?;
         Ok(Response::new(v1::LevelResponse { status: Some(level.into()) }))
     }
 
@@ -467,7 +479,7 @@ impl Admin for AdminApi {
         let request = backup::in_named_keyspace(request)?;
         let (slot, _) = raft_kv_proto::rows::split_mail_mark(request.slot);
         audit::describe(&format!("slot {slot}, {}", request.content().as_str_name()));
-        let shard = BackupFront::of(&self.admin).read_shard(request).await.map_err(status_of)?;
+        let shard = self.admin.backups.read_shard(request).await.map_err(status_of)?;
         Ok(Response::new(backup::responses(shard)))
     }
 
@@ -477,7 +489,7 @@ impl Admin for AdminApi {
     ) -> Answer<v1::DownloadPluginResponse> {
         audit::describe(&format!("plugin {}", request.get_ref().sha256));
         let (sha256, caller) = (&request.get_ref().sha256, request.extensions().get().copied());
-        let module = BackupFront::of(&self.admin).download_plugin(sha256, caller).await;
+        let module = self.admin.backups.download_plugin(sha256, caller).await;
         Ok(Response::new(v1::DownloadPluginResponse { module: module.map_err(status_of)? }))
     }
 
@@ -488,7 +500,7 @@ impl Admin for AdminApi {
         let request = backup::in_named_keyspace(request)?;
         let (group, step) = (request.group, request.step().as_str_name());
         audit::describe(&format!("group {group}, backup {:016x}, {step}", request.backup));
-        let (front, encoded) = (BackupFront::of(&self.admin), request.encode_to_vec());
+        let (front, encoded) = (&self.admin.backups, request.encode_to_vec());
         self.admin
             .once("restore shard", &[&encoded], front.restore_shard(request))
             .await
@@ -503,7 +515,7 @@ impl Admin for AdminApi {
         let request = backup::in_named_keyspace(request)?;
         let (slot, _) = raft_kv_proto::rows::split_mail_mark(request.slot);
         audit::describe_block(request.backup, slot, request.rows.len());
-        let (front, rows) = (BackupFront::of(&self.admin), request.rows.clone());
+        let (front, rows) = (&self.admin.backups, request.rows.clone());
         let keyspace = current_keyspace().0.to_le_bytes();
         let arguments: [&[u8]; 4] =
             [&keyspace, &request.backup.to_le_bytes(), &request.slot.to_le_bytes(), &rows];
@@ -519,7 +531,7 @@ impl Admin for AdminApi {
         request: Request<v1::SetBalancerRequest>,
     ) -> Answer<v1::SetBalancerResponse> {
         audit::describe(&format!("enabled: {}", request.get_ref().enabled));
-        self.admin.set_balancer(request.get_ref().enabled).await.map_err(status_of)?;
+        self.admin.operations.set_balancer(request.get_ref().enabled).await.map_err(status_of)?;
         Ok(Response::new(v1::SetBalancerResponse {}))
     }
 }

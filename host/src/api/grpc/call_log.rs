@@ -17,7 +17,7 @@ impl CallLog for CallLogApi {
         request: Request<CallLogRequest>,
     ) -> Result<Response<CallLogResponse>, Status> {
         let (keyspace, asked) = (call_of(&request).keyspace, request.get_ref());
-        let lines = self.0.plugins().recent_lines().select(keyspace.0, asked.after, |subject| {
+        let lines = self.0.plugins.recent_lines().select(keyspace.0, asked.after, |subject| {
             subject.matches(&asked.key, asked.only_failures)
         });
         let mut response = CallLogResponse::default();

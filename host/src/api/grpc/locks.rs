@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use raft_kv_proto::v1::{SlotLocksRequest, SlotLocksResponse, slot_locks_server::SlotLocks};
-use raft_kv_service::NodeAgent;
+use raft_kv_service::Inspection;
 use tonic::{Request, Response, Status};
 
 use super::status::status_of;
 
-pub(super) struct LocksApi(pub(super) Arc<NodeAgent>);
+pub(super) struct LocksApi(pub(super) Arc<Inspection>);
 
 #[raft_kv_macros::grpc_service]
 impl SlotLocks for LocksApi {

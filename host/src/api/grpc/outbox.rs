@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raft_kv_proto::v1::{
     BacklogsRequest, BacklogsResponse, OutboxRequest, OutboxResponse, outbox_server::Outbox,
 };
-use raft_kv_service::{NodeAgent, OutboxAction};
+use raft_kv_service::{OutboxAction, OutboxFront};
 use tonic::{Request, Response, Status};
 
 use super::{call_of, status::status_of};
@@ -13,7 +13,7 @@ use crate::api::outbox;
 
 type Answer<T = OutboxResponse> = Result<Response<T>, Status>;
 
-pub(super) struct OutboxApi(pub(super) Arc<NodeAgent>);
+pub(super) struct OutboxApi(pub(super) Arc<OutboxFront>);
 
 impl OutboxApi {
     async fn run(&self, action: OutboxAction, request: Request<OutboxRequest>) -> Answer {

@@ -29,7 +29,7 @@ use raft_kv_proto::v1::{
 };
 use raft_kv_service::{
     AtomicReply, AtomicTransaction, CallOptions, KvFront, KvKind, Operation, OperationReply,
-    PutTerms, RequestKind, ServiceError, ShardRequests, propose_together,
+    PutTerms, RequestKind, ServiceError, ShardRequests,
 };
 use tokio::{
     sync::mpsc,
@@ -349,7 +349,7 @@ fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> A
     };
     // The groups of commands come first, and their proposals do not wait for the queries.
     let mut groups = groups.into_iter().peekable();
-    propose_together(front.router(), || {
+    front.router().proposals.together(|| {
         while let Some(commands) = groups.next_if(|group| group.queries() == 0) {
             start(commands);
         }

@@ -83,7 +83,7 @@ impl Raft for RaftApi {
         let v1::OrderRequest { hello, order } = request.into_inner();
         self.network()?.check_order(hello)?;
         claim.confirm();
-        let carried_out = self.parts()?.agent.carry_out(order.unwrap_or_default()).await;
+        let carried_out = self.parts()?.agent.dispatcher.carry_out(order.unwrap_or_default()).await;
         Ok(Response::new(carried_out.unwrap_or_else(|error| v1::OrderResponse {
             error: Some(error_to_wire(error)),
             ..v1::OrderResponse::default()
@@ -174,7 +174,7 @@ impl Raft for RaftApi {
         self.network()?.check_comparison(request.hello)?;
         claim.confirm();
         let mut response = v1::CompareResponse::default();
-        let fingerprints = self.parts()?.admin.fingerprints(request.question);
+        let fingerprints = self.parts()?.admin.differences.fingerprints(request.question);
         response.fingerprints = fingerprints.map_err(status_of)?;
         Ok(Response::new(response))
     }
@@ -202,7 +202,9 @@ impl Raft for RaftApi {
         self.network()?.check_order(hello)?;
         claim.confirm();
         let wait = Duration::from_millis(wait_ms.into());
-        Ok(Response::new(self.parts()?.admin.confirm_access_here(version, wait).await))
+        Ok(Response::new(
+            self.parts()?.admin.confirmations.confirm_access_here(version, wait).await,
+        ))
     }
 
     async fn join(
@@ -219,7 +221,7 @@ impl Raft for RaftApi {
         let is_required =
             parts.requires_join_token || parts.auth.try_requires_users().map_err(status_of)?;
         let proof = JoinProof { certified_id, is_required };
-        let joined = parts.admin.join(request, proof).await;
+        let joined = parts.admin.joins.join(request, proof).await;
         joined.map(Response::new).map_err(status_of)
     }
 }

@@ -23,7 +23,7 @@ impl WorkflowsApi {
         run: Result<WorkflowRun, ServiceError>,
         call: CallOptions,
     ) -> Answer<WorkflowRun> {
-        let run = self.0.agent.explain_run(&self.0.objects, run.map_err(status)?, call);
+        let run = self.0.agent.runs.explain_run(run.map_err(status)?, call);
         Box::pin(run).await.map(Response::new).map_err(status)
     }
 }
@@ -31,8 +31,7 @@ impl WorkflowsApi {
 #[raft_kv_macros::grpc_service]
 impl Workflows for WorkflowsApi {
     async fn list(&self, request: Request<ListRunsRequest>) -> Answer<ListRunsResponse> {
-        let page =
-            self.0.agent.list_runs(&self.0.objects, request.get_ref(), call_of(&request)).await;
+        let page = self.0.agent.runs.list_runs(request.get_ref(), call_of(&request)).await;
         page.map(Response::new).map_err(status)
     }
 
@@ -56,16 +55,12 @@ impl Workflows for WorkflowsApi {
     async fn cancel(&self, request: Request<CancelRunRequest>) -> Answer<CancelRunResponse> {
         let (call, asked) = (call_of(&request), request.into_inner());
         let (id, once) = (asked.run.unwrap_or_default(), once(asked.once));
-        let cancelled = self.0.agent.cancel_run(
-            &self.0.objects,
-            (&id, asked.force),
-            WriteOptions { call, once },
-        );
+        let cancelled = self.0.agent.runs.cancel_run(&id, asked.force, WriteOptions { call, once });
         cancelled.await.map(|()| Response::new(CancelRunResponse::default())).map_err(status)
     }
 
     async fn retry(&self, request: Request<RunId>) -> Answer<RetryRunResponse> {
-        let retried = self.0.agent.retry_run(&self.0.objects, request.get_ref(), call_of(&request));
+        let retried = self.0.agent.runs.retry_run(request.get_ref(), call_of(&request));
         let mut response = RetryRunResponse::default();
         response.retried = retried.await.map_err(status)?;
         Ok(Response::new(response))
@@ -76,7 +71,7 @@ impl Workflows for WorkflowsApi {
         request: Request<RetryHeldRunsRequest>,
     ) -> Answer<RetryHeldRunsResponse> {
         let (call, asked) = (call_of(&request), request.into_inner());
-        let page = self.0.agent.retry_held_runs(&self.0.objects, asked, call).await;
+        let page = self.0.agent.runs.retry_held_runs(asked, call).await;
         page.map(Response::new).map_err(status)
     }
 }

@@ -94,7 +94,8 @@ pub(super) fn add_to(routes: Routes) -> Routes {
     responses((status = 200, body = ClusterView))
 )]
 async fn cluster(State(admin): AtAdmin) -> Answer {
-    let (mut view, differences) = tokio::join!(admin.cluster_view(), admin.differences());
+    let (mut view, differences) =
+        tokio::join!(admin.cluster.cluster_view(), admin.differences.differences());
     view.faults.extend(differences);
     Ok(Json(view).into_response())
 }
@@ -106,7 +107,7 @@ async fn cluster(State(admin): AtAdmin) -> Answer {
 )]
 async fn activity(State(admin): AtAdmin, head: Parts) -> Answer {
     let caller = call_of(&head.extensions).caller;
-    Ok(Json(admin.activity(caller).await).into_response())
+    Ok(Json(admin.inspection.activity(caller).await).into_response())
 }
 
 /// Lists the shards.
@@ -115,7 +116,7 @@ async fn activity(State(admin): AtAdmin, head: Parts) -> Answer {
     responses((status = 200, body = ShardList))
 )]
 async fn shards(State(admin): AtAdmin) -> Answer {
-    Ok(Json(ShardList { shards: admin.cluster_view().await.shards }).into_response())
+    Ok(Json(ShardList { shards: admin.cluster.cluster_view().await.shards }).into_response())
 }
 
 /// Shows a shard.
@@ -125,7 +126,7 @@ async fn shards(State(admin): AtAdmin) -> Answer {
     responses((status = 200, body = ShardView))
 )]
 async fn shard(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
-    let shards = admin.cluster_view().await.shards;
+    let shards = admin.cluster.cluster_view().await.shards;
     one("shard", shards.into_iter().find(|shard| shard.shard_id == name), name)
 }
 
@@ -135,7 +136,7 @@ async fn shard(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
     responses((status = 200, body = NodeList))
 )]
 async fn nodes(State(admin): AtAdmin) -> Answer {
-    Ok(Json(NodeList { nodes: admin.cluster_view().await.nodes }).into_response())
+    Ok(Json(NodeList { nodes: admin.cluster.cluster_view().await.nodes }).into_response())
 }
 
 /// Shows a node.
@@ -145,7 +146,7 @@ async fn nodes(State(admin): AtAdmin) -> Answer {
     responses((status = 200, body = NodeView))
 )]
 async fn node(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
-    let nodes = admin.cluster_view().await.nodes;
+    let nodes = admin.cluster.cluster_view().await.nodes;
     one("node", nodes.into_iter().find(|node| node.node_id == name), name)
 }
 
@@ -156,7 +157,7 @@ async fn node(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
     responses((status = 200, body = NodeHistory))
 )]
 async fn node_history(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
-    Ok(Json(admin.node_history(&name).await?).into_response())
+    Ok(Json(admin.inspection.node_history(&name).await?).into_response())
 }
 
 /// Responds with the item, or with a not-found error that names it.
@@ -180,7 +181,7 @@ async fn rebuild_shard(
 ) -> Answer {
     let Rebuild { from, force, dry_run } = body;
     if dry_run {
-        let preview = admin.try_rebuild(&shard, &from, force).await?;
+        let preview = admin.shards.try_rebuild(&shard, &from, force).await?;
         return Ok(Json(RebuildAnswer::Preview(preview)).into_response());
     }
     let request = OperationRequest::RebuildShard(RebuildShardRequest { shard, from, force });
@@ -203,8 +204,8 @@ async fn transfer_leader(
 ) -> Answer {
     crate::api::audit::describe(&format!("shard {shard} to {to}"));
     let (shard_id, leader) = (shard.clone(), to.clone());
-    let is_valid = admin.voter_on(&shard, &to).is_ok();
-    let mut transfer = Box::pin(async move { admin.transfer_leader(&shard, &to).await });
+    let is_valid = admin.shards.voter_on(&shard, &to).is_ok();
+    let mut transfer = Box::pin(async move { admin.shards.transfer_leader(&shard, &to).await });
     // The transfer is polled before the time is checked, so it has this task's request id.
     let in_time = timeout(within.unwrap_or(DEFAULT_WAIT), &mut transfer).await;
     if let Ok(outcome) = in_time {
@@ -239,7 +240,7 @@ async fn set_time(
 ) -> Answer {
     let to = to_unix_ms.unwrap_or(0);
     crate::api::audit::describe(&format!("shard {shard} to {to}, dry run: {dry_run}"));
-    Ok(Json(admin.set_time(&shard, to_unix_ms, dry_run).await?).into_response())
+    Ok(Json(admin.shards.set_time(&shard, to_unix_ms, dry_run).await?).into_response())
 }
 
 /// Registers a node that is to join.
@@ -260,7 +261,7 @@ async fn add_node(State(admin): AtAdmin, _: Terms, Sent(body): Sent<JoinNode>) -
     responses((status = 200, body = OperationList))
 )]
 async fn operations(State(admin): AtAdmin) -> Answer {
-    let operations = admin.cluster_view().await.operations;
+    let operations = admin.cluster.cluster_view().await.operations;
     Ok(Json(OperationList { operations }).into_response())
 }
 
@@ -271,7 +272,8 @@ async fn operations(State(admin): AtAdmin) -> Answer {
     responses((status = 200, body = OperationView))
 )]
 async fn operation(State(admin): AtAdmin, InPath(id): InPath<u64>, Wait(within): Wait) -> Answer {
-    let operation = admin.find_operation(OperationId(id), within.unwrap_or(Duration::ZERO)).await?;
+    let operation =
+        admin.operations.find_operation(OperationId(id), within.unwrap_or(Duration::ZERO)).await?;
     Ok(Json(operation).into_response())
 }
 
@@ -297,7 +299,7 @@ async fn cancel_operation(
     responses((status = 200, body = Balancer))
 )]
 async fn balancer(State(admin): AtAdmin) -> Answer {
-    Ok(Json(Balancer { enabled: admin.is_balancer_on() }).into_response())
+    Ok(Json(Balancer { enabled: admin.operations.is_balancer_on() }).into_response())
 }
 
 /// Turns the balancer on or off. This is one step, which `timeout` does not limit.
@@ -313,7 +315,7 @@ async fn set_balancer(
     Sent(Balancer { enabled }): Sent<Balancer>,
 ) -> Answer {
     crate::api::audit::describe(&format!("enabled: {enabled}"));
-    admin.set_balancer(enabled).await?;
+    admin.operations.set_balancer(enabled).await?;
     Ok(Json(Balancer { enabled }).into_response())
 }
 

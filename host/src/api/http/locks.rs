@@ -58,7 +58,7 @@ async fn list_locks(
     State(Fronts(parts)): State<Fronts>,
     InQuery(Selection { keyspace }): InQuery<Selection>,
 ) -> Answer {
-    let list = parts.agent.slot_locks(keyspace.unwrap_or_default()).await?;
+    let list = parts.admin.inspection.slot_locks(keyspace.unwrap_or_default()).await?;
     let locks = Vec::from_iter(list.locks.into_iter().map(|lock| SlotLock {
         keyspace: lock.keyspace,
         shard_id: lock.shard_id,

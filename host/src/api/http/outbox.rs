@@ -270,7 +270,8 @@ async fn run(
     request: OutboxRequest,
     head: Parts,
 ) -> Answer {
-    let page = outbox::run(&parts.agent, action, &request, call_of(&head.extensions)).await?;
+    let page =
+        outbox::run(&parts.agent.outbox, action, &request, call_of(&head.extensions)).await?;
     let messages = page.messages.into_iter().map(OutboxMessage::from).collect();
     let cursor = Some(page.cursor).filter(|cursor| !cursor.is_empty());
     Ok(Json(OutboxPage { messages, skipped: page.skipped, skip_reason: page.skip_reason, cursor })
@@ -280,7 +281,7 @@ async fn run(
 /// The totals of all keyspaces' outboxes, and why messages wait.
 #[utoipa::path(get, path = "/admin/outbox", tag = "admin", responses((status = 200, body = Backlogs)))]
 async fn list_backlogs(State(Fronts(parts)): State<Fronts>) -> Json<Backlogs> {
-    let v1::BacklogsResponse { keyspaces, missing_nodes, .. } = parts.agent.backlogs().await;
+    let v1::BacklogsResponse { keyspaces, missing_nodes, .. } = parts.agent.outbox.backlogs().await;
     let keyspaces = keyspaces.into_iter().map(|backlog| {
         let v1::KeyspaceBacklog {
             keyspace, waiting, dead, oldest_age_ms, warnings, held_runs, ..

@@ -49,14 +49,14 @@ pub(super) async fn readyz(State(admin): State<Arc<AdminFront>>, uri: Uri) -> Re
     let is_verbose = query_pairs(&uri).any(|(_, value)| !matches!(value, "false" | "0"));
     let unavailable = StatusCode::SERVICE_UNAVAILABLE;
     if !is_verbose {
-        return match admin.readiness() {
+        return match admin.readiness.check() {
             Ok(()) => "ok\n".into_response(),
             Err(reason) => ApiError::new(unavailable, NOT_READY, reason).into_response(),
         };
     }
     // In this order: without a routing table the list is empty, and must not pass for all shards serving.
-    let error = admin.readiness().err().map(|message| NotReady { code: NOT_READY, message });
-    let unavailable_shards = admin.unavailable_shards();
+    let error = admin.readiness.check().err().map(|message| NotReady { code: NOT_READY, message });
+    let unavailable_shards = admin.readiness.unavailable_shards();
     let ready = error.is_none();
     let body = Json(Readiness { ready, unavailable_shards, error });
     match ready {

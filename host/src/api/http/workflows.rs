@@ -96,7 +96,7 @@ async fn list_runs(State(Fronts(parts)): State<Fronts>, head: Parts) -> Answer {
     request.limit = limit.map_or(0, |limit| limit.get().try_into().unwrap_or(u32::MAX));
     request.prefix = text("prefix", bytes_parameter(&head, "prefix", PREFIX_HEADER)?)?;
     request.cursor = text("cursor", bytes_parameter(&head, "cursor", CURSOR_HEADER)?)?;
-    let page = parts.agent.list_runs(&parts.objects, &request, call_of(&head.extensions)).await;
+    let page = parts.agent.runs.list_runs(&request, call_of(&head.extensions)).await;
     let page = page.map_err(ApiError::of_objects)?;
     let runs = Vec::from_iter(page.runs.into_iter().map(|run| run.json)).join(",");
     let cursor = json!(Some(page.cursor).filter(|cursor| !cursor.is_empty()));
@@ -124,7 +124,7 @@ async fn show_run(State(Fronts(parts)): State<Fronts>, head: Parts) -> Answer {
         _ => return Err(ApiError::bad_request("a wait gives the last steps: leave out `from`")),
     };
     let run = run.map_err(ApiError::of_objects)?;
-    let run = Box::pin(parts.agent.explain_run(&parts.objects, run, call)).await;
+    let run = Box::pin(parts.agent.runs.explain_run(run, call)).await;
     json(parts.admission.answers().hold(run.map_err(ApiError::of_objects)?.json.into()))
 }
 
@@ -137,11 +137,7 @@ async fn show_run(State(Fronts(parts)): State<Fronts>, head: Parts) -> Answer {
 async fn cancel_run(State(Fronts(parts)): State<Fronts>, token: WriteId, head: Parts) -> Answer {
     let (id, Force { force }) = (run_id(&head)?, parameters(&head.uri)?);
     let options = token.options(&parts.router, id.key.as_bytes())?;
-    parts
-        .agent
-        .cancel_run(&parts.objects, (&id, force), options)
-        .await
-        .map_err(ApiError::of_objects)?;
+    parts.agent.runs.cancel_run(&id, force, options).await.map_err(ApiError::of_objects)?;
     json(Bytes::from_static(b"null"))
 }
 
@@ -156,7 +152,7 @@ async fn cancel_run(State(Fronts(parts)): State<Fronts>, token: WriteId, head: P
 )]
 async fn retry_run(State(Fronts(parts)): State<Fronts>, head: Parts) -> Answer {
     let (id, call) = (run_id(&head)?, call_of(&head.extensions));
-    let retried = parts.agent.retry_run(&parts.objects, &id, call).await;
+    let retried = parts.agent.runs.retry_run(&id, call).await;
     json(json!({ "retried": retried.map_err(ApiError::of_objects)? }).to_string().into())
 }
 
@@ -172,7 +168,7 @@ async fn retry_held_runs(State(Fronts(parts)): State<Fronts>, head: Parts) -> An
     request.object_type = object_type.unwrap_or_default();
     request.prefix = text("prefix", bytes_parameter(&head, "prefix", PREFIX_HEADER)?)?;
     request.cursor = text("cursor", bytes_parameter(&head, "cursor", CURSOR_HEADER)?)?;
-    let page = parts.agent.retry_held_runs(&parts.objects, request, call).await;
+    let page = parts.agent.runs.retry_held_runs(request, call).await;
     let page = page.map_err(ApiError::of_objects)?;
     let cursor = Some(page.cursor).filter(|cursor| !cursor.is_empty());
     json(json!({ "retried": page.retried, "cursor": cursor }).to_string().into())

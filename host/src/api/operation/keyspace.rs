@@ -42,8 +42,8 @@ pub(in crate::api) fn warnings(
     message: &v1::CreateKeyspaceRequest,
 ) -> Vec<String> {
     let version = match &*message.version {
-        "" => admin.unused_version_warning(&message.keyspace, &message.plugin),
-        version => admin.version_warning(&message.plugin, version),
+        "" => admin.keyspaces.unused_version_warning(&message.keyspace, &message.plugin),
+        version => admin.keyspaces.version_warning(&message.plugin, version),
     };
     version.into_iter().chain(roles_warning(auth, &message.keyspace)).collect()
 }
@@ -78,7 +78,7 @@ pub(in crate::api) async fn set_quota(
     audit::describe(&format!(
         "keyspace {keyspace}, max_rate {rate}, max_bytes {bytes}, events {mode}"
     ));
-    admin.set_quota(&keyspace, max_rate, max_bytes, events).await
+    admin.keyspaces.set_quota(&keyspace, max_rate, max_bytes, events).await
 }
 
 /// Sets or clears the zone that a keyspace prefers for its leaders.
@@ -88,7 +88,7 @@ pub(in crate::api) async fn prefer_zone(
     zone: Option<&str>,
 ) -> Result<(), ServiceError> {
     audit::describe(&format!("keyspace {keyspace}, leader zone {}", zone.unwrap_or("cleared")));
-    admin.set_leader_zone(keyspace, zone).await
+    admin.keyspaces.set_leader_zone(keyspace, zone).await
 }
 
 /// Adds or removes a grant.
@@ -103,5 +103,5 @@ pub(in crate::api) async fn set_grant(
         false => ("endpoint", &request.endpoint),
     };
     audit::describe(&format!("keyspace {}, {verb} {kind} {name}", request.keyspace));
-    admin.set_grant(request, is_granted).await
+    admin.keyspaces.set_grant(request, is_granted).await
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raft_kv_proto::v1;
-use raft_kv_service::{AdminFront, ServiceError, UserFront};
+use raft_kv_service::{AdminFront, ServiceError};
 
 use crate::ingress::audit;
 
@@ -20,7 +20,7 @@ pub(in crate::api) async fn add(
     let mut parts = roles(request.roles.as_ref(), &request.certificates);
     parts.splice(..0, token);
     audit::describe(&format!("add user {}: {}", request.name, parts.join(", ")));
-    UserFront::of(admin).add(request).await
+    admin.users.add(request).await
 }
 
 pub(in crate::api) async fn set_roles(
@@ -31,7 +31,7 @@ pub(in crate::api) async fn set_roles(
     let verb = if is_granted { "grant to" } else { "revoke from" };
     let parts = roles(request.roles.as_ref(), &request.certificates);
     audit::describe(&format!("{verb} user {}: {}", request.name, parts.join(", ")));
-    UserFront::of(admin).set_roles(request, is_granted).await
+    admin.users.set_roles(request, is_granted).await
 }
 
 pub(in crate::api) async fn rotate(
@@ -45,7 +45,7 @@ pub(in crate::api) async fn rotate(
     };
     let new = token(request.valid_for_ms);
     audit::describe(&format!("rotate user {}: {new}, the old ones {old}", request.name));
-    UserFront::of(admin).rotate(request).await
+    admin.users.rotate(request).await
 }
 
 pub(in crate::api) async fn revoke_token(
@@ -57,12 +57,12 @@ pub(in crate::api) async fn revoke_token(
         false => format!("token {}", request.id),
     };
     audit::describe(&format!("revoke from user {}: {tokens}", request.name));
-    UserFront::of(admin).revoke_token(request).await
+    admin.users.revoke_token(request).await
 }
 
 pub(in crate::api) async fn remove(admin: &AdminFront, name: &str) -> Result<v1::UserChange> {
     audit::describe(&format!("remove user {name}"));
-    UserFront::of(admin).remove(name).await
+    admin.users.remove(name).await
 }
 
 pub(in crate::api) async fn import(
@@ -78,11 +78,11 @@ pub(in crate::api) async fn import(
         if request.dry_run { ", dry run" } else { "" },
         names.join(", ")
     ));
-    UserFront::of(admin).import(request).await
+    admin.users.import(request).await
 }
 
 pub(in crate::api) async fn export(admin: &AdminFront) -> v1::UserList {
-    let list = UserFront::of(admin).list(true).await;
+    let list = admin.users.list(true).await;
     audit::describe(&format!("export {} users", list.users.len()));
     list
 }
@@ -96,7 +96,7 @@ pub(in crate::api) async fn configure(
     let force = request.force.then(|| "force".to_owned());
     let parts: Vec<String> = [required, max_age, force].into_iter().flatten().collect();
     audit::describe(&parts.join(", "));
-    UserFront::of(admin).configure(request).await
+    admin.users.configure(request).await
 }
 
 fn token(valid_for_ms: u64) -> String {

@@ -25,12 +25,12 @@ struct Effects {
     tokens: Vec<u32>,
 }
 
-impl UserFront<'_> {
+impl UserFront {
     /// Adds many users atomically.
     ///
     /// # Errors
     /// If one is invalid, a limit is reached, or it would undo a change without `replace`.
-    pub async fn import(self, request: v1::ImportUsersRequest) -> Result<v1::ImportUsersResponse> {
+    pub async fn import(&self, request: v1::ImportUsersRequest) -> Result<v1::ImportUsersResponse> {
         let is_dry_run = request.dry_run;
         let mut import = command_of(request)?;
         let fingerprint = import.encode_to_vec();
@@ -38,14 +38,14 @@ impl UserFront<'_> {
         if is_dry_run {
             return Ok(Effects::of(&import, &tried?).report(&import));
         }
-        let call = AdminCall::new(&self.0.meta_client, "import users", &[&fingerprint]);
+        let call = AdminCall::new(&self.meta_client, "import users", &[&fingerprint]);
         let checked = tried.map(|trial| {
             import.tried_at = import.replace.then(|| trial.before.version());
             (UserCommand::Import(import.clone()).to_bytes(), Effects::of(&import, &trial))
         });
         let (version, effects) = call.commit_encoded(checked, false).await?;
         let mut report = effects.report(&import);
-        report.confirmation = Some(self.0.confirm_access(version).await);
+        report.confirmation = Some(self.confirmations.confirm_access(version).await);
         Ok(report)
     }
 }

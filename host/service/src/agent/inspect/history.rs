@@ -10,18 +10,16 @@ use std::{
 };
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message;
 use raft_kv_common::clock::process_cpu_time;
-use raft_kv_controller::{ANSWER_WITHIN, Call};
-use raft_kv_proto::v1::{HistoryOrder, order::Kind};
-use raft_kv_storage::node_number;
 use serde::Serialize;
 use tokio::time::sleep;
 use utoipa::ToSchema;
 
 use crate::{
-    agent::{NodeAgent, control::order_all},
     metrics::{BUCKETS_MICROS, Cause, Metrics},
+    part::part,
 };
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -83,7 +81,7 @@ pub struct NodeSample {
 }
 
 #[derive(Default)]
-pub(in crate::agent) struct Recorded {
+struct Recorded {
     cores: u64,
     memory_limit_bytes: u64,
     samples: VecDeque<(Instant, NodeSample)>,
@@ -168,10 +166,18 @@ fn resident_bytes() -> Option<u64> {
     Some(kibibytes.trim().parse::<u64>().ok()? << 10)
 }
 
-impl NodeAgent {
+part! {
+    /// Records this node's last hour.
+    pub struct History {
+        uses network, metrics;
+        owns recorded: Mutex<Recorded>;
+    }
+}
+
+impl History {
     /// Takes samples of a node with these resources, until the future is dropped.
     pub async fn keep_history(self: Arc<Self>, cores: usize, memory_limit_bytes: u64) {
-        *self.history.lock() =
+        *self.recorded.lock() =
             Recorded { cores: cores as u64, memory_limit_bytes, samples: VecDeque::new() };
         let mut before = Counters::read(&self.metrics);
         sleep(FIRST_INTERVAL).await;
@@ -184,22 +190,14 @@ impl NodeAgent {
                     as u64,
                 ..now.rates_since(&before)
             };
-            self.history.lock().push(now.at, sample);
+            self.recorded.lock().push(now.at, sample);
             before = now;
             sleep(INTERVAL).await;
         }
     }
 
     pub(in crate::agent) fn history_here(&self) -> Bytes {
-        self.history.lock().view(Instant::now()).encode_to_vec().into()
-    }
-
-    pub(crate) async fn history_of(&self, node: &str) -> NodeHistory {
-        let call = Call::Order { node: node_number(node), kind: Kind::History(HistoryOrder {}) };
-        let response = order_all(self, vec![call], ANSWER_WITHIN).await.remove(0);
-        response
-            .and_then(|one| NodeHistory::decode(one.view).map_err(|why| why.to_string()))
-            .unwrap_or_else(|missing| NodeHistory { missing, ..NodeHistory::default() })
+        self.recorded.lock().view(Instant::now()).encode_to_vec().into()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Lists the slots that transactions have locked, as the shards' leaders know them.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::cmp::Reverse;
 
 use bytes::Bytes;
 use prost::Message;
@@ -8,34 +8,19 @@ use raft_kv_engine::Mark;
 use raft_kv_proto::v1::{LocksOrder, SlotLock, SlotLocksResponse};
 use raft_kv_storage::Slot;
 
-use super::{NodeAgent, ask_all};
-use crate::{ServiceError, routing::ShardRoute};
+use crate::{part::part, routing::ShardRoute};
 
 /// The most locks in a list.
 const MAX_LISTED: usize = 1000;
 
-impl NodeAgent {
-    /// The oldest locks of a keyspace, or of all for the empty name. Asks all nodes: not for a hot path.
-    ///
-    /// # Errors
-    /// If there is no such keyspace.
-    pub async fn slot_locks(&self, keyspace: String) -> Result<SlotLocksResponse, ServiceError> {
-        if !keyspace.is_empty()
-            && self.routing.table().keyspaces().all(|space| *space.name != *keyspace)
-        {
-            return Err(ServiceError::NotFound { what: "keyspace".to_owned(), name: keyspace });
-        }
-        let (nodes, missing) = ask_all::<SlotLocksResponse>(self, LocksOrder { keyspace }).await;
-        let omitted: u64 = nodes.values().map(|node| node.omitted).sum();
-        // An old and a new leader may both report a slot.
-        let locks = nodes.into_values().flat_map(|node| node.locks);
-        let locks = BTreeMap::from_iter(locks.map(|one| ((one.keyspace.clone(), one.slot), one)));
-        let mut list = oldest(locks.into_values().collect());
-        list.omitted += omitted;
-        list.missing_nodes = missing.into_keys().collect();
-        Ok(list)
+part! {
+    /// The locks of the shards that this node leads.
+    pub(crate) struct Locks {
+        uses raft, machine, routing, gate;
     }
+}
 
+impl Locks {
     pub(in crate::agent) fn locks_here(&self, LocksOrder { keyspace }: &LocksOrder) -> Bytes {
         let (table, mut locks) = (self.routing.table(), Vec::new());
         for route in table.shards() {
@@ -62,7 +47,7 @@ impl NodeAgent {
                 locks.push(lock);
             }
         }
-        oldest(locks).encode_to_vec().into()
+        oldest_locks(locks).encode_to_vec().into()
     }
 
     /// The locks of a shard, if this node leads it, and their ages in milliseconds.
@@ -92,7 +77,8 @@ impl NodeAgent {
     }
 }
 
-fn oldest(mut locks: Vec<SlotLock>) -> SlotLocksResponse {
+/// The oldest of these locks, as many as a list may have.
+pub(crate) fn oldest_locks(mut locks: Vec<SlotLock>) -> SlotLocksResponse {
     let mut list = SlotLocksResponse::default();
     list.omitted = locks.len().saturating_sub(MAX_LISTED) as u64;
     locks.sort_by_key(|lock| Reverse(lock.age_ms));

@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use raft_kv_controller::ANSWER_WITHIN;
-use raft_kv_peer::reply_to;
+use raft_kv_peer::{Network, reply_to};
 use raft_kv_proto::{
     FeatureLevel,
     v1::{LevelOrder, LevelReport, Order, level_order::Action, order::Kind},
@@ -24,7 +24,13 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{ServiceError, agent::NodeAgent, meta_client::AdminCall, view::views};
+use crate::{
+    MetaWatch, ServiceError,
+    agent::{Orders, control::is_in_control},
+    meta_client::AdminCall,
+    part::part,
+    view::views,
+};
 
 /// Interval between checks of whether the level can rise.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -105,52 +111,50 @@ impl Answers {
 
 const RAISE: &str = "`raft-kv-client cluster raise-level` raises it";
 
-/// Raises the level once nothing stands in the way, while this node leads meta.
-pub async fn keep_level(agent: Arc<NodeAgent>) {
-    let keeper = LevelKeeper::of(&agent);
-    let mut last_error = String::new();
-    while !agent.meta.has_served_level() {
-        if !agent.is_in_control() {
-            sleep(RISE_EVERY).await;
-        } else if let Err(error) = keeper.rise().await {
-            tracing::warn!("cannot raise the feature level: {error}");
+part! {
+    /// Shows, holds and raises the feature level.
+    pub struct LevelKeeper {
+        uses raft, info, meta, routing, meta_client;
+        takes orders: Arc<Orders>;
+    }
+}
+
+impl LevelKeeper {
+    /// Raises the level once nothing stands in the way, while this node leads meta.
+    pub async fn keep_level(self: Arc<Self>) {
+        let mut last_error = String::new();
+        while !self.meta.has_served_level() {
+            if !is_in_control(&self.raft, &self.routing) {
+                sleep(RISE_EVERY).await;
+            } else if let Err(error) = self.rise().await {
+                tracing::warn!("cannot raise the feature level: {error}");
+                sleep(CHECK_EVERY).await;
+            }
+        }
+        while self.meta.level() < FeatureLevel::NEWEST {
             sleep(CHECK_EVERY).await;
+            if !is_in_control(&self.raft, &self.routing) {
+                continue;
+            }
+            let view = self.view().await;
+            if view.level < view.newest_level
+                && view.waiting_for.is_empty()
+                && let Err(error) =
+                    self.raise_from(FeatureLevel::from_wire(view.level), Action::Prepare).await
+                && error.to_string() != last_error
+            {
+                last_error = error.to_string();
+                tracing::warn!("{last_error}");
+            }
         }
-    }
-    while agent.meta.level() < FeatureLevel::NEWEST {
-        sleep(CHECK_EVERY).await;
-        if !agent.is_in_control() {
-            continue;
-        }
-        let view = keeper.view().await;
-        if view.level < view.newest_level
-            && view.waiting_for.is_empty()
-            && let Err(error) =
-                keeper.raise_from(FeatureLevel::from_wire(view.level), Action::Prepare).await
-            && error.to_string() != last_error
-        {
-            last_error = error.to_string();
-            tracing::warn!("{last_error}");
-        }
-    }
-    std::future::pending().await
-}
-
-/// Shows, holds and raises the feature level through a node's agent.
-pub struct LevelKeeper<'a> {
-    agent: &'a NodeAgent,
-}
-
-impl<'a> LevelKeeper<'a> {
-    pub(crate) fn of(agent: &'a NodeAgent) -> Self {
-        LevelKeeper { agent }
+        std::future::pending().await
     }
 
     /// The level and its obstacles. Asks all nodes, unless this node knows no higher level.
     pub async fn view(&self) -> LevelView {
-        let level = self.agent.meta.level();
+        let level = self.meta.level();
         let mut nodes = self.listed_nodes();
-        nodes.retain(|node| level < FeatureLevel::NEWEST || *node == self.agent.info.node_id);
+        nodes.retain(|node| level < FeatureLevel::NEWEST || *node == self.info.node_id);
         self.ask_all(nodes, Action::Report, level).await.view(level)
     }
 
@@ -159,12 +163,12 @@ impl<'a> LevelKeeper<'a> {
     /// # Errors
     /// If no node has stored it, or the level rose meanwhile.
     pub async fn hold(&self) -> Result<LevelView, ServiceError> {
-        let call = AdminCall::new(&self.agent.meta_client, "hold level", &[]);
+        let call = AdminCall::new(&self.meta_client, "hold level", &[]);
         call.perform(Ok(()), |()| self.hold_now()).await
     }
 
     async fn hold_now(&self) -> Result<LevelView, ServiceError> {
-        let level = self.agent.meta.level();
+        let level = self.meta.level();
         let answers = self.ask_all(self.listed_nodes(), Action::Hold, level).await;
         let message = match answers.reports().find(|(_, r)| r.prepared_level > level.number()) {
             Some((node, _)) => format!(
@@ -183,12 +187,12 @@ impl<'a> LevelKeeper<'a> {
     /// # Errors
     /// If a node on record is down or runs an older release; nothing has changed then.
     pub async fn raise(&self) -> Result<LevelView, ServiceError> {
-        let call = AdminCall::new(&self.agent.meta_client, "raise level", &[]);
+        let call = AdminCall::new(&self.meta_client, "raise level", &[]);
         call.perform(Ok(()), |()| self.raise_now()).await
     }
 
     async fn raise_now(&self) -> Result<LevelView, ServiceError> {
-        let mut level = self.agent.meta.level();
+        let mut level = self.meta.level();
         if level < FeatureLevel::NEWEST {
             let answers = self.ask_all(self.listed_nodes(), Action::Report, level).await;
             check(level, &answers)?;
@@ -202,16 +206,16 @@ impl<'a> LevelKeeper<'a> {
 
     /// Raises the level by one towards [`FeatureLevel::OLDEST`], with the entry that release 0.3.0 would propose.
     async fn rise(&self) -> Result<(), ServiceError> {
-        let levels = Arc::clone(&self.agent.meta.levels);
+        let levels = Arc::clone(&self.meta.levels);
         let prepared = spawn_blocking(move || levels.prepare_for(FeatureLevel::OLDEST)).await;
         prepared.unwrap_or_else(|error| Err(error.to_string())).map_err(ServiceError::Internal)?;
-        let copy = self.agent.meta.copy().clone();
+        let copy = self.meta.copy().clone();
         let level = copy.level.next().min(FeatureLevel::OLDEST);
         let nodes = copy.nodes.iter();
         let folders =
             nodes.map(|(id, node)| (id.clone(), FolderId::to_wire(node.folder))).collect();
         let raise = RaiseLevel { level: level.number(), folders };
-        self.agent.meta_client.tell_meta(Change::RaiseLevel(raise)).await?;
+        self.meta_client.tell_meta(Change::RaiseLevel(raise)).await?;
         tracing::info!("the cluster has feature level {level}");
         Ok(())
     }
@@ -223,7 +227,7 @@ impl<'a> LevelKeeper<'a> {
         let folders = answers.reports().map(|(node, report)| (node.clone(), report.folder));
         let raise = RaiseLevel { level: level.next().number(), folders: folders.collect() };
         raft_kv_common::failpoint::hit("level-prepared").await;
-        match self.agent.meta_client.tell_meta(Change::RaiseLevel(raise)).await {
+        match self.meta_client.tell_meta(Change::RaiseLevel(raise)).await {
             Ok(_) => {
                 tracing::info!("the cluster has feature level {}", level.next());
                 Ok(())
@@ -239,7 +243,7 @@ impl<'a> LevelKeeper<'a> {
     }
 
     fn listed_nodes(&self) -> Vec<String> {
-        self.agent.meta.copy().nodes.keys().cloned().collect()
+        self.meta.copy().nodes.keys().cloned().collect()
     }
 
     async fn ask_all(&self, nodes: Vec<String>, action: Action, level: FeatureLevel) -> Answers {
@@ -253,11 +257,11 @@ impl<'a> LevelKeeper<'a> {
     }
 
     async fn ask_node(&self, node: &str, order: LevelOrder) -> Result<LevelReport, String> {
-        if !self.agent.routing.is_reachable(node) {
+        if !self.routing.is_reachable(node) {
             return Err("is down: start it, or remove it from the cluster".to_owned());
         }
         let within = if order.action() == Action::Report { ANSWER_WITHIN } else { WRITTEN_WITHIN };
-        let asked = self.agent.order(node_number(node), Order { kind: Some(Kind::Level(order)) });
+        let asked = self.orders.order(node_number(node), Order { kind: Some(Kind::Level(order)) });
         let answer = timeout(within, asked).await.map_err(|_| "does not answer".to_owned())?;
         answer.and_then(reply_to::<LevelOrder>).map_err(|error| match error {
             RequestError::Unavailable(reason) => format!("is not ready: {reason}"),
@@ -268,13 +272,14 @@ impl<'a> LevelKeeper<'a> {
 
 /// Carries out an order.
 pub(in crate::agent) async fn level_here(
-    agent: &NodeAgent,
+    meta: &MetaWatch,
+    network: &Network,
     order: LevelOrder,
 ) -> Result<LevelReport, RequestError> {
-    let levels = Arc::clone(&agent.meta.levels);
+    let levels = Arc::clone(&meta.levels);
     let done = spawn_blocking(move || levels.carry_out(order)).await;
     let report = done.unwrap_or_else(|error| Err(error.to_string()));
-    let folder = agent.network.folder().0;
+    let folder = network.folder().0;
     Ok(LevelReport { folder, ..report.map_err(RequestError::Unavailable)? })
 }
 

@@ -11,7 +11,7 @@ use raft_kv_topology::Zones;
 use raft_lite::RequestError;
 use tokio::time::{sleep, timeout};
 
-use crate::agent::{NodeAgent, orders::off_thread};
+use crate::{agent::orders::off_thread, part::part};
 
 /// The time for another node to store the copy and answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -19,18 +19,24 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
-/// The nodes that have answered since this one started.
-#[derive(Default)]
-pub(in crate::agent) struct Heard(Mutex<BTreeSet<String>>);
+part! {
+    /// Keeps this node's copy of the zones.
+    pub struct ZoneKeeper {
+        uses network, info, meta, routing;
+        owns
+            /// The nodes that have answered since this one started.
+            heard: Mutex<BTreeSet<String>>;
+    }
+}
 
-impl NodeAgent {
+impl ZoneKeeper {
     /// Keeps this node's copy of the zones and those of the other nodes equal.
     pub async fn keep_zones(self: Arc<Self>) {
         let (mut copy, mut zones) = (self.meta.subscribe(), self.meta.zone_store.subscribe());
         loop {
             zones.mark_unchanged();
             let nodes = self.node_ids();
-            self.zones_heard.0.lock().retain(|node| nodes.contains(node));
+            self.heard.lock().retain(|node| nodes.contains(node));
             let (mut left, mut pause) = (nodes.clone(), SHORTEST_PAUSE);
             loop {
                 let answers = join_all(left.iter().map(|node| self.exchange_zones(node))).await;
@@ -51,7 +57,7 @@ impl NodeAgent {
     /// The zones, once every reachable node has been asked for its own. A node may just have started.
     pub(crate) async fn learn_zones(&self) -> Arc<Zones> {
         let mut nodes = self.node_ids();
-        nodes.retain(|node| !self.zones_heard.0.lock().contains(node));
+        nodes.retain(|node| !self.heard.lock().contains(node));
         join_all(nodes.iter().map(|node| self.exchange_zones(node))).await;
         self.meta.zones()
     }
@@ -98,7 +104,7 @@ impl NodeAgent {
         }
         let answer = timeout(ANSWER_WITHIN, exchange).await.unwrap_or_else(|_| silent());
         if answer.is_ok() {
-            self.zones_heard.0.lock().insert(node.to_owned());
+            self.heard.lock().insert(node.to_owned());
         }
         answer
     }

@@ -2,14 +2,18 @@
 //!
 //! The types here are messages between nodes, so their tags must not change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use prost::Message;
 use raft_kv_proto::v1::{BacklogOrder, BacklogsResponse, KeyspaceBacklog};
 use raft_kv_topology::{KeyspaceId, meta::Grantee};
 
-use crate::agent::{NodeAgent, ask_all};
+use super::{HeldRuns, OutboxFront};
+use crate::{MetaWatch, part::part};
 
 /// The most warnings of each kind for one keyspace.
 const MAX_WARNINGS: usize = 4;
@@ -41,11 +45,11 @@ struct ShardBacklog {
     held_runs: u64,
 }
 
-impl NodeAgent {
+impl OutboxFront {
     /// The keyspaces that have messages, held runs or warnings. Asks all nodes: not for a hot path.
     pub async fn backlogs(&self) -> BacklogsResponse {
         let mut response = BacklogsResponse::default();
-        let (nodes, missing) = ask_all::<NodeBacklog>(self, BacklogOrder {}).await;
+        let (nodes, missing) = self.orders.ask_all::<NodeBacklog>(BacklogOrder {}).await;
         response.missing_nodes = missing.into_keys().collect();
         // An old and a new leader may both report a shard.
         let shards = nodes.values().flat_map(|node| &node.shards);
@@ -53,7 +57,7 @@ impl NodeAgent {
         let mut totals = totals(shards.into_values());
         for space in self.routing.table().keyspaces() {
             let mut total = totals.remove(&space.keyspace.id).unwrap_or_default();
-            let granted = self.granted_endpoints(space.keyspace.id);
+            let granted = granted_endpoints(&self.meta, space.keyspace.id);
             let warnings = granted.iter().filter_map(|name| lack_warning(name, &nodes));
             total.warnings.extend(warnings.take(MAX_WARNINGS));
             if total != KeyspaceBacklog::default() {
@@ -64,7 +68,17 @@ impl NodeAgent {
         response.keyspaces.sort_by(|one, other| one.keyspace.cmp(&other.keyspace));
         response
     }
+}
 
+part! {
+    /// The totals of the shards that this node leads.
+    pub(crate) struct Backlogs {
+        uses raft, meta, routing, endpoints, couriers;
+        takes held_runs: Arc<HeldRuns>;
+    }
+}
+
+impl Backlogs {
     /// The totals of the shards that this node leads.
     pub(crate) fn own_backlogs(&self) -> BTreeMap<KeyspaceId, KeyspaceBacklog> {
         totals(self.shard_backlogs().iter())
@@ -73,7 +87,8 @@ impl NodeAgent {
     /// Reads from the disk.
     pub(in crate::agent) fn backlog_here(&self) -> Bytes {
         let table = self.routing.table();
-        let granted = table.keyspaces().flat_map(|space| self.granted_endpoints(space.keyspace.id));
+        let granted =
+            table.keyspaces().flat_map(|space| granted_endpoints(&self.meta, space.keyspace.id));
         let lacks = BTreeSet::from_iter(granted.filter(|name| !self.endpoints.has(name)));
         let lacks = lacks.into_iter().collect();
         NodeBacklog { shards: self.shard_backlogs(), lacks }.encode_to_vec().into()
@@ -95,7 +110,7 @@ impl NodeAgent {
             })
         });
         let mut shards = BTreeMap::from_iter(shards.map(|shard| (shard.group, shard)));
-        let held = self.held_runs.lock().clone();
+        let held = self.held_runs.counts();
         for (group, held_runs) in held.into_iter().filter(|(group, _)| self.raft.leads(*group)) {
             let Some(route) = table.group(group) else { continue };
             let shard = shards.entry(group.0).or_default();
@@ -103,15 +118,15 @@ impl NodeAgent {
         }
         shards.into_values().collect()
     }
+}
 
-    fn granted_endpoints(&self, keyspace: KeyspaceId) -> Vec<String> {
-        let copy = self.meta.copy().clone();
-        let names = copy.grants().of(keyspace).filter_map(|grantee| match grantee {
-            Grantee::Endpoint(name) => Some(name.clone()),
-            _ => None,
-        });
-        names.collect()
-    }
+fn granted_endpoints(meta: &MetaWatch, keyspace: KeyspaceId) -> Vec<String> {
+    let copy = meta.copy().clone();
+    let names = copy.grants().of(keyspace).filter_map(|grantee| match grantee {
+        Grantee::Endpoint(name) => Some(name.clone()),
+        _ => None,
+    });
+    names.collect()
 }
 
 fn totals<'a>(

@@ -11,6 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::join_all;
+use parking_lot::Mutex;
 use prost::Message;
 use raft_kv_common::beat::next_beat;
 use raft_kv_engine::{Freshness, HeldRun, QueryError, Shard, ShardReader};
@@ -21,8 +22,8 @@ use raft_lite::{GroupId, Index};
 use serde::Deserialize;
 use tokio::{task::spawn_blocking, time::sleep};
 
-use super::{NodeAgent, token::StepToken};
-use crate::{CallOptions, KeyspaceId, ObjectFront, ServiceError};
+use super::token::StepToken;
+use crate::{CallOptions, KeyspaceId, ObjectFront, ServiceError, part::part};
 
 const BEAT: Duration = Duration::from_secs(1);
 /// A count of a shard looks at this many rows of the index, and as many dead letters within these bytes.
@@ -65,9 +66,18 @@ impl Led {
     }
 }
 
-impl NodeAgent {
+part! {
+    /// The held runs of the shards that this node leads.
+    pub struct HeldRuns {
+        uses machine, routing;
+        takes objects: Arc<ObjectFront>;
+        owns counts: Mutex<BTreeMap<GroupId, u64>>;
+    }
+}
+
+impl HeldRuns {
     /// Counts and retries held runs, until it is dropped.
-    pub async fn keep_held_runs(self: Arc<Self>, objects: Arc<ObjectFront>) {
+    pub async fn keep_held_runs(self: Arc<Self>) {
         let mut known = BTreeMap::<GroupId, Led>::new();
         loop {
             let (mut before, mut has_retried) = (std::mem::take(&mut known), false);
@@ -80,31 +90,38 @@ impl NodeAgent {
                 let old = before.remove(&group).filter(|old| old.activation == new.activation);
                 let led = known.entry(group).or_insert(old.unwrap_or(new));
                 if led.has_workflows.is_none() {
-                    led.has_workflows = self.has_workflows(&shard, &objects).await;
+                    led.has_workflows = self.has_workflows(&shard).await;
                 }
                 if led.has_workflows != Some(true) {
                     continue;
                 }
                 self.count_held(&shard, led).await;
                 let began = Instant::now();
-                if self.retry_some(&shard, led, &objects).await {
+                if self.retry_some(&shard, led).await {
                     has_retried = true;
                     sleep(began.elapsed().max(PAUSE)).await;
                 }
             }
             let is_counted =
                 |group: &_| known.get(group).is_some_and(|led| led.has_workflows != Some(false));
-            self.held_runs.lock().retain(|group, _| is_counted(group));
+            self.counts.lock().retain(|group, _| is_counted(group));
             if !has_retried {
                 next_beat(BEAT).await;
             }
         }
     }
 
+    /// The number of held runs in each shard.
+    pub(super) fn counts(&self) -> BTreeMap<GroupId, u64> {
+        self.counts.lock().clone()
+    }
+
     /// `None` while the routing table lags behind an activation.
-    async fn has_workflows(&self, shard: &Shard, objects: &ObjectFront) -> Option<bool> {
+    async fn has_workflows(&self, shard: &Shard) -> Option<bool> {
         let route = self.routing.route_of(shard.record().group).ok();
-        objects.has_workflows(&*route.filter(|route| route.module == shard.record().plugin)?).await
+        self.objects
+            .has_workflows(&*route.filter(|route| route.module == shard.record().plugin)?)
+            .await
     }
 
     async fn count_held(&self, shard: &Shard, led: &mut Led) {
@@ -114,19 +131,20 @@ impl NodeAgent {
             return;
         }
         let Some((count, took)) = self.read_shard(group, count).await else { return };
-        self.held_runs.lock().insert(group, count);
+        self.counts.lock().insert(group, count);
         (led.counted_at, led.next_count) =
             (Some(index), began + COUNT_PAUSE_FACTOR * took.min(LONG_COUNT));
     }
 
     /// Says whether the shard has answered for some runs.
-    async fn retry_some(&self, shard: &Shard, led: &mut Led, objects: &ObjectFront) -> bool {
+    async fn retry_some(&self, shard: &Shard, led: &mut Led) -> bool {
         let Some(from) = led.retries.clone() else { return false };
         let record = shard.record();
         let read = self.read_shard(record.group, move |reader| next_held(reader, &from));
         let Some((held, _)) = read.await else { return false };
-        let retry =
-            |(_, held): &(Slot, HeldRun)| retry(objects, record.keyspace.id, held.run.clone());
+        let retry = |(_, held): &(Slot, HeldRun)| {
+            retry(&self.objects, record.keyspace.id, held.run.clone())
+        };
         let has_failed = join_all(held.iter().map(retry)).await.contains(&false);
         led.failures += 1;
         if !has_failed || led.failures == ATTEMPTS {

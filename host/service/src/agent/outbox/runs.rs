@@ -1,7 +1,9 @@
 //! Shows and retries workflow runs together with their letters, which know what no plugin can read: why a step
 //! waits, and that its callback has failed.
 
-use std::collections::BTreeMap;
+mod recall;
+
+use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
@@ -14,7 +16,7 @@ use raft_kv_topology::{Keyspace, mail::MendAction};
 use serde_json::json;
 
 use super::{
-    DEAD, MENDED_AT_ONCE, NodeAgent, PAGE_MESSAGES,
+    DEAD, MENDED_AT_ONCE, OutboxFront, PAGE_MESSAGES,
     filter::{Filter, OfRun},
     search::{Item, Place, Search},
     token::StepToken,
@@ -22,6 +24,7 @@ use super::{
 use crate::{
     CallOptions, ObjectFront, ServiceError,
     objects::{HELD, Members, cursor_after},
+    part::part,
 };
 
 /// A request looks at no further letters once this many searches have ended full, or it has found these bytes.
@@ -82,16 +85,23 @@ impl<'a> Letters<'a> {
     }
 }
 
-impl NodeAgent {
+part! {
+    /// Handles the requests about workflow runs that involve their letters.
+    pub struct RunFront {
+        uses routing, admission, fuel;
+        takes objects: Arc<ObjectFront>, outbox: Arc<OutboxFront>;
+    }
+}
+
+impl RunFront {
     /// [`ObjectFront::runs`], in which a run is also held if the callback of one of its steps is a dead letter.
     pub async fn list_runs(
         &self,
-        objects: &ObjectFront,
         request: &ListRunsRequest,
         options: CallOptions,
     ) -> Result<ListRunsResponse, ServiceError> {
         let options = CallOptions { deadline: Some(self.admission.deadline(options)), ..options };
-        let mut page = objects.runs(request, options).await?;
+        let mut page = self.objects.runs(request, options).await?;
         let is_running = |run: &WorkflowRun| run.status == "running";
         if request.status != HELD && !page.runs.iter().any(is_running) {
             return Ok(page);
@@ -102,10 +112,10 @@ impl NodeAgent {
         if request.status == HELD && !letters.0.is_empty() {
             let mut running = request.clone();
             "running".clone_into(&mut running.status);
-            page = objects.runs(&running, options).await?;
+            page = self.objects.runs(&running, options).await?;
         }
         for run in page.runs.iter_mut().filter(|run| is_running(run) && !letters.0.is_empty()) {
-            self.add_letters(objects, &letters, run, options).await?;
+            self.add_letters(&letters, run, options).await?;
         }
         page.runs.retain(|run| request.status != HELD || Members::of(run).is_held());
         Ok(page)
@@ -115,18 +125,17 @@ impl NodeAgent {
     /// checked that the user may see the run.
     pub async fn explain_run(
         &self,
-        objects: &ObjectFront,
         mut run: WorkflowRun,
         options: CallOptions,
     ) -> Result<WorkflowRun, ServiceError> {
         if run.status == "running" {
             let keyspace = self.routing.table().keyspace(options.keyspace)?.keyspace;
-            let added = objects.stored_type_of(&run, options).await?;
+            let added = self.objects.stored_type_of(&run, options).await?;
             let search = search_of_run(keyspace, (&added, &run.key, &run.name));
             let search = Search { takes_waiting: true, ..search };
             let items = self.failed_steps(keyspace, search, options).await?;
             if !items.is_empty() {
-                self.add_letters(objects, &Letters::of(&items), &mut run, options).await?;
+                self.add_letters(&Letters::of(&items), &mut run, options).await?;
             }
         }
         Ok(run)
@@ -134,14 +143,13 @@ impl NodeAgent {
 
     async fn add_letters(
         &self,
-        objects: &ObjectFront,
         letters: &Letters<'_>,
         run: &mut WorkflowRun,
         options: CallOptions,
     ) -> Result<(), ServiceError> {
         let keyspace = self.routing.table().keyspace(options.keyspace)?.keyspace;
         let was_held = Members::of(run).is_held();
-        letters.explain(&objects.stored_type_of(run, options).await?, run);
+        letters.explain(&self.objects.stored_type_of(run, options).await?, run);
         if !was_held {
             self.fuel.explain_fuel_of_run(run, keyspace);
         }
@@ -152,13 +160,8 @@ impl NodeAgent {
     ///
     /// # Errors
     /// It fails for the same reasons as a cancellation. It succeeds even if the run is held again.
-    pub async fn retry_run(
-        &self,
-        objects: &ObjectFront,
-        id: &RunId,
-        options: CallOptions,
-    ) -> Result<bool, ServiceError> {
-        let (runs, added) = objects.retry_run(id, options).await?;
+    pub async fn retry_run(&self, id: &RunId, options: CallOptions) -> Result<bool, ServiceError> {
+        let (runs, added) = self.objects.retry_run(id, options).await?;
         if runs {
             let keyspace = self.routing.table().keyspace(options.keyspace)?.keyspace;
             let search = search_of_run(keyspace, (&added, &id.key, &id.name));
@@ -168,7 +171,9 @@ impl NodeAgent {
             let deadline = self.admission.deadline(options);
             while !items.is_empty() {
                 let some = items.drain(..items.len().min(MENDED_AT_ONCE as usize)).collect();
-                self.mend(keyspace.id, some, &mut OutboxResponse::default(), deadline).await?;
+                self.outbox
+                    .mend(keyspace.id, some, &mut OutboxResponse::default(), deadline)
+                    .await?;
             }
         }
         Ok(runs)
@@ -180,16 +185,15 @@ impl NodeAgent {
     /// Those of a list and of a retry. A part of the page may have been retried.
     pub async fn retry_held_runs(
         &self,
-        objects: &ObjectFront,
         asked: RetryHeldRunsRequest,
         options: CallOptions,
     ) -> Result<RetryHeldRunsResponse, ServiceError> {
-        objects.admit_retries(options)?;
+        self.objects.admit_retries(options)?;
         let mut request = ListRunsRequest::default();
         (request.object_type, request.prefix) = (asked.object_type, asked.prefix);
         (request.status, request.limit) = (HELD.to_owned(), EXAMINED_RUNS);
         request.cursor = asked.cursor;
-        let page = self.list_runs(objects, &request, options).await?;
+        let page = self.list_runs(&request, options).await?;
         let (mut runs, mut response) = (page.runs, RetryHeldRunsResponse::default());
         response.cursor = page.cursor;
         if runs.len() > RETRIED_RUNS {
@@ -199,7 +203,7 @@ impl NodeAgent {
         let retry = |run: WorkflowRun| async move {
             let mut id = RunId::default();
             (id.object_type, id.key, id.name) = (run.object_type, run.key, run.name);
-            match self.retry_run(objects, &id, options).await {
+            match self.retry_run(&id, options).await {
                 Err(error) if error.object_error().is_some_and(|it| it.name == "unknown_run") => {
                     Ok(false)
                 }
@@ -223,7 +227,7 @@ impl NodeAgent {
         let (mut full, mut bytes) = (0, 0);
         while search.from.slot < search.end_slot {
             let slot = Slot(keyspace.first.0 + search.from.slot);
-            let found = self.search_outbox((keyspace.id, slot), &search, deadline).await?;
+            let found = self.outbox.search_outbox((keyspace.id, slot), &search, deadline).await?;
             full += usize::from(found.next.is_within_slot());
             bytes += found.encoded_len();
             search.from = found.next;

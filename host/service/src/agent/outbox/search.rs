@@ -14,8 +14,8 @@ use raft_kv_topology::mail::{
 };
 use raft_lite::{GroupId, RequestError};
 
-use super::{NodeAgent, PAGE_BYTES, WAITING, filter::Filter, unavailable, view};
-use crate::{CallOptions, Consistency, Couriers};
+use super::{PAGE_BYTES, WAITING, filter::Filter, unavailable, view};
+use crate::{CallOptions, Consistency, Couriers, part::part};
 
 /// A search ends once it has read this much. A row or a slot counts as at least `ROW_BYTES`.
 const READ_BYTES: usize = 16 << 20;
@@ -98,7 +98,14 @@ pub(super) struct Item {
     pub(super) sender: Bytes,
 }
 
-impl NodeAgent {
+part! {
+    /// Searches the outboxes of the shards that this node leads.
+    pub(crate) struct OutboxSearch {
+        uses raft, routing, admission, reads, couriers;
+    }
+}
+
+impl OutboxSearch {
     pub(in crate::agent) async fn search_outbox_here(
         &self,
         order: OutboxOrder,

@@ -8,52 +8,56 @@ use raft_kv_topology::meta::Change;
 use raft_lite::{Epoch, GroupId};
 use tokio::time::sleep;
 
-use crate::{ServiceError, agent::NodeAgent};
+use crate::{MetaWatch, ServiceError, agent::Orders};
 
 /// The time for healthy followers to apply a change that their leader has just answered.
 const FOLLOWERS_WITHIN: Duration = Duration::from_millis(500);
 
-impl NodeAgent {
-    /// Returns the meta command that deletes a plugin.
-    ///
-    /// # Errors
-    /// If there is no such plugin, a shard runs it or ran it before, or a replica may still have to.
-    pub(crate) async fn check_plugin_deletion(
-        &self,
-        name: &str,
-        version: &str,
-    ) -> Result<Change, ServiceError> {
-        let checked = self.check_unneeded(name, version).await;
-        if !matches!(checked, Err(ServiceError::Conflict { .. })) {
-            return checked;
-        }
-        sleep(FOLLOWERS_WITHIN).await;
-        self.check_unneeded(name, version).await
+/// Returns the meta command that deletes a plugin.
+///
+/// # Errors
+/// If there is no such plugin, a shard runs it or ran it before, or a replica may still have to.
+pub(crate) async fn check_plugin_deletion(
+    orders: &Orders,
+    meta: &MetaWatch,
+    name: &str,
+    version: &str,
+) -> Result<Change, ServiceError> {
+    let checked = check_unneeded(orders, meta, name, version).await;
+    if !matches!(checked, Err(ServiceError::Conflict { .. })) {
+        return checked;
     }
+    sleep(FOLLOWERS_WITHIN).await;
+    check_unneeded(orders, meta, name, version).await
+}
 
-    async fn check_unneeded(&self, name: &str, version: &str) -> Result<Change, ServiceError> {
-        let copy = self.meta.copy().clone();
-        let (id, _) = copy.plugin_named(name, version)?;
-        let mut running = self.reports().await;
-        let mut replicas = Vec::new();
-        for node in copy.nodes.keys() {
-            let Some(report) = running.remove(node) else {
-                let message = format!(
-                    "node {node} does not say whether a replica there needs it: try again when \
+async fn check_unneeded(
+    orders: &Orders,
+    meta: &MetaWatch,
+    name: &str,
+    version: &str,
+) -> Result<Change, ServiceError> {
+    let copy = meta.copy().clone();
+    let (id, _) = copy.plugin_named(name, version)?;
+    let mut running = orders.reports().await;
+    let mut replicas = Vec::new();
+    for node in copy.nodes.keys() {
+        let Some(report) = running.remove(node) else {
+            let message = format!(
+                "node {node} does not say whether a replica there needs it: try again when \
                      the node is back, or removed"
-                );
-                return Err(ServiceError::Conflict { message });
-            };
-            let records =
-                report.replicas.iter().map(|replica| ShardDescriptor::decode(&replica.record));
-            replicas.extend(records.flatten().map(|record| (Some(node.as_str()), record)));
-        }
-        replicas.extend(copy.user_shards().map(|record| (None, record.clone())));
-        if let Some(message) = why_needed(&id, &replicas) {
+            );
             return Err(ServiceError::Conflict { message });
-        }
-        Ok(Change::DropPlugin(Bytes::copy_from_slice(&id)))
+        };
+        let records =
+            report.replicas.iter().map(|replica| ShardDescriptor::decode(&replica.record));
+        replicas.extend(records.flatten().map(|record| (Some(node.as_str()), record)));
     }
+    replicas.extend(copy.user_shards().map(|record| (None, record.clone())));
+    if let Some(message) = why_needed(&id, &replicas) {
+        return Err(ServiceError::Conflict { message });
+    }
+    Ok(Change::DropPlugin(Bytes::copy_from_slice(&id)))
 }
 
 /// The reason why a plugin cannot be deleted, if any. `replicas` holds each node's shard records,

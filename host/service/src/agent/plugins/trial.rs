@@ -18,7 +18,8 @@ use raft_lite::{Command, CommandOutcome, GroupId, Proposal, RequestError, Tenant
 use rand::seq::IndexedRandom;
 use tokio::{sync::oneshot, time::timeout};
 
-use crate::{ServiceError, agent::NodeAgent, proposals::LocalProposer, routing::ShardRoute};
+use super::Trials;
+use crate::{ServiceError, proposals::LocalProposer, routing::ShardRoute};
 
 /// One order retreats for this long.
 const RETREAT_TIME: Duration = Duration::from_secs(2);
@@ -29,9 +30,9 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Tried<T> = Result<T, Box<dyn Error>>;
 
-impl NodeAgent {
+impl Trials {
     /// This node must lead the shard.
-    pub(in crate::agent) async fn try_switch_here(
+    pub(super) async fn try_switch_here(
         &self,
         order: TrySwitchOrder,
     ) -> Result<OrderResponse, RequestError> {
@@ -81,7 +82,7 @@ impl NodeAgent {
         heirs.retain(|node| copy.has_plugin(node, plugin) && self.routing.is_reachable(node));
         let heir = heirs.choose(&mut rand::rng());
         let unable = || RequestError::Refused(format!("node {here} lacks the module: {refusal}"));
-        self.transfer_here(route, heir.ok_or_else(unable)?).await?;
+        self.leaderships.transfer_here(route, heir.ok_or_else(unable)?).await?;
         Err(RequestError::NotLeader { leader: None })
     }
 

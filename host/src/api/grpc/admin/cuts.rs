@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use raft_kv_proto::v1::{self, cuts_server::Cuts};
-use raft_kv_service::{AdminFront, BackupFront};
+use raft_kv_service::BackupFront;
 use tonic::{Request, Response};
 
 use super::{Answer, audit, backup, status_of};
 
-pub(super) struct CutsApi(pub(super) Arc<AdminFront>);
+pub(super) struct CutsApi(pub(super) Arc<BackupFront>);
 
 #[raft_kv_macros::grpc_service]
 impl Cuts for CutsApi {
     async fn take_cut(&self, request: Request<v1::TakeCutRequest>) -> Answer<v1::TakeCutResponse> {
         audit::describe(&format!("a cut of {} keyspaces", request.get_ref().keyspaces.len()));
-        let taken = BackupFront::of(&self.0).take_cut(request.into_inner()).await;
+        let taken = self.0.take_cut(request.into_inner()).await;
         taken.map(Response::new).map_err(status_of)
     }
 
@@ -25,17 +25,17 @@ impl Cuts for CutsApi {
         let request = shard.unwrap_or_default();
         let (slot, _) = raft_kv_proto::rows::split_mail_mark(request.slot);
         audit::describe(&format!("slot {slot}, {}", request.content().as_str_name()));
-        let shard = BackupFront::of(&self.0).read_cut(cut, request).await.map_err(status_of)?;
+        let shard = self.0.read_cut(cut, request).await.map_err(status_of)?;
         Ok(Response::new(backup::responses(shard)))
     }
 
     async fn renew(&self, request: Request<v1::CutLeaseRequest>) -> Answer<v1::CutLeaseResponse> {
-        BackupFront::of(&self.0).renew_cut(request.get_ref().cut).await;
+        self.0.renew_cut(request.get_ref().cut).await;
         Ok(Response::new(v1::CutLeaseResponse::default()))
     }
 
     async fn release(&self, request: Request<v1::CutLeaseRequest>) -> Answer<v1::CutLeaseResponse> {
-        BackupFront::of(&self.0).release_cut(request.get_ref().cut).await;
+        self.0.release_cut(request.get_ref().cut).await;
         Ok(Response::new(v1::CutLeaseResponse::default()))
     }
 }

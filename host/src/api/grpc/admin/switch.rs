@@ -32,7 +32,7 @@ impl AdminApi {
     ) -> Result<DryRun, Status> {
         let (options, activation) = (options_of(&request, false), wire::activation(request));
         audit::describe(&format!("dry run: {activation}"));
-        self.admin.preview_activation(activation, options).await.map_err(status_of)
+        self.admin.switches.preview_activation(activation, options).await.map_err(status_of)
     }
 
     pub(super) async fn try_rollback(
@@ -41,7 +41,7 @@ impl AdminApi {
     ) -> Result<DryRun, Status> {
         let (within, request) = (wait(request.timeout_ms), wire::rollback(request));
         audit::describe(&format!("dry run: {request}"));
-        self.admin.preview_rollback(request, within).await.map_err(status_of)
+        self.admin.switches.preview_rollback(request, within).await.map_err(status_of)
     }
 
     pub(super) async fn roll_back(

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raft_kv_proto::v1::{self, users_server::Users};
-use raft_kv_service::{AdminFront, Caller, ServiceError, UserFront, message};
+use raft_kv_service::{AdminFront, Caller, ServiceError, message};
 use raft_kv_users::{Grants, Role};
 use tonic::{Request, Response};
 
@@ -32,7 +32,7 @@ impl Users for UsersApi {
     }
 
     async fn list(&self, _: Request<v1::ListUsersRequest>) -> Answer<v1::UserList> {
-        Ok(Response::new(UserFront::of(&self.0).list(false).await))
+        Ok(Response::new(self.0.users.list(false).await))
     }
 
     async fn export(&self, _: Request<v1::ListUsersRequest>) -> Answer<v1::UserList> {
@@ -84,7 +84,7 @@ impl Users for UsersApi {
     }
 
     async fn confirm(&self, _: Request<v1::ConfirmAuthRequest>) -> Answer<v1::AuthStatus> {
-        answer(UserFront::of(&self.0).confirm().await)
+        answer(self.0.users.confirm().await)
     }
 }
 

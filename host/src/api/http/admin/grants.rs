@@ -83,7 +83,7 @@ fn listed(grants: v1::GrantsResponse) -> Response {
     responses((status = 200, body = Grants))
 )]
 async fn grants(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
-    Ok(listed(admin.grants(&name).await?))
+    Ok(listed(admin.keyspaces.grants(&name).await?))
 }
 
 /// Lets a keyspace send messages to another keyspace, or call an endpoint.

@@ -39,5 +39,5 @@ async fn create_join_token(
     let valid_for = valid_for.as_deref().map(duration::parse).transpose();
     let valid_for =
         valid_for.map_err(|error| ApiError::bad_request(format!("valid_for: {error}")))?;
-    Ok(Json(admin.create_join_token(node, valid_for).await?).into_response())
+    Ok(Json(admin.joins.create_join_token(node, valid_for).await?).into_response())
 }

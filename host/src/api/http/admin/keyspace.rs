@@ -124,7 +124,7 @@ struct KeyspaceCreation {
     responses((status = 200, body = KeyspaceList))
 )]
 async fn keyspaces(State(admin): AtAdmin) -> Answer {
-    Ok(Json(KeyspaceList { keyspaces: admin.keyspace_views().await }).into_response())
+    Ok(Json(KeyspaceList { keyspaces: admin.keyspaces.keyspace_views().await }).into_response())
 }
 
 /// Shows a keyspace.
@@ -134,7 +134,7 @@ async fn keyspaces(State(admin): AtAdmin) -> Answer {
     responses((status = 200, body = KeyspaceView))
 )]
 async fn keyspace(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
-    Ok(Json(admin.keyspace_view(&name).await?).into_response())
+    Ok(Json(admin.keyspaces.keyspace_view(&name).await?).into_response())
 }
 
 /// Creates a keyspace and its shards.
@@ -165,7 +165,7 @@ async fn create_keyspace(
     };
     let mut warnings = warnings(&parts.admin, &parts.auth, &message);
     let (status, operation) = awaited(&parts.admin, creation(message)?, terms).await?;
-    warnings.extend(parts.admin.replication_warning(operation.id));
+    warnings.extend(parts.admin.placement.replication_warning(operation.id));
     Ok((status, Json(KeyspaceCreation { operation, warnings })).into_response())
 }
 
@@ -196,7 +196,7 @@ async fn set_keyspace_quota(
     responses((status = 200, body = LeaderZone))
 )]
 async fn leader_zone(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
-    Ok(Json(LeaderZone { zone: admin.leader_zone(&name).await? }).into_response())
+    Ok(Json(LeaderZone { zone: admin.keyspaces.leader_zone(&name).await? }).into_response())
 }
 
 /// Sets the zone that a keyspace prefers for its leaders. The balancer moves them afterwards.

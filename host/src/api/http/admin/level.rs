@@ -24,7 +24,7 @@ pub(super) fn add_to(routes: Routes) -> Routes {
     responses((status = 200, body = LevelView))
 )]
 async fn level(State(admin): AtAdmin) -> Answer {
-    Ok(Json(admin.level().view().await).into_response())
+    Ok(Json(admin.level.view().await).into_response())
 }
 
 /// Keeps the feature level from rising by itself.
@@ -33,7 +33,7 @@ async fn level(State(admin): AtAdmin) -> Answer {
     responses((status = 200, body = LevelView))
 )]
 async fn hold_level(State(admin): AtAdmin) -> Answer {
-    Ok(Json(admin.level().hold().await?).into_response())
+    Ok(Json(admin.level.hold().await?).into_response())
 }
 
 /// Raises the feature level now, and lifts a hold. No node can go back to the older release afterwards.
@@ -42,5 +42,5 @@ async fn hold_level(State(admin): AtAdmin) -> Answer {
     responses((status = 200, body = LevelView))
 )]
 async fn raise_level(State(admin): AtAdmin) -> Answer {
-    Ok(Json(admin.level().raise().await?).into_response())
+    Ok(Json(admin.level.raise().await?).into_response())
 }

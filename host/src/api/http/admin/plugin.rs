@@ -150,7 +150,7 @@ struct RollBack {
     responses((status = 200, body = PluginList))
 )]
 async fn plugins(State(admin): AtAdmin) -> Answer {
-    Ok(Json(PluginList { plugins: admin.plugins().plugin_views() }).into_response())
+    Ok(Json(PluginList { plugins: admin.plugins.plugin_views() }).into_response())
 }
 
 /// Lists the versions of a plugin.
@@ -160,7 +160,7 @@ async fn plugins(State(admin): AtAdmin) -> Answer {
     responses((status = 200, body = PluginVersions))
 )]
 async fn plugin(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
-    let views = admin.plugins().plugin_views().into_iter();
+    let views = admin.plugins.plugin_views().into_iter();
     let versions: Vec<_> = views.filter(|plugin| plugin.name == name).collect();
     match versions.is_empty() {
         true => Err(ServiceError::NotFound { what: "plugin".to_owned(), name }.into()),
@@ -187,7 +187,8 @@ async fn plugin_log(State(admin): AtAdmin, uri: Uri) -> Answer {
     let Tail { limit, failures } = parameters(&uri)?;
     let lines = limit.unwrap_or(100).min(MAX_LOG_LINES.into()) as u32;
     let key = query_bytes(&uri, "key")?.unwrap_or_default();
-    let log = admin.plugin_log(current_keyspace(), lines, key, failures.unwrap_or(false));
+    let log =
+        admin.inspection.plugin_log(current_keyspace(), lines, key, failures.unwrap_or(false));
     Ok(Json(log.await).into_response())
 }
 
@@ -239,7 +240,7 @@ async fn activate(
     (options.keeps_fuel, options.keeps_memory) = (body.fuel.is_none(), body.memory_bytes.is_none());
     if body.dry_run {
         crate::api::audit::describe(&format!("dry run: {activation}"));
-        let tried = admin.preview_activation(activation, options).await?;
+        let tried = admin.switches.preview_activation(activation, options).await?;
         return Ok(Json(ActivateAnswer::DryRun(tried)).into_response());
     }
     switch(&admin, OperationRequest::ActivatePlugin(activation), terms, options).await
@@ -262,7 +263,7 @@ async fn roll_back(
     let request = RollBackRequest { keyspace, plugin: name, shards, force };
     if dry_run {
         crate::api::audit::describe(&format!("dry run: {request}"));
-        let tried = admin.preview_rollback(request, terms.within).await?;
+        let tried = admin.switches.preview_rollback(request, terms.within).await?;
         return Ok(Json(ActivateAnswer::DryRun(tried)).into_response());
     }
     let options = SwitchOptions::new(refuse_breaks, terms.within);
@@ -292,7 +293,7 @@ async fn delete_plugin(
     InPath((name, version)): InPath<(String, String)>,
     _: Wait,
 ) -> Answer {
-    admin.delete_plugin(&name, &version).await?;
+    admin.switches.delete_plugin(&name, &version).await?;
     Ok(Json(PluginDeleted { name, version, deleted: true }).into_response())
 }
 

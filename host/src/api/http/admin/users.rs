@@ -8,7 +8,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use raft_kv_proto::v1;
-use raft_kv_service::{UserFront, message};
+use raft_kv_service::message;
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
 
 use super::request::{InPath, Sent};
@@ -67,7 +67,7 @@ fn changed(change: v1::UserChange) -> Response {
 /// Lists the cluster's users, without the hashes of their tokens.
 #[utoipa::path(get, path = "/admin/user", tag = "admin", responses((status = 200, body = UserList)))]
 async fn list_users(State(admin): AtAdmin) -> Answer {
-    Ok(Json(UserList::from(UserFront::of(&admin).list(false).await)).into_response())
+    Ok(Json(UserList::from(admin.users.list(false).await)).into_response())
 }
 
 /// Adds a user. The caller makes its token, and sends the hash.
@@ -160,7 +160,7 @@ async fn finish_rotation(State(admin): AtAdmin, InPath(name): InPath<String>) ->
 /// Shows the settings, and asks all nodes whether they enforce every change of users and grants so far.
 #[utoipa::path(get, path = "/admin/auth", tag = "admin", responses((status = 200, body = AuthStatus)))]
 async fn confirm_auth(State(admin): AtAdmin) -> Answer {
-    Ok(Json(AuthStatus::from(UserFront::of(&admin).confirm().await?)).into_response())
+    Ok(Json(AuthStatus::from(admin.users.confirm().await?)).into_response())
 }
 
 /// Changes the settings that are given.
