@@ -8,6 +8,8 @@ mod jobs;
 mod serializable;
 
 use std::{
+    error::Error,
+    fmt,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
@@ -45,7 +47,18 @@ const LONGEST_OPEN: Duration = Duration::from_secs(1800);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The start of the hash of the plugin's version 0.1.0.
 const FIRST_MODULE: [u8; 8] = 0xcea8_9947_9860_f455_u64.to_be_bytes();
-const OUTDATED: &str = "this needs version 0.1.1 of the keyspace's plugin";
+
+/// The source of a status for a call that the keyspace's plugin lacks.
+#[derive(Debug)]
+struct Outdated;
+
+impl fmt::Display for Outdated {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("this needs version 0.1.1 of the keyspace's plugin")
+    }
+}
+
+impl Error for Outdated {}
 
 #[derive(Clone)]
 pub(crate) struct Store {
@@ -273,10 +286,12 @@ impl Store {
     ) -> Result<M, Status> {
         match answered {
             Err(status) if status.message() == Refusal::Malformed.status().1 => {
-                Err(Status::failed_precondition(format!(
-                    "{OUTDATED}: run `raft-kv-client --keyspace {} plugin activate etcd 0.1.1`",
+                let mut status = Status::failed_precondition(format!(
+                    "{Outdated}: run `raft-kv-client --keyspace {} plugin activate etcd 0.1.1`",
                     self.space.name
-                )))
+                ));
+                status.set_source(Arc::new(Outdated));
+                Err(status)
             }
             answered => decode(answered?),
         }
@@ -334,7 +349,7 @@ impl Store {
 
 /// Whether a call has failed because the plugin is too old for it.
 pub(crate) fn is_outdated(status: &Status) -> bool {
-    status.message().starts_with(OUTDATED)
+    status.source().is_some_and(|source| source.is::<Outdated>())
 }
 
 /// Finds the shard, and rejects any other plugin, which would misread the requests.

@@ -143,7 +143,11 @@ pub enum ServiceError {
     NoEvents(String),
     /// A queue or budget is full. Nothing happened.
     #[error("the node has too much to do: {resource}; try again later")]
-    ResourceExhausted { resource: String },
+    ResourceExhausted {
+        resource: String,
+        /// Whether the node sheds load, rather than one of its bounds being reached.
+        is_overload: bool,
+    },
     /// The caller is at one of its own limits, or its keyspace at its rate quota. Nothing happened.
     #[error("{limit}, and has to wait {retry_after_ms} ms")]
     CallerLimit {
@@ -284,19 +288,24 @@ impl ServiceError {
             | Bound::CallerStreams => "the caller is at its limit",
             Bound::TrackedCallers => "there are too many callers",
         };
-        ServiceError::ResourceExhausted { resource: bound.refusal(what) }
+        ServiceError::exhausted(bound.refusal(what))
+    }
+
+    /// The refusal of a full queue or budget.
+    pub fn exhausted(resource: String) -> Self {
+        ServiceError::ResourceExhausted { resource, is_overload: false }
     }
 
     /// Counts a refusal for overload, and returns its error. Nothing happened.
     #[doc(hidden)]
     pub fn overload() -> Self {
         bounds::OVERLOAD_REFUSALS.inc();
-        ServiceError::ResourceExhausted { resource: OVERLOAD.to_owned() }
+        ServiceError::ResourceExhausted { is_overload: true, resource: OVERLOAD.to_owned() }
     }
 
     #[doc(hidden)]
     pub fn is_overload(&self) -> bool {
-        matches!(self, ServiceError::ResourceExhausted { resource } if resource == OVERLOAD)
+        matches!(self, ServiceError::ResourceExhausted { is_overload: true, .. })
     }
 
     /// Whether the request had no effect, and is retryable after a routing update or an unfreeze.
@@ -324,9 +333,7 @@ impl ServiceError {
                 let node = node.map_or_else(|| number.to_string(), |(id, _)| id);
                 ServiceError::DiskFull { shard, node }
             }
-            RequestError::Overloaded => {
-                ServiceError::ResourceExhausted { resource: format!("queue of shard {shard}") }
-            }
+            RequestError::Overloaded => ServiceError::exhausted(format!("queue of shard {shard}")),
             RequestError::Abandoned => ServiceError::of_bound(Bound::RequestTimeout),
             RequestError::Unavailable(reason) => ServiceError::ShardUnavailable { shard, reason },
             RequestError::OutcomeUnknown(reason) => ServiceError::OutcomeUnknown { reason },

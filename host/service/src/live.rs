@@ -160,6 +160,6 @@ impl LiveFront {
 fn reserve(room: &Arc<Budget>, options: CallOptions, bytes: usize) -> Result<Permit, ServiceError> {
     room.take_for(Tenant(options.keyspace.0), bytes).ok_or_else(|| {
         let what = "the keyspace's live queries or their results take too much memory";
-        ServiceError::ResourceExhausted { resource: Bound::NodeRequestBytes.refusal(what) }
+        ServiceError::exhausted(Bound::NodeRequestBytes.refusal(what))
     })
 }

@@ -345,7 +345,7 @@ impl Reads {
             // The other node has counted the bound, and does not say which it was.
             let bounds = "queue-delay, answer-bytes, long-reads or max-incoming-bytes";
             let resource = format!("a replica of shard {} is busy ({bounds})", route.name);
-            return Err(ServiceError::ResourceExhausted { resource });
+            return Err(ServiceError::exhausted(resource));
         }
         if let RequestError::DiskFull { .. } = error {
             return Err(self.routing.request_error(error.clone(), route));

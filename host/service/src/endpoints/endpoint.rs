@@ -1,6 +1,6 @@
 //! One endpoint: its checked settings, its HTTP client, and the requests that it gets.
 
-use std::{collections::BTreeSet, error::Error, fmt, iter, sync::OnceLock, time::Duration};
+use std::{collections::BTreeSet, error::Error, fmt, io, iter, sync::OnceLock, time::Duration};
 
 use raft_kv_sdk::http::{Request, is_set_by_node};
 use raft_kv_tls::{ClientTls, Connector};
@@ -11,7 +11,7 @@ use reqwest::{
     header::{ACCEPT_ENCODING, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue},
     redirect,
 };
-use rustls::{ClientConfig, RootCertStore, crypto::ring};
+use rustls::{CertificateError, ClientConfig, OtherError, RootCertStore, crypto::ring};
 use sha2::{Digest, Sha256};
 
 use super::MAX_CALLS;
@@ -234,16 +234,29 @@ pub(super) fn explain(error: reqwest::Error, timeout: Duration) -> String {
     }
     let what = if error.is_connect() { "cannot be reached" } else { "gave no full answer" };
     let error: &(dyn Error + 'static) = &error.without_url();
-    let cause = iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error);
-    let cause = cause.to_string();
-    if cause.contains("CaUsedAsEndEntity") {
+    let cause = iter::successors(Some(error), |&error| cause_of(error)).last().unwrap_or(error);
+    let certificate = match cause.downcast_ref() {
+        Some(rustls::Error::InvalidCertificate(fault)) => Some(fault),
+        _ => None,
+    };
+    if let Some(CertificateError::Other(OtherError(fault))) = certificate
+        && matches!(fault.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
+    {
         return format!(
             "{what}: its certificate is that of a CA; make one with `openssl req -x509 -addext \
              basicConstraints=critical,CA:FALSE`, or sign one with this CA"
         );
     }
-    let advice = if cause.contains("certificate") { "; check its `ca` and `url`" } else { "" };
-    format!("{what}: {cause:.200}{advice}")
+    let advice = if certificate.is_some() { "; check its `ca` and `url`" } else { "" };
+    format!("{what}: {:.200}{advice}", cause.to_string())
+}
+
+/// The `source` of an I/O error skips the error that it wraps.
+fn cause_of<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
+    match error.downcast_ref::<io::Error>() {
+        Some(error) => error.get_ref().map(|inner| inner as _),
+        None => error.source(),
+    }
 }
 
 /// Its settings, without the secret ones.

@@ -432,7 +432,7 @@ impl KvFront {
             // The other node has counted the bound, and does not say which it was.
             let bounds = "answer-bytes, long-reads or max-incoming-bytes";
             let resource = format!("a replica of shard {} is busy ({bounds})", route.name);
-            ServiceError::ResourceExhausted { resource }
+            ServiceError::exhausted(resource)
         })?;
         Ok(Part::new(Source::Elsewhere(Box::new(pages)), &self.admission))
     }

@@ -42,10 +42,10 @@ impl Allowances {
 
 impl Allowance {
     pub(super) fn reserve(&self, bytes: usize) -> Result<Permit, ServiceError> {
-        self.room.take(bytes).ok_or_else(|| ServiceError::ResourceExhausted {
-            resource: format!(
+        self.room.take(bytes).ok_or_else(|| {
+            ServiceError::exhausted(format!(
                 "one end user's live queries and their results may take {BYTES} bytes"
-            ),
+            ))
         })
     }
 }

@@ -62,7 +62,7 @@ impl Reads {
                         "the leader of shard {} is busy, or too many of its slots are waited for",
                         route.name
                     );
-                    return Err(ServiceError::ResourceExhausted { resource });
+                    return Err(ServiceError::exhausted(resource));
                 }
                 Err(error) => error,
             };

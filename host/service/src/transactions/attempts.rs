@@ -175,10 +175,10 @@ impl Running<'_> {
         let command = coordinator.begin((rand::random(), ticket, generation), shard_of);
         if !coordinator.is_deciding() {
             let permit = attempts.take_for(Tenant(options.keyspace.0), 1);
-            self.permit = Some(permit.ok_or_else(|| ServiceError::ResourceExhausted {
-                resource: format!(
+            self.permit = Some(permit.ok_or_else(|| {
+                ServiceError::exhausted(format!(
                     "it coordinates at most {MAX_ATTEMPTS} transactions across shards"
-                ),
+                ))
             })?);
         }
         Ok(command)

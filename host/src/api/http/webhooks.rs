@@ -48,7 +48,7 @@ async fn webhook(State(Fronts(parts)): State<Fronts>, head: Parts, body: Body) -
         body = body::read(body, "body", webhook.body_bytes, None) => body?,
         () = async { UNVERIFIED.begin().lost().await } => {
             let resource = "too many requests to webhooks are arriving".to_owned();
-            return Err(ServiceError::ResourceExhausted { resource }.into());
+            return Err(ServiceError::exhausted(resource).into());
         }
     };
     let (key, visitor, body) = match webhook.accept(&head.headers, body)? {

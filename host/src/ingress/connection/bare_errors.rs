@@ -26,8 +26,6 @@ use tokio::{
 use super::untaken::Untaken;
 use crate::ingress::error::ApiError;
 
-/// hyper's error when a head does not come in time. Its type is not within this crate's reach.
-const HEAD_TIMEOUT: &str = "read header from client timeout";
 /// hyper's own errors are shorter: a status line and three headers.
 const MAX_BARE_BYTES: usize = 256;
 /// Time that a client has to take the 408.
@@ -116,7 +114,8 @@ impl<T: AsyncWrite + Unpin> Unanswered<T> {
     /// Sends a 408 if the connection ended with `error` because a head stopped half way. An idle
     /// connection is closed without an answer.
     pub(super) async fn explain(mut self, error: BoxError) {
-        if error.to_string() != HEAD_TIMEOUT {
+        // hyper's other timeouts have a source.
+        if !error.downcast_ref().is_some_and(hyper::Error::is_timeout) || error.source().is_some() {
             return;
         }
         let Ok(mut stream) = self.0.try_recv() else { return };

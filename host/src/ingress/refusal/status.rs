@@ -180,7 +180,7 @@ fn code_and_detail(error: ServiceError) -> (Code, Detail) {
             let detail = v1::PluginError { kind: plugin_kind(kind) as i32, code, message };
             (status, Detail::PluginError(detail))
         }
-        ServiceError::ResourceExhausted { resource } => exhausted(resource, pause_ms),
+        ServiceError::ResourceExhausted { resource, .. } => exhausted(resource, pause_ms),
         ServiceError::CallerLimit { limit, retry_after_ms } => exhausted(limit, retry_after_ms),
         ServiceError::DiskFull { node, .. } => exhausted(format!("disk of node {node}"), 0),
         ServiceError::OtherPlugin { shard, plugin } | ServiceError::NoObjects { shard, plugin } => {

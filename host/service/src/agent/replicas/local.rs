@@ -2,13 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raft_kv_engine::{Refusal, Shard};
+use raft_kv_engine::{Refusal, Shard, ShardChange};
 use raft_kv_proto::v1::{
     ChangeOrder, Checkpoint, FenceOrder, MemberReport, NodeReport, RefusedSnapshot, ReplicaReport,
     ReportOrder,
 };
 use raft_kv_storage::{Fence, SnapshotRefusal, folder_bytes};
-use raft_kv_topology::transaction::SWITCH_MEETS_LOCKS;
 use raft_lite::{CommandOutcome, Epoch, GroupId, Index, Rejection, ReplicaId, RequestError, Role};
 use tokio::{sync::oneshot, task};
 
@@ -32,8 +31,12 @@ impl Replicas {
         order: ChangeOrder,
     ) -> Result<CommandOutcome, RequestError> {
         let outcome = self.propose_change(order.clone()).await?;
-        let meets_locks = matches!(&outcome, CommandOutcome::Failed(failure)
-            if failure.code == Refusal::Busy as u32 && failure.message == SWITCH_MEETS_LOCKS);
+        let is_busy =
+            matches!(&outcome, CommandOutcome::Failed(it) if it.code == Refusal::Busy as u32);
+        // Only locks make a shard that may change too busy for a switch.
+        let meets_locks = is_busy
+            && matches!(ShardChange::decode(&order.change), Ok(ShardChange::Activate { .. }))
+            && self.machine.shard(GroupId(order.group)).is_some_and(|it| it.record().may_change());
         let (drain, groups) = (rand::random(), [GroupId(order.group)].into());
         if !meets_locks || self.gate.drain_locks(drain, groups, DRAINED_FOR).await.is_err() {
             return Ok(outcome);
