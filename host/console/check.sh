@@ -82,7 +82,7 @@ test)
         SEATS=$here/../../plugins/seats/target/raft-kv-plugin-seats.wasm
     }
     board=$("$here/../../client/tests/board/build.sh" "$work" "$PROGRAMS")
-    BOARD=$board node --test-reporter spec test/main.js
+    BOARD=$board OLD_QUEUE=$here/../../tests/fixtures/queue-0.1.2.wasm node --test-reporter spec test/main.js
     ;;
 cost)
     find_browser

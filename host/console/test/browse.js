@@ -1,6 +1,7 @@
 /** Queues, locks and etcd's keys. */
 
 import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
 import { test } from "node:test";
 import { button, cluster, go, region, row, screenshot, sees, visit } from "./support.js";
 
@@ -55,6 +56,7 @@ export function browseTests() {
     await go(page, "Queues");
     assert.deepEqual(await found(page, "q"), names);
 
+    await cluster.json("POST /admin/plugin", await readFile(process.env.OLD_QUEUE));
     await post("admin/plugin/queue/activate", { version: "0.1.2", shards: "all" });
     await page.reload();
     await sees(page, "plugin activate queue 0.1.3 --keyspace post");
