@@ -145,8 +145,8 @@ pub use raft_kv_proto::v1::{
     BacklogsResponse, CallLogLine, CallLogRequest, CallLogResponse, ClusterFault,
     DescribeObjectsResponse, FailingTimer, FailingTimersRequest, FailingTimersResponse,
     KeyspaceBacklog, ListObjectsResponse, ListRunsRequest, ListRunsResponse, OutboxMessage,
-    OutboxRequest, OutboxResponse, PluginLogLine, PluginLogsResponse, ShowObjectRequest, SlotLock,
-    SlotLocksResponse, WorkflowRun,
+    OutboxRequest, OutboxResponse, PluginLogLine, ShowObjectRequest, SlotLock, SlotLocksResponse,
+    WorkflowRun,
 };
 pub use raft_kv_tls::{ClientTls, TlsError};
 pub use scan::{Scan, ScanStream};

@@ -214,14 +214,8 @@ impl Admin {
         Ok(Upload { plugin, operation, breaks: answer.breaks })
     }
 
-    /// The log lines of the keyspace's plugin that one node has kept after a sequence number. The node is
-    /// chosen as for [`Admin::log_level`].
-    pub async fn plugin_logs(&self, after: u64) -> Result<v1::PluginLogsResponse> {
-        let ask = |channel, request| async move { admin(channel).plugin_logs(request).await };
-        Ok(self.cluster.call(v1::PluginLogsRequest { after }, ask).await?.answer)
-    }
-
-    /// The same lines with the key and the method of their calls, or a selection of them.
+    /// The log lines of the keyspace's plugin that one node has kept, with the key and the method of their
+    /// calls. The node is chosen as for [`Admin::log_level`].
     pub async fn call_log(&self, request: v1::CallLogRequest) -> Result<v1::CallLogResponse> {
         let ask = |channel, request| async move { CallLogClient::new(channel).list(request).await };
         Ok(self.cluster.call(request, ask).await?.answer)
