@@ -54,11 +54,15 @@ fn a_cancelled_retreat_says_that_rows_were_converted_and_keeps_their_values() {
     for level in [4, 5] {
         let hold = tempfile::NamedTempFile::new().unwrap();
         let failpoint = format!("trial=hold({})", hold.path().display());
-        let node = start(&record, level, NodeOptions::new().env("RAFTKV_FAILPOINTS", failpoint));
+        let mut node =
+            start(&record, level, NodeOptions::new().env("RAFTKV_FAILPOINTS", failpoint));
         let target = format!("/admin/operation/{}?timeout=1", rollback(&node)["id"]);
         let cancelled = node.http().request("DELETE", &target, b"").unwrap();
         assert!(matches!(cancelled.status, 200 | 202), "{cancelled:?}");
+        // The held trial could go on to switch the shard. After a restart, the cancellation comes first.
+        node.kill();
         drop(hold);
+        node.restart();
         let ended = wait_for_end(&node);
         assert_eq!(ended["state"], "rolled_back", "{ended}");
         assert!(ended.to_string().contains("some rows were converted back"), "{ended}");
