@@ -45,7 +45,7 @@ include!(concat!(env!("OUT_DIR"), "/operation_calls.rs"));
 pub use cluster::{CLUSTER_METADATA, ClusterId};
 pub use codec::{MAX_MESSAGE_ITEMS, decode_message, encode_message, has_too_many_items};
 pub use detail::{detail_of, never_connected, status_with_detail};
-pub use raft_kv_formats::{FeatureLevel, LevelTooLow, keyspace, routing_key, rows, slot_of};
+pub use raft_kv_formats::{FeatureLevel, keyspace, routing_key, rows, slot_of};
 pub use token::Token;
 
 /// Metadata of a call that is not to be forwarded to the shard's leader: a node

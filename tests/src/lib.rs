@@ -94,6 +94,17 @@ pub fn workspace() -> &'static std::path::Path {
     tests.parent().expect("the crate is in a folder of the workspace")
 }
 
+/// Uploads a module of an earlier release, such as `etcd-0.1.0`.
+///
+/// # Panics
+/// If the node refuses it.
+pub fn upload_released(node: &Node, name: &str) {
+    let module = workspace().join(format!("tests/fixtures/{name}.wasm"));
+    let words = ["--timeout=120s", "plugin", "upload", &module.to_string_lossy()];
+    let ran = cli::run(&node.endpoint(), words);
+    assert_eq!(ran.code, 0, "{ran:?}");
+}
+
 /// The newest version of a shipped plugin.
 ///
 /// # Panics

@@ -203,7 +203,7 @@ def describe(results: Results) -> Section:
         f"in {PERIOD_SECONDS} s. It has no leases and does not compact.\nThe figures are sums over three nodes."
     )
     return [
-        f"The crate `etcd-client` calls three nodes, with values of {options.value_size} bytes.\n{method(results)}",
+        f"Plain gRPC calls go to three nodes, with values of {options.value_size} bytes.\n{method(results)}",
         grid(results, [case for case in results.cases() if case[0] != TENANTS], calls),
         pattern,
         grid(results, results.cases(TENANTS), costs, text_columns=1),

@@ -183,7 +183,7 @@ impl Bound {
     }
 }
 
-/// The refusals for the bound `queue-delay`. [`Bound`] is released, and can get no case for it.
+/// The refusals for the bound `queue-delay`. The health checks read this count too.
 pub static OVERLOAD_REFUSALS: LazyLock<IntCounter> =
     LazyLock::new(|| COUNTS.with_label_values(&["queue-delay"]));
 

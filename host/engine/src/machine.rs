@@ -125,6 +125,7 @@ use sessions::Sessions;
 pub use sessions::{MAX_KEPT_BYTES, MAX_OUTCOMES, row_after, session_cache_items};
 pub use shipped::{
     DEFAULT_PLUGIN, SHIPPED_PLUGINS, SHIPPED_VERSIONS, is_shipped_kv, shipped_name, shipped_plugin,
+    shipped_version,
 };
 use signal::Signal;
 use sizes::{Size, Sizes};

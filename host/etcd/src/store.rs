@@ -24,7 +24,7 @@ use raft_kv_plugin_etcd::protocol::{
 use raft_kv_proto::encode_message;
 use raft_kv_service::{
     Admission, CallOptions, Caller, Consistency, KeyspaceRoute, ServiceError, ShardRoute,
-    WriteOptions,
+    WriteOptions, upgrade_command,
 };
 use tokio::time::sleep;
 use tonic::Status;
@@ -287,8 +287,8 @@ impl Store {
         match answered {
             Err(status) if status.message() == Refusal::Malformed.status().1 => {
                 let mut status = Status::failed_precondition(format!(
-                    "{Outdated}: run `raft-kv-client --keyspace {} plugin activate etcd 0.1.1`",
-                    self.space.name
+                    "{Outdated}: run {}",
+                    upgrade_command("etcd", &self.space.name)
                 ));
                 status.set_source(Arc::new(Outdated));
                 Err(status)

@@ -403,12 +403,6 @@ impl ServiceError {
     }
 }
 
-impl From<raft_kv_proto::LevelTooLow> for ServiceError {
-    fn from(refusal: raft_kv_proto::LevelTooLow) -> Self {
-        ServiceError::Conflict { message: refusal.to_string() }
-    }
-}
-
 impl From<MetaError> for ServiceError {
     fn from(error: MetaError) -> Self {
         match error {

@@ -102,6 +102,7 @@ pub use objects::{
 };
 pub use plugins::{
     ActiveShard, Plugin, PluginKeeper, PluginView, describe_module, describe_plugin,
+    upgrade_command,
 };
 pub use proposals::Proposals;
 pub use raft_kv_controller::BalancerConfig;

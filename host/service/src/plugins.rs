@@ -37,6 +37,7 @@ use view::{PluginManifest, view_of};
 pub(super) use fetch::fetch_module;
 pub(super) use idle::kept_compiled;
 pub(super) use shipped::Shipped;
+pub use shipped::upgrade_command;
 pub use view::{ActiveShard, Plugin, PluginView};
 
 /// Interval between checks for missing plugins while nothing changes.

@@ -341,10 +341,9 @@ impl WatchFront {
         let name = table.keyspace(keyspace).map(|space| &*space.name).unwrap_or_default();
         let remedy = match table.holder(keyspace, slot) {
             Ok(route) if route.is_etcd() => "use etcd's API, as with `etcdctl watch`".to_owned(),
-            Ok(route) if &*route.plugin == "kv" => format!(
-                "activate a version that does, with `raft-kv-client plugin activate kv 0.5.0 \
-                 --keyspace {name}`"
-            ),
+            Ok(route) if &*route.plugin == "kv" => {
+                format!("activate a version that does, with {}", crate::upgrade_command("kv", name))
+            }
             _ => "use a waiting query, or activate a version of the same plugin that emits them"
                 .to_owned(),
         };

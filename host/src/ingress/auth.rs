@@ -103,14 +103,7 @@ impl Auth {
     }
 
     /// Reads the web file, if there is one, and the files that it names.
-    ///
-    /// # Errors
-    /// If a node would not start with them.
-    pub fn check_web_file(&self) -> Result<(), String> {
-        self.check_web_file_with(self.file.is_some())
-    }
-
-    pub(crate) fn check_web_file_with(&self, has_users: bool) -> Result<(), String> {
+    pub(crate) fn check_web_file(&self, has_users: bool) -> Result<(), String> {
         self.named_web_file(move || has_users).map_or(Ok(()), WebFile::check)
     }
 

@@ -50,7 +50,7 @@ impl NodeOptions {
     /// If a node would not start with them.
     #[doc(hidden)]
     pub fn check_files(&self) -> Result<EndpointsFile, NodeError> {
-        self.config.auth.check_web_file_with(has_users(&self.config)).map_err(NodeError::Config)?;
+        self.config.auth.check_web_file(has_users(&self.config)).map_err(NodeError::Config)?;
         self.read_endpoints()
     }
 

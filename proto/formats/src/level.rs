@@ -80,14 +80,6 @@ impl FeatureLevel {
         }
         Ok(())
     }
-
-    /// Checks that a cluster at this level may use a feature, such as `"a join token"`.
-    ///
-    /// # Errors
-    /// If the feature needs a higher level.
-    pub fn require(self, needed: Self, feature: &'static str) -> Result<(), LevelTooLow> {
-        if self >= needed { Ok(()) } else { Err(LevelTooLow { feature, needed, level: self }) }
-    }
 }
 
 impl Default for FeatureLevel {
@@ -101,25 +93,3 @@ impl fmt::Display for FeatureLevel {
         self.0.fmt(f)
     }
 }
-
-/// The refusal of a feature that the cluster's level does not have yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LevelTooLow {
-    feature: &'static str,
-    needed: FeatureLevel,
-    level: FeatureLevel,
-}
-
-impl fmt::Display for LevelTooLow {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let LevelTooLow { feature, needed, level } = self;
-        write!(
-            f,
-            "{feature} requires feature level {needed}, and the cluster is at level {level}: \
-             `raft-kv-client cluster level` shows whether the level is held or nodes await their \
-             upgrade, and `cluster raise-level` ends a hold"
-        )
-    }
-}
-
-impl std::error::Error for LevelTooLow {}

@@ -43,5 +43,5 @@ pub mod stored {
 }
 
 pub use call::Call;
-pub use level::{FeatureLevel, LevelTooLow};
+pub use level::FeatureLevel;
 pub use slots::{routing_key, slot_of};

@@ -240,6 +240,7 @@ async fn users_hold_through_a_restore_a_full_quota_and_a_rollback() {
     let root = anonymous.log_in("root");
 
     run(&node, "keyspace quota one --max-bytes 0");
+    raft_kv_tests::upload_released(&node, "etcd-0.1.0");
     let back = "--keyspace one plugin activate etcd 0.1.0";
     let refused = cli::run(&node.endpoint(), back.split(' '));
     assert!(refused.stderr.contains("auth disable"), "{refused:?}");

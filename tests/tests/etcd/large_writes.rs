@@ -76,6 +76,7 @@ async fn delete_and_revoke(node: &Node, keys: i64, leased: i64) {
     let asking = client.lease_time_to_live(lease, Some(LeaseTimeToLiveOptions::new().with_keys()));
     let shown = beside_others(node, leased, asking).await.unwrap();
     assert!(shown.keys().iter().cloned().eq((0..leased).map(|n| key(n).into_bytes())));
+    raft_kv_tests::upload_released(node, "etcd-0.1.0");
     let back = cli::run(
         &node.endpoint(),
         "--timeout=120s --keyspace one plugin activate etcd 0.1.0".split(' '),
@@ -149,6 +150,7 @@ async fn a_delete_is_whole_or_absent_after_all_nodes_were_killed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_released_plugin_keeps_its_leases_through_an_upgrade_and_a_rollback() {
     let node = bare_node(NodeOptions::new());
+    raft_kv_tests::upload_released(&node, "etcd-0.1.0");
     run(&node, "keyspace create one --plugin etcd --version 0.1.0");
     let mut client = connect(etcd_address(&node)).await;
     let lease = client.lease_grant(3600, None).await.unwrap().id();

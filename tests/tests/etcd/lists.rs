@@ -132,6 +132,7 @@ async fn lists_are_bounded_by_grpc_and_not_by_the_memory_for_answers() {
 fn a_long_response_equals_one_that_is_built_whole() {
     let (node, mut random) = (bare_node(NodeOptions::new()), generator());
     run(&node, "keyspace create one --plugin etcd --fuel 2000000");
+    raft_kv_tests::upload_released(&node, "etcd-0.1.0");
     run(&node, "keyspace create old --plugin etcd --version 0.1.0");
     let compare = |call: &str, request: Value| {
         let [long, whole] = ["one", "old"].map(|keyspace| {

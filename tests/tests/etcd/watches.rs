@@ -178,6 +178,9 @@ async fn a_quiet_watch_takes_no_query_for_each_write_and_still_gets_its_event() 
 /// Deletes `count` keys at once, under watches of all of them, of ten, and of none.
 async fn watch_a_delete(settings: &str, version: &str, count: usize, value_bytes: usize) {
     let node = bare_node(NodeOptions::new().config(settings));
+    if !version.is_empty() {
+        raft_kv_tests::upload_released(&node, "etcd-0.1.0");
+    }
     run(&node, &format!("keyspace create one --plugin etcd{version}"));
     let mut client = connect(etcd_address(&node)).await;
     fill(&mut client, "k", count, value_bytes).await;

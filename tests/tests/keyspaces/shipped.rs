@@ -22,6 +22,9 @@ struct Plugin {
 impl Plugin {
     async fn start(plugin: &str) -> Self {
         let node = NodeOptions::new().shards(1).start();
+        if let Some((name, version)) = plugin.split_once(" --version ") {
+            raft_kv_tests::upload_released(&node, &format!("{name}-{version}"));
+        }
         let words = format!("--timeout=120s keyspace create it --slots 1 --plugin {plugin}");
         let ran = cli::run(&node.endpoint(), words.split(' '));
         assert_eq!(ran.code, 0, "{ran:?}");

@@ -61,9 +61,13 @@ impl<'a> Setup<'a> {
 
 pub(super) fn check_level(manifest: &Manifest, level: FeatureLevel) -> Result<()> {
     let needed = FeatureLevel::from_wire(manifest.feature_level);
-    level
-        .require(needed, "a restore of this backup")
-        .map_err(|refusal| Error::Refused(refusal.to_string()))
+    if level >= needed {
+        return Ok(());
+    }
+    Err(Error::Refused(format!(
+        "a restore of this backup requires feature level {needed}, and the cluster is at level \
+         {level}: upgrade its nodes, and run `raft-kv-client cluster raise-level`"
+    )))
 }
 
 impl Restore<'_> {

@@ -3,7 +3,7 @@
 //!
 //! The target's log alone decides. A rollback cancels the merge there first, and only then
 //! does the source go on. Shards that are frozen for too long, or prepared for a merge which is over, are
-//! released by their own leaders (`host/service/src/agent/replicas/follow.rs`), regardless of the cause.
+//! released by their own leaders (`host/service/src/agent/replicas/merges.rs`), regardless of the cause.
 
 use std::{
     collections::BTreeSet,

@@ -1,5 +1,5 @@
 //! The work that group leaders do without the controller, as in
-//! `host/service/src/agent/replicas/follow.rs`, and the cluster's invariants.
+//! `host/service/src/agent/replicas/merges.rs`, and the cluster's invariants.
 
 use raft_kv_topology::{
     Phase, Refusal, ShardChange, ShardDescriptor, count,

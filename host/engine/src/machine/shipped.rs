@@ -19,7 +19,7 @@ pub static SHIPPED_PLUGINS: [(&str, &[u8]); 5] = [
     ("etcd", include_bytes!("../../../../plugins/dist/etcd.wasm")),
 ];
 
-/// The name, version and SHA-256 of the modules that ship or once did. Data folders and backups hold the older
+/// The name, version and SHA-256 of the modules that ship or once did, the oldest first. Data folders and backups hold the older
 /// ones. A cluster refuses a second module under a version that it has, so a released line never changes.
 pub const SHIPPED_VERSIONS: &[(&str, &str, &str)] = &[
     ("kv", "0.4.0", "9dffa358608eb85c53e5c2af317960d6d01fc32a6fc2ac1d39ea97741ff7ead3"),
@@ -44,6 +44,11 @@ pub const SHIPPED_VERSIONS: &[(&str, &str, &str)] = &[
 /// The module with this hash, if the program has it.
 pub fn shipped_plugin(id: &PluginId) -> Option<&'static [u8]> {
     SHIPPED_PLUGINS.iter().map(|(_, module)| *module).find(|module| ModuleHash::of(module).0 == *id)
+}
+
+/// The version of a plugin that the program has.
+pub fn shipped_version(name: &str) -> Option<&'static str> {
+    SHIPPED_VERSIONS.iter().rfind(|(one, ..)| *one == name).map(|(_, version, _)| *version)
 }
 
 /// The name of the plugin, if this is one of [`SHIPPED_VERSIONS`].

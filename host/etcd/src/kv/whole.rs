@@ -11,7 +11,7 @@ use raft_kv_common::bounds::Bound;
 use raft_kv_plugin_etcd::protocol::{
     KeyValue, Operation, Page, RangeRequest, Read, Request, SortOrder, SortTarget, Step, TxnRequest,
 };
-use raft_kv_service::{Consistency, ServiceError, Share};
+use raft_kv_service::{Consistency, ServiceError, Share, upgrade_command};
 use tonic::{Code, Status};
 
 use super::{Outcome, consistency, limit_of, passes};
@@ -178,7 +178,8 @@ impl Results<'_> {
         if self.bytes + bytes > most {
             let message = format!(
                 "the response has more than {most} bytes: read it with a limit, or upgrade the \
-                 keyspace with `raft-kv-client --keyspace NAME plugin activate etcd 0.1.1`"
+                 keyspace with {}",
+                upgrade_command("etcd", &self.store.space.name)
             );
             return Err(Status::resource_exhausted(Bound::AnswerBytes.refusal(&message)));
         }

@@ -8,7 +8,7 @@ use raft_lite::NodeId;
 use super::{Network, dial};
 
 impl Network {
-    /// Lets a node `wait` until it enforces a version. None if its release lacks the call.
+    /// Lets a node `wait` until it enforces a version.
     ///
     /// # Errors
     /// Why there was no answer `within` the time.
@@ -18,14 +18,13 @@ impl Network {
         version: u64,
         wait: Duration,
         within: Duration,
-    ) -> Result<Option<ConfirmAccessResponse>, String> {
+    ) -> Result<ConfirmAccessResponse, String> {
         let (peer, hello) = self.reach(node).map_err(|error| error.to_string())?;
         let mut client = peer.path().client().map_err(|error| error.to_string())?;
-        let mut request = ConfirmAccessRequest::default();
-        (request.hello, request.version) = (Some(hello), version);
-        request.wait_ms = wait.as_millis().try_into().unwrap_or(u32::MAX);
+        let wait_ms = wait.as_millis().try_into().unwrap_or(u32::MAX);
+        let request = ConfirmAccessRequest { hello: Some(hello), version, wait_ms };
         match peer.answer_to(within, client.confirm_access(request)).await {
-            Some(Ok(answer)) => Ok(Some(answer.into_inner())),
+            Some(Ok(answer)) => Ok(answer.into_inner()),
             Some(Err(status)) => Err(dial::describe(&status)),
             None => Err("it did not answer in time".to_owned()),
         }

@@ -40,22 +40,21 @@ impl Confirmations {
         // The rest is for the reason to arrive.
         let wait = within * 3 / 4;
         let ask = async |node: &String| match *node == self.info.node_id {
-            true => Ok(Some(self.confirm_access_here(version, wait).await)),
+            true => Ok(self.confirm_access_here(version, wait).await),
             false => self.network.confirm_access(node_number(node), version, wait, within).await,
         };
         let answers = join_all(nodes.keys().map(ask)).await;
         let mut all = message!(v1::Confirmation { version });
         for ((node_id, node), answer) in nodes.into_iter().zip(answers) {
             let reason = match answer {
-                Ok(Some(answer)) if answer.hindrance.is_empty() => {
+                Ok(answer) if answer.hindrance.is_empty() => {
                     all.open.extend((!answer.checks_users).then(|| node_id.clone()));
                     all.confirmed.push(node_id);
                     continue;
                 }
                 // It has never joined, and learns everything before it serves.
                 _ if node.folder.is_none() => continue,
-                Ok(Some(answer)) => answer.hindrance,
-                Ok(None) => "it cannot confirm".to_owned(),
+                Ok(answer) => answer.hindrance,
                 Err(reason) => reason,
             };
             all.unconfirmed.push(message!(v1::UnconfirmedNode { node_id, reason }));

@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, sync::OnceLock};
 
 use bytes::Bytes;
-use raft_kv_engine::{SHIPPED_PLUGINS, SHIPPED_VERSIONS, shipped_name};
+use raft_kv_engine::{SHIPPED_PLUGINS, SHIPPED_VERSIONS, shipped_name, shipped_version};
 use raft_kv_sandbox::{ModuleHash, check_module};
 use raft_kv_topology::meta::PluginDescription;
 use semver::Version;
@@ -24,6 +24,12 @@ fn shipped(name: &str) -> Option<&'static Shipped> {
     let mut all = SHIPPED_PLUGINS.iter().zip(&CHECKED);
     let ((_, module), checked) = all.find(|((one, _), _)| *one == name)?;
     Some(checked.get_or_init(|| tokio::task::block_in_place(|| Shipped::of(module))))
+}
+
+/// The command that switches a keyspace to the shipped version of a plugin.
+pub fn upgrade_command(plugin: &str, keyspace: &str) -> String {
+    let version = shipped_version(plugin).unwrap_or("VERSION");
+    format!("`raft-kv-client plugin activate {plugin} {version} --keyspace {keyspace}`")
 }
 
 /// A module in the node's program.

@@ -4,7 +4,6 @@
 use std::fmt;
 
 use prost::Message;
-use raft_kv_formats::{FeatureLevel, LevelTooLow};
 
 use super::{MetaError, MetaState, OperationKind, Request, StoredOperation, StoredRequest};
 
@@ -98,20 +97,6 @@ macro_rules! request_kinds {
 pub(super) use request_kinds;
 
 impl Request {
-    /// Checks that a cluster at this level may see it. Nodes do so before they propose it, because an older
-    /// replica of meta would ignore its new fields.
-    ///
-    /// # Errors
-    /// If it needs a higher level.
-    pub fn check_level(&self, level: FeatureLevel) -> Result<(), LevelTooLow> {
-        let feature = match self {
-            Request::CreateKeyspace(_) | Request::DeleteKeyspace(_) => "a keyspace",
-            Request::ActivatePlugin(terms) if terms.config.is_some() => "a plugin's configuration",
-            _ => return Ok(()),
-        };
-        level.require(FeatureLevel::PLATFORM, feature)
-    }
-
     /// Its stored bytes. Equal requests give equal bytes, in every build.
     pub fn encode(&self) -> Vec<u8> {
         StoredRequest::from(self.clone()).encode_to_vec()

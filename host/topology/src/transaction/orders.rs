@@ -113,15 +113,6 @@ impl Order {
     pub fn slots(&self) -> Vec<Slot> {
         slots_of(self.calls())
     }
-
-    pub fn attempt_id(&self) -> u64 {
-        match self {
-            Order::Prepare(Prepare { attempt, .. })
-            | Order::Decide(Decide { attempt, .. })
-            | Order::Resolve(Resolve { attempt, .. }) => attempt.id,
-            Order::Finish(Finish { attempt, .. }) | Order::Forget(Forget { attempt }) => *attempt,
-        }
-    }
 }
 
 /// Runs calls, sets their effects aside, and locks their slots. If one fails, it locks nothing.

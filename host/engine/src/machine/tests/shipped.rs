@@ -28,6 +28,7 @@ fn each_shipped_module_is_built_from_these_sources() {
 fn a_version_has_only_one_module() {
     for (name, module) in SHIPPED_PLUGINS {
         let version = check_module(module).unwrap().manifest.version;
+        assert_eq!(shipped_version(name), Some(&*version));
         let listed = SHIPPED_VERSIONS.iter().filter(|one| (one.0, one.1) == (name, &version));
         assert_eq!(
             Vec::from_iter(listed.map(|one| one.2)),

@@ -117,7 +117,6 @@ fn below_level_3_the_new_commands_get_the_replies_of_unknown_ones() {
         deletion("a", true),
         Request::ActivatePlugin(configure),
     ] {
-        assert!(request.check_level(before.level).is_err());
         check_refused(&before, request, "it asks for nothing");
     }
     let mut state = before.clone();
