@@ -4,7 +4,7 @@ use std::{env, error::Error, fmt::Write, fs, path::PathBuf};
 
 use prost::Message;
 use protox::prost_reflect::{
-    DescriptorPool, FieldDescriptor, FileDescriptor, Kind, MethodDescriptor,
+    DescriptorPool, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, MethodDescriptor,
 };
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -24,83 +24,6 @@ const IRREGULAR_CALLS: [&str; 9] = [
 ];
 /// Fields that say how a call is made, not what its operation does.
 const CALL_FIELDS: [&str; 3] = ["timeout_ms", "request_id", "dry_run"];
-/// Messages that are `non_exhaustive`, and so can gain fields. List each new message here.
-const GROWING: &[&str] = &[
-    "CallLogLine",
-    "CallLogRequest",
-    "CallLogResponse",
-    "ClusterFault",
-    "FaultsRequest",
-    "FaultsResponse",
-    "FailingTimer",
-    "FailingTimersRequest",
-    "FailingTimersResponse",
-    "OutboxRequest",
-    "OutboxResponse",
-    "OutboxMessage",
-    "BacklogsRequest",
-    "BacklogsResponse",
-    "KeyspaceBacklog",
-    "SlotLock",
-    "SlotLocksRequest",
-    "SlotLocksResponse",
-    "SwitchFinding",
-    "SwitchPreview",
-    "TakeCutRequest",
-    "TakeCutResponse",
-    "CutModule",
-    "GetLeaderZoneRequest",
-    "SetLeaderZoneRequest",
-    "LeaderZoneResponse",
-    "GrantRequest",
-    "ListGrantsRequest",
-    "GrantsResponse",
-    "ReadCutRequest",
-    "CutLeaseRequest",
-    "CutLeaseResponse",
-    "SubscribeRequest",
-    "SubscribeResponse",
-    "LiveQuery",
-    "RunId",
-    "WorkflowRun",
-    "ListRunsRequest",
-    "ListRunsResponse",
-    "WaitForRunRequest",
-    "CancelRunRequest",
-    "CancelRunResponse",
-    "ShowRunFromRequest",
-    "RetryRunResponse",
-    "RetryHeldRunsRequest",
-    "RetryHeldRunsResponse",
-    "DeleteObjectRequest",
-    "DeleteObjectResponse",
-    "TransactRequest",
-    "TransactionCall",
-    "TransactResponse",
-    "UserRoles",
-    "KeyspaceRoles",
-    "UserToken",
-    "ClusterUser",
-    "AuthSettings",
-    "WhoAmIRequest",
-    "WhoAmIResponse",
-    "ListUsersRequest",
-    "UserList",
-    "ImportUsersRequest",
-    "ImportUsersResponse",
-    "ImportedToken",
-    "AddUserRequest",
-    "ChangeUserRequest",
-    "RotateTokenRequest",
-    "RevokeTokenRequest",
-    "RemoveUserRequest",
-    "UserChange",
-    "ConfigureAuthRequest",
-    "ConfirmAuthRequest",
-    "AuthStatus",
-    "Confirmation",
-    "UnconfirmedNode",
-];
 /// Messages that have to keep `Eq` and `Hash`, which prost derives for none that contains a list of messages.
 const HASHED: [&str; 2] = ["GrantsResponse", "Confirmation"];
 /// Messages that the feature `serde` makes serializable.
@@ -168,10 +91,7 @@ fn main() -> Result<()> {
     fs::write(out.join("raftkv_descriptor.bin"), descriptors.encode_to_vec())?;
     let pool = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
     fs::write(out.join("operation_calls.rs"), operation_calls(&pool)?)?;
-    let mut builder = tonic_prost_build::configure();
-    for message in GROWING {
-        builder = builder.message_attribute(format!(".raftkv.v1.{message}"), "#[non_exhaustive]");
-    }
+    let mut builder = tonic_prost_build::configure().message_attribute(".", "#[non_exhaustive]");
     for message in HASHED {
         builder = builder.message_attribute(format!(".raftkv.v1.{message}"), "#[derive(Eq, Hash)]");
     }
@@ -190,7 +110,10 @@ fn main() -> Result<()> {
         .extern_path(".raftkv.peer", "::raft_kv_formats::peer")
         .compile_fds(descriptors)?;
     let generated = out.join("raftkv.v1.rs");
-    fs::write(&generated, with_default_bodies(&fs::read_to_string(&generated)?))?;
+    fs::write(
+        &generated,
+        with_default_bodies(&fs::read_to_string(&generated)?) + &field_counts(&pool),
+    )?;
     Ok(())
 }
 
@@ -210,6 +133,18 @@ fn with_default_bodies(source: &str) -> String {
         }
     };
     source.split_inclusive(";\n").map(complete).collect()
+}
+
+/// Gives each message its number of fields. With that, the node checks that a view fills them all.
+fn field_counts(pool: &DescriptorPool) -> String {
+    let is_own = |message: &MessageDescriptor| {
+        message.package_name() == "raftkv.v1" && message.parent_message().is_none()
+    };
+    let count = |message: MessageDescriptor| {
+        let (name, fields) = (message.name(), message.fields().len());
+        format!("impl {name} {{ #[doc(hidden)] pub const FIELDS: usize = {fields}; }}\n")
+    };
+    pool.all_messages().filter(is_own).map(count).collect()
 }
 
 /// The source of `operation_calls!`; the crate's documentation describes its rows.

@@ -25,7 +25,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use raft_kv_proto::v1;
+use raft_kv_proto::{message, v1};
 use tokio::time::sleep_until;
 use tonic::{Response, Status};
 
@@ -119,7 +119,7 @@ impl Admin {
     /// The cluster now: nodes, shards, and operations.
     pub async fn cluster(&self) -> Result<ClusterState> {
         let cluster = |channel, request| async move { admin(channel).cluster(request).await };
-        let answer = self.cluster.call(v1::ClusterRequest {}, cluster).await?.answer;
+        let answer = self.cluster.call(v1::ClusterRequest::default(), cluster).await?.answer;
         self.cluster.learn(answer.nodes.iter().map(|node| node.address.as_str()));
         ClusterState::try_from(answer)
     }
@@ -175,7 +175,7 @@ impl Admin {
 
     /// The current state of an operation.
     pub async fn operation(&self, id: u64) -> Result<ClusterOperation> {
-        let request = v1::OperationRequest { id, timeout_ms: 0 };
+        let request = message!(v1::OperationRequest { id, timeout_ms: 0 });
         self.ask(self.cluster.request_timeout, request, get).await
     }
 
@@ -188,7 +188,7 @@ impl Admin {
     pub async fn cancel(&self, id: u64) -> Result<ClusterOperation> {
         let deadline = self.deadline();
         let time = self.timeout.min(self.cluster.request_timeout);
-        let request = v1::OperationRequest { id, timeout_ms: poll_ms(time) };
+        let request = message!(v1::OperationRequest { id, timeout_ms: poll_ms(time) });
         let cancel =
             |channel, request| async move { admin(channel).cancel_operation(request).await };
         let operation = operation_in(self.once_within(time, request, cancel).await?.operation)?;
@@ -206,8 +206,10 @@ impl Admin {
         from: &str,
         force: bool,
     ) -> Result<RebuildPreview> {
-        let request =
-            v1::RebuildShardRequest { dry_run: true, ..change::rebuild(shard, from, force) };
+        let request = message!(v1::RebuildShardRequest {
+            dry_run: true,
+            ..change::rebuild(shard, from, force)
+        });
         let ask = |channel, request| async move { admin(channel).rebuild_shard(request).await };
         let answer = self.cluster.call(request, ask).await?.answer;
         let v1::RebuildShardResponse { replicas, may_be_lost, .. } = answer;
@@ -238,7 +240,11 @@ impl Admin {
     /// # Errors
     /// As [`Admin::set_time`].
     pub async fn try_set_time(&self, shard: &str, to: Option<SystemTime>) -> Result<TimeChange> {
-        self.ask_time(v1::SetShardTimeRequest { dry_run: true, ..change::time(shard, to) }).await
+        self.ask_time(message!(v1::SetShardTimeRequest {
+            dry_run: true,
+            ..change::time(shard, to)
+        }))
+        .await
     }
 
     async fn ask_time(&self, request: v1::SetShardTimeRequest) -> Result<TimeChange> {
@@ -249,7 +255,7 @@ impl Admin {
     /// Turns the automatic rebalancing of replicas and leaders on or off.
     pub async fn set_balancer(&self, on: bool) -> Result<()> {
         let set = |channel, request| async move { admin(channel).set_balancer(request).await };
-        self.once(v1::SetBalancerRequest { enabled: on }, set).await?;
+        self.once(message!(v1::SetBalancerRequest { enabled: on }), set).await?;
         Ok(())
     }
 
@@ -284,7 +290,8 @@ impl Admin {
                 return Err(Error::StillRunning { operation: Box::new(operation) });
             }
             let time = self.cluster.request_timeout.min(deadline - now);
-            let request = v1::OperationRequest { id: operation.id, timeout_ms: poll_ms(time) };
+            let request =
+                message!(v1::OperationRequest { id: operation.id, timeout_ms: poll_ms(time) });
             match self.ask(time, request, get).await {
                 Ok(known) => operation = known,
                 // A transient error does not affect the operation: keep polling.

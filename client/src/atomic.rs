@@ -2,7 +2,10 @@
 
 use std::{iter, sync::Arc, time::Duration};
 
-use raft_kv_proto::v1::{self, compare::Condition};
+use raft_kv_proto::{
+    message,
+    v1::{self, compare::Condition},
+};
 
 use crate::{
     call::{Cluster, mismatched},
@@ -79,7 +82,7 @@ impl Atomic {
 
     fn compare(mut self, key: impl IntoBytes, condition: Condition) -> Self {
         let condition = Some(condition);
-        self.compares.push(v1::Compare { key: key.into_bytes(), condition });
+        self.compares.push(message!(v1::Compare { key: key.into_bytes(), condition }));
         self
     }
 
@@ -129,13 +132,16 @@ impl Atomic {
         let count = operations.len();
         let wire = |operation: Operation| operation.into_wire(&mut iter::empty());
         let operations = operations.into_iter().map(wire).collect();
-        let request =
-            v1::AtomicRequest { compares, operations, once: is_write.then(v1::Once::default) };
+        let request = message!(v1::AtomicRequest {
+            compares,
+            operations,
+            once: is_write.then(v1::Once::default)
+        });
         let response = match cluster.run(Request::Atomic(request)).await? {
             Reply::Atomic(response) => response,
             _ => return Err(mismatched()),
         };
-        if let Some(v1::FailedCompare { compare, version }) = response.failed {
+        if let Some(v1::FailedCompare { compare, version, .. }) = response.failed {
             let compare = compare as usize;
             return Ok(AtomicOutcome::Failed { compare, version: Version(version) });
         }

@@ -18,8 +18,9 @@ use std::{
 
 use futures::FutureExt;
 use raft_kv_pacing::Backoff;
-use raft_kv_proto::v1::{
-    self, BatchRequest, OperationResult, operation::Operation as Wire, operation_result,
+use raft_kv_proto::{
+    message,
+    v1::{self, BatchRequest, OperationResult, operation::Operation as Wire, operation_result},
 };
 use tokio::time::sleep;
 
@@ -130,7 +131,7 @@ impl Batch<'_> {
     /// Sends the operations at these indexes in one call, and records their results.
     async fn call(&mut self, places: &[usize], time: Duration) -> Result<()> {
         let operations = places.iter().map(|place| self.entries[*place].operation.clone());
-        let request = BatchRequest { operations: operations.collect() };
+        let request = message!(BatchRequest { operations: operations.collect() });
         let batch = |channel, request| async move { kv(channel).batch(request).await };
         let called = self.cluster.call_within(time, request, batch).await?;
         let results = called.answer.results;
@@ -266,7 +267,7 @@ fn once_of(operation: &mut v1::Operation) -> Option<(&[u8], &mut v1::Once)> {
 fn read(result: OperationResult) -> Result<Outcome, Failure> {
     match result.result {
         Some(operation_result::Result::Error(error)) => Err(Failure::from_operation(error)),
-        result => Outcome::from_result(OperationResult { result })
+        result => Outcome::from_result(message!(OperationResult { result }))
             .map_err(|error| Failure { error, kind: Kind::Final }),
     }
 }

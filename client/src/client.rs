@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use raft_kv_proto::{Token, v1};
+use raft_kv_proto::{Token, message, v1};
 use raft_kv_tls::{ClientTls, Connector};
 
 use crate::{
@@ -297,7 +297,7 @@ impl RaftKVClient {
     }
 
     async fn read(&self, key: Bytes, stale: bool) -> Result<Option<Versioned>> {
-        let get = v1::GetRequest { key, consistency: consistency(stale).into() };
+        let get = message!(v1::GetRequest { key, consistency: consistency(stale).into() });
         match self.cluster.run(Request::Get(get)).await? {
             Reply::Get(response) => Ok(Versioned::from_response(response)),
             _ => Err(mismatched()),
@@ -324,7 +324,7 @@ impl RaftKVClient {
 
     async fn delete_if(&self, key: Bytes, expected: Option<Version>) -> Result<bool> {
         let expected_version = expected.map(|version| version.0);
-        let delete = v1::DeleteRequest { key, once: None, expected_version };
+        let delete = message!(v1::DeleteRequest { key, once: None, expected_version });
         match self.cluster.run(Request::Delete(delete)).await? {
             Reply::Delete(response) => Ok(response.existed),
             _ => Err(mismatched()),
@@ -339,7 +339,7 @@ impl RaftKVClient {
     /// 5), or the sum overflows (code 6).
     pub async fn increment(&self, key: impl IntoBytes, delta: i64) -> Result<i64> {
         let key = key.into_bytes();
-        let increment = v1::IncrementRequest { key, delta, once: None };
+        let increment = message!(v1::IncrementRequest { key, delta, once: None });
         match self.cluster.run(Request::Increment(increment)).await? {
             Reply::Increment(response) => Ok(response.value),
             _ => Err(mismatched()),
@@ -411,7 +411,7 @@ impl RaftKVClient {
         command: Bytes,
         privilege: Privilege,
     ) -> Result<Bytes> {
-        let apply = v1::ApplyRequest { key, command, once: None };
+        let apply = message!(v1::ApplyRequest { key, command, once: None });
         match self.cluster.run_with(Request::Apply(apply), privilege).await? {
             Reply::Apply(response) => Ok(response.response),
             _ => Err(mismatched()),
@@ -437,7 +437,8 @@ impl RaftKVClient {
     }
 
     async fn ask(&self, key: Bytes, request: Bytes, stale: bool) -> Result<Bytes> {
-        let query = v1::QueryRequest { key, request, consistency: consistency(stale).into() };
+        let query =
+            message!(v1::QueryRequest { key, request, consistency: consistency(stale).into() });
         match self.cluster.run(Request::Query(query)).await? {
             Reply::Query(response) => Ok(response.response),
             _ => Err(mismatched()),
@@ -447,7 +448,7 @@ impl RaftKVClient {
     /// The status of one node and its shards.
     pub async fn status(&self) -> Result<v1::StatusResponse> {
         let status = |channel, request| async move { admin(channel).status(request).await };
-        let request = v1::StatusRequest {};
+        let request = v1::StatusRequest::default();
         Ok(self.cluster.call(request, status).await?.answer)
     }
 }

@@ -187,9 +187,9 @@ mod tests {
         }
         for (code, detail) in [
             (Code::FailedPrecondition, Detail::OtherPlugin(v1::OtherPlugin::default())),
-            (Code::DataLoss, Detail::AnswerNotKept(v1::AnswerNotKept {})),
-            (Code::Unimplemented, Detail::Unsupported(v1::Unsupported {})),
-            (Code::Internal, Detail::InternalError(v1::InternalError {})),
+            (Code::DataLoss, Detail::AnswerNotKept(v1::AnswerNotKept::default())),
+            (Code::Unimplemented, Detail::Unsupported(v1::Unsupported::default())),
+            (Code::Internal, Detail::InternalError(v1::InternalError::default())),
         ] {
             let failure = failure(code, detail);
             assert!(matches!(failure.kind, Kind::Final), "{failure:?}");

@@ -117,10 +117,12 @@ fn name_value(name: &str) -> Option<AsciiMetadataValue> {
 
 #[cfg(test)]
 mod tests {
+    use raft_kv_proto::message;
+
     use super::*;
 
     fn table(name: &str, id: u64) -> RoutingResponse {
-        RoutingResponse { keyspace: name.into(), keyspace_id: id, ..Default::default() }
+        message!(RoutingResponse { keyspace: name.into(), keyspace_id: id })
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use raft_kv_proto::{
+    message,
     object::{ObjectError, method_call},
     v1,
 };
@@ -68,7 +69,7 @@ impl Objects {
         limit: u32,
     ) -> Result<v1::ListObjectsResponse> {
         let (prefix, cursor) = (prefix.to_owned(), cursor.to_owned());
-        let request = v1::ListObjectsRequest { prefix, cursor, limit, ..Default::default() };
+        let request = message!(v1::ListObjectsRequest { prefix, cursor, limit });
         let ask = |channel, request| async move {
             let request = self.object_type.add_to(Request::new(request));
             self.object_type.confirm(objects(channel).list(request).await?)
@@ -78,7 +79,7 @@ impl Objects {
 
     /// An object's state as JSON, with the first 100 rows of each table.
     pub async fn show(&self, key: &str) -> Result<String> {
-        self.show_with(v1::ShowObjectRequest { key: key.to_owned(), ..Default::default() }).await
+        self.show_with(message!(v1::ShowObjectRequest { key: key.to_owned() })).await
     }
 
     /// The same with a limit, or for a later page of one table.
@@ -134,7 +135,7 @@ impl Objects {
     /// [`Error::OtherPlugin`] if it has no objects.
     pub async fn describe(&self) -> Result<v1::DescribeObjectsResponse> {
         let ask = |channel, request| async move { objects(channel).describe(request).await };
-        let request = v1::DescribeObjectsRequest {};
+        let request = v1::DescribeObjectsRequest::default();
         Ok(self.client.cluster.call_within(self.bind().await?, request, ask).await?.answer)
     }
 

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_kv_proto::v1::{self, operation_result};
+use raft_kv_proto::{
+    message,
+    v1::{self, operation_result},
+};
 
 use crate::{
     error::{Error, Result},
@@ -56,13 +59,13 @@ impl PutOptions {
     ) -> v1::PutRequest {
         // Round up, so that a short TTL does not become 0, which nodes reject.
         let ttl_ms = self.ttl.map(|ttl| ttl.as_nanos().div_ceil(1_000_000));
-        v1::PutRequest {
+        message!(v1::PutRequest {
             key,
             value,
             expected_version: self.expected.map(|version| version.0),
             once,
             ttl_ms: ttl_ms.map(|ttl_ms| u64::try_from(ttl_ms).unwrap_or(u64::MAX)),
-        }
+        })
     }
 }
 
@@ -178,18 +181,18 @@ impl Operation {
                 Wire::Put(options.request(key, value, onces.next()))
             }
             Self::Get { key, stale } => {
-                Wire::Get(v1::GetRequest { key, consistency: consistency(stale).into() })
+                Wire::Get(message!(v1::GetRequest { key, consistency: consistency(stale).into() }))
             }
-            Self::Delete { key, expected } => Wire::Delete(v1::DeleteRequest {
+            Self::Delete { key, expected } => Wire::Delete(message!(v1::DeleteRequest {
                 key,
                 once: onces.next(),
                 expected_version: expected.map(|version| version.0),
-            }),
+            })),
             Self::Increment { key, delta } => {
-                Wire::Increment(v1::IncrementRequest { key, delta, once: onces.next() })
+                Wire::Increment(message!(v1::IncrementRequest { key, delta, once: onces.next() }))
             }
         };
-        v1::Operation { operation: Some(operation) }
+        message!(v1::Operation { operation: Some(operation) })
     }
 }
 
@@ -214,7 +217,7 @@ impl Outcome {
             Some(Wire::Put(put)) => Ok(Self::Put(Version(put.version))),
             Some(Wire::Get(get)) => Ok(Self::Get(Versioned::from_response(get))),
             Some(Wire::Delete(delete)) => Ok(Self::Delete(delete.existed)),
-            Some(Wire::Increment(v1::IncrementResponse { value, version })) => {
+            Some(Wire::Increment(v1::IncrementResponse { value, version, .. })) => {
                 Ok(Self::Increment(value, Version(version)))
             }
             Some(Wire::Error(error)) => Err(error.into()),

@@ -29,8 +29,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_proto::v1::{
-    OperationError, PipelineRequest, state_machine_client::StateMachineClient,
+use raft_kv_proto::{
+    message,
+    v1::{OperationError, PipelineRequest, state_machine_client::StateMachineClient},
 };
 use tokio::{
     sync::{Notify, mpsc, oneshot},
@@ -157,7 +158,7 @@ async fn exchange(
 /// The error for an answer without a result.
 fn nothing() -> Reply {
     let message = "an answer with nothing".to_owned();
-    Reply::Error(OperationError { code: Code::Internal.into(), message, detail: None })
+    Reply::Error(message!(OperationError { code: Code::Internal.into(), message, detail: None }))
 }
 
 /// Times out overdue attempts. Sleeps while there are no waiters.

@@ -321,7 +321,7 @@ async fn ask_any(pool: &Pool, heading: &Heading, first: usize) -> Option<Answer>
 
 /// The table that a node gives, if it belongs to the client's cluster.
 async fn ask(pool: &Pool, node: Arc<Node>, heading: &Heading) -> Result<Answer, Status> {
-    let answer = machine(node.channel(heading.clone())).routing(RoutingRequest {}).await;
+    let answer = machine(node.channel(heading.clone())).routing(RoutingRequest::default()).await;
     let is_foreign = match &answer {
         Ok(answer) => {
             let RoutingResponse { cluster_id, nodes, .. } = answer.get_ref();
@@ -376,22 +376,21 @@ pub(crate) async fn probe(pool: &Pool, node: Arc<Node>, heading: &Heading) {
 
 #[cfg(test)]
 mod tests {
-    use raft_kv_proto::v1::{ShardRoute, SlotRange};
+    use raft_kv_proto::{
+        message,
+        v1::{ShardRoute, SlotRange},
+    };
 
     use super::*;
 
     fn answer(version: u64, shards: &[(&str, u32, u32)]) -> RoutingResponse {
-        let shards = shards.iter().map(|(name, start, end)| ShardRoute {
-            name: (*name).into(),
-            slots: vec![SlotRange { start: *start, end: *end }],
-            ..ShardRoute::default()
+        let shards = shards.iter().map(|(name, start, end)| {
+            message!(ShardRoute {
+                name: (*name).into(),
+                slots: vec![message!(SlotRange { start: *start, end: *end })],
+            })
         });
-        RoutingResponse {
-            version,
-            slots: 8,
-            shards: shards.collect(),
-            ..RoutingResponse::default()
-        }
+        message!(RoutingResponse { version, slots: 8, shards: shards.collect() })
     }
 
     fn names(table: &Table) -> Vec<Option<&str>> {
@@ -417,8 +416,8 @@ mod tests {
         let (mut table, now) = (Table::default(), Instant::now());
         table.learn(answer(1, &[("a", 4, 2), ("b", 7, 100), ("c", 0, 1)]), now, |_| None);
         assert_eq!(names(&table)[..2], [Some("c"), None]);
-        table.learn(RoutingResponse { slots: u32::MAX, ..answer(2, &[]) }, now, |_| None);
-        table.learn(RoutingResponse { slots: 0, ..answer(2, &[]) }, now, |_| None);
+        table.learn(message!(RoutingResponse { slots: u32::MAX, ..answer(2, &[]) }), now, |_| None);
+        table.learn(message!(RoutingResponse { slots: 0, ..answer(2, &[]) }), now, |_| None);
         assert_eq!(table.version, 1);
     }
 
@@ -426,7 +425,7 @@ mod tests {
     fn the_clock_goes_on_from_what_the_node_said() {
         let (routing, now) = (Routing::default(), Instant::now());
         assert!(routing.unix_ms(now) > 1_600_000_000_000);
-        let said = RoutingResponse { unix_ms: 5_000, ..answer(1, &[]) };
+        let said = message!(RoutingResponse { unix_ms: 5_000, ..answer(1, &[]) });
         routing.table.write().unwrap().learn(said, now, |_| None);
         assert_eq!(routing.unix_ms(now + Duration::from_millis(250)), 5_250);
     }

@@ -90,7 +90,7 @@ impl Interceptor for Heading {
 /// The liveness probe. Any answer passes, even an error, except a stalled node's `Unavailable`.
 pub(crate) async fn is_working(connection: Connection) -> bool {
     // For a keyspace that it does not know, a healthy node would wait for meta.
-    let mut request = Request::new(RoutingRequest {});
+    let mut request = Request::new(RoutingRequest::default());
     request
         .metadata_mut()
         .insert(KEYSPACE_METADATA, AsciiMetadataValue::from_static(DEFAULT_KEYSPACE));

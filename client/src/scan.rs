@@ -8,7 +8,10 @@ use std::{
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
-use raft_kv_proto::v1::{self, ScanRequest, ScanResponse};
+use raft_kv_proto::{
+    message,
+    v1::{self, ScanRequest, ScanResponse},
+};
 use tokio::time::timeout;
 use tonic::{Code, Streaming};
 
@@ -67,12 +70,12 @@ impl Scan {
     pub fn stream(self) -> ScanStream {
         let pages = Pages {
             remaining: self.limit,
-            request: ScanRequest {
+            request: message!(ScanRequest {
                 prefix: self.prefix,
                 limit: 0,
                 cursor: self.after,
                 consistency: consistency(self.stale).into(),
-            },
+            }),
             cluster: self.cluster,
             state: State::Closed,
         };

@@ -24,7 +24,7 @@ use std::{
     time::Duration,
 };
 
-use raft_kv_proto::{slot_of, v1::Once};
+use raft_kv_proto::{message, slot_of, v1::Once};
 use tokio::sync::Notify;
 
 use crate::{
@@ -146,7 +146,7 @@ impl Session {
         let mut window = this.window();
         let sequence = window.first + window.outstanding.len() as u64;
         window.outstanding.push_back((true, tag));
-        let once = Once { session, sequence, not_after_ms, acked_below: window.first };
+        let once = message!(Once { session, sequence, not_after_ms, acked_below: window.first });
         Ticket { session: this.clone(), once, has_outcome: false }
     }
 

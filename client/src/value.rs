@@ -94,7 +94,7 @@ pub struct Versioned {
 impl Versioned {
     /// Converts a response; `None` if the key does not exist.
     pub(crate) fn from_response(response: v1::GetResponse) -> Option<Self> {
-        let v1::GetResponse { found, value, version, ttl_ms } = response;
+        let v1::GetResponse { found, value, version, ttl_ms, .. } = response;
         let ttl = ttl_ms.map(Duration::from_millis);
         found.then_some(Self { value, version: Version(version), ttl })
     }

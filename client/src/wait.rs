@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::FutureExt;
-use raft_kv_proto::v1::WaitRequest;
+use raft_kv_proto::{message, v1::WaitRequest};
 use tonic::{Request, metadata::MetadataValue};
 
 use crate::{
@@ -72,7 +72,8 @@ impl RaftKVClient {
             // A retry waits for the rest of the time. To a node, 0 means its default.
             let wait_ms = wait.saturating_sub(start.elapsed()).as_millis().max(1) as u32;
             let (key, request, seat) = (key.clone(), request.clone(), node.long_calls.seat());
-            let mut request = Request::new(WaitRequest { key, request, after_index, wait_ms });
+            let mut request =
+                Request::new(message!(WaitRequest { key, request, after_index, wait_ms }));
             if let Some(awaited) = awaited {
                 request.metadata_mut().insert("raftkv-await", MetadataValue::from_static(awaited));
             }

@@ -22,6 +22,7 @@
 mod cluster;
 mod codec;
 mod detail;
+mod message;
 pub mod object;
 #[cfg(test)]
 mod tests;
@@ -33,6 +34,7 @@ mod views;
 pub mod v1 {
     tonic::include_proto!("raftkv.v1");
 
+    #[doc(hidden)]
     pub use raft_kv_formats::peer::*;
 
     /// The encoded `FileDescriptorSet` of the package, for gRPC reflection.

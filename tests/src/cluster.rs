@@ -8,7 +8,10 @@ use std::{
 };
 
 use raft_kv_client::RaftKVClient;
-use raft_kv_proto::v1::{ChecksumRequest, StatusRequest, StatusResponse};
+use raft_kv_proto::{
+    message,
+    v1::{ChecksumRequest, StatusRequest, StatusResponse},
+};
 use rand::rngs::StdRng;
 
 use crate::{
@@ -366,7 +369,7 @@ impl Cluster {
     /// If it does not answer.
     pub async fn status(&self, place: usize) -> StatusResponse {
         let mut admin = grpc::admin(self.nodes[place].channel().await);
-        admin.status(StatusRequest {}).await.expect("a node answers").into_inner()
+        admin.status(StatusRequest::default()).await.expect("a node answers").into_inner()
     }
 
     /// Waits until all running nodes with a replica agree on a shard's leader, and returns its
@@ -504,9 +507,9 @@ impl Cluster {
     /// A replica's applied index, checksum and state hash, if all three describe the same state.
     async fn held(&self, place: usize, shard: &str) -> Option<(u64, String, String)> {
         let mut admin = grpc::admin(self.nodes[place].channel().await);
-        let request = ChecksumRequest { shard: shard.to_owned() };
+        let request = message!(ChecksumRequest { shard: shard.to_owned() });
         let checksum = admin.checksum(request).await.ok()?.into_inner();
-        let status = admin.status(StatusRequest {}).await.ok()?.into_inner();
+        let status = admin.status(StatusRequest::default()).await.ok()?.into_inner();
         let status = status.shards.into_iter().find(|found| found.name == shard)?;
         let index = checksum.applied_index;
         (index == status.applied_index && index == status.commit_index).then_some((

@@ -13,7 +13,10 @@ use std::{
 };
 
 use raft_kv_client::{Change, ClusterState, Error, OperationState, RaftKVClient};
-use raft_kv_proto::v1::{ChecksumRequest, StatusRequest};
+use raft_kv_proto::{
+    message,
+    v1::{ChecksumRequest, StatusRequest},
+};
 use raft_kv_tests::{
     Loss, Node, NodeOptions, Registers,
     chaos::{cut_power, duration, write_through},
@@ -282,9 +285,9 @@ async fn check(fleet: &Fleet, state: &ClusterState) {
 /// A replica's applied index, checksum and state hash, if all three describe the same state.
 async fn held_by(node: &Node, shard: &str) -> Option<(u64, String, String)> {
     let mut admin = grpc::admin(node.channel().await);
-    let request = ChecksumRequest { shard: shard.to_owned() };
+    let request = message!(ChecksumRequest { shard: shard.to_owned() });
     let checksum = admin.checksum(request).await.ok()?.into_inner();
-    let status = admin.status(StatusRequest {}).await.ok()?.into_inner();
+    let status = admin.status(StatusRequest::default()).await.ok()?.into_inner();
     let status = status.shards.into_iter().find(|found| found.name == shard)?;
     let index = checksum.applied_index;
     (index == status.applied_index).then_some((index, checksum.checksum, status.state_hash))

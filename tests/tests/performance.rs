@@ -9,9 +9,12 @@ use bytes::Bytes;
 use futures::{StreamExt, future::join_all, stream};
 use raft_kv_client::{Error, Operation, RaftKVClient};
 use raft_kv_plugin_kv::protocol::{Command, Put};
-use raft_kv_proto::v1::{
-    ApplyRequest, PipelineRequest, PutRequest, StatusRequest, pipeline_request::Request,
-    pipeline_response::Result as Answer,
+use raft_kv_proto::{
+    message,
+    v1::{
+        ApplyRequest, PipelineRequest, PutRequest, StatusRequest, pipeline_request::Request,
+        pipeline_response::Result as Answer,
+    },
 };
 use raft_kv_tests::{Node, grpc};
 use tokio::time::timeout;
@@ -22,7 +25,7 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(120);
 
 /// Entries in the logs of all shards.
 async fn entries(node: &Node) -> u64 {
-    let status = grpc::admin(node.channel().await).status(StatusRequest {}).await;
+    let status = grpc::admin(node.channel().await).status(StatusRequest::default()).await;
     let shards = status.unwrap().into_inner().shards;
     shards.iter().map(|shard| shard.commit_index).sum()
 }
@@ -131,11 +134,10 @@ async fn a_burst_of_single_puts_is_answered_in_full() {
     let started = Instant::now();
     let puts = (0..PUTS).map(|n| {
         let mut kv = grpc::kv(channels[(n % CHANNELS) as usize].clone());
-        let request = PutRequest {
+        let request = message!(PutRequest {
             key: format!("burst/{n}").into(),
             value: vec![b'v'; 1024].into(),
-            ..PutRequest::default()
-        };
+        });
         tokio::spawn(async move { kv.put(request).await })
     });
     let answers = timeout(ANSWERED_WITHIN, join_all(puts)).await.expect("all are answered");
@@ -205,8 +207,8 @@ async fn a_client_that_sends_and_never_reads_is_held_back() {
         let key = format!("flood/{}", tag % 1000);
         let put = Put { key: key.as_bytes(), value: &value, expected: None, ttl_ms: None };
         let command = Command::Put(put).encode().into();
-        let apply = ApplyRequest { key: key.clone().into(), command, once: None };
-        PipelineRequest { tag, request: Some(Request::Apply(apply)), timeout_ms: 0 }
+        let apply = message!(ApplyRequest { key: key.clone().into(), command, once: None });
+        message!(PipelineRequest { tag, request: Some(Request::Apply(apply)), timeout_ms: 0 })
     });
     let mut answers = machine.pipeline(tokio_stream::iter(requests)).await.unwrap().into_inner();
     // Others are served while the answers pile up.

@@ -263,7 +263,7 @@ impl Backup<'_> {
 
     /// Fetches a module now: the cluster may forget it once the shard runs another.
     async fn add_module(&mut self, plugin: &PluginInfo) -> Result<()> {
-        let PluginInfo { name, version, sha256 } = plugin.clone();
+        let PluginInfo { name, version, sha256, .. } = plugin.clone();
         if self.manifest.plugins.iter().any(|module| module.sha256 == sha256) {
             return Ok(());
         }

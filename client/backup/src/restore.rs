@@ -18,7 +18,10 @@ use std::path::Path;
 
 use futures::future::try_join_all;
 use raft_kv_client::{Admin, RaftKVClient};
-use raft_kv_proto::v1::{RestoreShardRequest, ShardPosition, restore_shard_request::Step};
+use raft_kv_proto::{
+    message,
+    v1::{RestoreShardRequest, ShardPosition, restore_shard_request::Step},
+};
 
 use crate::{
     cut::warn_of_moments,
@@ -180,7 +183,7 @@ async fn take_step(
     for shard in shards.iter().filter(|shard| !(step == Step::Seal && shard.is_sealed)) {
         if let Some(backup) = shard.restoring {
             let (group, step) = (shard.group, step.into());
-            requests.push(RestoreShardRequest { group, backup, step, ..Default::default() });
+            requests.push(message!(RestoreShardRequest { group, backup, step }));
         }
     }
     send_steps(admin, &requests, options).await

@@ -166,7 +166,7 @@ fn check_owned(cluster: &ClusterState, keyspace: &str, unowned: &[SlotRange]) ->
     // The cluster may hear of a split's parent before its child.
     let is_changing = cluster.operations.iter().any(|known| known.state == OperationState::Running);
     match unowned.first() {
-        Some(SlotRange { start, end }) if !is_changing => Err(Error::Refused(format!(
+        Some(SlotRange { start, end, .. }) if !is_changing => Err(Error::Refused(format!(
             "no shard owns slots {start}..{end}: create one with `{} shard create`",
             program_for(keyspace)
         ))),

@@ -5,6 +5,7 @@
 
 use raft_kv_client::{Admin, ShardStream};
 use raft_kv_proto::{
+    message,
     rows::{Digest, MAIL_MARK},
     v1::{ReadShardRequest, ShardContent, ShardPosition, SlotDigest},
 };
@@ -62,12 +63,17 @@ impl<'a> Walk<'a> {
         let byte =
             |slots: &[bool]| slots.iter().rfold(0, |bits, done| (bits << 1) | u8::from(*done));
         let skipped_slots = self.done.chunks(8).map(byte).collect::<Vec<u8>>().into();
-        ReadShardRequest { slot, content: content.into(), skipped_slots, bytes_per_second: 0 }
+        message!(ReadShardRequest {
+            slot,
+            content: content.into(),
+            skipped_slots,
+            bytes_per_second: 0
+        })
     }
 
     pub(crate) async fn visit(&self, admin: &Admin, request: ReadShardRequest) -> Result<Visit> {
         let (slot, mark) = (request.slot, if self.with_mail { MAIL_MARK } else { 0 });
-        let request = ReadShardRequest { slot: slot | mark, ..request };
+        let request = message!(ReadShardRequest { slot: slot | mark, ..request });
         let (position, stream) = match self.source {
             Some(source) => source.read_shard(admin, request).await?,
             None => admin.read_shard(request).await?,
@@ -110,7 +116,7 @@ pub(crate) struct Received {
 }
 
 impl Received {
-    pub(crate) fn note(&mut self, slot: u32, SlotDigest { rows, bytes, hash }: SlotDigest) {
+    pub(crate) fn note(&mut self, slot: u32, SlotDigest { rows, bytes, hash, .. }: SlotDigest) {
         let slot = slot & !MAIL_MARK;
         self.slots.push(slot);
         if rows > 0 {

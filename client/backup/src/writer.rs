@@ -40,7 +40,7 @@ impl Writer {
 
     /// Adds a plugin's module.
     pub fn add_module(&mut self, plugin: PluginInfo, module: &[u8]) -> Result<()> {
-        let PluginInfo { name, version, sha256 } = plugin;
+        let PluginInfo { name, version, sha256, .. } = plugin;
         let file_name = format!("{sha256}.wasm");
         if !files::is_plain_name(&file_name) {
             return Err(Error::Refused(format!("{sha256:?} is not the hash of a module")));

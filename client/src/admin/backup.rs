@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_kv_proto::v1;
+use raft_kv_proto::{message, v1};
 use tokio::time::timeout;
 use tonic::{Request, Streaming};
 
@@ -55,7 +55,7 @@ fn lease_of(cut: u64) -> v1::CutLeaseRequest {
 impl Admin {
     /// [`Admin::keyspaces`], but never from a node that is cut off from the meta group and may miss some.
     pub async fn keyspaces_linearizable(&self) -> Result<Vec<ClusterKeyspace>> {
-        let request = v1::ListKeyspacesRequest { linearizable: true, ..Default::default() };
+        let request = message!(v1::ListKeyspacesRequest { linearizable: true });
         let list = |channel, request| async move { admin(channel).list_keyspaces(request).await };
         let time = self.cluster.request_timeout + EXTRA_TIME;
         let answer = self.cluster.call_within(time, request, list).await?.answer;
@@ -137,7 +137,7 @@ impl Admin {
 
     /// A plugin's module as it was uploaded, by its SHA-256 in hex.
     pub async fn download_plugin(&self, sha256: &str) -> Result<Bytes> {
-        let request = v1::DownloadPluginRequest { sha256: sha256.to_owned() };
+        let request = message!(v1::DownloadPluginRequest { sha256: sha256.to_owned() });
         let ask = |channel, request| async move { admin(channel).download_plugin(request).await };
         let call = self.cluster.call_probing(Probe::Patient, self.bind_bulk().await?, request, ask);
         Ok(call.await?.answer.module)

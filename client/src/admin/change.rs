@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use raft_kv_proto::{operation_calls, v1};
+use raft_kv_proto::{message, operation_calls, v1};
 use tonic::{Response, Status};
 
 use super::{Activation, Rollback};
@@ -41,19 +41,17 @@ macro_rules! changes {
         }
 
         /// Sends the request to a node.
-        #[allow(clippy::needless_update, reason = "only some requests have `dry_run`")]
         pub(super) async fn send(channel: Connection, begin: Begin) -> Answer {
             let Begin { change, timeout_ms, request_id } = begin;
             let mut admin = admin(channel);
             let refuses_breaks = change.refuses_breaks();
             Ok(match change {
                 $(Change::$name { $($field),* } => {
-                    let request = v1::$request {
+                    let request = message!(v1::$request {
                         $($in_message: $field,)*
                         timeout_ms,
                         request_id,
-                        ..Default::default()
-                    };
+                    });
                     admin.$method(request).await?.map(|answer| answer.operation)
                 })*
                 Change::RollBack(rollback) => {
@@ -66,7 +64,7 @@ macro_rules! changes {
                 }
                 Change::ActivatePlugin(activation) => {
                     let request = activation.request(false);
-                    let request = v1::ActivatePluginRequest { timeout_ms, request_id, ..request };
+                    let request = message!(v1::ActivatePluginRequest { timeout_ms, request_id, ..request });
                     let answer = match refuses_breaks {
                         true => admin.activate_compatible_plugin(request).await?,
                         false => admin.activate_plugin(request).await?,
@@ -92,7 +90,7 @@ impl Change {
 
 pub(super) fn rebuild(shard: &str, from: &str, force: bool) -> v1::RebuildShardRequest {
     let (shard, from) = (shard.to_owned(), from.to_owned());
-    v1::RebuildShardRequest { shard, from, force, ..Default::default() }
+    message!(v1::RebuildShardRequest { shard, from, force })
 }
 
 /// A request to set a shard's time; `None` selects the cluster's time.
@@ -101,10 +99,10 @@ pub(super) fn time(shard: &str, to: Option<SystemTime>) -> v1::SetShardTimeReque
     // 0 stands for none.
     let unix_ms = |to| u64::try_from(since_1970(to).as_millis()).unwrap_or(u64::MAX).max(1);
     let (shard, to_unix_ms) = (shard.to_owned(), to.map_or(0, unix_ms));
-    v1::SetShardTimeRequest { shard, to_unix_ms, dry_run: false }
+    message!(v1::SetShardTimeRequest { shard, to_unix_ms, dry_run: false })
 }
 
 pub(super) fn replica(shard: &str, node: &str) -> v1::ReplicaRequest {
     let (shard, node) = (shard.to_owned(), node.to_owned());
-    v1::ReplicaRequest { shard, node, timeout_ms: 0, request_id: 0 }
+    message!(v1::ReplicaRequest { shard, node, timeout_ms: 0, request_id: 0 })
 }

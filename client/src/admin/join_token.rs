@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use raft_kv_proto::v1;
+use raft_kv_proto::{message, v1};
 
 use super::Admin;
 use crate::{
@@ -42,7 +42,8 @@ impl Admin {
     pub async fn create_join_token(&self, node: &str, valid_for: Duration) -> Result<JoinToken> {
         // 0 would select the node's default.
         let valid_for_ms = u64::try_from(valid_for.as_millis()).unwrap_or(u64::MAX).max(1);
-        let request = v1::CreateJoinTokenRequest { node_id: node.to_owned(), valid_for_ms };
+        let request =
+            message!(v1::CreateJoinTokenRequest { node_id: node.to_owned(), valid_for_ms });
         let create =
             |channel, request| async move { admin(channel).create_join_token(request).await };
         let made = match self.once(request.clone(), create).await {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use raft_kv_proto::{keyspace::EventMode, v1};
+use raft_kv_proto::{keyspace::EventMode, message, v1};
 
 use super::{Activation, Admin, Change, operation_in, poll_ms};
 use crate::{
@@ -33,7 +33,7 @@ impl NewKeyspace {
     /// A key-value store without quotas. A name has 1 to 48 lower-case letters, digits, `-` and
     /// `_`, and begins with a letter or a digit.
     pub fn new(name: impl Into<String>) -> Self {
-        Self(v1::CreateKeyspaceRequest { keyspace: name.into(), ..Default::default() })
+        Self(message!(v1::CreateKeyspaceRequest { keyspace: name.into() }))
     }
 
     /// Sets the plugin: an uploaded one, or one that ships with the node; `kv` unless set.
@@ -147,17 +147,17 @@ impl Admin {
     pub async fn create_keyspace(&self, keyspace: NewKeyspace) -> Result<CreatedKeyspace> {
         let (deadline, name) = (self.deadline(), keyspace.0.keyspace.clone());
         check_name(&name)?;
-        let request = v1::CreateKeyspaceRequest {
+        let request = message!(v1::CreateKeyspaceRequest {
             timeout_ms: poll_ms(self.timeout),
             request_id: crate::identity::unique(),
             ..keyspace.0
-        };
+        });
         let create =
             |channel, request| async move { admin(channel).create_keyspace(request).await };
         // A plugin that ships with the node may have to be compiled first.
         let time = self.timeout.min(super::once::RETRIED_WITHIN);
         let called = self.cluster.call_probing(Probe::Patient, time, request, create).await;
-        let v1::CreateKeyspaceResponse { operation, warnings } = called?.answer;
+        let v1::CreateKeyspaceResponse { operation, warnings, .. } = called?.answer;
         self.handles.forget(&name);
         let operation = Self::success(self.until_ended(operation_in(operation)?, deadline).await?)?;
         Ok(CreatedKeyspace { operation, warnings })
@@ -187,7 +187,8 @@ impl Admin {
     }
 
     async fn list_keyspaces(&self, name: &str) -> Result<Vec<ClusterKeyspace>> {
-        let request = v1::ListKeyspacesRequest { keyspace: name.to_owned(), linearizable: false };
+        let request =
+            message!(v1::ListKeyspacesRequest { keyspace: name.to_owned(), linearizable: false });
         let list = |channel, request| async move { admin(channel).list_keyspaces(request).await };
         let answer = self.cluster.call(request, list).await?.answer;
         Ok(answer.keyspaces.into_iter().map(ClusterKeyspace::from).collect())
@@ -198,7 +199,8 @@ impl Admin {
         check_name(name)?;
         let (keyspace, Quota { max_rate, max_bytes, events }) = (name.to_owned(), quota);
         let events = events.map(|mode| mode.name().to_owned());
-        let request = v1::SetKeyspaceQuotaRequest { keyspace, max_rate, max_bytes, events };
+        let request =
+            message!(v1::SetKeyspaceQuotaRequest { keyspace, max_rate, max_bytes, events });
         let set =
             |channel, request| async move { admin(channel).set_keyspace_quota(request).await };
         self.once(request, set).await.map(drop)

@@ -12,7 +12,7 @@ impl Admin {
     /// [`Error::Conflict`](crate::Error::Conflict) if a raise has begun.
     pub async fn hold_level(&self) -> Result<LevelStatus> {
         let hold = |channel, request| async move { admin(channel).hold_level(request).await };
-        let answered = self.once(v1::HoldLevelRequest {}, hold).await?;
+        let answered = self.once(v1::HoldLevelRequest::default(), hold).await?;
         Ok(answered.status.unwrap_or_default())
     }
 
@@ -22,7 +22,7 @@ impl Admin {
     /// [`Error::Conflict`](crate::Error::Conflict) if a node is down or runs an older release.
     pub async fn raise_level(&self) -> Result<LevelStatus> {
         let raise = |channel, request| async move { admin(channel).raise_level(request).await };
-        let answered = self.once(v1::RaiseLevelRequest {}, raise).await?;
+        let answered = self.once(v1::RaiseLevelRequest::default(), raise).await?;
         Ok(answered.status.unwrap_or_default())
     }
 }

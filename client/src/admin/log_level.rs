@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use raft_kv_proto::v1::{LogLevelRequest, LogLevelResponse, SetLogLevelRequest};
+use raft_kv_proto::{
+    message,
+    v1::{LogLevelRequest, LogLevelResponse, SetLogLevelRequest},
+};
 
 use super::Admin;
 use crate::{error::Result, rpc::admin};
@@ -12,7 +15,7 @@ impl Admin {
     /// that endpoint alone and [`direct(false)`](crate::ClientBuilder::direct).
     pub async fn log_level(&self) -> Result<LogLevelResponse> {
         let ask = |channel, request| async move { admin(channel).log_level(request).await };
-        Ok(self.cluster.call(LogLevelRequest {}, ask).await?.answer)
+        Ok(self.cluster.call(LogLevelRequest::default(), ask).await?.answer)
     }
 
     /// Overrides the log levels of one node, chosen as for [`Admin::log_level`], for `duration` or
@@ -28,8 +31,10 @@ impl Admin {
     ) -> Result<LogLevelResponse> {
         // To the node 0 means no end.
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1);
-        let request =
-            SetLogLevelRequest { filter: filter.to_owned(), duration_ms: duration.map_or(0, ms) };
+        let request = message!(SetLogLevelRequest {
+            filter: filter.to_owned(),
+            duration_ms: duration.map_or(0, ms)
+        });
         let set = |channel, request| async move { admin(channel).set_log_level(request).await };
         Ok(self.cluster.call(request, set).await?.answer)
     }

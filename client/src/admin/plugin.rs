@@ -3,7 +3,10 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raft_kv_proto::v1::{self, call_log_client::CallLogClient};
+use raft_kv_proto::{
+    message,
+    v1::{self, call_log_client::CallLogClient},
+};
 
 use super::{Admin, operation_in, poll_ms};
 use crate::{
@@ -118,7 +121,7 @@ impl Activation {
     }
 
     pub(super) fn request(self, dry_run: bool) -> v1::ActivatePluginRequest {
-        v1::ActivatePluginRequest {
+        message!(v1::ActivatePluginRequest {
             name: self.name,
             version: self.version,
             shards: self.shards,
@@ -133,7 +136,7 @@ impl Activation {
             default_memory: Some(self.default_memory),
             timeout_ms: 0,
             request_id: 0,
-        }
+        })
     }
 }
 
@@ -195,11 +198,11 @@ impl Admin {
     }
 
     async fn upload_once(&self, module: Bytes, deadline: Instant) -> Result<Upload> {
-        let request = v1::UploadPluginRequest {
+        let request = message!(v1::UploadPluginRequest {
             module,
             timeout_ms: poll_ms(self.timeout),
             request_id: crate::identity::unique(),
-        };
+        });
         let upload = |channel: Connection, request| async move {
             admin(channel).upload_plugin(request).await
         };
@@ -231,8 +234,8 @@ impl Admin {
         let list = |channel: Connection, request| async move {
             admin(channel).list_plugins(request).await
         };
-        let v1::ListPluginsResponse { plugins, mut manifests } =
-            self.cluster.call(v1::ListPluginsRequest {}, list).await?.answer;
+        let v1::ListPluginsResponse { plugins, mut manifests, .. } =
+            self.cluster.call(v1::ListPluginsRequest::default(), list).await?.answer;
         let details =
             |view: v1::PluginView| PluginDetails { manifest: manifests.remove(&view.sha256), view };
         Ok(plugins.into_iter().map(details).collect())
@@ -247,7 +250,7 @@ impl Admin {
             admin(channel).delete_plugin(request).await
         };
         let (name, version) = (name.to_owned(), version.to_owned());
-        self.once(v1::DeletePluginRequest { name, version }, delete).await?;
+        self.once(message!(v1::DeletePluginRequest { name, version }), delete).await?;
         Ok(())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_kv_proto::v1;
+use raft_kv_proto::{message, v1};
 
 use super::{Activation, Admin, Rollback};
 use crate::{call::Probe, error::Result, rpc::admin};
@@ -75,8 +75,10 @@ impl Admin {
         let ask =
             |channel, request| async move { admin(channel).preview_activation(request).await };
         let time = self.cluster.bind(self.timeout).await?;
-        let request =
-            v1::ActivatePluginRequest { timeout_ms: check_ms(time), ..activation.request(true) };
+        let request = message!(v1::ActivatePluginRequest {
+            timeout_ms: check_ms(time),
+            ..activation.request(true)
+        });
         let call = self.cluster.call_probing(Probe::Patient, time, request, ask);
         Ok(ActivationPreview::of(call.await?.answer))
     }

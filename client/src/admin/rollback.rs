@@ -1,6 +1,6 @@
 //! The options of a plugin's rollback.
 
-use raft_kv_proto::v1;
+use raft_kv_proto::{message, v1};
 
 /// Switches shards back to the plugin that they ran before the last activation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,6 +45,6 @@ impl Rollback {
 
     pub(super) fn request(self, timeout_ms: u64, request_id: u64) -> v1::RollBackPluginRequest {
         let Rollback { name, shards, force, .. } = self;
-        v1::RollBackPluginRequest { name, shards, timeout_ms, request_id, force }
+        message!(v1::RollBackPluginRequest { name, shards, timeout_ms, request_id, force })
     }
 }

@@ -50,7 +50,7 @@ impl Cluster {
                 false => Err(Status::unavailable("the node is no member of the client's cluster")),
             }
         };
-        let table = self.call_within(time, RoutingRequest {}, ask).await?.answer;
+        let table = self.call_within(time, RoutingRequest::default(), ask).await?.answer;
         self.routing.adopt(&self.pool, table);
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Each status becomes its own error, with a message for people.
 
 use raft_kv_proto::{
-    status_with_detail,
+    message, status_with_detail,
     v1::{
         ErrorDetail, InvalidArgument, NotLeader, PluginError, ResourceExhausted, ShardUnavailable,
         StaleRouting,
@@ -19,27 +19,27 @@ fn from_detail(code: Code, detail: Detail) -> Error {
 }
 
 fn plugin_error(kind: Kind) -> PluginError {
-    PluginError { kind: kind.into(), code: 7, message: "no".into() }
+    message!(PluginError { kind: kind.into(), code: 7, message: "no".into() })
 }
 
 #[test]
 fn a_detail_decides_over_the_code() {
-    let not_leader = Detail::NotLeader(NotLeader {
+    let not_leader = Detail::NotLeader(message!(NotLeader {
         shard: "shard_0".into(),
         leader: "node2".into(),
         address: "127.0.0.1:5002".into(),
-    });
+    }));
     let error = from_detail(Code::Unavailable, not_leader);
     assert!(matches!(&error, Error::NotLeader { address, .. } if address == "127.0.0.1:5002"));
     assert!(error.to_string().ends_with("ask node2 at 127.0.0.1:5002"), "{error}");
 
     let (field, limit) = ("key".into(), "64 KiB".into());
-    let invalid = Detail::InvalidArgument(InvalidArgument { field, limit, unix_ms: 0 });
+    let invalid = Detail::InvalidArgument(message!(InvalidArgument { field, limit, unix_ms: 0 }));
     let error = from_detail(Code::InvalidArgument, invalid);
     assert_eq!(error.to_string(), "invalid key: a message");
 
     let shard = Detail::ShardUnavailable(ShardUnavailable::default());
-    let stale = Detail::StaleRouting(StaleRouting { version: 3, ..StaleRouting::default() });
+    let stale = Detail::StaleRouting(message!(StaleRouting { version: 3 }));
     for detail in [shard, stale] {
         let error = from_detail(Code::FailedPrecondition, detail);
         assert!(matches!(error, Error::Unavailable { .. }), "{error:?}");
@@ -58,7 +58,7 @@ fn a_plugins_refusal_of_a_comparison_is_a_version_mismatch() {
     let other = error.of_comparison();
     assert!(matches!(other, Error::Plugin { code: 7, .. }), "{other:?}");
 
-    let mismatch = PluginError { code: VERSION_MISMATCH, ..plugin_error(Kind::Failed) };
+    let mismatch = message!(PluginError { code: VERSION_MISMATCH, ..plugin_error(Kind::Failed) });
     let error = from_detail(Code::FailedPrecondition, Detail::PluginError(mismatch));
     assert!(matches!(error.of_comparison(), Error::VersionMismatch { message } if message == "no"));
 
@@ -114,10 +114,12 @@ fn a_connection_never_made_differs_from_one_that_broke() {
 
 #[test]
 fn the_error_of_an_operation_is_read_like_a_status() {
-    let error = Error::from(OperationError {
+    let error = Error::from(message!(OperationError {
         code: Code::FailedPrecondition.into(),
         message: "mismatch".into(),
-        detail: Some(ErrorDetail { detail: Some(Detail::PluginError(plugin_error(Kind::Failed))) }),
-    });
+        detail: Some(message!(ErrorDetail {
+            detail: Some(Detail::PluginError(plugin_error(Kind::Failed)))
+        })),
+    }));
     assert!(matches!(error, Error::Plugin { code: 7, .. }), "{error:?}");
 }

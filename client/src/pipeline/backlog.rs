@@ -7,7 +7,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_proto::v1::{ErrorDetail, OperationError, ResourceExhausted, error_detail::Detail};
+use raft_kv_proto::{
+    message,
+    v1::{ErrorDetail, OperationError, ResourceExhausted, error_detail::Detail},
+};
 use tonic::Code;
 
 use crate::request::Reply;
@@ -90,10 +93,13 @@ impl Overload {
 /// The same answer as that of an overloaded node.
 pub(super) fn refusal() -> Reply {
     let resource = "the client has more requests than the node serves in time (queue-delay)";
-    let limit = ResourceExhausted { resource: resource.to_owned(), retry_after_ms: RETRY_AFTER_MS };
-    Reply::Error(OperationError {
+    let limit = message!(ResourceExhausted {
+        resource: resource.to_owned(),
+        retry_after_ms: RETRY_AFTER_MS
+    });
+    Reply::Error(message!(OperationError {
         code: Code::ResourceExhausted.into(),
         message: resource.to_owned(),
-        detail: Some(ErrorDetail { detail: Some(Detail::ResourceExhausted(limit)) }),
-    })
+        detail: Some(message!(ErrorDetail { detail: Some(Detail::ResourceExhausted(limit)) })),
+    }))
 }

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_proto::v1::PipelineRequest;
+use raft_kv_proto::{message, v1::PipelineRequest};
 use tokio::{sync::mpsc, task::AbortHandle, time::timeout_at};
 use tonic::Code;
 
@@ -104,7 +104,11 @@ impl Pipeline {
             let mut place = Place { waiting: &stream.waiting, tag: Some(tag) };
             let left = by.saturating_duration_since(now).as_millis();
             let timeout_ms = u32::try_from(left).unwrap_or(u32::MAX).max(1);
-            room.send(PipelineRequest { tag, request: Some(request.clone()), timeout_ms });
+            room.send(message!(PipelineRequest {
+                tag,
+                request: Some(request.clone()),
+                timeout_ms
+            }));
             let answer = answer.await;
             place.tag = None;
             if let Ok(Ok(Reply::Error(error))) = &answer
@@ -179,7 +183,7 @@ mod tests {
         let pipeline = Pipeline::new(true, &CurrentLink::unused(), &Arc::new(Health::new(now)));
         let open = |id: usize, at| {
             let heading = Heading::default();
-            let table = RoutingResponse { keyspace_id: id as u64, ..Default::default() };
+            let table = message!(RoutingResponse { keyspace_id: id as u64 });
             assert!(heading.keyspace.meet(&table));
             pipeline.open(&heading, at)
         };

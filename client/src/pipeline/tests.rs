@@ -1,6 +1,7 @@
 use std::pin::pin;
 
 use futures::{FutureExt, StreamExt};
+use raft_kv_proto::message;
 
 use super::*;
 use crate::{channel::CurrentLink, request::Request};
@@ -98,7 +99,7 @@ fn a_request_still_queued_when_the_stream_breaks_is_reported_as_not_sent_and_nev
     let mut sent = pin!(sent);
     let ask = || {
         let (tag, answer) = waiting.enter(now, now..now).unwrap();
-        requests.try_send(PipelineRequest { tag, ..PipelineRequest::default() }).unwrap();
+        requests.try_send(message!(PipelineRequest { tag })).unwrap();
         answer
     };
     let mut taken = ask();
@@ -117,7 +118,7 @@ fn a_request_whose_caller_has_left_the_queue_is_not_sent() {
     let (_sending, sent) = Sending::begin(queue, waiting.clone());
     let [left, stays] = [(); 2].map(|()| {
         let (tag, _) = waiting.enter(now, now..now).unwrap();
-        requests.try_send(PipelineRequest { tag, ..PipelineRequest::default() }).unwrap();
+        requests.try_send(message!(PipelineRequest { tag })).unwrap();
         tag
     });
     drop(Place { waiting: &waiting, tag: Some(left) });
@@ -152,7 +153,7 @@ fn polls_that_send(answered: u64, steps: &[usize]) -> Vec<bool> {
     let step = |&callers: &usize| {
         for _ in 0..callers {
             let (tag, _) = waiting.enter(now, now..now).unwrap();
-            requests.try_send(PipelineRequest { tag, ..PipelineRequest::default() }).unwrap();
+            requests.try_send(message!(PipelineRequest { tag })).unwrap();
         }
         sent.next().now_or_never().is_some()
     };
@@ -181,7 +182,7 @@ async fn a_frame_that_waits_for_other_tasks_is_woken_without_a_further_request()
     let now = Instant::now();
     let (tag, _answer) = waiting.enter(now, now..now).unwrap();
     let (_sending, sent) = Sending::begin(queue, waiting);
-    requests.try_send(PipelineRequest { tag, ..PipelineRequest::default() }).unwrap();
+    requests.try_send(message!(PipelineRequest { tag })).unwrap();
     let sending = tokio::spawn(async { pin!(sent).next().await });
     let sent = tokio::time::timeout(Duration::from_secs(60), sending).await;
     assert!(sent.unwrap().unwrap().is_some());

@@ -60,7 +60,7 @@ pub(super) struct Batch {
 
 impl Batch {
     pub fn of_keys(response: v1::WatchResponse) -> Result<Self, Status> {
-        let event = |v1::KeyEvent { kind, key, value, version }| {
+        let event = |v1::KeyEvent { kind, key, value, version, .. }| {
             Some(Event { kind: EventKind::from_wire(kind)?, key, value, version: Version(version) })
         };
         let events: Option<_> = response.events.into_iter().map(event).collect();
@@ -69,7 +69,7 @@ impl Batch {
     }
 
     pub fn of_topics(response: v1::WatchTopicResponse) -> Self {
-        let event = |v1::TopicEvent { topic, data, version }| Event {
+        let event = |v1::TopicEvent { topic, data, version, .. }| Event {
             kind: EventKind::Topic,
             key: topic,
             value: data,

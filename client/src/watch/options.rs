@@ -3,7 +3,7 @@
 use std::{ops::RangeInclusive, time::Duration};
 
 use bytes::Bytes;
-use raft_kv_proto::v1;
+use raft_kv_proto::{message, v1};
 
 use super::EventKind;
 use crate::{
@@ -111,24 +111,24 @@ impl WatchOptions {
     }
 
     pub(super) fn into_key_request(self) -> v1::WatchRequest {
-        v1::WatchRequest {
+        message!(v1::WatchRequest {
             key: self.name,
             prefix: self.is_prefix,
             token: self.token,
             keys_only: self.keys_only,
             kinds: self.kinds.into_iter().filter_map(EventKind::to_wire).collect(),
             progress_ms: self.progress.as_millis() as u32,
-        }
+        })
     }
 
     pub(super) fn into_topic_request(self) -> v1::WatchTopicRequest {
-        v1::WatchTopicRequest {
+        message!(v1::WatchTopicRequest {
             topic: self.name,
             prefix: self.is_prefix,
             token: self.token,
             topics_only: self.keys_only,
             key: self.routing_key,
             progress_ms: self.progress.as_millis() as u32,
-        }
+        })
     }
 }

@@ -8,7 +8,7 @@ use crate::common::{
 use futures::future::join_all;
 use raft_kv_client::{Error, Operation, Outcome, RaftKVClient, Version};
 use raft_kv_proto::{
-    status_with_detail,
+    message, status_with_detail,
     v1::{InvalidArgument, error_detail::Detail},
 };
 use tokio::{task::JoinHandle, time::timeout};
@@ -34,7 +34,7 @@ const SHARD_TIME_MS: u64 = CLUSTER_TIME_MS + 7_200_000;
 /// The status for an expired write.
 fn expired() -> Status {
     let (field, limit) = ("not_after".into(), "a time to come".into());
-    let detail = InvalidArgument { field, limit, unix_ms: SHARD_TIME_MS };
+    let detail = message!(InvalidArgument { field, limit, unix_ms: SHARD_TIME_MS });
     let detail = Detail::InvalidArgument(detail);
     status_with_detail(Code::InvalidArgument, "it came after its time", detail)
 }

@@ -6,7 +6,7 @@ use crate::common::Running;
 use futures::future::try_join_all;
 use raft_kv_client::{Activation, Change, Error, Operation, RaftKVClient};
 use raft_kv_proto::{
-    status_with_detail,
+    message, status_with_detail,
     v1::{self, error_detail::Detail},
 };
 use tonic::{Code, Status};
@@ -71,8 +71,9 @@ async fn a_handle_for_each_request_keeps_its_session_also_among_thousands_of_unu
 #[tokio::test]
 async fn a_full_or_deleted_keyspace_ends_a_write_at_once_and_keeps_an_earlier_doubt() {
     let (running, client) = start(false).await;
-    let full = v1::ResourceExhausted { resource: "keyspace-bytes".into(), retry_after_ms: 0 };
-    let gone = v1::NotFound { what: "keyspace".into(), name: "1".into() };
+    let full =
+        message!(v1::ResourceExhausted { resource: "keyspace-bytes".into(), retry_after_ms: 0 });
+    let gone = message!(v1::NotFound { what: "keyspace".into(), name: "1".into() });
     for refusal in [
         status_with_detail(Code::ResourceExhausted, "full", Detail::ResourceExhausted(full)),
         status_with_detail(Code::NotFound, "gone", Detail::NotFound(gone)),

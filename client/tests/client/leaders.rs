@@ -15,7 +15,10 @@ use futures::{
     future::{join_all, try_join_all},
 };
 use raft_kv_client::{Activation, Error, Operation, RaftKVClient, Version};
-use raft_kv_proto::v1::{ShardRoute, SlotRange};
+use raft_kv_proto::{
+    message,
+    v1::{ShardRoute, SlotRange},
+};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
@@ -40,13 +43,13 @@ fn lead(nodes: &[Running], leader: usize, address: &str) {
 }
 
 fn shard(name: &str, slots: std::ops::Range<u32>, address: &str) -> ShardRoute {
-    ShardRoute {
+    message!(ShardRoute {
         name: name.into(),
-        slots: vec![SlotRange { start: slots.start, end: slots.end }],
+        slots: vec![message!(SlotRange { start: slots.start, end: slots.end })],
         leader: "a node".into(),
         address: address.into(),
         session_ahead_ms: 0,
-    }
+    })
 }
 
 #[tokio::test]

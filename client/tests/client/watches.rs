@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::{FutureExt, future::try_join_all};
 use raft_kv_client::{Error, EventKind, LockOptions, RaftKVClient, WatchOptions};
 use raft_kv_proto::{
-    status_with_detail,
+    message, status_with_detail,
     v1::{self, error_detail::Detail, key_event::Kind},
 };
 use tokio::time::timeout;
@@ -23,8 +23,9 @@ async fn start() -> (Running, RaftKVClient) {
 
 /// A response with one event, whose token is its version.
 fn change(kind: Kind, key: &'static str, version: u64) -> v1::WatchResponse {
-    let event = v1::KeyEvent { kind: kind.into(), key: key.into(), value: Bytes::new(), version };
-    v1::WatchResponse { events: vec![event], token: version.to_string() }
+    let event =
+        message!(v1::KeyEvent { kind: kind.into(), key: key.into(), value: Bytes::new(), version });
+    message!(v1::WatchResponse { events: vec![event], token: version.to_string() })
 }
 
 #[tokio::test]
@@ -62,7 +63,7 @@ async fn a_watch_changes_nodes_after_an_error_or_silence_even_if_each_call_is_ca
 #[tokio::test]
 async fn a_final_error_ends_a_watch_for_good_and_leaves_its_token() {
     let (running, client) = start().await;
-    let compacted = Detail::Compacted(v1::Compacted { shard: "shard_0".into() });
+    let compacted = Detail::Compacted(message!(v1::Compacted { shard: "shard_0".into() }));
     for (status, variant) in [
         (status_with_detail(Code::OutOfRange, "gone", compacted), "Compacted"),
         (Status::permission_denied("no role"), "PermissionDenied"),

@@ -2,7 +2,7 @@
 
 mod changes;
 
-use raft_kv_proto::{operation_calls, v1::admin_server::Admin};
+use raft_kv_proto::{message, operation_calls, v1::admin_server::Admin};
 use tonic::{Request, Response};
 
 use super::{
@@ -63,12 +63,12 @@ impl Operations {
         assert_ne!(request_id, 0, "a request can be told from others");
         if on == "missing" {
             let (what, name) = ("shard".to_owned(), on.to_owned());
-            let detail = Detail::NotFound(v1::NotFound { what, name });
+            let detail = Detail::NotFound(message!(v1::NotFound { what, name }));
             return Err(status_with_detail(Code::NotFound, "there is no shard missing", detail));
         }
         if on == "busy" {
             let message = "operation 9 is under way".to_owned();
-            let detail = Detail::Conflict(v1::Conflict { message: message.clone() });
+            let detail = Detail::Conflict(message!(v1::Conflict { message: message.clone() }));
             return Err(status_with_detail(Code::FailedPrecondition, message, detail));
         }
         let mut all = self.all.lock().unwrap();
@@ -77,7 +77,7 @@ impl Operations {
         all.entry(id).or_insert_with(|| Begun {
             request_id,
             course: self.courses.lock().unwrap().pop_front().unwrap_or(Course::DONE),
-            operation: v1::ClusterOperation {
+            operation: message!(v1::ClusterOperation {
                 id,
                 kind: "migrate".into(),
                 description,
@@ -86,8 +86,7 @@ impl Operations {
                 message: "the new replica catches up".into(),
                 reason: "user".into(),
                 started_unix_ms: 1_000_000,
-                ..Default::default()
-            },
+            }),
         });
         drop(all);
         self.look(id)
@@ -97,7 +96,7 @@ impl Operations {
     fn look(&self, id: u64) -> Result<v1::ClusterOperation, Status> {
         let mut all = self.all.lock().unwrap();
         let begun = all.get_mut(&id).ok_or_else(|| {
-            let detail = v1::NotFound { what: "operation".into(), name: id.to_string() };
+            let detail = message!(v1::NotFound { what: "operation".into(), name: id.to_string() });
             let message = format!("there is no operation {id}");
             status_with_detail(Code::NotFound, message, Detail::NotFound(detail))
         })?;
@@ -124,11 +123,11 @@ impl Operations {
 }
 
 fn operation(operation: v1::ClusterOperation) -> Response<v1::OperationResponse> {
-    Response::new(v1::OperationResponse { operation: Some(operation) })
+    Response::new(message!(v1::OperationResponse { operation: Some(operation) }))
 }
 
 fn replica(operation: v1::ClusterOperation) -> Response<v1::ReplicaResponse> {
-    Response::new(v1::ReplicaResponse { replica: 0, operation: Some(operation) })
+    Response::new(message!(v1::ReplicaResponse { replica: 0, operation: Some(operation) }))
 }
 
 impl Node {
@@ -147,7 +146,7 @@ impl Node {
 
 fn plugin(operation: v1::ClusterOperation) -> Response<v1::PluginResponse> {
     let plugin = Some(v1::PluginInfo::default());
-    Response::new(v1::PluginResponse { operation: Some(operation), plugin, ..Default::default() })
+    Response::new(message!(v1::PluginResponse { operation: Some(operation), plugin }))
 }
 
 #[tonic::async_trait]
@@ -162,7 +161,7 @@ impl Admin for Node {
         let v1::ReplicaRequest { shard, .. } = request.into_inner();
         match shard.as_str() {
             "missing" => Err(Status::not_found("there is no shard missing")),
-            _ => Ok(Response::new(v1::ReplicaResponse { replica: 4, operation: None })),
+            _ => Ok(Response::new(message!(v1::ReplicaResponse { replica: 4, operation: None }))),
         }
     }
 
@@ -174,7 +173,10 @@ impl Admin for Node {
         let v1::SetShardTimeRequest { shard, to_unix_ms, .. } = request.into_inner();
         match shard.as_str() {
             "missing" => Err(Status::not_found("there is no shard missing")),
-            _ => Ok(Response::new(v1::SetShardTimeResponse { from_unix_ms: 90_000, to_unix_ms })),
+            _ => Ok(Response::new(message!(v1::SetShardTimeResponse {
+                from_unix_ms: 90_000,
+                to_unix_ms
+            }))),
         }
     }
 
@@ -275,7 +277,7 @@ impl Admin for Node {
         _: Request<v1::DeletePluginRequest>,
     ) -> Answer<v1::DeletePluginResponse> {
         self.begin()?;
-        Ok(Response::new(v1::DeletePluginResponse {}))
+        Ok(Response::new(v1::DeletePluginResponse::default()))
     }
 
     async fn create_join_token(
@@ -346,25 +348,25 @@ impl Admin for Node {
     ) -> Answer<v1::SetBalancerResponse> {
         self.begin()?;
         *self.store.operations.balancer.lock().unwrap() = request.get_ref().enabled;
-        Ok(Response::new(v1::SetBalancerResponse {}))
+        Ok(Response::new(v1::SetBalancerResponse::default()))
     }
 
     async fn cluster(&self, _: Request<v1::ClusterRequest>) -> Answer<v1::ClusterResponse> {
         self.begin()?;
         let operations = &self.store.operations;
         let begun = operations.all.lock().unwrap();
-        Ok(Response::new(v1::ClusterResponse {
+        Ok(Response::new(message!(v1::ClusterResponse {
             cluster_id: "6f3a".into(),
             version: 12,
             slots: SLOTS,
-            unowned_slots: vec![v1::SlotRange { start: 200, end: SLOTS }],
+            unowned_slots: vec![message!(v1::SlotRange { start: 200, end: SLOTS })],
             balancer: *operations.balancer.lock().unwrap(),
             level: None,
             nodes: nodes(),
             shards: shards(),
             zones: Vec::new(),
             operations: begun.values().map(|begun| begun.operation.clone()).collect(),
-        }))
+        })))
     }
 
     type ReadShardStream = futures::stream::Empty<Result<v1::ReadShardResponse, Status>>;
@@ -400,30 +402,31 @@ impl Admin for Node {
 
     async fn status(&self, _: Request<v1::StatusRequest>) -> Answer<v1::StatusResponse> {
         self.begin()?;
-        let shard = |name: &str, start, end| v1::ShardStatus {
-            name: name.into(),
-            group: 1,
-            slots: vec![v1::SlotRange { start, end }],
-            leader: "node1".into(),
-            role: "leader".into(),
-            term: 3,
-            commit_index: 17,
-            applied_index: 16,
-            plugin: Some(v1::PluginInfo {
-                name: "kv".into(),
-                version: "0.1.0".into(),
-                sha256: "00".into(),
-            }),
-            ..Default::default()
+        let shard = |name: &str, start, end| {
+            message!(v1::ShardStatus {
+                name: name.into(),
+                group: 1,
+                slots: vec![message!(v1::SlotRange { start, end })],
+                leader: "node1".into(),
+                role: "leader".into(),
+                term: 3,
+                commit_index: 17,
+                applied_index: 16,
+                plugin: Some(message!(v1::PluginInfo {
+                    name: "kv".into(),
+                    version: "0.1.0".into(),
+                    sha256: "00".into(),
+                })),
+            })
         };
-        let quarantined = v1::ShardStatus {
+        let quarantined = message!(v1::ShardStatus {
             leader: String::new(),
             role: "quarantined".into(),
             plugin: None,
             reason: "its state differs".into(),
             ..shard("shard_10", 128, 256)
-        };
-        Ok(Response::new(v1::StatusResponse {
+        });
+        Ok(Response::new(message!(v1::StatusResponse {
             node_id: "node1".into(),
             address: "127.0.0.1:5001".into(),
             version: "0.1.0".into(),
@@ -431,40 +434,42 @@ impl Admin for Node {
             slots: 256,
             disk_usage_bytes: 1536,
             shards: vec![shard("shard_0", 0, 128), quarantined],
-            ..Default::default()
-        }))
+        })))
     }
 }
 
 fn nodes() -> Vec<v1::ClusterNode> {
-    let node = |number: u32| v1::ClusterNode {
-        node_id: format!("node{number}"),
-        address: format!("127.0.0.1:500{number}"),
-        state: "up".into(),
-        meta: true,
-        replicas: 2,
-        leaders: 1,
-        disk_usage_bytes: 1536,
-        disk_free_bytes: 3 << 40,
-        version: "0.1.0".into(),
-        ..Default::default()
+    let node = |number: u32| {
+        message!(v1::ClusterNode {
+            node_id: format!("node{number}"),
+            address: format!("127.0.0.1:500{number}"),
+            state: "up".into(),
+            meta: true,
+            replicas: 2,
+            leaders: 1,
+            disk_usage_bytes: 1536,
+            disk_free_bytes: 3 << 40,
+            version: "0.1.0".into(),
+        })
     };
-    let down = v1::ClusterNode {
+    let down = message!(v1::ClusterNode {
         node_id: "node3".into(),
         address: "127.0.0.1:5003".into(),
         state: "down".into(),
         draining: true,
         replicas: 1,
-        ..Default::default()
-    };
+    });
     vec![node(1), node(2), down]
 }
 
 fn shards() -> Vec<v1::ClusterShard> {
-    let serving = v1::ClusterShard {
+    let serving = message!(v1::ClusterShard {
         shard_id: "shard_0".into(),
         group: 2,
-        slots: vec![v1::SlotRange { start: 0, end: 100 }, v1::SlotRange { start: 150, end: 151 }],
+        slots: vec![
+            message!(v1::SlotRange { start: 0, end: 100 }),
+            message!(v1::SlotRange { start: 150, end: 151 })
+        ],
         epoch: 3,
         leader: "node1".into(),
         replicas: vec!["node1".into(), "node2".into()],
@@ -472,22 +477,20 @@ fn shards() -> Vec<v1::ClusterShard> {
         state: "serving".into(),
         bytes: 1 << 20,
         applied_index: 17,
-        plugin: Some(v1::PluginInfo {
+        plugin: Some(message!(v1::PluginInfo {
             name: "kv".into(),
             version: "0.1.0".into(),
             sha256: "00".into(),
-        }),
+        })),
         operation: 7,
-        ..Default::default()
-    };
-    let alone = v1::ClusterShard {
+    });
+    let alone = message!(v1::ClusterShard {
         shard_id: "shard_1".into(),
         group: 3,
-        slots: vec![v1::SlotRange { start: 151, end: 200 }],
+        slots: vec![message!(v1::SlotRange { start: 151, end: 200 })],
         replicas: vec!["node3".into()],
         state: "no_leader".into(),
         reason: "node3 is down".into(),
-        ..Default::default()
-    };
+    });
     vec![serving, alone]
 }

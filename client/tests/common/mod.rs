@@ -16,7 +16,7 @@ use std::{
 use bytes::Bytes;
 use futures::TryStreamExt;
 use raft_kv_proto::{
-    status_with_detail,
+    message, status_with_detail,
     v1::{
         self, admin_server::AdminServer, error_detail::Detail, kv_server::KvServer,
         state_machine_server::StateMachineServer,
@@ -148,26 +148,25 @@ impl Node {
 
     /// Advertises one shard with all slots, whose leader is at `address`.
     pub fn route_all_to(&self, address: &str) {
-        let shard = v1::ShardRoute {
+        let shard = message!(v1::ShardRoute {
             name: "shard_0".into(),
-            slots: vec![v1::SlotRange { start: 0, end: SLOTS }],
+            slots: vec![message!(v1::SlotRange { start: 0, end: SLOTS })],
             leader: "a node".into(),
             address: address.into(),
             session_ahead_ms: 0,
-        };
+        });
         self.route(vec![shard]);
     }
 
     /// Advertises these shards.
     pub fn route(&self, shards: Vec<v1::ShardRoute>) {
         let mut routing = self.routing.lock().unwrap();
-        *routing = v1::RoutingResponse {
+        *routing = message!(v1::RoutingResponse {
             version: routing.version + 1,
             slots: SLOTS,
             shards,
             unix_ms: CLUSTER_TIME_MS,
-            ..Default::default()
-        };
+        });
     }
 
     /// Advertises these node addresses. Call it after [`Node::route`].
@@ -234,11 +233,11 @@ pub fn refused(message: String) -> Status {
     status_with_detail(
         Code::FailedPrecondition,
         message.clone(),
-        Detail::PluginError(v1::PluginError {
+        Detail::PluginError(message!(v1::PluginError {
             kind: v1::plugin_error::Kind::Failed.into(),
             code: 1,
             message,
-        }),
+        })),
     )
 }
 
@@ -247,11 +246,11 @@ pub fn not_leader(address: &str) -> Status {
     status_with_detail(
         Code::Unavailable,
         "this node does not lead shard_0",
-        Detail::NotLeader(v1::NotLeader {
+        Detail::NotLeader(message!(v1::NotLeader {
             shard: "shard_0".into(),
             leader: "node2".into(),
             address: address.into(),
-        }),
+        })),
     )
 }
 

@@ -1,7 +1,7 @@
 //! The gRPC services of the test node.
 
 use raft_kv_proto::{
-    DIRECT_METADATA,
+    DIRECT_METADATA, message,
     v1::{
         kv_server::Kv, operation::Operation, operation_result, pipeline_request::Request as Asked,
         pipeline_response::Result as Given, state_machine_server::StateMachine,
@@ -20,11 +20,11 @@ fn is_direct<T>(request: &Request<T>) -> bool {
 }
 
 fn operation_error(status: &Status) -> v1::OperationError {
-    v1::OperationError {
+    message!(v1::OperationError {
         code: status.code().into(),
         message: status.message().into(),
-        detail: Some(v1::ErrorDetail { detail: raft_kv_proto::detail_of(status) }),
-    }
+        detail: Some(message!(v1::ErrorDetail { detail: raft_kv_proto::detail_of(status) })),
+    })
 }
 
 impl Node {
@@ -57,7 +57,7 @@ impl Node {
             }
             Asked::Query(query) => {
                 let response = [b"asked ", &query.request[..]].concat().into();
-                (query.key.clone(), Ok(Given::Query(v1::QueryResponse { response })))
+                (query.key.clone(), Ok(Given::Query(message!(v1::QueryResponse { response }))))
             }
         };
         self.until_released(&key).await;
@@ -121,7 +121,9 @@ impl Kv for Node {
         self.begin()?;
         let results = request.into_inner().operations.into_iter().map(|operation| {
             if let Some(Some(fault)) = self.operation_faults.lock().unwrap().pop_front() {
-                return v1::OperationResult { result: Some(Wire::Error(operation_error(&fault))) };
+                return message!(v1::OperationResult {
+                    result: Some(Wire::Error(operation_error(&fault)))
+                });
             }
             let result = match operation.operation.unwrap() {
                 Operation::Put(put) => {
@@ -139,11 +141,11 @@ impl Kv for Node {
                 }
             };
             let result = result.unwrap_or_else(|status| Wire::Error(operation_error(&status)));
-            v1::OperationResult { result: Some(result) }
+            message!(v1::OperationResult { result: Some(result) })
         });
         let results = results.collect();
         self.until_released(&Bytes::from_static(BATCH_KEY.as_bytes())).await;
-        Ok(Response::new(v1::BatchResponse { results }))
+        Ok(Response::new(message!(v1::BatchResponse { results })))
     }
 }
 
@@ -219,7 +221,7 @@ impl StateMachine for Machine {
                 tasks.spawn(async move {
                     let given = node.answer(direct, request.unwrap()).await;
                     let given = given.unwrap_or_else(|s| Given::Error(operation_error(&s)));
-                    let answer = v1::PipelineResponse { tag, result: Some(given) };
+                    let answer = message!(v1::PipelineResponse { tag, result: Some(given) });
                     let _ = answers.send(Ok(answer)).await;
                 });
                 while tasks.try_join_next().is_some() {}

@@ -1,5 +1,7 @@
 //! The state that a test cluster's nodes share: the pairs, and the outcomes of numbered writes.
 
+use raft_kv_proto::message;
+
 use super::*;
 
 /// Pairs in a page of a scan.
@@ -49,11 +51,11 @@ impl Store {
             return Err(status_with_detail(
                 Code::InvalidArgument,
                 "a key has 1 byte at least",
-                Detail::InvalidArgument(v1::InvalidArgument {
+                Detail::InvalidArgument(message!(v1::InvalidArgument {
                     field: "key".into(),
                     limit: "1 B".into(),
                     unix_ms: 0,
-                }),
+                })),
             ));
         }
         let mut pairs = self.pairs.lock().unwrap();
@@ -65,40 +67,40 @@ impl Store {
         *last_version += 1;
         self.effects.fetch_add(1, SeqCst);
         pairs.insert(put.key, (put.value, *last_version));
-        Ok(v1::PutResponse { version: *last_version })
+        Ok(message!(v1::PutResponse { version: *last_version }))
     }
 
     pub fn get(&self, get: &v1::GetRequest) -> v1::GetResponse {
         match self.pairs.lock().unwrap().get(&get.key) {
             None => v1::GetResponse::default(),
-            Some((value, version)) => v1::GetResponse {
+            Some((value, version)) => message!(v1::GetResponse {
                 found: true,
                 value: value.clone(),
                 version: *version,
                 ttl_ms: None,
-            },
+            }),
         }
     }
 
     pub fn delete(&self, delete: &v1::DeleteRequest) -> v1::DeleteResponse {
         let existed = self.pairs.lock().unwrap().remove(&delete.key).is_some();
-        v1::DeleteResponse { existed }
+        message!(v1::DeleteResponse { existed })
     }
 
     /// Executes an increment, and deduplicates its retries.
     pub fn increment(&self, increment: v1::IncrementRequest) -> v1::IncrementResponse {
-        let v1::IncrementRequest { key, delta, once } = increment;
-        let found = self.get(&v1::GetRequest { key: key.clone(), ..Default::default() });
+        let v1::IncrementRequest { key, delta, once, .. } = increment;
+        let found = self.get(&message!(v1::GetRequest { key: key.clone() }));
         let before: i64 = match found.found {
             true => std::str::from_utf8(&found.value).unwrap().parse().unwrap(),
             false => 0,
         };
         let value = (before + delta).to_string().into();
-        let put = v1::PutRequest { key: key.clone(), value, once, ..Default::default() };
+        let put = message!(v1::PutRequest { key: key.clone(), value, once });
         let version = self.put(put).unwrap().version;
-        let now = self.get(&v1::GetRequest { key, ..Default::default() });
+        let now = self.get(&message!(v1::GetRequest { key }));
         let value = std::str::from_utf8(&now.value).unwrap().parse().unwrap();
-        v1::IncrementResponse { value, version }
+        message!(v1::IncrementResponse { value, version })
     }
 
     /// Executes a command, and deduplicates its retries.
@@ -108,7 +110,9 @@ impl Store {
         }
         let anew = || {
             self.effects.fetch_add(1, SeqCst);
-            v1::ApplyResponse { response: [b"applied ", &apply.command[..]].concat().into() }
+            message!(v1::ApplyResponse {
+                response: [b"applied ", &apply.command[..]].concat().into()
+            })
         };
         let Some(number) = number(apply.once.as_ref()) else {
             return Ok(anew());
@@ -126,20 +130,18 @@ impl Store {
         let matching: Vec<v1::KeyValue> = pairs
             .iter()
             .filter(|(key, _)| key.starts_with(&scan.prefix) && **key > scan.cursor)
-            .map(|(key, (value, version))| v1::KeyValue {
-                key: key.clone(),
-                value: value.clone(),
-                version: *version,
+            .map(|(key, (value, version))| {
+                message!(v1::KeyValue { key: key.clone(), value: value.clone(), version: *version })
             })
             .collect();
         let given = &matching[..matching.len().min(limit)];
         let last_key = matching.last().map(|pair| &pair.key);
         let pages = given.chunks(PAGE_PAIRS).take(CALL_PAGES).map(|pairs| {
             let cursor = pairs.last().map(|pair| pair.key.clone());
-            Ok(v1::ScanResponse {
+            Ok(message!(v1::ScanResponse {
                 pairs: pairs.to_vec(),
                 cursor: cursor.filter(|key| Some(key) != last_key).unwrap_or_default(),
-            })
+            }))
         });
         pages.collect()
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, sync::Mutex};
 
-use raft_kv_proto::v1::WatchResponse;
+use raft_kv_proto::{message, v1::WatchResponse};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -20,7 +20,7 @@ impl Watches {
     pub fn open(&self, token: String) -> ReceiverStream<Response> {
         let (sender, receiver) = mpsc::channel(16);
         let first = if token.is_empty() { "start".to_owned() } else { token.clone() };
-        sender.try_send(Ok(WatchResponse { events: Vec::new(), token: first })).unwrap();
+        sender.try_send(Ok(message!(WatchResponse { events: Vec::new(), token: first }))).unwrap();
         self.0.lock().unwrap().push_back((token, sender));
         ReceiverStream::new(receiver)
     }

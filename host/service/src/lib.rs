@@ -40,7 +40,6 @@ mod handles;
 mod inventory;
 mod kv;
 mod live;
-mod message;
 mod meta_client;
 mod meta_watch;
 pub mod metrics;

@@ -30,9 +30,11 @@ macro_rules! views {
             use raft_kv_proto::v1::$message as Message;
             use $crate::view::IntoField as Field;
 
+            assert!(Message::FIELDS == [$(stringify!($field)),*].len(), "the view lacks a field");
+
             impl From<$view> for Message {
                 fn from(view: $view) -> Self {
-                    Message { $($field: Field::into_field(view.$field),)* }
+                    raft_kv_proto::message!(Message { $($field: Field::into_field(view.$field),)* })
                 }
             }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raft_kv_client::duration;
-use raft_kv_proto::v1::LogLevelResponse;
+use raft_kv_proto::{message, v1::LogLevelResponse};
 use raft_kv_service::{AdminFront, ServiceError};
 
 use super::audit;
@@ -35,5 +35,10 @@ fn response(admin: &AdminFront, levels: Levels) -> LogLevelResponse {
     let Levels { configured, filter, expires_in } = levels;
     // 0 would mean that the override does not end.
     let expires_in_ms = expires_in.map_or(0, |left| (left.as_millis() as u64).max(1));
-    LogLevelResponse { node_id: admin.node_id().to_owned(), configured, filter, expires_in_ms }
+    message!(LogLevelResponse {
+        node_id: admin.node_id().to_owned(),
+        configured,
+        filter,
+        expires_in_ms
+    })
 }

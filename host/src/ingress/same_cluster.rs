@@ -6,7 +6,7 @@
 
 use http::{Request, StatusCode};
 use raft_kv_proto::{
-    CLUSTER_METADATA, status_with_detail,
+    CLUSTER_METADATA, message, status_with_detail,
     v1::{OtherCluster, error_detail::Detail},
 };
 use raft_kv_service::Routing;
@@ -24,7 +24,8 @@ pub(super) fn check(routing: &Routing, head: &Request<()>) -> Result<(), Refusal
         "the request is meant for cluster {wanted:?}, and {node_id} belongs to {cluster_id}"
     );
     let json = ApiError::new(StatusCode::MISDIRECTED_REQUEST, "other_cluster", &message);
-    let detail = OtherCluster { cluster_id: cluster_id.to_owned(), node: node_id.to_owned() };
+    let detail =
+        message!(OtherCluster { cluster_id: cluster_id.to_owned(), node: node_id.to_owned() });
     let grpc = status_with_detail(Code::FailedPrecondition, message, Detail::OtherCluster(detail));
     Err(Refusal::new(Reason::Either(json, grpc)))
 }

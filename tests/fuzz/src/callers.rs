@@ -5,7 +5,7 @@ use prost::Message;
 use raft_kv_client::{Endpoint, duration};
 use raft_kv_peer::Address;
 use raft_kv_proto::{
-    detail_of, status_with_detail,
+    detail_of, message, status_with_detail,
     v1::{self, error_detail::Detail},
 };
 use tonic::{Code, Status};
@@ -35,12 +35,13 @@ pub(crate) fn grpc_message(input: &[u8]) {
 
 pub(crate) fn grpc_message_seeds() -> Seeds {
     let (key, value) = ("key".into(), "value".into());
-    let put = v1::PutRequest { key, value, ttl_ms: Some(1), ..Default::default() };
-    let operation = v1::Operation { operation: Some(v1::operation::Operation::Put(put.clone())) };
+    let put = message!(v1::PutRequest { key, value, ttl_ms: Some(1) });
+    let operation =
+        message!(v1::Operation { operation: Some(v1::operation::Operation::Put(put.clone())) });
     let request = Some(v1::pipeline_request::Request::Put(put));
     vec![
-        v1::BatchRequest { operations: vec![operation] }.encode_to_vec(),
-        v1::PipelineRequest { tag: 1, request, ..Default::default() }.encode_to_vec(),
+        message!(v1::BatchRequest { operations: vec![operation] }).encode_to_vec(),
+        message!(v1::PipelineRequest { tag: 1, request }).encode_to_vec(),
     ]
 }
 
@@ -54,7 +55,7 @@ pub(crate) fn grpc_status(input: &[u8]) {
 }
 
 pub(crate) fn grpc_status_seeds() -> Seeds {
-    let detail = Detail::NotLeader(v1::NotLeader { shard: "shard".into(), ..Default::default() });
+    let detail = Detail::NotLeader(message!(v1::NotLeader { shard: "shard".into() }));
     vec![status_with_detail(Code::Unavailable, "not the leader", detail).details().to_vec()]
 }
 

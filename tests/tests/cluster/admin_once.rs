@@ -3,7 +3,10 @@
 use std::{fs, time::Duration};
 
 use raft_kv_client::{Change, RaftKVClient};
-use raft_kv_proto::v1::{DeleteShardRequest, SetBalancerRequest, SplitShardRequest};
+use raft_kv_proto::{
+    message,
+    v1::{DeleteShardRequest, SetBalancerRequest, SplitShardRequest},
+};
 use raft_kv_tests::{Cluster, Node, NodeOptions, ReservedPort, grpc, http::Response, workspace};
 use serde_json::json;
 use tonic::{Code, Request};
@@ -28,7 +31,12 @@ fn old_module() -> Vec<u8> {
 
 fn split(shard: &str, new: &str) -> SplitShardRequest {
     let new_shards = vec![shard.into(), new.into()];
-    SplitShardRequest { shard: shard.into(), new_shards, timeout_ms: 60_000, request_id: 77 }
+    message!(SplitShardRequest {
+        shard: shard.into(),
+        new_shards,
+        timeout_ms: 60_000,
+        request_id: 77
+    })
 }
 
 #[tokio::test]
@@ -38,11 +46,10 @@ async fn another_request_with_a_used_id_is_refused() {
     admin.split_shard(split("shard_0", "a")).await.unwrap();
     let refused = admin.split_shard(split("shard_1", "b")).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument);
-    let delete =
-        DeleteShardRequest { shard: "shard_2".into(), request_id: 77, ..Default::default() };
+    let delete = message!(DeleteShardRequest { shard: "shard_2".into(), request_id: 77 });
     assert_eq!(admin.delete_shard(delete).await.unwrap_err().code(), Code::InvalidArgument);
     let balancer = |enabled, key: &str| {
-        let mut request = Request::new(SetBalancerRequest { enabled });
+        let mut request = Request::new(message!(SetBalancerRequest { enabled }));
         request.metadata_mut().insert("idempotency-key", key.parse().unwrap());
         request
     };

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs, time::Duration};
 
-use raft_kv_proto::v1::PutRequest;
+use raft_kv_proto::{message, v1::PutRequest};
 use raft_kv_tests::{Cluster, ClusterOptions, Node, generator, grpc, http, wait_for};
 use rand::Rng;
 
@@ -135,7 +135,7 @@ async fn a_member_whose_data_is_gone_comes_back_without_replicas() {
     cluster.wait_until_ready();
     assert!(cluster.status(0).await.shards.is_empty());
     let mut kv = grpc::kv(cluster.node(0).channel().await);
-    let put = PutRequest { key: "k".into(), value: "w".into(), ..PutRequest::default() };
+    let put = message!(PutRequest { key: "k".into(), value: "w".into() });
     kv.put(put).await.unwrap();
     assert_eq!(client.get("k").await.unwrap().unwrap(), "w");
 }

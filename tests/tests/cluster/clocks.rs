@@ -4,7 +4,10 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use raft_kv_client::{Error, RaftKVClient};
-use raft_kv_proto::v1::{IncrementRequest, Once, RoutingRequest};
+use raft_kv_proto::{
+    message,
+    v1::{IncrementRequest, Once, RoutingRequest},
+};
 use raft_kv_tests::{
     Cluster, ClusterOptions, Metrics, Node, NodeOptions, WallClock, cli, eventually, grpc, wait_for,
 };
@@ -119,7 +122,7 @@ async fn a_clock_that_jumps_for_a_moment_ends_no_keys_and_no_writes() {
 /// The cluster time that a node reports to clients.
 async fn told_by(node: &Node) -> u64 {
     let mut state_machine = grpc::state_machine(node.channel().await);
-    state_machine.routing(RoutingRequest {}).await.unwrap().into_inner().unix_ms
+    state_machine.routing(RoutingRequest::default()).await.unwrap().into_inner().unix_ms
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -148,7 +151,7 @@ async fn time_ahead_ms(cluster: &Cluster, place: usize) -> u64 {
 /// Increments a counter with an exactly-once write, and returns the new value.
 async fn add_once(cluster: &Cluster, place: usize, once: Once) -> i64 {
     let mut kv = grpc::kv(cluster.node(place).channel().await);
-    let request = IncrementRequest { key: "n".into(), delta: 1, once: Some(once) };
+    let request = message!(IncrementRequest { key: "n".into(), delta: 1, once: Some(once) });
     kv.increment(request).await.unwrap().into_inner().value
 }
 
@@ -159,7 +162,7 @@ async fn a_shard_that_is_a_year_ahead_is_set_back_and_writes_still_take_effect_o
     client.put_with_ttl("long", "v", TEN_MINUTES).await.unwrap();
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
     let not_after_ms = now_ms + YEAR_MS as u64 + 600_000;
-    let once = Once { session: 7, sequence: 1, not_after_ms, acked_below: 0 };
+    let once = message!(Once { session: 7, sequence: 1, not_after_ms, acked_below: 0 });
     assert_eq!(add_once(&cluster, 0, once).await, 1);
 
     (0..3).for_each(|place| cluster.kill(place));

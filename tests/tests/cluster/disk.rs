@@ -6,8 +6,11 @@ use std::{
     time::Duration,
 };
 
-use raft_kv_proto::v1::{
-    BatchRequest, DeleteRequest, GetRequest, Operation, PutRequest, operation, operation_result,
+use raft_kv_proto::{
+    message,
+    v1::{
+        BatchRequest, DeleteRequest, GetRequest, Operation, PutRequest, operation, operation_result,
+    },
 };
 use raft_kv_tests::{ClusterOptions, eventually, grpc};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
@@ -51,11 +54,7 @@ async fn a_node_whose_disk_is_nearly_full_ends_writes_but_no_reads_and_deletes()
     fallocate(&taken, FallocateFlags::empty(), 0, 2 * MARGIN).unwrap();
 
     let mut first = grpc::kv(cluster.node(0).channel().await);
-    let put = |key: &str| PutRequest {
-        key: key.to_owned().into(),
-        value: "new".into(),
-        ..Default::default()
-    };
+    let put = |key: &str| message!(PutRequest { key: key.to_owned().into(), value: "new".into() });
     // Every shard has a replica there, and any node may be asked.
     let refused = eventually("writes to be refused", NOTICED_WITHIN, async || {
         let mut messages = Vec::new();
@@ -69,20 +68,20 @@ async fn a_node_whose_disk_is_nearly_full_ends_writes_but_no_reads_and_deletes()
     .await;
     assert!(refused.iter().all(|message| message.contains("node3")), "{refused:?}");
 
-    let get = |key: &str| GetRequest { key: key.to_owned().into(), ..Default::default() };
+    let get = |key: &str| message!(GetRequest { key: key.to_owned().into() });
     let value = first.get(get("k0")).await.unwrap().into_inner();
     assert!(value.found && (value.value == "v" || value.value == "new"), "{value:?}");
-    let delete = |key: &str| DeleteRequest { key: key.to_owned().into(), ..Default::default() };
+    let delete = |key: &str| message!(DeleteRequest { key: key.to_owned().into() });
     assert!(first.delete(delete("k0")).await.unwrap().into_inner().existed);
     assert!(!first.get(get("k0")).await.unwrap().into_inner().found);
     // An operation that frees space succeeds even if others in its batch are refused.
-    let operation = |operation| Operation { operation: Some(operation) };
-    let batch = BatchRequest {
+    let operation = |operation| message!(Operation { operation: Some(operation) });
+    let batch = message!(BatchRequest {
         operations: vec![
             operation(operation::Operation::Put(put("k1"))),
             operation(operation::Operation::Delete(delete("k1"))),
         ],
-    };
+    });
     let results = first.batch(batch).await.unwrap().into_inner().results;
     let kinds: Vec<_> = results.into_iter().map(|result| result.result.unwrap()).collect();
     assert!(matches!(kinds[0], operation_result::Result::Error(_)), "{kinds:?}");

@@ -2,7 +2,7 @@
 
 use raft_kv_client::{Operation, RaftKVClient};
 use raft_kv_proto::{
-    DIRECT_METADATA,
+    DIRECT_METADATA, message,
     v1::{
         GetRequest, NotLeader, PipelineRequest, PutRequest, RoutingRequest, error_detail::Detail,
         pipeline_request::Request as Item, pipeline_response::Result as Answer,
@@ -12,11 +12,11 @@ use raft_kv_tests::{Cluster, grpc};
 use tonic::Request;
 
 fn put(key: &str, value: &str) -> PutRequest {
-    PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..Default::default() }
+    message!(PutRequest { key: key.to_owned().into(), value: value.to_owned().into() })
 }
 
 fn get(key: &str) -> GetRequest {
-    GetRequest { key: key.to_owned().into(), ..Default::default() }
+    message!(GetRequest { key: key.to_owned().into() })
 }
 
 fn direct<T>(request: T) -> Request<T> {
@@ -64,7 +64,11 @@ async fn batches_and_pipelines_go_through_any_node() {
         }
         let items = (0..50u64).map(move |tag| {
             let key = format!("pipe/{place}/{tag}");
-            PipelineRequest { tag, request: Some(Item::Put(put(&key, "v"))), timeout_ms: 0 }
+            message!(PipelineRequest {
+                tag,
+                request: Some(Item::Put(put(&key, "v"))),
+                timeout_ms: 0
+            })
         });
         let mut machine = grpc::state_machine(cluster.node(place).channel().await);
         let answers = machine.pipeline(tokio_stream::iter(items)).await.unwrap();
@@ -87,7 +91,7 @@ async fn a_direct_call_is_told_who_leads() {
     let client = cluster.client().await;
     client.put("key", "value").await.unwrap();
     let mut machine = grpc::state_machine(cluster.node(0).channel().await);
-    let routing = machine.routing(RoutingRequest {}).await.unwrap().into_inner();
+    let routing = machine.routing(RoutingRequest::default()).await.unwrap().into_inner();
     assert_eq!(routing.slots, 256);
     let slot = raft_kv_proto::slot_of(b"key", 256);
     let owns = |range: &raft_kv_proto::v1::SlotRange| (range.start..range.end).contains(&slot);
@@ -108,11 +112,11 @@ async fn a_direct_call_is_told_who_leads() {
                 answer.unwrap();
                 continue;
             }
-            let expected = NotLeader {
+            let expected = message!(NotLeader {
                 shard: shard.name.clone(),
                 leader: format!("node{}", leader + 1),
                 address: shard.address.clone(),
-            };
+            });
             assert_eq!(grpc::detail(&answer.unwrap_err()), Detail::NotLeader(expected));
         }
     }

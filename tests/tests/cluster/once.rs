@@ -3,7 +3,10 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use raft_kv_proto::v1::{ApplyRequest, Once, PutRequest, error_detail::Detail};
+use raft_kv_proto::{
+    message,
+    v1::{ApplyRequest, Once, PutRequest, error_detail::Detail},
+};
 use raft_kv_tests::{Cluster, ClusterOptions, grpc};
 use tonic::{Code, Status};
 
@@ -16,7 +19,7 @@ fn now_ms() -> u64 {
 }
 
 fn once(sequence: u64) -> Once {
-    Once { session: 77, sequence, not_after_ms: now_ms() + 60_000, acked_below: 0 }
+    message!(Once { session: 77, sequence, not_after_ms: now_ms() + 60_000, acked_below: 0 })
 }
 
 /// Sends a command to one node; gives what it answers.
@@ -27,7 +30,8 @@ async fn apply(
     once: Once,
 ) -> Result<Bytes, Status> {
     let mut machine = grpc::state_machine(cluster.node(place).channel().await);
-    let request = ApplyRequest { key: KEY.into(), command: command.into(), once: Some(once) };
+    let request =
+        message!(ApplyRequest { key: KEY.into(), command: command.into(), once: Some(once) });
     Ok(machine.apply(request).await?.into_inner().response)
 }
 
@@ -87,11 +91,11 @@ async fn what_is_over_is_refused() {
         other => panic!("{other:?}"),
     };
     let refused = |field: &str| (Code::InvalidArgument, field.to_owned());
-    let past = Once { not_after_ms: now_ms() - 10_000, ..once(1) };
+    let past = message!(Once { not_after_ms: now_ms() - 10_000, ..once(1) });
     let answer = apply(&cluster, 0, "add", past).await.unwrap_err();
     assert_eq!(field(answer), refused("not_after_ms"));
 
-    let acked = Once { acked_below: 5, ..once(5) };
+    let acked = message!(Once { acked_below: 5, ..once(5) });
     apply(&cluster, 0, "add", acked).await.unwrap();
     let answer = apply(&cluster, 1, "add", once(4)).await.unwrap_err();
     assert_eq!(field(answer), refused("sequence"));
@@ -99,10 +103,10 @@ async fn what_is_over_is_refused() {
     assert_eq!(count(&cluster).await, 2);
 
     for (once, name) in [
-        (Once { session: 0, ..once(1) }, "session"),
-        (Once { not_after_ms: 0, ..once(1) }, "not_after_ms"),
-        (Once { not_after_ms: u64::MAX, ..once(1) }, "not_after_ms"),
-        (Once { acked_below: 9, ..once(1) }, "acked_below"),
+        (message!(Once { session: 0, ..once(1) }), "session"),
+        (message!(Once { not_after_ms: 0, ..once(1) }), "not_after_ms"),
+        (message!(Once { not_after_ms: u64::MAX, ..once(1) }), "not_after_ms"),
+        (message!(Once { acked_below: 9, ..once(1) }), "acked_below"),
     ] {
         let answer = apply(&cluster, 0, "add", once).await.unwrap_err();
         assert_eq!(field(answer), refused(name));
@@ -113,12 +117,8 @@ async fn what_is_over_is_refused() {
 async fn a_put_sent_again_does_not_undo_a_later_one() {
     let cluster = Cluster::start();
     let mut kv = grpc::kv(cluster.node(0).channel().await);
-    let first = PutRequest {
-        key: "k".into(),
-        value: "first".into(),
-        once: Some(once(1)),
-        ..Default::default()
-    };
+    let first =
+        message!(PutRequest { key: "k".into(), value: "first".into(), once: Some(once(1)) });
     let version = kv.put(first.clone()).await.unwrap().into_inner().version;
     let client = cluster.client().await;
     client.put("k", "second").await.unwrap();

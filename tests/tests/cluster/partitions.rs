@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use raft_kv_client::RaftKVClient;
-use raft_kv_proto::v1::{Consistency, GetRequest, PutRequest};
+use raft_kv_proto::{
+    message,
+    v1::{Consistency, GetRequest, PutRequest},
+};
 use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, eventually, grpc};
 use tokio::time::{Instant, timeout};
 
@@ -55,7 +58,7 @@ async fn a_leader_cut_off_serves_no_stale_reads_and_no_writes() {
     client.put("k", "old").await.unwrap();
     let leader = cluster.leader_of("shard_0").await;
     let mut old = grpc::kv(cluster.node(leader).channel().await);
-    let get = || GetRequest { key: "k".into(), ..Default::default() };
+    let get = || message!(GetRequest { key: "k".into() });
     assert_eq!(old.get(get()).await.unwrap().into_inner().value, "old");
     cluster.isolate(leader);
     let isolated = Instant::now();
@@ -82,7 +85,7 @@ async fn a_leader_cut_off_serves_no_stale_reads_and_no_writes() {
     majority.put("k", "new").await.unwrap();
     let found = timeout(2 * ELECTION_TIMEOUT, old.get(get())).await;
     assert!(!matches!(found, Ok(Ok(_))), "a stale read: {found:?}");
-    let put = PutRequest { key: "k".into(), value: "lost".into(), ..Default::default() };
+    let put = message!(PutRequest { key: "k".into(), value: "lost".into() });
     let wrote = timeout(2 * ELECTION_TIMEOUT, old.put(put)).await;
     assert!(!matches!(wrote, Ok(Ok(_))), "a write without a majority: {wrote:?}");
     cluster.heal();
@@ -125,8 +128,9 @@ async fn a_node_cut_off_serves_stale_reads_alone() {
     let follower = (cluster.leader_of("shard_0").await + 1) % 3;
     cluster.isolate(follower);
     let mut kv = grpc::kv(cluster.node(follower).channel().await);
-    let get =
-        |consistency: Consistency| GetRequest { key: "k".into(), consistency: consistency.into() };
+    let get = |consistency: Consistency| {
+        message!(GetRequest { key: "k".into(), consistency: consistency.into() })
+    };
     let stale = kv.get(get(Consistency::Stale)).await.unwrap().into_inner();
     assert_eq!(stale.value, "v");
     let linearizable = timeout(2 * ELECTION_TIMEOUT, kv.get(get(Consistency::Linearizable))).await;

@@ -9,7 +9,10 @@ use std::{
 };
 
 use raft_kv_client::RaftKVClient;
-use raft_kv_proto::v1::{GetRequest, kv_client::KvClient};
+use raft_kv_proto::{
+    message,
+    v1::{GetRequest, kv_client::KvClient},
+};
 use raft_kv_tests::{Cluster, History, Pace, Signal, eventually, grpc, sized};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
@@ -40,7 +43,7 @@ async fn write(client: RaftKVClient, history: Arc<History>, number: usize, stop:
 /// a value.
 async fn read(mut node: KvClient<Channel>, history: Arc<History>, number: usize) -> bool {
     let began = Instant::now();
-    let request = GetRequest { key: key(number).into(), ..Default::default() };
+    let request = message!(GetRequest { key: key(number).into() });
     let Ok(answer) = node.get(request).await else { return false };
     let value = answer.into_inner().value;
     let text = std::str::from_utf8(&value).expect("all values are text");

@@ -3,7 +3,10 @@
 use futures::future::join_all;
 use raft_kv_client::{AtomicOutcome, Error, Operation, Outcome, RaftKVClient, Version};
 use raft_kv_plugin_kv::protocol::failure::NOT_A_NUMBER;
-use raft_kv_proto::v1::{self, AtomicRequest, compare::Condition, error_detail::Detail};
+use raft_kv_proto::{
+    message,
+    v1::{self, AtomicRequest, compare::Condition, error_detail::Detail},
+};
 use raft_kv_tests::{Node, cli, grpc, shared_node};
 use serde_json::{Value, json};
 use tonic::Code;
@@ -111,8 +114,8 @@ async fn what_makes_no_sense_is_refused_by_name() {
     }
     assert_eq!(client.get(key).await.unwrap(), None);
     let mut kv = grpc::kv(node.channel().await);
-    let compares = vec![v1::Compare { key: key.into(), condition: None }];
-    let request = AtomicRequest { compares, ..AtomicRequest::default() };
+    let compares = vec![message!(v1::Compare { key: key.into(), condition: None })];
+    let request = message!(AtomicRequest { compares });
     let status = kv.atomic(request).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
     assert!(matches!(grpc::detail(&status), Detail::InvalidArgument(i) if i.field == "compares"));
@@ -123,12 +126,14 @@ async fn a_call_of_its_own_is_answered_like_one_of_a_stream() {
     let node = shared_node();
     let mut kv = grpc::kv(node.channel().await);
     let key = || bytes::Bytes::from("atomic/call");
-    let increment = v1::IncrementRequest { key: key(), delta: 3, once: None };
+    let increment = message!(v1::IncrementRequest { key: key(), delta: 3, once: None });
     let operation = Some(v1::operation::Operation::Increment(increment));
-    let request = |condition| AtomicRequest {
-        compares: vec![v1::Compare { key: key(), condition: Some(condition) }],
-        operations: vec![v1::Operation { operation: operation.clone() }],
-        once: None,
+    let request = |condition| {
+        message!(AtomicRequest {
+            compares: vec![message!(v1::Compare { key: key(), condition: Some(condition) })],
+            operations: vec![message!(v1::Operation { operation: operation.clone() })],
+            once: None,
+        })
     };
     let held = kv.atomic(request(Condition::Exists(false))).await.unwrap().into_inner();
     assert!(held.held && held.failed.is_none() && held.results.len() == 1, "{held:?}");

@@ -1,7 +1,10 @@
 //! Many operations in one call.
 
 use raft_kv_client::{Error, Operation, Outcome, Version};
-use raft_kv_proto::v1::{self, BatchRequest, operation::Operation as Wire, operation_result};
+use raft_kv_proto::{
+    message,
+    v1::{self, BatchRequest, operation::Operation as Wire, operation_result},
+};
 use raft_kv_tests::{Node, NodeOptions, grpc, shared_node};
 use tonic::Code;
 
@@ -110,14 +113,16 @@ async fn an_empty_batch_has_no_results() {
 async fn an_operation_that_asks_for_nothing_is_refused() {
     let node = shared_node();
     let mut kv = grpc::kv(node.channel().await);
-    let nothing = v1::Operation { operation: None };
-    let request = BatchRequest { operations: vec![nothing] };
+    let nothing = message!(v1::Operation { operation: None });
+    let request = message!(BatchRequest { operations: vec![nothing] });
     let code = match kv.batch(request).await {
         Err(status) => status.code(),
         Ok(response) => match &response.into_inner().results[..] {
-            [v1::OperationResult { result: Some(operation_result::Result::Error(error)) }] => {
-                Code::from(error.code)
-            }
+            [
+                v1::OperationResult {
+                    result: Some(operation_result::Result::Error(error)), ..
+                },
+            ] => Code::from(error.code),
             other => panic!("{other:?}"),
         },
     };
@@ -128,15 +133,16 @@ async fn an_operation_that_asks_for_nothing_is_refused() {
 async fn no_operation_overtakes_a_write_of_its_key_that_may_be_sent_again() {
     let node = shared_node();
     let (key, other) = ("batch/overtaken", "batch/not overtaken");
-    let put = |key: &'static str, once| {
-        Wire::Put(v1::PutRequest { key: key.into(), once, ..Default::default() })
-    };
+    let put =
+        |key: &'static str, once| Wire::Put(message!(v1::PutRequest { key: key.into(), once }));
     // A client sends an expired write again with a later time.
-    let expired = v1::Once { session: 7014, sequence: 1, not_after_ms: 1, acked_below: 1 };
-    let get = Wire::Get(v1::GetRequest { key: key.into(), ..Default::default() });
+    let expired =
+        message!(v1::Once { session: 7014, sequence: 1, not_after_ms: 1, acked_below: 1 });
+    let get = Wire::Get(message!(v1::GetRequest { key: key.into() }));
     let operations = [put(key, Some(expired)), get, put(key, None), put(other, None)];
-    let operations = operations.map(|wire| v1::Operation { operation: Some(wire) }).into();
-    let answer = grpc::kv(node.channel().await).batch(BatchRequest { operations }).await;
+    let operations =
+        operations.map(|wire| message!(v1::Operation { operation: Some(wire) })).into();
+    let answer = grpc::kv(node.channel().await).batch(message!(BatchRequest { operations })).await;
     let results = answer.unwrap().into_inner().results;
     let has_failed = |result: &v1::OperationResult| {
         matches!(result.result, Some(operation_result::Result::Error(_)))
@@ -198,11 +204,12 @@ async fn no_put_in_a_later_entry_overtakes_an_expired_one() {
     let key = "batch/large and overtaken";
     let put = |once| {
         let value = vec![0; LARGE_BYTES].into();
-        let put = v1::PutRequest { key: key.into(), value, once, ..Default::default() };
-        v1::Operation { operation: Some(Wire::Put(put)) }
+        let put = message!(v1::PutRequest { key: key.into(), value, once });
+        message!(v1::Operation { operation: Some(Wire::Put(put)) })
     };
-    let expired = v1::Once { session: 7015, sequence: 1, not_after_ms: 1, acked_below: 1 };
-    let request = BatchRequest { operations: vec![put(Some(expired)), put(None)] };
+    let expired =
+        message!(v1::Once { session: 7015, sequence: 1, not_after_ms: 1, acked_below: 1 });
+    let request = message!(BatchRequest { operations: vec![put(Some(expired)), put(None)] });
     grpc::kv(node.channel().await).batch(request).await.unwrap();
     assert!(node.client().await.get(key).await.unwrap().is_none());
 }

@@ -4,10 +4,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::StreamExt;
 use raft_kv_client::Operation;
-use raft_kv_proto::v1::{
-    self, ApplyRequest, AtomicRequest, BatchRequest, GetRequest, Once, PipelineRequest, PutRequest,
-    error_detail::Detail, operation::Operation as Wire, operation_result::Result as Outcome,
-    pipeline_request::Request, pipeline_response::Result as Answer,
+use raft_kv_proto::{
+    message,
+    v1::{
+        self, ApplyRequest, AtomicRequest, BatchRequest, GetRequest, Once, PipelineRequest,
+        PutRequest, error_detail::Detail, operation::Operation as Wire,
+        operation_result::Result as Outcome, pipeline_request::Request,
+        pipeline_response::Result as Answer,
+    },
 };
 use raft_kv_tests::{Node, NodeOptions, grpc, shared_node, workspace};
 use serde_json::{Value, json};
@@ -21,8 +25,8 @@ const MOST_RESIDENT: u64 = 1300 * MIB;
 const ANSWERED_WITHIN: Duration = Duration::from_secs(120);
 
 fn get(key: &str) -> v1::Operation {
-    let get = GetRequest { key: key.to_owned().into(), ..GetRequest::default() };
-    v1::Operation { operation: Some(Wire::Get(get)) }
+    let get = message!(GetRequest { key: key.to_owned().into() });
+    message!(v1::Operation { operation: Some(Wire::Get(get)) })
 }
 
 /// Runs a future, and also returns the node's peak memory during it.
@@ -43,7 +47,8 @@ async fn a_batch_of_reads_is_answered_with_no_more_than_a_client_can_take() {
     node.client().await.put("large", vec![1; LARGE]).await.unwrap();
     let mut kv = grpc::kv(node.channel().await);
     let operations = (0..2000).map(|_| get("large")).collect();
-    let (answer, most) = most_resident(&node, kv.batch(BatchRequest { operations })).await;
+    let (answer, most) =
+        most_resident(&node, kv.batch(message!(BatchRequest { operations }))).await;
     let results = answer.unwrap().into_inner().results;
     let (mut found, mut refused) = (0, 0);
     for result in results {
@@ -69,11 +74,13 @@ async fn a_batch_of_reads_is_answered_with_no_more_than_a_client_can_take() {
 /// Requests of a few bytes, each answered with 8 MiB, from one stream.
 async fn read_atomically(node: &Node, count: u64) -> (usize, usize) {
     let mut machine = grpc::state_machine(node.channel().await);
-    let request = AtomicRequest { operations: vec![get("{x}large")], ..AtomicRequest::default() };
-    let request = |tag| PipelineRequest {
-        tag,
-        request: Some(Request::Atomic(request.clone())),
-        timeout_ms: 0,
+    let request = message!(AtomicRequest { operations: vec![get("{x}large")] });
+    let request = |tag| {
+        message!(PipelineRequest {
+            tag,
+            request: Some(Request::Atomic(request.clone())),
+            timeout_ms: 0,
+        })
     };
     let requests: Vec<_> = (0..count).map(request).collect();
     let stream = machine.pipeline(tokio_stream::iter(requests)).await.unwrap();
@@ -120,15 +127,14 @@ async fn commands_that_find_their_entry_full_are_proposed_again_and_take_effect_
         let node = NodeOptions::new().shards(1).start();
         let client = node.client().await;
         client.put("{x}large", vec![1; 1 << 20]).await.unwrap();
-        let increment = v1::IncrementRequest { key: "{x}n".into(), delta: 1, once: None };
-        let increment = v1::Operation { operation: Some(Wire::Increment(increment)) };
+        let increment = message!(v1::IncrementRequest { key: "{x}n".into(), delta: 1, once: None });
+        let increment = message!(v1::Operation { operation: Some(Wire::Increment(increment)) });
         let request = |tag| {
-            let atomic = AtomicRequest {
+            let atomic = message!(AtomicRequest {
                 operations: vec![get("{x}large"), increment.clone()],
                 once: has_session.then(|| once(1303, tag)),
-                ..AtomicRequest::default()
-            };
-            PipelineRequest { tag, request: Some(Request::Atomic(atomic)), timeout_ms: 0 }
+            });
+            message!(PipelineRequest { tag, request: Some(Request::Atomic(atomic)), timeout_ms: 0 })
         };
         let requests: Vec<_> = (1..=COUNT).map(request).collect();
         let mut machine = grpc::state_machine(node.channel().await);
@@ -149,7 +155,7 @@ async fn commands_that_find_their_entry_full_are_proposed_again_and_take_effect_
 
 fn once(session: u64, sequence: u64) -> Once {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
-    Once { session, sequence, not_after_ms: now + 60_000, acked_below: 0 }
+    message!(Once { session, sequence, not_after_ms: now + 60_000, acked_below: 0 })
 }
 
 #[tokio::test]
@@ -157,11 +163,12 @@ async fn a_number_used_for_another_write_is_refused_and_nothing_is_done() {
     let node = shared_node();
     let channel = node.channel().await;
     let mut kv = grpc::kv(channel.clone());
-    let put = |key: &str, value: &str| PutRequest {
-        key: key.to_owned().into(),
-        value: value.to_owned().into(),
-        once: Some(once(1301, 1)),
-        ..PutRequest::default()
+    let put = |key: &str, value: &str| {
+        message!(PutRequest {
+            key: key.to_owned().into(),
+            value: value.to_owned().into(),
+            once: Some(once(1301, 1)),
+        })
     };
     let first = kv.put(put("{once}k", "a")).await.unwrap().into_inner();
     assert_eq!(kv.put(put("{once}k", "a")).await.unwrap().into_inner(), first);
@@ -171,14 +178,17 @@ async fn a_number_used_for_another_write_is_refused_and_nothing_is_done() {
         let Detail::InvalidArgument(detail) = grpc::detail(&refused) else { panic!() };
         assert_eq!(detail.field, "sequence");
     }
-    let increment =
-        v1::IncrementRequest { key: "{once}n".into(), delta: 1, once: Some(once(1301, 1)) };
+    let increment = message!(v1::IncrementRequest {
+        key: "{once}n".into(),
+        delta: 1,
+        once: Some(once(1301, 1))
+    });
     assert_eq!(kv.increment(increment).await.unwrap_err().code(), Code::InvalidArgument);
-    let apply = ApplyRequest {
+    let apply = message!(ApplyRequest {
         key: "{once}k".into(),
         command: b"\x02{once}k".as_slice().into(),
         once: Some(once(1301, 1)),
-    };
+    });
     let applied = grpc::state_machine(channel).apply(apply).await;
     assert_eq!(applied.unwrap_err().code(), Code::InvalidArgument);
     let client = node.client().await;
@@ -191,11 +201,8 @@ async fn a_long_answer_is_not_kept_for_whoever_asks_again() {
     let node = shared_node();
     node.client().await.put("{kept}k", vec![b'v'; 100_000]).await.unwrap();
     let mut kv = grpc::kv(node.channel().await);
-    let request = AtomicRequest {
-        operations: vec![get("{kept}k")],
-        once: Some(once(1302, 1)),
-        ..AtomicRequest::default()
-    };
+    let request =
+        message!(AtomicRequest { operations: vec![get("{kept}k")], once: Some(once(1302, 1)) });
     assert!(kv.atomic(request.clone()).await.unwrap().into_inner().held);
     let again = kv.atomic(request).await.unwrap_err();
     assert_eq!(again.code(), Code::DataLoss);
@@ -266,10 +273,10 @@ async fn a_write_is_answered_behind_reads_that_fill_the_answer_to_a_batch() {
     let node = Node::start();
     // With their versions, eight of these are exactly as long as an answer may be.
     node.client().await.put("large", vec![1; LARGE - 8]).await.unwrap();
-    let increment = v1::IncrementRequest { key: "n".into(), delta: 1, once: None };
+    let increment = message!(v1::IncrementRequest { key: "n".into(), delta: 1, once: None });
     let mut operations = vec![get("large"); 8];
-    operations.push(v1::Operation { operation: Some(Wire::Increment(increment)) });
-    let answer = grpc::kv(node.channel().await).batch(BatchRequest { operations }).await;
+    operations.push(message!(v1::Operation { operation: Some(Wire::Increment(increment)) }));
+    let answer = grpc::kv(node.channel().await).batch(message!(BatchRequest { operations })).await;
     let last = answer.unwrap().into_inner().results.pop().unwrap().result;
     assert!(matches!(last, Some(Outcome::Increment(_))), "{last:?}");
 }
@@ -300,7 +307,7 @@ async fn many_short_answers_are_counted_like_a_long_one() {
     let node = NodeOptions::new().config("[limits]\nanswer-bytes = 1048576\n").start();
     node.client().await.put("short", vec![1; 4000]).await.unwrap();
     let operations = vec![get("short"); 10_000];
-    let answer = grpc::kv(node.channel().await).batch(BatchRequest { operations }).await;
+    let answer = grpc::kv(node.channel().await).batch(message!(BatchRequest { operations })).await;
     let last = answer.unwrap().into_inner().results.pop().unwrap().result;
     let Some(Outcome::Error(error)) = last else { panic!("all were answered") };
     assert!(error.message.contains("answer-bytes"), "{}", error.message);
@@ -310,8 +317,10 @@ async fn many_short_answers_are_counted_like_a_long_one() {
 async fn reads_end_at_their_deadline_which_is_named_and_counted() {
     let node = Node::start();
     node.client().await.put("large", vec![1; LARGE]).await.unwrap();
-    let get = GetRequest { key: "large".into(), consistency: v1::Consistency::Stale.into() };
-    let request = PipelineRequest { tag: 0, request: Some(Request::Get(get)), timeout_ms: 1 };
+    let get =
+        message!(GetRequest { key: "large".into(), consistency: v1::Consistency::Stale.into() });
+    let request =
+        message!(PipelineRequest { tag: 0, request: Some(Request::Get(get)), timeout_ms: 1 });
     let mut machine = grpc::state_machine(node.channel().await);
     let answers = machine.pipeline(tokio_stream::iter(vec![request; 12])).await.unwrap();
     let answers: Vec<_> = answers.into_inner().collect().await;
@@ -332,7 +341,8 @@ async fn bounds_on_the_size_of_a_request_are_named_and_counted() {
         node.http().request("PUT", target, value.as_bytes()).unwrap().text()
     };
     let mut kv = grpc::kv(node.channel().await);
-    let batch = kv.batch(BatchRequest { operations: vec![get("k"); 3] }).await.unwrap_err();
+    let batch =
+        kv.batch(message!(BatchRequest { operations: vec![get("k"); 3] })).await.unwrap_err();
     let refusals = [
         ("key-bytes", put("/kv/123456789", "v")),
         ("value-bytes", put("/kv/k", "123456789")),
@@ -376,7 +386,7 @@ async fn request_bytes_and_scan_pairs_follow_their_settings() {
     let page = node.http().get("/kv?limit=3").unwrap().json();
     assert_eq!(page["pairs"].as_array().unwrap().len(), 2, "{page}");
     let operations = vec![get(&"k".repeat(1000)); 120];
-    let answer = grpc::kv(node.channel().await).batch(BatchRequest { operations }).await;
+    let answer = grpc::kv(node.channel().await).batch(message!(BatchRequest { operations })).await;
     let refused = answer.unwrap_err();
     assert!(refused.message().contains("request-bytes"), "{refused}");
 }

@@ -3,7 +3,10 @@
 use futures::future::join_all;
 use raft_kv_client::{Error, Operation, RaftKVClient, Version};
 use raft_kv_plugin_kv::protocol::failure::VERSION_MISMATCH;
-use raft_kv_proto::v1::{PutRequest, error_detail::Detail, plugin_error::Kind};
+use raft_kv_proto::{
+    message,
+    v1::{PutRequest, error_detail::Detail, plugin_error::Kind},
+};
 use raft_kv_tests::{cli, grpc, http, shared_node};
 use tonic::Code;
 
@@ -93,12 +96,11 @@ fn over_http_and_from_a_shell_a_delete_can_compare() {
 async fn a_mismatch_is_a_failed_precondition_with_the_plugins_code() {
     let node = shared_node();
     let mut kv = grpc::kv(node.channel().await);
-    let request = PutRequest {
+    let request = message!(PutRequest {
         key: "compare/grpc".into(),
         value: "v".into(),
         expected_version: Some(12345),
-        ..PutRequest::default()
-    };
+    });
     let status = kv.put(request).await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
     match grpc::detail(&status) {

@@ -1,7 +1,10 @@
 //! A common wrapper for the four client interfaces ("doors"): library, gRPC, HTTP and command line.
 
 use raft_kv_client::RaftKVClient;
-use raft_kv_proto::v1::{DeleteRequest, GetRequest, PutRequest};
+use raft_kv_proto::{
+    message,
+    v1::{DeleteRequest, GetRequest, PutRequest},
+};
 use raft_kv_tests::{Node, cli, grpc, http};
 use tonic::transport::Channel;
 
@@ -39,11 +42,8 @@ impl Door {
                 client.put(key, value).await.unwrap();
             }
             Self::Grpc(channel) => {
-                let request = PutRequest {
-                    key: key.to_vec().into(),
-                    value: value.to_vec().into(),
-                    ..PutRequest::default()
-                };
+                let request =
+                    message!(PutRequest { key: key.to_vec().into(), value: value.to_vec().into() });
                 grpc::kv(channel.clone()).put(request).await.unwrap();
             }
             Self::Http(connection) => {
@@ -65,7 +65,7 @@ impl Door {
                 value.map(|value| value.to_vec())
             }
             Self::Grpc(channel) => {
-                let request = GetRequest { key: key.to_vec().into(), consistency: 0 };
+                let request = message!(GetRequest { key: key.to_vec().into(), consistency: 0 });
                 let found = grpc::kv(channel.clone()).get(request).await.unwrap();
                 let found = found.into_inner();
                 found.found.then(|| found.value.to_vec())
@@ -97,8 +97,7 @@ impl Door {
         match self {
             Self::Library(client) => client.delete(key).await.unwrap(),
             Self::Grpc(channel) => {
-                let request =
-                    DeleteRequest { key: key.to_vec().into(), ..DeleteRequest::default() };
+                let request = message!(DeleteRequest { key: key.to_vec().into() });
                 let deleted = grpc::kv(channel.clone()).delete(request).await.unwrap();
                 deleted.into_inner().existed
             }

@@ -3,7 +3,10 @@
 use std::time::{Duration, Instant};
 
 use raft_kv_client::{Error, Operation, Outcome, PutOptions, RaftKVClient, Version};
-use raft_kv_proto::v1::{self, PutRequest, error_detail::Detail};
+use raft_kv_proto::{
+    message,
+    v1::{self, PutRequest, error_detail::Detail},
+};
 use raft_kv_tests::{Node, NodeOptions, cli, eventually, grpc, http, shared_node, workspace};
 use tonic::Code;
 
@@ -188,17 +191,13 @@ async fn the_time_goes_on_through_a_restart() {
 async fn no_time_at_all_is_refused_by_name() {
     let node = shared_node();
     let mut kv = grpc::kv(node.channel().await);
-    let put = |ttl_ms| PutRequest {
-        key: "expiry/zero".into(),
-        ttl_ms: Some(ttl_ms),
-        ..PutRequest::default()
-    };
+    let put = |ttl_ms| message!(PutRequest { key: "expiry/zero".into(), ttl_ms: Some(ttl_ms) });
     let status = kv.put(put(0)).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
     assert!(matches!(grpc::detail(&status), Detail::InvalidArgument(i) if i.field == "ttl_ms"));
     // The largest TTL must not overflow.
     kv.put(put(u64::MAX)).await.unwrap();
-    let get = v1::GetRequest { key: "expiry/zero".into(), ..Default::default() };
+    let get = message!(v1::GetRequest { key: "expiry/zero".into() });
     let found = kv.get(get).await.unwrap().into_inner();
     assert!(found.found && found.ttl_ms.is_some_and(|ttl_ms| ttl_ms > u64::MAX / 2), "{found:?}");
 }

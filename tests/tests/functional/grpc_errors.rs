@@ -1,8 +1,11 @@
 //! Every gRPC error has a detail, and is small enough for any client.
 
-use raft_kv_proto::v1::{
-    DeleteShardRequest, IncrementRequest, PutRequest, StatusRequest, UploadPluginRequest,
-    error_detail::Detail,
+use raft_kv_proto::{
+    message,
+    v1::{
+        DeleteShardRequest, IncrementRequest, PutRequest, StatusRequest, UploadPluginRequest,
+        error_detail::Detail,
+    },
 };
 use raft_kv_tests::{grpc, shared_node};
 use tonic::Code;
@@ -12,22 +15,23 @@ async fn an_error_that_quotes_a_long_name_is_shortened_and_the_connection_goes_o
     let node = shared_node();
     let mut admin = grpc::admin(node.channel().await);
     for shard in ["x".repeat(20_000), "é".repeat(3_000)] {
-        let request = DeleteShardRequest { shard, ..DeleteShardRequest::default() };
+        let request = message!(DeleteShardRequest { shard });
         let status = admin.delete_shard(request).await.unwrap_err();
         assert!(matches!(grpc::detail(&status), Detail::NotFound(_)), "{status:?}");
         assert!(status.message().len() + status.details().len() < 6 << 10);
     }
-    admin.status(StatusRequest {}).await.unwrap();
+    admin.status(StatusRequest::default()).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_plugins_refusal_is_a_failed_precondition_whatever_its_code() {
     let node = shared_node();
     let mut kv = grpc::kv(node.channel().await);
-    let put = PutRequest { key: "errors/text".into(), value: "v".into(), ..PutRequest::default() };
+    let put = message!(PutRequest { key: "errors/text".into(), value: "v".into() });
     kv.put(put.clone()).await.unwrap();
-    let mismatch = kv.put(PutRequest { expected_version: Some(0), ..put }).await.unwrap_err();
-    let increment = IncrementRequest { key: "errors/text".into(), delta: 1, once: None };
+    let mismatch =
+        kv.put(message!(PutRequest { expected_version: Some(0), ..put })).await.unwrap_err();
+    let increment = message!(IncrementRequest { key: "errors/text".into(), delta: 1, once: None });
     let no_number = kv.increment(increment).await.unwrap_err();
     for (status, code) in [(mismatch, 1), (no_number, 5)] {
         assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
@@ -38,8 +42,7 @@ async fn a_plugins_refusal_is_a_failed_precondition_whatever_its_code() {
 #[tokio::test]
 async fn an_upload_that_is_too_long_is_told_the_limit_of_modules() {
     let node = shared_node();
-    let request =
-        UploadPluginRequest { module: vec![0; 20 << 20].into(), ..UploadPluginRequest::default() };
+    let request = message!(UploadPluginRequest { module: vec![0; 20 << 20].into() });
     let status = grpc::admin(node.channel().await).upload_plugin(request).await.unwrap_err();
     let Detail::InvalidArgument(invalid) = grpc::detail(&status) else { panic!("{status:?}") };
     assert_eq!(invalid.field, "module");
@@ -78,7 +81,7 @@ fn a_get_whose_message_is_compressed_malformed_or_cut_off_is_refused() {
 #[tokio::test]
 async fn there_is_no_operation_0() {
     let node = shared_node();
-    let request = raft_kv_proto::v1::OperationRequest { id: 0, timeout_ms: 0 };
+    let request = message!(raft_kv_proto::v1::OperationRequest { id: 0, timeout_ms: 0 });
     let status = grpc::admin(node.channel().await).operation(request).await.unwrap_err();
     assert_eq!(status.code(), Code::NotFound);
 }

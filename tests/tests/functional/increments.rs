@@ -3,7 +3,10 @@
 use futures::future::join_all;
 use raft_kv_client::{Error, Operation, Outcome, PluginErrorKind};
 use raft_kv_plugin_kv::protocol::failure::{NOT_A_NUMBER, OVERFLOW};
-use raft_kv_proto::v1::{IncrementRequest, error_detail::Detail};
+use raft_kv_proto::{
+    message,
+    v1::{IncrementRequest, error_detail::Detail},
+};
 use raft_kv_tests::{cli, grpc, http, shared_node};
 use serde_json::json;
 
@@ -39,7 +42,7 @@ async fn what_is_no_number_or_none_any_more_has_a_code_and_a_message() {
         assert_eq!(client.get(key).await.unwrap().unwrap(), value);
     }
     let mut kv = grpc::kv(node.channel().await);
-    let request = IncrementRequest { key: key.into(), delta: i64::MAX, once: None };
+    let request = message!(IncrementRequest { key: key.into(), delta: i64::MAX, once: None });
     let status = kv.increment(request).await.unwrap_err();
     assert!(matches!(grpc::detail(&status), Detail::PluginError(e) if e.code == OVERFLOW));
 }

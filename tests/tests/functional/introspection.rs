@@ -101,7 +101,7 @@ async fn the_status_tells_what_the_node_is_and_how_its_shards_do() {
     for n in 0..50 {
         client.put(format!("status/{n}"), "v").await.unwrap();
     }
-    let status = grpc::admin(node.channel().await).status(StatusRequest {}).await;
+    let status = grpc::admin(node.channel().await).status(StatusRequest::default()).await;
     let status = status.unwrap().into_inner();
     assert_eq!(status.node_id, "alpha");
     assert!(!status.cluster_id.is_empty());

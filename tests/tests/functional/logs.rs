@@ -2,8 +2,12 @@
 
 use std::{process::Command, time::Duration};
 
-use raft_kv_proto::v1::{
-    ClusterRequest, DeletePluginRequest, DeleteRequest, GetRequest, IncrementRequest, PutRequest,
+use raft_kv_proto::{
+    message,
+    v1::{
+        ClusterRequest, DeletePluginRequest, DeleteRequest, GetRequest, IncrementRequest,
+        PutRequest,
+    },
 };
 use raft_kv_tests::{Node, NodeOptions, ReservedPort, binary, grpc, wait_for};
 use serde_json::{Value, json};
@@ -48,13 +52,13 @@ fn with_log_format_json_even_the_reason_for_not_starting_is_json() {
 async fn each_changing_admin_call_is_logged_with_its_caller_and_no_other_call() {
     let node = json_node().start();
     let mut admin = grpc::admin(node.channel().await);
-    admin.cluster(ClusterRequest {}).await.unwrap();
+    admin.cluster(ClusterRequest::default()).await.unwrap();
     assert_eq!(node.http().get("/admin/shard").unwrap().status, 200);
     assert_eq!(node.http().request("PUT", "/kv/k", b"v").unwrap().status, 200);
     let body = br#"{"new_shards": ["shard_0", "half"]}"#;
     let split = node.http().request("POST", "/admin/shard/shard_0/split", body).unwrap();
     assert_eq!(split.status, 200, "{}", split.text());
-    let request = DeletePluginRequest { name: "absent".into(), version: "1.0.0".into() };
+    let request = message!(DeletePluginRequest { name: "absent".into(), version: "1.0.0".into() });
     let refusal = admin.delete_plugin(request).await.unwrap_err();
 
     let calls = fields_of(&node, "audit", 2);
@@ -218,11 +222,13 @@ async fn short_grpc_calls_for_one_key_take_the_shortcut_and_long_ones_do_not() {
     let mut kv = grpc::kv(node.channel().await);
     for bytes in [20_000, 100] {
         let value = vec![7_u8; bytes].into();
-        kv.put(PutRequest { key: "k".into(), value, ..PutRequest::default() }).await.unwrap();
+        kv.put(message!(PutRequest { key: "k".into(), value })).await.unwrap();
     }
-    kv.get(GetRequest { key: "k".into(), consistency: 0 }).await.unwrap();
-    kv.delete(DeleteRequest { key: "k".into(), ..DeleteRequest::default() }).await.unwrap();
-    kv.increment(IncrementRequest { key: "k".into(), delta: 1, once: None }).await.unwrap();
+    kv.get(message!(GetRequest { key: "k".into(), consistency: 0 })).await.unwrap();
+    kv.delete(message!(DeleteRequest { key: "k".into() })).await.unwrap();
+    kv.increment(message!(IncrementRequest { key: "k".into(), delta: 1, once: None }))
+        .await
+        .unwrap();
     let taken = fields_of(&node, TARGET, 4);
     let paths: Vec<&str> = taken.iter().filter_map(|fields| fields["path"].as_str()).collect();
     let expected =

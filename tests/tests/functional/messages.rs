@@ -2,7 +2,10 @@
 
 use std::{fs, process::Command, time::Duration};
 
-use raft_kv_proto::v1::{DownloadPluginRequest, error_detail::Detail};
+use raft_kv_proto::{
+    message,
+    v1::{DownloadPluginRequest, error_detail::Detail},
+};
 use raft_kv_tests::{ClusterOptions, NodeOptions, binary, cli, grpc, shared_node, wait_for};
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -118,7 +121,8 @@ async fn a_malformed_hash_is_an_invalid_argument() {
     let node = shared_node();
     let mut admin = grpc::admin(node.channel().await);
     for sha256 in [String::new(), "abc".to_owned(), "g".repeat(64), "0".repeat(65)] {
-        let status = admin.download_plugin(DownloadPluginRequest { sha256 }).await.unwrap_err();
+        let status =
+            admin.download_plugin(message!(DownloadPluginRequest { sha256 })).await.unwrap_err();
         let detail = grpc::detail(&status);
         assert!(matches!(&detail, Detail::InvalidArgument(e) if e.field == "sha256"), "{detail:?}");
     }

@@ -4,9 +4,12 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use raft_kv_plugin_kv::protocol::{Command, Put, Query, decode_get, decode_put, failure};
-use raft_kv_proto::v1::{
-    ApplyRequest, OperationError, PipelineRequest, PipelineResponse, QueryRequest,
-    error_detail::Detail, pipeline_request::Request, pipeline_response::Result as Answer,
+use raft_kv_proto::{
+    message,
+    v1::{
+        ApplyRequest, OperationError, PipelineRequest, PipelineResponse, QueryRequest,
+        error_detail::Detail, pipeline_request::Request, pipeline_response::Result as Answer,
+    },
 };
 use raft_kv_tests::{Node, grpc, shared_node};
 use tokio::{sync::mpsc, time::timeout};
@@ -22,22 +25,22 @@ fn put(tag: u64, key: &str, value: &str) -> PipelineRequest {
 }
 
 fn apply(tag: u64, key: &str, command: impl Into<Bytes>) -> PipelineRequest {
-    let request = Request::Apply(ApplyRequest {
+    let request = Request::Apply(message!(ApplyRequest {
         key: key.to_owned().into(),
         command: command.into(),
         once: None,
-    });
-    PipelineRequest { tag, request: Some(request), timeout_ms: 0 }
+    }));
+    message!(PipelineRequest { tag, request: Some(request), timeout_ms: 0 })
 }
 
 fn get(tag: u64, key: &str) -> PipelineRequest {
     let key = key.as_bytes();
-    let request = Request::Query(QueryRequest {
+    let request = Request::Query(message!(QueryRequest {
         key: key.to_vec().into(),
         request: Query::Get { key }.encode().into(),
         consistency: 0,
-    });
-    PipelineRequest { tag, request: Some(request), timeout_ms: 0 }
+    }));
+    message!(PipelineRequest { tag, request: Some(request), timeout_ms: 0 })
 }
 
 /// Sends all requests on one stream and gives the answers by their tags, once
@@ -55,7 +58,7 @@ async fn run(node: &Node, requests: Vec<PipelineRequest>) -> BTreeMap<u64, Answe
         let stream = machine.pipeline(ReceiverStream::new(receiver)).await;
         let mut stream = stream.unwrap().into_inner();
         let mut answers = BTreeMap::new();
-        while let Some(PipelineResponse { tag, result }) = stream.message().await.unwrap() {
+        while let Some(PipelineResponse { tag, result, .. }) = stream.message().await.unwrap() {
             let answer = result.expect("an answer says something");
             let earlier = answers.insert(tag, answer);
             assert!(earlier.is_none(), "tag {tag} was answered twice");
@@ -117,7 +120,7 @@ async fn errors_are_tagged_and_the_stream_goes_on() {
         apply(2, "pipeline/errors", "\u{7f}"),
         put(3, "", "v"),
         get(4, &long_key),
-        PipelineRequest { tag: 5, request: None, timeout_ms: 0 },
+        message!(PipelineRequest { tag: 5, request: None, timeout_ms: 0 }),
         apply(6, "pipeline/errors", vec![0; 9 << 20]),
         put(u64::MAX, "pipeline/errors", "w"),
     ];

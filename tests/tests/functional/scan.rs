@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use raft_kv_client::{KeyValue, Operation, RaftKVClient};
-use raft_kv_proto::v1::{ScanRequest, kv_client::KvClient};
+use raft_kv_proto::{
+    message,
+    v1::{ScanRequest, kv_client::KvClient},
+};
 use raft_kv_tests::{Node, http, shared_node};
 
 /// Puts pairs, many in a call.
@@ -73,8 +76,12 @@ async fn a_plain_grpc_client_pages_through_by_the_cursor() {
     let mut cursor = Bytes::new();
     for call in 1.. {
         assert!(call < 30, "the scan does not end");
-        let request =
-            ScanRequest { prefix: "scan/pages/".into(), limit: 100, cursor, consistency: 0 };
+        let request = message!(ScanRequest {
+            prefix: "scan/pages/".into(),
+            limit: 100,
+            cursor,
+            consistency: 0
+        });
         let pages = kv.scan(request).await.unwrap().into_inner();
         let pages: Vec<_> = pages.try_collect().await.unwrap();
         let count: usize = pages.iter().map(|page| page.pairs.len()).sum();

@@ -5,8 +5,9 @@ use raft_kv_client::Error;
 use raft_kv_plugin_kv::protocol::{
     Command, Put, Query, Scan, ScanPage, decode_delete, decode_get, decode_put, failure, version,
 };
-use raft_kv_proto::v1::{
-    ApplyRequest, Consistency, QueryRequest, error_detail::Detail, plugin_error::Kind,
+use raft_kv_proto::{
+    message,
+    v1::{ApplyRequest, Consistency, QueryRequest, error_detail::Detail, plugin_error::Kind},
 };
 use raft_kv_tests::{grpc, shared_node};
 
@@ -87,8 +88,11 @@ async fn what_the_plugin_refuses_comes_back_with_its_code_and_words() {
         }
     }
     let mut machine = grpc::state_machine(node.channel().await);
-    let request =
-        ApplyRequest { key: "machine/refused".into(), command: "\u{7f}".into(), once: None };
+    let request = message!(ApplyRequest {
+        key: "machine/refused".into(),
+        command: "\u{7f}".into(),
+        once: None
+    });
     let status = machine.apply(request).await.unwrap_err();
     match grpc::detail(&status) {
         Detail::PluginError(error) => {
@@ -106,11 +110,11 @@ async fn a_query_may_be_stale() {
     let client = node.client().await;
     client.put("machine/stale", "v").await.unwrap();
     let mut machine = grpc::state_machine(node.channel().await);
-    let request = QueryRequest {
+    let request = message!(QueryRequest {
         key: "machine/stale".into(),
         request: Query::Get { key: b"machine/stale" }.encode().into(),
         consistency: Consistency::Stale.into(),
-    };
+    });
     let response: Bytes = machine.query(request).await.unwrap().into_inner().response;
     let found = decode_get(&response).unwrap();
     assert!(found.is_none_or(|found| &response[found.value] == b"v"));

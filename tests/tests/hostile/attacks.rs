@@ -3,10 +3,13 @@
 use std::{net::SocketAddr, time::Duration};
 
 use futures::future::{BoxFuture, FutureExt, join_all};
-use raft_kv_proto::v1::{
-    ApplyRequest, AtomicRequest, BatchRequest, DeleteShardRequest, GetRequest, Operation,
-    OperationResult, PipelineRequest, PutRequest, ScanRequest, operation, operation_result,
-    pipeline_request::Request,
+use raft_kv_proto::{
+    message,
+    v1::{
+        ApplyRequest, AtomicRequest, BatchRequest, DeleteShardRequest, GetRequest, Operation,
+        OperationResult, PipelineRequest, PutRequest, ScanRequest, operation, operation_result,
+        pipeline_request::Request,
+    },
 };
 use raft_kv_tests::{Cluster, grpc, http};
 use tokio::{
@@ -72,11 +75,11 @@ pub fn keys_of_the_store(prefix: &str, count: usize) -> Vec<String> {
 }
 
 fn get(key: &str) -> GetRequest {
-    GetRequest { key: key.to_owned().into(), consistency: 0 }
+    message!(GetRequest { key: key.to_owned().into(), consistency: 0 })
 }
 
 fn put(key: &str, value: Vec<u8>) -> PutRequest {
-    PutRequest { key: key.to_owned().into(), value: value.into(), ..PutRequest::default() }
+    message!(PutRequest { key: key.to_owned().into(), value: value.into() })
 }
 
 impl Target {
@@ -102,11 +105,12 @@ impl Target {
             // The keys expire one by one, some while others are still being written.
             let operation = |n: u64| {
                 let key = format!("{}{part}-{n}", target.deep);
-                let put = PutRequest { ttl_ms: Some(1 + n), ..put(&key, vec![1]) };
-                Operation { operation: Some(operation::Operation::Put(put)) }
+                let put = message!(PutRequest { ttl_ms: Some(1 + n), ..put(&key, vec![1]) });
+                message!(Operation { operation: Some(operation::Operation::Put(put)) })
             };
             let operations = (0..5_000).map(operation).collect();
-            let answer = kv.batch(BatchRequest { operations }).await.unwrap().into_inner();
+            let answer =
+                kv.batch(message!(BatchRequest { operations })).await.unwrap().into_inner();
             let has_failed = |result: &OperationResult| {
                 matches!(result.result, Some(operation_result::Result::Error(_)))
             };
@@ -170,8 +174,7 @@ async fn cancelled(target: &Target) {
 }
 
 fn requests(count: u64, request: impl Fn(u64) -> Request) -> Vec<PipelineRequest> {
-    let request =
-        |tag| PipelineRequest { tag, request: Some(request(tag)), ..PipelineRequest::default() };
+    let request = |tag| message!(PipelineRequest { tag, request: Some(request(tag)) });
     (0..count).map(request).collect()
 }
 
@@ -186,17 +189,18 @@ async fn abandoned(target: &Target) {
 /// Small requests with large responses.
 async fn amplified_reads(target: &Target) {
     let operation =
-        |_| Operation { operation: Some(operation::Operation::Get(get(&target.large))) };
+        |_| message!(Operation { operation: Some(operation::Operation::Get(get(&target.large))) });
     let operations = (0..500).map(operation).collect();
-    let _ = grpc::kv(target.channel()).batch(BatchRequest { operations }).await;
+    let _ = grpc::kv(target.channel()).batch(message!(BatchRequest { operations })).await;
 }
 
 /// Short commands whose answers are long, on every replica.
 async fn amplified_writes(target: &Target) {
     let requests = requests(50, |_| {
-        let operations =
-            vec![Operation { operation: Some(operation::Operation::Get(get(&target.large))) }];
-        Request::Atomic(AtomicRequest { operations, ..AtomicRequest::default() })
+        let operations = vec![message!(Operation {
+            operation: Some(operation::Operation::Get(get(&target.large)))
+        })];
+        Request::Atomic(message!(AtomicRequest { operations }))
     });
     let mut machine = grpc::state_machine(target.channel());
     let Ok(answers) = machine.pipeline(tokio_stream::iter(requests)).await else { return };
@@ -223,7 +227,7 @@ async fn ask(target: &Target) -> Option<TcpStream> {
 async fn endless(target: &Target) {
     let is_foreign = |key: &String| raft_kv_proto::slot_of(key.as_bytes(), SLOTS) >= FOREIGN;
     let key = (0..).map(|n| format!("endless{n}")).find(is_foreign).unwrap_or_default();
-    let apply = ApplyRequest { key: key.into(), command: "l".into(), once: None };
+    let apply = message!(ApplyRequest { key: key.into(), command: "l".into(), once: None });
     let requests = requests(5, |_| Request::Apply(apply.clone()));
     let mut machine = grpc::state_machine(target.channel());
     let Ok(answers) = machine.pipeline(tokio_stream::iter(requests)).await else { return };
@@ -264,7 +268,7 @@ async fn upload(target: &Target, module: &[u8], time: Duration) -> Option<u8> {
 /// Names that are far too long.
 async fn names(target: &Target) {
     let shard = "x".repeat(20_000);
-    let delete = DeleteShardRequest { shard, ..DeleteShardRequest::default() };
+    let delete = message!(DeleteShardRequest { shard });
     // Uses its own connection, which the response may break.
     let Ok(endpoint) = Endpoint::from_shared(format!("http://{}", target.addresses[0])) else {
         return;
@@ -275,8 +279,7 @@ async fn names(target: &Target) {
 
 /// Scans over ranges of expired keys.
 async fn scans(target: &Target) {
-    let scan =
-        ScanRequest { prefix: target.deep.clone().into(), limit: 1, ..ScanRequest::default() };
+    let scan = message!(ScanRequest { prefix: target.deep.clone().into(), limit: 1 });
     let scans = (0..4).map(|_| {
         let (mut kv, scan) = (grpc::kv(target.channel()), scan.clone());
         async move {

@@ -5,7 +5,7 @@ mod recovery;
 
 use std::{fs, thread, time::Duration};
 
-use raft_kv_proto::v1;
+use raft_kv_proto::{message, v1};
 use raft_kv_tests::{
     ClusterOptions, Node, NodeOptions, grpc, http::Response, shipped_version, wait_for, workspace,
 };
@@ -202,21 +202,20 @@ async fn creations_race_on_all_nodes_and_a_retry_outlasts_its_defaults() {
     assert_eq!(all.keyspaces.iter().filter(|one| one.state == "serving").count(), 25);
 
     // Only one node has the module when the creation begins.
-    let creation = v1::CreateKeyspaceRequest {
+    let creation = message!(v1::CreateKeyspaceRequest {
         keyspace: "locks".into(),
         plugin: "lock".into(),
         shards: 3,
         config: vec![0xff, 0].into(),
         request_id: 7,
         timeout_ms: 120_000,
-        ..Default::default()
-    };
+    });
     let first = admin.create_keyspace(creation.clone()).await.unwrap().into_inner();
     assert_eq!(first.operation.as_ref().unwrap().state, "done");
     let quota = |max_rate, key: &str| {
         let keyspace = "locks".to_owned();
         let mut request =
-            Request::new(v1::SetKeyspaceQuotaRequest { keyspace, max_rate, ..Default::default() });
+            Request::new(message!(v1::SetKeyspaceQuotaRequest { keyspace, max_rate }));
         request.metadata_mut().insert("idempotency-key", key.parse().unwrap());
         request
     };
@@ -224,7 +223,7 @@ async fn creations_race_on_all_nodes_and_a_retry_outlasts_its_defaults() {
     for (max_rate, key) in [(5, "first"), (6, "second"), (5, "first")] {
         admin.set_keyspace_quota(quota(Some(max_rate), key)).await.unwrap();
     }
-    let one = v1::ListKeyspacesRequest { keyspace: "locks".into(), linearizable: true };
+    let one = message!(v1::ListKeyspacesRequest { keyspace: "locks".into(), linearizable: true });
     let shown = admin.list_keyspaces(one).await.unwrap().into_inner().keyspaces.remove(0);
     assert_eq!((shown.max_rate, &shown.config), (6, &creation.config));
 
@@ -232,13 +231,16 @@ async fn creations_race_on_all_nodes_and_a_retry_outlasts_its_defaults() {
     let at = newer.windows(10).rposition(|bytes| bytes == b"\nversion=0").unwrap();
     newer[at + 9] = b'9';
     assert!(!cluster.node(1).stderr().contains("gone or damaged"));
-    let upload =
-        v1::UploadPluginRequest { module: newer.into(), timeout_ms: 120_000, request_id: 0 };
+    let upload = message!(v1::UploadPluginRequest {
+        module: newer.into(),
+        timeout_ms: 120_000,
+        request_id: 0
+    });
     let newer = admin.upload_plugin(upload).await.unwrap().into_inner().plugin.unwrap();
     cluster.client().await.transfer_leader("meta", "node1").await.unwrap();
     cluster.kill(2);
     assert_eq!(admin.create_keyspace(creation.clone()).await.unwrap().into_inner(), first);
-    let other = v1::CreateKeyspaceRequest { keyspace: "other".into(), ..creation };
+    let other = message!(v1::CreateKeyspaceRequest { keyspace: "other".into(), ..creation });
     assert_eq!(admin.create_keyspace(other).await.unwrap_err().code(), Code::InvalidArgument);
     let node = cluster.node(1);
     wait_for("node3 to be down", WITHIN, || {

@@ -7,9 +7,12 @@ use std::{fs, path::PathBuf, pin::pin, time::Duration};
 
 use raft_kv_backup::{Error as BackupError, Manifest, Options, Stage};
 use raft_kv_client::{Activation, Change, Error, Operation, RaftKVClient};
-use raft_kv_proto::v1::{
-    ListKeyspacesRequest, ReadShardRequest, RestoreRowsRequest, RestoreShardRequest,
-    restore_shard_request::Step,
+use raft_kv_proto::{
+    message,
+    v1::{
+        ListKeyspacesRequest, ReadShardRequest, RestoreRowsRequest, RestoreShardRequest,
+        restore_shard_request::Step,
+    },
 };
 use raft_kv_tests::{ClusterOptions, Node, NodeOptions, cli, grpc};
 use serde_json::json;
@@ -156,14 +159,16 @@ async fn unfinished_backups_and_restores_stay_in_their_keyspace_even_if_its_slot
 
     // Both take rows of the same backup, and the slots of `second` follow those of `first`.
     let (backup, group) = (shell.manifest("shop").id.0, shard("second.0").group);
-    let rows = |slot| RestoreRowsRequest { backup, slot, rows: b"\x01\0\0\0\0\0\0\0?"[..].into() };
+    let rows = |slot| {
+        message!(RestoreRowsRequest { backup, slot, rows: b"\x01\0\0\0\0\0\0\0?"[..].into() })
+    };
     for slot in [64, u32::MAX] {
-        let read = first.read_shard(ReadShardRequest { slot, ..Default::default() }).await;
+        let read = first.read_shard(message!(ReadShardRequest { slot })).await;
         for beyond in [first.restore_rows(rows(slot)).await, read.map(drop)] {
             assert!(matches!(beyond, Err(Error::InvalidArgument { .. })), "{beyond:?}");
         }
     }
-    let seal = RestoreShardRequest { group, backup, step: Step::Seal.into(), ..Default::default() };
+    let seal = message!(RestoreShardRequest { group, backup, step: Step::Seal.into() });
     let foreign = first.restore_shard(seal).await;
     assert!(matches!(foreign, Err(Error::NotFound { .. })), "{foreign:?}");
 
@@ -223,7 +228,7 @@ async fn a_node_without_the_meta_group_gives_no_list_for_a_backup_of_all_keyspac
     cluster.kill(1);
     cluster.kill(2);
     let mut admin = grpc::admin(cluster.node(0).channel().await);
-    let list = |linearizable| ListKeyspacesRequest { linearizable, ..Default::default() };
+    let list = |linearizable| message!(ListKeyspacesRequest { linearizable });
     assert_eq!(admin.list_keyspaces(list(false)).await.unwrap().get_ref().keyspaces.len(), 1);
     // A leader's lease outlasts its majority for a moment.
     let refusal = async {

@@ -13,7 +13,10 @@ use std::{
 
 use futures::future::join_all;
 use raft_kv_client::{Grantee, RaftKVClient};
-use raft_kv_proto::v1::{self, objects_client::ObjectsClient};
+use raft_kv_proto::{
+    message,
+    v1::{self, objects_client::ObjectsClient},
+};
 use raft_kv_sdk::http::{Request, Response};
 use raft_kv_tests::{
     Metrics, MockEndpoint, Node, NodeOptions, Resolver, binary, eventually, wait_for,
@@ -350,8 +353,7 @@ async fn deploy_knows_grants_handlers_and_callbacks_and_a_full_outbox_is_a_final
         error.object_error().map(|error| (error.status, error.name)),
         Some((429, "outbox_full"))
     );
-    let call =
-        v1::CallObjectRequest { key: "a".into(), method: "fill".into(), ..Default::default() };
+    let call = message!(v1::CallObjectRequest { key: "a".into(), method: "fill".into() });
     let mut call = tonic::Request::new(call);
     call.metadata_mut().insert("raftkv-keyspace", "shop".parse().unwrap());
     let status = ObjectsClient::new(site.node.channel().await).call(call).await.unwrap_err();

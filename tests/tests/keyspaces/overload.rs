@@ -9,7 +9,10 @@ use std::{
 
 use futures::future::join_all;
 use raft_kv_client::NewKeyspace;
-use raft_kv_proto::v1::{QueryRequest, error_detail::Detail};
+use raft_kv_proto::{
+    message,
+    v1::{QueryRequest, error_detail::Detail},
+};
 use raft_kv_tests::{ClusterOptions, Metrics, Node, NodeOptions, grpc};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -114,7 +117,7 @@ async fn too_many_queries_are_refused_with_a_time_to_wait() {
     create_busy(&node, FUEL * available_parallelism().unwrap().get() as u64).await;
     let machine = grpc::state_machine(node.channel().await);
     let (status, _) = flood(|| {
-        let mut request = Request::new(QueryRequest { key: "key".into(), ..Default::default() });
+        let mut request = Request::new(message!(QueryRequest { key: "key".into() }));
         request.metadata_mut().insert("raftkv-keyspace", "busy".parse().unwrap());
         let mut machine = machine.clone();
         async move {

@@ -2,7 +2,10 @@
 
 use std::{fs, time::Duration};
 
-use raft_kv_proto::v1::{self, objects_client::ObjectsClient};
+use raft_kv_proto::{
+    message,
+    v1::{self, objects_client::ObjectsClient},
+};
 use raft_kv_tests::{ClusterOptions, Node, cli, grpc, wait_for};
 use rand::RngCore;
 use serde_json::json;
@@ -61,11 +64,11 @@ fn activate(node: &Node, version: u8, kind: Option<&str>) {
 
 fn once(session: u64, sequence: u64) -> Option<v1::Once> {
     let not_after_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64 + 1_800_000;
-    Some(v1::Once { session, sequence, not_after_ms, acked_below: 0 })
+    Some(message!(v1::Once { session, sequence, not_after_ms, acked_below: 0 }))
 }
 
 fn increment(session: u64, sequence: u64) -> v1::IncrementRequest {
-    v1::IncrementRequest { key: "marked".into(), delta: 1, once: once(session, sequence) }
+    message!(v1::IncrementRequest { key: "marked".into(), delta: 1, once: once(session, sequence) })
 }
 
 fn over_http(node: &Node, id: u64, route: &str, body: &str) -> String {
@@ -81,7 +84,7 @@ fn shown<T: std::fmt::Debug>(answer: Result<tonic::Response<T>, tonic::Status>) 
 /// The answers to a call of `pay` by each API.
 async fn payments(node: &Node, id: u64) -> [String; 3] {
     let (key, method) = ("ada".to_owned(), "pay".to_owned());
-    let call = v1::CallObjectRequest { key, method, once: once(id, 1), ..Default::default() };
+    let call = message!(v1::CallObjectRequest { key, method, once: once(id, 1) });
     [
         over_http(node, id, "POST /objects/ada/pay", "{}"),
         shown(ObjectsClient::new(node.channel().await).call(call).await),
@@ -92,11 +95,14 @@ async fn payments(node: &Node, id: u64) -> [String; 3] {
 /// The answers to writes of the key-value store by each API.
 async fn writes(node: &Node, id: u64) -> [String; 6] {
     let mut kv = grpc::kv(node.channel().await);
-    let operation = |sequence| v1::Operation {
-        operation: Some(v1::operation::Operation::Increment(increment(id, sequence))),
+    let operation = |sequence| {
+        message!(v1::Operation {
+            operation: Some(v1::operation::Operation::Increment(increment(id, sequence))),
+        })
     };
     let request = Some(v1::pipeline_request::Request::Increment(increment(id, 2)));
-    let requests = tokio_stream::once(v1::PipelineRequest { tag: 1, request, timeout_ms: 0 });
+    let requests =
+        tokio_stream::once(message!(v1::PipelineRequest { tag: 1, request, timeout_ms: 0 }));
     let pipeline = grpc::state_machine(node.channel().await).pipeline(requests).await;
     [
         format!("{:?}", pipeline.unwrap().into_inner().message().await),
@@ -106,7 +112,10 @@ async fn writes(node: &Node, id: u64) -> [String; 6] {
         over_http(node, id, "POST /kv/marked/increment", ""),
         shown(kv.increment(increment(id, 1)).await),
         // It takes more than one lookup.
-        shown(kv.batch(v1::BatchRequest { operations: (3..600).map(operation).collect() }).await),
+        shown(
+            kv.batch(message!(v1::BatchRequest { operations: (3..600).map(operation).collect() }))
+                .await,
+        ),
     ]
 }
 

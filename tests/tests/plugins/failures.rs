@@ -4,9 +4,12 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use raft_kv_client::{Error, PluginErrorKind as Kind, RaftKVClient};
-use raft_kv_proto::v1::{
-    ApplyRequest, PipelineRequest, QueryRequest, pipeline_request::Request,
-    pipeline_response::Result as Answer,
+use raft_kv_proto::{
+    message,
+    v1::{
+        ApplyRequest, PipelineRequest, QueryRequest, pipeline_request::Request,
+        pipeline_response::Result as Answer,
+    },
 };
 use raft_kv_tests::{Node, grpc, sized, wait_for};
 use tokio::{sync::mpsc, time::timeout};
@@ -185,14 +188,16 @@ async fn pipeline(node: &Node, commands: &[&'static str]) -> Vec<Answer> {
     let requests: Vec<PipelineRequest> = commands
         .iter()
         .zip(0..)
-        .map(|(command, tag)| PipelineRequest {
-            tag,
-            request: Some(Request::Apply(ApplyRequest {
-                key: "{pipeline}".into(),
-                command: (*command).into(),
-                once: None,
-            })),
-            timeout_ms: 0,
+        .map(|(command, tag)| {
+            message!(PipelineRequest {
+                tag,
+                request: Some(Request::Apply(message!(ApplyRequest {
+                    key: "{pipeline}".into(),
+                    command: (*command).into(),
+                    once: None,
+                }))),
+                timeout_ms: 0,
+            })
         })
         .collect();
     let mut machine = grpc::state_machine(node.channel().await);
@@ -329,7 +334,7 @@ async fn a_query_that_scans_for_longer_than_scan_time_ms_is_refused_by_that_name
     let client = node.client().await;
     assert_well(&client).await;
     // The query opens some 50,000 scans before its fuel ends.
-    let query = QueryRequest { key: "one".into(), request: "s".into(), ..QueryRequest::default() };
+    let query = message!(QueryRequest { key: "one".into(), request: "s".into() });
     let refused = grpc::state_machine(node.channel().await).query(query).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::ResourceExhausted, "{refused}");
     assert!(refused.message().contains("scan-time-ms"), "{refused}");

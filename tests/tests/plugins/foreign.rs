@@ -1,7 +1,10 @@
 //! The key-value service on a plugin that is no key-value store.
 
 use raft_kv_client::Error;
-use raft_kv_proto::v1::{GetRequest, PutRequest};
+use raft_kv_proto::{
+    message,
+    v1::{GetRequest, PutRequest},
+};
 use raft_kv_tests::{cli, grpc, http};
 use tonic::Code;
 
@@ -11,8 +14,8 @@ use crate::module::hostile_node;
 async fn kv_calls_on_another_plugin_give_a_clear_error() {
     let node = hostile_node(2);
     let mut kv = grpc::kv(node.channel().await);
-    let get = GetRequest { key: "k".into(), consistency: 0 };
-    let put = PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };
+    let get = message!(GetRequest { key: "k".into(), consistency: 0 });
+    let put = message!(PutRequest { key: "k".into(), value: "v".into() });
     for status in [kv.get(get).await.unwrap_err(), kv.put(put).await.unwrap_err()] {
         assert!(status.message().contains("plugin"), "{status:?}");
         assert!(status.message().contains("StateMachine"), "{status:?}");

@@ -3,7 +3,10 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use raft_kv_proto::v1::{ClusterRequest, GetRequest, PutRequest, SplitShardRequest};
+use raft_kv_proto::{
+    message,
+    v1::{ClusterRequest, GetRequest, PutRequest, SplitShardRequest},
+};
 use raft_kv_tests::{Cluster, Node, NodeOptions, Signal, grpc, wait_for};
 use tokio::{task::JoinSet, time::timeout};
 
@@ -11,14 +14,14 @@ use tokio::{task::JoinSet, time::timeout};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn get() -> GetRequest {
-    GetRequest { key: "k".into(), consistency: 0 }
+    message!(GetRequest { key: "k".into(), consistency: 0 })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn those_who_give_up_while_a_node_stands_still_disturb_nobody_on_their_connection() {
     let node = Node::start();
     let kv = grpc::kv(node.channel().await);
-    let put = PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };
+    let put = message!(PutRequest { key: "k".into(), value: "v".into() });
     kv.clone().put(put).await.unwrap();
     node.signal(Signal::STOP);
     let mut patient = JoinSet::new();
@@ -85,7 +88,8 @@ async fn no_admin_call_is_begun_after_its_deadline() {
         assert_eq!(answer.header("grpc-status"), Some("4"), "{method}: {answer:?}");
     }
     let mut admin = grpc::admin(node.channel().await);
-    let operations = admin.cluster(ClusterRequest {}).await.unwrap().into_inner().operations;
+    let operations =
+        admin.cluster(ClusterRequest::default()).await.unwrap().into_inner().operations;
     assert!(operations.iter().all(|operation| operation.reason != "user"), "{operations:?}");
 }
 
@@ -93,12 +97,12 @@ async fn no_admin_call_is_begun_after_its_deadline() {
 async fn a_wait_ends_with_the_running_operation_before_the_deadline() {
     let node = NodeOptions::new().shards(1).env("RAFTKV_FAILPOINTS", "split=sleep(600000)").start();
     let mut admin = grpc::admin(node.channel().await);
-    let mut request = tonic::Request::new(SplitShardRequest {
+    let mut request = tonic::Request::new(message!(SplitShardRequest {
         shard: "shard_0".into(),
         new_shards: vec!["shard_0".into(), "new".into()],
         timeout_ms: 600_000,
         request_id: 0,
-    });
+    }));
     request.set_timeout(Duration::from_secs(4));
     let operation = admin.split_shard(request).await.unwrap().into_inner().operation.unwrap();
     assert_eq!(operation.state, "running", "{operation:?}");

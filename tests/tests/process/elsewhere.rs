@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use raft_kv_client::{Error, Operation, RaftKVClient};
 use raft_kv_proto::{
-    CLUSTER_METADATA,
+    CLUSTER_METADATA, message,
     v1::{OtherCluster, PutRequest, error_detail::Detail},
 };
 use raft_kv_tests::{Node, NodeOptions, cli, eventually, grpc, shared_node};
@@ -88,7 +88,7 @@ async fn what_is_meant_for_another_cluster_is_refused_and_has_no_effect() {
     let own = node.status()["cluster_id"].as_str().unwrap().to_owned();
     let mut kv = grpc::kv(node.channel().await);
     let mut put = async |key: &'static str, cluster: Option<&str>| {
-        let mut put = Request::new(PutRequest { key: key.into(), ..PutRequest::default() });
+        let mut put = Request::new(message!(PutRequest { key: key.into() }));
         if let Some(id) = cluster {
             put.metadata_mut().insert(CLUSTER_METADATA, id.parse().unwrap());
         }
@@ -96,7 +96,7 @@ async fn what_is_meant_for_another_cluster_is_refused_and_has_no_effect() {
     };
     let refused = put("elsewhere/grpc", Some("other")).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition, "{refused:?}");
-    let expected = OtherCluster { cluster_id: own.clone(), node: "node1".into() };
+    let expected = message!(OtherCluster { cluster_id: own.clone(), node: "node1".into() });
     assert_eq!(grpc::detail(&refused), Detail::OtherCluster(expected));
     put("elsewhere/own", Some(&own)).await.unwrap();
     put("elsewhere/any", None).await.unwrap();

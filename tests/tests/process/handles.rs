@@ -51,7 +51,7 @@ async fn fill(node: &Node) -> Vec<Channel> {
     let mut open = Vec::new();
     loop {
         let channel = node.channel().await;
-        match grpc::admin(channel.clone()).status(StatusRequest {}).await {
+        match grpc::admin(channel.clone()).status(StatusRequest::default()).await {
             Ok(_) => open.push(channel),
             Err(_) => return open,
         }
@@ -73,7 +73,8 @@ async fn a_node_comes_back_though_clients_have_all_connections_to_the_others() {
     });
     for channel in [&clients[0][0], &clients[1][0], &cluster.node(2).channel().await] {
         eventually("each node to have dialled the others", CLOSED_WITHIN, async || {
-            let status = grpc::admin(channel.clone()).status(StatusRequest {}).await.unwrap();
+            let status =
+                grpc::admin(channel.clone()).status(StatusRequest::default()).await.unwrap();
             status.into_inner().nodes.iter().all(|node| node.connected).then_some(())
         })
         .await;

@@ -2,8 +2,9 @@
 
 use std::{io::Write, net::TcpStream, time::Duration};
 
-use raft_kv_proto::v1::{
-    self, GetRequest, PipelineRequest, operation::Operation, pipeline_request::Request,
+use raft_kv_proto::{
+    message,
+    v1::{self, GetRequest, PipelineRequest, operation::Operation, pipeline_request::Request},
 };
 use raft_kv_tests::{Node, NodeOptions, grpc, http, wait_for};
 use tokio::{
@@ -83,8 +84,8 @@ fn a_request_that_trickles_is_given_up() {
 }
 
 pub(crate) fn get(tag: u64, key: &str) -> PipelineRequest {
-    let get = GetRequest { key: key.to_owned().into(), ..GetRequest::default() };
-    PipelineRequest { tag, request: Some(Request::Get(get)), timeout_ms: 0 }
+    let get = message!(GetRequest { key: key.to_owned().into() });
+    message!(PipelineRequest { tag, request: Some(Request::Get(get)), timeout_ms: 0 })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -248,10 +249,11 @@ async fn node_without_room() -> (Node, tonic::Streaming<v1::PipelineResponse>) {
 async fn an_applied_command_is_answered_while_others_take_up_the_room_for_answers() {
     let (node, _unread) = node_without_room().await;
     node.client().await.put("k", vec![7; 100_000]).await.unwrap();
-    let read = Operation::Get(GetRequest { key: "k".into(), consistency: 0 });
-    let delete = Operation::Delete(v1::DeleteRequest { key: "k".into(), ..Default::default() });
-    let operations = [read, delete].map(|one| v1::Operation { operation: Some(one) }).to_vec();
-    let take = v1::AtomicRequest { operations, ..Default::default() };
+    let read = Operation::Get(message!(GetRequest { key: "k".into(), consistency: 0 }));
+    let delete = Operation::Delete(message!(v1::DeleteRequest { key: "k".into() }));
+    let operations =
+        [read, delete].map(|one| message!(v1::Operation { operation: Some(one) })).to_vec();
+    let take = message!(v1::AtomicRequest { operations });
     let mut kv = grpc::kv(node.channel().await);
     assert!(kv.atomic(take.clone()).await.unwrap().into_inner().held);
     // The shard's answers are known to be long now.
@@ -299,7 +301,7 @@ async fn requests_that_wait_hold_up_no_later_ones_of_their_pipeline() {
     // Each round leaves a group under way. A request without a kind is answered when it is read.
     for tag in 1..=80 {
         requests.send(get(0, "whole")).await.unwrap();
-        requests.send(PipelineRequest { tag, ..PipelineRequest::default() }).await.unwrap();
+        requests.send(message!(PipelineRequest { tag })).await.unwrap();
         let answer = timeout(SOON, answers.message()).await.expect("the pipeline is read");
         assert_eq!(answer.unwrap().unwrap().tag, tag);
     }
@@ -309,7 +311,7 @@ async fn requests_that_wait_hold_up_no_later_ones_of_their_pipeline() {
 async fn a_request_of_a_pipeline_waits_no_longer_than_its_timeout() {
     let (node, _unread) = node_without_room().await;
     let mut machine = grpc::state_machine(node.channel().await);
-    let request = PipelineRequest { timeout_ms: 100, ..get(7, "whole") };
+    let request = message!(PipelineRequest { timeout_ms: 100, ..get(7, "whole") });
     let mut answers = machine.pipeline(tokio_stream::iter([request])).await.unwrap().into_inner();
     // The node's own timeout is minutes away.
     let answer = timeout(SOON, answers.message()).await.expect("an answer is due");

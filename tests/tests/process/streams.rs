@@ -9,8 +9,11 @@ use std::{
     },
 };
 
-use raft_kv_proto::v1::{
-    PipelineRequest, PutRequest, pipeline_request::Request, pipeline_response::Result as Answer,
+use raft_kv_proto::{
+    message,
+    v1::{
+        PipelineRequest, PutRequest, pipeline_request::Request, pipeline_response::Result as Answer,
+    },
 };
 use raft_kv_tests::{ClusterOptions, Node, NodeOptions, grpc, wait_for};
 use tokio::sync::mpsc;
@@ -25,8 +28,8 @@ async fn idle_pipelines_keep_no_memory_of_their_largest_messages() {
     let node = Node::start();
     node.client().await.put("large", vec![7; 8 * MIB]).await.unwrap();
     // It is refused, so nothing stores it.
-    let put = PutRequest { value: vec![7; 8 * MIB].into(), ..PutRequest::default() };
-    let put = PipelineRequest { request: Some(Request::Put(put)), ..PipelineRequest::default() };
+    let put = message!(PutRequest { value: vec![7; 8 * MIB].into() });
+    let put = message!(PipelineRequest { request: Some(Request::Put(put)) });
     let mut idle = Vec::new();
     let before = node.resident_bytes();
     for _ in 0..64 {
@@ -51,16 +54,14 @@ async fn a_pipeline_for_a_stuck_shard_is_not_read_without_end() {
     cluster.kill(1);
     cluster.kill(2);
     let mut machine = grpc::state_machine(cluster.node(0).channel().await);
-    let put = PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };
-    let request = |tag, put: &PutRequest, timeout_ms| PipelineRequest {
-        tag,
-        request: Some(Request::Put(put.clone())),
-        timeout_ms,
+    let put = message!(PutRequest { key: "k".into(), value: "v".into() });
+    let request = |tag, put: &PutRequest, timeout_ms| {
+        message!(PipelineRequest { tag, request: Some(Request::Put(put.clone())), timeout_ms })
     };
     // Once it knows of no leader, requests wait until their deadline.
     let first = tokio_stream::iter([request(0, &put, 4_000)]);
     machine.pipeline(first).await.unwrap().into_inner().message().await.unwrap();
-    let put = PutRequest { value: vec![7; MIB / 4].into(), ..put };
+    let put = message!(PutRequest { value: vec![7; MIB / 4].into(), ..put });
     let sent = Arc::new(AtomicU64::new(0));
     let counted = Arc::clone(&sent);
     let flood = (0..1_200).map(move |_| request(counted.fetch_add(1, SeqCst), &put, 3_000));

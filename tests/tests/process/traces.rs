@@ -19,7 +19,10 @@ use opentelemetry_proto::tonic::{
     common::v1::{KeyValue, any_value::Value},
     trace::v1::Span,
 };
-use raft_kv_proto::v1::{PipelineRequest, PutRequest, pipeline_request};
+use raft_kv_proto::{
+    message,
+    v1::{PipelineRequest, PutRequest, pipeline_request},
+};
 use raft_kv_tests::{ClusterOptions, Metrics, Node, NodeOptions, ReservedPort, eventually, grpc};
 use raft_kv_tls::{Authority, Certificates, Files, Validity, accept};
 use tokio::{
@@ -118,11 +121,12 @@ async fn a_write_is_traced_from_each_api_through_forwarding_to_its_apply() {
     let leader = cluster.leader_of("shard_0").await;
     let follower = (leader + 1) % 3;
     let gateway = cluster.node(follower);
-    let put = PutRequest { key: "secret".into(), value: "secret".into(), ..PutRequest::default() };
+    let put = message!(PutRequest { key: "secret".into(), value: "secret".into() });
     put_over_http(gateway, &[("traceparent", &traceparent(1, 1))]);
     grpc::kv(gateway.channel().await).put(in_trace(2, put.clone())).await.unwrap();
     let request = Some(pipeline_request::Request::Put(put));
-    let requests = tokio_stream::iter([PipelineRequest { tag: 1, timeout_ms: 0, request }]);
+    let requests =
+        tokio_stream::iter([message!(PipelineRequest { tag: 1, timeout_ms: 0, request })]);
     let mut machine = grpc::state_machine(gateway.channel().await);
     let mut answers = machine.pipeline(in_trace(3, requests)).await.unwrap().into_inner();
     answers.message().await.unwrap().unwrap();

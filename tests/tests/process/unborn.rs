@@ -32,8 +32,8 @@ async fn before_the_cluster_is_born_calls_are_told_what_it_waits_for() {
     let channel = node.channel().await;
     let answers = [
         grpc::kv(channel.clone()).put(PutRequest::default()).await.map(drop),
-        grpc::admin(channel.clone()).status(StatusRequest {}).await.map(drop),
-        grpc::state_machine(channel.clone()).routing(RoutingRequest {}).await.map(drop),
+        grpc::admin(channel.clone()).status(StatusRequest::default()).await.map(drop),
+        grpc::state_machine(channel.clone()).routing(RoutingRequest::default()).await.map(drop),
     ];
     for answer in answers {
         let status = answer.unwrap_err();

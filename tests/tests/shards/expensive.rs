@@ -1,6 +1,9 @@
 //! Shards that move to the second apply thread.
 
-use raft_kv_proto::v1::{AtomicRequest, GetRequest, Operation, operation};
+use raft_kv_proto::{
+    message,
+    v1::{AtomicRequest, GetRequest, Operation, operation},
+};
 use raft_kv_tests::grpc;
 
 use crate::support::{Data, done, three_nodes};
@@ -22,9 +25,10 @@ async fn an_expensive_shard_changes_its_apply_thread_and_is_merged_and_split_lik
     let client = cluster.client().await;
     client.put("large", vec![7; 4 << 20]).await.unwrap();
     let before = turns_of_slow_applier(cluster.node(0).process_id());
-    let get = operation::Operation::Get(GetRequest { key: "large".into(), consistency: 0 });
-    let operations = vec![Operation { operation: Some(get) }; 20];
-    let atomic = AtomicRequest { operations, ..AtomicRequest::default() };
+    let get =
+        operation::Operation::Get(message!(GetRequest { key: "large".into(), consistency: 0 }));
+    let operations = vec![message!(Operation { operation: Some(get) }); 20];
+    let atomic = message!(AtomicRequest { operations });
     // Its answer is too long, which it finds out only after much work.
     grpc::kv(cluster.node(0).channel().await).atomic(atomic).await.unwrap_err();
     cluster.assert_replicas_identical().await;

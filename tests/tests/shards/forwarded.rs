@@ -1,8 +1,11 @@
 //! Large reads through a node that has no replica of their shard.
 
-use raft_kv_proto::v1::{
-    self, BatchRequest, GetRequest, PipelineRequest, operation::Operation,
-    operation_result::Result as Outcome, pipeline_request::Request,
+use raft_kv_proto::{
+    message,
+    v1::{
+        self, BatchRequest, GetRequest, PipelineRequest, operation::Operation,
+        operation_result::Result as Outcome, pipeline_request::Request,
+    },
 };
 use raft_kv_tests::{ClusterOptions, NodeOptions, eventually, grpc, wait_for};
 
@@ -11,7 +14,7 @@ use crate::support::{OVER_WITHIN, four_nodes};
 const LARGE: usize = 8 << 20;
 
 fn get() -> GetRequest {
-    GetRequest { key: "large".into(), consistency: 0 }
+    message!(GetRequest { key: "large".into(), consistency: 0 })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -20,9 +23,11 @@ async fn forwarded_reads_that_exceed_one_answer_between_nodes_are_all_answered()
     cluster.client().await.put("large", vec![1; LARGE]).await.unwrap();
     let is_whole = |one: &v1::OperationResult| matches!(&one.result, Some(Outcome::Get(found)) if found.value.len() == LARGE);
     let results = eventually("all reads to be answered", OVER_WITHIN, async || {
-        let operations = vec![v1::Operation { operation: Some(Operation::Get(get())) }; 5];
+        let operations =
+            vec![message!(v1::Operation { operation: Some(Operation::Get(get())) }); 5];
         let mut kv = grpc::kv(cluster.node(3).channel().await);
-        let results = kv.batch(BatchRequest { operations }).await.ok()?.into_inner().results;
+        let results =
+            kv.batch(message!(BatchRequest { operations })).await.ok()?.into_inner().results;
         results.iter().all(is_whole).then_some(results.len())
     })
     .await;
@@ -50,7 +55,8 @@ async fn is_refused_without_room(target: &str, answer_bytes: usize) {
     let mut unread = Vec::new();
     for place in 0..3 {
         let mut machine = grpc::state_machine(cluster.node(place).channel().await);
-        let request = PipelineRequest { tag: 0, request: Some(Request::Get(get())), timeout_ms: 0 };
+        let request =
+            message!(PipelineRequest { tag: 0, request: Some(Request::Get(get())), timeout_ms: 0 });
         unread.push(machine.pipeline(tokio_stream::iter([request])).await.unwrap());
     }
     let read = || cluster.request(outsider, "GET", target, "");

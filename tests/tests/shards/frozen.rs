@@ -2,7 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use raft_kv_proto::v1::{self, BatchRequest, operation, operation_result};
+use raft_kv_proto::{
+    message,
+    v1::{self, BatchRequest, operation, operation_result},
+};
 use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, eventually, grpc};
 
 use crate::support::{OVER_WITHIN, SLOTS, begun, client_of, done, ended, id, slot_of};
@@ -40,13 +43,12 @@ async fn a_batch_keeps_its_order_though_the_shard_thaws_in_the_middle_of_it() {
     let put = |n: usize| {
         let mut value = vec![b'x'; 600 << 10];
         value[..8].copy_from_slice(&n.to_be_bytes());
-        let put =
-            v1::PutRequest { key: key.clone().into(), value: value.into(), ..Default::default() };
-        v1::Operation { operation: Some(operation::Operation::Put(put)) }
+        let put = message!(v1::PutRequest { key: key.clone().into(), value: value.into() });
+        message!(v1::Operation { operation: Some(operation::Operation::Put(put)) })
     };
     let mut kv = grpc::kv(cluster.node(0).channel().await);
     let operations = (0..PUTS).map(put).collect();
-    let answer = kv.batch(BatchRequest { operations }).await.unwrap();
+    let answer = kv.batch(message!(BatchRequest { operations })).await.unwrap();
     for result in answer.into_inner().results {
         assert!(matches!(result.result, Some(operation_result::Result::Put(_))), "{result:?}");
     }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use raft_kv_client::{Operation, PutOptions, RaftKVClient};
-use raft_kv_proto::v1::ScanRequest;
+use raft_kv_proto::{message, v1::ScanRequest};
 use raft_kv_tests::{Cluster, eventually, grpc, http};
 use serde_json::Value;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -220,7 +220,7 @@ async fn a_scan_that_is_resumed_after_each_page_advances_through_skipped_rows() 
     // The first node has replicas of both shards, the fourth has none.
     for place in [0, 3] {
         let mut kv = grpc::kv(cluster.node(place).channel().await);
-        let mut request = ScanRequest { prefix: vec![0xff_u8].into(), ..ScanRequest::default() };
+        let mut request = message!(ScanRequest { prefix: vec![0xff_u8].into() });
         let (mut found, mut empty_pages) = (Vec::<Vec<u8>>::new(), 0);
         loop {
             let mut pages = kv.scan(request.clone()).await.unwrap().into_inner();

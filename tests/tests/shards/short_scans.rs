@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use raft_kv_client::{Operation, PutOptions};
-use raft_kv_proto::v1::ScanRequest;
+use raft_kv_proto::{message, v1::ScanRequest};
 use raft_kv_tests::{Cluster, ClusterOptions, Metrics, NodeOptions, eventually, generator, grpc};
 use rand::{Rng, rngs::StdRng};
 
@@ -67,12 +67,11 @@ impl Store {
             let (prefix, limit) = (self.key(3), self.rng.random_range(0..40_usize));
             let after = [&prefix[..self.rng.random_range(0..=prefix.len())], &self.key(3)].concat();
             let mut later = all.iter().filter(|it| it.key.starts_with(&prefix) && it.key > after);
-            let request = ScanRequest {
+            let request = message!(ScanRequest {
                 prefix: prefix.clone().into(),
                 cursor: after.clone().into(),
                 limit: limit as _,
-                ..ScanRequest::default()
-            };
+            });
             let (found, has_cursor) = scan(request.clone()).await;
             let expected = later.by_ref().take(if limit == 0 { usize::MAX } else { limit });
             assert!(found.iter().eq(expected), "{request:?}");

@@ -3,7 +3,10 @@
 use std::{fs, time::Duration};
 
 use raft_kv_client::RaftKVClient;
-use raft_kv_proto::v1::{ApplyRequest, QueryRequest};
+use raft_kv_proto::{
+    message,
+    v1::{ApplyRequest, QueryRequest},
+};
 use raft_kv_tests::{Cluster, ClusterOptions, Node, NodeOptions, grpc, http, wait_for};
 use sha2::{Digest, Sha256};
 use tonic::Request;
@@ -103,9 +106,13 @@ async fn a_plugin_is_told_the_user_of_each_api_also_through_a_node_without_a_rep
         // Both use one idempotency key, and neither gets the other's stored answer.
         assert_eq!(post(gateway, "/apply/k", user, &[("idempotency-key", "same")]), user);
         assert_eq!(post(gateway, "/query/k", user, &[]), user);
-        let apply = by(user, ApplyRequest { key: "k".into(), command: "x".into(), once: None });
+        let apply =
+            by(user, message!(ApplyRequest { key: "k".into(), command: "x".into(), once: None }));
         assert_eq!(machine.apply(apply).await.unwrap().into_inner().response, user);
-        let query = by(user, QueryRequest { key: "k".into(), request: "x".into(), consistency: 0 });
+        let query = by(
+            user,
+            message!(QueryRequest { key: "k".into(), request: "x".into(), consistency: 0 }),
+        );
         assert_eq!(machine.query(query).await.unwrap().into_inner().response, user);
         let client = RaftKVClient::builder().endpoints([gateway.endpoint()]).direct(false);
         let client = client.token(token_of(user)).connect().await.unwrap();

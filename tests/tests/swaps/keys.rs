@@ -1,6 +1,9 @@
 //! A plugin that asks for routing keys gets them on every request path.
 
-use raft_kv_proto::v1::{ApplyRequest, QueryRequest};
+use raft_kv_proto::{
+    message,
+    v1::{ApplyRequest, QueryRequest},
+};
 use raft_kv_tests::grpc;
 
 use crate::{
@@ -29,9 +32,11 @@ async fn no_command_is_lost_repeated_or_run_without_its_key_when_such_a_plugin_i
     for place in 0..cluster.size() {
         let mut machine = grpc::state_machine(cluster.node(place).channel().await);
         let key = format!("{{tag}}{place}");
-        let apply = ApplyRequest { key: key.clone().into(), command: "k".into(), once: None };
+        let apply =
+            message!(ApplyRequest { key: key.clone().into(), command: "k".into(), once: None });
         assert_eq!(machine.apply(apply).await.unwrap().into_inner().response, key);
-        let query = QueryRequest { key: key.clone().into(), request: "k".into(), consistency: 0 };
+        let query =
+            message!(QueryRequest { key: key.clone().into(), request: "k".into(), consistency: 0 });
         assert_eq!(machine.query(query).await.unwrap().into_inner().response, key);
     }
 }
@@ -51,7 +56,7 @@ async fn a_command_proposed_without_its_key_is_rejected_and_proposed_again_with_
 
     let count_at = async |place: usize| {
         let mut machine = grpc::state_machine(cluster.node(place).channel().await);
-        let apply = ApplyRequest { key: "a".into(), command: "i".into(), once: None };
+        let apply = message!(ApplyRequest { key: "a".into(), command: "i".into(), once: None });
         Answer::read(&machine.apply(apply).await.unwrap().into_inner().response)
     };
     let before = count_at(0).await;

@@ -1,6 +1,9 @@
 //! A request that was routed for one plugin does not reach another.
 
-use raft_kv_proto::v1::{ApplyRequest, PutRequest};
+use raft_kv_proto::{
+    message,
+    v1::{ApplyRequest, PutRequest},
+};
 use raft_kv_tests::{ClusterOptions, NodeOptions, grpc};
 use serde_json::json;
 
@@ -26,14 +29,14 @@ async fn a_put_that_was_encoded_for_the_store_does_not_reach_the_plugin_that_rep
     cluster.node_mut(2).restart();
     cluster.wait_for_connections();
     let mut kv = grpc::kv(cluster.node(2).channel().await);
-    let put = PutRequest { key: "a".into(), value: "v".into(), ..PutRequest::default() };
+    let put = message!(PutRequest { key: "a".into(), value: "v".into() });
     kv.put(put.clone()).await.unwrap();
     let switched = activate(&cluster, 0, &counter, &json!({"force": true}));
     assert_eq!(switched.json()["state"], "done", "{}", switched.text());
 
     let mut machine = grpc::state_machine(cluster.node(0).channel().await);
     let mut count = async || {
-        let apply = ApplyRequest { key: "a".into(), command: "i".into(), once: None };
+        let apply = message!(ApplyRequest { key: "a".into(), command: "i".into(), once: None });
         Answer::read(&machine.apply(apply).await.unwrap().into_inner().response)
     };
     let before = count().await;

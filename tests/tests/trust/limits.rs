@@ -8,8 +8,11 @@ use std::{
 
 use futures::{StreamExt, future::join_all, stream};
 use raft_kv_client::{Error, Operation, RaftKVClient};
-use raft_kv_proto::v1::{
-    self, error_detail::Detail, pipeline_request::Request, pipeline_response::Result as Reply,
+use raft_kv_proto::{
+    message,
+    v1::{
+        self, error_detail::Detail, pipeline_request::Request, pipeline_response::Result as Reply,
+    },
 };
 use raft_kv_tests::{ClusterOptions, Metrics, Node, NodeOptions, eventually, grpc, wait_for};
 use tonic::{
@@ -36,16 +39,16 @@ async fn patient_client(node: &Node) -> RaftKVClient {
 }
 
 fn get() -> v1::GetRequest {
-    v1::GetRequest { key: "key".into(), ..Default::default() }
+    message!(v1::GetRequest { key: "key".into() })
 }
 
 fn batch_of(gets: usize) -> v1::BatchRequest {
-    let one = v1::Operation { operation: Some(v1::operation::Operation::Get(get())) };
-    v1::BatchRequest { operations: vec![one; gets] }
+    let one = message!(v1::Operation { operation: Some(v1::operation::Operation::Get(get())) });
+    message!(v1::BatchRequest { operations: vec![one; gets] })
 }
 
 fn piped_get() -> v1::PipelineRequest {
-    v1::PipelineRequest { request: Some(Request::Get(get())), ..Default::default() }
+    message!(v1::PipelineRequest { request: Some(Request::Get(get())) })
 }
 
 /// The time that a refusal for this limit says to wait.
@@ -109,7 +112,7 @@ async fn bytes_count_in_both_directions_also_in_a_pipeline() {
     let node = options("bytes-per-second = 1000").start();
     let mut writer = grpc::kv(channel_from(&node, 2).await);
     let value = vec![0; 100_000].into();
-    let put = v1::PutRequest { key: "key".into(), value, ..Default::default() };
+    let put = message!(v1::PutRequest { key: "key".into(), value });
     writer.put(put.clone()).await.unwrap();
     assert!(advice(&writer.get(get()).await.unwrap_err(), "caller-bytes").as_secs() > 60);
 
@@ -119,7 +122,7 @@ async fn bytes_count_in_both_directions_also_in_a_pipeline() {
 
     for (host, request) in [(3, Request::Get(get())), (4, Request::Put(put))] {
         let channel = channel_from(&node, host).await;
-        let request = v1::PipelineRequest { request: Some(request), ..Default::default() };
+        let request = message!(v1::PipelineRequest { request: Some(request) });
         let answers = grpc::state_machine(channel.clone()).pipeline(stream::iter([request])).await;
         let answer = answers.unwrap().into_inner().message().await.unwrap().unwrap();
         assert!(matches!(answer.result, Some(Reply::Get(_) | Reply::Put(_))), "{answer:?}");
@@ -133,7 +136,7 @@ async fn a_scan_is_slowed_to_its_callers_bytes() {
     let node = options("bytes-per-second = 2097152").start();
     for host in 2..18 {
         let (key, value) = (format!("key{host}").into(), vec![0; 512 << 10].into());
-        let put = v1::PutRequest { key, value, ..Default::default() };
+        let put = message!(v1::PutRequest { key, value });
         grpc::kv(channel_from(&node, host).await).put(put).await.unwrap();
     }
     let start = Instant::now();
@@ -248,11 +251,12 @@ async fn nodes_are_not_limited_with_a_caller_at_their_address() {
     let before = refused();
     for place in 0..cluster.size() {
         let channel = channel_from(cluster.node(place), 2).await;
-        let put = v1::PutRequest { key: "key".into(), ..Default::default() };
+        let put = message!(v1::PutRequest { key: "key".into() });
         grpc::kv(channel.clone()).put(put).await.unwrap();
         let pages = grpc::kv(channel.clone()).scan(v1::ScanRequest::default()).await.unwrap();
         assert_eq!(pages.into_inner().message().await.unwrap().unwrap().pairs.len(), 1);
-        let view = grpc::admin(channel).cluster(v1::ClusterRequest {}).await.unwrap().into_inner();
+        let view =
+            grpc::admin(channel).cluster(v1::ClusterRequest::default()).await.unwrap().into_inner();
         assert_eq!(view.nodes.len(), 3);
     }
     assert_eq!(cluster.node(0).http().get("/kv/key").unwrap().status, 429);

@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use event_source::EventSource;
 use raft_kv_plugin_kv::protocol::Query;
-use raft_kv_proto::v1::{self, error_detail::Detail, key_event::Kind};
+use raft_kv_proto::{
+    message,
+    v1::{self, error_detail::Detail, key_event::Kind},
+};
 use raft_kv_tests::{Metrics, Node, NodeOptions, grpc, http::Response};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -43,7 +46,7 @@ fn metric(node: &Node, name: &str) -> f64 {
 }
 
 fn of_key(key: &str, token: &str) -> v1::WatchRequest {
-    v1::WatchRequest { key: key.to_owned().into(), token: token.to_owned(), ..Default::default() }
+    message!(v1::WatchRequest { key: key.to_owned().into(), token: token.to_owned() })
 }
 
 /// A gRPC watch, and its last token.
@@ -66,7 +69,7 @@ impl Watch {
 
     async fn next(&mut self) -> Result<Vec<v1::KeyEvent>, Status> {
         let message = timeout(PATIENCE, self.messages.message()).await.unwrap()?;
-        let v1::WatchResponse { events, token } = message.expect("a watch never ends with OK");
+        let v1::WatchResponse { events, token, .. } = message.expect("a watch never ends with OK");
         self.token = token;
         Ok(events)
     }
@@ -107,7 +110,7 @@ async fn events_of_any_bytes_arrive_and_resume_over_both_protocols() {
     let target = format!("/watch?prefix=&keys_only=true&token={beginning}");
     expected.as_object_mut().unwrap().remove("value_base64");
     assert_eq!(EventSource::open(&node, &target, &middle).await.events().await, json!([expected]));
-    let topics = v1::WatchTopicRequest { prefix: true, token: middle, ..Default::default() };
+    let topics = message!(v1::WatchTopicRequest { prefix: true, token: middle });
     let mut topics = grpc::state_machine(channel.clone()).watch(topics).await.unwrap().into_inner();
     topics.message().await.unwrap();
     let event = topics.message().await.unwrap().unwrap().events.remove(0);
@@ -116,7 +119,7 @@ async fn events_of_any_bytes_arrive_and_resume_over_both_protocols() {
 
     send(&node, "DELETE /kv/%FF", b"");
     let kinds = vec![Kind::Delete.into()];
-    let deletes = v1::WatchRequest { prefix: true, kinds, ..of_key("", &beginning) };
+    let deletes = message!(v1::WatchRequest { prefix: true, kinds, ..of_key("", &beginning) });
     let event = Watch::open(&channel, deletes).await.unwrap().events().await.unwrap().remove(0);
     assert_eq!((event.kind(), &*event.key), (Kind::Delete, &b"\xff"[..]));
     let mut deletes =
@@ -172,7 +175,7 @@ async fn bad_requests_and_damaged_foreign_or_compacted_tokens_get_clear_errors()
     }
     refused("GET", "/ks/none/watch?key=k", (404, "unknown_keyspace"), "none");
     refused("GET", "/ks/lean/watch?key=k", (409, "no_events"), "without values");
-    let unknown_kind = v1::WatchRequest { kinds: vec![9], ..of_key("k", "") };
+    let unknown_kind = message!(v1::WatchRequest { kinds: vec![9], ..of_key("k", "") });
     assert_eq!(
         Watch::open(&channel, unknown_kind).await.unwrap_err().code(),
         Code::InvalidArgument

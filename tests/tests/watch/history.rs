@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use raft_kv_proto::v1::{WatchRequest, WatchResponse};
+use raft_kv_proto::{
+    message,
+    v1::{WatchRequest, WatchResponse},
+};
 use raft_kv_tests::{ClusterOptions, Node, NodeOptions, cli, grpc};
 use tokio::time::timeout;
 use tonic::{Code, Status, Streaming};
@@ -14,12 +17,8 @@ struct Watch {
 
 impl Watch {
     async fn open(node: &Node, prefix: &'static str, token: &str) -> Self {
-        let request = WatchRequest {
-            key: prefix.into(),
-            prefix: true,
-            token: token.into(),
-            ..Default::default()
-        };
+        let request =
+            message!(WatchRequest { key: prefix.into(), prefix: true, token: token.into() });
         let mut stream = grpc::kv(node.channel().await).watch(request).await.unwrap().into_inner();
         let token = stream.message().await.unwrap().unwrap().token;
         Watch { stream, token }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use raft_kv_plugin_kv::protocol::{Query, decode_get};
-use raft_kv_proto::{slot_of, v1::WaitRequest};
+use raft_kv_proto::{message, slot_of, v1::WaitRequest};
 use raft_kv_tests::{ClusterOptions, Node, NodeOptions, cli, eventually, grpc};
 use serde_json::json;
 use tokio::time::timeout;
@@ -20,7 +20,12 @@ fn options() -> NodeOptions {
 
 fn request(key: &str, after_index: u64) -> Request<WaitRequest> {
     let request = Query::Get { key: key.as_bytes() }.encode().into();
-    Request::new(WaitRequest { key: key.to_owned().into(), request, after_index, wait_ms: 300_000 })
+    Request::new(message!(WaitRequest {
+        key: key.to_owned().into(),
+        request,
+        after_index,
+        wait_ms: 300_000
+    }))
 }
 
 /// The key's value, which is empty if it has none, and the index.

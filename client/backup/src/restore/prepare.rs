@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft_kv_client::{Activation, Change};
 use raft_kv_proto::{
-    FeatureLevel,
+    FeatureLevel, message,
     v1::{RestoreShardRequest, ShardPosition, restore_shard_request::Step},
 };
 
@@ -216,7 +216,7 @@ impl Restore<'_> {
     fn begin(&self, shard: &ShardPosition, parts: &[&Part]) -> RestoreShardRequest {
         let all = || self.manifest.parts.iter();
         let shown = all().map(|part| part.index_base.saturating_add(part.applied_index));
-        RestoreShardRequest {
+        message!(RestoreShardRequest {
             group: shard.group,
             backup: self.manifest.id.0,
             step: Step::Begin.into(),
@@ -224,7 +224,7 @@ impl Restore<'_> {
             fresh_instances: parts.iter().any(|part| part.fresh_instances),
             shown_index: shown.max().unwrap_or(0),
             time_unix_ms: all().map(|part| part.time_unix_ms).max().unwrap_or(0),
-        }
+        })
     }
 
     async fn split(&self, mixed: Vec<String>) -> Result<()> {

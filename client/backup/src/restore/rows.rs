@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Instant};
 
 use futures::{StreamExt, stream::FuturesUnordered};
-use raft_kv_proto::{rows::MAIL_MARK, v1::RestoreRowsRequest};
+use raft_kv_proto::{message, rows::MAIL_MARK, v1::RestoreRowsRequest};
 use tokio::sync::mpsc;
 
 use super::Restore;
@@ -64,7 +64,8 @@ impl Restore<'_> {
     /// Sends a block at `due`, and returns its length.
     async fn send(&self, due: Instant, (slot, rows): Block) -> Result<u64> {
         wait_until(due).await;
-        let request = RestoreRowsRequest { backup: self.manifest.id.0, slot, rows: rows.into() };
+        let request =
+            message!(RestoreRowsRequest { backup: self.manifest.id.0, slot, rows: rows.into() });
         persist(self.options, || self.scope.admin.restore_rows(request.clone())).await?;
         Ok(request.rows.len() as u64)
     }

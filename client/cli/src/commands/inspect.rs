@@ -9,6 +9,7 @@ use std::{
 use futures::future::join_all;
 use raft_kv_client::{Admin, ClientBuilder, Error};
 use raft_kv_proto::{
+    message,
     rows::{MAIL_MARK, rows_of},
     slot_of,
     v1::{CallLogLine, CallLogRequest, PluginLogLine, ReadShardRequest},
@@ -208,12 +209,11 @@ pub async fn plugin_rows(remote: &Remote, printer: &mut Printer, rows: Rows) -> 
         for other in (0..slots).filter(|other| !left.contains(other)) {
             skipped[other as usize / 8] |= 1 << (other % 8);
         }
-        let request = ReadShardRequest {
+        let request = message!(ReadShardRequest {
             // A shard that sends messages gives its rows only together with theirs.
             slot: slot | MAIL_MARK,
             skipped_slots: skipped.into(),
-            ..Default::default()
-        };
+        });
         let (position, mut stream) = client.admin().read_shard(request).await?;
         while room > 0
             && let Some(block) = stream.next().await?
@@ -256,7 +256,7 @@ mod tests {
     fn a_commands_lines_are_given_once_whichever_replicas_have_them() {
         let mut copies = Copies::default();
         let (command, query) =
-            (PluginLogLine { index: Some(7), ..Default::default() }, PluginLogLine::default());
+            (message!(PluginLogLine { index: Some(7) }), PluginLogLine::default());
         let given = ["a", "b", "b", "a", "c", "c"].map(|node| copies.is_new(node, &command));
         assert_eq!(given, [true, false, true, false, false, false]);
         assert_eq!(["a", "b"].map(|node| copies.is_new(node, &query)), [true, true]);

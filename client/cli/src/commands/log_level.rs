@@ -32,7 +32,7 @@ async fn ask(node: ClientBuilder, command: &LogLevel) -> Result<LogLevelResponse
 }
 
 fn as_text(levels: &LogLevelResponse) -> String {
-    let LogLevelResponse { node_id, configured, filter, expires_in_ms } = levels;
+    let LogLevelResponse { node_id, configured, filter, expires_in_ms, .. } = levels;
     if filter.is_empty() {
         return format!("{node_id}: {configured}");
     }
@@ -45,7 +45,7 @@ fn as_text(levels: &LogLevelResponse) -> String {
 
 /// The same object as over HTTP.
 fn as_json(levels: &LogLevelResponse) -> Value {
-    let LogLevelResponse { node_id, configured, filter, expires_in_ms } = levels;
+    let LogLevelResponse { node_id, configured, filter, expires_in_ms, .. } = levels;
     let mut object = json!({ "node_id": node_id, "configured": configured, "filter": filter });
     if *expires_in_ms > 0 {
         object["expires_in_ms"] = json!(expires_in_ms);

@@ -4,6 +4,7 @@ use std::io;
 
 use raft_kv_client::{Error, Objects, ShowObjectRequest};
 use raft_kv_interface::{Interface, Kind};
+use raft_kv_proto::message;
 use raft_kv_text::escape;
 use serde_json::{Value, json};
 
@@ -58,8 +59,13 @@ async fn on_objects(
         }
         ObjectCommand::Show { key, object_type, table, cursor, limit } => {
             let (table, cursor) = (table.unwrap_or_default(), cursor.unwrap_or_default());
-            let request =
-                ShowObjectRequest { key: key.clone(), table, cursor, limit, consistency: 0 };
+            let request = message!(ShowObjectRequest {
+                key: key.clone(),
+                table,
+                cursor,
+                limit,
+                consistency: 0
+            });
             match of_type(object_type.clone()).show_with(request).await {
                 Err(error) if error.object_error().is_some_and(|error| error.status == 404) => {
                     if printer.output == Output::Text

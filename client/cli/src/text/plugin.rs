@@ -160,7 +160,7 @@ pub fn breaks(lines: &[String]) -> String {
 /// Rows before and after a migration.
 pub fn samples(samples: &[RowSample]) -> String {
     let mut text = String::new();
-    for RowSample { shard, slot, key, before, after } in samples {
+    for RowSample { shard, slot, key, before, after, .. } in samples {
         let [before, after] = [before, after].map(|value| value.as_deref().unwrap_or("(no row)"));
         let _ = writeln!(text, "\n{shard}, slot {slot}, key {key}");
         let _ = writeln!(text, "  before  {before}\n  after   {after}");

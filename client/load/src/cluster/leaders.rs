@@ -62,7 +62,7 @@ impl Leaders {
     pub async fn find(&mut self) -> Result<(), NoLeaders> {
         let mut client =
             StateMachineClient::with_interceptor(self.channel.clone(), self.heading.clone());
-        let asked = timeout(self.timeout, client.routing(RoutingRequest {})).await;
+        let asked = timeout(self.timeout, client.routing(RoutingRequest::default())).await;
         let table = match asked {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) => return Err(NoLeaders(status.message().to_owned())),

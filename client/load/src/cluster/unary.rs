@@ -8,6 +8,7 @@ use futures::StreamExt;
 use raft_kv_proto::{
     ClusterId, Token, detail_of,
     keyspace::{KEYSPACE_ID_METADATA, KEYSPACE_METADATA},
+    message,
     v1::{
         self, error_detail::Detail, kv_client::KvClient, operation::Operation as WireOperation,
         operation_result::Result as WireResult, state_machine_client::StateMachineClient,
@@ -97,12 +98,11 @@ impl Unary {
         let call = pin!(async {
             let (mut cursor, mut read) = (after, 0_usize);
             while !cursor.is_empty() && (read as u64) < records {
-                let request = v1::ScanRequest {
+                let request = message!(v1::ScanRequest {
                     prefix: Bytes::from_static(RECORD_PREFIX),
                     limit: records - read as u64,
                     cursor: std::mem::take(&mut cursor),
-                    ..Default::default()
-                };
+                });
                 let mut pages = self.client.scan(request).await?.into_inner();
                 while let Some(page) = pages.message().await? {
                     read += page.pairs.len();
@@ -116,7 +116,7 @@ impl Unary {
 
     /// Watches a prefix.
     pub async fn watch(&self, prefix: Bytes) -> Result<Watch, String> {
-        let request = v1::WatchRequest { key: prefix, prefix: true, ..Default::default() };
+        let request = message!(v1::WatchRequest { key: prefix, prefix: true });
         let responses = self.client.clone().watch(request).await.map_err(reason)?.into_inner();
         let stamps = responses.map(|response| {
             let events = response.map_err(reason)?.events;
@@ -128,7 +128,7 @@ impl Unary {
     /// Runs a command of the cluster's plugin.
     pub async fn apply(&mut self, key: Bytes, command: Bytes) -> Answer {
         let call = pin!(async {
-            self.machine.apply(v1::ApplyRequest { key, command, ..Default::default() }).await?;
+            self.machine.apply(message!(v1::ApplyRequest { key, command })).await?;
             Ok(Answer::applied())
         });
         within(self.timeout, 1, call).await
@@ -138,7 +138,7 @@ impl Unary {
     pub async fn query(&mut self, key: Bytes, request: Bytes) -> Answer {
         let consistency = v1::Consistency::Linearizable.into();
         let call = pin!(async {
-            self.machine.query(v1::QueryRequest { key, request, consistency }).await?;
+            self.machine.query(message!(v1::QueryRequest { key, request, consistency })).await?;
             Ok(Answer::applied())
         });
         within(self.timeout, 1, call).await
@@ -149,7 +149,7 @@ impl Unary {
         let count = operations.len();
         let operations = operations.into_iter().map(to_wire).collect();
         let call = pin!(async {
-            let response = self.client.batch(v1::BatchRequest { operations }).await?;
+            let response = self.client.batch(message!(v1::BatchRequest { operations })).await?;
             from_results(count, response.into_inner().results)
         });
         within(self.timeout, count, call).await
@@ -157,11 +157,11 @@ impl Unary {
 }
 
 fn put(key: Bytes, value: Bytes) -> v1::PutRequest {
-    v1::PutRequest { key, value, ..Default::default() }
+    message!(v1::PutRequest { key, value })
 }
 
 fn get(key: Bytes) -> v1::GetRequest {
-    v1::GetRequest { key, consistency: v1::Consistency::Linearizable.into() }
+    message!(v1::GetRequest { key, consistency: v1::Consistency::Linearizable.into() })
 }
 
 fn to_wire(operation: Operation) -> v1::Operation {
@@ -169,7 +169,7 @@ fn to_wire(operation: Operation) -> v1::Operation {
         Operation::Put { key, value } => WireOperation::Put(put(key, value)),
         Operation::Get { key } => WireOperation::Get(get(key)),
     };
-    v1::Operation { operation: Some(operation) }
+    message!(v1::Operation { operation: Some(operation) })
 }
 
 fn from_results(count: usize, results: Vec<v1::OperationResult>) -> Result<Answer, Broken> {

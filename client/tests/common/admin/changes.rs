@@ -1,5 +1,7 @@
 //! The calls of the test node that begin an operation.
 
+use raft_kv_proto::message;
+
 use super::*;
 
 impl Begins for Node {
@@ -46,7 +48,7 @@ impl Begins for Node {
         let v1::RebuildShardRequest { shard, from, force, dry_run, request_id, .. } =
             request.into_inner();
         if dry_run {
-            let replica = v1::ShardReplica {
+            let replica = message!(v1::ShardReplica {
                 node_id: from,
                 state: "halted".into(),
                 reason: "its disk broke".into(),
@@ -54,18 +56,18 @@ impl Begins for Node {
                 commit_index: 6,
                 last_index: 6,
                 state_hash: "00000000000000aa".into(),
-            };
+            });
             let may_be_lost = vec!["entry 6: committed".to_owned()];
             let (operation, replicas) = (None, vec![replica]);
-            return Ok(Response::new(v1::RebuildShardResponse {
+            return Ok(Response::new(message!(v1::RebuildShardResponse {
                 operation,
                 replicas,
                 may_be_lost,
-            }));
+            })));
         }
         let description = format!("rebuild {shard} from {from}, force {force}");
         let operation = Some(self.operate(&shard, description, request_id)?);
-        Ok(Response::new(v1::RebuildShardResponse { operation, ..Default::default() }))
+        Ok(Response::new(message!(v1::RebuildShardResponse { operation })))
     }
 
     fn merge_shards(

@@ -17,6 +17,7 @@ use raft_kv_common::bounds::Bound;
 use raft_kv_engine::{QueryError, RowBlock, ShardReader, ShardRows, plugin_id};
 use raft_kv_pacing::TokenBucket;
 use raft_kv_proto::{
+    message,
     rows::{BLOCK_BYTES, Digest, MAIL_MARK, split_mail_mark},
     v1,
 };
@@ -154,7 +155,8 @@ impl BackupFront {
         let feature_level = self.meta.level().number();
         let (rows, position, loses_mail) = off_thread(&shard, move || {
             let rows = ShardRows::new(reader, is_wanted)?.with_mail(with_mail);
-            let position = v1::ShardPosition { feature_level, ..position_of(&rows, keyspace)? };
+            let position =
+                message!(v1::ShardPosition { feature_level, ..position_of(&rows, keyspace)? });
             // Also if none waits: a shard that was read earlier may lack a message that is settled by now.
             let loses_mail = content == v1::ShardContent::Rows && !with_mail && rows.has_sent()?;
             Ok((rows, position, loses_mail))
@@ -261,7 +263,7 @@ impl ShardStream {
     pub async fn next(&mut self) -> Result<Option<v1::ReadShardResponse>, ServiceError> {
         if let Some(position) = self.position.take() {
             let position = Some(position);
-            return Ok(Some(v1::ReadShardResponse { position, ..Default::default() }));
+            return Ok(Some(message!(v1::ReadShardResponse { position })));
         }
         if self.admission.is_stopping() {
             let reason = RequestError::Stopping.to_string();
@@ -289,12 +291,16 @@ impl ShardStream {
         let Some(RowBlock { slot, rows, digest }) = block else { return Ok(None) };
         self.rows = Some(rest);
         self.pace.take(rows.len(), now);
-        Ok(Some(v1::ReadShardResponse {
+        Ok(Some(message!(v1::ReadShardResponse {
             position: None,
             slot: self.keyspace.relative(slot) | mark,
             rows: if self.with_rows { rows.into() } else { Bytes::new() },
-            digest: digest.map(|Digest { rows, bytes, hash }| v1::SlotDigest { rows, bytes, hash }),
-        }))
+            digest: digest.map(|Digest { rows, bytes, hash }| message!(v1::SlotDigest {
+                rows,
+                bytes,
+                hash
+            })),
+        })))
     }
 }
 
@@ -311,12 +317,13 @@ async fn off_thread<T: Send + 'static>(
 fn position_of(rows: &ShardRows, keyspace: Keyspace) -> Result<v1::ShardPosition, QueryError> {
     let (shard, state) = (rows.shard(), rows.state());
     let manifest = &rows.module().ok_or(QueryError::NoShard(shard.group))?.info().manifest;
-    let range = |range: &SlotRange| v1::SlotRange { start: range.start.0, end: range.end.0 };
+    let range =
+        |range: &SlotRange| message!(v1::SlotRange { start: range.start.0, end: range.end.0 });
     let (restoring, is_sealed) = match shard.phase {
         Phase::Restoring { backup, is_sealed } => (Some(backup.0), is_sealed),
         _ => (None, false),
     };
-    Ok(v1::ShardPosition {
+    Ok(message!(v1::ShardPosition {
         shard: shard.name.clone(),
         group: shard.group.0,
         slots: keyspace.relative_ranges(&shard.slots).iter().map(range).collect(),
@@ -324,11 +331,11 @@ fn position_of(rows: &ShardRows, keyspace: Keyspace) -> Result<v1::ShardPosition
         state_hash: state.state_hash,
         index_base: shard.index_base,
         time_unix_ms: state.time_ms,
-        plugin: Some(v1::PluginInfo {
+        plugin: Some(message!(v1::PluginInfo {
             name: manifest.name.clone(),
             version: manifest.version.clone(),
             sha256: ModuleHash(shard.plugin).to_string(),
-        }),
+        })),
         fuel: shard.allowance.fuel,
         memory_bytes: shard.allowance.memory_bytes,
         fresh_instances: shard.allowance.fresh_instances,
@@ -338,5 +345,5 @@ fn position_of(rows: &ShardRows, keyspace: Keyspace) -> Result<v1::ShardPosition
         feature_level: 0,
         restored_from: shard.lineage.restored_from.map(|backup| backup.0),
         config: shard.config.clone(),
-    })
+    }))
 }

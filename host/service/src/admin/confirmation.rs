@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use raft_kv_proto::v1::{self, ConfirmAccessResponse};
+use raft_kv_proto::{
+    message,
+    v1::{self, ConfirmAccessResponse},
+};
 use raft_kv_storage::node_number;
 use raft_kv_topology::meta::META_NAME;
 use tokio::time::timeout;
 
 use super::faults::Fault;
-use crate::{ServiceError, caller, message, part::part};
+use crate::{ServiceError, caller, part::part};
 
 /// A node that takes longer is named as not reached.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(4);

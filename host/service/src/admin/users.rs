@@ -9,13 +9,13 @@ mod wire;
 use std::sync::Arc;
 
 use prost::Message;
-use raft_kv_proto::v1;
+use raft_kv_proto::{message, v1};
 use raft_kv_topology::meta::{
     AddUser, Configure, EditUser, MAX_USERS_BYTES, RevokeToken, Rotate, UserCommand, Users,
 };
 
 use super::Confirmations;
-use crate::{ServiceError, message, meta_client::AdminCall, part::part};
+use crate::{ServiceError, meta_client::AdminCall, part::part};
 
 type Result<T> = std::result::Result<T, ServiceError>;
 

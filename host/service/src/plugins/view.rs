@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raft_kv_engine::limits_of;
-use raft_kv_proto::v1;
+use raft_kv_proto::{message, v1};
 use raft_kv_sandbox::{Manifest, ModuleHash, PluginModule, reuses_instances};
 use raft_kv_storage::{PluginId, ShardDescriptor};
 use raft_kv_topology::meta::{MetaState, PluginDescription, PluginEntry};
@@ -86,7 +86,7 @@ impl IntoField<v1::ActiveShard> for ActiveShard {
             memory_bytes,
             fresh_instances,
         } = self;
-        v1::ActiveShard { shard, index, fuel, memory_bytes, fresh_instances }
+        message!(v1::ActiveShard { shard, index, fuel, memory_bytes, fresh_instances })
     }
 }
 

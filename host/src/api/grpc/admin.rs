@@ -10,11 +10,14 @@ use std::{sync::Arc, time::Duration};
 
 use axum::middleware::{self, Next};
 use prost::Message;
-use raft_kv_proto::v1::{
-    self,
-    admin_server::{Admin, AdminServer},
-    cuts_server::CutsServer,
-    users_server::UsersServer,
+use raft_kv_proto::{
+    message,
+    v1::{
+        self,
+        admin_server::{Admin, AdminServer},
+        cuts_server::CutsServer,
+        users_server::UsersServer,
+    },
 };
 use raft_kv_service::{
     AdminFront, Caller, MAX_MODULE_BYTES, NewJoinToken, OperationId, OperationRequest,
@@ -171,11 +174,11 @@ impl Admin for AdminApi {
     ) -> Answer<v1::ChecksumResponse> {
         let taken =
             self.admin.shards.checksum(&request.get_ref().shard).await.map_err(status_of)?;
-        Ok(Response::new(v1::ChecksumResponse {
+        Ok(Response::new(message!(v1::ChecksumResponse {
             applied_index: taken.applied_index,
             checksum: format!("{:016x}", taken.checksum),
             keys: taken.keys,
-        }))
+        })))
     }
 
     async fn cluster(&self, _request: Request<v1::ClusterRequest>) -> Answer<v1::ClusterResponse> {
@@ -198,7 +201,7 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::SetLogLevelRequest>,
     ) -> Answer<v1::LogLevelResponse> {
-        let v1::SetLogLevelRequest { filter, duration_ms } = request.into_inner();
+        let v1::SetLogLevelRequest { filter, duration_ms, .. } = request.into_inner();
         let lasts = (duration_ms > 0).then(|| Duration::from_millis(duration_ms));
         log_level::set(&self.admin, &filter, lasts).await.map(Response::new).map_err(status_of)
     }
@@ -208,7 +211,7 @@ impl Admin for AdminApi {
         request: Request<v1::RebuildShardRequest>,
     ) -> Answer<v1::RebuildShardResponse> {
         let own = own_ids(&request);
-        let v1::RebuildShardRequest { shard, from, force, dry_run, timeout_ms, request_id } =
+        let v1::RebuildShardRequest { shard, from, force, dry_run, timeout_ms, request_id, .. } =
             request.into_inner();
         if dry_run {
             audit::describe(&format!("dry run: rebuild {shard} from {from}"));
@@ -217,7 +220,7 @@ impl Admin for AdminApi {
         }
         let request = OperationRequest::RebuildShard(RebuildShardRequest { shard, from, force });
         let operation = Some(self.carry_out(request, timeout_ms, own(request_id)).await?);
-        Ok(Response::new(v1::RebuildShardResponse { operation, ..Default::default() }))
+        Ok(Response::new(message!(v1::RebuildShardResponse { operation })))
     }
 
     async fn add_node(
@@ -235,13 +238,17 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::CreateJoinTokenRequest>,
     ) -> Answer<v1::CreateJoinTokenResponse> {
-        let v1::CreateJoinTokenRequest { node_id, valid_for_ms } = request.into_inner();
+        let v1::CreateJoinTokenRequest { node_id, valid_for_ms, .. } = request.into_inner();
         audit::describe(&format!("node {node_id}"));
         let valid_for = (valid_for_ms != 0).then(|| Duration::from_millis(valid_for_ms));
         let made =
             self.admin.joins.create_join_token(node_id, valid_for).await.map_err(status_of)?;
         let NewJoinToken { token, valid_for_ms, replaces_member } = made;
-        Ok(Response::new(v1::CreateJoinTokenResponse { token, valid_for_ms, replaces_member }))
+        Ok(Response::new(message!(v1::CreateJoinTokenResponse {
+            token,
+            valid_for_ms,
+            replaces_member
+        })))
     }
 
     async fn create_keyspace(
@@ -255,7 +262,10 @@ impl Admin for AdminApi {
         let creation = keyspace::creation(request).map_err(status_of)?;
         let operation = self.carry_out(creation, timeout_ms, request_id).await?;
         warnings.extend(self.admin.placement.replication_warning(operation.id));
-        Ok(Response::new(v1::CreateKeyspaceResponse { operation: Some(operation), warnings }))
+        Ok(Response::new(message!(v1::CreateKeyspaceResponse {
+            operation: Some(operation),
+            warnings
+        })))
     }
 
     async fn list_keyspaces(
@@ -270,7 +280,7 @@ impl Admin for AdminApi {
             name => vec![self.admin.keyspaces.keyspace_view(name).await.map_err(status_of)?],
         };
         let keyspaces = views.into_iter().map(Into::into).collect();
-        Ok(Response::new(v1::ListKeyspacesResponse { keyspaces }))
+        Ok(Response::new(message!(v1::ListKeyspacesResponse { keyspaces })))
     }
 
     async fn get_leader_zone(
@@ -323,7 +333,7 @@ impl Admin for AdminApi {
         request: Request<v1::SetKeyspaceQuotaRequest>,
     ) -> Answer<v1::SetKeyspaceQuotaResponse> {
         keyspace::set_quota(&self.admin, request.into_inner()).await.map_err(status_of)?;
-        Ok(Response::new(v1::SetKeyspaceQuotaResponse {}))
+        Ok(Response::new(v1::SetKeyspaceQuotaResponse::default()))
     }
 
     async fn upload_plugin(
@@ -331,12 +341,12 @@ impl Admin for AdminApi {
         request: Request<v1::UploadPluginRequest>,
     ) -> Answer<v1::PluginResponse> {
         let own = own_ids(&request);
-        let v1::UploadPluginRequest { module, timeout_ms, request_id } = request.into_inner();
+        let v1::UploadPluginRequest { module, timeout_ms, request_id, .. } = request.into_inner();
         let upload = operation::upload(&self.admin, module, own(request_id), wait(timeout_ms));
         let (operation, plugin, breaks) =
             with_request_id(own(request_id), upload).await.map_err(status_of)?;
         let (operation, plugin) = (Some(operation.into()), Some(plugin.into()));
-        Ok(Response::new(v1::PluginResponse { operation, plugin, breaks, ..Default::default() }))
+        Ok(Response::new(message!(v1::PluginResponse { operation, plugin, breaks })))
     }
 
     async fn plugin_logs(
@@ -347,7 +357,7 @@ impl Admin for AdminApi {
         let lines = self.admin.plugins.log_lines(keyspace, after);
         let lines = lines.into_iter().map(PluginLogLine::message_of);
         let node_id = self.admin.node_id().to_owned();
-        Ok(Response::new(v1::PluginLogsResponse { node_id, lines: lines.collect() }))
+        Ok(Response::new(message!(v1::PluginLogsResponse { node_id, lines: lines.collect() })))
     }
 
     async fn list_plugins(
@@ -410,17 +420,17 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::DeletePluginRequest>,
     ) -> Answer<v1::DeletePluginResponse> {
-        let v1::DeletePluginRequest { name, version } = request.into_inner();
+        let v1::DeletePluginRequest { name, version, .. } = request.into_inner();
         audit::describe(&format!("plugin {name} {version}"));
         self.admin.switches.delete_plugin(&name, &version).await.map_err(status_of)?;
-        Ok(Response::new(v1::DeletePluginResponse {}))
+        Ok(Response::new(v1::DeletePluginResponse::default()))
     }
 
     async fn operation(
         &self,
         request: Request<v1::OperationRequest>,
     ) -> Answer<v1::OperationResponse> {
-        let v1::OperationRequest { id, timeout_ms } = request.into_inner();
+        let v1::OperationRequest { id, timeout_ms, .. } = request.into_inner();
         let within = Duration::from_millis(timeout_ms).min(LONGEST_WAIT);
         let operation = self.admin.operations.find_operation(OperationId(id), within).await;
         operation.map(Into::into).map(answer).map_err(status_of)
@@ -430,7 +440,7 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::OperationRequest>,
     ) -> Answer<v1::OperationResponse> {
-        let v1::OperationRequest { id, timeout_ms } = request.into_inner();
+        let v1::OperationRequest { id, timeout_ms, .. } = request.into_inner();
         let operation = operation::cancel(&self.admin, OperationId(id), wait(timeout_ms)).await;
         operation.map(Into::into).map(answer).map_err(status_of)
     }
@@ -444,30 +454,30 @@ impl Admin for AdminApi {
         audit::describe(&format!("shard {shard} to {node}"));
         let transfer = self.admin.shards.transfer_leader(&shard, &node);
         let replica = with_request_id(own(request_id), transfer).await.map_err(status_of)?;
-        Ok(Response::new(v1::ReplicaResponse { replica, operation: None }))
+        Ok(Response::new(message!(v1::ReplicaResponse { replica, operation: None })))
     }
 
     async fn set_shard_time(
         &self,
         request: Request<v1::SetShardTimeRequest>,
     ) -> Answer<v1::SetShardTimeResponse> {
-        let v1::SetShardTimeRequest { shard, to_unix_ms, dry_run } = request.into_inner();
+        let v1::SetShardTimeRequest { shard, to_unix_ms, dry_run, .. } = request.into_inner();
         audit::describe(&format!("shard {shard} to {to_unix_ms}, dry run: {dry_run}"));
         let to_unix_ms = Some(to_unix_ms).filter(|time| *time != 0);
         let set =
             self.admin.shards.set_time(&shard, to_unix_ms, dry_run).await.map_err(status_of)?;
         let TimeChange { from_unix_ms, to_unix_ms } = set;
-        Ok(Response::new(v1::SetShardTimeResponse { from_unix_ms, to_unix_ms }))
+        Ok(Response::new(message!(v1::SetShardTimeResponse { from_unix_ms, to_unix_ms })))
     }
 
     async fn hold_level(&self, _: Request<v1::HoldLevelRequest>) -> Answer<v1::LevelResponse> {
         let level = self.admin.level.hold().await.map_err(status_of)?;
-        Ok(Response::new(v1::LevelResponse { status: Some(level.into()) }))
+        Ok(Response::new(message!(v1::LevelResponse { status: Some(level.into()) })))
     }
 
     async fn raise_level(&self, _: Request<v1::RaiseLevelRequest>) -> Answer<v1::LevelResponse> {
         let level = self.admin.level.raise().await.map_err(status_of)?;
-        Ok(Response::new(v1::LevelResponse { status: Some(level.into()) }))
+        Ok(Response::new(message!(v1::LevelResponse { status: Some(level.into()) })))
     }
 
     type ReadShardStream = backup::Responses;
@@ -490,7 +500,9 @@ impl Admin for AdminApi {
         audit::describe(&format!("plugin {}", request.get_ref().sha256));
         let (sha256, caller) = (&request.get_ref().sha256, request.extensions().get().copied());
         let module = self.admin.backups.download_plugin(sha256, caller).await;
-        Ok(Response::new(v1::DownloadPluginResponse { module: module.map_err(status_of)? }))
+        Ok(Response::new(message!(v1::DownloadPluginResponse {
+            module: module.map_err(status_of)?
+        })))
     }
 
     async fn restore_shard(
@@ -505,7 +517,7 @@ impl Admin for AdminApi {
             .once("restore shard", &[&encoded], front.restore_shard(request))
             .await
             .map_err(status_of)?;
-        Ok(Response::new(v1::RestoreShardResponse {}))
+        Ok(Response::new(v1::RestoreShardResponse::default()))
     }
 
     async fn restore_rows(
@@ -523,7 +535,7 @@ impl Admin for AdminApi {
             .once("restore rows", &arguments, front.restore_rows(request))
             .await
             .map_err(status_of)?;
-        Ok(Response::new(v1::RestoreRowsResponse {}))
+        Ok(Response::new(v1::RestoreRowsResponse::default()))
     }
 
     async fn set_balancer(
@@ -532,6 +544,6 @@ impl Admin for AdminApi {
     ) -> Answer<v1::SetBalancerResponse> {
         audit::describe(&format!("enabled: {}", request.get_ref().enabled));
         self.admin.operations.set_balancer(request.get_ref().enabled).await.map_err(status_of)?;
-        Ok(Response::new(v1::SetBalancerResponse {}))
+        Ok(Response::new(v1::SetBalancerResponse::default()))
     }
 }

@@ -1,6 +1,9 @@
 //! Converts atomic requests of `raftkv.v1.Kv` to and from the service's types.
 
-use raft_kv_proto::v1::{self, compare::Condition as Proto};
+use raft_kv_proto::{
+    message,
+    v1::{self, compare::Condition as Proto},
+};
 use raft_kv_service::{AtomicReply, AtomicRequest, Compare, Condition, Once, ServiceError};
 
 use super::kv::{once, operation, success};
@@ -33,13 +36,13 @@ fn compare(place: usize, compare: v1::Compare) -> Result<Compare, ServiceError> 
 pub(super) fn response(reply: AtomicReply) -> v1::AtomicResponse {
     match reply {
         AtomicReply::Held(replies) => {
-            let result = |reply| v1::OperationResult { result: Some(success(reply)) };
+            let result = |reply| message!(v1::OperationResult { result: Some(success(reply)) });
             let results = replies.into_iter().map(result).collect();
-            v1::AtomicResponse { held: true, results, failed: None }
+            message!(v1::AtomicResponse { held: true, results, failed: None })
         }
         AtomicReply::Failed { compare, version } => {
-            let failed = Some(v1::FailedCompare { compare, version });
-            v1::AtomicResponse { held: false, results: Vec::new(), failed }
+            let failed = Some(message!(v1::FailedCompare { compare, version }));
+            message!(v1::AtomicResponse { held: false, results: Vec::new(), failed })
         }
     }
 }

@@ -187,7 +187,7 @@ fn trailers(status: &Status) -> HeaderMap {
 #[cfg(test)]
 mod tests {
     use futures::TryStreamExt;
-    use raft_kv_proto::v1::GetRequest;
+    use raft_kv_proto::{message, v1::GetRequest};
     use tonic::Code;
 
     use super::*;
@@ -201,7 +201,7 @@ mod tests {
 
     #[tokio::test]
     async fn messages_are_read_however_their_body_is_cut() {
-        let get = |bytes| GetRequest { key: vec![7; bytes].into(), consistency: 0 };
+        let get = |bytes| message!(GetRequest { key: vec![7; bytes].into(), consistency: 0 });
         let sent = [3, 0, 300, 0, 0, 1].map(get);
         let (bytes, count) = frame(&sent);
         assert_eq!(count, sent.len());

@@ -9,8 +9,12 @@ use futures::{
     FutureExt, StreamExt, future,
     stream::{BoxStream, Empty},
 };
-use raft_kv_proto::v1::{
-    self, kv_server::Kv, operation::Operation as ProtoOperation, operation_result::Result as Proto,
+use raft_kv_proto::{
+    message,
+    v1::{
+        self, kv_server::Kv, operation::Operation as ProtoOperation,
+        operation_result::Result as Proto,
+    },
 };
 use raft_kv_service::{
     CallOptions, Consistency, Expected, KvFront, Number, Once, Operation, OperationReply, Pair,
@@ -40,13 +44,13 @@ impl Kv for KvApi {
         request: Request<v1::PutRequest>,
     ) -> Result<Response<v1::PutResponse>, Status> {
         let call = call_of(&request);
-        let v1::PutRequest { key, value, expected_version, once: sent, ttl_ms } =
+        let v1::PutRequest { key, value, expected_version, once: sent, ttl_ms, .. } =
             request.into_inner();
         let write = WriteOptions { call, once: once(sent) };
         let terms = PutTerms { expected: expected(expected_version), ttl_ms };
         let put = self.kv.put(&key, &value, terms, write);
         let version = put.await.map_err(status_of)?;
-        Ok(Response::new(v1::PutResponse { version }))
+        Ok(Response::new(message!(v1::PutResponse { version })))
     }
 
     async fn get(
@@ -65,11 +69,11 @@ impl Kv for KvApi {
         request: Request<v1::DeleteRequest>,
     ) -> Result<Response<v1::DeleteResponse>, Status> {
         let call = call_of(&request);
-        let v1::DeleteRequest { key, once: sent, expected_version } = request.into_inner();
+        let v1::DeleteRequest { key, once: sent, expected_version, .. } = request.into_inner();
         let write = WriteOptions { call, once: once(sent) };
         let delete = self.kv.delete(&key, expected(expected_version), write);
         let existed = delete.await.map_err(status_of)?;
-        Ok(Response::new(v1::DeleteResponse { existed }))
+        Ok(Response::new(message!(v1::DeleteResponse { existed })))
     }
 
     async fn increment(
@@ -77,7 +81,7 @@ impl Kv for KvApi {
         request: Request<v1::IncrementRequest>,
     ) -> Result<Response<v1::IncrementResponse>, Status> {
         let call = call_of(&request);
-        let v1::IncrementRequest { key, delta, once: sent } = request.into_inner();
+        let v1::IncrementRequest { key, delta, once: sent, .. } = request.into_inner();
         let write = WriteOptions { call, once: once(sent) };
         let number = self.kv.increment(&key, delta, write).await.map_err(status_of)?;
         Ok(Response::new(increment_response(number)))
@@ -144,7 +148,7 @@ impl Kv for KvApi {
         }
         let replies = self.kv.batch(operations, call).await.map_err(status_of)?;
         let results = replies.into_iter().map(operation_result).collect();
-        Ok(Response::new(v1::BatchResponse { results }))
+        Ok(Response::new(message!(v1::BatchResponse { results })))
     }
 }
 
@@ -178,8 +182,8 @@ async fn run_scan(
 
 fn scan_response(page: Vec<Pair>, scanner: &Scanner) -> v1::ScanResponse {
     let cursor = scanner.cursor();
-    let pair = |Pair { key, value, version }| v1::KeyValue { key, value, version };
-    v1::ScanResponse { pairs: page.into_iter().map(pair).collect(), cursor }
+    let pair = |Pair { key, value, version }| message!(v1::KeyValue { key, value, version });
+    message!(v1::ScanResponse { pairs: page.into_iter().map(pair).collect(), cursor })
 }
 
 /// Converts a write's deduplication id.
@@ -224,7 +228,7 @@ pub(super) fn operation(place: usize, operation: v1::Operation) -> Result<Operat
 }
 
 fn put(request: v1::PutRequest) -> Operation {
-    let v1::PutRequest { key, value, expected_version, once: sent, ttl_ms } = request;
+    let v1::PutRequest { key, value, expected_version, once: sent, ttl_ms, .. } = request;
     let terms = PutTerms { expected: expected(expected_version), ttl_ms };
     Operation::Put { key, value, terms, once: once(sent) }
 }
@@ -235,12 +239,12 @@ pub(super) fn get(request: v1::GetRequest) -> Result<Operation, ServiceError> {
 }
 
 pub(super) fn delete(request: v1::DeleteRequest) -> Operation {
-    let v1::DeleteRequest { key, once: sent, expected_version } = request;
+    let v1::DeleteRequest { key, once: sent, expected_version, .. } = request;
     Operation::Delete { key, expected: expected(expected_version), once: once(sent) }
 }
 
 pub(super) fn increment(request: v1::IncrementRequest) -> Operation {
-    let v1::IncrementRequest { key, delta, once: sent } = request;
+    let v1::IncrementRequest { key, delta, once: sent, .. } = request;
     Operation::Increment { key, delta, once: once(sent) }
 }
 
@@ -249,27 +253,27 @@ fn operation_result(reply: Result<OperationReply, ServiceError>) -> v1::Operatio
         Ok(reply) => success(reply),
         Err(error) => Proto::Error(operation_error(error)),
     };
-    v1::OperationResult { result: Some(result) }
+    message!(v1::OperationResult { result: Some(result) })
 }
 
 pub(super) fn success(reply: OperationReply) -> Proto {
     match reply {
-        OperationReply::Put(version) => Proto::Put(v1::PutResponse { version }),
+        OperationReply::Put(version) => Proto::Put(message!(v1::PutResponse { version })),
         OperationReply::Get(found) => Proto::Get(get_response(found)),
-        OperationReply::Delete(existed) => Proto::Delete(v1::DeleteResponse { existed }),
+        OperationReply::Delete(existed) => Proto::Delete(message!(v1::DeleteResponse { existed })),
         OperationReply::Increment(number) => Proto::Increment(increment_response(number)),
     }
 }
 
 pub(super) fn increment_response(number: Number) -> v1::IncrementResponse {
     let Number { value, version } = number;
-    v1::IncrementResponse { value, version }
+    message!(v1::IncrementResponse { value, version })
 }
 
 pub(super) fn get_response(found: Option<Versioned>) -> v1::GetResponse {
     match found {
         Some(Versioned { value, version, ttl_ms }) => {
-            v1::GetResponse { found: true, value, version, ttl_ms }
+            message!(v1::GetResponse { found: true, value, version, ttl_ms })
         }
         None => v1::GetResponse::default(),
     }

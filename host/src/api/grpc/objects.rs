@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_kv_proto::{
+    message,
     object::TYPE_METADATA,
     v1::{self, objects_server::Objects},
 };
@@ -39,7 +40,7 @@ impl Objects for ObjectsApi {
             only_reads: false,
         };
         let result = self.0.call(method, WriteOptions { call, once: once(asked.once) }).await;
-        Ok(Response::new(v1::CallObjectResponse { result: json(result)? }))
+        Ok(Response::new(message!(v1::CallObjectResponse { result: json(result)? })))
     }
 
     async fn list(
@@ -56,7 +57,10 @@ impl Objects for ObjectsApi {
         };
         let page = self.0.list_of(of_type.name().as_deref(), list, call).await.map_err(status)?;
         let cursor = page.keys.last().filter(|_| page.more).cloned().unwrap_or_default();
-        of_type.answer(Ok(v1::ListObjectsResponse { keys: Vec::from_iter(page.keys), cursor }))
+        of_type.answer(Ok(message!(v1::ListObjectsResponse {
+            keys: Vec::from_iter(page.keys),
+            cursor
+        })))
     }
 
     async fn show(
@@ -73,7 +77,7 @@ impl Objects for ObjectsApi {
             consistency: consistency(asked.consistency).map_err(status_of)?,
         };
         let state = json(self.0.show_of(of_type.name().as_deref(), show, call).await);
-        of_type.answer(state.map(|state| v1::ShowObjectResponse { state }))
+        of_type.answer(state.map(|state| message!(v1::ShowObjectResponse { state })))
     }
 
     async fn delete(
@@ -97,11 +101,11 @@ impl Objects for ObjectsApi {
         request: Request<v1::DescribeObjectsRequest>,
     ) -> Result<Response<v1::DescribeObjectsResponse>, Status> {
         let (_, described) = self.0.describe(None, call_of(&request)).await.map_err(status)?;
-        Ok(Response::new(v1::DescribeObjectsResponse {
+        Ok(Response::new(message!(v1::DescribeObjectsResponse {
             interface: described.json.clone(),
             plugin: described.plugin.clone(),
             version: described.version.clone(),
-        }))
+        })))
     }
 }
 

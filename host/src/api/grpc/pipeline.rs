@@ -24,8 +24,11 @@ use axum::{
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use raft_kv_common::{bounds::Bound, trace::Parent};
-use raft_kv_proto::v1::{
-    self, pipeline_request::Request as ProtoRequest, pipeline_response::Result as ProtoResult,
+use raft_kv_proto::{
+    message,
+    v1::{
+        self, pipeline_request::Request as ProtoRequest, pipeline_response::Result as ProtoResult,
+    },
 };
 use raft_kv_service::{
     AtomicReply, AtomicTransaction, CallOptions, KvFront, KvKind, Operation, OperationReply,
@@ -183,7 +186,7 @@ impl Chunk {
             self.requests.reserve(USUAL_REQUESTS);
         }
         let admitted = pipeline.charges.admit(&message);
-        let v1::PipelineRequest { tag, timeout_ms, request } = message;
+        let v1::PipelineRequest { tag, timeout_ms, request, .. } = message;
         let limited = self.timeout_ms.filter(|_| timeout_ms != 0);
         self.timeout_ms = limited.map(|longest| longest.max(timeout_ms));
         let parsed = match admitted {
@@ -376,7 +379,7 @@ fn start_transaction(
             Ok(reply) => ProtoResult::Atomic(atomic::response(reply)),
             Err(error) => ProtoResult::Error(operation_error(error)),
         };
-        charges.answered(vec![v1::PipelineResponse { tag, result: Some(result) }])
+        charges.answered(vec![message!(v1::PipelineResponse { tag, result: Some(result) })])
     };
     under_way.push(match spans::of_requests(pipeline.parent, 1) {
         None => running.boxed(),
@@ -406,7 +409,7 @@ fn parse(
     };
     Some(match request {
         Some(ProtoRequest::Put(request)) => {
-            let v1::PutRequest { key, value, expected_version, once: sent, ttl_ms } = request;
+            let v1::PutRequest { key, value, expected_version, once: sent, ttl_ms, .. } = request;
             let terms = PutTerms { expected: expected(expected_version), ttl_ms };
             (Kind::Kv(KvKind::Put), front.put_request(key, &value, terms, once(sent)))
         }
@@ -430,10 +433,12 @@ fn parse(
             }
             Err(error) => (Kind::Atomic(Vec::new()), Err(error)),
         },
-        Some(ProtoRequest::Apply(v1::ApplyRequest { key, command, once: sent })) => {
+        Some(ProtoRequest::Apply(v1::ApplyRequest { key, command, once: sent, .. })) => {
             (Kind::Apply, any_plugin(key, command, RequestKind::Apply, once(sent)))
         }
-        Some(ProtoRequest::Query(v1::QueryRequest { key, request, consistency: number })) => {
+        Some(ProtoRequest::Query(v1::QueryRequest {
+            key, request, consistency: number, ..
+        })) => {
             let kind = consistency(number).map(RequestKind::Query);
             (Kind::Query, kind.and_then(|kind| any_plugin(key, request, kind, None)))
         }
@@ -447,13 +452,15 @@ fn parse(
 fn answer((tag, kind): &(u64, Kind), reply: Result<Bytes, ServiceError>) -> v1::PipelineResponse {
     let result = reply.and_then(|response| {
         Ok(match kind {
-            Kind::Apply => ProtoResult::Apply(v1::ApplyResponse { response }),
-            Kind::Query => ProtoResult::Query(v1::QueryResponse { response }),
+            Kind::Apply => ProtoResult::Apply(message!(v1::ApplyResponse { response })),
+            Kind::Query => ProtoResult::Query(message!(v1::QueryResponse { response })),
             Kind::Kv(kind) => match kind.reply(response)? {
-                OperationReply::Put(version) => ProtoResult::Put(v1::PutResponse { version }),
+                OperationReply::Put(version) => {
+                    ProtoResult::Put(message!(v1::PutResponse { version }))
+                }
                 OperationReply::Get(found) => ProtoResult::Get(get_response(found)),
                 OperationReply::Delete(existed) => {
-                    ProtoResult::Delete(v1::DeleteResponse { existed })
+                    ProtoResult::Delete(message!(v1::DeleteResponse { existed }))
                 }
                 OperationReply::Increment(number) => {
                     ProtoResult::Increment(increment_response(number))
@@ -465,13 +472,13 @@ fn answer((tag, kind): &(u64, Kind), reply: Result<Bytes, ServiceError>) -> v1::
         })
     });
     match result {
-        Ok(result) => v1::PipelineResponse { tag: *tag, result: Some(result) },
+        Ok(result) => message!(v1::PipelineResponse { tag: *tag, result: Some(result) }),
         Err(error) => failed(*tag, error),
     }
 }
 
 fn failed(tag: u64, error: ServiceError) -> v1::PipelineResponse {
-    v1::PipelineResponse { tag, result: Some(ProtoResult::Error(operation_error(error))) }
+    message!(v1::PipelineResponse { tag, result: Some(ProtoResult::Error(operation_error(error))) })
 }
 
 #[cfg(test)]

@@ -181,13 +181,13 @@ fn response_with(message: impl Message, answers: &Answers) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use raft_kv_proto::v1::GetRequest;
+    use raft_kv_proto::{message, v1::GetRequest};
 
     use super::*;
 
     #[test]
     fn only_one_whole_uncompressed_message_within_the_limit_takes_the_shortcut() {
-        let get = GetRequest { key: "key".into(), consistency: 0 };
+        let get = message!(GetRequest { key: "key".into(), consistency: 0 });
         let (piece, _) = framing::frame([&get]);
         let read = message_in::<GetRequest>;
         assert_eq!(read(&piece, get.encoded_len()), Some(get.clone()));

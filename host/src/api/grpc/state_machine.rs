@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::stream::Empty;
-use raft_kv_proto::v1::{self, state_machine_server::StateMachine};
+use raft_kv_proto::{
+    message,
+    v1::{self, state_machine_server::StateMachine},
+};
 use raft_kv_service::{LeaderRoute, RequestRouter, Routing, SlotRange, WaitFront, WriteOptions};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -28,10 +31,10 @@ impl StateMachine for StateMachineApi {
         request: Request<v1::ApplyRequest>,
     ) -> Result<Response<v1::ApplyResponse>, Status> {
         let call = call_of(&request);
-        let v1::ApplyRequest { key, command, once: sent } = request.into_inner();
+        let v1::ApplyRequest { key, command, once: sent, .. } = request.into_inner();
         let write = WriteOptions { call, once: once(sent) };
         let response = self.router.apply(&key, command, write).await.map_err(status_of)?;
-        Ok(Response::new(v1::ApplyResponse { response }))
+        Ok(Response::new(message!(v1::ApplyResponse { response })))
     }
 
     async fn query(
@@ -39,10 +42,10 @@ impl StateMachine for StateMachineApi {
         request: Request<v1::QueryRequest>,
     ) -> Result<Response<v1::QueryResponse>, Status> {
         let call = call_of(&request);
-        let v1::QueryRequest { key, request, consistency: freshness } = request.into_inner();
+        let v1::QueryRequest { key, request, consistency: freshness, .. } = request.into_inner();
         let freshness = consistency(freshness).map_err(status_of)?;
         let response = self.router.query(&key, request, freshness, call).await;
-        Ok(Response::new(v1::QueryResponse { response: response.map_err(status_of)? }))
+        Ok(Response::new(message!(v1::QueryResponse { response: response.map_err(status_of)? })))
     }
 
     async fn wait(
@@ -52,13 +55,13 @@ impl StateMachine for StateMachineApi {
         let call = call_of(&request);
         let awaited = request.metadata().get("raftkv-await");
         let awaited = awaited.map(|value| Bytes::copy_from_slice(value.as_encoded_bytes()));
-        let v1::WaitRequest { key, request, after_index, wait_ms } = request.into_inner();
+        let v1::WaitRequest { key, request, after_index, wait_ms, .. } = request.into_inner();
         // The fields share the buffer of their message, which unknown fields can make far longer.
         let [key, request] = [key, request].map(|field| Bytes::copy_from_slice(&field));
         let answer =
             self.waits.wait_for(&key, request, awaited, after_index, interval(wait_ms), call).await;
         let (response, index) = answer.map_err(status_of)?;
-        Ok(Response::new(v1::WaitResponse { response, index }))
+        Ok(Response::new(message!(v1::WaitResponse { response, index })))
     }
 
     type WatchStream = Empty<Result<v1::WatchTopicResponse, Status>>;
@@ -90,7 +93,7 @@ impl StateMachine for StateMachineApi {
         let cluster_id = self.routing.cluster_id();
         let (version, space, leaders) =
             self.routing.leaders(call_of(&request).keyspace).map_err(status_of)?;
-        Ok(Response::new(v1::RoutingResponse {
+        Ok(Response::new(message!(v1::RoutingResponse {
             cluster_id: cluster_id.to_owned(),
             version,
             keyspace: space.name.to_string(),
@@ -99,14 +102,15 @@ impl StateMachine for StateMachineApi {
             shards: leaders.into_iter().map(shard_route).collect(),
             unix_ms: self.routing.agreed_unix_ms().unwrap_or_default(),
             nodes: self.routing.node_addresses(),
-        }))
+        })))
     }
 }
 
 fn shard_route(route: LeaderRoute) -> v1::ShardRoute {
-    let range = |range: SlotRange| v1::SlotRange { start: range.start.0, end: range.end.0 };
+    let range =
+        |range: SlotRange| message!(v1::SlotRange { start: range.start.0, end: range.end.0 });
     let (leader, address) = route.leader.unwrap_or_default();
     let slots = route.slots.into_iter().map(range).collect();
     let session_ahead_ms = route.session_ahead_ms;
-    v1::ShardRoute { name: route.shard, slots, leader, address, session_ahead_ms }
+    message!(v1::ShardRoute { name: route.shard, slots, leader, address, session_ahead_ms })
 }

@@ -145,6 +145,6 @@ fn unfit_result(problem: &str, is_query: bool) -> Status {
     if is_query {
         return Status::internal(text);
     }
-    let detail = Detail::AnswerNotKept(v1::AnswerNotKept {});
+    let detail = Detail::AnswerNotKept(v1::AnswerNotKept::default());
     status_with_detail(Code::DataLoss, format!("the command took effect, but {text}"), detail)
 }

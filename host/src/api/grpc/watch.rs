@@ -16,6 +16,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use prost::Message;
 use raft_kv_proto::{
+    message,
     object::TYPE_METADATA,
     v1::{self, key_event::Kind},
 };
@@ -158,11 +159,11 @@ impl Format for Protobuf {
         let (frame, _) = match self.0 {
             Subject::Keys => {
                 let events = events.into_iter().map(key_event).collect();
-                framing::frame([&v1::WatchResponse { events, token }])
+                framing::frame([&message!(v1::WatchResponse { events, token })])
             }
             Subject::Topics => {
                 let events = events.into_iter().map(topic_event).collect();
-                framing::frame([&v1::WatchTopicResponse { events, token }])
+                framing::frame([&message!(v1::WatchTopicResponse { events, token })])
             }
         };
         frame
@@ -176,9 +177,9 @@ fn key_event(WatchEvent { kind, topic, data, version }: WatchEvent) -> v1::KeyEv
         Some(EventKind::Expire) => Kind::Expire,
         None => Kind::Unspecified,
     };
-    v1::KeyEvent { kind: kind.into(), key: topic, value: data, version }
+    message!(v1::KeyEvent { kind: kind.into(), key: topic, value: data, version })
 }
 
 fn topic_event(WatchEvent { topic, data, version, .. }: WatchEvent) -> v1::TopicEvent {
-    v1::TopicEvent { topic, data, version }
+    message!(v1::TopicEvent { topic, data, version })
 }

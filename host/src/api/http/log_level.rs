@@ -44,7 +44,7 @@ struct LogLevels {
 }
 
 fn answer(levels: LogLevelResponse) -> Answer {
-    let LogLevelResponse { node_id, configured, filter, expires_in_ms } = levels;
+    let LogLevelResponse { node_id, configured, filter, expires_in_ms, .. } = levels;
     let expires_in_ms = Some(expires_in_ms).filter(|left| *left > 0);
     Ok(Json(LogLevels { node_id, configured, filter, expires_in_ms }).into_response())
 }

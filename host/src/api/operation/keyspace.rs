@@ -70,7 +70,7 @@ pub(in crate::api) async fn set_quota(
     admin: &AdminFront,
     message: v1::SetKeyspaceQuotaRequest,
 ) -> Result<(), ServiceError> {
-    let v1::SetKeyspaceQuotaRequest { keyspace, max_rate, max_bytes, events } = message;
+    let v1::SetKeyspaceQuotaRequest { keyspace, max_rate, max_bytes, events, .. } = message;
     let events = event_mode(events.as_deref())?;
     let mode = events.map_or("unchanged", EventMode::name);
     let [rate, bytes] = [max_rate, max_bytes]

@@ -56,7 +56,7 @@ macro_rules! operations {
             use super::*;
 
             $(pub(in crate::api) fn $name(
-                v1::$message { $($fields)*, timeout_ms, request_id }: v1::$message,
+                v1::$message { $($fields)*, timeout_ms, request_id, .. }: v1::$message,
             ) -> Result<(Request, u64, u64), raft_kv_service::ServiceError> {
                 Ok(($request, timeout_ms, request_id))
             })*

@@ -12,6 +12,7 @@ use opentelemetry_proto::tonic::{
     trace::v1::{self as otlp, ResourceSpans, ScopeSpans, status::StatusCode},
 };
 use raft_kv_common::trace::{self, SpanData, SpanKind, Value};
+use raft_kv_proto::message;
 use raft_kv_tls::{ClientTls, Connector};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -182,7 +183,7 @@ fn attribute(name: &str, value: Value) -> KeyValue {
         Value::Text(text) => any_value::Value::StringValue(text),
     };
     let value = Some(AnyValue { value: Some(value) });
-    KeyValue { key: name.to_owned(), value, ..KeyValue::default() }
+    message!(KeyValue { key: name.to_owned(), value })
 }
 
 fn unix_nanos(time: SystemTime) -> u64 {

@@ -6,7 +6,7 @@ use axum::response::Response;
 use http::HeaderMap;
 use raft_kv_common::bounds::Bound;
 use raft_kv_proto::{
-    status_with_detail,
+    message, status_with_detail,
     v1::{self, ErrorDetail, OperationError, error_detail::Detail, plugin_error::Kind},
 };
 use raft_kv_service::{FailureKind, MAX_MODULE_BYTES, ServiceError};
@@ -35,8 +35,8 @@ pub(super) fn overloaded(error: &ServiceError) -> Response {
 pub(crate) fn operation_error(error: ServiceError) -> OperationError {
     let message = error.to_string();
     let (code, detail) = code_and_detail(error);
-    let detail = Some(ErrorDetail { detail: Some(detail) });
-    OperationError { code: code as i32, message, detail }
+    let detail = Some(message!(ErrorDetail { detail: Some(detail) }));
+    message!(OperationError { code: code as i32, message, detail })
 }
 
 /// The status of a message that is too long to be decoded.
@@ -55,21 +55,25 @@ pub(crate) fn oversized_module() -> Status {
 
 /// The status of a node that does not serve now, and has not begun the request.
 pub(crate) fn node_unavailable(reason: String) -> Status {
-    let detail = Detail::NodeUnavailable(v1::NodeUnavailable { reason: reason.clone() });
+    let detail = Detail::NodeUnavailable(message!(v1::NodeUnavailable { reason: reason.clone() }));
     status_with_detail(Code::Unavailable, reason, detail)
 }
 
 /// The status of a scan whose client has stopped reading.
 pub(crate) fn scan_interrupted() -> Status {
     let message = "the scan was not read in time: continue from the cursor of the last page";
-    let detail = Detail::ScanInterrupted(v1::ScanInterrupted {});
+    let detail = Detail::ScanInterrupted(v1::ScanInterrupted::default());
     status_with_detail(Code::Aborted, Bound::Silence.refusal(message), detail)
 }
 
 /// The status of a call to a method that does not exist.
 pub(crate) fn unknown_method() -> Status {
     let message = "the node does not have this method: reflection lists the ones it has";
-    status_with_detail(Code::Unimplemented, message, Detail::Unsupported(v1::Unsupported {}))
+    status_with_detail(
+        Code::Unimplemented,
+        message,
+        Detail::Unsupported(v1::Unsupported::default()),
+    )
 }
 
 /// Adds a detail to an error in these headers or trailers that has none, as tonic's own errors do.
@@ -104,22 +108,27 @@ fn with_detail_of_code(status: &Status) -> Status {
     let text = || status.message().to_owned();
     let detail = match status.code() {
         Code::Unimplemented if status.message().is_empty() => return unknown_method(),
-        Code::Unimplemented => Detail::Unsupported(v1::Unsupported {}),
+        Code::Unimplemented => Detail::Unsupported(v1::Unsupported::default()),
         Code::InvalidArgument => {
             let field = "request".to_owned();
-            Detail::InvalidArgument(v1::InvalidArgument { field, limit: text(), unix_ms: 0 })
+            Detail::InvalidArgument(message!(v1::InvalidArgument {
+                field,
+                limit: text(),
+                unix_ms: 0
+            }))
         }
-        Code::Unauthenticated => Detail::Unauthenticated(v1::Unauthenticated {}),
+        Code::Unauthenticated => Detail::Unauthenticated(v1::Unauthenticated::default()),
         Code::NotFound => Detail::NotFound(v1::NotFound::default()),
-        Code::FailedPrecondition => Detail::Conflict(v1::Conflict { message: text() }),
-        Code::ResourceExhausted => {
-            Detail::ResourceExhausted(v1::ResourceExhausted { resource: text(), retry_after_ms: 0 })
-        }
+        Code::FailedPrecondition => Detail::Conflict(message!(v1::Conflict { message: text() })),
+        Code::ResourceExhausted => Detail::ResourceExhausted(message!(v1::ResourceExhausted {
+            resource: text(),
+            retry_after_ms: 0
+        })),
         // The call may or may not have taken effect.
         Code::DeadlineExceeded | Code::Unavailable | Code::Cancelled => {
-            Detail::OutcomeUnknown(v1::OutcomeUnknown { reason: text() })
+            Detail::OutcomeUnknown(message!(v1::OutcomeUnknown { reason: text() }))
         }
-        _ => Detail::InternalError(v1::InternalError {}),
+        _ => Detail::InternalError(v1::InternalError::default()),
     };
     status_with_detail(status.code(), text(), detail)
 }
@@ -128,48 +137,50 @@ fn code_and_detail(error: ServiceError) -> (Code, Detail) {
     let pause_ms = if error.is_overload() { OVERLOAD_RETRY_MS } else { 0 };
     match error {
         ServiceError::InvalidArgument { field, limit, .. } => {
-            let detail = v1::InvalidArgument { field, limit, unix_ms: 0 };
+            let detail = message!(v1::InvalidArgument { field, limit, unix_ms: 0 });
             (Code::InvalidArgument, Detail::InvalidArgument(detail))
         }
         ServiceError::NotOpen { unix_ms, is_over } => not_open(unix_ms, is_over),
         ServiceError::NotLeader { shard, leader, .. } => {
             let (leader, address) = leader.unwrap_or_default();
-            let detail = v1::NotLeader { shard, leader, address };
+            let detail = message!(v1::NotLeader { shard, leader, address });
             (Code::Unavailable, Detail::NotLeader(detail))
         }
         ServiceError::ShardUnavailable { shard, reason } => {
-            let detail = v1::ShardUnavailable { shard, reason };
+            let detail = message!(v1::ShardUnavailable { shard, reason });
             (Code::Unavailable, Detail::ShardUnavailable(detail))
         }
         ServiceError::StaleRouting { version, owner, leader, .. } => {
             let (leader, address) = leader.unwrap_or_default();
-            let detail = v1::StaleRouting { version, shard: owner, leader, address };
+            let detail = message!(v1::StaleRouting { version, shard: owner, leader, address });
             (Code::Unavailable, Detail::StaleRouting(detail))
         }
         ServiceError::Frozen { shard } => {
             let reason = "it is frozen, or a transaction has locked the slot".to_owned();
-            let detail = v1::ShardUnavailable { shard, reason };
+            let detail = message!(v1::ShardUnavailable { shard, reason });
             (Code::Unavailable, Detail::ShardUnavailable(detail))
         }
         ServiceError::Unauthenticated { .. } => {
-            (Code::Unauthenticated, Detail::Unauthenticated(v1::Unauthenticated {}))
+            (Code::Unauthenticated, Detail::Unauthenticated(v1::Unauthenticated::default()))
         }
         ServiceError::PermissionDenied { user, role, .. } => {
-            let detail = v1::PermissionDenied { user: user.to_owned(), role: role.to_string() };
+            let detail =
+                message!(v1::PermissionDenied { user: user.to_owned(), role: role.to_string() });
             (Code::PermissionDenied, Detail::PermissionDenied(detail))
         }
         ServiceError::NotFound { what, name } => {
-            (Code::NotFound, Detail::NotFound(v1::NotFound { what, name }))
+            (Code::NotFound, Detail::NotFound(message!(v1::NotFound { what, name })))
         }
-        ServiceError::NoKeyspace { name, .. } => {
-            (Code::NotFound, Detail::NotFound(v1::NotFound { what: "keyspace".to_owned(), name }))
-        }
+        ServiceError::NoKeyspace { name, .. } => (
+            Code::NotFound,
+            Detail::NotFound(message!(v1::NotFound { what: "keyspace".to_owned(), name })),
+        ),
         ServiceError::KeyspaceFull { .. } => exhausted("keyspace-bytes".to_owned(), 0),
         ServiceError::Compacted { shard } => {
-            (Code::OutOfRange, Detail::Compacted(v1::Compacted { shard }))
+            (Code::OutOfRange, Detail::Compacted(message!(v1::Compacted { shard })))
         }
         ServiceError::Conflict { message } | ServiceError::NoEvents(message) => {
-            (Code::FailedPrecondition, Detail::Conflict(v1::Conflict { message }))
+            (Code::FailedPrecondition, Detail::Conflict(message!(v1::Conflict { message })))
         }
         ServiceError::Plugin { kind, code, message } => {
             let status = match kind {
@@ -177,33 +188,43 @@ fn code_and_detail(error: ServiceError) -> (Code, Detail) {
                 FailureKind::Failed => Code::FailedPrecondition,
                 _ => Code::Internal,
             };
-            let detail = v1::PluginError { kind: plugin_kind(kind) as i32, code, message };
+            let detail =
+                message!(v1::PluginError { kind: plugin_kind(kind) as i32, code, message });
             (status, Detail::PluginError(detail))
         }
         ServiceError::ResourceExhausted { resource, .. } => exhausted(resource, pause_ms),
         ServiceError::CallerLimit { limit, retry_after_ms } => exhausted(limit, retry_after_ms),
         ServiceError::DiskFull { node, .. } => exhausted(format!("disk of node {node}"), 0),
         ServiceError::OtherPlugin { shard, plugin } | ServiceError::NoObjects { shard, plugin } => {
-            (Code::FailedPrecondition, Detail::OtherPlugin(v1::OtherPlugin { shard, plugin }))
+            (
+                Code::FailedPrecondition,
+                Detail::OtherPlugin(message!(v1::OtherPlugin { shard, plugin })),
+            )
         }
         ServiceError::AnswerNotKept => {
-            (Code::DataLoss, Detail::AnswerNotKept(v1::AnswerNotKept {}))
+            (Code::DataLoss, Detail::AnswerNotKept(v1::AnswerNotKept::default()))
         }
-        ServiceError::OutcomeUnknown { reason } => {
-            (Code::DeadlineExceeded, Detail::OutcomeUnknown(v1::OutcomeUnknown { reason }))
+        ServiceError::OutcomeUnknown { reason } => (
+            Code::DeadlineExceeded,
+            Detail::OutcomeUnknown(message!(v1::OutcomeUnknown { reason })),
+        ),
+        ServiceError::Internal(_) => {
+            (Code::Internal, Detail::InternalError(v1::InternalError::default()))
         }
-        ServiceError::Internal(_) => (Code::Internal, Detail::InternalError(v1::InternalError {})),
     }
 }
 
 fn not_open(unix_ms: u64, is_over: bool) -> (Code, Detail) {
     let limit = if is_over { "a time not yet passed" } else { "a time within the next hour" };
     let (field, limit) = ("not_after_ms".to_owned(), limit.to_owned());
-    (Code::InvalidArgument, Detail::InvalidArgument(v1::InvalidArgument { field, limit, unix_ms }))
+    (
+        Code::InvalidArgument,
+        Detail::InvalidArgument(message!(v1::InvalidArgument { field, limit, unix_ms })),
+    )
 }
 
 fn exhausted(resource: String, retry_after_ms: u64) -> (Code, Detail) {
-    let detail = v1::ResourceExhausted { resource, retry_after_ms };
+    let detail = message!(v1::ResourceExhausted { resource, retry_after_ms });
     (Code::ResourceExhausted, Detail::ResourceExhausted(detail))
 }
 

@@ -13,7 +13,10 @@ use std::{
 };
 
 use raft_kv_backup::Writer;
-use raft_kv_proto::v1::{self, PluginInfo, ShardPosition};
+use raft_kv_proto::{
+    message,
+    v1::{self, PluginInfo, ShardPosition},
+};
 use raft_kv_storage::{Allowance, SlotRange};
 use raft_kv_topology::meta::{FeatureLevel, MAX_FUEL_PER_COMMAND, MAX_INSTANCE_BYTES};
 use serde::Serialize;
@@ -74,11 +77,11 @@ pub fn migrate(data_dirs: &[PathBuf], to: &Path) -> Result<Migration, OfflineErr
                 "slots {slots} had no shard: they are empty, and get {}",
                 plugin.name
             ));
-            let empty = ShardPosition {
+            let empty = message!(ShardPosition {
                 shard: "unowned".into(),
                 slots: ranges_of(&unowned),
                 ..position.clone()
-            };
+            });
             writer.add_shard(empty, |_| Ok::<(), OfflineError>(()))?;
         }
         writer.add_shard(position, |part| folder.copy_rows(&record.slots, part))?;
@@ -117,7 +120,7 @@ fn position_of(
         }
         had.min(most)
     };
-    ShardPosition {
+    message!(ShardPosition {
         shard: record.name.clone(),
         group: record.group.0,
         slots: ranges_of(&record.slots),
@@ -129,12 +132,14 @@ fn position_of(
         fuel: capped("fuel", fuel, MAX_FUEL_PER_COMMAND),
         memory_bytes: capped("bytes of memory", memory_bytes, MAX_INSTANCE_BYTES),
         feature_level: FeatureLevel::BASE.number(),
-        ..ShardPosition::default()
-    }
+    })
 }
 
 fn ranges_of(ranges: &[SlotRange]) -> Vec<v1::SlotRange> {
-    ranges.iter().map(|range| v1::SlotRange { start: range.start.0, end: range.end.0 }).collect()
+    ranges
+        .iter()
+        .map(|range| message!(v1::SlotRange { start: range.start.0, end: range.end.0 }))
+        .collect()
 }
 
 fn refuse<T>(reason: String) -> Result<T, OfflineError> {

@@ -2,9 +2,12 @@
 
 use std::fs;
 
-use raft_kv_proto::v1::{
-    Hello, JoinRequest, MeetRequest, Member, OrderRequest, QueryRequest, StatusRequest,
-    raft_client::RaftClient,
+use raft_kv_proto::{
+    message,
+    v1::{
+        Hello, JoinRequest, MeetRequest, Member, OrderRequest, QueryRequest, StatusRequest,
+        raft_client::RaftClient,
+    },
 };
 use raft_kv_tests::{Cluster, ClusterOptions, Metrics, Node, NodeOptions, cli, grpc, wait_for};
 use tonic::{Code, Status};
@@ -61,9 +64,10 @@ async fn assert_waits_for_the_level(node: &Node) {
         let text = answer.text();
         assert!(answer.status == 503 && text.contains("feature level"), "{route}: {answer:?}");
     }
-    let query = QueryRequest { key: "early/1".into(), ..QueryRequest::default() };
+    let query = message!(QueryRequest { key: "early/1".into() });
     let queried = grpc::state_machine(node.channel().await).query(query).await.unwrap_err();
-    let asked = grpc::admin(node.channel().await).status(StatusRequest {}).await.unwrap_err();
+    let asked =
+        grpc::admin(node.channel().await).status(StatusRequest::default()).await.unwrap_err();
     for status in [queried, asked] {
         let is_explained = status.message().contains("feature level");
         assert!(status.code() == Code::Unavailable && is_explained, "{status:?}");

@@ -4,7 +4,7 @@ use std::{thread, time::Duration};
 
 use raft_kv_backup::Stage;
 use raft_kv_client::{NewKeyspace, Quota};
-use raft_kv_proto::keyspace::RestoreMark;
+use raft_kv_proto::{keyspace::RestoreMark, message};
 use raft_kv_tests::{ClusterOptions, Node, NodeOptions, wait_for};
 
 use super::{RestoreShardRequest, Shell, Step, run_until, small_node, watch_for};
@@ -146,7 +146,7 @@ async fn the_mark_ends_with_the_restore_even_if_the_client_does_not_know_marks()
             for shard in admin.cluster().await.unwrap().shards {
                 assert!(is_marked().await, "{step:?}");
                 let (group, step) = (shard.group, step.into());
-                let request = RestoreShardRequest { group, backup, step, ..Default::default() };
+                let request = message!(RestoreShardRequest { group, backup, step });
                 admin.restore_shard(request).await.unwrap();
             }
         }

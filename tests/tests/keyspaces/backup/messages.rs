@@ -2,7 +2,10 @@
 
 use std::thread;
 
-use raft_kv_proto::rows::{MAIL_MARK, push_row};
+use raft_kv_proto::{
+    message,
+    rows::{MAIL_MARK, push_row},
+};
 use raft_kv_tests::{MockEndpoint, shipped_version, wait_for};
 
 use super::*;
@@ -211,7 +214,7 @@ async fn no_message_runs_during_a_restore_and_an_abort_removes_all() {
     run_until(compared, raft_kv_backup::restore(&copy, &folder, &options)).await;
     let (backup, mut rows) = (relay.shell.manifest("shop").id.0, Vec::new());
     push_row(&mut rows, b"h", b"\xff");
-    let damaged = RestoreRowsRequest { backup, slot: MAIL_MARK, rows: rows.into() };
+    let damaged = message!(RestoreRowsRequest { backup, slot: MAIL_MARK, rows: rows.into() });
     let refused = copy.admin().restore_rows(damaged).await;
     assert!(matches!(refused, Err(Error::InvalidArgument { .. })), "{refused:?}");
     // A start makes the couriers look at all shards.

@@ -1,6 +1,6 @@
 //! A caller's trace goes on to the endpoints that its command calls.
 
-use raft_kv_proto::v1::ApplyRequest;
+use raft_kv_proto::{message, v1::ApplyRequest};
 use raft_kv_sdk::http;
 use raft_kv_tests::{MockEndpoint, cli, wait_for};
 use serde_json::json;
@@ -81,11 +81,14 @@ async fn a_trace_reaches_an_endpoint_from_each_api_without_a_collector() {
         request.metadata_mut().insert("raftkv-keyspace", "shop".parse().unwrap());
         request
     }
-    let apply = |path| ApplyRequest { key: "k".into(), command: calling(path).into(), once: None };
+    let apply = |path| {
+        message!(ApplyRequest { key: "k".into(), command: calling(path).into(), once: None })
+    };
     let mut machine = grpc::state_machine(node.channel().await);
     machine.apply(in_shop(apply("/grpc"))).await.unwrap();
     let request = Some(pipeline_request::Request::Apply(apply("/pipeline")));
-    let requests = tokio_stream::iter([PipelineRequest { tag: 1, timeout_ms: 0, request }]);
+    let requests =
+        tokio_stream::iter([message!(PipelineRequest { tag: 1, timeout_ms: 0, request })]);
     machine.pipeline(in_shop(requests)).await.unwrap().into_inner().message().await.unwrap();
     for path in ["/grpc", "/pipeline"] {
         assert_eq!(trace_at(&api, path), [&*parent], "{path}");

@@ -2,7 +2,10 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use raft_kv_proto::v1::{ReadShardRequest, ShardContent};
+use raft_kv_proto::{
+    message,
+    v1::{ReadShardRequest, ShardContent},
+};
 use raft_kv_tests::{NodeOptions, eventually, grpc};
 use serde_json::Value;
 use tonic::transport::Endpoint;
@@ -47,7 +50,7 @@ async fn reading_a_shard_is_logged_when_it_begins_and_with_its_outcome() {
     };
     let endpoint = Endpoint::from_shared(node.endpoint()).unwrap();
     let channel = endpoint.initial_stream_window_size(16 << 10).connect().await.unwrap();
-    let request = ReadShardRequest { content: ShardContent::Rows.into(), ..Default::default() };
+    let request = message!(ReadShardRequest { content: ShardContent::Rows.into() });
     let stream = grpc::admin(channel).read_shard(request).await.unwrap();
     assert_eq!(logged("started").await, ["started"]);
     drop(stream);

@@ -2,10 +2,10 @@
 
 use raft_kv_backup::Stage;
 use raft_kv_client::{Quota, RaftKVClient};
-use raft_kv_proto::keyspace::RestoreMark;
 use raft_kv_proto::v1::{
     ReadShardRequest, RestoreShardRequest, ShardContent, restore_shard_request::Step,
 };
+use raft_kv_proto::{keyspace::RestoreMark, message};
 use raft_kv_tests::{ClusterOptions, Node, NodeOptions, cli, http};
 
 use super::{Small, Watched, restore, seen, unfinished::interrupted};
@@ -16,7 +16,7 @@ async fn step(client: &RaftKVClient, old: &Small, shard: &str, step: Step) {
     let shards = client.admin().cluster().await.unwrap().shards;
     let group = shards.iter().find(|found| found.shard_id == shard).unwrap().group;
     let (backup, step) = (old.manifest.id.0, step.into());
-    let request = RestoreShardRequest { group, backup, step, ..Default::default() };
+    let request = message!(RestoreShardRequest { group, backup, step });
     client.admin().restore_shard(request).await.unwrap();
 }
 
@@ -112,8 +112,7 @@ async fn an_opened_shard_that_clients_have_emptied_is_not_filled_again() {
     step(&client, &old, "shard_1", Step::Seal).await;
     step(&client, &old, "shard_0", Step::Open).await;
     let admin = client.admin();
-    let request =
-        || ReadShardRequest { content: ShardContent::Position.into(), ..Default::default() };
+    let request = || message!(ReadShardRequest { content: ShardContent::Position.into() });
     let slots = admin.read_shard(request()).await.unwrap().0.slots;
     for pair in old.client.scan("data/").collect().await.unwrap() {
         let key = std::str::from_utf8(&pair.key).unwrap();

@@ -4,7 +4,10 @@ use std::{path::Path, pin::pin, time::Duration};
 
 use raft_kv_backup::{MAX_PAUSE, Options, Stage, create, create_all};
 use raft_kv_client::{Change, RaftKVClient};
-use raft_kv_proto::v1::{ReadShardRequest, ShardContent};
+use raft_kv_proto::{
+    message,
+    v1::{ReadShardRequest, ShardContent},
+};
 use raft_kv_tests::{
     NodeOptions, cli,
     prefix::{Sequence, check_prefix},
@@ -144,11 +147,8 @@ async fn a_slow_stream_ends_with_its_snapshot() {
     let client = node.client().await;
     fill(&client, 256).await;
     let cut = client.admin().take_cut(&["default".into()], MAX_PAUSE).await.unwrap().cut;
-    let request = ReadShardRequest {
-        content: ShardContent::Rows.into(),
-        bytes_per_second: 4096,
-        ..Default::default()
-    };
+    let request =
+        message!(ReadShardRequest { content: ShardContent::Rows.into(), bytes_per_second: 4096 });
     let (_, mut stream) = client.admin().read_cut(cut, request).await.unwrap();
     client.admin().release_cut(cut).await.unwrap();
     while let Ok(message) = stream.next().await {

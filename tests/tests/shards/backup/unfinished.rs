@@ -10,7 +10,10 @@ use std::{
 
 use raft_kv_backup::{Options, Stage, abort_restore};
 use raft_kv_client::{Change, Error, RaftKVClient};
-use raft_kv_proto::v1::{RestoreRowsRequest, RestoreShardRequest, restore_shard_request::Step};
+use raft_kv_proto::{
+    message,
+    v1::{RestoreRowsRequest, RestoreShardRequest, restore_shard_request::Step},
+};
 use raft_kv_tests::{ClusterOptions, Node, NodeOptions, cli};
 
 use super::{Small, Watched, backup, restore, seen};
@@ -63,8 +66,9 @@ async fn an_interrupted_restore_keeps_clients_out_across_a_crash_and_goes_on_whe
 async fn wrong_rows_keep_a_cluster_closed_and_an_abort_leaves_it_empty() {
     let old = Small::new().await;
     let (node, client) = interrupted(&old, Stage::Writing, 10).await;
-    let rows =
-        |backup, rows: &'static [u8]| RestoreRowsRequest { backup, slot: 0, rows: rows.into() };
+    let rows = |backup, rows: &'static [u8]| {
+        message!(RestoreRowsRequest { backup, slot: 0, rows: rows.into() })
+    };
     let (admin, id, stray) = (client.admin(), old.manifest.id.0, b"\x01\0\0\0\0\0\0\0?");
     let foreign = admin.restore_rows(rows(!id, stray)).await;
     assert!(matches!(foreign, Err(Error::Conflict { .. })), "{foreign:?}");
@@ -91,7 +95,7 @@ async fn a_restore_that_has_opened_a_shard_cannot_be_aborted_and_is_finished_by_
     let steps = shards.iter().map(|shard| (shard.group, Step::Seal));
     for (group, step) in steps.chain([(shards[0].group, Step::Open)]) {
         let (backup, step) = (old.manifest.id.0, step.into());
-        let request = RestoreShardRequest { group, backup, step, ..Default::default() };
+        let request = message!(RestoreShardRequest { group, backup, step });
         client.admin().restore_shard(request).await.unwrap();
     }
     let refused = abort_restore(&client, &Options::new()).await.unwrap_err();
@@ -142,15 +146,7 @@ async fn take(client: &RaftKVClient, step: Step) -> Result<(), Error> {
     let admin = client.admin();
     let plugin_sha256 = admin.plugins().await.unwrap().remove(0).sha256;
     let (group, backup, step) = (1, 7, step.into());
-    admin
-        .restore_shard(RestoreShardRequest {
-            group,
-            backup,
-            step,
-            plugin_sha256,
-            ..Default::default()
-        })
-        .await
+    admin.restore_shard(message!(RestoreShardRequest { group, backup, step, plugin_sha256 })).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

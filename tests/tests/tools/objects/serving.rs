@@ -3,7 +3,10 @@
 use std::{fs, process::Command, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use raft_kv_proto::v1::{self, objects_client::ObjectsClient};
+use raft_kv_proto::{
+    message,
+    v1::{self, objects_client::ObjectsClient},
+};
 use raft_kv_tests::{Cluster, ClusterOptions, Node, cli, wait_for};
 use serde_json::{Value, json};
 use tonic::Code;
@@ -84,7 +87,7 @@ async fn each_api_calls_methods_and_gives_errors_their_statuses(language: Langua
         let ran = cli::run(&node.endpoint(), words);
         assert!(ran.code == 4 && ran.stderr.contains(name), "{ran:?}");
         let (key, method) = ("a/b".into(), method.into());
-        let call = v1::CallObjectRequest { key, method, arguments, ..Default::default() };
+        let call = message!(v1::CallObjectRequest { key, method, arguments });
         assert_eq!(objects.call(in_seats(call)).await.unwrap_err().code(), code, "{name}");
     }
 

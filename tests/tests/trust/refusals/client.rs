@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hyper::Request;
 use prost::Message;
 use raft_kv_client::ClientTls;
-use raft_kv_proto::v1::PutRequest;
+use raft_kv_proto::{message, v1::PutRequest};
 use raft_kv_tests::http::Response;
 use raft_kv_tls::{Connector, Stream};
 use tokio::{
@@ -58,7 +58,7 @@ impl Call<'_> {
         }
         let (mut path, mut body) = (self.path, vec![7; bytes]);
         if protocol == Protocol::Grpc {
-            let put = PutRequest { key: "key".into(), value: body.into(), ..Default::default() };
+            let put = message!(PutRequest { key: "key".into(), value: body.into() });
             let length = u32::try_from(put.encoded_len())?.to_be_bytes();
             (path, body) = (self.rpc, [&[0][..], &length, &put.encode_to_vec()].concat());
             head = head.header("content-type", "application/grpc");

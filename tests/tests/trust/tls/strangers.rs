@@ -178,7 +178,7 @@ async fn no_call_between_nodes_is_served_without_the_certificate_of_the_node_tha
     let (_, view) = get(&pki.alice(), cluster.node(0), "/admin/cluster").await;
     assert!(view.contains(&cluster.node(2).address().to_string()), "{view}");
     let mut admin = raft_kv_tests::grpc::admin(channel(&genuine, at).await);
-    let refusal = admin.status(v1::StatusRequest {}).await.unwrap_err();
+    let refusal = admin.status(v1::StatusRequest::default()).await.unwrap_err();
     assert_eq!(refusal.code(), Code::Unauthenticated, "a node is no client");
 }
 

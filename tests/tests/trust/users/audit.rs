@@ -32,7 +32,7 @@ async fn every_admin_call_is_logged_with_its_user_and_outcome() {
     }
     send(&node, &alice, "PUT /kv/a", "");
     let mut admin = grpc::admin(node.channel().await);
-    admin.cluster(signed(&alice, v1::ClusterRequest {})).await.unwrap_err();
+    admin.cluster(signed(&alice, v1::ClusterRequest::default())).await.unwrap_err();
     let expected = [
         json!([null, "PUT /admin/balancer", "401"]),
         json!(["alice", "PUT /admin/balancer", "403"]),

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use raft_kv_proto::v1;
+use raft_kv_proto::{message, v1};
 use raft_kv_tests::{grpc, wait_for};
 use serde_json::{Value, json};
 
@@ -17,12 +17,12 @@ async fn a_refused_call_of_a_known_user_is_logged_with_its_target() {
     let mut admin = grpc::admin(node.channel().await);
     let long = "x".repeat(2_000);
     for (token, shard) in [("rkv_wrong", "a"), (&idle, "b"), (&idle, &long), (&users.root, "c")] {
-        let request = v1::DeleteShardRequest { shard: shard.into(), ..Default::default() };
+        let request = message!(v1::DeleteShardRequest { shard: shard.into() });
         admin.delete_shard(signed(token, request)).await.unwrap_err();
     }
-    let remove = v1::RemoveNodeRequest { node_id: "node1".into(), ..Default::default() };
+    let remove = message!(v1::RemoveNodeRequest { node_id: "node1".into() });
     admin.remove_node(signed(&idle, remove)).await.unwrap_err();
-    let cancel = v1::OperationRequest { id: 7, timeout_ms: 0 };
+    let cancel = message!(v1::OperationRequest { id: 7, timeout_ms: 0 });
     admin.cancel_operation(signed(&idle, cancel)).await.unwrap_err();
     let expected = [
         json!([null, "Unauthenticated", ""]),

@@ -9,7 +9,10 @@ use std::{
 use bytes::Bytes;
 use raft_kv_client::{Error, Operation};
 use raft_kv_plugin_kv::protocol;
-use raft_kv_proto::v1::{self, operation::Operation as Wire, operation_result::Result as Outcome};
+use raft_kv_proto::{
+    message,
+    v1::{self, operation::Operation as Wire, operation_result::Result as Outcome},
+};
 use raft_kv_tests::{ClusterOptions, Node, grpc};
 use tonic::{Code, Status};
 
@@ -31,10 +34,10 @@ async fn grpc_codes(node: &Node, token: &str) -> Vec<(&'static str, Code)> {
     let mut kv = grpc::kv(node.channel().await);
     let mut machine = grpc::state_machine(node.channel().await);
     let mut objects = v1::objects_client::ObjectsClient::new(node.channel().await);
-    let call =
-        v1::CallObjectRequest { key: "b".into(), method: "method".into(), ..Default::default() };
-    let show = v1::ShowObjectRequest { key: "b".into(), ..Default::default() };
-    let (list, describe) = (v1::ListObjectsRequest::default(), v1::DescribeObjectsRequest {});
+    let call = message!(v1::CallObjectRequest { key: "b".into(), method: "method".into() });
+    let show = message!(v1::ShowObjectRequest { key: "b".into() });
+    let (list, describe) =
+        (v1::ListObjectsRequest::default(), v1::DescribeObjectsRequest::default());
     let mut workflows = v1::workflows_client::WorkflowsClient::new(node.channel().await);
     let mut run = v1::RunId::default();
     (run.key, run.name) = ("b".into(), "run".into());
@@ -52,19 +55,19 @@ async fn grpc_codes(node: &Node, token: &str) -> Vec<(&'static str, Code)> {
     (one.key, one.action) = (key(), Some(v1::transaction_call::Action::Command(key())));
     all.calls.push(one);
     let exact = transactions.transact_exact(signed(token, all.clone())).await;
-    let put = v1::PutRequest { key: key(), ..Default::default() };
-    let get = v1::GetRequest { key: key(), ..Default::default() };
-    let delete = v1::DeleteRequest { key: key(), ..Default::default() };
-    let increment = v1::IncrementRequest { key: key(), ..Default::default() };
-    let scan = v1::ScanRequest { prefix: key(), ..Default::default() };
-    let apply = v1::ApplyRequest { key: key(), ..Default::default() };
-    let query = v1::QueryRequest { key: key(), ..Default::default() };
-    let watch = v1::WatchRequest { key: key(), ..Default::default() };
-    let topic = v1::WatchTopicRequest { topic: key(), ..Default::default() };
-    let wait = v1::WaitRequest { key: key(), ..Default::default() };
-    let operations = vec![v1::Operation { operation: Some(Wire::Put(put.clone())) }];
-    let atomic = v1::AtomicRequest { operations: operations.clone(), ..Default::default() };
-    let batch = kv.batch(signed(token, v1::BatchRequest { operations })).await.unwrap();
+    let put = message!(v1::PutRequest { key: key() });
+    let get = message!(v1::GetRequest { key: key() });
+    let delete = message!(v1::DeleteRequest { key: key() });
+    let increment = message!(v1::IncrementRequest { key: key() });
+    let scan = message!(v1::ScanRequest { prefix: key() });
+    let apply = message!(v1::ApplyRequest { key: key() });
+    let query = message!(v1::QueryRequest { key: key() });
+    let watch = message!(v1::WatchRequest { key: key() });
+    let topic = message!(v1::WatchTopicRequest { topic: key() });
+    let wait = message!(v1::WaitRequest { key: key() });
+    let operations = vec![message!(v1::Operation { operation: Some(Wire::Put(put.clone())) })];
+    let atomic = message!(v1::AtomicRequest { operations: operations.clone() });
+    let batch = kv.batch(signed(token, message!(v1::BatchRequest { operations }))).await.unwrap();
     let batch = match batch.into_inner().results.remove(0).result {
         Some(Outcome::Error(error)) => Code::from(error.code),
         _ => Code::Ok,
@@ -200,8 +203,10 @@ async fn a_session_belongs_to_one_user_on_every_node() {
     let not_after_ms =
         SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64 + 600_000;
     let increment = async |place: usize, token: &str, sequence: u64| {
-        let once = Some(v1::Once { session: 7, sequence, not_after_ms, acked_below: sequence });
-        let request = signed(token, v1::IncrementRequest { key: "n".into(), delta: 1, once });
+        let once =
+            Some(message!(v1::Once { session: 7, sequence, not_after_ms, acked_below: sequence }));
+        let request =
+            signed(token, message!(v1::IncrementRequest { key: "n".into(), delta: 1, once }));
         let mut kv = grpc::kv(cluster.node(place).channel().await);
         kv.increment(request).await.unwrap().into_inner().value
     };

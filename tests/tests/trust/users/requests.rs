@@ -1,6 +1,6 @@
 //! Each user has request ids of its own.
 
-use raft_kv_proto::v1::SplitShardRequest;
+use raft_kv_proto::{message, v1::SplitShardRequest};
 use raft_kv_tests::grpc;
 
 use super::{Users, signed};
@@ -13,7 +13,8 @@ async fn a_request_id_repeats_only_the_operation_of_the_same_user() {
     let admin = grpc::admin(node.channel().await);
     let split = async |token: &str, name: &str| {
         let (shard, new_shards) = ("shard_0".into(), vec!["shard_0".into(), name.into()]);
-        let request = SplitShardRequest { shard, new_shards, timeout_ms: 60_000, request_id: 7 };
+        let request =
+            message!(SplitShardRequest { shard, new_shards, timeout_ms: 60_000, request_id: 7 });
         let answer = admin.clone().split_shard(signed(token, request)).await.unwrap();
         answer.into_inner().operation.unwrap().id
     };

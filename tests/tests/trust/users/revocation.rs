@@ -3,7 +3,7 @@
 use std::fs;
 
 use raft_kv_client::Error;
-use raft_kv_proto::v1;
+use raft_kv_proto::{message, v1};
 use raft_kv_tests::{grpc, wait_for};
 use tonic::{Code, transport::Endpoint};
 
@@ -54,7 +54,7 @@ async fn an_open_scan_ends_with_its_role_or_its_token() {
         // A small window keeps the node from sending far ahead.
         let endpoint = Endpoint::from_shared(node.endpoint()).unwrap();
         let channel = endpoint.initial_stream_window_size(64 << 10).connect().await.unwrap();
-        let request = signed(&token, v1::ScanRequest { prefix: "a".into(), ..Default::default() });
+        let request = signed(&token, message!(v1::ScanRequest { prefix: "a".into() }));
         let mut pages = grpc::kv(channel).scan(request).await.unwrap().into_inner();
         pages.message().await.unwrap();
         users.change(&node, change);

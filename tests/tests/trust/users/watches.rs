@@ -1,7 +1,7 @@
 //! Watches and waiting queries that outlast their roles or credentials.
 
 use raft_kv_plugin_kv::protocol::Query;
-use raft_kv_proto::v1;
+use raft_kv_proto::{message, v1};
 use raft_kv_tests::{grpc, wait_for};
 use tonic::Code;
 
@@ -20,12 +20,16 @@ async fn a_revoked_watch_or_waiting_query_learns_of_no_further_write() {
         (carol, "remove carol", Code::Unauthenticated, "unauthenticated"),
     ] {
         let request = Query::Get { key: b"k" }.encode().into();
-        let mut wait =
-            v1::WaitRequest { key: "k".into(), request, after_index: 0, wait_ms: 300_000 };
+        let mut wait = message!(v1::WaitRequest {
+            key: "k".into(),
+            request,
+            after_index: 0,
+            wait_ms: 300_000
+        });
         let mut machine = grpc::state_machine(channel.clone());
         wait.after_index =
             machine.wait(signed(&token, wait.clone())).await.unwrap().get_ref().index;
-        let watch = v1::WatchRequest { key: "k".into(), progress_ms: 60_000, ..Default::default() };
+        let watch = message!(v1::WatchRequest { key: "k".into(), progress_ms: 60_000 });
         let watch = grpc::kv(channel.clone()).watch(signed(&token, watch)).await;
         let mut watch = watch.unwrap().into_inner();
         watch.message().await.unwrap();

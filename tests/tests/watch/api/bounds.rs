@@ -2,7 +2,10 @@
 
 use futures::future::{select_all, try_join_all};
 use raft_kv_plugin_kv::protocol::Query;
-use raft_kv_proto::v1::{self, error_detail::Detail};
+use raft_kv_proto::{
+    message,
+    v1::{self, error_detail::Detail},
+};
 use raft_kv_tests::{Metrics, Node, eventually, grpc};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tonic::{
@@ -52,7 +55,7 @@ async fn watches_and_long_polls_have_their_own_places_and_outlast_the_timeouts()
     );
     let channel = node.channel().await;
     let mut silent = EventSource::open(&node, "/watch?key=k&progress=60s", "").await;
-    let ticking = v1::WatchRequest { progress_ms: 1000, ..of_key("k", "") };
+    let ticking = message!(v1::WatchRequest { progress_ms: 1000, ..of_key("k", "") });
     let mut ticking = Watch::open(&channel, ticking).await.unwrap();
     let poll = last_long_poll(&node).await;
     let refused = Watch::open(&channel, of_key("k", "")).await.unwrap_err();
@@ -97,7 +100,7 @@ async fn a_stop_ends_watches_with_a_mark_and_does_not_wait_for_unread_ones() {
     let _unread = Watch::open(&narrow_channel(&node).await, of_key("long", "")).await.unwrap();
     put(&node, "long", &vec![1; 1 << 20]);
     until_metric(&node, "raftkv_watch_bytes", |bytes| bytes > 0.0).await;
-    let silent = v1::WatchRequest { progress_ms: 60_000, ..of_key("k", "") };
+    let silent = message!(v1::WatchRequest { progress_ms: 60_000, ..of_key("k", "") });
     let mut watch = Watch::open(&node.channel().await, silent).await.unwrap();
     let mut source = EventSource::open(&node, "/watch?key=k&progress=60s", "").await;
     let poll = last_long_poll(&node).await;

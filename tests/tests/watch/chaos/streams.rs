@@ -11,7 +11,10 @@ use http_body_util::{BodyExt, Empty};
 use hyper::{Request, client::conn::http1};
 use hyper_util::rt::TokioIo;
 use raft_kv_client::{Error, EventKind, RaftKVClient, WatchOptions};
-use raft_kv_proto::v1::{WatchRequest, WatchTopicRequest};
+use raft_kv_proto::{
+    message,
+    v1::{WatchRequest, WatchTopicRequest},
+};
 use raft_kv_tests::{grpc, http::encoded};
 use serde_json::Value;
 use tokio::net::TcpStream;
@@ -92,14 +95,14 @@ impl Subject {
             (Bytes::from(self.name.clone()), self.is_prefix, PROGRESS_MS);
         if self.is_topic {
             let key = if prefix { Bytes::new() } else { name.clone() };
-            let request = WatchTopicRequest {
+            let request = message!(WatchTopicRequest {
                 topic: name,
                 prefix,
                 token,
                 key,
                 progress_ms,
                 topics_only: false,
-            };
+            });
             let responses = grpc::state_machine(channel).watch(request).await?.into_inner();
             let responses = responses.map_ok(|response| {
                 let events = response.events.iter();
@@ -110,8 +113,14 @@ impl Subject {
             return Ok(responses.err_into().boxed());
         }
         let keys_only = self.omits_values;
-        let request =
-            WatchRequest { key: name, prefix, token, keys_only, progress_ms, kinds: Vec::new() };
+        let request = message!(WatchRequest {
+            key: name,
+            prefix,
+            token,
+            keys_only,
+            progress_ms,
+            kinds: Vec::new()
+        });
         let responses = grpc::kv(channel).watch(request).await?.into_inner().map_ok(|response| {
             let events = response.events.iter();
             let events = events.map(|one| event(kind(one.kind), &one.key, &one.value, one.version));

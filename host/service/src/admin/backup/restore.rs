@@ -168,7 +168,7 @@ impl BackupFront {
     /// # Errors
     /// [`ServiceError::Conflict`] if the shard takes no rows of this backup.
     pub async fn restore_rows(&self, request: v1::RestoreRowsRequest) -> Result<(), ServiceError> {
-        let v1::RestoreRowsRequest { backup, slot, rows } = request;
+        let v1::RestoreRowsRequest { backup, slot, rows, .. } = request;
         if rows.len() > MAX_BLOCK_BYTES || rows_of(&rows).is_none() {
             let limit = format!("whole rows of at most {MAX_BLOCK_BYTES} bytes");
             return Err(ServiceError::invalid(

@@ -6,7 +6,10 @@ use std::collections::BTreeMap;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use raft_kv_proto::v1::{self, PluginLogOrder};
+use raft_kv_proto::{
+    message,
+    v1::{self, PluginLogOrder},
+};
 use raft_kv_sandbox::{LogLine, RecentLines};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -144,7 +147,16 @@ impl PluginLogLine {
     pub fn message_of(line: LogLine) -> v1::PluginLogLine {
         let sequence = line.sequence;
         let Self { unix_ms, level, plugin, slot, text, index, position, .. } = line.into();
-        v1::PluginLogLine { sequence, unix_ms, level, plugin, slot, text, index, position }
+        message!(v1::PluginLogLine {
+            sequence,
+            unix_ms,
+            level,
+            plugin,
+            slot,
+            text,
+            index,
+            position
+        })
     }
 }
 

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
-use raft_kv_proto::v1;
+use raft_kv_proto::{message, v1};
 use raft_kv_topology::meta::{
     ClusterUser, ImportEffect, ImportUsers, MAX_USERS, UserCommand, UserToken,
 };
 
 use super::{Result, Trial, UserFront, wire};
-use crate::{ServiceError, message, meta_client::AdminCall};
+use crate::{ServiceError, meta_client::AdminCall};
 
 /// Leaves room for the ids of later tokens.
 const MAX_TOKEN_ID: u32 = 1 << 30;

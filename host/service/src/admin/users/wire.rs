@@ -1,12 +1,12 @@
 //! Converts users between their messages and meta's form, and checks the form of what callers send.
 
 use bytes::Bytes;
-use raft_kv_proto::{keyspace::check_keyspace_name, v1};
+use raft_kv_proto::{keyspace::check_keyspace_name, message, v1};
 use raft_kv_topology::meta::{AuthSettings, ClusterUser, KeyspaceRoles, UserToken};
 use raft_kv_users::{TokenHash, check_user_name, without_tokens};
 
 use super::Result;
-use crate::{ServiceError, message};
+use crate::ServiceError;
 
 const HASH_FORM: &str = "\"sha256:\" and 64 hexadecimal digits";
 

@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
-use raft_kv_proto::v1::{self, users_server::Users};
-use raft_kv_service::{AdminFront, Caller, ServiceError, message};
+use raft_kv_proto::{
+    message,
+    v1::{self, users_server::Users},
+};
+use raft_kv_service::{AdminFront, Caller, ServiceError};
 use raft_kv_users::{Grants, Role};
 use tonic::{Request, Response};
 

@@ -1,24 +1,27 @@
 //! The admin messages whose shape differs from the service's. All other views convert with `From`.
 
-use raft_kv_proto::v1;
+use raft_kv_proto::{message, v1};
 use raft_kv_service::{
     Activation, DryRun, PluginView, RebuildPreview, ShardTrial, canary_of, current_keyspace,
 };
 use raft_kv_topology::meta::RollBackRequest;
 
 pub(super) fn preview(preview: RebuildPreview) -> v1::RebuildShardResponse {
-    v1::RebuildShardResponse {
+    message!(v1::RebuildShardResponse {
         operation: None,
         replicas: preview.replicas.into_iter().map(Into::into).collect(),
         may_be_lost: preview.may_be_lost,
-    }
+    })
 }
 
 pub(super) fn plugin_list(plugins: Vec<PluginView>) -> v1::ListPluginsResponse {
     let manifest =
         |plugin: &PluginView| Some((plugin.sha256.clone(), plugin.manifest.clone()?.into()));
     let manifests = plugins.iter().filter_map(manifest).collect();
-    v1::ListPluginsResponse { plugins: plugins.into_iter().map(Into::into).collect(), manifests }
+    message!(v1::ListPluginsResponse {
+        plugins: plugins.into_iter().map(Into::into).collect(),
+        manifests
+    })
 }
 
 /// Whether a request keeps the fuel, and the memory.
@@ -49,24 +52,34 @@ pub(super) fn rollback(request: v1::RollBackPluginRequest) -> RollBackRequest {
 }
 
 pub(super) fn dry_run(DryRun { trials, breaks, .. }: DryRun) -> v1::PluginResponse {
-    let mut response = v1::PluginResponse { breaks, ..Default::default() };
+    let mut response = message!(v1::PluginResponse { breaks });
     for trial in trials {
         let ShardTrial { shard_id: shard, refusal, slots, rows, bytes, fuel, micros, .. } = trial;
         let ShardTrial { samples, breaks, checked_rows, complete, .. } = trial;
-        response.checks.push(v1::ShardCheck {
+        response.checks.push(message!(v1::ShardCheck {
             shard: shard.clone(),
             breaks,
             checked_rows,
             complete,
-        });
-        response.samples.extend(samples.into_iter().map(|row| v1::RowSample {
-            shard: shard.clone(),
-            slot: row.slot,
-            key: row.key,
-            before: row.before,
-            after: row.after,
         }));
-        response.trials.push(v1::ShardTrial { shard, refusal, slots, rows, bytes, fuel, micros });
+        response.samples.extend(samples.into_iter().map(|row| {
+            message!(v1::RowSample {
+                shard: shard.clone(),
+                slot: row.slot,
+                key: row.key,
+                before: row.before,
+                after: row.after,
+            })
+        }));
+        response.trials.push(message!(v1::ShardTrial {
+            shard,
+            refusal,
+            slots,
+            rows,
+            bytes,
+            fuel,
+            micros
+        }));
     }
     response
 }

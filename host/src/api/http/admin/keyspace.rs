@@ -1,7 +1,7 @@
 //! `/admin/keyspace`. Deletion is a row of the table of operations.
 
 use axum::{Json, extract::State, response::IntoResponse};
-use raft_kv_proto::v1;
+use raft_kv_proto::{message, v1};
 use raft_kv_service::{KeyspaceView, OperationView};
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
@@ -149,7 +149,7 @@ async fn create_keyspace(
     terms: Terms,
     Sent(body): Sent<CreateKeyspace>,
 ) -> Answer {
-    let message = v1::CreateKeyspaceRequest {
+    let message = message!(v1::CreateKeyspaceRequest {
         keyspace: body.keyspace,
         plugin: body.plugin.unwrap_or_default(),
         version: body.version.unwrap_or_default(),
@@ -161,8 +161,7 @@ async fn create_keyspace(
         max_rate: body.max_rate.unwrap_or(0),
         max_bytes: body.max_bytes.unwrap_or(0),
         events: body.events,
-        ..Default::default()
-    };
+    });
     let mut warnings = warnings(&parts.admin, &parts.auth, &message);
     let (status, operation) = awaited(&parts.admin, creation(message)?, terms).await?;
     warnings.extend(parts.admin.placement.replication_warning(operation.id));
@@ -184,8 +183,11 @@ async fn set_keyspace_quota(
 ) -> Answer {
     let QuotaChange { max_rate, max_bytes, .. } = change;
     let events = change.events.clone();
-    set_quota(&admin, v1::SetKeyspaceQuotaRequest { keyspace, max_rate, max_bytes, events })
-        .await?;
+    set_quota(
+        &admin,
+        message!(v1::SetKeyspaceQuotaRequest { keyspace, max_rate, max_bytes, events }),
+    )
+    .await?;
     Ok(Json(change).into_response())
 }
 

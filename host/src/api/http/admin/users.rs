@@ -7,8 +7,7 @@ use axum::{
     extract::{Request, State},
     response::{IntoResponse, Response},
 };
-use raft_kv_proto::v1;
-use raft_kv_service::message;
+use raft_kv_proto::{message, v1};
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
 
 use super::request::{InPath, Sent};

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use raft_kv_proto::v1::PluginInfo;
+use raft_kv_proto::{message, v1::PluginInfo};
 use raft_kv_sandbox::{ModuleHash, check_module};
 use raft_kv_storage::PluginId;
 
@@ -69,5 +69,5 @@ fn describe(file: &Path) -> Result<PluginInfo, String> {
     let module = fs::read(file).map_err(|error| error.to_string())?;
     let manifest = check_module(&module).map_err(|error| error.to_string())?.manifest;
     let sha256 = ModuleHash::of(&module).to_string();
-    Ok(PluginInfo { name: manifest.name, version: manifest.version, sha256 })
+    Ok(message!(PluginInfo { name: manifest.name, version: manifest.version, sha256 }))
 }

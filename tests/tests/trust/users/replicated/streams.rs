@@ -3,7 +3,7 @@
 use etcd_client::{Client, ConnectOptions};
 use raft_kv_client::Error;
 use raft_kv_plugin_kv::protocol::Query;
-use raft_kv_proto::v1;
+use raft_kv_proto::{message, v1};
 use raft_kv_tests::{Node, NodeOptions, WallClock, grpc, http::RawConnection, wait_for};
 use tokio::time::timeout;
 use tonic::{Code, Request, Status, Streaming, transport::Endpoint};
@@ -41,13 +41,17 @@ impl Open {
 
         let mut machine = grpc::state_machine(node.channel().await);
         let request = Query::Get { key: b"k" }.encode().into();
-        let mut wait =
-            v1::WaitRequest { key: "k".into(), request, after_index: 0, wait_ms: 300_000 };
+        let mut wait = message!(v1::WaitRequest {
+            key: "k".into(),
+            request,
+            after_index: 0,
+            wait_ms: 300_000
+        });
         wait.after_index = machine.wait(from(token, wait.clone())).await.unwrap().get_ref().index;
         let wait = from(token, wait);
         let wait = tokio::spawn(async move { machine.wait(wait).await.unwrap_err() });
 
-        let watch = v1::WatchRequest { key: "k".into(), progress_ms: 60_000, ..Default::default() };
+        let watch = message!(v1::WatchRequest { key: "k".into(), progress_ms: 60_000 });
         let watch = grpc::kv(node.channel().await).watch(from(token, watch)).await;
         let mut watch = watch.unwrap().into_inner();
         watch.message().await.unwrap();
@@ -55,7 +59,7 @@ impl Open {
         // A small window keeps the node from sending far ahead.
         let endpoint = Endpoint::from_shared(node.endpoint()).unwrap();
         let channel = endpoint.initial_stream_window_size(64 << 10).connect().await.unwrap();
-        let scan = from(token, v1::ScanRequest { prefix: "a".into(), ..Default::default() });
+        let scan = from(token, message!(v1::ScanRequest { prefix: "a".into() }));
         let mut scan = grpc::kv(channel).scan(scan).await.unwrap().into_inner();
         scan.message().await.unwrap();
         Open { watch, scan, wait, upload }

@@ -6,6 +6,7 @@ use std::path::Path;
 use raft_kv_client::{ClusterShard, Error, PluginInfo, RaftKVClient};
 use raft_kv_interface::{Finding, FindingKind, Interface, generate::protobuf};
 use raft_kv_plugin_tool::describe;
+use raft_kv_proto::message;
 use raft_kv_sandbox::ModuleInfo;
 
 use super::{
@@ -25,11 +26,11 @@ impl Deploy {
         let engine = engine()?;
         let (bytes, module) = load(path, &engine)?;
         let manifest = &module.info().manifest;
-        let plugin = PluginInfo {
+        let plugin = message!(PluginInfo {
             name: manifest.name.clone(),
             version: manifest.version.clone(),
             sha256: module.hash().to_string(),
-        };
+        });
         let keyspace = keyspace_name(self.keyspace.as_deref(), &plugin.name)?;
         let label = format!("{} {}", plugin.name, plugin.version);
         let is_uploaded = is_uploaded(client, &plugin).await?;
@@ -69,7 +70,7 @@ impl Deploy {
 
 /// Fails as an upload does if another module has the name and version.
 async fn is_uploaded(client: &RaftKVClient, plugin: &PluginInfo) -> Result<bool, Failure> {
-    let PluginInfo { name, version, sha256 } = plugin;
+    let PluginInfo { name, version, sha256, .. } = plugin;
     let all = client.admin().plugins().await?;
     match all.iter().find(|one| one.name == *name && one.version == *version) {
         Some(other) if other.sha256 != *sha256 => {

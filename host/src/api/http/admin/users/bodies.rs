@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raft_kv_proto::v1;
-use raft_kv_service::message;
+use raft_kv_proto::{message, v1};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
