@@ -45,15 +45,8 @@ impl Admin {
     }
 
     /// Removes a grant, if it exists, and returns the others. Messages that need it wait in their outbox.
+    /// The result's `confirmation` names the nodes that were not reached.
     pub async fn revoke(&self, keyspace: &str, to: Grantee) -> Result<Grants> {
-        let mut grants = self.revoke_confirmed(keyspace, to).await?;
-        // Callers compare it with the result of `grants`.
-        grants.confirmation = None;
-        Ok(grants)
-    }
-
-    /// [`Admin::revoke`], whose result has a `confirmation` that names the nodes which were not reached.
-    pub async fn revoke_confirmed(&self, keyspace: &str, to: Grantee) -> Result<Grants> {
         let revoke = |channel, request| async move { admin(channel).revoke(request).await };
         self.once(to.request(keyspace), revoke).await
     }

@@ -26,7 +26,7 @@ use crate::{
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let client = RaftKVClient::new("http://127.0.0.1:5001").await?;
 /// let module = std::fs::read("target/counter.wasm")?;
-/// client.admin().upload_plugin(module).await?;
+/// client.admin().upload(module).await?;
 /// let activation =
 ///     Activation::new("counter", "0.2.0").canary("shard_0", Duration::from_secs(10));
 /// client.admin().change(Change::ActivatePlugin(activation)).await?;
@@ -164,19 +164,11 @@ pub struct PluginDetails {
 
 impl Admin {
     /// Uploads a plugin, and waits until every node that can has compiled it, and at least a majority.
-    /// Returns its name, version and hash.
+    /// Also reports its breaking changes against the running versions.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if the module is refused, which says why;
     /// [`Error::Conflict`] if there is another one of the same name and version.
-    pub async fn upload_plugin(
-        &self,
-        module: impl IntoBytes,
-    ) -> Result<(v1::PluginInfo, ClusterOperation)> {
-        self.upload(module).await.map(|upload| (upload.plugin, upload.operation))
-    }
-
-    /// Like `upload_plugin`, and also reports breaking changes against the running versions.
     pub async fn upload(&self, module: impl IntoBytes) -> Result<Upload> {
         let (module, deadline) = (module.into_bytes(), self.deadline());
         let mut upload = self.upload_once(module.clone(), deadline).await?;

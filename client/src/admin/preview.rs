@@ -64,13 +64,8 @@ impl ActivationPreview {
 }
 
 impl Admin {
-    /// A dry run of an activation on each shard's current state; nothing changes.
-    pub async fn try_activation(&self, activation: Activation) -> Result<Vec<v1::ShardTrial>> {
-        Ok(self.preview_activation(activation).await?.trials)
-    }
-
-    /// The same, with the breaking changes and some of the rows that would change. Rows are checked
-    /// for up to half of [`Admin::timeout`].
+    /// A dry run of an activation on each shard's current state; nothing changes. Rows are checked for up to
+    /// half of [`Admin::timeout`].
     pub async fn preview_activation(&self, activation: Activation) -> Result<ActivationPreview> {
         let ask =
             |channel, request| async move { admin(channel).preview_activation(request).await };

@@ -357,7 +357,7 @@ async fn an_upload_is_begun_once_and_answered_though_the_probe_is_not() {
     running.node.hold(UPLOAD_KEY);
     running.node.hold(ROUTING_KEY);
     let admin = client.admin();
-    let mut upload = Box::pin(admin.upload_plugin("module"));
+    let mut upload = Box::pin(admin.upload("module"));
     // Twice the time after which a call that is cheap to retry is abandoned.
     assert!(timeout(Duration::from_secs(3), &mut upload).await.is_err());
     assert!(running.node.requests() <= 1);

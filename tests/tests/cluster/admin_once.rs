@@ -201,7 +201,7 @@ async fn the_clients_own_retries_succeed_after_a_lost_answer() {
         .await
         .unwrap();
     let admin = client.admin();
-    admin.upload_plugin(old_module()).await.unwrap();
+    admin.upload(old_module()).await.unwrap();
     with_lost_answer(&mut node, async move { admin.delete_plugin("kv", "0.1.0").await })
         .await
         .unwrap();

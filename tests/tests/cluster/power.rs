@@ -54,7 +54,7 @@ async fn each_step_of_a_new_cluster_survives_a_cut_right_after_it() {
     black_out(&mut cluster, "the bootstrap");
     assert_eq!(client.get("first").await.unwrap().unwrap(), "write");
 
-    client.admin().upload_plugin(counter::module()).await.unwrap();
+    client.admin().upload(counter::module()).await.unwrap();
     black_out(&mut cluster, "an upload");
     client.admin().create_keyspace(NewKeyspace::new("counts").plugin("counter")).await.unwrap();
     let counts = client.keyspace("counts");

@@ -141,13 +141,13 @@ async fn settle(client: &RaftKVClient) {
 
 async fn create_keyspaces(client: &RaftKVClient) {
     let admin = client.admin();
-    admin.upload_plugin(Version::new(1).module()).await.unwrap();
+    admin.upload(Version::new(1).module()).await.unwrap();
     let creations = KEYSPACES[1..].iter().map(|(name, plugin)| {
         let keyspace = NewKeyspace::new(*name).plugin(*plugin).slots(SLOTS).shards(2);
         admin.create_keyspace(keyspace)
     });
     futures::future::try_join_all(creations).await.unwrap();
-    admin.upload_plugin(Version::new(2).module()).await.unwrap();
+    admin.upload(Version::new(2).module()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -47,7 +47,7 @@ async fn assert_keyspace_is_missing(client: &RaftKVClient) {
         client.batch([Operation::put("k", "stray")]).await.err(),
         client.scan("").collect().await.err(),
         client.admin().change(create).await.err(),
-        client.admin().try_activation(Activation::new("kv", "0.1.0")).await.err(),
+        client.admin().preview_activation(Activation::new("kv", "0.1.0")).await.err(),
     ] {
         let names_cause =
             matches!(&error, Some(Error::NotFound { message }) if message.contains("keyspace"));

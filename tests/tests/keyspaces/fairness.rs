@@ -49,7 +49,7 @@ async fn others_are_served_while_a_keyspace_with_many_shards_has_minutes_of_work
     };
     let (client, greedy) = (connect(WITHIN).await, connect(10 * WITHIN).await);
     let admin = client.admin();
-    admin.upload_plugin(endless()).await.unwrap();
+    admin.upload(endless()).await.unwrap();
     let endless = |name: &str, fuel| NewKeyspace::new(name).plugin("endless").fuel(fuel);
     for keyspace in [
         endless("writer", 4_000_000_000).shards(32),

@@ -37,7 +37,7 @@ fn options() -> NodeOptions {
 /// Each call of the keyspace `busy` runs until its fuel is spent.
 async fn create_busy(node: &Node, fuel: u64) {
     let admin = node.client().await.admin();
-    admin.upload_plugin(endless()).await.unwrap();
+    admin.upload(endless()).await.unwrap();
     let busy = NewKeyspace::new("busy").plugin("endless").shards(1).fuel(fuel);
     admin.create_keyspace(busy).await.unwrap();
     assert!(post(node, "apply").await.contains("out of fuel"));

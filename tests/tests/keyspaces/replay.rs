@@ -14,7 +14,7 @@ async fn slow_commands_are_flushed_and_not_run_again() {
     let mut node = NodeOptions::new().default_plugin().shards(1).start();
     let builder = RaftKVClient::builder().endpoints([node.endpoint()]);
     let client = builder.request_timeout(WITHIN).connect().await.unwrap();
-    client.admin().upload_plugin(endless()).await.unwrap();
+    client.admin().upload(endless()).await.unwrap();
     let keyspace = NewKeyspace::new("slow").plugin("endless").slots(1).fuel(100_000_000);
     client.admin().create_keyspace(keyspace).await.unwrap();
     let (slow, state) = (client.keyspace("slow"), node.data_dir().join("state"));

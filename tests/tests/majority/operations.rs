@@ -52,7 +52,7 @@ impl Operator<'_> {
     }
 
     async fn deploy(&self) -> Outcome {
-        let (plugin, _) = self.admin("app").upload_plugin(postman(self.through + 1)).await?;
+        let plugin = self.admin("app").upload(postman(self.through + 1)).await?.plugin;
         let activation = Activation::new(plugin.name, plugin.version);
         self.admin("app").change(Change::ActivatePlugin(activation)).await?;
         for led in NODES {

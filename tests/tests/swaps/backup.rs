@@ -16,7 +16,7 @@ async fn each_slot_gets_its_plugin_and_its_limits_back_and_no_migrate_runs_over_
     let second = Version { migrate: Migrate::TrapsAbove(0), ..Version::new(2) };
     let old = NodeOptions::new().shards(4).plugin_module(first.module()).start();
     let (client, folder) = (old.client().await, tempfile::tempdir().unwrap());
-    client.admin().upload_plugin(second.module()).await.unwrap();
+    client.admin().upload(second.module()).await.unwrap();
     let activation =
         Activation::new("vers", second.text()).shards(["shard_3"]).limits(7_000_000, 0);
     client.admin().change(Change::ActivatePlugin(activation)).await.unwrap();

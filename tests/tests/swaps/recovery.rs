@@ -19,7 +19,7 @@ async fn a_recovery_applies_the_log_with_the_shards_plugins_and_keeps_them_activ
     for key in keys(20) {
         client.apply(&key, "i").await.unwrap();
     }
-    client.admin().upload_plugin(second.module()).await.unwrap();
+    client.admin().upload(second.module()).await.unwrap();
     let activation = Activation::new("vers", second.text()).shards(["shard_1"]);
     client.admin().change(Change::ActivatePlugin(activation)).await.unwrap();
     let mut counted = Vec::new();

@@ -136,14 +136,14 @@ async fn create_keyspaces(client: &RaftKVClient, rng: &mut StdRng) -> Vec<Operat
     let lists = wat::parse_str(include_str!("../../fixtures/lists.wat")).unwrap();
     let (admin, mut operators) = (client.admin(), Vec::new());
     admin.set_balancer(false).await.unwrap();
-    admin.upload_plugin(lists.clone()).await.unwrap();
+    admin.upload(lists.clone()).await.unwrap();
     for (name, plugin, module) in [("bank", "kv", kv), ("lists", "lists", lists)] {
         admin
             .create_keyspace(NewKeyspace::new(name).plugin(plugin).slots(16).shards(3))
             .await
             .unwrap();
         let (newer, [_, version]) = renumbered(module);
-        admin.upload_plugin(newer).await.unwrap();
+        admin.upload(newer).await.unwrap();
         operators.push(Operator::new(
             &client.keyspace(name),
             (plugin, &version),

@@ -194,7 +194,7 @@ async fn subscriptions_outlast_each_node_an_upgrade_and_a_restore() {
 
     let mut stream = objects.subscribe("a", "version", "").await.unwrap();
     assert_eq!(next(&mut stream).await.unwrap(), "1.0.0");
-    client.admin().upload_plugin(module("1.0.1")).await.unwrap();
+    client.admin().upload(module("1.0.1")).await.unwrap();
     run(cluster.node(0), "--keyspace app plugin activate board 1.0.1", 0);
     for results in [&mut versions, &mut stream] {
         assert_eq!(next(results).await.unwrap(), "1.0.1");

@@ -106,7 +106,7 @@ async fn failing_timers_a_full_queue_and_contended_locks_keep_their_invariants()
     let builder = RaftKVClient::builder().endpoints(cluster.endpoints());
     let client = builder.request_timeout(TIMEOUT).connect().await.unwrap();
     let admin = client.admin();
-    admin.upload_plugin(module.unwrap()).await.unwrap();
+    admin.upload(module.unwrap()).await.unwrap();
     let creations = KEYSPACES.map(|(name, plugin, bytes)| {
         admin.create_keyspace(
             NewKeyspace::new(name).plugin(plugin).slots(4).shards(1).max_bytes(bytes),

@@ -127,7 +127,7 @@ pub(super) async fn upload_modules(
     for module in missing_modules(admin, folder, manifest, options).await? {
         let (folder, file) = (folder.clone(), module.file.clone());
         let bytes = blocking(move || files::read_whole(&folder, &file)).await?;
-        persist(options, || admin.upload_plugin(bytes.clone())).await?;
+        persist(options, || admin.upload(bytes.clone())).await?;
     }
     Ok(())
 }

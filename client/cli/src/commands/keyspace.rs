@@ -52,7 +52,7 @@ pub async fn keyspace(remote: &Remote, printer: &mut Printer, command: KeyspaceC
         KeyspaceCommand::Revoke(grant) => {
             let admin = remote.admin().await?;
             let before = admin.grants(&grant.name).await?;
-            let grants = admin.revoke_confirmed(&grant.name, grant.grantee()).await?;
+            let grants = admin.revoke(&grant.name, grant.grantee()).await?;
             if (&grants.keyspaces, &grants.endpoints) == (&before.keyspaces, &before.endpoints) {
                 printer.warn(&format!("{} had no such grant, so nothing changed", grant.name));
             }

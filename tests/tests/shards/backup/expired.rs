@@ -60,7 +60,7 @@ async fn the_rows_of_kv_0_3_1_are_reclaimed_after_a_switch_and_again_after_a_way
         .start();
     let client = node.client().await;
     let module = fs::read(workspace().join("plugins/dist/kv.wasm")).unwrap();
-    client.admin().upload_plugin(module).await.unwrap();
+    client.admin().upload(module).await.unwrap();
     let plugins = client.admin().plugins().await.unwrap();
     let newest = &plugins.iter().find(|plugin| plugin.version != "0.3.1").unwrap().version;
     let activate = async |version: &str| {

@@ -31,15 +31,15 @@ pub async fn open_shop(client: &RaftKVClient, kind: Kind, rng: StdRng) -> Operat
     let example = if kind == Kind::Workflow { "checkout-ts" } else { "shop-ts" };
     let [old, new] =
         [OLD, NEW].map(|version| fs::read(shop_module(example, version, identity)).unwrap());
-    admin.upload_plugin(old).await.unwrap();
+    admin.upload(old).await.unwrap();
     let keyspace = NewKeyspace::new("shop").plugin("shop").slots(8).shards(3);
     admin.create_keyspace(keyspace).await.unwrap();
     admin.grant("shop", Grantee::endpoint("payments")).await.unwrap();
-    admin.upload_plugin(new).await.unwrap();
+    admin.upload(new).await.unwrap();
     if kind == Kind::Workflow {
         let bad = shop_module(example, bad_deploy::VERSION, bad_deploy::add_bug);
         for module in [bad, shop_module(example, PATCHED, add_step)] {
-            admin.upload_plugin(fs::read(module).unwrap()).await.unwrap();
+            admin.upload(fs::read(module).unwrap()).await.unwrap();
         }
     }
     Operator::new(&client.keyspace("shop"), ("shop", NEW), rng)

@@ -126,7 +126,7 @@ async fn orders_are_charged_under_one_key_beside_ten_thousand_failing_calls_and_
     let (admin, shop) = (client.admin(), client.keyspace("shop"));
     let module =
         shop_module("shop-ts", "0.9.0", |source| source.replace("\n  orders(): Int", STUCK));
-    admin.upload_plugin(fs::read(module).unwrap()).await.unwrap();
+    admin.upload(fs::read(module).unwrap()).await.unwrap();
     admin
         .create_keyspace(NewKeyspace::new("shop").plugin("shop").slots(8).shards(3))
         .await

@@ -313,6 +313,7 @@ fn the_users_of_an_encrypted_backup_are_encrypted() {
 async fn the_grants_after_a_revocation_equal_those_that_are_listed() {
     let node = node();
     let admin = node.client().await.admin();
-    let left = admin.revoke("default", raft_kv_client::Grantee::endpoint("pay")).await.unwrap();
+    let mut left = admin.revoke("default", raft_kv_client::Grantee::endpoint("pay")).await.unwrap();
+    assert!(left.confirmation.take().is_some());
     assert_eq!(left, admin.grants("default").await.unwrap());
 }

@@ -43,7 +43,7 @@ impl Operator {
     pub async fn new(admin: Admin, rng: StdRng) -> Self {
         let (module, versions) =
             renumbered(fs::read(workspace().join("plugins/dist/kv.wasm")).unwrap());
-        admin.upload_plugin(module).await.unwrap();
+        admin.upload(module).await.unwrap();
         let shards = settled_shards(&admin).await;
         assert_eq!(placement(&shards).len(), REPLICAS * SLOTS as usize);
         Self { admin, rng, shards, versions, done: BTreeMap::new(), losses: Losses::default() }

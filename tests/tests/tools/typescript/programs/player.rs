@@ -61,7 +61,7 @@ impl Player {
         let client = builder.request_timeout(ENDS_WITHIN).connect().await.unwrap();
         let admin = client.admin();
         admin.set_balancer(false).await.unwrap();
-        admin.upload_plugin(std::fs::read(module).unwrap()).await.unwrap();
+        admin.upload(std::fs::read(module).unwrap()).await.unwrap();
         // With one slot, a listing of the outbox is of one moment.
         let keyspace = NewKeyspace::new("programs").plugin("programs").slots(1).shards(1);
         admin.create_keyspace(keyspace).await.unwrap();
