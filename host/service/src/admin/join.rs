@@ -5,7 +5,10 @@ mod token;
 use std::time::Duration;
 
 use raft_kv_peer::{Address, PROTOCOL, is_loopback};
-use raft_kv_proto::v1::{self, JoinRequest, JoinResponse};
+use raft_kv_proto::{
+    FeatureLevel,
+    v1::{self, JoinRequest, JoinResponse},
+};
 use raft_kv_sandbox::ModuleHash;
 use raft_kv_topology::meta::{
     Change, FolderId, META_GROUP, META_NAME, MetaReply, PutNode, check_node_id,
@@ -66,6 +69,10 @@ impl JoinFront {
                  {PROTOCOL}: run the same version of RaftKV on all nodes",
                 request.protocol
             ));
+        }
+        let newest = FeatureLevel::from_wire(request.newest_level);
+        if let Err(message) = self.meta.level().admit(&node, newest) {
+            return refuse(message);
         }
         let mine = self.network.election_timeout_ms();
         if request.election_timeout_ms != mine {
