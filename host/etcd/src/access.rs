@@ -11,7 +11,7 @@ use raft_kv_users::Role;
 use tonic::Status;
 
 pub(crate) use crate::auth::Access;
-use crate::{error, store::Store};
+use crate::{error, lease, store::Store};
 
 /// Each lease of a transaction costs a query.
 const MAX_LEASES: usize = 128;
@@ -123,7 +123,7 @@ impl Store {
     pub async fn check_lease_list(&self) -> Result<(), Status> {
         require(self.node_allows(Role::Read, NO_END, NO_END))?;
         if !self.allows_all_keys(Role::Read) {
-            for lease in self.all_leases().await? {
+            for lease in lease::all_leases(self).await? {
                 self.check_lease_keys(Role::Read, lease.id).await?;
             }
         }
@@ -133,11 +133,13 @@ impl Store {
     /// Its queries are unchecked, so that the plugin still tests the rights of a write that follows.
     async fn check_lease_keys(&self, role: Role, id: i64) -> Result<(), Status> {
         let store = self.unchecked();
-        let Some((first, last)) = Box::pin(store.lease_ends(id)).await? else { return Ok(()) };
+        let Some((first, last)) = Box::pin(lease::lease_ends(&store, id)).await? else {
+            return Ok(());
+        };
         if self.allows(role, &first, &[&last[..], &[0]].concat()) {
             return Ok(());
         }
-        let keys = Box::pin(store.lease_keys(id)).await?;
+        let keys = Box::pin(lease::lease_keys(&store, id)).await?;
         require(keys.iter().all(|key| self.allows(role, key, &[])))
     }
 }

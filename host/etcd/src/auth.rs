@@ -67,7 +67,7 @@ pub(crate) async fn authenticate(
         keyspace.and_then(|id| Store::open(front, CallOptions { keyspace: id, ..options }).ok());
     let mut refusal = None;
     if let Some(store) = store.map(|store| store.unchecked()) {
-        match Box::pin(store.issue_token(&request)).await {
+        match Box::pin(issue_token(&store, &request)).await {
             Ok(Some(token)) => {
                 return Ok(api::AuthenticateResponse { header: store.header(0), token });
             }
@@ -86,161 +86,163 @@ pub(crate) async fn authenticate(
     }
 }
 
-impl Store {
-    /// Answers any method of the service but `Authenticate`.
-    pub async fn auth(&self, method: Method, request: Bytes) -> Result<Bytes, Status> {
-        use Method as M;
-        if matches!(method, M::AuthStatus | M::UserGet | M::UserList | M::RoleGet | M::RoleList) {
-            return self.show_accounts(method, request).await;
+/// Answers any method of the service but `Authenticate`.
+pub(crate) async fn auth(store: &Store, method: Method, request: Bytes) -> Result<Bytes, Status> {
+    use Method as M;
+    if matches!(method, M::AuthStatus | M::UserGet | M::UserList | M::RoleGet | M::RoleList) {
+        return show_accounts(store, method, request).await;
+    }
+    store.check_root()?;
+    require(store.node_allows(Role::Write, NO_END, NO_END))?;
+    let mut change = change_of(store, method, request).await?;
+    change.author = store.user_name().unwrap_or_default();
+    // A full keyspace must not keep anyone from taking rights away.
+    let effect = match method {
+        M::UserAdd | M::UserGrantRole | M::RoleAdd | M::RoleGrantPermission => Effect::MayGrow,
+        _ => Effect::MakesRoom,
+    };
+    let revision = store.apply_call(&change, effect).await?.revision;
+    Ok(store.encode(api::HeaderResponse { header: store.header(revision) }))
+}
+
+/// The users and roles, and the store's revision.
+async fn accounts(store: &Store, consistency: Consistency) -> Result<(Accounts, i64), Status> {
+    let loaded = store.query_call(&LoadAccounts::default(), consistency).await?;
+    Ok((loaded.answer.accounts.ok_or_else(error::foreign_reply)?, loaded.revision))
+}
+
+/// A user may see itself and its own roles.
+async fn show_accounts(store: &Store, method: Method, request: Bytes) -> Result<Bytes, Status> {
+    let (accounts, revision) = accounts(store, Consistency::Linearizable).await?;
+    let header = store.header(revision);
+    let own = store.user_name().and_then(|name| accounts.user(&name));
+    let check = |is_own| if is_own { Ok(()) } else { store.check_root() };
+    Ok(match method {
+        Method::UserGet => {
+            let api::AuthUserGetRequest { name } = decode(request)?;
+            check(own.is_some_and(|own| own.name == name))?;
+            let user = accounts.user(&name);
+            let user = user.ok_or_else(|| Status::failed_precondition(NO_SUCH_USER))?;
+            store.encode(api::AuthUserGetResponse { header, roles: user.roles.clone() })
         }
-        self.check_root()?;
-        require(self.node_allows(Role::Write, NO_END, NO_END))?;
-        let mut change = self.change_of(method, request).await?;
-        change.author = self.user_name().unwrap_or_default();
-        // A full keyspace must not keep anyone from taking rights away.
-        let effect = match method {
-            M::UserAdd | M::UserGrantRole | M::RoleAdd | M::RoleGrantPermission => Effect::MayGrow,
-            _ => Effect::MakesRoom,
-        };
-        let revision = self.apply_call(&change, effect).await?.revision;
-        Ok(self.encode(api::HeaderResponse { header: self.header(revision) }))
-    }
+        Method::RoleGet => {
+            let api::AuthRoleGetRequest { role } = decode(request)?;
+            check(own.is_some_and(|own| own.has_role(&role)))?;
+            let perm = permissions_of(&accounts, &role)?;
+            store.encode(api::AuthRoleGetResponse { header, perm })
+        }
+        Method::UserList => {
+            store.check_root()?;
+            let users = accounts.users.into_iter().map(|user| user.name).collect();
+            store.encode(api::AuthUserListResponse { header, users })
+        }
+        Method::RoleList => {
+            store.check_root()?;
+            let roles = accounts.roles.into_iter().map(|role| role.name).collect();
+            store.encode(api::AuthRoleListResponse { header, roles })
+        }
+        _ => {
+            let (enabled, auth_revision) = (accounts.is_enabled, accounts.revision);
+            store.encode(api::AuthStatusResponse { header, enabled, auth_revision })
+        }
+    })
+}
 
-    /// The users and roles, and the store's revision.
-    async fn accounts(&self, consistency: Consistency) -> Result<(Accounts, i64), Status> {
-        let loaded = self.query_call(&LoadAccounts::default(), consistency).await?;
-        Ok((loaded.answer.accounts.ok_or_else(error::foreign_reply)?, loaded.revision))
-    }
+async fn change_of(
+    store: &Store,
+    method: Method,
+    request: Bytes,
+) -> Result<ChangeAccounts, Status> {
+    let (passwords, deadline) = (&store.tenant.auth.passwords, store.options.deadline);
+    let mut change = ChangeAccounts::default();
+    let action = match method {
+        Method::AuthEnable => Action::Enable,
+        Method::AuthDisable => Action::Disable,
+        Method::UserAdd => {
+            let api::AuthUserAddRequest { name, password, options, .. } = decode(request)?;
+            if !options.is_some_and(|options| options.no_password) {
+                change.secret = passwords.hash(password, deadline).await?;
+            }
+            change.user = name;
+            Action::AddUser
+        }
+        Method::UserDelete => {
+            change.user = decode::<api::AuthUserDeleteRequest>(request)?.name;
+            Action::DeleteUser
+        }
+        Method::UserChangePassword => {
+            let asked: api::AuthUserChangePasswordRequest = decode(request)?;
+            change.secret = match asked.password.is_empty() {
+                true => given_hash(&asked.hashed_password)?,
+                false => passwords.hash(asked.password, deadline).await?,
+            };
+            change.user = asked.name;
+            Action::ChangePassword
+        }
+        Method::UserGrantRole => {
+            let api::AuthUserGrantRoleRequest { user, role } = decode(request)?;
+            (change.user, change.role) = (user, role);
+            Action::GrantRole
+        }
+        Method::UserRevokeRole => {
+            let api::AuthUserRevokeRoleRequest { name, role } = decode(request)?;
+            (change.user, change.role) = (name, role);
+            Action::RevokeRole
+        }
+        Method::RoleAdd => {
+            change.role = decode::<api::AuthRoleAddRequest>(request)?.name;
+            Action::AddRole
+        }
+        Method::RoleDelete => {
+            change.role = decode::<api::AuthRoleDeleteRequest>(request)?.role;
+            Action::DeleteRole
+        }
+        Method::RoleGrantPermission => {
+            let api::AuthRoleGrantPermissionRequest { name, perm } = decode(request)?;
+            change.role = name;
+            change.permission =
+                perm.map(|perm| Permission::new(perm.perm_type, perm.key, perm.range_end));
+            Action::GrantPermission
+        }
+        Method::RoleRevokePermission => {
+            let asked: api::AuthRoleRevokePermissionRequest = decode(request)?;
+            change.role = asked.role;
+            change.permission = Some(Permission::new(0, asked.key, asked.range_end));
+            Action::RevokePermission
+        }
+        _ => return Err(error::unimplemented()),
+    };
+    change.set_action(action);
+    Ok(change)
+}
 
-    /// A user may see itself and its own roles.
-    async fn show_accounts(&self, method: Method, request: Bytes) -> Result<Bytes, Status> {
-        let (accounts, revision) = self.accounts(Consistency::Linearizable).await?;
-        let header = self.header(revision);
-        let own = self.user_name().and_then(|name| accounts.user(&name));
-        let check = |is_own| if is_own { Ok(()) } else { self.check_root() };
-        Ok(match method {
-            Method::UserGet => {
-                let api::AuthUserGetRequest { name } = decode(request)?;
-                check(own.is_some_and(|own| own.name == name))?;
-                let user = accounts.user(&name);
-                let user = user.ok_or_else(|| Status::failed_precondition(NO_SUCH_USER))?;
-                self.encode(api::AuthUserGetResponse { header, roles: user.roles.clone() })
-            }
-            Method::RoleGet => {
-                let api::AuthRoleGetRequest { role } = decode(request)?;
-                check(own.is_some_and(|own| own.has_role(&role)))?;
-                let perm = permissions_of(&accounts, &role)?;
-                self.encode(api::AuthRoleGetResponse { header, perm })
-            }
-            Method::UserList => {
-                self.check_root()?;
-                let users = accounts.users.into_iter().map(|user| user.name).collect();
-                self.encode(api::AuthUserListResponse { header, users })
-            }
-            Method::RoleList => {
-                self.check_root()?;
-                let roles = accounts.roles.into_iter().map(|role| role.name).collect();
-                self.encode(api::AuthRoleListResponse { header, roles })
-            }
-            _ => {
-                let (enabled, auth_revision) = (accounts.is_enabled, accounts.revision);
-                self.encode(api::AuthStatusResponse { header, enabled, auth_revision })
-            }
-        })
+/// None if the login does not concern the keyspace's users.
+async fn issue_token(
+    store: &Store,
+    asked: &api::AuthenticateRequest,
+) -> Result<Option<String>, Status> {
+    store.reload_policy(Consistency::Linearizable).await?;
+    let (cache, deadline) = (&store.tenant.auth, store.options.deadline);
+    let policy = cache.policy();
+    if !policy.is_enabled() {
+        // After this refusal, clients go on without a token.
+        let stored = accounts(store, Consistency::Stale).await;
+        let is_user = stored.is_ok_and(|(stored, _)| stored.user(&asked.name).is_some());
+        return if is_user { Err(not_enabled()) } else { Ok(None) };
     }
-
-    async fn change_of(&self, method: Method, request: Bytes) -> Result<ChangeAccounts, Status> {
-        let (passwords, deadline) = (&self.tenant.auth.passwords, self.options.deadline);
+    let user = policy.accounts.user(&asked.name).ok_or_else(login_failed)?;
+    if !cache.passwords.verify(asked.password.clone(), &user.password, deadline).await? {
+        return Err(login_failed());
+    }
+    if cache.policy().token_of(user).is_none() {
         let mut change = ChangeAccounts::default();
-        let action = match method {
-            Method::AuthEnable => Action::Enable,
-            Method::AuthDisable => Action::Disable,
-            Method::UserAdd => {
-                let api::AuthUserAddRequest { name, password, options, .. } = decode(request)?;
-                if !options.is_some_and(|options| options.no_password) {
-                    change.secret = passwords.hash(password, deadline).await?;
-                }
-                change.user = name;
-                Action::AddUser
-            }
-            Method::UserDelete => {
-                change.user = decode::<api::AuthUserDeleteRequest>(request)?.name;
-                Action::DeleteUser
-            }
-            Method::UserChangePassword => {
-                let asked: api::AuthUserChangePasswordRequest = decode(request)?;
-                change.secret = match asked.password.is_empty() {
-                    true => given_hash(&asked.hashed_password)?,
-                    false => passwords.hash(asked.password, deadline).await?,
-                };
-                change.user = asked.name;
-                Action::ChangePassword
-            }
-            Method::UserGrantRole => {
-                let api::AuthUserGrantRoleRequest { user, role } = decode(request)?;
-                (change.user, change.role) = (user, role);
-                Action::GrantRole
-            }
-            Method::UserRevokeRole => {
-                let api::AuthUserRevokeRoleRequest { name, role } = decode(request)?;
-                (change.user, change.role) = (name, role);
-                Action::RevokeRole
-            }
-            Method::RoleAdd => {
-                change.role = decode::<api::AuthRoleAddRequest>(request)?.name;
-                Action::AddRole
-            }
-            Method::RoleDelete => {
-                change.role = decode::<api::AuthRoleDeleteRequest>(request)?.role;
-                Action::DeleteRole
-            }
-            Method::RoleGrantPermission => {
-                let api::AuthRoleGrantPermissionRequest { name, perm } = decode(request)?;
-                change.role = name;
-                change.permission =
-                    perm.map(|perm| Permission::new(perm.perm_type, perm.key, perm.range_end));
-                Action::GrantPermission
-            }
-            Method::RoleRevokePermission => {
-                let asked: api::AuthRoleRevokePermissionRequest = decode(request)?;
-                change.role = asked.role;
-                change.permission = Some(Permission::new(0, asked.key, asked.range_end));
-                Action::RevokePermission
-            }
-            _ => return Err(error::unimplemented()),
-        };
-        change.set_action(action);
-        Ok(change)
+        change.set_action(Action::OfferSecret);
+        ROOT.clone_into(&mut change.author);
+        change.secret = Bytes::copy_from_slice(&rand::random::<[u8; 32]>());
+        store.apply_call(&change, Effect::MakesRoom).await?;
+        store.reload_policy(Consistency::Linearizable).await?;
     }
-
-    /// None if the login does not concern the keyspace's users.
-    async fn issue_token(
-        &self,
-        asked: &api::AuthenticateRequest,
-    ) -> Result<Option<String>, Status> {
-        self.reload_policy(Consistency::Linearizable).await?;
-        let (cache, deadline) = (&self.tenant.auth, self.options.deadline);
-        let policy = cache.policy();
-        if !policy.is_enabled() {
-            // After this refusal, clients go on without a token.
-            let stored = self.accounts(Consistency::Stale).await;
-            let is_user = stored.is_ok_and(|(stored, _)| stored.user(&asked.name).is_some());
-            return if is_user { Err(not_enabled()) } else { Ok(None) };
-        }
-        let user = policy.accounts.user(&asked.name).ok_or_else(login_failed)?;
-        if !cache.passwords.verify(asked.password.clone(), &user.password, deadline).await? {
-            return Err(login_failed());
-        }
-        if cache.policy().token_of(user).is_none() {
-            let mut change = ChangeAccounts::default();
-            change.set_action(Action::OfferSecret);
-            ROOT.clone_into(&mut change.author);
-            change.secret = Bytes::copy_from_slice(&rand::random::<[u8; 32]>());
-            self.apply_call(&change, Effect::MakesRoom).await?;
-            self.reload_policy(Consistency::Linearizable).await?;
-        }
-        cache.policy().token_of(user).map(Some).ok_or_else(not_enabled)
-    }
+    cache.policy().token_of(user).map(Some).ok_or_else(not_enabled)
 }
 
 fn permissions_of(accounts: &Accounts, name: &str) -> Result<Vec<api::Permission>, Status> {

@@ -18,9 +18,9 @@ use raft_lite::Budget;
 use tonic::Status;
 
 use crate::{
-    Answer, Credentials, Method, Sink, api, auth,
+    Answer, Credentials, Method, Sink, api, auth, cluster,
     counters::{self, Tally},
-    error, health, kv, leader, recipes,
+    error, hash, health, kv, leader, lease, recipes,
     session::Session,
     snapshot,
     store::{LongWork, Store},
@@ -177,12 +177,14 @@ impl EtcdFront {
             Box::pin(store.log_in(method, &terms.credentials)).await?;
             match method {
                 Method::Watch => Box::pin(watch::serve(store, requests, sink)).await,
-                Method::LeaseKeepAlive => Box::pin(store.keep_alive(requests, sink)).await,
+                Method::LeaseKeepAlive => Box::pin(lease::keep_alive(&store, requests, sink)).await,
                 _ => {
                     let request = requests.next().await.ok_or_else(error::no_message)??;
                     match method {
-                        Method::Observe => Box::pin(store.observe(decode(request)?, sink)).await,
-                        _ => Box::pin(store.snapshot(sink)).await,
+                        Method::Observe => {
+                            Box::pin(recipes::observe(&store, decode(request)?, sink)).await
+                        }
+                        _ => Box::pin(snapshot::snapshot(&store, sink)).await,
                     }
                 }
             }
@@ -230,12 +232,12 @@ async fn dispatch(
     door: &dyn Door,
 ) -> Result<Answer, Status> {
     match method {
-        Method::Range => store.single(Operation::Range(decode(request)?)).await,
-        Method::Put => store.single(Operation::Put(decode(request)?)).await,
-        Method::DeleteRange => store.single(Operation::Delete(decode(request)?)).await,
+        Method::Range => kv::single(store, Operation::Range(decode(request)?)).await,
+        Method::Put => kv::single(store, Operation::Put(decode(request)?)).await,
+        Method::DeleteRange => kv::single(store, Operation::Delete(decode(request)?)).await,
         Method::Txn => {
             kv::check_items(&request)?;
-            store.answer_txn(decode(request)?).await
+            kv::answer_txn(store, decode(request)?).await
         }
         // Boxed, so that the frequent calls do not carry the state of the others.
         _ => Box::pin(dispatch_other(store, method, request, door)).await.map(Answer::from),
@@ -249,25 +251,27 @@ async fn dispatch_other(
     door: &dyn Door,
 ) -> Result<Bytes, Status> {
     Ok(match method {
-        Method::Compact => store.encode(store.compact(decode(request)?).await?),
-        Method::LeaseGrant => store.encode(store.grant(decode(request)?).await?),
-        Method::LeaseRevoke => store.encode(store.revoke(decode(request)?).await?),
-        Method::LeaseTimeToLive => store.encode(store.time_to_live(decode(request)?).await?),
-        Method::LeaseLeases => store.encode(store.leases().await?),
-        Method::MemberList => store.encode(store.members(door)),
-        Method::Alarm => store.encode(store.alarms(decode(request)?).await?),
-        Method::Status => store.encode(store.status().await?),
+        Method::Compact => store.encode(kv::compact(store, decode(request)?).await?),
+        Method::LeaseGrant => store.encode(lease::grant(store, decode(request)?).await?),
+        Method::LeaseRevoke => store.encode(lease::revoke(store, decode(request)?).await?),
+        Method::LeaseTimeToLive => {
+            store.encode(lease::time_to_live(store, decode(request)?).await?)
+        }
+        Method::LeaseLeases => store.encode(lease::leases(store).await?),
+        Method::MemberList => store.encode(cluster::members(store, door)),
+        Method::Alarm => store.encode(cluster::alarms(store, decode(request)?).await?),
+        Method::Status => store.encode(cluster::status(store).await?),
         // The storage compacts its files by itself.
         Method::Defragment => store.encode(api::HeaderResponse { header: store.header(0) }),
-        Method::Hash => store.encode(store.hash().await?),
-        Method::HashKv => store.encode(store.hash_kv(decode(request)?).await?),
-        Method::Lock => store.encode(store.lock(decode(request)?).await?),
-        Method::Unlock => store.encode(store.unlock(decode(request)?).await?),
-        Method::Campaign => store.encode(store.campaign(decode(request)?).await?),
-        Method::Proclaim => store.encode(store.proclaim(decode(request)?).await?),
-        Method::Leader => store.encode(store.elected(decode(request)?).await?),
-        Method::Resign => store.encode(store.resign(decode(request)?).await?),
-        _ => store.auth(method, request).await?,
+        Method::Hash => store.encode(hash::hash(store).await?),
+        Method::HashKv => store.encode(hash::hash_kv(store, decode(request)?).await?),
+        Method::Lock => store.encode(recipes::lock(store, decode(request)?).await?),
+        Method::Unlock => store.encode(recipes::unlock(store, decode(request)?).await?),
+        Method::Campaign => store.encode(recipes::campaign(store, decode(request)?).await?),
+        Method::Proclaim => store.encode(recipes::proclaim(store, decode(request)?).await?),
+        Method::Leader => store.encode(recipes::elected(store, decode(request)?).await?),
+        Method::Resign => store.encode(recipes::resign(store, decode(request)?).await?),
+        _ => auth::auth(store, method, request).await?,
     })
 }
 

@@ -13,7 +13,7 @@ use raft_kv_service::{CallOptions, Consistency};
 use tokio::{sync::Mutex, time::timeout};
 use tonic::Status;
 
-use crate::{EtcdFront, error, store::Store};
+use crate::{EtcdFront, cluster, error, store::Store};
 
 /// A slower read fails its check. Prometheus waits twice as long by default.
 const READ_WITHIN: Duration = Duration::from_secs(5);
@@ -52,14 +52,17 @@ impl EtcdFront {
         let replica = || self.routing.replica_status(&store.route);
         match check {
             Check::Space => {
-                let status = store.probe(Consistency::Stale).await.unwrap_or_default();
-                fail_if(!store.alarmed(status.alarms).is_empty(), "alarm activated: NOSPACE")
+                let status = probe(&store, Consistency::Stale).await.unwrap_or_default();
+                fail_if(
+                    !cluster::alarmed(&store, status.alarms).is_empty(),
+                    "alarm activated: NOSPACE",
+                )
             }
             Check::Leader => self.require_leader(store.options.keyspace).await,
-            Check::SerializableRead => store.probe(Consistency::Stale).await.map(drop),
+            Check::SerializableRead => probe(&store, Consistency::Stale).await.map(drop),
             Check::LinearizableRead => {
                 self.require_leader(store.options.keyspace).await?;
-                store.probe(Consistency::Linearizable).await.map(drop)
+                probe(&store, Consistency::Linearizable).await.map(drop)
             }
             Check::Integrity => fail_if(
                 replica().is_some_and(|own| own.halted.is_some() || own.suspended.is_some()),
@@ -77,22 +80,20 @@ fn fail_if(has_failed: bool, reason: &str) -> Result<(), Status> {
     if has_failed { Err(Status::unavailable(reason)) } else { Ok(()) }
 }
 
-impl Store {
-    /// The plugin's status, from a read that began after this call.
-    pub async fn probe(&self, consistency: Consistency) -> Result<Reply, Status> {
-        let asked = Instant::now();
-        let latest = &self.tenant.probes.0[usize::from(consistency == Consistency::Stale)];
-        let reading = async move {
-            let mut latest = latest.lock().await;
-            if let Some((_, result)) = latest.as_ref().filter(|(began, _)| *began > asked) {
-                return result.clone();
-            }
-            let (began, mut store) = (Instant::now(), self.unchecked());
-            store.options.is_exempt = true;
-            let result = Box::pin(store.query(&Request::Status(()), consistency)).await;
-            *latest = Some((began, result.clone()));
-            result
-        };
-        timeout(READ_WITHIN, reading).await.map_err(|_| error::timed_out())?
-    }
+/// The plugin's status, from a read that began after this call.
+pub(crate) async fn probe(store: &Store, consistency: Consistency) -> Result<Reply, Status> {
+    let asked = Instant::now();
+    let latest = &store.tenant.probes.0[usize::from(consistency == Consistency::Stale)];
+    let reading = async move {
+        let mut latest = latest.lock().await;
+        if let Some((_, result)) = latest.as_ref().filter(|(began, _)| *began > asked) {
+            return result.clone();
+        }
+        let (began, mut store) = (Instant::now(), store.unchecked());
+        store.options.is_exempt = true;
+        let result = Box::pin(store.query(&Request::Status(()), consistency)).await;
+        *latest = Some((began, result.clone()));
+        result
+    };
+    timeout(READ_WITHIN, reading).await.map_err(|_| error::timed_out())?
 }

@@ -59,97 +59,99 @@ impl Outcome {
     }
 }
 
-impl Store {
-    /// A range, put or delete by itself.
-    pub async fn single(&self, operation: Operation) -> Result<Answer, Status> {
-        self.answer_operations(TxnRequest::of([operation]), true).await
-    }
+/// A range, put or delete by itself.
+pub(crate) async fn single(store: &Store, operation: Operation) -> Result<Answer, Status> {
+    answer_operations(store, TxnRequest::of([operation]), true).await
+}
 
-    pub async fn answer_txn(&self, txn: TxnRequest) -> Result<Answer, Status> {
-        self.answer_operations(txn, false).await
-    }
+pub(crate) async fn answer_txn(store: &Store, txn: TxnRequest) -> Result<Answer, Status> {
+    answer_operations(store, txn, false).await
+}
 
-    /// A transaction of the front's own, whose response fits in memory.
-    pub async fn txn(&self, txn: TxnRequest) -> Result<api::TxnResponse, Status> {
-        let mut outcome = self.run_txn(txn).await?;
-        let _hold = outcome.revision_to_hold().map(|revision| self.hold(revision));
-        let response = whole::response(self, &mut outcome, false).await?;
-        Ok(response.expect("only a response that may be streamed is given up"))
-    }
+/// A transaction of the front's own, whose response fits in memory.
+pub(crate) async fn txn(store: &Store, txn: TxnRequest) -> Result<api::TxnResponse, Status> {
+    let mut outcome = run_txn(store, txn).await?;
+    let _hold = outcome.revision_to_hold().map(|revision| store.hold(revision));
+    let response = whole::response(store, &mut outcome, false).await?;
+    Ok(response.expect("only a response that may be streamed is given up"))
+}
 
-    async fn answer_operations(&self, txn: TxnRequest, is_single: bool) -> Result<Answer, Status> {
-        let mut outcome = self.run_txn(txn).await?;
-        let mut may_stream = self.has_calls();
-        let response = loop {
-            let hold = outcome.revision_to_hold().map(|revision| self.hold(revision));
-            if let Some(response) = whole::response(self, &mut outcome, may_stream).await? {
-                break response;
-            }
-            outcome.reply.steps.iter_mut().for_each(|step| step.page = None);
-            match Box::pin(LongAnswer::plan(self, &outcome, is_single, hold)).await {
-                Ok(long) => return Ok(Answer::Long(Box::new(long))),
-                Err(status) if is_outdated(&status) => may_stream = false,
-                Err(status) => return Err(outcome.failure(status)),
-            }
-        };
-        if is_single { self.only_response(response) } else { Ok(self.encode(response).into()) }
-    }
+async fn answer_operations(
+    store: &Store,
+    txn: TxnRequest,
+    is_single: bool,
+) -> Result<Answer, Status> {
+    let mut outcome = run_txn(store, txn).await?;
+    let mut may_stream = store.has_calls();
+    let response = loop {
+        let hold = outcome.revision_to_hold().map(|revision| store.hold(revision));
+        if let Some(response) = whole::response(store, &mut outcome, may_stream).await? {
+            break response;
+        }
+        outcome.reply.steps.iter_mut().for_each(|step| step.page = None);
+        match Box::pin(LongAnswer::plan(store, &outcome, is_single, hold)).await {
+            Ok(long) => return Ok(Answer::Long(Box::new(long))),
+            Err(status) if is_outdated(&status) => may_stream = false,
+            Err(status) => return Err(outcome.failure(status)),
+        }
+    };
+    if is_single { only_response(store, response) } else { Ok(store.encode(response).into()) }
+}
 
-    fn only_response(&self, response: api::TxnResponse) -> Result<Answer, Status> {
-        let api::TxnResponse { header, mut responses, .. } = response;
-        Ok(Answer::Whole(match responses.pop().and_then(|one| one.response) {
-            Some(Response::ResponseRange(one)) => self.encode(api::RangeResponse { header, ..one }),
-            Some(Response::ResponsePut(one)) => self.encode(api::PutResponse { header, ..one }),
-            Some(Response::ResponseDeleteRange(one)) => {
-                self.encode(api::DeleteRangeResponse { header, ..one })
-            }
-            _ => return Err(error::foreign_reply()),
-        }))
-    }
+fn only_response(store: &Store, response: api::TxnResponse) -> Result<Answer, Status> {
+    let api::TxnResponse { header, mut responses, .. } = response;
+    Ok(Answer::Whole(match responses.pop().and_then(|one| one.response) {
+        Some(Response::ResponseRange(one)) => store.encode(api::RangeResponse { header, ..one }),
+        Some(Response::ResponsePut(one)) => store.encode(api::PutResponse { header, ..one }),
+        Some(Response::ResponseDeleteRange(one)) => {
+            store.encode(api::DeleteRangeResponse { header, ..one })
+        }
+        _ => return Err(error::foreign_reply()),
+    }))
+}
 
-    async fn run_txn(&self, txn: TxnRequest) -> Result<Outcome, Status> {
-        self.check_txn(&txn).await?;
-        let (may_write, consistency, effect) =
-            (txn.may_write(), consistency(&txn), self.effect(&txn));
-        let request = Request::Txn(txn);
-        let reply = match may_write {
-            true => self.apply(&request, effect).await?,
-            false if consistency == Consistency::Stale => {
-                Box::pin(self.query_serializable(&request)).await?
-            }
-            false => self.query(&request, consistency).await?,
-        };
-        let Request::Txn(txn) = request else { unreachable!("it was just made") };
-        Ok(Outcome { txn, reply })
-    }
+async fn run_txn(store: &Store, txn: TxnRequest) -> Result<Outcome, Status> {
+    store.check_txn(&txn).await?;
+    let (may_write, consistency, effect) =
+        (txn.may_write(), consistency(&txn), effect(store, &txn));
+    let request = Request::Txn(txn);
+    let reply = match may_write {
+        true => store.apply(&request, effect).await?,
+        false if consistency == Consistency::Stale => {
+            Box::pin(store.query_serializable(&request)).await?
+        }
+        false => store.query(&request, consistency).await?,
+    };
+    let Request::Txn(txn) = request else { unreachable!("it was just made") };
+    Ok(Outcome { txn, reply })
+}
 
-    /// Kubernetes' compaction marker may exceed the quota, but is rate-limited: each adds to the
-    /// history.
-    fn effect(&self, txn: &TxnRequest) -> Effect {
-        let is_mark = |put: &PutRequest| {
-            put.key == COMPACTION_KEY && put.value.len() <= REVISION_DIGITS && !put.ignore_value
-        };
-        if txn.any(&mut |one| matches!(one, Operation::Put(put) if !is_mark(put))) {
+/// Kubernetes' compaction marker may exceed the quota, but is rate-limited: each adds to the
+/// history.
+fn effect(store: &Store, txn: &TxnRequest) -> Effect {
+    let is_mark = |put: &PutRequest| {
+        put.key == COMPACTION_KEY && put.value.len() <= REVISION_DIGITS && !put.ignore_value
+    };
+    if txn.any(&mut |one| matches!(one, Operation::Put(put) if !is_mark(put))) {
+        return Effect::MayGrow;
+    }
+    if txn.any(&mut |one| matches!(one, Operation::Put(_))) {
+        let mut marked = store.tenant.marked.lock();
+        if marked.is_some_and(|at| at.elapsed() < MARK_EVERY) {
             return Effect::MayGrow;
         }
-        if txn.any(&mut |one| matches!(one, Operation::Put(_))) {
-            let mut marked = self.tenant.marked.lock();
-            if marked.is_some_and(|at| at.elapsed() < MARK_EVERY) {
-                return Effect::MayGrow;
-            }
-            *marked = Some(Instant::now());
-        }
-        Effect::MakesRoom
+        *marked = Some(Instant::now());
     }
+    Effect::MakesRoom
+}
 
-    pub async fn compact(
-        &self,
-        request: api::CompactionRequest,
-    ) -> Result<api::HeaderResponse, Status> {
-        self.check_all_keys(Role::Write)?;
-        let revision = self.compact_at(request.revision).await?;
-        Ok(api::HeaderResponse { header: self.header(revision) })
-    }
+pub(crate) async fn compact(
+    store: &Store,
+    request: api::CompactionRequest,
+) -> Result<api::HeaderResponse, Status> {
+    store.check_all_keys(Role::Write)?;
+    let revision = store.compact_at(request.revision).await?;
+    Ok(api::HeaderResponse { header: store.header(revision) })
 }
 
 /// A transaction may read a stale state only if it has nothing but ranges that allow it.

@@ -10,7 +10,7 @@ use raft_kv_service::{CallOptions, Consistency};
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
-use crate::{EtcdFront, VERSION, store::Store};
+use crate::{EtcdFront, VERSION, health, store::Store};
 
 /// The histograms of the storage that all keyspaces share: their names in the process's registry, and etcd's.
 const STORAGE: [(&str, &str); 2] = [
@@ -22,7 +22,7 @@ impl EtcdFront {
     /// The metrics of a call's keyspace, in Prometheus's text format. They need no leader.
     pub async fn metrics(self: &Arc<Self>, options: CallOptions) -> Result<String, Status> {
         let store = Store::open(self, options)?;
-        let status = store.probe(Consistency::Stale).await.ok();
+        let status = health::probe(&store, Consistency::Stale).await.ok();
         // The process's registry reads files.
         let text = spawn_blocking(move || text(&store, status.as_ref())).await;
         let text = text.map_err(|error| Status::internal(error.to_string()))?;

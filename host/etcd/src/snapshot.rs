@@ -43,78 +43,73 @@ pub(crate) async fn next_page(
     Ok(Some(page))
 }
 
-impl Store {
-    pub async fn snapshot(&self, sink: &mut impl Sink) -> Result<(), Status> {
-        let _turn = self.tenant.exports.0.acquire().await;
-        let start = Grants::default();
-        let (first, consistency) = self.newest(|how| self.query_call(&start, how)).await?;
-        let _hold = self.hold(first.compacted.max(1));
-        let (mut contents, mut grants) = (Contents::default(), first.answer);
-        let accounts = grants.accounts.take().unwrap_or_default();
-        contents.compacted = first.compacted;
-        contents.users = accounts.users.iter().map(|user| user.encode_to_vec().into()).collect();
-        contents.roles = accounts.roles.iter().map(|role| role.encode_to_vec().into()).collect();
-        (contents.is_auth_enabled, contents.auth_revision) =
-            (accounts.is_enabled, accounts.revision);
-        loop {
-            contents.leases.extend(grants.leases.iter().map(|lease| (lease.id, lease.ttl)));
-            let Some(next) = grants.next else { break };
-            grants = self.unchecked().query_call(&next, consistency).await?.answer;
-        }
-        let mut history = History::default();
-        history.until = first.revision;
-        (history.whole_from, history.live_at) = (first.compacted, first.compacted);
-        self.send_file(history, contents, sink).await
+pub(crate) async fn snapshot(store: &Store, sink: &mut impl Sink) -> Result<(), Status> {
+    let _turn = store.tenant.exports.0.acquire().await;
+    let start = Grants::default();
+    let (first, consistency) = newest(store, |how| store.query_call(&start, how)).await?;
+    let _hold = store.hold(first.compacted.max(1));
+    let (mut contents, mut grants) = (Contents::default(), first.answer);
+    let accounts = grants.accounts.take().unwrap_or_default();
+    contents.compacted = first.compacted;
+    contents.users = accounts.users.iter().map(|user| user.encode_to_vec().into()).collect();
+    contents.roles = accounts.roles.iter().map(|role| role.encode_to_vec().into()).collect();
+    (contents.is_auth_enabled, contents.auth_revision) = (accounts.is_enabled, accounts.revision);
+    loop {
+        contents.leases.extend(grants.leases.iter().map(|lease| (lease.id, lease.ttl)));
+        let Some(next) = grants.next else { break };
+        grants = store.unchecked().query_call(&next, consistency).await?.answer;
     }
+    let mut history = History::default();
+    history.until = first.revision;
+    (history.whole_from, history.live_at) = (first.compacted, first.compacted);
+    send_file(store, history, contents, sink).await
+}
 
-    /// Reads the newest state, or without a quorum that of one replica: a snapshot matters most then.
-    pub async fn newest<T, F: Future<Output = Result<T, Status>>>(
-        &self,
-        read: impl Fn(Consistency) -> F,
-    ) -> Result<(T, Consistency), Status> {
-        let has_leader = || self.front.routing.has_leader(&self.route);
-        if has_leader() {
-            match read(Consistency::Linearizable).await {
-                Err(status) if status.code() == Code::Unavailable && !has_leader() => {}
-                answered => return Ok((answered?, Consistency::Linearizable)),
-            }
+/// Reads the newest state, or without a quorum that of one replica: a snapshot matters most then.
+pub(crate) async fn newest<T, F: Future<Output = Result<T, Status>>>(
+    store: &Store,
+    read: impl Fn(Consistency) -> F,
+) -> Result<(T, Consistency), Status> {
+    let has_leader = || store.front.routing.has_leader(&store.route);
+    if has_leader() {
+        match read(Consistency::Linearizable).await {
+            Err(status) if status.code() == Code::Unavailable && !has_leader() => {}
+            answered => return Ok((answered?, Consistency::Linearizable)),
         }
-        Ok((read(Consistency::Stale).await?, Consistency::Stale))
     }
+    Ok((read(Consistency::Stale).await?, Consistency::Stale))
+}
 
-    async fn send_file(
-        &self,
-        history: History,
-        mut contents: Contents,
-        sink: &mut impl Sink,
-    ) -> Result<(), Status> {
-        let pages = Pages::in_turn(self).await;
-        let (mut writer, mut rest, mut length) = (Writer::default(), Some(history), 0);
-        while let Some(page) = next_page(&pages, &mut rest).await? {
-            length += write(&mut writer, &page).len();
-            for id in page.leases {
-                contents.leases.entry(id).or_insert(ENDED_TTL);
-            }
+async fn send_file(
+    store: &Store,
+    history: History,
+    mut contents: Contents,
+    sink: &mut impl Sink,
+) -> Result<(), Status> {
+    let pages = Pages::in_turn(store).await;
+    let (mut writer, mut rest, mut length) = (Writer::default(), Some(history), 0);
+    while let Some(page) = next_page(&pages, &mut rest).await? {
+        length += write(&mut writer, &page).len();
+        for id in page.leases {
+            contents.leases.entry(id).or_insert(ENDED_TTL);
         }
-        let ends = writer.finish(&contents);
-        let remaining = ends.head.len() + length + ends.tail.len();
-        let mut blobs = Blobs { sink, remaining, sum: Context::new(&SHA256) };
-        blobs.send(&ends.head).await?;
-        let (mut writer, mut rest) = (Writer::default(), Some(history));
-        while let Some(bytes) =
-            next_page(&pages, &mut rest).await?.map(|page| write(&mut writer, &page))
-        {
-            blobs.send(&bytes).await?;
-        }
-        if writer.finish(&contents) != ends {
-            return Err(Status::aborted(
-                "the keyspace's history has changed: save the snapshot again",
-            ));
-        }
-        blobs.send(&ends.tail).await?;
-        let sum = blobs.sum.clone().finish();
-        blobs.send(sum.as_ref()).await
     }
+    let ends = writer.finish(&contents);
+    let remaining = ends.head.len() + length + ends.tail.len();
+    let mut blobs = Blobs { sink, remaining, sum: Context::new(&SHA256) };
+    blobs.send(&ends.head).await?;
+    let (mut writer, mut rest) = (Writer::default(), Some(history));
+    while let Some(bytes) =
+        next_page(&pages, &mut rest).await?.map(|page| write(&mut writer, &page))
+    {
+        blobs.send(&bytes).await?;
+    }
+    if writer.finish(&contents) != ends {
+        return Err(Status::aborted("the keyspace's history has changed: save the snapshot again"));
+    }
+    blobs.send(&ends.tail).await?;
+    let sum = blobs.sum.clone().finish();
+    blobs.send(sum.as_ref()).await
 }
 
 fn write(writer: &mut Writer, page: &HistoryPage) -> Vec<u8> {

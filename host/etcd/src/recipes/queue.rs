@@ -22,7 +22,7 @@ use super::follow::{Following, patiently};
 use crate::{
     access::require,
     api::{self, response_op::Response},
-    error,
+    error, kv, lease,
     store::{Effect, Store},
 };
 
@@ -90,7 +90,7 @@ impl Queue {
     pub async fn first(&self) -> Result<(i64, Option<KeyValue>), Status> {
         let first = RangeRequest { keys_only: false, ..self.by_age(SortOrder::Ascend) };
         let txn = TxnRequest::of([Operation::Range(first)]);
-        self.store.txn(txn).await.map(first_pair)
+        kv::txn(&self.store, txn).await.map(first_pair)
     }
 
     /// Joins the queue, and waits until no older key is left. None if its own key is gone by then.
@@ -122,7 +122,7 @@ impl Queue {
         loop {
             let failure = TxnRequest::of([Operation::Range(pair_of(key.clone()))]).success;
             let create = TxnRequest { failure, ..if_created(key.clone(), 0, write.clone()) };
-            let (joined, old) = first_pair(self.store.txn(create).await?);
+            let (joined, old) = first_pair(kv::txn(&self.store, create).await?);
             let created = old.as_ref().map_or(joined, |old| old.create_revision);
             (place.contender.created, place.contender.joined) = (created, joined);
             place.written = old.is_none().then_some(joined);
@@ -133,7 +133,8 @@ impl Queue {
             let is_first = is_there && ahead.is_none();
             place.contender.at = at;
             // This write keeps a cancelled call with the same lease from removing the key.
-            let again = self.store.txn(if_created(key.clone(), created, write.clone())).await?;
+            let again =
+                kv::txn(&self.store, if_created(key.clone(), created, write.clone())).await?;
             if again.succeeded {
                 place.written = again.header.filter(|_| !is_first).map(|header| header.revision);
                 return Ok((place, is_first));
@@ -158,7 +159,7 @@ impl Queue {
         let max_create_revision = contender.created - 1;
         let ahead = RangeRequest { max_create_revision, ..self.by_age(SortOrder::Descend) };
         let txn = if_created(contender.key.clone(), contender.created, Operation::Range(ahead));
-        let response = self.store.txn(txn).await?;
+        let response = kv::txn(&self.store, txn).await?;
         // The caller's roles may have changed during its wait.
         require(self.store.allows(Role::Write, &contender.key, &[]))?;
         let is_there = response.succeeded;
@@ -182,7 +183,7 @@ impl Queue {
 
 pub(super) async fn lease_or_new(store: &Store, lease: i64) -> Result<i64, Status> {
     match lease {
-        0 => Ok(store.grant(api::LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id),
+        0 => Ok(lease::grant(store, api::LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id),
         _ => Ok(lease),
     }
 }
