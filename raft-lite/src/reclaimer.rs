@@ -6,13 +6,15 @@
 //! Invariants:
 //! - A trim needs no further write and no second request. It waits as long as a replica lags.
 //! - A trim causes a bounded number of flushes and shrinks, so it costs nothing while it waits.
-//! - The store is shrunk only while the logs are short: it may copy them, on a nearly full disk.
+//! - The store is shrunk only while the logs are short: it may copy them, on a nearly full disk. There
+//!   the same holds for a repack.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 
 use crate::{
+    liveness::Liveness,
     log_store::{LogStore, LogStoreError},
     registry::Registry,
     shared::GroupShared,
@@ -32,6 +34,7 @@ pub(crate) struct Reclaimer {
     log: Arc<dyn LogStore>,
     registry: Arc<Registry>,
     upkeep: Arc<Upkeep>,
+    liveness: Arc<Liveness>,
     short_bytes: u64,
     trim: Mutex<Option<Trim>>,
 }
@@ -48,10 +51,11 @@ impl Reclaimer {
         log: Arc<dyn LogStore>,
         registry: Arc<Registry>,
         upkeep: Arc<Upkeep>,
+        liveness: Arc<Liveness>,
         node_log_bytes: u64,
     ) -> Self {
         let short_bytes = node_log_bytes / SHORT_LOGS_SHARE;
-        Reclaimer { log, registry, upkeep, short_bytes, trim: Mutex::default() }
+        Reclaimer { log, registry, upkeep, liveness, short_bytes, trim: Mutex::default() }
     }
 
     /// Begins a trim, in the place of one that is under way.
@@ -64,7 +68,8 @@ impl Reclaimer {
 
     /// Runs one round, given the bytes of the entries that the logs hold, if they are known yet.
     pub(crate) fn round(&self, kept_bytes: Option<u64>) -> Result<(), LogStoreError> {
-        if let Some(bytes) = kept_bytes {
+        let has_room = |bytes: &u64| *bytes <= self.short_bytes || !self.liveness.is_disk_full();
+        if let Some(bytes) = kept_bytes.filter(has_room) {
             self.log.repack(bytes)?;
         }
         let shrinks = kept_bytes.is_some_and(|bytes| self.advance_trim(bytes <= self.short_bytes));

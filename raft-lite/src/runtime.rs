@@ -137,10 +137,12 @@ impl MultiRaft {
         let registry = Arc::<Registry>::default();
         let upkeep =
             Arc::new(Upkeep::new(Arc::clone(&parts.log), Arc::clone(&parts.state_machine)));
+        let liveness = Arc::new(Liveness::new(config.seed, config.election_ticks));
         let reclaimer = Reclaimer::new(
             Arc::clone(&parts.log),
             Arc::clone(&registry),
             Arc::clone(&upkeep),
+            Arc::clone(&liveness),
             config.node_log_bytes,
         );
         let mut runtime = MultiRaft {
@@ -152,7 +154,7 @@ impl MultiRaft {
             holds: Arc::default(),
             message_budget: Budget::new(MESSAGE_BUDGET_BYTES),
             clock: Arc::clone(&parts.clock),
-            liveness: Arc::new(Liveness::new(config.seed, config.election_ticks)),
+            liveness,
             time: Arc::new(ClusterTime::new(Arc::clone(&parts.clock), &config)),
             stopping: Arc::default(),
             upkeep,

@@ -376,6 +376,8 @@ impl LogStore for EngineLogStore {
     }
 
     fn shrink(&self) -> Result<Vec<GroupId>, LogStoreError> {
+        // The entries that the last repack found may be truncated by now.
+        self.uncounted_bytes.store(0, Ordering::Relaxed);
         self.purge_beyond(0)
     }
 
