@@ -14,9 +14,10 @@ use super::{
 
 pub(super) fn check(routing: &Routing, class: Class) -> Result<(), Refusal> {
     let Err(reason) = routing.check_level() else { return Ok(()) };
-    if class.is_of_operator()
-        || matches!(class.kind, Kind::HealthCheck | Kind::HealthWatch | Kind::Node)
-    {
+    // etcd's login has the kind of a health check too.
+    let is_health =
+        matches!(class.kind, Kind::HealthCheck | Kind::HealthWatch) && class.etcd.is_none();
+    if class.is_of_operator() || is_health || class.kind == Kind::Node {
         return Ok(());
     }
     let json = ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_ready", &reason);

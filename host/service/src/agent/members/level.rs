@@ -204,7 +204,9 @@ impl LevelKeeper {
         Ok(self.ask_all(self.listed_nodes(), Action::Release, level).await.view(level))
     }
 
-    /// Raises the level by one towards [`FeatureLevel::OLDEST`], with the entry that release 0.3.0 would propose.
+    /// Raises the level by one towards [`FeatureLevel::OLDEST`]. A node that has never started must not
+    /// block that, since no request could remove it. Release 0.3.0 refuses an entry with such a node, and the
+    /// comparison of state hashes then has its replica of meta rebuilt.
     async fn rise(&self) -> Result<(), ServiceError> {
         let levels = Arc::clone(&self.meta.levels);
         let prepared = spawn_blocking(move || levels.prepare_for(FeatureLevel::OLDEST)).await;
