@@ -36,6 +36,30 @@ def test_node_of_another_ca_is_refused(secure, connect):
         connect(*secure.endpoints, tls=Tls(ca="other/ca.crt")).put("orders/1", "")
 
 
+def test_a_proxys_refusal_of_the_certificate_is_no_unknown_outcome(secure: Cluster) -> None:
+    strict = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    strict.load_cert_chain("certs/node1.crt", "certs/node1.key")
+    strict.load_verify_locations("certs/ca.crt")
+    strict.verify_mode = ssl.CERT_REQUIRED
+
+    class Strict(Proxy):
+        def finish_request(self, client: socket.socket, address: object) -> None:
+            with suppress(OSError):
+                strict.wrap_socket(client.dup(), server_side=True).close()
+            # Unread bytes would reset the connection before the alert is read.
+            with suppress(OSError):
+                while client.recv(4096):
+                    pass
+
+    with (
+        Strict(secure.endpoints[0]) as front,
+        raftkv.Client(front.address, timeout=PATIENCE, tls=Tls(ca="certs/ca.crt")) as db,
+    ):
+        with pytest.raises(raftkv.TlsError):
+            db.put("orders/1", "")
+        front.shutdown()
+
+
 def test_watch_outlasts_a_portals_certificate(secure: Cluster) -> None:
     portal = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     portal.load_cert_chain("certs/alice.crt", "certs/alice.key")

@@ -8,6 +8,7 @@ Invariants:
 
 import asyncio
 import os
+import re
 import ssl
 import threading
 from abc import ABC, abstractmethod
@@ -376,6 +377,11 @@ class UnaryCall(Call[T]):
             while not response.is_complete:
                 await connection.receive(silence)
             return response
+        except ssl.SSLError as error:
+            # With TLS 1.3, a proxy's refusal of the client's certificate follows the request.
+            if re.search("ALERT_.*(CERTIFICATE|UNKNOWN_CA)", error.reason or ""):
+                self._unsettled_attempts -= 1
+            raise
         finally:
             pool.give_back(endpoint, connection)
 
