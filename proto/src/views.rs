@@ -39,8 +39,7 @@ macro_rules! cluster_views {
                 pub disk_usage_bytes: u64,
                 /// Bytes free on its disk.
                 pub disk_free_bytes: u64,
-                /// Bytes by which its data may grow before it refuses writes; absent if it is down or
-                /// runs an older release.
+                /// Bytes by which its data may grow before it refuses writes; absent if it is down.
                 #[serde(skip_serializing_if = "Option::is_none")]
                 pub disk_room_bytes: Option<u64>,
                 /// Version of its program.

@@ -148,7 +148,7 @@ fn start(args: &mut Args) -> Result<(), Failure> {
     runtime.block_on(run(args, &mut Escaping(BufWriter::new(io::stdout()))))
 }
 
-/// Precedes all load: a node of an older release would ignore the name, and write to `default`.
+/// Precedes all load: a mistyped name is an error at once.
 async fn find_keyspace(args: &Args) -> Result<Option<KeyspaceInfo>, Failure> {
     if args.keyspace.name.is_none() {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! The search of one shard for data that its running version cannot read. Level 5.
+//! The search of one shard for data that its running version cannot read.
 
 use bytes::Bytes;
 use raft_kv_topology::ShardDescriptor;

@@ -12,8 +12,8 @@
 //! |---|---|---|
 //! | commands | slot routed to this shard | each: slot owned, shard not frozen, `not_after` not passed, slot not locked, not answered before |
 //! | wakes | due by the leader's estimate | as commands, and the module takes wakes; not whether they are due |
-//! | orders of messages | feature level 4, a grant | slot owned and not locked, shard not frozen, the keyspace's id |
-//! | orders of transactions | feature level 4 | slot owned, shard not frozen, the keyspace's id; each call as a command |
+//! | orders of messages | a grant | slot owned and not locked, shard not frozen, the keyspace's id |
+//! | orders of transactions | none | slot owned, shard not frozen, the keyspace's id; each call as a command |
 //! | change of members | the rules of `Membership::after`, promoted learners caught up, exact epoch | those rules, exact epoch, shard neither prepared nor frozen nor retired |
 //! | leaving a joint configuration | the group is joint | exact epoch |
 //! | split | leader, exact epoch, not joint, no other change under way | exact epoch, serving, all replicas voters, a newer group than any its slots had, slots owned, some left |
@@ -24,7 +24,7 @@
 //! | activate | the same, and the module compiled on every node with a replica | exact epoch, serving, the state carried over within the limits; waits for the module |
 //! | set the time | the same | exact epoch, serving |
 //! | retire | the same | exact epoch, serving, all replicas voters, empty unless forced |
-//! | a step of a restore | the same, and feature level 2 | exact epoch; to begin: serving, empty, the backup's plugin |
+//! | a step of a restore | the same | exact epoch; to begin: serving, empty, the backup's plugin |
 //! | meta's commands | none | each by its own rule (`meta`) |
 
 mod activation;

@@ -21,9 +21,9 @@ const SESSION_SPACE: u8 = 1;
 const OUTCOME_SPACE: u8 = 2;
 /// The space of the slot's wake time, which is its only row.
 const WAKE_SPACE: u8 = 3;
-/// The space of the outbox, dead letters and marks. Level 4.
+/// The space of the outbox, dead letters and marks.
 const MAIL_SPACE: u8 = 4;
-/// The space of the slot's lock, and of the transactions that it has decided. Level 4.
+/// The space of the slot's lock, and of the transactions that it has decided.
 const TRANSACTION_SPACE: u8 = 5;
 /// The prefix of per-group keys, which sorts after every slot.
 const GROUP_PREFIX: [u8; 2] = [0xff, 0xff];

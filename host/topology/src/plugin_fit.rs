@@ -36,7 +36,7 @@ pub fn wake_command(slot: Slot, is_retry: bool) -> Command {
 pub struct Protocols {
     /// Those of the key-value store.
     pub is_kv: bool,
-    /// The same by its name, which is all that nodes below feature level 4 look at.
+    /// The same by its name, which is what the entries from below feature level 4 ask for.
     pub is_named_kv: bool,
     /// Wakes.
     pub takes_wakes: bool,

@@ -72,7 +72,7 @@ impl BackupId {
         Command { slot: slot.0 | ROWS_MARK, sequence: self.0, payload: block, ..Command::default() }
     }
 
-    /// The same for a block of mail rows. It requires feature level 4.
+    /// The same for a block of mail rows.
     pub fn mail_command(self, slot: Slot, block: Bytes) -> Command {
         self.rows_command(Slot(slot.0 | MAIL_MARK), block)
     }

@@ -84,7 +84,7 @@ pub enum ShardChange {
         /// The merge.
         merge: MergeId,
     },
-    /// Closes the shard if it is empty. Unlike `Retire` it can be undone. It requires feature level 3.
+    /// Closes the shard if it is empty. Unlike `Retire` it can be undone.
     Close {
         /// As in `Retire`.
         deletion: MergeId,
@@ -102,7 +102,7 @@ pub enum ShardChange {
         plugin: PluginId,
         /// The new resource limits of each command.
         allowance: Allowance,
-        /// The configuration from then on. Any but the empty one requires feature level 3.
+        /// The configuration from then on.
         config: Bytes,
         /// Even if the plugin does not migrate the existing data.
         force: bool,
@@ -115,7 +115,7 @@ pub enum ShardChange {
         /// Milliseconds since 1970.
         time_ms: u64,
     },
-    /// A step of filling the shard from a backup. It requires feature level 2.
+    /// A step of filling the shard from a backup.
     Restore { backup: BackupId, step: RestoreStep },
 }
 

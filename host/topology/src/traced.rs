@@ -1,4 +1,4 @@
-//! A caller's trace context in a command. Level 5.
+//! A caller's trace context in a command.
 //!
 //! [`Command`] cannot gain a field, so the context precedes the name in `caller`: a mark, a `u16` length, the context.
 //! No name begins with a mark, since those are not UTF-8. Sessions and trials do not look at that field.

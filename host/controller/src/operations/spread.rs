@@ -52,7 +52,7 @@ pub(crate) fn spread(
     once_held(at, plugin, give_up, |holders| {
         let nodes = Vec::from_iter(nodes.iter().copied().cloned());
         if at.copy.report_of(at.operation.id).is_none() {
-            // Below feature level 5, a creation needs each of its nodes.
+            // A creation that began below feature level 5 needs each of its nodes.
             holders.check_unrefused(&nodes)?;
         }
         holders.check_arrived(nodes.iter())?;

@@ -7,7 +7,7 @@ use raft_lite::{Command, Rejection, planted};
 use super::{Failure, Host, Letter, Outcome};
 use crate::{KeyspaceId, Slot};
 
-/// The `protocol` of a [`Command`] that holds an [`Order`]. No request can make one. Level 4.
+/// The `protocol` of a [`Command`] that holds an [`Order`]. No request can make one.
 pub const MAIL_PROTOCOL: u32 = 3;
 
 #[derive(Clone, PartialEq, Oneof)]
@@ -118,7 +118,7 @@ pub struct Settle {
     /// Its first letter was held before, and has been counted for the canary.
     #[prost(bool, tag = "5")]
     pub was_held: bool,
-    /// For turns: the module that has taken them. Under another, their letters stay. Level 5.
+    /// For turns: the module that has taken them. Under another, their letters stay.
     #[prost(bytes = "bytes", tag = "6")]
     pub module: Bytes,
 }

@@ -11,7 +11,7 @@ pub enum Scope {
     Own = 0,
     Keyspace = 1,
     Endpoint = 2,
-    /// The shard's leader, which takes a workflow's turn. Level 5.
+    /// The shard's leader, which takes a workflow's turn.
     Runner = 3,
 }
 
@@ -61,16 +61,16 @@ pub struct Letter {
     /// 16 bytes in a call to an endpoint, and in a message that has a cause.
     #[prost(bytes = "bytes", tag = "11")]
     pub idempotency_key: Bytes,
-    /// Whether its callback can read [`Outcome::response`]. Level 5.
+    /// Whether its callback can read [`Outcome::response`].
     #[prost(bool, tag = "12")]
     pub takes_response: bool,
-    /// Whether its key follows from a cause. Level 5.
+    /// Whether its key follows from a cause.
     #[prost(bool, tag = "13")]
     pub has_cause: bool,
-    /// Whether it is a workflow's step or turn. Level 5.
+    /// Whether it is a workflow's step or turn.
     #[prost(bool, tag = "14")]
     pub is_step: bool,
-    /// The trace context of the client's command that it follows from, if that had one. Level 5.
+    /// The trace context of the client's command that it follows from, if that had one.
     #[prost(bytes = "bytes", tag = "15")]
     pub trace: Bytes,
 }
@@ -153,10 +153,10 @@ pub struct Outcome {
     /// The answer, the refusal, or why neither is known.
     #[prost(bytes = "bytes", tag = "3")]
     pub data: Bytes,
-    /// If it is unknown: the endpoint's last response, if any. Level 5.
+    /// If it is unknown: the endpoint's last response, if any.
     #[prost(bytes = "bytes", tag = "4")]
     pub response: Bytes,
-    /// For a workflow's step: its attempts, and the last error if there was any. Level 5.
+    /// For a workflow's step: its attempts, and the last error if there was any.
     #[prost(uint32, tag = "5")]
     pub attempts: u32,
     #[prost(string, tag = "6")]
@@ -243,7 +243,7 @@ pub(super) struct Mark {
     /// The outcomes that the source may not have settled, by number.
     #[prost(btree_map = "uint64, message", tag = "2")]
     pub(super) outcomes: std::collections::BTreeMap<u64, Outcome>,
-    /// Only in the rows of [`seen`](super::seen). Level 5.
+    /// Only in the rows of [`seen`](super::seen).
     #[prost(bytes = "vec", tag = "3")]
     pub(super) seen: Vec<u8>,
 }

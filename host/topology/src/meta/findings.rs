@@ -1,5 +1,5 @@
 //! The findings of activations and rollbacks: a report for each listed one, and each keyspace's
-//! leftovers. Level 5. A switch that began at a lower level never gets a report.
+//! leftovers. A switch that began below level 5 never gets a report.
 //!
 //! A creation gets an empty one, which shows that it began at level 5. Any other operation gets one only
 //! if it is given up with an unknown outcome.

@@ -1,4 +1,4 @@
-//! Grants: the keyspaces and endpoints that each keyspace may send messages to. Level 4.
+//! Grants: the keyspaces and endpoints that each keyspace may send messages to.
 //!
 //! Invariants:
 //! - a grant names keyspaces by their ids, so a new keyspace of an old name inherits none;

@@ -1,4 +1,4 @@
-//! The keyspaces on record, and their quotas. Level 3.
+//! The keyspaces on record, and their quotas.
 //!
 //! Invariants:
 //! - their names differ, and their ranges of slots are disjoint;

@@ -1,5 +1,5 @@
 //! The problems that an undo or a rollback has left in a keyspace. They go by slots, and so follow
-//! splits and merges. Level 5.
+//! splits and merges.
 
 use prost::Message;
 

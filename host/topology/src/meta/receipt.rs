@@ -1,4 +1,4 @@
-//! Receipts: the outcomes of admin requests, kept so that a retry takes no second effect. Level 3.
+//! Receipts: the outcomes of admin requests, kept so that a retry takes no second effect.
 //!
 //! Invariants:
 //! - a command and its receipt are applied together, or not at all;

@@ -25,7 +25,7 @@ pub struct Table<K, V> {
     /// Likewise only in the table of keyspaces.
     pub(super) cluster_users: Users,
     pub(super) access_change: AccessChange,
-    /// Likewise only in the table of operations: the user who began each. A name goes with its row. Level 4.
+    /// Likewise only in the table of operations: the user who began each. A name goes with its row.
     users: Arc<BTreeMap<K, String>>,
     /// Likewise only in the table of operations.
     pub(super) findings: Arc<Findings>,

@@ -1,4 +1,4 @@
-//! The cluster's users, and the settings of authentication. Level 5.
+//! The cluster's users, and the settings of authentication.
 //!
 //! Meta knows only the hashes of tokens. Invariants:
 //! - no two users share a token or a certificate name;

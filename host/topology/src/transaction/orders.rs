@@ -25,7 +25,7 @@ pub struct Call {
     /// Its position in the client's request.
     #[prost(uint32, tag = "4")]
     pub place: u32,
-    /// It also aborts unless the answer equals this. Level 5.
+    /// It also aborts unless the answer equals this.
     #[prost(bytes = "bytes", optional, tag = "5")]
     pub expect_exact: Option<Bytes>,
 }
@@ -123,11 +123,11 @@ pub struct Prepare {
     pub attempt: Attempt,
     #[prost(message, repeated, tag = "2")]
     pub calls: Vec<Call>,
-    /// A hint for the leader, which may refuse it where it would wait among rivals. Apply never reads it. Level 5.
+    /// A hint for the leader, which may refuse it where it would wait among rivals. Apply never reads it.
     #[prost(bool, tag = "3")]
     pub yields: bool,
     /// A hint for the leader: the hash of an update's keys, or 0. Queries with it claim their slots for the commands
-    /// with it. Apply never reads it. Level 5.
+    /// with it. Apply never reads it.
     #[prost(fixed64, tag = "4")]
     pub claim: u64,
 }

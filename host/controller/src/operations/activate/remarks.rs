@@ -1,4 +1,4 @@
-//! The words for findings in an activation's message. Below feature level 5, nodes parse the constants.
+//! The words for findings in an activation's message. An operation that began below feature level 5 is parsed by the constants.
 
 use raft_kv_interface::{Finding, FindingKind};
 
