@@ -183,7 +183,8 @@ mod tests {
         let pipeline = Pipeline::new(true, &CurrentLink::unused(), &Arc::new(Health::new(now)));
         let open = |id: usize, at| {
             let heading = Heading::default();
-            let table = message!(RoutingResponse { keyspace_id: id as u64 });
+            let table =
+                message!(RoutingResponse { keyspace: format!("k{id}"), keyspace_id: id as u64 });
             assert!(heading.keyspace.meet(&table));
             pipeline.open(&heading, at)
         };

@@ -298,7 +298,11 @@ impl Admin for Node {
         &self,
         _: Request<v1::ListKeyspacesRequest>,
     ) -> Answer<v1::ListKeyspacesResponse> {
-        Err(Status::unimplemented(""))
+        Ok(Response::new(v1::ListKeyspacesResponse::default()))
+    }
+
+    async fn faults(&self, _: Request<v1::FaultsRequest>) -> Answer<v1::FaultsResponse> {
+        Ok(Response::new(v1::FaultsResponse::default()))
     }
 
     async fn grant(&self, _: Request<v1::GrantRequest>) -> Answer<v1::GrantsResponse> {
@@ -430,11 +434,26 @@ impl Admin for Node {
             node_id: "node1".into(),
             address: "127.0.0.1:5001".into(),
             version: "0.1.0".into(),
+            feature_level: 5,
             uptime_seconds: 125,
             slots: 256,
             disk_usage_bytes: 1536,
             shards: vec![shard("shard_0", 0, 128), quarantined],
         })))
+    }
+}
+
+#[tonic::async_trait]
+impl v1::outbox_server::Outbox for Node {
+    async fn backlogs(&self, _: Request<v1::BacklogsRequest>) -> Answer<v1::BacklogsResponse> {
+        Ok(Response::new(v1::BacklogsResponse::default()))
+    }
+}
+
+#[tonic::async_trait]
+impl v1::slot_locks_server::SlotLocks for Node {
+    async fn list(&self, _: Request<v1::SlotLocksRequest>) -> Answer<v1::SlotLocksResponse> {
+        Ok(Response::new(v1::SlotLocksResponse::default()))
     }
 }
 

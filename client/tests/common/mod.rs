@@ -288,6 +288,8 @@ impl Running {
             .max_concurrent_streams(128)
             .add_service(kv)
             .add_service(machine)
+            .add_service(v1::outbox_server::OutboxServer::from_arc(node.clone()))
+            .add_service(v1::slot_locks_server::SlotLocksServer::from_arc(node.clone()))
             .add_service(AdminServer::from_arc(node.clone()));
         // As on a real node: otherwise an answer may wait 40 ms for an acknowledgement.
         let incoming =

@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 use raft_kv_topology::{
     Phase, ShardChange, ShardDescriptor,
     meta::{
-        Change, CreateStep, Delete, EndShard, Note, OperationKind, Outcome, RebuildShardStep,
-        RebuildStep, Report,
+        Change, CreateStep, Delete, EndShard, FeatureLevel, Note, OperationKind, Outcome,
+        RebuildShardStep, RebuildStep, Report,
     },
 };
 use raft_lite::GroupId;
@@ -202,7 +202,8 @@ fn give_up(at: &Attempt<'_>, survey: &Survey, reason: String) -> Plan {
     );
     let mut report = Report::default();
     report.add_partly_undone(&survey.shard.name);
-    let note = Some(Box::new(Note::of_operation(at.operation, report)));
+    let note = (at.copy.level >= FeatureLevel::SAFETY)
+        .then(|| Box::new(Note::of_operation(at.operation, report)));
     Plan {
         asks: VecDeque::new(),
         then: Then::End(Verdict::Over(Outcome::RolledBack, message), note),

@@ -164,12 +164,13 @@ async fn the_status_of_a_node_is_a_table_or_json() {
     let node = Running::start().await;
     let at = node.endpoint();
     let expected = "\
-node     node1
-address  127.0.0.1:5001
-version  0.1.0
-uptime   2 min 5 s
-slots    256
-disk     1.5 KiB
+node           node1
+address        127.0.0.1:5001
+version        0.1.0
+feature level  5
+uptime         2 min 5 s
+slots          256
+disk           1.5 KiB
 
 SHARD     SLOTS    LEADER  ROLE         TERM  COMMIT  APPLIED  PLUGIN
 shard_0   0-127    node1   leader       3     17      16       kv 0.1.0

@@ -12,7 +12,7 @@ use raft_kv_formats::peer::{
     Checkpoint, MemberReport, MoveAnswer, MoveOrder, NodeReport, OrderResponse, ReplicaReport,
     SwitchTrial, order::Kind,
 };
-use raft_kv_interface::Finding;
+use raft_kv_interface::{Finding, FindingKind};
 use raft_kv_topology::{
     ApplyState, Phase, PluginId, ShardChange, ShardDescriptor, ShardRecord, Slot, SlotRange,
     Surroundings, Zones, first_replica,
@@ -324,14 +324,16 @@ impl Cluster {
             Kind::TrySwitch(order) => {
                 let Group { trial, findings, unreadable, further_checks, checks, .. } =
                     self.group_mut(GroupId(order.group));
-                response.trial = Some(trial.clone());
+                response = with_findings(trial.clone());
                 *checks += usize::from(order.check.is_some());
                 if let Some(done) = order.check.filter(|done| done.len() < *further_checks) {
                     let resume = vec![0; done.len() + 1].into();
                     response.trial = Some(SwitchTrial { resume, ..Default::default() });
                 } else if order.plugin.is_empty() {
-                    response.trial =
-                        Some(SwitchTrial { breaks: unreadable.clone(), ..Default::default() });
+                    response = with_findings(SwitchTrial {
+                        breaks: unreadable.clone(),
+                        ..Default::default()
+                    });
                 } else if let Some(findings) = findings.get(&order.plugin[..]) {
                     response = crate::trial_response(trial.clone(), findings);
                 }
@@ -507,4 +509,14 @@ impl Surroundings for Cluster {
     fn is_empty(&self, record: &ShardDescriptor) -> Result<bool, String> {
         Ok(!self.groups[&record.group].has_data)
     }
+}
+
+/// A leader's answer, in which each break is also a finding.
+fn with_findings(trial: SwitchTrial) -> OrderResponse {
+    let finding = |line: &String| {
+        let is_loss = line.starts_with(raft_kv_topology::LOSS);
+        Finding::new(if is_loss { FindingKind::Loss } else { FindingKind::Other }, line)
+    };
+    let findings = Vec::from_iter(trial.breaks.iter().map(finding));
+    crate::trial_response(trial, &findings)
 }

@@ -70,9 +70,13 @@ fn a_completed_deletion_is_done() {
 
 #[test]
 fn a_move_that_unreachable_replicas_may_have_committed_has_an_unknown_outcome() {
-    for is_reachable in [false, true] {
+    for (level, is_reachable) in [
+        (FeatureLevel::SAFETY, false),
+        (FeatureLevel::APPLICATIONS, false),
+        (FeatureLevel::SAFETY, true),
+    ] {
         let mut harness = Harness::new(5, 1);
-        harness.cluster().meta.level = FeatureLevel::NEWEST;
+        harness.cluster().meta.level = level;
         let migrate =
             |from: &str, to: &str| moving(Movement::Migrate { from: from.into(), to: to.into() });
         // Meta keeps its majority when the shard loses its own.
@@ -96,6 +100,9 @@ fn a_move_that_unreachable_replicas_may_have_committed_has_an_unknown_outcome() 
         let is_unknown = operation.message.starts_with("outcome unknown: node3, node4 may");
         assert_eq!(is_unknown, !is_reachable, "{operation:?}");
         let listed = harness.cluster().meta.report_of(id).map(|one| one.partly_undone.concat());
-        assert_eq!(listed.as_deref(), is_unknown.then_some("shard_0"));
+        assert_eq!(
+            listed.as_deref(),
+            (is_unknown && level == FeatureLevel::SAFETY).then_some("shard_0")
+        );
     }
 }
