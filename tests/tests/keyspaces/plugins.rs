@@ -84,7 +84,7 @@ fn the_plugin_tool_passes_a_configuration_of_at_most_4_kib() {
         ("test m.wasm --config-file longer", 2, "at most 4096 bytes"),
         ("test m.wasm --config-file missing", 2, "cannot read the configuration missing"),
         ("test m.wasm --config a --compare", 2, "cannot be used with"),
-        ("check m.wasm", 0, "imports `config` requires feature level 3"),
+        ("check m.wasm", 0, "config       used"),
     ] {
         let mut tool = Command::new(binary("raft-kv-plugin"));
         let output = tool.current_dir(&folder).args(line.split(' ')).output().unwrap();

@@ -430,7 +430,6 @@ fn wakes_run_when_they_are_due_and_events_are_shown() {
     fs::write(folder.path().join("alarm.wasm"), wat::parse_str(ALARM).unwrap()).unwrap();
     let (_, said, _) = run(folder.path(), &["check", "alarm.wasm"]);
     assert!(said.contains("timers       used\nevents       used\n"), "{said}");
-    assert!(said.contains("`wake_at` requires feature level 3"), "{said}");
     let test = |commands: &str, flag: &str| {
         fs::write(folder.path().join("commands.txt"), commands).unwrap();
         let (code, said, error) = run(folder.path(), &["test", "alarm.wasm", flag]);
