@@ -11,7 +11,6 @@ use raft_kv_formats::FeatureLevel;
 
 use super::{
     command::{MetaError, unknown_command},
-    node::FolderId,
     replay,
     state::MetaState,
 };
@@ -22,8 +21,7 @@ pub struct RaiseLevel {
     /// The new level.
     #[prost(uint32, tag = "1")]
     pub level: u32,
-    /// The data folders that have the new level's format, by the ids of their nodes; 0 for a node that
-    /// has never started.
+    /// The data folders that have the new level's format, by the ids of their nodes.
     #[prost(btree_map = "string, uint64", tag = "2")]
     pub folders: BTreeMap<String, u64>,
 }
@@ -34,10 +32,9 @@ pub(super) fn raise(state: &mut MetaState, raise: &RaiseLevel) -> Result<bool, M
     if level <= state.level && replay::knows_raises(state) {
         return Ok(false);
     }
-    let are_prepared = state
-        .nodes
-        .iter()
-        .all(|(id, node)| raise.folders.get(id) == Some(&FolderId::to_wire(node.folder)));
+    let are_prepared = state.nodes.iter().all(|(id, node)| {
+        node.folder.is_some_and(|folder| raise.folders.get(id) == Some(&folder.0))
+    });
     if level != state.level.next() || !are_prepared {
         // A node that joined since the folders were prepared may run the older release.
         return Err(unknown_command());

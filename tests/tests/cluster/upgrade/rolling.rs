@@ -243,6 +243,27 @@ fn a_node_that_is_upgraded_before_the_raise_is_refused_and_can_go_back() {
 
 #[test]
 #[ignore = "needs the previous release: make upgrade-test"]
+fn the_last_release_follows_a_rise_beside_a_node_that_has_never_started() {
+    let installed = Installed::new(Release::Previous);
+    let node = NodeOptions::new().default_plugin().env(HOLD, "4").program(installed.path());
+    let mut cluster = ClusterOptions::new().node(node).start();
+    run(cluster.node(0), "node add absent 127.0.0.1:1");
+    (0..3).for_each(|place| _ = cluster.node_mut(place).stop());
+    installed.switch_to(Release::This);
+    (0..2).for_each(|place| cluster.restart(place));
+    wait_for("the rise", WITHIN, || cluster.node(0).is_ready().then_some(()));
+    run(cluster.node(0), "put key value");
+
+    for release in [Release::Previous, Release::This] {
+        installed.switch_to(release);
+        restart(&mut cluster, 2);
+        assert_eq!(run(cluster.node(2), "--no-direct get key"), "value\n");
+        cluster.node_mut(2).stop();
+    }
+}
+
+#[test]
+#[ignore = "needs the previous release: make upgrade-test"]
 fn both_releases_offer_http_sessions_in_a_mixed_cluster() {
     let installed = Installed::new(Release::Previous);
     let node = NodeOptions::new().default_plugin().program(installed.path());

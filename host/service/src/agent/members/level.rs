@@ -17,7 +17,7 @@ use raft_kv_proto::{
     v1::{LevelOrder, LevelReport, Order, level_order::Action, order::Kind},
 };
 use raft_kv_storage::node_number;
-use raft_kv_topology::meta::{Change, FolderId, RaiseLevel};
+use raft_kv_topology::meta::{Change, FolderId, PutNode, RaiseLevel};
 use raft_lite::RequestError;
 use tokio::{
     task::spawn_blocking,
@@ -36,6 +36,8 @@ use crate::{
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The same while the cluster serves nothing for lack of its level.
 const RISE_EVERY: Duration = Duration::from_millis(20);
+/// Stands for the folder of a node that has never started. The node replaces it when it joins.
+const NO_FOLDER_YET: u64 = u64::MAX;
 /// Time for an order that writes to the disk.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(5);
 
@@ -204,14 +206,25 @@ impl LevelKeeper {
         Ok(self.ask_all(self.listed_nodes(), Action::Release, level).await.view(level))
     }
 
-    /// Raises the level by one towards [`FeatureLevel::OLDEST`]. A node that has never started must not
-    /// block that, since no request could remove it. Release 0.3.0 refuses an entry with such a node, and the
-    /// comparison of state hashes then has its replica of meta rebuilt.
+    /// Takes one step towards [`FeatureLevel::OLDEST`]. A node of 0.3.0 may apply these entries too, so they
+    /// keep its rules.
     async fn rise(&self) -> Result<(), ServiceError> {
         let levels = Arc::clone(&self.meta.levels);
         let prepared = spawn_blocking(move || levels.prepare_for(FeatureLevel::OLDEST)).await;
         prepared.unwrap_or_else(|error| Err(error.to_string())).map_err(ServiceError::Internal)?;
         let copy = self.meta.copy().clone();
+        // A raise has to name a folder for each node, and no request could remove one that has never started.
+        if let Some((node, entry)) = copy.nodes.iter().find(|(_, entry)| entry.folder.is_none()) {
+            let put = PutNode {
+                node: node.clone(),
+                address: entry.address.clone(),
+                folder: NO_FOLDER_YET,
+                was_known: true,
+                newest_level: FeatureLevel::NEWEST.to_wire(),
+                ..PutNode::default()
+            };
+            return self.meta_client.tell_meta(Change::PutNode(put)).await.map(drop);
+        }
         let level = copy.level.next().min(FeatureLevel::OLDEST);
         let nodes = copy.nodes.iter();
         let folders =
