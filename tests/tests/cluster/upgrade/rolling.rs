@@ -248,7 +248,7 @@ fn the_last_release_follows_a_rise_beside_a_node_that_has_never_started() {
     let node = NodeOptions::new().default_plugin().env(HOLD, "4").program(installed.path());
     let mut cluster = ClusterOptions::new().node(node).start();
     run(cluster.node(0), "node add absent 127.0.0.1:1");
-    (0..3).for_each(|place| _ = cluster.node_mut(place).stop());
+    (0..3).for_each(|place| cluster.node_mut(place).stop());
     installed.switch_to(Release::This);
     (0..2).for_each(|place| cluster.restart(place));
     wait_for("the rise", WITHIN, || cluster.node(0).is_ready().then_some(()));
