@@ -483,6 +483,7 @@ fn nodes() -> Vec<v1::ClusterNode> {
 
 fn shards() -> Vec<v1::ClusterShard> {
     let serving = message!(v1::ClusterShard {
+        keyspace: "default".into(),
         shard_id: "shard_0".into(),
         group: 2,
         slots: vec![
@@ -504,6 +505,7 @@ fn shards() -> Vec<v1::ClusterShard> {
         operation: 7,
     });
     let alone = message!(v1::ClusterShard {
+        keyspace: "default".into(),
         shard_id: "shard_1".into(),
         group: 3,
         slots: vec![message!(v1::SlotRange { start: 151, end: 200 })],
