@@ -59,11 +59,12 @@ fn a_cancelled_retreat_says_that_rows_were_converted_and_keeps_their_values() {
         let target = format!("/admin/operation/{}?timeout=1", rollback(&node)["id"]);
         let cancelled = node.http().request("DELETE", &target, b"").unwrap();
         assert!(matches!(cancelled.status, 200 | 202), "{cancelled:?}");
-        // The held trial could go on to switch the shard. After a restart, the cancellation comes first.
+        // A trial that goes on would switch the shard, and the undo would then be whole. So none goes on, also
+        // if the controller starts before it has the cancellation. The restart ends the one that is held.
         node.kill();
-        drop(hold);
         node.restart();
         let ended = wait_for_end(&node);
+        drop(hold);
         assert_eq!(ended["state"], "rolled_back", "{ended}");
         assert!(ended.to_string().contains("some rows were converted back"), "{ended}");
         assert_prices(&node, "2.0.0", 300);
