@@ -23,11 +23,13 @@ impl FeatureLevel {
     pub const APPLICATIONS: Self = FeatureLevel(4);
     /// Typed findings of activations, and exact expectations in transactions.
     pub const SAFETY: Self = FeatureLevel(5);
+    /// Safe defaults: the rules that nodes of 0.3.0 would apply differently.
+    pub const DEFAULTS: Self = FeatureLevel(6);
 
     /// The lowest level that this build serves at. A cluster below it only replays its logs, and rises.
     pub const OLDEST: Self = Self::SAFETY;
     /// The highest level that this build runs at.
-    pub const NEWEST: Self = Self::SAFETY;
+    pub const NEWEST: Self = Self::DEFAULTS;
 
     /// Reads a field of a message or a file. It is absent, and so 0, at level 1.
     pub fn from_wire(number: u32) -> Self {
