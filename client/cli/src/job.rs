@@ -3,7 +3,8 @@
 //! The command's parent is a second process of this program, the `supervisor`. It stops the command's
 //! process `tree` when this process is killed, or no longer tells it that the lease goes on.
 //!
-//! *Invariant:* a [`Report`] is made after the tree was seen to be empty, or names its survivors.
+//! *Invariant:* a [`Report`] is made after the tree was seen to be empty, or names its survivors. Only
+//! `--leave-daemons` lifts this.
 
 mod link;
 pub mod supervisor;
@@ -34,7 +35,7 @@ use tokio::{
 
 use crate::args;
 pub use link::{End, Report};
-use link::{Link, Order, Terms, now};
+use link::{Link, News, Order, Terms, now};
 use tree::Tree;
 
 const TOKEN_VARIABLE: &str = "RAFT_KV_FENCING_TOKEN";
@@ -46,7 +47,9 @@ const OTHER_SIGNALS: [Signal; 5] =
 const MAX_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs the command to its end. An error means that it has not started.
-pub async fn run(lock: &Lock, asked: &args::Lock) -> io::Result<Report> {
+///
+/// `on_wait` gets the names of the processes that keep the lock held after the command has ended.
+pub async fn run(lock: &Lock, asked: &args::Lock, on_wait: impl Fn(&str)) -> io::Result<Report> {
     let (ours, theirs) = UnixStream::pair()?;
     fcntl_setfd(&theirs, FdFlags::empty())?;
     let mut link = Link::new(ours)?;
@@ -71,10 +74,17 @@ pub async fn run(lock: &Lock, asked: &args::Lock) -> io::Result<Report> {
     let until = || now() + lock.time_left();
     // A lock that cannot be renewed counts as lost at least this long before its lease ends.
     let grace = asked.ttl / 10;
-    link.send(&Terms { until: until(), grace, stop_leftovers: asked.stop_leftovers }).await;
+    link.send(&Terms { until: until(), grace, leave_daemons: asked.leave_daemons }).await;
     let report = loop {
         let order = tokio::select! {
-            report = link.receive::<Report>() => break report,
+            news = link.receive::<News>() => match news {
+                Some(News::WaitingFor(names)) => {
+                    on_wait(&names);
+                    continue;
+                }
+                Some(News::Ended(report)) => break Some(report),
+                None => break None,
+            },
             Some(signal) = signals.next() => Order::Forward(signal.as_raw()),
             () = sleep(MAX_INTERVAL.min(asked.ttl / 50)) => Order::RunUntil(until()),
         };
@@ -86,11 +96,7 @@ pub async fn run(lock: &Lock, asked: &args::Lock) -> io::Result<Report> {
         None => {
             // The supervisor was killed, and this process has adopted its children.
             let survivors = tree.stop(grace).await;
-            Report {
-                end: End::Exited(tree::code_of(Signal::KILL.as_raw())),
-                leftovers: Vec::new(),
-                survivors,
-            }
+            Report { end: End::Exited(tree::code_of(Signal::KILL.as_raw())), survivors }
         }
     })
 }

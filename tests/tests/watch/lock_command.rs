@@ -126,7 +126,12 @@ fn check(run: &Run, cause: Cause, start: &str) {
         Cause::Kill => run.signal("lock", Signal::KILL),
         Cause::Pause => run.signal("lock", Signal::STOP),
         Cause::SupervisorKilled => run.signal("parent", Signal::KILL),
-        Cause::Exit => run.signal("job", Signal::USR1),
+        Cause::Exit => {
+            run.signal("job", Signal::USR1);
+            run.line("said");
+            assert!(run.process("step").is_some() && run.text("code").is_empty());
+            run.signal("lock", Signal::INT);
+        }
         Cause::CtrlC => run.keys("\x03"),
         Cause::Hangup => run.signal("lock", Signal::HUP),
         Cause::CommandKilled => run.signal("job", Signal::KILL),
@@ -145,11 +150,10 @@ fn check(run: &Run, cause: Cause, start: &str) {
         Cause::CtrlC => ("130", ""),
         Cause::Hangup => ("129", ""),
         Cause::Kill | Cause::SupervisorKilled | Cause::CommandKilled => ("137", ""),
-        Cause::Exit => ("7", "and were stopped"),
+        Cause::Exit => ("7", "the lock stays held"),
     };
     assert_eq!(run.line("code"), code, "{}", run.text("said"));
     assert!(run.process("step").is_none(), "the step goes on");
-    assert!(!run.text("said").contains("go on without"));
     assert!(run.text("said").contains(said), "{}", run.text("said"));
     // The kernel hangs up on a stopped process whose group loses its parent.
     assert!(start.contains("step st") || run.text("cleaned") == "yes\n", "no time to clean up");
@@ -180,8 +184,7 @@ fn no_process_of_the_command_outlives_the_lock() {
                     continue;
                 }
                 let node = if cause == Loss { &lost } else { &node };
-                let flags = if cause == Exit { "--ttl 15s --stop-leftovers" } else { "--ttl 15s" };
-                let run = Run::start(node, place, flags, &job, cause == SupervisorKilled);
+                let run = Run::start(node, place, "--ttl 15s", &job, cause == SupervisorKilled);
                 run.line("step.pid");
                 runs.push((run, place, cause, start));
             }
@@ -218,13 +221,17 @@ fn a_command_that_prompts_gets_its_input_and_can_be_ended() {
 }
 
 #[test]
-fn a_daemon_stays_with_a_warning() {
+fn the_lock_is_held_until_the_children_of_the_command_end() {
     let node = node_with_locks();
-    let job = "sleep 60 & echo $! >step.pid";
+    let job = "sleep 60 & echo $! >step.pid; exit 5";
     let run = Run::start(&node, Place::NoTerminal, "", job, true);
-    assert_eq!(run.line("code"), "0");
-    assert!(run.text("said").contains("--stop-leftovers"));
-    assert!(run.process("step").is_some());
+    assert!(run.line("said").contains("--leave-daemons"), "{}", run.text("said"));
+    let name = fs::canonicalize(&run.folder).unwrap();
+    let next = ["lock", name.to_str().unwrap(), "--wait", "0", "--", "true"];
+    assert_eq!(cli::run(&node.endpoint(), next).code, 4);
+    run.signal("step", Signal::TERM);
+    assert_eq!(run.line("code"), "5");
+    assert_eq!(cli::run(&node.endpoint(), next).code, 0);
 }
 
 #[test]
@@ -232,7 +239,7 @@ fn a_reload_spares_the_daemon_of_a_command() {
     let node = node_with_locks();
     for place in [Place::NoTerminal, Place::Terminal] {
         let job = "trap 'echo yes >reloaded' HUP; setsid sh step & until [ -e reloaded ]; do sleep 0.1; done; exit 0";
-        let run = Run::start(&node, place, "", job, true);
+        let run = Run::start(&node, place, "--leave-daemons", job, true);
         run.line("step.pid");
         run.signal("lock", Signal::HUP);
         assert_eq!(run.line("code"), "0");

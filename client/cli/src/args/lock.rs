@@ -19,9 +19,9 @@ pub struct Lock {
     /// The holder's name that others see (default: the process id).
     #[arg(long, value_name = "TEXT")]
     pub owner: Option<String>,
-    /// When the command ends by itself, stop the processes that outlive it before the release.
+    /// Release the lock when the command ends, and leave its daemons running without the lock.
     #[arg(long)]
-    pub stop_leftovers: bool,
+    pub leave_daemons: bool,
     /// The program to run, and its arguments.
     #[arg(last = true, required = true)]
     pub command: Vec<OsString>,

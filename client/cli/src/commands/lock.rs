@@ -15,8 +15,14 @@ const DEFAULT_KEYSPACE: &str = "locks";
 pub async fn lock(remote: &Remote, printer: &Printer, asked: args::Lock) -> Result {
     let lock = acquire(remote, printer, &asked).await?;
     printer.progress.clear();
-    let ended = match job::run(&lock, &asked).await {
-        Ok(Report { end, survivors: Some(survivors), .. }) => {
+    let on_wait = |names: &str| {
+        printer.progress.warn(&format!(
+            "the command has ended, and the lock stays held until its processes have ({names}): \
+             Ctrl-C stops them; for a command that starts a daemon, add --leave-daemons"
+        ));
+    };
+    let ended = match job::run(&lock, &asked, on_wait).await {
+        Ok(Report { end, survivors: Some(survivors) }) => {
             // Dropping it would release it.
             std::mem::forget(lock);
             return Err(Failure::NotStopped { was_lost: matches!(end, End::LockLost), survivors });
@@ -24,18 +30,7 @@ pub async fn lock(remote: &Remote, printer: &Printer, asked: args::Lock) -> Resu
         Ok(Report { end: End::NotStarted(number), .. }) => {
             Err(io::Error::from_raw_os_error(number))
         }
-        Ok(Report { end: End::Exited(code), leftovers, .. }) if lock.is_held() => {
-            if !leftovers.is_empty() {
-                let names = leftovers.join(", ");
-                let fate = match asked.stop_leftovers {
-                    true => "were stopped",
-                    false => "go on without the lock: wait for them, or add --stop-leftovers",
-                };
-                let warning = format!("processes outlived the command ({names}), and {fate}");
-                printer.progress.warn(&warning);
-            }
-            Ok(code)
-        }
+        Ok(Report { end: End::Exited(code), .. }) if lock.is_held() => Ok(code),
         Ok(_) => return Err(Failure::LockLost(asked.name)),
         Err(error) => Err(error),
     };

@@ -16,7 +16,7 @@ pub(super) struct Terms {
     pub until: Duration,
     /// The time from SIGTERM to SIGKILL after that.
     pub grace: Duration,
-    pub stop_leftovers: bool,
+    pub leave_daemons: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -25,12 +25,17 @@ pub(super) enum Order {
     Forward(i32),
 }
 
-/// The supervisor's only message.
+/// A message from the supervisor.
+#[derive(Serialize, Deserialize)]
+pub(super) enum News {
+    /// The command has ended, and these processes have not.
+    WaitingFor(String),
+    Ended(Report),
+}
+
 #[derive(Serialize, Deserialize)]
 pub struct Report {
     pub end: End,
-    /// The processes that outlived the command.
-    pub leftovers: Vec<String>,
     /// Describes the processes that may still run.
     pub survivors: Option<String>,
 }

@@ -21,16 +21,17 @@ use tokio::time::sleep;
 
 use super::{
     OTHER_SIGNALS, catch,
-    link::{End, Link, Order, Report, Terms, now},
+    link::{End, Link, News, Order, Report, Terms, now},
     terminal::{self, Terminal},
     tree::{INTERVAL, Tree},
 };
 
 /// The first argument of a supervisor. The socket's descriptor and the command follow.
 pub const ARGUMENT: &str = "--supervise-for-lock";
-/// Processes that outlive the command get SIGTERM after this time: a `tee` is about to end anyway.
+/// Processes that outlive the command are named, or after an interruption get SIGTERM, after this time:
+/// a `tee` is about to end anyway.
 const LEFTOVER_PAUSE: Duration = Duration::from_secs(1);
-/// They get SIGKILL this long after the command's end.
+/// They get SIGKILL this long after an interrupted command has ended.
 const LEFTOVER_GRACE: Duration = Duration::from_secs(30);
 
 struct Supervisor {
@@ -52,7 +53,7 @@ pub async fn run(arguments: &[OsString]) -> Option<()> {
     };
     let mut link = Link::new(socket?).ok()?;
     let terms: Terms = link.receive().await?;
-    let unstarted = |end| Report { end, leftovers: Vec::new(), survivors: None };
+    let unstarted = |end| Report { end, survivors: None };
     let report = if now() >= terms.until {
         unstarted(End::LockLost)
     } else {
@@ -63,7 +64,7 @@ pub async fn run(arguments: &[OsString]) -> Option<()> {
             )),
         }
     };
-    link.send(&report).await;
+    link.send(&News::Ended(report)).await;
     Some(())
 }
 
@@ -88,39 +89,38 @@ impl Supervisor {
     }
 
     async fn finish(mut self, link: &mut Link) -> Report {
-        let (mut ended_at, mut leftovers) = (None, Vec::new());
+        let (mut ended_at, mut stopping_since, mut has_named) = (None, None, false);
         let (end, survivors) = loop {
             let is_empty = self.tree.reap();
             if let Some(code) = self.tree.exit_code {
-                let since = now().saturating_sub(*ended_at.get_or_insert_with(now));
+                let since = |at: &mut Option<_>| now().saturating_sub(*at.get_or_insert_with(now));
                 if is_empty {
                     break (End::Exited(code), None);
-                }
-                if !self.terms.stop_leftovers && !self.was_told_to_end && !self.tree.was_interrupted
-                {
-                    leftovers = self.tree.names();
-                    break (End::Exited(code), None);
-                }
-                if since >= LEFTOVER_GRACE {
-                    break (End::Exited(code), self.tree.kill().await);
-                }
-                // A second signal would cut their clean-up short.
-                if since >= LEFTOVER_PAUSE && !self.was_told_to_end {
-                    if !self.tree.was_interrupted {
-                        leftovers = self.tree.names();
+                } else if self.was_told_to_end || self.tree.was_interrupted {
+                    let stopping = since(&mut stopping_since);
+                    if stopping >= LEFTOVER_GRACE {
+                        break (End::Exited(code), self.tree.kill().await);
                     }
-                    self.forward(Signal::TERM);
+                    // A second signal would cut their clean-up short.
+                    if stopping >= LEFTOVER_PAUSE && !self.was_told_to_end {
+                        self.forward(Signal::TERM);
+                    }
+                } else if self.terms.leave_daemons {
+                    break (End::Exited(code), None);
+                } else if !has_named && since(&mut ended_at) >= LEFTOVER_PAUSE {
+                    has_named = true;
+                    link.send(&News::WaitingFor(self.tree.names().join(", "))).await;
                 }
             }
             if let Some(terminal) = &self.terminal {
                 self.tree.stopped_by.take_if(|signal| terminal.resume(*signal));
             }
-            let is_polling = ended_at.is_some() || self.tree.stopped_by.is_some();
+            let is_polling = stopping_since.is_some() || self.tree.stopped_by.is_some();
             if !self.wait(link, is_polling).await {
                 break (End::LockLost, self.tree.stop(self.terms.grace).await);
             }
         };
-        Report { end, leftovers, survivors }
+        Report { end, survivors }
     }
 
     /// Waits for an order or a change of a child. Gives whether the command may go on.
@@ -143,10 +143,15 @@ impl Supervisor {
     }
 
     fn forward(&mut self, signal: Signal) {
+        let has_ended = self.tree.exit_code.is_some();
         if [Signal::HUP, Signal::USR1, Signal::USR2].contains(&signal) {
             self.tree.signal_command(signal);
-        } else if [Signal::INT, Signal::QUIT].contains(&signal) && terminal::is_shared() {
-            // The keyboard has sent it to the command's group, which may well go on.
+        } else if [Signal::INT, Signal::QUIT].contains(&signal)
+            && (has_ended || terminal::is_shared())
+        {
+            // The keyboard has sent it to the command's group, which may well go on. A shell's background
+            // processes ignore it, so SIGTERM follows once the command has ended.
+            self.tree.was_interrupted |= has_ended;
             self.tree.signal_other_groups(signal);
         } else {
             self.was_told_to_end = true;
