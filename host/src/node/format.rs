@@ -101,12 +101,12 @@ mod tests {
 
     #[test]
     fn a_folder_of_a_later_or_a_much_earlier_release_is_refused() {
-        for format in [8, 14] {
+        for format in [8, 15] {
             let folder = tempfile::tempdir().unwrap();
             fs::write(folder.path().join(IDENTITY_FILE), format!(r#"{{"format": {format}}}"#))
                 .unwrap();
             let refusal = DataFolder::open(folder.path(), "node1").unwrap_err().to_string();
-            let expected = format!("has format {format}, this program knows 9 to 13");
+            let expected = format!("has format {format}, this program knows 9 to 14");
             assert!(refusal.contains(&expected), "{refusal}");
         }
     }

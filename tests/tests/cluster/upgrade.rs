@@ -11,6 +11,7 @@ mod level_5;
 mod levels;
 mod messages;
 mod orders;
+mod raises;
 mod recorded;
 mod retreats;
 mod rolling;
@@ -36,9 +37,9 @@ fn format_of(node: &Node) -> u64 {
 }
 
 #[track_caller]
-fn assert_at_level_5(node: &Node) {
-    assert_eq!(cluster_command(node, "level").text(), "feature level 5\n");
-    assert_eq!(format_of(node), 13);
+fn assert_at_level(node: &Node, level: u64) {
+    assert_eq!(node.status()["feature_level"], level);
+    assert_eq!(format_of(node), 8 + level);
 }
 
 /// Unpacks an archive of `tests/fixtures`.

@@ -8,7 +8,7 @@ use raft_kv_tests::{
 };
 
 use super::{
-    WITHIN, assert_at_level_5,
+    WITHIN, assert_at_level,
     recorded::{Record, run},
 };
 
@@ -46,7 +46,7 @@ impl Crashed {
         self.cluster.wait_until_ready();
         self.cluster.wait_for_connections();
         self.cluster.agreed_view();
-        places.iter().for_each(|place| assert_at_level_5(self.cluster.node(*place)));
+        places.iter().for_each(|place| assert_at_level(self.cluster.node(*place), 5));
     }
 
     /// Checks that a node has all that was acknowledged.

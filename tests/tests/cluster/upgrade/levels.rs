@@ -1,4 +1,4 @@
-//! The entrance: a node serves only at feature level 5, an older cluster rises by itself, and older programs are refused.
+//! The entrance: a node serves only from feature level 5 on, an older cluster rises by itself, and older programs are refused.
 
 use std::fs;
 
@@ -12,12 +12,10 @@ use raft_kv_proto::{
 use raft_kv_tests::{Cluster, ClusterOptions, Metrics, Node, NodeOptions, cli, grpc, wait_for};
 use tonic::{Code, Status};
 
-use super::{
-    HOLD, WITHIN, assert_at_level_5, cluster_command, clusters::Crashed, format_of, identity_of,
-};
+use super::{HOLD, WITHIN, assert_at_level, clusters::Crashed, format_of, identity_of};
 
 /// Sends node1 an empty order with the hello of node2, which supports levels up to `newest_level`.
-async fn greet(node1: &Node, level: u32, newest_level: u32) -> Result<(), Status> {
+pub async fn greet(node1: &Node, level: u32, newest_level: u32) -> Result<(), Status> {
     let hello = Hello {
         protocol: 12,
         cluster_id: identity_of(node1)["cluster_id"].as_str().unwrap().to_owned(),
@@ -33,7 +31,7 @@ async fn greet(node1: &Node, level: u32, newest_level: u32) -> Result<(), Status
 }
 
 #[track_caller]
-fn assert_says<T: std::fmt::Debug>(answer: Result<T, Status>, words: &[&str]) {
+pub fn assert_says<T: std::fmt::Debug>(answer: Result<T, Status>, words: &[&str]) {
     let status = answer.unwrap_err();
     assert!(words.iter().all(|word| status.message().contains(word)), "{words:?}: {status:?}");
 }
@@ -78,17 +76,17 @@ async fn assert_waits_for_the_level(node: &Node) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_cluster_has_level_5_and_refuses_older_programs_by_name() {
+async fn a_new_cluster_has_the_newest_level_and_refuses_older_programs_by_name() {
     let mut cluster = Cluster::start();
     let joined = cluster.join(0);
     cluster.wait_until_ready();
-    (0..=joined).for_each(|place| assert_at_level_5(cluster.node(place)));
+    (0..=joined).for_each(|place| assert_at_level(cluster.node(place), 6));
     let node1 = cluster.node(0);
     assert_older_nodes_are_refused(node1).await;
-    greet(node1, 4, 5).await.expect("0.3.0 may have missed the raise");
-    greet(node1, 5, 5).await.expect("0.3.0 is talked to");
-    greet(node1, 5, 6).await.expect("the next release is talked to");
-    assert_says(greet(node1, 6, 6).await, &["node1 supports feature level 5 at most"]);
+    assert_says(greet(node1, 5, 5).await, &["node2 supports feature level 5 at most"]);
+    greet(node1, 5, 6).await.expect("a node may have missed the raise");
+    greet(node1, 6, 7).await.expect("the next release is talked to");
+    assert_says(greet(node1, 7, 7).await, &["node1 supports feature level 6 at most"]);
 
     let mut raft = RaftClient::new(node1.channel().await);
     for newest_level in [0, 4] {
@@ -143,33 +141,22 @@ fn an_older_cluster_rises_despite_a_stored_hold_and_a_configured_one() {
 }
 
 #[test]
-fn a_new_cluster_ignores_a_hold_below_level_5() {
+fn a_new_cluster_that_is_held_below_level_5_begins_at_level_5() {
     let node = || NodeOptions::new().default_plugin().shards(1);
     for held in [node().env(HOLD, "1"), node().config("[upgrade]\nhold-level = 4\n")] {
         let node = held.start();
-        assert_at_level_5(&node);
+        assert_at_level(&node, 5);
         let version = &node.status()["shards"][0]["plugin"]["version"];
         assert_eq!(*version, raft_kv_tests::shipped_version("kv"));
     }
 }
 
 #[test]
-fn a_stored_hold_outlasts_a_crash_and_ends_with_a_raise() {
-    let mut node = Node::start();
-    assert_eq!(cluster_command(&node, "hold-level").text(), "feature level 5, held\n");
-    node.kill();
-    node.restart();
-    assert_eq!(cluster_command(&node, "level").text(), "feature level 5, held\n");
-    assert_eq!(cluster_command(&node, "raise-level").text(), "feature level 5\n");
-    assert_at_level_5(&node);
-}
-
-#[test]
 fn a_hold_of_a_level_that_does_not_exist_is_refused() {
-    let mut node = NodeOptions::new().env(HOLD, "6").create();
+    let mut node = NodeOptions::new().env(HOLD, "7").create();
     node.launch();
     assert_eq!(node.wait_until_ended(WITHIN).code(), Some(2));
-    assert!(node.stderr().contains("hold-level must be between 1 and 5"), "{}", node.stderr());
+    assert!(node.stderr().contains("hold-level must be between 1 and 6"), "{}", node.stderr());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -197,10 +184,10 @@ async fn a_node_transfers_its_leaderships_before_it_stops() {
 #[test]
 fn the_status_of_a_node_has_the_level() {
     let node = Node::start();
-    assert_eq!(node.status()["feature_level"], 5);
-    assert_eq!(Metrics::of(&node).sum("raftkv_feature_level", &[]), 5.0);
+    assert_eq!(node.status()["feature_level"], 6);
+    assert_eq!(Metrics::of(&node).sum("raftkv_feature_level", &[]), 6.0);
     let json = cli::run(&node.endpoint(), ["status", "--node", "--output", "json"]).json();
-    assert_eq!(json[0]["feature_level"], 5);
+    assert_eq!(json[0]["feature_level"], 6);
     let text = cli::run(&node.endpoint(), ["status", "--node"]).text();
-    assert!(text.contains("\nfeature level  5\n"), "{text}");
+    assert!(text.contains("\nfeature level  6\n"), "{text}");
 }

@@ -10,7 +10,7 @@ use raft_kv_tests::{Node, NodeOptions, WallClock, cli, wait_for};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{WITHIN, assert_at_level_5, unpack};
+use super::{WITHIN, assert_at_level, unpack};
 
 const FAILPOINTS: &str = "RAFTKV_FAILPOINTS";
 
@@ -105,7 +105,7 @@ impl Record {
         let without_wakes = format!("{failpoints};task-wakes=sleep(3600000)");
         let options = options.data_dir(self.path(folder)).env(FAILPOINTS, without_wakes);
         let mut node = self.start(options, Duration::ZERO);
-        assert_at_level_5(&node);
+        assert_at_level(&node, 5);
         wait_for_hashes(&node, &self.text(&format!("{folder}-status.json")));
         node.kill();
         node.remove_env(FAILPOINTS);
@@ -144,7 +144,7 @@ fn a_data_folder_of_level_1_is_replayed_raised_and_served() {
     wait_for_hashes(&node, &recorded("status.json"));
     assert_eq!(run(&node, "scan  --output json"), recorded("pairs.json"));
     assert!(run(&node, "operation list").contains("split"));
-    assert_at_level_5(&node);
+    assert_at_level(&node, 5);
 
     run(&node, "shard merge --sources shard_0,shard_2 --target shard_0");
     run(&node, "increment counter");

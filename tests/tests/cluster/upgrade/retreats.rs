@@ -7,7 +7,7 @@ use raft_kv_tests::{Node, NodeOptions, cli, wait_for};
 use serde_json::Value;
 
 use super::{
-    WITHIN, assert_at_level_5,
+    WITHIN, assert_at_level,
     recorded::{Record, run},
 };
 
@@ -16,7 +16,7 @@ const ROWS: u32 = 4000;
 fn start(record: &Record, level: u32, options: NodeOptions) -> Node {
     let folder = record.path(&format!("level-{level}"));
     let node = record.start(options.data_dir(folder), Duration::ZERO);
-    assert_at_level_5(&node);
+    assert_at_level(&node, 5);
     node
 }
 

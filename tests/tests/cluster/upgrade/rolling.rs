@@ -12,7 +12,7 @@ use raft_kv_tests::{
 use tempfile::TempDir;
 
 use super::{
-    HOLD, WITHIN, assert_at_level_5, format_of,
+    HOLD, WITHIN, assert_at_level, format_of,
     keyspaces::{self, Shipped},
     messages,
     recorded::run,
@@ -151,7 +151,7 @@ async fn roll(
         exercise(cluster, &client, shipped, (place + 1) % 3).await;
         load.wait_for_acknowledged(300).await;
         assert_guard_is_quiet(cluster);
-        assert_at_level_5(cluster.node(place));
+        assert_at_level(cluster.node(place), 5);
         println!("{} runs {to:?}; {:?}", id(place), load.tally());
         messages::assert_relayed(cluster.node(place));
     }
@@ -161,7 +161,7 @@ async fn roll(
 #[ignore = "needs the previous release: make upgrade-test"]
 async fn a_cluster_rolls_forward_back_and_forward_under_load() {
     let installed = Installed::new(Release::Previous);
-    let node = NodeOptions::new().default_plugin().program(installed.path());
+    let node = NodeOptions::new().default_plugin().env(HOLD, "5").program(installed.path());
     let mut cluster = ClusterOptions::new().node(node).start();
     cluster.stop_balancer();
     let mut shipped = vec![Shipped::create(cluster.node(0), "old")];
@@ -178,6 +178,8 @@ async fn a_cluster_rolls_forward_back_and_forward_under_load() {
     cluster.wait_until_ready();
     client.admin().change(Change::AddReplica { shard: "shard_0".into(), node }).await.unwrap();
 
+    run(cluster.node(0), "cluster raise-level");
+    assert_eq!(format_of(cluster.node(3)), 14);
     keyspaces::create(cluster.node(0), "load/counter");
     load.wait_for_acknowledged(300).await;
     keyspaces::check(cluster.node(2), "load/counter");
@@ -207,7 +209,7 @@ async fn founders_of_both_releases_make_a_cluster_that_both_can_join() {
             installed.switch_to(release);
             let place = cluster.join(by);
             cluster.wait_until_ready();
-            assert_at_level_5(cluster.node(place));
+            assert_at_level(cluster.node(place), 5);
         }
         let mut releases = [Release::This; 5];
         (releases[old], releases[3]) = (Release::Previous, Release::Previous);
