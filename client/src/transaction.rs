@@ -63,9 +63,9 @@ impl<T> Call<T> {
     /// Aborts the transaction with [`Error::Conflict`] unless the answer begins with `prefix`. It is for
     /// plugins that report a refusal in an ordinary answer. In text, a number must match whole.
     ///
-    /// An empty prefix matches every answer. To check a value that you read, use [`Self::expecting_exactly`].
+    /// The node refuses an empty prefix. To check a value that you read, use [`Self::expecting_exactly`].
     pub fn expecting(mut self, prefix: impl IntoBytes) -> Self {
-        self.wire.expect = prefix.into_bytes();
+        self.wire.expect = Some(prefix.into_bytes());
         self
     }
 

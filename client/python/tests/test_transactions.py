@@ -83,6 +83,7 @@ def test_mistaken_transaction_changes_nothing(db, cluster, connect):
         "another client": holding(connect(*cluster.endpoints).objects("shows"), ["mistake"]),
         "takes objects": holding("shows", ["mistake"]),
         "expect must be": lambda tx: [tx.apply("k", "c", expect=None)],
+        "`expect` is empty": lambda tx: [tx.apply("k", "c", expect="")],
         "expect_exact must be": lambda tx: [tx.apply("k", "c", expect_exact=None)],
         "128": lambda tx: hold(tx) * 129,
     }.items():

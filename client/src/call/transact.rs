@@ -138,8 +138,8 @@ fn position_in(status: &Status) -> Option<usize> {
 fn size_of(calls: &[TransactionCall]) -> usize {
     let size = |call: &TransactionCall| {
         let action = call.action.as_ref().map_or(0, Action::encoded_len);
-        let exact = call.expect_exact.as_ref().map_or(0, Bytes::len);
-        call.key.len() + action + call.arguments.len() + call.expect.len() + exact
+        let expected: usize = call.expect.iter().chain(&call.expect_exact).map(Bytes::len).sum();
+        call.key.len() + action + call.arguments.len() + expected
     };
     calls.iter().map(size).sum()
 }

@@ -34,7 +34,7 @@ async fn only_one_of_two_writers_who_read_the_same_value_commits() {
             assert_eq!(client.query(&log, "").await.unwrap(), "ada");
         }
     }
-    for (flag, code) in [("--expect-exact", 0), ("--expect-exact", 4), ("--expect", 0)] {
+    for (flag, code) in [("--expect-exact", 0), ("--expect-exact", 4), ("--expect", 2)] {
         let words = ["transact", &format!("c {flag} \"\" --query"), "c --command ada"];
         let ran = cli::run(&node.endpoint(), words);
         assert_eq!(ran.code, code, "{flag}");
@@ -43,13 +43,15 @@ async fn only_one_of_two_writers_who_read_the_same_value_commits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_exact_condition_passes_as_none() {
+async fn no_condition_passes_as_none() {
     let node = registers().start();
     // All have one Idempotency-Key.
     for (name, value, status) in [
-        ("expect", json!(""), 200),
+        ("expect", json!(""), 400),
+        ("expect", json!(null), 400),
         ("expect_exact", json!(null), 400),
-        ("expect_base64", json!(""), 200),
+        ("expect_base64", json!(""), 400),
+        ("keyspace", json!("default"), 200),
         ("expect_exact", json!(""), 422),
         ("expect_exact_base64", json!("/w=="), 422),
     ] {
@@ -59,7 +61,11 @@ async fn no_exact_condition_passes_as_none() {
         assert_eq!(answer.unwrap().status, status, "{body}");
     }
     let empty = node.client().await.transact([Call::query("k", "").expecting("")]).await;
-    assert_eq!(empty.unwrap(), ["x"]);
+    let empty = empty.unwrap_err();
+    assert!(
+        matches!((empty.call, &empty.error), (Some(0), Error::InvalidArgument { .. })),
+        "{empty}"
+    );
 
     let (mut request, mut call) = (v1::TransactRequest::default(), v1::TransactionCall::default());
     (call.key, call.action) = ("k".into(), Some(Action::Query("".into())));

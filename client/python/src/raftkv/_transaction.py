@@ -141,7 +141,7 @@ class Transaction:
         return self._draft.handle(inner, key, lambda pending: pending)
 
     def apply(
-        self, key: Data, command: Data, *, expect: Data = b"", expect_exact: Data = _ANY
+        self, key: Data, command: Data, *, expect: Data = _ANY, expect_exact: Data = _ANY
     ) -> bytes:
         """Describes a command in the client's keyspace.
 
@@ -151,7 +151,7 @@ class Transaction:
         return cast("bytes", self._draft.opaque("command", key, command, conditions))
 
     def query(
-        self, key: Data, query: Data, *, expect: Data = b"", expect_exact: Data = _ANY
+        self, key: Data, query: Data, *, expect: Data = _ANY, expect_exact: Data = _ANY
     ) -> bytes:
         """Like `apply`, for a query. It sees the earlier commands of its key."""
         conditions = _conditions(expect, expect_exact)
@@ -188,7 +188,7 @@ class AsyncTransaction:
         return cast("H", _Eager(self._draft.handle(objects, key, _ready)))
 
     def apply(
-        self, key: Data, command: Data, *, expect: Data = b"", expect_exact: Data = _ANY
+        self, key: Data, command: Data, *, expect: Data = _ANY, expect_exact: Data = _ANY
     ) -> Awaitable[bytes]:
         """Describes a command in the client's keyspace.
 
@@ -198,7 +198,7 @@ class AsyncTransaction:
         return cast("Awaitable[bytes]", self._draft.opaque("command", key, command, conditions))
 
     def query(
-        self, key: Data, query: Data, *, expect: Data = b"", expect_exact: Data = _ANY
+        self, key: Data, query: Data, *, expect: Data = _ANY, expect_exact: Data = _ANY
     ) -> Awaitable[bytes]:
         """Like `apply`, for a query. It sees the earlier commands of its key."""
         conditions = _conditions(expect, expect_exact)
@@ -206,7 +206,7 @@ class AsyncTransaction:
 
 
 def _conditions(prefix: Data, exact: Data) -> Json:
-    fields = bytes_field("expect", prefix)
+    fields = {} if prefix is _ANY else bytes_field("expect", prefix)
     return fields if exact is _ANY else fields | bytes_field("expect_exact", exact)
 
 

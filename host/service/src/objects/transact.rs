@@ -27,13 +27,13 @@ pub enum Action {
 pub struct NamedCall {
     key: Bytes,
     action: Action,
-    expect: Bytes,
+    expect: Option<Bytes>,
     expect_exact: Option<Bytes>,
 }
 
 impl NamedCall {
-    /// The call fails unless its answer begins with `expect`.
-    pub fn new(key: Bytes, action: Action, expect: Bytes) -> Self {
+    /// The call fails unless its answer begins with `expect`, if that is given.
+    pub fn new(key: Bytes, action: Action, expect: Option<Bytes>) -> Self {
         NamedCall { key, action, expect, expect_exact: None }
     }
 
@@ -76,7 +76,7 @@ impl NamedCall {
             false => (RequestKind::Query(Consistency::Linearizable), OperationKind::Query),
         };
         TransactionCall::new(self.key.clone(), payload, kind, operation)
-            .expecting(self.expect.clone())
+            .expecting(self.expect.clone().unwrap_or_default())
             .expecting_exactly(self.expect_exact.clone())
     }
 }
@@ -88,6 +88,14 @@ impl ObjectFront {
         calls: &[NamedCall],
         options: WriteOptions,
     ) -> Result<Vec<Bytes>, TransactionError> {
+        let has_empty_prefix = |call: &NamedCall| call.expect.as_ref().is_some_and(Bytes::is_empty);
+        if let Some(place) = calls.iter().position(has_empty_prefix) {
+            let message = "`expect` is empty, so every answer would match it: use `expect_exact` \
+                to require an empty answer, or leave `expect` out. Python's raftkv 0.3.0 sends \
+                an empty one by itself: upgrade that package";
+            let refusal = ServiceError::invalid("expect", "at least 1 byte", message);
+            return Err(TransactionError::at(place, refusal));
+        }
         let mut plugins = Vec::with_capacity(calls.len());
         for (place, call) in calls.iter().enumerate() {
             match self.plugin_of(call, options.call).await {

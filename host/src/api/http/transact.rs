@@ -57,8 +57,12 @@ struct TransactionCall {
     command_base64: Option<String>,
     query: Option<String>,
     query_base64: Option<String>,
-    /// The call fails unless its answer begins with this.
+    /// The call fails unless its answer begins with this, which must not be empty.
+    #[serde(default, deserialize_with = "not_null")]
+    #[schema(nullable = false)]
     expect: Option<String>,
+    #[serde(default, deserialize_with = "not_null")]
+    #[schema(nullable = false)]
     expect_base64: Option<String>,
     /// The call fails unless its answer equals this, which may be empty.
     #[serde(default, deserialize_with = "not_null")]
@@ -154,7 +158,7 @@ fn call(asked: TransactionCall, keyspace: &str) -> Result<NamedCall, ApiError> {
         }
     };
     let exact = optional("expect_exact", asked.expect_exact, asked.expect_exact_base64)?;
-    let expect = optional("expect", asked.expect, asked.expect_base64)?.unwrap_or_default();
+    let expect = optional("expect", asked.expect, asked.expect_base64)?;
     Ok(NamedCall::new(bytes("key", asked.key, asked.key_base64)?, action, expect)
         .expecting_exactly(exact))
 }
