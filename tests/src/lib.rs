@@ -42,7 +42,7 @@ mod node;
 mod pace;
 mod port;
 pub mod prefix;
-mod preload;
+pub mod preload;
 mod proxy;
 mod registers;
 mod resolver;

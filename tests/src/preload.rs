@@ -9,7 +9,7 @@ use std::{
 use crate::workspace;
 
 /// Compiles `tests/fixtures/NAME.c` into this folder, for `LD_PRELOAD`.
-pub(crate) fn compile(name: &str, folder: &Path) -> PathBuf {
+pub fn compile(name: &str, folder: &Path) -> PathBuf {
     let library = folder.join(format!("{name}.so"));
     let compiler = env::var_os("CC").unwrap_or_else(|| "cc".into());
     let mut command = Command::new(compiler);

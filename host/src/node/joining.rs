@@ -114,7 +114,7 @@ async fn ask(
 
 fn identity(config: &NodeConfig, folder: u64, answer: JoinResponse) -> Result<Identity, NodeError> {
     if answer.cluster_id.is_empty() || !(1..=MAX_KEYSPACE_SLOTS).contains(&answer.slots) {
-        return Err(NodeError::Config("--join: the answer makes no sense".to_owned()));
+        return Err(NodeError::Config("--join: the answer cannot be decoded".to_owned()));
     }
     let member = |member: v1::Member| MemberRecord {
         folder: if member.node_id == config.node_id { folder } else { member.folder },

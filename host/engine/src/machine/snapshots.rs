@@ -229,7 +229,7 @@ impl Machine {
     ) -> Result<GroupDescriptor, AnyError> {
         let data = SnapshotData::decode(snapshot.data.clone())?;
         let source = ShardDescriptor::decode(&data.record)?;
-        let state = ApplyState::decode(&data.state).ok_or("its state makes no sense")?;
+        let state = ApplyState::decode(&data.state).ok_or("its state cannot be decoded")?;
         if source.group != group
             || state.applied != snapshot.position
             || source.membership != snapshot.membership

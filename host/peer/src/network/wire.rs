@@ -37,7 +37,8 @@ pub(super) fn result(response: ForwardResponse) -> Forwarded {
         return Err(error_from_wire(error));
     }
     let outcomes: Option<Vec<_>> = response.outcomes.into_iter().map(outcome_from_wire).collect();
-    let strange = || RequestError::OutcomeUnknown("its leader's answer makes no sense".to_owned());
+    let strange =
+        || RequestError::OutcomeUnknown("its leader's answer cannot be decoded".to_owned());
     outcomes.ok_or_else(strange)
 }
 

@@ -117,7 +117,8 @@ impl Orders {
     ) -> Result<Look, RequestError> {
         let order = LookOrder { group: group.0, anywhere: false };
         let report = self.call_leader(group, order, within).await?;
-        let strange = || RequestError::Unavailable("its leader's answer makes no sense".to_owned());
+        let strange =
+            || RequestError::Unavailable("its leader's answer cannot be decoded".to_owned());
         report.and_then(Look::of).ok_or_else(strange)
     }
 
@@ -145,7 +146,7 @@ impl Orders {
             }
             CommandOutcome::Failed(failure) => match Refusal::from_number(failure.code) {
                 Some(refusal) => Ok(ChangeOutcome::Refused(refusal, failure.message)),
-                None => Err(strange("makes no sense")),
+                None => Err(strange("has an unknown code")),
             },
             CommandOutcome::Rejected(_) => Ok(ChangeOutcome::StaleEpoch),
         }

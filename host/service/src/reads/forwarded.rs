@@ -37,7 +37,7 @@ pub(super) fn answers(
     count: usize,
     route: &ShardRoute,
 ) -> Result<Vec<Reply>, ServiceError> {
-    let strange = || ServiceError::Internal("another node's answer makes no sense".to_owned());
+    let strange = || ServiceError::Internal("another node's answer cannot be decoded".to_owned());
     let reply = |answer: QueryAnswer| -> Option<Reply> {
         Some(match outcome_from_wire(answer.outcome?)? {
             CommandOutcome::Applied(response) => Ok(response),

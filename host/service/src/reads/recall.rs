@@ -170,7 +170,7 @@ impl Reads {
                     .map(|one| outcome_from_wire(one.outcome?))
                     .collect());
             }
-            Ok(Ok(_)) => "another node's answer makes no sense".to_owned(),
+            Ok(Ok(_)) => "another node's answer cannot be decoded".to_owned(),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "no answer in time".to_owned(),
         };

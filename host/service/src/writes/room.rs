@@ -50,7 +50,8 @@ impl Writes {
             timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
             output_bytes: forward.output_bytes as u64,
         };
-        let strange = || RequestError::OutcomeUnknown("its leader's answer makes no sense".into());
+        let strange =
+            || RequestError::OutcomeUnknown("its leader's answer cannot be decoded".into());
         let read = |answer: QueryAnswer| {
             answer.outcome.map(|one| outcome_from_wire(one).ok_or_else(strange)).transpose()
         };

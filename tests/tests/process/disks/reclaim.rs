@@ -1,6 +1,6 @@
 //! Deleted data gives its space back while the node runs.
 
-use std::{env, path::Path, process::Command, time::Instant};
+use std::{path::Path, time::Instant};
 
 use raft_kv_tests::{ClusterOptions, ClusterView, NodeOptions, files::files_below};
 
@@ -78,11 +78,7 @@ fn the_log_of_one_key_with_large_values_returns_to_its_bound_among_idle_shards()
 
 /// Slows the reads of large values down, from the node's next start on.
 fn slow_reads_down(node: &mut Node) {
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/process/disks/slow_reads.c");
-    let library = node.folder().join("slow_reads.so");
-    let mut compiler = Command::new(env::var_os("CC").unwrap_or_else(|| "cc".into()));
-    let compiled = compiler.args(["-shared", "-fPIC", source, "-o"]).arg(&library).status();
-    assert!(compiled.unwrap().success());
+    let library = raft_kv_tests::preload::compile("slow_reads", node.folder());
     node.add_env("LD_PRELOAD", library.display().to_string());
 }
 
