@@ -25,6 +25,7 @@ use tokio::time::{sleep, timeout, timeout_at};
 use tonic::{Response, Status};
 
 use crate::{
+    agreement::compare_endpoints,
     attempts::{Attempts, Budget, Way},
     channel::{ASKED_AFTER, Link, Node, Pool},
     error::{Error, Result, check_size},
@@ -43,8 +44,6 @@ pub(crate) use outage::OnRetry;
 const PATIENCE: Duration = Duration::from_secs(1);
 /// How long a new client waits for the routing table.
 const FIRST_REFRESH: Duration = Duration::from_millis(500);
-/// How long an endpoint has to name its cluster.
-const COMPARED_WITHIN: Duration = Duration::from_secs(3);
 /// Requests larger than this do not share a stream with others: they would hold
 /// them up, and a node that refuses them may end the stream.
 const LARGEST_SHARED_BYTES: usize = 256 << 10;
@@ -151,15 +150,9 @@ impl Cluster {
         cluster
     }
 
-    /// Begins to compare the clusters of the given endpoints, and waits up to `wait` for the result.
-    pub async fn compare_endpoints(&self, wait: Duration) {
-        if self.pool.given().len() > 1 {
-            let patience = wait.max(COMPARED_WITHIN);
-            let task = tokio::spawn(routing::compare_endpoints(self.pool.clone(), patience));
-            if !wait.is_zero() {
-                let _ = timeout(wait, task).await;
-            }
-        }
+    /// See [`compare_endpoints`].
+    pub async fn compare_endpoints(&self, patience: Duration) -> Result<()> {
+        compare_endpoints(&self.pool, patience).await
     }
 
     /// A new handle for a keyspace, over the same connections.
@@ -592,8 +585,8 @@ impl Cluster {
     /// Finds out whether a leader that is out of reach answers by now, or has another address.
     fn probe_in_background(self: &Arc<Self>, leader: Arc<Node>) {
         self.refresh_in_background();
-        let (pool, heading) = (self.pool.clone(), self.heading.clone());
-        tokio::spawn(async move { routing::probe(&pool, leader, &heading).await });
+        let heading = self.heading.clone();
+        tokio::spawn(async move { routing::probe(leader, &heading).await });
     }
 
     fn refresh_in_background(self: &Arc<Self>) {

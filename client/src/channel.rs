@@ -3,7 +3,6 @@
 //! The cluster's id is learned from the endpoints that were given, and no other address is used
 //! before. Each request names it, so that a node of another cluster refuses the request.
 
-mod agreement;
 mod link;
 mod long_calls;
 mod traffic;
@@ -23,8 +22,6 @@ use raft_kv_tls::{Connector, TlsError};
 use tokio::time::timeout_at;
 use tonic::transport::Endpoint as Transport;
 
-pub(crate) use agreement::OnWarning;
-use agreement::{Account, Agreement};
 use link::Dialer;
 pub(crate) use link::{ASKED_AFTER, CurrentLink, Link};
 use long_calls::LongCalls;
@@ -120,7 +117,6 @@ pub(crate) struct Pool {
     /// Whether discovered addresses are used, in addition to the given endpoints.
     pub is_direct: bool,
     pub on_retry: OnRetry,
-    pub agreement: Agreement,
     token: Token,
     /// Shared by all nodes, so that a discovered address cannot downgrade TLS to plain text.
     connector: Connector,
@@ -161,7 +157,6 @@ impl Pool {
             cluster,
             is_direct,
             on_retry: OnRetry::default(),
-            agreement: Agreement::default(),
             token,
             connector,
             born,
@@ -255,15 +250,6 @@ impl Pool {
     /// The nodes at the given endpoints.
     pub fn given(&self) -> Vec<Arc<Node>> {
         self.nodes.read().unwrap_or_else(PoisonError::into_inner)[..self.given].to_vec()
-    }
-
-    /// Records the cluster that a node says it is of, and the addresses of that cluster's nodes.
-    pub fn compare(&self, node: &Node, cluster_id: &str, nodes: &[String]) {
-        // Behind a NAT, a discovered address may well lead elsewhere.
-        if self.given > 1 && self.given().iter().any(|given| given.endpoint == node.endpoint) {
-            let (endpoint, cluster_id) = (node.endpoint.clone(), cluster_id.to_owned());
-            self.agreement.note(Account { endpoint, cluster_id, nodes: nodes.to_vec() });
-        }
     }
 
     /// All nodes known.

@@ -1,6 +1,9 @@
 //! The public client and its builder.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use raft_kv_proto::{Token, message, v1};
@@ -11,7 +14,7 @@ use crate::{
     attempts::LONGEST_TIMEOUT,
     batch,
     call::{Cluster, OnRetry, Privilege, mismatched},
-    channel::{OnWarning, Pool},
+    channel::Pool,
     endpoint::{Endpoint, IntoEndpoints},
     error::{Error, Result},
     handles::Handles,
@@ -25,6 +28,9 @@ use crate::{
 
 const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Bounds of the default wait for all endpoints to name their cluster.
+const SHORTEST_COMPARISON: Duration = Duration::from_millis(250);
+const LONGEST_COMPARISON: Duration = Duration::from_secs(1);
 
 /// A client of one keyspace of a cluster. Clones are cheap; they share their connections, their
 /// routing table and their session.
@@ -54,8 +60,7 @@ pub struct ClientBuilder {
     token: Result<Token, &'static str>,
     tls: Option<ClientTls>,
     on_retry: OnRetry,
-    on_warning: OnWarning,
-    compare_timeout: Duration,
+    compare_timeout: Option<Duration>,
 }
 
 impl ClientBuilder {
@@ -127,27 +132,20 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets a function that is told, once, if the endpoints lead to different clusters or to two copies
-    /// of one. Unless set, that is a `tracing` warning. It must neither block nor panic.
-    pub fn on_warning(mut self, on_warning: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        self.on_warning = OnWarning(Arc::new(on_warning));
-        self
-    }
-
-    /// Sets how long [`connect`](Self::connect) waits for all endpoints to name their cluster; not at
-    /// all unless set. The comparison goes on in the background, which a short-lived program may not see.
+    /// Sets how long [`connect`](Self::connect) waits for all endpoints to name their cluster. Unless set, it
+    /// waits twice as long as the first endpoint took, from 250 ms to 1 s.
     pub fn compare_timeout(mut self, timeout: Duration) -> Self {
-        self.compare_timeout = timeout.min(LONGEST_TIMEOUT);
+        self.compare_timeout = Some(timeout.min(LONGEST_TIMEOUT));
         self
     }
 
-    /// Connects to the endpoints and prefers the first of them that answers. A dead endpoint
-    /// delays this by some tens of milliseconds. The client stays with the cluster it meets here.
+    /// Connects to the endpoints and prefers the first of them that answers. A silent endpoint delays this
+    /// by the [`compare_timeout`](Self::compare_timeout). The client stays with the cluster it meets here.
     ///
     /// # Errors
     /// [`Error::InvalidEndpoint`] if an endpoint is malformed, [`Error::InvalidArgument`] if the token or
     /// the keyspace's name is, and [`Error::Connect`] if no node answers at any of them. [`Error::Tls`] if
-    /// one answers, but no handshake succeeds.
+    /// one answers, but no handshake succeeds. [`Error::OtherCluster`] if they lead to different clusters.
     pub async fn connect(self) -> Result<RaftKVClient> {
         let endpoints = Endpoint::parse_list(&self.endpoints)?;
         self.keyspace.as_deref().map(check_name).transpose()?;
@@ -167,11 +165,12 @@ impl ClientBuilder {
             connector = connector.lookup_timeout(timeout);
         }
         let endpoints = endpoints.into_iter().map(Endpoint::without_scheme).collect();
+        let began = Instant::now();
         let mut pool = Pool::connect(endpoints, connector, self.direct, token).await?;
         pool.on_retry = self.on_retry;
-        pool.agreement.on_warning = self.on_warning;
         let cluster = Cluster::connect(pool, keyspace, self.request_timeout).await;
-        cluster.compare_endpoints(self.compare_timeout).await;
+        let usual = (2 * began.elapsed()).clamp(SHORTEST_COMPARISON, LONGEST_COMPARISON);
+        cluster.compare_endpoints(self.compare_timeout.unwrap_or(usual)).await?;
         Ok(RaftKVClient { cluster: Arc::new(cluster), handles: Arc::default() })
     }
 }
@@ -197,8 +196,7 @@ impl RaftKVClient {
             token: Ok(Token::default()),
             tls: None,
             on_retry: OnRetry::default(),
-            on_warning: OnWarning::default(),
-            compare_timeout: Duration::ZERO,
+            compare_timeout: None,
         }
     }
 

@@ -126,7 +126,7 @@ pub(crate) fn is_caller_limit(status: &Status) -> bool {
 /// Whether a node refused a call because its caller has too many open.
 pub(crate) fn is_stream_limit(status: &Status) -> bool {
     let detail = detail_of(status);
-    matches!(detail, Some(Detail::ResourceExhausted(limit)) if limit.resource.contains("caller-streams"))
+    matches!(detail, Some(Detail::ResourceExhausted(limit)) if limit.limit == "caller-streams")
 }
 
 /// Whether a node refused a call because its keyspace does not exist.

@@ -68,6 +68,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "a test may panic"))]
 
 mod admin;
+mod agreement;
 mod atomic;
 mod attempts;
 mod batch;

@@ -16,19 +16,18 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use futures::{StreamExt, stream::FuturesUnordered};
 use raft_kv_proto::{
-    detail_of,
     keyspace::DEFAULT_KEYSPACE,
     slot_of,
-    v1::{NotLeader, RoutingRequest, RoutingResponse, error_detail::Detail},
+    v1::{NotLeader, RoutingRequest, RoutingResponse},
 };
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use crate::{
     channel::{Node, Pool},
-    failure::is_keyspace_missing,
+    failure::{is_keyspace_missing, is_of_other_cluster},
     keyspace::Selection,
     rpc::{Heading, machine},
 };
@@ -305,7 +304,7 @@ async fn ask_any(pool: &Pool, heading: &Heading, first: usize) -> Option<Answer>
     nodes.sort_by_key(|node| node.health.rests(now));
     let mut nodes = nodes.into_iter();
     let mut asked = FuturesUnordered::new();
-    asked.push(ask(pool, nodes.next()?, heading));
+    asked.push(ask(nodes.next()?, heading));
     loop {
         tokio::select! {
             answer = asked.next() => match answer {
@@ -315,26 +314,16 @@ async fn ask_any(pool: &Pool, heading: &Heading, first: usize) -> Option<Answer>
             },
             () = sleep(HEDGE_AFTER), if nodes.len() > 0 => {}
         }
-        asked.extend(nodes.next().map(|node| ask(pool, node, heading)));
+        asked.extend(nodes.next().map(|node| ask(node, heading)));
     }
 }
 
 /// The table that a node gives, if it belongs to the client's cluster.
-async fn ask(pool: &Pool, node: Arc<Node>, heading: &Heading) -> Result<Answer, Status> {
+async fn ask(node: Arc<Node>, heading: &Heading) -> Result<Answer, Status> {
     let answer = machine(node.channel(heading.clone())).routing(RoutingRequest::default()).await;
     let is_foreign = match &answer {
-        Ok(answer) => {
-            let RoutingResponse { cluster_id, nodes, .. } = answer.get_ref();
-            pool.compare(&node, cluster_id, nodes);
-            !heading.cluster.meet(cluster_id)
-        }
-        Err(status) => match detail_of(status) {
-            Some(Detail::OtherCluster(other)) => {
-                pool.compare(&node, &other.cluster_id, &[]);
-                true
-            }
-            _ => false,
-        },
+        Ok(answer) => !heading.cluster.meet(&answer.get_ref().cluster_id),
+        Err(status) => is_of_other_cluster(status),
     };
     if is_foreign {
         node.health.refused_as_foreign(Instant::now());
@@ -355,23 +344,15 @@ async fn ask(pool: &Pool, node: Arc<Node>, heading: &Heading) -> Result<Answer, 
 /// Learns the cluster's id and nodes from `default`, for a client whose own keyspace is missing.
 async fn meet_cluster(pool: &Pool, node: Arc<Node>) {
     let heading = pool.heading(Arc::new(Selection::named(DEFAULT_KEYSPACE)));
-    if let Ok(Ok((_, Some(table)))) = timeout(REFRESH_TIMEOUT, ask(pool, node, &heading)).await {
+    if let Ok(Ok((_, Some(table)))) = timeout(REFRESH_TIMEOUT, ask(node, &heading)).await {
         pool.learn(table.nodes.iter().map(String::as_str));
     }
 }
 
-/// Asks the given endpoints which cluster they lead to, so that the pool warns of a difference.
-pub(crate) async fn compare_endpoints(pool: Arc<Pool>, patience: Duration) {
-    // Every user may see the table of `default`. Another cluster names itself before it checks the token.
-    let heading = pool.heading(Arc::new(Selection::named(DEFAULT_KEYSPACE)));
-    let asked = pool.given().into_iter().map(|node| ask(&pool, node, &heading));
-    let _ = timeout(patience, join_all(asked.collect::<Vec<_>>())).await;
-}
-
 /// Finds out whether a node that is out of reach answers by now.
-pub(crate) async fn probe(pool: &Pool, node: Arc<Node>, heading: &Heading) {
+pub(crate) async fn probe(node: Arc<Node>, heading: &Heading) {
     // The outcome is noted in the node's health.
-    let _ = timeout(REFRESH_TIMEOUT, ask(pool, node, heading)).await;
+    let _ = timeout(REFRESH_TIMEOUT, ask(node, heading)).await;
 }
 
 #[cfg(test)]

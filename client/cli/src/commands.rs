@@ -6,7 +6,6 @@ mod backup;
 mod certs;
 mod cluster;
 mod config;
-mod endpoints;
 mod etcd;
 mod inspect;
 mod keys;
@@ -49,9 +48,6 @@ use crate::{
 
 /// How long to wait for a response by default, and for a connection at most.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long a silent endpoint delays a command, since it might lead to another cluster.
-const COMPARE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Runs a command and prints its result.
 pub async fn run(args: Args, retry: &Retry, printer: &mut Printer) -> Result {
@@ -96,10 +92,6 @@ async fn dispatch(
     let mut options = credentials.add_to(builder_of(&args));
     if args.output == Output::Text {
         options = options.on_retry(progress.retry_warner());
-        // `status` compares the endpoints more thoroughly.
-        if !matches!(args.command, Command::Status { node: false }) {
-            options = options.on_warning(progress.warner()).compare_timeout(COMPARE_TIMEOUT);
-        }
     }
     let Args { endpoints, keyspace, timeout, no_direct, .. } = args;
     let remote = &Remote { options, endpoints, no_direct, keyspace, timeout, progress };

@@ -8,7 +8,7 @@ use std::{
     fs::File,
     io::{self, Write},
     os::fd::AsFd,
-    sync::{Mutex, Once, PoisonError},
+    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -59,12 +59,6 @@ impl Progress {
     /// Writes a warning to stderr, on a line of its own.
     pub fn warn(&self, message: &str) {
         self.0.suspend(|| to_stderr(&format_args!("warning: {}", escape(message))));
-    }
-
-    /// A function that passes on the first warning of a command's clients.
-    pub fn warner(&self) -> impl Fn(&str) + use<> {
-        let (progress, first) = (self.clone(), Once::new());
-        move |warning| first.call_once(|| progress.warn(warning))
     }
 
     /// A function that warns of the failures which a command outlasts.

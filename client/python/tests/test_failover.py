@@ -2,7 +2,6 @@ import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from time import monotonic
 
 import httpx
 import pytest
@@ -116,15 +115,29 @@ def test_foreign_answer_is_neither_a_value_nor_a_missing_key(connect, proxy, sta
         connect(proxy.address).get("k")
 
 
-def test_endpoints_of_two_clusters_are_named_once(cluster, connect, caplog, tmp_path):
-    def warnings():
-        return [text for text in caplog.messages if "different clusters" in text]
-
+def test_endpoints_of_two_clusters_are_refused(cluster, connect, tmp_path):
     with Cluster(tmp_path, 1) as other:
         other.start()
         connect(*other.endpoints).get("ready")
-        db, deadline = connect(*cluster.endpoints, *other.endpoints), monotonic() + PATIENCE
-        while not warnings() and monotonic() < deadline:
-            db.get("mixed")
-        (warning,) = warnings()
-        assert all(one.admin("status")["cluster_id"] in warning for one in (cluster, other))
+        with pytest.raises(raftkv.Error) as refused:
+            connect(*cluster.endpoints, *other.endpoints).put("mixed", "")
+        assert refused.value.code == "other_cluster"
+        for one in (cluster, other):
+            assert one.admin("status")["cluster_id"] in str(refused.value)
+            assert connect(*one.endpoints).get("mixed") is None
+
+
+def test_client_stays_with_its_cluster(connect, proxy, tmp_path):
+    db = connect(proxy.address)
+    db.put("pinned", "first")
+    with Cluster(tmp_path, 1) as other:
+        other.start()
+        connect(*other.endpoints).get("ready")
+        proxy.target = ("127.0.0.1", int(other.endpoints[0].rpartition(":")[2]))
+        # This breaks the connection to the first cluster.
+        proxy.on_answer = lambda _, data: None if data.startswith(b"HTTP/1.1 200") else data
+        for call in lambda: db.get("pinned"), lambda: db.put("pinned", "second"):
+            with pytest.raises(raftkv.Error) as refused:
+                call()
+            assert refused.value.code == "other_cluster"
+        assert connect(*other.endpoints).get("pinned") is None

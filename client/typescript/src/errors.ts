@@ -67,6 +67,7 @@ const CLASSES = new Map([
   ["stale_routing", UnavailableError],
   ["shard_unavailable", UnavailableError],
   ["not_ready", UnavailableError],
+  ["other_cluster", UnavailableError],
   ["internal", UnavailableError],
   ["outcome_unknown", UnavailableError],
 ]);

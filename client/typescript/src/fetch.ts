@@ -5,6 +5,7 @@
  * `OutcomeUnknownError`. `fetch` does not tell whether a failed request was sent, so each may have been.
  */
 
+import { CLUSTER_HEADER, OTHER_CLUSTER, Pin } from "./agreement.js";
 import { type Answer, BATCH_TYPE, callOf } from "./batch.js";
 import { Budget } from "./budget.js";
 import { checkFields, flag, parseEndpoints, prefixOf, whole } from "./checks.js";
@@ -69,6 +70,7 @@ export class FetchTransport {
   readonly #endpoints: [URL, ...URL[]];
   readonly #timeoutMs: number;
   readonly #credentials: Credentials;
+  readonly #pin = new Pin();
   readonly #budget = new Budget();
   readonly #coalescer: Coalescer | undefined;
 
@@ -123,6 +125,7 @@ export class FetchTransport {
     let patienceMs = Math.min(FIRST_PATIENCE_MS, whole("timeoutMs", timeoutMs, 1, MAX_TIMEOUT_MS) / 3);
     let last = { code: "timeout", message: "no answer" };
     let [mayBeApplied, isRenewed] = [false, false];
+    const foreign = new Set<URL>();
     const [call, begunAt] = [new Scope(this.#life, signal), Date.now()];
     call.abortAfter(timeoutMs, () => gaveUp(timeoutMs, last));
     try {
@@ -154,6 +157,9 @@ export class FetchTransport {
           if (!(error instanceof UnavailableError)) throw error;
           last = { code: error.code, message: `${endpoint.host}: ${error.message}` };
         }
+        if (last.code === OTHER_CLUSTER && foreign.add(endpoint).size === this.#endpoints.length) {
+          throw new RaftKVError(last.code, last.message);
+        }
         if (last.code === "timeout") {
           patienceMs *= 2;
           reportStall();
@@ -181,12 +187,13 @@ export class FetchTransport {
     try {
       const response = await fetch(endpoint.origin + prefixOf(endpoint) + root + path, {
         method: "POST",
-        headers: { "content-type": "application/json", ...headers, ...credentials },
+        headers: { "content-type": "application/json", ...headers, ...credentials, ...this.#pin.headers },
         body: body as Uint8Array<ArrayBuffer>,
         redirect: "error",
         signal: scope.signal,
       });
       attempt.status = response.status;
+      this.#pin.note(response.headers.get(CLUSTER_HEADER));
       this.#coalescer?.note(endpoint, response.status, response.headers.get("raftkv-batch"));
       const reader = response.body
         ?.pipeThrough<Uint8Array>(new TransformStream(), { signal: scope.signal })

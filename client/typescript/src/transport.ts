@@ -10,7 +10,7 @@
 import * as http from "node:http";
 import * as https from "node:https";
 import { setImmediate } from "node:timers";
-import { Agreement } from "./agreement.js";
+import { Agreement, CLUSTER_HEADER, OTHER_CLUSTER } from "./agreement.js";
 import { type Answer, BATCH_TYPE, callOf } from "./batch.js";
 import { Budget } from "./budget.js";
 import { checkFields, flag, parseEndpoints, prefixOf, whole } from "./checks.js";
@@ -122,7 +122,7 @@ export class Transport {
     if (typeof onRetry !== "function") throw invalid("onRetry must be a function");
     this.onRetry = (error) => void guarded(() => onRetry(error));
     this.#endpoints = parseEndpoints(endpoints, tls !== undefined);
-    this.#agreement = new Agreement(this.#endpoints, (endpoint, answer) => this.#askCluster(endpoint, answer));
+    this.#agreement = new Agreement(this.#endpoints, (endpoint, signal) => this.#askCluster(endpoint, signal));
     this.#timeoutMs = whole("timeoutMs", timeoutMs, 1, MAX_TIMEOUT_MS);
     this.#credentials = new Credentials(token, this.life);
     this.live = new Live((...request) => this.#stream(...request), this.life.signal, options);
@@ -146,7 +146,7 @@ export class Transport {
     let patienceMs = Math.min(FIRST_PATIENCE_MS, whole("timeoutMs", timeoutMs, 1, MAX_TIMEOUT_MS) / 3);
     const { method, headers, body, isDedicated, read } = request;
     const waitEnd = performance.now() + (request.waitMs ?? 0);
-    let untrusted: Set<URL> | undefined;
+    let unusable: Set<URL> | undefined;
     let last = { code: "timeout", message: "no answer" };
     let mayBeApplied = false;
     let isRenewed = false;
@@ -160,6 +160,7 @@ export class Transport {
       const once = ticket && (await call.race(ticket.once));
       for (let failures = 0; ; failures++) {
         call.throwIfAborted();
+        if (this.#agreement.needsComparison) await call.race(this.#agreement.compare(patienceMs));
         const credentials = this.#credentials.current ?? (await this.#credentials.ask(call));
         const [endpoint] = this.#endpoints;
         const sentAt = performance.now();
@@ -190,7 +191,8 @@ export class Transport {
           if (!(error instanceof UnavailableError)) throw error;
           last = { code: error.code, message: `${endpoint.host}: ${error.message}` };
         }
-        if (last.code === "tls_failed" && (untrusted ??= new Set()).add(endpoint).size === this.#endpoints.length) {
+        const isLasting = last.code === "tls_failed" || last.code === OTHER_CLUSTER;
+        if (isLasting && (unusable ??= new Set()).add(endpoint).size === this.#endpoints.length) {
           throw new RaftKVError(last.code, last.message);
         }
         if (last.code === "timeout") patienceMs *= 2;
@@ -240,24 +242,20 @@ export class Transport {
     });
   }
 
-  /** Asks an endpoint for its cluster's id. This neither fails nor keeps the process alive. */
-  #askCluster(endpoint: URL, answer: (cluster: string) => void): void {
-    const outgoing = (endpoint.protocol === "https:" ? https : http).get(endpoint, {
-      path: prefixOf(endpoint) + PROBE.path,
-      headers: { connection: "close" },
-      agent: this.#dedicated,
-      signal: AbortSignal.timeout(FIRST_PATIENCE_MS),
-    });
-    outgoing.on("socket", (socket) => socket.unref()).on("error", () => undefined);
-    outgoing.on("response", (response) => {
-      const cluster = response.resume().headers["raftkv-cluster"];
-      if (typeof cluster === "string") answer(cluster);
+  #askCluster(endpoint: URL, signal: AbortSignal): Promise<unknown> {
+    const options = { path: prefixOf(endpoint) + PROBE.path, headers: { connection: "close" }, agent: this.#dedicated };
+    return new Promise((resolve, reject) => {
+      const outgoing = (endpoint.protocol === "https:" ? https : http).get(endpoint, { ...options, signal });
+      outgoing.on("error", reject).on("response", (response) => {
+        resolve(response.headers[CLUSTER_HEADER]);
+        outgoing.destroy();
+      });
     });
   }
 
   /** Learns from the head of an answer what its node offers. */
-  #note(endpoint: URL, { statusCode = 0, headers }: http.IncomingMessage, isProbe: boolean): void {
-    if (!isProbe && !this.life.aborted) this.#agreement.servedBy(endpoint);
+  #note(endpoint: URL, { statusCode = 0, headers }: http.IncomingMessage): void {
+    this.#agreement.note(headers[CLUSTER_HEADER]);
     this.#coalescer?.note(endpoint, statusCode, headers["raftkv-batch"]);
   }
 
@@ -288,7 +286,7 @@ export class Transport {
       port: endpoint.port,
       method: request.method,
       path: prefixOf(endpoint) + attempt.root + request.path,
-      headers: { ...request.headers, ...attempt.credentials },
+      headers: { ...request.headers, ...attempt.credentials, ...this.#agreement.headers },
       agent: request.isDedicated ? this.#dedicated : this.#pooled,
     });
     if (!request.isDedicated) this.#exchanges++;
@@ -314,7 +312,7 @@ export class Transport {
       const { statusCode = 0, headers } = response;
       attempt.status = statusCode;
       if (statusCode !== 200) {
-        this.#note(endpoint, response, request.path === PROBE.path);
+        this.#note(endpoint, response);
         throw refusalOf({ status: statusCode, headers }, await scope.race(readBody(response)), attempt);
       }
       // A plugin's response may be any bytes, so its decoder would accept a captive portal's page.
@@ -325,7 +323,7 @@ export class Transport {
           ? read.decode(await scope.race(readBody(response)), headers)
           : await scope.race(read(response, () => leave(this.#endpoints, endpoint)));
       // Only now, because a proxy's page can be a 200 too.
-      this.#note(endpoint, response, request.path === PROBE.path);
+      this.#note(endpoint, response);
       return result;
     } catch (error) {
       outgoing.destroy();

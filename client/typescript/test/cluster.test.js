@@ -298,6 +298,29 @@ test("a lock that is granted to an aborted call is released", async (t) => {
   await (await locks.lock("left")).release();
 });
 
+test("endpoints of two clusters are refused, and a client stays with its cluster", async (t) => {
+  const other = new Cluster();
+  await other.start();
+  t.after(() => other.stop());
+  await Promise.all(other.endpoints.map((endpoint) => connect(t, endpoint).get("ready")));
+  const refusal = await connect(t, [...cluster.endpoints, ...other.endpoints])
+    .put("mixed", "")
+    .catch((error) => error);
+  equal(refusal.code, "other_cluster");
+  for (const one of [cluster, other]) {
+    const { cluster_id } = JSON.parse(await one.cli("status --output json"));
+    ok(refusal.message.includes(cluster_id), refusal.message);
+    equal(await connect(t, one.endpoints).get("mixed"), undefined);
+  }
+
+  let target = cluster.endpoints[0];
+  const client = connect(t, await proxy(t, { toString: () => target }, ({ pass }) => pass()));
+  await client.put("pinned", "first");
+  target = other.endpoints[0];
+  await rejects(client.put("pinned", "second"), { code: "other_cluster" });
+  equal(await connect(t, other.endpoints).get("pinned"), undefined);
+});
+
 // Last, because the node stays dead.
 test("increments, a watch and a lock survive the kill of the leader", async (t) => {
   for (const shard of ["shard_0", "locks.0"]) await cluster.cli(`shard transfer-leader ${shard} node0`);
@@ -318,20 +341,4 @@ test("increments, a watch and a lock survive the kill of the leader", async (t) 
   ok(lock.held);
   await lock.release();
   ok((await waiter).token > lock.token);
-});
-
-test("endpoints of two clusters are named once", async (t) => {
-  const other = new Cluster();
-  await other.start();
-  t.after(() => other.stop());
-  await connect(t, other.endpoints).get("ready");
-  const warnings = [];
-  const warned = new Promise((resolve) => t.mock.method(console, "warn", (text) => resolve(warnings.push(text))));
-  await connect(t, [...cluster.endpoints, ...other.endpoints]).get("ready");
-  await warned;
-  for (const one of [cluster, other]) {
-    const { cluster_id } = JSON.parse(await one.cli("status --output json"));
-    ok(warnings[0].includes(cluster_id), warnings[0]);
-  }
-  equal(warnings.length, 1);
 });

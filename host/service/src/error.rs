@@ -153,6 +153,8 @@ pub enum ServiceError {
     CallerLimit {
         /// Names the caller and the limit.
         limit: String,
+        /// The limit's name, for programs.
+        name: &'static str,
         /// The time until the caller is served again; above 0.
         retry_after_ms: u64,
     },

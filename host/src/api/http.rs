@@ -217,7 +217,6 @@ async fn metrics(State(Fronts(parts)): State<Fronts>) -> Result<Response, ApiErr
 
 /// Answers as long as the process serves. The header `raftkv-cluster` has the id of its cluster.
 #[utoipa::path(get, path = "/healthz", tag = "node", responses((status = 200, body = String)))]
-async fn healthz(State(Fronts(parts)): State<Fronts>) -> Response {
-    let cluster = [(raft_kv_proto::CLUSTER_METADATA, parts.routing.cluster_id())];
-    (cluster, "ok\n").into_response()
+async fn healthz() -> &'static str {
+    "ok\n"
 }

@@ -57,6 +57,7 @@ fn advice(status: &Status, limit: &str) -> Duration {
     assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
     assert!(status.message().contains(&format!("({limit})")), "{status:?}");
     let Detail::ResourceExhausted(detail) = grpc::detail(status) else { panic!("{status:?}") };
+    assert_eq!(detail.limit, limit);
     Duration::from_millis(detail.retry_after_ms)
 }
 

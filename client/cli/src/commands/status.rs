@@ -3,8 +3,7 @@
 use raft_kv_client::{ClusterFault, ClusterState, Error, KeyspaceBacklog};
 
 use super::{
-    cluster::now, endpoints::disagreement, keyspace::warn_of_keyspaces, slot_locks::old_lock,
-    workflow::describe_held_runs,
+    cluster::now, keyspace::warn_of_keyspaces, slot_locks::old_lock, workflow::describe_held_runs,
 };
 use crate::{Printer, Remote, Result, args::Output, json, text};
 
@@ -15,16 +14,12 @@ pub async fn node_status(remote: &Remote, printer: &mut Printer) -> Result {
 
 pub async fn cluster_status(remote: &Remote, printer: &mut Printer) -> Result {
     let cluster = remote.cluster().await?;
-    let (warning, faults, backlogs, lock, ()) = tokio::join!(
-        disagreement(remote.options.clone(), &remote.endpoints, remote.timeout),
+    let (faults, backlogs, lock, ()) = tokio::join!(
         faults(remote, printer,),
         backlogs(remote, printer, &cluster),
         old_lock(remote, printer,),
         check_keyspaces(remote, printer,)
     );
-    if let Some(warning) = &warning {
-        printer.warn(warning);
-    }
     let backlogs = backlogs.unwrap_or_else(|error| {
         printer.warn(&format!("the outboxes are not shown: {error}"));
         Vec::new()
@@ -33,9 +28,6 @@ pub async fn cluster_status(remote: &Remote, printer: &mut Printer) -> Result {
         text::cluster::overview(&cluster, &faults, now()) + &text::outbox::backlogs(&backlogs);
     text += &describe_held_runs(remote, printer, &backlogs).await;
     let mut object = json::cluster::state(&cluster);
-    if let Some(warning) = warning {
-        object["mixed_endpoints"] = warning.into();
-    }
     if !faults.is_empty() {
         object["faults"] = json::of(&faults);
     }

@@ -1,54 +1,70 @@
-"""Notices endpoints that lead to different clusters, such as one and its restored copy."""
+"""Keeps a client with one cluster.
+
+The first cluster id that the client learns is pinned. Each later request names it, so that a node
+of another cluster refuses the request.
+"""
 
 import asyncio
-from collections.abc import Coroutine
+import re
 from contextlib import suppress
 
 from ._errors import MALFORMED, Error
-from ._outage import log
+from ._http import Response
 from ._pool import Endpoint, Pool
 
-PATIENCE_S = 2.0
+HEADER = "raftkv-cluster"
+OTHER_CLUSTER = "other_cluster"
+# How long the other endpoints are waited for once one has answered.
+GRACE_S = 0.25
 
 
 class Agreement:
-    """Asks each endpoint for its cluster's id until it has answered, and warns once."""
-
     def __init__(self, endpoints: list[Endpoint]) -> None:
-        self._unknown = list(endpoints) if len(endpoints) > 1 else []
-        self._clusters: dict[str, str] = {}
-        self._serving: int | None = None
+        self._endpoints = endpoints
+        self._is_pinned = False
+        self.needs_comparison = len(endpoints) > 1
 
-    def survey(self, node: int) -> Coroutine[None, None, None] | None:
-        """The work that is due now that `node` has answered: at first, and after a failover."""
-        if node == self._serving or not self._unknown:
-            return None
-        self._serving = node
-        return self._ask_all()
+    def note(self, response: Response) -> None:
+        """Pins the cluster that an answer names, if it is the first."""
+        if not self._is_pinned and (cluster := _cluster_of(response)):
+            self._pin(cluster)
 
-    async def _ask_all(self) -> None:
-        pool = Pool(is_for_streams=False)
+    async def compare(self, patience: float) -> str | None:
+        """Asks all endpoints for their cluster. Returns the refusal if there are several."""
+        pool, clusters = Pool(is_for_streams=False), dict[str | None, str]()
+
+        async def ask(endpoint: Endpoint, limit: asyncio.Timeout) -> None:
+            with suppress(OSError, Error, *MALFORMED):
+                connection = await pool.take(endpoint, patience)
+                response = connection.send(endpoint.encode("GET", "/healthz", {}, b""))
+                while not response.is_complete:
+                    await connection.receive(patience)
+                if not clusters and not limit.expired():
+                    limit.reschedule(asyncio.get_running_loop().time() + min(GRACE_S, patience / 2))
+                clusters.setdefault(_cluster_of(response), endpoint.url)
+
         try:
-            await asyncio.gather(*(self._ask(pool, endpoint) for endpoint in self._unknown))
+            with suppress(TimeoutError):
+                async with asyncio.timeout(patience) as limit:
+                    await asyncio.gather(*(ask(endpoint, limit) for endpoint in self._endpoints))
         finally:
             pool.close()
+        named = {cluster: url for cluster, url in clusters.items() if cluster}
+        if len(named) > 1:
+            each = ", ".join(f"{cluster} at {url}" for cluster, url in named.items())
+            return f"the endpoints lead to different clusters ({each}): remove those of one"
+        if clusters:
+            self.needs_comparison = False
+        if named and not self._is_pinned:
+            self._pin(*named)
+        return None
 
-    async def _ask(self, pool: Pool, endpoint: Endpoint) -> None:
-        with suppress(OSError, Error, *MALFORMED):
-            connection = await pool.take(endpoint, PATIENCE_S)
-            response = connection.send(endpoint.encode("GET", "/healthz", {}, b""))
-            while not response.is_complete:
-                await connection.receive(PATIENCE_S)
-            if (cluster := response.headers.get("raftkv-cluster")) and endpoint in self._unknown:
-                self._note(endpoint, cluster)
+    def _pin(self, cluster: str) -> None:
+        self._is_pinned, self.needs_comparison = True, False
+        for endpoint in self._endpoints:
+            endpoint.add_header(HEADER, cluster)
 
-    def _note(self, endpoint: Endpoint, cluster: str) -> None:
-        self._unknown.remove(endpoint)
-        self._clusters.setdefault(cluster, endpoint.url)
-        if len(self._clusters) > 1:
-            self._unknown.clear()
-            log.warning(
-                "the endpoints lead to different clusters (%s); a failover changes which is used, "
-                "so remove the endpoints of one",
-                "; ".join(f"{name!r} at {url}" for name, url in self._clusters.items()),
-            )
+
+def _cluster_of(response: Response) -> str | None:
+    cluster = response.headers.get(HEADER, "")
+    return cluster if re.fullmatch("[0-9a-f]{1,64}", cluster) else None

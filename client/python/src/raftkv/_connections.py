@@ -2,10 +2,10 @@
 
 import asyncio
 import os
-from collections.abc import Coroutine
 
+from ._agreement import OTHER_CLUSTER, Agreement
 from ._coalescing import Coalescer
-from ._errors import Closed
+from ._errors import Closed, Error
 from ._pool import MAX_CALLS, Endpoint, Pool
 
 ELSEWHERE = "other_event_loop"
@@ -18,7 +18,7 @@ class Connections:
         self.open_calls = 0
         self.calls, self.streams = Pool(is_for_streams=False), Pool(is_for_streams=True)
         self.coalescers = [Coalescer(self.calls, endpoint) for endpoint in endpoints]
-        self._aside: set[asyncio.Task[None]] = set()
+        self._comparison: asyncio.Task[str | None] | None = None
 
     @property
     def are_usable(self) -> bool:
@@ -30,11 +30,16 @@ class Connections:
         if not self.are_usable:
             raise Closed(f"{user} belongs to another event loop: make one in each", ELSEWHERE)
 
-    def run_aside(self, work: Coroutine[None, None, None]) -> None:
-        """Runs work that no call waits for, until it ends or the client closes."""
-        task = self.loop.create_task(work)
-        self._aside.add(task)
-        task.add_done_callback(self._aside.discard)
+    async def compare(self, agreement: Agreement, patience: float) -> None:
+        """Raises if the endpoints lead to two clusters. Concurrent calls share one comparison."""
+        if not self._comparison or self._comparison.done():
+            self._comparison = self.loop.create_task(agreement.compare(patience))
+        # Unlike a plain await, this passes no cancellation on, in either direction.
+        await asyncio.wait([comparison := self._comparison])
+        if comparison.cancelled():
+            raise Closed("the client is closed")
+        if refusal := comparison.result():
+            raise Error(refusal, OTHER_CLUSTER)
 
     def close_idle(self) -> None:
         """A NAT or balancer that has dropped one connection has usually dropped the others too."""
@@ -44,8 +49,8 @@ class Connections:
     async def close(self) -> None:
         self.calls.close()
         self.streams.close()
-        tasks = [task for coalescer in self.coalescers for task in coalescer.tasks]
-        tasks += self._aside
+        tasks: list[asyncio.Task[object]] = [self._comparison] if self._comparison else []
+        tasks += [task for coalescer in self.coalescers for task in coalescer.tasks]
         for task in tasks:
             task.cancel()
         # The sockets close in the loop's next turn.

@@ -27,6 +27,9 @@ class Endpoint:
         headers = {"host": parts.netloc, "user-agent": "raftkv-python"} | headers
         self._headers = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
 
+    def add_header(self, name: str, value: str) -> None:
+        self._headers += f"{name}: {value}\r\n"
+
     def encode(self, method: str, target: str, headers: dict[str, str], body: bytes) -> bytes:
         head = f"{method} {self._prefix}{target} HTTP/1.1\r\n{self._headers}"
         for name, value in headers.items():

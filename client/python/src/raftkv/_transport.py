@@ -21,7 +21,7 @@ from typing import Generic, TypeVar
 from urllib.parse import unquote_to_bytes
 
 from . import _errors as errors
-from ._agreement import Agreement
+from ._agreement import OTHER_CLUSTER, Agreement
 from ._budget import Budget
 from ._coalescing import Coalescer, Member, to_record
 from ._config import Tls, authorization, endpoint_urls, tls_context
@@ -217,9 +217,11 @@ class Call(ABC, Generic[T]):
             return result
 
     async def _retry(self) -> T:
-        transport, backoff, untrusted = self._transport, pauses(), set()
+        transport, backoff, unusable = self._transport, pauses(), set()
         self.node = transport.preferred
         while not transport.is_closed:
+            if transport.agreement.needs_comparison:
+                await self._connections.compare(transport.agreement, self._patience)
             self._retry_after, began = None, monotonic()
             try:
                 return await self._attempt()
@@ -229,21 +231,20 @@ class Call(ABC, Generic[T]):
                 raise
             except errors.Unavailable as error:
                 self._failure = error
-            except errors.TlsError as error:
-                self._failure = error
-                untrusted.add(self.node)
-                if len(untrusted) == len(transport.endpoints):
-                    raise
             except errors.ResourceExhausted as error:
                 self._failure = error
                 if self._retry_after is None:
                     raise
             except errors.Error as error:
-                if error.code != "bad_response":
-                    raise
                 self._failure = error
+                if isinstance(error, errors.TlsError) or error.code == OTHER_CLUSTER:
+                    unusable.add(self.node)
+                    if len(unusable) == len(transport.endpoints):
+                        raise
+                elif error.code != "bad_response":
+                    raise
                 # The endpoint is probably wrong, unless an earlier answer has led to this wait.
-                if not self._request.wait:
+                elif not self._request.wait:
                     transport.leave(self.node)
                     raise
             transport.leave(self.node)
@@ -282,10 +283,6 @@ class Call(ABC, Generic[T]):
                 await connection.receive(self._patience)
         finally:
             self._connections.calls.give_back(endpoint, connection)
-
-    def _note_answer(self) -> None:
-        if survey := self._transport.agreement.survey(self.node):
-            self._connections.run_aside(survey)
 
     async def _upload(self, endpoint: Endpoint) -> T:
         async def supervise(limit: asyncio.Timeout) -> None:
@@ -345,7 +342,7 @@ class UnaryCall(Call[T]):
             response = await self._alone(endpoint, target, wait + self._patience + sending)
             if self._transport.coalesces:
                 coalescer.note_offer(response)
-        self._note_answer()
+        self._transport.agreement.note(response)
         if response.status != 200:
             raise self._refusal(response)
         # A plugin's response may be any bytes, so its decoder would accept a captive portal's page.
@@ -410,7 +407,7 @@ class StreamCall(Call[T]):
                     raise self._refusal(response)
                 if not response.headers["content-type"].startswith("text/event-stream"):
                     raise ValueError("not an event stream")
-                self._note_answer()
+                self._transport.agreement.note(response)
                 return await self._begin(Events(connection, request.silence))
         except BaseException:
             connection.close()

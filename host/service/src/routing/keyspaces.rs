@@ -87,7 +87,11 @@ impl KeyspaceRoute {
                      (keyspace-rate)"
                 );
                 let retry_after_ms = wait.as_nanos().div_ceil(1_000_000) as u64;
-                return Err(ServiceError::CallerLimit { limit, retry_after_ms });
+                return Err(ServiceError::CallerLimit {
+                    limit,
+                    name: "keyspace-rate",
+                    retry_after_ms,
+                });
             }
             rate.take(1, now);
         }

@@ -13,7 +13,7 @@ use axum::{
     routing::{MethodFilter, on},
 };
 use futures::{FutureExt, future::BoxFuture};
-use http::{HeaderValue, Uri, header};
+use http::{HeaderName, HeaderValue, Uri, header};
 use raft_kv_service::{Caller, with_caller, with_request_id};
 use utoipa::openapi::{
     OpenApi,
@@ -27,6 +27,8 @@ use super::{
     once::SESSIONS_HEADER,
 };
 use crate::api::idempotency;
+
+const CLUSTER_HEADER: HeaderName = HeaderName::from_static(raft_kv_proto::CLUSTER_METADATA);
 
 type AnyHandler = Arc<dyn Fn(Request, Fronts) -> BoxFuture<'static, Response> + Send + Sync>;
 
@@ -128,6 +130,10 @@ impl Endpoint {
     ) -> impl Future<Output = Response> + use<> {
         let (is_admin, is_admin_change) = (self.is_admin, self.is_admin && !self.is_read);
         let caller = is_admin.then(|| request.extensions().get::<Caller>().copied()).flatten();
+        // A client sends the id once it has learned it here.
+        let cluster = (!request.headers().contains_key(CLUSTER_HEADER))
+            .then(|| HeaderValue::from_str(fronts.0.routing.cluster_id()).ok())
+            .flatten();
         let answer = self.accepted.check(&request).and_then(|()| {
             let request_id = if is_admin_change { idempotency::request_id(&request)? } else { 0 };
             Ok((request_id, (self.handler)(request, fronts)))
@@ -144,6 +150,9 @@ impl Endpoint {
             response.headers_mut().insert(header::CACHE_CONTROL, no_store);
             batch::offer(response.headers_mut());
             response.headers_mut().insert(SESSIONS_HEADER, HeaderValue::from_static("1"));
+            if let Some(cluster) = cluster {
+                response.headers_mut().insert(CLUSTER_HEADER, cluster);
+            }
             response
         }
     }

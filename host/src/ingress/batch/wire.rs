@@ -84,7 +84,7 @@ pub(super) fn write_line(output: &mut BytesMut, place: usize, answer: &Response<
 fn is_of_call(header: &HeaderName) -> bool {
     match header.as_str() {
         "etag" | "retry-after" | "allow" => true,
-        "raftkv-sessions" | "raftkv-batch" => false,
+        "raftkv-sessions" | "raftkv-batch" | "raftkv-cluster" => false,
         name => name.starts_with("raftkv-"),
     }
 }

@@ -193,7 +193,11 @@ fn code_and_detail(error: ServiceError) -> (Code, Detail) {
             (status, Detail::PluginError(detail))
         }
         ServiceError::ResourceExhausted { resource, .. } => exhausted(resource, pause_ms),
-        ServiceError::CallerLimit { limit, retry_after_ms } => exhausted(limit, retry_after_ms),
+        ServiceError::CallerLimit { limit: resource, name, retry_after_ms } => {
+            let limit = name.to_owned();
+            let detail = message!(v1::ResourceExhausted { resource, retry_after_ms, limit });
+            (Code::ResourceExhausted, Detail::ResourceExhausted(detail))
+        }
         ServiceError::DiskFull { node, .. } => exhausted(format!("disk of node {node}"), 0),
         ServiceError::OtherPlugin { shard, plugin } | ServiceError::NoObjects { shard, plugin } => {
             (

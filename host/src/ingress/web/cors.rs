@@ -8,7 +8,7 @@ use crate::ingress::stack::Answering;
 
 /// Allowed unasked, so that a browser can keep one preflight for all calls.
 const REQUEST_HEADERS: &str = "authorization, content-type, idempotency-key, raftkv-key, \
-                               cache-control, traceparent, tracestate";
+                               raftkv-cluster, cache-control, traceparent, tracestate";
 
 pub(in crate::ingress) struct Cors {
     origin: HeaderValue,
@@ -37,7 +37,7 @@ impl Cors {
             } else {
                 add(
                     header::ACCESS_CONTROL_EXPOSE_HEADERS,
-                    "retry-after, raftkv-sessions, raftkv-batch",
+                    "retry-after, raftkv-sessions, raftkv-batch, raftkv-cluster",
                 );
             }
             response

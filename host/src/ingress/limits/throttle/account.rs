@@ -194,6 +194,10 @@ impl Account {
         };
         let message = format!("{} is at its limit of {limit} {unit} on this node", self.name);
         let retry_after_ms = wait.as_nanos().div_ceil(1_000_000) as u64;
-        ServiceError::CallerLimit { limit: bound.refusal(&message), retry_after_ms }
+        ServiceError::CallerLimit {
+            limit: bound.refusal(&message),
+            name: bound.name(),
+            retry_after_ms,
+        }
     }
 }

@@ -18,7 +18,7 @@ fn ip(text: &str) -> IpAddr {
 
 /// The limit that a refusal names, and its advice in milliseconds.
 fn refusal(admitted: Result<(), ServiceError>) -> (String, u64) {
-    let Err(ServiceError::CallerLimit { limit, retry_after_ms }) = admitted else {
+    let Err(ServiceError::CallerLimit { limit, retry_after_ms, .. }) = admitted else {
         panic!("{admitted:?}");
     };
     (limit.rsplit_once(' ').unwrap().1.to_owned(), retry_after_ms)
