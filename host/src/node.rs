@@ -1,9 +1,11 @@
 //! Constructs a node's parts and wires them together. No other module does.
 
 mod addresses;
+mod alone;
 mod aside;
 mod assembly;
 mod checks;
+mod copies;
 mod disk;
 #[cfg(test)]
 mod documented;
@@ -44,7 +46,7 @@ use crate::{
     ingress::{AuthSetup, Listener},
 };
 use disk::{Disks, Watched};
-use founding::PluginFile;
+use founding::{Bootstrap, PluginFile};
 use identity::{DataFolder, Identity};
 
 pub use crate::ingress::{Auth, CallerLimits, Quota, ServerLimits, TRACKED_CALLERS, TlsMode};
@@ -210,6 +212,7 @@ impl Node {
     }
 
     async fn open(options: NodeOptions) -> Result<Node, NodeError> {
+        let until = options.bootstrap_until;
         let NodeOptions { mut config, zone, tenant_limits, workflow_cache_bytes, .. } = options;
         let setup = auth_setup(&config, tenant_limits);
         config.auth.open(setup).map_err(NodeError::Config)?;
@@ -225,8 +228,9 @@ impl Node {
         disks.check_start()?;
         let mut folder = DataFolder::open(&config.data_dir, &config.node_id)?;
         addresses::check_move(&config, &folder)?;
-        origin::check(&config, &mut folder)?;
-        founding::settle(&config, zone.as_deref(), plugin.as_ref(), &mut folder, &listener).await?;
+        origin::check(&config, &mut folder, &listener).await?;
+        let bootstrap = Bootstrap { zone: zone.as_deref(), plugin: plugin.as_ref(), until };
+        founding::settle(&config, bootstrap, &mut folder, &listener).await?;
         let identity = folder.identity().cloned().expect("the folder was settled");
         let storage = Arc::new(Storage::open(&config.data_dir.join("state"), config.storage)?);
         let folders = disks.open_snapshots();
@@ -356,6 +360,7 @@ impl Node {
             });
         };
         let (peers, limits) = (Arc::clone(&network), self.limits);
+        let began_alone = folder.identity().is_some_and(|identity| identity.alone.is_some());
         let doors = api::Doors { parts, network: peers, introduction, limits };
         tokio::select! {
             served = server::serve(doors, listener, &self.allowed_hosts, stop) => {
@@ -367,6 +372,10 @@ impl Node {
                 raft.shutdown();
                 let folder = folder.path().display().to_string();
                 return Err(NodeError::Outdated { folder, reason });
+            }
+            call = alone::disputed(began_alone, &network) => {
+                raft.shutdown();
+                return Err(alone::give_way(&mut folder, call));
             }
             error = failed => {
                 raft.shutdown();

@@ -2,6 +2,8 @@
 
 import json
 import shutil
+import tomllib
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -34,9 +36,9 @@ monitoring: {podMonitor: true, alerts: true, dashboard: true, labels: {release: 
 """)
 
 
-def render(values: Yaml, chart: Path = CHART, namespace: str = "kv") -> dict[str, Yaml]:
+def render(values: Yaml, chart: Path = CHART, namespace: str = "kv", *, is_upgrade: bool = False) -> dict[str, Yaml]:
     """The objects, by kind and name."""
-    options = [f"--namespace={namespace}", "--kube-version=1.34.0", "--values=-"]
+    options = [f"--namespace={namespace}", "--kube-version=1.34.0", f"--is-upgrade={is_upgrade}", "--values=-"]
     objects = yaml.safe_load_all(run("helm", "template", "raft-kv", chart, *options, input=json.dumps(values)))
     return {f"{found['kind']}/{found['metadata']['name']}": found for found in objects if found}
 
@@ -223,10 +225,18 @@ def test_the_pods_form_a_cluster_that_is_scraped_is_backed_up_and_grows(namespac
     wait_for("four nodes with their zones", lambda: namespace.zones() == ["zone-0", "zone-1", "zone-2", "stated"])
 
 
-def test_ending_the_bootstrap_restarts_no_node_and_lets_all_pods_join() -> None:
-    before, after = render({}), render({"bootstrap": {"enabled": False}})
-    assert before["StatefulSet/raft-kv"] == after["StatefulSet/raft-kv"]
-    assert {text.strip() for text in after["ConfigMap/raft-kv-nodes"]["data"].values()} == {f'join = "{SERVICE}:5001"'}
+def test_only_an_installation_bootstraps_and_only_for_an_hour() -> None:
+    def files(objects: dict[str, Yaml]) -> list[Yaml]:
+        return [tomllib.loads(text) for text in objects["ConfigMap/raft-kv-nodes"]["data"].values()]
+
+    installed = render({})
+    for objects in [installed, render({"bootstrap": {"enabled": True}}, is_upgrade=True)]:
+        for file in files(objects):
+            left = datetime.fromisoformat(file["bootstrap-until"]) - datetime.now(UTC)
+            assert len(file["cluster"]) == 3 and timedelta(minutes=55) < left <= timedelta(hours=1)
+    for objects in [render({}, is_upgrade=True), render({"bootstrap": {"enabled": False}})]:
+        assert objects["StatefulSet/raft-kv"] == installed["StatefulSet/raft-kv"], "no node restarts"
+        assert files(objects) == [{"join": f"{SERVICE}:5001"}] * 3
 
 
 def test_the_chart_takes_over_the_manifests_volumes_and_recovers_from_one(namespace: Namespace) -> None:

@@ -107,3 +107,11 @@ pub fn cut(file: &Path, length: usize) {
     let cut = file.and_then(|file| file.set_len(length as u64));
     cut.expect("the file can be cut");
 }
+
+/// Declares a copy of a data folder as moved, so that its node uses it as it is.
+///
+/// # Panics
+/// If the folder cannot be written.
+pub fn declare_moved(data_dir: &Path) {
+    fs::write(data_dir.join("folder-moved"), "").expect("the data folder is writable");
+}

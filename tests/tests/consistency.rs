@@ -261,6 +261,7 @@ async fn damage_the_log(folder: &Path) {
     for place in 0..PLACES {
         let copy = TempDir::new().unwrap();
         copy_folder(folder, copy.path());
+        raft_kv_tests::files::declare_moved(copy.path());
         let log = newest_raft_log(copy.path());
         let used = used_length(&log) - LAST_WRITE_BYTES;
         let offset = used / PLACES * place + generator.random_range(0..used / PLACES);

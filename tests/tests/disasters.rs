@@ -45,6 +45,7 @@ enum State {
 struct Disasters {
     rng: StdRng,
     cluster: Cluster,
+    cluster_id: String,
     states: Vec<State>,
     clocks: Vec<WallClock>,
     /// The nodes whose clocks are wrong.
@@ -71,6 +72,7 @@ impl Disasters {
         println!("{nodes} nodes");
         Disasters {
             rng,
+            cluster_id: cluster.view().json()["cluster_id"].to_string(),
             cluster,
             states: vec![State::Up; nodes],
             clocks,
@@ -229,6 +231,10 @@ impl Disasters {
             && self.states[place] == State::Up
         {
             self.is_new &= !self.cluster.node(place).is_ready();
+            if let Some(view) = view_at(&self.cluster, place) {
+                let served = view.json()["cluster_id"].to_string();
+                assert_eq!(served, self.cluster_id, "node{} serves another cluster", place + 1);
+            }
             if self.is_whole() {
                 println!("node{} is whole again", place + 1);
                 self.lost = None;

@@ -19,6 +19,7 @@
 mod access;
 mod address;
 mod birth;
+mod calls;
 mod coalesce;
 mod compare;
 mod dial;
@@ -69,7 +70,8 @@ use peer::Peer;
 use vitals::Latest;
 
 pub use address::{Address, InvalidAddress, host_and_port, is_loopback};
-pub use birth::{BirthError, Born, Founding, Introduction, Member, find_cluster};
+pub use birth::{BirthError, Born, Found, Founding, Introduction, Member, find_cluster};
+pub use calls::MemberCall;
 pub use coalesce::Coalesced;
 pub use dial::describe as describe_status;
 pub use fetch::Chunks;
@@ -151,6 +153,8 @@ pub struct Network {
     at_work: Mutex<Instant>,
     /// Set to end all inbound calls.
     hung_up: watch::Sender<bool>,
+    /// The last call of another cluster that counts this node as its member.
+    called: watch::Sender<Option<MemberCall>>,
     /// Changes after `peers` has.
     members: watch::Sender<()>,
     memory: Arc<Memory>,
@@ -206,6 +210,7 @@ impl Network {
             raft: OnceLock::new(),
             at_work: Mutex::new(Instant::now()),
             hung_up: watch::Sender::new(false),
+            called: watch::Sender::default(),
             members: watch::Sender::new(()),
             snapshots,
             snapshot_rate: Mutex::new(TokenBucket::full(

@@ -257,14 +257,15 @@ impl Server {
 
     async fn serve_link(&self, stream: ByteStream, arrival: &Arrival, claim: Claim) {
         if let Err(refusal) = arrival.admit_node() {
-            return refuse_link(stream, refusal).await;
+            refuse_link(stream, refusal).await;
+            return;
         }
         match &self.entrance.stage {
             Stage::Member(member) => {
                 Arc::clone(&member.network).accept(stream, move || claim.confirm()).await;
             }
             Stage::Waiting(introduction) => {
-                refuse_link(stream, node_unavailable(introduction.hindrance())).await;
+                introduction.refuse(stream, node_unavailable(introduction.hindrance())).await;
             }
         }
     }

@@ -1,12 +1,16 @@
 //! Where a node listens, and which address it advertises to peers and clients.
 
-use std::{io::ErrorKind, net::SocketAddr};
+use std::{collections::BTreeMap, io::ErrorKind, net::SocketAddr};
 
 use raft_kv_peer::{Address, host_and_port, is_loopback};
 use socket2::SockRef;
 use tokio::net::TcpListener;
 
-use super::{NodeConfig, NodeError, identity::DataFolder, stored_copy, tls};
+use super::{
+    NodeConfig, NodeError,
+    identity::{DataFolder, Identity},
+    stored_copy, tls,
+};
 use crate::ingress::{EtcdPort, Listener};
 
 /// How to get an address that other machines can reach.
@@ -141,15 +145,20 @@ fn check_join(config: &NodeConfig, advertised: &Address) -> Result<(), NodeError
     Ok(())
 }
 
+/// The cluster's nodes and their addresses, as the data folder last knew them.
+pub(super) fn recorded(config: &NodeConfig, identity: &Identity) -> BTreeMap<String, String> {
+    match stored_copy(&config.data_dir) {
+        Some(copy) => copy.nodes.into_iter().map(|(id, node)| (id, node.address)).collect(),
+        None => identity.members.iter().map(|m| (m.node_id.clone(), m.address.clone())).collect(),
+    }
+}
+
 /// Refuses a move to loopback if other nodes are not on loopback: `--host` was probably forgotten.
 pub(super) fn check_move(config: &NodeConfig, folder: &DataFolder) -> Result<(), NodeError> {
     let Some(identity) = folder.identity() else { return Ok(()) };
-    let mut nodes: Vec<(String, String)> = match stored_copy(&config.data_dir) {
-        Some(copy) => copy.nodes.into_iter().map(|(id, node)| (id, node.address)).collect(),
-        None => identity.members.iter().map(|m| (m.node_id.clone(), m.address.clone())).collect(),
-    };
-    let Some(own) = nodes.iter().position(|(id, _)| *id == config.node_id) else { return Ok(()) };
-    let ((_, before), now) = (nodes.remove(own), config.advertised());
+    let mut nodes = recorded(config, identity);
+    let Some(before) = nodes.remove(&config.node_id) else { return Ok(()) };
+    let now = config.advertised();
     if before == now {
         return Ok(());
     }

@@ -60,7 +60,7 @@ impl DataFolder {
         // A timestamp, not a counter: a trusted older folder must outrank its successors.
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let moved = u32::try_from(now).unwrap_or(0).max(identity.moved.saturating_add(1));
-        self.assume(Identity { moved, ..identity });
+        self.assume(Identity { moved, alone: None, ..identity });
     }
 
     /// Stores the cluster's confirmation that the node restarts empty with this folder.

@@ -50,10 +50,13 @@ pub enum NodeError {
     #[error(
         "the data folder {folder} {reason}: it was brought back from a backup or an image, or \
          another process has joined with this node's id; started again, the node begins anew and \
-         gets its data from the others (if it is to be used as it is, because nothing newer \
-         exists, create an empty file folder-moved in it and start again)"
+         gets its data from the others (if the newer folders of a majority are lost, run \
+         `raft-kv recover`)"
     )]
     Outdated { folder: String, reason: String },
+    /// The node would serve other data than its clients expect.
+    #[error("{0}")]
+    Refused(String),
     /// The Raft log can not be used.
     #[error(transparent)]
     Log(#[from] LogStoreError),

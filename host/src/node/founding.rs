@@ -1,12 +1,14 @@
 //! Bootstrap: a new cluster's members, plugin and initial shards, and how this node becomes a
 //! member.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, path::Path, time::SystemTime};
 
 use raft_kv_engine::{
     DEFAULT_PLUGIN, PluginFileError, PluginStore, Threads, plugin_id, shipped_name, shipped_plugin,
 };
-use raft_kv_peer::{Born, Dialer, Founding, Introduction, Member, Route, find_cluster};
+use raft_kv_peer::{
+    Born, Dialer, Found, Founding, Introduction, Member, MemberCall, Route, find_cluster,
+};
 use raft_kv_sandbox::{Executor, Limits, ModuleHash, ModuleInfo, Reuse, check_module};
 use raft_kv_service::describe_plugin;
 use raft_kv_storage::{PluginId, ShardDescriptor, Slot, SlotRange, first_replica, node_number};
@@ -17,7 +19,8 @@ use raft_kv_topology::meta::{
 use raft_lite::{Epoch, GroupId, Membership, NodeId, ReplicaId};
 
 use super::{
-    DEFAULT_SHARDS, DEFAULT_SLOTS, NodeConfig, NodeError,
+    DEFAULT_SHARDS, DEFAULT_SLOTS, NodeConfig, NodeError, addresses,
+    alone::Alone,
     identity::{DataFolder, Identity, MemberRecord},
     joining, returning,
     server::serve_birth,
@@ -25,12 +28,20 @@ use super::{
 };
 use crate::ingress::Listener;
 
+/// The settings of a bootstrap that [`NodeConfig`] lacks.
+#[derive(Clone, Copy)]
+pub(super) struct Bootstrap<'a> {
+    pub(super) zone: Option<&'a str>,
+    pub(super) plugin: Option<&'a PluginFile<'a>>,
+    /// No cluster is created after this time.
+    pub(super) until: Option<SystemTime>,
+}
+
 /// Ensures that the folder belongs to the configured cluster. With a new folder, the node
 /// bootstraps a single-node cluster or first contacts the other members.
 pub(super) async fn settle(
     config: &NodeConfig,
-    zone: Option<&str>,
-    plugin: Option<&PluginFile<'_>>,
+    bootstrap: Bootstrap<'_>,
     folder: &mut DataFolder,
     listener: &Listener,
 ) -> Result<(), NodeError> {
@@ -43,7 +54,7 @@ pub(super) async fn settle(
             named != first
                 && shipped_name(&named).is_none_or(|name| shipped_name(&first) != Some(name))
         };
-        if let Some(named) = plugin.filter(|plugin| differs(plugin.hash())) {
+        if let Some(named) = bootstrap.plugin.filter(|plugin| differs(plugin.hash())) {
             return Err(NodeError::Config(format!(
                 "--plugin {}: the cluster in {shown} was born with another plugin; leave the \
                  option out to start that cluster, or give a new --data-dir for a new one",
@@ -59,6 +70,19 @@ pub(super) async fn settle(
     if let Some(at) = &config.join.through {
         return joining::join(config, at, folder, listener).await;
     }
+    match folder.call().cloned() {
+        Some(call) => rejoin(config, call, folder, listener).await,
+        None => found(config, bootstrap, folder, listener).await,
+    }
+}
+
+/// Bootstraps a cluster with the configured members, unless the node turns out to have one.
+async fn found(
+    config: &NodeConfig,
+    Bootstrap { zone, plugin, until }: Bootstrap<'_>,
+    folder: &mut DataFolder,
+    listener: &Listener,
+) -> Result<(), NodeError> {
     if let Some(plugin) = plugin {
         plugin.check_memory()?;
         plugin.check_initialisers(config)?;
@@ -76,17 +100,60 @@ pub(super) async fn settle(
         Introduction::unborn(me.clone(), founding).in_zone(zone).holding(config.upgrade.hold_level);
     let others = others(config, &me, &tls::dialer(config, listener));
     // Answer the other members while searching for them.
-    let searching = find_cluster(&introduction, &others, |born| join(folder, &me, born));
+    let searching = async {
+        if plugin.is_none() && others.is_empty() {
+            compile_default_plugin(config).await;
+        }
+        find_cluster(&introduction, &others, until, |born| join(folder, &me, born)).await
+    };
     let born =
         serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, searching).await;
     let born = born.map_err(|error| NodeError::Server(error.to_string()))?;
-    let born = born?;
+    let born = match born? {
+        Found::Born(born) => born,
+        Found::Called(call) => return rejoin(config, call, folder, listener).await,
+    };
     if let Some(identity) = folder.identity().filter(|identity| identity.noted.is_none()).cloned() {
         tracing::info!("node {} belongs to cluster {}", me.node_id, born.cluster_id);
         return returning::come_back(config, &identity, folder, listener).await;
     }
     log_bootstrap(config, &born);
     Ok(())
+}
+
+/// Uses the time in which the node listens for calls. The store keeps the compiled module on disk.
+async fn compile_default_plugin(config: &NodeConfig) {
+    let (folder, compiler) = (config.data_dir.join("plugins"), config.compiler.clone());
+    let compile = move || {
+        let executors = Threads { appliers: 0, servers: 0 }.executors();
+        let plugins = PluginStore::open(folder, executors, compiler)?;
+        plugins.add(DEFAULT_PLUGIN, Path::new("the embedded plugin"))
+    };
+    // The start repeats this, and reports a failure.
+    let _ = tokio::task::spawn_blocking(compile).await;
+}
+
+/// Joins the cluster of a node that has called this one.
+async fn rejoin(
+    config: &NodeConfig,
+    call: MemberCall,
+    folder: &mut DataFolder,
+    listener: &Listener,
+) -> Result<(), NodeError> {
+    let reason = format!("the data folder {} is new, but {call}", config.data_dir.display());
+    tracing::warn!(
+        "{reason}, so it rejoins; for a new cluster instead, stop that cluster's nodes and delete \
+         this folder"
+    );
+    folder.note_call(call.clone())?;
+    joining::join(config, &call.address, folder, listener).await.map_err(|error| match error {
+        NodeError::Config(refusal) => NodeError::Config(format!("{reason}: {refusal}")),
+        error => error,
+    })?;
+    // The command line may repeat the number of shards at bootstrap, which the answer lacks.
+    let identity = folder.identity().cloned().expect("the node has joined");
+    let shards = config.initial.shards.unwrap_or(identity.shards);
+    Ok(folder.join(Identity { shards, ..identity })?)
 }
 
 fn log_bootstrap(config: &NodeConfig, born: &Born) {
@@ -173,6 +240,7 @@ fn join(folder: &mut DataFolder, me: &Member, born: &Born) -> Result<(), NodeErr
         doubted: None,
         moving_to: None,
         arriving: None,
+        alone: (born.founding.members.len() == 1).then_some(Alone::Undisputed),
     })?;
     Ok(())
 }
@@ -219,8 +287,11 @@ fn refuse_change(config: &NodeConfig, identity: &Identity) -> Result<(), NodeErr
     let Some(cluster) = &config.cluster else { return Ok(()) };
     let born: BTreeMap<String, String> =
         identity.members.iter().map(|m| (m.node_id.clone(), m.address.clone())).collect();
+    // A node that joined knows the members of that time, which include the initial ones.
+    let has_grown = identity.joined && cluster.keys().all(|node| born.contains_key(node));
+    let is_present = || cluster.keys().eq(addresses::recorded(config, identity).keys());
     // Addresses may differ: nodes move.
-    if cluster.keys().eq(born.keys()) {
+    if cluster.keys().eq(born.keys()) || has_grown || is_present() {
         return Ok(());
     }
     let list = |members: &BTreeMap<String, String>| {

@@ -8,11 +8,12 @@ use std::{
 };
 
 use raft_kv_common::files::{create_folder_durably, create_private_folder, entries_of};
+use raft_kv_peer::MemberCall;
 use raft_kv_storage::draft_of;
 use raft_kv_topology::meta::{FeatureLevel, FolderNoted};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{aside::Doubted, format};
+use super::{alone::Alone, aside::Doubted, format};
 
 /// The formats of a data folder that this program reads.
 const OLDEST_FORMAT: u32 = FeatureLevel::BASE.stored_format();
@@ -68,6 +69,9 @@ pub(super) struct Identity {
     /// The folder that was set aside with a recovered state in it, until that is in place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) arriving: Option<String>,
+    /// Set if the node began its cluster by itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) alone: Option<Alone>,
 }
 
 impl Identity {
@@ -98,6 +102,7 @@ impl Identity {
             doubted: None,
             moving_to: None,
             arriving: None,
+            alone: None,
         }
     }
 }
@@ -118,6 +123,9 @@ struct Unborn {
     node_id: String,
     /// A random id that distinguishes folders of the same node.
     folder: u64,
+    /// The call that showed the node to be a member of a running cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    call: Option<MemberCall>,
 }
 
 /// Why a data folder can not be used.
@@ -204,7 +212,7 @@ impl DataFolder {
                     refuse_foreign(folder)?;
                     // 0 stands for a number that is not known.
                     let number = rand::random_range(1..=u64::MAX);
-                    let unborn = Unborn { node_id: node_id.to_owned(), folder: number };
+                    let unborn = Unborn { node_id: node_id.to_owned(), folder: number, call: None };
                     write(folder, UNBORN_FILE, &unborn)?;
                     Content::Unborn(unborn)
                 }
@@ -252,6 +260,19 @@ impl DataFolder {
                 members.find(|m| m.node_id == identity.node_id).map_or(0, |member| member.folder)
             }
         }
+    }
+
+    /// The call that this folder has yet to follow.
+    pub(super) fn call(&self) -> Option<&MemberCall> {
+        let Content::Unborn(unborn) = &self.content else { return None };
+        unborn.call.as_ref()
+    }
+
+    /// Records a call, so that the node begins no cluster after a restart either.
+    pub(super) fn note_call(&mut self, call: MemberCall) -> Result<(), IdentityError> {
+        let Content::Unborn(unborn) = &mut self.content else { return Ok(()) };
+        unborn.call = Some(call);
+        write(&self.path, UNBORN_FILE, unborn)
     }
 
     /// Records that the shard records exist, so later starts require the state database. Also

@@ -144,5 +144,6 @@ fn identity(config: &NodeConfig, folder: u64, answer: JoinResponse) -> Result<Id
         doubted: None,
         moving_to: None,
         arriving: None,
+        alone: None,
     })
 }

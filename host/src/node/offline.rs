@@ -26,6 +26,7 @@ use raft_lite::{
 
 use super::IdentityError;
 
+pub(super) use self::recover::renew;
 pub use self::{
     check::{Finding, Inspection, ReplicaSummary, Severity, check},
     migrate::{MigratedShard, Migration, migrate},

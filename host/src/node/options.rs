@@ -1,6 +1,6 @@
 //! The settings that a node starts with.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::SystemTime};
 
 use raft_kv_service::TenantLimits;
 use raft_kv_topology::check_zone;
@@ -17,6 +17,8 @@ pub struct NodeOptions {
     pub zone: Option<String>,
     /// Keeps clients out of `default`, unless or until a backup was restored into it.
     pub await_restore: bool,
+    /// After this time, a node with an empty folder creates no cluster.
+    pub bootstrap_until: Option<SystemTime>,
     /// The file of the HTTP services that plugins can call. It is reloaded when it changes. The default is
     /// `conf.d/endpoints.toml` in the data folder, if or once that exists.
     pub endpoints_file: Option<PathBuf>,
@@ -36,6 +38,7 @@ impl From<NodeConfig> for NodeOptions {
             config,
             zone: None,
             await_restore: false,
+            bootstrap_until: None,
             endpoints_file: None,
             workflow_cache_bytes,
             tenant_limits: TenantLimits::default(),

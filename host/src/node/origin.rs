@@ -18,47 +18,56 @@ use std::{
 
 use raft_kv_common::beat::next_beat;
 use raft_kv_storage::{draft_of, node_number};
-use raft_kv_topology::meta::MetaState;
 
-use super::{NodeConfig, NodeError, identity::DataFolder, stored_copy};
+use super::{NodeConfig, NodeError, addresses, alone, copies, identity::DataFolder, stored_copy};
+use crate::ingress::Listener;
 
 const FILE: &str = "origin";
 /// The operator's statement that this copy is the newest. Unlike `--folder-moved`, it ends with one start.
 const MOVED_FILE: &str = "folder-moved";
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 
-/// Checks whether the folder is safe to use. If not, the node rejoins as if it had lost its data.
-pub(super) fn check(config: &NodeConfig, folder: &mut DataFolder) -> Result<(), NodeError> {
+/// Checks whether the folder is safe to use. If not, the node rejoins as if it had lost its data, or
+/// continues as a new cluster if it was the only node.
+pub(super) async fn check(
+    config: &NodeConfig,
+    folder: &mut DataFolder,
+    listener: &Listener,
+) -> Result<(), NodeError> {
     let path = &config.data_dir;
     let shown = path.display();
-    let copy = stored_copy(path);
-    if config.folder_moved {
-        tracing::warn!(
-            "--folder-moved is set, so {shown} is used even if it is an old backup: remove the \
-             option before the next start. An empty file {MOVED_FILE} in the folder has the same \
-             effect for one start only"
-        );
+    let is_declared = is_declared(config);
+    if is_declared {
         folder.trust();
-    } else if path.join(MOVED_FILE).exists() {
-        tracing::info!("the data folder {shown} has the file {MOVED_FILE}, and is used as it is");
-        folder.trust();
-    } else if let Some(reason) = doubts(path, folder) {
-        if is_alone(copy.as_ref(), folder) {
-            tracing::warn!("the data folder {shown} {reason}: what was written since is missing");
-        } else {
-            folder.doubt(&reason)?;
+    }
+    alone::check(folder)?;
+    let doubts = doubts(path, folder).filter(|_| !is_declared);
+    if let Some(reason) = doubts.as_ref().filter(|_| is_alone(config, folder)) {
+        if has_lost_state(path, folder) {
+            return Err(NodeError::Refused(format!(
+                "the data folder {shown} {reason}, and there is no other node: put its folder \
+                 `state` back, or start with an empty data folder and restore a backup"
+            )));
         }
+        return alone::renew(config, folder, listener).await;
+    }
+    if is_copy(path) {
+        copies::place(config, folder)?;
+    }
+    if let Some(reason) = doubts {
+        folder.doubt(&reason)?;
     }
     if let Some(doubted) = folder.identity().and_then(|identity| identity.doubted.as_ref()) {
         let reason = &doubted.reason;
-        let advice = "if it was moved on purpose while the node was stopped, or nothing newer \
-                      exists, create an empty file folder-moved in it and start again";
-        let number = node_number(&config.node_id);
+        let advice = "if it was moved on purpose while the node was stopped, create an empty file \
+                      folder-moved in it and start again; if the newer folders of a majority are \
+                      lost, run `raft-kv recover`";
+        let (copy, number) = (stored_copy(path), node_number(&config.node_id));
         if let Some(shard) = copy.as_ref().and_then(|copy| copy.only_on(number).next()) {
             let shard = &shard.name;
             return Err(NodeError::Config(format!(
                 "the data folder {shown} {reason}, but no other node had shard {shard} when it was \
-                 written: {advice}; if others have it by now, start with an empty folder and \
+                 written: {advice}; if others have the shard by now, start with an empty folder and \
                  --join one of them"
             )));
         }
@@ -67,21 +76,42 @@ pub(super) fn check(config: &NodeConfig, folder: &mut DataFolder) -> Result<(), 
     Ok(())
 }
 
+/// Whether the operator says that the folder is the newest.
+fn is_declared(config: &NodeConfig) -> bool {
+    let shown = config.data_dir.display();
+    let has_file = config.data_dir.join(MOVED_FILE).exists();
+    if config.folder_moved {
+        tracing::warn!(
+            "--folder-moved is set, so {shown} is used even if it is an old backup: remove the \
+             option before the next start. An empty file {MOVED_FILE} in the folder has the same \
+             effect for one start only"
+        );
+    } else if has_file {
+        tracing::info!("the data folder {shown} has the file {MOVED_FILE}, and is used as it is");
+    }
+    config.folder_moved || has_file
+}
+
 /// The reason to suspect that the folder is stale, if any.
 pub(super) fn doubts(path: &Path, folder: &DataFolder) -> Option<String> {
-    let identity = folder.identity()?;
-    // An inaccessible database is not lost: opening it reports the real error.
-    let is_lost = matches!(path.join("state").join("CURRENT").try_exists(), Ok(false));
-    if identity.has_begun && is_lost {
+    folder.identity()?;
+    if has_lost_state(path, folder) {
         return Some("lacks the state of its shards".to_owned());
     }
     is_copy(path).then(|| "is a copy".to_owned())
 }
 
-/// Whether this is the cluster's only node.
-fn is_alone(copy: Option<&MetaState>, folder: &DataFolder) -> bool {
-    let members = folder.identity().map_or(0, |identity| identity.members.len());
-    members.max(copy.map_or(0, |copy| copy.nodes.len())) <= 1
+fn has_lost_state(path: &Path, folder: &DataFolder) -> bool {
+    // An inaccessible database is not lost: opening it reports the real error.
+    let is_missing = matches!(path.join("state").join("CURRENT").try_exists(), Ok(false));
+    is_missing && folder.identity().is_some_and(|identity| identity.has_begun)
+}
+
+/// Whether this is the cluster's only node, and no other node has contradicted that.
+fn is_alone(config: &NodeConfig, folder: &DataFolder) -> bool {
+    let identity = folder.identity().filter(|identity| identity.doubted.is_none());
+    let nodes = identity.map(|identity| addresses::recorded(config, identity));
+    nodes.is_some_and(|nodes| nodes.keys().eq([&config.node_id]))
 }
 
 /// A file's creation time in Unix nanoseconds; 0 if the file system has none.

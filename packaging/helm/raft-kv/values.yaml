@@ -14,8 +14,9 @@ replicas: 3
 removedNodes: []
 
 bootstrap:
-  # The first three pods form a new cluster if all their volumes are empty. With false, every pod joins.
-  enabled: true
+  # With true, the first three pods form a new cluster if all their volumes are empty, within an hour of the
+  # command. With false, every pod joins. Unless set, it is true for an installation and false for an upgrade.
+  enabled: null
   # Of the keyspace `default`. Do not change them after the first start.
   shards: 4
   slots: 256

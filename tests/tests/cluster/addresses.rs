@@ -104,7 +104,7 @@ fn all_nodes_move_at_once_with_a_new_list() {
 fn a_copy_of_a_running_node_does_not_take_its_place() {
     let mut cluster = start();
     let options = NodeOptions::new().arg("--node-id").arg("node3").arg("--folder-moved");
-    let mut copy = options.create();
+    let mut copy = options.arg("--join").arg(cluster.node(0).address().to_string()).create();
     cluster.node_mut(2).stop();
     copy_folder(cluster.node(2).data_dir(), copy.data_dir());
     // The others must notice the stop, or the next wait could end on the old connections.

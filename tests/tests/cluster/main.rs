@@ -15,6 +15,7 @@ mod doors;
 mod expiry;
 mod faults;
 mod folders;
+mod identity;
 mod kills;
 mod leases;
 mod members;

@@ -46,7 +46,9 @@ fn assert_at_level(node: &Node, level: u64) {
 fn unpack(name: &str) -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     let archive = workspace().join("tests/fixtures").join(name);
-    let unpacked = Command::new("tar").arg("-xf").arg(archive).current_dir(folder.path()).status();
+    // Without that file, a node takes the folder for its original.
+    let mut tar = Command::new("tar");
+    let unpacked = tar.args(["--exclude=origin", "-xf"]).arg(archive).current_dir(&folder).status();
     assert!(unpacked.unwrap().success());
     folder
 }

@@ -86,6 +86,7 @@ async fn a_replay_has_the_hash_of_the_first_run() {
     let crashed = TempDir::new().unwrap();
     node.signal(Signal::STOP);
     copy_folder(node.data_dir(), crashed.path());
+    raft_kv_tests::files::declare_moved(crashed.path());
     node.signal(Signal::CONT);
     assert_eq!(states(&node).await, live, "an idle node changes nothing");
     // A clean stop keeps the state applied in the first run.

@@ -9,11 +9,13 @@
 //! numbers. That distinguishes a member that lost its folder from one that is late. The former has
 //! lost its votes and log, and must not vote as if it never had: it rejoins without replicas and is
 //! given new ones.
+//!
+//! A founder that a node of a running cluster [calls](super::calls) creates no cluster.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use futures::future::join_all;
@@ -24,15 +26,22 @@ use raft_kv_proto::{
     v1::{self, MeetRequest, MeetResponse},
 };
 use raft_kv_tls::TlsError;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
 
-use super::{PROTOCOL, Route, dial};
+use super::{
+    ByteStream, MemberCall, PROTOCOL, Route, calls::LISTEN_FOR_CALLS, check_certificate, dial,
+    refuse_link,
+};
 
 /// The pause between rounds of polling the other members.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The timeout for one member's answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+/// What a node waits for once it may not bootstrap.
+const TOO_LATE: &str = "a member that has its data, because the time of --bootstrap-until has \
+                        passed (if all data is lost, set a later time and restore a backup)";
 
 /// A node of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,6 +85,15 @@ pub struct Born {
     pub founding: Founding,
     /// Its initial feature level: the highest that all members accepted.
     pub level: FeatureLevel,
+}
+
+/// The end of the search for a cluster.
+#[derive(Debug)]
+pub enum Found {
+    /// The configured members have a cluster.
+    Born(Born),
+    /// They have none, but this node is a member of the caller's.
+    Called(MemberCall),
 }
 
 /// Why this node can not take part in a cluster.
@@ -179,6 +197,10 @@ struct State {
     missing: Vec<String>,
     /// Why a member that answers does not let this node back in.
     refusal: Option<String>,
+    /// When the node began to listen.
+    since: Instant,
+    /// The last call of a node that knows this one as a member.
+    call: Option<MemberCall>,
 }
 
 impl Introduction {
@@ -195,6 +217,8 @@ impl Introduction {
             hindrance,
             missing: Vec::new(),
             refusal: None,
+            since: Instant::now(),
+            call: None,
         };
         Introduction { state: Arc::new(Mutex::new(state)) }
     }
@@ -261,6 +285,25 @@ impl Introduction {
         })
     }
 
+    /// Refuses a link, and takes note if its caller knows this node as a member.
+    pub async fn refuse(&self, stream: ByteStream, reason: Status) {
+        let certified = stream.certified.clone();
+        let Some(hello) = refuse_link(stream, reason).await else { return };
+        let mut state = self.state.lock();
+        if let Some(call) = MemberCall::of(&hello, &state.me.node_id)
+            && check_certificate(certified.as_deref(), &hello.from).is_ok()
+        {
+            state.call = Some(call);
+        }
+    }
+
+    /// Waits until the running nodes that know this one have had time to call, and returns such a call.
+    pub async fn listen(&self) -> Option<MemberCall> {
+        let since = self.state.lock().since;
+        sleep_until(since + LISTEN_FOR_CALLS).await;
+        self.state.lock().call.clone()
+    }
+
     /// Why this node takes no part in a cluster yet.
     pub fn hindrance(&self) -> String {
         self.state.lock().hindrance.clone()
@@ -321,13 +364,14 @@ impl Introduction {
     }
 }
 
-/// Waits until the cluster is bootstrapped. The founder bootstraps it once all members answer.
-/// `found` persists the cluster before this node announces it.
+/// Waits until the cluster is bootstrapped. The founder bootstraps it once all members answer,
+/// but not after `until`. `found` persists the cluster before this node announces it.
 pub async fn find_cluster<E: From<BirthError>>(
     introduction: &Introduction,
     others: &[(Member, Route)],
+    until: Option<SystemTime>,
     mut found: impl FnMut(&Born) -> Result<(), E>,
-) -> Result<Born, E> {
+) -> Result<Found, E> {
     let (me, founding, accepted) = {
         let state = introduction.state.lock();
         (state.me.clone(), state.founding.clone(), state.level)
@@ -349,7 +393,7 @@ pub async fn find_cluster<E: From<BirthError>>(
                     Met::Born(born) => {
                         found(&born)?;
                         introduction.bear(born.clone());
-                        return Ok(born);
+                        return Ok(Found::Born(born));
                     }
                     Met::Unborn(member, accepted) => {
                         members.push(member);
@@ -362,7 +406,13 @@ pub async fn find_cluster<E: From<BirthError>>(
                 }
             }
         }
-        if founder && missing.is_empty() {
+        let is_due = founder && missing.is_empty();
+        if is_due && let Some(call) = introduction.listen().await {
+            return Ok(Found::Called(call));
+        }
+        if until.is_some_and(|until| until < SystemTime::now()) {
+            missing.insert(TOO_LATE.to_owned());
+        } else if is_due {
             members.sort();
             alternate_zones(&mut members, &zones);
             let born = Born {
@@ -372,7 +422,7 @@ pub async fn find_cluster<E: From<BirthError>>(
             };
             found(&born)?;
             introduction.bear(born.clone());
-            return Ok(born);
+            return Ok(Found::Born(born));
         }
         introduction.set_missing(missing.into_iter().collect());
         backoff.wait().await;

@@ -1,6 +1,7 @@
 //! Keeping the connection to one node.
 
 use std::{
+    io::{self, ErrorKind},
     sync::{Arc, Weak, atomic::Ordering},
     time::Duration,
 };
@@ -8,6 +9,7 @@ use std::{
 use futures::{StreamExt, stream::FuturesUnordered};
 use raft_kv_pacing::Backoff;
 use raft_kv_proto::v1::{Hello, PeerFrame, raft_client::RaftClient};
+use raft_kv_tls::TlsError;
 use tokio::time::sleep;
 use tonic::{
     Code, Status,
@@ -16,6 +18,7 @@ use tonic::{
 
 use super::{
     MAX_FRAME_BYTES, Network, Peer, PeerConfig, Route,
+    calls::REDIAL_CLOSED_PORT,
     directory::Directory,
     link::{self, ByteStream, Link, Side},
     memory::Memory,
@@ -66,7 +69,9 @@ impl Caller {
         // The task may be restarting after a panic.
         peer.disconnect("it is not made yet");
         loop {
-            let failure = match self.find().await {
+            let found = self.find().await;
+            let is_closed = found.as_ref().is_err_and(is_port_closed);
+            let failure = match found {
                 Ok(connected) => {
                     backoff.reset();
                     last_said.clear();
@@ -86,7 +91,8 @@ impl Caller {
                 tracing::warn!("no connection to node {node} at {dial}: {failure}");
                 last_said = failure;
             }
-            sleep(Backoff::jitter(backoff.pause())).await;
+            let longest = if is_closed { REDIAL_CLOSED_PORT } else { LONGEST_PAUSE };
+            sleep(Backoff::jitter(backoff.pause().min(longest))).await;
             backoff.advance();
         }
     }
@@ -167,8 +173,22 @@ pub(super) fn client(channel: Channel) -> RaftClient<Channel> {
 
 pub(super) async fn open_link(route: &Route) -> Result<Link, Status> {
     let opened = route.connector.stream(&route.address).await;
-    let stream = opened.map_err(|error| Status::unavailable(error.to_string()))?;
+    let stream = opened.map_err(|error| {
+        let mut status = Status::unavailable(error.to_string());
+        if let TlsError::Io(error) = error
+            && error.kind() == ErrorKind::ConnectionRefused
+        {
+            status.set_source(Arc::new(error));
+        }
+        status
+    })?;
     Ok(Link::new(ByteStream::new(stream, Vec::new(), None)))
+}
+
+/// Whether [`open_link`] found the machine, but no process at the port.
+fn is_port_closed(status: &Status) -> bool {
+    let source = std::error::Error::source(status).and_then(|source| source.downcast_ref());
+    source.is_some_and(|error: &io::Error| error.kind() == ErrorKind::ConnectionRefused)
 }
 
 /// Makes a link that carries only the hellos. Returns the other node's, if it accepts the link.

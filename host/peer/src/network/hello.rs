@@ -187,6 +187,7 @@ impl Network {
             return Err(Refused::Protocol { from, me, found: hello.protocol });
         }
         if hello.cluster_id != mine.cluster_id {
+            self.note_foreign(hello);
             let (found, mine) = (hello.cluster_id.clone(), mine.cluster_id);
             return Err(Refused::Cluster { from, me, found, mine });
         }

@@ -125,13 +125,14 @@ impl Link {
     }
 }
 
-/// Refuses a link from any peer. A node does this until it belongs to a cluster.
-pub async fn refuse_link(stream: ByteStream, reason: Status) {
+/// Refuses a link from any peer, and returns its hello.
+pub async fn refuse_link(stream: ByteStream, reason: Status) -> Option<Hello> {
     let mut link = Link::new(stream);
     // Closing with the hello unread would reset the connection, and might lose the reason.
-    let status = link.hello().await.err().unwrap_or(reason);
+    let hello = link.hello().await;
     // The caller may be gone.
-    let _ = link.send_first(Err(&status)).await;
+    let _ = link.send_first(Err(hello.as_ref().err().unwrap_or(&reason))).await;
+    hello.ok()
 }
 
 /// Runs a link after the hellos, and returns why it ended. Frames that arrive together are received as one.

@@ -181,6 +181,7 @@ async fn serve(settings: Settings, stop: Stop) -> Result<(), NodeError> {
     let mut options = NodeOptions::from(settings.node);
     options.zone = settings.zone;
     options.await_restore = settings.await_restore;
+    options.bootstrap_until = settings.bootstrap_until;
     options.endpoints_file = settings.endpoints_file;
     options.tenant_limits = settings.tenant_limits;
     options.workflow_cache_bytes = settings.workflow_cache_bytes;

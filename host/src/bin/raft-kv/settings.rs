@@ -20,7 +20,7 @@ use std::{
     env,
     ops::RangeInclusive,
     path::{Path, PathBuf},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use clap::Parser;
@@ -140,6 +140,10 @@ pub struct Arguments {
     /// Keep clients out of the keyspace default until a backup is restored into it, for a new cluster
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = <bool as Setting>::parse)]
     await_restore: Option<bool>,
+    /// Create no cluster after this time, such as 2030-01-31T12:00:00Z: a node with an empty folder
+    /// then waits for members that have their data
+    #[arg(long, value_name = "TIME", value_parser = <SystemTime as Setting>::parse)]
+    bootstrap_until: Option<SystemTime>,
     /// Replace the replicas of a node that is down for this long, such as 90s [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = OrSeconds::parse)]
     replace_after: Option<OrSeconds>,
@@ -179,6 +183,7 @@ pub struct Settings {
     pub node: NodeConfig,
     pub zone: Option<String>,
     pub await_restore: bool,
+    pub bootstrap_until: Option<SystemTime>,
     pub endpoints_file: Option<PathBuf>,
     pub workflow_cache_bytes: usize,
     pub tenant_limits: TenantLimits,
@@ -271,6 +276,8 @@ impl Settings {
         let workflow_cache_bytes =
             sources.get("plugins.workflow-cache-bytes", resources.workflow_cache_bytes())?;
         let await_restore = sources.option("await-restore", arguments.await_restore, false)?;
+        let bootstrap_until =
+            sources.optional("bootstrap-until", arguments.bootstrap_until, "no limit")?;
         let endpoints_file = sources.optional(
             "endpoints-file",
             arguments.endpoints_file,
@@ -290,6 +297,7 @@ impl Settings {
             node,
             zone,
             await_restore,
+            bootstrap_until,
             endpoints_file,
             workflow_cache_bytes,
             tenant_limits,

@@ -143,8 +143,8 @@ impl Inspection {
         self.cluster_id.clone_from(&identity.cluster_id);
         let doubted = identity.doubted.as_ref().map(|doubted| doubted.reason.as_str());
         if let Some(reason) = doubted.or(origin::is_copy(folder).then_some("is a copy")) {
-            let advice = "the node sets its content aside and gets the data from the others; if \
-                          the folder was moved on purpose, create an empty file folder-moved in it";
+            let advice = "the node gets the data from the others, or continues as a new cluster if \
+                          it has none; if the folder was moved on purpose, create an empty file folder-moved in it";
             self.warn("identity", format!("the folder {reason}"), advice);
         }
         if let Ok(Err(reason)) = fs::read(folder.join(COPY_FILE)).map(|b| MetaState::decode(&b)) {

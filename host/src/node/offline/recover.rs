@@ -27,7 +27,10 @@ use super::{
     survivor::Survivor,
     switch::Scratch,
 };
-use crate::node::identity::{self, DataFolder, Identity, MemberRecord};
+use crate::node::{
+    alone::Alone,
+    identity::{self, DataFolder, Identity, MemberRecord},
+};
 
 /// Plugins run on this stack, as on that of a node's appliers.
 const STACK_BYTES: usize = 8 << 20;
@@ -71,10 +74,42 @@ pub fn recover(options: &RecoverOptions) -> Result<Recovery, OfflineError> {
 /// # Errors
 /// As [`recover()`].
 pub fn recover_with_warnings(options: &RecoverOptions) -> Result<RecoveryReport, OfflineError> {
+    on_large_stack(&options.data_dir, || run(options))
+}
+
+/// Makes a new cluster of the folder of a cluster's only node, and returns its id.
+///
+/// # Errors
+/// If that would give up any data that the folder holds.
+pub(in crate::node) fn renew(folder: &mut DataFolder) -> Result<String, OfflineError> {
+    let path = folder.path().to_owned();
+    let identity = folder.identity().cloned().ok_or_else(|| OfflineError::no_node(&path))?;
+    on_large_stack(&path, || {
+        let scratch = Scratch::create(&path).map_err(|source| folder.error(source))?;
+        let (own, storage) = replay(folder, &identity, &scratch)?;
+        let survivors = [own];
+        let plan = Plan::of(&survivors);
+        if Recovery::of(&plan, &identity.node_id).needs_force {
+            return Err(OfflineError::Refused(
+                "it is incomplete or damaged; `raft-kv recover` shows what can be saved".to_owned(),
+            ));
+        }
+        let identity =
+            Identity { alone: Some(Alone::Undisputed), ..new_identity(&identity, &plan) };
+        let cluster_id = identity.cluster_id.clone();
+        rewrite(storage, &plan, &identity.node_id)?;
+        folder.switch_to(scratch, identity, &plan.after)?;
+        Ok(cluster_id)
+    })
+}
+
+fn on_large_stack<T: Send>(
+    data_dir: &Path,
+    work: impl FnOnce() -> Result<T, OfflineError> + Send,
+) -> Result<T, OfflineError> {
     thread::scope(|scope| {
-        let worker = thread::Builder::new().stack_size(STACK_BYTES);
-        let worker = worker.spawn_scoped(scope, || run(options));
-        let joined = worker.map_err(OfflineError::at(&options.data_dir))?.join();
+        let worker = thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work);
+        let joined = worker.map_err(OfflineError::at(data_dir))?.join();
         joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
@@ -115,10 +150,9 @@ fn run(options: &RecoverOptions) -> Result<RecoveryReport, OfflineError> {
             ));
         }
         Action::Confirm { .. } => {
-            rewrite(&storage, &plan, node)?;
-            drop(Arc::into_inner(storage).expect("the state machine has let go of the database"));
-            let cluster_id = plan::cluster_id(&survivors);
-            let identity = new_identity(&identity, &plan, cluster_id.clone());
+            rewrite(storage, &plan, node)?;
+            let identity = new_identity(&identity, &plan);
+            let cluster_id = identity.cluster_id.clone();
             let set_aside = folder.switch_to(scratch, identity, &plan.after)?;
             Outcome::Recovered { cluster_id, set_aside }
         }
@@ -191,8 +225,9 @@ fn check_survivors(survivors: &[Survivor], own: &Survivor) -> Result<(), Offline
 }
 
 /// Replaces the replicas on record by the node's replicas of the new cluster. The node removes the data
-/// of slots that went to another survivor when it starts, as after any removal.
-fn rewrite(storage: &Storage, plan: &Plan<'_>, node: &str) -> Result<(), StorageError> {
+/// of slots that went to another survivor when it starts, as after any removal. Closes the database.
+fn rewrite(storage: Arc<Storage>, plan: &Plan<'_>, node: &str) -> Result<(), StorageError> {
+    let storage = Arc::into_inner(storage).expect("the state machine has let go of the database");
     let own = |shard: &ShardDescriptor| {
         let replica = shard.membership.replica_on(node_number(node))?;
         Some(shard.clone().into_record(replica))
@@ -220,14 +255,14 @@ fn rewrite(storage: &Storage, plan: &Plan<'_>, node: &str) -> Result<(), Storage
     storage.flush()
 }
 
-fn new_identity(old: &Identity, plan: &Plan<'_>, cluster_id: String) -> Identity {
+fn new_identity(old: &Identity, plan: &Plan<'_>) -> Identity {
     let member = |survivor: &Survivor| MemberRecord {
         node_id: survivor.node_id.clone(),
         address: survivor.address.clone(),
         folder: survivor.folder,
     };
     Identity {
-        cluster_id,
+        cluster_id: plan::cluster_id(plan.survivors),
         members: plan.survivors.iter().map(member).collect(),
         first_level: plan.after.level.to_wire(),
         came_back: false,
@@ -236,6 +271,7 @@ fn new_identity(old: &Identity, plan: &Plan<'_>, cluster_id: String) -> Identity
         noted: Some(FolderNoted { since: plan.after.version, ..FolderNoted::AT_BIRTH }),
         has_begun: true,
         doubted: None,
+        alone: None,
         ..old.clone()
     }
 }

@@ -42,7 +42,7 @@
   {{- end }}
   {{- $ports = append $ports (int $port) }}
 {{- end }}
-{{- $identity := "CONFIG|NODE_ID|DATA_DIR|FOLDER_MOVED|PORT|ETCD_PORTS|ADVERTISE|ZONE|CLUSTER|JOIN|SHARDS|SLOTS" }}
+{{- $identity := "CONFIG|NODE_ID|DATA_DIR|FOLDER_MOVED|PORT|ETCD_PORTS|ADVERTISE|ZONE|CLUSTER|BOOTSTRAP_UNTIL|JOIN|SHARDS|SLOTS" }}
 {{- $security := "INSECURE|TLS_.*|PEERS_(CA|CERT|KEY|PORT_OFFSET)|(AUTH|WEB|ENDPOINTS)_FILE" }}
 {{- range $variable, $_ := .Values.env }}
   {{- if regexMatch (printf "^(POD|RAFT_KV_(%s|%s))$" $identity $security) $variable }}

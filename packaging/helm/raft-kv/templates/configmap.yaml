@@ -1,4 +1,7 @@
 {{- $name := include "raft-kv.name" . }}
+{{- $bootstraps := kindIs "bool" .Values.bootstrap.enabled | ternary .Values.bootstrap.enabled .Release.IsInstall }}
+{{- /* The files outlast the installation, and a rollback brings them back. */}}
+{{- $until := dateInZone "2006-01-02T15:04:05Z" (now | dateModify "1h") "UTC" }}
 {{- $members := list }}
 {{- range until 3 }}
 {{- $members = append $members (printf "%s-%d=%s-%d.%s:5001" $name . $name . (include "raft-kv.peers" $)) }}
@@ -11,8 +14,9 @@ data:
   {{- range until (int .Values.replicas) }}
   {{- $pod := printf "%s-%d" $name . }}
   {{ $pod }}.toml: |
-    {{- if and $.Values.bootstrap.enabled (lt . (len $members)) }}
+    {{- if and $bootstraps (lt . (len $members)) }}
     cluster = {{ toJson $members }}
+    bootstrap-until = {{ quote $until }}
     shards = {{ int $.Values.bootstrap.shards }}
     slots = {{ int $.Values.bootstrap.slots }}
     {{- else }}

@@ -155,6 +155,17 @@ fn a_data_folder_of_level_1_is_replayed_raised_and_served() {
 }
 
 #[test]
+fn a_copy_of_a_data_folder_of_level_1_is_served_whole() {
+    let record = Record::new("level-1.tar.gz");
+    // The file was created later than it says.
+    fs::write(record.path("data/origin"), "1").unwrap();
+    let node = NodeOptions::new().default_plugin().data_dir(record.path("data")).start();
+    assert!(node.stderr().contains("it is the new cluster"), "{}", node.stderr());
+    assert_eq!(run(&node, "scan  --output json"), record.text("pairs.json"));
+    assert_at_level(&node, 5);
+}
+
+#[test]
 fn a_backup_with_the_module_of_level_1_is_restored_and_switched_to_the_embedded_one() {
     let (folder, old) = start_level_1();
     let pairs = fs::read_to_string(folder.path().join("pairs.json")).unwrap();

@@ -1,6 +1,9 @@
 //! The types that settings can have: how each is read from text and written as TOML.
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    path::PathBuf,
+    time::{Duration, SystemTime},
+};
 
 use raft_kv::{
     logging::{InvalidFilter, LogFilter, LogFormat},
@@ -114,6 +117,17 @@ impl Setting for Duration {
 
     fn to_toml(&self) -> String {
         duration::format(*self).to_toml()
+    }
+}
+
+impl Setting for SystemTime {
+    fn parse(text: &str) -> Result<Self, String> {
+        humantime::parse_rfc3339(text)
+            .map_err(|_| format!("{text:?} is not a time in UTC, such as 2030-01-31T12:00:00Z"))
+    }
+
+    fn to_toml(&self) -> String {
+        humantime::format_rfc3339(*self).to_string().to_toml()
     }
 }
 
