@@ -46,7 +46,7 @@ impl Network {
         }
         let mut hung_up = self.hung_up.subscribe();
         let tell_folders = self.memory.teller();
-        let expelled = expelled(Arc::clone(&self), certified);
+        let expelled = expelled(Arc::clone(&self), from);
         let outbox = reader.outbox.open(link.writer.telling(&self.own), move |frame, messages| {
             tell_folders(frame);
             if let Some(peer) = self.peers.read().get(&from) {

@@ -7,7 +7,6 @@
 //! An address never identifies a node: every call checks cluster and node id in both directions.
 
 use std::{
-    future::pending,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -16,6 +15,7 @@ use futures::future::join_all;
 use raft_kv_common::beat::next_beat;
 use raft_kv_proto::v1::{Hello, Member};
 use raft_kv_topology::node_number;
+use raft_lite::NodeId;
 use tokio::time::{sleep, timeout};
 
 use super::{Address, Network, Peer, PeerConfig, dial, hello::Refused};
@@ -156,12 +156,11 @@ impl Network {
     }
 }
 
-/// Resolves shortly after the node that a certificate names has left the cluster, so that its calls can be
-/// ended. Never resolves for a caller in plain text, which can call again under any name.
-pub async fn expelled(network: Arc<Network>, certified: Option<Arc<str>>) {
-    let Some(node) = certified else { return pending().await };
+/// Resolves shortly after a node has left the cluster, so that its calls can be ended. The refusal of its next
+/// call then tells it, also if it hung during its removal.
+pub async fn expelled(network: Arc<Network>, node: NodeId) {
     let mut members = network.members.subscribe();
-    while network.peer(node_number(&node)).is_some() {
+    while network.peer(node).is_some() {
         members.changed().await.expect("the network holds the sender");
     }
     sleep(FAREWELL).await;

@@ -81,18 +81,19 @@ impl Network {
         let opening = async {
             let hello = link.hello().await?;
             check_certificate(certified.as_deref(), &hello.from)?;
-            self.check_hello(&hello)?;
+            let from = self.check_hello(&hello)?;
             accepted();
             let named = hello.others.first().map(|target| node_number(&target.node_id));
             let target = named.and_then(|node| self.peers.read().get(&node).cloned());
             let unknown = || Status::unavailable("it has no direct link to that node");
             let target = target.filter(|target| target.is_direct()).ok_or_else(unknown)?;
             let far = target.config.dial.socket().await;
-            Ok::<_, Status>((target, far.map_err(|error| Status::unavailable(error.to_string()))?))
+            let far = far.map_err(|error| Status::unavailable(error.to_string()))?;
+            Ok::<_, Status>((from, target, far))
         };
         let opened = opening.await;
         let sent = link.send_first(opened.as_ref().map(|_| Hello::default())).await;
-        let (Ok((target, mut far)), Ok(())) = (opened, sent) else { return };
+        let (Ok((from, target, mut far)), Ok(())) = (opened, sent) else { return };
         let unlinked = target.unlinked.notified();
         if !target.is_direct() {
             return;
@@ -107,7 +108,7 @@ impl Network {
             _ = copy_buf(&mut from_far, &mut to_near) => {}
             () = unlinked => {}
             _ = hung_up.wait_for(|hung_up| *hung_up) => {}
-            () = expelled(Arc::clone(&self), certified) => {}
+            () = expelled(Arc::clone(&self), from) => {}
         }
     }
 }

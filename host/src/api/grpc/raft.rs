@@ -97,9 +97,8 @@ impl Raft for RaftApi {
         request: Request<v1::WatchMetaRequest>,
     ) -> Result<Response<MetaCopies>, Status> {
         let claim = check_speaker(&request, request.get_ref().hello.as_ref())?;
-        let expelled = expelled(self.network()?, certified(&request).cloned());
         let v1::WatchMetaRequest { hello, version, wants_whole } = request.into_inner();
-        self.network()?.check_order(hello)?;
+        let expelled = expelled(self.network()?, self.network()?.check_order(hello)?);
         claim.confirm();
         let parts = self.parts()?;
         let stopped = parts.admission.stopped();
