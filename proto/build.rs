@@ -23,7 +23,7 @@ const IRREGULAR_CALLS: [&str; 9] = [
     "RollBackCompatiblePlugin",
 ];
 /// Fields that say how a call is made, not what its operation does.
-const CALL_FIELDS: [&str; 3] = ["timeout_ms", "request_id", "dry_run"];
+const CALL_FIELDS: [&str; 4] = ["timeout_ms", "request_id", "dry_run", "replicas"];
 /// Messages that have to keep `Eq` and `Hash`, which prost derives for none that contains a list of messages.
 const HASHED: [&str; 2] = ["GrantsResponse", "Confirmation"];
 /// Messages that the feature `serde` makes serializable.
@@ -38,6 +38,7 @@ const VIEWS: &[&str] = &[
     "PluginInfo",
     "PluginManifest",
     "PluginView",
+    "RemovalPreview",
     "RowSample",
     "ShardReplica",
     "ShardStatus",

@@ -14,6 +14,7 @@ mod log_level;
 mod once;
 mod plugin;
 mod preview;
+mod removal;
 mod rollback;
 mod users;
 mod view;
@@ -46,6 +47,7 @@ pub use join_token::JoinToken;
 pub use keyspace::{CreatedKeyspace, NewKeyspace, Quota};
 pub use plugin::{Activation, PluginDetails, Upload};
 pub use preview::{ActivationPreview, ShardCheck};
+pub use removal::Removal;
 pub use rollback::Rollback;
 pub use users::{NewToken, OldTokens, UserRights, Users};
 pub use view::{ClusterState, RebuildPreview, TimeChange};
@@ -338,7 +340,7 @@ impl RaftKVClient {
         Ok(())
     }
 
-    /// Removes a node's replica from a shard.
+    /// Removes a node's replica from a shard that keeps three others. [`Removal`] can accept fewer.
     ///
     /// # Errors
     /// As [`Admin::change`].

@@ -116,8 +116,8 @@ mod watch;
 
 pub use admin::{
     Activation, ActivationPreview, Admin, Change, ClusterState, CreatedKeyspace, Grantee, Grants,
-    JoinToken, NewKeyspace, NewToken, OldTokens, PluginDetails, Quota, RebuildPreview, Rollback,
-    ShardCheck, ShardStream, TimeChange, Upload, UserRights, Users,
+    JoinToken, NewKeyspace, NewToken, OldTokens, PluginDetails, Quota, RebuildPreview, Removal,
+    Rollback, ShardCheck, ShardStream, TimeChange, Upload, UserRights, Users,
 };
 pub use atomic::{Atomic, AtomicOutcome};
 pub use client::{ClientBuilder, RaftKVClient};
@@ -134,8 +134,8 @@ pub use raft_kv_proto::keyspace::EventMode;
 pub use raft_kv_proto::object::ObjectError;
 pub use raft_kv_proto::v1::{
     ActiveShard, ClockStatus, FailedReplica, LevelStatus, LogLevelResponse, PluginInfo,
-    PluginManifest, PluginView, RowSample, ShardReplica, ShardStatus, ShardTrial, SlotRange,
-    StatusResponse, SwitchFinding, plugin_error::Kind as PluginErrorKind,
+    PluginManifest, PluginView, RemovalPreview, RowSample, ShardReplica, ShardStatus, ShardTrial,
+    SlotRange, StatusResponse, SwitchFinding, plugin_error::Kind as PluginErrorKind,
 };
 pub use raft_kv_proto::v1::{
     AuthSettings, AuthStatus, ClusterUser, Confirmation, ImportUsersRequest, ImportUsersResponse,

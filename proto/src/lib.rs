@@ -15,7 +15,7 @@
 //! ```
 //!
 //! A field has its name for callers, which drops `_id`, and then its name in the message. The
-//! fields `timeout_ms`, `request_id` and `dry_run` are left out.
+//! fields `timeout_ms`, `request_id`, `dry_run` and `replicas` are left out.
 
 #![warn(missing_docs)]
 

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use raft_kv_proto::{message, operation_calls, v1};
 use tonic::{Response, Status};
 
-use super::{Activation, Rollback};
+use super::{Activation, Removal, Rollback};
 use crate::rpc::{Connection, admin};
 
 /// A request to begin a change.
@@ -38,6 +38,8 @@ macro_rules! changes {
             ActivatePlugin(Activation),
             /// [`Change::RollBackPlugin`] with all of its options.
             RollBack(Rollback),
+            /// [`Change::RemoveNode`] or [`Change::RemoveReplica`] with all of its options.
+            Remove(Removal),
         }
 
         /// Sends the request to a node.
@@ -54,6 +56,7 @@ macro_rules! changes {
                     });
                     admin.$method(request).await?.map(|answer| answer.operation)
                 })*
+                Change::Remove(removal) => removal.send(&mut admin, timeout_ms, request_id).await?,
                 Change::RollBack(rollback) => {
                     let request = rollback.request(timeout_ms, request_id);
                     let answer = match refuses_breaks {

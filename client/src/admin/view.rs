@@ -27,6 +27,8 @@ pub struct ClusterState {
     pub unowned_slots: Vec<SlotRange>,
     /// Whether it rebalances replicas and leaders automatically.
     pub balancer: bool,
+    /// The replicas that each shard should have; 0 from a node of 0.3.0.
+    pub replicas_wanted: u32,
     /// Its feature level.
     pub level: Option<LevelStatus>,
     /// Its nodes.
@@ -78,6 +80,7 @@ impl TryFrom<v1::ClusterResponse> for ClusterState {
             version: answer.version,
             slots: answer.slots,
             unowned_slots: answer.unowned_slots,
+            replicas_wanted: answer.replicas_wanted,
             balancer: answer.balancer,
             level: answer.level,
             nodes: answer.nodes.into_iter().map(ClusterNode::from).collect(),

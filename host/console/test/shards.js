@@ -59,7 +59,7 @@ export function shardTests() {
     await sees(page, "No node can take this replica");
     await button(page, "Close").click();
 
-    await cluster.json("DELETE /admin/shard/guest/replica/node3");
+    await cluster.json("DELETE /admin/shard/guest/replica/node3?replicas=2");
     await page.reload();
     await sees(page.getByRole("complementary"), "Degraded");
     await button(row(region(page, "Replicas"), "node2"), "Move…").click();

@@ -20,8 +20,8 @@ use crate::{
     call::Call,
     error::ControlError,
     exchange::Reply,
-    operations::merge::is_over_after,
-    survey::{self, Survey},
+    operations::{merge::is_over_after, split::Cut},
+    survey::{self, Replica, Survey},
 };
 
 pub(crate) struct Stage {
@@ -60,27 +60,11 @@ pub(crate) fn is_given_up(at: &Attempt<'_>) -> bool {
 
 pub(crate) fn begin(at: &Attempt<'_>, error: &ControlError) -> Plan {
     let (error, is_given_up) = (error.to_string(), is_given_up(at));
-    let is_stranded = |child| is_given_up && at.copy.shards.contains_key(&child);
-    let stays = |shard| {
-        format!(
-            "shard {shard} stays, but takes no writes yet; until it does, do not delete or move the \
-             shard that it was split off: {error}"
-        )
-    };
     match &at.operation.kind {
-        OperationKind::Split(split) if is_stranded(split.child) => {
-            Verdict::Over(Outcome::Done, format!("warning: {}", stays(&split.new_shard))).into()
-        }
-        OperationKind::Create(create)
-            if create.step == CreateStep::Make
-                && create.parent.is_some()
-                && is_stranded(create.child) =>
-        {
-            let reason = format!("{}; {}", at.operation.why_undone(), stays(&create.shard));
-            Verdict::Over(Outcome::RolledBack, reason).into()
-        }
         OperationKind::RebuildShard(rebuild)
-            if rebuild.step == RebuildShardStep::Respread && is_stranded(rebuild.child) =>
+            if rebuild.step == RebuildShardStep::Respread
+                && is_given_up
+                && at.copy.shards.contains_key(&rebuild.child) =>
         {
             let message = "the rebuilt shard has lost its leader again".to_owned();
             Verdict::Over(Outcome::Done, message).into()
@@ -139,6 +123,9 @@ fn judge(at: &Attempt<'_>, inquiry: Inquiry, survey: &Survey) -> Plan {
         let stage = Stage { inquiry, waiting: Waiting::End };
         return ask(Call::TellMeta(Change::EndShard(end))).plan(stage);
     }
+    if let Some(verdict) = after_split(at, &inquiry, survey) {
+        return verdict.into();
+    }
     if !survey.is_lost(inquiry.is_given_up) {
         return survey_next(at, inquiry);
     }
@@ -148,10 +135,9 @@ fn judge(at: &Attempt<'_>, inquiry: Inquiry, survey: &Survey) -> Plan {
         let end = Change::EndShard(EndShard { group: group.0, last_index, deletion: None });
         return observe.then(Call::TellMeta(end)).plan(Stage { inquiry, waiting: Waiting::End });
     }
-    let stays = |node: &&String| at.copy.nodes.get(*node).is_some_and(|entry| !entry.draining);
     if may_cost_data
         && !survey.is_lost(false)
-        && let Some(node) = survey.unreachable().find(stays)
+        && let Some(node) = awaited_node(at, survey)
     {
         let reason = format!(
             "node {node} can not be reached, and its log may hold the deletion: start it, \
@@ -187,6 +173,42 @@ fn judge(at: &Attempt<'_>, inquiry: Inquiry, survey: &Survey) -> Plan {
         }
         _ => give_up(at, survey, survey.why()),
     }
+}
+
+/// An unreachable node of the shard that is not being removed.
+fn awaited_node<'a>(at: &Attempt<'_>, survey: &'a Survey) -> Option<&'a String> {
+    survey.unreachable().find(|node| at.copy.nodes.get(*node).is_some_and(|entry| !entry.draining))
+}
+
+/// The verdict on a split that has taken effect, from the survey of its parent. The operation holds the parent
+/// for as long as a replica of it may still give its node the child, also after a cancellation.
+fn after_split(at: &Attempt<'_>, inquiry: &Inquiry, parent: &Survey) -> Option<Verdict> {
+    let (cut, outcome, prefix) = match &at.operation.kind {
+        OperationKind::Split(split) => (split.into(), Outcome::Done, String::new()),
+        OperationKind::Create(create) if create.step == CreateStep::Make => {
+            let prefix = format!("{}; ", at.operation.why_undone());
+            (Cut::of_creation(create)?, Outcome::RolledBack, prefix)
+        }
+        _ => return None,
+    };
+    let is_known = at.copy.shards.contains_key(&cut.child);
+    if parent.shard.group != cut.parent || !(is_known || parent.shard.last_group >= cut.child) {
+        return None;
+    }
+    let (child, error) = (&cut.name, &inquiry.error);
+    let lags =
+        |replica: &Replica| replica.halted.is_empty() && replica.record.last_group < cut.child;
+    // Without a leader of the parent, a replica does not catch up.
+    let lagging = parent.found().find(|(_, replica)| lags(replica) && !parent.is_lost(true));
+    if let Some(node) = awaited_node(at, parent).or(lagging.map(|(node, _)| node)) {
+        return Some(Verdict::Wait(format!(
+            "shard {child} has no majority yet, and the replica of {} on node {node} may hold its only \
+             other copy: start that node, or begin to remove it if it is gone for good: {error}",
+            parent.shard.name
+        )));
+    }
+    let message = format!("{prefix}shard {child} stays, but has no leader: {error}");
+    (inquiry.is_given_up && is_known).then_some(Verdict::Over(outcome, message))
 }
 
 /// Ends an operation whose last change no reachable replica shows. Without a leader nothing can void that

@@ -12,7 +12,7 @@ pub(crate) mod merge;
 pub(crate) mod migrate;
 mod rebuild;
 pub(crate) mod refound;
-mod split;
+pub(crate) mod split;
 mod spread;
 
 use raft_kv_topology::meta::{CreateStep, MergeStep, MetaState, OperationKind, RebuildShardStep};
@@ -20,7 +20,7 @@ use raft_kv_topology::meta::{CreateStep, MergeStep, MetaState, OperationKind, Re
 use crate::{
     attempt::{Attempt, Next, done},
     exchange::Reply,
-    leaderless,
+    family, leaderless,
 };
 
 macro_rules! stages {
@@ -55,6 +55,9 @@ stages! {
 
 impl Attempt<'_> {
     pub(crate) fn begin(&self) -> Next {
+        if let Some(next) = family::first(self) {
+            return next;
+        }
         match &self.operation.kind {
             OperationKind::Create(create) => create::begin(self, create),
             OperationKind::Split(split) => split::begin(self, split.into(), done()),

@@ -1,9 +1,6 @@
 //! The warnings for a group that has too few replicas, or depends on one zone.
 
-use raft_kv_topology::{
-    Zones,
-    meta::{MetaState, REPLICAS},
-};
+use raft_kv_topology::{Zones, meta::MetaState};
 
 /// The warning for a new shard or keyspace on these nodes, if it needs one. `subject` names it.
 pub fn creation_warning(
@@ -12,7 +9,7 @@ pub fn creation_warning(
     subject: &str,
     nodes: &[String],
 ) -> Option<String> {
-    let (made, wanted) = (nodes.len(), REPLICAS.min(copy.nodes.len()));
+    let (made, wanted) = (nodes.len(), copy.replicas_wanted());
     if made >= wanted {
         return zone_warning(zones, subject, nodes);
     }

@@ -8,7 +8,7 @@
 //! - `driver`: runs one controller in virtual time.
 //! - The other modules hold the tests of one operation each, of the balancer and of the guard.
 //!
-//! A run has one thread and no randomness: the same test makes the same calls each time.
+//! A run has one thread, and no randomness but from a fixed seed: the same test makes the same calls each time.
 
 mod activate;
 mod balancer;
@@ -27,6 +27,7 @@ mod keyspaces;
 mod late_split;
 mod leaderless;
 mod majority;
+mod membership;
 mod merge;
 mod migrate;
 mod panics;

@@ -44,7 +44,7 @@ pub use inspection::{
 };
 pub use join::{JoinFront, JoinProof, NewJoinToken};
 pub use keyspace::KeyspaceFront;
-pub use operation::{OperationFront, split_request};
+pub use operation::{OperationFront, RemovalPreview, split_request};
 pub use placement::Placement;
 pub use readiness::{Readiness, UnavailableShard};
 pub use scrape::Scraper;

@@ -310,7 +310,7 @@ impl Class {
             (
                 "raftkv.v1.Admin",
                 "Status" | "Cluster" | "ListKeyspaces" | "GetLeaderZone" | "ListGrants"
-                | "ListPlugins" | "Operation" | "Faults",
+                | "ListPlugins" | "Operation" | "Faults" | "PreviewRemoval",
             ) => traced.role(Role::Monitor).audited(Audit::Read),
             ("raftkv.v1.Admin", "LogLevel" | "Checksum") => traced.audited(Audit::Read),
             ("raftkv.v1.Outbox", "Backlogs") | ("raftkv.v1.SlotLocks", "List") => {
@@ -456,7 +456,9 @@ fn is_view(path: &str) -> bool {
         Some(("keyspace", item)) => {
             matches!(item.split_once('/'), None | Some((_, "leader-zone" | "grants")))
         }
-        Some(("node", item)) => matches!(item.split_once('/'), None | Some((_, "history"))),
+        Some(("node", item)) => {
+            matches!(item.split_once('/'), None | Some((_, "history" | "removal")))
+        }
         Some(("shard" | "operation" | "plugin", item)) => !item.contains('/'),
         Some(_) => false,
     }

@@ -32,6 +32,7 @@ mod operation;
 mod plugin;
 mod receipt;
 mod replay;
+mod replication;
 mod request;
 mod state;
 mod stored;

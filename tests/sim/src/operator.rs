@@ -101,7 +101,7 @@ impl Sim {
         let [from, to] = [&taken, &free].map(|nodes| pick(&mut self.rng, nodes).clone());
         let movement =
             if taken.len() < 3 { Movement::Add { to } } else { Movement::Migrate { from, to } };
-        self.begin(Request::Move(MoveRequest { shard, movement }));
+        self.begin(Request::Move(MoveRequest::new(shard, movement)));
     }
 
     /// Resends a change of a finished operation, as a lagging sender might.

@@ -2,7 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use raft_kv_client::{Error, RaftKVClient};
+use raft_kv_client::{Change, Error, RaftKVClient, Removal};
 use raft_kv_tests::{Cluster, Load, LoadOptions, eventually};
 
 const SHARDS: [&str; 4] = ["shard_0", "shard_1", "shard_2", "shard_3"];
@@ -34,7 +34,11 @@ async fn a_replica_comes_back_on_a_wiped_folder_under_load() {
     cluster.kill(2);
     fs::remove_dir_all(cluster.node(2).data_dir()).unwrap();
     for shard in SHARDS {
-        client.remove_replica(shard, "node3").await.unwrap();
+        client
+            .admin()
+            .change(Change::Remove(Removal::replica(shard, "node3").replicas(2)))
+            .await
+            .unwrap();
     }
     cluster.launch(2);
     cluster.wait_until_ready();
@@ -70,7 +74,11 @@ async fn a_leader_that_is_removed_hands_over_and_its_data_goes() {
     client.put("k", "v").await.unwrap();
     let leader = cluster.leader_of("shard_1").await;
     let node = format!("node{}", leader + 1);
-    client.remove_replica("shard_1", &node).await.unwrap();
+    client
+        .admin()
+        .change(Change::Remove(Removal::replica("shard_1", &node).replicas(2)))
+        .await
+        .unwrap();
     eventually("the replica to be gone", Duration::from_secs(10), async || {
         let shards = cluster.status(leader).await.shards;
         shards.iter().all(|shard| shard.name != "shard_1").then_some(())

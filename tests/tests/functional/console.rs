@@ -107,7 +107,10 @@ fn a_keyspace_is_unavailable_while_its_shards_have_no_majority() {
     };
     wait_for_state("serving");
     cluster.stop_balancer();
-    assert_eq!(cluster.request(0, "DELETE", "/admin/shard/shard_1/replica/node2", "").status, 200);
+    assert_eq!(
+        cluster.request(0, "DELETE", "/admin/shard/shard_1/replica/node2?replicas=2", "").status,
+        200
+    );
     cluster.kill(2);
     wait_for_state("partly unavailable");
     cluster.kill(1);

@@ -271,7 +271,8 @@ async fn replicas_are_added_and_removed_one_by_one() {
     assert_eq!(cluster.agreed_view().replicas("shard_0").unwrap(), nodes(4));
     check(&cluster, &data).await;
     for place in (1..4).rev() {
-        done(&cluster, 1, "DELETE", &format!("/admin/shard/shard_0/replica/{}", id(place)), "");
+        let target = format!("/admin/shard/shard_0/replica/{}?replicas={place}", id(place));
+        done(&cluster, 1, "DELETE", &target, "");
         assert_eq!(cluster.agreed_view().replicas("shard_0").unwrap(), nodes(place));
         check(&cluster, &data).await;
     }
@@ -373,9 +374,9 @@ async fn meta_knows_of_a_move_when_it_is_done_although_no_leader_announces_it() 
     let node = NodeOptions::new().shards(1).env("RAFTKV_FAILPOINTS", "announce=sleep(3600000)");
     let cluster = ClusterOptions::new().node(node).start();
     cluster.stop_balancer();
-    done(&cluster, 0, "DELETE", "/admin/shard/shard_0/replica/node3", "");
+    done(&cluster, 0, "DELETE", "/admin/shard/shard_0/replica/node3?replicas=2", "");
     // Meta checks a request against its own record of the shard.
-    let again = cluster.request(0, "DELETE", "/admin/shard/shard_0/replica/node3", "");
+    let again = cluster.request(0, "DELETE", "/admin/shard/shard_0/replica/node3?replicas=2", "");
     assert!(matches!(again.status, 400 | 404 | 409), "{}", again.text());
 }
 

@@ -91,7 +91,7 @@ async fn a_node_that_dies_while_its_replica_is_rebuilt_can_be_removed() {
         (!running.is_empty() && running.iter().all(|o| o["step"] == "readmit")).then_some(())
     })
     .await;
-    done(&cluster, 0, "DELETE", "/admin/node/node3?timeout=60", "");
+    done(&cluster, 0, "DELETE", "/admin/node/node3?replicas=2&timeout=60", "");
     assert_eq!(cluster.view_at(0).node_ids(), [id(0), id(1)]);
     eventually("the rebuilding to end", REBUILT_WITHIN, async || {
         cluster.view_at(0).running().is_empty().then_some(())

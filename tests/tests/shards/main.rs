@@ -17,6 +17,7 @@ mod outages;
 mod placement;
 mod points;
 mod refusals;
+mod removals;
 mod replication;
 mod scan;
 mod short_scans;

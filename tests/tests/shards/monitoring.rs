@@ -18,7 +18,7 @@ fn only_shard_0(answer: &Value) -> Option<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shard_without_a_majority_is_listed_and_leaves_its_nodes_ready() {
     let mut cluster = three_nodes(2);
-    done(&cluster, 0, "DELETE", "/admin/shard/shard_0/replica/node2", "");
+    done(&cluster, 0, "DELETE", "/admin/shard/shard_0/replica/node2?replicas=2", "");
     cluster.kill(2);
     for target in ["/readyz?verbose", "/admin/cluster"] {
         wait_for(format!("{target} to name the missing node"), OVER_WITHIN, || {

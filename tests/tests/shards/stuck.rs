@@ -18,7 +18,7 @@ fn key_of(shard: u32) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_that_wait_for_a_stuck_shard_hold_up_no_writes_of_their_client_elsewhere() {
     let mut cluster = three_nodes(2);
-    done(&cluster, 0, "DELETE", "/admin/shard/shard_0/replica/node2", "");
+    done(&cluster, 0, "DELETE", "/admin/shard/shard_0/replica/node2?replicas=2", "");
     cluster.kill(2);
     wait_for("shard_0 to lose its leader", OVER_WITHIN, || {
         let answer = cluster.request(0, "GET", "/readyz?verbose", "");

@@ -36,7 +36,12 @@ async fn a_damaged_module_is_fetched_again_and_holds_up_no_other_shard() {
 async fn a_module_file_that_is_damaged_while_it_runs_is_fetched_again_for_a_snapshot() {
     let one = Version::new(1);
     let cluster = three_nodes(&one, 1);
-    let answer = cluster.request(0, "DELETE", "/admin/shard/shard_0/replica/node3?timeout=60", "");
+    let answer = cluster.request(
+        0,
+        "DELETE",
+        "/admin/shard/shard_0/replica/node3?replicas=2&timeout=60",
+        "",
+    );
     assert_eq!(answer.json()["state"], "done", "{}", answer.text());
     // Either of the two may lead.
     let file = |place| cluster.node(place).data_dir().join(file_of(&one));

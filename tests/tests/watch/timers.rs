@@ -92,7 +92,7 @@ async fn timers_survive_splits_merges_snapshots_new_leaders_and_restarts() {
     for change in [
         "shard split shard_0 --into shard_0,half",
         "shard merge --sources shard_0,half --target shard_0",
-        "shard remove-replica shard_0 node3",
+        "shard remove-replica shard_0 node3 --replicas 2",
         "shard migrate shard_0 --from node2 --to node3",
         "shard transfer-leader shard_0 node3",
         "shard add-replica shard_0 node2",

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use clap::Subcommand;
-use raft_kv_client::Change;
+use raft_kv_client::{Change, Removal};
 
 use super::begin::Begin;
 
@@ -107,7 +107,13 @@ pub enum ShardChange {
     /// Add a replica on a node, and wait until it is a voter.
     AddReplica(Replica),
     /// Remove a node's replica and delete its data.
-    RemoveReplica(Replica),
+    RemoveReplica {
+        #[command(flatten)]
+        replica: Replica,
+        /// Accept that the shard is left with only this many replicas, instead of three.
+        #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+        replicas: Option<u32>,
+    },
 }
 
 impl ShardCommand {
@@ -127,7 +133,7 @@ impl ShardCommand {
                 | ShardChange::Split { shard, .. }
                 | ShardChange::Merge { target: shard, .. }
                 | ShardChange::AddReplica(Replica { shard, .. })
-                | ShardChange::RemoveReplica(Replica { shard, .. }),
+                | ShardChange::RemoveReplica { replica: Replica { shard, .. }, .. },
             ) => Some(shard),
         }
     }
@@ -145,8 +151,8 @@ impl From<ShardChange> for Change {
             ShardChange::Split { shard, into } => Change::SplitShard { shard, new_shards: into },
             ShardChange::Merge { sources, target } => Change::MergeShards { sources, target },
             ShardChange::AddReplica(Replica { shard, node }) => Change::AddReplica { shard, node },
-            ShardChange::RemoveReplica(Replica { shard, node }) => {
-                Change::RemoveReplica { shard, node }
+            ShardChange::RemoveReplica { replica: Replica { shard, node }, replicas } => {
+                Change::Remove(Removal::replica(shard, node).replicas(replicas))
             }
         }
     }
@@ -183,6 +189,12 @@ pub enum NodeCommand {
     Remove {
         /// The node's id.
         node: String,
+        /// Accept that each shard is left with only this many replicas, instead of three.
+        #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+        replicas: Option<u32>,
+        /// Change nothing, and show what the removal would do.
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use raft_kv_client::{Change, ClusterOperation, ClusterState, Error};
+use raft_kv_client::{Change, ClusterOperation, ClusterState, Error, Removal};
 
 use super::slot_locks::slot_locks;
 use crate::{
@@ -52,8 +52,13 @@ pub async fn node(remote: &Remote, printer: &mut Printer, command: NodeCommand) 
         NodeCommand::Token { node, valid_for } => {
             join_token(remote, printer, &node, valid_for).await
         }
-        NodeCommand::Remove { node } => {
-            run_change(remote, printer, Change::RemoveNode { node }).await
+        NodeCommand::Remove { node, replicas, dry_run: true } => {
+            let preview = remote.admin().await?.preview_removal(&node, replicas).await?;
+            printer.print(&text::cluster::removal_preview(&node, &preview), [json::of(&preview)])
+        }
+        NodeCommand::Remove { node, replicas, dry_run: false } => {
+            let removal = Removal::node(node).replicas(replicas);
+            run_change(remote, printer, Change::Remove(removal)).await
         }
     }
 }

@@ -10,7 +10,7 @@ use std::{
 
 use raft_kv_client::{
     ClusterFault, ClusterNode, ClusterOperation, ClusterShard, ClusterState, FailedReplica,
-    LevelStatus, OperationState, RebuildPreview, TimeChange, scripting::is_switch,
+    LevelStatus, OperationState, RebuildPreview, RemovalPreview, TimeChange, scripting::is_switch,
 };
 use raft_kv_proto::keyspace::DEFAULT_KEYSPACE;
 use raft_kv_text::escape;
@@ -86,8 +86,45 @@ fn troubles(cluster: &ClusterState) -> Vec<String> {
     if more > 0 {
         lines.push(format!("shards that do not serve besides these: {more}; see `shard show`"));
     }
+    lines.extend(shortfall(cluster));
     lines.extend(zones::remarks(cluster));
     lines
+}
+
+/// A line on the shards that have too few replicas, and no operation that may add one.
+fn shortfall(cluster: &ClusterState) -> Option<String> {
+    let wanted = cluster.replicas_wanted as usize;
+    let is_short =
+        |shard: &&ClusterShard| shard.operation.is_none() && shard.replicas.len() < wanted;
+    let short = Vec::from_iter(cluster.shards.iter().filter(is_short));
+    let advice = match cluster.nodes.iter().filter(|node| !node.draining).count() {
+        nodes if nodes < wanted => "have another node join",
+        _ if cluster.balancer => {
+            "wait for the balancer, which needs a node that is up and has room"
+        }
+        _ => "turn the balancer on, or run `shard add-replica`",
+    };
+    let (count, first) = (short.len(), &short.first()?.shard_id);
+    Some(format!(
+        "shards with fewer than {wanted} replicas: {count}, such as {first}; stop no node, and {advice}"
+    ))
+}
+
+/// The result of `node remove --dry-run`.
+pub fn removal_preview(node: &str, preview: &RemovalPreview) -> String {
+    let RemovalPreview { shards, nodes_left, unreachable_nodes, replicas, replicas_wanted, .. } =
+        preview;
+    let mut lines = vec![
+        format!("dry run: {node} can be removed"),
+        format!("shards with a replica on it: {}", shards.len()),
+        format!("nodes left: {}", nodes_left.join(", ")),
+        format!("replicas of each shard afterwards: {replicas} of {replicas_wanted}"),
+    ];
+    if !unreachable_nodes.is_empty() {
+        let nodes = unreachable_nodes.join(", ");
+        lines.push(format!("the removal may have to wait for nodes that are down: {nodes}"));
+    }
+    lines.iter().map(|line| format!("{}\n", escape(line))).collect()
 }
 
 /// The feature level in a line, and a line for each reason why it does not rise.

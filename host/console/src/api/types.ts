@@ -23,6 +23,7 @@ export interface Cluster {
   cluster_id: string;
   version: number;
   balancer: boolean;
+  replicas_wanted: number;
   level: { level: number };
   nodes: Node[];
   zones?: Zone[];

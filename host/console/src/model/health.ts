@@ -11,7 +11,6 @@ import { cannotServe } from "./shards";
 
 /** The share of failed operations that counts as a problem, as in the alert rules. */
 export const FAILURE_SHARE = 0.01;
-const REPLICAS = 3;
 /** With fewer zones, no placement survives the loss of each. */
 const ZONES_NEEDED = 3;
 /** A message that has waited this long is a problem, as in the alert rules. */
@@ -44,8 +43,8 @@ export function problemsOf(reading: Reading, rates: Rates | undefined, deploymen
   return problems.sort((one, other) => WORST_FIRST.indexOf(one.tone) - WORST_FIRST.indexOf(other.tone));
 }
 
-export const lacksReplica = (shard: Shard, { nodes }: Cluster): boolean =>
-  !shard.operation && shard.replicas.length < Math.min(REPLICAS, nodes.length);
+export const lacksReplica = (shard: Shard, cluster: Cluster): boolean =>
+  !shard.operation && shard.replicas.length < cluster.replicas_wanted;
 
 function* ofShards(cluster: Cluster): Generator<Problem> {
   const { shards } = cluster;
@@ -62,7 +61,10 @@ function* ofShards(cluster: Cluster): Generator<Problem> {
   }
   const short = shards.filter((shard) => lacksReplica(shard, cluster));
   if (short.length) {
-    const detail = "Stop no node. Turn the balancer on, or run raft-kv-client shard add-replica.";
+    const detail =
+      cluster.nodes.length < cluster.replicas_wanted
+        ? "Stop no node, and have another node join."
+        : "Stop no node. Turn the balancer on, or run raft-kv-client shard add-replica.";
     yield { tone: "warn", title: `Too few replicas in ${plural(short.length, "shard")}`, detail, link: about(short) };
   }
   const damaged = shards.filter((shard) => shard.failed?.length);

@@ -157,6 +157,7 @@ fn may_go_to(review: &Review<'_>, shard: &ShardDescriptor, from: &str, node: &st
         && placement.misfit(shard, Some(from), node) <= placement.misfit(shard, Some(from), from)
         && !review.is_taken(shard)
         && review.is_free(shard)
+        && review.is_whole(shard)
         && placement.has_room(node, placement.bytes(shard))
         && placement.failures(shard, node) == 0
 }
@@ -174,10 +175,7 @@ pub(super) fn remove(from: &str) -> Movement {
 }
 
 /// A node with a replica of the shard that is down, or does not belong to the cluster any more.
-pub(super) fn gone<'a>(
-    review: &Review<'_>,
-    shard: &'a ShardDescriptor,
-) -> Option<(NodeId, &'a str)> {
+fn gone<'a>(review: &Review<'_>, shard: &'a ShardDescriptor) -> Option<(NodeId, &'a str)> {
     let gone = shard.nodes.iter().find(|(number, _)| !review.present.contains_key(number));
     gone.map(|(number, node)| (*number, node.as_str()))
 }

@@ -11,7 +11,7 @@ use std::{
 
 use raft_kv_topology::{
     ShardDescriptor,
-    meta::{MetaState, MoveRequest, Movement, NodeEntry, Request},
+    meta::{MetaState, MoveRequest, Movement, NodeEntry, REPLICAS, Request},
     node_number,
 };
 use raft_lite::{GroupId, NodeId};
@@ -78,6 +78,25 @@ impl<'a> Review<'a> {
             && self.observed.is_led(shard, self.now)
     }
 
+    /// Whether a shard needs no repair, and loses no node. Otherwise its working replicas stay where they are: a move would
+    /// make the shard depend on one more node, and hold up the repair.
+    pub(super) fn is_whole(&self, shard: &ShardDescriptor) -> bool {
+        let Review { observed, now, .. } = *self;
+        let works = |(number, node): (&NodeId, &String)| {
+            let Some(entry) = self.present.get(number) else { return false };
+            observed.is_connected(node)
+                && !entry.draining
+                && match observed.replica(node, shard.group, now) {
+                    Some(replica) => replica.halted.is_empty(),
+                    // The node's last report may predate this replica.
+                    None => !entry.may_have_lost(shard.group),
+                }
+        };
+        shard.membership.voters.len() >= REPLICAS.min(self.up.len())
+            && shard.membership.learners.is_empty()
+            && shard.nodes.iter().all(works)
+    }
+
     /// Whether this review has decided on a shard.
     pub(super) fn is_taken(&self, shard: &ShardDescriptor) -> bool {
         self.taken.contains(&shard.group)
@@ -122,7 +141,7 @@ impl<'a> Review<'a> {
         why: String,
     ) -> bool {
         let cost = Cost::of_move(self.observed, shard, &movement, self.now);
-        let request = MoveRequest { shard: shard.name.clone(), movement: movement.clone() };
+        let request = MoveRequest::new(&shard.name, movement.clone());
         let begins =
             self.take(&[shard], &cost, Decision::Begin(Request::Move(request), reason, why));
         if begins {

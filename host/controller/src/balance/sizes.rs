@@ -84,7 +84,9 @@ impl Rules {
                 && self.are_small(review, source, target)
                 && why_no_merge(source, target).is_none()
                 // The source moves to the target's nodes.
-&& zones.fatal_to(target).len() <= zones.fatal_to(source).len()
+                && zones.fatal_to(target).len() <= zones.fatal_to(source).len()
+                && review.is_whole(source)
+                && review.is_whole(target)
                 && review.is_free(source)
                 && review.is_free(target)
                 && self.timers.lasts(Imbalance::Small(*child, *parent), least, now)

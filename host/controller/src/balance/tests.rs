@@ -46,7 +46,7 @@ fn node(n: u64) -> String {
 
 fn migrate(shard: &str, from: &str, to: &str) -> Request {
     let movement = Movement::Migrate { from: from.to_owned(), to: to.to_owned() };
-    Request::Move(MoveRequest { shard: shard.to_owned(), movement })
+    Request::Move(MoveRequest::new(shard, movement))
 }
 
 fn shard(group: u64, nodes: &[u64]) -> ShardDescriptor {
@@ -266,8 +266,10 @@ fn a_move_to_a_node_that_is_gone_leaving_or_full_is_undone() {
     assert!(why.starts_with("node node5 has been out of reach for 3"), "{why}");
 
     let (mut leaving, id) = scene();
-    leaving
-        .begin(Request::RemoveNode(RemoveNodeRequest { node: "node5".into() }), Origin::Operator);
+    leaving.begin(
+        Request::RemoveNode(RemoveNodeRequest { node: "node5".into(), replicas: None }),
+        Origin::Operator,
+    );
     assert_eq!(leaving.hopeless(id).as_deref(), Some("node node5 is being removed"));
 
     let (mut full, id) = scene();
@@ -453,7 +455,7 @@ fn replicas_that_nobody_brings_along_go() {
 fn a_node_is_emptied_without_giving_up_replicas_that_have_a_place() {
     let drains = |scene: &mut Scene| {
         scene.begin(
-            Request::RemoveNode(RemoveNodeRequest { node: "node1".into() }),
+            Request::RemoveNode(RemoveNodeRequest { node: "node1".into(), replicas: None }),
             Origin::Operator,
         );
         let (copy, stuck_after) = (&scene.copy, 30 * SECOND);

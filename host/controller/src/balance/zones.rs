@@ -5,7 +5,7 @@ use raft_kv_topology::{ShardDescriptor, meta::Movement};
 
 use super::{
     Imbalance, Review, Rules,
-    replicas::{gone, migrate, remove},
+    replicas::{migrate, remove},
 };
 use crate::zones::Misfit;
 
@@ -21,8 +21,7 @@ impl Rules {
         }
         for shard in copy.shards.values() {
             if let Some((from, misfit)) = worst_placed(review, shard)
-                && gone(review, shard).is_none()
-                && shard.membership.learners.is_empty()
+                && review.is_whole(shard)
                 && review.is_free(shard)
                 && self.timers.lasts(Imbalance::Zones(shard.group), self.config.settle / 4, now)
                 && review.is_open()

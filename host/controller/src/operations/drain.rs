@@ -1,4 +1,5 @@
-//! Removing a node: first its replicas move to others, each by an operation of its own.
+//! Removing a node: first its replicas move to others, each by an operation of its own. A replica goes
+//! without a successor only if its group keeps [`MetaState::replicas_kept`] voters.
 
 use std::{
     collections::BTreeSet,
@@ -84,8 +85,20 @@ fn drain(at: &Attempt<'_>, node: &str) -> Next {
         }
         asks = asks.then(Call::TellMeta(Change::Begin(Begin::new(request, 0, &origin))));
     }
+    let obstacle = obstacle.or_else(|| other_operation(at, node));
     let obstacle = obstacle.map(|obstacle| format!(": {obstacle}")).unwrap_or_default();
     asks.before(wait(format!("{left} replicas are left on node {node}{obstacle}")))
+}
+
+/// Names an operation of another origin that holds one of the node's shards.
+fn other_operation(at: &Attempt<'_>, node: &str) -> Option<String> {
+    let is_here = |group| {
+        at.copy.shards.get(&group).is_some_and(|shard| shard.nodes.values().any(|on| on == node))
+    };
+    let other = at.copy.operations.values().find(|other| {
+        other.is_running() && !at.operation.is_parent_of(other) && other.kind.groups().any(is_here)
+    })?;
+    Some(format!("it waits for operation {}: {}", other.id, other.description()))
 }
 
 /// The reason for which a recent operation of this origin on the same shard was rolled back. The request
@@ -104,6 +117,12 @@ fn undone_lately(
     };
     let undone = copy.operations.values().rfind(is_meant)?;
     Some(format!("{}: {}", undone.description(), undone.message))
+}
+
+/// Whether a node's replica votes, and the group has fewer than `kept` other voters.
+fn falls_below(shard: &ShardDescriptor, node: &str, kept: usize) -> bool {
+    let voters = &shard.membership.voters;
+    voters.len() <= kept && voters.values().any(|on| *on == node_number(node))
 }
 
 impl Observed {
@@ -128,6 +147,7 @@ impl Observed {
         let free = copy.shards_on(node).filter(|shard| !held.contains(&shard.group));
         let (mut requests, mut obstacle) = (Vec::new(), None);
         let mut placement = Placement::new(self, copy, now);
+        let kept = copy.replicas_kept();
         for shard in free {
             if !budget.admits(Some(0)) {
                 break;
@@ -138,6 +158,14 @@ impl Observed {
             let to =
                 best(&|to| self.keeps_zones(copy, shard, node, to)).or_else(|| best(&|_| true));
             let movement = match self.drain_of(copy, shard, node, to, now) {
+                Ok(Movement::Remove { .. }) if falls_below(shard, node, kept) => {
+                    obstacle = Some(format!(
+                        "{} must keep {kept} replicas, and no other node is up and has room for one: \
+                         start or add a node, or remove those that are gone for good",
+                        shard.name
+                    ));
+                    continue;
+                }
                 Ok(movement) => movement,
                 Err(reason) => {
                     obstacle = Some(reason);
@@ -151,7 +179,7 @@ impl Observed {
             if budget.nodes_admit(&cost) {
                 budget.add(&cost);
                 placement.plan(shard, &movement);
-                requests.push(Request::Move(MoveRequest { shard: shard.name.clone(), movement }));
+                requests.push(Request::Move(MoveRequest::new(&shard.name, movement)));
             }
         }
         (requests, obstacle)
@@ -193,7 +221,7 @@ impl Observed {
             }
             return Ok(Movement::Migrate { from: node.to_owned(), to: to.to_owned() });
         }
-        // A replica on a node that is down is not worth waiting for.
+        // A spare replica on a node that is down is not worth waiting for.
         if !self.is_down(node, now) && self.may_take_later(copy, shard, |_| true, now) {
             return Err(format!("no other node has room for a replica of {name}"));
         }

@@ -21,7 +21,7 @@ use crate::{
 pub(crate) struct Cut {
     pub(crate) parent: GroupId,
     pub(crate) child: GroupId,
-    pub(super) name: String,
+    pub(crate) name: String,
     pub(crate) slots: Vec<SlotRange>,
 }
 

@@ -7,7 +7,8 @@ use super::harness::{Harness, is_done, sweep};
 /// Removes `node1`, which leads meta and the shard.
 fn begin(nodes: u64) -> (Harness, OperationId) {
     let mut harness = Harness::new(nodes, 1);
-    let id = harness.begin(Request::RemoveNode(RemoveNodeRequest { node: "node1".into() }));
+    let id = harness
+        .begin(Request::RemoveNode(RemoveNodeRequest { node: "node1".into(), replicas: None }));
     (harness, id)
 }
 

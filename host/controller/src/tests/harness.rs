@@ -134,6 +134,7 @@ impl Harness {
         }
         if now_ms.is_multiple_of(DUTIES_EVERY_MS) {
             world.cluster.check_ownership();
+            world.cluster.check_children();
             world.cluster.do_duties();
         }
     }
@@ -204,5 +205,5 @@ pub(super) fn is_done(operation: &Operation) -> bool {
 
 /// A request to move, add or remove a replica of `shard_0`.
 pub(super) fn moving(movement: Movement) -> Request {
-    Request::Move(MoveRequest { shard: "shard_0".to_owned(), movement })
+    Request::Move(MoveRequest::new("shard_0", movement))
 }

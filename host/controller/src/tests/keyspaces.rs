@@ -197,7 +197,7 @@ fn a_deletion_copes_with_an_operation_of_the_balancer_at_any_stage() {
     for request in [
         Request::Split(SplitRequest { shard: "jobs.0".into(), new_shard: "part".into() }),
         Request::Merge(MergeRequest { shard: "jobs.1".into(), sources: vec!["jobs.0".into()] }),
-        Request::Move(MoveRequest { shard: "jobs.0".into(), movement }),
+        Request::Move(MoveRequest::new("jobs.0", movement)),
     ] {
         for (calls, force) in (0..25).flat_map(|calls| [(calls, false), (calls, true)]) {
             println!("{request} after {calls} calls, force: {force}");

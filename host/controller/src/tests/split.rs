@@ -4,12 +4,15 @@ use std::mem;
 
 use raft_kv_topology::{
     count,
-    meta::{CreateRequest, MergeRequest, OperationId, Outcome, Request, SplitRequest},
+    meta::{
+        Begin, Change, CreateRequest, DeleteRequest, MergeRequest, MetaError, Movement,
+        OperationId, Origin, Outcome, RemoveNodeRequest, Request, SplitRequest,
+    },
 };
 
 use super::{
     cluster::SHARD_SLOTS,
-    harness::{Harness, is_done, sweep, with_late_call},
+    harness::{Harness, is_done, moving, sweep, with_late_call},
 };
 
 fn begin() -> (Harness, OperationId) {
@@ -63,6 +66,41 @@ fn a_split_waits_for_a_majority_of_its_child_until_it_is_cancelled() {
         assert_eq!(operation.outcome, outcome, "{operation:?}");
         assert!(operation.message.contains("half stays, but"), "{operation:?}");
         assert!(harness.cluster().meta.shard_named("half").is_ok());
+    }
+}
+
+#[test]
+fn a_cancelled_split_holds_its_parent_while_an_absent_replica_may_be_a_copy_of_the_child() {
+    for is_gone_for_good in [false, true] {
+        let mut harness = Harness::new(5, 1);
+        harness.cluster().place("shard_0", &["node1", "node4", "node5"]);
+        let split = SplitRequest { shard: "shard_0".into(), new_shard: "half".into() };
+        let id = harness.begin(Request::Split(split));
+        harness.run_until("the child", |cluster| cluster.meta.shard_named("half").is_ok());
+        let absent = ["node4", "node5"].map(str::to_owned);
+        harness.cluster().dead.extend(absent.clone());
+        harness.cancel(id);
+        harness.run_for(60);
+        let operation = &harness.cluster().meta.operations[&id];
+        assert!(
+            operation.is_running() && operation.message.contains("start that"),
+            "{operation:?}"
+        );
+        let delete = Request::Delete(DeleteRequest { shard: "shard_0".into(), force: true });
+        let migrate = moving(Movement::Migrate { from: "node4".into(), to: "node2".into() });
+        for request in [delete, migrate] {
+            let begin = Change::Begin(Begin::new(request, 0, &Origin::Operator));
+            assert!(matches!(harness.cluster().tell_meta(begin), Err(MetaError::Conflict(_))));
+        }
+
+        if is_gone_for_good {
+            for node in absent {
+                harness.begin(Request::RemoveNode(RemoveNodeRequest { node, replicas: None }));
+            }
+        } else {
+            harness.cluster().dead.clear();
+        }
+        assert_eq!(harness.finish(id).outcome, Outcome::Done);
     }
 }
 

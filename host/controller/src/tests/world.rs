@@ -37,7 +37,7 @@ pub(super) enum Fault {
     Restarted,
     /// It is done, and a new controller starts. The old one runs until it notices.
     Deposed,
-    /// A user cancels all running operations just before it is done.
+    /// A user cancels all running operations, but not their children, just before it is done.
     Cancelled,
 }
 
@@ -135,7 +135,12 @@ impl World {
             Some(Fault::Restarted) => (self.term, self.crashed) = (self.term + 1, true),
             Some(Fault::Deposed) => self.term += 1,
             Some(Fault::Cancelled) => {
-                let running = self.cluster.meta.operations.values().filter(|o| o.is_running());
+                let running = self
+                    .cluster
+                    .meta
+                    .operations
+                    .values()
+                    .filter(|o| o.is_running() && !o.origin.is_operation());
                 let ids: Vec<u64> = running.map(|operation| operation.id.0).collect();
                 for id in ids {
                     if let Err(error) = self.cluster.tell_meta(Change::Cancel(id)) {
@@ -200,7 +205,9 @@ impl World {
 
     fn tell_meta(&mut self, change: Change) -> Result<Answer, ControlError> {
         let (target, what) = (Target::LeaderOf(META_GROUP), format!("{change:?}"));
-        let told = self.arrive(target, &what, move |cluster, _| Ok(cluster.tell_meta(change)));
+        let told = self.arrive(target, &what, move |cluster, _| {
+            Ok(cluster.tell_meta(change).inspect(|reply| cluster.check_begun(reply.begun())))
+        });
         told.map_err(ControlError::Unavailable)??;
         Ok(Answer::Done)
     }

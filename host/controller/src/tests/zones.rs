@@ -62,7 +62,7 @@ fn check(cluster: &Cluster, meta_voters: usize) {
 }
 
 fn removal(node: &str) -> Request {
-    Request::RemoveNode(RemoveNodeRequest { node: node.to_owned() })
+    Request::RemoveNode(RemoveNodeRequest { node: node.to_owned(), replicas: None })
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn meta_does_not_grow_by_one_if_the_second_node_dies() {
     let mut harness = zoned("abcab", 1);
     harness.cluster().behind.insert("node5".to_owned());
     let movement = Movement::Add { to: "node4".to_owned() };
-    let id = harness.begin(Request::Move(MoveRequest { shard: "meta".to_owned(), movement }));
+    let id = harness.begin(Request::Move(MoveRequest::new("meta", movement)));
     harness.run_for(2);
     harness.cluster().dead.insert("node5".to_owned());
     assert_eq!(harness.finish(id).outcome, Outcome::RolledBack);

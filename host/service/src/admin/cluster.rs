@@ -111,6 +111,7 @@ impl ClusterFront {
                 &copy.unowned_in(KeyspaceId::DEFAULT),
             ),
             balancer: copy.balancer,
+            replicas_wanted: copy.replicas_wanted() as u32,
             level,
             nodes: copy.nodes.iter().map(node).collect(),
             zones: zone_views(&copy, &zones),

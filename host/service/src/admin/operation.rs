@@ -1,6 +1,7 @@
 //! Checks and begins operations, waits for them, and cancels them.
 
 mod existing;
+mod removal;
 mod view;
 
 use std::{sync::Arc, time::Duration};
@@ -17,6 +18,7 @@ use super::{
 use crate::{ServiceError, caller, meta_client::AdminCall, part::part};
 use view::receipt_view;
 
+pub use removal::RemovalPreview;
 pub(super) use view::{WITHHELD, done_at_once, may_read, operation_view, with_user};
 
 /// Time allowed for a node to learn of an operation started on another node.
@@ -25,7 +27,7 @@ const KNOWN_WITHIN: Duration = Duration::from_secs(2);
 part! {
     /// Handles operators' requests about operations and the balancer.
     pub struct OperationFront {
-        uses meta, meta_client;
+        uses meta, meta_client, routing;
         takes
             placement: Arc<Placement>,
             keyspaces: Arc<KeyspaceFront>,
@@ -142,6 +144,7 @@ impl OperationFront {
         let is_repeated = self.has_begun(request_id);
         if !is_repeated {
             self.placement.check_target_disk(&request).await?;
+            self.check_removal(&request).await?;
         }
         match &mut request {
             Request::Create(CreateRequest { nodes, .. }) if nodes.is_empty() => {

@@ -7,7 +7,7 @@ use std::{
 
 use raft_kv_engine::session_cache_items;
 use raft_kv_storage::{ShardDescriptor, folder_bytes, node_number};
-use raft_kv_topology::meta::{META_GROUP, MetaState, REPLICAS};
+use raft_kv_topology::meta::{META_GROUP, MetaState};
 use raft_lite::{Fill, NodeId};
 
 use super::{
@@ -165,7 +165,7 @@ impl Scraper {
                 false => connected.contains(&node),
             };
             let voters = &shard.membership.voters;
-            let wanted = voters.len().max(REPLICAS.min(copy.nodes.len()));
+            let wanted = voters.len().max(copy.replicas_wanted());
             voters.values().filter(|node| works(**node)).count() < wanted
         };
         copy.user_shards().filter(|shard| is_short(shard)).count()

@@ -6,7 +6,7 @@ mod switch;
 mod users;
 mod wire;
 
-use std::{sync::Arc, time::Duration};
+use std::{num::NonZeroU32, sync::Arc, time::Duration};
 
 use axum::middleware::{self, Next};
 use prost::Message;
@@ -23,7 +23,7 @@ use raft_kv_service::{
     AdminFront, Caller, MAX_MODULE_BYTES, NewJoinToken, OperationId, OperationRequest,
     PluginLogLine, TimeChange, current_keyspace, with_caller, with_deadline, with_request_id,
 };
-use raft_kv_topology::meta::RebuildShardRequest;
+use raft_kv_topology::meta::{RebuildShardRequest, RemoveNodeRequest};
 use tonic::{Request, Response, Status, metadata::MetadataMap, service::Routes};
 
 use super::{
@@ -232,6 +232,16 @@ impl Admin for AdminApi {
         let add = operation::add_node(&self.admin, node_id, address);
         let operation = with_request_id(own(request_id), add).await;
         operation.map(Into::into).map(answer).map_err(status_of)
+    }
+
+    async fn preview_removal(
+        &self,
+        request: Request<v1::PreviewRemovalRequest>,
+    ) -> Answer<v1::RemovalPreview> {
+        let v1::PreviewRemovalRequest { node_id: node, replicas, .. } = request.into_inner();
+        let removal = RemoveNodeRequest { node, replicas: NonZeroU32::new(replicas) };
+        let preview = self.admin.operations.preview_removal(removal).await;
+        Ok(Response::new(preview.map_err(status_of)?.into()))
     }
 
     async fn create_join_token(

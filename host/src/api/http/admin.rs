@@ -12,7 +12,7 @@ mod plugin;
 mod request;
 mod users;
 
-use std::time::Duration;
+use std::{num::NonZeroU32, time::Duration};
 
 use axum::{
     Json,
@@ -22,15 +22,15 @@ use axum::{
 use http::{StatusCode, request::Parts};
 use raft_kv_service::{
     AdminFront, ClusterActivity, ClusterView, NodeHistory, NodeView, OperationId, OperationRequest,
-    OperationView, ServiceError, ShardView, TimeChange,
+    OperationView, RemovalPreview, ServiceError, ShardView, TimeChange,
 };
-use raft_kv_topology::meta::RebuildShardRequest;
+use raft_kv_topology::meta::{RebuildShardRequest, RemoveNodeRequest};
 use serde::Serialize;
 use tokio::{sync::Semaphore, time::timeout};
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
 
 use super::{
-    super::operation::{self, DEFAULT_WAIT},
+    super::operation::{self, DEFAULT_WAIT, table::Replicas},
     Answer, AtAdmin,
     error::ApiError,
     extract::call_of,
@@ -58,6 +58,7 @@ static DETACHED_TRANSFERS: Semaphore = Semaphore::const_new(1024);
     add_node,
     node,
     node_history,
+    preview_removal,
     operations,
     operation,
     cancel_operation,
@@ -81,6 +82,7 @@ pub(super) fn add_to(routes: Routes) -> Routes {
         .serve(Post, "/admin/node", add_node)
         .serve(Get, "/admin/node/{node}", node)
         .serve(Get, "/admin/node/{node}/history", node_history)
+        .serve(Get, "/admin/node/{node}/removal", preview_removal)
         .serve(Get, "/admin/operation", operations)
         .serve(Get, "/admin/operation/{id}", operation)
         .serve(Delete, "/admin/operation/{id}", cancel_operation)
@@ -158,6 +160,21 @@ async fn node(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
 )]
 async fn node_history(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
     Ok(Json(admin.inspection.node_history(&name).await?).into_response())
+}
+
+/// The dry run of a node's removal. It fails if the removal would be refused.
+#[utoipa::path(
+    get, path = "/admin/node/{node}/removal", tag = "admin",
+    params(("node" = String, Path), Replicas),
+    responses((status = 200, body = RemovalPreview))
+)]
+async fn preview_removal(
+    State(admin): AtAdmin,
+    InPath(node): InPath<String>,
+    InQuery(Replicas { replicas }): InQuery<Replicas>,
+) -> Answer {
+    let removal = RemoveNodeRequest { node, replicas: NonZeroU32::new(replicas) };
+    Ok(Json(admin.operations.preview_removal(removal).await?).into_response())
 }
 
 /// Responds with the item, or with a not-found error that names it.

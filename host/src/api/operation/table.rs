@@ -3,6 +3,8 @@
 //!
 //! Calls that do more, such as a dry run, have handlers of their own in `http::admin` and `grpc::admin`.
 
+use std::num::NonZeroU32;
+
 use raft_kv_service::{OperationView, current_keyspace, split_request};
 use raft_kv_topology::meta::{
     CreateRequest, DeleteKeyspaceRequest, DeleteRequest, MergeRequest, MoveRequest, Movement,
@@ -32,7 +34,7 @@ operations! {
         grpc: MigrateShardRequest { shard, from, to } -> OperationResponse,
         rest: post "/admin/shard/{shard}/migrate",
             path: OfShard { shard }, body: Migrate { from, to },
-        begins: Request::Move(MoveRequest { shard, movement: Movement::Migrate { from, to } }),
+        begins: Request::Move(MoveRequest::new(shard, Movement::Migrate { from, to })),
     }
 
     /// Splits a shard in two.
@@ -55,14 +57,18 @@ operations! {
         grpc: ReplicaRequest { shard, node } -> ReplicaResponse,
         rest: post "/admin/shard/{shard}/replica",
             path: OfShard { shard }, body: AddReplica { node },
-        begins: Request::Move(MoveRequest { shard, movement: Movement::Add { to: node } }),
+        begins: Request::Move(MoveRequest::new(shard, Movement::Add { to: node })),
     }
 
     /// Removes a replica.
     remove_replica {
-        grpc: ReplicaRequest { shard, node } -> ReplicaResponse,
-        rest: delete "/admin/shard/{shard}/replica/{node}", path: OfReplica { shard, node },
-        begins: Request::Move(MoveRequest { shard, movement: Movement::Remove { from: node } }),
+        grpc: ReplicaRequest { shard, node, replicas } -> ReplicaResponse,
+        rest: delete "/admin/shard/{shard}/replica/{node}",
+            path: OfReplica { shard, node }, query: Replicas { replicas },
+        begins: Request::Move(MoveRequest {
+            replicas: NonZeroU32::new(replicas),
+            ..MoveRequest::new(shard, Movement::Remove { from: node })
+        }),
     }
 
     /// Deletes a keyspace and its shards.
@@ -74,9 +80,9 @@ operations! {
 
     /// Moves all replicas off a node and removes it.
     remove_node {
-        grpc: RemoveNodeRequest { node_id: node } -> OperationResponse,
-        rest: delete "/admin/node/{node}", path: OfNode { node },
-        begins: Request::RemoveNode(RemoveNodeRequest { node }),
+        grpc: RemoveNodeRequest { node_id: node, replicas } -> OperationResponse,
+        rest: delete "/admin/node/{node}", path: OfNode { node }, query: Replicas { replicas },
+        begins: Request::RemoveNode(RemoveNodeRequest { node, replicas: NonZeroU32::new(replicas) }),
     }
 }
 
@@ -111,6 +117,14 @@ struct Force {
     /// Deletes it even if it holds data.
     #[serde(default)]
     force: bool,
+}
+
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(in crate::api) struct Replicas {
+    /// The fewest replicas that a shard may be left with; by default three.
+    #[serde(default)]
+    pub(in crate::api) replicas: u32,
 }
 
 #[derive(Debug, Deserialize, utoipa::ToSchema)]

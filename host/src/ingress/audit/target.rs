@@ -52,7 +52,7 @@ impl Target {
             | "SetShardTime" | "Checksum" => Kind::Named("shard"),
             "CreateKeyspace" | "DeleteKeyspace" | "SetKeyspaceQuota" | "GetLeaderZone"
             | "SetLeaderZone" | "Grant" | "Revoke" | "ListGrants" => Kind::Named("keyspace"),
-            "AddNode" | "RemoveNode" | "CreateJoinToken" => Kind::Named("node"),
+            "AddNode" | "RemoveNode" | "PreviewRemoval" | "CreateJoinToken" => Kind::Named("node"),
             "ActivatePlugin"
             | "RollBackPlugin"
             | "TryRollBackPlugin"

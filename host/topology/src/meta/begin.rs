@@ -2,8 +2,8 @@
 //! here are shared by several kinds.
 
 use super::{
-    Begin, META_GROUP, META_NAME, MetaError, MetaState, Operation, OperationId, OperationKind,
-    keyspace, replay,
+    Begin, FeatureLevel, META_GROUP, META_NAME, MetaError, MetaState, Operation, OperationId,
+    OperationKind, Origin, Request, keyspace, replay,
 };
 use crate::{ShardDescriptor, SlotRange, count, split_at};
 
@@ -61,13 +61,10 @@ pub(super) fn begin(
     let Some(origin) = begin.origin.read() else {
         return invalid("request", "its origin is unknown".to_owned());
     };
-    let kind = request.check(state)?;
-    keyspace::check_not_held(state, &kind)?;
-    if !kind.holds_keyspace()
-        && let Some(other) = kind.groups().find_map(|group| state.operation_on(group))
-    {
-        return under_way(state, other);
+    if origin == Origin::Operator && state.level >= FeatureLevel::DEFAULTS {
+        state.check_removal(&request)?;
     }
+    let kind = check(state, request)?;
     let id = state.next_operation;
     let operation = Operation {
         request_id: begin.request_id,
@@ -97,6 +94,18 @@ pub(super) fn begin(
     state.next_operation = OperationId(id.0.saturating_add(1));
     state.operations.insert_by(id, operation, user);
     Ok(id)
+}
+
+/// Checks a request's preconditions, and that no other operation is in its way.
+pub(super) fn check(state: &MetaState, request: Request) -> Result<OperationKind, MetaError> {
+    let kind = request.check(state)?;
+    keyspace::check_not_held(state, &kind)?;
+    if !kind.holds_keyspace()
+        && let Some(other) = kind.groups().find_map(|group| state.operation_on(group))
+    {
+        return under_way(state, other);
+    }
+    Ok(kind)
 }
 
 pub(super) fn running(state: &MetaState) -> impl Iterator<Item = &Operation> {

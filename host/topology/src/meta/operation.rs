@@ -58,6 +58,14 @@ pub enum Origin {
 }
 
 impl Origin {
+    /// Whether it is another operation; see [`Operation::is_parent_of`].
+    pub fn is_operation(&self) -> bool {
+        match self {
+            Origin::Removal(_) => true,
+            Origin::Operator | Origin::Balancer(_) | Origin::Guard { .. } => false,
+        }
+    }
+
     /// The index at which a replica's state differed, if the guard began the operation for that.
     pub fn differed_at(&self) -> Option<Index> {
         match self {
@@ -122,6 +130,17 @@ impl Operation {
     /// Whether the balancer began it.
     pub fn is_automatic(&self) -> bool {
         matches!(self.origin, Origin::Balancer(_))
+    }
+
+    /// Whether it has the kind and subject that `child` names as its origin. An operation that is repeated
+    /// takes over the children of the first.
+    pub fn is_parent_of(&self, child: &Operation) -> bool {
+        match &child.origin {
+            Origin::Removal(node) => {
+                matches!(&self.kind, OperationKind::RemoveNode(removal) if removal.node == *node)
+            }
+            Origin::Operator | Origin::Balancer(_) | Origin::Guard { .. } => false,
+        }
     }
 
     /// Whether it is to be rolled back.

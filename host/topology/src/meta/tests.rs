@@ -81,7 +81,7 @@ fn split(shard: &str, new_shard: &str) -> Request {
 
 fn migrate(shard: &str, from: &str, to: &str) -> Request {
     let movement = Movement::Migrate { from: from.into(), to: to.into() };
-    Request::Move(MoveRequest { shard: shard.into(), movement })
+    Request::Move(MoveRequest::new(shard, movement))
 }
 
 fn merge(shard: &str, source: &str) -> Request {

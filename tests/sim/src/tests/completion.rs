@@ -47,7 +47,7 @@ fn creation(shards: u32) -> Request {
 
 fn move_of(movement: Movement) -> Request {
     let shard = crate::first_record(1, 1, 1, 1).name;
-    Request::Move(MoveRequest { shard, movement })
+    Request::Move(MoveRequest::new(shard, movement))
 }
 
 #[test]

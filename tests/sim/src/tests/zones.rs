@@ -19,7 +19,7 @@ fn move_within_a_zone(sim: &mut Sim) {
     let mut pair = pick(&mut sim.rng, &ZONES).1.map(str::to_owned);
     pair.sort_by_key(|node| shard.nodes.contains_key(&node_number(node)));
     let ([to, from], shard) = (pair, shard.name.clone());
-    sim.begin(Request::Move(MoveRequest { shard, movement: Movement::Migrate { from, to } }));
+    sim.begin(Request::Move(MoveRequest::new(shard, Movement::Migrate { from, to })));
 }
 
 /// Fails once any replica has a membership, joint or not, that would not survive a zone.

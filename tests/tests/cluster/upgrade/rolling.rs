@@ -5,7 +5,7 @@ mod users;
 
 use std::{env, fs, os::unix::fs::symlink, path::PathBuf, process::Command, sync::LazyLock};
 
-use raft_kv_client::{Change, Error, RaftKVClient};
+use raft_kv_client::{Change, Error, RaftKVClient, Removal};
 use raft_kv_tests::{
     Cluster, ClusterOptions, Load, Metrics, NodeOptions, binary, eventually, wait_for,
 };
@@ -101,7 +101,7 @@ async fn exercise(cluster: &Cluster, client: &RaftKVClient, shipped: &mut [Shipp
     }
     shipped.iter_mut().for_each(|shipped| shipped.write_and_check(cluster.node(place)));
     let (shard, next) = (|| "shard_0".to_owned(), || id((place + 1) % 3));
-    admin.change(Change::RemoveReplica { shard: shard(), node: next() }).await.unwrap();
+    admin.change(Change::Remove(Removal::replica(shard(), next()).replicas(2))).await.unwrap();
     admin.change(Change::AddReplica { shard: shard(), node: next() }).await.unwrap();
     for (target, body) in [
         ("/admin/shard/shard_1/split", r#"{"new_shards": ["shard_1", "half"]}"#),

@@ -45,7 +45,7 @@ pub(super) fn with_breaks(switch: &Switch) -> Option<&str> {
 }
 
 /// The part of a switch's warning that is for people.
-pub(super) fn shown(warning: &str) -> &str {
+pub fn shown(warning: &str) -> &str {
     warning.rsplit_once(LOSSY_SLOTS).map_or(warning, |(shown, _)| shown)
 }
 

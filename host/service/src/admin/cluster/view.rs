@@ -61,6 +61,8 @@ views! {
         pub unowned_slots: Vec<Slots>,
         /// Whether the balancer begins operations by itself.
         pub balancer: bool,
+        /// The replicas that each shard should have. It stays at three when nodes are removed.
+        pub replicas_wanted: u32,
         /// Its feature level.
         pub level: LevelView,
         /// Its nodes, in the order of their ids.

@@ -3,12 +3,12 @@
 //! An activation's texts can quote keys and values. They are withheld when they are shown, so that this
 //! also covers the operations that earlier releases stored.
 
-use raft_kv_controller::{breaks_in, partly_undone_in};
+use raft_kv_controller::{breaks_in, partly_undone_in, shown_warning};
 use raft_kv_topology::{
     KeyspaceId,
     meta::{
-        MetaState, Operation, OperationId, OperationKind, OperationSummary, Outcome, Receipt,
-        Report,
+        Activate, MetaState, Operation, OperationId, OperationKind, OperationSummary, Outcome,
+        Receipt, Report,
     },
 };
 use raft_kv_users::Role;
@@ -16,8 +16,6 @@ use raft_kv_users::Role;
 use crate::{OperationView, caller};
 
 pub(crate) const WITHHELD: &str = "the details require permission to read the whole keyspace";
-/// In the message of an activation that is done, only the part after this can quote data.
-const WARNING: &str = "; warning: ";
 
 pub(crate) fn operation_view(copy: &MetaState, operation: &Operation) -> OperationView {
     let mut view = summary_view(operation.id, operation.into());
@@ -32,13 +30,21 @@ pub(crate) fn operation_view(copy: &MetaState, operation: &Operation) -> Operati
         view.breaks.clear();
         // Without a report, the names were found in a text that can quote data.
         view.partly_undone.retain(|name| report.is_some() || copy.shard_named(name).is_ok());
-        view.message = match (operation.outcome, operation.message.split_once(WARNING)) {
-            (Outcome::Done, Some((summary, _))) => format!("{summary}{WARNING}{WITHHELD}"),
-            (Outcome::Done, None) => view.message,
-            _ => WITHHELD.to_owned(),
+        view.message = match operation.outcome {
+            Outcome::Done => without_data(&operation.message, activate, report),
+            Outcome::Running | Outcome::RolledBack => WITHHELD.to_owned(),
         };
     }
     with_partial_undo(view)
+}
+
+/// The message of an activation that is done quotes data only where it repeats the warning of a switch.
+fn without_data(message: &str, activate: &Activate, report: Option<&Report>) -> String {
+    let Some(warning) = activate.switched.values().find_map(|it| it.warning.as_deref()) else {
+        return message.to_owned();
+    };
+    let warning = if report.is_some() { warning } else { shown_warning(warning) };
+    format!("{}{WITHHELD}", message.strip_suffix(warning).unwrap_or_default())
 }
 
 /// An operation that began below feature level 5 has its findings only in its texts.

@@ -1,6 +1,6 @@
 //! Moving, adding and removing a replica.
 
-use std::fmt;
+use std::{fmt, num::NonZeroU32};
 
 use raft_lite::GroupId;
 
@@ -20,6 +20,15 @@ use crate::{
 pub struct MoveRequest {
     pub shard: String,
     pub movement: Movement,
+    /// The fewest replicas that the shard may be left with; `None` for [`REPLICAS`](crate::meta::REPLICAS).
+    pub replicas: Option<NonZeroU32>,
+}
+
+impl MoveRequest {
+    /// A request that accepts no shortfall of replicas.
+    pub fn new(shard: impl Into<String>, movement: Movement) -> Self {
+        MoveRequest { shard: shard.into(), movement, replicas: None }
+    }
 }
 
 /// The node that loses a replica, the node that gets one, or both.
@@ -86,7 +95,7 @@ impl RequestKind for MoveRequest {
     }
 
     fn check(self, state: &MetaState) -> Result<MoveReplica, MetaError> {
-        let Self { shard, movement } = self;
+        let Self { shard, movement, .. } = self;
         let record = state.shard_named(&shard)?;
         // A removed node may still have a replica on record.
         if let Some(from) = movement.from()
@@ -114,7 +123,9 @@ impl RequestKind for MoveRequest {
     }
 
     fn store(self) -> StoredRequest {
-        let of = |number| StoredRequest { shard: self.shard, ..StoredRequest::of(number) };
+        let replicas = self.replicas.map_or(0, NonZeroU32::get);
+        let of =
+            |number| StoredRequest { shard: self.shard, replicas, ..StoredRequest::of(number) };
         match self.movement {
             Movement::Migrate { from, to } => StoredRequest { from, to, ..of(number::MIGRATE) },
             Movement::Add { to } => StoredRequest { to, ..of(number::ADD_REPLICA) },
@@ -123,13 +134,13 @@ impl RequestKind for MoveRequest {
     }
 
     fn read(stored: StoredRequest) -> Self {
-        let StoredRequest { kind, shard, from, to, .. } = stored;
+        let StoredRequest { kind, shard, from, to, replicas, .. } = stored;
         let movement = match kind {
             number::MIGRATE => Movement::Migrate { from, to },
             number::ADD_REPLICA => Movement::Add { to },
             _ => Movement::Remove { from },
         };
-        Self { shard, movement }
+        Self { shard, movement, replicas: NonZeroU32::new(replicas) }
     }
 
     fn read_running(self, stored: &StoredOperation) -> Option<MoveReplica> {
@@ -143,7 +154,7 @@ impl RequestKind for MoveRequest {
 
 impl Kind for MoveReplica {
     fn request(&self) -> Request {
-        Request::Move(MoveRequest { shard: self.shard.clone(), movement: self.movement.clone() })
+        Request::Move(MoveRequest::new(&self.shard, self.movement.clone()))
     }
 
     fn step(&self) -> (i32, &'static str) {

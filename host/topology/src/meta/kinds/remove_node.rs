@@ -1,6 +1,6 @@
 //! Removing a node.
 
-use std::fmt;
+use std::{fmt, num::NonZeroU32};
 
 use super::{Request, number};
 use crate::meta::{
@@ -14,6 +14,8 @@ use crate::meta::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoveNodeRequest {
     pub node: String,
+    /// The fewest replicas that a shard may be left with; `None` for [`REPLICAS`](crate::meta::REPLICAS).
+    pub replicas: Option<NonZeroU32>,
 }
 
 /// Moves all replicas off a node, and removes it.
@@ -47,7 +49,7 @@ impl RequestKind for RemoveNodeRequest {
     }
 
     fn check(self, state: &MetaState) -> Result<RemoveNode, MetaError> {
-        let Self { node } = self;
+        let Self { node, .. } = self;
         state.node_named(&node)?;
         if state.nodes.values().filter(|node| !node.draining).count() < 2 {
             return conflict(format!("node {node} is the last one"));
@@ -60,11 +62,12 @@ impl RequestKind for RemoveNodeRequest {
     }
 
     fn store(self) -> StoredRequest {
-        StoredRequest { from: self.node, ..StoredRequest::of(number::REMOVE_NODE) }
+        let replicas = self.replicas.map_or(0, NonZeroU32::get);
+        StoredRequest { from: self.node, replicas, ..StoredRequest::of(number::REMOVE_NODE) }
     }
 
     fn read(stored: StoredRequest) -> Self {
-        Self { node: stored.from }
+        Self { node: stored.from, replicas: NonZeroU32::new(stored.replicas) }
     }
 
     fn read_running(self, stored: &StoredOperation) -> Option<RemoveNode> {
@@ -75,7 +78,7 @@ impl RequestKind for RemoveNodeRequest {
 
 impl Kind for RemoveNode {
     fn request(&self) -> Request {
-        Request::RemoveNode(RemoveNodeRequest { node: self.node.clone() })
+        Request::RemoveNode(RemoveNodeRequest { node: self.node.clone(), replicas: None })
     }
 
     fn step(&self) -> (i32, &'static str) {
