@@ -351,7 +351,7 @@ impl RaftKVClient {
     }
 
     /// The pairs whose key starts with `prefix`, all pairs if it is empty, in
-    /// byte order of their keys: a snapshot per shard for each call it takes.
+    /// byte order of their keys. Unless it is stale, a scan has all of a transaction or none of it.
     pub fn scan(&self, prefix: impl IntoBytes) -> Scan {
         Scan::new(self.cluster.clone(), prefix.into_bytes())
     }

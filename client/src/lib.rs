@@ -150,7 +150,7 @@ pub use raft_kv_proto::v1::{
     WorkflowRun,
 };
 pub use raft_kv_tls::{ClientTls, TlsError};
-pub use scan::{Scan, ScanStream};
+pub use scan::{Scan, ScanPages, ScanStream};
 pub use transaction::{Call, CallHandle, Committed, Transaction, TransactionError};
 pub use ttl::{InvalidTtl, parse_ttl};
 pub use value::{IntoBytes, KeyValue, Version, Versioned};

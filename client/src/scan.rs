@@ -67,23 +67,36 @@ impl Scan {
 
     /// Streams the pairs. The request timeout applies to each page, not to the whole scan. An error
     /// ends the stream; resume with a new scan [`after`](Scan::after) the last key.
+    ///
+    /// A stream that loses its snapshots, because it is not read for 30 s or a node fails, ends with
+    /// [`Error::Conflict`] if the rest may have a part of a later transaction.
     pub fn stream(self) -> ScanStream {
-        let pages = Pages {
+        let pairs = stream::try_unfold(self.pages(false), |mut pages| async move {
+            let pairs = |page: Vec<v1::KeyValue>| page.into_iter().map(|pair| Ok(pair.into()));
+            Ok::<_, Error>(pages.next().await?.map(|page| (stream::iter(pairs(page)), pages)))
+        });
+        ScanStream(pairs.try_flatten().boxed())
+    }
+
+    /// The pages of an export: all shards at one moment, and pairs with their deadlines.
+    #[doc(hidden)]
+    pub fn at_one_moment(self) -> ScanPages {
+        self.pages(true)
+    }
+
+    fn pages(self, one_moment: bool) -> ScanPages {
+        ScanPages {
             remaining: self.limit,
             request: message!(ScanRequest {
                 prefix: self.prefix,
                 limit: 0,
                 cursor: self.after,
                 consistency: consistency(self.stale).into(),
+                one_moment,
             }),
             cluster: self.cluster,
             state: State::Closed,
-        };
-        let pairs = stream::try_unfold(pages, |mut pages| async move {
-            let page = pages.next().await?;
-            Ok::<_, Error>(page.map(|page| (stream::iter(page.into_iter().map(Ok)), pages)))
-        });
-        ScanStream(pairs.try_flatten().boxed())
+        }
     }
 }
 
@@ -107,9 +120,10 @@ impl Stream for ScanStream {
 }
 
 /// The pages of a scan, which the server may spread over several calls.
-struct Pages {
+#[doc(hidden)]
+pub struct ScanPages {
     cluster: Arc<Cluster>,
-    /// The next call; its cursor is where the last one ended.
+    /// The next call; its cursor is that of the last page.
     request: ScanRequest,
     /// Pairs that may still be given; `None` if there is no limit.
     remaining: Option<u64>,
@@ -128,24 +142,41 @@ enum State {
 struct Call {
     endpoint: Endpoint,
     pages: Streaming<ScanResponse>,
-    /// The cursor of the page read last; empty before the first.
-    cursor: Bytes,
+    /// The cursor that it began with.
+    start: Bytes,
+    has_answered: bool,
 }
 
-impl Pages {
-    /// The next page; `None` after the last.
-    async fn next(&mut self) -> Result<Option<Vec<KeyValue>>> {
+impl ScanPages {
+    /// The next page; `None` after the last. After an error, another call continues the scan.
+    pub async fn next(&mut self) -> Result<Option<Vec<v1::KeyValue>>> {
         loop {
             if self.remaining == Some(0) {
                 self.state = State::Finished;
             }
-            match &mut self.state {
+            let call = match &mut self.state {
                 State::Finished => return Ok(None),
-                State::Closed => self.state = State::Open(Box::new(self.open().await?)),
-                State::Open(call) => match call.next(&self.cluster).await? {
-                    Some(pairs) => return Ok(Some(self.within_limit(pairs))),
-                    None => self.state = next_call(&mut self.request, &call.cursor)?,
-                },
+                State::Open(call) => call,
+                State::Closed => {
+                    self.state = State::Open(Box::new(self.open().await?));
+                    continue;
+                }
+            };
+            let is_over = call.has_answered && self.request.cursor.is_empty();
+            match call.next(&self.cluster).await {
+                Ok(Some(page)) => return self.take(page).map(Some),
+                // The last page has no cursor to continue from.
+                Ok(None) | Err(_) if is_over => self.state = State::Finished,
+                Ok(None) if !call.has_answered => self.state = State::Finished,
+                Ok(None) if call.start == self.request.cursor => {
+                    let message = "a scan that does not go on".to_owned();
+                    return Err(Error::BadResponse { message });
+                }
+                Ok(None) => self.state = State::Closed,
+                Err(error) => {
+                    self.state = State::Closed;
+                    return Err(error);
+                }
             }
         }
     }
@@ -160,26 +191,36 @@ impl Pages {
         let time = self.cluster.bind(self.cluster.request_timeout).await?;
         let called = self.cluster.call_within(time, request, scan).await?;
         let (node, pages) = (called.node, called.answer);
-        Ok(Call { endpoint: node.endpoint.clone(), pages, cursor: Bytes::new() })
+        let start = self.request.cursor.clone();
+        Ok(Call { endpoint: node.endpoint.clone(), pages, start, has_answered: false })
     }
 
-    /// Truncates a page to the remaining limit.
-    fn within_limit(&mut self, mut pairs: Vec<v1::KeyValue>) -> Vec<KeyValue> {
+    /// Notes where a page ends, and truncates it to the remaining limit.
+    fn take(&mut self, page: ScanResponse) -> Result<Vec<v1::KeyValue>> {
+        let ScanResponse { mut pairs, cursor, state, .. } = page;
+        if !state.is_empty() {
+            self.request.state = state;
+        } else if self.request.one_moment && self.request.state.is_empty() {
+            let message = "the node runs 0.3.0, which cannot scan at one moment: upgrade all nodes, \
+                           or use the client of 0.3.0";
+            return Err(Error::Conflict { message: message.to_owned() });
+        }
+        self.request.cursor = cursor;
         if let Some(remaining) = &mut self.remaining {
             pairs.truncate(usize::try_from(*remaining).unwrap_or(usize::MAX));
             *remaining -= pairs.len() as u64;
         }
-        pairs.into_iter().map(KeyValue::from).collect()
+        Ok(pairs)
     }
 }
 
 impl Call {
-    /// The pairs of the next page; `None` at the end of the call.
-    async fn next(&mut self, cluster: &Cluster) -> Result<Option<Vec<v1::KeyValue>>> {
+    /// The next page; `None` at the end of the call.
+    async fn next(&mut self, cluster: &Cluster) -> Result<Option<ScanResponse>> {
         let wait = cluster.request_timeout;
         let page = match timeout(wait, self.pages.message()).await {
             // The node ends a scan that is read slowly; the next call continues it.
-            Ok(Err(status)) if status.code() == Code::Aborted && !self.cursor.is_empty() => None,
+            Ok(Err(status)) if status.code() == Code::Aborted && self.has_answered => None,
             Ok(Ok(page)) => page,
             Ok(Err(status)) => {
                 if is_keyspace_missing(&status) {
@@ -191,22 +232,7 @@ impl Call {
                 return Err(Error::Timeout { endpoint: self.endpoint.to_string(), after: wait });
             }
         };
-        Ok(page.map(|page| {
-            self.cursor = page.cursor;
-            page.pairs
-        }))
+        self.has_answered |= page.is_some();
+        Ok(page)
     }
-}
-
-/// The state after a call that ended at `cursor`. An empty cursor ends the scan.
-fn next_call(request: &mut ScanRequest, cursor: &Bytes) -> Result<State> {
-    if cursor.is_empty() {
-        return Ok(State::Finished);
-    }
-    if *cursor == request.cursor {
-        let message = "a scan that does not go on".to_owned();
-        return Err(Error::BadResponse { message });
-    }
-    request.cursor = cursor.clone();
-    Ok(State::Closed)
 }

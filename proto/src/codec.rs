@@ -58,8 +58,14 @@ fn lists_of(message: TypeId) -> Option<(&'static str, &'static [Field])> {
     const ATOMIC: &[Field] = &[List(1), List(2)];
     const FRAME: &[Field] =
         &[List(2), Nested(3, &[List(3)]), Nested(4, &[List(2)]), Nested(7, &[List(2)])];
-    const ORDER: &[Field] =
-        &[Nested(2, &[Nested(5, &[List(2)]), Nested(70, &[Packed(3), Nested(6, &[Packed(5)])])])];
+    const ORDER: &[Field] = &[Nested(
+        2,
+        &[
+            Nested(5, &[List(2)]),
+            Nested(50, &[Packed(2)]),
+            Nested(70, &[Packed(3), Nested(6, &[Packed(5)])]),
+        ],
+    )];
     const MEET: &[Field] = &[Nested(3, &[List(1)])];
     const PIPELINE: &[Field] = &[Nested(8, ATOMIC)];
     const SLOTS: &[Field] = &[Packed(3)];

@@ -45,6 +45,7 @@ mod frozen;
 mod headroom;
 mod held;
 mod inline_readers;
+mod last_writes;
 mod latest;
 mod latest_storage;
 mod locks;
@@ -108,6 +109,8 @@ use headroom::Headroom;
 pub use headroom::{Shortage, Verdict};
 pub use held::HeldRun;
 use inline_readers::InlineReaders;
+pub use last_writes::LastWrites;
+use last_writes::WriteMarks;
 pub use latest::{LatestRead, LatestReply};
 pub use locks::{Locks, Mark};
 pub use log_tail::{apply_log_tail, read_log};
@@ -165,6 +168,8 @@ pub struct Shard {
     signal: Signal,
     /// Reloaded whenever the slots change.
     locks: Locks,
+    /// Reset whenever the slots change.
+    write_marks: Arc<WriteMarks>,
 }
 
 /// A shard's active plugin, with its limits and counters.
@@ -202,6 +207,7 @@ impl Shard {
             wake_times: Arc::default(),
             mailbox: Arc::default(),
             locks: Locks::default(),
+            write_marks: Arc::new(WriteMarks::new(state.applied.index)),
         }
     }
 
@@ -269,6 +275,7 @@ impl Shard {
             wake_times: Arc::clone(&self.wake_times),
             mailbox: Arc::clone(&self.mailbox),
             locks: self.locks.successor(),
+            write_marks: Arc::clone(&self.write_marks),
         }
     }
 
@@ -280,7 +287,9 @@ impl Shard {
     ) -> Result<Shard, StorageError> {
         let locks = Locks::load(&record, storage)?;
         let (sessions, size, wake_times, mailbox) = Default::default();
-        Ok(Shard { sessions, size, wake_times, mailbox, locks, ..self.with_record(record) })
+        let write_marks = Arc::new(WriteMarks::new(self.applied().applied.index));
+        let same = self.with_record(record);
+        Ok(Shard { sessions, size, wake_times, mailbox, locks, write_marks, ..same })
     }
 
     /// Whether this is the same replica as `before`, and its slots have not changed since.

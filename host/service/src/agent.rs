@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use raft_kv_controller::BalancerConfig;
 
-use super::{LocalNode, ObjectFront, RequestRouter};
+use super::{LocalNode, Moments, ObjectFront, RequestRouter};
 use inspect::Inspector;
 use outbox::OutboxSearch;
 use plugins::Trials;
@@ -65,13 +65,13 @@ impl NodeAgent {
     pub fn new(
         node: &LocalNode,
         router: &RequestRouter,
-        objects: &Arc<ObjectFront>,
+        (objects, moments): (&Arc<ObjectFront>, &Moments),
         balancer: BalancerConfig,
     ) -> Self {
         let layers = (node, router);
         let leaderships = Leaderships::new(layers);
         let zones = ZoneKeeper::new(layers);
-        let cuts = Cuts::new(layers);
+        let cuts = Arc::clone(&moments.cuts);
         let history = History::new(layers);
         let locks = Locks::new(layers);
         let held_runs = HeldRuns::new(layers, objects);
@@ -89,6 +89,7 @@ impl NodeAgent {
             &locks,
             &OutboxSearch::new(layers),
             &backlogs,
+            objects,
         );
         let orders = Orders::new(layers, &dispatcher);
         let outbox = OutboxFront::new(layers, &orders);

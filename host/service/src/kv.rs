@@ -14,8 +14,8 @@ use raft_kv_peer::Network;
 use raft_kv_plugin_kv::protocol;
 
 use super::{
-    CallOptions, Consistency, LocalNode, Once, Request, RequestKind, RequestTerms, ServiceError,
-    WriteOptions, admission::Admission, router::RequestRouter, routing::Routing,
+    CallOptions, Consistency, LocalNode, Moments, Once, Request, RequestKind, RequestTerms,
+    ServiceError, WriteOptions, admission::Admission, router::RequestRouter, routing::Routing,
 };
 use crate::metrics::OperationKind;
 
@@ -72,15 +72,17 @@ pub struct KvFront {
     routing: Arc<Routing>,
     admission: Arc<Admission>,
     router: Arc<RequestRouter>,
+    moments: Arc<Moments>,
 }
 
 impl KvFront {
-    pub fn new(node: &LocalNode, router: Arc<RequestRouter>) -> Self {
+    pub fn new(node: &LocalNode, router: Arc<RequestRouter>, moments: Arc<Moments>) -> Self {
         KvFront {
             network: Arc::clone(&node.network),
             routing: Arc::clone(&router.routing),
             admission: Arc::clone(&router.admission),
             router,
+            moments,
         }
     }
 

@@ -43,6 +43,7 @@ mod live;
 mod meta_client;
 mod meta_watch;
 pub mod metrics;
+mod moments;
 mod objects;
 mod out_of_fuel;
 mod part;
@@ -95,6 +96,7 @@ pub use kv::{
 };
 pub use live::{LiveFront, LiveOutcome, LiveUpdate, MAX_LIVE_RESULT_BYTES, Subscription};
 pub use meta_watch::MetaWatch;
+pub use moments::Moments;
 pub use objects::{
     Action, Described, EndUser, KeyPage, ListRequest, MethodCall, NamedCall, ObjectFront,
     ShowRequest, Visitor,

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use raft_kv_common::bounds::Bound;
 use raft_kv_interface::Kind;
+use raft_kv_peer::Network;
 use raft_kv_proto::object::{ObjectError, method_call};
 use raft_kv_sdk::codes::UNREADABLE;
 use raft_kv_storage::Slot;
@@ -26,7 +27,7 @@ use raft_kv_users::Role;
 use serde_json::json;
 
 use super::{
-    CallOptions, Consistency, FailureKind, KeyspaceRoute, LocalNode, Reply, RequestRouter,
+    CallOptions, Consistency, FailureKind, KeyspaceRoute, LocalNode, Moments, Reply, RequestRouter,
     RequestTerms, ServiceError, WriteOptions, admission::check_length, routing::ShardRoute,
 };
 use interfaces::Interfaces;
@@ -74,6 +75,8 @@ pub struct ShowRequest<'a> {
 /// A node's object front. See the module.
 pub struct ObjectFront {
     router: Arc<RequestRouter>,
+    network: Arc<Network>,
+    moments: Arc<Moments>,
     interfaces: Interfaces,
     digests: Arc<typed::Digests>,
     /// When a visitor's unmarked method may next make this node ask meta.
@@ -81,10 +84,12 @@ pub struct ObjectFront {
 }
 
 impl ObjectFront {
-    pub fn new(node: &LocalNode, router: Arc<RequestRouter>) -> Self {
+    pub fn new(node: &LocalNode, router: Arc<RequestRouter>, moments: Arc<Moments>) -> Self {
         let interfaces = Interfaces::new(node, Arc::clone(&router.meta));
         ObjectFront {
             router,
+            network: Arc::clone(&node.network),
+            moments,
             interfaces,
             digests: Arc::default(),
             next_question: Mutex::new(Instant::now()),

@@ -98,6 +98,8 @@ pub struct ShardRoute {
     pub moved_on_ms: Arc<AtomicU64>,
     /// The slots whose last forwarded linearizable query was refused because of a lock.
     pub(super) locked_elsewhere: Arc<Mutex<BTreeSet<u32>>>,
+    /// A scan or list through this node has seen all indexes below this one applied.
+    pub(super) read_below: Arc<AtomicU64>,
 }
 
 /// A shard and its leader, for clients that route for themselves.
@@ -283,6 +285,7 @@ impl Routing {
                 locked_elsewhere: known
                     .map(|route| Arc::clone(&route.locked_elsewhere))
                     .unwrap_or_default(),
+                read_below: Arc::default(),
                 takes_key: Arc::new(AtomicBool::new(takes_key)),
                 takes_caller: Arc::new(AtomicBool::new(takes_caller)),
                 name: name.into(),
@@ -525,6 +528,7 @@ mod tests {
             trial_turn: Arc::default(),
             moved_on_ms: Arc::default(),
             locked_elsewhere: Arc::default(),
+            read_below: Arc::default(),
         };
         RoutingTable::new(1, Arc::new(Keyspaces::new(1)), vec![Arc::new(route)], None)
     }

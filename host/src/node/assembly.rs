@@ -6,9 +6,9 @@ use raft_kv_etcd::EtcdFront;
 use raft_kv_peer::supervisor::supervise;
 use raft_kv_service::{
     AdminFront, Admission, Control, Couriers, Differences, Health, HeldRuns, KvFront, LevelKeeper,
-    LiveFront, LocalNode, MergeEnder, MetaWatch, NodeAgent, ObjectFront, PluginKeeper, Reconciler,
-    RequestRouter, Routing, TableKeeper, TenantLimits, Transactions, UserFeed, WaitFront,
-    WakeScheduler, WatchFront, ZoneKeeper,
+    LiveFront, LocalNode, MergeEnder, MetaWatch, Moments, NodeAgent, ObjectFront, PluginKeeper,
+    Reconciler, RequestRouter, Routing, TableKeeper, TenantLimits, Transactions, UserFeed,
+    WaitFront, WakeScheduler, WatchFront, ZoneKeeper,
 };
 use raft_kv_topology::meta::MetaState;
 use tokio::task::JoinSet;
@@ -34,7 +34,8 @@ pub(super) fn construct(
     let router =
         RequestRouter::new(node, Arc::clone(&meta), Arc::clone(&routing), Arc::clone(&admission));
     let router = Arc::new(router);
-    let kv = Arc::new(KvFront::new(node, Arc::clone(&router)));
+    let moments = Arc::new(Moments::new(node, &router));
+    let kv = Arc::new(KvFront::new(node, Arc::clone(&router), Arc::clone(&moments)));
     let watches = WatchFront::new(
         Arc::clone(&router),
         node,
@@ -42,14 +43,14 @@ pub(super) fn construct(
         Arc::clone(&admission),
         Arc::clone(&meta),
     );
-    let objects = Arc::new(ObjectFront::new(node, Arc::clone(&router)));
+    let objects = Arc::new(ObjectFront::new(node, Arc::clone(&router), Arc::clone(&moments)));
     let waits = Arc::new(WaitFront::new(Arc::clone(&router)));
     let live = LiveFront::new(Arc::clone(&router), Arc::clone(&objects), Arc::clone(&waits));
     let max_watches = config.limits.server.watches;
     let etcd =
         EtcdFront::new(Arc::clone(&router), Arc::clone(&routing), Arc::clone(&waits), max_watches);
     let plugins = Arc::new(PluginKeeper::new(node, Arc::clone(&router)));
-    let agent = NodeAgent::new(node, &router, &objects, config.balancer);
+    let agent = NodeAgent::new(node, &router, (&objects, &moments), config.balancer);
     let endpoints = Arc::clone(&router.endpoints);
     let inventory = move || sources.inventory(&endpoints);
     let admin = AdminFront::new(node, &router, &plugins, &agent, tenant_limits, inventory);

@@ -95,6 +95,8 @@ pub(super) struct Ledger {
     /// The number of pinned snapshots, and the deletes while there were any. No sweep frees those rows.
     pins: usize,
     pinned: Deleted,
+    /// Those of the pins that belong to scans.
+    scan_pins: usize,
 }
 
 impl Ledger {
@@ -104,6 +106,7 @@ impl Ledger {
             window: (Instant::now(), 0),
             pins: 0,
             pinned: Deleted::default(),
+            scan_pins: 0,
         }
     }
 
@@ -111,13 +114,20 @@ impl Ledger {
         self.pins > 0
     }
 
-    pub(super) fn pin(&mut self) {
+    /// Scans do not put off a purge: they can overlap for ever, and they are what a purge speeds up.
+    pub(super) fn puts_off_purge(&self) -> bool {
+        self.pins > self.scan_pins
+    }
+
+    pub(super) fn pin(&mut self, is_of_scan: bool) {
         self.pins += 1;
+        self.scan_pins += usize::from(is_of_scan);
     }
 
     /// After the last pin, counts its rows again, which a sweep may have taken off the ledger.
-    pub(super) fn unpin(&mut self) {
+    pub(super) fn unpin(&mut self, is_of_scan: bool) {
         self.pins -= 1;
+        self.scan_pins -= usize::from(is_of_scan);
         if self.pins == 0 {
             let Deleted { bytes, slots } = mem::take(&mut self.pinned);
             self.deleted.merge(Deleted { bytes: bytes.saturating_sub(self.deleted.bytes), slots });

@@ -100,9 +100,9 @@ impl Storage {
     /// Whether a [purge](Self::purge) would pay off. A pinned snapshot would keep the tombstones.
     #[doc(hidden)]
     pub fn is_purge_due(&self) -> bool {
-        let has_pins = self.ledger.lock().has_pins();
+        let is_put_off = self.ledger.lock().puts_off_purge();
         let noted = self.litter.0.lock();
-        !has_pins && noted.lost >= noted.last_purge.max(LEAST_PURGE)
+        !is_put_off && noted.lost >= noted.last_purge.max(LEAST_PURGE)
     }
 
     /// The free space that a purge needs while it runs.

@@ -4,7 +4,12 @@
 //! must own what it reads. These types keep the database alive beside them.
 #![allow(unsafe_code)]
 
-use std::{mem, ops::Deref, sync::Arc, time::Duration};
+use std::{
+    mem,
+    ops::Deref,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use raft_kv_topology::{ApplyState, ShardRecord, Slot};
 use raft_lite::GroupId;
@@ -73,16 +78,26 @@ pub struct OwnedSnapshot {
     buffered: Arc<BufferedRows>,
     /// Noted before the snapshot was taken.
     pub(super) before: Moment,
-    pin: Option<FilePin>,
+    pin: OnceLock<FilePin>,
     storage: Arc<Storage>,
 }
 
 /// Keeps [`Storage::wipe`] from deleting whole files, which would ignore snapshots.
-struct FilePin(Arc<Storage>);
+struct FilePin {
+    storage: Arc<Storage>,
+    is_of_scan: bool,
+}
+
+impl FilePin {
+    fn new(storage: &Arc<Storage>, is_of_scan: bool) -> Self {
+        storage.ledger.lock().pin(is_of_scan);
+        FilePin { storage: Arc::clone(storage), is_of_scan }
+    }
+}
 
 impl Drop for FilePin {
     fn drop(&mut self) {
-        self.0.ledger.lock().unpin();
+        self.storage.ledger.lock().unpin(self.is_of_scan);
     }
 }
 
@@ -99,19 +114,28 @@ impl OwnedSnapshot {
         let snapshot = unsafe { mem::transmute::<Snapshot<'_>, Snapshot<'static>>(snapshot) };
         let mut options = ReadOptions::default();
         options.set_snapshot(&snapshot);
-        OwnedSnapshot { options, snapshot, buffered, before, pin: None, storage }
+        OwnedSnapshot { options, snapshot, buffered, before, pin: OnceLock::new(), storage }
     }
 
     /// The state now. It keeps the rows of its replicas even if they are removed or lose slots.
     pub fn pinned(storage: Arc<Storage>) -> Self {
-        storage.ledger.lock().pin();
-        let pin = Some(FilePin(Arc::clone(&storage)));
+        let pin = OnceLock::from(FilePin::new(&storage, false));
         OwnedSnapshot { pin, ..Self::new(storage) }
     }
 
-    /// Whether it was made by [`OwnedSnapshot::pinned`].
+    /// Pins it for the rest of a scan, unless `is_whole` then finds that it may have lost rows already.
+    pub fn pin_for_scan(&self, is_whole: impl FnOnce() -> bool) {
+        if !self.is_pinned() {
+            let pin = FilePin::new(&self.storage, true);
+            if is_whole() {
+                self.pin.get_or_init(|| pin);
+            }
+        }
+    }
+
+    /// Whether it keeps the rows of replicas that are removed.
     pub fn is_pinned(&self) -> bool {
-        self.pin.is_some()
+        self.pin.get().is_some()
     }
 
     /// The value of a stored key.

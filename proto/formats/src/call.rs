@@ -4,8 +4,8 @@ use prost::bytes::Bytes;
 
 use crate::peer::{
     ActivityOrder, BacklogOrder, CatchUpOrder, ChangeOrder, CommandOutcome, CutOrder, CutReport,
-    FenceOrder, FlushOrder, FoundOrder, HistoryOrder, LevelOrder, LevelReport, LocksOrder,
-    LookOrder, MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse, OutboxOrder,
+    FenceOrder, FlushOrder, FoundOrder, HistoryOrder, LevelOrder, LevelReport, ListOrder,
+    LocksOrder, LookOrder, MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse, OutboxOrder,
     PluginLogOrder, QueryAnswer, QueryOrder, RecallOrder, ReplicaReport, ReportOrder, RoomOrder,
     SlotIndexes, SwitchTrial, TransferOrder, TrySwitchOrder, WaitOrder, ZoneTable, order::Kind,
 };
@@ -102,5 +102,6 @@ call!(ActivityOrder, Activity, view: Bytes);
 call!(HistoryOrder, History, view: Bytes);
 call!(PluginLogOrder, PluginLog, view: Bytes);
 call!(OutboxOrder, Outbox, view: Bytes);
+call!(ListOrder, List, view: Bytes);
 call!(LocksOrder, Locks, view: Bytes);
 call!(BacklogOrder, Backlog, view: Bytes);

@@ -12,3 +12,4 @@ mod gate;
 mod hot_keys;
 mod reads;
 mod recovery;
+mod scans;

@@ -431,7 +431,7 @@ class Client(_Facade[AsyncClient]):
     def scan(
         self, prefix: Data = b"", *, page_size: int = 1000, stale: bool = False
     ) -> Iterator[Entry]:
-        """Yields the entries with a prefix in key order. Each page is a snapshot per shard."""
+        """Yields the entries with a prefix in key order. A page has only whole transactions."""
         cursor: str | None = ""
         while cursor is not None:
             entries, cursor = self._run(self._inner._page(prefix, cursor, page_size, stale))

@@ -202,7 +202,7 @@ class AsyncClient:
     async def scan(
         self, prefix: Data = b"", *, page_size: int = 1000, stale: bool = False
     ) -> AsyncIterator[Entry]:
-        """Yields the entries with a prefix in key order. Each page is a snapshot per shard."""
+        """Yields the entries with a prefix in key order. A page has only whole transactions."""
         cursor: str | None = ""
         while cursor is not None:
             entries, cursor = await self._page(prefix, cursor, page_size, stale)

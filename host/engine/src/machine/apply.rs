@@ -88,7 +88,10 @@ impl Machine {
             // Its record would bring back a replica that went with another shard's change meanwhile.
             progress.iter().try_for_each(|progress| self.check_is_here(&progress.shard))?;
         }
-        for Progress { shard, state, plugin, locks, .. } in &progress {
+        for (one @ Progress { shard, state, plugin, locks, .. }, group) in
+            progress.iter().zip(batch)
+        {
+            shard.write_marks.announce(one, &group.entries);
             if locks.is_some() {
                 shard.locks.announce_change(state.applied.index);
             }

@@ -59,7 +59,7 @@ impl Cuts {
         self.catch_up(self.routing.table().shards(), &order.shards, within).await;
     }
 
-    pub(super) async fn cut_here(&self, order: CutOrder) -> CutReport {
+    pub(crate) async fn cut_here(&self, order: CutOrder) -> CutReport {
         let (Cuts { pauses, pins, .. }, cut) = (self, order.cut);
         let keyspaces = order.keyspaces.iter().copied().collect();
         let claim = Claim { cut, keyspaces, is_tenant: order.is_tenant };

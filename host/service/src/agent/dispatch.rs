@@ -6,9 +6,9 @@ use futures::future::BoxFuture;
 use raft_kv_peer::{Call, outcome_to_wire};
 use raft_kv_proto::v1::{
     ActivityOrder, BacklogOrder, CatchUpOrder, ChangeOrder, CutOrder, FenceOrder, FlushOrder,
-    FoundOrder, HistoryOrder, LevelOrder, LocksOrder, LookOrder, MoveAnswer, MoveOrder, Order,
-    OrderResponse, OutboxOrder, PluginLogOrder, QueryOrder, RecallOrder, ReportOrder, RoomOrder,
-    TransferOrder, WaitOrder, ZoneTable, order::Kind,
+    FoundOrder, HistoryOrder, LevelOrder, ListOrder, LocksOrder, LookOrder, MoveAnswer, MoveOrder,
+    Order, OrderResponse, OutboxOrder, PluginLogOrder, QueryOrder, RecallOrder, ReportOrder,
+    RoomOrder, TransferOrder, WaitOrder, ZoneTable, order::Kind,
 };
 use raft_lite::{GroupId, RequestError};
 use tokio::task;
@@ -17,7 +17,7 @@ use super::{
     Backlogs, Cuts, Founder, History, Inspector, Leaderships, Locks, OutboxSearch, Replicas,
     Trials, ZoneKeeper, members::level_here, replicas::catch_up_here,
 };
-use crate::part::part;
+use crate::{ObjectFront, part::part};
 
 part! {
     /// The receiver of orders.
@@ -34,7 +34,8 @@ part! {
             history: Arc<History>,
             locks: Arc<Locks>,
             search: Arc<OutboxSearch>,
-            backlogs: Arc<Backlogs>;
+            backlogs: Arc<Backlogs>,
+            objects: Arc<ObjectFront>;
     }
 }
 
@@ -63,6 +64,7 @@ impl Dispatcher {
             }
             Kind::Found(order) => self.founder.found_here(order).await.map(FoundOrder::respond),
             Kind::Query(order) => self.reads.answer_queries(order).await.map(QueryOrder::respond),
+            Kind::List(order) => self.objects.list_here(order).await.map(ListOrder::respond),
             Kind::Recall(order) => self.reads.answer_recall(order).await.map(RecallOrder::respond),
             Kind::Room(order) => self.writes.answer_room(order).await.map(RoomOrder::respond),
             Kind::Cut(order) => Ok(CutOrder::respond(self.cuts.cut_here(order).await)),

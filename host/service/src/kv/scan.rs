@@ -3,33 +3,32 @@
 //! Shards with a local replica are scanned here (`local`). Other shards are streamed page by page
 //! from their nodes, and the results are merged. A prefix with a complete `{tag}` covers one slot.
 //!
-//! Each shard is scanned in one snapshot. If that is lost with its replica or node, the scan
-//! resumes after the last returned key. No key that exists throughout is skipped or repeated.
+//! Each shard is scanned in one snapshot, and those of a linearizable scan [agree](crate::moments) on
+//! transactions (`opening`). If a snapshot is lost with its node, the scan resumes after the last returned
+//! key, unless it could then show a part of a transaction. No key that exists throughout is skipped or repeated.
 //!
 //! A long run of expired rows yields empty pages, each of which advances the cursor.
 
 mod chunks;
+mod deadlines;
 mod expiring;
 mod indexed;
 mod local;
+mod opening;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeSet, VecDeque},
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 use raft_kv_common::bounds::Bound;
-use raft_kv_engine::ShardReader;
-use raft_kv_proto::{
-    routing_key,
-    v1::{ScanShardPage, ScanShardRequest, ScannedPair},
-};
+use raft_kv_proto::v1::{ReadPosition, ScanShardPage, ScanShardRequest, ScannedPair};
 use raft_kv_storage::Slot;
-use raft_kv_topology::{Keyspace, KeyspaceId};
-use raft_lite::{GroupId, Rejection, RequestError};
+use raft_kv_topology::KeyspaceId;
+use raft_lite::{GroupId, Rejection};
 use tokio::time::{timeout, timeout_at};
 use tonic::Streaming;
 
@@ -37,9 +36,7 @@ use super::KvFront;
 use crate::{
     CallOptions, Caller, Consistency, ServiceError,
     admission::{Admission, ScanCounting, Share, check_length, timed},
-    proposals::MovedOn,
-    retry::backoff,
-    routing::{KeyspaceRoute, Routing, ShardRoute},
+    routing::{KeyspaceRoute, Routing},
 };
 use local::LocalScan;
 
@@ -63,6 +60,10 @@ pub struct ScanRequest {
     pub deadline: Option<Instant>,
     /// The user, whose roles are checked for each page.
     pub caller: Option<Caller>,
+    /// The [state](Scanner::state) of the scan that this one continues; empty for none.
+    pub state: Bytes,
+    /// Read all shards at one moment, and give the pairs their deadlines.
+    pub one_moment: bool,
 }
 
 impl ScanRequest {
@@ -100,6 +101,8 @@ pub struct Pair {
     pub key: Bytes,
     pub value: Bytes,
     pub version: u64,
+    /// Unix time; 0 if the key does not expire, or if the scan is not of one moment.
+    pub expires_at_ms: u64,
 }
 
 impl Pair {
@@ -109,14 +112,13 @@ impl Pair {
     }
 }
 
-/// A shard and those of its slots that are scanned.
-type Routed = (Arc<ShardRoute>, Vec<Slot>);
-
 /// A scan in progress.
 pub struct Scanner {
     /// The remaining range: `after` is the last key returned or skipped.
     request: ScanRequest,
     parts: Vec<Part>,
+    /// Names the snapshots; empty in a stale scan.
+    state: Bytes,
     left: u64,
     counting: ScanCounting,
 }
@@ -132,6 +134,8 @@ struct Part {
     more: bool,
     /// The source has no further pair up to this key; empty if none is known.
     passed: Bytes,
+    /// Those of its snapshots. A node of 0.3.0 names none.
+    positions: Vec<ReadPosition>,
 }
 
 enum Source {
@@ -155,6 +159,18 @@ impl Scanner {
     /// The key after which another scan continues this one; empty if nothing is left.
     pub fn cursor(&self) -> Bytes {
         if self.is_exhausted() { Bytes::new() } else { self.request.after.clone() }
+    }
+
+    /// Names the state that a linearizable scan reads, for another scan that continues it.
+    pub fn state(&self) -> Bytes {
+        self.state.clone()
+    }
+
+    /// The first page of [`KvFront::scan_here`], which tells the other node whether it can use the rest.
+    pub fn heading(&self) -> Option<ScanShardPage> {
+        let position = self.parts.first()?.positions.first().copied();
+        let is_fresh = self.request.consistency == Consistency::Linearizable;
+        is_fresh.then(|| ScanShardPage { position, ..ScanShardPage::default() })
     }
 
     /// The key up to which all parts without a waiting pair were read. Later pairs have to wait.
@@ -202,7 +218,8 @@ impl Scanner {
 impl Part {
     fn new(source: Source, admission: &Admission) -> Self {
         let share = admission.answers.share(0);
-        Part { source, pairs: VecDeque::new(), share, more: true, passed: Bytes::new() }
+        let (pairs, passed, positions) = Default::default();
+        Part { source, pairs, share, more: true, passed, positions }
     }
 
     /// Reads the next pairs if the buffer is empty.
@@ -231,6 +248,7 @@ impl Part {
             Source::Elsewhere(pages) => match timeout(patience, pages.message()).await {
                 Ok(Ok(Some(page))) => {
                     self.passed = page.cursor;
+                    self.positions.extend(page.position);
                     self.pairs.extend(page.pairs.into_iter().map(pair));
                 }
                 Ok(Ok(None)) => self.more = false,
@@ -246,8 +264,8 @@ impl Part {
 }
 
 fn pair(scanned: ScannedPair) -> Pair {
-    let ScannedPair { key, value, version } = scanned;
-    Pair { key, value, version }
+    let ScannedPair { key, value, version, expires_at_ms } = scanned;
+    Pair { key, value, version, expires_at_ms }
 }
 
 impl KvFront {
@@ -257,18 +275,30 @@ impl KvFront {
         for (field, key) in [("prefix", &request.prefix), ("cursor", &request.after)] {
             self.admission.admitted(check_length(field, key.len(), limit, Bound::KeyBytes))?;
         }
+        if request.one_moment && request.consistency == Consistency::Stale {
+            let message = "a stale scan is not of one moment: ask for one of the two";
+            self.admission.admitted(Err(ServiceError::invalid(
+                "consistency",
+                "linearizable",
+                message,
+            )))?;
+        }
         let space = self.admission.admitted(request.authorize(&self.routing))?;
         self.admission.admitted(space.admit(Instant::now))?;
         let left = request.limit.unwrap_or(u64::MAX);
         let mut counting = ScanCounting::default();
         counting.start_step();
-        let parts = self.open_parts(&request, &mut counting).await;
-        counting.end_step(&self.admission, parts.as_ref().err());
-        Ok(Scanner { request, parts: parts?, left, counting })
+        let opened = self.open_parts(&request, &mut counting).await;
+        counting.end_step(&self.admission, opened.as_ref().err());
+        let (parts, state) = opened?;
+        Ok(Scanner { request, parts, state, left, counting })
     }
 
     /// Runs the next page of a scan where it does not hold others up. An empty page either ends the
     /// scan or advances [`Scanner::cursor`].
+    ///
+    /// # Errors
+    /// [`ServiceError::Conflict`] if a snapshot was lost, and no other fits the pages so far.
     pub async fn scan_page(
         &self,
         mut scanner: Scanner,
@@ -276,6 +306,8 @@ impl KvFront {
         scanner.counting.start_step();
         let page = self.next_page(&mut scanner).await;
         let page = page.and_then(|page| scanner.request.authorize(&self.routing).map(|_| page));
+        // From the first page on, other snapshots have to fit these.
+        scanner.request.state = scanner.state();
         scanner.counting.end_step(&self.admission, page.as_ref().err());
         if scanner.is_done() {
             scanner.counting.finish(None);
@@ -296,7 +328,8 @@ impl KvFront {
                 }
                 // Release the old parts' budget, which the new ones wait for.
                 scanner.parts.clear();
-                scanner.parts = self.open_parts(&scanner.request, &mut scanner.counting).await?;
+                (scanner.parts, scanner.state) =
+                    self.open_parts(&scanner.request, &mut scanner.counting).await?;
                 continue;
             }
             let before = scanner.request.after.clone();
@@ -308,133 +341,6 @@ impl KvFront {
                 return Err(ServiceError::of_bound(Bound::RequestTimeout));
             }
         }
-    }
-
-    /// Takes snapshots of all scanned shards. Retries if a shard changes meanwhile.
-    async fn open_parts(
-        &self,
-        request: &ScanRequest,
-        counting: &mut ScanCounting,
-    ) -> Result<Vec<Part>, ServiceError> {
-        let deadline = Instant::now() + self.admission.limits.timeout;
-        self.admission.answers.room(deadline).await?;
-        let mut pauses = backoff();
-        loop {
-            match self.try_open(request, counting).await {
-                Err(error) if error.is_passing() && Instant::now() < deadline => {
-                    pauses.wait().await;
-                }
-                opened => return opened,
-            }
-        }
-    }
-
-    async fn try_open(
-        &self,
-        request: &ScanRequest,
-        counting: &mut ScanCounting,
-    ) -> Result<Vec<Part>, ServiceError> {
-        let routes = self.routes_of(request)?;
-        counting.set_shards(routes.iter().map(|(route, _)| route));
-        let (here, elsewhere): (Vec<_>, Vec<_>) =
-            routes.into_iter().partition(|(route, _)| !self.routing.is_elsewhere(route));
-        let opening = here.iter().map(|(route, slots)| self.local_part(route, slots, request));
-        let local = try_join_all(opening).await?;
-        let opening =
-            elsewhere.iter().map(|(route, slots)| self.remote_part(route, slots, request));
-        let mut parts = try_join_all(opening).await?;
-        if !local.is_empty() {
-            parts.push(self.part_here(request, local));
-        }
-        Ok(parts)
-    }
-
-    fn part_here(&self, request: &ScanRequest, shards: Vec<(ShardReader, Vec<Slot>)>) -> Part {
-        let scan = LocalScan::new(request.clone(), shards, &self.admission.answers);
-        Part::new(Source::Here(Some(Box::new(scan))), &self.admission)
-    }
-
-    /// The shards that a scan runs over, each with the slots in question.
-    fn routes_of(&self, request: &ScanRequest) -> Result<Vec<Routed>, ServiceError> {
-        let table = self.routing.table();
-        let keyspace = table.keyspace(request.keyspace)?.keyspace;
-        let slots: Vec<Slot> = match tagged_slot(&request.prefix, keyspace) {
-            Some(slot) => vec![slot],
-            None => keyspace.range().slots().collect(),
-        };
-        let mut routes: BTreeMap<GroupId, Routed> = BTreeMap::new();
-        for slot in slots {
-            let route = table.owner(keyspace.id, slot)?;
-            let new = || (Arc::clone(route), Vec::new());
-            routes.entry(route.group).or_insert_with(new).1.push(slot);
-        }
-        for (route, _) in routes.values() {
-            route.check_is_kv()?;
-        }
-        Ok(routes.into_values().collect())
-    }
-
-    async fn local_part(
-        &self,
-        route: &ShardRoute,
-        slots: &[Slot],
-        request: &ScanRequest,
-    ) -> Result<(ShardReader, Vec<Slot>), ServiceError> {
-        let options = request.options();
-        let moved_on = MovedOn::load(route);
-        let open = || self.router.reads.reader_of_slots(route, slots, request.consistency, options);
-        let mut reader = open().await?;
-        if request.consistency == Consistency::Linearizable
-            && self.router.proposals.lags(reader.time_ms(), moved_on).await
-            && !reader.has_no_deadlines()
-        {
-            // Advance the time before the first pair, because a scan keeps its snapshot.
-            let expiring;
-            (reader, expiring) = self.is_expiring(route, reader, slots).await?;
-            if expiring {
-                self.router.proposals.move_time_on(route, options).await?;
-                reader = open().await?;
-            }
-        }
-        if !slots.iter().all(|slot| reader.owns(*slot)) {
-            return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name));
-        }
-        Ok((reader, slots.to_vec()))
-    }
-
-    async fn remote_part(
-        &self,
-        route: &ShardRoute,
-        slots: &[Slot],
-        request: &ScanRequest,
-    ) -> Result<Part, ServiceError> {
-        let passing = || ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name);
-        let node = self
-            .routing
-            .leader_of(route)
-            .or_else(|| self.routing.anybody(route))
-            .ok_or_else(passing)?;
-        let request = ScanShardRequest {
-            hello: None,
-            group: route.group.0,
-            slots: slots.iter().map(|slot| slot.0).collect(),
-            prefix: request.prefix.clone(),
-            after: request.after.clone(),
-            limit: request.limit.unwrap_or(0),
-            stale: request.consistency == Consistency::Stale,
-            timeout_ms: request.timeout_ms(),
-        };
-        let pages = self.network.scan_shard(node, request).await.map_err(|error| {
-            route.forget_leader();
-            if !matches!(error, RequestError::Overloaded) {
-                return passing();
-            }
-            // The other node has counted the bound, and does not say which it was.
-            let bounds = "answer-bytes, long-reads or max-incoming-bytes";
-            let resource = format!("a replica of shard {} is busy ({bounds})", route.name);
-            ServiceError::exhausted(resource)
-        })?;
-        Ok(Part::new(Source::Elsewhere(Box::new(pages)), &self.admission))
     }
 
     /// Opens the part of another node's scan that runs over a replica of this one.
@@ -460,15 +366,17 @@ impl KvFront {
                 .then(|| Instant::now() + Duration::from_millis(asked.timeout_ms.into())),
             caller: None,
             keyspace: route.keyspace,
+            state: Bytes::new(),
+            one_moment: asked.with_deadlines,
         };
         // Each slot holds a chunk, so repeated ones would multiply the scan's memory.
         let distinct: BTreeSet<u32> = asked.slots.into_iter().collect();
         let slots: Vec<Slot> = distinct.into_iter().map(Slot).collect();
-        let local = self.local_part(route, &slots, &request).await?;
+        let local = self.local_part(route, &slots, &request, asked.keeps_time).await?;
         let left = request.limit.unwrap_or(u64::MAX);
         let parts = vec![self.part_here(&request, vec![local])];
         // The node that asked counts the scan.
-        Ok(Scanner { request, parts, left, counting: ScanCounting::default() })
+        Ok(Scanner { request, parts, state: Bytes::new(), left, counting: ScanCounting::default() })
     }
 
     /// The next page of [`Self::scan_here`]. The requesting node handles the retry if the snapshot
@@ -494,10 +402,4 @@ impl KvFront {
         let page = scanner.take_page(self.admission.limits.key_bytes);
         Ok((scanner, page))
     }
-}
-
-/// The one slot that a prefix's keys lie in, if it holds a whole tag.
-fn tagged_slot(prefix: &[u8], keyspace: Keyspace) -> Option<Slot> {
-    let tagged = routing_key(prefix).len() < prefix.len();
-    tagged.then(|| keyspace.slot_of(prefix))
 }

@@ -1,14 +1,22 @@
 //! Lists of objects: each slot gives its first keys, and a page ends where a slot may have more.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod together;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use raft_kv_common::bounds::Bound;
+use raft_kv_engine::ShardReader;
 use raft_kv_storage::Slot;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::{ObjectFront, text, types};
-use crate::{CallOptions, Consistency, Reply, ServiceError, admission::check_length};
+use crate::{
+    CallOptions, Consistency, Reply, ServiceError, admission::check_length, routing::ShardRoute,
+};
 
 /// The slots that are asked together, which bounds their answers.
 const SLOTS_AT_ONCE: usize = 64;
@@ -25,6 +33,26 @@ pub struct ListRequest<'a> {
     pub limit: Option<u64>,
     /// How fresh the list must be.
     pub consistency: Consistency,
+}
+
+/// A checked request.
+#[derive(Clone, Copy)]
+struct Listing<'a> {
+    prefix: &'a str,
+    after: &'a str,
+    limit: usize,
+    /// None for the main type.
+    added: Option<&'a str>,
+    consistency: Consistency,
+    options: CallOptions,
+}
+
+/// Some slots of a shard.
+struct Source {
+    route: Arc<ShardRoute>,
+    slots: Vec<Slot>,
+    /// Without one, each query reads the state that it finds.
+    snapshot: Option<ShardReader>,
 }
 
 /// Keys in order. It is also the form of a slot's answer.
@@ -55,7 +83,7 @@ impl KeyPage {
 }
 
 impl ObjectFront {
-    /// A page of the main type's objects. It is no snapshot: a key that exists throughout is listed once.
+    /// A page of the main type's objects. A linearizable one has all of a transaction or none of it.
     pub async fn list(
         &self,
         request: ListRequest<'_>,
@@ -78,47 +106,78 @@ impl ObjectFront {
         let (prefix, after) = (text("prefix", request.prefix)?, text("cursor", request.after)?);
         let limit = self.page_limit(request.limit)?;
         let options = CallOptions { deadline: Some(admission.deadline(options)), ..options };
-        let (space, table) = (self.locate(None, options)?.0, self.router.routing.table());
-        let (mut shards, mut takes_caller) = (BTreeMap::new(), false);
-        for slot in space.keyspace.range().slots() {
-            let route = table.owner(options.keyspace, slot)?;
-            shards.entry(route.group).or_insert((route, Vec::<Slot>::new())).1.push(slot);
-        }
-        for (route, _) in shards.values() {
-            takes_caller |= self.interfaces.of(route).await?.takes_caller;
+        let (space, sources) = (self.locate(None, options)?.0, self.sources(options)?);
+        let mut takes_caller = false;
+        for source in &sources {
+            takes_caller |= self.interfaces.of(&source.route).await?.takes_caller;
         }
         self.admit_inspection(&space, takes_caller, options)?;
-        let added = self.added_type(object_type, options).await?;
-        let ask = async |slots, limit: usize| {
-            let query = json!({ "prefix": prefix, "after": after, "limit": limit });
-            let query = types::query("$list", added, &query);
-            let replies =
-                self.router.query_slots(slots, query, request.consistency, options).await?;
-            replies
-                .into_iter()
-                .map(|reply| read(reply, added.is_some()))
-                .collect::<Result<Vec<_>, _>>()
-        };
+        let (added, consistency) =
+            (self.added_type(object_type, options).await?, request.consistency);
+        let listing = Listing { prefix, after, limit, added, consistency, options };
+        match consistency {
+            Consistency::Linearizable => self.list_together(listing).await,
+            Consistency::Stale => self.fill_page(KeyPage::default(), &sources, listing).await,
+        }
+    }
+
+    /// The keyspace's shards.
+    fn sources(&self, options: CallOptions) -> Result<Vec<Source>, ServiceError> {
+        let (table, mut shards) = (self.router.routing.table(), BTreeMap::new());
+        for slot in table.keyspace(options.keyspace)?.keyspace.range().slots() {
+            let route = table.owner(options.keyspace, slot)?;
+            let new = || Source { route: Arc::clone(route), slots: Vec::new(), snapshot: None };
+            shards.entry(route.group).or_insert_with(new).slots.push(slot);
+        }
+        Ok(shards.into_values().collect())
+    }
+
+    /// Merges the first keys of these sources into a page.
+    async fn fill_page(
+        &self,
+        mut page: KeyPage,
+        sources: &[Source],
+        listing: Listing<'_>,
+    ) -> Result<KeyPage, ServiceError> {
+        let (limit, mut fuller) = (listing.limit, Vec::new());
+        let all_slots: usize = sources.iter().map(|source| source.slots.len()).sum();
         // Twice a slot's share, since keys are not spread evenly.
-        let share = (2 * limit / space.keyspace.slots as usize + 4).min(limit);
-        let (mut page, mut fuller) = (KeyPage::default(), Vec::new());
-        for (route, slots) in shards.values() {
-            for slots in slots.chunks(SLOTS_AT_ONCE) {
-                for (at, first) in ask((route, slots), share).await?.into_iter().enumerate() {
+        let share = (2 * limit / all_slots.max(1) + 4).min(limit);
+        for source in sources {
+            for slots in source.slots.chunks(SLOTS_AT_ONCE) {
+                let firsts = self.ask(source, slots, Listing { limit: share, ..listing }).await?;
+                for (at, first) in firsts.into_iter().enumerate() {
                     let last = first.keys.last().filter(|_| first.more && share < limit);
-                    fuller.extend(last.map(|last| (route, &slots[at..=at], last.clone())));
+                    fuller.extend(last.map(|last| (source, &slots[at..=at], last.clone())));
                     page.merge(KeyPage { more: first.more && share == limit, ..first }, limit);
                 }
                 // A slot whose keys reach beyond the page has given enough.
                 fuller.retain(|(.., last)| !page.more || page.keys.last() > Some(last));
             }
         }
-        for (route, slot, last) in fuller {
+        for (source, slot, last) in fuller {
             if !page.more || page.keys.last() > Some(&last) {
-                ask((route, slot), limit).await?.into_iter().for_each(|all| page.merge(all, limit));
+                let all = self.ask(source, slot, listing).await?;
+                all.into_iter().for_each(|all| page.merge(all, limit));
             }
         }
         Ok(page)
+    }
+
+    /// The first keys of each of some of a source's slots.
+    async fn ask(
+        &self,
+        source: &Source,
+        slots: &[Slot],
+        Listing { prefix, after, limit, added, consistency, options }: Listing<'_>,
+    ) -> Result<Vec<KeyPage>, ServiceError> {
+        let query = json!({ "prefix": prefix, "after": after, "limit": limit });
+        let (query, slots) = (types::query("$list", added, &query), (&*source.route, slots));
+        let replies = match &source.snapshot {
+            Some(reader) => self.router.query_slots_in(reader, slots, query, options).await?,
+            None => self.router.query_slots(slots, query, consistency, options).await?,
+        };
+        replies.into_iter().map(|reply| read(reply, added.is_some())).collect()
     }
 }
 

@@ -129,6 +129,34 @@ impl Reads {
         let held = held.ok_or_else(|| ServiceError::of_bound(Bound::AnswerBytes))?;
         Ok((held.len() == requests.len()).then_some(held))
     }
+
+    /// Answers all of some queries from a snapshot of [`Self::reader_of_slots`], in as many jobs as that takes.
+    pub(crate) async fn query_snapshot(
+        &self,
+        route: &ShardRoute,
+        reader: &ShardReader,
+        requests: &[Command],
+        options: CallOptions,
+    ) -> Result<Vec<Reply>, ServiceError> {
+        let deadline = self.admission.deadline(options);
+        let (mut replies, mut held) = (Vec::new(), 0);
+        while replies.len() < requests.len() {
+            let left = &requests[replies.len()..];
+            let is_long = !replies.is_empty() || self.was_large(left);
+            if is_long {
+                self.admission.go_on(deadline).await?;
+            }
+            let short = self.plan_short(route, left, false, options).filter(|_| !is_long);
+            let answers = self.run_queries(route, reader.clone(), left, short, options).await?;
+            let part = answers.replies.into_iter().map(|reply| reply_of(reply, route)).collect();
+            match self.admission.hold_part(part, &mut held) {
+                Some(part) => replies.extend(part),
+                None if replies.is_empty() => self.admission.answers.room(deadline).await?,
+                None => return Err(ServiceError::of_bound(Bound::AnswerBytes)),
+            }
+        }
+        Ok(replies)
+    }
 }
 
 fn lock_of(shard: &Shard, slot: Slot) -> Option<LockId> {

@@ -2,6 +2,7 @@
 //! no client and no message can have.
 
 use bytes::Bytes;
+use raft_kv_engine::ShardReader;
 use raft_kv_storage::Slot;
 use raft_lite::Command;
 
@@ -10,6 +11,16 @@ use crate::{
     CallOptions, Consistency, Reply, RequestKind, ServiceError, metrics::OperationKind,
     routing::ShardRoute, writes::Asked,
 };
+
+fn queries_of(slots: &[Slot], request: &Bytes) -> Vec<Command> {
+    let query = |slot: &Slot| Command {
+        slot: slot.0,
+        key: Some(Bytes::new()),
+        payload: request.clone(),
+        ..Command::default()
+    };
+    slots.iter().map(query).collect()
+}
 
 impl RequestRouter {
     /// Runs one query in each of these slots of a shard. The caller has checked the user's roles.
@@ -20,17 +31,29 @@ impl RequestRouter {
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
-        let query = |slot: &Slot| Command {
-            slot: slot.0,
-            key: Some(Bytes::new()),
-            payload: request.clone(),
-            ..Command::default()
-        };
-        let commands: Vec<_> = slots.iter().map(query).collect();
+        let commands = queries_of(slots, &request);
         let operations = vec![OperationKind::Query; slots.len()];
         let asked = Asked { commands: &commands, operations: &operations };
         let options = CallOptions { direct: false, ..options };
         self.run_on_shard(RequestKind::Query(consistency), route, asked, options).await
+    }
+
+    /// The same in a snapshot of the shard.
+    pub(crate) async fn query_slots_in(
+        &self,
+        reader: &ShardReader,
+        (route, slots): (&ShardRoute, &[Slot]),
+        request: Bytes,
+        options: CallOptions,
+    ) -> Result<Vec<Reply>, ServiceError> {
+        let queries = queries_of(slots, &request);
+        let mut replies = self.reads.query_snapshot(route, reader, &queries, options).await?;
+        for (query, reply) in queries.iter().zip(&mut replies) {
+            if let Err(error) = reply {
+                self.fuel.explain_fuel(error, route.keyspace, query, OperationKind::Query);
+            }
+        }
+        Ok(replies)
     }
 
     /// Runs a command that removes data. The caller has checked the user's roles.

@@ -107,8 +107,18 @@ impl Kv for KvApi {
         let request = request.into_inner();
         let consistency = consistency(request.consistency).map_err(status_of)?;
         let limit = (request.limit != 0).then_some(request.limit);
-        let (prefix, after) = (request.prefix, request.cursor);
-        let request = ScanRequest { keyspace, prefix, after, limit, consistency, deadline, caller };
+        let v1::ScanRequest { prefix, cursor: after, state, one_moment, .. } = request;
+        let request = ScanRequest {
+            keyspace,
+            prefix,
+            after,
+            limit,
+            consistency,
+            deadline,
+            caller,
+            state,
+            one_moment,
+        };
         let kv = Arc::clone(&self.kv);
         let scanner = until(deadline, self.kv.scan(request)).await?.map_err(status_of)?;
         let (pages, receiver) = mpsc::channel(1);
@@ -162,6 +172,7 @@ async fn run_scan(
     silence: Duration,
 ) -> Result<(), Status> {
     let left = || Status::cancelled("the client has left");
+    let mut is_first = true;
     loop {
         let scanned = tokio::select! {
             scanned = kv.scan_page(scanner) => scanned,
@@ -170,8 +181,11 @@ async fn run_scan(
         let (rest, page) = scanned.map_err(status_of)?;
         scanner = rest;
         let share = kv.admission().answers().share(page.iter().map(Pair::held_bytes).sum());
-        let response = (scan_response(page, &scanner), share);
-        match pages.send_timeout(response, silence).await {
+        let mut response = scan_response(page, &scanner);
+        if std::mem::take(&mut is_first) {
+            response.state = scanner.state();
+        }
+        match pages.send_timeout((response, share), silence).await {
             Ok(()) if scanner.is_done() => return Ok(()),
             Ok(()) => {}
             Err(SendTimeoutError::Timeout(_)) => return Err(scan_interrupted()),
@@ -182,7 +196,9 @@ async fn run_scan(
 
 fn scan_response(page: Vec<Pair>, scanner: &Scanner) -> v1::ScanResponse {
     let cursor = scanner.cursor();
-    let pair = |Pair { key, value, version }| message!(v1::KeyValue { key, value, version });
+    let pair = |Pair { key, value, version, expires_at_ms }| {
+        message!(v1::KeyValue { key, value, version, expires_at_ms })
+    };
     message!(v1::ScanResponse { pairs: page.into_iter().map(pair).collect(), cursor })
 }
 

@@ -135,6 +135,7 @@ impl Raft for RaftApi {
         claim.confirm();
         let kv = Arc::clone(&self.parts()?.kv);
         let scanner = kv.scan_here(request).await.map_err(status_of)?;
+        let heading = stream::iter(scanner.heading().map(Ok));
         let pages = stream::unfold(Some((kv, scanner)), |scan| async move {
             let (kv, scanner) = scan?;
             if scanner.is_done() {
@@ -145,7 +146,7 @@ impl Raft for RaftApi {
                 Err(error) => Some((Err(status_of(error)), None)),
             }
         });
-        Ok(Response::new(pages.boxed()))
+        Ok(Response::new(heading.chain(pages).boxed()))
     }
 
     async fn read_events(
@@ -251,6 +252,15 @@ fn next(kv: Arc<KvFront>, scanner: Scanner) -> Option<(Arc<KvFront>, Scanner)> {
 }
 
 fn page_of(pairs: Vec<Pair>, scanner: &Scanner) -> v1::ScanShardPage {
-    let pair = |Pair { key, value, version }| v1::ScannedPair { key, value, version };
-    v1::ScanShardPage { pairs: pairs.into_iter().map(pair).collect(), cursor: scanner.cursor() }
+    let pair = |Pair { key, value, version, expires_at_ms }| v1::ScannedPair {
+        key,
+        value,
+        version,
+        expires_at_ms,
+    };
+    v1::ScanShardPage {
+        pairs: pairs.into_iter().map(pair).collect(),
+        cursor: scanner.cursor(),
+        position: None,
+    }
 }

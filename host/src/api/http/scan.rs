@@ -13,7 +13,7 @@ use base64::{
 use bytes::Bytes;
 use http::{HeaderName, header, request::Parts};
 use raft_kv_common::bounds::Bound;
-use raft_kv_service::{CallOptions, KeyspaceId, KvFront, Pair, ScanRequest};
+use raft_kv_service::{CallOptions, KeyspaceId, KvFront, Pair, ScanRequest, ServiceError};
 use serde::{Deserialize, Serialize, Serializer, ser::Error as _};
 use utoipa::openapi::path::{HttpMethod::Get, Parameter, ParameterIn};
 
@@ -114,26 +114,36 @@ async fn scan(State(kv): AtKv, request: Request) -> Answer {
     let limit = Some(page_pairs(limit, kv.admission().limits().scan_pairs)?);
     let consistency = Freshness::of(&head.uri)?;
     let CallOptions { caller, keyspace, .. } = call_of(&head.extensions);
-    let request =
-        ScanRequest { keyspace, prefix, after, limit, consistency, deadline: None, caller };
+    let request = ScanRequest {
+        keyspace,
+        prefix,
+        after,
+        limit,
+        consistency,
+        caller,
+        ..ScanRequest::default()
+    };
     let deadline = Instant::now() + kv.admission().limits().timeout;
     let mut scanner = kv.scan(request).await?;
-    let mut pairs = Vec::new();
-    let mut bytes = 0;
+    let (mut pairs, mut bytes, mut after) = (Vec::new(), 0, Bytes::new());
     let mut share = kv.admission().answers().share(0);
-    while !scanner.is_done() && bytes < PAGE_BYTES {
-        let (rest, page) = kv.scan_page(scanner).await?;
-        scanner = rest;
+    loop {
+        let page;
+        (scanner, page) = match kv.scan_page(scanner).await {
+            // The snapshots are lost, and the next page has its own.
+            Err(ServiceError::Conflict { .. }) if !after.is_empty() => break,
+            scanned => scanned?,
+        };
+        after = scanner.cursor();
         bytes += page.iter().map(Pair::held_bytes).sum::<usize>();
         pairs.extend(page);
         share.set(bytes);
-        if Instant::now() >= deadline {
+        if scanner.is_done() || bytes >= PAGE_BYTES || Instant::now() >= deadline {
+            drop(scanner);
             break;
         }
     }
-    let after = scanner.cursor();
     let cursor = (!after.is_empty()).then(|| cursor_of(keyspace, &after));
-    drop(scanner);
     let encode = move |kv: &KvFront| {
         let _share = share;
         kv.admission().answers().hold(page_json(pairs, cursor))

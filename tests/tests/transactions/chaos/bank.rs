@@ -1,10 +1,10 @@
-//! Transfers between keys of the key-value plugin, and consistent reads of all balances.
+//! Transfers between keys of the key-value plugin, and consistent reads and scans of all balances.
 //!
 //! A key holds `i64::MIN` plus its balance, so an increment that would overdraw it fails.
 
 use std::sync::Mutex;
 
-use raft_kv_client::{AtomicOutcome, RaftKVClient, Versioned};
+use raft_kv_client::{AtomicOutcome, RaftKVClient};
 use rand::{Rng, rngs::StdRng};
 
 const ACCOUNTS: usize = 12;
@@ -17,6 +17,7 @@ pub struct Counts {
     transfers: u64,
     refusals: u64,
     audits: u64,
+    scans: u64,
 }
 
 pub struct Bank {
@@ -38,12 +39,13 @@ impl Bank {
         let (from, amount) = (rng.random_range(0..ACCOUNTS), rng.random_range(1..DEPOSIT));
         let to = (from + rng.random_range(1..ACCOUNTS)) % ACCOUNTS;
         let mut transfer = client.atomic();
-        match rng.random_range(0..4) {
+        match rng.random_range(0..5) {
             0 => return drop(self.audit(client).await),
-            1 => {
+            1 => return self.scan(client).await,
+            2 => {
                 for (account, change) in [(from, -amount), (to, amount)] {
                     let found = client.get_with_version(key(account)).await.unwrap().unwrap();
-                    let left @ 0.. = balance(&found) + change else { return };
+                    let left @ 0.. = balance(&found.value) + change else { return };
                     transfer = transfer
                         .if_version(key(account), found.version)
                         .put(key(account), stored(left));
@@ -67,10 +69,22 @@ impl Bank {
     pub async fn audit(&self, client: &RaftKVClient) -> Vec<i64> {
         let keys: Vec<_> = (0..ACCOUNTS).map(key).collect();
         let found = client.read_many(keys).await.unwrap();
-        let balances: Vec<_> = found.iter().flatten().map(balance).collect();
+        let balances: Vec<_> = found.iter().flatten().map(|found| balance(&found.value)).collect();
         assert_eq!(balances.iter().sum::<i64>(), DEPOSIT * ACCOUNTS as i64, "{balances:?}");
         self.counts.lock().unwrap().audits += 1;
         balances
+    }
+
+    /// Checks the sum of a scan. Its stream is not retried, so a fault can end it.
+    async fn scan(&self, client: &RaftKVClient) {
+        let pairs = match client.scan("account").collect().await {
+            Ok(pairs) => pairs,
+            Err(error) => return println!("  scan: {error}"),
+        };
+        let balances = Vec::from_iter(pairs.iter().map(|pair| balance(&pair.value)));
+        let found = (balances.len(), balances.iter().sum());
+        assert_eq!(found, (ACCOUNTS, DEPOSIT * ACCOUNTS as i64), "{balances:?}");
+        self.counts.lock().unwrap().scans += 1;
     }
 
     /// Checks that exactly the acknowledged transfers were made.
@@ -79,6 +93,7 @@ impl Bank {
         assert_eq!(found, *self.balances.lock().unwrap());
         let counts = *self.counts.lock().unwrap();
         assert!(counts.transfers > 0 && counts.refusals > 0 && counts.audits > 2, "{counts:?}");
+        assert!(counts.scans > 0, "{counts:?}");
         counts
     }
 }
@@ -91,6 +106,6 @@ fn stored(balance: i64) -> String {
     (i64::MIN + balance).to_string()
 }
 
-fn balance(found: &Versioned) -> i64 {
-    str::from_utf8(&found.value).unwrap().parse::<i64>().unwrap() - i64::MIN
+fn balance(value: &[u8]) -> i64 {
+    str::from_utf8(value).unwrap().parse::<i64>().unwrap() - i64::MIN
 }

@@ -25,6 +25,13 @@ impl ShardReader {
         Ok(keys)
     }
 
+    /// Keeps this state readable even if the replica is removed or loses slots.
+    pub fn pin_for_scan(&self) {
+        if let ReadView::Snapshot(snapshot) = &self.view {
+            snapshot.pin_for_scan(|| self.check_present().is_ok());
+        }
+    }
+
     /// The keys that a scan of all its slots could give, if the replica has an index of them.
     #[doc(hidden)]
     pub fn walk_keys(&self, prefix: &[u8], from: &[u8]) -> Option<KeyWalk<'_>> {

@@ -82,7 +82,7 @@ pub(super) fn read(
         }
         // A slice would keep all answers of its batch.
         let value = Bytes::copy_from_slice(&answer[found.value]);
-        pairs.push(Pair { key: key.clone(), value, version: found.version });
+        pairs.push(Pair { key: key.clone(), value, version: found.version, expires_at_ms: 0 });
     }
     Ok(if are_all { (pairs, Rest::Nothing) } else { unfinished(pairs) })
 }

@@ -19,7 +19,9 @@ use raft_kv_plugin_kv::protocol;
 use raft_kv_storage::{FirstKey, IndexedKey, Slot};
 use raft_lite::Rejection;
 
-use super::{PAGE_BYTES, PAGE_PAIRS, Pair, ScanRequest, chunks::ChunkSize, indexed};
+use super::{
+    PAGE_BYTES, PAGE_PAIRS, Pair, ScanRequest, chunks::ChunkSize, deadlines::Deadlines, indexed,
+};
 use crate::{
     ServiceError,
     admission::{Answers, Share},
@@ -39,6 +41,8 @@ const HELD_VALUE_BYTES: usize = 4 << 10;
 pub(super) struct LocalScan {
     request: ScanRequest,
     shards: Vec<ShardReader>,
+    /// Only in a scan of one moment.
+    deadlines: Option<Deadlines>,
     slots: Vec<SlotScan>,
     /// The first pair of each slot that has one, and the first key of each that waits; least key first.
     heads: BinaryHeap<Reverse<(Bytes, usize)>>,
@@ -89,6 +93,7 @@ impl LocalScan {
     pub(super) fn new(
         request: ScanRequest,
         parts: Vec<(ShardReader, Vec<Slot>)>,
+        deadlines: Option<Deadlines>,
         answers: &Answers,
     ) -> Self {
         let short_pairs = indexed::most_pairs(&parts);
@@ -100,6 +105,7 @@ impl LocalScan {
         LocalScan {
             request,
             shards,
+            deadlines,
             slots: Vec::new(),
             heads,
             unread,
@@ -137,6 +143,18 @@ impl LocalScan {
     /// The next pairs, in key order. Empty at the end, or after a long run of rows without live
     /// values.
     pub(super) fn next_page(&mut self) -> Result<Vec<Pair>, ServiceError> {
+        let mut page = self.read_page()?;
+        if let Some(deadlines) = &self.deadlines {
+            deadlines.add_to(&mut page, &self.shards)?;
+        }
+        if self.left > 0 && !self.is_exhausted() {
+            // Later snapshots may not fit this page, so these have to outlive splits, merges and moves.
+            self.shards.iter().for_each(ShardReader::pin_for_scan);
+        }
+        Ok(page)
+    }
+
+    fn read_page(&mut self) -> Result<Vec<Pair>, ServiceError> {
         self.page_began = Instant::now();
         let Some(most) = self.short_pairs.take() else { return self.merge_chunks(Vec::new()) };
         let start_bytes = self.request.prefix.len().max(self.request.after.len());
@@ -270,7 +288,7 @@ impl LocalScan {
             Some(value) => value,
             None => self.read_value(place, &row.key)?,
         };
-        Ok(Some(Pair { key: row.key, value, version: row.version }))
+        Ok(Some(Pair { key: row.key, value, version: row.version, expires_at_ms: 0 }))
     }
 
     /// Reads a value that was too long to buffer, from the same snapshot.
