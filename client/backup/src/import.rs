@@ -55,25 +55,26 @@ impl Import {
         self
     }
 
-    /// Gives this TTL to keys that have a lease in etcd. Otherwise they do not expire.
+    /// Gives this TTL to keys that have a lease in etcd. Otherwise such a key is refused.
     pub fn lease_ttl(mut self, ttl: Duration) -> Self {
         self.lease_ttl = Some(ttl);
         self
     }
 
-    /// Puts the records in their order, and replaces keys that exist. A TTL counts from the put.
+    /// Puts the records in their order, and replaces keys that exist. A TTL counts from the put,
+    /// unless the record has a deadline. If that has passed, the key is removed.
     ///
     /// # Errors
     /// At the first record that is invalid, or after the first batch in which the cluster refuses one. An
-    /// import is not atomic; running it again is safe.
+    /// export that was cut off fails at its end. An import is not atomic; running it again is safe.
     pub async fn run(
         self,
         client: &RaftKVClient,
         input: impl AsyncRead + Unpin,
         options: &Options,
     ) -> Result<Imported, Box<Stopped>> {
-        let mut sender = Sender::new(client, options, self.lease_ttl);
-        let mut reading = Reading::start(input, self.format);
+        let mut sender = Sender::new(client, options);
+        let mut reading = Reading::start(input, self);
         while let Some(batch) = reading.next_batch().await {
             sender.send(&batch).await?;
         }
@@ -85,7 +86,7 @@ impl Import {
     /// # Errors
     /// At the first record that is invalid.
     pub async fn check(self, input: impl AsyncRead + Unpin) -> Result<Imported, Box<Stopped>> {
-        let mut reading = Reading::start(input, self.format);
+        let mut reading = Reading::start(input, self);
         while reading.next_batch().await.is_some() {}
         reading.finish().await.map_err(Stopped::before_writing)
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft_kv_backup::{Error, Import, Options};
 use raft_kv_client::RaftKVClient;
-use raft_kv_tests::{Node, NodeOptions, cli};
+use raft_kv_tests::{Node, NodeOptions, cli, eventually};
 use serde_json::json;
 
 use crate::saved_text::encodings;
@@ -71,7 +71,8 @@ async fn every_format_gives_its_keys_in_every_encoding() {
     ] {
         let other_ends = ["\r\n", "\r"].map(|end| text.replace('\n', end).into_bytes());
         for saved in encodings(text).into_iter().chain(other_ends) {
-            let imported = Import::new().run(&client, &saved[..], &Options::new()).await;
+            let import = Import::new().lease_ttl(Duration::from_secs(3600));
+            let imported = import.run(&client, &saved[..], &Options::new()).await;
             let imported = imported.unwrap_or_else(|error| panic!("{text}: {error}"));
             assert_eq!(
                 (imported.format.to_string().as_str(), imported.keys),
@@ -102,7 +103,7 @@ async fn values_keep_their_bytes_and_base64_is_decoded_only_where_it_is_meant() 
         ("etcd", ETCD_B, ("b", "")),
         ("csv", "[draft]\nkey,value\na,1", ("a", "1")),
     ] {
-        let options = ["--format", format];
+        let options = ["--format", format, "--lease-ttl", "1h"];
         let ran = import(&node, if format.is_empty() { &[] } else { &options }, text);
         assert_eq!(ran.code, 0, "{text}: {}", ran.stderr);
         assert_eq!(drain(&client).await, pairs(&[stored]), "{text}");
@@ -129,14 +130,9 @@ async fn a_ttl_is_a_whole_number_however_it_is_written() {
 async fn a_dry_run_writes_nothing_and_both_runs_say_what_is_not_stored() {
     let node = Node::start();
     let client = node.client().await;
-    let page = format!(r#"{{"kvs":[{ETCD_A},{ETCD_B}],"more":true}}"#);
+    let pages = format!(r#"{{"kvs":[{ETCD_A}],"more":true}} {{"kvs":[{ETCD_B}]}}"#);
     for (text, keys, said) in [
-        (
-            page.as_str(),
-            2,
-            "format: etcd\nkeys with an etcd lease: 1 (they do not expire here; --lease-ttl gives \
-             them a TTL)\netcd has more keys than this export: it was made with a limit\n",
-        ),
+        (pages.as_str(), 2, "format: etcd\nkeys with an etcd lease: 1 (they get a TTL of 1h)\n"),
         (r#"{"header":{"revision":1}}"#, 0, "format: etcd\n"),
         (
             r#"[{"key":"a","flags":18446744073709551615,"value":""}]"#,
@@ -150,11 +146,12 @@ async fn a_dry_run_writes_nothing_and_both_runs_say_what_is_not_stored() {
         ),
     ] {
         assert_eq!(
-            import(&node, &["--dry-run"], text).text(),
+            import(&node, &["--dry-run", "--lease-ttl", "1h"], text).text(),
             format!("keys to import: {keys}\n{said}")
         );
         assert_eq!(drain(&client).await, []);
-        assert_eq!(import(&node, &[], text).text(), format!("keys imported: {keys}\n{said}"));
+        let ran = import(&node, &["--lease-ttl", "1h"], text);
+        assert_eq!(ran.text(), format!("keys imported: {keys}\n{said}"));
         assert_eq!(drain(&client).await.len(), keys);
     }
 }
@@ -231,6 +228,66 @@ async fn wrong_or_ambiguous_input_is_refused_with_one_place_and_its_cause() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_header_a_lease_and_a_cut_off_export_are_refused() {
+    let node = Node::start();
+    let client = node.client().await;
+    for key in ["a", "b", "c"] {
+        client.put(key, "Zoë").await.unwrap();
+    }
+    let whole = cli::run(&node.endpoint(), ["export"]).text();
+    let lines = Vec::from_iter(whole.split_inclusive('\n'));
+    drain(&client).await;
+    let header = "line 3: it looks like a second header";
+    for (text, said, stored) in [
+        ("key,value\na,Zoë\nvalue,key\n2,b\n", header, 1),
+        ("key,value\na,Zoë\n\u{feff}\"Value\",\"Key\",note\n2,b\n", header, 1),
+        (&format!("{ETCD_A}\n{ETCD_B}"), "line 2: the key has a lease in etcd", 1),
+        (&format!(r#"{{"kvs":[{ETCD_A}],"more":true}}"#), "line 1: etcd has more keys", 1),
+        (&lines[..2].concat(), "line 1: the export that begins here lacks its last line", 2),
+        (&[lines[0], &whole].concat(), "line 1: the export that begins here", 3),
+        (r#"{"key":"a","value":"","expires_at_ms":1800000000}"#, "line 1: expires_at_ms is", 0),
+        ("key,value,expires_at_ms\na,1,1.9E+12", "line 2: expires_at_ms is", 0),
+    ] {
+        for options in [&["--dry-run"][..], &[]] {
+            let ran = import(&node, options, text);
+            assert!(ran.code == 2 && ran.stderr.contains(said), "{text}: {ran:?}");
+        }
+        assert_eq!(drain(&client).await, pairs(&["a", "b", "c"].map(|key| (key, "Zoë")))[..stored]);
+    }
+    for text in [whole.repeat(2), lines.iter().rev().copied().collect()] {
+        assert_eq!(import(&node, &[], &text).code, 0, "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_expires_between_export_and_import_stays_expired() {
+    let node = Node::start();
+    let (client, hour) = (node.client().await, Duration::from_secs(3600));
+    client.put_with_ttl("long", "1", hour).await.unwrap();
+    let exported = eventually("an export of the session", hour / 60, async || {
+        client.put_with_ttl("session", "ada", Duration::from_secs(2)).await.unwrap();
+        Some(cli::run(&node.endpoint(), ["export"]).text()).filter(|text| text.contains("ada"))
+    })
+    .await;
+    let is_gone = async || client.get("session").await.unwrap().is_none().then_some(());
+    eventually("the session to expire", hour / 60, is_gone).await;
+    let left = client.get_with_version("long").await.unwrap().unwrap().ttl.unwrap();
+    assert_eq!(import(&node, &[], exported).code, 0);
+    // The importer's clock and the shard's can differ by a moment.
+    let margin = Duration::from_secs(1);
+    let ttl = async |key| client.get_with_version(key).await.unwrap().map(|it| it.ttl.unwrap());
+    assert!(ttl("session").await.is_none_or(|ttl| ttl < margin));
+    assert!((hour / 2..left + margin).contains(&ttl("long").await.unwrap()));
+
+    let ran = import(&node, &[], "key,value,expires_at_ms\nlong,old,1600000000000\nother,2,\n");
+    assert!(ran.text().contains("keys past their deadline: 1"), "{ran:?}");
+    assert_eq!(
+        [client.get("long").await.unwrap(), client.get("other").await.unwrap()],
+        [None, Some("2".into())]
+    );
+}
+
 #[test]
 fn invalid_text_is_refused_with_its_file_and_line() {
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -300,7 +357,7 @@ async fn puts_that_get_no_answer_are_reported_as_perhaps_imported() {
         let client = client.clone().connect().await.ok()?;
         client.put("ready", "").await.is_ok().then_some(client)
     };
-    let client = raft_kv_tests::eventually("a put", Duration::from_secs(60), connect).await;
+    let client = eventually("a put", Duration::from_secs(60), connect).await;
     node.signal(raft_kv_tests::Signal::STOP);
     let options = Options::new().patience(Duration::ZERO);
     let stopped = Import::new().run(&client, &b"key,value\na,1\nb,2"[..], &options).await;
@@ -321,7 +378,6 @@ fn ambiguous_input_is_imported_with_a_warning_that_names_its_place() {
         ("key,value\na,ZoÃ«", "encoding", "line 2: "),
         ("key,value\na ,1", "spaces", "line 2: "),
         ("key,value\n# old, unused", "comment spaces", "line 2: "),
-        ("key,value\na,1\nKey,Value", "repeated_header", "line 3: "),
         ("a,1\nkey,value\nz,2", "skipped_row", "line 1: \"a,1\" is skipped"),
         ("key,value,note\na,1,\nb,2,new", "ignored_column", "line 3: \"note\""),
         ("key,value\na,1\na,2", "repeated_key", "line 3: \"a\""),

@@ -64,8 +64,8 @@ pub(super) struct RecordCheck {
 impl RecordCheck {
     pub(super) fn push(&mut self, record: &Record) {
         let Record { place, key, value, ttl, .. } = record;
-        let (hash, content) =
-            (xxh3_64(key), xxh3_64(value) ^ ttl.map_or(0, |ttl| ttl.as_millis() as u64));
+        let expiry = record.expires_at_ms.or(ttl.map(|ttl| ttl.as_millis() as u64));
+        let (hash, content) = (xxh3_64(key), xxh3_64(value) ^ expiry.unwrap_or(0));
         if self.seen.len() >= MAX_KEYS_REMEMBERED && !self.seen.contains_key(&hash) {
             let remark = "is beyond the first million keys, so a repeat of it is not noticed: \
                           import smaller files to have all checked";

@@ -10,7 +10,8 @@ use std::io::BufRead;
 use super::{
     ambiguity::Ambiguities,
     record::{
-        Cell, Emit, FLAGS, Fields, KEY, KEY_BASE64, Name, TTL_MS, VALUE, VALUE_BASE64, letters,
+        Cell, EXPIRES_AT_MS, Emit, FLAGS, Fields, KEY, KEY_BASE64, Name, TTL_MS, VALUE,
+        VALUE_BASE64, letters,
     },
     report::{Fault, ImportFormat, Imported, Place},
     source::{Source, is_line_end, quoted, text_of},
@@ -21,10 +22,14 @@ const SEPARATORS: [u8; 4] = *b",;\t|";
 const HEADER_WITHIN_LINES: u64 = 100;
 /// The column limit of a spreadsheet.
 const MAX_COLUMNS: usize = 16_384;
-const STORED: [Name; 5] = [KEY, KEY_BASE64, VALUE, VALUE_BASE64, TTL_MS];
+const STORED: [Name; 6] = [KEY, KEY_BASE64, VALUE, VALUE_BASE64, TTL_MS, EXPIRES_AT_MS];
+/// The columns that a row may leave blank or out.
+const EXPIRY: [Name; 2] = [TTL_MS, EXPIRES_AT_MS];
 
 const NO_HEADER: &str = "the input is neither JSON nor a table with a header: CSV needs a line \
                          such as `key,value` above its rows, and etcdctl needs `-w json`";
+const SECOND_HEADER: &str = "it looks like a second header, whose columns may differ: import each table \
+                             by itself. To store such a key, use JSON or the column key_base64";
 
 #[derive(Clone, Copy)]
 struct Dialect {
@@ -70,6 +75,9 @@ pub(super) fn read(
         if std::mem::take(&mut is_first) && is_rule(&row) {
             table.skipped_lines += 1;
             continue;
+        }
+        if is_header(&row) {
+            return Err(place.fault(SECOND_HEADER));
         }
         table.note_ambiguities(place, &row);
         emit(table.fields(place, row).map_err(at)?.decode(ImportFormat::Csv)?)?;
@@ -133,10 +141,24 @@ fn header(line: &[u8], separator: u8) -> Option<(Dialect, Vec<Column>)> {
         Column { title, name, has_content: false }
     };
     let columns: Vec<Column> = (1..).zip(&titles).map(column).collect();
-    let has = |name| columns.iter().any(|column| column.name == Some(name));
-    let is_header = (has(KEY) || has(KEY_BASE64)) && (has(VALUE) || has(VALUE_BASE64));
     let is_padded = line.windows(2).all(|pair| pair[0] != separator || pair[1] == b' ');
-    is_header.then_some((Dialect { separator, is_padded }, columns))
+    let has_column = |names: [Name; 2]| {
+        columns.iter().any(|column| column.name.is_some_and(|name| names.contains(&name)))
+    };
+    (has_column([KEY, KEY_BASE64]) && has_column([VALUE, VALUE_BASE64]))
+        .then_some((Dialect { separator, is_padded }, columns))
+}
+
+/// Whether a row below the header names a key and a value too.
+fn is_header(row: &[Field]) -> bool {
+    // An appended file brings its byte-order mark along, which keeps quotes from being recognised.
+    let names = |field: &Field, names: [Name; 2]| {
+        let title = String::from_utf8_lossy(&field.bytes);
+        let title = title.trim_matches(['\u{feff}', '"', ' ']);
+        names.iter().any(|name| letters(name.0).eq(letters(title)))
+    };
+    let has = |pair| row.iter().any(|field| names(field, pair));
+    has([KEY, KEY_BASE64]) && has([VALUE, VALUE_BASE64])
 }
 
 /// Rejects a column if ignoring it could change the meaning of the data.
@@ -147,9 +169,9 @@ fn check_columns(columns: &[Column]) -> Result<(), String> {
     }
     for Column { title, .. } in columns.iter().filter(|column| column.name.is_none()) {
         let (shown, word) = (quoted(title), letters(title).collect::<String>());
-        if count(TTL_MS) == 0 && (word.starts_with("ttl") || word.starts_with("expir")) {
+        if EXPIRY.map(count) == [0, 0] && (word.starts_with("ttl") || word.starts_with("expir")) {
             return Err(format!(
-                "the column {shown} would be ignored: give TTLs in milliseconds as ttl_ms, or remove it"
+                "the column {shown} would be ignored: give milliseconds as ttl_ms or expires_at_ms, or remove it"
             ));
         }
         let is_foreign = |name: Name| name == FLAGS || name.1 == Some(ImportFormat::Etcd);
@@ -179,7 +201,7 @@ impl Table {
                  {separator:?} in double quotes"
             ));
         }
-        let is_needed = |column: &&Column| column.name.is_some_and(|name| name != TTL_MS);
+        let is_needed = |column: &&Column| column.name.is_some_and(|name| !EXPIRY.contains(&name));
         if let Some(column) = self.columns[found..].iter().find(is_needed) {
             return Err(format!("it ends before the column {}", quoted(&column.title)));
         }
@@ -188,7 +210,7 @@ impl Table {
             let is_blank = field.trim_ascii().is_empty();
             column.has_content |= !is_blank;
             match column.name {
-                Some(name) if !field.is_empty() && (name != TTL_MS || !is_blank) => {
+                Some(name) if !field.is_empty() && (!EXPIRY.contains(&name) || !is_blank) => {
                     fields.add(name, Cell::Text(text_of(field)))?;
                 }
                 _ => {}

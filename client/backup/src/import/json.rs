@@ -9,13 +9,18 @@ use serde::de::IgnoredAny;
 
 use super::{
     detect::{Detector, Within},
-    record::{Cell, Emit, Fields, Name},
+    record::{Cell, EXPORT, Emit, Fields, Name},
     report::{Fault, ImportFormat, Imported, Place},
     source::{Source, is_line_end, quoted, text_of},
 };
+use crate::export::{BEGIN, END};
 
 const EXAMPLE: &str = r#"{"key":"a","value":"b","ttl_ms":5000}"#;
 const CUT: &str = "the input ends in the middle of its JSON: is the file complete?";
+const CUT_EXPORT: &str = "the export that begins here lacks its last line, so keys are missing: \
+                          export again, or remove the field \"export\" to import a part on purpose";
+const CUT_ANSWER: &str = "etcd has more keys than this export holds: export again without --limit, \
+                          or remove the field \"more\" to import a part on purpose";
 
 /// The fields of etcd's answer besides `kvs`.
 const ANSWER_FIELDS: [&str; 3] = ["header", "more", "count"];
@@ -27,8 +32,12 @@ struct Parser<'a, R> {
     /// The line on which the latest record or array began.
     used_line: u64,
     has_answer: bool,
-    /// The latest of etcd's answers says that more keys follow.
-    is_partial: bool,
+    /// The latest of etcd's answers, if it says that more keys follow.
+    partial_answer: Option<Place>,
+    /// The exports that have begun, less those that have ended. Sorted lines have their marks in any order.
+    open_exports: i64,
+    /// The first line of the oldest of them.
+    open_since: Place,
 }
 
 pub(super) fn read(
@@ -37,8 +46,16 @@ pub(super) fn read(
     emit: Emit<'_>,
 ) -> Result<Imported, Fault> {
     let detector = Detector::new(format, emit);
-    let mut parser =
-        Parser { source, detector, records: 0, used_line: 0, has_answer: false, is_partial: false };
+    let mut parser = Parser {
+        source,
+        detector,
+        records: 0,
+        used_line: 0,
+        has_answer: false,
+        partial_answer: None,
+        open_exports: 0,
+        open_since: Place::of_line(1),
+    };
     loop {
         match parser.next_token()? {
             None => break,
@@ -47,8 +64,13 @@ pub(super) fn read(
         }
     }
     let format = parser.detector.finish()?.or(parser.has_answer.then_some(ImportFormat::Etcd));
-    let (format, is_partial) = (format.unwrap_or_default(), parser.is_partial);
-    Ok(Imported { format, is_partial, ..Imported::default() })
+    if let Some(place) = parser.partial_answer {
+        return Err(place.fault(CUT_ANSWER));
+    }
+    if parser.open_exports > 0 {
+        return Err(parser.open_since.fault(CUT_EXPORT));
+    }
+    Ok(Imported { format: format.unwrap_or_default(), ..Imported::default() })
 }
 
 impl<R: BufRead> Parser<'_, R> {
@@ -104,15 +126,33 @@ impl<R: BufRead> Parser<'_, R> {
         }
         if !is_answer {
             (self.records, self.used_line) = (self.records + 1, place.line);
+            self.note_mark(&fields)?;
             return self.detector.push(fields, within);
         }
-        (self.has_answer, self.is_partial) = (true, is_partial);
+        (self.has_answer, self.partial_answer) = (true, is_partial.then_some(place));
         match fields.is_empty() {
             true => Ok(()),
             false => Err(at(format!(
                 "header, kvs, more and count are not fields of a record, which looks like {EXAMPLE}"
             ))),
         }
+    }
+
+    fn note_mark(&mut self, fields: &Fields) -> Result<(), Fault> {
+        match fields.get(EXPORT) {
+            None | Some(Cell::Null) => {}
+            Some(Cell::Text(mark)) if mark == BEGIN => {
+                if self.open_exports == 0 {
+                    self.open_since = fields.place;
+                }
+                self.open_exports += 1;
+            }
+            Some(Cell::Text(mark)) if mark == END => self.open_exports -= 1,
+            Some(_) => {
+                return Err(fields.place.fault(format!("export must be {BEGIN:?} or {END:?}")));
+            }
+        }
+        Ok(())
     }
 
     /// Reads a field's name and its colon.

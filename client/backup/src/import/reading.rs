@@ -15,17 +15,20 @@ use tokio::{
 };
 
 use super::{
-    BATCH_BYTES, BATCH_KEYS,
+    BATCH_BYTES, BATCH_KEYS, Import,
     ambiguity::RecordCheck,
     csv, json,
     record::{Emit, Record},
     report::{Fault, ImportFormat, Imported, Place},
     source::{Source, is_line_end, unreadable},
 };
+use crate::create::now_unix_ms;
 
 /// Input is read in pieces of at most this size.
 const CHUNK_BYTES: usize = 1 << 20;
 const ABANDONED: &str = "the import has ended";
+const LEASED: &str = "the key has a lease in etcd, and the export does not say how long that lasts: give \
+                      such keys a TTL with --lease-ttl, or import the whole etcd";
 
 enum Event {
     NeedsInput,
@@ -42,7 +45,7 @@ pub(super) struct Reading<R> {
 }
 
 impl<R: AsyncRead + Unpin> Reading<R> {
-    pub(super) fn start(input: R, format: Option<ImportFormat>) -> Self {
+    pub(super) fn start(input: R, import: Import) -> Self {
         let ((chunks, to_parse), (parsed, events)) = (mpsc::channel(1), mpsc::channel(1));
         let feed = Feed {
             events: parsed.clone(),
@@ -50,7 +53,7 @@ impl<R: AsyncRead + Unpin> Reading<R> {
             chunk: Cursor::default(),
             is_over: false,
         };
-        let parser = task::spawn_blocking(move || parse_in_batches(feed, format, &parsed));
+        let parser = task::spawn_blocking(move || parse_in_batches(feed, import, &parsed));
         Reading { input, chunks, events, parser }
     }
 
@@ -97,7 +100,7 @@ impl Read for Feed {
 /// The records before a fault are passed on too.
 fn parse_in_batches(
     feed: Feed,
-    format: Option<ImportFormat>,
+    Import { format, lease_ttl }: Import,
     events: &mpsc::Sender<Event>,
 ) -> Result<Imported, Fault> {
     let send = |batch: Vec<Record>| match batch.last().map(|record| record.place) {
@@ -107,9 +110,13 @@ fn parse_in_batches(
         None => Ok(()),
     };
     let (mut batch, mut bytes) = (Vec::new(), 0);
-    let (mut keys, mut leased_keys, mut flagged_keys) = (0, 0, 0);
+    let (mut keys, mut leased_keys, mut flagged_keys, mut expired_keys) = (0, 0, 0, 0);
     let mut check = RecordCheck::default();
-    let parsed = parse(feed, format, &mut |record: Record| {
+    let parsed = parse(feed, format, &mut |mut record: Record| {
+        if record.has_lease {
+            record.ttl = Some(lease_ttl.ok_or_else(|| record.place.fault(LEASED))?);
+        }
+        expired_keys += u64::from(record.expires_at_ms.is_some_and(|at| at <= now_unix_ms()));
         check.push(&record);
         keys += 1;
         leased_keys += u64::from(record.has_lease);
@@ -123,7 +130,7 @@ fn parse_in_batches(
         send(mem::take(&mut batch))
     });
     send(batch)?;
-    let mut imported = Imported { keys, leased_keys, flagged_keys, ..parsed? };
+    let mut imported = Imported { keys, leased_keys, flagged_keys, expired_keys, ..parsed? };
     let is_text = matches!(imported.format, ImportFormat::Json | ImportFormat::Csv);
     imported.ambiguities.extend(check.finish(is_text && format.is_none()));
     imported.ambiguities.sort_by_key(|ambiguity| ambiguity.place.line);

@@ -18,6 +18,8 @@ use super::{
 /// The highest limits that a node can be configured with.
 const MAX_KEY_BYTES: usize = 64 << 10;
 const MAX_VALUE_BYTES: usize = 8 << 20;
+/// In 1973. A smaller deadline is probably in seconds, and would remove its key.
+const EARLIEST_DEADLINE_MS: u64 = 100_000_000_000;
 
 /// A known field, and the format that it belongs to if only one has it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,17 +30,22 @@ pub(super) const VALUE: Name = Name("value", None);
 pub(super) const KEY_BASE64: Name = Name("key_base64", Some(Json));
 pub(super) const VALUE_BASE64: Name = Name("value_base64", Some(Json));
 pub(super) const TTL_MS: Name = Name("ttl_ms", Some(Json));
+pub(super) const EXPIRES_AT_MS: Name = Name("expires_at_ms", Some(Json));
+/// Marks the first and the last line of an export.
+pub(super) const EXPORT: Name = Name("export", Some(Json));
 pub(super) const NAMESPACE: Name = Name("namespace", Some(Consul));
 pub(super) const PARTITION: Name = Name("partition", Some(Consul));
 pub(super) const FLAGS: Name = Name("flags", Some(Consul));
 const LEASE: Name = Name("lease", Some(Etcd));
 
-const NAMES: [Name; 16] = [
+const NAMES: [Name; 18] = [
     KEY,
     VALUE,
     KEY_BASE64,
     VALUE_BASE64,
     TTL_MS,
+    EXPIRES_AT_MS,
+    EXPORT,
     // etcd and `scan --output json` write it. A cluster gives its own versions.
     Name("version", None),
     Name("create_revision", Some(Etcd)),
@@ -88,7 +95,10 @@ pub(super) struct Record {
     pub(super) place: Place,
     pub(super) key: Bytes,
     pub(super) value: Bytes,
+    /// It counts from the put, and only without a deadline.
     pub(super) ttl: Option<Duration>,
+    /// Unix time.
+    pub(super) expires_at_ms: Option<u64>,
     pub(super) has_lease: bool,
     pub(super) has_flags: bool,
 }
@@ -99,6 +109,11 @@ pub(super) type Emit<'a> = &'a mut dyn FnMut(Record) -> Result<(), Fault>;
 impl Record {
     pub(super) fn bytes(&self) -> usize {
         self.key.len() + self.value.len()
+    }
+
+    /// The TTL at this Unix time; zero if the deadline has passed.
+    pub(super) fn ttl_at(&self, now_ms: u64) -> Option<Duration> {
+        self.expires_at_ms.map(|at| Duration::from_millis(at.saturating_sub(now_ms))).or(self.ttl)
     }
 }
 
@@ -164,9 +179,24 @@ impl Fields {
             Some(Ok(ttl_ms @ 1..)) => Some(Duration::from_millis(ttl_ms)),
             Some(_) => return Err(format!("ttl_ms must be above 0, and at most {}", u64::MAX)),
         };
+        let expires_at_ms = self.deadline()?;
         let is_set = |name| self.number(name).map(|number| number.is_some_and(|n| n != 0));
         let (has_lease, has_flags) = (is_set(LEASE)?, is_set(FLAGS)?);
-        Ok(Record { place: self.place, key, value, ttl, has_lease, has_flags })
+        Ok(Record { place: self.place, key, value, ttl, expires_at_ms, has_lease, has_flags })
+    }
+
+    fn deadline(&self) -> Result<Option<u64>, String> {
+        let Some(Cell::Text(text) | Cell::Literal(text)) = self.get(EXPIRES_AT_MS) else {
+            return Ok(None);
+        };
+        // Not `whole_number`: a spreadsheet's `1.8E+12` may be years off.
+        match text.trim().parse() {
+            Ok(at @ EARLIEST_DEADLINE_MS..) => Ok(Some(at)),
+            _ => Err(format!(
+                "expires_at_ms is {}: write all digits of the milliseconds since 1970, such as 1800000000000",
+                quoted(text)
+            )),
+        }
     }
 
     /// The formats differ in what they put in base64, so a record of another one must not pass.

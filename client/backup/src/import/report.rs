@@ -33,8 +33,8 @@ pub struct Imported {
     pub leased_keys: u64,
     /// The keys whose Consul flags are not 0. Flags are not stored.
     pub flagged_keys: u64,
-    /// Whether etcd had more keys than the export holds.
-    pub is_partial: bool,
+    /// Those of `keys` whose deadline had passed. They are removed instead of stored.
+    pub expired_keys: u64,
     /// The lines of a CSV file that are a title, or a rule under the header.
     pub skipped_lines: u64,
     /// The columns of a CSV file whose content is not stored.

@@ -3,10 +3,7 @@
 //! The puts of a batch succeed or fail one by one. Only the cluster knows a user's roles and its own limits,
 //! so the records after a refused one may be written. No further batch is sent then.
 
-use std::{
-    collections::HashSet,
-    time::{Duration, Instant},
-};
+use std::{collections::HashSet, time::Instant};
 
 use raft_kv_client::{Error as ClientError, Operation, PutOptions, RaftKVClient};
 use raft_kv_pacing::TokenBucket;
@@ -16,6 +13,7 @@ use super::{
     report::{Cause, Fault, Place, Span, Stopped},
 };
 use crate::{
+    create::now_unix_ms,
     options::{Options, Stage, wait_until},
     patience::{Patience, is_retryable},
 };
@@ -33,7 +31,6 @@ type Failure = (Option<Place>, ClientError);
 pub(super) struct Sender<'a> {
     client: &'a RaftKVClient,
     options: &'a Options,
-    lease_ttl: Option<Duration>,
     pace: TokenBucket,
     /// The batches that are complete.
     written: Option<Span>,
@@ -42,13 +39,9 @@ pub(super) struct Sender<'a> {
 }
 
 impl<'a> Sender<'a> {
-    pub(super) fn new(
-        client: &'a RaftKVClient,
-        options: &'a Options,
-        lease_ttl: Option<Duration>,
-    ) -> Self {
+    pub(super) fn new(client: &'a RaftKVClient, options: &'a Options) -> Self {
         let pace = options.pace();
-        Sender { client, options, lease_ttl, pace, written: None, keys: 0, bytes: 0 }
+        Sender { client, options, pace, written: None, keys: 0, bytes: 0 }
     }
 
     pub(super) async fn send(&mut self, batch: &[Record]) -> Result<(), Box<Stopped>> {
@@ -90,7 +83,8 @@ impl<'a> Sender<'a> {
     async fn attempt(&self, batch: &[Record], states: &mut [State]) -> Result<(), Failure> {
         let open: Vec<usize> =
             (0..batch.len()).filter(|at| states[*at] != State::Written).collect();
-        let puts: Vec<Operation> = open.iter().map(|at| self.put(&batch[*at])).collect();
+        let now_ms = now_unix_ms();
+        let puts: Vec<Operation> = open.iter().map(|at| write_of(&batch[*at], now_ms)).collect();
         let (outcomes, is_answered) = match self.client.batch(puts).await {
             Ok(outcomes) => (outcomes, true),
             Err(error) => (vec![Err(error); open.len()], false),
@@ -111,12 +105,16 @@ impl<'a> Sender<'a> {
         }
         failure.map_or(Ok(()), Err)
     }
+}
 
-    fn put(&self, record: &Record) -> Operation {
-        let ttl = record.ttl.or(self.lease_ttl.filter(|_| record.has_lease));
-        let options = ttl.map_or_else(PutOptions::new, |ttl| PutOptions::new().ttl(ttl));
-        Operation::Put { key: record.key.clone(), value: record.value.clone(), options }
-    }
+/// A record replaces its key, so one that has expired leaves none.
+fn write_of(record: &Record, now_ms: u64) -> Operation {
+    let options = match record.ttl_at(now_ms) {
+        None => PutOptions::new(),
+        Some(ttl) if ttl.is_zero() => return Operation::delete(&record.key),
+        Some(ttl) => PutOptions::new().ttl(ttl),
+    };
+    Operation::Put { key: record.key.clone(), value: record.value.clone(), options }
 }
 
 /// A key's last record must win, so retrying a record also retries the later ones of its key.

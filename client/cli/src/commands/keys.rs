@@ -110,7 +110,7 @@ async fn import_keys(
         "format": imported.format.to_string(),
         "leased_keys": imported.leased_keys.to_string(),
         "flagged_keys": imported.flagged_keys.to_string(),
-        "partial_export": imported.is_partial,
+        "expired_keys": imported.expired_keys.to_string(),
         "skipped_lines": imported.skipped_lines,
         "ignored_columns": imported.ignored_columns,
         "ambiguities": ambiguities,
@@ -120,25 +120,23 @@ async fn import_keys(
 
 /// The number of keys, and a line for each kind of content that is not stored.
 fn summary(imported: &Imported, asked: &Import) -> String {
-    let Imported { format, keys, leased_keys, flagged_keys, skipped_lines, .. } = *imported;
+    let Imported { format, keys, leased_keys, flagged_keys, expired_keys, skipped_lines, .. } =
+        *imported;
     let count = if asked.dry_run { "keys to import" } else { "keys imported" };
-    let leases = match asked.lease_ttl {
-        Some(ttl) => format!("they get a TTL of {}", raft_kv_client::duration::format(ttl)),
-        None => "they do not expire here; --lease-ttl gives them a TTL".to_owned(),
-    };
+    let ttl = raft_kv_client::duration::format(asked.lease_ttl.unwrap_or_default());
     let columns = raft_kv_text::escape(&imported.ignored_columns.join(", ")).into_owned();
     let lines = [
         (true, format!("{count}: {keys}")),
         (asked.dry_run || format != ImportFormat::Json, format!("format: {format}")),
-        (leased_keys > 0, format!("keys with an etcd lease: {leased_keys} ({leases})")),
+        (
+            leased_keys > 0,
+            format!("keys with an etcd lease: {leased_keys} (they get a TTL of {ttl})"),
+        ),
         (
             flagged_keys > 0,
             format!("keys with Consul flags: {flagged_keys} (flags are not stored)"),
         ),
-        (
-            imported.is_partial,
-            "etcd has more keys than this export: it was made with a limit".into(),
-        ),
+        (expired_keys > 0, format!("keys past their deadline: {expired_keys} (they are removed)")),
         (skipped_lines > 0, format!("title lines skipped: {skipped_lines}")),
         (!columns.is_empty(), format!("columns ignored: {columns}")),
     ];

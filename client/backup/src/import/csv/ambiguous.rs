@@ -1,6 +1,6 @@
 //! The rows and fields of a table that may not be meant as they are stored.
 
-use super::{Field, KEY, Name, Place, TTL_MS, Table, is_line_end};
+use super::{EXPIRY, Field, KEY, Name, Place, Table, is_line_end};
 
 /// The labels of a spreadsheet's totals, in a few languages.
 const TOTALS: [&str; 12] = [
@@ -21,7 +21,6 @@ const TOTALS: [&str; 12] = [
 impl Table {
     pub(super) fn note_ambiguities(&mut self, place: Place, row: &[Field]) {
         let mut note = |kind, text: &[u8], remark| self.ambiguities.note(kind, place, text, remark);
-        let mut is_header = true;
         for (number, (column, field)) in self.columns.iter().zip(row).enumerate() {
             let text = String::from_utf8_lossy(&field.bytes);
             if (number == 0 && column.name.is_none() || column.name == Some(KEY)) && is_total(&text)
@@ -50,19 +49,9 @@ impl Table {
                 }
                 continue;
             };
-            // The header of an appended file may follow that file's byte-order mark.
-            is_header &=
-                raft_kv_text::as_utf8(&field.bytes).ok().and_then(Name::find) == Some(name);
             if let Some((kind, remark)) = of_field(name, field, &text, self.dialect.separator) {
                 note(kind, &field.bytes, remark);
             }
-        }
-        if is_header {
-            note(
-                "repeated_header",
-                &row[0].bytes,
-                "begins a second header, which is stored as a key: remove the line",
-            );
         }
     }
 }
@@ -105,7 +94,7 @@ fn of_field(
             "encoding",
             "looks like text that was opened in the wrong encoding: save the original as UTF-8",
         )
-    } else if is_bare && name != TTL_MS && text.trim() != text {
+    } else if is_bare && !EXPIRY.contains(&name) && text.trim() != text {
         ("spaces", "keeps the spaces around it: remove them, or put the field in double quotes")
     } else {
         return None;
