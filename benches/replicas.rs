@@ -33,15 +33,24 @@ pub struct Replicas {
 impl Replicas {
     /// Starts `groups` groups with a no-op state machine, and waits until each has a leader.
     pub fn start(groups: u64) -> Self {
-        Replicas::with(groups, |_| Arc::new(Idle { applied: OnceLock::new(), groups }))
+        Replicas::with(groups, false, |_| Arc::new(Idle { applied: OnceLock::new(), groups }))
+    }
+
+    /// Starts one such group with lease reads.
+    pub fn with_leases() -> Self {
+        Replicas::with(1, true, |_| Arc::new(Idle { applied: OnceLock::new(), groups: 1 }))
     }
 
     /// Starts one group. `machine` returns the state machine for a node's index.
     pub fn of(machine: impl Fn(usize) -> Arc<dyn StateMachine>) -> Self {
-        Replicas::with(1, machine)
+        Replicas::with(1, false, machine)
     }
 
-    fn with(groups: u64, machine: impl Fn(usize) -> Arc<dyn StateMachine>) -> Self {
+    fn with(
+        groups: u64,
+        lease_reads: bool,
+        machine: impl Fn(usize) -> Arc<dyn StateMachine>,
+    ) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
         let wires: Vec<Arc<Wire>> = (1..=NODES).map(|id| Arc::new(Wire::of(NodeId(id)))).collect();
         let voters: BTreeMap<_, _> = (1..=NODES).map(|id| (ReplicaId(id), NodeId(id))).collect();
@@ -66,7 +75,7 @@ impl Replicas {
                 },
                 halted: None,
             };
-            let config = Config { seed: id, ..Config::default() };
+            let config = Config { seed: id, lease_reads, ..Config::default() };
             let started = MultiRaft::start(config, parts, (1..=groups).map(descriptor).collect());
             Arc::new(started.expect("the nodes start"))
         };
@@ -133,7 +142,7 @@ impl Replicas {
 /// time, and waits for all.
 pub fn read(node: &MultiRaft, group: GroupId, count: u64, at_once: u64) {
     keep_busy(count, at_once, |_, done| {
-        node.read(group, Box::new(move |result| done(result.is_ok())));
+        drop(node.confirm_read(group, Box::new(move |result| done(result.is_ok()))));
     });
 }
 

@@ -37,10 +37,10 @@ fn proposals(criterion: &mut Criterion) {
 }
 
 fn reads(criterion: &mut Criterion) {
-    let replicas = Replicas::start(1);
+    let leased = Replicas::with_leases();
     let mut group = criterion.benchmark_group("read");
     group.throughput(Throughput::Elements(1));
-    let leader = replicas.leader(GROUP);
+    let leader = leased.leader(GROUP);
     group.bench_function("by the lease", |bencher| {
         bencher.iter(|| {
             if !black_box(leader.could_read(GROUP)) {
@@ -49,6 +49,9 @@ fn reads(criterion: &mut Criterion) {
             }
         });
     });
+    drop(leased);
+    let replicas = Replicas::start(1);
+    let leader = replicas.leader(GROUP);
     let nodes = [("confirmed by the others", leader), ("at a follower", replicas.follower(GROUP))];
     for (name, node) in nodes {
         for at_once in AT_ONCE {

@@ -51,6 +51,8 @@ pub(crate) struct ClusterTime {
     clock: Arc<dyn Clock>,
     tolerance_us: i64,
     election_timeout: Duration,
+    /// Only leases depend on the pace of boot time.
+    has_leases: bool,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
     /// Unix time less boot time by the median of all clocks, in microseconds.
     median_us: AtomicI64,
@@ -77,7 +79,7 @@ pub struct ClockStatus {
     /// not count.
     pub is_off: bool,
     /// Whether its boot time recently fell behind the other nodes', as after a machine pause. Its
-    /// leaders then serve no lease reads.
+    /// leaders then serve no lease reads. Never set on a node without lease reads.
     pub is_slow: bool,
 }
 
@@ -143,6 +145,7 @@ impl ClusterTime {
             clock,
             tolerance_us: micros(config.clock_tolerance),
             election_timeout: config.election_timeout(),
+            has_leases: config.lease_reads,
             peers: Mutex::default(),
             median_us: AtomicI64::new(own),
             agreed_us: AtomicI64::new(NONE),
@@ -200,7 +203,7 @@ impl ClusterTime {
         };
         let heard = peers.values().filter(is_heard).count();
         let ahead = peers.values().filter(|peer| peer.pace.is_slow(now)).count();
-        let is_slow = 2 * ahead > heard;
+        let is_slow = self.has_leases && 2 * ahead > heard;
         if is_slow == self.is_slow.swap(is_slow, Ordering::Relaxed) {
             return;
         }
@@ -208,7 +211,7 @@ impl ClusterTime {
             tracing::warn!(
                 "this node's time since boot fell behind the other nodes': its machine stood still \
                  or its clock runs slow. Reads are confirmed by a quorum until it keeps up; if the \
-                 machine is moved or restored while it runs, set lease-reads = \"off\""
+                 machine is moved or restored while it runs, set lease-reads = false"
             );
         } else {
             tracing::info!("this node's time since boot keeps up with the others' again");

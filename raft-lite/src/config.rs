@@ -87,8 +87,8 @@ pub struct Config {
     /// How far a node's wall clock may be from the median of all before it counts as
     /// wrong, and how far clocks may be apart that agree.
     pub clock_tolerance: Duration,
-    /// Whether a leader serves reads locally while its lease holds. Must be off where boot time can
-    /// pause, as with live migration.
+    /// Whether a leader serves reads without asking a quorum while its lease holds. Such a read can be
+    /// stale if boot time pauses, as with live migration.
     pub lease_reads: bool,
     /// Seed of everything that is drawn at random.
     pub seed: u64,
@@ -126,7 +126,7 @@ impl Default for Config {
             promotion_lag_entries: 1024,
             quiesce_after_ticks: 60,
             clock_tolerance: Duration::from_millis(500),
-            lease_reads: true,
+            lease_reads: false,
             seed: 0,
         }
     }

@@ -15,7 +15,7 @@
 //! - the hard state is written whenever it differs from the last one written;
 //! - votes are withheld, and elections put off, whenever the lease of another leader or
 //!   a change of members demands it (`elections.rs`);
-//! - a leader answers reads by itself only within its lease (`lease.rs`);
+//! - a leader answers reads by itself only within its lease (`lease.rs`), which is off by default;
 //! - a leader advertises as committed only entries that it has applied: otherwise a follower read
 //!   could see a write that a later leader read misses, and a split's child could serve data that
 //!   the leader still considers its own.

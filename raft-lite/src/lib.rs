@@ -44,6 +44,7 @@ pub mod simulation;
 mod snapshot;
 mod startup;
 mod state_machine;
+mod term_checks;
 mod transport;
 mod types;
 mod upkeep;
@@ -78,6 +79,7 @@ pub use state_machine::{
     ApplyError, ChangeScope, CommandFailure, CommandOutcome, Effects, GroupEntries, Rejection,
     SnapshotReply, StateMachine, Stopped,
 };
+pub use term_checks::UnsentQuestion;
 pub use transport::{FetchReply, NoTransport, Transport};
 pub use types::{
     Epoch, GroupId, HardState, INITIAL_POSITION, Index, LogPosition, NodeId, ReplicaId, Tenant,

@@ -54,6 +54,15 @@ pub(crate) struct PeerLife {
     pub(crate) disk_full: bool,
     /// Whether the transport had a connection to it when last asked.
     is_connected: bool,
+    /// Whether it said that it answers term checks.
+    checks_terms: bool,
+}
+
+impl PeerLife {
+    /// Whether it can be asked to confirm reads, unless it is dead.
+    pub(crate) fn checks_terms(&self) -> bool {
+        self.checks_terms && self.is_connected
+    }
 }
 
 impl Liveness {
@@ -70,7 +79,8 @@ impl Liveness {
     /// This node's heartbeat.
     pub(crate) fn sign(&self, clocks: ClockSign) -> RaftMessage {
         let disk_full = self.is_disk_full();
-        RaftMessage::sign_of_life(SignOfLife { start: self.start, disk_full, clocks })
+        let life = SignOfLife { start: self.start, disk_full, clocks, checks_terms: true };
+        RaftMessage::sign_of_life(life)
     }
 
     /// A tick passes.
@@ -106,7 +116,7 @@ impl Liveness {
 
     /// Records a node's heartbeat.
     pub(crate) fn heard(&self, node: NodeId, life: &SignOfLife, now: BootTime) {
-        let SignOfLife { start, disk_full, .. } = *life;
+        let SignOfLife { start, disk_full, checks_terms, .. } = *life;
         let mut peers = self.peers.write();
         let before = peers.get(&node);
         let goes_on = before.is_some_and(|peer| peer.start == start && !self.is_dead(peer));
@@ -120,6 +130,7 @@ impl Liveness {
                 lives,
                 disk_full,
                 is_connected: true,
+                checks_terms,
             },
         );
         self.look_at_disks(&peers);

@@ -127,6 +127,14 @@ impl Membership {
         all.map(|(replica, node)| (*replica, *node))
     }
 
+    /// Whether the voters that `counts` accepts are a majority, of both halves in a joint configuration.
+    pub(crate) fn is_quorum(&self, counts: impl Fn(ReplicaId) -> bool) -> bool {
+        let has_majority = |half: &BTreeMap<ReplicaId, NodeId>| {
+            half.keys().filter(|voter| counts(**voter)).count() > half.len() / 2
+        };
+        has_majority(&self.voters) && (!self.is_joint() || has_majority(&self.outgoing))
+    }
+
     /// The node of a member.
     pub fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
         let parts = [&self.voters, &self.outgoing, &self.learners];

@@ -6,12 +6,14 @@
 
 mod absent;
 mod state_mark;
+mod term_check;
 
 use bytes::Bytes;
 use prost::Message;
 use raft::eraftpb;
 
 pub(crate) use state_mark::StateMark;
+pub(crate) use term_check::{ReplicaTerm, TermCheck};
 
 use crate::{
     membership::{Membership, WireMembership},
@@ -89,6 +91,9 @@ pub struct RaftMessage {
     sleeps_without: Vec<u64>,
     #[prost(message, optional, tag = "25")]
     state: Option<StateMark>,
+    /// The payload of a term check, which belongs to no group.
+    #[prost(message, optional, boxed, tag = "100")]
+    term_check: Option<Box<TermCheck>>,
 }
 
 /// A node heartbeat.
@@ -102,6 +107,9 @@ pub(crate) struct SignOfLife {
     pub(crate) disk_full: bool,
     #[prost(message, required, tag = "3")]
     pub(crate) clocks: ClockSign,
+    /// The sender answers term checks. A node of 0.3.0 does not.
+    #[prost(bool, tag = "100")]
+    pub(crate) checks_terms: bool,
 }
 
 /// The sender's clocks, and an echo of the receiver's. See `cluster_time.rs`.
@@ -228,6 +236,7 @@ impl RaftMessage {
             is_overfed: envelope.is_overfed,
             sleeps_without: envelope.sleeps_without,
             state: envelope.state,
+            term_check: None,
         }
     }
 
@@ -352,7 +361,8 @@ impl RaftMessage {
     /// Bytes the message takes up, roughly.
     pub fn size(&self) -> usize {
         let entries = self.entries.iter().map(|e| e.data.len() + e.context.len() + 32);
-        64 + self.context.len() + self.snapshot.len() + entries.sum::<usize>()
+        let check = self.term_check().map_or(0, TermCheck::size);
+        64 + self.context.len() + self.snapshot.len() + check + entries.sum::<usize>()
     }
 
     /// The group the message belongs to.

@@ -9,6 +9,7 @@ mod holding;
 mod logs;
 mod observing;
 mod proposing;
+mod reading;
 mod slow_lane;
 mod tenant_pool;
 mod threads;
@@ -52,13 +53,12 @@ use crate::{
     log_store::{LogState, LogStore, LogStoreError},
     membership::{Membership, MembershipChange},
     message::RaftMessage,
-    proposal::{
-        Change, PendingChange, PendingRead, PendingReply, ProposalReply, ReadReply, RequestError,
-    },
+    proposal::{Change, PendingChange, PendingRead, PendingReply, ProposalReply, RequestError},
     reclaimer::Reclaimer,
     registry::Registry,
     shared::{GroupShared, GroupStatus},
     state_machine::StateMachine,
+    term_checks::TermChecks,
     transport::Transport,
     types::{Epoch, GroupId, NodeId, ReplicaId},
     upkeep::Upkeep,
@@ -109,6 +109,7 @@ pub struct MultiRaft {
     clock: Arc<dyn Clock>,
     liveness: Arc<Liveness>,
     time: Arc<ClusterTime>,
+    term_checks: Arc<TermChecks>,
     /// Appliers drop what is left in their queues.
     stopping: Arc<AtomicBool>,
     upkeep: Arc<Upkeep>,
@@ -145,7 +146,10 @@ impl MultiRaft {
             Arc::clone(&liveness),
             config.node_log_bytes,
         );
+        let to_worker = reading::to_worker(inboxes.clone());
+        let checks = TermChecks::new(&config, Arc::clone(&registry), &parts.transport, to_worker);
         let mut runtime = MultiRaft {
+            term_checks: Arc::new(checks),
             log: Arc::clone(&parts.log),
             inboxes,
             registry,
@@ -169,6 +173,7 @@ impl MultiRaft {
         let parts = WorkerParts {
             liveness: Arc::clone(&runtime.liveness),
             time: Arc::clone(&runtime.time),
+            term_checks: Arc::clone(&runtime.term_checks),
             log: parts.log,
             state_machine: parts.state_machine,
             transport: parts.transport,
@@ -282,14 +287,6 @@ impl MultiRaft {
             // Fails only when the worker is gone, and then nobody waits.
             let _ = inboxes[index_of(group, inboxes.len())].send(input);
         })
-    }
-
-    /// Asks for a linearizable read; see [`ReadReply`].
-    pub fn read(&self, group: GroupId, reply: ReadReply) {
-        match self.permit(group, PendingRead::BYTES) {
-            Ok(permit) => self.send(group, Input::Read(group, PendingRead::new(reply, permit))),
-            Err(error) => reply(Err(error)),
-        }
     }
 
     /// Proposes a change of a group's members, at its leader. The one outcome is
@@ -411,6 +408,7 @@ impl MultiRaft {
     pub fn deliver(&self, from: NodeId, mut messages: Vec<RaftMessage>) {
         // Workers look at signs of life when they tick, so none is woken for one.
         messages.retain(|message| !self.liveness.take_sign(from, message, &self.time));
+        messages.retain(|message| !self.term_checks.take(from, message));
         let shares = shares(messages, self.inboxes.len(), RaftMessage::group);
         for (inbox, share) in self.inboxes.iter().zip(shares) {
             if share.is_empty() {
@@ -432,18 +430,6 @@ impl MultiRaft {
     /// The state of a group's replica on this node, if there is one.
     pub fn status(&self, group: GroupId) -> Option<GroupStatus> {
         self.registry.with(group, GroupShared::status)
-    }
-
-    /// Whether a local read that the caller has already made is linearizable without
-    /// [`MultiRaft::read`]: this replica leads, and its lease holds now. Read the state before
-    /// calling this, since time may pass between any two steps.
-    pub fn could_read(&self, group: GroupId) -> bool {
-        self.registry.with(group, |shared| shared.read_locally(self.clock.now())).unwrap_or(false)
-    }
-
-    /// Like `could_read`, but does not keep the group from quiescing.
-    pub fn has_lease(&self, group: GroupId) -> bool {
-        self.registry.with(group, |shared| shared.reads_locally(self.clock.now())).unwrap_or(false)
     }
 
     /// Whether this node's replica leads the group and holds everything that was
@@ -513,13 +499,17 @@ impl MultiRaft {
         }
     }
 
-    /// Puts an input into its worker's inbox, or refuses it.
     fn send(&self, group: GroupId, input: Input) {
-        match self.inboxes[index_of(group, self.inboxes.len())].try_send(input) {
-            Err(TrySendError::Full(input)) => input.refuse(),
-            // Dropping a request answers it: the node is stopping.
-            Ok(()) | Err(TrySendError::Disconnected(_)) => {}
-        }
+        send(&self.inboxes, group, input);
+    }
+}
+
+/// Puts an input into its worker's inbox, or refuses it.
+fn send(inboxes: &[Sender<Input>], group: GroupId, input: Input) {
+    match inboxes[index_of(group, inboxes.len())].try_send(input) {
+        Err(TrySendError::Full(input)) => input.refuse(),
+        // Dropping a request answers it: the node is stopping.
+        Ok(()) | Err(TrySendError::Disconnected(_)) => {}
     }
 }
 

@@ -24,8 +24,9 @@ use crate::{
     clock::BootTime,
     membership::{Membership, MembershipChange},
     message::Halted,
+    planted::planted,
     proposal::RequestError,
-    types::{Epoch, GroupId, Index, NodeId, ReplicaId, Tenant, Term},
+    types::{Epoch, GroupId, Index, LogPosition, NodeId, ReplicaId, Tenant, Term},
 };
 
 /// A replica's Raft role.
@@ -117,6 +118,8 @@ pub(crate) struct GroupShared {
     role: AtomicU8,
     leader: AtomicU64,
     term: AtomicU64,
+    /// The term at which it last sent messages; 0 before the first, and while it is out of service.
+    sending_term: AtomicU64,
     elections: ElectionCounts,
     commit: AtomicU64,
     pub(crate) state: AppliedState,
@@ -157,6 +160,7 @@ impl GroupShared {
             role: AtomicU8::new(Role::Follower as u8),
             leader: AtomicU64::new(0),
             term: AtomicU64::new(0),
+            sending_term: AtomicU64::new(0),
             elections: ElectionCounts::default(),
             commit: AtomicU64::new(0),
             state: AppliedState::new(applied),
@@ -210,8 +214,29 @@ impl GroupShared {
         }
     }
 
-    pub(crate) fn set_lead_start(&self, index: Option<Index>) {
-        self.standing.set_lead_start(index);
+    pub(crate) fn set_lead_start(&self, first: Option<LogPosition>) {
+        self.standing.set_lead_start(first);
+    }
+
+    /// To be called before messages leave.
+    pub(crate) fn set_sending_term(&self, term: Term) {
+        self.sending_term.store(term.0, Ordering::Release);
+    }
+
+    /// Whether the replica is in service, and has sent messages in this term and in no later one.
+    pub(crate) fn is_in_term(&self, term: Term) -> bool {
+        self.sending_term.load(Ordering::Acquire) == term.0 && self.halted().is_none()
+    }
+
+    /// The term that the replica leads, once it has applied an entry of that term.
+    pub(crate) fn settled_term(&self) -> Option<Term> {
+        let first = self.standing.first_entry()?;
+        let is_settled = self.applied() >= first.index || planted("term check by a new leader");
+        is_settled.then_some(first.term)
+    }
+
+    pub(crate) fn membership(&self) -> Arc<Membership> {
+        Arc::clone(&self.members.read().0)
     }
 
     /// Index of the first entry of this leader's term; `u64::MAX` unless it leads.
@@ -396,6 +421,7 @@ impl GroupShared {
     pub(crate) fn retire(&self) {
         self.set_lead_start(None);
         self.set_lease_end(None);
+        self.set_sending_term(Term(0));
         let (term, commit) =
             (self.term.load(Ordering::Relaxed), self.commit.load(Ordering::Relaxed));
         self.publish(Role::Follower, raft::INVALID_ID, term, commit);

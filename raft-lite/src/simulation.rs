@@ -33,6 +33,7 @@ use crate::{
     runtime::{Parts, prepare_logs},
     shared::{GroupShared, GroupStatus},
     state_machine::Effects,
+    term_checks::TermChecks,
     types::{Epoch, GroupId, NodeId, ReplicaId},
     upkeep::Upkeep,
     work::Work,
@@ -56,6 +57,9 @@ pub struct SteppedRaft {
     received: Vec<Input>,
     /// The round whose write is under way.
     round: Option<DurableRound>,
+    term_checks: Arc<TermChecks>,
+    /// Questions and answers of term checks that have arrived.
+    unread_checks: Vec<(NodeId, RaftMessage)>,
     registry: Arc<Registry>,
     budget: Arc<Budget>,
     work: Arc<parking_lot::Mutex<Work>>,
@@ -83,7 +87,12 @@ impl SteppedRaft {
         };
         let (applier, aside) = (applier(), Aside::new(applier()));
         let budget = Budget::new(config.proposal_budget_bytes);
+        let reads = to_worker.clone();
+        let to_worker = Box::new(move |group, read| drop(reads.send(Input::Read(group, read))));
+        let checks = TermChecks::new(&config, Arc::clone(&registry), &parts.transport, to_worker);
+        let term_checks = Arc::new(checks);
         let parts = WorkerParts {
+            term_checks: Arc::clone(&term_checks),
             time: Arc::new(ClusterTime::new(Arc::clone(&parts.clock), &config)),
             liveness: Arc::new(Liveness::new(config.seed, config.election_ticks)),
             config,
@@ -126,6 +135,8 @@ impl SteppedRaft {
             received,
             round: None,
             stored: None,
+            term_checks,
+            unread_checks: Vec::new(),
             registry,
             budget,
             work,
@@ -213,7 +224,19 @@ impl SteppedRaft {
 
     /// Takes in a message, which the worker sees in its next round.
     pub fn deliver(&mut self, from: NodeId, message: RaftMessage) {
-        self.received.push(Input::Messages(from, vec![message], None));
+        match message.is_term_check() {
+            true => self.unread_checks.push((from, message)),
+            false => self.received.push(Input::Messages(from, vec![message], None)),
+        }
+    }
+
+    /// Handles the term checks that have arrived, and sends the next questions. The worker has no part in
+    /// that, and may be in a round.
+    pub fn check_terms(&mut self) {
+        for (from, message) in self.unread_checks.drain(..) {
+            self.term_checks.take(from, &message);
+        }
+        self.term_checks.ask();
     }
 
     /// See [`MultiRaft::propose`](crate::MultiRaft::propose).
@@ -225,6 +248,19 @@ impl SteppedRaft {
     pub fn read(&mut self, group: GroupId, reply: ReadReply) {
         let permit = self.budget.take(0).expect("nothing always fits");
         self.handle(Input::Read(group, PendingRead::new(reply, permit)));
+    }
+
+    /// See [`MultiRaft::confirm_read`](crate::MultiRaft::confirm_read). Returns whether the read waits for a
+    /// question, which [`SteppedRaft::check_terms`] sends.
+    pub fn confirm_read(&mut self, group: GroupId, reply: ReadReply) -> bool {
+        let permit = self.budget.take(0).expect("nothing always fits");
+        match self.term_checks.enqueue(group, PendingRead::new(reply, permit)) {
+            Ok(()) => true,
+            Err(read) => {
+                self.handle(Input::Read(group, read));
+                false
+            }
+        }
     }
 
     /// See [`MultiRaft::change_members`](crate::MultiRaft::change_members).

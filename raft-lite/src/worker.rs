@@ -48,6 +48,7 @@ use crate::{
     round::Round,
     shared::GroupShared,
     state_machine::StateMachine,
+    term_checks::TermChecks,
     transport::Transport,
     types::{GroupId, HardState, LogPosition, NodeId},
     upkeep::Upkeep,
@@ -68,6 +69,8 @@ pub(crate) struct WorkerParts {
     pub(crate) time: Arc<ClusterTime>,
     /// The shared state of all groups of the node.
     pub(crate) registry: Arc<Registry>,
+    /// Confirms reads for all workers.
+    pub(crate) term_checks: Arc<TermChecks>,
     /// Runs slow maintenance in the background.
     pub(crate) upkeep: Arc<Upkeep>,
     /// The counters of all workers.
@@ -483,6 +486,9 @@ impl Worker {
 
     /// Fails all pending requests; the worker must not be used afterwards.
     pub(crate) fn stop(&mut self) {
+        if self.is_first {
+            self.parts.term_checks.stop();
+        }
         for slot in self.groups.values_mut() {
             slot.group.abandon("the node is stopping");
         }

@@ -24,6 +24,7 @@
 
 mod bad_disk;
 mod binaries;
+mod boot_clock;
 pub mod chaos;
 pub mod cli;
 mod cluster;
@@ -55,6 +56,7 @@ pub mod web;
 
 pub use bad_disk::BadDisk;
 pub use binaries::{binary, plugin_builder};
+pub use boot_clock::BootClock;
 pub use cluster::{Cluster, ClusterOptions};
 pub use disk::{Disk, Loss, Lost};
 pub use endpoint::MockEndpoint;

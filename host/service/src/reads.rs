@@ -27,9 +27,10 @@ use raft_kv_peer::{Network, outcome_to_wire};
 use raft_kv_proto::v1::{QueryAnswer, QueryOrder, SlotQuery};
 use raft_kv_storage::Slot;
 use raft_lite::{
-    Command, CommandFailure, CommandOutcome, GroupId, MultiRaft, NodeId, Rejection, RequestError,
+    Command, CommandFailure, CommandOutcome, GroupId, MultiRaft, NodeId, ReadReply, Rejection,
+    RequestError, UnsentQuestion,
 };
-use tokio::{sync::oneshot, time::timeout_at};
+use tokio::{sync::oneshot, task::yield_now, time::timeout_at};
 
 use super::{
     Admission, CallOptions, Consistency, LocalNode, Reply, Routing, ServiceError,
@@ -162,8 +163,7 @@ impl Reads {
             ([request], Some(Short { cost, helper_until: None })) => {
                 let is_by_lease = is_fresh && self.raft.could_read(route.group);
                 if is_fresh && !is_by_lease {
-                    Box::pin(traced("read index", route, self.read_barrier(route, options)))
-                        .await?;
+                    self.confirm(route, options).await?;
                     is_confirmed = true;
                 }
                 let (latest, spent) =
@@ -275,7 +275,7 @@ impl Reads {
                 return Ok(reader);
             }
         }
-        Box::pin(traced("read index", route, self.read_barrier(route, options))).await?;
+        self.confirm(route, options).await?;
         open()
     }
 
@@ -407,12 +407,31 @@ impl Reads {
         }
     }
 
-    /// Waits until this node's replica holds everything that was acknowledged
-    /// before now.
+    /// Waits until this node's replica holds everything that was acknowledged before now.
+    async fn confirm(&self, route: &ShardRoute, options: CallOptions) -> Result<(), ServiceError> {
+        let ask = |reply| self.raft.confirm_read(route.group, reply);
+        Box::pin(traced("read index", route, self.await_confirmation(route, options, ask))).await
+    }
+
+    /// Like [`Self::confirm`], but it also queues behind the proposals that the shard's worker has not taken yet.
     pub(super) async fn read_barrier(
         &self,
         route: &ShardRoute,
         options: CallOptions,
+    ) -> Result<(), ServiceError> {
+        let ask = |reply| {
+            self.raft.read(route.group, reply);
+            None
+        };
+        self.await_confirmation(route, options, ask).await
+    }
+
+    /// Asks Raft to confirm a read, until it does or refuses for good.
+    async fn await_confirmation<'a>(
+        &self,
+        route: &ShardRoute,
+        options: CallOptions,
+        ask: impl Fn(ReadReply) -> Option<UnsentQuestion<'a>>,
     ) -> Result<(), ServiceError> {
         let leader = self.routing.leader_of(route);
         if options.direct && leader.is_some_and(|leader| leader != self.here) {
@@ -423,7 +442,11 @@ impl Reads {
         loop {
             let (sender, receiver) = oneshot::channel();
             // The receiver may have given up.
-            self.raft.read(route.group, Box::new(move |result| drop(sender.send(result))));
+            if let Some(question) = ask(Box::new(move |result| drop(sender.send(result)))) {
+                // The reads that arrived together with this one join the question.
+                yield_now().await;
+                drop(question);
+            }
             let result = match timeout_at(deadline.into(), receiver).await {
                 Ok(result) => result.unwrap_or(Err(RequestError::Stopping)),
                 Err(_) => {

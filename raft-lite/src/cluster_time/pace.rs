@@ -12,7 +12,7 @@
 //! A stop is noticed only afterwards, with the first signs that arrive: until then, and at
 //! most for the rest of the lease, a leader may answer stale reads. Nor is it noticed that
 //! the clock of a single other voter runs fast. So leases still rest on the assumption that
-//! machines do not stand still; where they do, `lease-reads = "off"` is the cure.
+//! machines do not stand still; that is why they are off by default.
 
 use std::time::Duration;
 

@@ -50,8 +50,8 @@ impl Cluster {
     fn new(off_ms: &[i64]) -> Self {
         let clocks: Vec<_> =
             (1..).zip(off_ms).map(|(i, off_ms)| TestClock::new(i * 100_000, *off_ms)).collect();
-        let time =
-            |clock: &Arc<TestClock>| ClusterTime::new(Arc::clone(clock) as _, &Config::default());
+        let config = Config { lease_reads: true, ..Config::default() };
+        let time = |clock: &Arc<TestClock>| ClusterTime::new(Arc::clone(clock) as _, &config);
         let times = clocks.iter().map(time).collect();
         Cluster { clocks, times }
     }

@@ -4,7 +4,7 @@
 //! - It covers all that a read at the leader may have seen. The state machine stores entries before their
 //!   index is published, so that can be more than the applied index.
 //! - It is applied at the leader. The follower takes it as committed, and must not get ahead of a leader
-//!   that reads by its lease.
+//!   that reads its own state without waiting.
 //!
 //! No index meets both between the storing and the publishing, so the answer waits for that time.
 
@@ -13,7 +13,10 @@ use std::sync::atomic::{Ordering, fence};
 use raft::eraftpb::{self, MessageType};
 
 use super::Replica;
-use crate::{clock::BootTime, planted::planted, shared::GroupShared, state_machine::StateMachine};
+use crate::{
+    clock::BootTime, planted::planted, shared::GroupShared, state_machine::StateMachine,
+    types::ReplicaId,
+};
 
 /// Answers that may wait. Further ones are dropped, and their followers ask again.
 const MOST_WAITING: usize = 4096;
@@ -96,16 +99,24 @@ impl FollowerReads {
     }
 }
 
-/// Confirms a follower's read within the lease, without asking the others. Returns whether it did.
-pub(super) fn answer_by_lease(
+/// Confirms a follower's read without asking the others, if that is safe. Returns whether it did.
+///
+/// It is safe within the lease. It is also safe if the follower and the leader are a quorum, because a
+/// follower that has voted in a later term ignores the answer. A leader that uses leases asks all the same,
+/// which renews its lease.
+pub(super) fn answer_at_once(
     replica: &mut Replica,
     question: &eraftpb::Message,
+    uses_leases: bool,
     now: BootTime,
 ) -> bool {
     if !replica.is_leader() || !replica.node.raft.commit_to_current_term() {
         return false;
     }
-    if !replica.shared.lease_holds(now) && !planted("follower read without lease") {
+    let pair = [replica.shared.replica, ReplicaId(question.from)];
+    let is_safe = replica.shared.lease_holds(now)
+        || (!uses_leases && replica.membership().is_quorum(|voter| pair.contains(&voter)));
+    if !is_safe && !planted("follower read without lease") {
         return false;
     }
     let raft = &mut replica.node.raft;

@@ -25,7 +25,7 @@ impl Group {
             self.reads.fail_unconfirmed(&self.replica.not_leader());
         } else if leads && !self.was_leader {
             // The last entry is the one that a new leader appends.
-            self.replica.shared.set_lead_start(Some(self.replica.last_index()));
+            self.replica.shared.set_lead_start(Some(self.replica.last_position()));
             self.replica.shared.state.expect_nothing();
             self.followers.comparisons.review(&self.replica);
             self.time.wait_until(self.now + self.elections.timeout());

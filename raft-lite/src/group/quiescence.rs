@@ -5,9 +5,9 @@
 //! all have, the leader quiesces too. From then on only node heartbeats show that the leader is
 //! alive ([`Liveness`]).
 //!
-//! Any request, and any message outside this handshake, wakes a replica. A woken leader sends
-//! heartbeats, which wake the others. A group also wakes when a member's node falls silent, comes
-//! back or restarts.
+//! Any request that reaches the worker, and any message outside this handshake, wakes a replica. A
+//! woken leader sends heartbeats, which wake the others. A group also wakes when a member's node
+//! falls silent, comes back or restarts.
 //!
 //! Members on dead nodes may lag: the leader lists them, and they catch up when their nodes return.
 //! A follower that disagrees with this list does not quiesce, so a node that only some of the

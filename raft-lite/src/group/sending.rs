@@ -6,7 +6,7 @@ use super::{Group, is_echo, is_leader_contact, stepping::tells_state};
 use crate::{
     message::{Envelope, RaftMessage},
     round::Round,
-    types::{Index, ReplicaId},
+    types::{Index, ReplicaId, Term},
 };
 
 impl Group {
@@ -14,6 +14,8 @@ impl Group {
         if messages.is_empty() {
             return;
         }
+        // A vote must not leave while this node still confirms the reads of an earlier leader.
+        self.replica.shared.set_sending_term(Term(self.replica.node.raft.term));
         let marks = self.quiescence.marks_heartbeats();
         let is_overfed = self.handover.is_overfed(self.retention.log_size());
         let mut leads_round = None;

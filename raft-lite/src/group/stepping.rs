@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raft::eraftpb::{self, MessageType};
 
 use super::{
-    Group, GroupError, agreement::check_agreement, follower_reads::answer_by_lease,
+    Group, GroupError, agreement::check_agreement, follower_reads::answer_at_once,
     quiescence::Heartbeat,
 };
 use crate::{
@@ -54,7 +54,9 @@ impl Group {
         }
         let kind = message.get_msg_type();
         let Some(message) = self.screen(message, now)? else { return Ok(()) };
-        if kind == MessageType::MsgReadIndex && answer_by_lease(&mut self.replica, &message, now) {
+        if kind == MessageType::MsgReadIndex
+            && answer_at_once(&mut self.replica, &message, self.lease_reads, now)
+        {
             return Ok(());
         }
         let (term, from) = (message.term, message.from);

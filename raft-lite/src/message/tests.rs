@@ -137,10 +137,17 @@ fn the_bytes_of_messages_stay_as_they_are() {
         context: vec![3].into(),
         priority: 4,
         snapshot: vec![5].into(),
-        life: Some(Box::new(SignOfLife { start: 6, disk_full: true, clocks })),
+        life: Some(Box::new(SignOfLife { start: 6, disk_full: true, clocks, checks_terms: false })),
         ..Default::default()
     };
-    let samples = [("append", append.encode_to_vec()), ("other fields", others.encode_to_vec())];
+    let check = RaftMessage::of_term_check(TermCheck {
+        number: 1,
+        is_answer: true,
+        terms: vec![ReplicaTerm { group: 2, replica: 3, term: 4 }],
+        refused: vec![ReplicaTerm { group: 5, replica: 6, term: 7 }],
+    });
+    let samples = [("append", append), ("other fields", others), ("term check", check)];
+    let samples = samples.map(|(name, message)| (name, message.encode_to_vec()));
     raft_kv_golden::check_sent("raft_messages", &samples.into());
 }
 

@@ -11,7 +11,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-use crate::types::Index;
+use crate::types::{Index, LogPosition};
 
 /// The start of the leadership of a replica that does not lead: beyond all indexes.
 const NEVER: u64 = u64::MAX;
@@ -35,18 +35,29 @@ impl fmt::Debug for Observer {
 pub(crate) struct Standing {
     /// Index of the first entry of the term this replica leads in.
     lead_start: AtomicU64,
+    /// That entry with its term, for readers that need the two to belong together.
+    first_entry: Mutex<Option<LogPosition>>,
     /// Read after a change, and set before its owner looks: the lock lets one of the two see the other.
     observer: Mutex<Option<Observer>>,
 }
 
 impl Standing {
     pub(super) fn new() -> Self {
-        Standing { lead_start: AtomicU64::new(NEVER), observer: Mutex::default() }
+        Standing {
+            lead_start: AtomicU64::new(NEVER),
+            first_entry: Mutex::default(),
+            observer: Mutex::default(),
+        }
     }
 
-    pub(super) fn set_lead_start(&self, index: Option<Index>) {
-        self.lead_start.store(index.map_or(NEVER, |index| index.0), Ordering::Release);
+    pub(super) fn set_lead_start(&self, first: Option<LogPosition>) {
+        *self.first_entry.lock() = first;
+        self.lead_start.store(first.map_or(NEVER, |first| first.index.0), Ordering::Release);
         self.notify();
+    }
+
+    pub(super) fn first_entry(&self) -> Option<LogPosition> {
+        *self.first_entry.lock()
     }
 
     pub(super) fn lead_start(&self) -> Index {

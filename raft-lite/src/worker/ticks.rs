@@ -108,7 +108,7 @@ impl Worker {
     /// Sends node heartbeats, and wakes the groups with a member on a node that fell silent, came
     /// back or restarted.
     fn tick_liveness(&mut self) {
-        let WorkerParts { config, liveness, time, transport, .. } = &self.parts;
+        let WorkerParts { config, liveness, time, transport, term_checks, .. } = &self.parts;
         if self.is_first {
             liveness.tick();
             if self.ticks.is_multiple_of(config.heartbeat_ticks as u64) {
@@ -123,6 +123,10 @@ impl Worker {
         }
         let mut changed = Vec::new();
         let peers = liveness.peers();
+        if self.is_first {
+            let able = peers.iter().filter(|(_, it)| it.checks_terms() && !liveness.is_dead(it));
+            term_checks.tick(able.map(|(node, _)| *node));
+        }
         self.lives_of_peers.retain(|node, _| peers.contains_key(node));
         for (node, life) in peers {
             let is_dead = liveness.is_dead(&life);

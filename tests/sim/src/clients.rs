@@ -215,12 +215,17 @@ impl Sim {
         }
         let how = if status.role == Role::Leader { How::Leader } else { How::Follower };
         let looks = Arc::clone(&self.clients.looks);
+        let history = Arc::clone(&self.clients.history);
+        history.lock().unanswered += 1;
         let reply = Box::new(move |result: Result<Index, RequestError>| {
+            history.lock().unanswered -= 1;
             if result.is_ok() {
                 looks.lock().push(Look { operation, start, how, place: None });
             }
         });
-        self.ask(group, id, reply);
+        let mut is_checked = false;
+        self.with_raft(id, |raft| is_checked = raft.confirm_read(group, reply));
+        self.summary.checked_reads += u64::from(is_checked);
     }
 
     /// Requests a read index from a node.

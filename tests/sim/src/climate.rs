@@ -155,7 +155,7 @@ impl Climate {
             writes_per_flush: *pick(rng, &[1, 1, 50]),
             log_cache_bytes: *pick(rng, &[1 << 20, 1 << 20, 500]),
             blackout: *pick(rng, &[false, false, true]),
-            lease_reads: *pick(rng, &[true, true, true, true, true, true, true, false]),
+            lease_reads: *pick(rng, &[true, true, true, true, false, false, false, false]),
             lying_clocks: *pick(rng, &[2, 5]),
             wipe: *pick(rng, &[0.0, 0.0, 0.0, 0.01]),
             slow_publish: *pick(rng, &[0.0, 0.0, 0.5, 0.9]),

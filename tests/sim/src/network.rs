@@ -38,6 +38,8 @@ pub(crate) struct Network {
     nodes: Vec<NodeId>,
     /// Messages sent so far that belong to a group.
     pub(crate) sent_of_groups: u64,
+    /// Questions and answers of term checks sent so far.
+    pub(crate) sent_checks: u64,
     /// Bytes of messages sent so far to each node.
     pub(crate) sent_bytes: BTreeMap<NodeId, usize>,
     /// Sent since messages were last delivered.
@@ -177,7 +179,9 @@ impl Transport for SimTransport {
     fn send(&self, to: NodeId, messages: Vec<RaftMessage>) {
         let mut network = self.network.lock().unwrap();
         for message in messages {
-            network.sent_of_groups += u64::from(!message.is_sign_of_life());
+            let is_check = message.is_term_check();
+            network.sent_of_groups += u64::from(!message.is_sign_of_life() && !is_check);
+            network.sent_checks += u64::from(is_check);
             *network.sent_bytes.entry(to).or_default() += message.size();
             network.sent.push((self.from, to, message.encode_to_vec()));
         }

@@ -188,6 +188,7 @@ impl SimNode {
 
     fn run_worker(&mut self, rng: &mut SmallRng, crashes: f64) -> Result<(), Crash> {
         let Some(raft) = &mut self.raft else { return Ok(()) };
+        raft.check_terms();
         if !raft.is_in_round() {
             self.log.fail_writes(rng.random_bool(crashes));
             // Crashes more often at the riskiest point: while a vote is being persisted.

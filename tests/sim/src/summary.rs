@@ -41,6 +41,8 @@ counts! {
     reads,
     /// Reads that a leader answered by its lease.
     lease_reads,
+    /// Reads for which a leader's node asked its peers about their terms.
+    checked_reads,
     /// Reads that a follower answered.
     follower_reads,
     /// Leaders elected.

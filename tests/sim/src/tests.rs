@@ -11,6 +11,7 @@ mod retention;
 mod rounds;
 mod shards;
 mod sleep;
+mod term_checks;
 mod zones;
 
 use std::time::Duration;
@@ -111,7 +112,7 @@ fn storms_break_nothing() {
     // A storm in which nothing happened would prove nothing.
     println!("{sum:?}");
     assert!(sum.acknowledged > share(5000), "{sum:?}");
-    assert!(sum.lease_reads > share(1000), "{sum:?}");
+    assert!(sum.lease_reads > share(1000) && sum.checked_reads > share(1000), "{sum:?}");
     assert!(sum.follower_reads > share(500), "{sum:?}");
     assert!(sum.joined > share(300), "{sum:?}");
     assert!(sum.snapshots > share(100), "{sum:?}");
@@ -173,9 +174,16 @@ fn replicas_that_come_and_go_break_nothing() {
     (0..share(50)).for_each(churn_members);
 }
 
-/// A seed's usual run, with its fault mix adjusted by `with`.
+/// A seed's whole run, with lease reads.
+fn run_with_leases(seed: u64) {
+    let climate = Climate::draw(&mut SmallRng::seed_from_u64(seed));
+    run_in(Climate { lease_reads: true, ..climate }, seed, Options::default());
+}
+
+/// A seed's usual run with lease reads, with its fault mix adjusted by `with`.
 fn storm_in(seed: u64, with: impl FnOnce(&mut Climate)) {
     let mut climate = Climate::draw(&mut SmallRng::seed_from_u64(seed));
+    climate.lease_reads = true;
     with(&mut climate);
     let mut sim = Sim::new(seed, climate, 5, 2);
     sim.storm(1000);
@@ -185,7 +193,8 @@ fn storm_in(seed: u64, with: impl FnOnce(&mut Climate)) {
 
 /// A leader is cut off together with one of four followers, and both are read from.
 fn read_in_a_minority(seed: u64) {
-    let climate = Climate { founders: 5, quiesce_after_ticks: 0, ..CALM };
+    let lease_reads = seed.is_multiple_of(2);
+    let climate = Climate { founders: 5, quiesce_after_ticks: 0, lease_reads, ..CALM };
     let mut sim = Sim::new(seed, climate, 5, 1);
     sim.settle();
     let (leader, _) = sim.leader(sim.groups[0]).unwrap();
@@ -211,13 +220,13 @@ fn a_follower_that_is_cut_off_with_its_leader_answers_no_stale_read() {
 /// With this seed, a snapshot that is never released would keep groups from quiescing.
 #[test]
 fn a_snapshot_is_released_although_the_log_was_longer_when_a_generation_ended() {
-    run(703_977, Options::default());
+    run_with_leases(703_977);
 }
 
 /// With this seed, a node that skipped the split by a snapshot reports the parent alone.
 #[test]
 fn no_shard_is_created_in_the_slots_of_a_late_split() {
-    run(1_964_158_361_338, Options::default());
+    run_with_leases(1_964_158_361_338);
 }
 
 #[test]

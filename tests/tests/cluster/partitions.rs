@@ -53,7 +53,9 @@ async fn a_follower_cut_off_disturbs_nobody_and_catches_up() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_cut_off_serves_no_stale_reads_and_no_writes() {
-    let cluster = one_shard();
+    // Lease reads are the harder case; `leases.rs` has the default.
+    let node = NodeOptions::new().shards(1).env("RAFT_KV_RAFT_LEASE_READS", "true");
+    let cluster = ClusterOptions::new().node(node).proxies().start();
     let client = cluster.client().await;
     client.put("k", "old").await.unwrap();
     let leader = cluster.leader_of("shard_0").await;

@@ -31,7 +31,7 @@ async fn all_sleep(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn idle_shards_sleep_keep_their_leaders_and_wake_for_reads_and_writes() {
+async fn idle_shards_sleep_keep_their_leaders_and_serve_reads_and_writes() {
     let (cluster, _folder) = drowsy();
     let client = cluster.client().await;
     client.put("k", "v").await.unwrap();

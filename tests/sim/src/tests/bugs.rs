@@ -25,7 +25,7 @@ fn storm(bug: &str, seed: u64) {
         "old term committed by counting" => strike_leaders(seed),
         "destroyed replica comes back" => churn_members(seed),
         "read index on frozen source" | "read overtakes change" => {
-            shards::shuffle_shards(seed);
+            shards::shuffle_shards(seed, true);
         }
         "merge crosses keyspaces" | "retry ignores the keyspace" => {
             keyspaces::churn_keyspaces(seed);
@@ -39,6 +39,10 @@ fn storm(bug: &str, seed: u64) {
         "vote right after restart" => storm_in(seed, |climate| climate.reboot_asked = 1.0),
         "return unnoticed" => sleep::come_back(seed),
         "follower read without lease" => read_in_a_minority(seed),
+        "term check ignores term" | "earlier term check counts" => term_checks::read_when_deposed(),
+        "term check by a new leader" => {
+            term_checks::depose_readers(seed);
+        }
         "log truncated ahead of state" => storm_in(seed, |climate| climate.writes_per_flush = 50),
         "snapshot behind commit" => storm_in(seed, |climate| climate.late = 0.02),
         _ if MAIL.iter().any(|(name, _)| *name == bug) => {
@@ -47,9 +51,7 @@ fn storm(bug: &str, seed: u64) {
         _ if TRANSACTIONS.iter().any(|(name, _)| *name == bug) => {
             crate::transactions::run(seed);
         }
-        _ => {
-            run(seed, Options::default());
-        }
+        _ => run_with_leases(seed),
     }
 }
 

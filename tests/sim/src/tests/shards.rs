@@ -15,7 +15,7 @@ use super::*;
 
 /// A storm in which groups are split and merged all the time, changes of shards come
 /// late and again, and some nodes take long to apply changes.
-pub(super) fn shuffle_shards(seed: u64) -> Summary {
+pub(super) fn shuffle_shards(seed: u64, lease_reads: bool) -> Summary {
     let climate = Climate {
         propose: 0.3,
         read: 0.6,
@@ -35,6 +35,7 @@ pub(super) fn shuffle_shards(seed: u64) -> Summary {
         disturb: 0.01,
         slowest_aside: 0.01,
         loss: 0.05,
+        lease_reads,
         quiesce_after_ticks: 0,
         ..CALM
     };
@@ -114,7 +115,7 @@ fn a_target_is_released_only_at_the_epoch_at_which_it_was_seen_prepared() {
 #[test]
 fn groups_that_are_split_and_merged_break_nothing() {
     let mut sum = Summary::default();
-    (0..share(80)).for_each(|seed| sum += shuffle_shards(seed));
+    (0..share(80)).for_each(|seed| sum += shuffle_shards(seed, seed.is_multiple_of(2)));
     assert!(
         sum.splits > share(200) && sum.merges > share(100) && sum.cancelled > share(100),
         "{sum:?}"
