@@ -29,6 +29,13 @@ class Setup:
 DEFAULTS = Setup()
 
 
+def with_leases(bench: Bench) -> Setup:
+    """The defaults, but with lease reads."""
+    file = bench.folder("settings") / "leases.toml"
+    file.write_text("[raft]\nlease-reads = true\n")
+    return Setup(flags=lambda _: ["--config", file])
+
+
 def start(bench: Bench, setup: Setup = DEFAULTS) -> Cluster:
     """Returns once all shards serve."""
     programs = setup.programs or bench.options.programs

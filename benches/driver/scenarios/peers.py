@@ -17,6 +17,8 @@ from tables import ERRORS, Column, figure, grid, ratio, system
 
 UNARY, LEADER, CLIENT = "RaftKV, unary, any node", "RaftKV, unary, at the leader", "RaftKV, client library"
 FLAGS = {LEADER: ("--route", "leader"), CLIENT: load.CLIENT}
+# Each way to get is also measured on a cluster with lease reads.
+LEASES = ", lease reads"
 PEERS = ("etcd", "NATS", "Redis", "PostgreSQL", "Restate", "workerd")
 ZIPF_EXPONENTS = {"uniform": None, "zipfian": 1.5}
 
@@ -31,9 +33,10 @@ def systems_for(options: Options, operation: str, callers: int) -> list[str]:
         "client": ["etcd", CLIENT] if is_most else [],
         "nats": ["NATS", CLIENT] if operation == "put" else [],
     }
-    return [
+    chosen = [
         name for name in systems if not options.figures or any(name in compared.get(one, []) for one in options.figures)
     ]
+    return [*chosen, *(name + LEASES for name in chosen if operation == "get" and not is_peer(name))]
 
 
 def puts_and_gets(bench: Bench) -> dict[str, dict[str, Measure]]:
@@ -47,16 +50,17 @@ def puts_and_gets(bench: Bench) -> dict[str, dict[str, Measure]]:
     if not needed:
         return {}
     ours = raftkv.start(bench)
+    leased = raftkv.start(bench, raftkv.with_leases(bench)) if any(name.endswith(LEASES) for name in needed) else None
     bench.note(
         "**RaftKV**: three nodes with default settings (4 shards). Writes are synced on a majority; "
-        "gets are linearizable."
+        "gets are linearizable, and confirmed by a majority. *Lease reads* is a cluster with `lease-reads = true`."
     )
     starts = {"etcd": etcd.start, "NATS": nats.start, "Redis": redis.start}
     peers = {
         name: cluster for name, start in starts.items() if name in needed and (cluster := bench.optional(name, start))
     }
-    for one in ours, *peers.values():
-        if one.generator:
+    for one in ours, leased, *peers.values():
+        if one and one.generator:
             load.fill(one, load.small(options, "get", 3))
 
     def measure_of(name: str, operation: str, callers: int) -> Measure:
@@ -64,9 +68,9 @@ def puts_and_gets(bench: Bench) -> dict[str, dict[str, Measure]]:
             return partial(redis.measure, options, peers[name], operation, callers)
         return partial(
             load.measure,
-            peers.get(name, ours),
+            leased if leased and name.endswith(LEASES) else peers.get(name, ours),
             options.duration,
-            [*load.small(options, operation, callers), *FLAGS.get(name, ())],
+            [*load.small(options, operation, callers), *FLAGS.get(name.removesuffix(LEASES), ())],
         )
 
     return {
