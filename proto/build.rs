@@ -11,7 +11,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// Calls with a `request_id` that get no row: an upload carries a module, switches of plugins and a
 /// new keyspace have builders in the client library, and a leader transfer or a dry run begins no operation.
-const IRREGULAR_CALLS: [&str; 9] = [
+const IRREGULAR_CALLS: [&str; 7] = [
     "UploadPlugin",
     "ActivatePlugin",
     "CreateKeyspace",
@@ -19,8 +19,6 @@ const IRREGULAR_CALLS: [&str; 9] = [
     "TryRollBackPlugin",
     "PreviewActivation",
     "PreviewRollback",
-    "ActivateCompatiblePlugin",
-    "RollBackCompatiblePlugin",
 ];
 /// Fields that say how a call is made, not what its operation does.
 const CALL_FIELDS: [&str; 4] = ["timeout_ms", "request_id", "dry_run", "replicas"];

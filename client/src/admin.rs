@@ -32,7 +32,7 @@ use tonic::{Response, Status};
 
 use crate::{
     attempts::LONGEST_TIMEOUT,
-    call::{Cluster, Probe},
+    call::Cluster,
     client::RaftKVClient,
     error::{Error, Result},
     handles::Handles,
@@ -147,12 +147,7 @@ impl Admin {
 
     /// Begins an operation, and does not wait for its end.
     pub async fn begin(&self, change: Change) -> Result<ClusterOperation> {
-        // The node checks all rows before it answers such a request.
-        let (probe, time) = match change.refuses_breaks() {
-            true => (Probe::Patient, self.timeout),
-            false => (Probe::Prompt, self.timeout.min(self.cluster.request_timeout)),
-        };
-        let time = time.min(once::RETRIED_WITHIN);
+        let time = self.timeout.min(self.cluster.request_timeout).min(once::RETRIED_WITHIN);
         let time = match &change {
             Change::ActivatePlugin(_)
             | Change::CreateShard { .. }
@@ -162,7 +157,7 @@ impl Admin {
         };
         let request_id = crate::identity::unique();
         let begin = change::Begin { change, timeout_ms: poll_ms(time), request_id };
-        operation_in(self.cluster.call_probing(probe, time, begin, change::send).await?.answer)
+        operation_in(self.cluster.call_within(time, begin, change::send).await?.answer)
     }
 
     /// Waits until an operation is done.

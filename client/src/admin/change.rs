@@ -46,7 +46,6 @@ macro_rules! changes {
         pub(super) async fn send(channel: Connection, begin: Begin) -> Answer {
             let Begin { change, timeout_ms, request_id } = begin;
             let mut admin = admin(channel);
-            let refuses_breaks = change.refuses_breaks();
             Ok(match change {
                 $(Change::$name { $($field),* } => {
                     let request = message!(v1::$request {
@@ -59,20 +58,12 @@ macro_rules! changes {
                 Change::Remove(removal) => removal.send(&mut admin, timeout_ms, request_id).await?,
                 Change::RollBack(rollback) => {
                     let request = rollback.request(timeout_ms, request_id);
-                    let answer = match refuses_breaks {
-                        true => admin.roll_back_compatible_plugin(request).await?,
-                        false => admin.roll_back_plugin(request).await?,
-                    };
-                    answer.map(|answer| answer.operation)
+                    admin.roll_back_plugin(request).await?.map(|answer| answer.operation)
                 }
                 Change::ActivatePlugin(activation) => {
                     let request = activation.request(false);
                     let request = message!(v1::ActivatePluginRequest { timeout_ms, request_id, ..request });
-                    let answer = match refuses_breaks {
-                        true => admin.activate_compatible_plugin(request).await?,
-                        false => admin.activate_plugin(request).await?,
-                    };
-                    answer.map(|answer| answer.operation)
+                    admin.activate_plugin(request).await?.map(|answer| answer.operation)
                 }
             })
         }
@@ -80,16 +71,6 @@ macro_rules! changes {
 }
 
 operation_calls!(changes);
-
-impl Change {
-    pub(super) fn refuses_breaks(&self) -> bool {
-        matches!(
-            self,
-            Change::ActivatePlugin(Activation { refuse_breaks: true, .. })
-                | Change::RollBack(Rollback { refuse_breaks: true, .. })
-        )
-    }
-}
 
 pub(super) fn rebuild(shard: &str, from: &str, force: bool) -> v1::RebuildShardRequest {
     let (shard, from) = (shard.to_owned(), from.to_owned());

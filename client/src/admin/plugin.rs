@@ -55,8 +55,8 @@ pub struct Activation {
     pub force: bool,
     /// The configuration that the plugin can read; with `None` each shard keeps its own.
     pub config: Option<Vec<u8>>,
-    /// Whether a breaking change keeps it from beginning.
-    pub refuse_breaks: bool,
+    /// Whether to go on despite breaking changes.
+    pub allow_breaking: bool,
     default_fuel: bool,
     default_memory: bool,
 }
@@ -113,10 +113,10 @@ impl Activation {
         self
     }
 
-    /// Begins only after a complete dry run without a breaking change; else the error is a conflict.
+    /// Goes on despite breaking changes. Otherwise one of them ends the activation before any shard switches.
     #[must_use]
-    pub fn refuse_breaks(mut self, refuse: bool) -> Self {
-        self.refuse_breaks = refuse;
+    pub fn allow_breaking(mut self, allow: bool) -> Self {
+        self.allow_breaking = allow;
         self
     }
 
@@ -131,6 +131,7 @@ impl Activation {
             fuel: self.fuel,
             memory_bytes: self.memory_bytes,
             force: self.force,
+            allow_breaking: self.allow_breaking,
             config: self.config.map(Bytes::from),
             default_fuel: Some(self.default_fuel),
             default_memory: Some(self.default_memory),

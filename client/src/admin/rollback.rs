@@ -2,7 +2,8 @@
 
 use raft_kv_proto::{message, v1};
 
-/// Switches shards back to the plugin that they ran before the last activation.
+/// Switches shards back to the plugin that they ran before the last activation, also if that breaks
+/// something. [`Admin::preview_rollback`](super::Admin::preview_rollback) lists the breaks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rollback {
@@ -12,8 +13,6 @@ pub struct Rollback {
     pub shards: Vec<String>,
     /// Whether to roll back even if shards have data that is not migrated.
     pub force: bool,
-    /// Whether a breaking change keeps it from beginning.
-    pub refuse_breaks: bool,
 }
 
 impl Rollback {
@@ -36,15 +35,8 @@ impl Rollback {
         self
     }
 
-    /// Begins only after a complete dry run without a breaking change; else the error is a conflict.
-    #[must_use]
-    pub fn refuse_breaks(mut self, refuse: bool) -> Self {
-        self.refuse_breaks = refuse;
-        self
-    }
-
     pub(super) fn request(self, timeout_ms: u64, request_id: u64) -> v1::RollBackPluginRequest {
-        let Rollback { name, shards, force, .. } = self;
+        let Rollback { name, shards, force } = self;
         message!(v1::RollBackPluginRequest { name, shards, timeout_ms, request_id, force })
     }
 }

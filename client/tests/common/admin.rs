@@ -240,20 +240,6 @@ impl Admin for Node {
         Err(Status::unimplemented("TryRollBackPlugin"))
     }
 
-    async fn activate_compatible_plugin(
-        &self,
-        _: Request<v1::ActivatePluginRequest>,
-    ) -> Answer<v1::PluginResponse> {
-        Err(Status::unimplemented("ActivateCompatiblePlugin"))
-    }
-
-    async fn roll_back_compatible_plugin(
-        &self,
-        _: Request<v1::RollBackPluginRequest>,
-    ) -> Answer<v1::PluginResponse> {
-        Err(Status::unimplemented("RollBackCompatiblePlugin"))
-    }
-
     async fn log_level(&self, _: Request<v1::LogLevelRequest>) -> Answer<v1::LogLevelResponse> {
         Err(Status::unimplemented("LogLevel"))
     }

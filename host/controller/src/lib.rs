@@ -53,7 +53,7 @@ pub use context::{Now, Observation};
 pub use controller::{Controller, Event};
 pub use error::ControlError;
 pub use exchange::{Action, CallId, Metric};
-pub use findings::{trial_in, trial_response};
+pub use findings::{refusal, trial_in, trial_response};
 pub use moves::{Leader, Move, NextMove, next_move, next_step};
 pub use observed::Observed;
 pub use operations::activate::level_4::{breaks_in, partly_undone_in, shown as shown_warning};

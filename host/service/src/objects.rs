@@ -37,6 +37,7 @@ pub(super) use interfaces::interface_in;
 pub use list::{KeyPage, ListRequest};
 pub(super) use runs::{HELD, Members, cursor_after};
 pub use transact::{Action, NamedCall};
+pub(super) use typed::schema_with;
 pub use web::{EndUser, Visitor};
 
 /// Default number of keys or rows per page.

@@ -28,10 +28,10 @@ pub(super) async fn carry_out(
     request_id: u64,
     within: Duration,
 ) -> Result<OperationView, ServiceError> {
-    carry_out_with(admin, request, request_id, SwitchOptions::new(false, within)).await
+    carry_out_with(admin, request, request_id, SwitchOptions::new(within)).await
 }
 
-/// The same with the options of a switch. Its dry run and the wait share their time.
+/// The same with the options of a switch. The checks before the operation and the wait share their time.
 pub(super) async fn carry_out_with(
     admin: &AdminFront,
     request: OperationRequest,
@@ -43,8 +43,7 @@ pub(super) async fn carry_out_with(
     let began = Instant::now();
     let begun = admin.operations.begin(request.clone(), known_by(request_id), options);
     let Some(id) = begun.await? else { return Ok(OperationFront::fulfilled(&request)) };
-    let checked_for = if options.refuse_breaks { began.elapsed() } else { Duration::ZERO };
-    ended(admin, id, options.within.saturating_sub(checked_for)).await
+    ended(admin, id, options.within.saturating_sub(began.elapsed())).await
 }
 
 /// Registers a node that is to join. This is one step, so there is nothing to wait for.

@@ -334,13 +334,8 @@ impl Class {
             }
             (
                 "raftkv.v1.Admin",
-                "ActivatePlugin"
-                | "RollBackPlugin"
-                | "TryRollBackPlugin"
-                | "PreviewActivation"
-                | "PreviewRollback"
-                | "ActivateCompatiblePlugin"
-                | "RollBackCompatiblePlugin",
+                "ActivatePlugin" | "RollBackPlugin" | "TryRollBackPlugin" | "PreviewActivation"
+                | "PreviewRollback",
             ) => traced.role_in_keyspace(Role::Admin).audited(Audit::Change),
             ("raftkv.v1.Admin", "CreateShard" | "RestoreShard" | "RestoreRows") => {
                 traced.in_keyspace().audited(Audit::Change)

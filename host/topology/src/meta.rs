@@ -46,7 +46,7 @@ use raft_lite::GroupId;
 pub use begin::check_node_id;
 pub use command::{
     Begin, Change, EndShard, FolderNoted, HavePlugin, MetaCommand, MetaError, MetaReply, Observe,
-    PutNode, PutPlugin, Step,
+    PutNode, PutPlugin, RetirePlugin, Step,
 };
 pub use feed::{History, Watcher};
 pub use findings::{Note, Rehearsed, Report};

@@ -32,6 +32,19 @@ pub enum FindingKind {
     Other,
 }
 
+impl FindingKind {
+    /// Whether an activation with such a finding needs its caller's consent. The module itself declares
+    /// a takeover, so that needs no further one.
+    pub fn stops_activation(self) -> bool {
+        !matches!(self, Self::Warning | Self::Takeover)
+    }
+
+    /// The kind with this name in the APIs; `Other` if the name is unknown.
+    pub fn named(name: &str) -> Self {
+        serde_json::from_value(name.into()).unwrap_or(Self::Other)
+    }
+}
+
 /// One problem.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
 #[non_exhaustive]

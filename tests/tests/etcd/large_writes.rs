@@ -157,7 +157,7 @@ async fn the_released_plugin_keeps_its_leases_through_an_upgrade_and_a_rollback(
     fill(&client, 100, lease).await;
     let upgrade = format!("activate etcd {}", raft_kv_tests::shipped_version("etcd"));
     for switch in [upgrade.as_str(), "rollback etcd"] {
-        run(&node, &format!("--keyspace one plugin {switch} --refuse-breaks"));
+        run(&node, &format!("--keyspace one plugin {switch}"));
         let options = Some(LeaseTimeToLiveOptions::new().with_keys());
         assert_eq!(client.lease_time_to_live(lease, options).await.unwrap().keys().len(), 100);
         assert_eq!(client.leases().await.unwrap().leases().len(), 1);

@@ -56,7 +56,7 @@ fn activate(node: &Node, version: u8, kind: Option<&str>) {
     let upload = send(node, "POST /admin/plugin", &[], shop(version, kind));
     assert_eq!(upload.status, 200, "{}", upload.text());
     let words = format!(
-        "plugin activate shop {version}.0.0 --force --config {version} --fuel {version}000000"
+        "plugin activate shop {version}.0.0 --force --allow-breaking --config {version} --fuel {version}000000"
     );
     let ran = cli::run(&node.endpoint(), words.split(' '));
     assert_eq!(ran.code, 0, "{}", ran.stderr);

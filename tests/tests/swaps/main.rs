@@ -23,5 +23,6 @@ mod reports;
 mod rollback;
 mod scripts;
 mod stale;
+mod stubs;
 mod support;
 mod uploads;

@@ -16,7 +16,11 @@ pub fn shop(number: &str) -> Vec<u8> {
 
 /// A node with two modules, whose keyspace `a` runs the first on two shards.
 pub fn start(name: &str, modules: [Vec<u8>; 2]) -> Node {
-    let node = NodeOptions::new().shards(1).start();
+    start_with(NodeOptions::new(), name, modules)
+}
+
+fn start_with(options: NodeOptions, name: &str, modules: [Vec<u8>; 2]) -> Node {
+    let node = options.shards(1).start();
     for module in modules {
         let answer = node.http().request("POST", "/admin/plugin", &module).unwrap();
         assert_eq!(answer.status, 200, "{}", answer.text());
@@ -44,36 +48,52 @@ pub fn get(node: &Node, path: &str) -> Value {
     node.http().get(&format!("/admin/{path}")).unwrap().json()
 }
 
+/// The only break that a dry run finds, which names the method `lost`.
+#[track_caller]
+fn dry_run_breaks(node: &Node, path: &str, mut body: Value, lost: &str) -> Value {
+    body["dry_run"] = true.into();
+    let tried = post(node, path, &body, 200);
+    let breaks = tried["breaks"].as_array().unwrap();
+    assert!(breaks.len() == 1 && breaks[0].to_string().contains(lost), "{tried}");
+    assert_eq!(tried["trials"][1]["breaks"], tried["breaks"]);
+    assert_eq!(tried["trials"][1]["complete"], true);
+    assert_eq!(tried["findings"][0]["text"], breaks[0]);
+    tried["breaks"].clone()
+}
+
 #[test]
-fn breaks_are_reported_in_both_directions_and_refused_on_request() {
-    let node = start("shop", [shop("1"), shop("2")]);
-    for (path, line, mut body, lost, before) in [
-        ("shop/activate", "plugin activate shop 0.2.0", json!({"version": "0.2.0"}), "m1", "0.1.0"),
-        ("shop/rollback", "plugin rollback shop", json!({}), "m2", "0.2.0"),
-    ] {
-        body["dry_run"] = true.into();
-        let tried = post(&node, path, &body, 200);
-        let breaks = tried["breaks"].as_array().unwrap();
-        assert!(breaks.len() == 1 && breaks[0].to_string().contains(lost), "{tried}");
-        assert_eq!(tried["trials"][1]["breaks"], tried["breaks"]);
-        assert_eq!(tried["trials"][1]["complete"], true);
-        assert_eq!(tried["findings"][0]["text"], breaks[0]);
-        (body["dry_run"], body["refuse_breaks"]) = (false.into(), true.into());
-        assert!(post(&node, path, &body, 409).to_string().contains(lost));
+fn a_breaking_activation_needs_consent_and_its_rollback_does_not() {
+    // Below level 6, the node checks before it begins the operation.
+    let held = NodeOptions::new().env("RAFT_KV_UPGRADE_HOLD_LEVEL", "5");
+    for (level, options) in [(6, NodeOptions::new()), (5, held)] {
+        let node = start_with(options, "shop", [shop("1"), shop("2")]);
+        let runs = || get(&node, "keyspace/a")["plugin"]["version"].clone();
+        let last_breaks = || {
+            get(&node, "operation")["operations"].as_array().unwrap().last().unwrap()["breaks"]
+                .clone()
+        };
+        let (line, body) = ("plugin activate shop 0.2.0", json!({"version": "0.2.0"}));
+        let breaks = dry_run_breaks(&node, "shop/activate", body.clone(), "m1");
+        let refusal = post(&node, "shop/activate", &body, 409).to_string();
+        assert!(refusal.contains("m1") && refusal.contains("allow_breaking"), "{refusal}");
+        assert_eq!(refusal.contains("rolled_back"), level == 6, "{refusal}");
         for (flags, code) in
-            [("--dry-run", 0), ("--dry-run --refuse-breaks", 4), ("--refuse-breaks", 3)]
+            [("", 3), (" --force", 3), (" --dry-run", 4), (" --dry-run --allow-breaking", 0)]
         {
-            says(&node, &format!("{line} {flags}"), code, lost);
+            says(&node, &format!("{line}{flags}"), code, "m1");
         }
-        assert_eq!(get(&node, "keyspace/a")["plugin"]["version"], before);
-        says(&node, line, 0, "warning: breaking change: ");
-        let listed = get(&node, "operation");
-        assert_eq!(
-            listed["operations"].as_array().unwrap().last().unwrap()["breaks"],
-            tried["breaks"]
-        );
+        assert!(!node.stderr().contains("instead of shop"), "a shard has switched");
+        assert_eq!(runs(), "0.1.0");
+        says(&node, &format!("{line} --allow-breaking"), 0, "m1");
+        assert_eq!((runs(), last_breaks()), ("0.2.0".into(), breaks));
+
+        let breaks = dry_run_breaks(&node, "shop/rollback", json!({}), "m2");
+        says(&node, "plugin rollback shop --dry-run", 0, "m2");
+        says(&node, "plugin rollback shop", 0, "m2");
+        assert_eq!((runs(), last_breaks()), ("0.1.0".into(), breaks));
+        says(&node, "keyspace create b --plugin shop", 0, "while the others run 0.1.0");
+        post(&node, "shop/activate", &json!({"version": "0.2.0", "allow_breaking": true}), 200);
     }
-    says(&node, "keyspace create b --plugin shop", 0, "while the others run 0.1.0");
 }
 
 #[test]
@@ -169,7 +189,7 @@ fn the_texts_of_an_activation_reach_only_readers_of_its_keyspace() {
     // One operation is rolled back with a plugin's fault, and one is done with a break.
     let texts = ["units of fuel", " m1"];
     says(&node, "plugin activate shop 0.1.0 --fuel 1", 3, texts[0]);
-    says(&node, "plugin activate shop 0.2.0", 0, "");
+    says(&node, "plugin activate shop 0.2.0 --allow-breaking", 0, "");
     let users = [
         ("root", "admin = true"),
         ("reader", "monitor = true\nkeyspaces.a.read = ['']"),
@@ -218,15 +238,12 @@ fn the_texts_of_an_activation_reach_only_readers_of_its_keyspace() {
 }
 
 #[test]
-fn a_compatible_switch_passes_and_its_retry_is_not_checked_again() {
+fn the_retry_of_a_rollback_gets_its_first_answer() {
     let node = start("vers", [1, 2].map(|number| Version::new(number).module()));
-    says(&node, "plugin activate vers 0.2.0 --refuse-breaks", 0, "from index");
+    says(&node, "plugin activate vers 0.2.0", 0, "from index");
     let roll_back = || {
         let (target, key) = ("/ks/a/admin/plugin/vers/rollback", [("idempotency-key", "once")]);
-        node.http()
-            .request_with_headers("POST", target, &key, br#"{"refuse_breaks": true}"#)
-            .unwrap()
-            .json()
+        node.http().request_with_headers("POST", target, &key, b"{}").unwrap().json()
     };
     let first = roll_back();
     assert_eq!(first["state"], "done", "{first}");

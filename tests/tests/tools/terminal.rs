@@ -64,5 +64,5 @@ fn a_terminal_asks_before_a_breaking_switch() {
     }
     let script = "--version; sh -c '\"$PROGRAM\" plugin activate shop 0.2.0; true'";
     let shown = on_terminal(&node.endpoint(), script);
-    assert!(!shown.contains("Switch anyway?") && shown.contains("from index"), "{shown:?}");
+    assert!(!shown.contains("Switch anyway?") && shown.contains("--allow-breaking"), "{shown:?}");
 }

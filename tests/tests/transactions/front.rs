@@ -153,7 +153,7 @@ async fn methods_commands_and_queries_commit_together_or_name_the_call_that_fail
         let module = wat::parse_str(MIRROR.replace("0.1.0", version).replace(removed, "gone"));
         let upload = node.http().request("POST", "/admin/plugin", &module.unwrap()).unwrap();
         assert_eq!(upload.status, 200, "{}", upload.text());
-        run(&node, &format!("plugin activate mirror {version} --force"));
+        run(&node, &format!("plugin activate mirror {version} --force --allow-breaking"));
         assert_eq!(once(), results, "without {removed}");
     }
     assert_fails(&post(&node, "/transact", &counts), 409, Some(0), "has no objects");

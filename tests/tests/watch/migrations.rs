@@ -66,7 +66,7 @@ fn convert_with_a_restart(versions: &[Vec<u8>], items: u64) -> Node {
     set(&node, middle..middle + 1, u64::MAX);
     let refusal = client(&node, "plugin activate prices 2.0.0").unwrap_err();
     assert!(refusal.contains("overflow"), "{refusal}");
-    client(&node, "plugin activate prices 2.0.0 --force").unwrap();
+    client(&node, "plugin activate prices 2.0.0 --force --allow-breaking").unwrap();
     set(&node, last..items, 700);
     assert_eq!(count(&node, 0..middle, 300), middle);
     wait_for_line(&node, "the next row failed");
@@ -142,7 +142,7 @@ fn an_undo_reports_lost_values_however_long_the_list_of_breaks_is() {
     for canary in [0, 31] {
         // A canary without requests fails.
         let line = format!(
-            "--keyspace {name} plugin activate prices 1.0.0 --canary {name}.{canary} --canary-time 1s"
+            "--keyspace {name} plugin activate prices 1.0.0 --allow-breaking --canary {name}.{canary} --canary-time 1s"
         );
         let said = client(&node, &line).unwrap_err();
         assert!(said.contains(&format!("partly undone: {name}.{canary} ")), "{said}");

@@ -200,7 +200,8 @@ impl Restore<'_> {
             .shards(names)
             .limits(setup.fuel, setup.memory_bytes)
             .config(setup.config.to_vec())
-            .force(true);
+            .force(true)
+            .allow_breaking(true);
         self.scope.admin.change(Change::ActivatePlugin(activation)).await?;
         Ok(())
     }

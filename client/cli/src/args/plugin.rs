@@ -122,12 +122,9 @@ pub struct Checks {
     /// Test the switch on each shard's current state without changing it.
     #[arg(long)]
     pub dry_run: bool,
-    /// Go on despite breaking changes; a terminal asks otherwise.
+    /// Go on despite breaking changes. Otherwise a terminal asks, and a script's activation is refused.
     #[arg(long)]
     pub allow_breaking: bool,
-    /// Fail at a breaking change, before any shard switches.
-    #[arg(long, conflicts_with = "allow_breaking")]
-    pub refuse_breaks: bool,
 }
 
 #[derive(Debug, clap::Args)]

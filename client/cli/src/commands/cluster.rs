@@ -181,20 +181,8 @@ pub async fn run_change(remote: &Remote, printer: &mut Printer, change: Change) 
 
 /// Prints an operation's outcome, or that it is still running.
 pub fn print_end(printer: &mut Printer, ended: Result<ClusterOperation, Error>) -> Result {
-    print_end_after(printer, ended, &[])
-}
-
-/// The same without the breaking changes that the user has accepted at a prompt.
-pub fn print_end_after(
-    printer: &mut Printer,
-    ended: Result<ClusterOperation, Error>,
-    accepted: &[String],
-) -> Result {
     let (operation, failure) = match ended {
         Ok(operation) => {
-            for line in operation.breaks.iter().filter(|line| !accepted.contains(line)) {
-                printer.warn(&format!("breaking change: {line}"));
-            }
             let text = format!("{}\n", text::cluster::end(&operation));
             return printer.print(&text, [json::of(&operation)]);
         }

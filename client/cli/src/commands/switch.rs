@@ -8,8 +8,9 @@ use std::{
 use raft_kv_client::{
     Activation, ActivationPreview, Admin, Change, Error, PluginInfo, RaftKVClient, Rollback,
 };
+use raft_kv_interface::FindingKind;
 
-use super::{cluster::print_end_after, config::config_bytes, plugin::warn_of_little_fuel};
+use super::{cluster::print_end, config::config_bytes, plugin::warn_of_little_fuel};
 use crate::{
     Failure, Printer, Remote, Result,
     args::{Activate, Checks, Output, RollBack},
@@ -80,7 +81,8 @@ async fn carry_out(
     let admin = remote.admin_of(client);
     if checks.dry_run {
         let preview = preview(printer, &admin, &switch).await?;
-        return print_preview(printer, &preview, checks.refuse_breaks);
+        let stops_at_breaks = matches!(switch, Switch::Forward(_)) && !checks.allow_breaking;
+        return print_preview(printer, &preview, stops_at_breaks);
     }
     // A shell makes a typed command the leader of a process group, but not one in a script.
     let is_typed = rustix::process::getpgrp() == rustix::process::getpid();
@@ -88,33 +90,26 @@ async fn carry_out(
         && printer.output == Output::Text
         && io::stdin().is_terminal()
         && io::stderr().is_terminal();
-    let refuse = checks.refuse_breaks;
-    let mut accepted = Vec::new();
-    if can_ask && !checks.allow_breaking && !refuse {
-        accepted = ask_about_breaks(printer, &admin, &switch).await?;
-    }
+    let is_allowed =
+        checks.allow_breaking || (can_ask && accepts_breaks(printer, &admin, &switch).await?);
     let change = match switch {
-        Switch::Forward(activation) => Change::ActivatePlugin(activation.refuse_breaks(refuse)),
-        Switch::Back(rollback) => Change::RollBack(rollback.refuse_breaks(refuse)),
+        Switch::Forward(to) => Change::ActivatePlugin(to.allow_breaking(is_allowed)),
+        Switch::Back(rollback) => Change::RollBack(rollback),
     };
     let ended = admin.change(change).await;
-    print_end_after(printer, ended, &accepted)
+    print_end(printer, ended)
 }
 
-/// Asks if a dry run finds breaking changes, or cannot rule them out. A no is an error, and a yes
-/// gives them.
-async fn ask_about_breaks(
-    printer: &Printer,
-    admin: &Admin,
-    switch: &Switch,
-) -> Result<Vec<String>> {
+/// Asks if a dry run finds breaking changes. A no is an error, and false means that nothing was asked.
+async fn accepts_breaks(printer: &Printer, admin: &Admin, switch: &Switch) -> Result<bool> {
     let preview = preview(printer, admin, switch).await?;
-    // The operation reports a refusal.
-    if is_refused(&preview) || is_harmless(&preview) {
-        return Ok(Vec::new());
+    // An activation reports a refusal, and checks the rows that the dry run has left.
+    let is_checked = preview.is_complete() || matches!(switch, Switch::Forward(_));
+    if is_refused(&preview) || (preview.breaks.is_empty() && is_checked) {
+        return Ok(false);
     }
     let question = format!("{}Switch anyway? [y/N] ", text::plugin::breaks(&preview.breaks));
-    printer.progress.confirm(&question).then_some(preview.breaks).ok_or(Failure::WouldBreak)
+    printer.progress.confirm(&question).then_some(true).ok_or(Failure::WouldBreak)
 }
 
 async fn preview(
@@ -137,7 +132,7 @@ async fn preview(
 fn print_preview(
     printer: &mut Printer,
     preview: &ActivationPreview,
-    refuse_breaks: bool,
+    stops_at_breaks: bool,
 ) -> Result {
     let ActivationPreview { trials, samples, breaks, checks, .. } = preview;
     let text = text::plugin::trials(trials, checks)
@@ -151,9 +146,12 @@ fn print_preview(
         object
     };
     printer.print(&text, trials.iter().zip(checks).map(object))?;
+    let mut kinds = preview.findings.iter().map(|one| FindingKind::named(&one.kind));
     match trials.iter().find(|trial| !trial.refusal.is_empty()) {
         Some(trial) => Err(Failure::WouldBeRefused(trial.shard.clone(), trial.refusal.clone())),
-        None if refuse_breaks && !is_harmless(preview) => Err(Failure::WouldBreak),
+        None if stops_at_breaks && kinds.any(FindingKind::stops_activation) => {
+            Err(Failure::WouldBreak)
+        }
         None => Ok(()),
     }
 }
@@ -174,8 +172,4 @@ async fn is_byte_level_upgrade(client: &RaftKVClient, to: &Activation) -> bool {
 
 fn is_refused(preview: &ActivationPreview) -> bool {
     preview.trials.iter().any(|trial| !trial.refusal.is_empty())
-}
-
-fn is_harmless(preview: &ActivationPreview) -> bool {
-    preview.breaks.is_empty() && preview.is_complete()
 }

@@ -62,7 +62,7 @@ impl OperationFront {
     }
 
     fn call_to_begin(&self, request: &Request, options: SwitchOptions) -> AdminCall<'_> {
-        let name = if options.refuse_breaks { "begin compatible" } else { "begin" };
+        let name = if options.allow_breaking { "begin breaking" } else { "begin" };
         // The request as it came: its defaults may resolve differently for a retry.
         AdminCall::new(&self.meta_client, name, &[&request.encode()])
     }
@@ -163,15 +163,15 @@ impl OperationFront {
             Request::ActivatePlugin(activation) if !is_repeated => {
                 self.switches.keep_limits(activation, options).await;
                 self.switches.check_caps(activation.keyspace, activation.allowance()).await?;
-                self.switches.prepare_activation(call, activation).await?
+                self.switches.prepare_activation(call, activation).await?;
+                if !options.allow_breaking {
+                    self.switches.stop_at_breaks(activation, options.within).await?;
+                }
             }
             Request::RollBackPlugin(back) if !is_repeated => {
                 self.switches.check_rollback_caps(back).await?
             }
             _ => {}
-        }
-        if options.refuse_breaks && !is_repeated {
-            self.switches.refuse_breaks(request.clone(), options.within).await?;
         }
         Ok(Change::Begin(Begin::new(request, request_id, &Origin::Operator)))
     }

@@ -1,5 +1,6 @@
 //! Requests to activate, roll back or delete a plugin's version: their defaults and their checks.
 
+mod deletion;
 mod dry_run;
 mod tenant_limits;
 
@@ -9,12 +10,7 @@ use raft_kv_engine::limits_of;
 use raft_kv_topology::meta::{Activation, Canary, Request};
 
 use super::shipped::{rehearse, upload_once};
-use crate::{
-    PluginKeeper, ServiceError,
-    agent::{Orders, check_plugin_deletion},
-    meta_client::AdminCall,
-    part::part,
-};
+use crate::{PluginKeeper, ServiceError, agent::Orders, meta_client::AdminCall, part::part};
 
 pub use dry_run::{DryRun, ShardTrial};
 pub use tenant_limits::TenantLimits;
@@ -36,16 +32,16 @@ pub struct SwitchOptions {
     pub keeps_fuel: bool,
     /// The same for memory.
     pub keeps_memory: bool,
-    /// Whether it begins only after a complete dry run without a breaking change.
-    pub refuse_breaks: bool,
+    /// Whether an activation goes on despite breaking changes. A rollback always does.
+    pub allow_breaking: bool,
     /// The time for which a dry run goes on checking rows.
     pub within: Duration,
 }
 
 impl SwitchOptions {
-    /// The options of a switch that keeps no limits.
-    pub fn new(refuse_breaks: bool, within: Duration) -> Self {
-        SwitchOptions { refuse_breaks, within, ..Self::default() }
+    /// The options of a switch that keeps no limits, and allows no breaking change.
+    pub fn new(within: Duration) -> Self {
+        SwitchOptions { within, ..Self::default() }
     }
 }
 
@@ -103,19 +99,5 @@ impl SwitchFront {
             let most = all.iter().max_by_key(|own| limits_of(**own).memory_bytes);
             activation.memory_bytes = most.unwrap_or(&usual).memory_bytes;
         }
-    }
-
-    /// Deletes a plugin from the cluster.
-    ///
-    /// # Errors
-    /// If there is no such plugin, or a shard or a replica may still need it.
-    pub async fn delete_plugin(&self, name: &str, version: &str) -> Result<(), ServiceError> {
-        let call = AdminCall::new(
-            &self.meta_client,
-            "delete plugin",
-            &[name.as_bytes(), version.as_bytes()],
-        );
-        call.apply(check_plugin_deletion(&self.orders, &self.meta, name, version).await).await?;
-        Ok(())
     }
 }

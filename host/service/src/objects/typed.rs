@@ -1,16 +1,18 @@
 //! The gRPC schema of a plugin.
 //!
-//! It includes the plugin's other uploaded versions. Their stubs so reach the plugin, which judges the call:
-//! also the retry of a method that is gone, and a new one while the routing table lags.
+//! It includes the plugin's other uploaded versions, and the deleted ones that had other forms. Their stubs so
+//! reach the plugin, which judges the call: also the retry of a method that is gone, and a new one while the
+//! routing table lags.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use raft_kv_engine::Machine;
-use raft_kv_interface::{SECTION, generate::protobuf::Schema};
+use raft_kv_interface::{Interface, SECTION, generate::protobuf::Schema};
 use raft_kv_sandbox::custom_section;
 use raft_kv_storage::PluginId;
 use raft_kv_topology::meta::MetaState;
@@ -29,6 +31,7 @@ pub(super) struct Typed {
     pub(super) schema: Arc<Schema>,
     /// A version for each other interface.
     others: Vec<PluginId>,
+    deleted: Vec<Bytes>,
     /// The version of meta's state that they were chosen from.
     chosen_at: u64,
 }
@@ -56,16 +59,24 @@ impl ObjectFront {
         // The task stores it, so a caller that leaves wastes nothing.
         let store = move || {
             let others = digests.other_interfaces(&machine, &meta, route.module);
+            let own = meta.plugins.get(&route.module).map(|own| &own.description.name);
+            let deleted = own.map(|name| meta.deleted_interfaces(name)).unwrap_or_default();
             let build = || {
-                let mut schema = Schema::new(&described.interface);
+                let mut schema = schema_with(&described.interface, &deleted);
                 let modules = others.iter().filter_map(|id| machine.plugins().bytes(id).ok());
                 let interfaces = modules.filter_map(|module| interface_in(&module).ok().flatten());
                 interfaces.for_each(|other| schema.add_version(&other));
                 Arc::new(schema)
             };
-            let kept = known.take().filter(|typed| typed.others == others);
+            let kept =
+                known.take().filter(|typed| typed.others == others && typed.deleted == deleted);
             let schema = kept.map_or_else(build, |typed| typed.schema);
-            *known = Some(Typed { schema: Arc::clone(&schema), others, chosen_at: meta.version });
+            *known = Some(Typed {
+                schema: Arc::clone(&schema),
+                others,
+                deleted,
+                chosen_at: meta.version,
+            });
             schema
         };
         spawn_blocking(store).await.map_err(|error| ServiceError::Internal(error.to_string()))
@@ -86,6 +97,14 @@ impl ObjectFront {
         let claim = Claim::of_query(admission.deadline(options), true);
         admission.helpers.run(Tenant(options.keyspace.0), claim, work).await
     }
+}
+
+/// The schema of a running version that also serves the stubs of deleted ones.
+pub(crate) fn schema_with(running: &Interface, deleted: &[Bytes]) -> Schema {
+    let mut schema = Schema::new(running);
+    let interfaces = deleted.iter().filter_map(|section| Interface::parse(section).ok());
+    interfaces.for_each(|other| schema.add_version(&other));
+    schema
 }
 
 impl Digests {

@@ -381,28 +381,14 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::ActivatePluginRequest>,
     ) -> Answer<v1::PluginResponse> {
-        self.activate(request, false).await
-    }
-
-    async fn activate_compatible_plugin(
-        &self,
-        request: Request<v1::ActivatePluginRequest>,
-    ) -> Answer<v1::PluginResponse> {
-        self.activate(request, true).await
+        self.activate(request).await
     }
 
     async fn roll_back_plugin(
         &self,
         request: Request<v1::RollBackPluginRequest>,
     ) -> Answer<v1::PluginResponse> {
-        self.roll_back(request, false).await
-    }
-
-    async fn roll_back_compatible_plugin(
-        &self,
-        request: Request<v1::RollBackPluginRequest>,
-    ) -> Answer<v1::PluginResponse> {
-        self.roll_back(request, true).await
+        self.roll_back(request).await
     }
 
     async fn try_roll_back_plugin(

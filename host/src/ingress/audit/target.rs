@@ -53,15 +53,8 @@ impl Target {
             "CreateKeyspace" | "DeleteKeyspace" | "SetKeyspaceQuota" | "GetLeaderZone"
             | "SetLeaderZone" | "Grant" | "Revoke" | "ListGrants" => Kind::Named("keyspace"),
             "AddNode" | "RemoveNode" | "PreviewRemoval" | "CreateJoinToken" => Kind::Named("node"),
-            "ActivatePlugin"
-            | "RollBackPlugin"
-            | "TryRollBackPlugin"
-            | "PreviewActivation"
-            | "PreviewRollback"
-            | "ActivateCompatiblePlugin"
-            | "RollBackCompatiblePlugin"
-            | "DeletePlugin"
-            | "DownloadPlugin" => Kind::Named("plugin"),
+            "ActivatePlugin" | "RollBackPlugin" | "TryRollBackPlugin" | "PreviewActivation"
+            | "PreviewRollback" | "DeletePlugin" | "DownloadPlugin" => Kind::Named("plugin"),
             "Operation" | "CancelOperation" => Kind::Operation,
             _ => return None,
         };

@@ -52,7 +52,7 @@ pub(super) fn unknown_command() -> MetaError {
 pub struct MetaCommand {
     #[prost(
         oneof = "Change",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 40, 41, 42, 60, 61"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 40, 41, 42, 60, 61, 90"
     )]
     pub change: Option<Change>,
     #[prost(oneof = "UserCommand", tags = "70, 71, 72, 73, 74, 75, 76, 77")]
@@ -96,6 +96,9 @@ pub enum Change {
     /// A plugin is forgotten, unless a keyspace names it, or a shard runs it or ran it before.
     #[prost(bytes = "bytes", tag = "11")]
     DropPlugin(Bytes),
+    /// The same for a plugin whose interface stays.
+    #[prost(message, tag = "90")]
+    RetirePlugin(RetirePlugin),
     /// The feature level rises, if the data folders of all nodes are prepared for it.
     #[prost(message, tag = "12")]
     RaiseLevel(RaiseLevel),
@@ -134,6 +137,16 @@ pub struct PutPlugin {
     /// The number of its data folder.
     #[prost(uint64, tag = "3")]
     pub folder: u64,
+}
+
+/// The deletion of a plugin whose gRPC stubs have fields that the running versions lack.
+#[derive(Clone, PartialEq, Message)]
+pub struct RetirePlugin {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub plugin: Bytes,
+    /// The module's section with its interface.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub interface: Bytes,
 }
 
 /// See [`Change::HavePlugin`].

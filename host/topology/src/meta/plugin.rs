@@ -7,13 +7,16 @@ use prost::Message;
 
 use super::{
     begin::{conflict, invalid},
-    command::{HavePlugin, MetaError, PutPlugin},
+    command::{HavePlugin, MetaError, PutPlugin, RetirePlugin},
     kinds::{Activate, OperationKind},
     node::FolderId,
     operation::Operation,
     state::MetaState,
 };
 use crate::{KeyspaceId, PluginId, ShardDescriptor, without};
+
+/// The most bytes of all deleted versions' interfaces in a cluster.
+const MAX_DELETED_INTERFACE_BYTES: usize = 1 << 20;
 
 /// A module's metadata.
 #[derive(Clone, PartialEq, Message)]
@@ -52,12 +55,15 @@ pub struct PluginEntry {
     /// The nodes that can not run it, and why.
     #[prost(btree_map = "string, string", tag = "4")]
     pub refusals: BTreeMap<String, String>,
+    /// The interfaces of deleted versions of this name, whose gRPC stubs are still served. Of level 6.
+    #[prost(bytes = "bytes", repeated, tag = "90")]
+    deleted_interfaces: Vec<Bytes>,
 }
 
 impl PluginEntry {
     /// A plugin that these nodes have, with the numbers of their data folders.
     pub fn held_by(description: PluginDescription, holders: BTreeMap<String, u64>) -> Self {
-        PluginEntry { description, uploaded_ms: 0, holders, refusals: BTreeMap::new() }
+        PluginEntry { description, holders, ..Self::default() }
     }
 
     /// A node has left the cluster.
@@ -120,7 +126,24 @@ impl MetaState {
         Ok(*entry != before)
     }
 
-    pub(super) fn drop_plugin(&mut self, plugin: &[u8]) -> Result<bool, MetaError> {
+    pub(super) fn retire_plugin(&mut self, retire: RetirePlugin) -> Result<bool, MetaError> {
+        let RetirePlugin { plugin, interface } = retire;
+        let kept = self.plugins.values().flat_map(|entry| &entry.deleted_interfaces);
+        if kept.chain([&interface]).map(Bytes::len).sum::<usize>() > MAX_DELETED_INTERFACE_BYTES {
+            return conflict(format!(
+                "its gRPC stubs need its interface, and the cluster keeps at most \
+                 {MAX_DELETED_INTERFACE_BYTES} bytes of deleted versions' interfaces: keep this version"
+            ));
+        }
+        self.drop_plugin(&plugin, Some(interface))
+    }
+
+    /// The oldest remaining version of its name inherits `interface`, and those that the plugin has inherited.
+    pub(super) fn drop_plugin(
+        &mut self,
+        plugin: &[u8],
+        interface: Option<Bytes>,
+    ) -> Result<bool, MetaError> {
         let Some(id) = id_of(plugin) else { return Ok(false) };
         if let Some(shard) = self.user_shards().find(|shard| shard.plugin == id) {
             return conflict(format!("shard {} runs it", shard.name));
@@ -146,7 +169,21 @@ impl MetaState {
                 self.describe_on_record(other)
             ));
         }
-        Ok(self.plugins.remove(&id).is_some())
+        let Some(dropped) = self.plugins.remove(&id) else { return Ok(false) };
+        let is_version =
+            |other: &&mut PluginEntry| other.description.name == dropped.description.name;
+        if let Some(heir) =
+            self.plugins.values_mut().filter(is_version).min_by_key(|it| it.uploaded_ms)
+        {
+            heir.deleted_interfaces.extend(dropped.deleted_interfaces.into_iter().chain(interface));
+        }
+        Ok(true)
+    }
+
+    /// The kept interfaces of a plugin's deleted versions.
+    pub fn deleted_interfaces(&self, name: &str) -> Vec<Bytes> {
+        let versions = self.plugins.values().filter(|entry| entry.description.name == name);
+        versions.flat_map(|entry| entry.deleted_interfaces.iter().cloned()).collect()
     }
 
     /// A plugin by its name and version.

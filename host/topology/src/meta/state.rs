@@ -167,7 +167,8 @@ impl MetaState {
             Change::Balancer(on) => std::mem::replace(&mut self.balancer, on) != on,
             Change::PutPlugin(plugin) => self.put_plugin(plugin, now_ms)?,
             Change::HavePlugin(have) => self.have_plugin(have)?,
-            Change::DropPlugin(plugin) => self.drop_plugin(&plugin)?,
+            Change::DropPlugin(plugin) => self.drop_plugin(&plugin, None)?,
+            Change::RetirePlugin(retire) => self.retire_plugin(retire)?,
             Change::EndShard(end) => self.end_shard(end)?,
             Change::Cancel(id) => {
                 let not_found = MetaError::NotFound { what: "operation", name: id.to_string() };

@@ -67,9 +67,8 @@ async fn an_added_type_survives_a_rollback_during_a_gradual_step() {
 
     // This row holds the next conversions in the middle of the added type's table.
     shop.call("tea Stock.set row=1000 price=1000000");
-    let said = cli::run(&shop.0, "--keyspace shop plugin rollback shop --refuse-breaks".split(' '));
-    assert!(said.code != 0 && said.stderr.contains("Stock"), "{}", said.stderr);
-    shop.run("plugin rollback shop --allow-breaking");
+    let said = shop.run("plugin rollback shop");
+    assert!(said.contains("Stock"), "{said}");
     let said = cli::run(&shop.0, "--keyspace shop plugin activate shop 0.2.0".split(' '));
     assert!(said.code != 0 && said.stderr.contains("Stock \"tea\""), "{}", said.stderr);
     shop.run("plugin activate shop 0.2.0 --allow-breaking --force");
@@ -78,11 +77,11 @@ async fn an_added_type_survives_a_rollback_during_a_gradual_step() {
     // The conversion pauses for 10 s before it looks at this row again.
     shop.call("tea Stock.set row=1000 price=30");
 
-    shop.run("plugin rollback shop --allow-breaking");
+    shop.run("plugin rollback shop");
     assert_eq!(shop.call("tea state"), json!([2, 2 * ROWS, 0]));
     assert_eq!(shop.run("object list"), "tea\n{tea}cart\n");
     assert_eq!(shop.failing(""), [2, 0]);
-    shop.run("plugin activate shop 0.2.0 --refuse-breaks");
+    shop.run("plugin activate shop 0.2.0");
 
     for (selection, expected) in
         [("", [2, 2]), (" tea", [1, 1]), (" --type Stock", [0, 2]), (" --type Cart", [2, 0])]

@@ -246,7 +246,7 @@ fn keeps_each_balance(language: Language) {
     customers.during(|| stdout_of(&mut bank.deploy("3s")), |_, _| ());
     assert_eq!(bank.of_all("unit"), [100; ACCOUNTS]);
     customers.collect(2);
-    customers.during(|| bank.run("plugin rollback bank --refuse-breaks"), |_, _| ());
+    customers.during(|| bank.run("plugin rollback bank"), |_, _| ());
     assert_eq!(bank.of_all("unit"), [1; ACCOUNTS]);
     customers.collect(customers.runs.len() / 2);
 

@@ -46,7 +46,7 @@ fn an_index_is_added_to_a_full_table_and_is_right_after_each_switch() {
     for from in (0..ROWS).step_by(250) {
         shop.call("large/fill", &json!({ "from": from, "to": from + 250 }));
     }
-    shop.plugin("activate shop 2.0.0 --refuse-breaks").unwrap();
+    shop.plugin("activate shop 2.0.0").unwrap();
     enter(&shop, "large", ("ada", ROWS, None, 0));
     assert_eq!(top(&shop), format!("ada p{}", ROWS - 1));
     assert_eq!(shop.call("large/rank", &json!({ "name": "p1" })), ROWS);
@@ -55,16 +55,16 @@ fn an_index_is_added_to_a_full_table_and_is_right_after_each_switch() {
 
     shop.plugin("rollback shop").unwrap();
     enter(&shop, "large", ("p7", ROWS + 1, None, 0));
-    shop.plugin("activate shop 2.0.0 --refuse-breaks").unwrap();
+    shop.plugin("activate shop 2.0.0").unwrap();
     assert_eq!(top(&shop), "p0 p7");
 
-    shop.plugin("activate shop 3.0.0 --refuse-breaks").unwrap();
+    shop.plugin("activate shop 3.0.0").unwrap();
     shop.call("guests/invite", &json!({ "from": "large" }));
     assert_eq!(top(&shop), "p1 p2");
     wait_for("a message that waited for the index", WITHIN, || {
         (shop.call("guests/top", &json!({ "count": 1 })) == "p1").then_some(())
     });
-    shop.plugin("rollback shop --refuse-breaks").unwrap();
+    shop.plugin("rollback shop").unwrap();
     assert_eq!(top(&shop), "p0 p7");
 }
 

@@ -111,13 +111,13 @@ impl Record {
             fs::write(&module, build(version)).unwrap();
             self.restore(keyspace);
             self.run(keyspace, &format!("plugin upload {}", module.display()));
-            self.run(keyspace, &format!("plugin activate {plugin} {number} --refuse-breaks"));
+            self.run(keyspace, &format!("plugin activate {plugin} {number}"));
             self.set_hours_later(keyspace, 2).await;
             if version.has_bug {
                 for run in self.wait_for_runs(keyspace, |run| !run["error"].is_null()) {
                     assert!(run["status"] == "running" && run["error"]["name"] == "held", "{run}");
                 }
-                self.run(keyspace, &format!("plugin rollback {plugin} --refuse-breaks"));
+                self.run(keyspace, &format!("plugin rollback {plugin}"));
                 self.set_hours_later(keyspace, 3).await;
             }
             self.assert_runs_finish_once(keyspace);

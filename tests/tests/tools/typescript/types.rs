@@ -69,7 +69,7 @@ fn on_a_node(project: &Project) {
     for (words, expected) in [
         ("rollback shop", &before[..]),
         ("activate shop 0.1.0 --allow-breaking", &before[..1]),
-        ("activate shop 0.3.0", &after),
+        ("activate shop 0.3.0 --allow-breaking", &after),
     ] {
         run(&format!("plugin {words}"));
         for (of, expected) in ["", "Stock.", "Order."].into_iter().zip(expected) {

@@ -79,7 +79,7 @@ impl Shop {
         let shard =
             cluster["shards"].as_array().unwrap().iter().find(|shard| shard["keyspace"] == "shop");
         let words = format!(
-            "activate shop 2.0.0 --canary {} --canary-time 2m",
+            "activate shop 2.0.0 --allow-breaking --canary {} --canary-time 2m",
             shard.unwrap()["shard_id"].as_str().unwrap()
         );
         thread::scope(|scope| {
@@ -136,14 +136,17 @@ fn a_row_that_cannot_be_converted_refuses_the_upgrade_before_any_shard_switches(
             assert_says(&said.unwrap_err(), &["cannot be converted"]);
             stock(key, 0.004);
         }
-        let said = shop.plugin(&format!("activate shop {version} --refuse-breaks")).unwrap_err();
+        let said = shop.plugin(&format!("activate shop {version}")).unwrap_err();
         assert_says(
             &said,
             &["`down` does not give back rows of the table prices", "0.004 returns as 0"],
         );
     }
     assert!(!shop.node.stderr().contains("instead of shop"), "a shard has switched");
-    assert_says(&shop.plugin("activate shop 2.1.0").unwrap(), &["warning", "0.004 returns as 0"]);
+    assert_says(
+        &shop.plugin("activate shop 2.1.0 --allow-breaking").unwrap(),
+        &["0.004 returns as 0"],
+    );
 }
 
 #[test]
@@ -200,7 +203,7 @@ fn what_a_step_leaves_out_a_changed_step_and_the_breaks_of_a_rollback_are_named(
         .replace("qty: number", "qty: Int");
     shop.upload("2.0.0", &(step("ballance", 100) + &careless));
     assert_says(
-        &shop.plugin("activate shop 2.0.0 --dry-run").unwrap(),
+        &shop.plugin("activate shop 2.0.0 --dry-run").unwrap_err(),
         &[
             "`up` of step 2 names the field ballance",
             "the field points would be ignored",
@@ -213,24 +216,27 @@ fn what_a_step_leaves_out_a_changed_step_and_the_breaks_of_a_rollback_are_named(
     let wider = first.replace("qty: number", "qty: number | 'none'")
         + "sellOut(cx: Cx): void { this.items.set(0, { qty: 'none' }); cx.timer('again').after(1e9, this.sellOut); }";
     shop.upload("2.1.0", &(step("balance", 100) + &wider));
-    assert_says(&shop.plugin("activate shop 2.1.0").unwrap(), &["timers will pass to charge"]);
+    assert_says(
+        &shop.plugin("activate shop 2.1.0 --allow-breaking").unwrap(),
+        &["timers will pass to charge"],
+    );
     shop.call("a/sellOut", &json!({}));
     shop.upload("2.2.0", &(step("balance", 1000) + &wider));
     let before = shop.rows();
     for (words, expected) in [
         ("activate shop 2.0.0", &["step 2 was changed after it ran (field ballance)"][..]),
         ("activate shop 2.2.0", &["step 2 was changed after it ran, and gives other values"]),
-        (
-            "rollback shop",
-            &[
-                "items cannot be read at qty",
-                "would fail to call sellOut (1 row",
-                "the method sellOut is removed",
-            ],
-        ),
     ] {
-        assert_says(&shop.plugin(&format!("{words} --refuse-breaks")).unwrap_err(), expected);
+        assert_says(&shop.plugin(words).unwrap_err(), expected);
     }
+    assert_says(
+        &shop.plugin("rollback shop --dry-run").unwrap(),
+        &[
+            "items cannot be read at qty",
+            "would fail to call sellOut (1 row",
+            "the method sellOut is removed",
+        ],
+    );
     assert_eq!(shop.rows(), before);
     assert_says(&shop.plugin("rollback shop").unwrap(), &["warning", "would fail to call sellOut"]);
 }

@@ -50,7 +50,7 @@ async fn an_object_that_a_step_cannot_convert_is_shown_and_deleted() {
         .replace("Place = u32", "Place = u64")
         .replace("with(Shelf)", "with(Shelf), layout = 2, step(2, of = Shelf, up = fail, gradual)");
     node.client().await.admin().upload(build("faulty", "2.0.0", &next).unwrap()).await.unwrap();
-    run(&node, "plugin activate faulty 2.0.0 --force", 0);
+    run(&node, "plugin activate faulty 2.0.0 --force --allow-breaking", 0);
     run(&node, "object call a Shelf.fill count=1", 0);
     let (status, shown) = send(&node, "GET /objects/a?type=Shelf", "");
     assert_eq!((status, &shown["unconverted"]), (200, &json!(true)), "{shown}");

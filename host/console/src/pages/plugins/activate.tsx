@@ -40,6 +40,7 @@ export function Activate({ view, ...given }: { view: View; plugin: PluginName; k
       verb="Activate"
       request={request}
       terms={canary ? { canary, canary_time: canaryTime.trim() } : {}}
+      consent={{ allow_breaking: true }}
       choice={`${keyspace} ${sha256}`}
       refusal={refusal}
     >

@@ -33,6 +33,8 @@ interface Props extends Parent {
   request: () => Request | Promise<Request>;
   /** Further members for the operation. */
   terms?: object;
+  /** Further members if the user has accepted breaking changes. */
+  consent?: object;
   /** Names the request. Findings, and their acceptance, hold for one choice. */
   choice?: string;
   refusal?: string;
@@ -41,7 +43,8 @@ interface Props extends Parent {
 
 type Findings = DryRun & { choice?: string; isAccepted?: boolean; hasFailed?: boolean };
 
-export function SwitchDialog({ title, verb, request, terms, choice, refusal, isDestructive, children }: Props) {
+export function SwitchDialog(props: Props) {
+  const { title, verb, request, terms, consent, choice, refusal, isDestructive, children } = props;
   const [action, dryRun, dialog] = [useAction(), useAction(), useDialog()];
   const [latest, setFindings] = useState<Findings>();
   const [operation, setOperation] = useState<Operation>();
@@ -64,7 +67,9 @@ export function SwitchDialog({ title, verb, request, terms, choice, refusal, isD
     return found.breaks.length === 0 && found.trials.every((trial) => trial.complete && !trial.refusal);
   };
   const work = async (): Promise<void> => {
-    if (isAccepted || (await passesDryRun())) setOperation(await send("?timeout=50ms", { ...terms }));
+    // Without consent, the node still stops at a break in the rows that the dry run has left.
+    const members = { ...terms, ...(isAccepted && breaks.length > 0 ? consent : {}) };
+    if (isAccepted || (await passesDryRun())) setOperation(await send("?timeout=50ms", members));
     else if (!dialog.isOpen())
       throw new Error("nothing was switched, since the dry run found problems: open the dialog again to see them");
   };

@@ -1,4 +1,5 @@
-//! Tries all shards, and checks their rows, before the first switches.
+//! Tries all shards, and checks their rows, before the first switches. A breaking change ends an activation
+//! here, unless its caller has allowed that.
 //!
 //! A long check keeps its progress in the operation's report, so that it ends even if no controller or
 //! leader lasts that long. Without a report, it begins again after a failure.
@@ -21,7 +22,7 @@ use crate::{
     attempt::{Next, ask, changed, wait},
     call::Call,
     exchange::Reply,
-    findings::{losses, trial_in},
+    findings::{losses, refusal, trial_in},
     holders::Holders,
 };
 
@@ -174,6 +175,11 @@ impl Switching<'_> {
                 ..checking
             }
             .ask();
+        }
+        if self.activate.terms.stops_at_breaks
+            && let Some(reason) = refusal(&findings)
+        {
+            return self.give_up(reason);
         }
         let mut rehearsal = checking.rehearsal;
         rehearsal.tried.insert(checking.group);

@@ -303,7 +303,8 @@ impl Deploy {
         let Report { keyspace, plugin, .. } = &*report;
         let ClusterState { mut shards, .. } = client.admin().cluster().await?;
         shards.retain(|shard| shard.keyspace == *keyspace && shard.plugin.as_ref() != Some(plugin));
-        let mut activation = Activation::new(&plugin.name, &plugin.version);
+        let mut activation =
+            Activation::new(&plugin.name, &plugin.version).allow_breaking(self.allow_breaking);
         if self.config.is_given() {
             activation = activation.config(self.config.bytes()?);
         }

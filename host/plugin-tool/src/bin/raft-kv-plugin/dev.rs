@@ -199,8 +199,9 @@ impl Dev {
         let plugin = &upload.plugin;
         let keyspace = deploy::keyspace_name(self.keyspace.as_deref(), &plugin.name)?;
         if !deploy::create_if_missing(&client, (&keyspace, plugin), &self.config).await? {
-            let activation =
-                Activation::new(&plugin.name, &plugin.version).config(self.config.bytes()?);
+            let activation = Activation::new(&plugin.name, &plugin.version)
+                .config(self.config.bytes()?)
+                .allow_breaking(true);
             let admin = client.keyspace(&keyspace).admin();
             for line in admin.change(Change::ActivatePlugin(activation)).await?.breaks {
                 let after_version =

@@ -6,9 +6,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use raft_kv_controller::{Call, rollback_target};
-use raft_kv_interface::Finding;
-use raft_kv_proto::v1::{ChangedRow, SwitchTrial};
+use raft_kv_controller::{Call, refusal, rollback_target};
+use raft_kv_interface::{Finding, FindingKind};
+use raft_kv_proto::{
+    FeatureLevel,
+    v1::{ChangedRow, SwitchTrial},
+};
 use raft_kv_storage::{Allowance, PluginId, ShardDescriptor};
 use raft_kv_topology::meta::{Activation, Request, RollBackRequest};
 use serde::Serialize;
@@ -20,8 +23,6 @@ use crate::{
     caller,
 };
 
-/// Bytes of breaks in a refusal, which has to fit into gRPC's trailers.
-const QUOTED_BYTES: usize = 1500;
 /// A trial that fails sooner may have lost its leader, and is repeated once. It changes nothing.
 const REPEAT_WITHIN: Duration = Duration::from_secs(20);
 
@@ -182,40 +183,37 @@ impl SwitchFront {
         self.dry_run(&switches, within).await
     }
 
-    /// Refuses a switch unless a complete dry run finds no breaking change. A caller's deadline replaces
-    /// `within`.
-    pub(crate) async fn refuse_breaks(
+    /// Makes an activation stop at a breaking change. Below feature level 6 the operation cannot be told to,
+    /// so a complete dry run precedes it. A caller's deadline replaces `within`.
+    pub(crate) async fn stop_at_breaks(
         &self,
-        request: Request,
+        activation: &mut Activation,
         within: Duration,
     ) -> Result<(), ServiceError> {
+        if self.meta.level() >= FeatureLevel::DEFAULTS {
+            activation.stops_at_breaks = true;
+            return Ok(());
+        }
         let within = caller::options().deadline.map_or(within, |_| Duration::MAX);
-        let DryRun { trials, breaks, .. } = match request {
-            Request::ActivatePlugin(terms) => {
-                self.preview_activation(terms, SwitchOptions::new(true, within)).await?
-            }
-            Request::RollBackPlugin(terms) => self.preview_rollback(terms, within).await?,
-            _ => return Ok(()),
-        };
-        let refused = trials.iter().find(|trial| !trial.refusal.is_empty());
-        let reason = if let Some(trial) = refused {
-            format!("shard {} would refuse: {}", trial.shard_id, trial.refusal)
-        } else if !breaks.is_empty() {
-            let all = breaks.join(" | ");
-            let (quoted, rest) = all.split_at(all.floor_char_boundary(QUOTED_BYTES));
-            format!(
-                "it breaks: {quoted}{}",
-                if rest.is_empty() { "" } else { "… (a dry run lists all)" }
-            )
+        let DryRun { trials, findings, .. } =
+            self.preview_activation(activation.clone(), SwitchOptions::new(within)).await?;
+        let typed = |one: SwitchFinding| Finding::new(FindingKind::named(&one.kind), one.text);
+        let message = if let Some(trial) = trials.iter().find(|trial| !trial.refusal.is_empty()) {
+            let ShardTrial { shard_id, refusal, .. } = trial;
+            format!("nothing was switched, because shard {shard_id} would refuse: {refusal}")
+        } else if let Some(reason) = refusal(&Vec::from_iter(findings.into_iter().map(typed))) {
+            reason
         } else if let Some(trial) = trials.iter().find(|trial| !trial.complete) {
             format!(
-                "only {} rows of shard {} were checked for breaking changes: raise the timeout",
+                "nothing was switched, because only {} rows of shard {} were checked for breaking \
+                 changes in time: finish the upgrade to feature level 6, or check with --dry-run and \
+                 a longer --timeout, and then add --allow-breaking",
                 trial.checked_rows, trial.shard_id
             )
         } else {
             return Ok(());
         };
-        Err(ServiceError::Conflict { message: format!("nothing was switched, because {reason}") })
+        Err(ServiceError::Conflict { message })
     }
 
     /// Every shard gets one call. Further calls are made while the longest so far would end in time.

@@ -10,14 +10,13 @@ impl AdminApi {
     pub(super) async fn activate(
         &self,
         request: Request<v1::ActivatePluginRequest>,
-        refuse_breaks: bool,
     ) -> Answer<v1::PluginResponse> {
         let request_id = own_ids(&request)(request.get_ref().request_id);
         let request = request.into_inner();
         if request.dry_run {
             return self.try_activation(request).await.map(wire::dry_run).map(Response::new);
         }
-        let options = options_of(&request, refuse_breaks);
+        let options = options_of(&request);
         self.switch(
             OperationRequest::ActivatePlugin(wire::activation(request)),
             request_id,
@@ -30,7 +29,7 @@ impl AdminApi {
         &self,
         request: v1::ActivatePluginRequest,
     ) -> Result<DryRun, Status> {
-        let (options, activation) = (options_of(&request, false), wire::activation(request));
+        let (options, activation) = (options_of(&request), wire::activation(request));
         audit::describe(&format!("dry run: {activation}"));
         self.admin.switches.preview_activation(activation, options).await.map_err(status_of)
     }
@@ -47,10 +46,9 @@ impl AdminApi {
     pub(super) async fn roll_back(
         &self,
         request: Request<v1::RollBackPluginRequest>,
-        refuse_breaks: bool,
     ) -> Answer<v1::PluginResponse> {
         let request_id = own_ids(&request)(request.get_ref().request_id);
-        let options = SwitchOptions::new(refuse_breaks, wait(request.get_ref().timeout_ms));
+        let options = SwitchOptions::new(wait(request.get_ref().timeout_ms));
         let request = OperationRequest::RollBackPlugin(wire::rollback(request.into_inner()));
         self.switch(request, request_id, options).await
     }
@@ -66,8 +64,9 @@ impl AdminApi {
     }
 }
 
-fn options_of(request: &v1::ActivatePluginRequest, refuse_breaks: bool) -> SwitchOptions {
-    let mut options = SwitchOptions::new(refuse_breaks, wait(request.timeout_ms));
+fn options_of(request: &v1::ActivatePluginRequest) -> SwitchOptions {
+    let mut options = SwitchOptions::new(wait(request.timeout_ms));
+    options.allow_breaking = request.allow_breaking;
     (options.keeps_fuel, options.keeps_memory) = wire::kept_limits(request);
     options
 }

@@ -43,6 +43,7 @@ pub(super) fn activation(request: v1::ActivatePluginRequest) -> Activation {
         force: request.force,
         keyspace: current_keyspace(),
         config: request.config,
+        ..Activation::default()
     }
 }
 

@@ -123,9 +123,9 @@ struct Activate {
     config: Option<String>,
     #[serde(default)]
     force: bool,
-    /// Begin only if a dry run checks all rows within `timeout`, and finds no breaking change.
+    /// Go on despite breaking changes. Otherwise one of them ends the activation before any shard switches.
     #[serde(default)]
-    refuse_breaks: bool,
+    allow_breaking: bool,
 }
 
 #[derive(Debug, Deserialize, utoipa::ToSchema)]
@@ -139,9 +139,6 @@ struct RollBack {
     /// Only report what would happen on each shard.
     #[serde(default)]
     dry_run: bool,
-    /// Begin only if a dry run checks all rows within `timeout`, and finds no breaking change.
-    #[serde(default)]
-    refuse_breaks: bool,
 }
 
 /// Lists all versions of all plugins.
@@ -235,8 +232,10 @@ async fn activate(
         force: body.force,
         keyspace: current_keyspace(),
         config: body.config.map(Into::into),
+        ..Activation::default()
     };
-    let mut options = SwitchOptions::new(body.refuse_breaks, terms.within);
+    let mut options = SwitchOptions::new(terms.within);
+    options.allow_breaking = body.allow_breaking;
     (options.keeps_fuel, options.keeps_memory) = (body.fuel.is_none(), body.memory_bytes.is_none());
     if body.dry_run {
         crate::api::audit::describe(&format!("dry run: {activation}"));
@@ -257,7 +256,7 @@ async fn roll_back(
     State(admin): AtAdmin,
     InPath(name): InPath<String>,
     terms: Terms,
-    Sent(RollBack { shards: Shards(shards), force, dry_run, refuse_breaks }): Sent<RollBack>,
+    Sent(RollBack { shards: Shards(shards), force, dry_run }): Sent<RollBack>,
 ) -> Answer {
     let keyspace = current_keyspace();
     let request = RollBackRequest { keyspace, plugin: name, shards, force };
@@ -266,7 +265,7 @@ async fn roll_back(
         let tried = admin.switches.preview_rollback(request, terms.within).await?;
         return Ok(Json(ActivateAnswer::DryRun(tried)).into_response());
     }
-    let options = SwitchOptions::new(refuse_breaks, terms.within);
+    let options = SwitchOptions::new(terms.within);
     switch(&admin, OperationRequest::RollBackPlugin(request), terms, options).await
 }
 

@@ -43,6 +43,8 @@ pub struct Activation {
     pub config: Option<Bytes>,
     /// Whether data that the plugin does not migrate may be lost.
     pub force: bool,
+    /// Whether it ends before its first switch if the check finds a breaking change. Requires feature level 6.
+    pub stops_at_breaks: bool,
 }
 
 /// The shard that runs a plugin first, and alone for a while.
@@ -176,6 +178,7 @@ impl RequestKind for Activation {
             fuel: self.fuel,
             memory_bytes: self.memory_bytes,
             force: self.force,
+            stops_at_breaks: self.stops_at_breaks,
             ..StoredRequest::of(number::ACTIVATE_PLUGIN)
         }
     }
@@ -192,6 +195,7 @@ impl RequestKind for Activation {
             fuel: stored.fuel,
             memory_bytes: stored.memory_bytes,
             force: stored.force,
+            stops_at_breaks: stored.stops_at_breaks,
         }
     }
 

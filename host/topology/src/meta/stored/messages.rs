@@ -58,6 +58,9 @@ pub struct StoredRequest {
     /// The replicas that a removal accepts; 0 for the default. Only its command has it, not its operation.
     #[prost(uint32, tag = "80")]
     pub replicas: u32,
+    /// Of level 6.
+    #[prost(bool, tag = "90")]
+    pub stops_at_breaks: bool,
 }
 
 /// An [`Operation`](crate::meta::Operation) as it is stored and sent.

@@ -28,6 +28,11 @@ impl Schema {
         }
     }
 
+    /// Whether the stubs of `other` know one of this schema's members or methods in a form that it lacks.
+    pub fn lacks_forms_of(mut self, other: &Interface) -> bool {
+        self.merge(other).iter().any(|finding| finding.kind == FindingKind::Warning)
+    }
+
     fn merge(&mut self, other: &Interface) -> Vec<Finding> {
         let (mut found, mut waiting) = (Vec::new(), Vec::new());
         let methods = self.services.iter().flat_map(|service| &service.rpcs);
@@ -102,7 +107,7 @@ impl Schema {
 
 fn outdated(change: &str) -> Finding {
     let advice = "generate any stubs again, since the old ones are served only for a limited number \
-                  of versions, and not after their version is deleted";
+                  of versions, and not by a cluster that is restored from a backup";
     Finding::new(FindingKind::Warning, format!("in gRPC, {change}: {advice}"))
 }
 

@@ -200,7 +200,7 @@ fn each_change_keeps_every_value_or_is_named_before_anything_changes() {
                 }
             }
         };
-        writer.switch_and_verify(&format!("activate shop {version} --refuse-breaks"), &parts);
+        writer.switch_and_verify(&format!("activate shop {version}"), &parts);
         writer.switch_and_verify("rollback shop", &parts);
     }
 }

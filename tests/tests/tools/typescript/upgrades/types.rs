@@ -55,7 +55,7 @@ async fn each_api_and_each_check_keeps_types_apart() {
     client(&shop.node.endpoint(), "keyspace create shop --plugin shop --shards 2");
     shop.call("ada/add", &json!({"n": 1}));
     shop.upload_source("2.0.0", &source("Cart", Some("Stock"), ""));
-    shop.plugin("activate shop 2.0.0 --refuse-breaks").unwrap();
+    shop.plugin("activate shop 2.0.0").unwrap();
     calls_lists_and_states(&shop);
     watches(&shop, &shop.node.client().await.keyspace("shop")).await;
     shop.call("ada/doom", &json!({}));
@@ -138,7 +138,7 @@ fn switches(shop: &Shop) {
     assert_says(&said, &["Stock would get the objects of Cart: keep Cart as the main type"]);
 
     shop.upload_source("4.0.0", &source("Cart", Some("Stock"), LOSSY_STEP));
-    let said = shop.plugin("activate shop 4.0.0 --dry-run").unwrap();
+    let said = shop.plugin("activate shop 4.0.0 --dry-run").unwrap_err();
     assert_says(
         &said,
         &["the field count of Stock", "where 25 returns as 20", "Stock: the steps change numbers"],
@@ -149,7 +149,7 @@ fn switches(shop: &Shop) {
     assert_says(&said, &["the type Stock is removed", "Stock: timers would not fire"]);
     shop.expect(&[
         ("/objects?type=Stock", 400, "its types are Cart\""),
-        ("plugin activate shop 2.0.0 --refuse-breaks", 0, ""),
+        ("plugin activate shop 2.0.0", 0, ""),
         ("/objects/ada?type=Stock", 200, r#""count":25"#),
     ]);
 }

@@ -29,7 +29,7 @@ fn an_unreadable_row_run_and_message_are_reported_until_they_are_mended() {
     shop.upload_source("2.0.0", include_str!("undo-v2.ts"));
     let [row, run, payer] = ["row", "run", "payer"].map(|stem| key_on(0, stem));
     let said = thread::scope(|scope| {
-        let words = "activate shop 2.0.0 --refuse-breaks --canary shop.0 --canary-time 2m";
+        let words = "activate shop 2.0.0 --canary shop.0 --canary-time 2m";
         let activation = scope.spawn(|| shop.plugin(words));
         let call = |key: &str, method: &str| shop.try_call(&format!("{key}/{method}"), &json!({}));
         wait_for("the switch", WITHIN, || {

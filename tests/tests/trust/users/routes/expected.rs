@@ -154,7 +154,6 @@ pub(super) const WRITES: &[&str] = &[
     "/raftkv.v1.Workflows/RetryHeld",
 ];
 pub(super) const ADMIN: &[&str] = &[
-    "/raftkv.v1.Admin/ActivateCompatiblePlugin",
     "/raftkv.v1.Admin/ActivatePlugin",
     "/raftkv.v1.Admin/AddNode",
     "/raftkv.v1.Admin/AddReplica",
@@ -181,7 +180,6 @@ pub(super) const ADMIN: &[&str] = &[
     "/raftkv.v1.Admin/RestoreRows",
     "/raftkv.v1.Admin/RestoreShard",
     "/raftkv.v1.Admin/Revoke",
-    "/raftkv.v1.Admin/RollBackCompatiblePlugin",
     "/raftkv.v1.Admin/RollBackPlugin",
     "/raftkv.v1.Admin/SetBalancer",
     "/raftkv.v1.Admin/SetKeyspaceQuota",

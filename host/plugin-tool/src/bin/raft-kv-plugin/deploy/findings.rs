@@ -7,8 +7,6 @@ use serde_json::json;
 use super::{Deploy, Report};
 use crate::{Failure, counted, output::warn, say};
 
-const OUT_OF_TIME: &str = "nothing was activated: give a longer --timeout, or --allow-breaking";
-
 impl Deploy {
     /// Stops at a dry run's refusal, and at its breaking changes.
     pub(super) fn judge(
@@ -25,11 +23,9 @@ impl Deploy {
         }
         self.check_breaks(&breaks, report)?;
         if !preview.is_complete() {
-            warn("the dry run may have left rows unchecked, for lack of time")?;
-        }
-        let is_cut = preview.checks.iter().any(|check| !check.complete && check.checked_rows > 0);
-        if is_cut && !self.allow_breaking {
-            return Err(refused(OUT_OF_TIME.to_owned(), &[]));
+            say(
+                "the dry run has left rows unchecked, for lack of time; the activation checks all",
+            )?;
         }
         let rows: u64 = preview.trials.iter().map(|trial| trial.rows).sum();
         (report.rows, report.complete) = (Some(rows), preview.is_complete());
@@ -64,18 +60,15 @@ fn texts(findings: &[Finding]) -> Vec<String> {
 
 /// Prints the warnings, and gives the rest.
 pub(super) fn without_warnings(mut breaks: Vec<Finding>) -> Result<Vec<Finding>, Failure> {
-    // The module itself declares a takeover, so that needs no further consent.
-    let is_warning =
-        |one: &mut Finding| matches!(one.kind, FindingKind::Warning | FindingKind::Takeover);
-    for warning in breaks.extract_if(.., is_warning) {
+    for warning in breaks.extract_if(.., |one| !one.kind.stops_activation()) {
         warn(&raft_kv_text::escape(&warning.text))?;
     }
     Ok(breaks)
 }
 
 fn findings_of(preview: &ActivationPreview) -> Vec<Finding> {
-    let kind = |name: &str| serde_json::from_value(name.into()).unwrap_or(FindingKind::Other);
-    preview.findings.iter().map(|one| Finding::new(kind(&one.kind), &one.text)).collect()
+    let all = preview.findings.iter();
+    all.map(|one| Finding::new(FindingKind::named(&one.kind), &one.text)).collect()
 }
 
 /// Advice for breaking changes, a line for each kind.
