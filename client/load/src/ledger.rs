@@ -25,8 +25,8 @@ pub fn name(args: &Args) -> String {
     format!("load-{}-{}", args.keys, args.seed)
 }
 
-/// The name of an account. It includes the ledger's name, because ledgers whose routing keys fall
-/// into one slot share their state.
+/// The name of an account. It includes the ledger's name, because the ledgers of one slot
+/// share their state in a keyspace from before ledger 0.1.4.
 pub fn account_name(ledger: &str, account: u64) -> String {
     format!("{ledger}/{account}")
 }

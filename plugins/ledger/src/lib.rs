@@ -4,10 +4,11 @@
 //! [`protocol`] has the commands and queries, which are JSON; [`Ledger`] executes them. See
 //! `README.md` for the guarantees.
 
+mod books;
 mod machine;
 mod paged;
 pub mod protocol;
 
 pub use machine::Ledger;
 
-raft_kv_sdk::plugin!(raft_kv_sdk::Typed<paged::PagedLedger>, name: "ledger");
+raft_kv_sdk::plugin!(raft_kv_sdk::Typed<paged::PagedLedger>, name: "ledger", migrate);

@@ -1,6 +1,6 @@
 //! Adds `audit_page` to [`Ledger`], whose [`Query`] is exhaustive and so cannot grow.
 
-use raft_kv_sdk::{Context, Failure, Json, QueryContext, TypedMachine};
+use raft_kv_sdk::{Context, Failure, Json, Migrate, Migration, QueryContext, TypedMachine};
 use serde::{Deserialize, Serialize};
 
 use crate::machine::{Ledger, audit_page};
@@ -46,5 +46,11 @@ impl TypedMachine for PagedLedger {
             }
         };
         Ledger::query(context, query).map(AnyAnswer::Basic)
+    }
+}
+
+impl Migrate for PagedLedger {
+    fn migrate(context: &Context<'_>, migration: &Migration<'_>) -> Result<(), Failure> {
+        Ledger::migrate(context, migration)
     }
 }

@@ -135,6 +135,8 @@ pub mod failure {
     pub const OUT_OF_RANGE: u32 = 5;
     /// One `audit` cannot read this many accounts.
     pub const TOO_MANY_ACCOUNTS: u32 = 6;
+    /// A switch to an older version would mix two ledgers of one slot.
+    pub const SHARED_SLOT: u32 = 7;
 }
 
 /// The longest name of an account or id of a transfer, in bytes.

@@ -8,4 +8,4 @@ pub mod protocol;
 
 pub use machine::Locks;
 
-raft_kv_sdk::plugin!(raft_kv_sdk::Typed<Locks>, wake, name: "lock");
+raft_kv_sdk::plugin!(raft_kv_sdk::Typed<Locks>, wake, name: "lock", migrate);

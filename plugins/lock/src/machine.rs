@@ -3,11 +3,13 @@
 //! An expired lease counts as absent. A wake at its deadline removes it, and that write wakes the
 //! queries that wait for the lock.
 //!
+//! A lock lives in the slot of its name, so that two routing keys cannot give it two holders.
+//!
 //! The leases form an array without gaps, so `held` reads them by position. A scan by name would have
 //! to skip the tombstone of every released lock.
 
 use raft_kv_sdk::storage::{Agenda, Counter, Map};
-use raft_kv_sdk::{Context, Failure, Json, QueryContext, TypedMachine, Wake};
+use raft_kv_sdk::{Context, Failure, Json, Migrate, Migration, QueryContext, TypedMachine, Wake};
 
 use crate::protocol::{
     Answer, Change, Command, Held, Lease, MAX_NAME_LEN, MAX_TTL_MS, Query, failure,
@@ -33,6 +35,10 @@ const POSITIONS: Map<String, u64> = Map::new("positions");
 const BY_END: Agenda<String> = Agenda::new("by-end");
 /// The token of the latest lease of the slot.
 const LAST_TOKEN: Counter = Counter::new("last-token");
+/// 1 in a slot that was used before locks were tied to the slots of their names. It takes any name.
+const TAKES_ANY: Counter = Counter::new("takes-any");
+/// The versions that take any name in any slot.
+const UNTIED: [&str; 5] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4"];
 
 /// The state machine.
 pub struct Locks;
@@ -59,7 +65,7 @@ impl TypedMachine for Locks {
     fn query(context: &QueryContext<'_>, query: Query) -> Result<Answer, Failure> {
         match query {
             Query::Holder { lock } => {
-                check_name(&lock)?;
+                check_lock(context, &lock)?;
                 Ok(Answer::Holder { holder: current(context, &lock)? })
             }
             Query::Held { after, limit } => held(context, after, limit),
@@ -77,13 +83,22 @@ impl Wake for Locks {
     }
 }
 
+impl Migrate for Locks {
+    fn migrate(context: &Context<'_>, migration: &Migration<'_>) -> Result<(), Failure> {
+        if UNTIED.contains(&migration.from_version) && LAST_TOKEN.get(context)? > 0 {
+            TAKES_ANY.set(context, 1)?;
+        }
+        Ok(())
+    }
+}
+
 fn acquire(
     context: &Context<'_>,
     lock: &str,
     owner: String,
     ttl_ms: u64,
 ) -> Result<Lease, Failure> {
-    check_name(lock)?;
+    check_lock(context, lock)?;
     check_name(&owner)?;
     let expires_ms = end(context, ttl_ms)?;
     if let Some(Lease { owner, expires_ms, .. }) = current(context, lock)? {
@@ -195,6 +210,18 @@ fn end(context: &Context<'_>, ttl_ms: u64) -> Result<u64, Failure> {
     }
     let message = format!("`ttl_ms` is {ttl_ms}, must be 1 to {MAX_TTL_MS}");
     Err(Failure::new(failure::OUT_OF_RANGE, message))
+}
+
+fn check_lock(context: &QueryContext<'_>, lock: &str) -> Result<(), Failure> {
+    check_name(lock)?;
+    if context.is_in_slot(lock.as_bytes()) || TAKES_ANY.get(context)? == 1 {
+        return Ok(());
+    }
+    let message = format!(
+        "the lock `{lock}` belongs to another slot: use its name as the routing key, or give both the \
+         same {{tag}}"
+    );
+    Err(Failure::new(failure::OTHER_SLOT, message))
 }
 
 fn check_name(name: &str) -> Result<(), Failure> {

@@ -120,6 +120,8 @@ pub mod failure {
     pub const NOT_HELD: u32 = 2;
     /// A name is empty or too long, or the time is 0 or too long.
     pub const OUT_OF_RANGE: u32 = 3;
+    /// The routing key leads to another slot than the lock's name does.
+    pub const OTHER_SLOT: u32 = 4;
 }
 
 /// The longest name of a lock or an owner, in bytes.

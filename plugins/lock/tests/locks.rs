@@ -11,7 +11,15 @@ use raft_kv_sdk::{Failure, Random, Typed, codes};
 
 type Host = TestHost<Typed<Locks>>;
 
+/// Makes a lock's name the routing key, if it can be one.
+fn route(host: &mut Host, lock: &str) {
+    if !lock.is_empty() {
+        host.set_key(lock);
+    }
+}
+
 fn acquire(host: &mut Host, lock: &str, owner: &str, ttl_ms: u64) -> Result<Lease, Failure> {
+    route(host, lock);
     let (lock, owner) = (lock.to_owned(), owner.to_owned());
     let lease = host.send(&Command::Acquire { lock, owner, ttl_ms })?;
     Ok(lease.expect("an acquisition answers with the lease"))
@@ -29,6 +37,7 @@ fn release(host: &mut Host, lock: &str, token: u64) -> Result<(), Failure> {
 }
 
 fn holder(host: &mut Host, lock: &str) -> Option<Lease> {
+    route(host, lock);
     match host.ask(&Query::Holder { lock: lock.to_owned() }).expect("one can ask") {
         Answer::Holder { holder } => holder,
         Answer::Held { .. } => panic!("the answer to another question"),

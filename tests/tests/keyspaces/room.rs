@@ -140,7 +140,7 @@ fn a_full_keyspace_is_drained_and_its_growth_is_bounded() {
     let queues = [RELEASED, ("queue", &version)];
     fill(&node, &queues);
     create(&node, "lock", ("lock", &shipped_version("lock")));
-    let token = done(&node, "lock", &acquire("held"))["token"].clone();
+    let token = done(&node, "lock", &acquire("{k}held"))["token"].clone();
     let keyspaces = ["default", "queue", "released", "lock", "rows"];
     for keyspace in keyspaces {
         ok(&node, &format!("POST /admin/keyspace/{keyspace}/quota"), r#"{"max_bytes": 1}"#);
@@ -158,9 +158,13 @@ fn a_full_keyspace_is_drained_and_its_growth_is_bounded() {
     });
     assert_eq!(queue(json!({"op": "redrive"}))["remaining"], 0);
     assert_queues_and_keys_drain(&node, &queues);
-    assert_eq!(call(&node, "lock", &acquire("new")).status, 507);
-    done(&node, "lock", &json!({"op": "renew", "lock": "held", "token": token, "ttl_ms": 500_000}));
-    done(&node, "lock", &json!({"op": "release", "lock": "held", "token": token}));
+    assert_eq!(call(&node, "lock", &acquire("{k}new")).status, 507);
+    done(
+        &node,
+        "lock",
+        &json!({"op": "renew", "lock": "{k}held", "token": token, "ttl_ms": 500_000}),
+    );
+    done(&node, "lock", &json!({"op": "release", "lock": "{k}held", "token": token}));
     assert_producers_are_bounded(&node);
     // These pass only with a trial in which they write nothing.
     let answers = (10..300).filter_map(|key| row(&node, b'r', key, 512 << 10));

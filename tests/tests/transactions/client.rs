@@ -15,8 +15,6 @@ use tokio::{
 
 use crate::fixture::{create_keyspace, key_in, run};
 
-const HOLDER: &str = r#"{"op": "holder", "lock": "l"}"#;
-const ACQUIRE: &str = r#"{"op": "acquire", "lock": "l", "owner": "ada", "ttl_ms": 600000}"#;
 const FREE: &str = r#"{"holder":null}"#;
 
 /// A key in each of two shards.
@@ -86,27 +84,35 @@ async fn updates_over_two_shards_lose_no_write() {
     assert_eq!(values(&client, &keys).await, [Some("3".into()), Some("3".into())]);
 }
 
+fn holder(lock: &str) -> String {
+    format!(r#"{{"op": "holder", "lock": "{lock}"}}"#)
+}
+
+fn acquisition(lock: &str) -> String {
+    format!(r#"{{"op": "acquire", "lock": "{lock}", "owner": "ada", "ttl_ms": 600000}}"#)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_of_any_plugin_take_effect_together_and_once() {
     let node = Node::start();
     create_keyspace(&node, "locks", "lock", 2);
     let (client, [high, low]) = (node.client().await.keyspace("locks"), two_keys("door"));
-    let acquire = |key: &String| Call::command(key, ACQUIRE);
+    let acquire = |key: &String| Call::command(key, acquisition(key));
     for (rest, position, said) in [
         (vec![Call::command(&low, "nonsense")], Some(1), "refused the command"),
-        (vec![acquire(&low), Call::query(&low, HOLDER).expecting(FREE)], Some(2), "`expect`"),
+        (vec![acquire(&low), Call::query(&low, holder(&low)).expecting(FREE)], Some(2), "`expect`"),
         (
             vec![client.keyspace("default").objects().prepare("k", "m", "")],
             Some(1),
             "keyspace default",
         ),
-        (vec![Call::query(&low, HOLDER); 128], None, "129 calls"),
+        (vec![Call::query(&low, holder(&low)); 128], None, "129 calls"),
         (vec![Call::command(&low, vec![0; 1 << 20]); 8], None, "split it"),
     ] {
         let failed = client.transact([vec![acquire(&high)], rest].concat()).await.unwrap_err();
         assert!(failed.call == position && failed.to_string().contains(said), "{failed}");
         assert!(!failed.error.may_have_taken_effect(), "{failed}");
-        let holders = client.transact([&high, &low].map(|key| Call::query(key, HOLDER)));
+        let holders = client.transact([&high, &low].map(|key| Call::query(key, holder(key))));
         assert_eq!(holders.await.unwrap(), [FREE; 2]);
     }
 
@@ -114,12 +120,15 @@ async fn commands_of_any_plugin_take_effect_together_and_once() {
     let relayed = RaftKVClient::builder().endpoints(relay).keyspace("locks").direct(false);
     let mut transaction = relayed.connect().await.unwrap().transaction();
     // A second run would fail here.
-    transaction.add(Call::query(&low, HOLDER).expecting(FREE));
+    transaction.add(Call::query(&low, holder(&low)).expecting(FREE));
     transaction.add(acquire(&low));
     let lease = transaction.add(acquire(&high).decoded_by(|json| String::from_utf8(json.into())));
     let lease = tokio::spawn(transaction.commit()).await.unwrap().unwrap().get(lease).unwrap();
     assert_eq!(lost.len(), 1);
-    assert_eq!(client.query(&high, HOLDER).await.unwrap(), format!(r#"{{"holder":{lease}}}"#));
+    assert_eq!(
+        client.query(&high, holder(&high)).await.unwrap(),
+        format!(r#"{{"holder":{lease}}}"#)
+    );
 
     the_command_line_names_a_failed_call(&node);
 }
@@ -127,9 +136,11 @@ async fn commands_of_any_plugin_take_effect_together_and_once() {
 fn the_command_line_names_a_failed_call(node: &Node) {
     let (high, low) = (key_in(13, "gate"), key_in(2, "gate"));
     let lines = format!(
-        "\u{feff}# A comment\r\n{low} --query-hex {}\r\n{high} --expect {FREE} --query {HOLDER}\r\n\r\n\
-         {high} --command {ACQUIRE}\r\n",
-        hex::encode(HOLDER)
+        "\u{feff}# A comment\r\n{low} --query-hex {}\r\n{high} --expect {FREE} --query {}\r\n\r\n\
+         {high} --command {}\r\n",
+        hex::encode(holder(&low)),
+        holder(&high),
+        acquisition(&high)
     );
     let transact = |output| {
         let words = ["transact", "--keyspace", "locks", "--output", output];

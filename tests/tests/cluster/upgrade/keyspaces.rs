@@ -60,7 +60,7 @@ impl Shipped {
         assert_eq!(run(node, &format!("--keyspace {prefix}-kv increment n")).trim_end(), name);
         ask(
             "lock/apply/k",
-            json!({"op": "acquire", "lock": name, "owner": "ann", "ttl_ms": 86_400_000}),
+            json!({"op": "acquire", "lock": format!("{{k}}{name}"), "owner": "ann", "ttl_ms": 86_400_000}),
         );
         let locks = ask("lock/query/k", json!({"op": "held"}));
         assert_eq!(locks["held"].as_array().unwrap().len() as u64, rounds);

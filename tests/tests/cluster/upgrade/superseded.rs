@@ -2,8 +2,8 @@
 
 use std::{fs, path::PathBuf};
 
-use raft_kv_tests::{Node, NodeOptions, files::files_with_suffix, shipped_version, workspace};
-use serde_json::Value;
+use raft_kv_tests::{Node, NodeOptions, cli, files::files_with_suffix, shipped_version, workspace};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{recorded::run, unpack};
@@ -69,7 +69,7 @@ fn a_released_version_is_activated_on_new_data() {
     run(&node, "--keyspace kv put k v --ttl 1h");
     run(
         &node,
-        r#"--keyspace lock call k {"op":"acquire","lock":"a","owner":"ann","ttl_ms":600000}"#,
+        r#"--keyspace lock call a {"op":"acquire","lock":"a","owner":"ann","ttl_ms":600000}"#,
     );
     run(&node, r#"--keyspace queue call k {"op":"send","body":"a"}"#);
     run(&node, r#"--keyspace ledger call k {"op":"open","account":"a","deposit":1}"#);
@@ -79,6 +79,87 @@ fn a_released_version_is_activated_on_new_data() {
         assert_eq!(version_of(&node, name), released);
     }
     assert_eq!(run(&node, "--keyspace kv get k"), "v\n");
+    assert_eq!(balance(&node, "ledger", "k"), Ok(1));
+}
+
+/// The answer, or the plugin's code.
+fn call(node: &Node, (keyspace, key): (&str, &str), way: &str, body: Value) -> Result<Value, u64> {
+    let target = format!("/ks/{keyspace}/{way}/{key}");
+    let answer = node.http().request("POST", &target, body.to_string().as_bytes()).unwrap();
+    let code = || answer.json()["error"]["plugin_code"].as_u64().unwrap();
+    if answer.status == 200 { Ok(answer.json()) } else { Err(code()) }
+}
+
+fn balance(node: &Node, keyspace: &str, key: &str) -> Result<u64, u64> {
+    let answer = call(node, (keyspace, key), "query", json!({"op": "balance", "account": "a"}))?;
+    Ok(answer["balance"].as_u64().unwrap())
+}
+
+/// A node whose keyspace `new` runs a shipped plugin, and `old` the last superseded version of it.
+fn new_and_old(name: &str, slots: u32) -> (Node, &'static str) {
+    let (node, records) = (options().start(), records());
+    let (_, released, file) =
+        released_modules(&records).into_iter().rfind(|it| it.0 == name).unwrap();
+    run(&node, &format!("keyspace create new --plugin {name} --slots {slots}"));
+    run(&node, &format!("plugin upload {}", file.display()));
+    run(
+        &node,
+        &format!("keyspace create old --plugin {name} --slots {slots} --version {released}"),
+    );
+    (node, released)
+}
+
+#[test]
+fn ledgers_of_one_slot_are_separate_and_an_older_keyspace_keeps_its_accounts() {
+    let (node, released) = new_and_old("ledger", 1);
+    let open = |at, account: &str, deposit: u64| {
+        call(&node, at, "apply", json!({"op": "open", "account": account, "deposit": deposit}))
+    };
+    let pay = |at| {
+        let transfer = json!({"op": "transfer", "id": "t", "from": "a", "to": "b", "amount": 1});
+        call(&node, at, "apply", transfer).map(|done| done["repeated"] == true)
+    };
+    for keyspace in ["new", "old"] {
+        open((keyspace, "acme"), "a", 900).unwrap();
+        open((keyspace, "acme"), "b", 0).unwrap();
+        assert_eq!(pay((keyspace, "acme")), Ok(false));
+    }
+    assert_eq!((balance(&node, "new", "other"), pay(("new", "other"))), (Err(1), Err(1)));
+    open(("new", "other"), "a", 5).unwrap();
+    open(("new", "other"), "b", 0).unwrap();
+    assert_eq!(pay(("new", "other")), Ok(false));
+    let words = format!("--keyspace new plugin activate ledger {released}");
+    let refused = cli::run(&node.endpoint(), words.split(' '));
+    assert!(refused.code == 3 && refused.stderr.contains("would mix"), "{refused:?}");
+
+    run(&node, &format!("--keyspace old plugin activate ledger {}", shipped_version("ledger")));
+    assert_eq!(pay(("old", "acme")), Ok(true));
+    for (at, sum) in [(("new", "acme"), 900), (("new", "other"), 5), (("old", "acme"), 900)] {
+        let audit = call(&node, at, "query", json!({"op": "audit"})).unwrap();
+        assert_eq!(audit, json!({"accounts": 2, "sum": sum, "deposited": sum}));
+        assert_eq!(balance(&node, at.0, at.1), Ok(sum - 1));
+    }
+    run(&node, "--keyspace old plugin rollback ledger");
+    assert_eq!(balance(&node, "old", "acme"), Ok(899));
+}
+
+#[test]
+fn a_lock_has_one_holder_under_any_routing_key_and_an_older_keyspace_keeps_its_keys() {
+    let (node, _) = new_and_old("lock", 16);
+    let acquire = |at, lock: &str| {
+        let command = json!({"op": "acquire", "lock": lock, "owner": "ann", "ttl_ms": 600_000});
+        call(&node, at, "apply", command).map(drop)
+    };
+    let keys = Vec::from_iter((0..64).map(|number| format!("k{number}")));
+    let granted = keys.iter().filter(|key| acquire(("new", key.as_str()), "door").is_ok());
+    assert_eq!(granted.count(), 1);
+    assert_eq!(acquire(("new", "door"), "door"), Err(1));
+
+    let foreign = keys.iter().find(|key| acquire(("new", key.as_str()), "door") == Err(4)).unwrap();
+    assert_eq!(acquire(("old", foreign), "gate"), Ok(()));
+    run(&node, &format!("--keyspace old plugin activate lock {}", shipped_version("lock")));
+    assert_eq!(acquire(("old", foreign), "gate"), Err(1));
+    assert_eq!(acquire(("old", foreign), "door"), Ok(()));
 }
 
 #[test]

@@ -108,13 +108,16 @@ struct Lock {
 
 impl Model for Lock {
     async fn visit(&mut self, slot: &Slot, _round: u64) {
-        assert_eq!(slot.query(json!({"op": "holder", "lock": "l"})).await["holder"], self.lease);
+        assert_eq!(
+            slot.query(json!({"op": "holder", "lock": slot.key})).await["holder"],
+            self.lease
+        );
         let token = self.lease["token"].as_u64();
         if token.is_some() {
-            slot.apply(json!({"op": "release", "lock": "l", "token": token})).await.unwrap();
+            slot.apply(json!({"op": "release", "lock": slot.key, "token": token})).await.unwrap();
         }
         let acquire = |owner: &'static str| {
-            slot.apply(json!({"op": "acquire", "lock": "l", "owner": owner, "ttl_ms": DAY_MS}))
+            slot.apply(json!({"op": "acquire", "lock": slot.key, "owner": owner, "ttl_ms": DAY_MS}))
         };
         self.lease = match tokio::join!(acquire("a"), acquire("b")) {
             (Ok(lease), Err(LOCK_IS_HELD)) | (Err(LOCK_IS_HELD), Ok(lease)) => lease,

@@ -171,7 +171,7 @@ const EXAMPLES = new Map([
 ]);
 
 const KEY_HINTS = new Map([
-  ["lock", "Usually the lock's name. All clients of a lock must use the same key."],
+  ["lock", "The lock's name."],
   ["queue", "The queue's name."],
 ]);
 
